@@ -1,5 +1,5 @@
 /**
- * The datagram interface. platform/socket.ts implements it with UDP, simulator/network.ts with a simulated network.
+ * The datagram interface. platform/udp-socket.ts implements it with UDP, simulator/network.ts with a simulated network.
  * Datagrams may be lost, duplicated, delayed and reordered, but they arrive unchanged.
  */
 import { type Address, isLoopback } from "./address.ts";
@@ -7,7 +7,7 @@ import { type Address, isLoopback } from "./address.ts";
 export type OutgoingDatagram = {
   readonly to: Address;
   readonly bytes: Uint8Array;
-  /** The receiver has not proven a key. The datagram is not sent while many others wait in the send buffer. */
+  /** The receiver has not proven that it has a key. The datagram is not sent while many others wait in the send buffer. */
   readonly isForStranger?: true;
 };
 

@@ -1,5 +1,5 @@
 /**
- * Core of the client: finds the leader, retries requests without a response, and uses a session so
+ * Core of the client: finds the leader, retries unanswered requests, and uses a session so
  * that a retried write is applied once. Deterministic and without I/O: the caller passes in
  * datagrams and the time. One instance serves thousands of concurrent requests.
  *
@@ -67,7 +67,7 @@ type ClientOutput = {
 /** Requests that are sent together. */
 type SendBatch = {
   readonly requests: Map<Node, OutgoingRequest[]>;
-  /** Random factor for the response timeouts, so that clients do not retry in step. */
+  /** Random factor for the response timeouts, so that clients do not retry together. */
   readonly jitter: number;
   /** Total size of the large requests in this batch. */
   largeBytes: number;
@@ -94,7 +94,7 @@ export class ClientCore {
   };
   /** Node for reads that any node may serve. */
   #readNode: Node;
-  /** When a queued request can be sent although no response arrives. */
+  /** When a backoff ends, so that the queue must be checked again. */
   #resumeAt: Millis = noDeadline;
 
   constructor(options: ClientCoreOptions, now: Millis) {
@@ -161,6 +161,7 @@ export class ClientCore {
     }
   }
 
+  /** The node at `from` uses another secret than this client. */
   onOtherSecret(from: Address): void {
     this.#nodes.onOtherSecret(from);
   }
@@ -362,7 +363,7 @@ export class ClientCore {
       return this.#onReply(attempt, outcome);
     }
     const { pending, epoch } = attempt;
-    // A datagram arrives once, but the chunks of large requests are sent again. So another copy may still reach a leader. If
+    // Channels drop duplicates, but chunks are retransmitted. So a copy of a large request may still reach a leader. If
     // the node refuses the request, it refuses the copy too, because that depends only on the bytes.
     const isSentAgain = this.#transport.needsChunks(commandBytes(pending));
     if (outcome.kind !== "refused" && isSentAgain) pending.mayHaveApplied = true;

@@ -47,7 +47,7 @@ export function roleOf(authorization: string | null, { keys, token }: Access): H
   return httpRoles.find(has) ?? null;
 }
 
-/** For the links that the page copies. Whoever opens one may read, but not change anything. */
+/** For the links that the page copies. Such a link permits only reads. */
 export const readerTokenOf = (token: string): string =>
   createHmac("sha256", token).update("reader").digest("base64url");
 

@@ -1,5 +1,5 @@
 /**
- * All waiting for the disk. Writes the durable state to the journal: term, vote, entries and the current snapshot. It
+ * Writes the durable state to the journal: term, vote, entries and the current snapshot. It
  * compares the state with what was written last, so no handler can forget to persist a change. Only one fsync is in flight
  * at a time. Messages are delayed until the journal contains what they promise.
  */

@@ -1,9 +1,9 @@
 /**
  * One server, deterministic and synchronous: datagrams, time and disk completions go in, effects come out.
  *
- * Each call of `handle` is a turn of five steps, always in this order:
- *   input    each input becomes a step of Raft, or client requests that wait for the next step
- *   time     client requests, timers, and proposals and reads that all inputs of the turn share
+ * Each call of `handle` is a turn of five phases, always in this order:
+ *   input    each input becomes a step of Raft, except client requests, which wait for the next phase
+ *   time     timers run; the writes of the turn become one proposal, and its reads one read index request
  *   persist  changes of the durable state are recorded in the journal
  *   send     Raft messages, unless they depend on state that is not durable yet
  *   apply    committed entries change the store; clients and watchers get their responses

@@ -65,7 +65,7 @@ export type ReplicaTransportSettings = AddressSettings & {
   readonly cluster: number;
   readonly incarnation: number;
   readonly datagramBytesMax: number;
-  /** Ids of the secrets that this server accepts, for its status. They show how far a replacement of the secret is. */
+  /** Ids of the secrets that this server accepts, for its status. They show the progress of a secret rotation. */
   readonly secretIds?: () => readonly string[];
 };
 

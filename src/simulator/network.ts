@@ -96,7 +96,7 @@ export class SimNetwork {
     this.#sockets.set(formatAddress(to), socket);
   }
 
-  /** Delivers a recorded datagram again, whoever is at its addresses now. */
+  /** Delivers a recorded datagram again, even if other processes have its addresses now. */
   replay(recorded: SentDatagram): void {
     const from = must(parseAddress(recorded.from), "a recorded datagram has a source");
     this.#schedule(from, recorded, deliverReliably(recorded));

@@ -177,7 +177,7 @@ export const raftElectionMutants: readonly Mutant[] = [
   },
   {
     name: "leader-stays-without-a-disk",
-    why: "A leader whose disk does not respond accepts writes that it can lose (U8).",
+    why: "A leader whose disk does not respond accepts writes that it can lose.",
     file: "replica/persister.ts",
     before:
       "return now >= addMs(this.#pendingSync.startedAt, this.#state.settings.timing.electionMsMax);",

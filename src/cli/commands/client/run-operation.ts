@@ -1,5 +1,5 @@
 /**
- * Sends one operation and prints its result. Used by all commands and by the prompt's
+ * Sends one operation and prints its result. Used by client commands and by the prompt's
  * s-expressions.
  */
 
