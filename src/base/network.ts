@@ -8,7 +8,7 @@ export type OutgoingDatagram = {
   readonly to: Address;
   readonly bytes: Uint8Array;
   /** The receiver has not proven that it has a key. The datagram is not sent while many others wait in the send buffer. */
-  readonly isForStranger?: true;
+  readonly isForUnauthenticated?: true;
 };
 
 /** The receiver may keep `bytes`. */

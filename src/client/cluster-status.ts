@@ -226,14 +226,14 @@ export type ClusterStatus = {
 
 export function clusterStatus(nodes: readonly NodeStatusReport[]): ClusterStatus {
   const statuses = nodes.flatMap((node) => (node.status === null ? [] : [node.status]));
-  const informed = mostInformed(statuses);
-  const leader = informed?.role === "leader" ? informed : null;
+  const upToDate = mostUpToDate(statuses);
+  const leader = upToDate?.role === "leader" ? upToDate : null;
   const term = Math.max(0, ...statuses.map((status) => status.term));
   const others = statuses.filter((status) => {
     const isFollowing = status.term === leader?.term && status.leader === leader.id;
     return status !== leader && !isFollowing;
   });
-  const { voters, outgoing } = informed?.members ?? noMembers;
+  const { voters, outgoing } = upToDate?.members ?? noMembers;
   const isMajorityOf = (group: readonly number[]): boolean =>
     others.filter(({ id }) => group.includes(id)).length > group.length / 2;
   // A leader without a quorum steps down, so its own word counts until a majority says otherwise.
@@ -245,7 +245,7 @@ export function clusterStatus(nodes: readonly NodeStatusReport[]): ClusterStatus
 const noMembers = { voters: [], outgoing: [] } as const;
 
 /** The leader with the highest term; without a leader, the node with the most committed entries. */
-const mostInformed = (statuses: readonly NodeStatus[]): NodeStatus | null =>
+const mostUpToDate = (statuses: readonly NodeStatus[]): NodeStatus | null =>
   statuses.reduce<NodeStatus | null>((best, next) => {
     if (best === null) return next;
     const [isLeader, isBestLeader] = [next.role === "leader", best.role === "leader"];
@@ -255,8 +255,8 @@ const mostInformed = (statuses: readonly NodeStatus[]): NodeStatus | null =>
 
 /** Returns the members that the given nodes name and that are not among them. */
 export function unaskedMembers(nodes: readonly NodeStatusReport[]): readonly NodeTarget[] {
-  const informed = mostInformed(nodes.flatMap(({ status }) => status ?? []));
-  return (informed?.addresses ?? []).flatMap(({ id, address }) => {
+  const upToDate = mostUpToDate(nodes.flatMap(({ status }) => status ?? []));
+  return (upToDate?.addresses ?? []).flatMap(({ id, address }) => {
     const isKnown = nodes.some(
       (node) => (node.id === id && node.status !== null) || addressesEqual(node.address, address),
     );

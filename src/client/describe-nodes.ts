@@ -47,7 +47,7 @@ export function formatReachability(reachability: Reachability): string {
     case "refused":
       return "refused";
     case "silent":
-      return `silent for ${formatDuration(reachability.forMs)}`;
+      return `silent for ${formatRoundedDuration(reachability.forMs)}`;
     case "answered":
       return formatReportedRole(reachability.role);
     case "other-cluster":
@@ -78,5 +78,5 @@ function formatReportedRole(role: ReportedRole): string {
   }
 }
 
-const formatDuration = (ms: number): string =>
+const formatRoundedDuration = (ms: number): string =>
   ms < 1_000 ? `${Math.round(ms)} ms` : `${Math.round(ms / 1_000)} s`;

@@ -173,8 +173,8 @@ export class LockClient {
     if (!this.#isInQueue()) return;
     // A waiter does not rely on its lease. It stays in the queue until the cluster reports that the
     // lease is gone.
-    const hasLapsed = this.#state.kind === "held" && now >= this.validUntil;
-    if (!hasLapsed && this.#renewer?.nextAction(now).kind !== "lost") return;
+    const hasExpired = this.#state.kind === "held" && now >= this.validUntil;
+    if (!hasExpired && this.#renewer?.nextAction(now).kind !== "lost") return;
     this.#state = { kind: "ended", reason: "lost", result: null };
   }
 

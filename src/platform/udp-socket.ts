@@ -27,7 +27,7 @@ export type SocketEvents = {
 
 /** Port 0 selects any free port. */
 export async function openUdpSocket(listen: Address, events: SocketEvents): Promise<UdpSocket> {
-  const sources = new AddressBook();
+  const sources = new AddressCache();
   const hostname =
     isLoopback(listen.host) && listen.host === "localhost" ? "127.0.0.1" : listen.host;
   const udp = await bind(listen, {
@@ -50,16 +50,17 @@ export async function openUdpSocket(listen: Address, events: SocketEvents): Prom
     refused: () => refused,
     close: () => udp.close(),
     send(datagrams) {
-      const isLimited = datagrams.some(isForStranger) && isSendBufferFilling(udp);
+      const isLimited = datagrams.some(isForUnauthenticated) && isSendBufferFilling(udp);
       refused += sendAll(
         udp,
-        isLimited ? datagrams.filter((one) => !isForStranger(one)) : datagrams,
+        isLimited ? datagrams.filter((one) => !isForUnauthenticated(one)) : datagrams,
       );
     },
   };
 }
 
-const isForStranger = (datagram: OutgoingDatagram): boolean => datagram.isForStranger === true;
+const isForUnauthenticated = (datagram: OutgoingDatagram): boolean =>
+  datagram.isForUnauthenticated === true;
 
 type BunUdpSocket = Bun.udp.Socket<"uint8array">;
 
@@ -146,7 +147,7 @@ function listenError(listen: Address, error: unknown): OperatorError {
 }
 
 /** Caches one Address object per source, to avoid an allocation per datagram. */
-class AddressBook {
+class AddressCache {
   static readonly #sizeMax = 4096;
   readonly #known = new Map<string, Map<number, Address>>();
   #size = 0;
@@ -159,7 +160,7 @@ class AddressBook {
     }
     const found = ports.get(port);
     if (found !== undefined) return found;
-    if (this.#size >= AddressBook.#sizeMax) {
+    if (this.#size >= AddressCache.#sizeMax) {
       this.#known.clear();
       ports = new Map([[port, { host, port }]]);
       this.#known.set(host, ports);
@@ -219,8 +220,8 @@ function enlargeBuffers(socket: object): ReceiveBuffer {
 const memoryInfo = { level: 1, option: 55, sendBytes: 2, sendBytesMax: 3, count: 9 } as const;
 
 /**
- * Whether a quarter of the send buffer is in use. Then answers to strangers are not sent: with forged addresses of hosts that do
- * not exist, they would fill it.
+ * Whether a quarter of the send buffer is in use. Then unauthenticated senders get no answers. Answers to forged
+ * addresses of hosts that do not exist would fill it.
  */
 function isSendBufferFilling(socket: object): boolean {
   const library = process.platform === "linux" ? libc() : null;

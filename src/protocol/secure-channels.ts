@@ -169,7 +169,7 @@ export class SecureChannels {
   readonly #channels = new Map<number, Channel>();
   readonly #links = new Map<string, Link>();
   /** Links with a handshake in progress, by nonce. */
-  readonly #greeted = new Map<string, Link>();
+  readonly #pendingHandshakes = new Map<string, Link>();
   #channelCount = 0;
   #cookieKeys: readonly [current: Uint8Array, previous: Uint8Array];
   #cookieKeysAt: Millis = distantPast;
@@ -300,7 +300,7 @@ export class SecureChannels {
     if (link.nonce !== null && this.#now < addMs(link.helloAt, channelLimits.helloMs)) return;
     if (link.nonce === null) {
       link.nonce = this.#randomBytes(nonceBytes);
-      this.#greeted.set(toBinaryString(link.nonce), link);
+      this.#pendingHandshakes.set(toBinaryString(link.nonce), link);
     }
     link.helloAt = this.#now;
     const bytes = handshakeMessage(codes.hello, helloBytes);
@@ -345,7 +345,7 @@ export class SecureChannels {
       if (!this.#maySpendOn(from)) return "too-many-from-source";
       const answer = handshakeMessage(codes.unknown, unknownBytes);
       answer.set(bytes.subarray(4, 10), handshakeAt);
-      this.#outgoing.push({ to: from, bytes: answer, isForStranger: true });
+      this.#outgoing.push({ to: from, bytes: answer, isForUnauthenticated: true });
       return "unknown-channel";
     }
     const number = readU32(bytes, 10);
@@ -402,7 +402,7 @@ export class SecureChannels {
   }
 
   #endHandshake(link: Link): void {
-    if (link.nonce !== null) this.#greeted.delete(toBinaryString(link.nonce));
+    if (link.nonce !== null) this.#pendingHandshakes.delete(toBinaryString(link.nonce));
     link.nonce = null;
   }
 
@@ -423,14 +423,14 @@ export class SecureChannels {
     writeEndpoint(answer, handshakeAt + nonceBytes + macBytes, me);
     const macAt = challengeBytes - macBytes;
     answer.set(computeMac(key.bytes, answer.subarray(0, macAt)), macAt);
-    this.#outgoing.push({ to: from, bytes: answer, isForStranger: true });
+    this.#outgoing.push({ to: from, bytes: answer, isForUnauthenticated: true });
     return null;
   }
 
   #onChallenge(bytes: Uint8Array): DropReason | null {
     const { me, keys: roleKeys } = this.#options;
     const nonce = bytes.slice(handshakeAt, handshakeAt + nonceBytes);
-    const link = this.#greeted.get(toBinaryString(nonce));
+    const link = this.#pendingHandshakes.get(toBinaryString(nonce));
     if (link === undefined) return "late-challenge";
     const macAt = challengeBytes - macBytes;
     const roleKey = roleKeys

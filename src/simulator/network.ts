@@ -48,7 +48,7 @@ type Socket = {
   isOpen: boolean;
   readonly onDatagram: OnDatagram;
   /** The address that the process has opened. */
-  readonly home: Address;
+  readonly boundAddress: Address;
   address: Address;
 };
 
@@ -73,7 +73,7 @@ export class SimNetwork {
 
   open(address: Address, onDatagram: OnDatagram): Network {
     assert(!this.#sockets.has(formatAddress(address)), "an address has at most one socket");
-    const socket: Socket = { isOpen: true, onDatagram, home: address, address };
+    const socket: Socket = { isOpen: true, onDatagram, boundAddress: address, address };
     this.#sockets.set(formatAddress(address), socket);
     return {
       address,
@@ -88,8 +88,10 @@ export class SimNetwork {
   }
 
   /** A running process gets another address, as behind a router that has forgotten its mappings. */
-  changeAddress(home: Address, to: Address): void {
-    const socket = [...this.#sockets.values()].find((socket) => addressesEqual(socket.home, home));
+  changeAddress(boundAddress: Address, to: Address): void {
+    const socket = [...this.#sockets.values()].find((socket) =>
+      addressesEqual(socket.boundAddress, boundAddress),
+    );
     if (socket === undefined || this.#sockets.has(formatAddress(to))) return;
     this.#sockets.delete(formatAddress(socket.address));
     socket.address = to;

@@ -13,8 +13,8 @@ export const lockMutants: readonly Mutant[] = [
     name: "holder-ignores-lease-expiry",
     why: "A holder that cannot reach the cluster continues while another client holds the lock (I27).",
     file: "client/lock-client.ts",
-    before: `const hasLapsed = this.#state.kind === "held" && now >= this.validUntil;`,
-    after: `const hasLapsed = this.#state.kind === "held" && now < 0;`,
+    before: `const hasExpired = this.#state.kind === "held" && now >= this.validUntil;`,
+    after: `const hasExpired = this.#state.kind === "held" && now < 0;`,
   },
   {
     name: "failed-renewal-counts",

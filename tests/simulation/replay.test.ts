@@ -131,14 +131,14 @@ describe("an hour of recorded traffic has no effect", () => {
 
   test("after all servers have moved", () => {
     const { cluster } = original;
-    const moved = (home: Address): Address => ({ ...home, host: "10.0.0.2" });
+    const moved = (boundAddress: Address): Address => ({ ...boundAddress, host: "10.0.0.2" });
     const addresses = new Map<string, string>();
     const flags = {
       addresses: new Map(original.servers.map(({ id }) => [id, moved(cluster.addressOf(id))])),
     };
     for (const server of original.servers) {
-      const home = cluster.addressOf(server.id);
-      addresses.set(formatAddress(home), formatAddress(moved(home)));
+      const boundAddress = cluster.addressOf(server.id);
+      addresses.set(formatAddress(boundAddress), formatAddress(moved(boundAddress)));
       server.kill();
       server.changeAddresses(flags);
       server.start();

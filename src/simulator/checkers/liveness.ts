@@ -255,8 +255,8 @@ export class LivenessChecker {
   }
 
   #healServer(server: SimServer): void {
-    const home = this.#world.cluster.addressOf(server.id);
-    this.#world.cluster.network.changeAddress(home, home);
+    const boundAddress = this.#world.cluster.addressOf(server.id);
+    this.#world.cluster.network.changeAddress(boundAddress, boundAddress);
     server.inboxMax = Number.POSITIVE_INFINITY;
     server.resume();
     server.changeClock((time) => time.setRate(1));
@@ -281,8 +281,8 @@ export class LivenessChecker {
     const how = choices[random.below(choices.length)] ?? "cut-off";
     const outside = this.#outsiders();
     for (const { id } of outside) {
-      const home = cluster.addressOf(id);
-      cluster.network.changeAddress(home, home);
+      const boundAddress = cluster.addressOf(id);
+      cluster.network.changeAddress(boundAddress, boundAddress);
     }
     this.#blockOutsiders(how);
     if (outside.every(({ replica }) => replica === null)) return;

@@ -206,11 +206,11 @@ export class FaultInjector {
         return;
       case "address-change": {
         // The others have no other hint than its datagrams. After a restart, it has its old address again.
-        const home = world.cluster.addressOf(server.id);
+        const boundAddress = world.cluster.addressOf(server.id);
         coverage.add("address-changes");
         world.recordEvent("address-changes", name);
         const host = `10.1.${random.below(250)}.${server.id}`;
-        return world.cluster.network.changeAddress(home, { ...home, host });
+        return world.cluster.network.changeAddress(boundAddress, { ...boundAddress, host });
       }
       case "corrupt-store":
         return this.#corruptStoreHash(server, random);

@@ -48,7 +48,7 @@ export async function diffLogs(
     const clusters = `${formatClusterId(clusterA)} and ${formatClusterId(clusterB)}`;
     await messages.printLine(`the logs belong to different clusters: ${clusters}`);
   }
-  const verdict = judgeComparison(comparison, a, b);
+  const verdict = verdictOf(comparison, a, b);
   await output.print({
     text: () => formatDiff(comparison, verdict, [a, b]),
     json: () => ({
@@ -97,7 +97,7 @@ function encodeEntry(entry: Entry): Uint8Array {
   return bytes;
 }
 
-function judgeComparison({ difference }: LogComparison, a: LogScan, b: LogScan): DiffVerdict {
+function verdictOf({ difference }: LogComparison, a: LogScan, b: LogScan): DiffVerdict {
   if (difference === null) return a.last.index === b.last.index ? "same" : "tail";
   if (difference.by === "content") return "conflict";
   return difference.index <= Math.min(a.commitIndex, b.commitIndex) ? "conflict" : "tail";
