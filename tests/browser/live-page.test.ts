@@ -32,7 +32,7 @@ describe.skipIf(!hasChromium)(`the page of a real cluster${skipped}`, () => {
     await button(page, "Kill the leader").click();
     await headline(page, /^Node \d leads, but node \d does not respond/);
     await page
-      .locator(".happenings li", { hasText: /leads term \d+Its election timeout ended after/ })
+      .locator(".cluster-events li", { hasText: /leads term \d+Its election timeout ended after/ })
       .first()
       .waitFor();
     await button(page, /^Start node \d$/).click();
@@ -42,7 +42,7 @@ describe.skipIf(!hasChromium)(`the page of a real cluster${skipped}`, () => {
     await button(page, `Stop node ${leader}`).click();
     await page.locator(".command", { hasText: `rusty-boat cluster stop ${leader}` }).waitFor();
     await page
-      .locator(".happenings li", { hasText: `Node ${leader} transferred its leadership.` })
+      .locator(".cluster-events li", { hasText: `Node ${leader} transferred its leadership.` })
       .waitFor();
     await button(page, `Start node ${leader}`).click();
     await headline(page, /^Node \d leads, and nodes \d and \d follow\.$/);

@@ -37,7 +37,7 @@ describe.skipIf(!hasChromium)(`the page on the simulator${skipped}`, () => {
     );
     await button(page, "Run").click();
     await headline(page, /^Node \d leads, but node 4 does not respond/);
-    const reason = page.locator(".happenings li").first();
+    const reason = page.locator(".cluster-events li").first();
     expect(await reason.textContent()).toMatch(
       /leads term 2Its election timeout ended after \d+ ms without a message from node 4\. .*Votes: nodes .* No writes for/,
     );
@@ -68,7 +68,9 @@ describe.skipIf(!hasChromium)(`the page on the simulator${skipped}`, () => {
       "seed=1&nodes=5&do=3000+partition+4,1/2,3,5&do=3100+put+lost+1&do=7000+heal&at=8000",
     );
     expect(await page.locator(".node-row[data-node='4'] del").count()).toBeGreaterThan(0);
-    expect(await page.locator(".happenings").textContent()).toContain("conflict with the log of");
+    expect(await page.locator(".cluster-events").textContent()).toContain(
+      "conflict with the log of",
+    );
     await page.close();
   });
 
@@ -95,7 +97,7 @@ describe.skipIf(!hasChromium)(`the page on the simulator${skipped}`, () => {
   test("replays a seed of the tests", async () => {
     const page = await open("replay=3&steps=300");
     await page.locator(".title", { hasText: "without a failure" }).waitFor();
-    expect(await page.locator(".happenings li").count()).toBeGreaterThan(0);
+    expect(await page.locator(".cluster-events li").count()).toBeGreaterThan(0);
     await page.close();
   });
 

@@ -21,7 +21,7 @@ const updatePeriods = 10;
 let waitMs: number = collectMs.min;
 let isWaiting = false;
 
-function onNews(): void {
+function onUpdate(): void {
   if (isWaiting) return;
   isWaiting = true;
   setTimeout(() => {
@@ -39,7 +39,7 @@ function onNews(): void {
 }
 
 async function open(key: string): Promise<void> {
-  const cluster = key === "" ? null : await LiveCluster.open(key, onNews).catch(() => null);
+  const cluster = key === "" ? null : await LiveCluster.open(key, onUpdate).catch(() => null);
   if (cluster === null) {
     access.value = "rejected";
     return;

@@ -5,7 +5,7 @@ import type { ClusterView } from "../model/cluster-view.ts";
 import { messagesAt, type Recording } from "../model/recording.ts";
 import { currentSource, lastCommand, perform, view } from "../state.ts";
 import { Charts } from "./charts.tsx";
-import { Happenings } from "./happenings.tsx";
+import { ClusterEvents } from "./cluster-events.tsx";
 import { Write } from "./journey.tsx";
 import { Keys } from "./keys.tsx";
 import { Links } from "./links.tsx";
@@ -34,7 +34,7 @@ export function App(props: {
       <main>
         <Nodes />
         <div class="column">
-          <Happenings />
+          <ClusterEvents />
           <Charts />
         </div>
         <div class="column">

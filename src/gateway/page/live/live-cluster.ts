@@ -28,15 +28,15 @@ export class LiveCluster implements ClusterSource {
   /** Why there are no news; null if there are. */
   problem: string | null = null;
   readonly #key: string;
-  /** For links to this page; null: whoever opens a link needs a key. */
+  /** For links to this page; null: a visitor needs a key. */
   readonly #linkKey: string | null;
-  readonly #onNews: () => void;
+  readonly #onUpdate: () => void;
   /** The time of the server minus that of this page. Messages that were delayed least count. */
   #clockOffsetMs = Number.NEGATIVE_INFINITY;
   /** Links that were cut through this page. */
   readonly #cuts: { readonly at: number; readonly links: ReadonlySet<string> }[] = [];
 
-  private constructor(key: string, session: PageSession, onNews: () => void) {
+  private constructor(key: string, session: PageSession, onUpdate: () => void) {
     const { role, controlsProcesses, linkKey } = session;
     const isOperator = role === "operator";
     this.#key = key;
@@ -46,15 +46,15 @@ export class LiveCluster implements ClusterSource {
       members: isOperator,
       processes: isOperator && controlsProcesses,
     };
-    this.#onNews = onNews;
+    this.#onUpdate = onUpdate;
     this.#readFeed();
   }
 
   /** Returns null if the server does not accept the key. */
-  static async open(key: string, onNews: () => void): Promise<LiveCluster | null> {
+  static async open(key: string, onUpdate: () => void): Promise<LiveCluster | null> {
     const response = await fetch("/session", { headers: headersFor(key) });
     if (!response.ok) return null;
-    return new LiveCluster(key, (await response.json()) as PageSession, onNews);
+    return new LiveCluster(key, (await response.json()) as PageSession, onUpdate);
   }
 
   readonly now = (): number =>
@@ -72,7 +72,7 @@ export class LiveCluster implements ClusterSource {
       } catch (error) {
         this.problem = error instanceof Error ? error.message : String(error);
       }
-      this.#onNews();
+      this.#onUpdate();
       await new Promise((resolve) => setTimeout(resolve, reconnectMs));
     }
   }
@@ -89,7 +89,7 @@ export class LiveCluster implements ClusterSource {
         this.recording.add(message);
       }
       this.problem = null;
-      this.#onNews();
+      this.#onUpdate();
     }
   }
 

@@ -1,7 +1,7 @@
 /** What happened, the newest first. Each line leads to its moment. */
 import { useRef } from "preact/hooks";
 import { formatMs, formatNodes, formatTime } from "../format.ts";
-import { type Happening, happeningsUntil } from "../model/happenings.ts";
+import { type ClusterEventItem, clusterEventsUntil } from "../model/cluster-events.ts";
 import type { Election, ElectionPart } from "../model/leaderships.ts";
 import { allLeaderships, chosenTime, currentSource, view } from "../state.ts";
 
@@ -24,25 +24,25 @@ function useStill<Value>(value: Value) {
   return { shown: shown.current, onPointerEnter: hold(true), onPointerLeave: hold(false) };
 }
 
-export function Happenings() {
-  const happenings = happeningsUntil(currentSource(), allLeaderships.value, view.value.at);
-  const { shown, ...handlers } = useStill(happenings);
+export function ClusterEvents() {
+  const events = clusterEventsUntil(currentSource(), allLeaderships.value, view.value.at);
+  const { shown, ...handlers } = useStill(events);
   return (
-    <section class="panel happenings" aria-labelledby="happenings-title">
+    <section class="panel cluster-events" aria-labelledby="cluster-events-title">
       <header>
-        <h2 id="happenings-title">What happened</h2>
+        <h2 id="cluster-events-title">What happened</h2>
       </header>
       {shown.length === 0 ? <p class="note">Nothing yet.</p> : null}
       <ol {...handlers}>
-        {shown.map((happening) => (
-          <Line key={happening.id} happening={happening} />
+        {shown.map((event) => (
+          <Line key={event.id} event={event} />
         ))}
       </ol>
     </section>
   );
 }
 
-function Line({ happening: { at, kind, text, election } }: { readonly happening: Happening }) {
+function Line({ event: { at, kind, text, election } }: { readonly event: ClusterEventItem }) {
   return (
     <li data-kind={kind}>
       <button

@@ -3,7 +3,7 @@ import { type Election, explainElection, type Leadership } from "./leaderships.t
 import type { Recording } from "./recording.ts";
 import type { ClusterSource, Note } from "./source.ts";
 
-export type Happening = {
+export type ClusterEventItem = {
   readonly at: number;
   readonly id: string;
   /** `note`: what was done to the cluster from outside. */
@@ -29,12 +29,12 @@ const shownReports: readonly string[] = [
 const countMax = 100;
 
 /** The newest first. */
-export function happeningsUntil(
+export function clusterEventsUntil(
   { recording, notes }: Pick<ClusterSource, "recording" | "notes">,
   elected: readonly Leadership[],
   at: number,
-): readonly Happening[] {
-  const found: Happening[] = elected.map((winner, position) => {
+): readonly ClusterEventItem[] {
+  const found: ClusterEventItem[] = elected.map((winner, position) => {
     const election = explainElection(recording, winner, elected[position - 1] ?? null);
     const text = `Node ${winner.node} leads term ${winner.term}`;
     return { at: winner.from, id: `election ${winner.term}`, kind: "election", text, election };
@@ -47,14 +47,14 @@ export function happeningsUntil(
     .slice(0, countMax);
 }
 
-const plain = (kind: Happening["kind"], at: number, text: string): Happening => ({
+const plain = (kind: ClusterEventItem["kind"], at: number, text: string): ClusterEventItem => ({
   ...{ at, kind, text, id: `${at} ${text}`, election: null },
 });
 
 /** A node whose process was stopped or started by a control reacts within this time. */
 const reactionMsMax = 5000;
 
-function addNodes(found: Happening[], recording: Recording, notes: readonly Note[]): void {
+function addNodes(found: ClusterEventItem[], recording: Recording, notes: readonly Note[]): void {
   for (const { id, availability, reports } of recording.tracks.values()) {
     for (const [position, { at, error }] of availability.entries()) {
       if (position === 0 && error === null) continue;
