@@ -17,7 +17,7 @@ import { dirname, join } from "node:path";
 import { parseArgs } from "node:util";
 import { secretPath } from "../src/platform/secret-file.ts";
 import { bench, type Load, nodesOf, usualLoad, withCluster } from "./measure/cluster.ts";
-import { buildExecutable, executable, home, machine, output, say } from "./measure/programs.ts";
+import { buildExecutable, executable, machine, output, root, say } from "./measure/programs.ts";
 import { median } from "./measure/statistics.ts";
 
 /** Warm-up time, until the JIT compiler has optimized the programs. */
@@ -53,7 +53,7 @@ type Program = {
 const { values: flags } = parseArgs({
   options: {
     against: { type: "string" },
-    limit: { type: "string", default: join(home, "..", "shared", "bench", "limit.ts") },
+    limit: { type: "string", default: join(root, "..", "shared", "bench", "limit.ts") },
     etcd: { type: "string" },
     turns: { type: "string", default: "5" },
     seconds: { type: "string", default: "4" },
@@ -84,7 +84,7 @@ const library = (node: string): Program => ({
       const addresses = (await nodesOf(cluster)).map(({ address }) => address).join(",");
       const options = { nodes: addresses, secretFile: secretPath(cluster.folder) };
       const parameters = [options, one, { warmupMs, seconds }].map((part) => JSON.stringify(part));
-      const path = join(home, "dist", "library", "index.js");
+      const path = join(root, "dist", "library", "index.js");
       return JSON.parse(await output([node, program, path, ...parameters]));
     });
   },

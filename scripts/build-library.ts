@@ -8,8 +8,8 @@ import type { BunPlugin } from "bun";
 import { entryPoints, writeDeclarations } from "./declarations.ts";
 import { platforms } from "./executable.ts";
 
-const home = import.meta.dirname.replace(/\/scripts$/, "");
-const folder = join(home, "dist", "library");
+const root = import.meta.dirname.replace(/\/scripts$/, "");
+const folder = join(root, "dist", "library");
 
 /** The packages for which there are adapters, and the versions that these support. */
 const adapted: Readonly<Record<string, string>> = {
@@ -20,7 +20,7 @@ const adapted: Readonly<Record<string, string>> = {
 
 /** Files that use functions of Bun, and what replaces them. */
 const replacements: Readonly<Record<string, string>> = {
-  "platform/udp-socket.ts": `export * from ${JSON.stringify(join(home, "src/platform/dgram-socket.ts"))};`,
+  "platform/udp-socket.ts": `export * from ${JSON.stringify(join(root, "src/platform/dgram-socket.ts"))};`,
   "base/checksum.ts": `
     import { crc32 as crc } from "node:zlib";
     export const crc32 = (bytes, seed = 0) => crc(bytes, seed);
@@ -32,7 +32,7 @@ const portable: BunPlugin = {
   setup(build) {
     const names = Object.keys(replacements).map((name) => name.replaceAll(".", "\\."));
     build.onLoad({ filter: new RegExp(`/src/(${names.join("|")})$`) }, ({ path }) => ({
-      contents: replacements[path.slice(join(home, "src").length + 1)]!,
+      contents: replacements[path.slice(join(root, "src").length + 1)]!,
       loader: "ts",
     }));
   },
@@ -57,8 +57,8 @@ mkdirSync(folder, { recursive: true });
 let bytes = 0;
 for (const path of [...Object.values(entryPoints), "launcher"]) {
   const built = await Bun.build({
-    entrypoints: [join(home, "src", `${path}.ts`)],
-    root: join(home, "src"),
+    entrypoints: [join(root, "src", `${path}.ts`)],
+    root: join(root, "src"),
     outdir: folder,
     target: "node",
     format: "esm",
@@ -77,7 +77,7 @@ process.stderr.write(`built dist/library, ${Math.ceil(bytes / 1024)} KiB of code
 
 function writePackage(): void {
   const { name, version, description, license } = JSON.parse(
-    readFileSync(join(home, "package.json"), "utf8"),
+    readFileSync(join(root, "package.json"), "utf8"),
   );
   const manifest = {
     ...{ name, version, description, license, type: "module", sideEffects: false },
@@ -98,10 +98,10 @@ function writePackage(): void {
     ),
   };
   writeFileSync(join(folder, "package.json"), `${JSON.stringify(manifest, null, 2)}\n`);
-  const readme = readFileSync(join(home, "docs", "library.md"), "utf8");
+  const readme = readFileSync(join(root, "docs", "library.md"), "utf8");
   writeFileSync(join(folder, "README.md"), readme);
   for (const [, page = ""] of readme.matchAll(/\]\(([\w-]+\.md)\)/g))
-    copyFileSync(join(home, "docs", page), join(folder, page));
+    copyFileSync(join(root, "docs", page), join(folder, page));
   for (const file of ["LICENSE", "CHANGELOG.md"])
-    copyFileSync(join(home, file), join(folder, file));
+    copyFileSync(join(root, file), join(folder, file));
 }

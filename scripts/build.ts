@@ -3,8 +3,8 @@ import { mkdirSync, mkdtempSync, readdirSync, renameSync, rmSync, statSync } fro
 import { dirname, join } from "node:path";
 import { compileExecutable } from "./executable.ts";
 
-const home = dirname(import.meta.dir);
-const executable = join(home, "dist", "rusty-boat");
+const root = dirname(import.meta.dir);
+const executable = join(root, "dist", "rusty-boat");
 const madeFrom = [
   "package.json",
   "tsconfig.json",
@@ -24,7 +24,7 @@ function newestUnder(path: string): number {
 function isStale(): boolean {
   const made = statSync(executable, { throwIfNoEntry: false });
   if (made === undefined) return true;
-  return madeFrom.some((name) => newestUnder(join(home, name)) > made.mtimeMs);
+  return madeFrom.some((name) => newestUnder(join(root, name)) > made.mtimeMs);
 }
 
 async function build(): Promise<string | null> {

@@ -2,7 +2,7 @@
 import { globSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 
-const home = join(import.meta.dir, "..");
+const root = join(import.meta.dir, "..");
 
 /** What programs can import, and the file below src that exports it. src/library/tsconfig.json lists the same files. */
 export const entryPoints: Readonly<Record<string, string>> = {
@@ -15,10 +15,10 @@ export const entryPoints: Readonly<Record<string, string>> = {
 
 /** Writes the declarations of the entry points and of src/library. They refer to no other file. */
 export function writeDeclarations(folder: string): void {
-  const compiler = [process.execPath, join(home, "node_modules", ".bin", "tsc")];
+  const compiler = [process.execPath, join(root, "node_modules", ".bin", "tsc")];
   const { exitCode, stdout } = Bun.spawnSync(
     [...compiler, "-p", "src/library", "--outDir", folder],
-    { cwd: home },
+    { cwd: root },
   );
   if (exitCode !== 0) throw new Error(`tsc failed: ${stdout}`);
   const typed = new Set(Object.values(entryPoints).map((path) => `${path}.d.ts`));

@@ -32,7 +32,7 @@ const print = (text: string): void => {
 
 const counts = { equal: 0, documented: 0, wrong: 0 };
 
-function judge(line: CommandLine, format: OutputFormat, [etcd, other]: readonly string[]): void {
+function verify(line: CommandLine, format: OutputFormat, [etcd, other]: readonly string[]): void {
   const isEqual = etcd === other;
   if (isEqual && line.differs === undefined) counts.equal += 1;
   else if (!isEqual && line.differs !== undefined) counts.documented += 1;
@@ -62,7 +62,7 @@ async function compare(programs: string): Promise<void> {
             }),
         );
         for (const line of commandList)
-          judge(line, format, await Promise.all(shells.map((shell) => shell.run(line))));
+          verify(line, format, await Promise.all(shells.map((shell) => shell.run(line))));
       }),
     );
   }

@@ -196,7 +196,7 @@ async function listNames(server: ApiServer): Promise<readonly string[]> {
   return listed.filter((name) => name.startsWith("object-"));
 }
 
-async function judge(server: ApiServer, cluster: Cluster): Promise<readonly string[]> {
+async function verify(server: ApiServer, cluster: Cluster): Promise<readonly string[]> {
   const problems: string[] = [];
   const expect = (isTrue: boolean, problem: string): void => {
     if (!isTrue) problems.push(problem);
@@ -245,7 +245,7 @@ async function main(): Promise<void> {
     try {
       await server.waitUntilReady();
       say("the API server is ready");
-      return await judge(server, cluster);
+      return await verify(server, cluster);
     } finally {
       await server.stop();
     }

@@ -11,7 +11,7 @@ import { join } from "node:path";
 import { parseArgs } from "node:util";
 import { cache, etcdVersion } from "./etcd/go-programs.ts";
 import { killLeader, withRustyBoat } from "./etcd/servers.ts";
-import { buildExecutable, count, home, output, say } from "./measure/programs.ts";
+import { buildExecutable, count, output, root, say } from "./measure/programs.ts";
 
 /** Longer than an election and the restart of a node. */
 const killEveryMs = 4000;
@@ -22,7 +22,7 @@ const seconds = count(flags.seconds, "--seconds");
 async function buildChecker(): Promise<string> {
   const folder = join(cache, `robustness-${etcdVersion}`);
   mkdirSync(folder, { recursive: true });
-  copyFileSync(join(home, "scripts", "etcd", "robustness", "main.go"), join(folder, "main.go"));
+  copyFileSync(join(root, "scripts", "etcd", "robustness", "main.go"), join(folder, "main.go"));
   writeFileSync(join(folder, "go.mod"), "module robustness\n");
   say("building etcd's robustness tests: some minutes at the first time");
   const go = (...words: string[]): Promise<string> => output(["go", "-C", folder, ...words]);
@@ -33,7 +33,7 @@ async function buildChecker(): Promise<string> {
 }
 
 /** Returns whether all responses are correct. */
-const judge = (checker: string, traffic: string, isCompacting: boolean): Promise<boolean> =>
+const verify = (checker: string, traffic: string, isCompacting: boolean): Promise<boolean> =>
   withRustyBoat(3)(async (address, cluster) => {
     say(`requests of ${traffic}${isCompacting ? ", with compactions" : ""}`);
     // The tests expect the addresses of three servers.
@@ -55,9 +55,9 @@ async function main(): Promise<void> {
   await buildExecutable();
   const checker = await buildChecker();
   const results = [
-    await judge(checker, "etcd", false),
-    await judge(checker, "kubernetes", false),
-    await judge(checker, "etcd", true),
+    await verify(checker, "etcd", false),
+    await verify(checker, "kubernetes", false),
+    await verify(checker, "etcd", true),
   ];
   process.exitCode = results.every(Boolean) ? 0 : 1;
 }

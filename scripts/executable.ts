@@ -3,7 +3,7 @@ import { chmodSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { buildLivePage, livePage } from "./page.ts";
 
-const home = dirname(import.meta.dir);
+const root = dirname(import.meta.dir);
 
 /** The platforms of releases: operating system and processor as Node.js names them, and the C library if it is not glibc. */
 export const platforms = [
@@ -31,9 +31,9 @@ export async function compileExecutable(
       ...["--no-compile-autoload-dotenv", "--no-compile-autoload-bunfig"],
       // See src/gateway/page.ts.
       `--asset=${livePage}`,
-      ...[join(home, "src", "main.ts"), `--outfile=${outfile}`],
+      ...[join(root, "src", "main.ts"), `--outfile=${outfile}`],
     ],
-    { cwd: home, stdin: "ignore", stdout: "pipe", stderr: "pipe" },
+    { cwd: root, stdin: "ignore", stdout: "pipe", stderr: "pipe" },
   );
   const [stdout, stderr] = await Promise.all([child.stdout.text(), child.stderr.text()]);
   if ((await child.exited) !== 0) return `${stdout}${stderr}`;

@@ -8,13 +8,13 @@ import { mkdirSync, readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import type { BunPlugin } from "bun";
 
-const home = dirname(import.meta.dir);
-const page = join(home, "src", "gateway", "page");
+const root = dirname(import.meta.dir);
+const page = join(root, "src", "gateway", "page");
 const runtime = join(page, "runtime");
 
-export const simulatorPage = join(home, "dist", "simulator.html");
+export const simulatorPage = join(root, "dist", "simulator.html");
 /** The page that the gateway serves (src/gateway/page.ts). */
-export const livePage = join(home, "dist", "page.html");
+export const livePage = join(root, "dist", "page.html");
 
 const browserRuntime: BunPlugin = {
   name: "browser-runtime",

@@ -8,8 +8,8 @@ import { basename, join } from "node:path";
 import manifest from "../package.json";
 import { compileExecutable, type Platform, platforms } from "./executable.ts";
 
-const home = join(import.meta.dir, "..");
-const folder = join(home, "dist", "release");
+const root = join(import.meta.dir, "..");
+const folder = join(root, "dist", "release");
 
 /** Writes the package and its checksum. */
 async function pack(path: string): Promise<void> {
@@ -40,7 +40,7 @@ async function packExecutable(platform: Platform): Promise<void> {
       ...{ os: [os], cpu: [cpu], ...(os === "linux" ? { libc: [libc] } : {}) },
     };
     writeFileSync(join(built, "package.json"), JSON.stringify(content));
-    copyFileSync(join(home, "LICENSE"), join(built, "LICENSE"));
+    copyFileSync(join(root, "LICENSE"), join(built, "LICENSE"));
     await pack(built);
   } else {
     process.stderr.write(`skipped ${platform}, which cannot be built: ${failure}\n`);
@@ -61,7 +61,7 @@ const library = Bun.spawnSync([process.execPath, join(import.meta.dir, "build-li
   stderr: "inherit",
 });
 if (!library.success) process.exit(1);
-await pack(join(home, "dist", "library"));
+await pack(join(root, "dist", "library"));
 for (const platform of platforms) {
   if (wanted.length === 0 || wanted.includes(platform)) await packExecutable(platform);
 }

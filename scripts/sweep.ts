@@ -12,7 +12,7 @@
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
-import { buildExecutable, count, home, machine, say, watchLoad } from "./measure/programs.ts";
+import { buildExecutable, count, machine, root, say, watchLoad } from "./measure/programs.ts";
 import { counted } from "./measure/table.ts";
 import { type MeasuredSweep, measureSweep } from "./sweep/measure.ts";
 import { sweepChart, sweepPage, sweepTable } from "./sweep/report.ts";
@@ -33,7 +33,7 @@ const usual = flags.quick
   ? { turns: "1", seconds: "1", warmup: "1", entriesMax: 100_000, out: null }
   : {
       ...{ turns: "3", seconds: "2", warmup: "2", entriesMax: 1_000_000 },
-      out: join(home, "docs", "performance"),
+      out: join(root, "docs", "performance"),
     };
 const turns = count(flags.turns ?? usual.turns, "--turns");
 const seconds = count(flags.seconds ?? usual.seconds, "--seconds");

@@ -7,7 +7,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 
-const home = dirname(import.meta.dir);
+const root = dirname(import.meta.dir);
 
 /** Ends a test that hangs. No test depends on the speed of the machine. */
 const testMsMax = 600_000;
@@ -54,7 +54,7 @@ async function runSuite(suite: Suite, folder: string): Promise<Counts> {
       ...["--reporter=junit", `--reporter-outfile=${outfile}`, `--timeout=${testMsMax}`],
       ...suite.words,
     ],
-    { cwd: home, stdin: "ignore", stdout: "inherit", stderr: "inherit" },
+    { cwd: root, stdin: "ignore", stdout: "inherit", stderr: "inherit" },
   );
   const code = await child.exited;
   const counts = await Bun.file(outfile)

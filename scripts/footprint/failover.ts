@@ -9,7 +9,7 @@ import { bounded, type Row } from "./row.ts";
 
 const warmupMs = 2000;
 /** Parts of the measured time before and after the kill. */
-const calmMs = 1000;
+const beforeKillMs = 1000;
 const seconds = 6;
 /**
  * Followers detect a silent leader after one to two times the lower election timeout; the election
@@ -36,7 +36,7 @@ function gapAfterKill(): Promise<number> {
   return withCluster({ nodes: 3 }, async (cluster) => {
     const length = ["--seconds", `${seconds}`, "--warmup", `${warmupMs}ms`];
     const load = output([...benchWords(cluster, usualLoad), ...length]);
-    await Bun.sleep(warmupMs + calmMs);
+    await Bun.sleep(warmupMs + beforeKillMs);
     const leader = (await nodesOf(cluster)).find(({ role }) => role === "leader");
     if (leader === undefined) throw new Error("the cluster has no leader");
     process.kill(leader.pid, "SIGKILL");

@@ -19,7 +19,7 @@ import { bounded, informational, type Row } from "./row.ts";
 export const goals = { versionMs: 60, startMs: 3000 } as const;
 
 const address = { host: "127.0.0.1", port: 17_790 };
-const patienceMs = 120_000;
+const waitMsMax = 120_000;
 
 export async function versionRow(times: number): Promise<Row> {
   const took: number[] = [];
@@ -47,17 +47,17 @@ type Start = {
 
 /** A cluster of one node: no other node uses the processor, and it serves as soon as possible. */
 export async function startRows(entries: number, turns: number): Promise<readonly Row[]> {
-  const shelf = temporaryFolder();
+  const preparedFolder = temporaryFolder();
   try {
-    prepareLogs(shelf, 1, { entries, keys: 10_000, valueBytes: 64 });
+    prepareLogs(preparedFolder, 1, { entries, keys: 10_000, valueBytes: 64 });
     const starts: Start[] = [];
     while (starts.length < turns) {
-      starts.push(await startFrom(shelf));
+      starts.push(await startFrom(preparedFolder));
       say(`start with ${number(entries)} entries: ${number(starts.at(-1)?.servesMs ?? 0)} ms`);
     }
     return rowsOf(entries, starts);
   } finally {
-    rmSync(shelf, { recursive: true, force: true });
+    rmSync(preparedFolder, { recursive: true, force: true });
   }
 }
 
@@ -81,9 +81,9 @@ function rowsOf(entries: number, starts: readonly Start[]): readonly Row[] {
   ];
 }
 
-async function startFrom(shelf: string): Promise<Start> {
+async function startFrom(preparedFolder: string): Promise<Start> {
   const folder = temporaryFolder();
-  copyLogs(shelf, folder, 1);
+  copyLogs(preparedFolder, folder, 1);
   const listen = `${address.host}:${address.port}`;
   const flags = ["--id", "1", "--listen", listen, "--data", folder, preparedCluster.flag];
   const words = [executable, "node", ...flags, "--snapshot-every", "1000000000"];
@@ -117,7 +117,7 @@ async function firstPut(): Promise<void> {
   const { kind } = await client.request({
     operation: putOperation(key, encodeUtf8("there"), { condition }),
     ...({ consistency: "linearizable", retryOf: null } as const),
-    deadline: millis(client.now + patienceMs),
+    deadline: millis(client.now + waitMsMax),
   });
   client.close();
   if (kind !== "committed") throw new Error(`the first put is ${kind}`);

@@ -1,6 +1,6 @@
 /** Measures how long a test waits for `testCluster` on Node.js, in a new process each time. */
 import { join } from "node:path";
-import { home, output, say } from "../measure/programs.ts";
+import { output, root, say } from "../measure/programs.ts";
 import { summary } from "../measure/statistics.ts";
 import { counted, number } from "../measure/table.ts";
 import { bounded, notMeasured, type Row } from "./row.ts";
@@ -24,8 +24,8 @@ const program = `
 export async function testClusterRows(times: number): Promise<readonly Row[]> {
   const node = Bun.which("node");
   if (node === null) return [notMeasured("testCluster", "Node.js is not installed")];
-  await output([process.execPath, join(home, "scripts", "build-library.ts")]);
-  const path = join(home, "dist", "library", "testing.js");
+  await output([process.execPath, join(root, "scripts", "build-library.ts")]);
+  const path = join(root, "dist", "library", "testing.js");
   const runs: { readonly startMs: number; readonly putsMs: number }[] = [];
   while (runs.length < times)
     runs.push(JSON.parse(await output([node, "--input-type=module", "-e", program, path])));

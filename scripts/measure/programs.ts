@@ -3,8 +3,8 @@ import { existsSync, readFileSync } from "node:fs";
 import { cpus, loadavg } from "node:os";
 import { dirname, join } from "node:path";
 
-export const home = dirname(dirname(import.meta.dir));
-export const executable = join(home, "dist", "rusty-boat");
+export const root = dirname(dirname(import.meta.dir));
+export const executable = join(root, "dist", "rusty-boat");
 
 /** Progress messages go to stderr, results to stdout. */
 export const say = (line: string): void => {
@@ -22,7 +22,7 @@ export async function output(words: readonly string[]): Promise<string> {
 
 /** Rebuilds the executable if the sources have changed. */
 export const buildExecutable = (): Promise<string> =>
-  output([process.execPath, join(home, "scripts", "build.ts"), "--if-stale"]);
+  output([process.execPath, join(root, "scripts", "build.ts"), "--if-stale"]);
 
 /** Describes the machine, without which the results are meaningless. */
 export const machine = (): string =>

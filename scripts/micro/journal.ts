@@ -22,7 +22,7 @@ export function journalCases(): readonly Case[] {
   const appends = (name: string, make: Case["make"]): Case => ({ name, times: batches, make });
   return [
     appends(`${batch}, without a receiver`, () => flushing(newSimDisk(), () => {})),
-    appends(`${batch}, and on the pretend disk`, () => flushing(newSimDisk(), onSimDisk)),
+    appends(`${batch}, and on the simulated disk`, () => flushing(newSimDisk(), onSimDisk)),
     appends(`${batch}, and written to a file, not synced`, () => {
       const folder = temporaryFolder();
       const close = (): void => rmSync(folder, { recursive: true, force: true });

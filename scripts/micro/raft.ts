@@ -32,7 +32,7 @@ export const raftCases = (): readonly Case[] => [
   microCase({
     name: "raft: a leader receives a response and commits a batch",
     times: batches,
-    make: leaderHears,
+    make: leaderReceives,
   }),
 ];
 
@@ -64,7 +64,7 @@ function leaderProposes(): Bench<readonly (readonly Uint8Array[])[]> {
   };
 }
 
-function leaderHears(): Bench<readonly Message[]> {
+function leaderReceives(): Bench<readonly Message[]> {
   const leading = leaderAfterElection();
   return {
     prepare: () => answersToBatches(leading),

@@ -23,28 +23,28 @@ export type Effort = { readonly turns: number; readonly span: Span };
 
 export async function measureSweep(sweep: Sweep, { turns, span }: Effort): Promise<MeasuredSweep> {
   const figures = sweep.points.map((): Figures[] => []);
-  const shelf = temporaryFolder();
+  const preparedFolder = temporaryFolder();
   try {
     for (let turn = 0; turn < turns; turn++) {
       for (const [at, point] of sweep.points.entries()) {
-        const measured = await measurePoint(point, span, shelf);
+        const measured = await measurePoint(point, span, preparedFolder);
         figures[at]?.push(measured);
         const where = `${sweep.name} ${sweep.x.show(point.x)}, turn ${turn + 1} of ${turns}`;
         say(`${where}: ${number(measured.opsPerSecond)} a second`);
       }
     }
   } finally {
-    rmSync(shelf, { recursive: true, force: true });
+    rmSync(preparedFolder, { recursive: true, force: true });
   }
   const points = sweep.points.map((point, at) => ({ ...point, turns: figures[at] ?? [] }));
   return { ...sweep, points };
 }
 
-function measurePoint(point: Point, span: Span, shelf: string): Promise<Figures> {
+function measurePoint(point: Point, span: Span, preparedFolder: string): Promise<Figures> {
   const { nodes, load, logEntries } = point;
   const use = (cluster: Parameters<typeof bench>[0]) => bench(cluster, load, span);
   if (logEntries === 0) return withCluster({ nodes, flags: [withoutSnapshots] }, use);
-  const prepared = onShelf(point, shelf);
+  const prepared = prepareOnce(point, preparedFolder);
   return withCluster(
     {
       nodes,
@@ -56,10 +56,10 @@ function measurePoint(point: Point, span: Span, shelf: string): Promise<Figures>
 }
 
 /** The logs of a point are written once and copied for each turn. */
-function onShelf({ nodes, load, logEntries }: Point, shelf: string): string {
+function prepareOnce({ nodes, load, logEntries }: Point, preparedFolder: string): string {
   const name = `${nodes}-${logEntries}-${load.keys}-${load.valueBytes}`;
-  const folder = join(shelf, name);
-  if (readdirSync(shelf).includes(name)) return folder;
+  const folder = join(preparedFolder, name);
+  if (readdirSync(preparedFolder).includes(name)) return folder;
   mkdirSync(folder);
   const { keys, valueBytes } = load;
   prepareLogs(folder, nodes, { entries: logEntries, keys, valueBytes });

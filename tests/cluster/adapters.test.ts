@@ -155,9 +155,9 @@ test.skipIf(!isInstalled)(`the examples of docs/adapters.md run${skipped}`, asyn
     expect({ output, exit: await child.exited }).toEqual({ output, exit: 0 });
     return output;
   };
-  const home = join(import.meta.dir, "../..");
-  await run(join(home, "scripts", "build-library.ts"));
-  symlinkSync(join(home, "dist", "library"), join(folder, "node_modules", "rusty-boat"));
+  const root = join(import.meta.dir, "../..");
+  await run(join(root, "scripts", "build-library.ts"));
+  symlinkSync(join(root, "dist", "library"), join(folder, "node_modules", "rusty-boat"));
   const examples = await examplesIn("adapters.md");
   const files = examples.map((_, at) => `example${at}.ts`);
   for (const [at, code] of examples.entries()) {
@@ -165,10 +165,10 @@ test.skipIf(!isInstalled)(`the examples of docs/adapters.md run${skipped}`, asyn
     writeFileSync(join(folder, files[at]!), `${code}\nprocess.exit();\n`);
   }
   writeFileSync(join(folder, "interfaces.ts"), interfaces);
-  const types = ["--types", join(home, "node_modules", "bun-types"), "--skipLibCheck"];
+  const types = ["--types", join(root, "node_modules", "bun-types"), "--skipLibCheck"];
   const modules = ["--module", "Preserve", "--target", "ESNext", "--noEmit", "--strict"];
   await run(
-    join(home, "node_modules", ".bin", "tsc"),
+    join(root, "node_modules", ".bin", "tsc"),
     ...types,
     ...modules,
     ...files,

@@ -108,9 +108,9 @@ test("each key permits only what its role may do, and the errors say so", async 
   );
   const { stderr } = await withKey("client", "cluster", "remove", "3");
   expect(stderr).toContain("an operator's key permits it");
-  const stranger = await runExecutable(["client", "get", "k", ...nodes]);
-  expect(stranger.stderr).toContain("has another secret");
-  expect(stranger.stderr).toContain("--secret-file FILE");
+  const withOtherSecret = await runExecutable(["client", "get", "k", ...nodes]);
+  expect(withOtherSecret.stderr).toContain("has another secret");
+  expect(withOtherSecret.stderr).toContain("--secret-file FILE");
 });
 
 test("the prompt completes keys, continues after errors, accepts s-expressions and saves its history", async () => {

@@ -24,9 +24,9 @@ afterAll(() => cluster?.destroy());
 test(`the leader is killed ${kills} times under load`, async () => {
   const client = await cluster.client();
   const counters = new CounterWorkload(client, { writers, readers });
-  const sharer = await cluster.client();
+  const sharedKeysClient = await cluster.client();
   const shared = new SharedKeys({
-    ...{ client: sharer, random: seededRandom(1), keys: 3, workers: 12 },
+    ...{ client: sharedKeysClient, random: seededRandom(1), keys: 3, workers: 12 },
     ...{ withinMs: 400, restMsMax: 30 },
   });
   for (let kill = 0; kill < kills; kill++) {
@@ -40,7 +40,7 @@ test(`the leader is killed ${kills} times under load`, async () => {
   await counters.verify();
   expect(await shared.verdict()).toBe("linearizable");
   expect(shared.counts.committed).toBeGreaterThan(500);
-  sharer.close();
+  sharedKeysClient.close();
   client.close();
   await eventually("all nodes have the same log and have applied it", async () => {
     const { nodes } = await cluster.status();

@@ -41,10 +41,10 @@ async function change(...args: readonly string[]): Promise<Outcome> {
 }
 
 test("the members change under load", async () => {
-  const [client, sharer] = [await cluster.client(), await cluster.client()];
+  const [client, sharedKeysClient] = [await cluster.client(), await cluster.client()];
   const counters = new CounterWorkload(client, { writers: 6, readers: 3 });
   const shared = new SharedKeys({
-    ...{ client: sharer, random: seededRandom(1), keys: 3, workers: 8 },
+    ...{ client: sharedKeysClient, random: seededRandom(1), keys: 3, workers: 8 },
     ...{ withinMs: 400, restMsMax: 30 },
   });
   const gaps: string[] = [];
@@ -92,7 +92,7 @@ test("the members change under load", async () => {
   expect(await shared.verdict()).toBe("linearizable");
   expect(shared.counts.committed).toBeGreaterThan(200);
   client.close();
-  sharer.close();
+  sharedKeysClient.close();
   await eventually("all members have the same log and have applied it", async () => {
     const { nodes } = await cluster.status();
     return new Set(nodes.map(({ last, applied }) => `${last} ${applied}`)).size === 1

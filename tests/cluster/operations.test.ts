@@ -7,7 +7,7 @@ import { chmodSync, copyFileSync, mkdirSync, rmSync, writeFileSync } from "node:
 import { join } from "node:path";
 import { buildExecutable, executable, temporaryFolder } from "../harness/real-cluster.ts";
 
-const home = join(import.meta.dir, "..", "..");
+const root = join(import.meta.dir, "..", "..");
 const folder = temporaryFolder();
 
 /** Ports that no other test uses. */
@@ -47,7 +47,7 @@ beforeAll(async () => {
   }
   for (const path of ["rusty-boat", "bin/rusty-boat"]) copyFileSync(executable, join(folder, path));
   mkdirSync(join(folder, "docs"));
-  await Bun.spawn(["cp", "-r", join(home, "docs", "deploy"), join(folder, "docs")]).exited;
+  await Bun.spawn(["cp", "-r", join(root, "docs", "deploy"), join(folder, "docs")]).exited;
 });
 
 afterAll(async () => {
@@ -57,7 +57,7 @@ afterAll(async () => {
 });
 
 test("every step can be run as written", async () => {
-  const document = await Bun.file(join(home, "docs", "operations.md")).text();
+  const document = await Bun.file(join(root, "docs", "operations.md")).text();
   const blocks = [...document.matchAll(/^```sh\n([\s\S]*?)^```/gm)].map(([, text = ""]) => text);
   const script = blocks.map(
     (block) =>

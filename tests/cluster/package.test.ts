@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { examplesIn, libraryProgram } from "../harness/examples.ts";
 import { buildExecutable, RealCluster, temporaryFolder } from "../harness/real-cluster.ts";
 
-const home = join(import.meta.dir, "../..");
+const root = join(import.meta.dir, "../..");
 const folder = temporaryFolder();
 const basePort = 17_450;
 
@@ -48,7 +48,7 @@ async function writeProgram(file: string, typescript: string): Promise<void> {
 }
 
 beforeAll(async () => {
-  await run([process.execPath, join(home, "scripts", "build-library.ts")]);
+  await run([process.execPath, join(root, "scripts", "build-library.ts")]);
   await run([
     process.execPath,
     "pm",
@@ -56,7 +56,7 @@ beforeAll(async () => {
     "--destination",
     folder,
     "--cwd",
-    join(home, "dist", "library"),
+    join(root, "dist", "library"),
   ]);
   await run([process.execPath, "add", ...new Bun.Glob("*.tgz").scanSync(folder)]);
   await writeProgram("library.js", await libraryProgram());
@@ -65,7 +65,7 @@ beforeAll(async () => {
 afterAll(() => rmSync(folder, { recursive: true, force: true }));
 
 test("docs/reference.md has all exports of the package with their comments", async () => {
-  await run([process.execPath, join(home, "scripts", "reference.ts"), "--check"]);
+  await run([process.execPath, join(root, "scripts", "reference.ts"), "--check"]);
 });
 
 const runtimes = [
@@ -117,7 +117,7 @@ test.skipIf(node === null)(
   async () => {
     await writeProgram(
       "datagram.js",
-      `import { openUdpSocket } from ${JSON.stringify(join(home, "src/platform/dgram-socket.ts"))};
+      `import { openUdpSocket } from ${JSON.stringify(join(root, "src/platform/dgram-socket.ts"))};
       const local = { host: "127.0.0.1", port: 0 };
       const onDatagram = () => {
         console.log("received");

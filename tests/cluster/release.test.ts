@@ -7,8 +7,8 @@ import { mkdirSync, readdirSync, rmSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { temporaryFolder } from "../harness/real-cluster.ts";
 
-const home = join(import.meta.dir, "../..");
-const release = join(home, "dist", "release");
+const root = join(import.meta.dir, "../..");
+const release = join(root, "dist", "release");
 const folder = temporaryFolder();
 const node = Bun.which("node");
 
@@ -16,7 +16,7 @@ let registry: Bun.Server<undefined>;
 
 beforeAll(async () => {
   const platform = `${process.platform}-${process.arch}`;
-  const built = Bun.spawnSync([process.execPath, "scripts/release.ts", platform], { cwd: home });
+  const built = Bun.spawnSync([process.execPath, "scripts/release.ts", platform], { cwd: root });
   expect({ success: built.success, stderr: `${built.stderr}` }).toMatchObject({ success: true });
   registry = await serveRegistry();
 });
@@ -112,7 +112,7 @@ for (const { name, path, basePort, install, execute, run } of users) {
       const cluster = start(...boat, "cluster", "up", "3", `--base-port=${basePort}`);
       try {
         await printed(cluster, "ready ");
-        const readme = await Bun.file(join(home, "README.md")).text();
+        const readme = await Bun.file(join(root, "README.md")).text();
         await Bun.write(join(cwd, "example.mjs"), /```js\n([\s\S]*?)```/.exec(readme)?.[1] ?? "");
         const example = start(...run, "example.mjs");
         await printed(example, "fencing token");

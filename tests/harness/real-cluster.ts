@@ -11,7 +11,7 @@ import { followSecretFile, secretPath } from "../../src/platform/secret-file.ts"
 import type { RoleKeys } from "../../src/protocol/encryption.ts";
 import { getOperation, type Operation, putOperation } from "../../src/store/command.ts";
 
-const home = dirname(dirname(import.meta.dir));
+const root = dirname(dirname(import.meta.dir));
 
 /**
  * `RUSTY_BOAT_MTU=1200 bun scripts/test.ts cluster` runs the tests with the datagrams of a real network. The nodes
@@ -19,11 +19,11 @@ const home = dirname(dirname(import.meta.dir));
  */
 export const datagramBytesMax = Number(process.env["RUSTY_BOAT_MTU"] ?? 60_000);
 
-export const executable = join(home, "dist", "rusty-boat");
+export const executable = join(root, "dist", "rusty-boat");
 
 /** Builds the executable if a source file is newer. Call it once per test file. */
 export async function buildExecutable(): Promise<void> {
-  const build = Bun.spawn([process.execPath, join(home, "scripts", "build.ts"), "--if-stale"], {
+  const build = Bun.spawn([process.execPath, join(root, "scripts", "build.ts"), "--if-stale"], {
     stdout: "inherit",
     stderr: "inherit",
   });

@@ -4,8 +4,8 @@ import { addressMutants } from "./addresses.ts";
 import { channelMutants } from "./channels.ts";
 import { clientMutants } from "./client.ts";
 import { commandLineMutants } from "./command-line.ts";
-import { homeMutants } from "./copy-detection.ts";
-import { comparisonMutants } from "./divergence-check.ts";
+import { copyDetectionMutants } from "./copy-detection.ts";
+import { divergenceCheckMutants } from "./divergence-check.ts";
 import { keyTableMutants } from "./key-table.ts";
 import { leaseMutants } from "./leases.ts";
 import { libraryMutants } from "./library.ts";
@@ -19,30 +19,30 @@ import { raftReplicationMutants } from "./raft-replication.ts";
 import { readMutants } from "./reads.ts";
 import { repairMutants } from "./repair.ts";
 import { replicaMutants } from "./replica.ts";
-import { worldMutants } from "./simulator.ts";
+import { simulatorMutants } from "./simulator.ts";
 import { snapshotMutants } from "./snapshots.ts";
-import { journalMutants } from "./storage.ts";
-import { journalSnapshotMutants } from "./storage-snapshots.ts";
-import { kvMutants } from "./store.ts";
+import { storageMutants } from "./storage.ts";
+import { storageSnapshotMutants } from "./storage-snapshots.ts";
+import { storeMutants } from "./store.ts";
 import { watchMutants } from "./watches.ts";
 
 export const mutants: readonly Mutant[] = [
   ...raftElectionMutants,
   ...raftMembershipMutants,
   ...raftReplicationMutants,
-  ...journalMutants,
-  ...journalSnapshotMutants,
-  ...homeMutants,
+  ...storageMutants,
+  ...storageSnapshotMutants,
+  ...copyDetectionMutants,
   ...repairMutants,
   ...replicaMutants,
   ...addressMutants,
   ...snapshotMutants,
   ...readMutants,
   ...watchMutants,
-  ...comparisonMutants,
+  ...divergenceCheckMutants,
   ...protocolMutants,
   ...channelMutants,
-  ...kvMutants,
+  ...storeMutants,
   ...keyTableMutants,
   ...leaseMutants,
   ...lockMutants,
@@ -51,5 +51,5 @@ export const mutants: readonly Mutant[] = [
   ...lockedCommandMutants,
   ...clientMutants,
   ...commandLineMutants,
-  ...worldMutants,
+  ...simulatorMutants,
 ];

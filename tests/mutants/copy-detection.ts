@@ -1,7 +1,7 @@
 /** Seeded bugs in the detection of copied journals. */
 import type { Mutant } from "./mutant.ts";
 
-export const homeMutants: readonly Mutant[] = [
+export const copyDetectionMutants: readonly Mutant[] = [
   {
     name: "copied-journal-accepted",
     why: "A node starts from a backup without the votes and entries that it has acknowledged since (P16; I11, I8).",

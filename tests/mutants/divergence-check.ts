@@ -1,7 +1,7 @@
 /** Seeded bugs of the store hash and its comparison. */
 import type { Mutant } from "./mutant.ts";
 
-export const comparisonMutants: readonly Mutant[] = [
+export const divergenceCheckMutants: readonly Mutant[] = [
   {
     name: "hash-includes-overwritten-values",
     why: "The hash depends on the history of the store: a restored server differs from one that was always up (I5).",

@@ -1,7 +1,7 @@
 /** Seeded bugs of the simulator, the platform and the node. */
 import type { Mutant } from "./mutant.ts";
 
-export const worldMutants: readonly Mutant[] = [
+export const simulatorMutants: readonly Mutant[] = [
   {
     name: "simulated-power-cut-loses-nothing",
     why: "The simulated disk loses no data in a power cut, so the tests of the durability gate prove nothing.",

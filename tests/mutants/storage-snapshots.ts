@@ -1,7 +1,7 @@
 /** Seeded bugs in snapshots: their files, their journal record, and the copies of values that change during serialization. */
 import type { Mutant } from "./mutant.ts";
 
-export const journalSnapshotMutants: readonly Mutant[] = [
+export const storageSnapshotMutants: readonly Mutant[] = [
   {
     name: "snapshot-name-not-synced",
     why: "A power cut can keep the snapshot record and lose the name of its file, so the start of the log is missing (I8).",

@@ -1,7 +1,7 @@
 /** Seeded bugs in src/storage: writing, reading, truncating and copying the journal. */
 import type { Mutant } from "./mutant.ts";
 
-export const journalMutants: readonly Mutant[] = [
+export const storageMutants: readonly Mutant[] = [
   {
     name: "checksum-not-verified",
     why: "A torn or corrupt record is accepted (I22, I3).",

@@ -1,7 +1,7 @@
 /** Seeded bugs of src/store: sessions, conditions, revisions, order. */
 import type { Mutant } from "./mutant.ts";
 
-export const kvMutants: readonly Mutant[] = [
+export const storeMutants: readonly Mutant[] = [
   {
     name: "retry-applied-twice",
     why: "A request that is sent twice takes effect twice (I18).",

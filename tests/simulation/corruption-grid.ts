@@ -23,7 +23,7 @@ export const grid = { servers: 3, entries: 4, cases: 2 ** 12 } as const;
 export type Size = { readonly servers: number; readonly entries: number };
 
 /** Time limit for the answer of a cluster. */
-const patienceMs = 4000;
+const waitMsMax = 4000;
 const silenceMs = 2500;
 
 export type GridOutcome = "served" | "no-quorum";
@@ -47,7 +47,7 @@ export function writeJournals({ servers, entries }: Size = grid): readonly Writt
   const client = cluster.client();
   for (let entry = 0; entry < entries; entry++) {
     const asked = client.submit(putOperation(keyFor(entry), valueFor(entry)));
-    cluster.runUntil(() => !(asked.result === null), patienceMs);
+    cluster.runUntil(() => !(asked.result === null), waitMsMax);
     assert(asked.result?.kind === "committed", "a cluster without faults commits a value");
   }
   // Long enough for followers to learn the last commit index and to write the last batch header.
@@ -138,10 +138,10 @@ function refusalOf(start: () => void): OperatorError | null {
 export function checkServed(cluster: SimCluster, entries: number = grid.entries): "served" {
   const client = cluster.client();
   const asked = Array.from({ length: entries }, (_, entry) =>
-    client.submit(getOperation(keyFor(entry)), { timeoutMs: patienceMs }),
+    client.submit(getOperation(keyFor(entry)), { timeoutMs: waitMsMax }),
   );
   const open = () => asked.some(({ result }) => result === null);
-  cluster.runUntil(() => !open(), patienceMs);
+  cluster.runUntil(() => !open(), waitMsMax);
   asked.forEach(({ result }, entry) => {
     assert(result?.kind === "committed", `a majority answers for entry ${entry}: ${result?.kind}`);
     const { reply } = result;

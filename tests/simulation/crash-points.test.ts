@@ -46,13 +46,13 @@ test("the directories include no unsynced bytes, every prefix, every subset of s
   const kept = new Uint8Array(100).fill(1);
   const visible = new Uint8Array(1100).fill(2);
   visible.set(kept);
-  const rests = [...bytesLeft(kept, visible)].map((image) => image.subarray(100));
-  const has = (what: (rest: Uint8Array) => boolean): void => expect(rests.some(what)).toBe(true);
+  const tails = [...bytesLeft(kept, visible)].map((image) => image.subarray(100));
+  const has = (what: (rest: Uint8Array) => boolean): void => expect(tails.some(what)).toBe(true);
   for (let length = 0; length < 256; length++) has((rest) => rest.length === length);
   // Bytes 100 to 1099 are in three sectors: eight subsets, each with zeros and with random bytes in
   // the others.
   const pattern = (rest: Uint8Array): string => [0, 412, 924].map((at) => rest[at]).join();
-  const fullLength = new Set(rests.filter((rest) => rest.length === 1000).map(pattern));
+  const fullLength = new Set(tails.filter((rest) => rest.length === 1000).map(pattern));
   for (const a of [0, 2]) {
     for (const b of [0, 2]) for (const c of [0, 2]) expect(fullLength).toContain(`${a},${b},${c}`);
   }

@@ -40,7 +40,7 @@ export type LabOptions = {
 };
 
 /** Time limits of the course. */
-const patience = { leaderTries: 10, agreeMs: 10_000, pollMs: 20 } as const;
+const waitLimits = { leaderTries: 10, agreeMs: 10_000, pollMs: 20 } as const;
 
 /** Commands are sent from this address; responses are ignored. */
 const proposer: Address = { host: "127.0.0.1", port: 40_000 };
@@ -155,7 +155,7 @@ export class Lab {
    * within about five seconds.
    */
   checkOneLeader(): number {
-    for (let tries = 0; tries < patience.leaderTries; tries++) {
+    for (let tries = 0; tries < waitLimits.leaderTries; tries++) {
       this.sleep(450 + this.random.below(101));
       const leaders = this.connectedLeaders();
       const newest = Math.max(...leaders.map((at) => this.termOf(at)));
@@ -266,10 +266,10 @@ export class Lab {
     retry: boolean = true,
   ): readonly number[] {
     const efforts = commands.map((command) => new Effort(this, { command, expected, retry }));
-    for (let waited = 0; waited < patience.agreeMs; waited += patience.pollMs) {
+    for (let waited = 0; waited < waitLimits.agreeMs; waited += waitLimits.pollMs) {
       for (const effort of efforts) effort.work(waited);
       if (efforts.every(({ index }) => index !== null)) break;
-      this.sleep(patience.pollMs);
+      this.sleep(waitLimits.pollMs);
     }
     return efforts.map(({ index }) =>
       must(index, "the servers reach agreement within ten seconds"),
@@ -278,9 +278,9 @@ export class Lab {
 
   /** Waits until this many servers have applied the index, within the time limit of the course. */
   wait(index: number, expected: number): void {
-    for (let waited = 0; waited < patience.agreeMs; waited += patience.pollMs) {
+    for (let waited = 0; waited < waitLimits.agreeMs; waited += waitLimits.pollMs) {
       if (this.appliedCount(index) >= expected) return;
-      this.sleep(patience.pollMs);
+      this.sleep(waitLimits.pollMs);
     }
     throw new Error(`only ${this.appliedCount(index)} of ${expected} servers applied ${index}`);
   }

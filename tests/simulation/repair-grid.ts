@@ -42,7 +42,7 @@ export function playRepair(
     disk.syncFolder();
     server.start();
   });
-  if (lostEntries(of, size).length > 0) return checkHopeless(cluster, all, size);
+  if (lostEntries(of, size).length > 0) return checkUnrepairable(cluster, all, size);
   const runs = () => all.every(({ replica }) => replica !== null);
   assert(cluster.runUntil(runs, repairMsMax), "every server repairs itself");
   checkServed(cluster, entries);
@@ -54,7 +54,7 @@ export function playRepair(
 }
 
 /** The lost entry is damaged on each of the running servers. */
-function checkHopeless(
+function checkUnrepairable(
   cluster: SimCluster,
   all: readonly SimServer[],
   { servers, present }: RepairSize,

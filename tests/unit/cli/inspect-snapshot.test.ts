@@ -78,8 +78,8 @@ describe("a log that begins with a snapshot", () => {
     using without = Folder.of(log);
     const missing = await inspect(without, ["data/node1.log", "--verify"]);
     expect([missing.exit, missing.stderr.includes("is missing")]).toEqual([6, true]);
-    const blind = await inspect(without, ["data/node1.log", "--at", "30"]);
-    expect(blind.exit).toBe(6);
+    const withoutSnapshot = await inspect(without, ["data/node1.log", "--at", "30"]);
+    expect(withoutSnapshot.exit).toBe(6);
   });
 
   test("contains a snapshot record", async () => {

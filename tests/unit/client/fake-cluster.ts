@@ -283,8 +283,9 @@ export class FakeCluster {
       return behavior.outcome;
     }
     const isStale = body.kind === "read" && body.consistency === "stale";
-    const forAnybody = isStale || (body.kind === "bounded-staleness-read" && this.#leader !== null);
-    if (!leads && !forAnybody) {
+    const isForAnyNode =
+      isStale || (body.kind === "bounded-staleness-read" && this.#leader !== null);
+    if (!leads && !isForAnyNode) {
       const address = node.knownLeader === null ? null : this.node(node.knownLeader).address;
       const text = address === null ? null : formatAddress(address);
       return { kind: "not-leader", leader: node.knownLeader, address: text };

@@ -249,10 +249,10 @@ describe("a lock", () => {
     for (const node of [1, 2, 3]) cluster.kill(node);
     expect(await errorOf(boat.lock("k"))).toMatchObject({ name: "TimeoutError", applied: "no" });
     // The client of a folder without a cluster has no secret.
-    const home = process.cwd();
+    const previousFolder = process.cwd();
     process.chdir("/");
     const other = await connect({ nodes: "127.0.0.1:1", timeoutMs: 100 });
-    process.chdir(home);
+    process.chdir(previousFolder);
     for (const call of [other.lock("k"), other.get("k")])
       expect((await errorOf(call)).message).toContain("RUSTY_BOAT_SECRET_FILE");
     other.close();

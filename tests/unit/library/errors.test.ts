@@ -44,7 +44,7 @@ test("arguments that the cluster cannot store are rejected with the reason, and 
 });
 
 test("without any configuration, the error explains the address and how to start a cluster", async () => {
-  const [home, url] = [process.cwd(), process.env["RUSTY_BOAT_URL"]];
+  const [previousFolder, url] = [process.cwd(), process.env["RUSTY_BOAT_URL"]];
   const folder = mkdtempSync(join(tmpdir(), "rusty-boat-"));
   delete process.env["RUSTY_BOAT_URL"];
   process.chdir(folder);
@@ -52,7 +52,7 @@ test("without any configuration, the error explains the address and how to start
     expect((await findTarget({})).hint).toContain("npx rusty-boat cluster up 3");
     expect((await findTarget({ nodes: "127.0.0.1:7101" })).hint).toContain("client-secret");
   } finally {
-    process.chdir(home);
+    process.chdir(previousFolder);
     if (url !== undefined) process.env["RUSTY_BOAT_URL"] = url;
     rmSync(folder, { recursive: true });
   }

@@ -65,11 +65,11 @@ describe.each([...mixtures])("2,500 operations, $name", ({ name: _, ...mixture }
 
 test("the counterexample in a long history is the corrupted read", () => {
   const history = linearizableHistory({ ...base, operations: 2000, seed: 9 });
-  const spoilt = withRead(history, { near: 0.4, value: "never" });
-  const wrong = spoilt.find(
+  const corrupted = withRead(history, { near: 0.4, value: "never" });
+  const wrong = corrupted.find(
     ({ operation: { action } }) => action.kind === "read" && action.value === "never",
   );
-  const verdict = checkHistory(spoilt);
+  const verdict = checkHistory(corrupted);
   expect(verdict.kind).toBe("not-linearizable");
   if (verdict.kind === "not-linearizable") expect(verdict.operation).toEqual(wrong!);
 });

@@ -151,12 +151,12 @@ describe("the handshake", () => {
 
   test("fails without the key of the role", () => {
     const { wire, one } = twoServers();
-    const stranger = wire.start(3, { node: 3, keys: keysOf(secretOf(0)) });
-    stranger.send(addressOf(1), 1, "heartbeat");
+    const withOtherSecret = wire.start(3, { node: 3, keys: keysOf(secretOf(0)) });
+    withOtherSecret.send(addressOf(1), 1, "heartbeat");
     one.send(addressOf(3), 3, "heartbeat");
     wire.deliver();
-    expect([one.received, stranger.received]).toEqual([[], []]);
-    expect([one.dropped, stranger.dropped]).toEqual([["wrong-key"], ["wrong-key"]]);
+    expect([one.received, withOtherSecret.received]).toEqual([[], []]);
+    expect([one.dropped, withOtherSecret.dropped]).toEqual([["wrong-key"], ["wrong-key"]]);
   });
 
   test("starts again if the responder restarts before it ends", () => {

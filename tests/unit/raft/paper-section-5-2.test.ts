@@ -226,8 +226,8 @@ test("5.2: in most cases a single server times out first, clearly before the oth
   const rounds = 1000;
   for (let seed = 1; seed <= rounds; seed++) {
     const cluster = new RaftCluster({ servers: 5, seed });
-    const dues = [...cluster.servers.values()].map((server) => server.live.electionDeadline);
-    const [first = 0, second = 0] = dues.sort((a, b) => a - b);
+    const deadlines = [...cluster.servers.values()].map((server) => server.live.electionDeadline);
+    const [first = 0, second = 0] = deadlines.sort((a, b) => a - b);
     // The difference is shorter than the time that a request needs.
     if (second - first < 15) conflicts += 1;
   }

@@ -68,8 +68,8 @@ test("5.4.1: every new leader has all committed entries", () => {
     const leader = cluster.leader()!;
     // Only two other servers get each entry: always a majority, but a different one each time.
     const others = [1, 2, 3, 4, 5].filter((id) => id !== leader);
-    const lucky = [others[round % 4]!, others[(round + 1) % 4]!];
-    cluster.partition([[leader, ...lucky], others.filter((id) => !lucky.includes(id))]);
+    const connected = [others[round % 4]!, others[(round + 1) % 4]!];
+    cluster.partition([[leader, ...connected], others.filter((id) => !connected.includes(id))]);
     for (let count = 0; count < 3; count++) cluster.propose(leader);
     deliverAll(cluster);
     const committed = cluster.safety.committed.length;

@@ -40,8 +40,8 @@ describe("after a power cut", () => {
 
   test("unsynced data is lost, kept, truncated, or replaced by zeros, random bytes or mixed sectors", () => {
     const results = images(halfSynced("durable", new Uint8Array(2000).fill(65)), 600);
-    const rests = results.map((image) => image.slice("durable".length));
-    const has = (what: (rest: string) => boolean): void => expect(rests.some(what)).toBe(true);
+    const tails = results.map((image) => image.slice("durable".length));
+    const has = (what: (rest: string) => boolean): void => expect(tails.some(what)).toBe(true);
     has((rest) => rest === "");
     has((rest) => rest === "A".repeat(2000));
     has((rest) => /^A+$/.test(rest) && rest.length % 512 !== 0 && rest.length < 2000);

@@ -237,34 +237,36 @@ describe("the end of the file", () => {
 describe("a trailer that never reached the disk", () => {
   test("is not treated as damage if the next batch did", () => {
     const bench = threeBatches("trailer");
-    const sealAt = spans(bench.disk, active).at(-1)!.offset;
+    const trailerAt = spans(bench.disk, active).at(-1)!.offset;
     bench.recordEntry(encodeUtf8("after the trailer"));
     bench.flush();
-    const torn = withBytes(bench.disk, active, (bytes) => bytes.fill(0, sealAt, sealAt + 40));
-    expect(outcomeOf(torn)).toMatchObject({ kind: "opened", cutAt: sealAt });
+    const torn = withBytes(bench.disk, active, (bytes) => bytes.fill(0, trailerAt, trailerAt + 40));
+    expect(outcomeOf(torn)).toMatchObject({ kind: "opened", cutAt: trailerAt });
   });
 
   test("is covered by the second batch after it", () => {
     const bench = threeBatches("trailer");
-    const sealAt = spans(bench.disk, active).at(-1)!.offset;
+    const trailerAt = spans(bench.disk, active).at(-1)!.offset;
     for (const text of ["after the trailer", "and one more"]) {
       bench.recordEntry(encodeUtf8(text));
       bench.syncAll();
     }
-    const rotten = withBytes(bench.disk, active, (bytes) => bytes.fill(0, sealAt, sealAt + 40));
-    expect(outcomeOf(rotten)).toEqual(damagedAt(active, sealAt));
+    const corrupted = withBytes(bench.disk, active, (bytes) =>
+      bytes.fill(0, trailerAt, trailerAt + 40),
+    );
+    expect(outcomeOf(corrupted)).toEqual(damagedAt(active, trailerAt));
   });
 });
 
 describe("truncated bytes", () => {
   test("have no effect if they reappear on the disk", () => {
     const bench = threeBatches("trailer");
-    const sealAt = spans(bench.disk, active).at(-1)!.offset;
+    const trailerAt = spans(bench.disk, active).at(-1)!.offset;
     bench.recordEntry(encodeUtf8("after the trailer"));
     bench.flush();
-    const torn = withBytes(bench.disk, active, (bytes) => bytes.fill(0, sealAt, sealAt + 40));
+    const torn = withBytes(bench.disk, active, (bytes) => bytes.fill(0, trailerAt, trailerAt + 40));
     const old = torn.read(active, 0, torn.size(active));
-    expect(open(torn).recovered.truncatedTail!.offset).toBe(sealAt);
+    expect(open(torn).recovered.truncatedTail!.offset).toBe(trailerAt);
     const again = withBytes(torn, active, (bytes) => {
       const longer = old.slice();
       longer.set(bytes);

@@ -87,7 +87,7 @@ describe("after a damaged range", () => {
 });
 
 describe("a gap", () => {
-  const gappy = (): PartialLog => {
+  const logWithGaps = (): PartialLog => {
     const log = logOf([1, 1]);
     log.resumeAfterDamage(id(4, 2), damage(1, 2, false));
     log.append(entry(5, 3));
@@ -95,7 +95,7 @@ describe("a gap", () => {
   };
 
   test("is described by the entries before and after it", () => {
-    const log = gappy();
+    const log = logWithGaps();
     expect(log.gap).toEqual({
       ...{ previous: id(2, 1), from: logIndex(3), to: logIndex(4), nextKnown: id(5, 3) },
     });
@@ -104,7 +104,7 @@ describe("a gap", () => {
   });
 
   test("is filled in steps from either end", () => {
-    const log = gappy();
+    const log = logWithGaps();
     expect(log.fillGap(log.gap!, [entry(4, 2)])).toBe(true);
     expect(log.gap).toMatchObject({ from: 3, to: 3, nextKnown: id(4, 2) });
     expect(log.fillGap(log.gap!, [entry(3, 2)])).toBe(true);
@@ -122,7 +122,7 @@ describe("a gap", () => {
   ];
   for (const [what, entries] of wrong) {
     test(`is not filled with ${what}`, () => {
-      const log = gappy();
+      const log = logWithGaps();
       expect(log.fillGap(log.gap!, entries)).toBe(false);
       expect(shown(log)).toBe("1 1 - - 3");
     });
