@@ -15,6 +15,9 @@ import {
   type Compare,
   comparedFields,
   comparisonOperators,
+  decodePutKey,
+  decodePutValue,
+  type EncodedPut,
   isTxnOperation,
   type KeyRange,
   type KeyVersion,
@@ -28,7 +31,6 @@ import {
   type TxnOperationReply,
   txnRefusals,
 } from "../store/command.ts";
-import { decodePutKey, decodePutValue, type EncodedPut } from "../store/encoded-put.ts";
 import { incrementErrors } from "../store/increment.ts";
 import { entryLimits } from "./entry.ts";
 import { packer, unpacker } from "./messagepack.ts";

@@ -10,12 +10,10 @@ import type { NodeEvent } from "../base/node-event.ts";
 import { type ActivityEvent, activityLimits, type RecentEntry } from "../protocol/activity.ts";
 import { decodeCommand, viewPut } from "../protocol/command.ts";
 import { estimatedEntryBytes } from "../raft/log.ts";
-import type { Progress, RaftState } from "../raft/state.ts";
-import { knownLeader } from "../raft/state.ts";
+import { knownLeader, type Progress, type RaftState } from "../raft/state.ts";
 import type { Entry } from "../raft/types.ts";
-import { decodePutKey } from "../store/encoded-put.ts";
-import type { Counters } from "./counters.ts";
-import { DurationCounter } from "./duration-counter.ts";
+import { decodePutKey } from "../store/command.ts";
+import { type Counters, DurationCounter } from "./counters.ts";
 
 type StateEvent = Extract<ActivityEvent, { kind: "state" }>;
 type ProgressEvent = Extract<ActivityEvent, { kind: "progress" }>;

@@ -1,4 +1,5 @@
-/** Named counters, shown in the status of a server. */
+/** Named counters and histograms of durations, shown in the status and the metrics of a server. */
+import { type Durations, durationBucketsMs } from "../protocol/activity.ts";
 
 export class Counters {
   readonly #counts = new Map<string, number>();
@@ -16,3 +17,23 @@ export class Counters {
     return [...this.#counts].sort(([a], [b]) => (a < b ? -1 : 1));
   }
 }
+
+/** Counts durations in the buckets of protocol/activity.ts, whose bounds grow by the square root of two. */
+export class DurationCounter {
+  readonly #counts = new Array<number>(durationBucketsMs.length + 1).fill(0);
+  #sumMs = 0;
+
+  add(ms: number): void {
+    const bucket =
+      ms <= durationBucketsMs[0]! ? 0 : Math.ceil(2 * Math.log2(ms / durationBucketsMs[0]!));
+    const last = this.#counts.length - 1;
+    this.#counts[Math.min(bucket, last)]! += 1;
+    this.#sumMs += ms;
+  }
+
+  get total(): Durations {
+    return { counts: [...this.#counts], sumMs: this.#sumMs };
+  }
+}
+
+export const noDurations: Durations = new DurationCounter().total;

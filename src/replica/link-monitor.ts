@@ -6,7 +6,7 @@
 import { addMs, type Millis, type NodeId } from "../base/ids.ts";
 import type { LinkReport } from "../protocol/activity.ts";
 import type { LinkProbe } from "../protocol/peer-messages.ts";
-import { DurationCounter, noDurations } from "./duration-counter.ts";
+import { DurationCounter, noDurations } from "./counters.ts";
 
 const limits = {
   probeIntervalMs: 1000,

@@ -5,6 +5,7 @@
  * increases by 1 with each log entry that changes a key. The revision of a key is that of its last write.
  */
 import { unreachable } from "../base/assert.ts";
+import { toBinaryString } from "../base/bytes.ts";
 import { type Millis, noRevision, type Revision } from "../base/ids.ts";
 import type { IncrementError } from "./increment.ts";
 
@@ -445,3 +446,25 @@ export type TxnOperationReply = Extract<
       | "transacted";
   }
 >;
+
+/**
+ * A put without a condition, as offsets into its encoded command. Nearly all writes are such puts, and this form avoids
+ * creating an object for each part.
+ */
+export type EncodedPut = {
+  session: SessionId;
+  sequence: number;
+  acknowledged: number;
+  bytes: Uint8Array;
+  keyFrom: number;
+  keyTo: number;
+  valueFrom: number;
+  valueTo: number;
+};
+
+export const decodePutKey = ({ bytes, keyFrom, keyTo }: EncodedPut): string =>
+  toBinaryString(bytes, keyFrom, keyTo);
+
+/** Returns a copy. */
+export const decodePutValue = ({ bytes, valueFrom, valueTo }: EncodedPut): Uint8Array =>
+  bytes.slice(valueFrom, valueTo);

@@ -14,6 +14,8 @@ import {
 } from "../base/ids.ts";
 import {
   canChangeStore,
+  decodePutKey,
+  type EncodedPut,
   isConditionMet,
   isReadOperation,
   type KeyVersion,
@@ -25,7 +27,6 @@ import {
   storeLimits,
   type WriteOperation,
 } from "./command.ts";
-import { decodePutKey, type EncodedPut } from "./encoded-put.ts";
 import { encodeInteger, incrementValue } from "./increment.ts";
 import type { HistoryLimits, KeyTable } from "./key-table.ts";
 import {

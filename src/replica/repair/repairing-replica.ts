@@ -35,9 +35,8 @@ import {
   type SalvagedJournal,
 } from "../../storage/salvage.ts";
 import { snapshotIdsEqual } from "../../storage/snapshot/format.ts";
-import { Counters } from "../counters.ts";
+import { Counters, noDurations } from "../counters.ts";
 import { describeRepair, formatRepairSummary } from "../describe.ts";
-import { noDurations } from "../duration-counter.ts";
 import { diskFailedError, repairFailedError } from "../errors.ts";
 import { type ReplicaEffects, type ReplicaInput, stopEffects } from "../replica.ts";
 import { SnapshotReceiver } from "../snapshots/receiver.ts";

@@ -11,7 +11,10 @@ import { clientLimits, clientTiming, watchTiming } from "../../client/timing.ts"
 import { memberIds } from "../../raft/membership.ts";
 import { majority } from "../../raft/quorum.ts";
 import { replicationLimits } from "../../raft/state.ts";
+import { fetchTiming } from "../../replica/repair/server.ts";
+import { snapshotNames } from "../../storage/file-names.ts";
 import { computeContentHash } from "../../store/content-hash.ts";
+import type { SimClock } from "../clock.ts";
 import { sample } from "../distributions.ts";
 import type { FaultInjector } from "../faults/injector.ts";
 import { dropOneWay } from "../network.ts";
@@ -19,7 +22,6 @@ import { frozenClockRate } from "../plan.ts";
 import type { SimServer } from "../server.ts";
 import type { Workload } from "../workload/workload.ts";
 import type { World } from "../world.ts";
-import { waitUntilIdle } from "./idle.ts";
 import { type Invariant, Violation } from "./invariants.ts";
 import { storeDifference } from "./snapshots.ts";
 
@@ -455,4 +457,48 @@ export class LivenessChecker {
     if (problem !== null) throw new Violation("L4", problem);
     world.coverage.add("stayed-idle");
   }
+}
+
+/**
+ * Advances the time until no server has anything in progress. Returns what remains after the time for which a server keeps
+ * a snapshot that a peer has fetched. Also in an idle cluster, a lease can expire at any time, and its entry waits for
+ * the disk.
+ */
+function waitUntilIdle(
+  clock: SimClock,
+  servers: readonly SimServer[],
+  absentCount: number,
+): string | null {
+  const end = addMs(clock.now(), fetchTiming.keepAfterRequestMs);
+  for (;;) {
+    const server = servers.find((one) => idleProblem(one, absentCount) !== null);
+    if (server === undefined) return null;
+    if (clock.now() >= end) return `n${server.id} is idle, but ${idleProblem(server, absentCount)}`;
+    clock.advance(1);
+  }
+}
+
+/**
+ * Returns what an idle server still holds, and would hold until its next restart. Pending writes do not count: those of a
+ * deposed leader wait until the log has an entry at their index.
+ *
+ * `absentCount`: number of servers that may still be waited for, because they cannot be reached.
+ */
+export function idleProblem({ id, disk, replica }: SimServer, absentCount: number): string | null {
+  if (replica === null) return "is down";
+  const { snapshots, clientService, persister, state } = replica;
+  const { taking, receiving } = snapshots.inProgress;
+  const complete = snapshotNames(id, disk.list()).filter((name) => name.endsWith(".snap"));
+  const counts = {
+    "pending reads": clientService.pendingReadCount,
+    "messages that wait for the disk": persister.durabilityGate.waitingCount,
+    "committed entries that are not applied": state.commitIndex - replica.applied,
+    "snapshots in progress": (taking === null ? 0 : 1) + (receiving === null ? 0 : 1),
+    "snapshots that are due": snapshots.isSnapshotDue() ? 1 : 0,
+    "transfers of snapshots": Math.max(0, snapshots.senders.targets.length - absentCount),
+    "temporary snapshots": snapshotNames(id, disk.list()).length - complete.length,
+    "obsolete snapshots": Math.max(0, complete.length - 1 - absentCount),
+  };
+  const [problem] = Object.entries(counts).filter(([, count]) => count > 0);
+  return problem === undefined ? null : `has ${problem[1]} ${problem[0]}`;
 }

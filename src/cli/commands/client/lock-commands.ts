@@ -17,6 +17,7 @@ import {
 import {
   forwardedSignals,
   gracePeriodMs,
+  type LockedCommandOptions,
   type LockedCommandResult,
   type ProcessExit,
 } from "../../../client/locked-command.ts";
@@ -26,11 +27,13 @@ import {
   type ChildProcess,
   type ChildProcessSignal,
   cannotStartError,
+  type ProcessGroup,
   shellExitCode,
   startChildProcess,
 } from "../../../platform/child-process.ts";
-import { randomId } from "../../../platform/system.ts";
-import { storeLimits } from "../../../store/command.ts";
+import { LockRunner } from "../../../platform/lock-runner.ts";
+import { randomId, systemClock } from "../../../platform/system.ts";
+import { type KeyVersion, storeLimits } from "../../../store/command.ts";
 import {
   argument,
   countIn,
@@ -51,11 +54,16 @@ import {
   command,
 } from "../../command.ts";
 import { keyJson } from "../../output/format-values.ts";
-import { clientArgs, clientOf, type OperationScope, withConnection } from "./context.ts";
+import {
+  type Cluster,
+  clientArgs,
+  clientOf,
+  type OperationScope,
+  withConnection,
+} from "./context.ts";
 import { formatHolder, printLockQueue, suggestLockCommand, watchLeader } from "./print-locks.ts";
 import { encodeArgument } from "./read-value.ts";
 import { rejectedError, replyError } from "./request-errors.ts";
-import { type LockRunOptions, type LockRunResult, runWithLock } from "./run-with-lock.ts";
 
 const ownerBytesMax = 1_024;
 const nameBytesMax =
@@ -383,3 +391,94 @@ const endingSignals: readonly string[] = [
   ...forwardedSignals.filter((name) => !/USR/.test(name)),
   "SIGKILL",
 ];
+
+type LockRunOptions = {
+  readonly lock: LockedCommandOptions;
+  readonly group: ProcessGroup;
+  /** Throws an OperatorError if the process cannot be started. */
+  readonly start: (held: { readonly token: number; readonly key: string }) => ChildProcess;
+  readonly onWaiting: (predecessor: KeyVersion) => void;
+};
+
+type LockRunResult = {
+  readonly result: LockedCommandResult;
+  /** Whether the queue entry was deleted. Otherwise it expires with its lease. */
+  readonly isReleased: boolean;
+  readonly startError: unknown;
+};
+
+/**
+ * Runs a child process while a lock is held (client/locked-command.ts): starts it, forwards signals to it, and stops
+ * together with it.
+ */
+function runWithLock(
+  cluster: Cluster,
+  { lock, group, start, onWaiting }: LockRunOptions,
+): Promise<LockRunResult> {
+  const { promise, resolve } = Promise.withResolvers<LockRunResult>();
+  let child: ChildProcess | null = null;
+  let startError: unknown = null;
+  /** Result of the last failed request to enter the queue. */
+  let enqueueFailure: RequestResult | null = null;
+
+  const submit: Cluster["submit"] = (request, onResult) =>
+    cluster.submit(request, (result) => {
+      const isEnqueue = request.operation.kind === "put";
+      if (isEnqueue && result.kind !== "committed") enqueueFailure = result;
+      onResult(result);
+    });
+  const runner = new LockRunner({ clock: systemClock, submit }, lock, {
+    start(held) {
+      try {
+        child = start(held);
+      } catch (error) {
+        startError = error;
+        return command.onStartFailed(systemClock.now());
+      }
+      void child.ended.then((exit) => {
+        command.onExit(exit, systemClock.now());
+        step();
+      });
+    },
+    signal: (signal) => child?.signal(signal),
+    onWaiting,
+    onEnd(result, isReleased) {
+      runner.stop();
+      removeListeners();
+      if (result.kind !== "unanswered") return resolve({ result, isReleased, startError });
+      // The pending request completes with the state of each node, which the error message needs.
+      cluster.timeOutAll();
+      resolve({ result: { ...result, result: enqueueFailure }, isReleased, startError });
+    },
+  });
+  const { command, step } = runner;
+
+  const listeners: (readonly [NodeJS.Signals, () => void])[] = forwardedSignals.map((name) => [
+    name,
+    () => {
+      command.onSignal(name, systemClock.now());
+      // The connection handles the same signal first and ends all pending requests. Requests of the
+      // next step must be sent after that.
+      queueMicrotask(step);
+    },
+  ]);
+  const onContinue = (): void => {
+    command.onResumed();
+    step();
+  };
+  // A stopped process cannot renew the lease, so the child stops together with this process.
+  const onStop = (): void => {
+    child?.signal("SIGSTOP");
+    process.kill(process.pid, "SIGSTOP");
+  };
+  listeners.push(["SIGCONT", onContinue]);
+  // In a shared process group, the terminal stops the child itself.
+  if (group === "own-group") listeners.push(["SIGTSTP", onStop]);
+  for (const [name, listener] of listeners) process.on(name, listener);
+  const removeListeners = (): void => {
+    for (const [name, listener] of listeners) process.off(name, listener);
+  };
+
+  step();
+  return promise;
+}
