@@ -19,7 +19,7 @@ import type {
 import { tallyVotes } from "./quorum.ts";
 import { becomeFollower, becomeLeader } from "./roles.ts";
 import type { RaftState } from "./state.ts";
-import { knownLeader, reportEvent, resetElectionTimer, send } from "./state.ts";
+import { reportEvent, resetElectionTimer, send } from "./state.ts";
 
 /** The election timeout has elapsed without a message from the leader. */
 export function onElectionTimeout(state: RaftState): void {
@@ -34,7 +34,7 @@ export function onElectionTimeout(state: RaftState): void {
  * removed it. In the second case it can be the only server with the newest entry, so that no other server can win an
  * election (dissertation 4.2.2). Its own vote does not count then.
  */
-export function canCampaign(state: RaftState): boolean {
+function canCampaign(state: RaftState): boolean {
   const { membership, settings, commitIndex } = state;
   if (isVoter(membership.current, settings.me)) return true;
   const { previous } = membership;
@@ -106,9 +106,6 @@ export function hasRecentLeader(state: RaftState): boolean {
   if (state.role.kind === "leader") return true;
   return state.now < addMs(state.lastLeaderContactAt, state.settings.timing.electionMsMin);
 }
-
-export const recentLeader = (state: RaftState): NodeId | null =>
-  hasRecentLeader(state) ? knownLeader(state) : null;
 
 export function onPreVoteRequest(state: RaftState, m: PreVoteRequest): void {
   const answer = preVoteAnswer(state, m);

@@ -57,10 +57,7 @@ const haveSameVoters = (a: Configuration, b: Configuration): boolean =>
  * Whether a learner can be promoted without delaying commits: its last catch-up round took less than an election
  * timeout, and so does the current one so far (dissertation 4.2.1).
  */
-export function isCaughtUp(
-  state: RaftState,
-  { matchIndex, catchUp, lastContactAt }: Progress,
-): boolean {
+function isCaughtUp(state: RaftState, { matchIndex, catchUp, lastContactAt }: Progress): boolean {
   const { electionMsMin } = state.settings.timing;
   if (catchUp === null || state.now >= addMs(lastContactAt, electionMsMin)) return false;
   if (matchIndex === state.log.lastIndex) return true;

@@ -373,7 +373,7 @@ export function resendOverdue(state: RaftState, role: Leader): void {
 }
 
 /** Returns the latest time at which a quorum, including this server, had been in contact with this leader. */
-export function quorumContactAt(state: RaftState, role: Leader): Millis {
+function quorumContactAt(state: RaftState, role: Leader): Millis {
   const contactAt = (id: NodeId): number =>
     id === state.settings.me
       ? state.now

@@ -302,7 +302,7 @@ function readSnapshotRecord(
   return { kind: "snapshot", id, log: log === 0 ? "kept" : "discarded", configuration };
 }
 
-export function writeSnapshotId(target: Uint8Array, at: number, id: SnapshotId): void {
+function writeSnapshotId(target: Uint8Array, at: number, id: SnapshotId): void {
   writeU48(target, at, id.last.index);
   writeU48(target, at + 6, id.last.term);
   writeU48(target, at + 12, id.bytes);
@@ -310,7 +310,7 @@ export function writeSnapshotId(target: Uint8Array, at: number, id: SnapshotId):
 }
 
 /** Returns null if the index is 0: no snapshot. */
-export function readSnapshotId(bytes: Uint8Array, at: number): SnapshotId | null {
+function readSnapshotId(bytes: Uint8Array, at: number): SnapshotId | null {
   const index = readU48(bytes, at);
   if (index === 0) return null;
   const last = { index: logIndex(index), term: term(readU48(bytes, at + 6)) };

@@ -362,7 +362,7 @@ const inconsistent = (inconsistency: Inconsistency | null): ProblemDetails | nul
   inconsistency === null ? null : { kind: "inconsistent", inconsistency };
 
 /** Classifies an invalid record. */
-export function classifyBadRecord(
+function classifyBadRecord(
   file: SegmentFile,
   position: ReadPosition,
   reason: BadRecordReason,

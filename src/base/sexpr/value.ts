@@ -59,7 +59,7 @@ export function dottedList(items: readonly SexpInput[], tail: SexpInput): Sexp {
   return { kind: "dotted", items: [...before, ...after.items], tail: after.tail };
 }
 
-export function toSexp(input: SexpInput): Sexp {
+function toSexp(input: SexpInput): Sexp {
   if (typeof input === "number") return integer(input);
   if (typeof input === "string") return string(input);
   return input instanceof Uint8Array ? bytes(input) : input;

@@ -26,7 +26,7 @@ import { type Invariant, Violation } from "./invariants.ts";
 import { storeDifference } from "./snapshots.ts";
 
 /** Time limits, in election timeouts (upper end of their range). */
-export const timeLimits = {
+const timeLimits = {
   /** Until one leader has committed an entry of its term; includes split votes. */
   leaderTimeouts: 40,
   /**

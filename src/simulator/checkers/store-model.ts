@@ -725,7 +725,7 @@ type LeaseRecord = {
  * Leases with their full history: when each was granted, renewed and ended. The keys record which
  * lease they belong to.
  */
-export class LeaseModel {
+class LeaseModel {
   readonly #leases: LeaseRecord[] = [];
   readonly #coverage: Coverage;
 

@@ -494,7 +494,7 @@ function misdirectedWrite(
  * Corrupts the first record of the tail, if the cluster can tolerate the loss. Returns whether it
  * did.
  */
-export function corruptTail(world: World, server: SimServer): boolean {
+function corruptTail(world: World, server: SimServer): boolean {
   const active = readActiveSegment(server);
   const durableState = world.durableStates.get(server.id);
   if (active === null || durableState === undefined) return false;

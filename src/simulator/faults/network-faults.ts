@@ -169,7 +169,7 @@ export class FaultyDelivery implements DeliveryModel {
   }
 }
 
-export const corruptionKinds = [
+const corruptionKinds = [
   "flip-a-bit",
   "cut-short",
   "pad",
@@ -184,7 +184,7 @@ export type CorruptionKind = (typeof corruptionKinds)[number];
  * Returns a corrupted copy of `bytes`, or a forged datagram of another program; `other` is an earlier
  * datagram. None of them may throw, and a server may act only on a valid datagram of its own cluster.
  */
-export function corruptDatagram(
+function corruptDatagram(
   kind: CorruptionKind,
   parts: { readonly bytes: Uint8Array; readonly other: Uint8Array },
   random: Random,

@@ -41,7 +41,7 @@ export type HistoryOperation = {
 };
 
 /** The state of a register whose value is never observed. */
-export const unobserved: unique symbol = Symbol("unobserved");
+const unobserved: unique symbol = Symbol("unobserved");
 export type RegisterState = RegisterValue | typeof unobserved;
 
 /** The operation cannot have had this outcome in this state. */

@@ -122,7 +122,7 @@ function drawCompare(generator: GeneratorState, depth: number): Compare {
 const leasedKeyPrefix = "leased-";
 /** Few keys, so that each one is written again with other leases and without one. */
 const leasedKeyCount = 4;
-export const drawLeasedKey = (random: Random): string =>
+const drawLeasedKey = (random: Random): string =>
   `${leasedKeyPrefix}${random.below(leasedKeyCount)}`;
 
 /** Leases that clients know, newest last. */

@@ -98,7 +98,7 @@ function unreadablePart(log: LogFiles, problem: JournalProblem): UnreadablePart 
   };
 }
 
-export const pathOfFile = (log: LogFiles, name: string): string =>
+const pathOfFile = (log: LogFiles, name: string): string =>
   log.files.find((file) => file.name === name)?.path ?? name;
 
 export const unfinishedWriteText = ({ file, offset, bytes }: UnreadablePart): string =>
