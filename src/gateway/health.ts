@@ -57,7 +57,8 @@ export function healthResponse(
   const results = messages.flatMap((message) => {
     const status = message.activity === null ? null : parseNodeStatus(message.activity.status);
     const prefix = messages.length === 1 ? "" : `node${message.node ?? ` at ${message.address}`}/`;
-    return checks.map(({ name, findProblem }) => ({
+    // If the node does not respond, nothing is known about the other checks.
+    return (status === null ? checks.slice(0, 1) : checks).map(({ name, findProblem }) => ({
       name: `${prefix}${name}`,
       problem: findProblem(status, message),
     }));

@@ -67,6 +67,7 @@ test("a node without a leader is alive, but not ready", async () => {
 
 test("a node that does not respond, or whose disk does not, is not alive", async () => {
   expect((await health("/livez", silent)).text).toContain("the node does not respond: refused");
+  expect((await health("/readyz", silent)).text).not.toContain("[+]");
   const stalled = message(status.replace("(role", "(disk stalled) (role"));
   expect((await health("/livez", stalled)).status).toBe(503);
 });
