@@ -130,6 +130,10 @@ function findProblem(
   const cut = cutLinks(members);
   const isolated = findIsolatedNode(cut, members);
   if (isolated !== null) return `node ${isolated} cannot reach any other node`;
+  const cutOff = members
+    .map(({ id }) => id)
+    .filter((id) => isCut(cut, id, leader.id) && isCut(cut, leader.id, id));
+  if (cutOff.length > 1) return `${formatNodes(cutOff)} cannot reach it`;
   if (cut.length > 0) return formatCuts(cut);
   const separated = members.find(
     ({ status }) => status !== null && status.id !== leader.id && status.leader !== leader.id,

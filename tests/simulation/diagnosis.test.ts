@@ -107,6 +107,13 @@ test("a node is cut off", () => {
   expect(diagnose(cluster).text).toBe("Node 1 leads, but node 3 cannot reach any other node.");
 });
 
+test("several nodes are cut off from the leader", () => {
+  const cluster = startCluster(5);
+  cluster.partition([3, 4], [1, 2, 5]);
+  cluster.clock.advance(5000);
+  expect(diagnose(cluster).text).toBe("Node 1 leads, but nodes 3 and 4 cannot reach it.");
+});
+
 test("a node that has just started again is not cut off", () => {
   const cluster = startCluster(3);
   crash(cluster, 3);
