@@ -72,6 +72,16 @@ export class NodeActivityReader {
     };
   }
 
+  /** Only compares the clocks. Call it before the first `read`. */
+  readClock(
+    { startedAt, now }: NodeActivity,
+    { sentAt, receivedAt }: { readonly sentAt: Millis; readonly receivedAt: Millis },
+  ): void {
+    if (this.#startedAt !== startedAt) this.#clock = null;
+    this.#startedAt = startedAt;
+    this.#compareClocks(now, sentAt, receivedAt);
+  }
+
   /** After a truncation, the replaced entries are requested again. */
   #lastKnownEntry({ events, entries }: NodeActivity): LogIndex {
     let last = entries.at(-1)?.index ?? this.#entriesAfter;

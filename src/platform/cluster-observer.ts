@@ -87,6 +87,12 @@ export class ClusterObserver {
 /** The client knows only this node: the kernel does not report which node refused a datagram. */
 type Connection = { readonly client: Client; readonly address: Address };
 
+/**
+ * Requests that only compare the clocks, before the first one for events. That one includes a handshake and returns all recorded
+ * events, so alone it would shift them by ten milliseconds or more.
+ */
+const clockProbes = 8;
+
 const nothingOlder = { after: idLimits.uint48Max, entriesAfter: logIndex(idLimits.uint48Max) };
 
 /** Milliseconds since 1970. Does not go back while the process runs. */
@@ -97,6 +103,7 @@ class ObservedNode {
   readonly #node: NodeAddress;
   readonly #options: ClusterObserverOptions;
   readonly #reader = new NodeActivityReader();
+  #probesLeft = clockProbes;
   #connection: Connection | null = null;
   #pending: Promise<FeedMessage> | null = null;
   #isClosed = false;
@@ -128,11 +135,15 @@ class ObservedNode {
     if (this.#connection === null) return { error: "the host name has no address" };
     const { client, address } = this.#connection;
     const { timeoutMs, wantsEvents = false } = this.#options;
+    const isProbe = wantsEvents && this.#probesLeft > 0;
     const sentAt = wallClock();
     const result = await client.submitToNode({
       address,
       deadline: addMs(client.now, timeoutMs),
-      query: { kind: "activity", ...(wantsEvents ? this.#reader.request : nothingOlder) },
+      query: {
+        kind: "activity",
+        ...(wantsEvents && !isProbe ? this.#reader.request : nothingOlder),
+      },
     });
     if (result.kind !== "node-response" || result.response.kind !== "activity") {
       const reachability = client.report()[0]?.reachability ?? { kind: "not-asked" };
@@ -142,6 +153,11 @@ class ObservedNode {
     }
     const { activity } = result.response;
     const times = { sentAt, receivedAt: wallClock() };
+    if (isProbe) {
+      this.#probesLeft -= 1;
+      this.#reader.readClock(activity, times);
+      return this.#request();
+    }
     const read = this.#reader.read(activity, times);
     // The node has restarted, and the next response contains everything since.
     if (read === null) return this.#request();

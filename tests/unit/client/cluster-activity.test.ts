@@ -61,3 +61,10 @@ test("after a restart of the node, everything is requested again", () => {
   expect(reader.request).toEqual({ after: 0, entriesAfter: logIndex(0) });
   expect(reader.read(activity({ startedAt: millis(3) }), exchange(2, 2))).not.toBeNull();
 });
+
+test("an earlier comparison of the clocks applies to the first events, and skips no event", () => {
+  const reader = new NodeActivityReader();
+  reader.readClock(activity({ now: millis(500), next: 7 }), exchange(1499, 1501));
+  expect(reader.request).toEqual({ after: 0, entriesAfter: logIndex(0) });
+  expect(reader.read(activity({ now: millis(502) }), exchange(1501, 1541))?.now).toBe(millis(1502));
+});
