@@ -1,6 +1,7 @@
 /** The page of a real cluster: a new user kills the leader and follows a write. */
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { readClusterFile } from "../../src/devcluster/cluster-file.ts";
+import { connect } from "../../src/index.ts";
 import { buildExecutable, RealCluster } from "../harness/real-cluster.ts";
 import { button, hasChromium, headline, skipped, TestBrowser } from "./browser.ts";
 
@@ -66,6 +67,50 @@ describe.skipIf(!hasChromium)(`the page of a real cluster${skipped}`, () => {
       .fill(`${readClusterFile(cluster.folder)?.supervisor?.token}`);
     await button(withoutKey, "Open").click();
     await headline(withoutKey, /^Node \d leads/);
+    expect(browser.problems).toEqual([]);
+    for (const opened of [page, moment, withoutKey]) await opened.close();
+  });
+
+  const openAsOperator = () => open(`#key=${readClusterFile(cluster.folder)?.supervisor?.token}`);
+
+  test("a node is paused, isolated and elected with the keyboard, and each control shows its command", async () => {
+    const page = await openAsOperator();
+    const node = ((await cluster.leader()) % 3) + 1;
+    const healthy = /^Node \d leads, and nodes \d and \d follow\.$/;
+    const disturbed = new RegExp(`leads, but .*node ${node}`);
+    for (const [control, command, result] of [
+      ["Pause", "pause", disturbed],
+      ["Resume", "resume", healthy],
+      ["Isolate", "partition", disturbed],
+      ["Rejoin", "heal", healthy],
+      ["Elect", "transfer", new RegExp(`^Node ${node} leads`)],
+    ] as const) {
+      await button(page, `${control} node ${node}`).and(page.locator(":enabled")).press("Enter");
+      await page.locator(".command", { hasText: `rusty-boat cluster ${command}` }).waitFor();
+      await headline(page, result);
+    }
+    await page.close();
+  });
+
+  test("a key is found, shown with its history and deleted; a lock is shown with its waiter", async () => {
+    await using boat = await connect({
+      nodes: `127.0.0.1:${basePort}`,
+      secretFile: cluster.secretFile,
+    });
+    for (const value of ["red", "green"]) await boat.put("color", value);
+    const lock = await boat.lock("deploy");
+    const waiting = boat.lock("deploy", async () => undefined);
+    const page = await openAsOperator();
+    await page.getByText(`holds it with token ${lock.token}`).waitFor();
+    await page.getByText("waits, position 1").waitFor();
+    await page.getByRole("searchbox").fill("col");
+    await page.getByText(/^1 key at/).waitFor();
+    await button(page, "color").click();
+    await page.locator(".history", { hasText: /green.*red/ }).waitFor();
+    await button(page, "Delete").click();
+    await page.getByText(/^0 keys at/).waitFor();
+    await lock.release();
+    await waiting;
     expect(browser.problems).toEqual([]);
   });
 });

@@ -18,14 +18,15 @@ export function Charts() {
     end: Math.floor(end / refreshMs) * refreshMs,
   });
   const last = <Value,>(values: readonly Value[]): Value | undefined => values.at(-1);
-  const [median, slow] = [last(rates.medianMs), last(rates.slowMs)];
+  const perSecond = Math.round(last(rates.writesPerSecond) ?? 0);
+  const [median, slow] = perSecond === 0 ? [] : [last(rates.medianMs), last(rates.slowMs)];
   return (
     <section class="panel charts" aria-labelledby="charts-title">
       <header>
         <h2 id="charts-title">Throughput and latency</h2>
       </header>
       <p>
-        {formatCount(Math.round(last(rates.writesPerSecond) ?? 0), "entry", "entries")} per second
+        {formatCount(perSecond, "entry", "entries")} per second
         {median == null ? "" : `, half of them committed within ${formatMs(median)}`}
         {slow == null ? "" : `, 99 % within ${formatMs(slow)}`}
       </p>

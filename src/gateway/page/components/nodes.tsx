@@ -203,7 +203,7 @@ function roleText({ error, isRecorded, role, leader }: NodeView): string {
 function noteOn({ error, role, votes, durable, commit }: NodeView): string {
   const granted = votes.filter((vote) => vote.granted).map((vote) => vote.node);
   if (error !== null) return `${formatCount(durable, "entry", "entries")} on disk`;
-  if (granted.length > 0) return `has those of ${formatNodes(granted)}`;
+  if (granted.length > 0) return `has those of ${formatNodes(granted.toSorted((a, b) => a - b))}`;
   if (role === "leader") return `${formatCount(commit, "entry", "entries")} committed`;
   const behind = (view.value.leader?.commit ?? 0) - durable;
   return behind > 1 ? `${formatNumber(behind)} entries behind` : "up to date";
