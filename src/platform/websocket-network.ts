@@ -14,6 +14,8 @@ const limits = {
   reconnectMsMax: 2000,
   /** Bytes that wait for a slow connection. Further datagrams are dropped. */
   waitingBytesMax: 1 << 20,
+  /** Datagrams that wait until the connection is open. Further ones are dropped. */
+  earlyFramesMax: 32,
   /** Time for the connection and the greeting. */
   greetingMs: 5000,
 } as const;
@@ -93,6 +95,8 @@ export class WebSocketNetwork implements Network {
   #connectionCount = 0;
   #pauseMs: number = limits.reconnectMsMin;
   #reconnect: ReturnType<typeof setTimeout> | undefined;
+  /** Without them, the first request of each client, watch and lock would wait for its retry. */
+  #earlyFrames: Uint8Array<ArrayBuffer>[] = [];
   #isClosed = false;
 
   constructor(urls: readonly string[], events: SocketEvents) {
@@ -104,6 +108,10 @@ export class WebSocketNetwork implements Network {
   #connect(): WebSocket {
     const connection = openWebSocket(this.#urls[this.#connectionCount % this.#urls.length]!);
     this.#connectionCount += 1;
+    this.#earlyFrames = [];
+    connection.addEventListener("open", () => {
+      for (const frame of this.#earlyFrames.splice(0)) connection.send(frame);
+    });
     connection.addEventListener("message", ({ data }) => {
       this.#pauseMs = limits.reconnectMsMin;
       const frame = data instanceof ArrayBuffer ? decodeFrame(new Uint8Array(data)) : null;
@@ -123,8 +131,11 @@ export class WebSocketNetwork implements Network {
   readonly send = (datagrams: readonly OutgoingDatagram[]): void => {
     for (const { to, bytes } of datagrams) {
       const { readyState, bufferedAmount } = this.#connection;
-      if (readyState !== WebSocket.OPEN || bufferedAmount > limits.waitingBytesMax) return;
-      this.#connection.send(encodeFrame(formatAddress(to), bytes));
+      const frame = encodeFrame(formatAddress(to), bytes);
+      if (readyState === WebSocket.OPEN && bufferedAmount <= limits.waitingBytesMax)
+        this.#connection.send(frame);
+      if (readyState === WebSocket.CONNECTING && this.#earlyFrames.length < limits.earlyFramesMax)
+        this.#earlyFrames.push(frame);
     }
   };
 

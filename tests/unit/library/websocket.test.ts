@@ -1,6 +1,7 @@
-/** Connections to servers that are not gateways. */
+/** The start of a WebSocket connection. */
 import { expect, test } from "bun:test";
 import { connect } from "../../../src/index.ts";
+import { decodeFrame, WebSocketNetwork } from "../../../src/platform/websocket-network.ts";
 
 test("a server with another greeting is an error that says so", async () => {
   for (const greeting of ["hello", "null", '{"nodes":["x"],"datagramBytesMax":1200}']) {
@@ -15,4 +16,22 @@ test("a server with another greeting is an error that says so", async () => {
       message: expect.stringContaining("not a gateway"),
     });
   }
+});
+
+test("a datagram that is sent before the connection is open arrives", async () => {
+  const { promise: received, resolve } = Promise.withResolvers<Uint8Array>();
+  using server = Bun.serve({
+    ...{ hostname: "127.0.0.1", port: 0 },
+    fetch: (request, self) => (self.upgrade(request) ? undefined : new Response("")),
+    websocket: { message: (_, frame) => resolve(new Uint8Array(frame as Buffer)) },
+  });
+  const network = new WebSocketNetwork([`ws://127.0.0.1:${server.port}`], {
+    onDatagram: () => undefined,
+  });
+  network.send([{ to: { host: "10.0.0.1", port: 7101 }, bytes: Uint8Array.of(7) }]);
+  expect(decodeFrame(await received)).toEqual({
+    node: "10.0.0.1:7101",
+    datagram: Uint8Array.of(7),
+  });
+  network.close();
 });
