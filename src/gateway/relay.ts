@@ -30,6 +30,8 @@ const limits = {
 /** Each client has its own socket, because the nodes distinguish clients by their addresses. */
 export type RelayedClient = {
   readonly udp: UdpSocket;
+  /** For the numeric address of a node, the name that the client used last. The client expects responses from that name. */
+  readonly names: Map<string, string>;
   webSocket: ServerWebSocket<RelayedClient> | null;
 };
 
@@ -42,9 +44,8 @@ type RelayOptions = {
 
 export class Relay {
   readonly #options: RelayOptions;
-  /** Numeric addresses of the members by their names. Datagrams are sent nowhere else. */
+  /** Numeric addresses of the members by their names and as text. Datagrams are sent nowhere else. */
   readonly #addresses = new Map<string, Address>();
-  readonly #names = new Map<string, string>();
   #refreshedAt = Number.NEGATIVE_INFINITY;
   #clientCount = 0;
 
@@ -55,7 +56,7 @@ export class Relay {
 
   #addMember(name: string, numeric: Address): void {
     this.#addresses.set(name, numeric);
-    this.#names.set(formatAddress(numeric), name);
+    this.#addresses.set(formatAddress(numeric), numeric);
   }
 
   /** Members can be added and can move. */
@@ -77,13 +78,14 @@ export class Relay {
       return new Response("too many clients\n", { status: 503 });
     await this.#refreshMembers();
     const client: { webSocket: RelayedClient["webSocket"] } = { webSocket: null };
+    const names = new Map<string, string>();
     const udp = await openUdpSocket(localAddressFor(this.#options), {
       onDatagram: (from, bytes) => {
-        const name = this.#names.get(formatAddress(from));
+        const name = names.get(formatAddress(from));
         if (name !== undefined) client.webSocket?.send(encodeFrame(name, bytes));
       },
     });
-    if (server.upgrade(request, { data: Object.assign(client, { udp }) })) return undefined;
+    if (server.upgrade(request, { data: Object.assign(client, { udp, names }) })) return undefined;
     udp.close();
     return new Response("this is a WebSocket\n", { status: 426 });
   }
@@ -95,13 +97,18 @@ export class Relay {
       this.#clientCount += 1;
       webSocket.data.webSocket = webSocket;
       const { datagramBytesMax } = this.#options;
-      const greeting: Greeting = { nodes: [...this.#addresses.keys()], datagramBytesMax };
+      // A client may be unable to resolve the host names of the members.
+      const nodes = [...new Set(this.#addresses.values().map(formatAddress))];
+      const greeting: Greeting = { nodes, datagramBytesMax };
       webSocket.send(JSON.stringify(greeting));
     },
     message: ({ data }, frame) => {
       const decoded = typeof frame === "string" ? null : decodeFrame(frame);
       const to = this.#addresses.get(decoded?.node ?? "");
-      if (decoded !== null && to !== undefined) data.udp.send([{ to, bytes: decoded.datagram }]);
+      if (decoded !== null && to !== undefined) {
+        data.names.set(formatAddress(to), decoded.node);
+        data.udp.send([{ to, bytes: decoded.datagram }]);
+      }
       void this.#refreshMembers();
     },
     close: ({ data }) => {

@@ -1,0 +1,51 @@
+/** The relay between WebSockets and UDP, with a client that does not read. */
+import { expect, test } from "bun:test";
+import { once } from "node:events";
+import { connect } from "node:net";
+import type { ServerWebSocket } from "bun";
+import { formatAddress } from "../../../src/base/address.ts";
+import { Relay, type RelayedClient } from "../../../src/gateway/relay.ts";
+import { openUdpSocket } from "../../../src/platform/udp-socket.ts";
+import { encodeFrame } from "../../../src/platform/websocket-network.ts";
+
+const upgradeRequest = [
+  ...["GET /client HTTP/1.1", "Host: localhost", "Connection: Upgrade", "Upgrade: websocket"],
+  ...["Sec-WebSocket-Version: 13", "Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==", "", ""],
+].join("\r\n");
+
+test("of 40 MB for a client that does not read, the relay keeps less than 300 KB", async () => {
+  const node = await openUdpSocket({ host: "127.0.0.1", port: 0 }, { onDatagram: () => undefined });
+  const bytes = new Uint8Array(8000);
+  const relay = new Relay({
+    nodes: [{ id: null, address: node.address }],
+    ...{ datagramBytesMax: bytes.length, observe: async () => [] },
+  });
+  const opened = Promise.withResolvers<ServerWebSocket<RelayedClient>>();
+  using server = Bun.serve<RelayedClient>({
+    ...{ hostname: "127.0.0.1", port: 0 },
+    fetch: (request, self) => relay.accept(request, self),
+    websocket: {
+      ...relay.handler,
+      open: (webSocket) => {
+        relay.handler.open?.(webSocket);
+        opened.resolve(webSocket);
+      },
+    },
+  });
+  const client = connect(server.port!, "127.0.0.1");
+  client.write(upgradeRequest);
+  await once(client, "data");
+  client.pause();
+  const webSocket = await opened.promise;
+  await relay.handler.message?.(
+    webSocket,
+    Buffer.from(encodeFrame(formatAddress(node.address), bytes)),
+  );
+  for (let sent = 0; sent < 40e6; sent += bytes.length) {
+    node.send([{ to: webSocket.data.udp.address, bytes }]);
+    await new Promise((resolve) => setImmediate(resolve));
+  }
+  expect(webSocket.getBufferedAmount()).toBeWithin(1, 300_000);
+  client.destroy();
+  node.close();
+});
