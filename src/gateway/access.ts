@@ -6,7 +6,7 @@
 import { createHmac, timingSafeEqual } from "node:crypto";
 import { isLoopback, parseAddress } from "../base/address.ts";
 import { encodeUtf8 } from "../base/bytes.ts";
-import { parseSecret } from "../platform/secret-file.ts";
+import { parseSecret } from "../platform/secret-text.ts";
 import { keysOf, type Role, type RoleKeys } from "../protocol/encryption.ts";
 
 /** What a request may do: `Role` without "peer". */
@@ -72,4 +72,22 @@ export function isOwnHost(host: string | null, isLocal: boolean): boolean {
 export function isOwnOrigin(headers: Headers): boolean {
   const origin = headers.get("origin");
   return origin === null || (URL.canParse(origin) && new URL(origin).host === headers.get("host"));
+}
+
+/**
+ * Whether a page of another site may open the WebSocket for clients: if the operator has named the site, or if both the site and
+ * the server are on loopback. Without a secret no page may, because the nodes would accept its requests without a key.
+ */
+export function isClientOrigin(
+  origin: string | null,
+  server: {
+    readonly origins: readonly string[];
+    readonly hasSecret: boolean;
+    readonly isLocal: boolean;
+  },
+): boolean {
+  if (!server.hasSecret || origin === null || !URL.canParse(origin)) return false;
+  return (
+    server.origins.includes(origin) || (server.isLocal && isOwnHost(new URL(origin).host, true))
+  );
 }

@@ -36,6 +36,7 @@ import {
   type Access,
   type HttpRole,
   includesRole,
+  isClientOrigin,
   isOwnHost,
   isOwnOrigin,
   type PageSession,
@@ -59,6 +60,8 @@ export type GatewayOptions = {
   readonly keys: RoleKeys;
   /** If false, the keys are the published ones of clusters without a secret. */
   readonly hasSecret: boolean;
+  /** Other sites whose pages may use `/client`. */
+  readonly origins: readonly string[];
   readonly token: string | null;
   readonly datagramBytesMax: number;
   /** Executes an action of the operator. Throws an OperatorError if it is not possible. */
@@ -142,9 +145,12 @@ export class Gateway {
     const { pathname, searchParams } = new URL(request.url);
     if (!isOwnHost(request.headers.get("host"), this.#isLocal))
       return errorResponse(421, "this server has another name");
-    if (!isOwnOrigin(request.headers))
-      return errorResponse(403, "the request is from another site");
     const route = `${request.method} ${pathname}`;
+    const isPermittedClient =
+      route === "GET /client" &&
+      isClientOrigin(request.headers.get("origin"), { ...this.#options, isLocal: this.#isLocal });
+    if (!isOwnOrigin(request.headers) && !isPermittedClient)
+      return errorResponse(403, "the request is from another site");
     const needed = neededRoles.get(route);
     if (needed === undefined) return errorResponse(404, `${route} does not exist`);
     if (!this.#isPrivate && !["/livez", "/readyz"].includes(pathname))

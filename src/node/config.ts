@@ -61,14 +61,19 @@ export type NodeConfig = {
   readonly etcd: EtcdOptions | null;
 };
 
-export type HttpOptions = {
+type ServerOptions = {
   readonly listen: Address;
   /** Paths of certificate and private key; null: no encryption. */
   readonly certificateFile: string | null;
   readonly keyFile: string | null;
 };
 
-export type EtcdOptions = HttpOptions & {
+export type HttpOptions = ServerOptions & {
+  /** Other sites whose pages may connect with the library. */
+  readonly origins: readonly string[];
+};
+
+export type EtcdOptions = ServerOptions & {
   /** Path of the certificate of the authority that signs those of clients. */
   readonly clientCaFile: string | null;
 };
@@ -257,6 +262,7 @@ export const httpFlags = (http: HttpOptions | null) =>
         http: formatAddress(http.listen),
         "http-cert": http.certificateFile,
         "http-key": http.keyFile,
+        "http-origin": http.origins.length === 0 ? null : http.origins.join(","),
       };
 
 /** Flags of `node` and of `cluster etcd`. */

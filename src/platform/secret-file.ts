@@ -7,10 +7,8 @@
 import { randomBytes } from "node:crypto";
 import { existsSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { fromHex, toHex } from "../base/bytes.ts";
 import { errorMessage, exitCodes, OperatorError } from "../base/error.ts";
 import {
-  acceptedSecretsMax,
   deriveRoleKey,
   keysOf,
   type Role,
@@ -18,18 +16,10 @@ import {
   roles,
   type Secret,
 } from "../protocol/encryption.ts";
+import { formatSecret, parseSecrets } from "./secret-text.ts";
 
 const fileBytesMax = 4096;
 const secretBytes = 32;
-
-export const formatSecret = (secret: Secret): string => `${secret.kind}:${toHex(secret.bytes)}`;
-
-export function parseSecret(text: string): Secret | null {
-  const [, name = "", digits = ""] = /^(\w+):([0-9a-f]{64})$/i.exec(text.trim()) ?? [];
-  const kind = roles.find((role) => role === name.toLowerCase());
-  const bytes = fromHex(digits);
-  return kind === undefined || bytes === null ? null : { kind, bytes };
-}
 
 /** The secret for clients that need only this role. */
 export const deriveSecret = (secret: Uint8Array, role: Exclude<Role, "peer">): Secret => ({
@@ -96,9 +86,8 @@ const otherKindError = (path: string, expected: Role, found: Role): OperatorErro
   });
 
 export function readSecrets(path: string): readonly Secret[] {
-  const lines = readSmallFile(path).trim().split("\n");
-  const secrets = lines.map(parseSecret).filter((secret) => secret !== null);
-  if (secrets.length === lines.length && lines.length <= acceptedSecretsMax) return secrets;
+  const secrets = parseSecrets(readSmallFile(path));
+  if (secrets !== null) return secrets;
   throw new OperatorError({
     code: "bad-secret",
     message: `${path} is not a secret file`,

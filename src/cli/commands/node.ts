@@ -274,6 +274,7 @@ const parseHttpFlags = (args: NodeFlags): HttpOptions | null =>
         listen: args.http,
         certificateFile: args["http-cert"] ?? null,
         keyFile: args["http-key"] ?? null,
+        origins: args["http-origin"] ?? [],
       };
 
 export const parseEtcdFlags = (

@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { formatClusterId, nodeId } from "../../../src/base/ids.ts";
 import { rootCommand } from "../../../src/cli/commands/root.ts";
 import { derivedClusterId, type NodeConfig, nodeArguments } from "../../../src/node/config.ts";
-import { formatSecret, parseSecret } from "../../../src/platform/secret-file.ts";
+import { formatSecret, parseSecret } from "../../../src/platform/secret-text.ts";
 import { keysOf, type Role, roles } from "../../../src/protocol/encryption.ts";
 import { runArgv } from "./support.ts";
 
@@ -110,6 +110,7 @@ describe("the effective configuration", () => {
       http: {
         listen: { host: "127.0.0.1", port: 7100 },
         ...{ certificateFile: null, keyFile: null },
+        origins: ["https://a.example", "https://b.example"],
       },
       etcd: {
         listen: { host: "127.0.0.1", port: 2379 },

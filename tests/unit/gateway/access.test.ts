@@ -2,12 +2,14 @@
 import { expect, test } from "bun:test";
 import {
   includesRole,
+  isClientOrigin,
   isOwnHost,
   isOwnOrigin,
   readerTokenOf,
   roleOf,
 } from "../../../src/gateway/access.ts";
-import { createSecret, deriveSecret, formatSecret } from "../../../src/platform/secret-file.ts";
+import { createSecret, deriveSecret } from "../../../src/platform/secret-file.ts";
+import { formatSecret } from "../../../src/platform/secret-text.ts";
 import { keysOf } from "../../../src/protocol/encryption.ts";
 
 const secret = createSecret();
@@ -53,4 +55,15 @@ test("a request from a page of another site is refused", () => {
   for (const origin of ["http://127.0.0.1:8080", "https://evil.example", "null"])
     expect(from(origin)).toBe(false);
   expect(isOwnOrigin(new Headers({ host: "127.0.0.1:7100" }))).toBe(true);
+});
+
+test("a page may be a client if its site is named or on loopback, and only if the cluster has a secret", () => {
+  const server = { origins: ["https://app.example"], hasSecret: true, isLocal: true };
+  for (const origin of ["https://app.example", "http://localhost:5173", "http://[::1]:5173"]) {
+    expect(isClientOrigin(origin, server)).toBe(true);
+    expect(isClientOrigin(origin, { ...server, hasSecret: false })).toBe(false);
+  }
+  for (const origin of ["http://app.example", "https://app.example.evil.example", "null"])
+    expect(isClientOrigin(origin, server)).toBe(false);
+  expect(isClientOrigin("http://localhost:5173", { ...server, isLocal: false })).toBe(false);
 });

@@ -46,6 +46,7 @@ export const gatewayCommand = command({
     const token = readClusterFile(resolve(args.data))?.supervisor?.token ?? null;
     const gateway = new Gateway({
       ...{ listen, tls, nodes, page: readPage(), token: target.isLocalCluster ? token : null },
+      origins: args["http-origin"] ?? [],
       ownNode: args.local === true ? (nodes[0] ?? null) : null,
       ...{ clusterId: target.clusterId, keys: target.keys, hasSecret: target.secretFile !== null },
       datagramBytesMax: defaultDatagramBytes(nodes.map((node) => node.address)),

@@ -11,11 +11,11 @@ import { queryCluster } from "../../../platform/node-client.ts";
 import {
   createSecret,
   deriveSecret,
-  formatSecret,
   readPeerSecrets,
   secretPath,
   writeSecrets,
 } from "../../../platform/secret-file.ts";
+import { formatSecret } from "../../../platform/secret-text.ts";
 import { formatKeyId, keysOf, type Secret } from "../../../protocol/encryption.ts";
 import { duration, flag, option, text } from "../../args/flag-values.ts";
 import { resolveTarget, type TargetFlags, targetArgs } from "../../args/target.ts";

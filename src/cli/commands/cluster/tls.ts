@@ -2,11 +2,21 @@
 import { readFileSync } from "node:fs";
 import { type Address, isLoopback } from "../../../base/address.ts";
 import { errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
-import { address, option, text } from "../../args/flag-values.ts";
+import { address, option, text, type ValueType } from "../../args/flag-values.ts";
+
+const isOrigin = (site: string): boolean => URL.canParse(site) && new URL(site).origin === site;
+
+const origins: ValueType<readonly string[]> = {
+  valueHint: "url,…",
+  parse: (list) => (list.split(",").every(isOrigin) ? list.split(",") : null),
+  expected: "sites with scheme and host, without a path or a final slash",
+  example: "https://app.example",
+};
 
 export const tlsArgs = {
   "http-cert": option("File with the certificate for --http, in PEM format", text("file")),
   "http-key": option("File with the private key of the certificate", text("file")),
+  "http-origin": option("Other sites whose pages may connect with the library", origins),
 } as const;
 
 export const etcdArgs = {
