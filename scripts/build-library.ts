@@ -1,10 +1,11 @@
 /**
  * Builds the npm package of the library into dist/library: `bun run build:library`. It has ES modules without
- * dependencies, which run on Node.js, Deno and Bun, with their type declarations.
+ * dependencies, which run on Node.js, Deno, Bun and in browsers, with their type declarations.
  */
 import { copyFileSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import type { BunPlugin } from "bun";
+import type { BuildConfig, BunPlugin } from "bun";
+import { browserRuntime } from "./browser-runtime.ts";
 import { entryPoints, writeDeclarations } from "./declarations.ts";
 import { platforms } from "./executable.ts";
 
@@ -17,6 +18,9 @@ const adapted: Readonly<Record<string, string>> = {
   "node-cron": ">=4.4.1",
   unstorage: ">=1.10",
 };
+
+/** The packages whose code is part of the modules. */
+const bundled = ["@noble/ciphers", "@noble/hashes", "msgpackr"];
 
 /** Files that use functions of Bun, and what replaces them. */
 const replacements: Readonly<Record<string, string>> = {
@@ -39,14 +43,14 @@ const portable: BunPlugin = {
 };
 
 /**
- * The other entry points import the classes of the library from index.js, so that `instanceof` works. Chunks that Bun creates for
+ * The other entry points import the classes of the library by the name of the package, so that `instanceof` works. Chunks that Bun creates for
  * shared modules would change the names of the classes.
  */
 const sharesIndex: BunPlugin = {
   name: "shares-index",
   setup(build) {
-    build.onResolve({ filter: /\/(index|library\/[\w-]+)\.ts$/ }, ({ importer }) => ({
-      path: `${importer.includes("/src/adapters/") ? ".." : "."}/index.js`,
+    build.onResolve({ filter: /\/(index|library\/[\w-]+)\.ts$/ }, () => ({
+      path: "rusty-boat",
       external: true,
     }));
   },
@@ -56,24 +60,32 @@ rmSync(folder, { recursive: true, force: true });
 mkdirSync(folder, { recursive: true });
 let bytes = 0;
 for (const path of [...Object.values(entryPoints), "launcher"]) {
-  const built = await Bun.build({
-    entrypoints: [join(root, "src", `${path}.ts`)],
-    root: join(root, "src"),
-    outdir: folder,
+  bytes += await bundle(path, {
     target: "node",
-    format: "esm",
-    // Line breaks remain: Node.js prints the line of an uncaught error.
-    minify: { syntax: true },
+    // Line breaks remain: Node.js prints the line of an uncaught error. Short names in the largest file keep the package below 300 KB.
+    minify: { syntax: true, identifiers: path === "testing" },
     plugins: path === "index" ? [portable] : [portable, sharesIndex],
-    throw: false,
   });
-  for (const log of built.logs) process.stderr.write(`${log}\n`);
-  if (!built.success) process.exit(1);
-  bytes += built.outputs.reduce((sum, { size }) => sum + size, 0);
 }
+bytes += await bundle("index", {
+  ...{ target: "browser", naming: "browser.js", minify: true },
+  plugins: [browserRuntime({ "./environment.ts": "library/browser-environment.ts" })],
+});
 writeDeclarations(join(folder, "types"));
 writePackage();
 process.stderr.write(`built dist/library, ${Math.ceil(bytes / 1024)} KiB of code\n`);
+
+/** Bundles a file below src, and returns the size in bytes. */
+async function bundle(path: string, options: Partial<BuildConfig>): Promise<number> {
+  const built = await Bun.build({
+    entrypoints: [join(root, "src", `${path}.ts`)],
+    ...{ root: join(root, "src"), outdir: folder, format: "esm", throw: false },
+    ...options,
+  });
+  for (const log of built.logs) process.stderr.write(`${log}\n`);
+  if (!built.success) process.exit(1);
+  return built.outputs.reduce((sum, { size }) => sum + size, 0);
+}
 
 function writePackage(): void {
   const { name, version, description, license } = JSON.parse(
@@ -84,7 +96,11 @@ function writePackage(): void {
     exports: Object.fromEntries(
       Object.entries(entryPoints).map(([name, path]) => [
         name,
-        { types: `./types/${path}.d.ts`, default: `./${path}.js` },
+        {
+          types: `./types/${path}.d.ts`,
+          ...(name === "." ? { browser: "./browser.js" } : {}),
+          default: `./${path}.js`,
+        },
       ]),
     ),
     bin: { [name]: "launcher.js" },
@@ -104,4 +120,9 @@ function writePackage(): void {
     copyFileSync(join(root, "docs", page), join(folder, page));
   for (const file of ["LICENSE", "CHANGELOG.md"])
     copyFileSync(join(root, file), join(folder, file));
+  const licenses = bundled.map(
+    (dependency) =>
+      `${dependency}\n\n${readFileSync(join(root, "node_modules", dependency, "LICENSE"), "utf8")}`,
+  );
+  writeFileSync(join(folder, "THIRD-PARTY-LICENSES"), licenses.join("\n\n"));
 }

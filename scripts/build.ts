@@ -9,6 +9,7 @@ const madeFrom = [
   "package.json",
   "tsconfig.json",
   "src",
+  "scripts/browser-runtime.ts",
   "scripts/executable.ts",
   "scripts/page.ts",
 ];

@@ -2,42 +2,25 @@
  * Builds the web pages, each as one file of HTML without requests to other files: `bun scripts/page.ts`.
  *
  * simulator.html runs the replicas and the simulator in the browser. The few functions of Bun and Node.js that they use are
- * replaced by those in src/gateway/page/runtime/.
+ * replaced by those in src/platform/browser/.
  */
-import { mkdirSync, readFileSync } from "node:fs";
+import { mkdirSync } from "node:fs";
 import { dirname, join } from "node:path";
-import type { BunPlugin } from "bun";
+import { browserRuntime } from "./browser-runtime.ts";
 
 const root = dirname(import.meta.dir);
 const page = join(root, "src", "gateway", "page");
-const runtime = join(page, "runtime");
 
 export const simulatorPage = join(root, "dist", "simulator.html");
 /** The page that the gateway serves (src/gateway/page.ts). */
 export const livePage = join(root, "dist", "page.html");
-
-const browserRuntime: BunPlugin = {
-  name: "browser-runtime",
-  setup(build) {
-    build.onResolve({ filter: /^(bun|node:crypto)$/ }, ({ path }) => ({
-      path: join(runtime, `${path.replace(":", "-")}.ts`),
-    }));
-    build.onLoad(
-      { filter: /\/src\/(base\/bytes|simulator\/checkers\/store-model)\.ts$/ },
-      (file) => ({
-        contents: `import { Buffer } from "${runtime}/buffer.ts";\n${readFileSync(file.path, "utf8")}`,
-        loader: "ts",
-      }),
-    );
-  },
-};
 
 /** Returns the HTML, or throws an error with the messages of the bundler. */
 export async function buildPage(name: "simulator" | "index"): Promise<string> {
   const built = await Bun.build({
     entrypoints: [join(page, `${name}.html`)],
     ...{ compile: true, target: "browser", minify: true, throw: false },
-    plugins: [browserRuntime],
+    plugins: [browserRuntime({ "node:crypto": "gateway/page/simulation/checksum-crypto.ts" })],
   });
   const [output] = built.outputs;
   if (!built.success || output === undefined) throw new Error(built.logs.join("\n"));

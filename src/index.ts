@@ -28,12 +28,14 @@ export type { CallMessage } from "./library/tracing.ts";
 export type { Transaction, TxnCondition, TxnResult, TxnStep } from "./library/transaction.ts";
 
 /**
- * Opens a client. It does not wait for the cluster: a call fails if no node answers within its timeout.
+ * Opens a client. It does not wait for the cluster: a call fails if no node answers within its timeout. A string is short for
+ * the option `nodes`.
  *
  *     await using boat = await connect();
  *     await boat.put("config/color", "blue");
  */
-export async function connect(options: ConnectOptions = {}): Promise<Boat> {
+export async function connect(options: ConnectOptions | string = {}): Promise<Boat> {
+  if (typeof options === "string") return connect({ nodes: options });
   const { target, hint } = await findTarget(options);
   return Boat.open(target, options.timeoutMs, hint);
 }

@@ -39,6 +39,7 @@ const packages: Record<string, readonly string[]> = {
   uplot: ["page"],
   consola: ["node", "devcluster", "cli"],
   citty: ["cli", "main.ts"],
+  "@noble": ["platform"],
   msgpackr: ["protocol"],
 };
 /** Pure functions of the runtime's library, and the one file that may import each. */

@@ -1,9 +1,10 @@
 /**
- * Replaces the module "node:crypto" in the browser. The simulated network has no attackers, only damaged and misdirected
+ * Replaces the module "node:crypto" in the pages, where a cipher in JavaScript would slow down the simulator.
+ * The simulated network has no attackers, only damaged and misdirected
  * datagrams, so checksums of the same size take the place of the cipher and of the hash functions.
  */
 import { writeU32 } from "../../../base/little-endian.ts";
-import { hash } from "./bun.ts";
+import { hash } from "../../../platform/browser/bun.ts";
 
 const tagBytes = 16;
 

@@ -1,4 +1,4 @@
-/** Replaces the global `Buffer` in the browser: the functions that the replica and the simulator use. */
+/** Replaces the globals `Buffer` and `setImmediate` in the browser, as far as the client, the replica and the simulator use them. */
 
 function latin1Slice(this: Uint8Array, from: number, to: number): string {
   let text = "";
@@ -14,3 +14,14 @@ function compare(one: Uint8Array, other: Uint8Array): number {
 }
 
 export const Buffer = { prototype: { latin1Slice }, compare };
+
+/** Browsers delay `setTimeout` by 4 ms if it is nested, and by a second or more in a hidden tab. They do not delay messages. */
+export function setImmediate(callback: () => void): void {
+  const { port1, port2 } = new MessageChannel();
+  port1.addEventListener("message", () => {
+    port1.close();
+    callback();
+  });
+  port1.start();
+  port2.postMessage(null);
+}

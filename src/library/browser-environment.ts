@@ -1,0 +1,22 @@
+/** Replaces environment.ts in the build for browsers, which have no files and no environment variables. */
+import { BoatError } from "./errors.ts";
+
+export const hasUdp = false;
+
+/** A browser does not tell a page why a WebSocket was refused. */
+export const noConnectionHint =
+  ". If the server runs, check that its --http-origin names this site";
+
+export const noSecretHint = `. Nodes with a secret do not answer a client without one.
+Pass the text that \`rusty-boat cluster client-secret\` prints as the option secret`;
+
+export const readNodesVariable = (): undefined => undefined;
+
+export const readClusterFile = (): null => null;
+
+export function readKeys(secretFile: string | undefined): null {
+  if (secretFile === undefined) return null;
+  throw new BoatError("a browser cannot read secretFile: pass its content as the option secret", {
+    ...{ code: "secret-unreadable", applied: "no" },
+  });
+}
