@@ -57,7 +57,8 @@ export class TestCluster {
   /** @internal */
   constructor({ nodes = 3, seed = 1 }: TestClusterOptions) {
     this.#cluster = new SimCluster({
-      ...{ seed, servers: nodes },
+      seed,
+      servers: nodes,
       settings: { timing, syncMs: 0, packing: defaultPacking, openChannels },
     });
     const { network, random } = this.#cluster;
@@ -78,7 +79,10 @@ export class TestCluster {
     const machine = new SimulatedMachine({ time: this.#time, network, random, host });
     const target: ClientTarget = {
       nodes: [...servers.keys()].map((id) => ({ id, address: this.#cluster.addressOf(id) })),
-      ...{ cluster: clusterId, keys: publicKeys, datagramBytesMax: 60_000, machine },
+      cluster: clusterId,
+      keys: publicKeys,
+      datagramBytesMax: 60_000,
+      machine,
     };
     const boat = await Boat.open(target, options.timeoutMs);
     this.#machines.set(boat, machine);
@@ -113,7 +117,8 @@ export class TestCluster {
       await this.#time.sleep(leaderPollMs);
     }
     throw new BoatError("the cluster elects no leader: a majority of its nodes must run", {
-      ...{ code: "no-leader", applied: "no" },
+      code: "no-leader",
+      applied: "no",
     });
   }
 

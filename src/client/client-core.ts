@@ -90,7 +90,8 @@ export class ClientCore {
   #session: ClientSession | null = null;
   /** The pending internal requests: the registration of a session, and the search for a leader. */
   readonly #internal: Record<"register" | "probe", PendingRequest | null> = {
-    ...{ register: null, probe: null },
+    register: null,
+    probe: null,
   };
   /** Node for reads that any node may serve. */
   #readNode: Node;

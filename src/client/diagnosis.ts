@@ -49,7 +49,10 @@ export function diagnoseCluster(
     nodes.map(({ id, message, status }) => ({
       id: isNodeId(id) ? id : null,
       address: must(parseAddress(message.address), "a message contains an address"),
-      ...{ pid: null, status, ms: null, error: message.error },
+      pid: null,
+      status,
+      ms: null,
+      error: message.error,
     })),
   );
   const leader = nodes.find(({ id }) => id === leaderId);

@@ -356,5 +356,8 @@ export class WatchClient {
 }
 
 const connectTo = (node: Node, now: Millis): WatchConnection => ({
-  ...{ node, connectedAt: now, lastResponseAt: null, laggingSince: null },
+  node,
+  connectedAt: now,
+  lastResponseAt: null,
+  laggingSince: null,
 });

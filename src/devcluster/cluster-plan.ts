@@ -56,7 +56,10 @@ function nodesOf(
 ): ClusterFile["nodes"] {
   if (saved === null)
     return [...initialAddresses(planned)].map(([id, address]) => ({
-      ...{ id, address, pid: null, joinedAs: null },
+      id,
+      address,
+      pid: null,
+      joinedAs: null,
     }));
   const { basePort } = planned;
   const haveMembersChanged =

@@ -154,7 +154,9 @@ export class LocalCluster {
       const address = formatAddress(etcd.listen);
       this.#gateways.push(
         new GatewayProcess({
-          ...{ command: "etcd", flags: formatFlags({ ...etcdFlags(etcd), data }), logPath },
+          command: "etcd",
+          flags: formatFlags({ ...etcdFlags(etcd), data }),
+          logPath,
           onListening: () => onEvent({ kind: "etcd", address }),
         }),
       );
@@ -164,7 +166,9 @@ export class LocalCluster {
 
   #startHttp(http: Address, data: string, logPath: string): void {
     const gateway = new GatewayProcess({
-      ...{ command: "gateway", flags: formatFlags({ http: formatAddress(http), data }), logPath },
+      command: "gateway",
+      flags: formatFlags({ http: formatAddress(http), data }),
+      logPath,
       onListening: () => {
         if (this.#page !== null) return;
         // The part after # is not sent to servers, and the page removes it from the address.

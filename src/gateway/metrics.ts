@@ -40,71 +40,74 @@ type Metric = {
 const metrics: readonly Metric[] = [
   {
     names: ["rusty_boat_is_leader", "etcd_server_is_leader"],
-    ...{ type: "gauge", help: "1 if the node is the leader." },
+    type: "gauge",
+    help: "1 if the node is the leader.",
     samples: ({ status }) => Number(status.role === "leader"),
   },
   {
     names: ["rusty_boat_has_leader", "etcd_server_has_leader"],
-    ...{ type: "gauge", help: "1 if the node knows a leader." },
+    type: "gauge",
+    help: "1 if the node knows a leader.",
     samples: ({ status }) => Number(status.leader !== null),
   },
   {
     names: ["rusty_boat_leader_changes_total", "etcd_server_leader_changes_seen_total"],
-    ...{ type: "counter", help: "Leaders that the node has seen since it started." },
+    type: "counter",
+    help: "Leaders that the node has seen since it started.",
     samples: ({ counters }) => counters.get("leader-changes") ?? 0,
   },
   {
     names: ["rusty_boat_term"],
-    ...{ type: "gauge", help: "Current Raft term." },
+    type: "gauge",
+    help: "Current Raft term.",
     samples: ({ status }) => status.term,
   },
   {
     names: ["rusty_boat_committed_index", "etcd_server_proposals_committed_total"],
-    ...{ type: "gauge", help: "Index of the last committed log entry that the node knows." },
+    type: "gauge",
+    help: "Index of the last committed log entry that the node knows.",
     samples: ({ status }) => status.commit,
   },
   {
     names: ["rusty_boat_applied_index", "etcd_server_proposals_applied_total"],
-    ...{ type: "gauge", help: "Index of the last log entry that the node has applied." },
+    type: "gauge",
+    help: "Index of the last log entry that the node has applied.",
     samples: ({ status }) => status.applied,
   },
   {
     names: ["rusty_boat_log_last_index"],
-    ...{ type: "gauge", help: "Index of the last log entry, committed or not." },
+    type: "gauge",
+    help: "Index of the last log entry, committed or not.",
     samples: ({ status }) => status.last,
   },
   {
     names: ["rusty_boat_pending_writes", "etcd_server_proposals_pending"],
-    ...{
-      type: "gauge",
-      help: "Writes that wait until they are committed. Only the leader has some.",
-    },
+    type: "gauge",
+    help: "Writes that wait until they are committed. Only the leader has some.",
     samples: ({ number }) => number("waiting writes"),
   },
   {
     names: ["rusty_boat_failed_writes_total", "etcd_server_proposals_failed_total"],
-    ...{
-      type: "counter",
-      help: "Writes that the node refused because it was overloaded, or that a later leader replaced.",
-    },
+    type: "counter",
+    help: "Writes that the node refused because it was overloaded, or that a later leader replaced.",
     samples: ({ counters }) => counters.get("writes-failed") ?? 0,
   },
   {
     names: ["rusty_boat_sync_duration_seconds", "etcd_disk_wal_fsync_duration_seconds"],
-    ...{ type: "histogram", help: "Duration of a write to the journal with its fsync." },
+    type: "histogram",
+    help: "Duration of a write to the journal with its fsync.",
     histograms: ({ activity }) => [{ durations: activity.durations.sync }],
   },
   {
     names: ["rusty_boat_commit_duration_seconds"],
-    ...{
-      type: "histogram",
-      help: "Time from the arrival of a write at the leader to the answer, for a sample of the writes.",
-    },
+    type: "histogram",
+    help: "Time from the arrival of a write at the leader to the answer, for a sample of the writes.",
     histograms: ({ activity }) => [{ durations: activity.durations.commit }],
   },
   {
     names: ["rusty_boat_peer_round_trip_seconds", "etcd_network_peer_round_trip_time_seconds"],
-    ...{ type: "histogram", help: "Round trip time to another member." },
+    type: "histogram",
+    help: "Round trip time to another member.",
     histograms: ({ activity }) =>
       activity.links.map(({ from, roundTrips }) => ({
         labels: { To: from },
@@ -113,10 +116,8 @@ const metrics: readonly Metric[] = [
   },
   {
     names: ["rusty_boat_peer_silence_seconds"],
-    ...{
-      type: "gauge",
-      help: "Time since the last message from another member, which sends at least one per second.",
-    },
+    type: "gauge",
+    help: "Time since the last message from another member, which sends at least one per second.",
     samples: ({ activity }) =>
       activity.links.map(({ from, silentMs }) => ({
         labels: { from },
@@ -125,61 +126,70 @@ const metrics: readonly Metric[] = [
   },
   {
     names: ["rusty_boat_peer_loss_ratio"],
-    ...{ type: "gauge", help: "Share of the last 32 probes from another member that were lost." },
+    type: "gauge",
+    help: "Share of the last 32 probes from another member that were lost.",
     samples: ({ activity }) =>
       activity.links.map(({ from, probes, lostProbes }) => ({
-        ...{ labels: { from }, value: probes === 0 ? 0 : lostProbes / probes },
+        labels: { from },
+        value: probes === 0 ? 0 : lostProbes / probes,
       })),
   },
   {
     names: ["rusty_boat_follower_lag_entries"],
-    ...{
-      type: "gauge",
-      help: "Log entries of the leader that a follower does not have on its disk.",
-    },
+    type: "gauge",
+    help: "Log entries of the leader that a follower does not have on its disk.",
     samples: ({ status }) =>
       [...status.matches].map(([follower, match]) => ({
-        ...{ labels: { follower }, value: status.last - match },
+        labels: { follower },
+        value: status.last - match,
       })),
   },
   {
     names: ["rusty_boat_revision"],
-    ...{ type: "gauge", help: "Revision of the store." },
+    type: "gauge",
+    help: "Revision of the store.",
     samples: ({ status }) => status.revision ?? 0,
   },
   {
     names: ["rusty_boat_keys", "etcd_debugging_mvcc_keys_total"],
-    ...{ type: "gauge", help: "Number of keys." },
+    type: "gauge",
+    help: "Number of keys.",
     samples: ({ number }) => number("store keys"),
   },
   {
     names: ["rusty_boat_leases", "etcd_debugging_lease_total"],
-    ...{ type: "gauge", help: "Number of leases." },
+    type: "gauge",
+    help: "Number of leases.",
     samples: ({ number }) => number("store leases"),
   },
   {
     names: ["rusty_boat_sessions"],
-    ...{ type: "gauge", help: "Number of client sessions." },
+    type: "gauge",
+    help: "Number of client sessions.",
     samples: ({ number }) => number("store sessions"),
   },
   {
     names: ["rusty_boat_watchers", "etcd_debugging_mvcc_watcher_total"],
-    ...{ type: "gauge", help: "Number of watches that the node serves." },
+    type: "gauge",
+    help: "Number of watches that the node serves.",
     samples: ({ number }) => number("watches watchers"),
   },
   {
     names: ["rusty_boat_snapshot_bytes"],
-    ...{ type: "gauge", help: "Size of the last snapshot." },
+    type: "gauge",
+    help: "Size of the last snapshot.",
     samples: ({ number }) => number("snapshot bytes"),
   },
   {
     names: ["rusty_boat_events_total"],
-    ...{ type: "counter", help: "Rare events, such as dropped datagrams, by name." },
+    type: "counter",
+    help: "Rare events, such as dropped datagrams, by name.",
     samples: ({ counters }) => [...counters].map(([name, value]) => ({ labels: { name }, value })),
   },
   {
     names: ["rusty_boat_start_time_seconds", "process_start_time_seconds"],
-    ...{ type: "gauge", help: "When the node has started, in seconds since 1970." },
+    type: "gauge",
+    help: "When the node has started, in seconds since 1970.",
     samples: ({ activity }) => activity.startedAt / 1000,
   },
 ];
@@ -242,7 +252,9 @@ function valuesOf(activity: NodeActivity): NodeValues | null {
   if (status === null) return null;
   const description = parseSexp(activity.status);
   return {
-    ...{ activity, status, counters: countersIn(description) },
+    activity,
+    status,
+    counters: countersIn(description),
     number: (path) => {
       const [group = "", name = ""] = path.split(" ");
       const items = getField(description, group);

@@ -106,12 +106,14 @@ export class Gateway {
       wantsEvents: false,
     });
     this.#relay = new Relay({
-      ...{ nodes, datagramBytesMax: options.datagramBytesMax },
+      nodes,
+      datagramBytesMax: options.datagramBytesMax,
       observe: () => this.#observer.observe(),
     });
     const serve = () =>
       Bun.serve({
-        ...{ hostname: listen.host, port: listen.port },
+        hostname: listen.host,
+        port: listen.port,
         ...(tls === null ? {} : { tls: { cert: tls.certificate, key: tls.key } }),
         maxRequestBodySize: limits.bodyBytesMax,
         // The feed sends something at least every second.

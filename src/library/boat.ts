@@ -177,7 +177,9 @@ export class Boat {
   async list(range: Range = {}, options: ReadOptions = {}): Promise<Entry[]> {
     const entries: Entry[] = [];
     let operation: Operation & { kind: "list" } = {
-      ...{ ...listAllKeys, ...encodeRange(range), includeValues: true },
+      ...listAllKeys,
+      ...encodeRange(range),
+      includeValues: true,
       revision: revisionOf(options),
     };
     for (;;) {
@@ -237,7 +239,8 @@ export class Boat {
       throw error;
     }
     const stream = await WatchStream.open(this.#currentTarget(), {
-      ...{ prefix: encodeKey(prefix), from: nextRevision(from) },
+      prefix: encodeKey(prefix),
+      from: nextRevision(from),
     });
     const close = () => stream.close();
     for (const one of signals) addAbortListener(one, close);
@@ -252,7 +255,8 @@ export class Boat {
         if (update.kind !== "events") {
           const last = previousRevision(update.next);
           throw new BoatError(`the changes after revision ${last} are not available any more`, {
-            ...{ code: update.kind, applied: "no" },
+            code: update.kind,
+            applied: "no",
           });
         }
         for (const { value, ...event } of update.events) {
@@ -342,9 +346,14 @@ export class Boat {
     const acquire = (): Promise<Lock> =>
       Lock.acquire({
         ...options,
-        ...{ client: this.#client, machine: this.#machine, name, limit },
-        ...{ value: encodeValue(candidate), timeoutMs: this.#timeoutMs },
-        ...{ closed: this.#closed.signal, hint: this.#hint },
+        client: this.#client,
+        machine: this.#machine,
+        name,
+        limit,
+        value: encodeValue(candidate),
+        timeoutMs: this.#timeoutMs,
+        closed: this.#closed.signal,
+        hint: this.#hint,
       });
     let lock: Lock;
     try {
@@ -524,12 +533,16 @@ function withStackOfCall(error: unknown): unknown {
 /** `settle`: finds out whether the request took effect, if it was sent. */
 const abortError = (signal: AbortSignal, settle?: () => Promise<SettledOutcome>): AbortError =>
   new AbortError("the call was aborted", {
-    ...{ code: "aborted", applied: settle === undefined ? "no" : "unknown" },
-    ...{ cause: signal.reason, settle },
+    code: "aborted",
+    applied: settle === undefined ? "no" : "unknown",
+    cause: signal.reason,
+    settle,
   });
 
 const revisionOf = ({ at = 0 }: ReadOptions): Revision => toRevision(at);
 
 const encodeRange = ({ prefix = "", from = "", to = "" }: Range) => ({
-  ...{ prefix: encodeKey(prefix), from: encodeKey(from), to: encodeKey(to) },
+  prefix: encodeKey(prefix),
+  from: encodeKey(from),
+  to: encodeKey(to),
 });

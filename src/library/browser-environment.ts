@@ -17,6 +17,7 @@ export const readClusterFile = (): null => null;
 export function readKeys(secretFile: string | undefined): null {
   if (secretFile === undefined) return null;
   throw new BoatError("a browser cannot read secretFile: pass its content as the option secret", {
-    ...{ code: "secret-unreadable", applied: "no" },
+    code: "secret-unreadable",
+    applied: "no",
   });
 }

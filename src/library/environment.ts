@@ -28,7 +28,9 @@ export function readClusterFile(): ClusterFile | null {
   } catch (error) {
     if (errorCode(error) === "ENOENT") return null;
     throw new BoatError("cannot read data/cluster.json", {
-      ...{ code: "bad-cluster-file", applied: "no", cause: error },
+      code: "bad-cluster-file",
+      applied: "no",
+      cause: error,
     });
   }
 }

@@ -77,7 +77,9 @@ export class Lease {
     this.#client.submit(
       {
         operation: { kind: "lease-keep-alive", lease: renewer.lease },
-        ...{ consistency: "linearizable", deadline: action.deadline, retryOf: null },
+        consistency: "linearizable",
+        deadline: action.deadline,
+        retryOf: null,
       },
       (result) => {
         renewer.onResult(result, this.#client.clock.now());

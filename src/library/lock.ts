@@ -66,8 +66,13 @@ export class Lock implements Held {
     const { ttlMs = defaultTtlMs, waitMs = Number.POSITIVE_INFINITY } = request;
     const createLockClient = (now: Millis): LockClient =>
       new LockClient({
-        ...{ prefix: queuePrefix(name), nonce: random.below(nonceMax), value, ttlMs, now },
-        ...{ shouldWait: waitMs > 0, limit },
+        prefix: queuePrefix(name),
+        nonce: random.below(nonceMax),
+        value,
+        ttlMs,
+        now,
+        shouldWait: waitMs > 0,
+        limit,
       });
     this.#request = request;
     this.#runner = new LockRunner(
@@ -145,7 +150,9 @@ export class Lock implements Held {
     const { client, name, signal } = this.#request;
     this.#acquired.reject(
       new AbortError(`waiting for the ${formatLockName(name)} was aborted`, {
-        ...{ code: "aborted", applied: "no", cause: signal?.reason },
+        code: "aborted",
+        applied: "no",
+        cause: signal?.reason,
       }),
     );
     this.#runner.command.onSignal("SIGTERM", client.clock.now());
@@ -164,7 +171,8 @@ export class Lock implements Held {
 /** @internal */
 export const lockLostError = (name: LockName): LockLostError =>
   new LockLostError(`the ${formatLockName(name)} is lost`, {
-    ...{ code: "lock-lost", applied: "unknown" },
+    code: "lock-lost",
+    applied: "unknown",
   });
 
 function notAcquiredError(

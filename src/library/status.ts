@@ -31,10 +31,15 @@ export async function queryStatus(target: ClientTarget, timeoutMs: number): Prom
   const query = { nodes, clusterId, keys, machine };
   const status = await queryCluster(query, timeoutMs);
   return {
-    ...{ leader: status.leader, term: status.term, quorum: status.quorum },
+    leader: status.leader,
+    term: status.term,
+    quorum: status.quorum,
     nodes: status.nodes.map(({ id, address, status: reported, error }) => ({
-      ...{ id, address: formatAddress(address), error },
-      ...{ role: reported?.role ?? null, applied: reported?.applied ?? null },
+      id,
+      address: formatAddress(address),
+      error,
+      role: reported?.role ?? null,
+      applied: reported?.applied ?? null,
     })),
   };
 }

@@ -54,9 +54,7 @@ export async function findTarget(
   if (!hasUdp) {
     throw new BoatError(
       'a browser cannot use UDP: pass the HTTP server of a node, as in connect("wss://boat.example")',
-      {
-        ...{ code: "invalid-address", applied: "no" },
-      },
+      { code: "invalid-address", applied: "no" },
     );
   }
   const addresses = texts.map(toAddress);
@@ -64,7 +62,8 @@ export async function findTarget(
   const found = resolved.filter((address) => address !== null);
   if (found.length === 0) {
     throw new BoatError(`cannot resolve ${addresses.map(formatAddress).join(", ")}`, {
-      ...{ code: "unknown-host", applied: "no" },
+      code: "unknown-host",
+      applied: "no",
     });
   }
   const keys = findKeys(options, file);
@@ -89,9 +88,7 @@ function findKeys(
   if (secrets !== null) return keysOf(...secrets);
   throw new BoatError(
     "the option secret is not a key: pass the text that `rusty-boat cluster client-secret` prints",
-    {
-      ...{ code: "bad-secret", applied: "no" },
-    },
+    { code: "bad-secret", applied: "no" },
   );
 }
 
@@ -104,7 +101,8 @@ async function findThroughGateways(
 ): Promise<{ readonly target: ClientTarget; readonly hint: string }> {
   if (typeof WebSocket === "undefined") {
     throw new BoatError("this runtime has no WebSocket: use Node.js 22 or later, Bun or Deno", {
-      ...{ code: "no-websocket", applied: "no" },
+      code: "no-websocket",
+      applied: "no",
     });
   }
   const urls = gateways.map(clientUrl);
@@ -113,14 +111,13 @@ async function findThroughGateways(
     const reasons = new Set(errors.map(errorMessage));
     throw new BoatError(
       `cannot connect to ${gateways.join(", ")}: ${[...reasons].join("; ")}${noConnectionHint}`,
-      {
-        ...{ code: "unreachable", applied: "no", cause },
-      },
+      { code: "unreachable", applied: "no", cause },
     );
   });
   const target = {
     nodes: greeting.nodes.map((text) => ({ id: null, address: toAddress(text) })),
-    ...{ cluster: 0, datagramBytesMax: greeting.datagramBytesMax },
+    cluster: 0,
+    datagramBytesMax: greeting.datagramBytesMax,
     keys: keys ?? publicKeys,
     machine: {
       ...realMachine,
@@ -134,7 +131,8 @@ function toAddress(text: string): Address {
   const address = parseAddress(text.trim());
   if (address !== null) return address;
   throw new BoatError(`"${text}" is not an address: use host:port`, {
-    ...{ code: "invalid-address", applied: "no" },
+    code: "invalid-address",
+    applied: "no",
   });
 }
 

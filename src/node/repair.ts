@@ -88,7 +88,10 @@ async function runRepair(
     },
   };
   const driver = new ReplicaDriver({
-    ...{ replica, disk, clock: systemClock, log: ({ text }) => log.info(text) },
+    replica,
+    disk,
+    clock: systemClock,
+    log: ({ text }) => log.info(text),
     send: (datagrams) => socket.send(datagrams),
     onStopped: (error) => finished.reject(error),
   });

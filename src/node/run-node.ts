@@ -88,7 +88,9 @@ async function serve(config: NodeConfig, log: Logger): Promise<ExitCode> {
   running = replica;
   const failed = Promise.withResolvers<never>();
   const socket = await openSecureSocket(thisMachine, config.listen, {
-    ...{ me: recovered.identity, keys, links },
+    me: recovered.identity,
+    keys,
+    links,
     onDatagram: (datagram) => driver.onDatagram(datagram),
     onDropped: (reason) => replica.counters.add(`dropped-${reason}`),
   });
@@ -165,7 +167,9 @@ function startGateways(config: NodeConfig, log: Logger): readonly GatewayProcess
     flags: Parameters<typeof formatFlags>[0],
   ): GatewayProcess =>
     new GatewayProcess({
-      ...{ command, flags: formatFlags({ ...flags, ...access }), logPath: null },
+      command,
+      flags: formatFlags({ ...flags, ...access }),
+      logPath: null,
       onListening: (port) =>
         log.info(`n${id} serves ${what} on ${formatAddress({ ...own, port })}`),
       onFailed: (reason, restartMs) =>

@@ -150,7 +150,9 @@ export class Client {
 export const coreOptions = (target: ClientTarget) => {
   const { nodes, cluster, datagramBytesMax, namedNodes: addresses } = target;
   return {
-    ...{ nodes, cluster, datagramBytesMax },
+    nodes,
+    cluster,
+    datagramBytesMax,
     ...(addresses === undefined
       ? {}
       : { namedNodes: { addresses, resolveHost: new HostResolver().addressesOf } }),

@@ -49,7 +49,10 @@ async function queryNode(
   const node = { host, port: address.port };
   const client = await Client.open({
     nodes: [{ id: null, address: node }],
-    ...{ cluster, keys, datagramBytesMax, machine },
+    cluster,
+    keys,
+    datagramBytesMax,
+    machine,
   });
   try {
     const startedAt = client.now;

@@ -21,7 +21,9 @@ export type Machine<Socket extends Network = Network> = {
 };
 
 export const thisMachine: Machine<UdpSocket> = {
-  ...{ clock: systemClock, random: systemRandom, openSocket: openUdpSocket },
+  clock: systemClock,
+  random: systemRandom,
+  openSocket: openUdpSocket,
   openChannels: (options) => new SecureChannels(options),
 };
 

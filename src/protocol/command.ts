@@ -284,8 +284,14 @@ export function viewPut(encoded: Uint8Array): EncodedPut | null {
 }
 
 const sharedView: EncodedPut = {
-  ...{ session: 0, sequence: 0, acknowledged: 0, bytes: emptyBytes },
-  ...{ keyFrom: 0, keyTo: 0, valueFrom: 0, valueTo: 0 },
+  session: 0,
+  sequence: 0,
+  acknowledged: 0,
+  bytes: emptyBytes,
+  keyFrom: 0,
+  keyTo: 0,
+  valueFrom: 0,
+  valueTo: 0,
 };
 
 // Validation, before operations are encoded and after they are decoded.

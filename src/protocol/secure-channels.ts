@@ -524,8 +524,14 @@ export class SecureChannels {
     this.#makeRoom();
     this.#channelCount += 1;
     const channel: Channel = {
-      ...{ id, order: this.#channelCount, ...parts, received: new ReplayWindow() },
-      ...{ openedAt: this.#now, usedAt: this.#now, sentCount: 0, link: null },
+      id,
+      order: this.#channelCount,
+      ...parts,
+      received: new ReplayWindow(),
+      openedAt: this.#now,
+      usedAt: this.#now,
+      sentCount: 0,
+      link: null,
     };
     this.#channels.set(id, channel);
     return channel;

@@ -72,7 +72,11 @@ export class LinkMonitor {
     const known = this.#links.get(from);
     if (known !== undefined) return known;
     const added: Link = {
-      ...{ newest: 0, arrived: 0, expected: 0, roundTripMs: null, answered: 0 },
+      newest: 0,
+      arrived: 0,
+      expected: 0,
+      roundTripMs: null,
+      answered: 0,
       roundTrips: new DurationCounter(),
     };
     this.#links.set(from, added);

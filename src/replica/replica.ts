@@ -205,7 +205,11 @@ export class Replica {
     const { state, stateMachine, counters } = this;
     const transport = this.#transport;
     this.clientService = new ClientService({
-      ...{ state, step: this.#step, stateMachine, transport, counters },
+      state,
+      step: this.#step,
+      stateMachine,
+      transport,
+      counters,
     });
     this.adminHandler = new AdminHandler(state, transport, this.#step);
     this.snapshots = this.#createSnapshotManager(recovered);
@@ -239,7 +243,11 @@ export class Replica {
     return new SnapshotManager({
       settings: { ...defaultSnapshotSettings, ...this.#settings.snapshots },
       cluster: identity.cluster,
-      ...{ state, step: this.#step, stateMachine, journal: this.#journal, counters },
+      state,
+      step: this.#step,
+      stateMachine,
+      journal: this.#journal,
+      counters,
       recovered: snapshot,
       bytesAfterSnapshot,
       onInstalled: (upTo) => clientService.pendingWrites.dropWrites(upTo),
@@ -280,7 +288,11 @@ export class Replica {
       messages: this.persister.durabilityGate.waitingCount,
     };
     return describeReplica({
-      ...{ state, stateMachine, journal: this.#journal, counters, waiting },
+      state,
+      stateMachine,
+      journal: this.#journal,
+      counters,
+      waiting,
       snapshots: this.snapshots,
       watchers: this.#watcherGroup.count,
       isDiskStalled: this.persister.isStalled(this.#now),
@@ -296,7 +308,10 @@ export class Replica {
     const { startedAt, sync, commit } = this.#recorder;
     this.#recorder.recordPresent(this.#now, this.state, this.applied);
     return {
-      ...{ id, startedAt, now: this.#now, status: this.describe() },
+      id,
+      startedAt,
+      now: this.#now,
+      status: this.describe(),
       ...this.#recorder.eventsAfter(after),
       links: this.#otherMembers().map((from) => {
         const heardAt = this.#transport.peers.addresses.lastHeardAt(from);

@@ -222,7 +222,10 @@ export class WatcherGroup {
     const { address, id, nextToSend, nextToRead } = watcher;
     const upTo = previousRevision(nextToRead);
     const body = watchEventsSchema.encode({
-      ...{ id, from: nextToSend, to: upTo, events },
+      id,
+      from: nextToSend,
+      to: upTo,
+      events,
       current: this.#stateMachine.store.keys.revision,
       ageMs: this.#ageMs(now),
     });

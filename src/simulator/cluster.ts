@@ -182,9 +182,6 @@ export class SimCluster {
     const nodes = [...this.#knownMembers()].map((id) => ({ id, address: this.addressOf(id) }));
     const { clock, network, random } = this;
     const { cluster, keys, datagramBytesMax, storeLimits } = this.#settings;
-    return {
-      ...{ clock, network, random, address, nodes },
-      ...{ cluster, keys, datagramBytesMax, storeLimits },
-    };
+    return { clock, network, random, address, nodes, cluster, keys, datagramBytesMax, storeLimits };
   }
 }

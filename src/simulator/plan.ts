@@ -195,7 +195,11 @@ export function drawPlan(seed: number, options: PlanOptions = {}) {
     /** Number of server steps during which faults are injected. */
     steps: options.steps ?? stepsDefault,
     start: drawStart(seededRandom(seed + 2 ** 36)),
-    ...{ timing, datagramBytesMax, ...serverSettings, ...workload, leases },
+    timing,
+    datagramBytesMax,
+    ...serverSettings,
+    ...workload,
+    leases,
     inboxMax:
       inbox === 0 || without.has("overflow") ? Number.POSITIVE_INFINITY : Math.ceil(4 + inbox * 60),
     networkFaults: networkFaults as NetworkFaultRates,

@@ -231,7 +231,10 @@ export class RaftRecorder {
       { action, sent: messages, readsReady, received, ...rest },
     ] of actions.entries()) {
       this.#lines.push({
-        ...{ server: one.id, action, arguments: rest.arguments, received: received ?? null },
+        server: one.id,
+        action,
+        arguments: rest.arguments,
+        received: received ?? null,
         sent: messages.map((message) => this.#summary(message)),
         after: at === actions.length - 1 ? after : "<<>>",
         readsReady: readsReady ?? "{}",

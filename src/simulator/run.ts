@@ -88,8 +88,13 @@ export function runSeed(seed: number, options: RunOptions = {}): SimulationResul
   }
   collectCoverage(world, workload);
   return {
-    ...{ plan, failure, hash: world.trace.hash, coverage: world.coverage },
-    ...{ steps: world.steps, simulatedMs: world.now, exemptions: liveness.exemptions },
+    plan,
+    failure,
+    hash: world.trace.hash,
+    coverage: world.coverage,
+    steps: world.steps,
+    simulatedMs: world.now,
+    exemptions: liveness.exemptions,
     requests: world.oracle.requests,
   };
 }

@@ -182,7 +182,8 @@ export class SimServer {
     this.failure = null;
     const { keys, openChannels = (options) => new SecureChannels(options) } = this.#settings;
     const channels = openChannels({
-      ...{ me: identity, keys },
+      me: identity,
+      keys,
       // No two processes draw the same keys, as in reality, also if the cluster is created again.
       random: seededRandom(identity.incarnation * 1024 + this.#startCount),
       transmit: (datagrams) => network.send(datagrams),
@@ -202,7 +203,9 @@ export class SimServer {
     const { disk } = this;
     const settings = this.#settings;
     const options = {
-      ...{ disk, node: settings.id, cluster: settings.cluster },
+      disk,
+      node: settings.id,
+      cluster: settings.cluster,
       create: {
         incarnation: 1 + this.#random.below(2 ** 32),
         configuration: settings.configuration,

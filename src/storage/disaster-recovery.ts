@@ -46,7 +46,9 @@ export function readCandidate(disk: Disk, node: NodeId): JournalCandidate {
   if (needsSnapshot(result.salvage)) return { kind: "unreadable", node, reason: "snapshot-lost" };
   const { gap } = log;
   return {
-    ...{ kind: "readable", node, last: lastReadable(result.salvage) },
+    kind: "readable",
+    node,
+    last: lastReadable(result.salvage),
     damaged: gap === null ? null : { from: gap.from, to: log.last.index },
     commitIndex: maxIndex(state.commitIndex, log.base.index),
     configuration: state.configuration,
@@ -115,13 +117,19 @@ export function planRecoveredJournal(
   const time = entries.at(-1)?.time ?? snapshot?.metadata.time ?? millis(0);
   // The entry has the term of the last entry. This is safe because all logs of the new cluster contain it.
   const members: Entry = {
-    ...{ index: indexAfter(index), term, time, kind: "configuration" },
+    index: indexAfter(index),
+    term,
+    time,
+    kind: "configuration",
     body: configuration,
   };
   const encoded =
     snapshot === null ? null : encodeSnapshot({ ...snapshot.metadata, cluster }, snapshot.store);
   return {
-    ...{ segment: 0, openCount: 0, peers: new Map(), damagedSnapshots: [] },
+    segment: 0,
+    openCount: 0,
+    peers: new Map(),
+    damagedSnapshots: [],
     hardState: { term: state.hardState.term, votedFor: null },
     commitIndex: log.base.index,
     base: { index: log.base.index, term: log.base.term ?? noTerm },

@@ -122,7 +122,12 @@ function writeRepairedSegment(disk: Disk, file: string, repaired: RepairedJourna
   const { identity, base, commitIndex, openCount, hardState, peers, configuration, snapshot } =
     repaired;
   const parts = {
-    ...{ identity, openCount, hardState, peers, configuration, previousChecksum: 0 },
+    identity,
+    openCount,
+    hardState,
+    peers,
+    configuration,
+    previousChecksum: 0,
     segment: repaired.segment + 1,
     previous: base,
     commitIndex: minIndex(commitIndex, base.index),
@@ -160,17 +165,17 @@ function createWriter(header: SegmentHeader, record: Uint8Array): Journal {
   const { identity, segment, openCount, previous } = header;
   const headerChecksum = readChecksum(record, 0);
   return new Journal({
-    ...{ identity, openCount, closed: [] },
+    identity,
+    openCount,
+    closed: [],
     segmentBytesMax: journalLimits.segmentBytesMax,
     state: new JournalState(header),
     activeSegment: {
-      ...{
-        segment,
-        lastClosedNumber: 0,
-        end: record.length,
-        previousChecksum: headerChecksum,
-        headerChecksum,
-      },
+      segment,
+      lastClosedNumber: 0,
+      end: record.length,
+      previousChecksum: headerChecksum,
+      headerChecksum,
       firstIndex: logIndex(previous.index + 1),
     },
   });

@@ -104,7 +104,13 @@ export function salvageJournal(
   return {
     kind: "salvaged",
     salvage: {
-      ...{ identity, segment, openCount, state, log, damages, damagedSnapshots },
+      identity,
+      segment,
+      openCount,
+      state,
+      log,
+      damages,
+      damagedSnapshots,
       snapshot: isSnapshotUsed ? snapshot : null,
       configuration: isSnapshotUsed ? snapshot.metadata.configuration : first.configuration,
       otherMembers: allMembers([...scan.configurations, state.configuration]).filter(
@@ -174,7 +180,12 @@ export function planRepairedJournal(
   // A fetched entry can have a higher term than this node has seen. The node has not voted in that term.
   const hardState = last.term > term ? { term: last.term, votedFor: null } : state.hardState;
   return {
-    ...{ identity, segment, openCount, hardState, damagedSnapshots, peers: fetchedData.peers },
+    identity,
+    segment,
+    openCount,
+    hardState,
+    damagedSnapshots,
+    peers: fetchedData.peers,
     commitIndex: maxIndex(commitIndex, base.index),
     base: { index: base.index, term: base.term },
     configuration: snapshot?.metadata.configuration ?? salvage.configuration,

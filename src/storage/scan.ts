@@ -198,7 +198,9 @@ class JournalScanner {
       end: this.#end,
       damages: this.#damages,
       configurations: this.#configurations,
-      ...{ state, log, problem },
+      state,
+      log,
+      problem,
     };
   }
 

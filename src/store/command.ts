@@ -211,8 +211,14 @@ export type ListOperation = Extract<Operation, { readonly kind: "list" }>;
 
 /** The first page of all keys at the current revision. Other lists are derived from it. */
 export const listAllKeys: ListOperation = {
-  ...{ kind: "list", prefix: "", from: "", to: "", after: "" },
-  ...{ limit: storeLimits.listKeysMax, includeValues: false, revision: noRevision },
+  kind: "list",
+  prefix: "",
+  from: "",
+  to: "",
+  after: "",
+  limit: storeLimits.listKeysMax,
+  includeValues: false,
+  revision: noRevision,
 };
 
 export const comparisonOperators = ["=", "!=", "<", "<=", ">", ">="] as const;

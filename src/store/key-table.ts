@@ -281,7 +281,11 @@ export class KeyTable {
     const previousLease = this.#numberOf(newest, atLease);
     const record = this.#createRecord(range, tombstone, {
       keyHash: this.#wordOf(newest, atKeyHash) >>> 0,
-      ...{ previous: newest, revision, version: 0, created: noRevision, lease: 0 },
+      previous: newest,
+      revision,
+      version: 0,
+      created: noRevision,
+      lease: 0,
     });
     this.#buckets[bucket + 1] = record + 1;
     this.#liveKeys.remove(key);
@@ -531,7 +535,8 @@ export class KeyTable {
     if (value === null || newest !== noRecord) return false;
     const record = this.#createRecord(range, value.length, {
       ...version,
-      ...{ keyHash: hashKey(key), previous: noRecord },
+      keyHash: hashKey(key),
+      previous: noRecord,
     });
     this.#writeValue(record, { bytes: value, from: 0, to: value.length });
     this.contentHash = addToHash(this.contentHash, this.#wordOf(record, atItemHash) >>> 0);

@@ -35,7 +35,9 @@ export const serveGrpc = (
   });
 
 const ignoreRest: StreamHandler = {
-  ...{ onData: () => undefined, onEnd: () => undefined, onCancel: () => undefined },
+  onData: () => undefined,
+  onEnd: () => undefined,
+  onCancel: () => undefined,
 };
 
 function serveCall(

@@ -53,7 +53,8 @@ export async function range(store: EtcdStore, request: RangeRequest): Promise<Ra
   const { revision, serializable: isStale, countOnly } = request;
   const read = { revision: toReadRevision(revision), isStale };
   const listed = await store.list(keys, {
-    ...{ ...read, limit: countOnly ? undefined : readLimit(request) },
+    ...read,
+    limit: countOnly ? undefined : readLimit(request),
     includeValues: needsValues(request),
   });
   const count = listed.hasMore
@@ -117,7 +118,8 @@ function rangeResponse(
 
 /** etcd reads the lease together with the value. */
 const withoutValue = (kv: KeyValue, { sortTarget }: RangeRequest): KeyValue => ({
-  ...{ ...kv, value: emptyBytes },
+  ...kv,
+  value: emptyBytes,
   lease: sortTarget === "VALUE" ? kv.lease : 0,
 });
 
@@ -226,7 +228,10 @@ export async function transact(store: EtcdStore, request: TxnRequest): Promise<T
     const operation = toTransaction(request, { kept, past });
     // The transaction is repeated if another write has replaced a value or lease that it keeps.
     const isUnchanged: readonly Condition[] = [...kept].map(([key, version]) => ({
-      ...{ kind: "number", field: "revision", keys: key, relation: "=" },
+      kind: "number",
+      field: "revision",
+      keys: key,
+      relation: "=",
       operand: version?.revision ?? 0,
     }));
     const reply = await store.request(
@@ -333,8 +338,10 @@ function toTransaction(
         : [{ ...listAllKeys, ...toKeyRange(keys), includeValues: true }, write];
     });
   return {
-    ...{ kind: "txn", compare: { kind: "and", operands: compare.map(toCondition) } },
-    ...{ success: toOperations(success), failure: toOperations(failure) },
+    kind: "txn",
+    compare: { kind: "and", operands: compare.map(toCondition) },
+    success: toOperations(success),
+    failure: toOperations(failure),
   };
 }
 

@@ -58,8 +58,14 @@ export function describeStatus(
   const dbSize = Math.max(1, snapshotBytes);
   return {
     header: { ...store.header(revision ?? 0), raftTerm },
-    ...{ version: etcdVersion, storageVersion: etcdClusterVersion, dbSize, dbSizeInUse: dbSize },
-    ...{ leader: leader ?? 0, raftTerm, raftIndex: commit, raftAppliedIndex: applied },
+    version: etcdVersion,
+    storageVersion: etcdClusterVersion,
+    dbSize,
+    dbSizeInUse: dbSize,
+    leader: leader ?? 0,
+    raftTerm,
+    raftIndex: commit,
+    raftAppliedIndex: applied,
     errors: leader === null ? [etcdError("noLeader").message] : [],
     isLearner: status.members.learners.includes(status.id),
   };

@@ -55,7 +55,9 @@ export type Message<Value> = FieldType<Value | null> & {
 export type MessageOf<M> = M extends Message<infer Value> ? Value : never;
 
 export const field = <Value>(number: number, type: FieldType<Value>): Field<Value> => ({
-  ...{ number, type, isRepeated: false },
+  number,
+  type,
+  isRepeated: false,
 });
 
 export const repeated = <Value>(
@@ -69,7 +71,8 @@ export const recursiveField = <Value>(
   number: number,
   declare: () => FieldType<Value>,
 ): Field<Value> => ({
-  ...{ number, isRepeated: false },
+  number,
+  isRepeated: false,
   get type() {
     return declare();
   },

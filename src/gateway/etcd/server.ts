@@ -62,9 +62,10 @@ export class EtcdServer {
         ? net.createServer({ noDelay: true }, onConnection)
         : tls.createServer(
             {
-              ...{ cert: options.tls.certificate, key: options.tls.key },
+              cert: options.tls.certificate,
+              key: options.tls.key,
               // gRPC clients offer only HTTP/2. Others get JSON.
-              ...{ ALPNProtocols: ["http/1.1", "h2"] },
+              ALPNProtocols: ["http/1.1", "h2"],
               ...(options.tls.clientCa === null
                 ? {}
                 : { ca: options.tls.clientCa, requestCert: true, rejectUnauthorized: true }),

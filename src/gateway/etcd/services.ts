@@ -69,7 +69,7 @@ const streaming = <Request, Response>(
   request: Message<Request>,
   response: Message<Response>,
   open: Method<Request, Response>["open"],
-): Method<Request, Response> => ({ ...{ request, response, open }, hasManyResponses: true });
+): Method<Request, Response> => ({ request, response, open, hasManyResponses: true });
 
 async function readStatus({ store, observe }: EtcdServices): Promise<NodeStatus> {
   const status = leadingStatus(await observe());
@@ -83,7 +83,9 @@ const unary = <Request, Response>(
   response: Message<Response>,
   respond: (services: EtcdServices, request: Request, call: Call) => Promise<Response>,
 ): Method<Request, Response> => ({
-  ...{ request, response, hasManyResponses: false },
+  request,
+  response,
+  hasManyResponses: false,
   open: (services, call, writer) => ({
     receive: (received) => {
       respond(services, received, call)
@@ -303,7 +305,9 @@ const services: Readonly<
     AuthStatus: [
       "auth/status",
       unary(m.emptyMessage, m.authStatusResponse, async ({ store }) => ({
-        ...{ header: store.header(), enabled: false, authRevision: 1 },
+        header: store.header(),
+        enabled: false,
+        authRevision: 1,
       })),
     ],
     AuthEnable: ["auth/enable", refused("rootUserNotFound")],
@@ -378,7 +382,9 @@ function needLeader(leader: m.LeaderKey | null): m.LeaderKey {
 
 const all = Object.entries(services).flatMap(([service, methods]) =>
   Object.entries(methods).map(([name, [jsonPath, method]]) => ({
-    ...{ grpcPath: `/${service}/${name}`, jsonPath, method },
+    grpcPath: `/${service}/${name}`,
+    jsonPath,
+    method,
   })),
 );
 export const methodsByGrpcPath: ReadonlyMap<string, Method> = new Map(

@@ -71,7 +71,9 @@ export class EtcdStore {
     // Separate, because a read does not wait for a disk.
     const result = await (isRead ? this.#reads : this.#writes).send(() =>
       this.#client.request({
-        ...{ operation, deadline, retryOf: null },
+        operation,
+        deadline,
+        retryOf: null,
         consistency: isStale && isRead ? "stale" : "linearizable",
       }),
     );
@@ -137,9 +139,7 @@ export class EtcdStore {
 
   /** The current revision, and the lowest one that can be read. */
   async revisions(): Promise<{ readonly current: Revision; readonly compacted: Revision }> {
-    const reply = await this.request({
-      ...{ kind: "history", key: "\0", before: noRevision, limit: 1 },
-    });
+    const reply = await this.request({ kind: "history", key: "\0", before: noRevision, limit: 1 });
     if (reply.kind !== "history") throw unexpected(reply);
     return { current: reply.revision, compacted: reply.compacted };
   }
@@ -200,6 +200,10 @@ export const toKeyValue = ({
   version,
   lease,
 }: KeyVersion): KeyValue => ({
-  ...{ key, createRevision: created, modRevision: revision, version },
-  ...{ value: value ?? new Uint8Array(0), lease },
+  key,
+  createRevision: created,
+  modRevision: revision,
+  version,
+  value: value ?? new Uint8Array(0),
+  lease,
 });

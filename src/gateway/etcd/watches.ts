@@ -110,15 +110,20 @@ export class WatchSession {
     const header = store.header(current);
     await this.#writer.send(
       watchResponse.create({
-        ...{ header, watchId: id, created: true },
-        ...{ canceled: refusal !== null, cancelReason: refusal ?? "" },
+        header,
+        watchId: id,
+        created: true,
+        canceled: refusal !== null,
+        cancelReason: refusal ?? "",
       }),
     );
     if (refusal !== null || this.#isClosed) return;
     if (request.progressNotify)
       this.#progressTimer ??= setInterval(() => this.#notify(), limits.progressMs);
     const watch = new Watch(this.#source, request, {
-      ...{ id, next: toRevision(startRevision || current + 1), current },
+      id,
+      next: toRevision(startRevision || current + 1),
+      current,
       writer: this.#writer,
       requiresLeader: this.#requiresLeader,
     });
@@ -363,7 +368,12 @@ class Watch {
 }
 
 const emptyKeyValue: KeyValue = {
-  ...{ key: "", createRevision: 0, modRevision: 0, version: 0, value: new Uint8Array(0), lease: 0 },
+  key: "",
+  createRevision: 0,
+  modRevision: 0,
+  version: 0,
+  value: new Uint8Array(0),
+  lease: 0,
 };
 
 function toFragments(events: readonly Event[]): readonly (readonly Event[])[] {

@@ -49,7 +49,9 @@ function openAddress(): void {
     const left = parameters.get("without")?.split(",") ?? [];
     const without = new Set(faultKinds.filter((kind) => left.includes(kind)));
     const replay = new Replay({
-      ...{ seed: number("replay", 1), steps: number("steps", stepsDefault), without },
+      seed: number("replay", 1),
+      steps: number("steps", stepsDefault),
+      without,
     });
     show(replay);
     chosenTime.value = at ?? replay.failure?.at ?? replay.recording.start;

@@ -120,7 +120,8 @@ export class RepairingReplica {
       incarnations: this.#peers,
       configuration: salvage.state.configuration,
       servesClients: false,
-      ...{ random, counters: this.counters },
+      random,
+      counters: this.counters,
       report: (event) => this.#events.push(event),
     });
     const { identity, snapshot, log } = salvage;

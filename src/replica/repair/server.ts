@@ -35,7 +35,9 @@ type RepairSource = {
 
 /** The log of a server that is not damaged. */
 export const repairSourceOf = (log: Log, commitIndex: LogIndex): RepairSource => ({
-  ...{ base: log.base, last: log.last, commitIndex },
+  base: log.base,
+  last: log.last,
+  commitIndex,
   termAt: (index) => log.termAt(index),
   entryAt: (index) =>
     index > log.base.index && index <= log.lastIndex ? log.entryAt(index) : null,

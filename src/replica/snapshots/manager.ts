@@ -321,7 +321,10 @@ export class SnapshotManager {
     const configuration = state.membership.configurationAt(index);
     this.#journalBytesAtSnapshot = journal.bytesWritten;
     this.#writer = new SnapshotWriter({
-      ...{ me: this.#me, cluster, store: stateMachine.store, now },
+      me: this.#me,
+      cluster,
+      store: stateMachine.store,
+      now,
       metadata: { last: { index, term }, time, configuration },
       settings,
       nextOperationId: this.#nextOperationId,

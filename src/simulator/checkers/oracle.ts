@@ -60,8 +60,11 @@ export class Oracle {
     this.#commitHistory.push({ at: parts.startedAt, committed: this.#safety.commitIndex });
     const request: RequestRecord = {
       ...parts,
-      ...{ committedAtStart: this.#safety.commitIndex, requestId: null, completedAt: null },
-      ...{ outcome: "open", reply: null },
+      committedAtStart: this.#safety.commitIndex,
+      requestId: null,
+      completedAt: null,
+      outcome: "open",
+      reply: null,
     };
     this.requests.push(request);
     return request;

@@ -121,8 +121,13 @@ export class SafetyChecker {
     if (this.#observed.has(id)) this.#restarted.add(id);
     const { base } = state.log;
     const observed: ObservedServer = {
-      ...{ state, term: state.term, votedFor: state.votedFor, role: state.role.kind },
-      ...{ commitIndex: 0, applied, truncations: state.log.truncationCount },
+      state,
+      term: state.term,
+      votedFor: state.votedFor,
+      role: state.role.kind,
+      commitIndex: 0,
+      applied,
+      truncations: state.log.truncationCount,
       terms: new TermList(base.index, base.index === 0 ? 0 : base.term),
       base: state.log.base.index,
       configuration: state.membership.current,

@@ -354,9 +354,17 @@ export class DiskFaultInjector {
 }
 
 const noPendingFaults = (): PendingDiskFaults => ({
-  ...{ powerCutIn: 0, nextSyncFails: false, diskFullIn: 0, diskFullUntil: millis(0) },
-  ...{ slowdown: 1, slowUntil: millis(0), stallMs: 0, powerCutAt: null },
-  ...{ corruption: null, repair: "not-tried", isTailLost: false },
+  powerCutIn: 0,
+  nextSyncFails: false,
+  diskFullIn: 0,
+  diskFullUntil: millis(0),
+  slowdown: 1,
+  slowUntil: millis(0),
+  stallMs: 0,
+  powerCutAt: null,
+  corruption: null,
+  repair: "not-tried",
+  isTailLost: false,
 });
 
 function renameToNode(from: NodeId, to: NodeId): (name: string) => string {

@@ -115,7 +115,9 @@ export class Register {
 
   traitsOf(action: RegisterAction): OperationTraits {
     const reads = (requiredState: OperationTraits["requiredState"]): OperationTraits => ({
-      ...{ kind: "reads", requiredState, resultState: anyState },
+      kind: "reads",
+      requiredState,
+      resultState: anyState,
     });
     switch (action.kind) {
       case "read":

@@ -244,7 +244,10 @@ export class Search {
     const numberOrNull = (state: RegisterState | typeof anyState) =>
       state === anyState ? null : this.#numberOf(state);
     const type: OperationClass = {
-      ...{ action, kind, transitions: new Map(), pendingFrom: [] },
+      action,
+      kind,
+      transitions: new Map(),
+      pendingFrom: [],
       requiredState: numberOrNull(requiredState),
       resultState: numberOrNull(resultState),
     };

@@ -76,9 +76,17 @@ export class LockWorkload {
     const who = `lock client ${number}`;
     const lockClient = this.#createLockClient(lock, who);
     const user: LockUser = {
-      ...{ number, owner: who, lock, client, lockClient, pending: new Map() },
-      ...{ queueRequest: null, token: null, hasWaited: false },
-      ...{ releaseAt: 0 as Millis, isAwake: true },
+      number,
+      owner: who,
+      lock,
+      client,
+      lockClient,
+      pending: new Map(),
+      queueRequest: null,
+      token: null,
+      hasWaited: false,
+      releaseAt: 0 as Millis,
+      isAwake: true,
     };
     client.onCompleted = (simRequest) => this.#onCompleted(user, simRequest);
     this.#users.push(user);
@@ -131,7 +139,11 @@ export class LockWorkload {
     }
     const startedAt = this.#world.now;
     const request = this.#world.oracle.onRequest({
-      ...{ client: -user.number, operation, consistency, ageMsMax: null, startedAt },
+      client: -user.number,
+      operation,
+      consistency,
+      ageMsMax: null,
+      startedAt,
     });
     if (operation.kind === "put") user.queueRequest = request;
     return request;

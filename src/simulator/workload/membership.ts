@@ -160,7 +160,9 @@ export class MembershipChanger {
     const request = { id: this.#requestCount, command: { kind: "change", ...change } as const };
     this.#socket.send([
       {
-        ...{ to: this.#world.cluster.addressOf(to), receiver: 0, kind: "admin-request" },
+        to: this.#world.cluster.addressOf(to),
+        receiver: 0,
+        kind: "admin-request",
         body: adminRequestSchema.encode(request),
       },
     ]);

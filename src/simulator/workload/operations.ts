@@ -38,7 +38,8 @@ const drawIncrKey = ({ random }: GeneratorState): string =>
   `${incrKeyPrefix}${random.below(incrKeyCount)}`;
 
 export const drawIncr = (generator: GeneratorState): TxnOperation => ({
-  ...{ kind: "incr", key: drawIncrKey(generator) },
+  kind: "incr",
+  key: drawIncrKey(generator),
   by: between(generator.random, { min: -3, max: 5 }),
 });
 

@@ -169,7 +169,12 @@ export class Workload {
   #addClient(number: number): void {
     const simClient = this.#world.cluster.client();
     const client: WorkloadClient = {
-      ...{ number, simClient, slots: [], counter: 0, page: null, known: new Map() },
+      number,
+      simClient,
+      slots: [],
+      counter: 0,
+      page: null,
+      known: new Map(),
     };
     simClient.onCompleted = (simRequest) => this.#onCompleted(client, simRequest);
     for (let at = 0; at < this.#plan.requestsInFlight; at++) addSlot(client, at === 0);
@@ -342,7 +347,9 @@ export class Workload {
 
   #drawLease(): DrawnRequest {
     const operation = drawLeaseOperation({
-      ...{ random: this.#random, plan: this.#plan.leases, known: this.#leases },
+      random: this.#random,
+      plan: this.#plan.leases,
+      known: this.#leases,
       value: () => this.#value(),
     });
     const isList = operation.kind === "leases";

@@ -252,7 +252,9 @@ function serializeSessions({ sessions }: Store, blockBytes: number): Iterator<Ui
   const copies = Array.from(
     sessions.byId.values(),
     ({ id, lastUsed, acknowledged, replies }): SessionCopy => ({
-      ...{ id, lastUsed, acknowledged },
+      id,
+      lastUsed,
+      acknowledged,
       replies: [...replies],
     }),
   );

@@ -187,10 +187,17 @@ async function runUnderLock(scope: OperationScope, options: LockOptions): Promis
     lock: {
       createLockClient: (now) =>
         new LockClient({
-          ...{ prefix, nonce: randomId(), value: options.owner, ttlMs, now },
-          ...{ shouldWait: waitMs > 0, limit },
+          prefix,
+          nonce: randomId(),
+          value: options.owner,
+          ttlMs,
+          now,
+          shouldWait: waitMs > 0,
+          limit,
         }),
-      ...{ ttlMs, waitMs, requestTimeoutMs: timeoutMs },
+      ttlMs,
+      waitMs,
+      requestTimeoutMs: timeoutMs,
     },
     group,
     start: (held) =>

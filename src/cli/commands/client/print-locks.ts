@@ -85,7 +85,8 @@ export async function printLockQueue(scope: OperationScope, query: LockQuery): P
 }
 
 const queueEntryJson = ({ key, revision, lease, value }: KeyVersion) => ({
-  ...{ token: revision, lease },
+  token: revision,
+  lease,
   owner: bytesJson(value ?? emptyBytes),
   key: keyJson(key),
 });

@@ -200,7 +200,9 @@ function resultsOf(
 }
 
 const metadataJson = ({ revision, created, version, lease }: KeyMetadata) => ({
-  ...{ revision, created, version },
+  revision,
+  created,
+  version,
   lease: lease === noLease ? undefined : lease,
 });
 
@@ -210,7 +212,8 @@ const storedJson = ({ value, ...metadata }: KeyMetadata & { readonly value: Uint
 });
 
 const itemJson = ({ key, value, ...metadata }: KeyVersion) => ({
-  ...{ key: keyJson(key), ...metadataJson(metadata) },
+  key: keyJson(key),
+  ...metadataJson(metadata),
   value: value === null ? undefined : bytesJson(value),
 });
 
@@ -303,7 +306,11 @@ export function printHistory(
         })
         .join("\n"),
     json: () => ({
-      ...{ ok: true, key: keyJson(key), compacted, revision, more: hasMore },
+      ok: true,
+      key: keyJson(key),
+      compacted,
+      revision,
+      more: hasMore,
       versions: items.map(({ value, ...metadata }) =>
         value === null
           ? { revision: metadata.revision, value: null }
@@ -334,8 +341,11 @@ export async function printLeases(
     json: () => ({
       ok: true,
       items: items.map((item) => ({
-        ...{ lease: item.lease, origin: item.origin, ttlMs: item.ttlMs },
-        ...{ remainingMs: remainingMs(item), keys: item.keys },
+        lease: item.lease,
+        origin: item.origin,
+        ttlMs: item.ttlMs,
+        remainingMs: remainingMs(item),
+        keys: item.keys,
       })),
       more: hasMore,
     }),

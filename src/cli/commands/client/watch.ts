@@ -215,7 +215,9 @@ const printEvent = (
       return `${dim(String(revision))}  ${change}${before}`;
     },
     json: () => ({
-      ...{ revision, kind: value === null ? "del" : "put", key: keyJson(key) },
+      revision,
+      kind: value === null ? "del" : "put",
+      key: keyJson(key),
       value: value === null ? undefined : bytesJson(value),
       previous: previous == null ? previous : bytesJson(previous),
     }),

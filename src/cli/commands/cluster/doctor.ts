@@ -97,6 +97,8 @@ function formatStoppedNode({ node, last, error }: StoppedNode): string {
 }
 
 const stoppedNodeJson = ({ node, last, error }: StoppedNode): object => ({
-  ...{ node, last: last.index, term: last.term },
+  node,
+  last: last.index,
+  term: last.term,
   error: error === null ? null : error.details.message,
 });

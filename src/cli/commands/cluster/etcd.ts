@@ -34,7 +34,9 @@ export const etcdCommand = command({
     const datagramBytesMax = defaultDatagramBytes(nodes.map((node) => node.address));
     const observer = new ClusterObserver({ nodes, clusterId, keys, timeoutMs: observeMs });
     const server = await listenOn({
-      ...{ listen, tls, observe: () => observer.observe() },
+      listen,
+      tls,
+      observe: () => observer.observe(),
       target: { nodes, cluster: clusterId, keys, datagramBytesMax },
       control: (action) => executeControl(action, args.data, target),
     });

@@ -45,10 +45,16 @@ export const gatewayCommand = command({
     const nodes = await resolveNodes(target);
     const token = readClusterFile(resolve(args.data))?.supervisor?.token ?? null;
     const gateway = new Gateway({
-      ...{ listen, tls, nodes, page: readPage(), token: target.isLocalCluster ? token : null },
+      listen,
+      tls,
+      nodes,
+      page: readPage(),
+      token: target.isLocalCluster ? token : null,
       origins: args["http-origin"] ?? [],
       ownNode: args.local === true ? (nodes[0] ?? null) : null,
-      ...{ clusterId: target.clusterId, keys: target.keys, hasSecret: target.secretFile !== null },
+      clusterId: target.clusterId,
+      keys: target.keys,
+      hasSecret: target.secretFile !== null,
       datagramBytesMax: defaultDatagramBytes(nodes.map((node) => node.address)),
       control: (action) => executeControl(action, args.data, target),
       controlsProcesses: target.isLocalCluster,
@@ -78,7 +84,9 @@ export async function executeControl(
   const result = await runAdminRequest({
     action: { kind: "transfer", target: action.node },
     nodes: () => target.nodes.map((node) => node.address),
-    ...{ clusterId: target.clusterId, keys: target.keys, timeoutMs: transferTimeoutMs },
+    clusterId: target.clusterId,
+    keys: target.keys,
+    timeoutMs: transferTimeoutMs,
   });
   if (result.kind === "done") return;
   throw new OperatorError({

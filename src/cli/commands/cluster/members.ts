@@ -278,7 +278,10 @@ async function requestChange(
   const { nodes } = await queryCluster(target, pollTiming.responseMs);
   let reported: AdminPendingReason | null = null;
   const outcome = await runAdminRequest({
-    ...{ action, clusterId, keys, timeoutMs },
+    action,
+    clusterId,
+    keys,
+    timeoutMs,
     nodes: () => nodes.map(({ address }) => address),
     onWaiting: (reason) => {
       if (reason !== reported) void context.messages.printLine(pendingReasons[reason]);

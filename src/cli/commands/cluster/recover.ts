@@ -115,8 +115,12 @@ function planRecoveredCluster(
   const members = source.configuration.voters.length;
   const nodes = args.size ?? old?.nodes.length ?? Math.max(1, members);
   return planCluster({
-    ...{ dataFolder: out, nodes, basePort: old?.basePort ?? null, clusterId: null },
-    ...{ secretFile: old?.secretFile ?? null, isFresh: false },
+    dataFolder: out,
+    nodes,
+    basePort: old?.basePort ?? null,
+    clusterId: null,
+    secretFile: old?.secretFile ?? null,
+    isFresh: false,
   });
 }
 
@@ -158,7 +162,10 @@ function printReport(context: CommandContext, report: RecoveryReport): Promise<v
   return context.output.print({
     text: () => formatReport(report).join("\n"),
     json: () => ({
-      ...{ ok: true, dryRun: created === null, from: source.node, best: report.best.node },
+      ok: true,
+      dryRun: created === null,
+      from: source.node,
+      best: report.best.node,
       last: source.last,
       candidates: candidates.map(candidateJson),
       ...loss,

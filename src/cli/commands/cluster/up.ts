@@ -161,7 +161,8 @@ function createConfigFactory(
     clusterId,
     secretFile: secretFileOf(plan),
     repair: args.repair,
-    ...{ http: null, etcd: null }, // There is one server of each kind for all nodes.
+    http: null,
+    etcd: null, // There is one server of each kind for all nodes.
     ...tuning,
   });
 }

@@ -63,7 +63,13 @@ export function recordJson({ path, located, replaces, outcome }: SelectedRecord)
   const { record, offset, length } = located;
   const { kind } = record;
   return {
-    ...{ file: path, offset, length, kind, index: null, term: null, command: null },
+    file: path,
+    offset,
+    length,
+    kind,
+    index: null,
+    term: null,
+    command: null,
     ...(record.kind === "entry" ? entryJson(record.entry) : fieldsJson(record)),
     ...(replaces === null ? {} : { replaces }),
     ...(outcome === null ? {} : outcomeJson(outcome)),
@@ -91,7 +97,11 @@ function fieldsJson({ kind: _, ...fields }: Exclude<JournalRecord, { kind: "entr
 function entryJson(entry: Entry): object {
   const { index, term, time, kind: entryKind } = entry;
   return {
-    ...{ index, term, command: formatSexp(bodySexp(entry)), time, entryKind },
+    index,
+    term,
+    command: formatSexp(bodySexp(entry)),
+    time,
+    entryKind,
     ...toJson(entryParameters(entry)),
   };
 }

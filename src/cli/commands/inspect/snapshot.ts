@@ -77,7 +77,13 @@ async function inspectSnapshot(
             ["store", `${pluralize(keys, "key")}, ${pluralize(sessions, "session")}`],
           ]),
         json: () => ({
-          ...{ file: path, cluster: clusterId, last, time, bytes, keys, sessions },
+          file: path,
+          cluster: clusterId,
+          last,
+          time,
+          bytes,
+          keys,
+          sessions,
           members: configuration,
         }),
       });
@@ -109,8 +115,14 @@ async function listBlocks(
       await output.print({
         text: () => formatSexp(tagged(kind, ...jsonToSexpFields(fields))),
         json: () => ({
-          ...{ file: path, offset: part.offset, length: part.length, kind },
-          ...{ index: null, term: null, command: null, ...fields },
+          file: path,
+          offset: part.offset,
+          length: part.length,
+          kind,
+          index: null,
+          term: null,
+          command: null,
+          ...fields,
         }),
       });
     }

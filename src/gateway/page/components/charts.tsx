@@ -82,7 +82,9 @@ function Chart(props: {
     });
     const created = new uPlot(
       {
-        ...{ width: parent.clientWidth, height, legend: { show: false } },
+        width: parent.clientWidth,
+        height,
+        legend: { show: false },
         scales: { x: { time: false }, y: { range: (_, __, max) => [0, Math.max(1, max * 1.1)] } },
         axes: [
           {
@@ -97,7 +99,10 @@ function Chart(props: {
         series: [
           {},
           ...lines.map(({ color, dash = [] }) => ({
-            ...{ stroke: () => colorOf(parent, color), width: 1.5, dash, points: { show: false } },
+            stroke: () => colorOf(parent, color),
+            width: 1.5,
+            dash,
+            points: { show: false },
             spanGaps: true,
           })),
         ],

@@ -19,7 +19,10 @@ export function Keys() {
       : (revisionAt(currentSource().recording, viewTime.value) ?? noRevision);
   const reply = useReply({
     ...listAllKeys,
-    ...{ prefix: toKey(prefix), limit: shownMax, includeValues: true, revision },
+    prefix: toKey(prefix),
+    limit: shownMax,
+    includeValues: true,
+    revision,
   });
   return (
     <section class="panel keys" aria-labelledby="keys-title">

@@ -48,7 +48,11 @@ export function clusterEventsUntil(
 }
 
 const plain = (kind: ClusterEventItem["kind"], at: number, text: string): ClusterEventItem => ({
-  ...{ at, kind, text, id: `${at} ${text}`, election: null },
+  at,
+  kind,
+  text,
+  id: `${at} ${text}`,
+  election: null,
 });
 
 /** A node whose process was stopped or started by a control reacts within this time. */

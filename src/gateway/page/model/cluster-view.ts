@@ -48,9 +48,19 @@ export function nodeAt(track: NodeTrack, at: number): NodeView {
   const { last, durable, commit, applied, followers } =
     lastAt(track.progress, at) ?? unknownProgress;
   return {
-    ...{ id: track.id, error: lastAt(track.availability, at)?.error ?? null },
+    id: track.id,
+    error: lastAt(track.availability, at)?.error ?? null,
     isRecorded: state !== undefined,
-    ...{ role, term, votedFor, leader, votes, last, durable, commit, applied, followers },
+    role,
+    term,
+    votedFor,
+    leader,
+    votes,
+    last,
+    durable,
+    commit,
+    applied,
+    followers,
   };
 }
 

@@ -46,9 +46,12 @@ export function journeyOf(
     };
     const committed = progress.find(({ commit }) => commit >= index);
     return {
-      ...{ node: id, isLeader: (committed?.followers.length ?? 0) > 0 },
-      ...{ received: reached("last"), durable: reached("durable") },
-      ...{ committed: reached("commit"), applied: reached("applied") },
+      node: id,
+      isLeader: (committed?.followers.length ?? 0) > 0,
+      received: reached("last"),
+      durable: reached("durable"),
+      committed: reached("commit"),
+      applied: reached("applied"),
     };
   });
   const times = nodes.flatMap(({ received, durable, applied }) =>
@@ -62,7 +65,10 @@ export function journeyOf(
     .map(({ entries }) => entries.get(index)?.at(-1))
     .find((version) => version !== undefined);
   return {
-    ...{ index, nodes, write, key: entry?.key ?? null },
+    index,
+    nodes,
+    write,
+    key: entry?.key ?? null,
     term: entry?.term ?? recording.nodes.map((track) => track.termOf(index)).find(Boolean) ?? null,
     operation: entry?.operation ?? null,
     isExact: nodes.length === 1 || committedAt === null || leader?.received !== committedAt,

@@ -91,8 +91,12 @@ export function explainElection(
   }
   for (const { node, granted } of candidate?.votes ?? []) if (granted) voters.add(node);
   return {
-    ...{ winner, previous, isTransfer: campaign?.code === "transfer-campaign-started" },
-    ...{ voters: [...voters].sort(), losers, startedAt },
+    winner,
+    previous,
+    isTransfer: campaign?.code === "transfer-campaign-started",
+    voters: [...voters].sort(),
+    losers,
+    startedAt,
     parts: parts.filter(({ ms }) => ms > 0),
     totalMs: committedAt - startedAt,
   };

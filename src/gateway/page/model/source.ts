@@ -31,7 +31,9 @@ export type ClientWrite = {
 export type Note = { readonly at: number; readonly text: string; readonly node: number | null };
 
 export const noteOf = (at: number, control: Control): Note => ({
-  ...{ at, text: commandFor(control), node: "node" in control ? control.node : null },
+  at,
+  text: commandFor(control),
+  node: "node" in control ? control.node : null,
 });
 
 export type ClusterSource = {

@@ -33,7 +33,8 @@ export class Replay implements ClusterSource {
     this.#options = options;
     const { seed, steps, without } = options;
     const { failure, simulatedMs } = runSeed(seed, {
-      ...{ steps, without },
+      steps,
+      without,
       observe: (world) => this.#observe(world),
       onLine: (line) => this.#addNote(line),
     });
