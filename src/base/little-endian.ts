@@ -10,7 +10,11 @@ export const readU32 = (bytes: Uint8Array, at: number): number =>
   (bytes[at]! | (bytes[at + 1]! << 8) | (bytes[at + 2]! << 16) | (bytes[at + 3]! << 24)) >>> 0;
 
 export const readU48 = (bytes: Uint8Array, at: number): number =>
-  readU32(bytes, at) + readU16(bytes, at + 4) * 2 ** 32;
+  joinWords(readU32(bytes, at), readU16(bytes, at + 4));
+
+/** Without the multiplication, the runtime keeps a small result as an integer, and all code that uses it is faster. */
+export const joinWords = (low: number, high: number): number =>
+  high === 0 ? low : low + high * 2 ** 32;
 
 export function writeU16(bytes: Uint8Array, at: number, value: number): void {
   bytes[at] = value;
@@ -25,6 +29,6 @@ export function writeU32(bytes: Uint8Array, at: number, value: number): void {
 }
 
 export function writeU48(bytes: Uint8Array, at: number, value: number): void {
-  writeU32(bytes, at, value % 2 ** 32);
-  writeU16(bytes, at + 4, Math.floor(value / 2 ** 32));
+  writeU32(bytes, at, value | 0);
+  writeU16(bytes, at + 4, (value / 2 ** 32) | 0);
 }

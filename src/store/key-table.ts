@@ -34,6 +34,7 @@ import {
   type Revision,
   revision as toRevision,
 } from "../base/ids.ts";
+import { joinWords } from "../base/little-endian.ts";
 import {
   type KeyMetadata,
   type KeyVersion,
@@ -100,6 +101,9 @@ const scanKeysMax = 500;
 const releasesPerTurn = 5000;
 /** Versions that are freed with each write. More than one, so that a backlog shrinks. */
 const releasesPerWrite = 3;
+const prefetchCount = 64;
+/** Receives what `#prefetch` loads, so that the compiler does not remove the loads. */
+const prefetched = new Int32Array(prefetchCount);
 /** So a search in a million versions of a key takes about two thousand steps. */
 const milestoneDistance = 1024;
 /** The number of writes is stored in 32 bits. It stops at the maximum. */
@@ -320,7 +324,21 @@ export class KeyTable {
     for (; this.#firstChange < this.#written.end; this.#firstChange++) {
       const record = this.#written.at(this.#firstChange);
       if (this.#revisionOf(record) > revision) return;
+      if (this.#firstChange % prefetchCount === 0) this.#prefetch(this.#firstChange + 1);
       this.historyBytes -= this.#historyBytesOf(record);
+    }
+  }
+
+  /**
+   * Loads the next changes and the versions that they replaced into the processor's cache, which they have left long ago. In a
+   * short loop, the processor waits for many of them at once. Otherwise each write would wait twice.
+   */
+  #prefetch(from: number): void {
+    const count = Math.min(prefetchCount, this.#written.end - from);
+    for (let at = 0; at < count; at++)
+      prefetched[at] = this.#previousOf(this.#written.at(from + at));
+    for (let at = 0; at < count; at++) {
+      if (prefetched[at] !== noRecord) prefetched[at] = this.#valueLength(prefetched[at]!);
     }
   }
 
@@ -380,12 +398,11 @@ export class KeyTable {
    * otherwise one write could exceed the limit after a million new keys, and compact all of them at once.
    */
   #historyBytesOf(record: SlabPointer): number {
-    const size = (one: SlabPointer): number =>
-      versionOverheadBytes + this.#wordOf(one, atKeyLength) + Math.max(0, this.#valueLength(one));
+    const keyBytes = versionOverheadBytes + this.#wordOf(record, atKeyLength);
     const previous = this.#previousOf(record);
-    const isNew = previous === noRecord || this.#isTombstone(previous);
-    const replaced = isNew ? versionOverheadBytes : size(previous);
-    return this.#isTombstone(record) ? replaced + size(record) : replaced;
+    const valueBytes = previous === noRecord ? tombstone : this.#valueLength(previous);
+    const replaced = valueBytes === tombstone ? versionOverheadBytes : keyBytes + valueBytes;
+    return this.#isTombstone(record) ? replaced + keyBytes : replaced;
   }
 
   /** Frees a version that no readable revision shows, if there is one. */
@@ -591,10 +608,10 @@ export class KeyTable {
 
   #writeValue(record: SlabPointer, value: ByteRange): void {
     const { bytes, to } = this.#keyRange(record);
-    copy(value, bytes, to);
     const keyHash = this.#wordOf(record, atKeyHash) >>> 0;
     // Not of the stored copy: its memory is rarely in the processor's cache.
     const written = sliceForReading(value.bytes, value.from, value.to);
+    bytes.set(written, to);
     this.#setWord(record, atItemHash, hashItem(keyHash, written, this.#revisionOf(record)));
   }
 
@@ -607,7 +624,7 @@ export class KeyTable {
   }
 
   #numberOf(record: SlabPointer, at: number): number {
-    return this.#wordOf(record, at + 1) * uint32Range + (this.#wordOf(record, at) >>> 0);
+    return readNumber(this.#slabs.words[slabIndex(record)]!, (byteOffset(record) >> 2) + at);
   }
 
   #revisionOf(record: SlabPointer): Revision {
@@ -785,6 +802,9 @@ function copy({ bytes, from, to }: ByteRange, target: Uint8Array, at: number): v
   if (to - from > loopBytesMax) target.set(bytes.subarray(from, to), at);
   else for (let byte = from; byte < to; byte++) target[at + byte - from] = bytes[byte]!;
 }
+
+const readNumber = (words: Int32Array, at: number): number =>
+  joinWords(words[at]! >>> 0, words[at + 1]!);
 
 function writeNumber(words: Int32Array, at: number, value: number): void {
   words[at] = value;

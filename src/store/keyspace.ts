@@ -91,7 +91,9 @@ export function listKeys(
     if (last !== undefined && (items.length >= limit || bytes > storeLimits.listBytesMax)) {
       return { kind: "listed", revision, items, continueAfter: last.key };
     }
-    items.push({ ...stored, key, value: includeValues ? stored.value.slice() : null });
+    const { created, version, lease } = stored;
+    const value = includeValues ? ownSlice(stored.value) : null;
+    items.push({ key, value, revision: stored.revision, created, version, lease });
   }
   return { kind: "listed", revision, items, continueAfter: null };
 }

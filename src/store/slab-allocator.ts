@@ -22,6 +22,8 @@ export const byteOffset = (pointer: SlabPointer): number =>
 
 type SlabInfo = {
   readonly slotBytes: number;
+  /** The slabs of this slot size that have free slots. */
+  readonly partial: number[];
   usedSlots: number;
   /** Byte offset of the first freed slot, or `noSlot`. Each freed slot contains the offset of the next one. */
   firstFreeSlot: number;
@@ -47,7 +49,8 @@ export class SlabAllocator {
   allocate(bytes: number): SlabPointer {
     const slotBytes = sizeClass(bytes);
     const partial = this.#partialSlabsOf(slotBytes);
-    const slab = partial.at(-1) ?? this.#addSlab(slotBytes, partial);
+    const slab =
+      partial.length > 0 ? partial[partial.length - 1]! : this.#addSlab(slotBytes, partial);
     const info = must(this.#slabInfo[slab], "a partial slab has info");
     let begin = info.firstFreeSlot;
     if (begin === noSlot) {
@@ -62,7 +65,7 @@ export class SlabAllocator {
   free(pointer: SlabPointer): void {
     const slab = slabIndex(pointer);
     const info = must(this.#slabInfo[slab], "a freed record is in a slab");
-    const partial = this.#partialSlabsOf(info.slotBytes);
+    const { partial } = info;
     if (this.#isFull(slab, info)) partial.push(slab);
     this.words[slab]![byteOffset(pointer) >> 2] = info.firstFreeSlot;
     info.firstFreeSlot = byteOffset(pointer);
@@ -95,7 +98,13 @@ export class SlabAllocator {
     const buffer = new ArrayBuffer(slotBytes > sharedSlabRecordBytesMax ? slotBytes : slabBytes);
     this.bytes[slab] = new Uint8Array(buffer);
     this.words[slab] = new Int32Array(buffer);
-    this.#slabInfo[slab] = { slotBytes, usedSlots: 0, firstFreeSlot: noSlot, unusedOffset: 0 };
+    this.#slabInfo[slab] = {
+      slotBytes,
+      partial,
+      usedSlots: 0,
+      firstFreeSlot: noSlot,
+      unusedOffset: 0,
+    };
     partial.push(slab);
     return slab;
   }
