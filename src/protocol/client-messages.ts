@@ -1,16 +1,19 @@
 /**
  * Messages between clients and servers: requests and responses, status, watches and administration.
  *
- * A request-batch is an array of requests, a response-batch an array of responses. Puts and gets, which are by far the
- * most frequent ones, have shorter forms with a faster encoder:
+ * A request-batch is an array of requests, a response-batch an array of responses. The most frequent ones have shorter
+ * forms with a faster encoder. Lists are among them, because every read of an etcd client is a list.
  *
  *    request    id, 0, command                       write; the command (command.ts) goes unchanged into the log
  *               id, 1, key                           linearizable get
  *               id, 2, key                           stale get
+ *               id, limit, prefix, from, to          linearizable list with values: the first page, at the current revision
  *               id, body                             all others (requestBody)
  *    response   id, index, term, revision            a key without a lease was written
  *               id, index, term, revision, created, version, lease, value     a key was found
  *               id, index, term                      a key was not found
+ *               id, index, term, revision, items     the last page of a list with values;
+ *                                                    item: revision, created, version, lease, key, value
  *               id, outcome                          all others (requestOutcome)
  *
  * A batch may be lost, duplicated, delayed or reordered, and the responses to it may come in several batches and in any
@@ -27,8 +30,11 @@ import {
   getOperation,
   isReadOperation,
   type KeyVersion,
+  type ListOperation,
+  listAllKeys,
   noLease,
   type ReadOperation,
+  type Reply,
   storeLimits,
 } from "../store/command.ts";
 import {
@@ -37,6 +43,7 @@ import {
   operationSchema,
   type PlainPut,
   replySchema,
+  validateOperation,
   writePut,
 } from "./command.ts";
 import { entryLimits, isEncodableHost } from "./entry.ts";
@@ -118,6 +125,12 @@ function writeRequest({ id, body }: OutgoingRequest): void {
   } else if (isCurrentGet(body)) {
     packer.array(3, [id, requestCodes[body.consistency]]);
     packer.byteString(body.operation.key);
+  } else if (isFirstPage(body)) {
+    const { limit, prefix, from, to } = body.operation;
+    packer.array(5, [id, limit]);
+    packer.byteString(prefix);
+    packer.byteString(from);
+    packer.byteString(to);
   } else {
     packer.array(2, [id]);
     packer.value(requestBody.toField(body));
@@ -133,6 +146,31 @@ type CurrentGet = {
 const isCurrentGet = (body: RequestBody): body is CurrentGet =>
   body.kind === "read" && body.operation.kind === "get" && body.operation.revision === noRevision;
 
+type FirstPage = {
+  readonly kind: "read";
+  readonly consistency: "linearizable";
+  readonly operation: ListOperation;
+};
+
+function isFirstPage(body: RequestBody): body is FirstPage {
+  if (body.kind !== "read" || body.operation.kind !== "list") return false;
+  const { after, includeValues, revision } = body.operation;
+  return (
+    body.consistency === "linearizable" && after === "" && includeValues && revision === noRevision
+  );
+}
+
+function readFirstPage(id: number): ClientRequest | null {
+  const limit = unpacker.uint48();
+  const prefix = unpacker.byteString();
+  const from = unpacker.byteString();
+  const to = unpacker.byteString();
+  if (limit === null || prefix === null || from === null || to === null) return null;
+  const operation = { ...listAllKeys, prefix, from, to, limit, includeValues: true };
+  if (validateOperation(operation) !== null) return null;
+  return { id, body: { kind: "read", operation, consistency: "linearizable" } };
+}
+
 function readRequest(): ClientRequest | null {
   const fieldCount = unpacker.arrayLength();
   const id = unpacker.uint48();
@@ -141,6 +179,7 @@ function readRequest(): ClientRequest | null {
     const body = requestBody.fromField(unpacker.value());
     return body === undefined ? null : { id, body };
   }
+  if (fieldCount === 5) return readFirstPage(id);
   if (fieldCount !== 3) return null;
   const code = unpacker.uint48();
   if (code === requestCodes.write) {
@@ -203,10 +242,43 @@ function writeResponse({ id, outcome }: ClientResponse): void {
     packer.binary(reply.value);
   } else if (outcome.kind === "replied" && reply?.kind === "absent") {
     packer.array(3, [id, outcome.index, outcome.term]);
+  } else if (
+    outcome.kind === "replied" &&
+    reply?.kind === "listed" &&
+    isLastPageWithValues(reply)
+  ) {
+    packer.array(5, [id, outcome.index, outcome.term, reply.revision]);
+    writeItems(reply.items);
   } else {
     packer.array(2, [id]);
     packer.value(requestOutcome.toField(outcome));
   }
+}
+
+const isLastPageWithValues = (page: Extract<Reply, { kind: "listed" }>): boolean =>
+  page.continueAfter === null && page.items.every(({ value }) => value !== null);
+
+function writeItems(items: readonly KeyVersion[]): void {
+  packer.array(items.length, []);
+  for (const { revision, created, version, lease, key, value } of items) {
+    packer.array(6, [revision, created, version, lease]);
+    packer.byteString(key);
+    packer.binary(value!);
+  }
+}
+
+function readItem(): KeyVersion | null {
+  if (unpacker.arrayLength() !== 6) return null;
+  const revision = unpacker.termOrIndex();
+  const created = unpacker.termOrIndex();
+  const version = unpacker.uint48();
+  const lease = unpacker.uint48();
+  const key = unpacker.byteString();
+  const value = unpacker.binary();
+  if (revision === null || created === null || version === null || lease === null) return null;
+  if (version >= 2 ** 32 || !key || key.length > storeLimits.keyBytesMax) return null;
+  if (value === null || value.length > storeLimits.valueBytesMax) return null;
+  return { key, value, revision, created, version, lease };
 }
 
 function readResponse(): ClientResponse | null {
@@ -226,6 +298,14 @@ function readResponse(): ClientResponse | null {
   if (revision === null) return null;
   if (fieldCount === 4) {
     const reply = { kind: "written", revision, lease: noLease } as const;
+    return { id, outcome: { kind: "replied", reply, index, term } };
+  }
+  if (fieldCount === 5) {
+    const count = unpacker.arrayLength();
+    if (count === null || count > storeLimits.listKeysMax) return null;
+    const items = readElements(count, readItem);
+    if (items === null) return null;
+    const reply = { kind: "listed", revision, items, continueAfter: null } as const;
     return { id, outcome: { kind: "replied", reply, index, term } };
   }
   if (fieldCount !== 8) return null;
@@ -291,13 +371,21 @@ function decodeBatch<Element>(
 ): readonly Element[] | null {
   const count = unpacker.begin(body);
   if (count === null || count === 0 || count > batchLimits.elementsMax) return null;
+  const elements = readElements(count, read);
+  return unpacker.isAtEnd() ? elements : null;
+}
+
+function readElements<Element>(
+  count: number,
+  read: () => Element | null,
+): readonly Element[] | null {
   const elements: Element[] = [];
   while (elements.length < count) {
     const element = read();
     if (element === null) return null;
     elements.push(element);
   }
-  return unpacker.isAtEnd() ? elements : null;
+  return elements;
 }
 
 // Status. Every node answers, in every state.

@@ -2,7 +2,7 @@
 
 import { expect, test } from "bun:test";
 import fc from "fast-check";
-import { nodeId } from "../../../src/base/ids.ts";
+import { logIndex, nodeId, revision, term } from "../../../src/base/ids.ts";
 import {
   type AdminRequest,
   adminRequestSchema,
@@ -28,7 +28,7 @@ import {
 } from "../../../src/protocol/peer-messages.ts";
 import type { Schema } from "../../../src/protocol/schema.ts";
 import type { MemberInfo } from "../../../src/raft/types.ts";
-import { putOperation } from "../../../src/store/command.ts";
+import { listAllKeys, putOperation, storeLimits } from "../../../src/store/command.ts";
 import { encodeRequestBatch, encodeResponseBatch } from "../../harness/batches.ts";
 import {
   anyAdminCommand,
@@ -222,3 +222,45 @@ for (const length of [0, 230, 231, 65_509, 65_510, 300_000]) {
     expect(packRequests(unencoded, 1 << 20)).toEqual([encodeRequestBatch(batch)]);
   });
 }
+
+const tooLong = "k".repeat(storeLimits.keyBytesMax + 1);
+
+test("the short form of a list keeps its fields and limits, and other lists do not use it", () => {
+  const page = { ...listAllKeys, prefix: "p", from: "pa", to: "pz", limit: 7, includeValues: true };
+  const batch = (
+    fields: Partial<typeof page>,
+    consistency: "linearizable" | "stale" = "linearizable",
+  ) => [{ id: 1, body: { kind: "read", operation: { ...page, ...fields }, consistency } }] as const;
+  const variants = [{}, { after: "pb" }, { includeValues: false }, { revision: revision(3) }];
+  for (const requests of [...variants.map((fields) => batch(fields)), batch({}, "stale")])
+    expect(decodeRequestBatch(encodeRequestBatch(requests))).toEqual(requests);
+  for (const fields of [{ limit: storeLimits.listKeysMax + 1 }, { to: tooLong }])
+    expect(decodeRequestBatch(encodeRequestBatch(batch(fields)))).toBeNull();
+});
+
+test("the short form of a page keeps its fields and limits, and other pages do not use it", () => {
+  const value = Uint8Array.of(1) as Uint8Array | null;
+  const item = {
+    key: "k",
+    value,
+    revision: revision(5),
+    created: revision(4),
+    version: 2,
+    lease: 3,
+  };
+  const batch = (items: readonly (typeof item)[], continueAfter: string | null = null) => {
+    const reply = { kind: "listed", revision: revision(6), items, continueAfter } as const;
+    return [
+      { id: 1, outcome: { kind: "replied", reply, index: logIndex(8), term: term(7) } },
+    ] as const;
+  };
+  for (const responses of [
+    batch([]),
+    batch([item, item]),
+    batch([item], "k"),
+    batch([{ ...item, value: null }]),
+  ])
+    expect(decodeResponseBatch(encodeResponseBatch(responses))).toEqual(responses);
+  for (const fields of [{ key: "" }, { key: tooLong }, { version: 2 ** 32 }])
+    expect(decodeResponseBatch(encodeResponseBatch(batch([{ ...item, ...fields }])))).toBeNull();
+});
