@@ -3,10 +3,17 @@
  * https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md
  */
 import type { Duplex } from "node:stream";
-import { concat, emptyBytes } from "../../base/bytes.ts";
+import { concat, emptyBytes, sliceForReading } from "../../base/bytes.ts";
 import { EtcdError, etcdError, grpcCodes, toEtcdError } from "./errors.ts";
 import { encodeHeaders } from "./hpack.ts";
-import { Http2Connection, type Http2Stream, type StreamHandler } from "./http2.ts";
+import {
+  Http2Connection,
+  type Http2Stream,
+  headerValue,
+  readUint32,
+  type StreamHandler,
+  writeUint32,
+} from "./http2.ts";
 import { Call, type EtcdServices, type Method, methodsByGrpcPath } from "./services.ts";
 import type { ResponseWriter } from "./watches.ts";
 
@@ -21,15 +28,15 @@ export const serveGrpc = (
   scheme: "http" | "https",
 ): Http2Connection =>
   new Http2Connection(socket, (stream, headers) => {
-    const path = headers.get(":path") ?? "";
+    const path = headerValue(headers, ":path");
     const method = methodsByGrpcPath.get(path);
     if (method === undefined) {
       endStream(stream, new EtcdError("unimplemented", `unknown method ${path}`));
       return ignoreRest;
     }
     const call = new Call({
-      url: `${scheme}://${headers.get(":authority") ?? ""}`,
-      requiresLeader: headers.get("hasleader") === "true",
+      url: `${scheme}://${headerValue(headers, ":authority")}`,
+      requiresLeader: headerValue(headers, "hasleader") === "true",
     });
     return serveCall(services, method, { stream, call });
   });
@@ -78,14 +85,13 @@ class MessageReader {
     const messages: Uint8Array[] = [];
     let received = this.#received.length === 0 ? bytes : concat([this.#received, bytes]);
     while (received.length >= prefixBytes) {
-      const { buffer, byteOffset } = received;
-      const end = prefixBytes + new DataView(buffer, byteOffset).getUint32(1);
+      const end = prefixBytes + readUint32(received, 1);
       if (received[0] !== 0)
         throw new EtcdError("unimplemented", "compressed messages are not supported");
       if (end > messageBytesMax) throw etcdError("requestTooLarge");
       if (received.length < end) break;
-      messages.push(received.subarray(prefixBytes, end));
-      received = received.subarray(end);
+      messages.push(sliceForReading(received, prefixBytes, end));
+      received = end === received.length ? emptyBytes : received.subarray(end);
     }
     this.#received = received;
     return messages;
@@ -107,7 +113,7 @@ class GrpcWriter implements ResponseWriter<unknown> {
   async send(response: unknown): Promise<void> {
     const message = this.#method.response.encode(response);
     const framed = new Uint8Array(prefixBytes + message.length);
-    new DataView(framed.buffer).setUint32(1, message.length);
+    writeUint32(framed, 1, message.length);
     framed.set(message, prefixBytes);
     this.#stream.sendHeaders(responseHeaders);
     if (!this.#stream.send(framed)) await this.#stream.drained();

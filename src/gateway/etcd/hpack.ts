@@ -3,7 +3,7 @@ import { toBinaryString } from "../../base/bytes.ts";
 
 export class HpackError extends Error {}
 
-type Header = readonly [name: string, value: string];
+export type Header = readonly [name: string, value: string];
 
 /** RFC 7541, appendix A. */
 const staticTable: readonly Header[] = (
@@ -83,7 +83,7 @@ export class HeaderDecoder {
 
   /** RFC 7541, section 5.1. */
   #readInteger(prefixBits: number): number {
-    const prefixMax = 2 ** prefixBits - 1;
+    const prefixMax = (1 << prefixBits) - 1;
     let value = this.#readByte() & prefixMax;
     if (value < prefixMax) return value;
     for (let factor = 1; factor <= 2 ** 21; factor *= 0x80) {

@@ -5,8 +5,9 @@
  * FRAME: u24 length of the payload, u8 type, u8 flags, u32 stream, payload.
  */
 import type { Duplex } from "node:stream";
-import { concat, encodeUtf8 } from "../../base/bytes.ts";
-import { HeaderDecoder, HpackError } from "./hpack.ts";
+import { concat, encodeUtf8, sliceForReading } from "../../base/bytes.ts";
+import { asUint8Array } from "../../protocol/messagepack.ts";
+import { type Header, HeaderDecoder, HpackError } from "./hpack.ts";
 
 const frameTypes = {
   data: 0,
@@ -50,6 +51,11 @@ const limits = {
   windowBytes: 4 << 20,
   headerBytesMax: 64 << 10,
   streamsMax: 10_000,
+  /**
+   * The answer to a ping waits this long for another frame. gRPC in Go sends a ping after each response to estimate the bandwidth,
+   * and separate answers would double the number of writes.
+   */
+  pingDelayMs: 10,
 } as const;
 
 class Http2Error extends Error {
@@ -60,7 +66,20 @@ class Http2Error extends Error {
   }
 }
 
-export type Headers = ReadonlyMap<string, string>;
+type Frame = {
+  readonly type: number;
+  readonly frameFlags: number;
+  readonly stream: number;
+  readonly payload: Uint8Array;
+};
+
+type Headers = readonly Header[];
+
+/** Returns "" if the header is missing. */
+export function headerValue(headers: Headers, name: string): string {
+  for (const header of headers) if (header[0] === name) return header[1];
+  return "";
+}
 
 /** What a stream reports. */
 export type StreamHandler = {
@@ -82,7 +101,9 @@ export class Http2Connection {
   /** A block of headers whose continuation has not arrived. */
   #openBlock: { readonly stream: number; readonly flags: number; bytes: Uint8Array } | null = null;
   #unacknowledgedBytes = 0;
-  #output: Uint8Array[] = [];
+  #output: Frame[] = [];
+  #isFlushScheduled = false;
+  #pingTimer: ReturnType<typeof setTimeout> | undefined;
   #isClosed = false;
   /** How much the client accepts. */
   window = defaultWindow;
@@ -118,15 +139,13 @@ export class Http2Connection {
 
   writeFrame(type: number, frameFlags: number, stream: number, payload: Uint8Array): void {
     if (this.#isClosed) return;
-    if (this.#output.length === 0) setImmediate(() => this.#flush());
-    const header = new Uint8Array(frameHeaderBytes);
-    header[0] = payload.length >> 16;
-    header[1] = payload.length >> 8;
-    header[2] = payload.length;
-    header[3] = type;
-    header[4] = frameFlags;
-    writeUint32(header, 5, stream);
-    this.#output.push(header, payload);
+    this.#output.push({ type, frameFlags, stream, payload });
+    if (type === frameTypes.ping) {
+      this.#pingTimer ??= setTimeout(() => this.#flush(), limits.pingDelayMs);
+    } else if (!this.#isFlushScheduled) {
+      this.#isFlushScheduled = true;
+      setImmediate(() => this.#flush());
+    }
   }
 
   remove(stream: number): void {
@@ -146,8 +165,11 @@ export class Http2Connection {
   #flush(): void {
     const output = this.#output;
     this.#output = [];
+    this.#isFlushScheduled = false;
+    clearTimeout(this.#pingTimer);
+    this.#pingTimer = undefined;
     // A client that does not read is not read either, because every request would need more memory.
-    if (!this.#isClosed && !this.#socket.write(concat(output))) this.#socket.pause();
+    if (!this.#isClosed && !this.#socket.write(encodeFrames(output))) this.#socket.pause();
   }
 
   #close(): void {
@@ -160,7 +182,8 @@ export class Http2Connection {
 
   /** The connection itself receives what arrives after its creation. */
   receive(bytes: Uint8Array): void {
-    this.#received = this.#received.length === 0 ? bytes : concat([this.#received, bytes]);
+    this.#received =
+      this.#received.length === 0 ? asUint8Array(bytes) : concat([this.#received, bytes]);
     try {
       this.#readFrames();
     } catch (error) {
@@ -204,11 +227,11 @@ export class Http2Connection {
       const end = at + frameHeaderBytes + length;
       if (end > bytes.length) break;
       const stream = readUint32(bytes, at + 5) & windowMax;
-      const payload = bytes.subarray(at + frameHeaderBytes, end);
+      const payload = sliceForReading(bytes, at + frameHeaderBytes, end);
       this.#onFrame(bytes[at + 3]!, bytes[at + 4]!, stream, payload);
       at = end;
     }
-    this.#received = bytes.subarray(at);
+    this.#received = sliceForReading(bytes, at, bytes.length);
   }
 
   #onFrame(type: number, frameFlags: number, stream: number, payload: Uint8Array): void {
@@ -292,7 +315,7 @@ export class Http2Connection {
 
   #onBlock(id: number, frameFlags: number, block: Uint8Array): void {
     // Also the headers of refused streams change the table.
-    const decoded = this.#headers.decode(block);
+    const headers = this.#headers.decode(block);
     const hasEnded = (frameFlags & flags.endStream) !== 0;
     const open = this.#streams.get(id);
     if (open !== undefined) {
@@ -303,8 +326,7 @@ export class Http2Connection {
     }
     if (id <= this.#lastStream) throw new Http2Error(errors.streamClosed, "the stream has ended");
     this.#lastStream = id;
-    const headers = checkHeaders(decoded);
-    if (headers === null) return this.reset(id, errors.protocol);
+    if (!areRequestHeaders(headers)) return this.reset(id, errors.protocol);
     if (this.#streams.size >= limits.streamsMax) return this.reset(id, errors.refusedStream);
     const stream = new Http2Stream(this, id);
     this.#streams.set(id, stream);
@@ -425,7 +447,7 @@ export class Http2Stream {
       const data = this.#waiting[0]!;
       const length = Math.min(data.length, frameBytesMax, this.window, connection.window);
       if (length <= 0) return;
-      connection.writeFrame(frameTypes.data, 0, this.#id, data.subarray(0, length));
+      connection.writeFrame(frameTypes.data, 0, this.#id, sliceForReading(data, 0, length));
       this.window -= length;
       connection.window -= length;
       if (length === data.length) this.#waiting.shift();
@@ -452,37 +474,67 @@ export class Http2Stream {
 
   #wake(): void {
     const waiting = this.#onDrained;
+    if (waiting.length === 0) return;
     this.#onDrained = [];
     for (const resolve of waiting) resolve();
   }
 }
 
-const pseudoHeaders: ReadonlySet<string> = new Set([":method", ":scheme", ":path", ":authority"]);
+/** Each has a bit in a set of those that a request contains. */
+const pseudoHeaders: ReadonlyMap<string, number> = new Map([
+  [":method", 1],
+  [":scheme", 2],
+  [":path", 4],
+  [":authority", 8],
+]);
+const requiredPseudoHeaders = 1 | 2 | 4;
 /** They concern one connection, so HTTP/2 does not permit them. */
 const connectionHeaders: ReadonlySet<string> = new Set([
-  ...["connection", "keep-alive", "proxy-connection", "transfer-encoding", "upgrade"],
+  "connection",
+  "keep-alive",
+  "proxy-connection",
+  "transfer-encoding",
+  "upgrade",
 ]);
 
-/** Returns null if the headers are not those of a request (RFC 9113, section 8.2 and 8.3). */
-function checkHeaders(decoded: readonly (readonly [string, string])[]): Headers | null {
-  const headers = new Map<string, string>();
+/** RFC 9113, section 8.2 and 8.3. */
+function areRequestHeaders(headers: Headers): boolean {
+  let seen = 0;
   let hasRegular = false;
-  for (const [name, value] of decoded) {
-    const isPseudo = name.startsWith(":");
-    if (isPseudo && (hasRegular || headers.has(name) || !pseudoHeaders.has(name))) return null;
-    if (connectionHeaders.has(name) || (name === "te" && value !== "trailers")) return null;
-    if (name !== name.toLowerCase()) return null;
-    hasRegular ||= !isPseudo;
-    headers.set(name, value);
+  for (const { 0: name, 1: value } of headers) {
+    if (name[0] === ":") {
+      const bit = pseudoHeaders.get(name);
+      if (hasRegular || bit === undefined || (seen & bit) !== 0) return false;
+      if (value === "" && name === ":path") return false;
+      seen |= bit;
+    } else {
+      if (connectionHeaders.has(name) || (name === "te" && value !== "trailers")) return false;
+      if (name !== name.toLowerCase()) return false;
+      hasRegular = true;
+    }
   }
-  const hasAll = headers.has(":method") && headers.has(":scheme") && headers.get(":path");
-  return hasAll ? headers : null;
+  return (seen & requiredPseudoHeaders) === requiredPseudoHeaders;
 }
 
-const readUint32 = (bytes: Uint8Array, at: number): number =>
+function encodeFrames(frames: readonly Frame[]): Uint8Array {
+  let length = 0;
+  for (const { payload } of frames) length += frameHeaderBytes + payload.length;
+  const bytes = Buffer.allocUnsafe(length);
+  let at = 0;
+  for (const { type, frameFlags, stream, payload } of frames) {
+    writeUint32(bytes, at, (payload.length << 8) | type);
+    bytes[at + 4] = frameFlags;
+    writeUint32(bytes, at + 5, stream);
+    bytes.set(payload, at + frameHeaderBytes);
+    at += frameHeaderBytes + payload.length;
+  }
+  return bytes;
+}
+
+export const readUint32 = (bytes: Uint8Array, at: number): number =>
   ((bytes[at]! << 24) | (bytes[at + 1]! << 16) | (bytes[at + 2]! << 8) | bytes[at + 3]!) >>> 0;
 
-function writeUint32(bytes: Uint8Array, at: number, value: number): void {
+export function writeUint32(bytes: Uint8Array, at: number, value: number): void {
   bytes[at] = value >>> 24;
   bytes[at + 1] = value >>> 16;
   bytes[at + 2] = value >>> 8;

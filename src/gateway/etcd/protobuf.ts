@@ -158,17 +158,20 @@ class Writer {
 
   varint(value: number): void {
     this.#reserve(10);
-    if (value >= 0 && value < 0x80) {
-      this.#bytes[--this.#at] = value;
+    if (value >= 0 && value <= Number.MAX_SAFE_INTEGER) {
+      const last = --this.#at;
+      for (let limit = 0x80; value >= limit; limit *= 0x80) this.#at -= 1;
+      let rest = value;
+      for (let at = this.#at; at < last; at++) {
+        this.#bytes[at] = rest | 0x80;
+        rest = Math.floor(rest / 0x80);
+      }
+      this.#bytes[last] = rest;
       return;
     }
     const encoded: number[] = [];
-    if (value >= 0 && value <= Number.MAX_SAFE_INTEGER) {
-      for (let rest = value; rest > 0; rest = Math.floor(rest / 0x80)) encoded.push(rest % 0x80);
-    } else {
-      const unsigned = BigInt.asUintN(64, BigInt(value));
-      for (let rest = unsigned; rest > 0n; rest >>= 7n) encoded.push(Number(rest & 0x7fn));
-    }
+    const unsigned = BigInt.asUintN(64, BigInt(value));
+    for (let rest = unsigned; rest > 0n; rest >>= 7n) encoded.push(Number(rest & 0x7fn));
     for (let index = encoded.length - 1; index >= 0; index--) {
       const isLast = index === encoded.length - 1;
       this.#bytes[--this.#at] = encoded[index]! | (isLast ? 0 : 0x80);
@@ -354,14 +357,12 @@ export function message<F extends Fields>(
 
   const writeFields = (target: Writer, value: Value): void => {
     for (let index = entries.length - 1; index >= 0; index--) {
-      const [name, { number, type, isRepeated }] = entries[index]!;
+      const { 0: name, 1: declared } = entries[index]!;
       const fieldValue = value[name];
-      const values = isRepeated ? (fieldValue as readonly unknown[]) : [fieldValue];
-      for (let at = values.length - 1; at >= 0; at--) {
-        if (!isRepeated && type.isMissing(values[at])) continue;
-        type.write(target, values[at]);
-        target.varint(number * 8 + type.wireType);
-      }
+      if (declared.isRepeated) {
+        const values = fieldValue as readonly unknown[];
+        for (let at = values.length - 1; at >= 0; at--) writeField(target, declared, values[at]);
+      } else if (!declared.type.isMissing(fieldValue)) writeField(target, declared, fieldValue);
     }
   };
 
@@ -413,6 +414,11 @@ export function message<F extends Fields>(
     },
   };
   return codec as never;
+}
+
+function writeField(target: Writer, { number, type }: Field, value: unknown): void {
+  type.write(target, value);
+  target.varint(number * 8 + type.wireType);
 }
 
 /** Adds to `values`. Numbers can be packed into one value: https://protobuf.dev/programming-guides/encoding/#packed */

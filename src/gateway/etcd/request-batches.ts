@@ -12,28 +12,33 @@ const limits = {
 
 export class RequestBatches {
   #inFlight = 0;
-  #waiting: (() => void)[] = [];
-  #timer: ReturnType<typeof setTimeout> | null = null;
+  /** Resolved when the requests that wait may be sent. */
+  #nextBatch: PromiseWithResolvers<void> | null = null;
+  #timer: ReturnType<typeof setTimeout> | undefined;
 
   async send<Result>(request: () => Promise<Result>): Promise<Result> {
-    if (this.#inFlight >= limits.inFlightMax) {
-      this.#timer ??= setTimeout(() => this.#continue(), limits.waitMs);
-      await new Promise<void>((resolve) => this.#waiting.push(resolve));
-    }
+    if (this.#inFlight >= limits.inFlightMax) await this.#waitForBatch();
     this.#inFlight += 1;
     try {
       return await request();
     } finally {
       this.#inFlight -= 1;
-      this.#continue();
+      this.#sendBatch();
     }
   }
 
-  #continue(): void {
-    if (this.#timer !== null) clearTimeout(this.#timer);
-    this.#timer = null;
-    const waiting = this.#waiting;
-    this.#waiting = [];
-    for (const resolve of waiting) resolve();
+  #waitForBatch(): Promise<void> {
+    if (this.#nextBatch === null) {
+      this.#nextBatch = Promise.withResolvers();
+      this.#timer = setTimeout(() => this.#sendBatch(), limits.waitMs);
+    }
+    return this.#nextBatch.promise;
+  }
+
+  #sendBatch(): void {
+    if (this.#nextBatch === null) return;
+    clearTimeout(this.#timer);
+    this.#nextBatch.resolve();
+    this.#nextBatch = null;
   }
 }

@@ -7,7 +7,6 @@ import {
   isReadOperation,
   type KeyRange,
   type KeyVersion,
-  listAllKeys,
   type Operation,
   type Reply,
   storeLimits,
@@ -99,13 +98,14 @@ export class EtcdStore {
       isStale = false,
     }: ListOptions = {},
   ): Promise<Listed> {
+    const { prefix, from, to } = range;
     const items: KeyVersion[] = [];
     const [reported, compacted] = [this.#revision, this.#compacted];
     let at = revision as Revision;
     for (let after = ""; ; ) {
       const pageLimit = Math.min(limit - items.length, storeLimits.listKeysMax);
       const reply = await this.request(
-        { ...listAllKeys, ...range, after, limit: pageLimit, includeValues, revision: at },
+        { kind: "list", prefix, from, to, after, limit: pageLimit, includeValues, revision: at },
         isStale,
       );
       const isBehind =

@@ -99,3 +99,66 @@ test("hostile bytes end the connection, and nothing else", async () => {
     }),
   );
 });
+
+describe("a connection", () => {
+  const frame = (type: number, flags: number, stream: number, payload: ArrayLike<number>) =>
+    Uint8Array.from([0, 0, payload.length, type, flags, 0, 0, 0, stream, ...Array.from(payload)]);
+  const headersFrame = (headers: string) =>
+    frame(
+      1,
+      5,
+      1,
+      headers.split(" ").flatMap((one) => [...encodeHeaders(Object.fromEntries([one.split("=")]))]),
+    );
+  const valid = ":method=POST :scheme=http :path=/";
+  const pingData = [1, 2, 3, 4, 5, 6, 7, 8];
+
+  /** Returns a function that sends a frame, and resolves with the next write of the server. Each request gets empty trailers. */
+  async function open() {
+    let written = Promise.withResolvers<Uint8Array>();
+    const socket = new Duplex({
+      read: () => undefined,
+      write: (bytes, _, done) => {
+        written.resolve(new Uint8Array(bytes));
+        done();
+      },
+    });
+    const connection = new Http2Connection(socket, (stream) => ({
+      onData: () => undefined,
+      onEnd: () => stream.end(new Uint8Array(0)),
+      onCancel: () => undefined,
+    }));
+    connection.receive(encodeUtf8("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"));
+    await written.promise;
+    return (bytes: Uint8Array) => {
+      written = Promise.withResolvers();
+      connection.receive(bytes);
+      return written.promise;
+    };
+  }
+
+  test("answers every ping, also if it has nothing else to send", async () => {
+    const send = await open();
+    expect(await send(frame(6, 0, 0, pingData))).toEqual(frame(6, 1, 0, pingData));
+    expect(await send(frame(6, 0, 0, pingData))).toEqual(frame(6, 1, 0, pingData));
+  });
+
+  test("serves a request with valid headers", async () => {
+    const send = await open();
+    expect(await send(headersFrame(`${valid} te=trailers`))).toEqual(frame(1, 5, 1, []));
+  });
+
+  test.each([
+    ":method=POST :path=/",
+    ":method=POST :scheme=http :path=",
+    `${valid} :path=/`,
+    `${valid} :status=200`,
+    `${valid} a=b :authority=c`,
+    `${valid} Upper=case`,
+    `${valid} connection=close`,
+    `${valid} te=gzip`,
+  ])("resets a stream with the headers %s", async (headers) => {
+    const send = await open();
+    expect(await send(headersFrame(headers))).toEqual(frame(3, 0, 1, [0, 0, 0, 1]));
+  });
+});
