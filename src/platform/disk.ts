@@ -6,6 +6,7 @@
  * Files contain all keys and values, so only their owner may read them (0600).
  */
 import {
+  close,
   closeSync,
   constants,
   existsSync,
@@ -49,6 +50,7 @@ export class FileDisk implements Disk {
   readonly #unsynced = new Map<string, number>();
   #syncsInProgress = 0;
   #isClosing = false;
+  #lastClose = Promise.resolve();
 
   /**
    * Creates the folder if it does not exist. `onSynced` is called when a sync has finished: before
@@ -146,9 +148,19 @@ export class FileDisk implements Disk {
     this.#closeDescriptor(from);
   }
 
+  /**
+   * The system frees a file when its last descriptor is closed, which takes about 1 ms per MiB. So the file stays open while its
+   * name is removed, and the thread pool closes it: one file at a time, because syncs need the same threads.
+   */
   remove(name: string): void {
-    withDiskErrors("remove", name, () => unlinkSync(this.#path(name)));
-    this.#closeDescriptor(name);
+    const descriptor = tryOpen(this.#path(name));
+    try {
+      withDiskErrors("remove", name, () => unlinkSync(this.#path(name)));
+      this.#closeDescriptor(name);
+    } finally {
+      if (descriptor !== null)
+        this.#lastClose = this.#lastClose.then(() => closeInThread(descriptor));
+    }
   }
 
   syncFolder(): void {
@@ -225,6 +237,18 @@ function withFile<T>(path: string, flags: number, use: (descriptor: number) => T
     closeSync(descriptor);
   }
 }
+
+function tryOpen(path: string): number | null {
+  try {
+    return openSync(path, constants.O_RDONLY);
+  } catch {
+    return null;
+  }
+}
+
+/** Ignores errors: nothing was written through the descriptor. */
+const closeInThread = (descriptor: number): Promise<void> =>
+  new Promise((resolve) => close(descriptor, () => resolve()));
 
 /** On macOS, fsync alone leaves the data in the cache of the drive. */
 function syncFully(descriptor: number): void {

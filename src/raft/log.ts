@@ -127,12 +127,13 @@ export class Log {
     return must(this.#entries[offset - count], "the requested entry is in the log");
   }
 
-  #estimatedBytesAt(index: LogIndex): number {
-    const offset = index - this.base.index - 1;
-    const bodyBytes = offset < this.#packed.count ? this.#packed.bodyBytesAt(offset) : null;
-    return bodyBytes === null
-      ? estimatedEntryBytes(this.entryAt(index))
-      : entryOverheadBytes + bodyBytes;
+  /** The estimated size of the packed block that ends at `index`, or null if no block ends there. */
+  #blockBytesAt(index: LogIndex): number | null {
+    const block = this.#packed.blockEndingAt(index - this.base.index - 1);
+    if (block === null) return null;
+    let bytes = block.bodyBytes + this.#packed.entriesPerBlock * entryOverheadBytes;
+    for (const entry of block.unpacked) bytes += estimatedEntryBytes(entry) - entryOverheadBytes;
+    return bytes;
   }
 
   packApplied(applied: LogIndex): void {
@@ -201,10 +202,19 @@ export class Log {
     last: LogIndex,
     retain: { readonly entries: number; readonly bytes: number },
   ): LogIndex {
+    const { entriesPerBlock } = this.#packed;
     let index = last;
     let bytes = 0;
     while (index > this.base.index && entryCount(index, last) < retain.entries) {
-      bytes += this.#estimatedBytesAt(index);
+      // Counts whole blocks where possible: 250,000 single entries take 10 ms.
+      const blockBytes = this.#blockBytesAt(index);
+      const hasRoomForBlock = entryCount(index, last) + entriesPerBlock <= retain.entries;
+      if (blockBytes !== null && hasRoomForBlock && bytes + blockBytes <= retain.bytes) {
+        bytes += blockBytes;
+        index = addToIndex(index, -entriesPerBlock);
+        continue;
+      }
+      bytes += estimatedEntryBytes(this.entryAt(index));
       if (bytes > retain.bytes) break;
       index = indexBefore(index);
     }

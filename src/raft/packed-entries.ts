@@ -49,13 +49,18 @@ export class PackedEntries {
     return term(must(this.#blockOf(at).terms[at % this.entriesPerBlock], "a block is full"));
   }
 
-  /** Returns the length of the entry's body, or null if the entry is not packed. */
-  bodyBytesAt(offset: number): number | null {
+  /**
+   * If `offset` is the last entry of a block from which nothing was dropped, returns the length of the block's packed bodies, and
+   * its other entries.
+   */
+  blockEndingAt(
+    offset: number,
+  ): { readonly bodyBytes: number; readonly unpacked: Iterable<Entry> } | null {
     const at = offset + this.#droppedCount;
-    const position = at % this.entriesPerBlock;
+    const last = this.entriesPerBlock - 1;
+    if (offset < last || offset >= this.count || at % this.entriesPerBlock !== last) return null;
     const { ends, unpacked } = this.#blockOf(at);
-    if (unpacked.has(position)) return null;
-    return ends[position]! - (position === 0 ? 0 : ends[position - 1]!);
+    return { bodyBytes: ends[last]!, unpacked: unpacked.values() };
   }
 
   /** `index` is the log index of the entry, which is not stored here. */

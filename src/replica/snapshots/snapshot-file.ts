@@ -54,8 +54,8 @@ export const defaultSnapshotSettings: SnapshotSettings = {
 export const snapshotLimits = {
   /** Interval between the slices of a snapshot that is written. */
   sliceMs: 2,
-  /** A file is synced after this many bytes, so that the last fsync takes no longer than the others. */
-  syncBytes: 4 << 20,
+  /** A file is synced after this many bytes, because a sync of the journal can wait for it on the same disk. */
+  syncBytes: 1 << 20,
   /** Maximum interval between retries of a chunk. */
   resendMsMax: 5000,
   /** Number of election timeouts without progress after which a transfer restarts with the newest snapshot. */

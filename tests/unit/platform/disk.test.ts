@@ -3,7 +3,7 @@
  * contract is tested in tests/contract.
  */
 import { afterEach, beforeEach, describe, expect, test } from "bun:test";
-import { mkdtempSync, rmSync, statSync, symlinkSync } from "node:fs";
+import { mkdtempSync, readdirSync, rmSync, statSync, symlinkSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
@@ -102,6 +102,25 @@ describe.if(process.platform === "linux")("the operating system is asked to sync
     expect(() => new FileDisk("/proc/self", () => {})).toThrow("syncFolder : io");
   });
 });
+
+test.if(process.platform === "linux")(
+  "a removed file loses its name at once, and is freed outside the event loop",
+  async () => {
+    const isOpen = (): boolean =>
+      readdirSync("/proc/self/fd").some((descriptor) => {
+        const file = statSync(`/proc/self/fd/${descriptor}`, { throwIfNoEntry: false });
+        return file?.ino === ino && file.dev === dev;
+      });
+    const disk = new FileDisk(folder, () => {});
+    disk.create("a", encodeUtf8("old"));
+    disk.append("a", encodeUtf8("er"));
+    const { ino, dev } = statSync(join(folder, "a"));
+    disk.remove("a");
+    expect(disk.list()).toEqual([]);
+    expect(isOpen()).toBe(true);
+    while (isOpen()) await new Promise(setImmediate);
+  },
+);
 
 test("an error that is not a system error is not converted", () => {
   expect(() => diskError("append", "a", new TypeError("a bug"))).toThrow(TypeError);
