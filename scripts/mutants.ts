@@ -1,7 +1,7 @@
 /**
  * Tests the tests: `bun run mutants [--only PATTERN,…] [--jobs 2] [--all-detectors | --detector KIND]`
  *
- * Applies each seeded bug of tests/mutants to a copy of the tree and runs the tests there, cheap
+ * Applies each seeded bug of tests/mutants to a copy of the tree and runs the tests there, likely
  * ones first, until one fails. A bug that no test detects, and a bug that no longer applies, are
  * failures. With --all-detectors, every kind of test runs for every bug, and a table shows which of
  * them detect it, and after how many seeds. With --detector, only one kind runs. The last line is
@@ -14,17 +14,17 @@ import { parseArgs } from "node:util";
 import { mutants } from "../tests/mutants/all.ts";
 import {
   type Detector,
+  DetectorOrder,
   detectorKinds,
-  detectorsFor,
   findDetectors,
 } from "../tests/mutants/detectors.ts";
 import type { Mutant } from "../tests/mutants/mutant.ts";
-import { type Finding, Workshop } from "../tests/mutants/workshop.ts";
+import { type Finding, TreeCopy } from "../tests/mutants/tree-copy.ts";
 
-const home = dirname(import.meta.dir);
+const root = dirname(import.meta.dir);
 
 /** How much longer than without a mutant a detector may take before it counts as hung. */
-const patience = { times: 8, msMin: 12_000 } as const;
+const hangLimits = { times: 8, msMin: 12_000 } as const;
 
 const { values: flags } = parseArgs({
   options: {
@@ -42,7 +42,7 @@ type Verdict = {
   readonly failure: string | null;
 };
 
-type Tests = { readonly baseline: Baseline; readonly detectors: readonly Detector[] };
+type Tests = { readonly baseline: Baseline; readonly order: DetectorOrder };
 
 const say = (line: string): void => {
   process.stdout.write(`${line}\n`);
@@ -55,22 +55,21 @@ const seconds = (ms: number): string => `${(ms / 1000).toFixed(1)} s`;
  * runs when a mutant needs it for the first time.
  */
 class Baseline {
-  readonly #workshop: Workshop;
+  readonly #copy: TreeCopy;
   readonly #findings = new Map<Detector, Promise<Finding>>();
-  /** The workshop runs one detector at a time. */
+  /** The copy runs one detector at a time. */
   #last: Promise<unknown> = Promise.resolve();
 
-  constructor(workshop: Workshop) {
-    this.#workshop = workshop;
+  constructor(copy: TreeCopy) {
+    this.#copy = copy;
   }
 
   measure(detector: Detector): Promise<Finding> {
     const known = this.#findings.get(detector);
     if (known !== undefined) return known;
     const finding = this.#last.then(async () => {
-      const { ms, noticed } = await this.#workshop.ask(detector, 600_000);
-      const verdict = noticed === null ? seconds(ms) : `failed: ${noticed.by}`;
-      say(`without a mutant, ${`${detector.kind} ${detector.area}`.trim()}: ${verdict}`);
+      const { ms, noticed } = await this.#copy.ask(detector, 600_000);
+      if (noticed !== null) say(`without a mutant, ${detector.name} fails: ${noticed.by}`);
       return { detector, ms, noticed };
     });
     this.#last = finding;
@@ -80,21 +79,21 @@ class Baseline {
 }
 
 /** A hung detector runs once more with a longer limit, because the machine may have been busy. */
-async function ask(workshop: Workshop, detector: Detector, usualMs: number): Promise<Finding> {
-  const msMax = Math.max(patience.msMin, patience.times * usualMs);
-  const first = await workshop.ask(detector, msMax);
-  return first.noticed?.kind === "hung" ? workshop.ask(detector, 2 * msMax) : first;
+async function ask(copy: TreeCopy, detector: Detector, usualMs: number): Promise<Finding> {
+  const msMax = Math.max(hangLimits.msMin, hangLimits.times * usualMs);
+  const first = await copy.ask(detector, msMax);
+  return first.noticed?.kind === "hung" ? copy.ask(detector, 2 * msMax) : first;
 }
 
 async function examine(
-  workshop: Workshop,
+  copy: TreeCopy,
   mutant: Mutant,
-  { baseline, detectors }: Tests,
+  { baseline, order }: Tests,
 ): Promise<Verdict> {
   const findings: Finding[] = [];
   let broken: string | null = null;
-  const patched = await workshop.with(mutant, async () => {
-    for (const detector of detectorsFor(mutant, detectors)) {
+  const patched = await copy.with(mutant, async () => {
+    for (const detector of order.detectorsFor(mutant)) {
       // One detector per kind is enough for the table.
       if (findings.some((one) => one.noticed !== null && one.detector.kind === detector.kind)) {
         continue;
@@ -104,8 +103,10 @@ async function examine(
         broken = `not tested: ${usual.noticed.by} fails without a mutant`;
         return;
       }
-      const finding = await ask(workshop, detector, usual.ms);
+      const finding = await ask(copy, detector, usual.ms);
       findings.push(finding);
+      order.onMeasured(detector, usual.ms);
+      if (finding.noticed !== null) order.onDetected(detector, mutant);
       if (finding.noticed !== null && !flags["all-detectors"]) return;
     }
   });
@@ -113,7 +114,7 @@ async function examine(
 }
 
 function failureOf(
-  patched: Awaited<ReturnType<Workshop["with"]>>,
+  patched: Awaited<ReturnType<TreeCopy["with"]>>,
   findings: readonly Finding[],
 ): string | null {
   if (patched.kind === "does-not-apply") return `does not apply: ${patched.reason}`;
@@ -134,7 +135,7 @@ function report({ mutant, findings, failure }: Verdict): void {
   say(`detected ${mutant.name} (src/${mutant.file}, ${seconds(ms)})`);
   for (const { detector, noticed } of shown) {
     const seed = noticed?.seed === null ? "" : `seed ${noticed?.seed}: `;
-    say(`         ${detector.kind} ${detector.area}: ${seed}${noticed?.by}`.replace(" : ", ": "));
+    say(`         ${detector.name}: ${seed}${noticed?.by}`);
   }
 }
 
@@ -156,46 +157,46 @@ function table(verdicts: readonly Verdict[]): string {
   return [head, `|${" --- |".repeat(2 + detectorKinds.length)}`, ...rows].join("\n");
 }
 
-/** Each workshop takes the next mutant when it is idle. */
+/** Each copy takes the next mutant when it is idle. */
 async function examineAll(
   wanted: readonly Mutant[],
-  workshops: readonly Workshop[],
+  copies: readonly TreeCopy[],
   tests: Tests,
 ): Promise<readonly Verdict[]> {
   const verdicts = new Map<Mutant, Verdict>();
   const line = [...wanted];
-  const work = async (workshop: Workshop): Promise<void> => {
+  const work = async (copy: TreeCopy): Promise<void> => {
     for (let next = line.shift(); next !== undefined; next = line.shift()) {
-      const verdict = await examine(workshop, next, tests);
+      const verdict = await examine(copy, next, tests);
       verdicts.set(next, verdict);
       report(verdict);
     }
   };
-  await Promise.all(workshops.map(work));
+  await Promise.all(copies.map(work));
   return wanted.flatMap((mutant) => verdicts.get(mutant) ?? []);
 }
 
 /** Returns the numbers of passed and failed mutants. */
 async function run(wanted: readonly Mutant[], folder: string): Promise<readonly [number, number]> {
   const jobs = Math.max(1, Math.min(wanted.length, Number(flags.jobs) || 1));
-  const workshops = Array.from(
+  const copies = Array.from(
     { length: jobs },
-    (_, at) => new Workshop(home, join(folder, String(at))),
+    (_, at) => new TreeCopy(root, join(folder, String(at))),
   );
-  const unchanged = new Workshop(home, join(folder, "unchanged"));
+  const unchanged = new TreeCopy(root, join(folder, "unchanged"));
   for (const signal of ["SIGINT", "SIGTERM"] as const) {
     process.once(signal, () => {
       say(`stopped by ${signal}`);
-      for (const workshop of [...workshops, unchanged]) workshop.stop();
+      for (const copy of [...copies, unchanged]) copy.stop();
       rmSync(folder, { recursive: true, force: true });
       process.exit(1);
     });
   }
-  const detectors = findDetectors(home).filter(
+  const detectors = findDetectors(root).filter(
     ({ kind }) => flags.detector === undefined || kind === flags.detector,
   );
-  const tests = { baseline: new Baseline(unchanged), detectors };
-  const verdicts = await examineAll(wanted, workshops, tests);
+  const tests = { baseline: new Baseline(unchanged), order: new DetectorOrder(detectors) };
+  const verdicts = await examineAll(wanted, copies, tests);
   if (flags["all-detectors"]) say(`\n${table(verdicts)}\n`);
   const failed = verdicts.filter(({ failure }) => failure !== null);
   for (const { mutant, failure } of failed) say(`${mutant.name}: ${failure}`);

@@ -1,8 +1,5 @@
-/**
- * Parts of the test suite that can detect a seeded bug. Each is a command that fails, cheap ones
- * first. Tests of the mutant's own area run before the others.
- */
-import { join } from "node:path";
+/** Parts of the test suite that can detect a seeded bug, and the order in which they run. Each is a command that fails. */
+import { basename, join } from "node:path";
 import { Glob } from "bun";
 import { areaOf, type Mutant } from "./mutant.ts";
 
@@ -24,6 +21,8 @@ export type Detector = {
   readonly kind: DetectorKind;
   /** The area that the tests belong to; "" for all. */
   readonly area: string;
+  /** The test file below tests/, or the kind. */
+  readonly name: string;
   /** Arguments for bun. */
   readonly words: readonly string[];
 };
@@ -38,7 +37,6 @@ const explorers = [
   "unit/simulator/planted-bugs.test.ts",
 ];
 const scenarios = "unit/raft/scenarios.test.ts";
-const apart = new Set([...explorers, scenarios]);
 
 /** Areas whose tests run as early as those of the mutant's own area. */
 const neighbours: Readonly<Record<string, readonly string[]>> = {
@@ -52,45 +50,70 @@ const areas = [
   ...["simulator", "platform", "library", "adapters", "node", "gateway", "cli", "contract"],
 ];
 
-/** Returns all detectors of the tree at `home`. */
-export function findDetectors(home: string): readonly Detector[] {
-  const tests = join(home, "tests");
-  const units = areas.map((area): Detector => {
+/** Returns all detectors of the tree at `root`: one per test file, and the simulator. */
+export function findDetectors(root: string): readonly Detector[] {
+  const files = areas.flatMap((area) => {
     const folder = area === "contract" ? area : `unit/${area}`;
-    const files = [...new Glob(`${folder}/*.test.ts`).scanSync(tests)].sort();
-    const words = testWords(files.filter((file) => !apart.has(file)));
-    return { kind: "units", area, words };
+    const paths = [...new Glob(`${folder}/*.test.ts`).scanSync(join(root, "tests"))].sort();
+    return paths.map(
+      (file): Detector => ({
+        kind: file === scenarios ? "scenarios" : explorers.includes(file) ? "explorer" : "units",
+        area,
+        name: file,
+        words: ["test", "--bail", "--timeout=60000", `./tests/${file}`],
+      }),
+    );
   });
   return [
-    ...units,
-    { kind: "scenarios", area: "raft", words: testWords([scenarios]) },
-    ...explorers.map((file): Detector => {
-      const area = file.split("/")[1] ?? "";
-      return { kind: "explorer", area, words: testWords([file]) };
-    }),
-    { kind: "simulator", area: "", words: ["tests/mutants/simulate.ts", "1", `${simulatorSeeds}`] },
+    ...files,
+    {
+      kind: "simulator",
+      area: "",
+      name: "simulator",
+      words: ["tests/mutants/simulate.ts", "1", `${simulatorSeeds}`],
+    },
     {
       kind: "specification",
+      name: "specification",
       area: "",
       words: ["tests/mutants/specification.ts", "1", `${specificationSeeds}`],
     },
   ];
 }
 
-const testWords = (files: readonly string[]): readonly string[] => [
-  "test",
-  "--bail",
-  "--timeout=60000",
-  ...files.map((file) => `./tests/${file}`),
-];
+/** Orders detectors by their estimated chance to detect a mutant, divided by their duration. Both are learned during a run. */
+export class DetectorOrder {
+  readonly #all: readonly Detector[];
+  readonly #ms = new Map<Detector, number>();
+  readonly #detected = new Map<Detector, readonly Mutant[]>();
 
-/** Returns the detectors in the order in which they run for a mutant. */
-export function detectorsFor(mutant: Mutant, all: readonly Detector[]): readonly Detector[] {
-  const area = areaOf(mutant);
-  const near = [area, ...(neighbours[area] ?? [])];
-  const rank = (detector: Detector): number => {
-    const far = near.includes(detector.area) ? 0 : detectorKinds.length;
-    return far + detectorKinds.indexOf(detector.kind);
-  };
-  return [...all].sort((a, b) => rank(a) - rank(b));
+  constructor(all: readonly Detector[]) {
+    this.#all = all;
+  }
+
+  onMeasured(detector: Detector, ms: number): void {
+    this.#ms.set(detector, ms);
+  }
+
+  onDetected(detector: Detector, mutant: Mutant): void {
+    this.#detected.set(detector, [...(this.#detected.get(detector) ?? []), mutant]);
+  }
+
+  /** Test files come first, so a report names the simulator only if no test file detects the mutant. */
+  detectorsFor(mutant: Mutant): readonly Detector[] {
+    const priority = (detector: Detector): number =>
+      detector.area === "" ? 0 : this.#weight(detector, mutant) / (this.#ms.get(detector) ?? 300);
+    return this.#all.toSorted((a, b) => priority(b) - priority(a));
+  }
+
+  #weight(detector: Detector, mutant: Mutant): number {
+    const area = areaOf(mutant);
+    let weight = [area, ...(neighbours[area] ?? [])].includes(detector.area) ? 30 : 1;
+    if (basename(detector.name).includes(basename(mutant.file, ".ts"))) weight += 1000;
+    for (const earlier of this.#detected.get(detector) ?? []) {
+      if (earlier.file === mutant.file) weight += 300;
+      else if (areaOf(earlier) === area) weight += 15;
+    }
+    return weight;
+  }
 }

@@ -35,21 +35,21 @@ export type Notice = {
   readonly kind: "failed" | "hung" | "broken";
 };
 
-export class Workshop {
-  readonly #home: string;
+export class TreeCopy {
+  readonly #root: string;
   readonly #outputPath: string;
   /** Process group of the running detector. */
   #running: number | null = null;
 
   /** `folder` must be new. The caller removes it. */
   constructor(origin: string, folder: string) {
-    this.#home = join(folder, "tree");
+    this.#root = join(folder, "tree");
     this.#outputPath = join(folder, "output.txt");
-    mkdirSync(this.#home, { recursive: true });
+    mkdirSync(this.#root, { recursive: true });
     for (const name of copied) {
-      cpSync(join(origin, name), join(this.#home, name), { recursive: true });
+      cpSync(join(origin, name), join(this.#root, name), { recursive: true });
     }
-    symlinkSync(join(origin, "node_modules"), join(this.#home, "node_modules"));
+    symlinkSync(join(origin, "node_modules"), join(this.#root, "node_modules"));
     // Some tests read recorded histories from a folder beside the tree.
     const beside = join(dirname(origin), "shared");
     if (existsSync(beside)) symlinkSync(beside, join(folder, "shared"));
@@ -57,7 +57,7 @@ export class Workshop {
 
   /** Runs `work` while the mutant is applied. */
   async with(mutant: Mutant, work: () => Promise<void>): Promise<Patched> {
-    const path = join(this.#home, "src", mutant.file);
+    const path = join(this.#root, "src", mutant.file);
     if (!existsSync(path)) return { kind: "does-not-apply", reason: "its file does not exist" };
     const text = readFileSync(path, "utf8");
     const patched = patch(text, mutant);
@@ -76,7 +76,7 @@ export class Workshop {
     // A file instead of a pipe: a process left behind by a failing test would keep the pipe open.
     const output = openSync(this.#outputPath, "w");
     const child = Bun.spawn([process.execPath, ...detector.words], {
-      cwd: this.#home,
+      cwd: this.#root,
       env: { ...process.env, NO_COLOR: "1" },
       stdin: "ignore",
       stdout: output,
