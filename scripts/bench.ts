@@ -3,9 +3,10 @@
  * the same cores:
  *
  *   bun run bench [--against FILE] [--limit FILE] [--etcd FILE] [--turns 5] [--seconds 4]
- *   [--only REGEXP] [--json FILE]
+ *   [--warmup 4] [--etcd-api] [--no-library] [--only REGEXP] [--json FILE]
  *
  * `--against` is another build of rusty-boat, for example of an earlier commit.
+ * `--etcd-api` compares only with etcd, and etcdbench is the client of both.
  * `--limit` is a program that does only what a replicated log on UDP must do (default
  * ../shared/bench/limit.ts); `--etcd` is a built etcdbench beside its etcd-up.sh. Missing programs
  * are skipped with a message. Compare only the ratios of one run; absolute values depend on the
@@ -16,12 +17,10 @@ import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { parseArgs } from "node:util";
 import { secretPath } from "../src/platform/secret-file.ts";
+import { waitUntilHealthy, withRustyBoat } from "./etcd/servers.ts";
 import { bench, type Load, nodesOf, usualLoad, withCluster } from "./measure/cluster.ts";
 import { buildExecutable, executable, machine, output, root, say } from "./measure/programs.ts";
 import { median } from "./measure/statistics.ts";
-
-/** Warm-up time, until the JIT compiler has optimized the programs. */
-const warmupMs = 4000;
 
 type NamedLoad = Load & { readonly name: string; readonly nodes: number };
 
@@ -39,6 +38,7 @@ const loads: readonly NamedLoad[] = [
   load("put, 256 clients, 1 KiB", { clients: 256, valueBytes: 1024 }),
   load("put, 1000 clients", { clients: 1000 }),
   load("get, 64 clients", { mix: "get" }),
+  load("get, 256 clients", { mix: "get", clients: 256 }),
   load("put, 64 clients, 5 nodes", { nodes: 5 }),
 ];
 
@@ -55,12 +55,18 @@ const { values: flags } = parseArgs({
     against: { type: "string" },
     limit: { type: "string", default: join(root, "..", "shared", "bench", "limit.ts") },
     etcd: { type: "string" },
+    "etcd-api": { type: "boolean", default: false },
+    "no-library": { type: "boolean", default: false },
+    warmup: { type: "string", default: "4" },
     turns: { type: "string", default: "5" },
     seconds: { type: "string", default: "4" },
     only: { type: "string", default: "" },
     json: { type: "string" },
   },
 });
+
+/** Time for the JIT compiler to optimize the programs. */
+const warmupMs = 1000 * Number(flags.warmup);
 
 const rustyBoat = (name: string, program: string): Program => ({
   name,
@@ -123,21 +129,37 @@ const limit = (file: string): Program => ({
   },
 });
 
+/** Runs etcdbench. The first run writes the keys that gets read, and the second one is the warm-up. */
+async function etcdLoad(
+  { file, endpoints }: { readonly file: string; readonly endpoints: string },
+  { clients, connections = Math.min(clients, 16), valueBytes, mix }: Load,
+  seconds: number,
+): Promise<Figures> {
+  const words = [file, `-endpoints=${endpoints}`, `-conns=${connections}`, `-vsize=${valueBytes}`];
+  if (mix === "get") await output([...words, "-clients=256", "-op=put", "-seconds=3"]);
+  words.push(`-clients=${clients}`, `-op=${mix}`);
+  await output([...words, `-seconds=${flags.warmup}`]);
+  const line = await output([...words, `-seconds=${seconds}`]);
+  if (!line.includes("errs=0")) throw new Error(`requests have failed: ${line}`);
+  return figuresIn(line);
+}
+
+const etcdApi = (file: string): Program => ({
+  name: ownName,
+  measure: (one, seconds) =>
+    withRustyBoat(one.nodes)((endpoints) => etcdLoad({ file, endpoints }, one, seconds)),
+});
+
 const etcd = (file: string): Program => ({
   name: "etcd",
-  async measure({ nodes, clients, connections, valueBytes, mix }, seconds) {
-    if (nodes !== 3) return null;
+  async measure(one, seconds) {
+    if (one.nodes !== 3) return null;
     const folder = mkdtempSync(join(tmpdir(), "etcd-bench-"));
     const up = join(dirname(file), "etcd-up.sh");
     const endpoints = (await output(["bash", up, folder])).trim();
     try {
-      await Bun.sleep(3000);
-      const conns = connections ?? Math.min(clients, 16);
-      const words = [
-        ...[`-endpoints=${endpoints}`, `-clients=${clients}`, `-conns=${conns}`, `-op=${mix}`],
-        ...[`-vsize=${valueBytes}`, `-seconds=${seconds}`],
-      ];
-      return figuresIn(await output([file, ...words]));
+      await Promise.all(endpoints.split(",").map(waitUntilHealthy));
+      return await etcdLoad({ file, endpoints }, one, seconds);
     } finally {
       const pids = (await Bun.file(join(folder, "pids")).text()).trim().split("\n");
       for (const pid of pids) process.kill(Number(pid), "SIGKILL");
@@ -148,11 +170,16 @@ const etcd = (file: string): Program => ({
 });
 
 function programs(): Program[] {
+  if (flags["etcd-api"]) {
+    if (flags.etcd !== undefined) return [etcdApi(flags.etcd), etcd(flags.etcd)];
+    say("--etcd-api needs --etcd FILE");
+    process.exit(2);
+  }
   const found = [rustyBoat(ownName, executable)];
   if (flags.against !== undefined) found.push(rustyBoat("other build", flags.against));
   const node = Bun.which("node");
-  if (node !== null) found.push(library(node));
-  else say("skipped: the library on Node.js (node is not installed)");
+  if (node === null) say("skipped: the library on Node.js (node is not installed)");
+  else if (!flags["no-library"]) found.push(library(node));
   if (existsSync(flags.limit)) found.push(limit(flags.limit));
   else say(`skipped: limit (no such file: ${flags.limit})`);
   if (flags.etcd !== undefined && existsSync(flags.etcd)) found.push(etcd(flags.etcd));

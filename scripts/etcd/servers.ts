@@ -14,7 +14,7 @@ export function freePort(): number {
 
 const freeAddress = (): string => `127.0.0.1:${freePort()}`;
 
-async function waitUntilHealthy(address: string): Promise<void> {
+export async function waitUntilHealthy(address: string): Promise<void> {
   const deadline = performance.now() + 30_000;
   for (;;) {
     const health = await fetch(`http://${address}/health`).then(
