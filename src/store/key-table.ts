@@ -324,7 +324,8 @@ export class KeyTable {
     for (; this.#firstChange < this.#written.end; this.#firstChange++) {
       const record = this.#written.at(this.#firstChange);
       if (this.#revisionOf(record) > revision) return;
-      if (this.#firstChange % prefetchCount === 0) this.#prefetch(this.#firstChange + 1);
+      if (this.#firstChange % prefetchCount === 0)
+        this.#prefetch(this.#firstChange + 1, this.#written.end);
       this.historyBytes -= this.#historyBytesOf(record);
     }
   }
@@ -333,13 +334,21 @@ export class KeyTable {
    * Loads the next changes and the versions that they replaced into the processor's cache, which they have left long ago. In a
    * short loop, the processor waits for many of them at once. Otherwise each write would wait twice.
    */
-  #prefetch(from: number): void {
-    const count = Math.min(prefetchCount, this.#written.end - from);
-    for (let at = 0; at < count; at++)
-      prefetched[at] = this.#previousOf(this.#written.at(from + at));
+  #prefetch(from: number, end: number): void {
+    const count = Math.min(prefetchCount, end - from);
+    for (let at = 0; at < count; at++) prefetched[at] = this.#load(this.#written.at(from + at));
     for (let at = 0; at < count; at++) {
-      if (prefetched[at] !== noRecord) prefetched[at] = this.#valueLength(prefetched[at]!);
+      const previous = this.#previousOf(this.#written.at(from + at));
+      if (previous !== noRecord) prefetched[at] = this.#load(previous);
     }
+  }
+
+  /** Reads from the first three cache lines of a record. The result has no meaning. */
+  #load(record: SlabPointer): number {
+    const words = this.#slabs.words[slabIndex(record)]!;
+    const word = byteOffset(record) >> 2;
+    const last = words.length - 1;
+    return words[word]! ^ words[word + 16]! ^ words[Math.min(word + 32, last)]!;
   }
 
   /** Compacts the history to its limits. The result depends only on the writes, so it is the same on all replicas. */
@@ -507,6 +516,7 @@ export class KeyTable {
       scan.key = null;
     }
     for (; bytes < bytesMin && scan.change < scan.changesEnd; scan.change++) {
+      if (scan.change % prefetchCount === 0) this.#prefetch(scan.change, scan.changesEnd);
       const record = this.#written.at(scan.change);
       const previous = this.#previousOf(record);
       if (previous !== noRecord && this.#isUnchanged(scan, previous)) add(previous);
