@@ -168,4 +168,39 @@ export const lockMutants: readonly Mutant[] = [
     after: `if (result.kind === "rejected") return;
     this.#state = { kind: "ended"`,
   },
+  {
+    name: "etcd-waiters-ordered-by-modification",
+    why: "An etcd leader that proclaims a value moves to the end of the queue.",
+    file: "gateway/etcd/locks.ts",
+    before: 'sortTarget: "CREATE"',
+    after: 'sortTarget: "MOD"',
+  },
+  {
+    name: "etcd-second-campaign-gets-wrong-revision",
+    why: "A repeated etcd campaign uses the last modification of its key as its creation.",
+    file: "gateway/etcd/locks.ts",
+    before: "existing?.createRevision",
+    after: "existing?.modRevision",
+  },
+  {
+    name: "etcd-waiter-misses-immediate-release",
+    why: "An etcd waiter misses a release in the revision right after its listing.",
+    file: "gateway/etcd/locks.ts",
+    before: "let next = nextRevision(toRevision(revision));",
+    after: "let next = nextRevision(toRevision(revision + 1));",
+  },
+  {
+    name: "etcd-queue-includes-longer-names",
+    why: "The queue of an etcd lock includes locks whose names continue with a dash or a dot.",
+    file: "gateway/etcd/locks.ts",
+    before: "key: `${name}/`, rangeEnd",
+    after: "key: name, rangeEnd",
+  },
+  {
+    name: "semaphore-waiter-polls-one-holder",
+    why: "A semaphore's waiter watches only its direct predecessor.",
+    file: "client/lock-client.ts",
+    before: "predecessor !== null && this.#limit === 1",
+    after: "predecessor !== null",
+  },
 ];

@@ -281,4 +281,18 @@ export const protocolMutants: readonly Mutant[] = [
     after: `if (this.#completed.has(key)) return incomplete;
     {`,
   },
+  {
+    name: "abandoned-message-eviction-keeps-entry",
+    why: "Evicting a sender's abandoned message loops forever.",
+    file: "protocol/reliable-transfer.ts",
+    before: "own.shift()!.key",
+    after: "own[0]!.key",
+  },
+  {
+    name: "expired-transfer-leaves-empty-queue",
+    why: "A transfer that reaches its time limit crashes the sender.",
+    file: "protocol/reliable-transfer.ts",
+    before: 'else if (state === "expired") this.#endFirst(to);',
+    after: 'else if (state === "expired") this.#outgoing.get(to)?.shift();',
+  },
 ];

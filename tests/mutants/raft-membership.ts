@@ -255,4 +255,11 @@ export const raftMembershipMutants: readonly Mutant[] = [
     after:
       "if (catchUp === null || state.now >= addMs(lastContactAt, 10 * electionMsMin)) return false;",
   },
+  {
+    name: "snapshot-takes-oldest-configuration",
+    why: "A snapshot stores the oldest configuration of the log instead of the one in force.",
+    file: "raft/membership.ts",
+    before: "this.#history.findLast(",
+    after: "this.#history.find(",
+  },
 ];

@@ -206,4 +206,18 @@ export const readMutants: readonly Mutant[] = [
   for (const request of [...pending, ...(confirming?.requests ?? [])]) {`,
     after: "for (const request of leader.reads.pending) {",
   },
+  {
+    name: "follower-retry-leaves-later-id-unknown",
+    why: "A follower ignores the responses to its repeated read index requests.",
+    file: "raft/follower-reads.ts",
+    before: "inflight.lastId = id;",
+    after: "inflight.lastId ||= id;",
+  },
+  {
+    name: "follower-read-index-capped-at-own-commit",
+    why: "A follower lowers the read index to its own commit index.",
+    file: "raft/follower-reads.ts",
+    before: "index: m.index }",
+    after: "index: m.index < state.commitIndex ? m.index : state.commitIndex }",
+  },
 ];

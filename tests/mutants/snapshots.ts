@@ -323,4 +323,26 @@ export const snapshotMutants: readonly Mutant[] = [
     before: 'role.kind !== "leader" || role.followers.get(to)?.mode !== "snapshot"',
     after: 'role.kind !== "leader" || !role.followers.has(to)',
   },
+  {
+    name: "install-keeps-own-configuration",
+    why: "A follower that installs a snapshot keeps its old members.",
+    file: "raft/snapshot.ts",
+    before: "const { last, time, configuration } = metadata;",
+    after:
+      "const { last, time } = metadata;\n  const configuration = state.membership.configurationAt(last.index);",
+  },
+  {
+    name: "snapshot-sender-never-rewinds",
+    why: "A snapshot sender does not go back when the follower has lost its chunks.",
+    file: "replica/snapshots/sender.ts",
+    before: "this.#offset = receivedBytes;",
+    after: "this.#offset = Math.max(offset, receivedBytes);",
+  },
+  {
+    name: "new-leader-snapshot-fed-to-old-receiver",
+    why: "Chunks of another snapshot go to the receiver of an abandoned one.",
+    file: "replica/snapshots/manager.ts",
+    before: "this.#incoming === null || !snapshotIdsEqual(this.#incoming.receiver.id, snapshot)",
+    after: "this.#incoming === null",
+  },
 ];

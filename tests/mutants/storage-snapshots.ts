@@ -190,4 +190,11 @@ export const storageSnapshotMutants: readonly Mutant[] = [
     for (const entry of this.#state.log.drainUnpersisted()) this.#journal.recordEntry(entry);
     if (snapshot?.log === "discarded")`,
   },
+  {
+    name: "segment-header-has-oldest-members",
+    why: "Segment headers repeat the oldest known configuration instead of the current one.",
+    file: "storage/journal-state.ts",
+    before: "this.#configurations[this.#configurations.length - 1]!",
+    after: "this.#configurations[0]!",
+  },
 ];

@@ -341,4 +341,32 @@ export const storageMutants: readonly Mutant[] = [
     return null;`,
     after: "return null;",
   },
+  {
+    name: "damage-search-offset-of-first-block",
+    why: "Batch headers after the first block of the search are rejected.",
+    file: "storage/record-reader.ts",
+    before: "offset: at + within",
+    after: "offset: bad.offset + within",
+  },
+  {
+    name: "damage-search-reads-without-overlap",
+    why: "The blocks of the search do not overlap, so a batch header across their boundary is missed.",
+    file: "storage/record-reader.ts",
+    before: "Math.min(chunkBytes, source.size - at)",
+    after: "Math.min(step, source.size - at)",
+  },
+  {
+    name: "record-across-block-end-looks-damaged",
+    why: "A record that reaches over the end of the loaded block is taken for damage.",
+    file: "storage/record-reader.ts",
+    before: "offset + length <= windowAt + window.length",
+    after: "offset + frameBytes <= windowAt + window.length",
+  },
+  {
+    name: "last-record-in-new-block-looks-torn",
+    why: "The last record of a file is taken for truncated if it needs a new block.",
+    file: "storage/record-reader.ts",
+    before: "return this.#window.length >= length;",
+    after: "return this.#window.length > length || offset === 0;",
+  },
 ];
