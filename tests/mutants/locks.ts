@@ -193,8 +193,8 @@ export const lockMutants: readonly Mutant[] = [
     name: "etcd-queue-includes-longer-names",
     why: "The queue of an etcd lock includes locks whose names continue with a dash or a dot.",
     file: "gateway/etcd/locks.ts",
-    before: "key: `${name}/`, rangeEnd",
-    after: "key: name, rangeEnd",
+    before: "/`, rangeEnd",
+    after: "`, rangeEnd",
   },
   {
     name: "semaphore-waiter-polls-one-holder",
