@@ -1,7 +1,12 @@
 /** etcd's KV service. */
 import { assert, must, unreachable } from "../../base/assert.ts";
 import { bytesEqual, emptyBytes } from "../../base/bytes.ts";
-import { isUint48, type Revision, revision as toRevision } from "../../base/ids.ts";
+import {
+  isUint48,
+  previousRevision,
+  type Revision,
+  revision as toRevision,
+} from "../../base/ids.ts";
 import {
   type Compare as Condition,
   type KeyRange,
@@ -150,10 +155,18 @@ function sortItems(
 
 // Writes
 
-export async function put(store: EtcdStore, request: PutRequest): Promise<PutResponse> {
+export const put = (store: EtcdStore, request: PutRequest): Promise<PutResponse> =>
+  request.prevKv ? store.delayCompaction(applyPut(store, request)) : applyPut(store, request);
+
+export const deleteRange = (
+  store: EtcdStore,
+  request: DeleteRangeRequest,
+): Promise<DeleteRangeResponse> => store.delayCompaction(applyDeleteRange(store, request));
+
+async function applyPut(store: EtcdStore, request: PutRequest): Promise<PutResponse> {
   checkPut(request);
   const { key, value, lease, prevKv, ignoreValue, ignoreLease } = request;
-  if (prevKv || ignoreValue || ignoreLease) {
+  if (ignoreValue || ignoreLease) {
     const success = [requestOp.create({ requestPut: request })];
     const { responses } = await transact(store, txnRequest.create({ success }));
     return responses[0]!.responsePut!;
@@ -163,22 +176,52 @@ export async function put(store: EtcdStore, request: PutRequest): Promise<PutRes
   if (reply.kind === "lease-unknown") throw etcdError("leaseNotFound");
   if (reply.kind === "lease-limit") throw etcdError("requestTooLarge");
   if (reply.kind !== "written") throw unexpected(reply);
-  return { header: store.header(reply.revision), prevKv: null };
+  const previous = prevKv ? await readPrevious(store, { key, rangeEnd: "" }, reply.revision) : [];
+  return { header: store.header(reply.revision), prevKv: previous[0] ?? null };
 }
 
-export async function deleteRange(
+/**
+ * Returns the keys as they were before the write at `revision`. The write does not read them itself, because a session caches
+ * replies only up to a limited size, and all clients of the gateway share one session.
+ */
+async function readPrevious(
+  store: EtcdStore,
+  keys: Keys,
+  revision: Revision,
+): Promise<readonly KeyValue[]> {
+  return (await readAfterWrite(store, keys, previousRevision(revision))).map(toKeyValue);
+}
+
+async function readAfterWrite(
+  store: EtcdStore,
+  keys: Keys,
+  revision: Revision,
+): Promise<readonly KeyVersion[]> {
+  const listed = await store.list(toKeyRange(keys), { revision }).catch(() => {
+    // The write was applied, so the error must not say that it was not.
+    throw etcdError("timeout");
+  });
+  return listed.items;
+}
+
+async function applyDeleteRange(
   store: EtcdStore,
   request: DeleteRangeRequest,
 ): Promise<DeleteRangeResponse> {
   checkKey(request.key);
-  const success = [requestOp.create({ requestDeleteRange: request })];
-  const transaction = txnRequest.create({ success });
-  const reads = { kept: new Map(), past: new Map() };
-  const reply = await store.request(toTransaction(transaction, reads));
+  const reply = await store.request({ kind: "delete-range", ...toKeyRange(request) });
   if (reply.kind === "range-too-large") return deleteInParts(store, request);
-  if (reply.kind !== "transacted") throw unexpected(reply);
-  const { responses } = await txnResponse(store, transaction, reply, reads.past);
-  return responses[0]!.responseDeleteRange!;
+  if (reply.kind !== "range-deleted") throw unexpected(reply);
+  return deleteResponse(store, request, reply);
+}
+
+async function deleteResponse(
+  store: EtcdStore,
+  request: DeleteRangeRequest,
+  { revision, keys: deleted }: Extract<Reply, { kind: "range-deleted" }>,
+): Promise<DeleteRangeResponse> {
+  const prevKvs = request.prevKv && deleted > 0 ? await readPrevious(store, request, revision) : [];
+  return { header: store.header(revision), deleted, prevKvs };
 }
 
 /** Deletes a range in parts, because one log entry deletes a limited number of keys. Each part gets its own revision. */
@@ -210,6 +253,7 @@ export async function compact(
   // Nothing is compacted at the revision of the empty store.
   const isRepeated = revision <= compacted && compacted > 1;
   if (revision < 0 || isRepeated) throw etcdError("compacted");
+  await store.waitForWrites();
   if (revision <= current) await feed.reaches(toRevision(revision));
   const reply = await store.request({ kind: "compact", revision: toRevision(revision) });
   if (reply.kind === "revision-unavailable") throw await store.revisionError(revision);
@@ -218,7 +262,10 @@ export async function compact(
 
 // Transactions
 
-export async function transact(store: EtcdStore, request: TxnRequest): Promise<TxnResponse> {
+export const transact = (store: EtcdStore, request: TxnRequest): Promise<TxnResponse> =>
+  store.delayCompaction(applyTransaction(store, request));
+
+async function applyTransaction(store: EtcdStore, request: TxnRequest): Promise<TxnResponse> {
   checkTxn(request, operationsMax);
   checkWrites(request.success);
   checkWrites(request.failure);
@@ -330,13 +377,7 @@ function toTransaction(
   reads: EarlierReads,
 ): Extract<TxnOperation, { kind: "txn" }> {
   const toOperations = (operations: readonly RequestOp[]): readonly TxnOperation[] =>
-    operations.flatMap((operation) => {
-      const keys = keysWithPrevious(operation);
-      const write = toOperation(operation, reads);
-      return keys === null
-        ? write
-        : [{ ...listAllKeys, ...toKeyRange(keys), includeValues: true }, write];
-    });
+    operations.map((operation) => toOperation(operation, reads));
   return {
     kind: "txn",
     compare: { kind: "and", operands: compare.map(toCondition) },
@@ -347,12 +388,6 @@ function toTransaction(
 
 /** The fields that select keys. */
 type Keys = Pick<RangeRequest, "key" | "rangeEnd">;
-
-/** The keys of a write whose response has the previous values. The transaction reads them in the operation before it. */
-function keysWithPrevious({ requestPut, requestDeleteRange }: RequestOp): Keys | null {
-  const write = requestPut ?? requestDeleteRange;
-  return write?.prevKv ? { rangeEnd: "", ...write } : null;
-}
 
 function toOperation(
   { requestRange, requestPut, requestDeleteRange, requestTxn }: RequestOp,
@@ -417,17 +452,14 @@ async function txnResponse(
   request: TxnRequest,
   { revision, branch, replies }: Transacted,
   past: PastRanges,
+  deleted: KeyRange[] = [],
 ): Promise<TxnResponse> {
   const succeeded = branch === "then";
   const responses: ResponseOp[] = [];
   const operations = succeeded ? request.success : request.failure;
-  const remaining = replies.values();
-  const nextReply = (): TxnOperationReply => must(remaining.next().value, "each operation has one");
-  for (const operation of operations) {
-    const keys = keysWithPrevious(operation);
-    const previous = keys === null ? [] : await completeList(store, keys, nextReply());
-    const context = { revision, past, prevKvs: previous.map(toKeyValue) };
-    responses.push(await toResponse(store, operation, nextReply(), context));
+  for (const [at, operation] of operations.entries()) {
+    const reply = must(replies[at], "each operation has a reply");
+    responses.push(await toResponse(store, operation, reply, { revision, past, deleted }));
   }
   return { header: store.header(revision), succeeded, responses };
 }
@@ -437,17 +469,22 @@ const noHeader: Header = { clusterId: 0, memberId: 0, revision: 0, raftTerm: 0 }
 type ResponseContext = {
   readonly revision: Revision;
   readonly past: PastRanges;
-  readonly prevKvs: readonly KeyValue[];
+  /** The ranges that earlier operations of the transaction have deleted. */
+  readonly deleted: KeyRange[];
 };
 
 async function toResponse(
   store: EtcdStore,
   { requestRange, requestPut, requestDeleteRange, requestTxn }: RequestOp,
   reply: TxnOperationReply,
-  { revision, past, prevKvs }: ResponseContext,
+  { revision, past, deleted }: ResponseContext,
 ): Promise<ResponseOp> {
   if (requestRange !== null && reply.kind === "listed") {
-    const items = await completeList(store, requestRange, reply);
+    // A transaction returns only the first page of a list.
+    const items =
+      reply.continueAfter === null
+        ? reply.items
+        : await readAfterWrite(store, requestRange, reply.revision);
     const header = store.header(reply.revision);
     const earlier = past.get(requestRange);
     assert(!(earlier instanceof EtcdError), "the transaction would have failed");
@@ -458,35 +495,25 @@ async function toResponse(
     return responseOp.create({ responseRange });
   }
   if (requestPut !== null) {
+    const keys = { key: requestPut.key, rangeEnd: "" };
+    const prevKvs = requestPut.prevKv ? await readPrevious(store, keys, revision) : [];
     const responsePut = { header: store.header(revision), prevKv: prevKvs[0] ?? null };
     return responseOp.create({ responsePut });
   }
   if (requestDeleteRange !== null && reply.kind === "range-deleted") {
-    const header = store.header(reply.revision);
-    return responseOp.create({ responseDeleteRange: { header, deleted: reply.keys, prevKvs } });
+    const response = await deleteResponse(store, requestDeleteRange, reply);
+    const prevKvs = response.prevKvs.filter(
+      ({ key }) => !deleted.some((keys) => isInRange(keys, key)),
+    );
+    deleted.push(toKeyRange(requestDeleteRange));
+    return responseOp.create({ responseDeleteRange: { ...response, prevKvs } });
   }
   if (requestTxn !== null && reply.kind === "transacted") {
-    const response = await txnResponse(store, requestTxn, reply, past);
+    const response = await txnResponse(store, requestTxn, reply, past, deleted);
     // As in etcd, only the outermost transaction has a revision in its header.
     return responseOp.create({ responseTxn: { ...response, header: noHeader } });
   }
   throw unexpected(reply);
-}
-
-/** A transaction returns only the first page of a list. The others are read after it, at the revision of the list. */
-async function completeList(
-  store: EtcdStore,
-  keys: Keys,
-  reply: TxnOperationReply,
-): Promise<readonly KeyVersion[]> {
-  if (reply.kind !== "listed") throw unexpected(reply);
-  const { items, revision, continueAfter } = reply;
-  if (continueAfter === null) return items;
-  const listed = await store.list(toKeyRange(keys), { revision }).catch((error) => {
-    // Compacted since. The transaction was applied, so the error must not say that it was not.
-    throw error instanceof EtcdError && error.code === "outOfRange" ? etcdError("timeout") : error;
-  });
-  return listed.items;
 }
 
 // Checks, in the order of etcd

@@ -40,6 +40,7 @@ export class EtcdStore {
   readonly #clusterId: number;
   readonly #reads = new RequestBatches();
   readonly #writes = new RequestBatches();
+  readonly #writesBeforeCompaction = new Set<Promise<unknown>>();
   /** The highest revision and term in a response so far. */
   #revision = noRevision;
   #term = 0;
@@ -86,6 +87,17 @@ export class EtcdStore {
     // Every header has a revision, also that of the first response.
     else if (this.#revision === noRevision) await this.revisions();
     return reply;
+  }
+
+  /** For a write that reads a past revision after it is applied. `waitForWrites` waits until it has ended. */
+  delayCompaction<Response>(write: Promise<Response>): Promise<Response> {
+    this.#writesBeforeCompaction.add(write);
+    return write.finally(() => this.#writesBeforeCompaction.delete(write));
+  }
+
+  /** Call it before a compaction. Writes that start later get later revisions, so it does not wait for them. */
+  async waitForWrites(): Promise<void> {
+    await Promise.allSettled(this.#writesBeforeCompaction);
   }
 
   /** Returns the keys of the range at one revision, also if they need several pages. */

@@ -1,0 +1,49 @@
+/** Writes of etcd clients that ask for the previous values, on a simulated cluster. */
+import { expect, test } from "bun:test";
+import type { ChangeFeed } from "../../../src/gateway/etcd/change-feed.ts";
+import { compact, put, transact } from "../../../src/gateway/etcd/keys.ts";
+import { putRequest, requestOp, txnRequest } from "../../../src/gateway/etcd/messages.ts";
+import { storeLimits } from "../../../src/store/command.ts";
+import { simulatedEtcd } from "./simulated-etcd.ts";
+
+const write = (key: string, bytes: number, prevKv = false) =>
+  putRequest.create({ key, value: new Uint8Array(bytes), prevKv });
+const keys = (count: number) => Array.from({ length: count }, (_, at) => `k${10_000 + at}`);
+
+test("concurrent puts return more previous values than a session can cache", async () => {
+  const { store } = await simulatedEtcd();
+  for (const key of keys(40)) await put(store, write(key, 100_000));
+  const responses = await Promise.all(keys(40).map((key) => put(store, write(key, 1, true))));
+  expect(responses.map(({ prevKv }) => prevKv?.value.length)).toEqual(Array(40).fill(100_000));
+});
+
+test("a put of the largest value returns the previous one", async () => {
+  const { store } = await simulatedEtcd();
+  await put(store, write("k", 3));
+  const { prevKv } = await put(store, write("k", storeLimits.valueBytesMax, true));
+  expect(prevKv?.value).toHaveLength(3);
+});
+
+test("a deletion of more than a page returns all keys that the transaction has not deleted before", async () => {
+  const { store } = await simulatedEtcd();
+  const all = keys(storeLimits.listKeysMax + 2);
+  await Promise.all(all.map((key) => put(store, write(key, 1))));
+  const success = [
+    requestOp.create({ requestDeleteRange: { key: all[0]!, rangeEnd: "", prevKv: false } }),
+    requestOp.create({ requestDeleteRange: { key: "k", rangeEnd: "l", prevKv: true } }),
+  ];
+  const { responses } = await transact(store, txnRequest.create({ success }));
+  expect(responses[1]?.responseDeleteRange?.prevKvs.map(({ key }) => key)).toEqual(all.slice(1));
+});
+
+test("a compaction waits until earlier writes have read their previous values", async () => {
+  const { store, cluster } = await simulatedEtcd();
+  const { header } = await put(store, write("k", 3));
+  const list = store.list.bind(store);
+  store.list = (...read) => cluster.advance("1s").then(() => list(...read));
+  const replacing = put(store, write("k", 1, true));
+  await cluster.advance("100ms");
+  const feed = { reaches: async () => undefined } as unknown as ChangeFeed;
+  await compact(store, feed, header!.revision + 1);
+  expect((await replacing).prevKv?.value).toHaveLength(3);
+});

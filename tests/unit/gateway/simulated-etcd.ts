@@ -1,0 +1,19 @@
+/** The store of the etcd gateway on a simulated cluster. */
+import { spyOn } from "bun:test";
+import { EtcdStore } from "../../../src/gateway/etcd/store.ts";
+import { Boat } from "../../../src/library/boat.ts";
+import { Client, machineOf } from "../../../src/platform/client.ts";
+import { testCluster } from "../../../src/testing.ts";
+
+export async function simulatedEtcd() {
+  const cluster = await testCluster({ nodes: 1 });
+  const open = spyOn(Boat, "open");
+  await cluster.connect();
+  const [target] = open.mock.calls[0]!;
+  open.mockRestore();
+  const client = await Client.open(target);
+  // Simulated time passes while a request waits.
+  const request = client.request.bind(client);
+  client.request = (sent) => machineOf(target).wait(request(sent));
+  return { cluster, target, store: new EtcdStore(client, target.cluster) };
+}
