@@ -15,12 +15,14 @@ export const simulatorPage = join(root, "dist", "simulator.html");
 /** The page that the gateway serves (src/gateway/page.ts). */
 export const livePage = join(root, "dist", "page.html");
 
+const withoutEncryption = { "node:crypto": "gateway/page/simulation/checksum-crypto.ts" };
+
 /** Returns the HTML, or throws an error with the messages of the bundler. */
 export async function buildPage(name: "simulator" | "index"): Promise<string> {
   const built = await Bun.build({
     entrypoints: [join(page, `${name}.html`)],
     ...{ compile: true, target: "browser", minify: true, throw: false },
-    plugins: [browserRuntime({ "node:crypto": "gateway/page/simulation/checksum-crypto.ts" })],
+    plugins: [browserRuntime(name === "simulator" ? withoutEncryption : {})],
   });
   const [output] = built.outputs;
   if (!built.success || output === undefined) throw new Error(built.logs.join("\n"));

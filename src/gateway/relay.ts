@@ -44,19 +44,22 @@ type RelayOptions = {
 
 export class Relay {
   readonly #options: RelayOptions;
-  /** Numeric addresses of the members by their names and as text. Datagrams are sent nowhere else. */
+  /** Numeric addresses of the members by their names. Datagrams are sent nowhere else. */
   readonly #addresses = new Map<string, Address>();
   #refreshedAt = Number.NEGATIVE_INFINITY;
   #clientCount = 0;
 
   constructor(options: RelayOptions) {
     this.#options = options;
-    for (const { address } of options.nodes) this.#addMember(formatAddress(address), address);
+    for (const { address } of options.nodes) this.#addresses.set(formatAddress(address), address);
   }
 
-  #addMember(name: string, numeric: Address): void {
-    this.#addresses.set(name, numeric);
-    this.#addresses.set(formatAddress(numeric), numeric);
+  /** `address` is the name of a member, or the numeric address that this name has now. */
+  #findMember(address: string): Address | undefined {
+    const addresses = this.#addresses;
+    return (
+      addresses.get(address) ?? addresses.values().find((one) => formatAddress(one) === address)
+    );
   }
 
   /** Members can be added and can move. */
@@ -68,7 +71,7 @@ export class Relay {
       memberAddressesIn(activity?.status ?? ""),
     )) {
       const host = await resolveHost(address.host);
-      if (host !== null) this.#addMember(formatAddress(address), { host, port: address.port });
+      if (host !== null) this.#addresses.set(formatAddress(address), { host, port: address.port });
     }
   }
 
@@ -104,7 +107,7 @@ export class Relay {
     },
     message: ({ data }, frame) => {
       const decoded = typeof frame === "string" ? null : decodeFrame(frame);
-      const to = this.#addresses.get(decoded?.node ?? "");
+      const to = this.#findMember(decoded?.node ?? "");
       if (decoded !== null && to !== undefined) {
         data.names.set(formatAddress(to), decoded.node);
         data.udp.send([{ to, bytes: decoded.datagram }]);
