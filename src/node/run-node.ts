@@ -207,7 +207,10 @@ async function openNodeJournal(
 /**
  * Transfers the leadership before the node stops, so that the cluster does not wait for an election timeout.
  */
-async function transferLeadership(driver: ReplicaDriver, replica: Replica): Promise<void> {
+export async function transferLeadership(
+  driver: Pick<ReplicaDriver, "push">,
+  replica: Replica,
+): Promise<void> {
   if (replica.state.role.kind !== "leader" || replica.state.role.followers.size === 0) return;
   const deadline = systemClock.now() + transferTiming.waitMs;
   while (replica.state.role.kind === "leader" && systemClock.now() < deadline) {

@@ -345,4 +345,18 @@ export const snapshotMutants: readonly Mutant[] = [
     before: "this.#incoming === null || !snapshotIdsEqual(this.#incoming.receiver.id, snapshot)",
     after: "this.#incoming === null",
   },
+  {
+    name: "removed-file-freed-in-event-loop",
+    why: "The node stops while the system frees an obsolete snapshot.",
+    file: "platform/disk.ts",
+    before: "tryOpen(this.#path(name))",
+    after: "null",
+  },
+  {
+    name: "block-size-without-large-entries",
+    why: "The log keeps more bytes after a snapshot than its limit.",
+    file: "raft/log.ts",
+    before: "bytes += estimatedEntryBytes(entry) - entryOverheadBytes;",
+    after: "void entry;",
+  },
 ];

@@ -430,4 +430,11 @@ export const storeMutants: readonly Mutant[] = [
     for (const key of keys) attachKey(lease, key);
   }`,
   },
+  {
+    name: "etcd-compaction-overtakes-previous-values",
+    why: "A write of an etcd client fails because its previous value was compacted.",
+    file: "gateway/etcd/keys.ts",
+    before: "await store.waitForWrites();",
+    after: "",
+  },
 ];

@@ -183,6 +183,17 @@ describe("reads", () => {
     }
   });
 
+  test("that overlap are each answered by their own round", () => {
+    const replica = leaderWithSession();
+    replica.request(get(1, "linearizable"));
+    for (let id = 1; id <= 4; id++) {
+      replica.request(get(id + 1, "linearizable"));
+      expect(outcomes(replica.receive(round(two, newestRound(replica))))).toEqual([
+        [id, "replied"],
+      ]);
+    }
+  });
+
   test("that arrive during a round share the next one", () => {
     const replica = leaderWithSession();
     replica.request(get(1, "linearizable"));

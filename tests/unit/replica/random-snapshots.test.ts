@@ -64,7 +64,9 @@ class Leader {
   /** Begins to send a snapshot that is newer than the log of the follower. */
   startTransfer(): void {
     const last = { index: logIndex(this.#commitIndex + 1 + this.#random.below(10)), term: term(1) };
-    const header = { last, time, configuration, cluster };
+    // Each snapshot has other members.
+    const members = { ...configuration, learners: [nodeId(10 + last.index)] };
+    const header = { last, time, configuration: members, cluster };
     this.#transfer = { ...encodeSnapshot(header, storeAt(last.index)), offset: 0 };
   }
 
@@ -139,5 +141,6 @@ test("a follower has the store of its leader and one snapshot, in whatever order
     left.crash("lose-all");
     const { recovered } = openJournal({ disk: left, node: me, cluster, create });
     expect(recovered.snapshot?.id, `seed ${seed}`).toEqual(current.id);
+    expect(recovered.configuration, `seed ${seed}`).toEqual(current.metadata.configuration);
   }
 });

@@ -305,6 +305,18 @@ test("the repaired journal contains the incarnations of peers whose first messag
   for (const [id, incarnation] of contacted) expect(incarnation).toBe(must(peers.get(id), "known"));
 });
 
+test("a repaired server forms a majority without a peer that was down during the repair", () => {
+  const stage = new Stage();
+  for (let at = 0; at < 3; at++) stage.put(at);
+  stage.waitUntilEqual();
+  stage.stop(3);
+  stage.stop(2);
+  stage.damage(2, "value-1");
+  stage.startRepairing(2);
+  stage.waitUntilRepaired(2);
+  stage.put(3);
+});
+
 test("if the record of a lost peer is damaged, the server waits for it until the members are changed", () => {
   const stage = new Stage({}, 5);
   for (let at = 0; at < 3; at++) stage.put(at);

@@ -1,6 +1,7 @@
-/** The search for batch headers in files that are larger than the chunks in which they are read. */
+/** Records and batch headers in files that are larger than the chunks in which they are read. */
 import { describe, expect, test } from "bun:test";
-import { logIndex, term } from "../../../src/base/ids.ts";
+import { logIndex, millis, term } from "../../../src/base/ids.ts";
+import { performDiskEffect } from "../../../src/storage/disk.ts";
 import {
   batchHeaderRecordBytes,
   recordAlignment,
@@ -11,6 +12,7 @@ import {
   findDurabilityHeader,
   findNextBatchHeader,
 } from "../../../src/storage/record-reader.ts";
+import { newDisk, open } from "./workbench.ts";
 
 const headerChecksum = 77;
 const bad = { offset: 96, headerChecksum };
@@ -46,3 +48,23 @@ test("a batch header that covers the file only up to the invalid byte proves no 
   expect(findNextBatchHeader(source, bad)?.offset).toBe(bad.offset);
   expect(findDurabilityHeader(source, bad)).toBeNull();
 });
+
+test.each([5, 6])(
+  "all %d entries are recovered if the fifth one crosses the end of a chunk",
+  (count) => {
+    const disk = newDisk();
+    const { journal } = open(disk);
+    journal.recordState({ term: term(1), votedFor: null });
+    const entry = {
+      kind: "command",
+      term: term(1),
+      time: millis(0),
+      body: new Uint8Array(1_000_000),
+    } as const;
+    for (let index = 1; index <= count; index++)
+      journal.recordEntry({ ...entry, index: logIndex(index) });
+    for (const effect of journal.flush({ commitIndex: logIndex(0) }))
+      performDiskEffect(disk, effect);
+    expect(open(disk).recovered.entries.length).toBe(count);
+  },
+);
