@@ -27,6 +27,18 @@ test("keys are written, listed and deleted", async () => {
   expect(await client.get("keys/a")).toBeNull();
 });
 
+test("Hash changes with the keys, and equals HashKV", async () => {
+  const before = await client.maintenance.hash();
+  const { revision } = (await client.put("hashed").value("yes")).header;
+  const { header, hash } = await client.maintenance.hash();
+  expect(header.revision).toBe(revision);
+  expect(hash).not.toBe(before.hash);
+  // The client's own `hashKV` throws a TypeError before it sends a request.
+  const body = JSON.stringify({ revision });
+  const response = await fetch(`http://${address}/v3/maintenance/hashkv`, { method: "POST", body });
+  expect(await response.json()).toMatchObject({ hash });
+});
+
 test("a watch reports changes", async () => {
   const watcher = await client.watch().prefix("watched/").create();
   const seen: string[] = [];

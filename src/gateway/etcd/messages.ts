@@ -262,6 +262,7 @@ export const alarmResponse = message({
   ...withHeader,
   alarms: repeated(2, message(alarm, "asDeclared")),
 });
+export const hashResponse = message({ ...withHeader, hash: field(2, uint32) });
 export const hashKvRequest = message({ revision: field(1, int64) });
 export const hashKvResponse = message({
   ...withHeader,

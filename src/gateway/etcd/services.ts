@@ -77,6 +77,12 @@ async function readStatus({ store, observe }: EtcdServices): Promise<NodeStatus>
   return status;
 }
 
+async function readHash(services: EtcdServices): Promise<{ header: m.Header; hash: number }> {
+  const { revision, contentHash } = await readStatus(services);
+  const hash = Number.parseInt(contentHash ?? "0", 16);
+  return { header: services.store.header(revision ?? 0), hash };
+}
+
 /** A method with one request and one response. */
 const unary = <Request, Response>(
   request: Message<Request>,
@@ -160,10 +166,12 @@ const leaseKeepAlive = streaming(
       receive: ({ ID }) => {
         waiting += 1;
         if (waiting > waitingRequestsMax) return writer.end(etcdError("tooManyRequests"));
-        last = last.then(async () => {
+        const renew = async (): Promise<void> => {
           await writer.send(await keepAlive(store, ID));
           waiting -= 1;
-        });
+        };
+        // If the first request waited for a promise, a revoke in the same packet would overtake it.
+        last = waiting === 1 ? renew() : last.then(renew);
         last.catch((error) => writer.end(error));
       },
       finish: () => {
@@ -279,16 +287,15 @@ const services: Readonly<
     ],
     // The journal is compacted without requests.
     Defragment: ["maintenance/defragment", command(m.emptyMessage, async () => undefined)],
+    Hash: ["maintenance/hash", unary(m.emptyMessage, m.hashResponse, readHash)],
     HashKV: [
       "maintenance/hashkv",
-      unary(m.hashKvRequest, m.hashKvResponse, async (services, request) => {
-        const { revision, contentHash } = await readStatus(services);
-        if (request.revision > (revision ?? 0)) throw etcdError("futureRevision");
-        if (request.revision > 0 && request.revision !== revision)
+      unary(m.hashKvRequest, m.hashKvResponse, async (services, { revision }) => {
+        const { header, hash } = await readHash(services);
+        if (revision > header.revision) throw etcdError("futureRevision");
+        if (revision > 0 && revision !== header.revision)
           throw new EtcdError("unimplemented", "only the current revision has a hash");
-        const header = services.store.header(revision ?? 0);
-        const hash = Number.parseInt(contentHash ?? "0", 16);
-        return { header, hash, compactRevision: 0, hashRevision: revision ?? 0 };
+        return { header, hash, compactRevision: 0, hashRevision: header.revision };
       }),
     ],
     MoveLeader: [
