@@ -158,7 +158,7 @@ const etcd = (file: string): Program => ({
     const up = join(dirname(file), "etcd-up.sh");
     const endpoints = (await output(["bash", up, folder])).trim();
     try {
-      await Promise.all(endpoints.split(",").map(waitUntilHealthy));
+      await Promise.all(endpoints.split(",").map((address) => waitUntilHealthy(address)));
       return await etcdLoad({ file, endpoints }, one, seconds);
     } finally {
       const pids = (await Bun.file(join(folder, "pids")).text()).trim().split("\n");

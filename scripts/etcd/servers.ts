@@ -6,18 +6,24 @@ import { output, say } from "../measure/programs.ts";
 /** Calls `use` with the address for clients, and always stops the server. */
 export type WithServer = <T>(use: (address: string) => Promise<T>) => Promise<T>;
 
-export function freePort(): number {
-  const listener = Bun.listen({ hostname: "127.0.0.1", port: 0, socket: { data: () => {} } });
+/** Throws if `port` is in use. Default: any port. */
+export function freePort(port = 0): number {
+  const listener = Bun.listen({ hostname: "127.0.0.1", port, socket: { data: () => {} } });
   listener.stop();
   return listener.port;
 }
 
-const freeAddress = (): string => `127.0.0.1:${freePort()}`;
+const freeAddress = (port?: number): string => `127.0.0.1:${freePort(port)}`;
 
-export async function waitUntilHealthy(address: string): Promise<void> {
+/** Paths of a self-signed certificate and its private key. */
+export type TlsFiles = { readonly certificate: string; readonly key: string };
+
+export async function waitUntilHealthy(address: string, tls?: TlsFiles): Promise<void> {
+  const url = `${tls === undefined ? "http" : "https"}://${address}/health`;
+  const options = tls === undefined ? {} : { tls: { ca: Bun.file(tls.certificate) } };
   const deadline = performance.now() + 30_000;
   for (;;) {
-    const health = await fetch(`http://${address}/health`).then(
+    const health = await fetch(url, options).then(
       (response) => response.text(),
       () => "",
     );
@@ -58,13 +64,15 @@ export const withEtcd =
   };
 
 export const withRustyBoat =
-  (nodes: number) =>
+  (nodes: number, { port, tls }: { readonly port?: number; readonly tls?: TlsFiles } = {}) =>
   <T>(use: (address: string, cluster: Cluster) => Promise<T>): Promise<T> => {
-    const address = freeAddress();
+    const address = freeAddress(port);
+    const flags = ["--etcd", address];
+    if (tls !== undefined) flags.push("--etcd-cert", tls.certificate, "--etcd-key", tls.key);
     // Several comparisons can run at the same time.
     const basePort = 18_000 + (process.pid % 1000) * 10;
-    return withCluster({ nodes, basePort, flags: ["--etcd", address] }, async (cluster) => {
-      await waitUntilHealthy(address);
+    return withCluster({ nodes, basePort, flags }, async (cluster) => {
+      await waitUntilHealthy(address, tls);
       return use(address, cluster);
     });
   };
