@@ -105,7 +105,7 @@ test("a new server can have the address of the member that it replaces, and only
   });
   expect(after(known, atAddressOf3(2))).toBe("address-taken");
   expect(after(known, atAddressOf3(3))).toMatchObject({
-    memberInfo: [{ id: 1 }, { id: 2 }, { id: 3, address: null }, member(4, 7103)],
+    memberInfo: [member(1, 7101), member(2, 7102), { id: 3, address: null }, member(4, 7103)],
   });
 });
 

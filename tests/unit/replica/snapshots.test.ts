@@ -251,3 +251,27 @@ test("a new server takes no snapshot before it has read the members from the log
   append(9, [{ kind: "configuration", body }, ...noops]);
   expect(server.replica.snapshots.current?.metadata.configuration.voters).toEqual([nodeId(2)]);
 });
+
+test("a snapshot does not contain a membership change that is not committed", () => {
+  const follower = new LoneReplica({ snapshots: { everyEntries: 1 } });
+  const changed = { voters: [1, 2, 3].map(nodeId), outgoing: [], learners: [nodeId(4)] };
+  const entries: readonly Entry[] = [
+    { index: logIndex(1), term: term(1), time: millis(0), kind: "noop", body: null },
+    { index: logIndex(2), term: term(1), time: millis(0), kind: "configuration", body: changed },
+  ];
+  follower.receive({
+    kind: "append-request",
+    from: nodeId(2),
+    to: nodeId(1),
+    term: term(1),
+    previous: { index: logIndex(0), term: term(0) },
+    entries,
+    commitIndex: logIndex(1),
+  });
+  for (let turn = 0; turn < 10; turn++) {
+    follower.finishSyncs();
+    follower.wait(snapshotLimits.sliceMs);
+  }
+  expect(follower.replica.state.membership.current.learners).toEqual([nodeId(4)]);
+  expect(follower.replica.snapshots.current?.metadata.configuration.learners).toEqual([]);
+});
