@@ -135,11 +135,8 @@ export const storeMutants: readonly Mutant[] = [
     name: "failed-transaction-partly-applied",
     why: "A failed transaction keeps the writes before the failed operation.",
     file: "store/transaction.ts",
-    before: `if (typeof reply === "string") return { kind: "txn-refused", reason: reply, operationIndex };`,
-    after: `if (typeof reply === "string") {
-      commitWriteSet(store, writeSet);
-      return { kind: "txn-refused", reason: reply, operationIndex };
-    }`,
+    before: `if (reply.kind === "txn-refused" || !view.hasWritten) return reply;`,
+    after: "if (!view.hasWritten) return reply;",
   },
   {
     name: "transaction-ignores-its-own-writes",

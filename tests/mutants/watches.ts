@@ -56,7 +56,7 @@ export const watchMutants: readonly Mutant[] = [
     why: "Entries without matching events belong to no batch, so the next batch does not follow the previous one (I25, L5).",
     file: "replica/watchers.ts",
     before: "      from: nextToSend,\n",
-    after: "      from: events[0]?.index ?? nextToSend,\n",
+    after: "      from: events[0]?.revision ?? nextToSend,\n",
   },
   {
     name: "watch-window-ignores-acknowledgements",

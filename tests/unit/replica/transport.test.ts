@@ -33,11 +33,17 @@ test("a large append arrives unchanged although other messages are encoded while
     previous: { index: logIndex(0), term: term(0) },
     entries: [{ ...id, time: millis(5), kind: "command", body }],
   };
-  const vote: Message = { kind: "vote-response", ...envelope, answer: "granted" };
+  // It is encoded in the same buffer as the append.
+  const other: Message = {
+    kind: "heartbeat-response",
+    ...envelope,
+    round: 1,
+    matchIndex: id.index,
+  };
   sender.sendMessage(append);
   const received: IncomingMessage[] = [];
   for (let now = 0; now < 1000; now += 10) {
-    sender.sendMessage(vote);
+    sender.sendMessage(other);
     for (const [from, to] of [
       [sender, receiver],
       [receiver, sender],

@@ -328,3 +328,10 @@ test("200,000 keys are distinguished, although some have the same hash", () => {
     if (table.revisionOf(name) !== ++revision) throw new Error(`${name} is another key`);
   }
 });
+
+test("the history is compacted to its limit of bytes, also with few changes", () => {
+  const table = new KeyTable({ historyChangesMax: 1000, historyBytesMax: 3500 });
+  for (let revision = 2; revision <= 10; revision++) put(table, "k", value(1000, 1), revision);
+  table.limitHistory();
+  expect(table.compactRevision).toBe(toRevision(7));
+});
