@@ -2,8 +2,12 @@
  * ClientCore against a scripted cluster: which nodes get requests, and which results callers get.
  */
 import { expect, test } from "bun:test";
+import { addMs, logIndex, term } from "../../../src/base/ids.ts";
 import { ClientCore } from "../../../src/client/client-core.ts";
 import type { RequestHandle } from "../../../src/client/request.ts";
+import { decodeRequestBatch } from "../../../src/protocol/client-messages.ts";
+import type { Reply } from "../../../src/store/command.ts";
+import { encodeResponseBatch } from "../../harness/batches.ts";
 import { FakeCluster } from "./fake-cluster.ts";
 import { get, outcome, put, summary } from "./support.ts";
 
@@ -235,6 +239,48 @@ test("a refused write is rejected immediately, because a copy is refused too", (
   const handle = cluster.submit({ operation: put("v") });
   cluster.advance(10);
   expect(outcome(cluster, handle)).toBe("rejected refused");
+});
+
+test("a refused write is also rejected if it was sent in chunks", () => {
+  const cluster = refusingCluster();
+  const handle = cluster.submit({ operation: put("v".repeat(100_000)) });
+  cluster.advance(50);
+  expect(outcome(cluster, handle)).toBe("rejected refused");
+});
+
+test("a late reply to the old request id of a read does not complete it", () => {
+  const cluster = new FakeCluster({ size: 1 });
+  cluster.elect(1);
+  cluster.submit({ operation: put("first") });
+  cluster.advance(50);
+  const { client } = cluster;
+  let { now } = cluster;
+  const send = (): number => {
+    const batch = client.drainOutput().datagrams.find(({ kind }) => kind === "request-batch");
+    return decodeRequestBatch(batch!.body)![0]!.id;
+  };
+  const respond = (id: number, reply: Reply): void => {
+    const outcome = { kind: "replied", reply, index: logIndex(3), term: term(1) } as const;
+    const { id: node, address: from } = cluster.node(1);
+    const sender = { cluster: cluster.clusterId, node, incarnation: 1, role: "client" } as const;
+    const body = encodeResponseBatch([{ id, outcome }]);
+    client.receive({ from, sender, kind: "response-batch", body }, now);
+  };
+  client.submit(
+    { operation: get, consistency: "logged", retryOf: null, deadline: addMs(now, 5000) },
+    now,
+  );
+  const first = send();
+  // The node responds to something else, so the client repeats the read there.
+  now = addMs(now, 900);
+  respond(0, { kind: "done" });
+  client.tick(now);
+  respond(send(), { kind: "already-acknowledged" });
+  const withNewId = send();
+  respond(first, { kind: "absent" });
+  expect(client.drainCompleted()).toEqual([]);
+  respond(withNewId, { kind: "absent" });
+  expect(client.drainCompleted()).toHaveLength(1);
 });
 
 test("if a cluster refuses everything, the outcome of an earlier write stays unknown", () => {

@@ -235,6 +235,19 @@ describe("a lock client", () => {
     listAll(2);
   });
 
+  test("continues after a page that ends with a waiter of another lock, and does not wait for it", () => {
+    const harness = new Harness().enqueue();
+    const other = waiterKey(queuePrefix({ kind: "lock", name: "a/0" }), 1);
+    harness.respond(
+      harness.nextRequest(),
+      committed(listedReply([keyVersion(other, 2, "x")], true)),
+    );
+    const second = harness.nextRequest();
+    expect(second.operation).toMatchObject({ kind: "list", after: other });
+    harness.respond(second, harness.waiters([5, 7]));
+    expect(harness.client.state.kind).toBe("held");
+  });
+
   test("that should not wait leaves the queue and reports that the lock is busy", () => {
     const harness = new Harness(false).enqueue();
     harness.respond(harness.nextRequest(), harness.waiters([1, 3], [5, 7]));
