@@ -213,7 +213,7 @@ class JournalScanner {
       this.#previousChecksum = position.previousChecksum;
       if (problem?.kind !== "damaged" || this.#options.policy !== "salvage") return problem;
       if (position.offset === 0) this.#onHeaderLost();
-      const next = this.#state === null ? null : findNextBatchHeader(file.source, position);
+      const next = this.#state === null ? null : findHeaderAfterDamage(file, position);
       if (next === null) return this.#skipRest(file, problem);
       const inconsistent = this.#skipDamage(file, position, next);
       if (inconsistent !== null) return { offset: next.offset, ...inconsistent };
@@ -401,6 +401,19 @@ function isHeaderConsistent(header: SegmentHeader, state: JournalState): boolean
     header.snapshot?.checksum === snapshot?.checksum &&
     header.snapshot?.last.index === snapshot?.last.index
   );
+}
+
+/**
+ * Returns the batch header at which reading continues, or null. If the damage ends in the frame of a trailer, the trailer is
+ * found, but the checksum of the next batch header does not match. Then reading continues at that one. Otherwise the last batch,
+ * possibly with a vote, would look like a torn write.
+ */
+function findHeaderAfterDamage(file: SegmentFile, bad: ReadPosition): BatchHeader | null {
+  const header = findNextBatchHeader(file.source, bad);
+  if (header === null || readerAfter(file, bad, header).next().kind !== "bad") return header;
+  const offset = header.offset + batchHeaderRecordBytes;
+  const following = findNextBatchHeader(file.source, { ...bad, offset });
+  return following?.offset === offset ? following : header;
 }
 
 /**

@@ -12,7 +12,8 @@ import {
   findDurabilityHeader,
   findNextBatchHeader,
 } from "../../../src/storage/record-reader.ts";
-import { newDisk, open } from "./workbench.ts";
+import { salvageJournal } from "../../../src/storage/salvage.ts";
+import { cluster, me, newDisk, open, Workbench } from "./workbench.ts";
 
 const headerChecksum = 77;
 const bad = { offset: 96, headerChecksum };
@@ -68,3 +69,23 @@ test.each([5, 6])(
     expect(open(disk).recovered.entries.length).toBe(count);
   },
 );
+
+test("the vote in the last batch is salvaged, wherever damage ends in the trailer before it", () => {
+  const bench = new Workbench();
+  bench.recordState(1, null);
+  bench.syncAll();
+  const trailerAt = bench.disk.size("node1.log");
+  bench.writeTrailer();
+  bench.reopen();
+  const lastBatchAt = bench.disk.size("node1.log");
+  bench.recordState(2, me);
+  bench.syncAll();
+  const from = trailerAt - recordAlignment;
+  for (let end = trailerAt; end <= lastBatchAt; end++) {
+    const disk = bench.disk.copy();
+    disk.overwrite("node1.log", from, new Uint8Array(end - from).fill(0xee));
+    const result = salvageJournal(disk, { node: me, cluster });
+    const hardState = result.kind === "salvaged" ? result.salvage.state.hardState : null;
+    expect(hardState, `damage up to byte ${end}`).toEqual({ term: term(2), votedFor: me });
+  }
+});
