@@ -94,6 +94,18 @@ const regressionSeeds = [
     seed: 1580330028,
     was: "late batches of a watch counted as those of an older store, and the watch ended",
   },
+  {
+    seed: 179816242402014,
+    was: "damage ended in the frame of a trailer, and the repair lost the vote after it",
+  },
+  {
+    seed: 179816242404260,
+    was: "the checker counted a single voter as the leader of a term that never became durable",
+  },
+  {
+    seed: 179816242401678,
+    was: "the checker missed a reset of matchIndex that an acknowledgement followed in the same turn",
+  },
 ];
 
 test.each(regressionSeeds)("seed $seed violates no invariant ($was)", ({ seed }) => {

@@ -48,6 +48,8 @@ export class SafetyChecker {
   readonly exempt = new Set<NodeId>();
   /** Servers that have started more than once. */
   readonly #restarted = new Set<NodeId>();
+  /** Servers whose `matchIndex` no leader has lowered since their last restart. */
+  readonly #restartedSinceReset = new Set<NodeId>();
   /** The last checked `matchIndex`, by leader and follower. */
   readonly #matchIndexes = new Map<NodeId, Map<NodeId, number>>();
   #figure8At = "";
@@ -97,10 +99,11 @@ export class SafetyChecker {
 
   /**
    * A single voter elects itself without sending a message. If the power fails before its term is
-   * durable, the term can be used again.
+   * durable, the term can be used again, also by another server.
    */
   forgetUnpersistedTerms(id: NodeId, durable: Term): void {
     const terms = [...this.#leaderOf].filter(([term, leader]) => leader === id && term > durable);
+    for (const [term] of terms) this.#leaderOf.delete(term);
     if (terms.length > 0) this.entries.forgetTerms(new Set(terms.map(([term]) => term)));
   }
 
@@ -118,7 +121,10 @@ export class SafetyChecker {
   /** A server has started: checks its whole state. */
   onStarted(id: NodeId, { state, applied }: Replica): void {
     this.corruptedStores.delete(id);
-    if (this.#observed.has(id)) this.#restarted.add(id);
+    if (this.#observed.has(id)) {
+      this.#restarted.add(id);
+      this.#restartedSinceReset.add(id);
+    }
     const { base } = state.log;
     const observed: ObservedServer = {
       state,
@@ -429,9 +435,11 @@ export class SafetyChecker {
     if (match === before) return;
     matches.set(follower, match);
     if (this.exempt.has(follower)) return;
-    // A leader compares the logs again after the follower has restarted.
-    if (match < before && !(match === 0 && this.#restarted.has(follower))) {
-      throw new Violation("I14", `n${id} forgets what n${follower} has: ${before}, now ${match}`);
+    // A leader compares the logs again after the follower has restarted. An acknowledgement can follow in the same turn.
+    if (match < before) {
+      const isFirstReset = this.#restartedSinceReset.delete(follower);
+      if (!isFirstReset && !(match === 0 && this.#restarted.has(follower)))
+        throw new Violation("I14", `n${id} forgets what n${follower} has: ${before}, now ${match}`);
     }
     const durableState = this.#durableStates.get(follower);
     // A follower that has seen a later term may have truncated the entry.
