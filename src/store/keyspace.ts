@@ -77,7 +77,9 @@ export function listKeys(
   const items: KeyVersion[] = [];
   let bytes = 0;
   let skipped = 0;
-  for (const key of view.keysFrom(maxKey(after, firstKey(operation)))) {
+  const first = maxKey(after, firstKey(operation));
+  // The hash table finds a key faster than a search in the sorted keys. In etcd's API, every get is such a range.
+  for (const key of operation.to === `${first}\0` ? [first] : view.keysFrom(first)) {
     if (key === after) continue;
     if (!isInRange(operation, key)) break;
     const stored = view.peek(key);

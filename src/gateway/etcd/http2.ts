@@ -52,10 +52,10 @@ const limits = {
   headerBytesMax: 64 << 10,
   streamsMax: 10_000,
   /**
-   * The answer to a ping waits this long for another frame. gRPC in Go sends a ping after each response to estimate the bandwidth,
-   * and separate answers would double the number of writes.
+   * The answer to a ping waits this long. To estimate the bandwidth, gRPC in Go sends a ping after each response, unless the previous
+   * one is unanswered. Prompt answers would double the number of its writes.
    */
-  pingDelayMs: 10,
+  pingDelayMs: 50,
 } as const;
 
 class Http2Error extends Error {
@@ -103,7 +103,7 @@ export class Http2Connection {
   #unacknowledgedBytes = 0;
   #output: Frame[] = [];
   #isFlushScheduled = false;
-  #pingTimer: ReturnType<typeof setTimeout> | undefined;
+  #hasDelayedPing = false;
   #isClosed = false;
   /** How much the client accepts. */
   window = defaultWindow;
@@ -140,12 +140,20 @@ export class Http2Connection {
   writeFrame(type: number, frameFlags: number, stream: number, payload: Uint8Array): void {
     if (this.#isClosed) return;
     this.#output.push({ type, frameFlags, stream, payload });
-    if (type === frameTypes.ping) {
-      this.#pingTimer ??= setTimeout(() => this.#flush(), limits.pingDelayMs);
-    } else if (!this.#isFlushScheduled) {
-      this.#isFlushScheduled = true;
-      setImmediate(() => this.#flush());
-    }
+    if (this.#isFlushScheduled) return;
+    this.#isFlushScheduled = true;
+    setImmediate(() => this.#flush());
+  }
+
+  /** Delays one answer at a time, so that a client cannot make the server collect them. */
+  #answerPing(payload: Uint8Array): void {
+    const answer = () => this.writeFrame(frameTypes.ping, flags.acknowledged, 0, payload);
+    if (this.#hasDelayedPing) return answer();
+    this.#hasDelayedPing = true;
+    setTimeout(() => {
+      this.#hasDelayedPing = false;
+      answer();
+    }, limits.pingDelayMs);
   }
 
   remove(stream: number): void {
@@ -166,8 +174,6 @@ export class Http2Connection {
     const output = this.#output;
     this.#output = [];
     this.#isFlushScheduled = false;
-    clearTimeout(this.#pingTimer);
-    this.#pingTimer = undefined;
     // A client that does not read is not read either, because every request would need more memory.
     if (!this.#isClosed && !this.#socket.write(encodeFrames(output))) this.#socket.pause();
   }
@@ -249,8 +255,7 @@ export class Http2Connection {
       case frameTypes.ping:
         checkLength(payload, 8);
         if (stream !== 0) throw new Http2Error(errors.protocol, "a ping belongs to no stream");
-        if ((frameFlags & flags.acknowledged) === 0)
-          this.writeFrame(frameTypes.ping, flags.acknowledged, 0, payload.slice());
+        if ((frameFlags & flags.acknowledged) === 0) this.#answerPing(payload.slice());
         return;
       case frameTypes.windowUpdate:
         return this.#onWindowUpdate(stream, payload);

@@ -56,14 +56,14 @@ export async function range(store: EtcdStore, request: RangeRequest): Promise<Ra
   checkRange(request);
   const keys = toKeyRange(request);
   const { revision, serializable: isStale, countOnly } = request;
-  const read = { revision: toReadRevision(revision), isStale };
   const listed = await store.list(keys, {
-    ...read,
+    revision: toReadRevision(revision),
+    isStale,
     limit: countOnly ? undefined : readLimit(request),
     includeValues: needsValues(request),
   });
   const count = listed.hasMore
-    ? (await store.list(keys, { ...read, revision: listed.revision, includeValues: false })).items
+    ? (await store.list(keys, { isStale, revision: listed.revision, includeValues: false })).items
         .length
     : listed.items.length;
   const header = store.header(revision === 0 ? listed.revision : undefined);

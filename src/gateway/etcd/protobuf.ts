@@ -158,6 +158,10 @@ class Writer {
 
   varint(value: number): void {
     this.#reserve(10);
+    if (value >= 0 && value < 0x80) {
+      this.#bytes[--this.#at] = value;
+      return;
+    }
     if (value >= 0 && value <= Number.MAX_SAFE_INTEGER) {
       const last = --this.#at;
       for (let limit = 0x80; value >= limit; limit *= 0x80) this.#at -= 1;

@@ -143,6 +143,13 @@ describe("a connection", () => {
     expect(await send(frame(6, 0, 0, pingData))).toEqual(frame(6, 1, 0, pingData));
   });
 
+  test("delays the answer to one ping at a time", async () => {
+    const send = await open();
+    const otherData = pingData.toReversed();
+    void send(frame(6, 0, 0, pingData));
+    expect(await send(frame(6, 0, 0, otherData))).toEqual(frame(6, 1, 0, otherData));
+  });
+
   test("serves a request with valid headers", async () => {
     const send = await open();
     expect(await send(headersFrame(`${valid} te=trailers`))).toEqual(frame(1, 5, 1, []));
