@@ -24,7 +24,9 @@ export const idLimits = {
   uint48Max: 2 ** 48 - 1,
 } as const;
 
-const fitsUint48 = (n: number): boolean => Number.isInteger(n) && n >= 0 && n <= idLimits.uint48Max;
+/** The first condition is faster, and decides for nearly all numbers. */
+const fitsUint48 = (n: number): boolean =>
+  n >>> 0 === n || (Number.isInteger(n) && n >= 0 && n <= idLimits.uint48Max);
 
 export function nodeId(n: number): NodeId {
   assert(isNodeId(n), "a node id is an integer from 1 to 65535");

@@ -221,18 +221,22 @@ function readArrayLength(): number | null {
 }
 
 function readUint48(): (Term & LogIndex & Revision) | null {
-  const value = readNumber(source[offset++]);
-  return isUint(value) ? value : null;
+  return readInteger(source[offset++] ?? nilToken) as (Term & LogIndex & Revision) | null;
 }
 
-function readNumber(token: number | undefined): number | undefined {
-  if (token === undefined || token < 0x80) return token;
-  if (token === 0xcc) return readUint(1);
-  if (token === 0xcd) return readUint(2);
-  if (token === 0xce) return readUint(4);
-  if (token !== 0xcb) return undefined;
+const nilToken = 0xc0;
+
+function readInteger(token: number): number | null {
+  if (token < 0x80) return token;
+  if (token >= 0xcc && token <= 0xce) return readUint(token === 0xcc ? 1 : token === 0xcd ? 2 : 4);
+  return token === 0xcb ? readLargeInteger() : null;
+}
+
+/** Integers from 2^32 on are encoded as float 64. Only they can be out of range, and the check is slow. */
+function readLargeInteger(): number | null {
   for (let byte = 0; byte < 8; byte++) float.setUint8(byte, source[offset++] ?? 0);
-  return float.getFloat64(0);
+  const value = float.getFloat64(0);
+  return isUint48(value) && !Object.is(value, -0) ? value : null;
 }
 
 function skipBinary(): number | null {
@@ -304,10 +308,6 @@ function skipBytes(length: number): boolean {
   offset += length;
   return offset <= source.length;
 }
-
-/** An integer from 0 to 2^48 - 1, but not -0. */
-const isUint = (field: unknown): field is Term & LogIndex & Revision =>
-  isUint48(field) && !Object.is(field, -0);
 
 /**
  * Converts a Buffer, which sockets return, to a plain Uint8Array. `slice` of a Buffer returns a view and not a copy, so

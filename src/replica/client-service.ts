@@ -6,13 +6,14 @@
 import type { Address } from "../base/address.ts";
 import { must } from "../base/assert.ts";
 import type { LogIndex, Millis } from "../base/ids.ts";
-import { addToIndex, indexAfter } from "../base/ids.ts";
+import { addToIndex, entryCount } from "../base/ids.ts";
 import type { ClientRequest, RequestBody, RequestOutcome } from "../protocol/client-messages.ts";
 import { decodeCommand, viewPut } from "../protocol/command.ts";
 import { proposalRefusal, type step } from "../raft/raft.ts";
 import { knownLeader, type RaftState, type ReadId } from "../raft/state.ts";
 import type { Entry } from "../raft/types.ts";
 import type { ReadOperation, Reply, StoreCommand } from "../store/command.ts";
+import { prefetchCount } from "../store/key-table.ts";
 import type { Counters } from "./counters.ts";
 import { clusterTime } from "./lease-expirer.ts";
 import {
@@ -219,8 +220,15 @@ export class ClientService {
 
   /** Applies committed entries and answers the writes that wait for them. */
   applyCommitted(): void {
-    while (this.#stateMachine.applied < this.#state.commitIndex)
-      this.#applyNext(this.#state.log.entryAt(indexAfter(this.#stateMachine.applied)));
+    const { log, commitIndex } = this.#state;
+    while (this.#stateMachine.applied < commitIndex) {
+      const { applied } = this.#stateMachine;
+      const count = Math.min(entryCount(applied, commitIndex), prefetchCount);
+      const entries: Entry[] = [];
+      for (let at = 1; at <= count; at++) entries.push(log.entryAt(addToIndex(applied, at)));
+      this.#stateMachine.prefetch(entries);
+      for (const entry of entries) this.#applyNext(entry);
+    }
   }
 
   /** Answers the reads whose read index is applied. */

@@ -6,6 +6,7 @@ import { decodeCommand, viewPut } from "../protocol/command.ts";
 import type { Entry } from "../raft/types.ts";
 import type { RecoveredJournal } from "../storage/open-journal.ts";
 import type { ReadOperation, Reply, StoreCommand } from "../store/command.ts";
+import { bucketHash } from "../store/key-table.ts";
 import type { Leases } from "../store/leases.ts";
 import {
   applyCommand,
@@ -95,6 +96,17 @@ export class StateMachine {
       default:
         return unreachable(entry);
     }
+  }
+
+  /** Loads the keys that the next entries write into the processor's cache. This has no effect on the store. */
+  prefetch(entries: readonly Entry[]): void {
+    const hashes: number[] = [];
+    for (const entry of entries) {
+      const put = entry.kind === "command" ? viewPut(entry.body) : null;
+      if (put !== null)
+        hashes.push(bucketHash({ bytes: put.bytes, from: put.keyFrom, to: put.keyTo }));
+    }
+    this.store.keys.prefetchKeys(hashes);
   }
 
   #applyCommand(position: EntryPosition, body: Uint8Array, decoded: StoreCommand | null): Reply {

@@ -101,7 +101,8 @@ const scanKeysMax = 500;
 const releasesPerTurn = 5000;
 /** Versions that are freed with each write. More than one, so that a backlog shrinks. */
 const releasesPerWrite = 3;
-const prefetchCount = 64;
+/** Records that are loaded into the processor's cache together. */
+export const prefetchCount = 64;
 /** Receives what `#prefetch` loads, so that the compiler does not remove the loads. */
 const prefetched = new Int32Array(prefetchCount);
 /** So a search in a million versions of a key takes about two thousand steps. */
@@ -340,6 +341,17 @@ export class KeyTable {
     for (let at = 0; at < count; at++) {
       const previous = this.#previousOf(this.#written.at(from + at));
       if (previous !== noRecord) prefetched[at] = this.#load(previous);
+    }
+  }
+
+  /** Loads the newest versions of keys that will be written next, as `#prefetch` does. `hashes`: results of `bucketHash`. */
+  prefetchKeys(hashes: readonly number[]): void {
+    const buckets = this.#buckets;
+    const mask = buckets.length - 1;
+    const count = Math.min(prefetchCount, hashes.length);
+    for (let at = 0; at < count; at++) prefetched[at] = this.#recordIn((hashes[at]! << 1) & mask);
+    for (let at = 0; at < count; at++) {
+      if (prefetched[at] !== noRecord) prefetched[at] = this.#load(prefetched[at]!);
     }
   }
 
@@ -620,7 +632,7 @@ export class KeyTable {
     const { bytes, to } = this.#keyRange(record);
     const keyHash = this.#wordOf(record, atKeyHash) >>> 0;
     // Not of the stored copy: its memory is rarely in the processor's cache.
-    const written = sliceForReading(value.bytes, value.from, value.to);
+    const written = toScratchValue(value);
     bytes.set(written, to);
     this.#setWord(record, atItemHash, hashItem(keyHash, written, this.#revisionOf(record)));
   }
@@ -790,7 +802,7 @@ export function seedBucketHash(seed: number): void {
 }
 
 /** FNV-1a, with the high bits mixed into the low ones. */
-function bucketHash({ bytes, from, to }: ByteRange): number {
+export function bucketHash({ bytes, from, to }: ByteRange): number {
   let hash = bucketHashSeed;
   for (let at = from; at < to; at++) hash = Math.imul(hash ^ bytes[at]!, 0x01000193);
   return hash ^ (hash >>> 15);
@@ -811,6 +823,21 @@ const loopBytesMax = 128;
 function copy({ bytes, from, to }: ByteRange, target: Uint8Array, at: number): void {
   if (to - from > loopBytesMax) target.set(bytes.subarray(from, to), at);
   else for (let byte = from; byte < to; byte++) target[at + byte - from] = bytes[byte]!;
+}
+
+/** An array of each short length. A copy into one of them is faster than a new array, which is not in the processor's cache. */
+const scratchValues = Array.from(
+  { length: loopBytesMax + 1 },
+  (_, length) => new Uint8Array(length),
+);
+
+/** Returns the bytes of the range, valid until the next call. */
+function toScratchValue(range: ByteRange): Uint8Array {
+  const { bytes, from, to } = range;
+  if (to - from > loopBytesMax) return sliceForReading(bytes, from, to);
+  const scratch = scratchValues[to - from]!;
+  copy(range, scratch, 0);
+  return scratch;
 }
 
 const readNumber = (words: Int32Array, at: number): number =>

@@ -112,8 +112,8 @@ export const replicaMutants: readonly Mutant[] = [
     name: "write-acknowledged-when-appended",
     why: "A client gets a reply for a write that no quorum has stored (I21, I5).",
     file: "replica/client-service.ts",
-    before: "while (this.#stateMachine.applied < this.#state.commitIndex)",
-    after: "while (this.#stateMachine.applied < this.#state.log.lastIndex)",
+    before: "const { log, commitIndex } = this.#state;",
+    after: "const { log } = this.#state; const commitIndex = log.lastIndex;",
   },
   {
     name: "reply-for-another-entry",
@@ -387,11 +387,11 @@ export const replicaMutants: readonly Mutant[] = [
     after: "      return effects;",
   },
   {
-    name: "one-entry-applied-per-turn",
-    why: "After a restart, a server needs one turn for each entry of its log.",
+    name: "few-entries-applied-per-turn",
+    why: "After a restart, a server needs one turn for every 64 entries of its log.",
     file: "replica/client-service.ts",
-    before: "    while (this.#stateMachine.applied < this.#state.commitIndex)",
-    after: "    if (this.#stateMachine.applied < this.#state.commitIndex)",
+    before: "    while (this.#stateMachine.applied < commitIndex)",
+    after: "    if (this.#stateMachine.applied < commitIndex)",
   },
   {
     name: "snapshot-record-has-previous-members",
