@@ -49,6 +49,7 @@ export class FileDisk implements Disk {
   /** Bytes appended to each file since its last sync. */
   readonly #unsynced = new Map<string, number>();
   #syncsInProgress = 0;
+  #removalsInProgress = 0;
   #isClosing = false;
   #lastClose = Promise.resolve();
 
@@ -129,7 +130,9 @@ export class FileDisk implements Disk {
       this.#fsyncPolicy.record(performance.now() - startedAt, bytes);
       this.#onSynced({ kind: "synced", operationId, outcome });
     };
-    if (this.#fsyncPolicy.modeFor(bytes) === "sync") return onDone(syncNow(descriptor));
+    // A sync can wait for the other work of the file system: 40 ms while an old snapshot is freed.
+    const isIdle = this.#syncsInProgress === 0 && this.#removalsInProgress === 0;
+    if (isIdle && this.#fsyncPolicy.modeFor(bytes) === "sync") return onDone(syncNow(descriptor));
     this.#syncsInProgress += 1;
     fdatasync(descriptor, (error) => {
       this.#syncsInProgress -= 1;
@@ -158,9 +161,16 @@ export class FileDisk implements Disk {
       withDiskErrors("remove", name, () => unlinkSync(this.#path(name)));
       this.#closeDescriptor(name);
     } finally {
-      if (descriptor !== null)
-        this.#lastClose = this.#lastClose.then(() => closeInThread(descriptor));
+      if (descriptor !== null) this.#closeRemoved(descriptor);
     }
+  }
+
+  #closeRemoved(descriptor: number): void {
+    this.#removalsInProgress += 1;
+    this.#lastClose = this.#lastClose.then(async () => {
+      await closeInThread(descriptor);
+      this.#removalsInProgress -= 1;
+    });
   }
 
   syncFolder(): void {

@@ -39,6 +39,31 @@ const options = {
   segmentBytesMax: 4096,
 };
 
+test.each([
+  ["a removed file is freed", (disk: FileDisk) => disk.remove("snapshot")],
+  ["another file is synced", (disk: FileDisk) => disk.startSync("snapshot", 0)],
+])("a sync does not block the event loop while %s", async (_, startWork) => {
+  const policy = new FsyncPolicy();
+  policy.modeFor = (bytes) => (bytes === 0 ? "sync" : "async");
+  let onSynced = (): void => {};
+  const disk = new FileDisk(folder, ({ operationId }) => operationId === 1 && onSynced(), policy);
+  const isSyncBlocking = (): Promise<boolean> =>
+    new Promise((resolve) => {
+      let hasReturned = false;
+      onSynced = () => resolve(!hasReturned);
+      disk.startSync("journal", 1);
+      hasReturned = true;
+    });
+  for (const name of ["journal", "snapshot"]) disk.create(name, encodeUtf8(name));
+  disk.append("snapshot", encodeUtf8("large"));
+  expect(await isSyncBlocking()).toBe(true);
+  startWork(disk);
+  expect(await isSyncBlocking()).toBe(false);
+  // After the work, syncs run in the event loop again.
+  while (!(await isSyncBlocking()));
+  disk.close();
+});
+
 test("files and folders are accessible only to their owner", () => {
   const disk = new FileDisk(join(folder, "data"), () => {});
   disk.create("a", encodeUtf8("secret"));
