@@ -5,7 +5,7 @@
  *   bun run footprint [--puts 10000000] [--steps 20] [--entries 1000000] [--turns 5] [--clients 10000]
  *   [--only PART] [--quick] [--json FILE]
  *
- * The parts are version, start, failover, memory, sessions and test-cluster. Prints a table with goals and results, and the
+ * The parts are version, start, failover, memory, snapshot, sessions and test-cluster. Prints a table with goals and results, and the
  * series of memory and files over the writes. `--quick`: 200,000 writes in 8 steps, a log of
  * 100,000 entries, 500 clients, and one turn of each part. The files have just been written, so they are read
  * from the page cache. Exit code 1 if a goal is missed.
@@ -16,6 +16,7 @@ import { failoverRow } from "./footprint/failover.ts";
 import { type Row, rowsTable } from "./footprint/row.ts";
 import { measureSeries, type Sample, samplesTable } from "./footprint/series.ts";
 import { sessionsRow } from "./footprint/sessions.ts";
+import { snapshotRows } from "./footprint/snapshot.ts";
 import { startRows, versionRow } from "./footprint/start.ts";
 import { testClusterRows } from "./footprint/test-cluster.ts";
 import { buildExecutable, count, machine, say, watchLoad } from "./measure/programs.ts";
@@ -44,6 +45,7 @@ const plan = {
 const entries = count(flags.entries ?? usual.entries, "--entries");
 const turns = count(flags.turns ?? usual.turns, "--turns");
 const clients = count(flags.clients ?? usual.clients, "--clients");
+const snapshotKeys = flags.quick ? 500_000 : 1_000_000;
 const versionTimes = 20;
 const testClusterTimes = 9;
 
@@ -63,6 +65,7 @@ const parts: readonly Part[] = [
       return series.rows;
     },
   },
+  { name: "snapshot", measure: () => snapshotRows(snapshotKeys) },
   { name: "sessions", measure: async () => [await sessionsRow(clients)] },
   { name: "test-cluster", measure: () => testClusterRows(testClusterTimes) },
 ];
