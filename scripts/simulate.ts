@@ -225,7 +225,7 @@ class Summary {
     const seconds = Math.max(performance.now() - this.#startedAt, 1) / 1000;
     const perSecond = (amount: number): string => (amount / seconds).toFixed(1);
     print(
-      `${this.seeds} seeds in ${seconds.toFixed(1)} s: ${perSecond(this.seeds)} seeds per second, ` +
+      `${this.seeds} seeds (${this.failed} failed) in ${seconds.toFixed(1)} s: ${perSecond(this.seeds)} seeds per second, ` +
         `${perSecond(this.#simulatedMs / 1000)} simulated seconds per second, ${this.#steps} steps`,
     );
   }
