@@ -18,6 +18,8 @@ import {
 
 let cluster: RealCluster;
 const folder = temporaryFolder();
+/** Condition of shell loops. They end with this file, even if a test fails or this process is killed. */
+const testsRun = `[ -d ${folder} ] && kill -0 ${process.pid}`;
 
 beforeAll(async () => {
   await buildExecutable();
@@ -81,8 +83,7 @@ test("only one command runs at a time, with increasing tokens, while the leader 
 });
 
 test("signals are forwarded to the command, its exit code is returned, and the lock is released immediately", async () => {
-  const script =
-    "trap 'echo term >> heard; exit 9' TERM; echo up > up; while :; do sleep 0.02; done";
+  const script = `trap 'echo term >> heard; exit 9' TERM; echo up > up; while ${testsRun}; do sleep 0.02; done`;
   const holder = start("lock", "b", "--ttl", "60s", "--", "sh", "-c", script);
   await appears("up");
   expect((await run("lock", "b", "--wait", "0", "--", "true")).exit).toBe(1);
@@ -132,14 +133,14 @@ test("if the command cannot be executed, the lock is released", async () => {
 });
 
 test("if the lock is lost, the command and its child processes are killed, even if they ignore signals", async () => {
-  const mortal = "sh -c 'trap \"\" HUP; echo $$ > mortal; while :; do sleep 0.02; done'; :";
+  const mortal = `sh -c 'trap "" HUP; echo $$ > mortal; while ${testsRun}; do sleep 0.02; done'; :`;
   const args = ["client", "lock", "j", "--ttl", "1s", "--data", cluster.folder];
   const onTerminal = Bun.spawn([executable, ...args, "--", "sh", "-c", mortal], {
     ...{ cwd: folder, terminal: { data: () => undefined } },
   });
   const script =
-    "trap '' TERM; sh -c 'trap \"\" TERM; echo $$ > below; while :; do sleep 0.02; done' & " +
-    "echo $$ > above; while :; do sleep 0.02; done";
+    `trap '' TERM; sh -c 'trap "" TERM; echo $$ > below; while ${testsRun}; do sleep 0.02; done' & ` +
+    `echo $$ > above; while ${testsRun}; do sleep 0.02; done`;
   const holder = start("lock", "e", "--ttl", "1s", "--", "sh", "-c", script);
   const pids = [
     Number(await appears("above")),
@@ -171,7 +172,7 @@ test("if the client is killed, its command is killed, and the lock expires with 
 });
 
 test("if the client is suspended, its command is suspended and does not continue without the lock", async () => {
-  const script = "while :; do echo x >> count; sleep 0.01; done";
+  const script = `while ${testsRun}; do echo x >> count; sleep 0.01; done`;
   const holder = start("lock", "g", "--ttl", "1s", "--", "sh", "-c", script);
   await appears("count");
   holder.child.kill("SIGTSTP");

@@ -13,10 +13,14 @@ import { isProcessAlive, waitForExit } from "../../harness/processes.ts";
 import { eventually, temporaryFolder } from "../../harness/real-cluster.ts";
 
 const folder = temporaryFolder();
+/** Condition of shell loops. They end with this file, even if a test fails or this process is killed. */
+const testsRun = `[ -d ${folder} ] && kill -0 ${process.pid}`;
 const children: ChildProcess[] = [];
+const parents: Bun.Subprocess[] = [];
 
 afterAll(() => {
   for (const child of children) child.signal("SIGKILL");
+  for (const parent of parents) parent.kill("SIGKILL");
   rmSync(folder, { recursive: true, force: true });
 });
 
@@ -60,7 +64,7 @@ test("the exit code is that of the command, or 128 plus the signal number", () =
 for (const group of ["own-group", "shared-group"] as const) {
   test(`${group}: SIGKILL also reaches the processes that the command started, even after the command has ended`, async () => {
     const [parentPath, childPath] = [newPath(), newPath()];
-    const stubborn = `sh -c 'trap "" TERM; echo $$ > ${childPath}; while :; do sleep 0.02; done'`;
+    const stubborn = `sh -c 'trap "" TERM; echo $$ > ${childPath}; while ${testsRun}; do sleep 0.02; done'`;
     const child = start(`${stubborn} & echo $! > ${parentPath}; wait; :`, group);
     const pid = Number(await readLine(childPath));
     child.signal("SIGTERM");
@@ -73,7 +77,7 @@ for (const group of ["own-group", "shared-group"] as const) {
   test(`${group}: SIGUSR1 reaches only the command itself`, async () => {
     const [parentPath, childPath] = [newPath(), newPath()];
     const child = start(
-      `trap 'echo usr1 > ${parentPath}' USR1; sh -c 'echo $$ > ${childPath}; while :; do sleep 0.02; done' & wait; wait`,
+      `trap 'echo usr1 > ${parentPath}' USR1; sh -c 'echo $$ > ${childPath}; while ${testsRun}; do sleep 0.02; done' & wait; wait`,
       group,
     );
     const pid = Number(await readLine(childPath));
@@ -88,7 +92,7 @@ for (const group of ["own-group", "shared-group"] as const) {
 test("in the terminal's process group, signals sent by the terminal are not sent again", async () => {
   const path = newPath();
   const child = start(
-    `trap 'echo int >> ${path}' INT; trap 'echo usr1 >> ${path}; exit 0' USR1; echo up >> ${path}; while :; do sleep 0.02; done`,
+    `trap 'echo int >> ${path}' INT; trap 'echo usr1 >> ${path}; exit 0' USR1; echo up >> ${path}; while ${testsRun}; do sleep 0.02; done`,
     "shared-group",
   );
   await readLine(path);
@@ -120,13 +124,14 @@ function startParent(
     if (!${exitsWithCommand}) setInterval(() => {}, 1000);`,
   );
   const parent = Bun.spawn([process.execPath, `${path}.ts`], { stdin: "ignore", stdout: "pipe" });
+  parents.push(parent);
   return { parent, started: parent.stdout.getReader().read() };
 }
 
 test("if the parent is killed, the command gets SIGTERM and then SIGKILL", async () => {
   const [path, signalPath] = [newPath(), newPath()];
   const { parent, started } = startParent(
-    `trap 'echo term > ${signalPath}' TERM; echo $$ > ${path}; while :; do sleep 0.02; done`,
+    `trap 'echo term > ${signalPath}' TERM; echo $$ > ${path}; while ${testsRun}; do sleep 0.02; done`,
     false,
   );
   const pid = Number(await readLine(path));
@@ -142,16 +147,20 @@ testWithProc(
   "if the parent is killed while it starts the command, the command is stopped (needs /proc)",
   async () => {
     const path = newPath();
-    const { parent } = startParent(`echo $$ > ${path}; while :; do sleep 0.02; done`, false, {
-      // The second process is the command. The first one is the reaper.
-      prelude: `const { spawn } = Bun;
+    const { parent } = startParent(
+      `echo $$ > ${path}; while ${testsRun}; do sleep 0.02; done`,
+      false,
+      {
+        // The second process is the command. The first one is the reaper.
+        prelude: `const { spawn } = Bun;
       let started = 0;
       Bun.spawn = (...args) => {
         const child = spawn(...args);
         if (++started === 2) process.kill(process.pid, "SIGKILL");
         return child;
       };`,
-    });
+      },
+    );
     await parent.exited;
     expect(parent.signalCode).toBe("SIGKILL");
     await waitForExit(Number(await readLine(path)));
@@ -160,7 +169,7 @@ testWithProc(
 
 test("in the terminal's process group, if the parent is killed, the command and its descendants are stopped, and no other process", async () => {
   const [parentPath, childPath, bystanderPath] = [newPath(), newPath(), newPath()];
-  const stubborn = `sh -c 'trap "" TERM; echo $$ > ${childPath}; while :; do sleep 0.02; done'`;
+  const stubborn = `sh -c 'trap "" TERM; echo $$ > ${childPath}; while ${testsRun}; do sleep 0.02; done'`;
   const { parent, started } = startParent(
     `(${stubborn}; :) & echo $$ > ${parentPath}; wait; :`,
     false,
@@ -178,9 +187,9 @@ test("in the terminal's process group, if the parent is killed, the command and 
 
 test("after a normal exit, the reaper does not stop background processes of the command", async () => {
   const [path, signalPath] = [newPath(), newPath()];
-  const script = `trap 'echo term > ${signalPath}; exit' TERM; echo $$ > ${path}; while :; do sleep 0.02; done`;
+  const script = `trap 'echo term > ${signalPath}; exit' TERM; echo $$ > ${path}; while ${testsRun}; do sleep 0.02; done`;
   const { parent } = startParent(
-    `sh -c "${script.replaceAll("$", "\\$")}" & while [ ! -s ${path} ]; do :; done`,
+    `sh -c "${script.replaceAll("$", "\\$")}" & while ${testsRun} && [ ! -s ${path} ]; do :; done`,
     true,
   );
   const pid = Number(await readLine(path));
