@@ -29,7 +29,7 @@ export async function compileExecutable(
       ...["--minify-syntax", "--minify-whitespace", "--sourcemap=inline"],
       // The program must not read `.env` or `bunfig.toml` from its working directory.
       ...["--no-compile-autoload-dotenv", "--no-compile-autoload-bunfig"],
-      // See src/gateway/page.ts.
+      // See src/gateway/server.ts.
       `--asset=${livePage}`,
       ...[join(root, "src", "main.ts"), `--outfile=${outfile}`],
     ],

@@ -12,7 +12,7 @@ const root = dirname(import.meta.dir);
 const page = join(root, "src", "gateway", "page");
 
 export const simulatorPage = join(root, "dist", "simulator.html");
-/** The page that the gateway serves (src/gateway/page.ts). */
+/** The page that the gateway serves (src/gateway/server.ts). */
 export const livePage = join(root, "dist", "page.html");
 
 const withoutEncryption = { "node:crypto": "gateway/page/simulation/checksum-crypto.ts" };

@@ -155,12 +155,7 @@ function matchesOf(value: Sexp): ReadonlyMap<number, number> {
 /** The result of a status request to one node. */
 export type StatusResult =
   /** `cluster`: id of its cluster. */
-  | {
-      readonly kind: "answered";
-      readonly text: string;
-      readonly cluster: number;
-      readonly ms: number;
-    }
+  | { readonly kind: "answered"; readonly text: string; readonly cluster: number }
   /** No process listens at the address. */
   | { readonly kind: "refused" }
   | { readonly kind: "other-secret" }
@@ -174,7 +169,6 @@ export type NodeStatusReport = {
   readonly address: Address;
   readonly pid: number | null;
   readonly status: NodeStatus | null;
-  readonly ms: number | null;
   /** Why there is no status; null if there is one. */
   readonly error: string | null;
 };
@@ -192,7 +186,7 @@ export function toNodeStatusReport(
   result: StatusResult | undefined,
   clusterId = 0,
 ): NodeStatusReport {
-  const failed = { ...target, status: null, ms: null };
+  const failed = { ...target, status: null };
   if (result === undefined || result.kind === "refused") {
     return { ...failed, error: "connection refused" };
   }
@@ -207,7 +201,7 @@ export function toNodeStatusReport(
   if (target.id !== null && status.id !== target.id) {
     return { ...failed, error: `node${status.id} answers there` };
   }
-  return { ...target, id: status.id, status, ms: result.ms, error: null };
+  return { ...target, id: status.id, status, error: null };
 }
 
 export type ClusterStatus = {

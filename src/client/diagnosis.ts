@@ -51,7 +51,6 @@ export function diagnoseCluster(
       address: must(parseAddress(message.address), "a message contains an address"),
       pid: null,
       status,
-      ms: null,
       error: message.error,
     })),
   );

@@ -161,3 +161,11 @@ export type NodeReport = {
   readonly address: Address;
   readonly reachability: Reachability;
 };
+
+const appliedReplies: readonly Reply["kind"][] = [
+  ...(["written", "deleted", "range-deleted", "incremented", "transacted", "compacted"] as const),
+  ...(["lease-granted", "lease-renewed", "lease-revoked"] as const),
+];
+
+/** Whether the write with this reply changed something. */
+export const isAppliedReply = ({ kind }: Reply): boolean => appliedReplies.includes(kind);

@@ -14,10 +14,8 @@ import {
   type OperatorErrorDetails,
 } from "../base/error.ts";
 import type { NodeId } from "../base/ids.ts";
+import type { NodeAction, Partition } from "../gateway/control-action.ts";
 import type { SupervisorRecord } from "./cluster-file.ts";
-import type { Partition } from "./supervisor.ts";
-
-export type NodeAction = "kill" | "stop" | "restart" | "pause" | "resume";
 
 export type ControlRequest =
   | { readonly kind: "state" | "heal" | "down" }

@@ -9,8 +9,10 @@ import { must, unreachable } from "../base/assert.ts";
 import { exitCodes, OperatorError } from "../base/error.ts";
 import { type NodeId, nodeId } from "../base/ids.ts";
 import { type ClusterStatus, clusterStatus } from "../client/cluster-status.ts";
+import type { Partition } from "../gateway/control-action.ts";
 import { type EtcdOptions, etcdFlags, formatFlags, type JoinOptions } from "../node/config.ts";
 import { GatewayProcess } from "../node/gateway-process.ts";
+import { describeExit } from "../platform/child-process.ts";
 import { createDataFolder } from "../platform/disk.ts";
 import { queryCluster } from "../platform/node-client.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
@@ -24,16 +26,9 @@ import {
   type FailedNode,
   serveControl,
 } from "./control.ts";
-import {
-  describeExit,
-  lastErrorText,
-  lastLogLines,
-  nodeLogPath,
-  spawnNode,
-} from "./node-process.ts";
+import { lastErrorText, lastLogLines, nodeLogPath, spawnNode } from "./node-process.ts";
 import {
   formatPartition,
-  type Partition,
   type SupervisedNode,
   Supervisor,
   type SupervisorEvent,

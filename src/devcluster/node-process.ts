@@ -11,6 +11,7 @@ import { errorCode } from "../base/error.ts";
 import type { NodeId } from "../base/ids.ts";
 import type { ProcessExit } from "../client/locked-command.ts";
 import type { BlockedLinks } from "../node/link-filter.ts";
+import { exitOf } from "../platform/child-process.ts";
 import { readBytes } from "../platform/disk.ts";
 import { type OrphanReaper, startOrphanReaper } from "../platform/orphan-reaper.ts";
 import { spawnProgram } from "../platform/own-program.ts";
@@ -52,17 +53,10 @@ export function spawnNode(args: readonly string[], logPath: string): NodeProcess
     },
     exited: child.exited.then(() => {
       disarmReaper();
-      const { exitCode: code, signalCode } = child;
-      return signalCode === null
-        ? { code, signal: null }
-        : { code: null, signal: String(signalCode) };
+      return exitOf(child);
     }),
   };
 }
-
-/** `exit 6`, `SIGKILL`. */
-export const describeExit = ({ code, signal }: ProcessExit): string =>
-  signal ?? `exit ${code ?? "unknown"}`;
 
 /** Whether a process with this id exists. The system may have reused the id for another process. */
 export function processExists(pid: number): boolean {

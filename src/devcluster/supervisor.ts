@@ -7,18 +7,9 @@ import { must } from "../base/assert.ts";
 import { exitCodes, OperatorError } from "../base/error.ts";
 import type { NodeId } from "../base/ids.ts";
 import type { ProcessExit } from "../client/locked-command.ts";
+import type { Partition } from "../gateway/control-action.ts";
 import { type BlockedLinks, noBlockedLinks } from "../node/link-filter.ts";
 import type { NodeProcess } from "./node-process.ts";
-
-/**
- * A simulated network partition. A node that is in no group keeps all its links, so it can act as a bridge between two
- * groups. A single group is separated from all other nodes.
- */
-export type Partition = {
-  readonly groups: readonly (readonly NodeId[])[];
-  /** Drop only the datagrams from the first group to the second. */
-  readonly isOneWay: boolean;
-};
 
 type ProcessState = "running" | "paused" | "stopped" | "killed" | "failed" | "not-started";
 

@@ -2,18 +2,23 @@
 import { isNodeId, type NodeId } from "../base/ids.ts";
 
 const nodeActions = ["kill", "stop", "restart", "pause", "resume"] as const;
+export type NodeAction = (typeof nodeActions)[number];
+
+/**
+ * A simulated network partition. A node that is in no group keeps all its links, so it can act as a bridge between two
+ * groups. A single group is separated from all other nodes.
+ */
+export type Partition = {
+  readonly groups: readonly (readonly NodeId[])[];
+  /** Drop only the datagrams from the first group to the second. */
+  readonly isOneWay: boolean;
+};
 
 export type ControlAction =
-  | { readonly kind: (typeof nodeActions)[number]; readonly node: NodeId }
+  | { readonly kind: NodeAction; readonly node: NodeId }
   /** Makes the node the leader. */
   | { readonly kind: "transfer"; readonly node: NodeId }
-  | {
-      readonly kind: "partition";
-      readonly partition: {
-        readonly groups: readonly (readonly NodeId[])[];
-        readonly isOneWay: boolean;
-      };
-    }
+  | { readonly kind: "partition"; readonly partition: Partition }
   | { readonly kind: "heal" };
 
 /** Returns null if the JSON value is not an action. */

@@ -14,7 +14,7 @@ import type { FeedMessage } from "../client/cluster-activity.ts";
 import { memberAddressesIn } from "../client/cluster-status.ts";
 import type { NodeAddress } from "../client/nodes.ts";
 import { localAddressFor } from "../platform/client.ts";
-import { resolveHost } from "../platform/resolve-host.ts";
+import { resolveAddress } from "../platform/resolve-host.ts";
 import { openUdpSocket, type UdpSocket } from "../platform/udp-socket.ts";
 import { decodeFrame, encodeFrame, type Greeting } from "../platform/websocket-network.ts";
 
@@ -70,8 +70,8 @@ export class Relay {
     for (const { address } of messages.flatMap(({ activity }) =>
       memberAddressesIn(activity?.status ?? ""),
     )) {
-      const host = await resolveHost(address.host);
-      if (host !== null) this.#addresses.set(formatAddress(address), { host, port: address.port });
+      const numeric = await resolveAddress(address);
+      if (numeric !== null) this.#addresses.set(formatAddress(address), numeric);
     }
   }
 

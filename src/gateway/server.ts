@@ -16,10 +16,13 @@
  * nodes check the key of a WebSocket client. All other requests need a key (access.ts). On a network, a server without a certificate
  * only answers health checks.
  */
+
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
 import type { Server } from "bun";
-import { type Address, formatAddress, isLoopback } from "../base/address.ts";
+import { type Address, isLoopback } from "../base/address.ts";
 import { encodeUtf8 } from "../base/bytes.ts";
-import { errorCode, errorMessage, exitCodes, OperatorError } from "../base/error.ts";
+import { errorMessage, OperatorError } from "../base/error.ts";
 import { addMs } from "../base/ids.ts";
 import type { FeedMessage } from "../client/cluster-activity.ts";
 import { parseNodeStatus } from "../client/cluster-status.ts";
@@ -33,7 +36,6 @@ import { operationSchema, replySchema } from "../protocol/command.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
 import { isReadOperation, storeLimits } from "../store/command.ts";
 import {
-  type Access,
   type HttpRole,
   includesRole,
   isClientOrigin,
@@ -68,8 +70,6 @@ export type GatewayOptions = {
   readonly control: (action: ControlAction) => Promise<void>;
   /** Whether `control` can start and stop nodes. */
   readonly controlsProcesses: boolean;
-  /** The HTML of the page. */
-  readonly page: string;
 };
 
 const limits = {
@@ -88,9 +88,9 @@ export class Gateway {
   readonly #isLocal: boolean;
   /** Whether no other machine can read what this server receives and sends, and requests can have a key. */
   readonly #isPrivate: boolean;
-  readonly #access: Access;
   readonly #observer: ClusterObserver;
   readonly #relay: Relay;
+  readonly #page = readPage();
   readonly #server: Server<RelayedClient>;
   #client: Promise<Client> | null = null;
   #feedCount = 0;
@@ -100,7 +100,6 @@ export class Gateway {
     this.#options = options;
     this.#isLocal = isLoopback(listen.host);
     this.#isPrivate = this.#isLocal || (tls !== null && options.hasSecret);
-    this.#access = options;
     this.#observer = this.#observe(ownNode === null ? nodes : [ownNode], {
       followsMembers: ownNode === null,
       wantsEvents: false,
@@ -110,19 +109,17 @@ export class Gateway {
       datagramBytesMax: options.datagramBytesMax,
       observe: () => this.#observer.observe(),
     });
-    const serve = () =>
-      Bun.serve({
-        hostname: listen.host,
-        port: listen.port,
-        ...(tls === null ? {} : { tls: { cert: tls.certificate, key: tls.key } }),
-        maxRequestBodySize: limits.bodyBytesMax,
-        // The feed sends something at least every second.
-        idleTimeout: 30,
-        fetch: (request, server) => this.#respond(request, server),
-        websocket: this.#relay.handler,
-        error: (error) => errorResponse(500, errorMessage(error)),
-      });
-    this.#server = listenOn(listen, serve);
+    this.#server = Bun.serve({
+      hostname: listen.host,
+      port: listen.port,
+      ...(tls === null ? {} : { tls: { cert: tls.certificate, key: tls.key } }),
+      maxRequestBodySize: limits.bodyBytesMax,
+      // The feed sends something at least every second.
+      idleTimeout: 30,
+      fetch: (request, server) => this.#respond(request, server),
+      websocket: this.#relay.handler,
+      error: (error) => errorResponse(500, errorMessage(error)),
+    });
   }
 
   get port(): number {
@@ -160,13 +157,13 @@ export class Gateway {
         403,
         "without a certificate and a secret, only /livez and /readyz exist",
       );
-    const role = roleOf(request.headers.get("authorization"), this.#access);
+    const role = roleOf(request.headers.get("authorization"), this.#options);
     const isPublic = needed === "none" || (needed === "none-on-loopback" && this.#isLocal);
     if (!isPublic && !includesRole(role, needed === "operator" ? needed : "reader"))
       return errorResponse(401, `${route} needs a key: Authorization: Bearer reader:…`);
     switch (route) {
       case "GET /":
-        return new Response(this.#options.page, { headers: pageHeaders });
+        return new Response(this.#page, { headers: pageHeaders });
       case "GET /livez":
       case "GET /readyz": {
         const messages = await this.#observer.observe();
@@ -308,17 +305,19 @@ function statusJson(messages: readonly FeedMessage[]): object {
   return { ...diagnoseCluster(messages), nodes };
 }
 
-/** Calls `serve`, which throws if the port is in use. */
-function listenOn(listen: Address, serve: () => Server<RelayedClient>): Server<RelayedClient> {
+/**
+ * The page that the gateway serves. scripts/page.ts builds it from the folder page/, and the executable contains it. A gateway that runs
+ * from source reads it from dist/.
+ */
+const pageFile = join(
+  import.meta.dir,
+  Bun.isStandaloneExecutable ? "page.html" : "../../dist/page.html",
+);
+
+function readPage(): string {
   try {
-    return serve();
-  } catch (error) {
-    throw new OperatorError({
-      code: errorCode(error) === "EADDRINUSE" ? "port-in-use" : "cannot-listen",
-      message: `cannot serve HTTP on ${formatAddress(listen)}`,
-      reason: errorMessage(error),
-      suggestions: ["use another port: --http HOST:PORT"],
-      exitCode: exitCodes.environment,
-    });
+    return readFileSync(pageFile, "utf8");
+  } catch {
+    return "<!doctype html><title>rusty-boat</title>The page is not built: run <code>bun run build</code>.";
   }
 }

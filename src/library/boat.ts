@@ -3,7 +3,12 @@ import { assert } from "../base/assert.ts";
 import { addMs, type Millis, nextRevision, previousRevision, type Revision } from "../base/ids.ts";
 import { formatNodeReports } from "../client/describe-nodes.ts";
 import { inQueueOrder, isWaiterKey, type LockName, queuePrefix } from "../client/lock-queue.ts";
-import type { ReadConsistency, RequestId, RequestResult } from "../client/request.ts";
+import {
+  isAppliedReply,
+  type ReadConsistency,
+  type RequestId,
+  type RequestResult,
+} from "../client/request.ts";
 import { Client, type ClientMachine, type ClientTarget, machineOf } from "../platform/client.ts";
 import { WatchStream } from "../platform/watch-stream.ts";
 import {
@@ -32,7 +37,6 @@ import { type Held, Lock, type LockOptions, lockLostError } from "./lock.ts";
 import {
   closedError,
   conditionFailedError,
-  isApplied,
   rejectionError,
   replyError,
   toRevision,
@@ -486,7 +490,7 @@ export class Boat {
   async #outcomeOf(response: Promise<Committed>): Promise<SettledOutcome> {
     try {
       const { reply } = await this.#machine.wait(response);
-      return { applied: isApplied(reply) };
+      return { applied: isAppliedReply(reply) };
     } catch (error) {
       if (error instanceof BoatError) return error.settle();
       throw error;
@@ -520,7 +524,7 @@ export class Boat {
   /** A no-op with the same id returns the reply of the request, or takes its place. */
   async #settle(retryOf: RequestId): Promise<SettledOutcome> {
     const { reply } = await this.#send({ kind: "noop" }, {}, { retryOf });
-    return { applied: isApplied(reply) };
+    return { applied: isAppliedReply(reply) };
   }
 }
 

@@ -31,14 +31,6 @@ export const replyError = (reply: Reply): BoatError => {
   return new BoatError(`the cluster answered: ${code}`, { code, applied: "no" });
 };
 
-const repliesToAppliedWrites: readonly Reply["kind"][] = [
-  ...(["written", "deleted", "range-deleted", "incremented", "transacted"] as const),
-  ...(["lease-granted", "lease-revoked", "compacted"] as const),
-];
-
-/** Whether the write with this reply changed something. */
-export const isApplied = ({ kind }: Reply): boolean => repliesToAppliedWrites.includes(kind);
-
 const rejectionTexts = {
   refused: "a node rejected the request; the versions of client and nodes probably differ",
   unreachable: "no node answered",

@@ -3,7 +3,7 @@ import { type Address, formatAddress, parseAddress } from "../base/address.ts";
 import { errorMessage } from "../base/error.ts";
 import { defaultDatagramBytes } from "../base/network.ts";
 import { type ClientTarget, realMachine } from "../platform/client.ts";
-import { resolveHost } from "../platform/resolve-host.ts";
+import { resolveAddress } from "../platform/resolve-host.ts";
 import { parseSecrets } from "../platform/secret-text.ts";
 import type { SocketEvents } from "../platform/udp-socket.ts";
 import { clientUrl, readGreeting, WebSocketNetwork } from "../platform/websocket-network.ts";
@@ -134,9 +134,4 @@ function toAddress(text: string): Address {
     code: "invalid-address",
     applied: "no",
   });
-}
-
-async function resolveAddress({ host, port }: Address): Promise<Address | null> {
-  const numeric = await resolveHost(host);
-  return numeric === null ? null : { host: numeric, port };
 }

@@ -147,11 +147,12 @@ export function checkNodeConfig(config: NodeConfig): void {
 
 function checkPeers(config: NodeConfig): void {
   if (!config.peers.has(config.id)) {
-    throw usageError({
+    throw new OperatorError({
       code: "not-a-peer",
       message: `--peers does not contain node ${config.id}`,
       reason: `it contains ${[...config.peers.keys()].join(", ")}; it must contain all nodes of the cluster, including this one`,
-      suggestion: `add ${config.id}=${formatAddress(config.listen)} to --peers, on every node`,
+      suggestions: [`add ${config.id}=${formatAddress(config.listen)} to --peers, on every node`],
+      exitCode: exitCodes.usage,
     });
   }
   const owners = new Map<string, NodeId>();
@@ -159,11 +160,12 @@ function checkPeers(config: NodeConfig): void {
     const text = formatAddress(address);
     const other = owners.get(text);
     if (other !== undefined) {
-      throw usageError({
+      throw new OperatorError({
         code: "duplicate-peer",
         message: `peers ${other} and ${id} have the same address, ${text}`,
         reason: "two nodes cannot listen on the same port",
-        suggestion: "use a different address for each id in --peers",
+        suggestions: ["use a different address for each id in --peers"],
+        exitCode: exitCodes.usage,
       });
     }
     owners.set(text, id);
@@ -174,54 +176,50 @@ function checkPeers(config: NodeConfig): void {
 function checkAdvertised({ id, advertise, advertiseClient, join }: NodeConfig): void {
   const { host } = advertise;
   if (advertiseClient !== null && isWildcard(advertiseClient.host)) {
-    throw usageError({
+    throw new OperatorError({
       code: "local-address",
       message: `clients cannot reach node ${id} at ${formatAddress(advertiseClient)}`,
       reason: "this address stands for all addresses of a machine",
-      suggestion: "pass the address that clients use for this node: --advertise-client HOST:PORT",
+      suggestions: [
+        "pass the address that clients use for this node: --advertise-client HOST:PORT",
+      ],
+      exitCode: exitCodes.usage,
     });
   }
   if (join === null) return;
   const isLocalCluster = join.addresses.every((address) => isLoopback(address.host));
   if (!isWildcard(host) && (isLocalCluster || !isLoopback(host))) return;
-  throw usageError({
+  throw new OperatorError({
     code: "local-address",
     message: `the other nodes cannot reach node ${id} at ${formatAddress(advertise)}`,
     reason: "this address is only valid on its own machine",
-    suggestion: "pass the address that the other nodes use for this node: --advertise HOST:PORT",
+    suggestions: ["pass the address that the other nodes use for this node: --advertise HOST:PORT"],
+    exitCode: exitCodes.usage,
   });
 }
 
 function checkTiming(config: NodeConfig): void {
   const minimumMs = nodeLimits.heartbeatsPerElectionMin * config.heartbeatMs;
   if (config.electionMsMin >= minimumMs) return;
-  throw usageError({
+  throw new OperatorError({
     code: "election-too-short",
     message: `an election timeout of ${config.electionMsMin}ms is too short`,
     reason: `heartbeats are sent every ${config.heartbeatMs}ms, so a few lost heartbeats would start an election`,
-    suggestion: `use --election ${minimumMs}ms or longer, or a shorter --heartbeat`,
+    suggestions: [`use --election ${minimumMs}ms or longer, or a shorter --heartbeat`],
+    exitCode: exitCodes.usage,
   });
 }
 
 function checkSecretPolicy(config: NodeConfig): void {
   const { listen, secretFile } = config;
   if (isLoopback(listen.host) || secretFile !== null) return;
-  throw usageError({
+  throw new OperatorError({
     code: "secret-required",
     message: `node ${config.id} needs a secret to listen on ${formatAddress(listen)}`,
     reason: "without a secret, any host on the network could read, write and vote",
-    suggestion: "copy one secret file to every node, and pass it: --secret-file FILE",
+    suggestions: ["copy one secret file to every node, and pass it: --secret-file FILE"],
+    exitCode: exitCodes.usage,
   });
-}
-
-function usageError(details: {
-  code: string;
-  message: string;
-  reason: string;
-  suggestion: string;
-}): OperatorError {
-  const { suggestion, ...rest } = details;
-  return new OperatorError({ ...rest, suggestions: [suggestion], exitCode: exitCodes.usage });
 }
 
 /** Command line that starts a node with this configuration. */

@@ -54,10 +54,7 @@ export function startChildProcess(options: ChildProcessOptions): ChildProcess {
   const ended = child.exited.then(() => {
     hasEnded = true;
     reaper?.disarm();
-    const { exitCode, signalCode } = child;
-    return signalCode === null
-      ? { code: exitCode, signal: null }
-      : { code: null, signal: String(signalCode) };
+    return exitOf(child);
   });
   const tree = new ProcessTree(child.pid);
   const signal = (name: ChildProcessSignal): void => {
@@ -73,6 +70,12 @@ export function startChildProcess(options: ChildProcessOptions): ChildProcess {
   };
   return { signal, ended };
 }
+
+/** How a process has ended. */
+export const exitOf = ({ exitCode, signalCode }: Bun.Subprocess): ProcessExit =>
+  signalCode === null
+    ? { code: exitCode, signal: null }
+    : { code: null, signal: String(signalCode) };
 
 function send(target: number, name: ChildProcessSignal): void {
   try {
@@ -194,3 +197,7 @@ function readPs(): readonly ProcessRow[] {
     return [];
   }
 }
+
+/** `exit 6`, `SIGKILL`. */
+export const describeExit = ({ code, signal }: ProcessExit): string =>
+  signal ?? `exit ${code ?? "unknown"}`;

@@ -11,7 +11,7 @@ import { formatReachability } from "../client/describe-nodes.ts";
 import type { NodeAddress } from "../client/nodes.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
 import { Client } from "./client.ts";
-import { resolveHost } from "./resolve-host.ts";
+import { resolveAddress } from "./resolve-host.ts";
 
 const nodesMax = 64;
 
@@ -166,10 +166,8 @@ class ObservedNode {
 
   async #connect(): Promise<Connection | null> {
     const { clusterId: cluster, keys } = this.#options;
-    const { port, host: name } = this.#node.address;
-    const host = await resolveHost(name);
-    if (host === null) return null;
-    const address = { host, port };
+    const address = await resolveAddress(this.#node.address);
+    if (address === null) return null;
     const datagramBytesMax = defaultDatagramBytes([address]);
     const nodes = [{ id: null, address }];
     return { address, client: await Client.open({ nodes, cluster, keys, datagramBytesMax }) };

@@ -20,7 +20,7 @@ import type {
 import type { RoleKeys } from "../protocol/encryption.ts";
 import type { ConfigurationChange } from "../raft/configuration-change.ts";
 import { Client, type ClientTarget } from "./client.ts";
-import { resolveHost } from "./resolve-host.ts";
+import { resolveAddress } from "./resolve-host.ts";
 
 type NodeAccess = {
   readonly keys: RoleKeys;
@@ -29,7 +29,7 @@ type NodeAccess = {
 };
 
 type NodeResult =
-  | { readonly kind: "answered"; readonly response: NodeResponse; readonly ms: number }
+  | { readonly kind: "answered"; readonly response: NodeResponse }
   | Exclude<StatusResult, { readonly kind: "answered" }>;
 
 /** Any node accepts requests and responses of this size. */
@@ -44,9 +44,8 @@ async function queryNode(
   query: NodeQuery,
   { cluster, keys, timeoutMs, machine }: NodeAccess & { readonly cluster: number },
 ): Promise<NodeResult> {
-  const host = await resolveHost(address.host);
-  if (host === null) return { kind: "unresolved" };
-  const node = { host, port: address.port };
+  const node = await resolveAddress(address);
+  if (node === null) return { kind: "unresolved" };
   const client = await Client.open({
     nodes: [{ id: null, address: node }],
     cluster,
@@ -55,11 +54,9 @@ async function queryNode(
     machine,
   });
   try {
-    const startedAt = client.now;
-    const deadline = addMs(startedAt, timeoutMs);
+    const deadline = addMs(client.now, timeoutMs);
     const result = await client.submitToNode({ address: node, deadline, query });
-    const ms = client.now - startedAt;
-    if (result.kind === "node-response") return { ...result, kind: "answered", ms };
+    if (result.kind === "node-response") return { ...result, kind: "answered" };
     const [kind] = client.report().map(({ reachability }) => reachability.kind);
     return kind === "refused" || kind === "other-secret"
       ? { kind }
@@ -79,10 +76,10 @@ export const queryStatus: QueryStatus = ({ nodes, ...access }) =>
     nodes.map(async (address): Promise<StatusResult> => {
       const result = await queryNode(address, { kind: "status" }, { ...access, cluster: 0 });
       if (result.kind !== "answered") return result;
-      const { response, ms } = result;
+      const { response } = result;
       return response.kind === "status"
-        ? { ...response, kind: "answered", ms }
-        : { kind: "silent", ms };
+        ? { ...response, kind: "answered" }
+        : { kind: "silent", ms: access.timeoutMs };
     }),
   );
 

@@ -1,6 +1,6 @@
 /** Resolves host names, because sockets take numeric addresses only. */
 import { lookup } from "node:dns/promises";
-import { isLoopback } from "../base/address.ts";
+import { type Address, isLoopback } from "../base/address.ts";
 import type { Clock } from "../base/clock.ts";
 import { addMs, type Millis, noDeadline } from "../base/ids.ts";
 import { systemClock } from "./system.ts";
@@ -18,9 +18,11 @@ function numericHost(host: string): string | null {
   return isLoopback(host) ? "127.0.0.1" : null;
 }
 
-/** Returns the numeric address of a host, or null if the name cannot be resolved. */
-export const resolveHost = async (host: string): Promise<string | null> =>
-  (await lookupHost(host))[0] ?? null;
+/** Returns the address with a numeric host, or null if the name cannot be resolved. */
+export async function resolveAddress({ host: name, port }: Address): Promise<Address | null> {
+  const [host] = await lookupHost(name);
+  return host === undefined ? null : { host, port };
+}
 
 /** Returns all numeric addresses of a host; none if the name cannot be resolved. */
 async function lookupHost(host: string): Promise<readonly string[]> {

@@ -53,10 +53,8 @@ export type RunOptions = PlanOptions & {
   readonly onLine?: (line: string) => void;
   /** Whether the run ends after the phase with faults. */
   readonly skipsLiveness?: boolean;
-  /** Called before the servers start. */
+  /** Called before the servers start. Tests of the checkers introduce a bug with it. */
   readonly observe?: (world: World) => void;
-  /** For tests of the checkers: introduces a bug that the simulator should detect. */
-  readonly tamper?: (world: World) => void;
 };
 
 /** Ends the fault phase even if the servers make hardly any steps. */
@@ -66,7 +64,6 @@ export function runSeed(seed: number, options: RunOptions = {}): SimulationResul
   const plan = drawPlan(seed, options);
   const world = new World(plan);
   world.trace.onLine = options.onLine ?? null;
-  options.tamper?.(world);
   options.observe?.(world);
   const workload = new Workload(world);
   const faults = new FaultInjector(world, workload);
@@ -189,7 +186,7 @@ const runsMax = 80;
 export function shrink(
   seed: number,
   first: { failure: SimulationFailure; steps: number },
-  options: Pick<RunOptions, "tamper"> = {},
+  options: Pick<RunOptions, "observe"> = {},
 ): MinimalFailure {
   let best = { ...first, without: new Set<FaultKind>() };
   let runs = 0;

@@ -38,16 +38,6 @@ export function parseSexp(text: string): Sexp {
   return value;
 }
 
-/** Parses all values in the text. Throws SexpError. */
-export function parseAllSexps(text: string): Sexp[] {
-  const cursor: Cursor = { text, at: 0 };
-  const values: Sexp[] = [];
-  for (skipWhitespace(cursor); cursor.at < text.length; skipWhitespace(cursor)) {
-    values.push(parseValue(cursor, 0));
-  }
-  return values;
-}
-
 type Cursor = { readonly text: string; at: number };
 
 const currentCharacter = (cursor: Cursor): string => cursor.text.charAt(cursor.at);

@@ -5,7 +5,7 @@
  */
 import { unreachable } from "../../base/assert.ts";
 import { concat, encodeUtf8 } from "../../base/bytes.ts";
-import { errorMessage, exitCodes, OperatorError } from "../../base/error.ts";
+import { errorCode, errorMessage, exitCodes, OperatorError } from "../../base/error.ts";
 import { formatSexp } from "../../base/sexpr/format.ts";
 import type { Colors } from "./colors.ts";
 import { jsonToSexp } from "./format-values.ts";
@@ -95,7 +95,7 @@ export class Output {
     try {
       await writeAndFlush(this.#sink, bytes);
     } catch (error) {
-      throw isBrokenPipe(error) ? new BrokenPipe("stdout is closed") : outputError(error);
+      throw errorCode(error) === "EPIPE" ? new BrokenPipe("stdout is closed") : outputError(error);
     }
   }
 }
@@ -111,9 +111,6 @@ const outputError = (error: unknown): OperatorError =>
     applied: "unknown",
     effect: "the output is incomplete; a write may have been applied",
   });
-
-const isBrokenPipe = (error: unknown): boolean =>
-  error instanceof Error && "code" in error && error.code === "EPIPE";
 
 /**
  * Prints hints, progress and errors on stderr. They are dropped if stderr cannot be written, for example

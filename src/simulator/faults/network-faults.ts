@@ -37,18 +37,6 @@ export type NetworkFaultRates = {
   readonly corrupt: number;
 };
 
-export const noNetworkFaults: NetworkFaultRates = {
-  lossMax: 0,
-  duplicate: 0,
-  staleCopy: 0,
-  delayMsMean: 0,
-  longDelay: 0,
-  clog: 0,
-  clogMsMean: 0,
-  fragmentLoss: 0,
-  corrupt: 0,
-};
-
 type Link = { readonly loss: number; cloggedUntil: number };
 
 const fragmentBytes = 1400;

@@ -1,12 +1,7 @@
 import { expect, test } from "bun:test";
 import fc from "fast-check";
 import { formatSexp } from "../../../src/base/sexpr/format.ts";
-import {
-  parseAllSexps,
-  parseSexp,
-  SexpError,
-  type SexpErrorDetails,
-} from "../../../src/base/sexpr/parse.ts";
+import { parseSexp, SexpError, type SexpErrorDetails } from "../../../src/base/sexpr/parse.ts";
 import {
   getField,
   getIntegerField,
@@ -125,8 +120,8 @@ test("any text is either parsed or rejected with a valid position", () => {
   fc.assert(
     fc.property(fc.string({ unit: letter, maxLength: 30 }), (text) => {
       try {
-        for (const value of parseAllSexps(text))
-          expect(parseSexp(formatSexp(value))).toEqual(value);
+        const value = parseSexp(text);
+        expect(parseSexp(formatSexp(value))).toEqual(value);
       } catch (error) {
         if (!(error instanceof SexpError)) throw error;
         expect(error.details.line).toBeLessThanOrEqual(text.split("\n").length);
@@ -134,11 +129,6 @@ test("any text is either parsed or rejected with a valid position", () => {
     }),
     { numRuns: 2000 },
   );
-});
-
-test("parseAllSexps returns all values, and none for an empty text", () => {
-  expect(parseAllSexps('(a) 1 "b" ; end').map(formatSexp)).toEqual(["(a)", "1", '"b"']);
-  expect(parseAllSexps(" \n")).toEqual([]);
 });
 
 test("fields are found by name, and only with the requested type", () => {

@@ -350,7 +350,6 @@ test("status prints the nodes; its exit code depends on their state", async () =
       {
         kind: "answered",
         cluster: 1,
-        ms: 1,
         text:
           "(node 1 (role leader) (term 7) (leader 1) (commit 4) (log (first 1) (last 4)) " +
           "(members (voters 1)) (applied 4))",

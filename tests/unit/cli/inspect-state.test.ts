@@ -1,7 +1,7 @@
 /** `inspect --at`: the state at any index, compared with a model. */
 import { describe, expect, test } from "bun:test";
 import { formatSexp } from "../../../src/base/sexpr/format.ts";
-import { parseAllSexps } from "../../../src/base/sexpr/parse.ts";
+import { parseSexp } from "../../../src/base/sexpr/parse.ts";
 import {
   type Body,
   Folder,
@@ -78,8 +78,8 @@ describe("the state at an index", () => {
     expect(one.stdout).toBe(two.stdout);
     const onOneLine = await inspect(folder, ["data/node1.log", "--at", "6", "--sexpr"]);
     expect(lines(onOneLine.stdout)).toHaveLength(1);
-    expect(parseAllSexps(one.stdout)).toEqual(parseAllSexps(onOneLine.stdout));
-    expect(formatSexp(parseAllSexps(one.stdout)[0]!)).toBe(lines(onOneLine.stdout)[0]!);
+    expect(parseSexp(one.stdout)).toEqual(parseSexp(onOneLine.stdout));
+    expect(formatSexp(parseSexp(one.stdout))).toBe(lines(onOneLine.stdout)[0]!);
   });
 
   test("comes with a warning if the entry is not known to be committed", async () => {
@@ -111,7 +111,7 @@ describe("the state at an index", () => {
     });
     const absent = await inspect(folder, ["data/node1.log", "--at", "8", "--key", "shape"]);
     expect([absent.exit, absent.stderr]).toEqual([1, ""]);
-    expect(parseAllSexps(absent.stdout)).toHaveLength(1);
+    expect(parseSexp(absent.stdout).kind).toBe("list");
   });
 
   test("after the last entry is an error with exit 1", async () => {

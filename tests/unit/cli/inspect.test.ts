@@ -1,7 +1,7 @@
 /** `inspect` on intact logs: output formats and flags. */
 import { describe, expect, test } from "bun:test";
 import { formatSexp } from "../../../src/base/sexpr/format.ts";
-import { parseAllSexps } from "../../../src/base/sexpr/parse.ts";
+import { parseSexp } from "../../../src/base/sexpr/parse.ts";
 import { rootCommand } from "../../../src/cli/commands/root.ts";
 import { runCommandLine } from "../../../src/cli/run.ts";
 import {
@@ -23,7 +23,7 @@ describe("the list of records", () => {
     const text = await inspect(folder, ["data/node1.log"]);
     expect(text.exit).toBe(0);
     expect(text.stderr).toBe("");
-    expect(parseAllSexps(text.stdout).map(formatSexp)).toEqual(lines(text.stdout));
+    expect(lines(text.stdout).map(parseSexp).map(formatSexp)).toEqual(lines(text.stdout));
     const sexpr = await inspect(folder, ["data/node1.log", "--sexpr"]);
     expect(sexpr.stdout).toBe(text.stdout);
   });
@@ -255,7 +255,7 @@ describe("the summary", () => {
     expect(summary.files.length).toBeGreaterThan(3);
     expect(summary.store).toEqual({ index: 42, keys: 4, sessions: 1 });
     const { stdout } = await inspect(folder, ["data/node1.log", "--summary", "--sexpr"]);
-    expect(parseAllSexps(stdout)).toHaveLength(1);
+    expect(parseSexp(stdout).kind).toBe("list");
     const text = await inspect(folder, ["data/node1.log", "--summary"]);
     expect(text.stdout).toContain("store     4 keys, 1 session at entry 42");
   });

@@ -17,7 +17,6 @@ import { publicKeys } from "../../../src/protocol/encryption.ts";
 const report = (id: number, rest: string): StatusResult => ({
   kind: "answered",
   cluster: 0xabc,
-  ms: 1,
   text:
     `(node ${id} ${rest} (commit 42) (durable 45) (log (first 1) (last 45)) ` +
     "(members (voters 1 2 3)) (applied 41) (store (revision 38)))",
@@ -119,7 +118,7 @@ describe("a quorum", () => {
 
   test("during a change of voters needs a majority of both configurations", () => {
     const joint = (id: number): StatusResult => ({
-      ...{ kind: "answered", cluster: 0xabc, ms: 1 },
+      ...{ kind: "answered", cluster: 0xabc },
       text: `(node ${id} (role leader) (term 7) (leader ${id}) (commit 4) (log (first 1) (last 5))
         (members (voters 1 4 5) (outgoing 1 2 3)) (changing (index 5)))`,
     });

@@ -22,7 +22,7 @@ const steps = 1500;
 function failures(tamper: Tamper, wanted: string | null, seeds = 12): readonly SimulationFailure[] {
   const found: SimulationFailure[] = [];
   for (let seed = 1; seed <= seeds && (wanted !== null || found.length < 3); seed++) {
-    const { failure } = runSeed(seed, { steps, tamper });
+    const { failure } = runSeed(seed, { steps, observe: tamper });
     if (failure !== null) found.push(failure);
     if (failure?.invariant === wanted) break;
   }
@@ -163,7 +163,7 @@ describe("the checkers detect", () => {
       .filter((seed) => drawPlan(seed).faultRates["bit-rot"] > 1)
       .slice(0, 8);
     const isDetected = (seed: number) =>
-      runSeed(seed, { tamper: corruptionPrevented }).failure?.invariant === "I22";
+      runSeed(seed, { observe: corruptionPrevented }).failure?.invariant === "I22";
     expect(seedsWithBitRot.some(isDetected)).toBe(true);
   });
 
@@ -229,12 +229,12 @@ test("a failing run is minimized: fewer steps, and only the necessary faults", (
   const tamper = withEveryReplica((replica) => {
     replica.persister.durabilityGate.holdBack = (messages) => messages;
   });
-  const first = runSeed(2, { tamper });
+  const first = runSeed(2, { observe: tamper });
   const failure = must(first.failure, "it fails");
-  const smallest = shrink(2, { failure, steps: first.plan.steps }, { tamper });
+  const smallest = shrink(2, { failure, steps: first.plan.steps }, { observe: tamper });
   expect(smallest.steps).toBeLessThanOrEqual(failure.step + 1);
   expect(smallest.kinds).toEqual([]);
-  const again = runSeed(2, { tamper, steps: smallest.steps, without: smallest.without });
+  const again = runSeed(2, { observe: tamper, steps: smallest.steps, without: smallest.without });
   expect(again.failure?.invariant).toBe(smallest.failure.invariant);
 });
 
@@ -259,7 +259,7 @@ test("an idle server may remove an obsolete snapshot later, but must remove it (
         clock.scheduleAt(millis(checkedAt + keptMs), () => disk.remove(name));
       }
     };
-    return runSeed(4, { ...options, tamper }).failure?.description;
+    return runSeed(4, { ...options, observe: tamper }).failure?.description;
   };
   expect(failureWithSnapshot(fetchTiming.keepAfterRequestMs)).toBeUndefined();
   expect(failureWithSnapshot(60_000)).toContain("obsolete snapshots");

@@ -6,10 +6,22 @@ import { LocalClock, SimClock } from "../../../src/simulator/clock.ts";
 import {
   createPartition,
   FaultyDelivery,
-  noNetworkFaults,
+  type NetworkFaultRates,
   partitionKinds,
 } from "../../../src/simulator/faults/network-faults.ts";
 import { activeFaultKinds, drawPlan, faultKinds } from "../../../src/simulator/plan.ts";
+
+const noNetworkFaults: NetworkFaultRates = {
+  lossMax: 0,
+  duplicate: 0,
+  staleCopy: 0,
+  delayMsMean: 0,
+  longDelay: 0,
+  clog: 0,
+  clogMsMean: 0,
+  fragmentLoss: 0,
+  corrupt: 0,
+};
 
 describe("a local clock", () => {
   test("shows the simulation time by default", () => {

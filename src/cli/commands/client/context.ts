@@ -9,7 +9,7 @@ import { defaultDatagramBytes } from "../../../base/network.ts";
 import type { NodeTarget } from "../../../client/cluster-status.ts";
 import { Client } from "../../../platform/client.ts";
 import { type QueryStatus, queryStatus } from "../../../platform/node-client.ts";
-import { resolveHost } from "../../../platform/resolve-host.ts";
+import { resolveAddress } from "../../../platform/resolve-host.ts";
 import { type WatchOptions, WatchStream } from "../../../platform/watch-stream.ts";
 import { durationIn, option } from "../../args/flag-values.ts";
 import { resolveTarget, type Target, type TargetFlags, targetArgs } from "../../args/target.ts";
@@ -150,8 +150,8 @@ async function openConnection(flags: TargetFlags): Promise<Connection> {
 export async function resolveNodes({ nodes }: Target): Promise<readonly NodeTarget[]> {
   const resolved: NodeTarget[] = [];
   for (const node of nodes) {
-    const host = await resolveHost(node.address.host);
-    if (host !== null) resolved.push({ ...node, address: { host, port: node.address.port } });
+    const address = await resolveAddress(node.address);
+    if (address !== null) resolved.push({ ...node, address });
   }
   if (resolved.length > 0) return resolved;
   throw new OperatorError({

@@ -22,11 +22,11 @@ import {
   type ProcessExit,
 } from "../../../client/locked-command.ts";
 import type { RequestResult } from "../../../client/request.ts";
-import { describeExit } from "../../../devcluster/node-process.ts";
 import {
   type ChildProcess,
   type ChildProcessSignal,
   cannotStartError,
+  describeExit,
   type ProcessGroup,
   shellExitCode,
   startChildProcess,

@@ -9,7 +9,7 @@
  */
 
 import { exitCodes } from "../../../base/error.ts";
-import { formatRequestId } from "../../../client/request.ts";
+import { formatRequestId, isAppliedReply } from "../../../client/request.ts";
 import type { Reply } from "../../../store/command.ts";
 import { argument } from "../../args/flag-values.ts";
 import { command } from "../../command.ts";
@@ -18,10 +18,6 @@ import { requestIdType } from "./read-value.ts";
 import { replyError } from "./request-errors.ts";
 import { execute } from "./run-operation.ts";
 
-const appliedReplies: readonly Reply["kind"][] = [
-  ...(["written", "deleted", "range-deleted", "incremented", "transacted", "compacted"] as const),
-  ...(["lease-granted", "lease-renewed", "lease-revoked"] as const),
-];
 const refusedReplies: readonly Reply["kind"][] = [
   ...(["condition-failed", "absent", "not-incremented", "txn-refused", "range-too-large"] as const),
   ...(["revision-unavailable", "lease-exists", "lease-unknown", "lease-limit"] as const),
@@ -43,7 +39,7 @@ export const outcomeCommand = command({
       const request = { name, operation: { kind: "noop" }, retryOf: id, timeoutMs } as const;
       const { reply } = await execute(scope, request);
       const { kind } = reply;
-      const isApplied = appliedReplies.includes(kind);
+      const isApplied = isAppliedReply(reply);
       const isCancelled = kind === "done";
       // The cluster no longer has the reply of the request.
       if (!isApplied && !isCancelled && !refusedReplies.includes(kind))

@@ -125,7 +125,7 @@ export async function watchLeader(scope: OperationScope, query: LockQuery): Prom
   const entries = new Map(queue.entries.map((item) => [item.key, item]));
   let leader = queue.entries[0];
   await printLeader(context.output, lock, { leader, revision: queue.revision });
-  const watch = { prefix, from: nextRevision(queue.revision), timeoutMs, waitsForCluster: true };
+  const watch = { prefix, from: nextRevision(queue.revision), timeoutMs };
   for await (const update of readChanges(scope, watch)) {
     if (update.kind === "compacted") throw compactedError(lock);
     for (const event of update.events) {

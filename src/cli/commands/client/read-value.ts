@@ -1,9 +1,6 @@
 /** Reads keys, values and request ids from arguments, files and standard input. */
-import { closeSync, openSync, readSync } from "node:fs";
-import { concat, encodeUtf8, fromHex, toBinaryString } from "../../../base/bytes.ts";
-import { errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
+import { encodeUtf8, fromHex, toBinaryString } from "../../../base/bytes.ts";
 import { parseRequestId, type RequestId } from "../../../client/request.ts";
-import { storeLimits } from "../../../store/command.ts";
 import { text, type ValueType } from "../../args/flag-values.ts";
 import { invalidValue, usageError } from "../../args/usage-errors.ts";
 
@@ -38,54 +35,6 @@ function parseKeyArgument(word: string): string {
   if (bytes !== null) return toBinaryString(bytes);
   const expected = 'a key, or bytes like #x"00ff"';
   throw invalidValue({ source: "the key", value: word, expected, example: "'#x\"00ff\"'" });
-}
-
-/** Reads at most one byte more than the maximum; that byte shows that the value is too large. */
-export function readValueFile(path: string): Uint8Array {
-  const buffer = new Uint8Array(storeLimits.valueBytesMax + 1);
-  let length = 0;
-  try {
-    const file = openSync(path, "r");
-    try {
-      for (;;) {
-        const count = readSync(file, buffer, length, buffer.length - length, null);
-        length += count;
-        if (count === 0 || length === buffer.length) break;
-      }
-    } finally {
-      closeSync(file);
-    }
-  } catch (error) {
-    throw unreadableValueError(path, error);
-  }
-  return buffer.slice(0, length);
-}
-
-/** Stops soon after the maximum size of a value. */
-export async function readStdinValue(input: AsyncIterable<Uint8Array>): Promise<Uint8Array> {
-  const chunks: Uint8Array[] = [];
-  let length = 0;
-  try {
-    for await (const chunk of input) {
-      chunks.push(chunk);
-      length += chunk.length;
-      if (length > storeLimits.valueBytesMax) break;
-    }
-  } catch (error) {
-    throw unreadableValueError("standard input", error);
-  }
-  return concat(chunks);
-}
-
-function unreadableValueError(path: string, error: unknown): OperatorError {
-  return new OperatorError({
-    code: "unreadable-value",
-    message: `cannot read the value from ${path}`,
-    reason: errorMessage(error),
-    suggestions: ["check the path and its permissions"],
-    exitCode: exitCodes.environment,
-    effect: "nothing was sent",
-  });
 }
 
 export const requestIdType: ValueType<RequestId> = {

@@ -88,7 +88,7 @@ async function printEvents(
     await output.flush();
     if (output.format === "text") await messages.printLine(`to continue: --from ${next}`);
   };
-  const watch = { prefix, from: next, timeoutMs, waitsForCluster: true };
+  const watch = { prefix, from: next, timeoutMs };
   for await (const update of readChanges(scope, watch)) {
     if (update.kind === "compacted") throw compactedError(prefix, update);
     const previous = showsPrevious ? await readPrevious(scope, update.events, timeoutMs) : [];
@@ -137,14 +137,12 @@ type ChangesOptions = {
   readonly prefix: string;
   readonly from: Revision;
   readonly timeoutMs: number;
-  /** Whether to wait without a limit if the nodes stop answering later. */
-  readonly waitsForCluster: boolean;
 };
 
-/** Yields all changes below a prefix in log order, until a signal arrives. */
+/** Yields all changes below a prefix in log order, until a signal arrives. The timeout applies only to the first response. */
 export async function* readChanges(
   { connection, context: { messages } }: OperationScope,
-  { prefix, from, timeoutMs, waitsForCluster }: ChangesOptions,
+  { prefix, from, timeoutMs }: ChangesOptions,
 ): AsyncGenerator<Extract<WatchUpdate, { kind: "events" | "compacted" }>> {
   const stream = await connection.openWatch({ prefix, from });
   void connection.interrupted.then(() => stream.close());
@@ -153,22 +151,18 @@ export async function* readChanges(
     for (;;) {
       const silentMs = Math.min(remainingMs ?? Infinity, watchCommandLimits.silentMs);
       const update = await stream.next(silentMs);
-      const isUnanswered = update.kind === "silence" && !(update.hasAnswered && waitsForCluster);
+      const isUnanswered = update.kind === "silence" && !update.hasAnswered;
       remainingMs = isUnanswered && remainingMs !== null ? remainingMs - silentMs : null;
       switch (update.kind) {
         case "events":
         case "compacted":
-          if (!waitsForCluster) remainingMs = timeoutMs;
           yield update;
           break;
         case "replaced":
           throw storeReplacedError(update);
         case "silence":
-          if (remainingMs !== null && remainingMs <= 0) {
-            const { details } = noNodeAnswersError({ connection, timeoutMs }, update.nodes);
-            const exitCode = update.hasAnswered ? exitCodes.notApplied : exitCodes.unreachable;
-            throw new OperatorError({ ...details, exitCode });
-          }
+          if (remainingMs !== null && remainingMs <= 0)
+            throw noNodeAnswersError({ connection, timeoutMs }, update.nodes);
           await messages.printLine(`no node answers: ${formatNodeReports(update.nodes)}; retrying`);
           break;
         case "closed":

@@ -1,6 +1,8 @@
 /** `client put`, `del`, `cas`, `incr`, `mput`, `txn` and `compact`. */
 
-import type { OperatorError } from "../../../base/error.ts";
+import { createReadStream } from "node:fs";
+import { concat } from "../../../base/bytes.ts";
+import { errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
 import { formatSexp } from "../../../base/sexpr/format.ts";
 import { parseSexp, SexpError } from "../../../base/sexpr/parse.ts";
 import { type Operation, putOperation, storeLimits } from "../../../store/command.ts";
@@ -20,7 +22,7 @@ import { pickExclusive } from "../../args/parse-args.ts";
 import { usageError } from "../../args/usage-errors.ts";
 import { command } from "../../command.ts";
 import { stdinOf } from "./context.ts";
-import { encodeArgument, keyType, readStdinValue, readValueFile, valueType } from "./read-value.ts";
+import { encodeArgument, keyType, valueType } from "./read-value.ts";
 import { runOperation, writeArgs } from "./run-operation.ts";
 
 const keyDescription = "Key of 1 to 1024 bytes";
@@ -60,8 +62,8 @@ export const putCommand = command({
       source === "VALUE"
         ? value!
         : source === "--file"
-          ? readValueFile(file!)
-          : await readStdinValue(stdinOf(call, "--stdin"));
+          ? await readValue(createReadStream(file!), file!)
+          : await readValue(stdinOf(call, "--stdin"), "standard input");
     const operation = putOperation(key, content, {
       condition:
         condition === "--if-revision"
@@ -251,3 +253,26 @@ export const compactCommand = command({
     return runOperation(call, { operation: { kind: "compact", revision } });
   },
 });
+
+/** Returns at most one byte more than the maximum; that byte shows that the value is too large. */
+async function readValue(input: AsyncIterable<Uint8Array>, source: string): Promise<Uint8Array> {
+  const chunks: Uint8Array[] = [];
+  let length = 0;
+  try {
+    for await (const chunk of input) {
+      chunks.push(chunk);
+      length += chunk.length;
+      if (length > storeLimits.valueBytesMax) break;
+    }
+  } catch (error) {
+    throw new OperatorError({
+      code: "unreadable-value",
+      message: `cannot read the value from ${source}`,
+      reason: errorMessage(error),
+      suggestions: ["check the path and its permissions"],
+      exitCode: exitCodes.environment,
+      effect: "nothing was sent",
+    });
+  }
+  return concat(chunks).subarray(0, storeLimits.valueBytesMax + 1);
+}

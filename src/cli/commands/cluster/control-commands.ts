@@ -11,9 +11,9 @@ import {
   type ClusterState,
   type ControlRequest,
   callControl,
-  type NodeAction,
 } from "../../../devcluster/control.ts";
 import { processExists } from "../../../devcluster/node-process.ts";
+import type { NodeAction } from "../../../gateway/control-action.ts";
 import { queryCluster } from "../../../platform/node-client.ts";
 import {
   argument,

@@ -7,14 +7,11 @@ import { must } from "../../../base/assert.ts";
 import { OperatorError } from "../../../base/error.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import type { ClusterStatus } from "../../../client/cluster-status.ts";
-import type { ControlRequest, NodeAction } from "../../../devcluster/control.ts";
+import type { ControlRequest } from "../../../devcluster/control.ts";
 import type { LocalCluster } from "../../../devcluster/local-cluster.ts";
 import { lastLines, nodeLogPath } from "../../../devcluster/node-process.ts";
-import {
-  formatPartition,
-  type Partition,
-  type SupervisedNode,
-} from "../../../devcluster/supervisor.ts";
+import { formatPartition, type SupervisedNode } from "../../../devcluster/supervisor.ts";
+import type { NodeAction, Partition } from "../../../gateway/control-action.ts";
 import { type Colors, escapeControl } from "../../output/colors.ts";
 import { formatError, toOperatorError } from "../../output/format-error.ts";
 import type { Output } from "../../output/output.ts";

@@ -3,7 +3,7 @@ import { unreachable } from "../../../base/assert.ts";
 import { OperatorError } from "../../../base/error.ts";
 import type { ClusterReady } from "../../../devcluster/control.ts";
 import type { ClusterEvent } from "../../../devcluster/local-cluster.ts";
-import { describeExit } from "../../../devcluster/node-process.ts";
+import { describeExit } from "../../../platform/child-process.ts";
 import { escapeControl } from "../../output/colors.ts";
 import { pluralize } from "../../output/format-values.ts";
 import { BrokenPipe, type CommandResult, type Output } from "../../output/output.ts";

@@ -1,15 +1,15 @@
 /**
- * `cluster gateway`: the HTTP server of a node or a cluster. `node --http` and `cluster up` start it as a separate process.
+ * `cluster gateway` is the HTTP server of a node or a cluster, and `cluster etcd` serves etcd's API. `node` and `cluster up` start
+ * them as separate processes.
  */
 import { resolve } from "node:path";
-import { formatAddress } from "../../../base/address.ts";
-import { exitCodes, OperatorError } from "../../../base/error.ts";
+import { type Address, formatAddress } from "../../../base/address.ts";
+import { errorCode, errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
 import { defaultDatagramBytes } from "../../../base/network.ts";
 import { readClusterFile } from "../../../devcluster/cluster-file.ts";
 import type { ControlAction } from "../../../gateway/control-action.ts";
-import { readPage } from "../../../gateway/page.ts";
-import { Gateway } from "../../../gateway/server.ts";
 import type { GatewayMessage } from "../../../node/gateway-process.ts";
+import { ClusterObserver } from "../../../platform/cluster-observer.ts";
 import { runAdminRequest } from "../../../platform/node-client.ts";
 import { address, flag, option } from "../../args/flag-values.ts";
 import { resolveTarget, type Target, targetArgs } from "../../args/target.ts";
@@ -17,7 +17,7 @@ import { command } from "../../command.ts";
 import { Signals } from "../../signals.ts";
 import { resolveNodes } from "../client/context.ts";
 import { requestControl } from "./control-commands.ts";
-import { readHttpCertificate, tlsArgs } from "./tls.ts";
+import { etcdArgs, readEtcdCertificates, readHttpCertificate, tlsArgs } from "./tls.ts";
 
 const transferTimeoutMs = 10_000;
 
@@ -44,39 +44,75 @@ export const gatewayCommand = command({
     const tls = readHttpCertificate(args);
     const nodes = await resolveNodes(target);
     const token = readClusterFile(resolve(args.data))?.supervisor?.token ?? null;
-    const gateway = new Gateway({
+    // The process of the server for etcd clients does not need this code.
+    const { Gateway } = await import("../../../gateway/server.ts");
+    const gateway = await listenOn(
+      "--http",
       listen,
-      tls,
-      nodes,
-      page: readPage(),
-      token: target.isLocalCluster ? token : null,
-      origins: args["http-origin"] ?? [],
-      ownNode: args.local === true ? (nodes[0] ?? null) : null,
-      clusterId: target.clusterId,
-      keys: target.keys,
-      hasSecret: target.secretFile !== null,
-      datagramBytesMax: defaultDatagramBytes(nodes.map((node) => node.address)),
-      control: (action) => executeControl(action, args.data, target),
-      controlsProcesses: target.isLocalCluster,
-    });
+      () =>
+        new Gateway({
+          listen,
+          tls,
+          nodes,
+          token: target.isLocalCluster ? token : null,
+          origins: args["http-origin"] ?? [],
+          ownNode: args.local === true ? (nodes[0] ?? null) : null,
+          clusterId: target.clusterId,
+          keys: target.keys,
+          hasSecret: target.secretFile !== null,
+          datagramBytesMax: defaultDatagramBytes(nodes.map((node) => node.address)),
+          control: (action) => executeControl(action, args.data, target),
+          controlsProcesses: target.isLocalCluster,
+        }),
+    );
     const { port } = gateway;
     const url = `${tls === null ? "http" : "https"}://${formatAddress({ ...listen, port })}/`;
     await context.messages.printLine(`serving ${url}`);
-    process.send?.({ port } satisfies GatewayMessage);
-    const parentEnded = new Promise((resolve) => process.on("disconnect", resolve));
-    const signals = new Signals();
-    await Promise.race([signals.next(), ...(process.send === undefined ? [] : [parentEnded])]);
-    signals.close();
+    await serveUntilStopped(port);
     await gateway.stop();
-    return exitCodes.ok;
   },
 });
 
-export async function executeControl(
-  action: ControlAction,
-  data: string,
-  target: Target,
-): Promise<void> {
+const observeMs = 1000;
+
+export const etcdCommand = command({
+  name: "etcd",
+  description:
+    "Serve etcd's API for a cluster, until interrupted. `cluster up --etcd` and `node --etcd` start it, too.",
+  args: { ...etcdArgs, ...targetArgs },
+  examples: {
+    "rusty-boat cluster etcd":
+      "etcdctl and other clients of etcd can use the cluster on this machine",
+  },
+  async run({ args, context }) {
+    const { etcd: listen = { host: "127.0.0.1", port: 2379 } } = args;
+    const tls = readEtcdCertificates(args);
+    const target = resolveTarget(args);
+    const { clusterId, keys } = target;
+    const nodes = await resolveNodes(target);
+    const datagramBytesMax = defaultDatagramBytes(nodes.map((node) => node.address));
+    const observer = new ClusterObserver({ nodes, clusterId, keys, timeoutMs: observeMs });
+    // The process of the HTTP server does not need this code.
+    const { EtcdServer } = await import("../../../gateway/etcd/server.ts");
+    const server = await listenOn("--etcd", listen, () =>
+      EtcdServer.listen({
+        listen,
+        tls,
+        observe: () => observer.observe(),
+        target: { nodes, cluster: clusterId, keys, datagramBytesMax },
+        control: (action) => executeControl(action, args.data, target),
+      }),
+    );
+    const { port } = server;
+    const url = `${tls === null ? "http" : "https"}://${formatAddress({ ...listen, port })}`;
+    await context.messages.printLine(`serving etcd's API on ${url}`);
+    await serveUntilStopped(port);
+    server.stop();
+    observer.close();
+  },
+});
+
+async function executeControl(action: ControlAction, data: string, target: Target): Promise<void> {
   if (action.kind !== "transfer") {
     await requestControl(data, action);
     return;
@@ -96,4 +132,32 @@ export async function executeControl(
     suggestions: [{ command: "cluster status" }],
     exitCode: exitCodes.notApplied,
   });
+}
+
+/** Calls `start`, which throws if the port is in use. */
+async function listenOn<Server>(
+  flag: "--http" | "--etcd",
+  listen: Address,
+  start: () => Server | Promise<Server>,
+): Promise<Server> {
+  try {
+    return await start();
+  } catch (error) {
+    throw new OperatorError({
+      code: errorCode(error) === "EADDRINUSE" ? "port-in-use" : "cannot-listen",
+      message: `cannot serve ${flag === "--http" ? "HTTP" : "etcd's API"} on ${formatAddress(listen)}`,
+      reason: errorMessage(error),
+      suggestions: [`use another port: ${flag} HOST:PORT`],
+      exitCode: exitCodes.environment,
+    });
+  }
+}
+
+/** Reports the port to the parent process. Resolves after a signal, or when the parent has ended. */
+async function serveUntilStopped(port: number): Promise<void> {
+  process.send?.({ port } satisfies GatewayMessage);
+  const parentEnded = new Promise((resolve) => process.on("disconnect", resolve));
+  const signals = new Signals();
+  await Promise.race([signals.next(), ...(process.send === undefined ? [] : [parentEnded])]);
+  signals.close();
 }

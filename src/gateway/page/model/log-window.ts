@@ -6,7 +6,7 @@ import type { ClusterView, NodeView } from "./cluster-view.ts";
 import { lastAt, type NodeTrack, type Recording } from "./recording.ts";
 
 /** How far an entry has got on a node. */
-export const stages = ["missing", "memory", "disk", "committed", "applied"] as const;
+const stages = ["missing", "memory", "disk", "committed", "applied"] as const;
 export type Stage = (typeof stages)[number];
 
 export type LogColumn = { readonly from: number; readonly to: number };
@@ -26,7 +26,7 @@ const limits = {
   removedMs: 10_000,
 } as const;
 
-export function stageOf(node: NodeView, index: number): Stage {
+function stageOf(node: NodeView, index: number): Stage {
   if (index > node.last) return "missing";
   if (index <= node.applied) return "applied";
   if (index <= node.commit) return "committed";
