@@ -2,6 +2,7 @@
 import { Boat } from "./library/boat.ts";
 import { type ConnectOptions, findTarget } from "./library/target.ts";
 
+export type { ClusterStatus, NodeStatus } from "./library/boat.ts";
 export {
   Boat,
   type CallOptions,
@@ -22,7 +23,6 @@ export {
 } from "./library/errors.ts";
 export type { Lease } from "./library/lease.ts";
 export type { Held, Lock, LockOptions } from "./library/lock.ts";
-export type { ClusterStatus, NodeStatus } from "./library/status.ts";
 export type { ConnectOptions } from "./library/target.ts";
 export type { CallMessage } from "./library/tracing.ts";
 export type { Transaction, TxnCondition, TxnResult, TxnStep } from "./library/transaction.ts";

@@ -3,8 +3,8 @@
 import { writeSync } from "node:fs";
 import { isatty } from "node:tty";
 import { rootCommand } from "./cli/commands/root.ts";
-import { noColors } from "./cli/output/colors.ts";
 import { formatError, toOperatorError } from "./cli/output/format-error.ts";
+import { noColors } from "./cli/output/output.ts";
 import { runCommandLine } from "./cli/run.ts";
 
 const stderr = 2;

@@ -16,11 +16,10 @@ import {
   version,
 } from "./command.ts";
 import type { ClientContext } from "./commands/client/context.ts";
-import { chooseColors } from "./output/colors.ts";
 import { completionScript } from "./output/completion-script.ts";
 import { formatError, toOperatorError } from "./output/format-error.ts";
 import { formatHelp } from "./output/help.ts";
-import { BrokenPipe, Messages, Output, type OutputSink } from "./output/output.ts";
+import { BrokenPipe, chooseColors, Messages, Output, type OutputSink } from "./output/output.ts";
 import { Interrupted, signalExitCode } from "./signals.ts";
 
 type ProcessStream = { readonly sink: OutputSink; readonly isTerminal: boolean };

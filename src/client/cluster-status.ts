@@ -4,8 +4,13 @@
 import { type Address, addressesEqual, parseAddress } from "../base/address.ts";
 import { formatClusterId, isNodeId, type NodeId } from "../base/ids.ts";
 import { parseSexp, SexpError } from "../base/sexpr/parse.ts";
-import { getField, getIntegerField, getTextField, headSymbol } from "../base/sexpr/query.ts";
-import type { Sexp } from "../base/sexpr/value.ts";
+import {
+  getField,
+  getIntegerField,
+  getTextField,
+  headSymbol,
+  type Sexp,
+} from "../base/sexpr/value.ts";
 import type { NodeAddress } from "./nodes.ts";
 
 export type NodeStatus = {

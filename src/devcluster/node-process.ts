@@ -11,10 +11,9 @@ import { errorCode } from "../base/error.ts";
 import type { NodeId } from "../base/ids.ts";
 import type { ProcessExit } from "../client/locked-command.ts";
 import type { BlockedLinks } from "../node/link-filter.ts";
-import { exitOf } from "../platform/child-process.ts";
+import { exitOf, spawnProgram } from "../platform/child-process.ts";
 import { readBytes } from "../platform/disk.ts";
 import { type OrphanReaper, startOrphanReaper } from "../platform/orphan-reaper.ts";
-import { spawnProgram } from "../platform/own-program.ts";
 
 export type NodeSignal = "SIGTERM" | "SIGKILL" | "SIGSTOP" | "SIGCONT";
 

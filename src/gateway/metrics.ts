@@ -4,8 +4,7 @@
  * dashboards and alerts work.
  */
 import { parseSexp } from "../base/sexpr/parse.ts";
-import { getField, getIntegerField, headSymbol } from "../base/sexpr/query.ts";
-import type { Sexp } from "../base/sexpr/value.ts";
+import { getField, getIntegerField, headSymbol, type Sexp } from "../base/sexpr/value.ts";
 import type { FeedMessage } from "../client/cluster-activity.ts";
 import { type NodeStatus, parseNodeStatus } from "../client/cluster-status.ts";
 import { type Durations, durationBucketsMs, type NodeActivity } from "../protocol/activity.ts";

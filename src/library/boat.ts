@@ -1,15 +1,18 @@
 /** The client of the library: the operations of the command line as typed calls. */
+
+import { formatAddress } from "../base/address.ts";
 import { assert } from "../base/assert.ts";
 import { addMs, type Millis, nextRevision, previousRevision, type Revision } from "../base/ids.ts";
-import { formatNodeReports } from "../client/describe-nodes.ts";
 import { inQueueOrder, isWaiterKey, type LockName, queuePrefix } from "../client/lock-queue.ts";
 import {
+  formatNodeReports,
   isAppliedReply,
   type ReadConsistency,
   type RequestId,
   type RequestResult,
 } from "../client/request.ts";
 import { Client, type ClientMachine, type ClientTarget, machineOf } from "../platform/client.ts";
+import { queryCluster } from "../platform/node-client.ts";
 import { WatchStream } from "../platform/watch-stream.ts";
 import {
   getOperation,
@@ -31,17 +34,19 @@ import {
   entryOf,
   type Value,
 } from "./entry.ts";
-import { AbortError, BoatError, type SettledOutcome, TimeoutError } from "./errors.ts";
-import { Lease } from "./lease.ts";
-import { type Held, Lock, type LockOptions, lockLostError } from "./lock.ts";
 import {
+  AbortError,
+  BoatError,
   closedError,
   conditionFailedError,
   rejectionError,
   replyError,
+  type SettledOutcome,
+  TimeoutError,
   toRevision,
-} from "./request-errors.ts";
-import { type ClusterStatus, queryStatus } from "./status.ts";
+} from "./errors.ts";
+import { Lease } from "./lease.ts";
+import { type Held, Lock, type LockOptions, lockLostError } from "./lock.ts";
 import { describeOperation, isTraced, traced } from "./tracing.ts";
 import {
   decodeResult,
@@ -550,3 +555,43 @@ const encodeRange = ({ prefix = "", from = "", to = "" }: Range) => ({
   from: encodeKey(from),
   to: encodeKey(to),
 });
+
+/** A node as it reports itself. The other fields are null if it does not answer. */
+export type NodeStatus = {
+  readonly id: number | null;
+  readonly address: string;
+  readonly role: string | null;
+  /** The last log entry that its store contains. */
+  readonly applied: number | null;
+  /** Why there is no status. */
+  readonly error: string | null;
+};
+
+/** What `status` returns. */
+export type ClusterStatus = {
+  /** The id of the leader; null if no node that answers is the leader. */
+  readonly leader: number | null;
+  readonly term: number;
+  /** Whether the cluster accepts writes. "unknown": too few nodes answer. */
+  readonly quorum: "yes" | "no" | "unknown";
+  readonly nodes: readonly NodeStatus[];
+};
+
+async function queryStatus(target: ClientTarget, timeoutMs: number): Promise<ClusterStatus> {
+  const { cluster: clusterId, keys, machine } = target;
+  const nodes = target.nodes.map((node) => ({ ...node, pid: null }));
+  const query = { nodes, clusterId, keys, machine };
+  const status = await queryCluster(query, timeoutMs);
+  return {
+    leader: status.leader,
+    term: status.term,
+    quorum: status.quorum,
+    nodes: status.nodes.map(({ id, address, status: reported, error }) => ({
+      id,
+      address: formatAddress(address),
+      error,
+      role: reported?.role ?? null,
+      applied: reported?.applied ?? null,
+    })),
+  };
+}

@@ -1,4 +1,8 @@
 /** Errors of the library. Each one says whether the request took effect. */
+import { isUint48, type Revision } from "../base/ids.ts";
+import { formatNodeReports, type RequestResult } from "../client/request.ts";
+import { type InvalidOperationReason, invalidOperationReasons } from "../protocol/command.ts";
+import type { Reply } from "../store/command.ts";
 
 /** Whether the failed request took effect. "unknown": it may have, or may still. */
 export type Applied = "yes" | "no" | "unknown";
@@ -72,4 +76,54 @@ export class AbortError extends BoatError {
 /** The lock could not be kept. Another client may hold it, so the work under it must not be relied on. */
 export class LockLostError extends BoatError {
   override readonly name = "LockLostError";
+}
+
+/** @internal */
+export const closedError = (): BoatError =>
+  new BoatError("the client is closed", { code: "closed", applied: "no" });
+
+/** @internal */
+export const conditionFailedError = (key: string, revision: number): ConditionFailedError =>
+  new ConditionFailedError(
+    revision === 0 ? `"${key}" does not exist` : `"${key}" has revision ${revision}`,
+    revision,
+  );
+
+const invalidOperationError = (code: InvalidOperationReason): BoatError =>
+  new BoatError(invalidOperationReasons[code], { code, applied: "no" });
+
+/** @internal Throws a BoatError if the number cannot be a revision. */
+export function toRevision(number: number): Revision {
+  if (!isUint48(number)) throw invalidOperationError("number-out-of-range");
+  return number;
+}
+
+/** @internal The cluster has answered, and nothing was changed. */
+export const replyError = (reply: Reply): BoatError => {
+  const code = "reason" in reply ? reply.reason : reply.kind;
+  return new BoatError(`the cluster answered: ${code}`, { code, applied: "no" });
+};
+
+const rejectionTexts = {
+  refused: "a node rejected the request; the versions of client and nodes probably differ",
+  unreachable: "no node answered",
+  "no-leader": "the cluster has no leader",
+  busy: "the leader is overloaded",
+} as const;
+
+/** @internal */
+export function rejectionError(
+  { reason, nodes }: Pick<Extract<RequestResult, { kind: "rejected" }>, "reason" | "nodes">,
+  hint = "",
+): BoatError {
+  const applied = "no";
+  if (reason.kind === "invalid") {
+    return invalidOperationError(reason.problem);
+  }
+  if (reason.kind === "refused" && reason.refusal === "not-permitted") {
+    const text = "the key of this client permits only reads";
+    return new BoatError(text, { code: reason.refusal, applied });
+  }
+  const message = `${rejectionTexts[reason.kind]}: ${formatNodeReports(nodes)}${reason.kind === "unreachable" ? hint : ""}`;
+  return new TimeoutError(message, { code: reason.kind, applied });
 }

@@ -1,15 +1,22 @@
 /** Locks and elections: a function, or the time until `release`, takes the place of the command in `client lock`. */
 import { must } from "../base/assert.ts";
 import type { Millis } from "../base/ids.ts";
-import { formatNodeReports } from "../client/describe-nodes.ts";
 import { LockClient } from "../client/lock-client.ts";
 import { formatLockName, type LockName, nonceMax, queuePrefix } from "../client/lock-queue.ts";
 import type { LockedCommandResult } from "../client/locked-command.ts";
+import { formatNodeReports } from "../client/request.ts";
 import type { Client, ClientMachine } from "../platform/client.ts";
 import { LockRunner } from "../platform/lock-runner.ts";
 import { addAbortListener } from "./abort.ts";
-import { AbortError, type BoatError, LockLostError, TimeoutError } from "./errors.ts";
-import { closedError, rejectionError, replyError } from "./request-errors.ts";
+import {
+  AbortError,
+  type BoatError,
+  closedError,
+  LockLostError,
+  rejectionError,
+  replyError,
+  TimeoutError,
+} from "./errors.ts";
 
 /** What the holder of a lock gets. */
 export type Held = {

@@ -2,7 +2,7 @@
  * The HTTP server, or that for etcd clients, as a child process of a node or of `cluster up`. If it crashes, it is started again. It ends when its parent does.
  */
 import { errorMessage } from "../base/error.ts";
-import { spawnProgram } from "../platform/own-program.ts";
+import { spawnProgram } from "../platform/child-process.ts";
 
 const timing = {
   /** Pause before a restart. Doubles with every crash, up to the maximum. */

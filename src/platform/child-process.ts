@@ -1,5 +1,7 @@
 /**
- * Runs a command as a child process with the standard streams of this process. An orphan reaper
+ * Child processes. `spawnProgram` starts this program again.
+ *
+ * `startChildProcess` runs a command with the standard streams of this process. An orphan reaper
  * stops the command if this process is killed.
  *
  * If stdin is a terminal, the command shares our process group, so that it can use the terminal.
@@ -7,7 +9,7 @@
  * process table. Otherwise the command gets a session of its own, and signals are sent to its
  * process group.
  */
-import { readdirSync, readFileSync } from "node:fs";
+import { closeSync, openSync, readdirSync, readFileSync } from "node:fs";
 import { constants } from "node:os";
 import { errorCode, errorMessage, exitCodes, OperatorError } from "../base/error.ts";
 import type { ForwardedSignal, ProcessExit } from "../client/locked-command.ts";
@@ -201,3 +203,34 @@ function readPs(): readonly ProcessRow[] {
 /** `exit 6`, `SIGKILL`. */
 export const describeExit = ({ code, signal }: ProcessExit): string =>
   signal ?? `exit ${code ?? "unknown"}`;
+
+/** The command that starts this program, without arguments. */
+const ownCommandLine = (): readonly string[] =>
+  Bun.isStandaloneExecutable ? [process.execPath] : [process.execPath, Bun.main];
+
+/**
+ * Starts this program in a new session, so that Ctrl-C and SIGHUP of this terminal do not reach it. Its output is
+ * appended to the file; null: it goes to stderr.
+ */
+export function spawnProgram(
+  args: readonly string[],
+  logPath: string | null,
+  options: { readonly serialization?: "json"; readonly ipc?: (message: unknown) => void } = {},
+): Bun.Subprocess {
+  const log = logPath === null ? 2 : openSync(logPath, "a", 0o600);
+  try {
+    return Bun.spawn([...ownCommandLine(), ...args], {
+      detached: true,
+      stdin: "ignore",
+      stdout: log,
+      stderr: log,
+      // Child processes get all their options as flags.
+      env: Object.fromEntries(
+        Object.entries(process.env).filter(([name]) => !name.startsWith("RUSTY_BOAT_")),
+      ),
+      ...options,
+    });
+  } finally {
+    if (logPath !== null) closeSync(log);
+  }
+}

@@ -18,8 +18,14 @@ import { unreachable } from "../base/assert.ts";
 import { encodeUtf8, fromBinaryString, toBinaryString } from "../base/bytes.ts";
 import { idLimits, noRevision } from "../base/ids.ts";
 import { formatSexp } from "../base/sexpr/format.ts";
-import { headSymbol } from "../base/sexpr/query.ts";
-import { type Sexp, type SexpInput, stringOrBytes, symbol, tagged } from "../base/sexpr/value.ts";
+import {
+  headSymbol,
+  type Sexp,
+  type SexpInput,
+  stringOrBytes,
+  symbol,
+  tagged,
+} from "../base/sexpr/value.ts";
 import {
   type Compare,
   type ComparisonOperator,

@@ -15,9 +15,8 @@ import {
 import { formatSexp } from "../../base/sexpr/format.ts";
 import { type TargetFlags, targetFlagNames } from "../args/target.ts";
 import { version } from "../command.ts";
-import { type Colors, escapeControl } from "./colors.ts";
-import { jsonToSexp, shellQuote } from "./format-values.ts";
-import type { Format } from "./output.ts";
+import { escapeControl, jsonToSexp, shellQuote } from "./format-values.ts";
+import type { Colors, Format } from "./output.ts";
 
 /** If the suggestions do not fit into one line of this length, each gets its own line. */
 const suggestionColumnsMax = 100;

@@ -15,7 +15,6 @@ import {
 } from "../../base/sexpr/value.ts";
 import type { Operation } from "../../store/command.ts";
 import { keyToSexp } from "../../store/sexpr.ts";
-import { escapeControl } from "./colors.ts";
 
 /** A string if the bytes are UTF-8, otherwise `{"b64":"…"}`. */
 export const bytesJson = (bytes: Uint8Array): string | { readonly b64: string } =>
@@ -153,3 +152,10 @@ const shellSafe = /^[\w@%+=:,./-]+$/;
 
 export const shellQuote = (text: string): string =>
   shellSafe.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
+
+/** Escapes control characters, so that untrusted text cannot control the terminal. */
+export const escapeControl = (text: string): string =>
+  text.replace(/[\p{Cc}\p{Cf}\u2028\u2029]/gu, (character) => {
+    const code = character.codePointAt(0) ?? 0;
+    return code < 0x100 ? `\\x${code.toString(16).padStart(2, "0")}` : `\\u{${code.toString(16)}}`;
+  });

@@ -3,7 +3,7 @@ import type { ArgDef, ArgsDef } from "citty";
 import { aliases, environmentVariable, hasEnvironmentVariable } from "../args/parse-args.ts";
 import { fullCommandName, usageLine } from "../args/usage-errors.ts";
 import { type Command, globalArgs } from "../command.ts";
-import type { Colors } from "./colors.ts";
+import type { Colors } from "./output.ts";
 
 type Row = readonly [left: string, right: string];
 

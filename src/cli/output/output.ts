@@ -3,11 +3,12 @@
  * in `| head -1`, it throws `BrokenPipe`, and the program ends without an error. `Messages` prints
  * everything else on stderr.
  */
+
+import { styleText } from "node:util";
 import { unreachable } from "../../base/assert.ts";
 import { concat, encodeUtf8 } from "../../base/bytes.ts";
 import { errorCode, errorMessage, exitCodes, OperatorError } from "../../base/error.ts";
 import { formatSexp } from "../../base/sexpr/format.ts";
-import type { Colors } from "./colors.ts";
 import { jsonToSexp } from "./format-values.ts";
 
 export type Format = "text" | "json" | "sexpr";
@@ -130,4 +131,32 @@ export class Messages {
   async printLine(text: string): Promise<void> {
     await writeAndFlush(this.#sink, `${text}\n`).catch(() => undefined);
   }
+}
+
+const styles = ["bold", "dim", "red", "green", "yellow", "cyan"] as const;
+type Style = (typeof styles)[number];
+
+export type Colors = Readonly<Record<Style, (text: string) => string>>;
+
+const createColors = (apply: (style: Style, text: string) => string): Colors =>
+  Object.fromEntries(
+    styles.map((style) => [style, (text: string) => apply(style, text)]),
+  ) as Colors;
+
+const ansiColors = createColors((style, text) => styleText(style, text, { validateStream: false }));
+export const noColors = createColors((_, text) => text);
+
+/**
+ * Terminal colours. `--color` decides; by default a terminal gets colours unless `NO_COLOR` is set.
+ */
+export function chooseColors(options: {
+  readonly isTerminal: boolean;
+  /** `--color` or `--no-color`; undefined if neither is given. */
+  readonly isForced: boolean | undefined;
+  readonly environment: Readonly<Record<string, string | undefined>>;
+}): Colors {
+  if (options.isForced !== undefined) return options.isForced ? ansiColors : noColors;
+  if (!options.isTerminal) return noColors;
+  const { NO_COLOR: noColor, TERM: terminal } = options.environment;
+  return (noColor ?? "") !== "" || terminal === "dumb" ? noColors : ansiColors;
 }

@@ -2,13 +2,13 @@ import { expect, test } from "bun:test";
 import fc from "fast-check";
 import { formatSexp } from "../../../src/base/sexpr/format.ts";
 import { parseSexp, SexpError, type SexpErrorDetails } from "../../../src/base/sexpr/parse.ts";
+import { sexpLimits } from "../../../src/base/sexpr/tokens.ts";
 import {
   getField,
   getIntegerField,
   getTextField,
   headSymbol,
-} from "../../../src/base/sexpr/query.ts";
-import { sexpLimits } from "../../../src/base/sexpr/tokens.ts";
+} from "../../../src/base/sexpr/value.ts";
 
 const accepted: readonly (readonly [claim: string, text: string, canonical: string])[] = [
   ["the original's Set", '(Set "k" "v")', '(Set "k" "v")'],

@@ -4,8 +4,12 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { SignalName } from "../../../src/cli/signals.ts";
-import { formatNodeReports } from "../../../src/client/describe-nodes.ts";
-import type { NodeReport, Rejection, RequestResult } from "../../../src/client/request.ts";
+import {
+  formatNodeReports,
+  type NodeReport,
+  type Rejection,
+  type RequestResult,
+} from "../../../src/client/request.ts";
 import { storeLimits } from "../../../src/store/command.ts";
 import { type ClientTestOptions, client, FakeCluster, report } from "./client-support.ts";
 

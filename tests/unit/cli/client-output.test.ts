@@ -4,7 +4,7 @@ import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
 import { logIndex, term } from "../../../src/base/ids.ts";
-import { keyType } from "../../../src/cli/commands/client/read-value.ts";
+import { keyType } from "../../../src/cli/args/flag-values.ts";
 import { formatKey } from "../../../src/cli/output/format-values.ts";
 import { storeLimits } from "../../../src/store/command.ts";
 import { foundReply } from "../../harness/key-versions.ts";

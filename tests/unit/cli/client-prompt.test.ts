@@ -6,9 +6,14 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { revision as toRevision } from "../../../src/base/ids.ts";
 import { clientCommands } from "../../../src/cli/commands/client/client.ts";
-import { completeLine, completionContextAt } from "../../../src/cli/repl/completion.ts";
 import { parseLine, toOneLine } from "../../../src/cli/repl/parse-line.ts";
-import { historyLimits, historyPath, InputHistory } from "../../../src/cli/repl/terminal.ts";
+import {
+  completeLine,
+  completionContextAt,
+  historyLimits,
+  historyPath,
+  InputHistory,
+} from "../../../src/cli/repl/terminal.ts";
 import { keyVersion } from "../../harness/key-versions.ts";
 import { client, FakeCluster, watchOf } from "./client-support.ts";
 

@@ -5,10 +5,16 @@ import { AssertionError } from "../../../src/base/assert.ts";
 import { OperatorError } from "../../../src/base/error.ts";
 import { formatSexp } from "../../../src/base/sexpr/format.ts";
 import { command, group } from "../../../src/cli/command.ts";
-import { chooseColors, escapeControl, noColors } from "../../../src/cli/output/colors.ts";
 import { formatError, toOperatorError } from "../../../src/cli/output/format-error.ts";
-import { jsonToSexp } from "../../../src/cli/output/format-values.ts";
-import { BrokenPipe, Messages, Output, type OutputSink } from "../../../src/cli/output/output.ts";
+import { escapeControl, jsonToSexp } from "../../../src/cli/output/format-values.ts";
+import {
+  BrokenPipe,
+  chooseColors,
+  Messages,
+  noColors,
+  Output,
+  type OutputSink,
+} from "../../../src/cli/output/output.ts";
 import { runArgv } from "./support.ts";
 
 const noQuorum = new OperatorError({

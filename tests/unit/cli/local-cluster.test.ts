@@ -22,8 +22,7 @@ import {
 } from "../../../src/cli/commands/cluster/dashboard.ts";
 import { createEventPrinter, formatEvent } from "../../../src/cli/commands/cluster/events.ts";
 import { rootCommand } from "../../../src/cli/commands/root.ts";
-import { noColors } from "../../../src/cli/output/colors.ts";
-import { Output } from "../../../src/cli/output/output.ts";
+import { noColors, Output } from "../../../src/cli/output/output.ts";
 import { clusterStatus } from "../../../src/client/cluster-status.ts";
 import {
   type ClusterFile,

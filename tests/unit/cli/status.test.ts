@@ -3,7 +3,7 @@ import { describe, expect, test } from "bun:test";
 import { OperatorError } from "../../../src/base/error.ts";
 import { nodeId } from "../../../src/base/ids.ts";
 import { statusResult, throwWithoutQuorum } from "../../../src/cli/commands/cluster/status.ts";
-import { noColors } from "../../../src/cli/output/colors.ts";
+import { noColors } from "../../../src/cli/output/output.ts";
 import {
   clusterStatus,
   memberAddressesIn,

@@ -2,11 +2,11 @@
 import { expect, test } from "bun:test";
 import { distantPast, type Millis, millis, nodeId } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
-import { formatNodeReports } from "../../../src/client/describe-nodes.ts";
 import { LeaderFinder } from "../../../src/client/leader-finder.ts";
 import { Nodes } from "../../../src/client/nodes.ts";
 import { hasUnknownOutcome, PendingRequests } from "../../../src/client/pending-requests.ts";
 import {
+  formatNodeReports,
   formatRequestId,
   type NodeReport,
   parseRequestId,

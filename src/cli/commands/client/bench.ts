@@ -14,7 +14,7 @@ import {
 } from "../../args/flag-values.ts";
 import { pickExclusive } from "../../args/parse-args.ts";
 import { type CommandContext, type CommandInput, command } from "../../command.ts";
-import type { Colors } from "../../output/colors.ts";
+import type { Colors } from "../../output/output.ts";
 import { type Connection, clientArgs, clientOf, throwIfInterrupted } from "./context.ts";
 import {
   BenchWorkload,

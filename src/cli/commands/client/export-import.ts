@@ -20,7 +20,7 @@ import {
   storeLimits,
   type TxnOperation,
 } from "../../../store/command.ts";
-import { argument, flag, option, optionalArgument } from "../../args/flag-values.ts";
+import { argument, flag, keyType, option, optionalArgument } from "../../args/flag-values.ts";
 import { usageError } from "../../args/usage-errors.ts";
 import { type CommandContext, command } from "../../command.ts";
 import { bytesJson, keyJson, pluralize, roundMs } from "../../output/format-values.ts";
@@ -34,7 +34,6 @@ import {
   withConnection,
 } from "./context.ts";
 import { atRevision, type ListRequest, parseRange, readPages } from "./read-commands.ts";
-import { keyType } from "./read-value.ts";
 import { invalidOperationError, isRevisionUnavailable } from "./request-errors.ts";
 import { execute } from "./run-operation.ts";
 

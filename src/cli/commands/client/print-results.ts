@@ -14,7 +14,6 @@ import {
   type Reply,
   storeLimits,
 } from "../../../store/command.ts";
-import type { Colors } from "../../output/colors.ts";
 import {
   bytesJson,
   formatForTerminal,
@@ -24,7 +23,7 @@ import {
   pluralize,
   roundMs,
 } from "../../output/format-values.ts";
-import type { Messages } from "../../output/output.ts";
+import type { Colors, Messages } from "../../output/output.ts";
 import { clientOf, type OperationScope } from "./context.ts";
 import { failedWithoutElse } from "./request-errors.ts";
 import type { OperationRequest } from "./run-operation.ts";

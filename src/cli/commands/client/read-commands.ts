@@ -17,6 +17,7 @@ import {
   countIn,
   duration,
   flag,
+  keyType,
   option,
   optionalArgument,
   revisionType,
@@ -27,7 +28,6 @@ import { type CommandInput, command } from "../../command.ts";
 import { keyJson } from "../../output/format-values.ts";
 import { clientArgs, type OperationScope, withConnection } from "./context.ts";
 import { type ListResult, printHistory, printList } from "./print-results.ts";
-import { keyType } from "./read-value.ts";
 import { isRevisionUnavailable } from "./request-errors.ts";
 import { executeExpecting, runOperation } from "./run-operation.ts";
 

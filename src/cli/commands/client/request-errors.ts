@@ -10,8 +10,8 @@ import {
   type SuggestedCommand,
   type Suggestion,
 } from "../../../base/error.ts";
-import { formatNodeReports } from "../../../client/describe-nodes.ts";
 import {
+  formatNodeReports,
   formatRequestId,
   type NodeReport,
   type RequestId,

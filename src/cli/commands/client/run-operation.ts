@@ -7,14 +7,13 @@ import { unreachable } from "../../../base/assert.ts";
 import { addMs } from "../../../base/ids.ts";
 import type { ReadConsistency, RequestId, RequestResult } from "../../../client/request.ts";
 import type { Operation, Reply } from "../../../store/command.ts";
-import { option } from "../../args/flag-values.ts";
+import { option, requestIdType } from "../../args/flag-values.ts";
 import type { TargetFlags } from "../../args/target.ts";
 import type { CommandContext } from "../../command.ts";
 import { describeOperation } from "../../output/format-values.ts";
 import { Interrupted } from "../../signals.ts";
 import { type Cluster, clientArgs, type OperationScope, withConnection } from "./context.ts";
 import { printReply } from "./print-results.ts";
-import { requestIdType } from "./read-value.ts";
 import { rejectedError, replyError, unknownOutcomeError } from "./request-errors.ts";
 
 export type OperationRequest = {

@@ -8,16 +8,22 @@ import {
   previousRevision,
   type Revision,
 } from "../../../base/ids.ts";
-import { formatNodeReports } from "../../../client/describe-nodes.ts";
+import { formatNodeReports } from "../../../client/request.ts";
 import type { WatchUpdate } from "../../../platform/watch-stream.ts";
 import { getOperation, type KeyVersion, listAllKeys, storeLimits } from "../../../store/command.ts";
 import { emptyRevision } from "../../../store/key-table.ts";
-import { countIn, flag, option, optionalArgument, revisionType } from "../../args/flag-values.ts";
+import {
+  countIn,
+  flag,
+  keyType,
+  option,
+  optionalArgument,
+  revisionType,
+} from "../../args/flag-values.ts";
 import { command } from "../../command.ts";
 import { bytesJson, formatKey, formatValue, keyJson } from "../../output/format-values.ts";
 import type { Output } from "../../output/output.ts";
 import { clientArgs, type OperationScope, throwIfInterrupted, withConnection } from "./context.ts";
-import { keyType } from "./read-value.ts";
 import { invalidOperationError, noNodeAnswersError } from "./request-errors.ts";
 import { execute, executeExpecting } from "./run-operation.ts";
 

@@ -1,29 +1,34 @@
-/** `client put`, `del`, `cas`, `incr`, `mput`, `txn` and `compact`. */
+/** `client put`, `del`, `cas`, `incr`, `mput`, `txn` and `compact`, and `client outcome` for a write without a response. */
 
 import { createReadStream } from "node:fs";
 import { concat } from "../../../base/bytes.ts";
 import { errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
 import { formatSexp } from "../../../base/sexpr/format.ts";
 import { parseSexp, SexpError } from "../../../base/sexpr/parse.ts";
-import { type Operation, putOperation, storeLimits } from "../../../store/command.ts";
+import { formatRequestId, isAppliedReply } from "../../../client/request.ts";
+import { type Operation, putOperation, type Reply, storeLimits } from "../../../store/command.ts";
 import { operationToSexp, parseOperation } from "../../../store/sexpr.ts";
 import {
   argument,
   duration,
+  encodeArgument,
   flag,
+  keyType,
   leaseId,
   option,
   optionalArgument,
+  requestIdType,
   revisionType,
   text,
   type ValueType,
+  valueType,
 } from "../../args/flag-values.ts";
 import { pickExclusive } from "../../args/parse-args.ts";
 import { usageError } from "../../args/usage-errors.ts";
 import { command } from "../../command.ts";
-import { stdinOf } from "./context.ts";
-import { encodeArgument, keyType, valueType } from "./read-value.ts";
-import { runOperation, writeArgs } from "./run-operation.ts";
+import { clientArgs, stdinOf, withConnection } from "./context.ts";
+import { replyError } from "./request-errors.ts";
+import { execute, runOperation, writeArgs } from "./run-operation.ts";
 
 const keyDescription = "Key of 1 to 1024 bytes";
 
@@ -276,3 +281,53 @@ async function readValue(input: AsyncIterable<Uint8Array>, source: string): Prom
   }
   return concat(chunks).subarray(0, storeLimits.valueBytesMax + 1);
 }
+
+const refusedReplies: readonly Reply["kind"][] = [
+  ...(["condition-failed", "absent", "not-incremented", "txn-refused", "range-too-large"] as const),
+  ...(["revision-unavailable", "lease-exists", "lease-unknown", "lease-limit"] as const),
+];
+
+/**
+ * `client outcome ID`: determines what happened to a request that got no response.
+ *
+ * Sends a no-op with the same request id. If the request was applied, the cluster returns its cached
+ * reply. If not, the no-op uses up the id, so the request can never be applied later. The result is
+ * therefore final, and the command cancels a request that has not been applied yet.
+ *
+ * The result is also "not applied" for an id that was never used, and for a no-op.
+ */
+export const outcomeCommand = command({
+  name: "outcome",
+  description:
+    "Determine whether a request was applied; if it was not, cancel it. Exit 0 if applied, else 1.",
+  args: {
+    id: argument("Request id from the error message, like 12-3", requestIdType),
+    ...clientArgs,
+  },
+  examples: { "rusty-boat client outcome 12-3": "print the outcome of request 12-3" },
+  run: (call) =>
+    withConnection(call, async (scope) => {
+      const { id, timeout: timeoutMs } = call.args;
+      const name = `request ${formatRequestId(id)}`;
+      const request = { name, operation: { kind: "noop" }, retryOf: id, timeoutMs } as const;
+      const { reply } = await execute(scope, request);
+      const { kind } = reply;
+      const isApplied = isAppliedReply(reply);
+      const isCancelled = kind === "done";
+      // The cluster no longer has the reply of the request.
+      if (!isApplied && !isCancelled && !refusedReplies.includes(kind))
+        throw replyError({ ...request, ...scope }, id, reply);
+      const revision = "revision" in reply ? reply.revision : undefined;
+      const reason = "reason" in reply ? reply.reason : undefined;
+      const outcome = isApplied ? "applied" : isCancelled ? "not-applied" : kind;
+      const position = revision === undefined ? "" : ` at revision ${revision}`;
+      await scope.context.output.print({
+        text: () => {
+          if (isApplied) return `${name} was applied${position}`;
+          return `${name} was not applied${isCancelled ? " and is now cancelled" : `: ${reason ?? kind}${position}`}`;
+        },
+        json: () => ({ ok: isApplied, requestId: formatRequestId(id), outcome, revision, reason }),
+      });
+      return isApplied ? exitCodes.ok : exitCodes.negative;
+    }),
+});

@@ -13,7 +13,7 @@ import { listFolder } from "../../../platform/disk.ts";
 import { activeSegmentName } from "../../../storage/file-names.ts";
 import { resolveTarget, targetArgs } from "../../args/target.ts";
 import { command } from "../../command.ts";
-import { escapeControl } from "../../output/colors.ts";
+import { escapeControl } from "../../output/format-values.ts";
 import { openLogs } from "../inspect/log-files.ts";
 import { type LogScan, scanLog } from "../inspect/log-reader.ts";
 import { findStartError } from "../inspect/verify.ts";

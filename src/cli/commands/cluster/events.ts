@@ -4,8 +4,7 @@ import { OperatorError } from "../../../base/error.ts";
 import type { ClusterReady } from "../../../devcluster/control.ts";
 import type { ClusterEvent } from "../../../devcluster/local-cluster.ts";
 import { describeExit } from "../../../platform/child-process.ts";
-import { escapeControl } from "../../output/colors.ts";
-import { pluralize } from "../../output/format-values.ts";
+import { escapeControl, pluralize } from "../../output/format-values.ts";
 import { BrokenPipe, type CommandResult, type Output } from "../../output/output.ts";
 
 export type DisplayedEvent = ClusterEvent | { readonly kind: "stopping" | "down" };

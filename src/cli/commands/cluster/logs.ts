@@ -13,7 +13,7 @@ import {
 import { unknownNodeError } from "../../../devcluster/supervisor.ts";
 import { countIn, flag, nodeName, option, optionalArgument } from "../../args/flag-values.ts";
 import { command } from "../../command.ts";
-import { escapeControl } from "../../output/colors.ts";
+import { escapeControl } from "../../output/format-values.ts";
 import { pollUntilSignal } from "../../signals.ts";
 
 const linesMax = 1_000_000;

@@ -11,8 +11,8 @@ import { queryCluster } from "../../../platform/node-client.ts";
 import { duration, option } from "../../args/flag-values.ts";
 import { resolveTarget, type Target, targetArgs } from "../../args/target.ts";
 import { command } from "../../command.ts";
-import { type Colors, escapeControl } from "../../output/colors.ts";
-import type { CommandResult } from "../../output/output.ts";
+import { escapeControl } from "../../output/format-values.ts";
+import type { Colors, CommandResult } from "../../output/output.ts";
 import { clientOf } from "../client/context.ts";
 
 export const timeoutArg = option("Maximum time to wait for each node", duration, {

@@ -21,9 +21,9 @@ import {
   nodeArguments,
   nodeLimits,
 } from "../../../node/config.ts";
+import { spawnProgram } from "../../../platform/child-process.ts";
 import { createDataFolder } from "../../../platform/disk.ts";
 import { lockSupervisor } from "../../../platform/file-lock.ts";
-import { spawnProgram } from "../../../platform/own-program.ts";
 import {
   ensureSecretFile,
   followSecretFile,

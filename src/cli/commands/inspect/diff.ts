@@ -10,7 +10,7 @@ import { formatSexp } from "../../../base/sexpr/format.ts";
 import { entryBytes, writeEntry } from "../../../protocol/entry.ts";
 import type { Entry } from "../../../raft/types.ts";
 import type { CommandContext, CommandExit } from "../../command.ts";
-import { escapeControl } from "../../output/colors.ts";
+import { escapeControl } from "../../output/format-values.ts";
 import { noCommonEntryError } from "./errors.ts";
 import { recordJson, recordSexp } from "./format-record.ts";
 import type { LogFiles } from "./log-files.ts";

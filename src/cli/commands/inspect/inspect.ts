@@ -6,7 +6,7 @@ import { must, unreachable } from "../../../base/assert.ts";
 import { exitCodes } from "../../../base/error.ts";
 import { idLimits } from "../../../base/ids.ts";
 import { DiskError } from "../../../storage/disk.ts";
-import { countIn, flag, option, text, type ValueType } from "../../args/flag-values.ts";
+import { countIn, flag, keyType, option, text, type ValueType } from "../../args/flag-values.ts";
 import { pickExclusive } from "../../args/parse-args.ts";
 import { conflictingFlags, invalidValue } from "../../args/usage-errors.ts";
 import {
@@ -15,11 +15,9 @@ import {
   type CommandInput,
   command,
 } from "../../command.ts";
-import { keyType } from "../client/read-value.ts";
 import { diffLogs } from "./diff.ts";
 import { mixedFileKindsError, oneFileOnlyError, readFailedError } from "./errors.ts";
-import { followLog } from "./follow.ts";
-import { type ListOptions, listLogs, recordKinds } from "./list.ts";
+import { followLog, type ListOptions, listLogs, recordKinds } from "./list.ts";
 import { type LogFiles, openLogs, type SearchScope } from "./log-files.ts";
 import { inspectSnapshots, isSnapshotPath } from "./snapshot.ts";
 import { type StateOptions, showState } from "./state.ts";

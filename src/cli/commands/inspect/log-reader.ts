@@ -40,7 +40,7 @@ import {
 import { type LoadedSnapshot, loadSnapshot } from "../../../storage/snapshot/format.ts";
 import type { Reply } from "../../../store/command.ts";
 import { applyCommand, createStore, type Store } from "../../../store/store.ts";
-import { escapeControl } from "../../output/colors.ts";
+import { escapeControl } from "../../output/format-values.ts";
 import { closedLogFile, type LogFile, type LogFiles, statOrNull } from "./log-files.ts";
 
 export type LogScan = {

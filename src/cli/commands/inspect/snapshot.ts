@@ -15,8 +15,7 @@ import {
 } from "../../../storage/snapshot/format.ts";
 import { sectionName } from "../../../storage/snapshot/store-serializer.ts";
 import type { CommandContext, CommandExit } from "../../command.ts";
-import { escapeControl } from "../../output/colors.ts";
-import { jsonToSexpFields, pluralize } from "../../output/format-values.ts";
+import { escapeControl, jsonToSexpFields, pluralize } from "../../output/format-values.ts";
 import { damagedSnapshotError, logOnlyFlagError, noSuchEntryError } from "./errors.ts";
 import type { InspectPlan } from "./inspect.ts";
 import { closedLogFile, type LogFile } from "./log-files.ts";

@@ -8,8 +8,7 @@ import { describeConfiguration } from "../../../raft/describe.ts";
 import type { SegmentHeader } from "../../../storage/record.ts";
 import type { JournalRecord } from "../../../storage/record-reader.ts";
 import type { CommandContext } from "../../command.ts";
-import { escapeControl } from "../../output/colors.ts";
-import { pluralize } from "../../output/format-values.ts";
+import { escapeControl, pluralize } from "../../output/format-values.ts";
 import { toJson } from "./format-record.ts";
 import type { LogFiles } from "./log-files.ts";
 import {

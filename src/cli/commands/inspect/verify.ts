@@ -10,8 +10,7 @@ import {
   unreadableSnapshotError,
 } from "../../../storage/errors.ts";
 import type { CommandContext } from "../../command.ts";
-import { escapeControl } from "../../output/colors.ts";
-import { pluralize } from "../../output/format-values.ts";
+import { escapeControl, pluralize } from "../../output/format-values.ts";
 import type { LogFiles } from "./log-files.ts";
 import { expectedSnapshot, type LogScan, loadExpectedSnapshot, scanLog } from "./log-reader.ts";
 

@@ -4,8 +4,7 @@ import { noRevision } from "../../../base/ids.ts";
 import { listAllKeys } from "../../../store/command.ts";
 import { formatCount, formatKey, formatNumber, formatValue, toKey } from "../format.ts";
 import { revisionAt } from "../model/recording.ts";
-import { chosenTime, currentSource, perform, selectedIndex, viewTime } from "../state.ts";
-import { useReply } from "./use-reply.ts";
+import { chosenTime, currentSource, perform, selectedIndex, useReply, viewTime } from "../state.ts";
 
 const shownMax = 100;
 

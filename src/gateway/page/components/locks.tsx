@@ -1,7 +1,7 @@
 /** Locks and elections of clients: who holds them, who waits, and how long the lease of the holder lasts. */
 import { type KeyVersion, listAllKeys } from "../../../store/command.ts";
 import { formatCount, formatKey, formatMs, formatValue } from "../format.ts";
-import { useReply } from "./use-reply.ts";
+import { useReply } from "../state.ts";
 
 const listed = { ...listAllKeys, includeValues: true };
 

@@ -1,7 +1,7 @@
 /** The recorded time: who led when, a slider, and a link to the chosen moment. */
 import { useState } from "preact/hooks";
 import { formatTime } from "../format.ts";
-import { showPresent } from "../playback.ts";
+import { isRunning, pause, showPresent, speed, step } from "../playback.ts";
 import {
   allLeaderships,
   chosenTime,
@@ -10,7 +10,6 @@ import {
   shownStart,
   viewTime,
 } from "../state.ts";
-import { Playback } from "./playback.tsx";
 
 export function TimeBar() {
   const { now } = currentSource();
@@ -94,5 +93,51 @@ function CopyLink() {
     <button type="button" class="copy" onClick={copy}>
       <span aria-live="polite">{isCopied ? "Link copied" : "Copy link"}</span>
     </button>
+  );
+}
+
+const speeds = [
+  { value: 4, name: "4 × faster" },
+  { value: 1, name: "real time" },
+  { value: 0.1, name: "10 × slower" },
+  { value: 0.01, name: "100 × slower" },
+];
+
+/** Buttons that pause time, play it, or go from event to event. */
+function Playback() {
+  const toggle = (): void => {
+    if (isRunning.value) pause();
+    else isRunning.value = true;
+  };
+  return (
+    <div class="playback">
+      <button
+        type="button"
+        aria-label="Previous event"
+        title="Previous event"
+        onClick={() => step(-1)}
+      >
+        ‹
+      </button>
+      <button type="button" class="run" onClick={toggle}>
+        {isRunning.value ? "Pause" : "Run"}
+      </button>
+      <button type="button" aria-label="Next event" title="Next event" onClick={() => step(1)}>
+        ›
+      </button>
+      <select
+        aria-label="Speed"
+        value={speed.value}
+        onChange={(event) => {
+          speed.value = Number(event.currentTarget.value);
+        }}
+      >
+        {speeds.map(({ value, name }) => (
+          <option key={value} value={value}>
+            {name}
+          </option>
+        ))}
+      </select>
+    </div>
   );
 }
