@@ -2,10 +2,11 @@
 import { Boat } from "./library/boat.ts";
 import { type ConnectOptions, findTarget } from "./library/target.ts";
 
-export type { ClusterStatus, NodeStatus } from "./library/boat.ts";
 export {
   Boat,
   type CallOptions,
+  type ClusterStatus,
+  type NodeStatus,
   type PutOptions,
   type Range,
   type ReadOptions,
