@@ -1,6 +1,12 @@
 /** Measures how long a node with many keys pauses while it takes snapshots. Pauses of the machine and of the clients count too. */
-import { benchOps, benchWords, usualLoad, withCluster } from "../measure/cluster.ts";
-import { preparedCluster, prepareLogs } from "../measure/prepared.ts";
+import {
+  benchOps,
+  benchWords,
+  temporaryFolder,
+  usualLoad,
+  withCluster,
+} from "../measure/cluster.ts";
+import { copyLogs, preparedCluster, prepareLogs } from "../measure/prepared.ts";
 import { say } from "../measure/programs.ts";
 import { number } from "../measure/table.ts";
 import { bounded, type Row } from "./row.ts";
@@ -23,17 +29,16 @@ export async function snapshotRows(keys: number): Promise<readonly Row[]> {
 function measurePauses(keys: number): Promise<Pauses> {
   say(`${number(2 * keys)} puts over ${number(keys)} keys`);
   const load = { ...usualLoad, keys };
-  const prepare = (folder: string) => prepareLogs(folder, 1, { ...load, entries: keys });
-  return withCluster(
-    { nodes: 1, flags: [preparedCluster.flag, "--accept-copied-data"], prepare },
-    async (cluster) => {
-      await benchOps(cluster, load, warmupPuts);
-      const reads = benchWords(cluster, { ...usualLoad, mix: "get" });
-      const reader = Bun.spawn([...reads, `--rate=${readsPerSecond}`, "--seconds=3600"], {
-        stderr: "ignore",
-      });
-      const writes = await benchOps(cluster, load, 2 * keys).finally(() => reader.kill("SIGINT"));
-      return { readMs: (await reader.stdout.json()).maxMs, writeMs: writes.longestGapMs };
-    },
-  );
+  const prepared = temporaryFolder();
+  prepareLogs(prepared, 1, { ...load, entries: keys });
+  const prepare = (folder: string) => copyLogs(prepared, folder, 1);
+  return withCluster({ nodes: 1, flags: [preparedCluster.flag], prepare }, async (cluster) => {
+    await benchOps(cluster, load, warmupPuts);
+    const reads = benchWords(cluster, { ...usualLoad, mix: "get" });
+    const reader = Bun.spawn([...reads, `--rate=${readsPerSecond}`, "--seconds=3600"], {
+      stderr: "ignore",
+    });
+    const writes = await benchOps(cluster, load, 2 * keys).finally(() => reader.kill("SIGINT"));
+    return { readMs: (await reader.stdout.json()).maxMs, writeMs: writes.longestGapMs };
+  });
 }
