@@ -67,6 +67,7 @@ export type LoneOptions = {
   /** The replica starts without a configuration and waits until a leader adds it. */
   readonly joining?: boolean;
   readonly snapshots?: Partial<SnapshotSettings>;
+  readonly segmentBytesMax?: number;
 };
 
 export class LoneReplica {
@@ -82,7 +83,7 @@ export class LoneReplica {
   readonly #syncs: number[] = [];
 
   constructor(options: LoneOptions = {}) {
-    const { peers = 3 } = options;
+    const { peers = 3, segmentBytesMax } = options;
     this.disk =
       options.disk ??
       new SimDisk({ folder: "n1", onSyncStarted: (operationId) => this.#syncs.push(operationId) });
@@ -91,6 +92,7 @@ export class LoneReplica {
       disk: this.disk,
       node: this.me,
       cluster,
+      ...(segmentBytesMax === undefined ? {} : { segmentBytesMax }),
       create: {
         incarnation: 77,
         configuration:

@@ -358,7 +358,10 @@ export class SnapshotManager {
       if (compactIndex < currentFile.id.last.index) counters.add("log-tail-kept");
     }
     const snapshot = this.#findDeletableSnapshot(now);
-    const segment = snapshot === null ? journal.takeObsoleteSegment(state.log.base.index) : null;
+    // A received snapshot replaces the log in memory before its record is durable. Until then, a restart needs the
+    // segments after the active snapshot.
+    const obsoleteIndex = minIndex(state.log.base.index, currentFile.id.last.index);
+    const segment = snapshot === null ? journal.takeObsoleteSegment(obsoleteIndex) : null;
     const file = snapshot ?? segment;
     if (file === null) return noEffects;
     if (snapshot !== null)

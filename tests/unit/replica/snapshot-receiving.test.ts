@@ -8,15 +8,19 @@ import { encodeSnapshot } from "../../../src/storage/snapshot/format.ts";
 import { putValue } from "../../../src/store/keyspace.ts";
 import { createStore } from "../../../src/store/store.ts";
 import { LoneReplica } from "../../harness/lone-replica.ts";
+import { entryId, heartbeat } from "../../harness/solo.ts";
 
 const two = nodeId(2);
 const cluster = 0xc1;
 
-function snapshot(value: number): { readonly id: SnapshotId; readonly bytes: Uint8Array } {
+function snapshot(
+  value: number,
+  index = 3,
+): { readonly id: SnapshotId; readonly bytes: Uint8Array } {
   const store = createStore();
   putValue(store, "k", new Uint8Array(500).fill(value), { revision: revision(3), lease: 0 });
   const configuration = { voters: [two], outgoing: [], learners: [] };
-  const last = { index: logIndex(3), term: term(1) };
+  const last = { index: logIndex(index), term: term(1) };
   return encodeSnapshot({ last, time: millis(5), configuration, cluster }, store);
 }
 
@@ -107,4 +111,38 @@ test("a snapshot is installed in the turn in which its last entries arrive", () 
   expect(replica.replica.applied).toBe(logIndex(3));
   replica.finishSyncs();
   expect(replica.replica.snapshots.current?.id).toEqual(id);
+});
+
+test("the log that a received snapshot replaces survives a power loss until the snapshot's record is durable", () => {
+  const server = new LoneReplica({ segmentBytesMax: 4096, snapshots: { everyEntries: 1 } });
+  const envelope = { from: two, to: server.me, term: term(1) };
+  // Each of the large entries fills a segment.
+  const large = { kind: "command", body: new Uint8Array(5000) } as const;
+  for (const [at, content] of [
+    { kind: "noop", body: null } as const,
+    large,
+    large,
+    large,
+  ].entries()) {
+    const entries = [{ ...entryId(at + 1, 1), time: millis(0), ...content }];
+    const previous = entryId(at, Math.min(at, 1));
+    server.receive({
+      kind: "append-request",
+      ...envelope,
+      previous,
+      entries,
+      commitIndex: noIndex,
+    });
+    server.finishSyncs();
+  }
+  server.receive(heartbeat(2, 1, { commitIndex: 1 }));
+  const { id, bytes } = snapshot(1, 9);
+  server.receive({ kind: "snapshot-request", ...envelope, snapshot: id, offset: 0, chunk: bytes });
+  // The server's own snapshot of entry 1, the received one, and the record of the first, which starts a cleanup.
+  for (let count = 0; count < 3; count++) server.finishSync();
+  expect(server.replica.applied).toBe(logIndex(9));
+  server.disk.syncFolder();
+  server.disk.crash("lose-all");
+  const restarted = new LoneReplica({ disk: server.disk, unconfirmed: true });
+  expect(restarted.replica.state.log.lastIndex).toBe(logIndex(4));
 });
