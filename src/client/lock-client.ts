@@ -60,7 +60,7 @@ export class LockClient {
   readonly #limit: number;
   #state: LockState = { kind: "enqueuing" };
   #renewer: LeaseRenewer | null = null;
-  /** When the enqueue request was first sent, and its request id for retries. */
+  /** When the enqueue request was first sent, and its request id while its result is unknown. */
   #enqueuedAt: Millis | null = null;
   #retryOf: RequestId | null = null;
   /**
@@ -122,7 +122,7 @@ export class LockClient {
   release(now: Millis): void {
     if (this.#state.kind === "ended" || this.#state.kind === "releasing") return;
     this.#state =
-      this.#renewer === null && this.#enqueuedAt === null
+      this.#enqueuedAt === null
         ? { kind: "ended", reason: "released", result: null }
         : { kind: "releasing" };
     this.#nextQueueRequestAt = now;
@@ -180,7 +180,7 @@ export class LockClient {
 
   #nextRenewal(now: Millis): LockRequest | null {
     const renewer = this.#renewer;
-    if (renewer === null || !this.#isInQueue() || this.#inflight.has("lease")) return null;
+    if (renewer === null || !this.#isInQueue()) return null;
     const action = renewer.nextAction(now);
     if (action.kind !== "renew") return null;
     renewer.onRequestSent(now);
@@ -192,7 +192,7 @@ export class LockClient {
 
   #queueRequest(operation: Operation, now: Millis): LockRequest {
     this.#inflight.add("queue");
-    const retryOf = operation.kind === "put" ? this.#retryOf : null;
+    const retryOf = this.#retryOf;
     const deadline = addMs(now, lockTiming.requestTimeoutMs);
     return { kind: "queue", operation, consistency: "linearizable", retryOf, deadline };
   }
@@ -227,8 +227,7 @@ export class LockClient {
   }
 
   #onEnqueued(result: RequestResult, now: Millis): void {
-    this.#retryOf =
-      result.kind === "committed" || result.kind === "unknown" ? result.requestId : null;
+    this.#retryOf = result.kind === "unknown" ? result.requestId : null;
     this.#nextQueueRequestAt = addMs(now, lockTiming.pollMs);
     if (result.kind === "unknown" && result.reason === "deadline") return;
     if (result.kind === "rejected") return this.#onRejected(result);
@@ -249,7 +248,6 @@ export class LockClient {
   /** The enqueue request had no effect and never will. The next attempt is a new request. */
   #onRejected(result: Extract<RequestResult, { kind: "rejected" }>): void {
     this.#enqueuedAt = null;
-    this.#retryOf = null;
     if (this.#state.kind === "releasing") {
       this.#state = { kind: "ended", reason: "released", result: null };
     } else if (result.reason.kind === "invalid" || result.reason.kind === "refused") {

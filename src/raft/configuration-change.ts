@@ -128,8 +128,7 @@ function addLearner(
       : "unchanged";
   }
   draft.learners.add(id);
-  const result = setMemberInfo(draft, member);
-  return result === "unchanged" ? "changed" : result;
+  return setMemberInfo(draft, member);
 }
 
 function setMemberInfo(

@@ -103,7 +103,7 @@ export const lockMutants: readonly Mutant[] = [
     name: "release-ignores-an-unanswered-enqueue-request",
     why: "A client that gives up while its first request is in flight blocks the lock for a whole TTL.",
     file: "client/lock-client.ts",
-    before: "this.#renewer === null && this.#enqueuedAt === null",
+    before: "this.#enqueuedAt === null",
     after: "this.#renewer === null",
   },
   {
