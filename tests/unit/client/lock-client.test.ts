@@ -9,6 +9,7 @@ import {
   logIndex,
   type Millis,
   millis,
+  noDeadline,
   term,
   revision as toRevision,
 } from "../../../src/base/ids.ts";
@@ -68,6 +69,14 @@ describe("a lease with a TTL of 1200 ms, requested at 100", () => {
     }
   });
 
+  test("wakes its holder once at the end of its validity, also during the pause before a retry", () => {
+    const renewer = createRenewer();
+    renewer.onRequestSent(millis(500));
+    renewer.onResult(unknown, millis(880));
+    expect(renewer.nextAction(millis(899))).toEqual({ kind: "wait", until: millis(900) });
+    expect(renewer.nextAction(millis(900))).toEqual({ kind: "wait", until: millis(930) });
+  });
+
   test("is lost as soon as the cluster does not know it", () => {
     const renewer = createRenewer();
     renewer.onRequestSent(millis(500));
@@ -89,6 +98,7 @@ describe("the queue of a lock", () => {
   });
 
   test("does not contain the waiters of other locks", () => {
+    expect(isWaiterKey(prefix, waiterKey("lock/b/", 1))).toBe(false);
     const other = waiterKey(queuePrefix({ kind: "lock", name: "a/b" }), 1);
     expect([isWaiterKey(prefix, other), isWaiterKey(prefix, item(1, 5).key)]).toEqual([
       false,
@@ -344,3 +354,155 @@ describe("a lock client", () => {
     expect(Number(harness.client.wakeAt(harness.now))).toBe(900);
   });
 });
+
+describe("a queue request", () => {
+  /** For each operation, a client whose next request it is. */
+  const clients = {
+    put: () => new Harness(),
+    list: () => new Harness().enqueue(),
+    get: () => {
+      const harness = new Harness().enqueue();
+      harness.respond(harness.nextRequest(), harness.waiters([2, 5], [5, 7]));
+      return harness.at(100 + lockTiming.pollMs);
+    },
+    "lease-revoke": () => {
+      const harness = new Harness().acquire();
+      harness.client.release(harness.now);
+      return harness;
+    },
+  };
+  const kinds = ["put", "list", "get", "lease-revoke"] as const;
+
+  test.each([...kinds])(
+    "%s is a new linearizable request, and is not repeated while it is in flight",
+    (kind) => {
+      const harness = clients[kind]();
+      const { client, now } = harness;
+      expect(harness.nextRequest()).toMatchObject({
+        operation: { kind },
+        consistency: "linearizable",
+        retryOf: null,
+        deadline: now + lockTiming.requestTimeoutMs,
+      });
+      expect(client.drainRequests(now)).toEqual([]);
+      expect(client.wakeAt(now)).toBeGreaterThan(now);
+    },
+  );
+
+  test.each([...kinds])("%s that fails is repeated after a pause", (kind) => {
+    for (const failure of [unknown, rejected]) {
+      const harness = clients[kind]();
+      const { client, now } = harness;
+      const request = harness.nextRequest();
+      harness.respond(request, failure);
+      expect(client.drainRequests(millis(now + lockTiming.pollMs - 1))).toEqual([]);
+      expect(client.drainRequests(millis(now + lockTiming.pollMs))[0]?.operation).toEqual(
+        request.operation,
+      );
+    }
+  });
+
+  test("list includes the values, which name the holder", () => {
+    expect(clients.list().nextRequest().operation).toMatchObject({ includeValues: true });
+  });
+
+  test("get is followed by a list if the key of the predecessor has another revision", () => {
+    const harness = clients.get();
+    harness.respond(harness.nextRequest(), committed(foundReply(9, "x")));
+    expect(harness.nextRequest().operation.kind).toBe("list");
+  });
+
+  test.each<[string, RequestResult]>([
+    ["there are too many leases", committed({ kind: "lease-limit", of: "leases" })],
+    ["it is invalid", { ...rejected, reason: { kind: "invalid", problem: "key-too-long" } }],
+    ["a node refuses it", { ...rejected, reason: { kind: "refused", refusal: "malformed" } }],
+  ])("put is not repeated if %s", (_, result) => {
+    const harness = new Harness();
+    harness.respond(harness.nextRequest(), result);
+    expect(harness.client.state).toEqual({ kind: "ended", reason: "refused", result });
+    expect(harness.client.wakeAt(harness.now)).toBe(noDeadline);
+  });
+
+  test("put that had no effect is followed by a new request, from which the lease counts", () => {
+    const harness = new Harness();
+    harness.respond(harness.nextRequest(), unknown);
+    harness.respond(harness.at(300).nextRequest(), { ...rejected, requestId: unknown.requestId });
+    const request = harness.at(500).nextRequest();
+    expect(request.retryOf).toBeNull();
+    harness.respond(request, committed({ kind: "written", revision: toRevision(7), lease: 7 }));
+    expect([harness.client.validUntil, harness.client.stopBy]).toEqual([1300, 1500].map(millis));
+  });
+});
+
+describe("a lock client that is released", () => {
+  const released = { kind: "ended", reason: "released", result: null } as const;
+
+  test("before its first request ends at once", () => {
+    const { client, now } = new Harness();
+    client.release(now);
+    expect(client.state).toEqual(released);
+  });
+
+  test("repeats an enqueue request with an unknown result, and ends if that had no effect", () => {
+    const harness = new Harness();
+    harness.respond(harness.nextRequest(), unknown);
+    harness.client.release(harness.now);
+    const retry = harness.nextRequest();
+    expect(retry).toMatchObject({ operation: { kind: "put" }, retryOf: unknown.requestId });
+    harness.respond(retry, rejected);
+    expect(harness.client.state).toEqual(released);
+  });
+
+  test("while it lists the queue does not acquire the lock", () => {
+    const harness = new Harness().enqueue();
+    const list = harness.nextRequest();
+    harness.client.release(harness.now);
+    harness.respond(list, harness.waiters([5, 7]));
+    expect(harness.nextRequest().operation.kind).toBe("lease-revoke");
+  });
+
+  test("does not renew its lease any more", () => {
+    const harness = new Harness().acquire();
+    harness.client.release(harness.now);
+    harness.nextRequest();
+    expect(harness.client.wakeAt(harness.now)).toBe(noDeadline);
+    expect(harness.client.drainRequests(millis(500))).toEqual([]);
+  });
+
+  test("does not report a loss if a late renewal finds the lease revoked", () => {
+    const harness = new Harness().acquire();
+    const renewal = harness.at(500).nextRequest();
+    harness.client.release(harness.now);
+    harness.respond(harness.nextRequest(), expired);
+    harness.respond(renewal, expired);
+    expect(harness.client.state).toEqual(released);
+  });
+
+  test("again keeps the pause before a retry", () => {
+    const harness = new Harness().acquire();
+    harness.client.release(harness.now);
+    harness.respond(harness.nextRequest(), rejected);
+    harness.client.release(harness.now);
+    expect(harness.client.drainRequests(harness.now)).toEqual([]);
+  });
+
+  test("after the loss of its queue entry still reports the loss", () => {
+    const harness = new Harness().enqueue();
+    harness.respond(harness.nextRequest(), harness.waiters());
+    harness.client.release(harness.now);
+    expect(harness.client.state).toEqual({ ...released, reason: "lost" });
+  });
+});
+
+test.each([
+  [899, "held"],
+  [900, "waiting"],
+])(
+  "with a lease that is valid until 900, the state of the first waiter at %d is %s",
+  (at, kind) => {
+    const harness = new Harness().enqueue();
+    const list = harness.nextRequest();
+    harness.at(at).respond(list, harness.waiters([5, 7]));
+    expect(harness.stateKind).toBe(kind);
+  },
+);
