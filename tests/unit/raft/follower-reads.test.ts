@@ -237,3 +237,46 @@ test("a follower that becomes leader confirms its pending reads by its own heart
   solo.receive(heartbeatResponse(2, 2, round));
   expect(readIds(solo).toSorted()).toEqual([1, 2]);
 });
+
+test.each([
+  ["a request that was not sent yet", 2, 1],
+  ["an earlier term", 1, 0],
+])("a response of %s completes no read", (_, t, idOffset) => {
+  const solo = new Solo();
+  solo.receive(heartbeat(2, 2));
+  solo.receive(answer(2, t, asked(ask(solo, 1)) + idOffset, 7));
+  expect(readIds(solo)).toEqual([]);
+});
+
+test("a learner reads like a follower, and ignores a duplicate of the last response", () => {
+  const solo = new Solo({
+    configuration: { voters: [nodeId(2)], outgoing: [], learners: [nodeId(1)] },
+  });
+  solo.receive(heartbeat(2, 1));
+  const response = answer(2, 1, asked(ask(solo, 1)), 7);
+  solo.receive(response);
+  solo.receive(response);
+  expect(readIds(solo)).toEqual([1]);
+});
+
+test("the retry interval doubles, and duplicates of an earlier response do not postpone the failure", () => {
+  const solo = follower();
+  const earlier = answer(2, 1, asked(ask(solo, 1)), 7);
+  solo.receive(earlier);
+  ask(solo, 2);
+  const retriedAt: number[] = [];
+  while (solo.now < electionMsMax) {
+    solo.receive(heartbeat(2, 1));
+    solo.receive(earlier);
+    if (asked(solo.advance(heartbeatMs)) > 0) retriedAt.push(solo.now / heartbeatMs);
+  }
+  expect(retriedAt).toEqual([2, 2 + 4, 2 + 4 + 8]);
+  expect(solo.effects.readsFailed).toEqual([2]);
+});
+
+test("a read fails without a request if the election timeout ends in the same batch", () => {
+  const solo = follower();
+  step(solo.state, solo.now, { kind: "read", readId: 1 });
+  expect(messagesOfKind(solo.triggerElectionTimeout(), "read-index-request")).toEqual([]);
+  expect(solo.effects.readsFailed).toEqual([1]);
+});

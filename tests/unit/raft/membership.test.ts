@@ -1,7 +1,7 @@
 /** Membership changes, one test per sentence of chapter 4 of the dissertation. See also tests/scenarios/members-*. */
 import { describe, expect, test } from "bun:test";
 import { assert } from "../../../src/base/assert.ts";
-import { logIndex, nodeId, term } from "../../../src/base/ids.ts";
+import { logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
 import type { ConfigurationChange } from "../../../src/raft/configuration-change.ts";
 import {
   applyConfigurationChanges,
@@ -10,10 +10,16 @@ import {
   withMemberInfo,
 } from "../../../src/raft/configuration-change.ts";
 import { startTransfer } from "../../../src/raft/leadership-transfer.ts";
-import { isVoter } from "../../../src/raft/membership.ts";
+import {
+  configurationProblem,
+  isVoter,
+  Membership,
+  memberIds,
+} from "../../../src/raft/membership.ts";
 import { membershipChangeRefusal } from "../../../src/raft/membership-change.ts";
+import { step } from "../../../src/raft/raft.ts";
 import { defaultRaftTiming } from "../../../src/raft/state.ts";
-import type { Configuration, MemberInfo } from "../../../src/raft/types.ts";
+import type { Configuration, Entry, MemberInfo } from "../../../src/raft/types.ts";
 import {
   appendAccepted,
   entryId,
@@ -334,4 +340,200 @@ test("if a heartbeat round waits only for a removed member, its removal complete
   solo.receive(appendAccepted(2, 1, 2));
   expect(solo.state.membership.current.outgoing).toEqual([]);
   expect(solo.effects.readsReady).toEqual([{ readId: 7, index: logIndex(1) }]);
+});
+
+const range = (first: number, count: number) =>
+  Array.from({ length: count }, (_, at) => nodeId(first + at));
+
+describe("a configuration", () => {
+  const joint = { voters: ids(3), outgoing: ids(2), learners: ids(1) };
+
+  test.each<[string, Partial<Configuration>]>([
+    ["unsorted voters", { voters: ids(4, 3) }],
+    ["a duplicate outgoing voter", { outgoing: ids(2, 2) }],
+    ["unsorted learners", { learners: ids(1, 5, 4) }],
+    ["no voter", { voters: [] }],
+    ["63 members", { learners: range(4, 61) }],
+    ["a voter that is a learner", { learners: ids(1, 3) }],
+    ["unsorted member info", { memberInfo: [member(2, 7102), member(1, 7101)] }],
+    ["duplicate member info", { memberInfo: [member(1, 7101), member(1, 7102)] }],
+    ["the address of a former member", { memberInfo: [member(4, 7104)] }],
+  ])("with %s is invalid", (_, fields) => {
+    expect(configurationProblem({ ...joint, ...fields })).not.toBeNull();
+  });
+
+  test.each<[string, Partial<Configuration>]>([
+    ["62 members", { learners: range(4, 60) }],
+    ["the addresses of all members", { memberInfo: [1, 2, 3].map((id) => member(id, 7100 + id)) }],
+    ["the incarnation of a former member", { memberInfo: [{ ...member(4, 0), address: null }] }],
+  ])("with %s is valid", (_, fields) => {
+    expect(configurationProblem({ ...joint, ...fields })).toBeNull();
+  });
+
+  test("lists its members in order, and all except the learners vote", () => {
+    expect(memberIds(joint)).toEqual(ids(1, 2, 3));
+    expect(ids(1, 2, 3).filter((id) => isVoter(joint, id))).toEqual(ids(2, 3));
+  });
+});
+
+const configurationEntry = (index: number, body: Configuration): Entry => ({
+  ...entryId(index, 1),
+  time: millis(0),
+  kind: "configuration",
+  body,
+});
+
+describe("with configurations in the snapshot of entry 2 and in the entries 4 and 6", () => {
+  /** The only voter of each configuration is its index. */
+  const recover = () =>
+    new Membership({ index: logIndex(2), configuration: voting(2) }, [
+      configurationEntry(4, voting(4)),
+      { ...entryId(5, 1), time: millis(0), kind: "noop", body: null },
+      configurationEntry(6, voting(6)),
+    ]);
+
+  test("each is in force from its own index on", () => {
+    const inForce = [3, 4, 5, 6].flatMap((at) => recover().configurationAt(logIndex(at)).voters);
+    expect(inForce).toEqual(ids(2, 4, 4, 6));
+  });
+
+  test.each([
+    [7, 6, 0],
+    [6, 4, 1],
+    [4, 2, 2],
+    [2, 2, 2],
+  ])("a truncation from entry %d leaves that of entry %d in force", (from, index, rollbacks) => {
+    const membership = recover();
+    membership.onTruncated(logIndex(from));
+    expect([membership.current, membership.rollbackCount]).toEqual([voting(index), rollbacks]);
+  });
+
+  test.each([
+    [5, voting(4)],
+    [6, null],
+  ])("a compaction up to entry %d keeps only those that can be in force again", (to, previous) => {
+    const membership = recover();
+    membership.onCompacted(logIndex(to));
+    expect([membership.previous, membership.current]).toEqual([previous, voting(6)]);
+  });
+
+  test("a snapshot that replaces the log replaces all of them", () => {
+    const membership = recover();
+    membership.onReset({ index: logIndex(5), configuration: voting(5) });
+    expect([membership.previous, membership.current]).toEqual([null, voting(5)]);
+  });
+});
+
+describe("a configuration change", () => {
+  const [voter, learner] = [member(1, 7101), member(2, 7102)];
+  const known = { ...voting(1), learners: ids(2), memberInfo: [voter, learner] };
+  const withoutIncarnation = { ...known, memberInfo: [voter, { ...learner, incarnation: null }] };
+  const move = (to: MemberInfo): ConfigurationChange => ({ kind: "move", member: to });
+
+  test("that adds a learner again, or moves it to its own address, is a no-op", () => {
+    expect(after(known, add(2), move(learner))).toBe("noop");
+  });
+
+  test("removes a learner, which can be added again with the same data folder", () => {
+    const removed = { ...voting(1), memberInfo: [voter, { ...learner, address: null }] };
+    expect(after(known, remove(2))).toEqual(removed);
+    expect(after(removed, add(2))).toEqual(known);
+  });
+
+  test("can give the address of the member that it removes to a new one", () => {
+    expect(after(known, remove(2), add(3, 7102))).toMatchObject({ learners: [3] });
+  });
+
+  test("keeps no info of a removed member whose incarnation is unknown", () => {
+    expect(after(withoutIncarnation, remove(2))).toEqual({ ...voting(1), memberInfo: [voter] });
+  });
+
+  test("keeps an incarnation that only the configuration or only the request contains", () => {
+    const moved = member(2, 7202);
+    const expected = { ...known, memberInfo: [voter, moved] };
+    expect(after(known, move({ ...moved, incarnation: null }))).toEqual(expected);
+    expect(after(withoutIncarnation, move(moved))).toEqual(expected);
+  });
+
+  test("does not replace a stored incarnation by one that the leader has seen", () => {
+    expect(withMemberInfo(known, (id) => member(id, 9000, 999))).toEqual(known);
+  });
+
+  test("can replace a member without info, but not reuse its id", () => {
+    const replace = { kind: "add", member: member(3, 7103), replaces: nodeId(2) } as const;
+    expect(after(voting(1, 2), replace)).toMatchObject({ learners: [3] });
+    expect(after(voting(1, 2), add(2))).toBe("other-incarnation");
+  });
+
+  test("can add a member without an address", () => {
+    const added = { ...member(3, 0), address: null };
+    expect(after(known, { kind: "add", member: added })).toMatchObject({ learners: [2, 3] });
+  });
+
+  test("drops the loopback addresses when a member moves to another machine", () => {
+    const remote = { ...learner, address: { host: "10.0.0.2", port: 7102 } };
+    expect(after(known, move(remote))).toMatchObject({ memberInfo: [{ address: null }, remote] });
+  });
+
+  test("has the new address of a remaining member in the joint configuration", () => {
+    const target = { ...voting(1, 2), memberInfo: [voter, member(2, 7202)] };
+    expect(enterJoint(known, target, known.memberInfo).memberInfo).toEqual(target.memberInfo);
+  });
+
+  test("leaves room for the outgoing voters among the 62 members", () => {
+    const withLearners = (count: number) => ({ ...voting(1, 2, 3), learners: range(5, count) });
+    expect(after(withLearners(55), add(4))).toMatchObject({ learners: range(4, 56) });
+    expect(after(withLearners(56), add(4))).toBe("too-many-members");
+  });
+});
+
+test("no change starts between the commit of the joint configuration and the append of the final one", () => {
+  const solo = settled();
+  change(solo, voting(1, 2));
+  step(solo.state, solo.now, { kind: "message", message: appendAccepted(2, 1, 2) });
+  expect(solo.state.commitIndex).toBe(logIndex(2));
+  expect(membershipChangeRefusal(solo.state, null)).toBe("change-in-progress");
+});
+
+test("a new leader leaves the joint configuration of its snapshot as soon as its no-op is committed", () => {
+  const configuration = { ...voting(1, 2), outgoing: ids(1, 2, 3) };
+  const solo = new Solo({ configuration });
+  solo.winElection();
+  expect(solo.state.membership.current).toEqual(configuration);
+  expect(messagesOfKind(solo.receive(appendAccepted(2, 1, 1)), "append-request")).toMatchObject([
+    { to: 2, entries: [{ body: voting(1, 2) }] },
+  ]);
+});
+
+test("a removed leader sends no heartbeat after it has stepped down", () => {
+  const solo = settled();
+  change(solo, voting(2));
+  solo.receive(appendAccepted(2, 1, 2));
+  solo.now = millis(solo.now + defaultRaftTiming.heartbeatMs);
+  expect(solo.receive(appendAccepted(2, 1, 3))).toMatchObject([{ kind: "timeout-now", to: 2 }]);
+});
+
+test.each([
+  ["a learner with the whole log", voting(1, 2, 3, 4), "not-caught-up"],
+  ["a voter of the new quorum", voting(1, 3), "would-lose-quorum"],
+] as const)("%s must have responded within the minimum election timeout", (_, target, refusal) => {
+  const solo = settled({ ...voting(1, 2, 3), learners: ids(4) });
+  solo.receive(appendAccepted(4, 1, 1));
+  solo.advance(defaultRaftTiming.electionMsMin - 1);
+  solo.receive(appendAccepted(2, 1, 1));
+  expect(membershipChangeRefusal(solo.state, target)).toBeNull();
+  solo.advance(1);
+  expect(membershipChangeRefusal(solo.state, target)).toBe(refusal);
+  // In an idle cluster, a response to a heartbeat is enough.
+  for (const from of [3, 4]) solo.receive(heartbeatResponse(from, 1, 1));
+  expect(membershipChangeRefusal(solo.state, target)).toBeNull();
+});
+
+test("a removed leader steps down without TimeoutNow if no voter has responded recently", () => {
+  const solo = settled();
+  change(solo, voting(2));
+  solo.receive(appendAccepted(2, 1, 2));
+  step(solo.state, solo.now, { kind: "message", message: appendAccepted(2, 1, 3) });
+  expect(solo.advance(4 * defaultRaftTiming.heartbeatMs)).toEqual([]);
+  expect(solo.state.role.kind).toBe("follower");
 });

@@ -158,3 +158,11 @@ test("a leader whose disk does not respond steps down; other roles do not change
   candidate.input({ kind: "disk-stalled" });
   expect(candidate.state.role.kind).toBe("candidate");
 });
+
+test("the read index does not include entries that are not committed", () => {
+  const solo = reader();
+  solo.propose();
+  const round = roundOf(ask(solo, 1));
+  for (const from of [2, 3]) solo.receive(heartbeatResponse(from, 1, round));
+  expect(solo.effects.readsReady).toEqual([{ readId: 1, index: logIndex(1) }]);
+});

@@ -1,9 +1,11 @@
 /** Snapshot messages (paper Fig. 13; dissertation 5.3). */
 import { expect, test } from "bun:test";
-import { nodeId, term } from "../../../src/base/ids.ts";
+import { logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
 import type { SnapshotRequest } from "../../../src/raft/message.ts";
+import { step } from "../../../src/raft/raft.ts";
+import { decideSnapshotInstall } from "../../../src/raft/snapshot.ts";
 import { knownLeader } from "../../../src/raft/state.ts";
-import { entryId, Solo } from "../../harness/solo.ts";
+import { appendAccepted, appendRequest, entryId, Solo } from "../../harness/solo.ts";
 
 const snapshotChunk = (from: number, t: number, last: number): SnapshotRequest => ({
   ...{ kind: "snapshot-request", from: nodeId(from), to: nodeId(1), term: term(t) },
@@ -38,4 +40,92 @@ test("a leader ignores snapshot responses of another term", () => {
   expect(leader.effects.snapshotMessages).toEqual([]);
   leader.receive({ ...answer, from: nodeId(2), to: nodeId(1), term: leader.state.term });
   expect(leader.effects.snapshotMessages).toHaveLength(1);
+});
+
+const configuration = { voters: [1, 2, 3].map(nodeId), outgoing: [], learners: [nodeId(4)] };
+const metadataOf = (index: number, t: number) => ({
+  last: entryId(index, t),
+  time: millis(0),
+  configuration,
+});
+
+/** A follower of n2 in term 2 with four entries of term 1, of which two are committed. */
+function followerWithLog(): Solo {
+  const follower = new Solo();
+  follower.receive(appendRequest(2, 2, { entries: [1, 1, 1, 1], commitIndex: 2 }));
+  return follower;
+}
+
+test.each([1, 2])(
+  "a chunk of the snapshot of the committed entry %d is answered with the commit index",
+  (last) => {
+    const follower = followerWithLog();
+    expect(follower.receive(snapshotChunk(2, 2, last))).toMatchObject([
+      { answer: { kind: "accepted", index: 2 } },
+    ]);
+    expect(follower.effects.snapshotMessages).toEqual([]);
+  },
+);
+
+test.each([
+  ["a committed entry is ignored", metadataOf(2, 1), 4, []],
+  ["an entry in the log keeps the log", metadataOf(3, 1), 4, ["snapshot-installed"]],
+  [
+    "a conflicting entry replaces the log",
+    metadataOf(4, 2),
+    4,
+    ["log-replaced-by-snapshot", "snapshot-installed"],
+  ],
+  ["a later entry reports no conflict", metadataOf(5, 2), 5, ["snapshot-installed"]],
+])("a snapshot of %s", (_, metadata, lastIndex, codes) => {
+  const { state, now } = followerWithLog();
+  step(state, now, { kind: "install-snapshot", metadata });
+  expect(state.effects.events).toMatchObject(codes.map((code) => ({ code })));
+  expect([state.commitIndex, state.log.lastIndex]).toEqual([
+    metadata.last.index,
+    logIndex(lastIndex),
+  ]);
+});
+
+test("a snapshot does not make committed entries count as durable", () => {
+  const { state, now } = new Solo();
+  step(state, now, {
+    kind: "message",
+    message: appendRequest(2, 1, { entries: [1], commitIndex: 1 }),
+  });
+  step(state, now, { kind: "install-snapshot", metadata: metadataOf(5, 1) });
+  expect(state.durableIndex).toBe(logIndex(0));
+});
+
+test("a server without a leader installs a snapshot with its configuration, and sends no response", () => {
+  const solo = new Solo({ term: 1 });
+  expect(solo.input({ kind: "install-snapshot", metadata: metadataOf(5, 1) })).toEqual([]);
+  expect(solo.state.membership.current).toEqual(configuration);
+  expect(solo.state.membership.configurationIndex).toBe(logIndex(5));
+});
+
+test("a leader installs no snapshot", () => {
+  const leader = new Solo({ log: [1] });
+  leader.winElection();
+  expect(decideSnapshotInstall(leader.state, metadataOf(1, 1))).toBe("ignore");
+});
+
+test("a snapshot response counts as contact with the follower", () => {
+  const leader = new Solo();
+  leader.winElection();
+  leader.advance(500);
+  leader.receive({ ...snapshotChunk(2, 1, 5), kind: "snapshot-response", receivedBytes: 10 });
+  leader.advance(500);
+  expect(leader.state.role.kind).toBe("leader");
+});
+
+test("a compaction releases the configurations before it", () => {
+  const leader = new Solo();
+  leader.winElection();
+  leader.receive(appendAccepted(2, 1, 1));
+  leader.input({ kind: "change-membership", target: configuration, leaving: [] });
+  leader.receive(appendAccepted(2, 1, 2));
+  leader.state.log.drainUnpersisted();
+  leader.input({ kind: "compact-log", compactIndex: logIndex(2) });
+  expect(leader.state.membership.previous).toBeNull();
 });

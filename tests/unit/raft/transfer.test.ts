@@ -121,3 +121,29 @@ test("a transfer target that loses the election can campaign again", () => {
   solo.receive(voteGranted(3, 1, 3));
   expect(solo.state.role.kind).toBe("leader");
 });
+
+test("a voter that has not responded for more than three heartbeat intervals is not chosen", () => {
+  const solo = handing();
+  solo.advance(3 * defaultRaftTiming.heartbeatMs);
+  expect(bestTransferTarget(solo.state)).toBe(nodeId(2));
+  solo.advance(1);
+  expect(bestTransferTarget(solo.state)).toBeNull();
+  solo.receive(appendAccepted(3, 1, 1));
+  expect(bestTransferTarget(solo.state)).toBe(nodeId(3));
+});
+
+test("the best transfer target is found after voters that lag", () => {
+  const solo = new Solo({ of: 5 });
+  solo.winElection();
+  solo.receive(appendAccepted(5, 1, 1));
+  expect(bestTransferTarget(solo.state)).toBe(nodeId(5));
+});
+
+test("TimeoutNow is not repeated within a heartbeat interval", () => {
+  const solo = handing();
+  solo.input({ kind: "transfer-leadership", target: nodeId(2) });
+  expect(messagesOfKind(solo.advance(defaultRaftTiming.heartbeatMs - 1), "timeout-now")).toEqual(
+    [],
+  );
+  expect(messagesOfKind(solo.advance(1), "timeout-now")).toHaveLength(1);
+});
