@@ -87,6 +87,25 @@ describe("an admin request", () => {
     });
   });
 
+  test("to promote a learner waits until the learner has caught up", () => {
+    const replica = leading();
+    replica.administer(change(addFour));
+    replica.finishSyncs();
+    replica.receive(accepted(two, 2));
+    const promote = { ...change({ kind: "promote", id: four }), expectedVersion: logIndex(2) };
+    expect(replica.administer(promote)).toEqual({ kind: "pending", reason: "not-caught-up" });
+    replica.receive(accepted(four, 2));
+    expect(replica.administer(promote)).toEqual({ kind: "pending", reason: "started" });
+  });
+
+  test("to transfer the leadership needs a leader and a voter that responds", () => {
+    const transfer = { kind: "transfer", target: null, expectedVersion: term(1) } as const;
+    expect(new LoneReplica().administer(transfer).kind).toBe("not-leader");
+    const replica = leading();
+    replica.wait(300);
+    expect(replica.administer(transfer)).toEqual({ kind: "refused", reason: "no-successor" });
+  });
+
   test("can transfer the leadership, and is done if the target already leads", () => {
     const replica = leading();
     expect(replica.administer({ kind: "transfer", target: one, expectedVersion: null })).toEqual({
@@ -184,6 +203,12 @@ describe("a new address of a member", () => {
       ...member(2),
       address: elsewhere,
     });
+  });
+
+  test("is not checked by a server that exchanges no heartbeats with the member", () => {
+    expect(new LoneReplica().administer(move).kind).toBe("not-leader");
+    const own = change({ kind: "move", member: { ...member(1, 77), address: elsewhere } });
+    expect(leading().administer(own)).toEqual({ kind: "pending", reason: "started" });
   });
 
   test("is checked by a follower if the member is the leader", () => {

@@ -9,7 +9,13 @@ import type { Role } from "../../../src/protocol/encryption.ts";
 import type { Message } from "../../../src/raft/message.ts";
 import { requestLimits } from "../../../src/replica/pending-writes.ts";
 import type { ReplicaInput } from "../../../src/replica/replica.ts";
-import { getOperation, putOperation } from "../../../src/store/command.ts";
+import {
+  getOperation,
+  listAllKeys,
+  type Operation,
+  putOperation,
+  type ReadOperation,
+} from "../../../src/store/command.ts";
 import { encodeRequestBatch } from "../../harness/batches.ts";
 import {
   fromClient,
@@ -17,6 +23,7 @@ import {
   type ReplicaOutput,
   writeRequest,
 } from "../../harness/lone-replica.ts";
+import { heartbeat } from "../../harness/solo.ts";
 
 const [one, two, three] = [nodeId(1), nodeId(2), nodeId(3)];
 const key = toBinaryString(encodeUtf8("k"));
@@ -59,7 +66,39 @@ function leaderWithSession(): LoneReplica {
   return replica;
 }
 
+/** A leader that has applied the operation as entry 3. */
+function leaderAfter(operation: Operation): LoneReplica {
+  const replica = leaderWithSession();
+  replica.request(
+    writeRequest(1, { kind: "request", session: 2, sequence: 1, acknowledged: 1, operation }),
+  );
+  replica.finishSyncs();
+  expect(outcomes(replica.receive(accepted(two, 3)))).toEqual([[1, "replied"]]);
+  return replica;
+}
+
+const staleRead = (operation: ReadOperation): ClientRequest => ({
+  id: 1,
+  body: { kind: "read", operation, consistency: "stale" },
+});
+
+/** Runs `act` with lower limits, which few requests reach. */
+function withLimits(limits: { readsMax?: number; readBytesMax?: number }, act: () => void): void {
+  const before = { ...requestLimits };
+  Object.assign(requestLimits, limits);
+  try {
+    act();
+  } finally {
+    Object.assign(requestLimits, before);
+  }
+}
+
 describe("writes", () => {
+  test("are refused if they expire leases, which only the leader may propose", () => {
+    const request = writeRequest(7, { kind: "expire", leases: [] });
+    expect(outcomes(leaderWithSession().request(request))).toEqual([[7, "refused"]]);
+  });
+
   test("are answered when a quorum has stored them, and not before", () => {
     const replica = leaderWithSession();
     expect(replica.request(put(1, 1)).responses).toEqual([]);
@@ -372,6 +411,56 @@ describe("reads", () => {
     }
     for (const kind of ["replied", "stale-read", "not-leader"])
       expect(answers.get(kind), kind).toBeGreaterThan(20);
+  });
+
+  test("with any staleness bound wait while the staleness is unknown", () => {
+    expect(followerOfTwo().request(within(1, 60_000)).responses).toEqual([]);
+  });
+
+  test("that may be stale request a new read index when the last one is older than a heartbeat interval", () => {
+    const replica = followerOfTwo();
+    const read = () => readIndexId(replica.request(get(1, "stale")).messages);
+    const first = read();
+    read();
+    expect(replica.receive(index(first, 0)).messages).toEqual([]);
+    replica.wait(60);
+    expect(read()).toBe(0);
+    replica.wait(1);
+    const second = read();
+    expect(second).toBeGreaterThan(first);
+    expect(replica.receive(index(second, 0)).responses).toEqual([]);
+    expect(replica.replica.clientService.ageMs(millis(61))).toBe(0);
+  });
+
+  test("are refused as busy while too many are pending", () => {
+    const reads = [1, 2, 3].map((id) => get(id, "linearizable"));
+    withLimits({ readsMax: 2 }, () => {
+      expect(outcomes(leaderWithSession().request(...reads))).toEqual([[3, "busy"]]);
+    });
+  });
+
+  const listLeases = { kind: "leases", after: 0, limit: 10 } as const;
+
+  test.each([
+    ["keys and values", { ...listAllKeys, includeValues: true }, 1 + 10],
+    ["leases", listLeases, 32],
+  ])("that list %s count for the size of the replies of a turn", (_, operation, readBytesMax) => {
+    const replica = leaderAfter(
+      putOperation(key, new Uint8Array(10), { expiry: { kind: "ttl", ttlMs: 5000 } }),
+    );
+    withLimits({ readBytesMax }, () => {
+      const output = replica.request(staleRead(operation), staleRead(operation));
+      expect(outcomes(output).map(([, kind]) => kind)).toEqual(["stale-read", "busy"]);
+    });
+  });
+
+  test("of leases have the current time at a leader, and the time and term of the applied entry at a follower", () => {
+    const replica = leaderAfter({ kind: "lease-grant", ttlMs: 5000, lease: 0 });
+    const read = () => replica.request(staleRead(listLeases)).responses[0]?.outcome;
+    replica.wait(50);
+    expect(read()).toMatchObject({ reply: { now: 50 } });
+    replica.receive(heartbeat(2, 2));
+    expect(read()).toMatchObject({ reply: { now: 0 }, index: 3, term: 1 });
   });
 
   const noop = (at: number) =>

@@ -66,6 +66,13 @@ test("a duplicate chunk changes nothing", () => {
   expect(appended).toEqual([chunk.chunk]);
 });
 
+test("a chunk after the end does not invalidate a complete snapshot", () => {
+  const { id, bytes } = snapshot(1);
+  const receiver = new SnapshotReceiver({ id, cluster, append: () => {} });
+  receiver.addChunk({ offset: 0, chunk: bytes });
+  expect(receiver.addChunk({ offset: bytes.length, chunk: bytes })).toBe("unexpected-offset");
+});
+
 test("another snapshot of the same index is received when the file of the first one was removed", () => {
   const replica = new LoneReplica();
   const envelope = { from: two, to: replica.me, term: term(1) };

@@ -3,21 +3,32 @@ import { expect, test } from "bun:test";
 import { logIndex, millis, noDeadline, nodeId, term } from "../../../src/base/ids.ts";
 import type { SnapshotResponse } from "../../../src/raft/message.ts";
 import { SnapshotSender } from "../../../src/replica/snapshots/sender.ts";
-import { ChunkReader, snapshotFile } from "../../../src/replica/snapshots/snapshot-file.ts";
+import {
+  ChunkReader,
+  snapshotFile,
+  snapshotLimits,
+} from "../../../src/replica/snapshots/snapshot-file.ts";
 import type { DiskEffect } from "../../../src/storage/disk.ts";
 
 const id = { last: { index: logIndex(9), term: term(2) }, bytes: 1000, checksum: 5 };
 const configuration = { voters: [nodeId(1), nodeId(2)], outgoing: [], learners: [] };
 
-function createSender() {
+function createSender(chunkBytes = 100) {
   const end = { last: id.last, time: millis(0), configuration };
   let operationId = 0;
   const reader = new ChunkReader(() => ++operationId);
   const sender = new SnapshotSender({
-    ...{ to: nodeId(2), source: snapshotFile(nodeId(1), id, end), chunkBytes: 100 },
+    ...{ to: nodeId(2), source: snapshotFile(nodeId(1), id, end), chunkBytes },
     ...{ heartbeatMs: 60, reader, now: millis(0) },
   });
-  return { sender, reader };
+  /** Completes the read of the next chunk, and returns the message that is due. */
+  const send = (at: number, contactAt = at) => {
+    sender.readAhead();
+    for (const effect of reader.drainDiskEffects())
+      if (effect.kind === "read") reader.onRead(effect.operationId, new Uint8Array(effect.length));
+    return sender.nextMessage(millis(at), envelopeAt(contactAt));
+  };
+  return { sender, reader, send };
 }
 
 const responseAfter = (receivedBytes: number): SnapshotResponse => ({
@@ -68,13 +79,7 @@ test("a follower that restarts the transfer again and again makes no progress", 
 });
 
 test("after an outage of the follower, the lost chunk is sent with its first response, and the next ones in the usual time", () => {
-  const { sender, reader } = createSender();
-  const send = (at: number, contactAt: number) => {
-    sender.readAhead();
-    for (const effect of reader.drainDiskEffects())
-      if (effect.kind === "read") reader.onRead(effect.operationId, new Uint8Array(effect.length));
-    return sender.nextMessage(millis(at), envelopeAt(contactAt));
-  };
+  const { sender, send } = createSender();
   expect(send(0, 0)).toMatchObject({ offset: 0 });
   for (let now = 0; now < 20_000; now += 60) expect(send(now, 0)).toBeNull();
   expect(sender.nextDeadline(millis(0))).toBe(noDeadline);
@@ -93,4 +98,55 @@ test("a slow follower that responds to heartbeats gets the same chunk less and l
   for (let now = 0; now < 2000; now += 10)
     if (sender.nextMessage(millis(now), envelopeAt(now)) !== null) sentAt.push(now);
   expect(sentAt).toEqual([0, 120, 360, 840, 1800]);
+});
+
+test.each([
+  [300, 300, 300, 300],
+  [300, 900, 900, 100],
+  [300, 1000, 700, 300],
+  [2000, 1000, 0, 1000],
+])(
+  "with chunks of %d bytes and %d of 1000 received, the next chunk starts at %d and has %d",
+  (chunkBytes, received, offset, length) => {
+    const { sender, send } = createSender(chunkBytes);
+    sender.onResponse(millis(0), responseAfter(received));
+    const message = send(0);
+    expect([message?.offset, message?.chunk.length]).toEqual([offset, length]);
+  },
+);
+
+test.each([
+  ["a duplicate response", responseAfter(0)],
+  ["a response for another snapshot", { ...responseAfter(100), snapshot: { ...id, checksum: 6 } }],
+])("%s causes no further chunk", (_, response) => {
+  const { sender, send } = createSender();
+  send(0);
+  expect(sender.onResponse(millis(10), response)).toBe("ignored");
+  expect(send(10)).toBeNull();
+});
+
+test("the retry interval starts at three round trips and has a maximum", () => {
+  const { sender, send } = createSender();
+  send(0);
+  expect(sender.onResponse(millis(1000), responseAfter(100))).toBe("accepted");
+  expect(sender.nextDeadline(millis(1000))).toBe(noDeadline);
+  // Without a chunk in flight, a response measures no round trip.
+  sender.onResponse(millis(2000), responseAfter(200));
+  send(2000);
+  expect(sender.nextDeadline(millis(2001))).toBe(millis(5000));
+  send(5000);
+  expect(sender.nextDeadline(millis(5001))).toBe(millis(5000 + snapshotLimits.resendMsMax));
+});
+
+test("a chunk is read once", () => {
+  const { sender, reader, send } = createSender();
+  sender.readAhead();
+  sender.readAhead();
+  expect(reader.drainDiskEffects()).toMatchObject([{ operationId: 1 }]);
+  reader.onRead(1, new Uint8Array(100));
+  sender.readAhead();
+  expect(reader.drainDiskEffects()).toEqual([]);
+  // The reader has released the callback.
+  reader.onRead(1, new Uint8Array(0));
+  expect(send(0)?.chunk).toHaveLength(100);
 });

@@ -227,15 +227,19 @@ test("a large store is not written again after few changes", () => {
   expect(snapshotOf(leader)).toBe(before);
 });
 
-test("a new server takes no snapshot before it has read the members from the log", () => {
+test("a new server takes no snapshot before it has applied a configuration", () => {
   const server = new LoneReplica({ joining: true, snapshots: { everyEntries: 5 } });
   const envelope = { from: nodeId(2), to: server.me, term: term(1) };
-  const append = (first: number, contents: readonly Pick<Entry, "kind" | "body">[]): void => {
+  const append = (
+    first: number,
+    contents: readonly Pick<Entry, "kind" | "body">[],
+    committed: number,
+  ): void => {
     const entries = contents.map(
       (content, at) =>
         ({ index: logIndex(first + at), term: term(1), time: millis(0), ...content }) as Entry,
     );
-    const commitIndex = logIndex(first + entries.length - 1);
+    const commitIndex = logIndex(committed);
     const previous = { index: logIndex(first - 1), term: term(first === 1 ? 0 : 1) };
     server.receive({ kind: "append-request", ...envelope, previous, entries, commitIndex });
     for (let turn = 0; turn < 5; turn++) {
@@ -244,11 +248,13 @@ test("a new server takes no snapshot before it has read the members from the log
     }
   };
   const noops = new Array(8).fill({ kind: "noop", body: null });
-  append(1, noops);
+  append(1, noops, 8);
   expect(server.replica.applied).toBe(logIndex(8));
   expect(server.replica.snapshots.current).toBeNull();
   const body = { voters: [nodeId(2)], outgoing: [], learners: [server.me] };
-  append(9, [{ kind: "configuration", body }, ...noops]);
+  append(9, [{ kind: "configuration", body }], 8);
+  expect(server.replica.snapshots.current).toBeNull();
+  append(10, noops, 17);
   expect(server.replica.snapshots.current?.metadata.configuration.voters).toEqual([nodeId(2)]);
 });
 

@@ -37,6 +37,36 @@ describe("a temporary file", () => {
     expect(file.state).toBe("durable");
   });
 
+  test("accepts a limited number of bytes until its own fsync completes", () => {
+    const file = newFile();
+    file.append(new Uint8Array(snapshotLimits.syncBytes));
+    file.drainDiskEffects();
+    file.append(new Uint8Array(snapshotLimits.syncBytes - 1));
+    expect(file.canAppend()).toBe(true);
+    file.append(new Uint8Array(1));
+    file.onSynced(99);
+    expect(file.canAppend()).toBe(false);
+    file.onSynced(1);
+    expect(file.canAppend()).toBe(true);
+  });
+
+  test("that is discarded starts no fsync", () => {
+    const file = newFile();
+    file.append(new Uint8Array(snapshotLimits.syncBytes));
+    file.discard();
+    expect(kinds(file.drainDiskEffects())).toEqual(["create", "append", "remove"]);
+  });
+
+  test("is not removed after it got its final name", () => {
+    const file = newFile();
+    file.finish();
+    file.drainDiskEffects();
+    file.onSynced(1);
+    file.onRenamed();
+    file.discard();
+    expect(file.drainDiskEffects()).toEqual([]);
+  });
+
   test("that is discarded is removed after its fsync has completed", () => {
     const file = newFile();
     file.finish();

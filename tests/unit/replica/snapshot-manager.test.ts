@@ -1,0 +1,439 @@
+/** The snapshot manager, turn by turn: when it takes, installs, sends and removes snapshots. */
+import { describe, expect, spyOn, test } from "bun:test";
+import { must } from "../../../src/base/assert.ts";
+import { addMs, logIndex, millis, noDeadline, nodeId, revision } from "../../../src/base/ids.ts";
+import type { Message } from "../../../src/raft/message.ts";
+import { step } from "../../../src/raft/raft.ts";
+import { followerProgress } from "../../../src/raft/replication.ts";
+import { defaultRaftTiming } from "../../../src/raft/state.ts";
+import { Counters } from "../../../src/replica/counters.ts";
+import type { DivergenceCheck } from "../../../src/replica/divergence-check.ts";
+import { SnapshotManager } from "../../../src/replica/snapshots/manager.ts";
+import {
+  defaultSnapshotSettings,
+  type SnapshotSettings,
+  snapshotLimits,
+} from "../../../src/replica/snapshots/snapshot-file.ts";
+import { StateMachine } from "../../../src/replica/state-machine.ts";
+import { SimDisk } from "../../../src/simulator/disk.ts";
+import { performDiskEffect } from "../../../src/storage/disk.ts";
+import { snapshotName } from "../../../src/storage/file-names.ts";
+import type { Journal, JournalPosition } from "../../../src/storage/journal.ts";
+import { encodeSnapshot } from "../../../src/storage/snapshot/format.ts";
+import { storeLimits } from "../../../src/store/command.ts";
+import { putValue } from "../../../src/store/keyspace.ts";
+import { createStore } from "../../../src/store/store.ts";
+import {
+  appendAccepted,
+  appendRequest,
+  entryId,
+  heartbeat,
+  heartbeatResponse,
+  Solo,
+} from "../../harness/solo.ts";
+
+const cluster = 0xc1;
+const me = nodeId(1);
+const recordPosition = 7 as JournalPosition;
+
+function snapshotOf(index: number) {
+  const configuration = { voters: [1, 2, 3].map(nodeId), outgoing: [], learners: [] };
+  return encodeSnapshot(
+    { last: entryId(index, 1), time: millis(0), configuration, cluster },
+    createStore(),
+  );
+}
+
+/** A server with 40 entries that takes a snapshot after every 10. The test plays the journal and completes the fsyncs. */
+class Server {
+  readonly solo = new Solo({ log: new Array(40).fill(1) });
+  readonly stateMachine = new StateMachine(null, storeLimits, {} as DivergenceCheck);
+  readonly disk = new SimDisk({ folder: "n1", onSyncStarted: () => {} });
+  readonly manager: SnapshotManager;
+  readonly installed: number[] = [];
+  readonly pinnedUntil = new Map<string, number>();
+  /** Last index of each closed segment. */
+  readonly #segments: number[] = [];
+  #operationId = 0;
+  readonly journal = {
+    bytesWritten: 0,
+    nextOperationId: () => ++this.#operationId,
+    takeObsoleteSegment: (base: number) =>
+      this.#segments.some((last) => last <= base) ? `${this.#segments.shift()}.log` : null,
+  };
+
+  constructor(settings: Partial<SnapshotSettings> = {}, bytesAfterSnapshot = 0) {
+    this.manager = new SnapshotManager({
+      settings: { ...defaultSnapshotSettings, everyEntries: 10, keptEntriesMax: 0, ...settings },
+      cluster,
+      state: this.solo.state,
+      step,
+      stateMachine: this.stateMachine,
+      journal: this.journal as unknown as Journal,
+      counters: new Counters(),
+      recovered: null,
+      bytesAfterSnapshot,
+      onInstalled: (upTo) => this.installed.push(upTo),
+      pinnedUntil: (file) => millis(this.pinnedUntil.get(file) ?? 0),
+    });
+  }
+
+  /** Names without the node and leading zeros. */
+  get files(): readonly string[] {
+    return this.disk.list().map((name) => name.replace(/^node1\.0*/, ""));
+  }
+
+  get wakesInMs(): number {
+    return this.manager.nextDeadline(this.solo.now) - this.solo.now;
+  }
+
+  closeSegment(lastIndex: number): void {
+    this.#segments.push(lastIndex);
+    this.disk.create(`${lastIndex}.log`, new Uint8Array(0));
+  }
+
+  applyUpTo(index: number): this {
+    if (this.solo.state.commitIndex < index)
+      this.solo.receive(appendRequest(2, 1, { previous: entryId(40, 1), commitIndex: index }));
+    this.stateMachine.restore(this.stateMachine.store, logIndex(index));
+    return this;
+  }
+
+  /** Calls the manager in the order of the replica, and returns the chunks that it sends. */
+  turn(afterMs = 0): readonly Message[] {
+    const { manager, solo, disk } = this;
+    solo.now = addMs(solo.now, afterMs);
+    solo.input({ kind: "flush" });
+    manager.activateCompleted(solo.now);
+    const messages = manager.drainMessages();
+    for (const effect of [...manager.drainRenames(), ...manager.advance(solo.now)]) {
+      if (effect.kind !== "read") performDiskEffect(disk, effect);
+      else
+        manager.chunkReader.onRead(
+          effect.operationId,
+          disk.read(effect.file, effect.offset, effect.length),
+        );
+    }
+    return messages;
+  }
+
+  finishSyncs(count = this.disk.pendingSyncs.size): void {
+    for (const operationId of [...this.disk.pendingSyncs.keys()].slice(0, count)) {
+      this.disk.finishSync(operationId);
+      this.manager.onSynced(operationId);
+    }
+    this.turn();
+  }
+
+  writeRecord(): void {
+    must(this.manager.unrecordedActivation, "a record is due").recordPosition = recordPosition;
+  }
+
+  finishActivation(): void {
+    this.writeRecord();
+    this.manager.onDurable(recordPosition);
+    this.turn();
+  }
+
+  take(index: number): this {
+    this.applyUpTo(index).turn();
+    this.finishSyncs();
+    this.finishActivation();
+    return this;
+  }
+
+  /** Receives a part of a snapshot, by default all of it, and returns the responses. */
+  receive(
+    { id, bytes }: ReturnType<typeof snapshotOf>,
+    { offset = 0, end = bytes.length } = {},
+  ): readonly Message[] {
+    const envelope = { from: nodeId(2), to: me, term: this.solo.state.term };
+    const chunk = bytes.slice(offset, end);
+    const responses = this.manager.onRaftEffects({
+      needsSnapshot: [],
+      snapshotMessages: [{ kind: "snapshot-request", ...envelope, snapshot: id, offset, chunk }],
+    });
+    this.turn();
+    return responses;
+  }
+
+  startSending(to: number): void {
+    must(followerProgress(this.solo.state, nodeId(to)), "the server is the leader").mode =
+      "snapshot";
+    this.manager.onRaftEffects({ needsSnapshot: [nodeId(to)], snapshotMessages: [] });
+    this.turn();
+  }
+}
+
+describe("taking a snapshot", () => {
+  const size = snapshotOf(10).bytes.length;
+
+  test.each([
+    [9, 999, 1000, false],
+    [10, 0, 1000, true],
+    [1, 1000, 1000, true],
+    [0, 1000, 1000, false],
+    // A snapshot that is larger than the limit is replaced after as many bytes as it has.
+    [10, 0, size, true],
+    [10, size - 1, 50, false],
+    [10, size, 50, true],
+  ])(
+    "after %d entries and %d bytes, with a limit of %d bytes, is due: %p",
+    (entries, bytes, everyBytes, isDue) => {
+      const server = new Server({ everyBytes });
+      server.journal.bytesWritten = 5000;
+      server.take(10).journal.bytesWritten += bytes;
+      if (entries > 0) server.applyUpTo(10 + entries);
+      expect(server.manager.isSnapshotDue()).toBe(isDue);
+    },
+  );
+
+  test("counts the bytes from before a restart", () => {
+    expect(new Server({ everyBytes: 1000 }, 1000).applyUpTo(1).manager.isSnapshotDue()).toBe(true);
+  });
+
+  test("waits until the store has released the versions that it kept for the previous one", () => {
+    const server = new Server().applyUpTo(10);
+    server.stateMachine.store.keys.releaseScanned = () => false;
+    server.turn();
+    expect(server.files).toEqual([]);
+  });
+
+  test("replaces the previous one only after the fsyncs of its file and its record", () => {
+    const server = new Server().take(10).applyUpTo(20);
+    const { manager, solo } = server;
+    server.turn();
+    server.turn();
+    expect(server.files).toEqual(["10.snap", "20.snap.new"]);
+    expect([manager.inProgress.taking, server.wakesInMs]).toEqual([20, noDeadline]);
+    server.finishSyncs();
+    manager.onDurable(recordPosition);
+    server.writeRecord();
+    expect(manager.unrecordedActivation).toBeNull();
+    manager.onDurable((recordPosition - 1) as JournalPosition);
+    server.turn();
+    expect([server.files, solo.state.log.base.index]).toEqual([
+      ["10.snap", "20.snap"],
+      logIndex(10),
+    ]);
+    manager.onDurable(recordPosition);
+    server.turn();
+    expect([server.files, solo.state.log.base.index]).toEqual([["20.snap"], logIndex(20)]);
+  });
+
+  /** Has written the first slice of a store with four values, each of which fills a slice. */
+  function writingSlices(bytes: number): Server {
+    const server = new Server({ blockBytes: bytes, sliceBytes: bytes });
+    for (const at of [2, 3, 4, 5])
+      putValue(server.stateMachine.store, `k${at}`, new Uint8Array(bytes), {
+        revision: revision(at),
+        lease: 0,
+      });
+    server.applyUpTo(10).turn();
+    return server;
+  }
+
+  test("writes one slice per interval", () => {
+    const server = writingSlices(1000);
+    const slices = () => Math.floor(server.disk.size(server.disk.list()[0]!) / 1000);
+    server.turn(snapshotLimits.sliceMs - 1);
+    expect([slices(), server.wakesInMs]).toEqual([1, 1]);
+    server.turn(1);
+    expect(slices()).toBe(2);
+  });
+
+  test("ends a slice when the scan of the store has found no versions in its time", () => {
+    const server = new Server().applyUpTo(10);
+    let scans = 0;
+    server.stateMachine.store.keys.isScanComplete = () => ++scans > 5;
+    server.turn();
+    expect(scans).toBe(1);
+  });
+
+  test("pauses while too many bytes wait for the disk", () => {
+    const server = writingSlices(snapshotLimits.syncBytes);
+    server.turn(snapshotLimits.sliceMs);
+    expect(server.wakesInMs).toBe(noDeadline);
+    server.finishSyncs();
+    expect(server.wakesInMs).toBe(snapshotLimits.sliceMs);
+  });
+
+  test("is cancelled by an installed one", () => {
+    const server = writingSlices(1000);
+    const { keys } = server.stateMachine.store;
+    server.receive(snapshotOf(50));
+    server.finishSyncs();
+    expect([server.files, server.manager.inProgress.taking]).toEqual([["50.snap"], null]);
+    expect(() => keys.beginScan()).not.toThrow();
+  });
+});
+
+describe("a received snapshot", () => {
+  test.each([
+    [30, "kept"],
+    [50, "discarded"],
+  ] as const)("of entry %d is installed after its fsync, and the log is %s", (index, log) => {
+    const server = new Server();
+    server.receive(snapshotOf(index), { end: 20 });
+    server.receive(snapshotOf(index), { offset: 20 });
+    expect(server.installed).toEqual([]);
+    server.finishSyncs();
+    const { manager, installed, stateMachine, solo } = server;
+    expect([...installed, stateMachine.applied, solo.state.commitIndex]).toEqual([
+      index,
+      index,
+      index,
+    ]);
+    expect([manager.unrecordedActivation?.log, manager.inProgress.receiving]).toEqual([log, null]);
+  });
+
+  test("is replaced by another one only from its first chunk on", () => {
+    const server = new Server();
+    expect(server.receive(snapshotOf(50), { end: 20 })).toMatchObject([{ receivedBytes: 20 }]);
+    expect(server.receive(snapshotOf(60), { offset: 20 })).toMatchObject([{ receivedBytes: 0 }]);
+    expect(server.files).toEqual(["50.snap.part"]);
+    expect(server.receive(snapshotOf(60))).toEqual([]);
+    server.receive(snapshotOf(60));
+    expect(server.files).toEqual(["60.snap.part"]);
+  });
+
+  test("that is corrupted is removed and requested from its start", () => {
+    const server = new Server();
+    const snapshot = snapshotOf(50);
+    server.receive(snapshot, { end: 20 });
+    snapshot.bytes.fill(0xff, -2);
+    expect(server.receive(snapshot, { offset: 20 })).toMatchObject([{ receivedBytes: 0 }]);
+    expect(server.files).toEqual([]);
+  });
+
+  test("postpones the server's own snapshot, and is removed when its last entry is committed", () => {
+    const server = new Server();
+    server.receive(snapshotOf(30), { end: 20 });
+    server.applyUpTo(29).turn();
+    expect(server.files).toEqual(["30.snap.part"]);
+    server.applyUpTo(30).turn();
+    expect(server.files).toEqual(["30.snap.new"]);
+  });
+
+  test("is removed if the server has become leader", () => {
+    const server = new Server();
+    server.receive(snapshotOf(30));
+    server.solo.winElection();
+    server.finishSyncs();
+    expect([server.files, server.installed]).toEqual([[], []]);
+  });
+
+  test("waits while another snapshot is activated", () => {
+    const server = new Server().applyUpTo(10);
+    server.turn();
+    server.receive(snapshotOf(50));
+    server.finishSyncs(1);
+    expect(server.receive(snapshotOf(50))).toEqual([]);
+    server.finishSyncs();
+    expect(server.installed).toEqual([]);
+    server.finishActivation();
+    expect(server.installed).toEqual([50]);
+  });
+});
+
+describe("the cleanup", () => {
+  test("removes one file per turn, and keeps the segments of the entries that stay in the log", () => {
+    const server = new Server({ keptEntriesMax: 3 }).take(10);
+    for (const lastIndex of [12, 17, 18]) server.closeSegment(lastIndex);
+    server.take(20);
+    expect([server.files, server.wakesInMs]).toEqual([
+      ["12.log", "17.log", "18.log", "20.snap"],
+      0,
+    ]);
+    for (let count = 0; count < 3; count++) server.turn();
+    expect([server.files, server.wakesInMs]).toEqual([["18.log", "20.snap"], noDeadline]);
+  });
+
+  test("is due at the start, for files that were left before a restart", () => {
+    expect(new Server().wakesInMs).toBe(0);
+  });
+
+  test("removes each snapshot that a peer fetches when its time has ended", () => {
+    const server = new Server();
+    server.pinnedUntil.set(snapshotName(me, 10), 100).set(snapshotName(me, 20), 300);
+    server.take(10).take(20).take(30);
+    expect(server.wakesInMs).toBe(100);
+    server.turn(100);
+    expect(server.files).toEqual(["20.snap", "30.snap"]);
+    server.turn();
+    expect(server.wakesInMs).toBe(200);
+  });
+});
+
+describe("a transfer", () => {
+  const stalledMs = snapshotLimits.stalledElectionTimeouts * defaultRaftTiming.electionMsMax;
+
+  /** The leader of term 2. It has read the first chunk of the snapshot of entry 10 for n2. */
+  function sending(): Server {
+    const server = new Server({ chunkBytes: 20 }).take(10);
+    server.solo.winElection();
+    server.solo.receive(appendAccepted(3, 2, 41));
+    server.startSending(2);
+    return server;
+  }
+
+  test("continues with the next chunk after a response", () => {
+    const server = sending();
+    expect(server.turn()).toMatchObject([{ to: 2, term: 2, offset: 0 }]);
+    const envelope = { from: nodeId(2), to: me, term: server.solo.state.term };
+    const response = { ...envelope, snapshot: snapshotOf(10).id, receivedBytes: 20 };
+    server.manager.onRaftEffects({
+      needsSnapshot: [],
+      snapshotMessages: [{ kind: "snapshot-response", ...response }],
+    });
+    expect([...server.turn(), ...server.turn()]).toMatchObject([{ offset: 20 }]);
+  });
+
+  test("does not cause a cleanup in every turn", () => {
+    const server = sending();
+    const cleanup = spyOn(server.journal, "takeObsoleteSegment");
+    server.turn();
+    expect(cleanup).not.toHaveBeenCalled();
+  });
+
+  test("wakes the leader for a retry only if the follower responds to other messages", () => {
+    const server = sending();
+    server.startSending(3);
+    server.turn(10);
+    expect(server.wakesInMs).toBe(noDeadline);
+    server.solo.receive(heartbeatResponse(2, 2, 1));
+    expect(server.wakesInMs).toBe(2 * defaultRaftTiming.heartbeatMs - 10);
+  });
+
+  test.each([
+    ["the follower has installed it", appendAccepted(2, 2, 10), [3]],
+    ["the leader steps down", heartbeat(3, 3), []],
+  ])("keeps its snapshot and the entries after it until %s", (_, message, remaining) => {
+    const server = sending().take(20);
+    const { log } = server.solo.state;
+    server.startSending(3);
+    server.take(30);
+    expect([server.files[0], log.base.index]).toEqual(["10.snap", logIndex(10)]);
+    server.solo.receive(message);
+    server.turn();
+    expect(server.manager.senders.targets).toMatchObject(remaining.map((to) => ({ to })));
+    expect(server.files).not.toContain("10.snap");
+    expect(log.base.index).toBeGreaterThan(10);
+  });
+
+  test("that is stalled restarts with a newer snapshot", () => {
+    const server = sending();
+    server.startSending(3);
+    server.take(20).turn(stalledMs - 1);
+    expect(server.files).toEqual(["10.snap", "20.snap"]);
+    server.turn(1);
+    expect(server.files).toEqual(["20.snap"]);
+    expect(server.manager.senders.targets).toMatchObject([{ last: 20 }, { last: 20 }]);
+  });
+
+  test("that is stalled does not restart with the same snapshot", () => {
+    const server = sending();
+    server.turn();
+    expect([...server.turn(stalledMs), ...server.turn(), ...server.turn()]).toEqual([]);
+  });
+});
