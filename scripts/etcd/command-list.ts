@@ -314,6 +314,7 @@ const maintenance = lines(`
   etcdctl move-leader 123
   etcdctl move-leader
   etcdctl snapshot save
+  etcdctl snapshot save snapshot.db 2>/dev/null
   etcdctl auth status
   etcdctl auth enable
   etcdctl user list
@@ -387,7 +388,6 @@ const differences: readonly CommandLine[] = [
     line: `post lock/lock '{"name": "bG9jaw==", "lease": 99}'`,
     differs: "etcd's Lock service reports all errors as unknown ones",
   },
-  { line: "etcdctl snapshot save snapshot.db", differs: "a snapshot is a file of etcd" },
   { line: "etcdctl downgrade validate 3.6", differs: "a downgrade concerns files of etcd" },
   { line: "etcdctl downgrade validate 1.0", differs: "a downgrade concerns files of etcd" },
   { line: "etcdctl downgrade cancel", differs: "a downgrade concerns files of etcd" },

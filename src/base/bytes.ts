@@ -89,3 +89,10 @@ export function concat(parts: readonly Uint8Array[]): Uint8Array {
   }
   return bytes;
 }
+
+/** A string if the bytes are UTF-8, otherwise `{"b64":"…"}`. */
+export const bytesJson = (bytes: Uint8Array): string | { readonly b64: string } =>
+  decodeUtf8(bytes) ?? { b64: Buffer.from(bytes).toString("base64") };
+
+export const keyJson = (key: string): ReturnType<typeof bytesJson> =>
+  bytesJson(fromBinaryString(key));

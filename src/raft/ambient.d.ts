@@ -3,6 +3,7 @@
  * any runtime. All are pure.
  */
 declare const Buffer: {
+  from(bytes: Uint8Array): { toString(encoding: "base64"): string };
   readonly prototype: { toString(encoding: "latin1", from: number, to: number): string };
 };
 

@@ -6,6 +6,7 @@ import { isEtcdBuilt, prepareEtcd } from "../../scripts/etcd/go-programs.ts";
 import { hashResponse, readRecording, recordedSeed } from "../../scripts/etcd/recording.ts";
 import { withEtcd } from "../../scripts/etcd/servers.ts";
 import { EtcdSession } from "../../scripts/etcd/session.ts";
+import { output } from "../../scripts/measure/programs.ts";
 import {
   buildExecutable,
   eventually,
@@ -88,5 +89,30 @@ test.skipIf(!isEtcdBuilt() || isJqMissing)(
         ],
       },
     });
+  },
+);
+
+test.skipIf(!isEtcdBuilt())(
+  "client import restores the keys without a lease from etcdctl snapshot save",
+  async () => {
+    const programs = await prepareEtcd();
+    if (programs.kind === "unavailable") throw new Error(programs.reason);
+    const etcdctl = (...words: string[]) =>
+      output([join(programs.folder, "etcdctl"), `--endpoints=${etcd}`, ...words]);
+    const client = new EtcdClient(etcd);
+    const put = (key: string, fields: object) =>
+      client.send({ method: "Put", fields: { key: btoa(`saved/${key}`), ...fields } });
+    // Several pages, each larger than the window of HTTP/2.
+    for (const byte of "\0a\xff") await put(byte, { value: btoa(byte.repeat(1 << 20)) });
+    const read = async () => Bun.hash(await etcdctl("get", "--prefix", "saved/", "--hex"));
+    const before = await read();
+    await client.send({ method: "LeaseGrant", fields: { ID: "4711", TTL: "1000" } });
+    await put("leased", { lease: "4711" });
+    client.close();
+    const file = join(temporaryFolder(), "backup");
+    await etcdctl("snapshot", "save", file);
+    expect(await etcdctl("del", "--prefix", "saved/")).toBe("4\n");
+    await output([executable, "client", "import", file, `--data=${cluster.folder}`]);
+    expect(await read()).toBe(before);
   },
 );

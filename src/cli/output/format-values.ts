@@ -16,10 +16,6 @@ import {
 import type { Operation } from "../../store/command.ts";
 import { keyToSexp } from "../../store/sexpr.ts";
 
-/** A string if the bytes are UTF-8, otherwise `{"b64":"…"}`. */
-export const bytesJson = (bytes: Uint8Array): string | { readonly b64: string } =>
-  decodeUtf8(bytes) ?? { b64: Buffer.from(bytes).toString("base64") };
-
 /**
  * The same data as the JSON. An object becomes a list of its fields, `((revision 3) (max-age-ms 35))`, and an object or list
  * in a field follows its name: `(voters 1 2 3)`. Fractions, true, false and null become symbols.
@@ -57,9 +53,6 @@ function fieldToSexp(name: string, value: PlainJson): Sexp {
 }
 
 const isJsonList = (value: object): value is readonly PlainJson[] => Array.isArray(value);
-
-export const keyJson = (key: string): ReturnType<typeof bytesJson> =>
-  bytesJson(fromBinaryString(key));
 
 /** Whether a text can be printed without quotes: on one line, and not like a quoted text. */
 const needsNoQuotes = (text: string): boolean =>

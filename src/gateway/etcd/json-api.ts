@@ -90,7 +90,11 @@ class JsonWriter implements ResponseWriter<unknown> {
     const json = this.#method.response.messageToJson(message);
     if (!this.#write(200, this.#method.hasManyResponses ? { result: json } : json))
       await new Promise<void>((resolve) => {
-        this.#response.once("drain", resolve).once("close", resolve);
+        const resume = (): void => {
+          this.#response.off("drain", resume).off("close", resume);
+          resolve();
+        };
+        this.#response.on("drain", resume).on("close", resume);
       });
   }
 

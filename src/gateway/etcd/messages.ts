@@ -270,6 +270,13 @@ export const hashKvResponse = message({
   compactRevision: field(3, int64),
   hashRevision: field(4, int64),
 });
+export const snapshotResponse = message({
+  ...withHeader,
+  remainingBytes: field(2, uint64),
+  blob: field(3, bytes),
+  version: field(4, text),
+});
+export type SnapshotResponse = MessageOf<typeof snapshotResponse>;
 export const moveLeaderRequest = message({ targetID: field(1, uint64) }, "asDeclared");
 export const authStatusResponse = message(
   { ...withHeader, enabled: field(2, bool), authRevision: field(3, uint64) },

@@ -14,6 +14,7 @@ import { acquire, findLeader, observeLeader, proclaim, resign } from "./locks.ts
 import { describeStatus, leadingStatus, listMembers } from "./maintenance.ts";
 import * as m from "./messages.ts";
 import type { Message } from "./protobuf.ts";
+import { readSnapshot } from "./snapshot.ts";
 import type { EtcdStore } from "./store.ts";
 import { type ResponseWriter, WatchSession } from "./watches.ts";
 
@@ -207,6 +208,21 @@ const observe = streaming(m.leaderRequest, m.leaderResponse, (services, { signal
   finish: () => undefined,
 }));
 
+const snapshot = streaming(m.emptyMessage, m.snapshotResponse, ({ store }, { signal }, writer) => ({
+  receive: () => undefined,
+  finish: async () => {
+    try {
+      for await (const response of readSnapshot(store)) {
+        await writer.send(response);
+        signal.throwIfAborted();
+      }
+      writer.end(null);
+    } catch (error) {
+      writer.end(error as Error);
+    }
+  },
+}));
+
 /** Each with its path below `/v3/` in the JSON API; null: only gRPC. */
 const services: Readonly<
   Record<string, Readonly<Record<string, readonly [jsonPath: string | null, Method]>>>
@@ -298,6 +314,7 @@ const services: Readonly<
         return { header, hash, compactRevision: 0, hashRevision: header.revision };
       }),
     ],
+    Snapshot: ["maintenance/snapshot", snapshot],
     MoveLeader: [
       "maintenance/transfer-leadership",
       command(m.moveLeaderRequest, async (services, { targetID: node }) => {

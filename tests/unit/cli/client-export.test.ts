@@ -6,7 +6,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import fc from "fast-check";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
-import { formatKeyLine, parseExportLine } from "../../../src/cli/commands/client/export-import.ts";
+import { formatKeyLine, parseExportLine } from "../../../src/client/export-format.ts";
 import { storeLimits } from "../../../src/store/command.ts";
 import { keyVersion } from "../../harness/key-versions.ts";
 import { client, clusterWith, FakeCluster } from "./client-support.ts";
@@ -50,7 +50,7 @@ test("a line of an export is parsed back into the same key and value", () => {
 });
 
 describe("export", () => {
-  test("prints a first line with the index, one line per key, and a last line with the count", async () => {
+  test("prints a first line with the revision, one line per key, and a last line with the count", async () => {
     const cluster = await clusterWith({ b: "2", a: "1" });
     await client(["put", "bytes", "--stdin"], { cluster, stdin: new Uint8Array([255, 0]) });
     const { exit, stdout } = await client(["export"], { cluster });
@@ -87,7 +87,7 @@ describe("export", () => {
     expect((await client(["export", "--at", "0"], { cluster })).exit).toBe(2);
   });
 
-  test("fails without a last line if the node drops the snapshot", async () => {
+  test("fails without a last line if its revision is compacted", async () => {
     const cluster = new FakeCluster();
     const script = Array.from({ length: 1500 }, (_, at) => `put key${at} v`).join("\n");
     await client([], { cluster, stdin: script });

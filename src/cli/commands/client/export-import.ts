@@ -1,19 +1,16 @@
-/**
- * `client export` prints all keys at one revision, and `client import` writes them. The format is one JSON object per line:
- *
- *   {"export":"rusty-boat","version":1,"prefix":"","revision":42}  first line
- *   {"key":"color","value":"blue","revision":7}                    a key; if it is not UTF-8: {"b64":"…"}
- *   {"end":"rusty-boat","keys":1}                                  last line; shows that the export is complete
- *
- * A file without the first and last line is valid too. The order of keys and unknown fields are ignored.
- */
+/** `client export` prints all keys at one revision, and `client import` writes them. client/export-format.ts has the format. */
 import { statSync } from "node:fs";
-import { emptyBytes, encodeUtf8, toBinaryString } from "../../../base/bytes.ts";
 import { appliedState, errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
 import { noRevision } from "../../../base/ids.ts";
+import {
+  exportVersion,
+  formatFirstLine,
+  formatKeyLine,
+  formatLastLine,
+  parseExportLine,
+} from "../../../client/export-format.ts";
 import { validateOperation } from "../../../protocol/command.ts";
 import {
-  type KeyVersion,
   type ListOperation,
   type Operation,
   putOperation,
@@ -23,7 +20,7 @@ import {
 import { argument, flag, keyType, option, optionalArgument } from "../../args/flag-values.ts";
 import { usageError } from "../../args/usage-errors.ts";
 import { type CommandContext, command } from "../../command.ts";
-import { bytesJson, keyJson, pluralize, roundMs } from "../../output/format-values.ts";
+import { pluralize, roundMs } from "../../output/format-values.ts";
 import { splitLines } from "../../repl/parse-line.ts";
 import { Interrupted } from "../../signals.ts";
 import {
@@ -116,70 +113,6 @@ const incompleteExportError = ({ details }: OperatorError, keys: number): Operat
     suggestions: ["export again, or in parts: use a prefix, --from or --to"],
     effect: "the output is incomplete: its last line is missing",
   });
-
-const formatName = "rusty-boat";
-const exportVersion = 1;
-
-const formatFirstLine = (prefix: string, revision: number): string =>
-  JSON.stringify({ export: formatName, version: exportVersion, prefix: keyJson(prefix), revision });
-
-export const formatKeyLine = ({ key, value, revision }: KeyVersion): string =>
-  JSON.stringify({
-    key: keyJson(key),
-    value: bytesJson(value ?? emptyBytes),
-    revision,
-  });
-
-const formatLastLine = (keys: number): string => JSON.stringify({ end: formatName, keys });
-
-type ExportLine =
-  | { readonly kind: "first"; readonly version: number }
-  | { readonly kind: "key"; readonly key: string; readonly value: Uint8Array }
-  | { readonly kind: "last"; readonly keys: number }
-  /** `reason` is the predicate of a sentence whose subject is the line. */
-  | { readonly kind: "malformed"; readonly reason: string };
-
-export function parseExportLine(text: string): ExportLine {
-  const value = parseObject(text);
-  if (value === null) return malformed("is not a JSON object");
-  if (value["export"] === formatName) {
-    const version = value["version"];
-    return typeof version === "number" ? { kind: "first", version } : malformed("has no version");
-  }
-  if (value["end"] === formatName) {
-    const keys = value["keys"];
-    return typeof keys === "number" ? { kind: "last", keys } : malformed("has no number of keys");
-  }
-  const key = bytesFromJson(value["key"]);
-  const bytes = bytesFromJson(value["value"]);
-  if (key === null) return malformed('has no "key" that is a string or {"b64":"…"}');
-  if (bytes === null) return malformed('has no "value" that is a string or {"b64":"…"}');
-  return { kind: "key", key: toBinaryString(key), value: bytes };
-}
-
-const malformed = (reason: string): ExportLine => ({ kind: "malformed", reason });
-
-function parseObject(text: string): Record<string, unknown> | null {
-  try {
-    const value: unknown = JSON.parse(text);
-    return isRecord(value) ? value : null;
-  } catch {
-    return null;
-  }
-}
-
-const isRecord = (value: unknown): value is Record<string, unknown> =>
-  typeof value === "object" && value !== null && !Array.isArray(value);
-
-const base64 = /^(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$/;
-
-/** Rejects strings with unpaired surrogates: UTF-8 cannot represent them. */
-function bytesFromJson(value: unknown): Uint8Array | null {
-  if (typeof value === "string") return value.isWellFormed() ? encodeUtf8(value) : null;
-  const text = isRecord(value) ? value["b64"] : null;
-  if (typeof text !== "string" || !base64.test(text)) return null;
-  return new Uint8Array(Buffer.from(text, "base64"));
-}
 
 /**
  * Writes batches of one log entry each. If an import fails, it can be run again: writing a key again changes only its

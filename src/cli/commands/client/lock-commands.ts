@@ -3,7 +3,7 @@
  * `--observe`, they print the holder and the processes that wait (docs/cli.md).
  */
 import { hostname } from "node:os";
-import { emptyBytes, encodeUtf8 } from "../../../base/bytes.ts";
+import { bytesJson, emptyBytes, encodeUtf8, keyJson } from "../../../base/bytes.ts";
 import { formatDuration } from "../../../base/duration.ts";
 import { exitCodes, OperatorError } from "../../../base/error.ts";
 import { nextRevision, noRevision, type Revision } from "../../../base/ids.ts";
@@ -57,7 +57,7 @@ import {
   childExitCode,
   command,
 } from "../../command.ts";
-import { bytesJson, formatValue, keyJson } from "../../output/format-values.ts";
+import { formatValue } from "../../output/format-values.ts";
 import type { Output } from "../../output/output.ts";
 import {
   type Cluster,

@@ -2,6 +2,7 @@
  * Prints replies as text and JSON. docs/cli.md documents the formats; scripts rely on them.
  */
 import { unreachable } from "../../../base/assert.ts";
+import { bytesJson, keyJson } from "../../../base/bytes.ts";
 import { formatDuration } from "../../../base/duration.ts";
 import type { Revision } from "../../../base/ids.ts";
 import { formatRequestId, type RequestResult } from "../../../client/request.ts";
@@ -15,11 +16,9 @@ import {
   storeLimits,
 } from "../../../store/command.ts";
 import {
-  bytesJson,
   formatForTerminal,
   formatKey,
   formatValue,
-  keyJson,
   pluralize,
   roundMs,
 } from "../../output/format-values.ts";

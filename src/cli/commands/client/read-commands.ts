@@ -3,6 +3,7 @@
  * the first page. If that revision is compacted meanwhile, the list fails.
  */
 import { must } from "../../../base/assert.ts";
+import { keyJson } from "../../../base/bytes.ts";
 import { noRevision, type Revision } from "../../../base/ids.ts";
 import type { ReadConsistency } from "../../../client/request.ts";
 import {
@@ -25,7 +26,6 @@ import {
 } from "../../args/flag-values.ts";
 import { pickExclusive } from "../../args/parse-args.ts";
 import { type CommandInput, command } from "../../command.ts";
-import { keyJson } from "../../output/format-values.ts";
 import { clientArgs, type OperationScope, withConnection } from "./context.ts";
 import { type ListResult, printHistory, printList } from "./print-results.ts";
 import { isRevisionUnavailable } from "./request-errors.ts";

@@ -1,5 +1,6 @@
 /** `client watch`: prints every change below a prefix once and in order, from a revision on. */
 import { unreachable } from "../../../base/assert.ts";
+import { bytesJson, keyJson } from "../../../base/bytes.ts";
 import { exitCodes, OperatorError } from "../../../base/error.ts";
 import {
   formatClusterId,
@@ -21,7 +22,7 @@ import {
   revisionType,
 } from "../../args/flag-values.ts";
 import { command } from "../../command.ts";
-import { bytesJson, formatKey, formatValue, keyJson } from "../../output/format-values.ts";
+import { formatKey, formatValue } from "../../output/format-values.ts";
 import type { Output } from "../../output/output.ts";
 import { clientArgs, type OperationScope, throwIfInterrupted, withConnection } from "./context.ts";
 import { invalidOperationError, noNodeAnswersError } from "./request-errors.ts";

@@ -4,6 +4,7 @@
  * `(entry (offset 416) (index 5) (term 2) (time 1200) (request … (put "k" "v")) (replaces 5 7))`.
  */
 import { unreachable } from "../../../base/assert.ts";
+import { bytesJson, keyJson } from "../../../base/bytes.ts";
 import { formatClusterId } from "../../../base/ids.ts";
 import { formatSexp } from "../../../base/sexpr/format.ts";
 import { list, type Sexp, type SexpList, tagged } from "../../../base/sexpr/value.ts";
@@ -13,7 +14,7 @@ import type { Entry } from "../../../raft/types.ts";
 import type { JournalRecord, LocatedRecord } from "../../../storage/record-reader.ts";
 import type { StoreCommand } from "../../../store/command.ts";
 import { commandToSexp, replyToSexp } from "../../../store/sexpr.ts";
-import { bytesJson, jsonToSexpFields, keyJson } from "../../output/format-values.ts";
+import { jsonToSexpFields } from "../../output/format-values.ts";
 import type { EntryOutcome, LogRecord } from "./log-reader.ts";
 
 /** `outcome` is null in a list of records, which does not determine it. */

@@ -3,6 +3,8 @@
  * depend on the node, so the states of two nodes can be compared with `diff`. The text is the s-expression with one
  * item per line.
  */
+
+import { bytesJson, keyJson } from "../../../base/bytes.ts";
 import { exitCodes } from "../../../base/error.ts";
 import { formatSexp } from "../../../base/sexpr/format.ts";
 import { formatHash } from "../../../store/content-hash.ts";
@@ -11,7 +13,7 @@ import type { Session } from "../../../store/sessions.ts";
 import { replyToSexp } from "../../../store/sexpr.ts";
 import type { Store } from "../../../store/store.ts";
 import type { CommandContext, CommandExit } from "../../command.ts";
-import { bytesJson, escapeControl, jsonToSexp, keyJson } from "../../output/format-values.ts";
+import { escapeControl, jsonToSexp } from "../../output/format-values.ts";
 import type { Output } from "../../output/output.ts";
 import { missingStartError, noSuchEntryError, unreadableCommandError } from "./errors.ts";
 import type { LogFiles } from "./log-files.ts";

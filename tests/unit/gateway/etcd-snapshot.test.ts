@@ -1,0 +1,63 @@
+/** Maintenance.Snapshot. tests/cluster/etcd-compared.test.ts saves a file with etcdctl and restores it. */
+import { expect, test } from "bun:test";
+import { concat, decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
+import type { SnapshotResponse } from "../../../src/gateway/etcd/messages.ts";
+import { Call, type EtcdServices, methodsByGrpcPath } from "../../../src/gateway/etcd/services.ts";
+import { putOperation } from "../../../src/store/command.ts";
+import { simulatedEtcd } from "./simulated-etcd.ts";
+
+type Pause = (store: EtcdServices["store"], call: Call) => Promise<unknown>;
+
+/** Saves two keys in two pages. The client accepts the second response only after `pause`. */
+async function save(pause: Pause) {
+  const { cluster, store } = await simulatedEtcd();
+  for (const key of ["a", "b"]) await store.request(putOperation(key, encodeUtf8("ü")));
+  const request = store.request.bind(store);
+  let pages = 0;
+  store.request = (operation) => {
+    if (operation.kind !== "list") return request(operation);
+    pages += 1;
+    return request({ ...operation, limit: 1 });
+  };
+  const call = new Call({ url: "", requiresLeader: false });
+  const responses: SnapshotResponse[] = [];
+  const send = async (response: SnapshotResponse) => {
+    if (responses.push(response) === 1) await pause(store, call);
+  };
+  const method = methodsByGrpcPath.get("/etcdserverpb.Maintenance/Snapshot")!;
+  const error = await new Promise<Error | null>((end) =>
+    method.open({ store } as EtcdServices, call, { send, end }).finish(),
+  );
+  await cluster.close();
+  return { error, pages, responses, file: concat(responses.map(({ blob }) => blob)) };
+}
+
+const overwrite = (store: EtcdServices["store"]) =>
+  store.request(putOperation("b", encodeUtf8("later")));
+
+test("a snapshot is an export of one revision, with a size that etcdctl accepts", async () => {
+  const { error, file, responses } = await save(overwrite);
+  expect(error).toBeNull();
+  expect(decodeUtf8(file)?.trimEnd().split("\n")).toEqual([
+    '{"export":"rusty-boat","version":1,"prefix":"","revision":3}',
+    '{"key":"a","value":"ü","revision":2}',
+    '{"key":"b","value":"ü","revision":3}',
+    '{"end":"rusty-boat","keys":2}',
+  ]);
+  expect(file.length % 512).toBe(32);
+  expect(responses.map(({ remainingBytes }) => remainingBytes)).toEqual([1, 1, 0]);
+});
+
+test("a snapshot fails without a last line if its revision is compacted", async () => {
+  const { error, file } = await save(async (store) => {
+    await overwrite(store);
+    await store.request({ kind: "compact", revision: store.revision });
+  });
+  expect(error?.message).toContain("required revision has been compacted");
+  expect(decodeUtf8(file)).not.toContain('"end"');
+});
+
+test("the server reads no page while the client is not ready, or after it has cancelled", async () => {
+  const { pages } = await save((store, call) => overwrite(store).then(() => call.cancel()));
+  expect(pages).toBe(1);
+});
