@@ -8,6 +8,7 @@ import {
   type ClientDuplexStream,
   credentials,
   loadPackageDefinition,
+  Metadata,
   type ServiceClientConstructor,
   type ServiceError,
 } from "@grpc/grpc-js";
@@ -67,8 +68,13 @@ export class EtcdClient {
     for (const client of [this.#kv, this.#lease, this.#watch]) client.close();
   }
 
-  watch(): ClientDuplexStream<Fields, Fields> {
-    return (this.#watch as unknown as { Watch: () => ClientDuplexStream<Fields, Fields> }).Watch();
+  watch({ requiresLeader = false } = {}): ClientDuplexStream<Fields, Fields> {
+    const metadata = new Metadata();
+    if (requiresLeader) metadata.set("hasleader", "true");
+    const service = this.#watch as unknown as {
+      Watch: (metadata: Metadata) => ClientDuplexStream<Fields, Fields>;
+    };
+    return service.Watch(metadata);
   }
 
   send(request: EtcdRequest): Promise<EtcdResponse> {

@@ -33,12 +33,14 @@ import type { NodeReport } from "./request.ts";
 import { watchTiming as timing, watchClientLimits } from "./timing.ts";
 import { ClientTransport, type ClientTransportOptions } from "./transport.ts";
 
-type WatchClientOptions = ClientTransportOptions & {
+export type WatchClientOptions = ClientTransportOptions & {
   /** At least one. Numeric addresses, not host names. */
   readonly nodes: readonly { readonly id: NodeId | null; readonly address: Address }[];
   readonly prefix: string;
   /** First revision whose changes are returned. */
   readonly from: Revision;
+  /** A node that is not up to date and has no new revision does not count as serving the watch (`servedAt`). */
+  readonly requiresLeader?: boolean;
 };
 
 export type WatchEnded =
@@ -63,6 +65,7 @@ type WatchConnection = {
 export class WatchClient {
   readonly counters = { duplicates: 0, gaps: 0, nodeSwitches: 0 };
   readonly #prefix: string;
+  readonly #requiresLeader: boolean;
   readonly #id: number;
   readonly #nodes: Nodes;
   readonly #transport: ClientTransport;
@@ -94,6 +97,7 @@ export class WatchClient {
   constructor(options: WatchClientOptions, now: Millis) {
     assert(options.from >= 1, "the first revision is 1");
     this.#prefix = options.prefix;
+    this.#requiresLeader = options.requiresLeader ?? false;
     this.#nodes = new Nodes(options.nodes);
     this.#transport = new ClientTransport(options, this.#nodes);
     this.#id = options.random.below(2 ** 48);
@@ -238,7 +242,8 @@ export class WatchClient {
       )
         return this.#onOtherStore({ kind: "older-store", last: batch.current });
       this.#otherStore = null;
-      this.#servedAt = this.#now;
+      const isStalled = this.#connection.laggingSince !== null && batch.to < this.#next;
+      if (!this.#requiresLeader || !isStalled) this.#servedAt = this.#now;
     }
     if (batch.from > this.#next) {
       this.counters.gaps += 1;

@@ -5,13 +5,13 @@
 import type { Clock } from "../base/clock.ts";
 import { addMs, type Millis, millis, minTime, type Revision } from "../base/ids.ts";
 import type { NodeReport } from "../client/request.ts";
-import { WatchClient, type WatchEnded } from "../client/watch-client.ts";
+import { WatchClient, type WatchClientOptions, type WatchEnded } from "../client/watch-client.ts";
 import type { KeyVersion } from "../store/command.ts";
 import { type ClientTarget, coreOptions, machineOf, openSocket } from "./client.ts";
 import { EventLoop } from "./event-loop.ts";
 import type { SecureSocket } from "./secure-socket.ts";
 
-export type WatchOptions = { readonly prefix: string; readonly from: Revision };
+export type WatchOptions = Pick<WatchClientOptions, "prefix" | "from" | "requiresLeader">;
 
 export type WatchUpdate =
   /** All changes before revision `next` since the last update. `events` may be empty. */
@@ -55,9 +55,14 @@ export class WatchStream {
     return stream;
   }
 
-  /** The first log index whose changes were not returned yet. */
+  /** The first revision whose changes were not returned yet. */
   get nextRevision(): Revision {
     return this.#deliveredNext;
+  }
+
+  /** Whether no node has served the watch for this time. */
+  isSilentFor(ms: number): boolean {
+    return this.#clock.now() >= addMs(this.#core.servedAt, ms);
   }
 
   /** Returns the next update as soon as there is one. Only one call at a time. */

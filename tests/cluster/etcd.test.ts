@@ -309,3 +309,62 @@ test("other machines need certificates", async () => {
   expect(await node.stderr.text()).toContain("--etcd-cert");
   expect(await node.exited).toBe(2);
 });
+
+test("the member list names the address at which it was asked", async () => {
+  const request = { method: "POST", headers: { host: "localhost:1234" } };
+  const response = await fetch(`http://${etcd}/v3/cluster/member/list`, request);
+  const member = { clientURLs: ["http://localhost:1234"] };
+  expect(await response.json()).toMatchObject({ members: [member, member, member] });
+});
+
+test("an alarm cannot be raised, because it would have no effect", async () => {
+  const response = await post("maintenance/alarm", { action: "ACTIVATE", alarm: "NOSPACE" });
+  expect(response.status).toBe(501);
+});
+
+test("MoveLeader transfers the leadership", async () => {
+  const old = await cluster.leader();
+  const targetID = (old % 3) + 1;
+  expect((await post("maintenance/transfer-leadership", { targetID })).status).toBe(200);
+  expect(await cluster.leader(old)).toBe(targetID);
+});
+
+/** Records the responses and the error of a new watch. */
+async function startWatch(client: EtcdClient, create_request: object, requiresLeader = false) {
+  const stream = client.watch({ requiresLeader });
+  const received: unknown[] = [];
+  stream.on("data", (response) => received.push(response));
+  stream.on("error", (error) => received.push(error.message));
+  stream.write({ create_request });
+  const next = () => eventually("the watch responds", () => received.shift() ?? null);
+  expect(await next()).toMatchObject({ created: true });
+  return { next, [Symbol.dispose]: () => stream.cancel() };
+}
+
+test("a watch sends a large revision in fragments", async () => {
+  for (const key of ["large/a", "large/b"]) await put(key, "x".repeat(600_000));
+  const client = new EtcdClient(etcd);
+  using watch = await startWatch(client, { ...below("large"), prev_kv: true, fragment: true });
+  await post("kv/deleterange", below("large"));
+  expect(await watch.next()).toMatchObject({ fragment: true, events: [{}] });
+  const last = await watch.next();
+  expect(last).toMatchObject({ events: [{}] });
+  expect(last).not.toHaveProperty("fragment", true);
+  client.close();
+});
+
+test("without a quorum, a watch with RequireLeader ends, and another one continues later", async () => {
+  const client = new EtcdClient(etcd);
+  const key = base64("quorum");
+  using requiring = await startWatch(client, { key }, true);
+  using other = await startWatch(client, { key });
+  for (const node of ["1", "2"]) await cluster.runClusterCommand("kill", node);
+  expect(await requiring.next()).toBe("14 UNAVAILABLE: etcdserver: no leader");
+  for (const node of ["1", "2"]) await cluster.runClusterCommand("restart", node);
+  await cluster.leader();
+  using later = await startWatch(client, { key }, true);
+  await put("quorum", "1");
+  for (const watch of [other, later])
+    expect(await watch.next()).toMatchObject({ events: [{ kv: { key } }] });
+  client.close();
+});

@@ -14,11 +14,12 @@ const limits = {
   /** A watch gets about this much at a time, because clients limit the size of a message. */
   partChanges: 1000,
   partBytes: 1 << 20,
-  /** After this time without a response of a node, the cluster counts as having no leader. */
-  silentMs: 3000,
   /** The feed continues for this time after the last watch. */
   unusedMs: 10_000,
 } as const;
+
+/** After this time without a response of a node that is up to date, the cluster counts as having no leader. */
+export const silentMs = 3000;
 
 export type Change = {
   readonly version: KeyVersion;
@@ -42,7 +43,6 @@ export class ChangeFeed {
   #waiting: (() => void)[] = [];
   #users = 0;
   #stopTimer: ReturnType<typeof setTimeout> | undefined;
-  #isSilent = false;
 
   constructor(target: ClientTarget) {
     this.#target = target;
@@ -50,7 +50,7 @@ export class ChangeFeed {
 
   /** Whether no node with a recent state has responded for some time. */
   get isSilent(): boolean {
-    return this.#isSilent;
+    return this.#stream?.isSilentFor(silentMs) ?? false;
   }
 
   /** Begins to use the feed. If it does not run, it starts with the changes from `from` on. Returns a function that ends the use. */
@@ -105,13 +105,14 @@ export class ChangeFeed {
     while (next !== null) {
       this.#known = { first: next, next };
       this.wake();
-      const watch = { prefix: "", from: next };
+      const watch = { prefix: "", from: next, requiresLeader: true };
       // Without a socket, the watches try it themselves, and report the error.
       const stream = await WatchStream.open(this.#target, watch).catch(() => null);
       if (stream === null) break;
       this.#stream = stream;
       next = await this.#read(stream);
       stream.close();
+      this.#stream = null;
       this.#changes = [];
       this.#bytes = 0;
       this.#newest.clear();
@@ -123,8 +124,7 @@ export class ChangeFeed {
   /** Returns the revision from which the changes are available, if some were compacted before they arrived; null: the feed has ended. */
   async #read(stream: WatchStream): Promise<Revision | null> {
     for (;;) {
-      const update = await stream.next(limits.silentMs);
-      this.#isSilent = update.kind === "silence";
+      const update = await stream.next(silentMs);
       if (update.kind === "events") this.#add(update.events, update.next);
       else if (update.kind !== "silence") return update.kind === "compacted" ? update.first : null;
       this.wake();

@@ -296,10 +296,10 @@ const services: Readonly<
     ],
     Alarm: [
       "maintenance/alarm",
-      unary(m.alarmRequest, m.alarmResponse, async ({ store }) => ({
-        header: store.header(),
-        alarms: [],
-      })),
+      unary(m.alarmRequest, m.alarmResponse, async ({ store }, { action }) => {
+        if (action === "ACTIVATE") throw new EtcdError("unimplemented", "alarms are not supported");
+        return { header: store.header(), alarms: [] };
+      }),
     ],
     // The journal is compacted without requests.
     Defragment: ["maintenance/defragment", command(m.emptyMessage, async () => undefined)],

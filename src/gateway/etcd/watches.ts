@@ -11,7 +11,7 @@ import type { ClientTarget } from "../../platform/client.ts";
 import { WatchStream } from "../../platform/watch-stream.ts";
 import type { KeyRange, KeyVersion } from "../../store/command.ts";
 import { isInRange } from "../../store/keyspace.ts";
-import type { Change, ChangeFeed, Changes } from "./change-feed.ts";
+import { type Change, type ChangeFeed, type Changes, silentMs } from "./change-feed.ts";
 import { etcdError } from "./errors.ts";
 import {
   type Event,
@@ -266,23 +266,32 @@ class Watch {
         const changes = feed.since(this.#next);
         if (changes === null) await this.#readOlder();
         else if (changes.next > this.#next) await this.#send(changes);
-        else if (feed.isSilent && this.#options.requiresLeader) throw etcdError("noLeader");
-        else await feed.update();
+        else await this.#waitForFeed();
       }
     } finally {
       endUse();
     }
   }
 
+  /** Checks for a leader only afterwards: a new watch can start before the feed has noticed that there is one again. */
+  async #waitForFeed(): Promise<void> {
+    const { feed } = this.#source;
+    await feed.update();
+    if (!this.#isClosed && this.#options.requiresLeader && feed.isSilent)
+      throw etcdError("noLeader");
+  }
+
   /** Reads older changes from a node, until the feed has the following ones. */
   async #readOlder(): Promise<void> {
     const prefix = commonPrefix(this.#range);
     const { target, feed } = this.#source;
-    const stream = await WatchStream.open(target, { prefix, from: this.#next });
+    const { requiresLeader } = this.#options;
+    const stream = await WatchStream.open(target, { prefix, from: this.#next, requiresLeader });
     this.#stream = stream;
     try {
       while (!this.#isClosed && feed.since(this.#next) === null) {
-        const update = await stream.next(Number.POSITIVE_INFINITY);
+        const update = await stream.next(silentMs);
+        if (update.kind === "silence" && requiresLeader) throw etcdError("noLeader");
         if (update.kind === "closed") return;
         if (update.kind === "compacted")
           return await this.#endAsCompacted(previousRevision(update.first));

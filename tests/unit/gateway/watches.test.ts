@@ -1,8 +1,9 @@
-/** Progress notifications of watches. tests/cluster/etcd.test.ts has tests with a real cluster. */
-import { afterEach, beforeEach, expect, jest, test } from "bun:test";
+/** Progress notifications and errors of watches. tests/cluster/etcd.test.ts has tests with a real cluster. */
+import { afterEach, beforeEach, expect, jest, spyOn, test } from "bun:test";
 import { revision } from "../../../src/base/ids.ts";
 import { watchCreateRequest, watchRequest } from "../../../src/gateway/etcd/messages.ts";
 import { WatchSession, type WatchSource } from "../../../src/gateway/etcd/watches.ts";
+import { WatchStream } from "../../../src/platform/watch-stream.ts";
 
 beforeEach(() => void jest.useFakeTimers());
 afterEach(() => void jest.useRealTimers());
@@ -43,4 +44,21 @@ test("a watch without changes reports its revision, unless it starts in the futu
     { watchId: 1, header: { revision: 19 } },
   ]);
   session.close();
+});
+
+test("a watch with RequireLeader ends if the nodes are silent while it reads older changes", async () => {
+  const next = jest.fn().mockResolvedValueOnce({ kind: "silence" });
+  const stream = { next, close: () => {} } as unknown as WatchStream;
+  using _ = spyOn(WatchStream, "open").mockResolvedValue(stream);
+  const behind = {
+    ...source,
+    feed: { ...source.feed, since: () => null },
+  } as unknown as WatchSource;
+  const createRequest = watchCreateRequest.create({ key: "a", startRevision: 2 });
+  const error = await new Promise((end) => {
+    const session = new WatchSession(behind, { send: async () => {}, end }, true);
+    session.receive(watchRequest.create({ createRequest }));
+  });
+  expect(error).toMatchObject({ message: "etcdserver: no leader" });
+  expect(next).toHaveBeenCalledWith(3000);
 });
