@@ -33,33 +33,41 @@ export async function waitUntilHealthy(address: string, tls?: TlsFiles): Promise
   }
 }
 
-/** One node of etcd. It does not wait for its disk. */
+/** Calls `use` with the addresses of the nodes, separated by commas. Default: one node that does not wait for its disk. */
 export const withEtcd =
-  (programs: string): WithServer =>
+  (programs: string, { nodes = 1, shouldSync = false } = {}): WithServer =>
   async (use) => {
-    const [address, peer] = [freeAddress(), freeAddress()];
-    const urls = (flag: string, at: string): string[] => [
-      ...[`--listen-${flag}-urls`, `http://${at}`],
-      ...[flag === "peer" ? "--initial-advertise-peer-urls" : "--advertise-client-urls"],
-      `http://${at}`,
-    ];
-    const node = Bun.spawn(
-      [
-        ...[join(programs, "etcd"), "--data-dir", temporaryFolder(), "--log-level", "fatal"],
-        ...[...urls("client", address), ...urls("peer", peer)],
-        ...["--name", "node1", "--initial-cluster", `node1=http://${peer}`, "--unsafe-no-fsync"],
-      ],
-      { stdin: "ignore", stdout: "inherit", stderr: "inherit" },
+    const members = Array.from({ length: nodes }, (_, at) => ({
+      name: `node${at + 1}`,
+      address: freeAddress(),
+      peerUrl: `http://${freeAddress()}`,
+    }));
+    const initial = members.map(({ name, peerUrl }) => `${name}=${peerUrl}`).join();
+    const children = members.map(({ name, address, peerUrl }) =>
+      Bun.spawn(
+        [
+          ...[join(programs, "etcd"), "--data-dir", temporaryFolder(), "--log-level", "fatal"],
+          ...[
+            `--listen-client-urls=http://${address}`,
+            `--advertise-client-urls=http://${address}`,
+          ],
+          ...["--listen-peer-urls", peerUrl, "--initial-advertise-peer-urls", peerUrl],
+          ...["--name", name, "--initial-cluster", initial, `--unsafe-no-fsync=${!shouldSync}`],
+        ],
+        { stdin: "ignore", stdout: "inherit", stderr: "inherit" },
+      ),
     );
-    const kill = (): void => node.kill("SIGKILL");
+    const kill = (): void => {
+      for (const child of children) child.kill("SIGKILL");
+    };
     process.once("exit", kill);
     try {
-      await waitUntilHealthy(address);
-      return await use(address);
+      for (const { address } of members) await waitUntilHealthy(address);
+      return await use(members.map(({ address }) => address).join());
     } finally {
       process.off("exit", kill);
       kill();
-      await node.exited;
+      await Promise.all(children.map(({ exited }) => exited));
     }
   };
 
