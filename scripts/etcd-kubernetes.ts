@@ -3,7 +3,7 @@
  *
  *   bun run etcd:kubernetes [--objects 5000]
  *
- * Objects are created, listed in pages and deleted, while a watch records all changes. Exit code 1: an object is missing, or the watch has
+ * kubectl creates objects, lists them in pages, deletes them, and watches all changes. Exit code 1: an object is missing, or the watch has
  * a gap. The API server and kubectl come from conda-forge; without micromamba, the script prints a reason and ends.
  */
 import { generateKeyPairSync } from "node:crypto";
@@ -16,10 +16,11 @@ import { type Cluster, temporaryFolder } from "./measure/cluster.ts";
 import { buildExecutable, count, output, say } from "./measure/programs.ts";
 
 const version = "1.34.3";
-/** Requests at the same time. */
-const concurrency = 32;
+/** Processes of kubectl at the same time. */
+const concurrency = 8;
+const attemptsMax = 5;
 const pageSize = 500;
-const requestMs = 30_000;
+const watchDelayMsMax = 30_000;
 const startMs = 120_000;
 
 const { values: flags } = parseArgs({ options: { objects: { type: "string", default: "5000" } } });
@@ -27,10 +28,6 @@ const objectCount = count(flags.objects, "--objects");
 const names = Array.from({ length: objectCount }, (_, at) => `object-${at}`);
 const objectsPath = "/api/v1/namespaces/default/configmaps";
 
-type ConfigMaps = {
-  readonly metadata: { readonly resourceVersion: string; readonly continue?: string };
-  readonly items: readonly ConfigMap[];
-};
 type ConfigMap = { readonly metadata: { readonly name: string; readonly resourceVersion: string } };
 
 /** Returns the folder of the programs, or null if they cannot be installed. */
@@ -47,11 +44,12 @@ async function preparePrograms(): Promise<string | null> {
 
 class ApiServer {
   readonly #url: string;
+  readonly #folder = temporaryFolder();
   readonly #programs: string;
   readonly #process: Bun.Subprocess;
 
   constructor(programs: string, etcd: string) {
-    const folder = temporaryFolder();
+    const folder = this.#folder;
     const keyFile = join(folder, "key.pem");
     const { privateKey } = generateKeyPairSync("rsa", { modulusLength: 2048 });
     writeFileSync(keyFile, privateKey.export({ type: "pkcs8", format: "pem" }));
@@ -79,27 +77,20 @@ class ApiServer {
     );
   }
 
-  request(path: string, init: RequestInit = {}): Promise<Response> {
-    const headers = { authorization: "Bearer secret", "content-type": "application/json" };
-    const signal = AbortSignal.timeout(requestMs);
-    const tls = { rejectUnauthorized: false };
-    return fetch(`${this.#url}${path}`, { headers, signal, tls, ...init });
-  }
-
-  async list(query: string): Promise<ConfigMaps> {
-    return (await (await this.request(`${objectsPath}?${query}`)).json()) as ConfigMaps;
+  kubectlCommand(...words: readonly string[]): string[] {
+    const access = [`--server=${this.#url}`, "--insecure-skip-tls-verify", "--token=secret"];
+    return [join(this.#programs, "kubectl"), ...access, `--cache-dir=${this.#folder}`, ...words];
   }
 
   kubectl(...words: readonly string[]): Promise<string> {
-    const access = [`--server=${this.#url}`, "--insecure-skip-tls-verify", "--token=secret"];
-    return output([join(this.#programs, "kubectl"), ...access, ...words]);
+    return output(this.kubectlCommand(...words));
   }
 
   async waitUntilReady(): Promise<void> {
     const deadline = performance.now() + startMs;
-    while (!(await this.request("/readyz").catch(() => null))?.ok) {
+    while ((await this.kubectl("get", "--raw=/readyz").catch(() => null)) === null) {
       if (performance.now() > deadline) throw new Error("the API server does not become ready");
-      await Bun.sleep(200);
+      await Bun.sleep(1000);
     }
   }
 
@@ -112,9 +103,10 @@ class ApiServer {
 /** Records the changes of all objects. If the connection ends, continues after the last change, as a controller does. */
 class ObjectWatch {
   readonly changes = new Map<string, string[]>();
+  changeCount = 0;
   readonly #server: ApiServer;
   #version: string;
-  #hasEnded = false;
+  readonly #closing = new AbortController();
 
   constructor(server: ApiServer, from: string) {
     this.#server = server;
@@ -123,19 +115,20 @@ class ObjectWatch {
   }
 
   async #run(): Promise<void> {
-    while (!this.#hasEnded) await this.#read().catch(() => Bun.sleep(100));
+    while (!this.#closing.signal.aborted) await this.#read().catch(() => Bun.sleep(100));
   }
 
   async #read(): Promise<void> {
     const path = `${objectsPath}?watch=1&allowWatchBookmarks=1&resourceVersion=${this.#version}`;
-    const { body } = await this.#server.request(path, { signal: null });
+    // Unlike `get --watch`, this can start at a version.
+    const command = this.#server.kubectlCommand("get", `--raw=${path}`);
+    const { stdout } = Bun.spawn(command, { signal: this.#closing.signal });
     let text = "";
-    for await (const chunk of body!.pipeThrough(new TextDecoderStream())) {
+    for await (const chunk of stdout.pipeThrough(new TextDecoderStream())) {
       text += chunk;
       const lines = text.split("\n");
       text = lines.pop()!;
       for (const line of lines) this.#onEvent(JSON.parse(line));
-      if (this.#hasEnded) return;
     }
   }
 
@@ -144,12 +137,13 @@ class ObjectWatch {
     this.#version = object.metadata.resourceVersion;
     if (type === "BOOKMARK") return;
     const { name } = object.metadata;
+    this.changeCount += 1;
     this.changes.set(name, [...(this.changes.get(name) ?? []), type]);
   }
 
   /** Waits until every object has these changes, and returns the names of those that have others. */
   async findOthers(expected: string): Promise<readonly string[]> {
-    const deadline = performance.now() + requestMs;
+    const deadline = performance.now() + watchDelayMsMax;
     for (;;) {
       const others = names.filter((name) => this.changes.get(name)?.join(" ") !== expected);
       if (others.length === 0 || performance.now() > deadline) return others;
@@ -157,43 +151,47 @@ class ObjectWatch {
     }
   }
 
-  close(): void {
-    this.#hasEnded = true;
+  [Symbol.dispose](): void {
+    this.#closing.abort();
   }
 }
 
-/** Sends one request per object. Repeats those without a result; `done` are the statuses of success. */
-async function forEachObject(
-  what: string,
-  send: (name: string) => Promise<Response>,
-  done: readonly number[],
+/** Runs kubectl on all objects. After a failure it runs again; `repeated` matches the errors that an earlier attempt causes. */
+async function forAllObjects(
+  server: ApiServer,
+  words: readonly string[],
+  repeated: RegExp,
 ): Promise<void> {
   const startedAt = performance.now();
-  let next = 0;
-  let completed = 0;
-  const work = async (): Promise<void> => {
-    while (next < names.length) {
-      const name = names[next++]!;
-      while (!done.includes((await send(name).catch(() => null))?.status ?? 0)) await Bun.sleep(50);
-      completed += 1;
-      if (completed % 1000 === 0) say(`${what} ${completed} of ${names.length}`);
+  const work = async (part: number): Promise<void> => {
+    const items = names
+      .filter((_, at) => at % concurrency === part)
+      .map((name) => ({
+        apiVersion: "v1",
+        kind: "ConfigMap",
+        metadata: { name },
+        data: { text: name.repeat(20) },
+      }));
+    const stdin = new Blob(items.map((item) => JSON.stringify(item)));
+    for (let attempt = 1; items.length > 0; attempt++) {
+      const command = server.kubectlCommand(...words, "--filename=-");
+      const child = Bun.spawn(command, { stdin, stdout: "ignore", stderr: "pipe" });
+      const errors = (await child.stderr.text()).trim().split("\n");
+      const error = errors.find((line) => attempt === 1 || !repeated.test(line));
+      if ((await child.exited) === 0 || error === undefined) return;
+      if (attempt === attemptsMax) throw new Error(error);
+      say(`kubectl runs again after: ${error}`);
     }
   };
-  await Promise.all(Array.from({ length: concurrency }, work));
+  await Promise.all(Array.from({ length: concurrency }, (_, part) => work(part)));
   const seconds = (performance.now() - startedAt) / 1000;
-  say(`${what} ${names.length} objects in ${seconds.toFixed(1)} s`);
+  say(`kubectl ${words[0]}: ${names.length} objects in ${seconds.toFixed(1)} s`);
 }
 
 /** Lists the objects in pages. */
 async function listNames(server: ApiServer): Promise<readonly string[]> {
-  const listed: string[] = [];
-  let next = "";
-  do {
-    const { items, metadata } = await server.list(`limit=${pageSize}&continue=${next}`);
-    listed.push(...items.map((item) => item.metadata.name));
-    next = metadata.continue ?? "";
-  } while (next !== "");
-  return listed.filter((name) => name.startsWith("object-"));
+  const listed = await server.kubectl("get", "configmaps", "-o=name", `--chunk-size=${pageSize}`);
+  return listed.match(/object-\d+/g) ?? [];
 }
 
 async function verify(server: ApiServer, cluster: Cluster): Promise<readonly string[]> {
@@ -201,38 +199,33 @@ async function verify(server: ApiServer, cluster: Cluster): Promise<readonly str
   const expect = (isTrue: boolean, problem: string): void => {
     if (!isTrue) problems.push(problem);
   };
-  const { metadata } = await server.list("limit=1");
-  const watch = new ObjectWatch(server, metadata.resourceVersion);
-  const kills = (async () => {
-    for (const share of [0.25, 0.6]) {
-      while (watch.changes.size < share * objectCount) await Bun.sleep(20);
+  const { metadata } = JSON.parse(await server.kubectl("get", `--raw=${objectsPath}?limit=1`));
+  using watch = new ObjectWatch(server, metadata.resourceVersion);
+  /** Kills the leader whenever the watch has seen that many changes per object. */
+  const killDuring = async (work: Promise<void>, shares: readonly number[]): Promise<void> => {
+    const ended = work.then(
+      () => true,
+      () => true,
+    );
+    for (const share of shares) {
+      while (watch.changeCount < share * objectCount)
+        if (await Promise.race([ended, Bun.sleep(20)])) break;
       await killLeader(cluster);
     }
-  })();
-  const create = (name: string): Promise<Response> => {
-    const body = JSON.stringify({ metadata: { name }, data: { text: name.repeat(20) } });
-    return server.request(objectsPath, { method: "POST", body });
+    await work;
   };
-  // 409: an earlier attempt has created it.
-  await forEachObject("created", create, [201, 409]);
-  await kills;
+  await killDuring(
+    forAllObjects(server, ["create", "--validate=false"], /AlreadyExists/),
+    [0.25, 0.6],
+  );
   const missing = await watch.findOthers("ADDED");
   expect(missing.length === 0, `the watch has not seen ${missing.length} objects once`);
-  const listed = new Set(await listNames(server));
-  expect(
-    names.every((name) => listed.has(name)),
-    `the list has only ${listed.size} objects`,
-  );
-  const fromKubectl = (await server.kubectl("get", "configmaps", "-o", "name")).split("\n");
-  expect(fromKubectl.length > objectCount, `kubectl lists only ${fromKubectl.length} objects`);
-  const remove = (name: string) => server.request(`${objectsPath}/${name}`, { method: "DELETE" });
-  const lastKill = killLeader(cluster);
-  await forEachObject("deleted", remove, [200, 404]);
-  await lastKill;
+  const listed = await listNames(server);
+  expect(Bun.deepEquals(listed, names.toSorted()), `the list of ${listed.length} objects is wrong`);
+  await killDuring(forAllObjects(server, ["delete", "--wait=false"], /NotFound/), [1.25]);
   const left = await watch.findOthers("ADDED DELETED");
   expect(left.length === 0, `the watch has not seen the deletion of ${left.length} objects`);
   expect((await listNames(server)).length === 0, "deleted objects are listed");
-  watch.close();
   return problems;
 }
 
