@@ -167,6 +167,8 @@ const transactions: readonly CommandLine[] = [
   txn("", "put x 1\nget t --rev=999999", ""),
   txn("", `put "" 1`, ""),
   txn("", 'put "quoted key" "quoted value"\nget "quoted key"', ""),
+  txn("", 'put "\\x00" 1\nput "t\\x00" 2\nget t "\\x00"\nget "\\x00"', ""),
+  txn("", 'del "\\x00"\ndel "t\\x00"', ""),
   txn(`size("t") = "1"`, "get t", ""),
   txn(`value("t" = "1"`, "get t", ""),
   txn("", "fly t", ""),
@@ -322,6 +324,13 @@ const maintenance = lines(`
   etcdctl user delete none
   etcdctl role list
   etcdctl role get none
+  etcdctl role delete none
+  etcdctl role grant-permission none read a
+  etcdctl role revoke-permission none a
+  etcdctl user grant-role none none
+  etcdctl user revoke-role none none
+  echo password | etcdctl user passwd none --interactive=false
+  etcdctl auth disable
   etcdctl --user=root:password get a
   ENDPOINTS=127.0.0.1:1 etcdctl --command-timeout=200ms get a
 `);
@@ -388,8 +397,11 @@ const differences: readonly CommandLine[] = [
     line: `post lock/lock '{"name": "bG9jaw==", "lease": 99}'`,
     differs: "etcd's Lock service reports all errors as unknown ones",
   },
+  { line: "etcdctl user add one --no-password", differs: "there are no users and roles" },
+  { line: "etcdctl role add one", differs: "there are no users and roles" },
   { line: "etcdctl downgrade validate 3.6", differs: "a downgrade concerns files of etcd" },
   { line: "etcdctl downgrade validate 1.0", differs: "a downgrade concerns files of etcd" },
+  { line: "etcdctl downgrade enable 1.0", differs: "a downgrade concerns files of etcd" },
   { line: "etcdctl downgrade cancel", differs: "a downgrade concerns files of etcd" },
 ];
 

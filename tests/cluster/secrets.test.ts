@@ -1,6 +1,13 @@
 /** What the keys of a cluster permit on the command line, and the replacement of the secret while the cluster is in use. */
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
-import { copyFileSync, readFileSync, renameSync, writeFileSync } from "node:fs";
+import {
+  copyFileSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  statSync,
+  writeFileSync,
+} from "node:fs";
 import { join } from "node:path";
 import { CounterWorkload } from "../harness/counters.ts";
 import {
@@ -37,6 +44,23 @@ async function run(secretFile: string, ...words: readonly string[]): Promise<str
   const { exit, stderr } = await runExecutable([...words, ...flags]);
   return exit === 0 ? null : JSON.parse(stderr.trim().split("\n").at(-1)!).error.code;
 }
+
+test("the secret is in one file that only its owner can read, and in no output, argument or variable", async () => {
+  expect(statSync(cluster.secretFile).mode & 0o777).toBe(0o600);
+  const [, digits = ""] = readFileSync(cluster.secretFile, "utf8").trim().split(":");
+  const files = readdirSync(cluster.folder, { recursive: true, withFileTypes: true })
+    .filter((file) => file.isFile())
+    .map(({ parentPath, name }) => join(parentPath, name));
+  if (process.platform === "linux")
+    for (const pid of [await cluster.pid(1), await cluster.gatewayPid()])
+      files.push(`/proc/${pid}/cmdline`, `/proc/${pid}/environ`);
+  const hasSecret = (bytes: Buffer) => bytes.includes(digits) || bytes.includes(digits, 0, "hex");
+  expect(files.filter((file) => hasSecret(readFileSync(file)))).toEqual([cluster.secretFile]);
+  const inspected = [cluster.file(1), cluster.secretFile].map((file) =>
+    runExecutable(["inspect", file]),
+  );
+  expect(JSON.stringify(await Promise.all([cluster.status(), ...inspected]))).not.toContain(digits);
+});
 
 describe("the key of", () => {
   test("a reader permits reads, but no writes and no changes of the cluster", async () => {

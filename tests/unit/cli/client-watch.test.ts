@@ -65,7 +65,7 @@ test("without --from, starts after the last committed entry", async () => {
   expect(opened).toEqual([{ prefix: "", from: toRevision(4) }]);
 });
 
-test("--count stops the watch; if the last entry has more changes, the next watch continues at the same index", async () => {
+test("--count stops the watch; if the last entry has more changes, the next watch continues at the same revision", async () => {
   const one = await client(["watch", "--from", "1", "--count", "1", "--json"], watching().setting);
   expect(one.stdout.trim().split("\n").at(-1)).toBe('{"kind":"progress","next":4}');
   const both = [keyVersion("a", 7, "1"), keyVersion("b", 7, "1")];
@@ -77,7 +77,7 @@ test("--count stops the watch; if the last entry has more changes, the next watc
   expect(stopped.stdout.trim().split("\n").at(-1)).toBe('{"kind":"progress","next":7}');
 });
 
-test("exits 1 if the entries were compacted, and names the first available index", async () => {
+test("exits 1 if the entries were compacted, and names the first available revision", async () => {
   const compacted: WatchUpdate = { kind: "compacted", next: toRevision(3), first: toRevision(40) };
   const result = await client(
     ["watch", "k", "--from", "3", "--json"],
@@ -108,7 +108,22 @@ test("prints a warning while no node answers, and continues", async () => {
   expect(result.stdout.split("\n")).toHaveLength(4);
 });
 
-test("an invalid index or count is a usage error", async () => {
+test("an invalid revision or count is a usage error", async () => {
   expect((await client(["watch", "--from", "x"], watching().setting)).exit).toBe(2);
   expect((await client(["watch", "--count", "0"], watching().setting)).exit).toBe(2);
+});
+
+test("--prev prints the value before a change, as get --at does, until it is compacted", async () => {
+  const cluster = new FakeCluster();
+  for (const value of ["0", "1"]) await client(["put", "a", value], { cluster });
+  const { setting } = watching([
+    { kind: "events", events: [keyVersion("a", 3, "1")], next: toRevision(4) },
+  ]);
+  const watch = () => client(["watch", "--from", "3", "--prev"], { ...setting, cluster });
+  const get = () => client(["get", "a", "--at", "2"], { cluster });
+  expect((await watch()).stdout).toBe("3  put a = 1  (was 0)\n");
+  expect((await get()).stdout.trim()).toBe("0");
+  await client(["compact", "3"], { cluster });
+  expect((await watch()).stdout).toBe("3  put a = 1\n");
+  expect((await get()).stderr).toContain("compacted");
 });

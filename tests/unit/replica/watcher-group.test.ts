@@ -283,7 +283,7 @@ test("a silent watcher is removed, and can continue later at its own position", 
   expect(eventRevisions(follower.watch(watch(3)))).toEqual([3]);
 });
 
-test("a watcher of compacted entries gets the first available index", () => {
+test("a watcher of compacted entries gets the first available revision", () => {
   const follower = withPuts(6);
   follower.append();
   follower.replica.store.keys.compact(toRevision(3));
