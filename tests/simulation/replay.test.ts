@@ -104,7 +104,6 @@ const shuffled = (recorded: readonly SentDatagram[]): readonly SentDatagram[] =>
 describe("an hour of recorded traffic has no effect", () => {
   const original = new RecordedCluster(11);
   let recorded: readonly SentDatagram[] = [];
-  const part = () => recorded.slice(0, 10_000);
 
   beforeAll(() => {
     while (original.cluster.clock.now() < hourMs) {
@@ -126,7 +125,7 @@ describe("an hour of recorded traffic has no effect", () => {
       server.start();
     }
     original.write();
-    original.replay(part());
+    original.replay(recorded);
   });
 
   test("after all servers have moved", () => {
@@ -146,18 +145,18 @@ describe("an hour of recorded traffic has no effect", () => {
     const hasLeader = () => cluster.leaders().length === 1;
     expect(cluster.runUntil(hasLeader, 5000)).toBe(true);
     cluster.clock.advance(5000);
-    original.replay(part(), (to) => addresses.get(to) ?? to);
+    original.replay(recorded, (to) => addresses.get(to) ?? to);
   });
 
   test("on a new cluster with the same secret, id and addresses, which elects a leader meanwhile", () => {
     const next = new RecordedCluster(12);
     expect(next.cluster.server(nodeId(1)).replica?.state.term).toBe(0 as never);
-    for (const datagram of part().slice(0, 5000)) {
+    for (const datagram of recorded.slice(0, 5000)) {
       next.cluster.network.replay(datagram);
       next.cluster.clock.advance(1);
     }
     next.write();
     expect(Math.max(...next.state.map(({ term }) => term))).toBeLessThan(4);
-    next.replay(part());
+    next.replay(recorded);
   });
 });
