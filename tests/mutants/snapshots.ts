@@ -359,4 +359,11 @@ export const snapshotMutants: readonly Mutant[] = [
     before: "bytes += estimatedEntryBytes(entry) - entryOverheadBytes;",
     after: "void entry;",
   },
+  {
+    name: "segments-removed-before-received-snapshot-is-durable",
+    why: "After a power cut, a follower has neither the received snapshot nor the entries before it.",
+    file: "replica/snapshots/manager.ts",
+    before: "journal.takeObsoleteSegment(obsoleteIndex)",
+    after: "journal.takeObsoleteSegment(state.log.base.index)",
+  },
 ];
