@@ -405,15 +405,18 @@ function isHeaderConsistent(header: SegmentHeader, state: JournalState): boolean
 
 /**
  * Returns the batch header at which reading continues, or null. If the damage ends in the frame of a trailer, the trailer is
- * found, but the checksum of the next batch header does not match. Then reading continues at that one. Otherwise the last batch,
- * possibly with a vote, would look like a torn write.
+ * found, but the checksum of the next batch header does not match. Then reading continues at that one, whose frame can be
+ * damaged too. Otherwise the last batch, possibly with a vote, would look like a torn write.
  */
 function findHeaderAfterDamage(file: SegmentFile, bad: ReadPosition): BatchHeader | null {
-  const header = findNextBatchHeader(file.source, bad);
-  if (header === null || readerAfter(file, bad, header).next().kind !== "bad") return header;
-  const offset = header.offset + batchHeaderRecordBytes;
-  const following = findNextBatchHeader(file.source, { ...bad, offset });
-  return following?.offset === offset ? following : header;
+  let header = findNextBatchHeader(file.source, bad);
+  while (header !== null && readerAfter(file, bad, header).next().kind === "bad") {
+    const offset = header.offset + batchHeaderRecordBytes;
+    const following = findNextBatchHeader(file.source, { ...bad, offset });
+    if (following?.offset !== offset) break;
+    header = following;
+  }
+  return header;
 }
 
 /**

@@ -13,6 +13,13 @@ export const repairMutants: readonly Mutant[] = [
     after: `if (batchHeader.offset < bad.offset) {`,
   },
   {
+    name: "last-batch-after-a-damaged-trailer-truncated",
+    why: "If damage ends in the frame of a trailer, the repair takes the last batch for a torn write and forgets its vote (I11).",
+    file: "storage/scan.ts",
+    before: "findHeaderAfterDamage(file, position)",
+    after: "findNextBatchHeader(file.source, position)",
+  },
+  {
     name: "vote-in-the-gap-forgotten",
     why: "A vote that was recorded in the damaged range can be given again to another candidate (I11, I1).",
     file: "storage/scan.ts",
