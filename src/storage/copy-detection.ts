@@ -14,7 +14,12 @@
 import { encodeUtf8 } from "../base/bytes.ts";
 import type { NodeId } from "../base/ids.ts";
 import type { Disk, FileIdentity } from "./disk.ts";
-import { copiedJournalError, rolledBackJournalError, withOpenErrors } from "./errors.ts";
+import {
+  copiedJournalError,
+  damagedEndError,
+  rolledBackJournalError,
+  withOpenErrors,
+} from "./errors.ts";
 import {
   activeSegmentName,
   closedSegmentNames,
@@ -24,14 +29,15 @@ import {
   temporaryLocationFileName,
 } from "./file-names.ts";
 import type { JournalEnd } from "./journal.ts";
-import { batchHeaderRecordBytes } from "./record.ts";
-import { fileSource, RecordReader } from "./record-reader.ts";
+import { frameBytes, readChecksum, recordAlignment } from "./record.ts";
+import { fileSource, findDurabilityHeader, RecordReader } from "./record-reader.ts";
+import { scanJournal } from "./scan.ts";
 
 type LocationRecord = { readonly file: FileIdentity; readonly end: JournalEnd };
 
 const startOfJournal: JournalEnd = { segment: 0, bytes: 0 };
 
-/** Call this before the journal is opened or created. Throws an OperatorError if it is a copy or an older version. */
+/** Call this before the journal is opened or created. Throws an OperatorError if it is a copy or has lost its end. */
 export function checkNotCopied(disk: Disk, node: NodeId): void {
   withOpenErrors(disk, () => {
     if (!hasJournal(disk, node)) return writeLocation(disk, node, startOfJournal);
@@ -93,9 +99,23 @@ const sameFile = (a: FileIdentity, b: FileIdentity): boolean =>
 function checkNotRolledBack(disk: Disk, node: NodeId, known: JournalEnd): void {
   const end = currentEnd(disk, node);
   if (end === null || end.segment > known.segment) return;
-  // The last batch header may be missing if no records followed it.
-  if (end.segment === known.segment && end.bytes + batchHeaderRecordBytes >= known.bytes) return;
-  throw rolledBackJournalError({ folder: disk.folder, node }, { end, known });
+  const location = { folder: disk.folder, node };
+  if (end.segment < known.segment || end.bytes < known.bytes)
+    throw rolledBackJournalError(location, { end, known });
+  const offset = findTornWriteBefore(disk, activeSegmentName(node), known.bytes);
+  if (offset !== null) throw damagedEndError(location, { offset, known });
+}
+
+/** Returns the offset before `end` at which opening or repairing the journal would truncate it, or null. */
+function findTornWriteBefore(disk: Disk, name: string, end: number): number | null {
+  const source = fileSource(disk, name);
+  const headerChecksum = readChecksum(source.read(0, frameBytes), 0);
+  // Usually a batch header proves the same as the location file. Then the segment is not read twice.
+  if (findDurabilityHeader(source, { offset: end - recordAlignment, headerChecksum }) !== null)
+    return null;
+  const options = { from: "any-segment", keep: "entries", policy: "salvage" } as const;
+  const { problem } = scanJournal([{ name, role: "active", source }], options);
+  return problem?.kind === "torn-write" && problem.offset < end ? problem.offset : null;
 }
 
 /** Returns null during a rotation or if the header is damaged. Opening the journal handles these cases. */

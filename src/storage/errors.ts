@@ -192,6 +192,25 @@ export const rolledBackJournalError = (
     effect: "nothing was changed",
   });
 
+/** The end of the journal looks like a torn write, but the location file proves that it was durable. */
+export const damagedEndError = (
+  { folder, node }: JournalLocation,
+  { offset, known }: { readonly offset: number; readonly known: JournalEnd },
+): OperatorError =>
+  new OperatorError({
+    code: "log-damaged",
+    message: `${joinPath(folder, activeSegmentName(node))} is damaged at byte ${offset}`,
+    reason:
+      `its location file shows that it was durable up to byte ${known.bytes}; ` +
+      `repair is not possible: ${unrecoverableReasons["end-lost"]}`,
+    suggestions: [
+      { purpose: "replace the node with a new one", command: `cluster replace ${node}` },
+      `restore the files of node ${node} exactly as they were when it stopped`,
+    ],
+    exitCode: 6,
+    effect: "nothing was changed",
+  });
+
 /** Converts errors of the disk into errors for the operator. */
 export function withOpenErrors<T>({ folder }: Pick<Disk, "folder">, act: () => T): T {
   try {

@@ -118,7 +118,8 @@ export class Journal {
     this.#durableOffset = parts.activeSegment.end;
     this.#durableJournalEnd = {
       segment: parts.activeSegment.segment,
-      bytes: parts.activeSegment.end,
+      // Opening ends with a batch header without records. Like a trailer, it may be lost.
+      bytes: parts.activeSegment.end - batchHeaderRecordBytes,
     };
   }
 

@@ -231,3 +231,43 @@ class DatedDisk extends SimDisk {
     return { ...super.identity(name), birthTime: this.born };
   }
 }
+
+describe("a journal whose end is lost together with its trailer", () => {
+  const file = "node1.log";
+  const losses: Record<string, (disk: SimDisk, from: number) => void> = {
+    "journal-rolled-back": (disk, from) => disk.truncate(file, from),
+    "log-damaged": (disk, from) =>
+      disk.overwrite(file, from, new Uint8Array(disk.size(file) - from)),
+  };
+
+  test.each(Object.entries(losses))(
+    "is rejected if a recorded vote is missing: %s",
+    (code, lose) => {
+      for (let lostBytes = 0; lostBytes <= 160; lostBytes += 8) {
+        const bench = start(newDisk());
+        for (let vote = 0; vote < 2; vote++) work(bench, 0);
+        const { disk } = bench;
+        const trailerAt = disk.size(file);
+        bench.writeTrailer();
+        stop(bench);
+        lose(disk, trailerAt - lostBytes);
+        expect(
+          errorCodeOf(() => start(disk)),
+          `${lostBytes} bytes`,
+        ).toBe(lostBytes === 0 ? "none" : code);
+      }
+    },
+  );
+
+  test("is left to the repair only if the last batch is intact", () => {
+    const bench = start(newDisk());
+    const { disk } = bench;
+    work(bench, 0);
+    disk.flipBit(file, 8 * disk.size(file) - 1);
+    work(bench, 0);
+    stop(bench);
+    expect(errorCodeOf(() => checkNotCopied(disk, me))).toBe("none");
+    disk.flipBit(file, 8 * disk.size(file) - 1);
+    expect(errorCodeOf(() => checkNotCopied(disk, me))).toBe("log-damaged");
+  });
+});
