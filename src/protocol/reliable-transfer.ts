@@ -336,7 +336,6 @@ export class ReliableTransfer<Peer extends string | number> {
     const [oldest] = this.#completed.keys();
     if (this.#completed.size >= receiverLimits.completedMax) this.#completed.delete(oldest!);
     this.#completed.set(key, { ack, completedAt: now });
-    this.#scheduleCleanup(now);
   }
 
   #scheduleCleanup(now: Millis): void {
@@ -426,7 +425,7 @@ class IncomingMessage<From> {
 /** A deadline that has passed. */
 const immediately = millis(Number.NEGATIVE_INFINITY);
 
-type InflightChunk = { sentAt: Millis; retryAt: Millis; attempts: number };
+type InflightChunk = { readonly sentAt: Millis; retryAt: Millis; attempts: number };
 
 /**
  * Sends one message in chunks. Every ack allows new chunks, so the receiver controls the rate. A chunk that is not
@@ -467,7 +466,6 @@ class OutgoingMessage {
     for (const [index, chunk] of this.#inFlight) {
       if (chunk.retryAt > now) continue;
       chunk.attempts++;
-      chunk.sentAt = now;
       chunk.retryAt = addMs(now, this.#timeoutMs(chunk.attempts));
       return this.#encodeChunkAt(index);
     }

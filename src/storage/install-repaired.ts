@@ -59,7 +59,6 @@ export function installRepairedJournal(disk: Disk, repaired: RepairedJournal): r
   const damagedFiles = installSnapshot(disk, repaired);
   writeRepairedSegment(disk, incomplete, repaired);
   disk.rename(incomplete, repairedSegmentName(node, "complete"));
-  disk.syncFolder();
   return [...damagedFiles, ...finishInterruptedInstall(disk, node)];
 }
 

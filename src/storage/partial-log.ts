@@ -142,7 +142,6 @@ export class PartialLog {
     if (entry.index <= this.base.index) {
       const before = indexBefore(entry.index);
       this.base = { index: before, term: before === noIndex ? noTerm : null };
-      this.#slots = [];
     }
     this.#slots.length = entry.index - this.base.index - 1;
     this.#slots.push(entry);

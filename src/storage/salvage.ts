@@ -56,7 +56,7 @@ export type SalvagedJournal = {
   readonly openCount: number;
   readonly state: JournalState;
   readonly log: PartialLog;
-  /** The newest valid snapshot; null if there is none or it is not needed. */
+  /** The newest valid snapshot; null if there is none. */
   readonly snapshot: RecoveredSnapshot | null;
   /** The configuration at the base of the log. */
   readonly configuration: Configuration;
@@ -100,7 +100,6 @@ export function salvageJournal(
     state.setSnapshotConfiguration(snapshot.metadata);
     log.rebaseOnSnapshot(snapshot.metadata.last);
   }
-  const isSnapshotUsed = snapshot !== null && log.base.index === snapshot.id.last.index;
   return {
     kind: "salvaged",
     salvage: {
@@ -111,8 +110,8 @@ export function salvageJournal(
       log,
       damages,
       damagedSnapshots,
-      snapshot: isSnapshotUsed ? snapshot : null,
-      configuration: isSnapshotUsed ? snapshot.metadata.configuration : first.configuration,
+      snapshot,
+      configuration: snapshot?.metadata.configuration ?? first.configuration,
       otherMembers: allMembers([...scan.configurations, state.configuration]).filter(
         (id) => id !== node,
       ),

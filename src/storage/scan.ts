@@ -421,8 +421,7 @@ function findHeaderAfterDamage(file: SegmentFile, bad: ReadPosition): BatchHeade
 
 /**
  * Returns a reader that continues after a batch header, with the checksum from its frame. If that frame is damaged, the
- * checksum is recomputed from the previous record. Otherwise the records after it, possibly with a vote, would look like a
- * torn write.
+ * checksum is recomputed from the previous record. Otherwise the intact record after it would be lost.
  */
 function readerAfter(
   { source }: SegmentFile,
@@ -432,7 +431,7 @@ function readerAfter(
   const { headerChecksum } = bad;
   const bytes = source.read(batchHeader.offset, batchHeaderRecordBytes);
   let previousChecksum = readChecksum(bytes, 0);
-  if (batchHeader.offset === bad.offset && bad.offset > 0) {
+  if (batchHeader.offset === bad.offset) {
     writeFrame(bytes, 0, {
       kind: recordKinds.batchHeader,
       payloadBytes: batchHeaderRecordBytes - frameBytes,

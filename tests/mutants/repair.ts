@@ -7,9 +7,9 @@ import type { Mutant } from "./mutant.ts";
 export const repairMutants: readonly Mutant[] = [
   {
     name: "checksum-of-a-damaged-frame-trusted",
-    why: "Everything after a damaged trailer is truncated as an unfinished write, possibly including a vote (I9, I11).",
+    why: "An intact entry after a batch header with a damaged frame is discarded. If no other server has it, the repair fails.",
     file: "storage/scan.ts",
-    before: `if (batchHeader.offset === bad.offset && bad.offset > 0) {`,
+    before: `if (batchHeader.offset === bad.offset) {`,
     after: `if (batchHeader.offset < bad.offset) {`,
   },
   {

@@ -394,7 +394,6 @@ export class RepairingReplica {
     if (!unavailableEverywhere || this.fetch !== null || this.#failAt !== noDeadline) return;
     this.counters.add("repairs-failed");
     this.#failAt = addMs(this.#now, repairTiming.serveAfterFailureMs);
-    this.#retryAt = addMs(this.#now, repairTiming.retryMs);
   }
 
   #repairFailure(): OperatorError {
