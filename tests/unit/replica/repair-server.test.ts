@@ -1,5 +1,5 @@
 /** Answers to servers that repair their journals: only entries that certainly belong to the same log. */
-import { describe, expect, test } from "bun:test";
+import { describe, expect, mock, test } from "bun:test";
 import {
   type LogIndex,
   logIndex,
@@ -50,7 +50,7 @@ type KnownEntries = readonly ReturnType<typeof range>[];
 const request = (
   from: ReturnType<typeof source>,
   knownEntries: KnownEntries,
-  previous = id(2, 1),
+  previous: { index: LogIndex; term: EntryId["term"] | null } = id(2, 1),
 ) => {
   const answer = repairAnswer(
     from,
@@ -95,6 +95,21 @@ describe("entries", () => {
     expect(request({ ...complete, entryAt }, [range(5, 5, 2)], id(1, 1))).toBe("2.1");
   });
 
+  test("are sent from the first one that is not damaged", () => {
+    const complete = source([1, 1, 1, 2, 2]);
+    const entryAt = (at: LogIndex) => (at === 3 ? null : complete.entryAt(at));
+    expect(request({ ...complete, entryAt }, [range(5, 5, 2)])).toBe("4.2");
+  });
+
+  test("are sent up to the last one of the log", () => {
+    expect(request(source([1, 1, 1, 2]), [range(4, 4, 2)])).toBe("3.1 4.2");
+  });
+
+  test("are sent if the request does not know the term before the gap", () => {
+    const previous = { index: logIndex(2), term: null };
+    expect(request(source([1, 1, 1, 2, 2]), [range(5, 5, 2)], previous)).toBe("3.1 4.2");
+  });
+
   test("are sent from the first one that is not compacted", () => {
     expect(request(source([2, 2], { base: id(3, 1) }), [range(5, 5, 2)])).toBe("4.2");
   });
@@ -111,12 +126,42 @@ test("known entries before the start of the log are skipped without a search", (
   expect(lookups).toBeLessThan(5);
 });
 
+test("indexes of a request outside the log are not looked up", () => {
+  const complete = source([1], { base: id(100, 1) });
+  const entryAt = mock(complete.entryAt);
+  const termAt = mock(complete.termAt);
+  const query = { kind: "entries", previous: id(2, 1), to: logIndex(101) } as const;
+  repairAnswer({ ...complete, entryAt }, { ...query, knownEntries: [range(101, 101, 1)] }, 1000);
+  expect(entryAt).toHaveBeenCalledTimes(1);
+  request({ ...complete, termAt }, [range(102, 200, 1)]);
+  expect(termAt).not.toHaveBeenCalled();
+});
+
+test("a log has no entry at its base or after its end", () => {
+  const { entryAt } = source([1], { base: id(2, 1) });
+  expect([2, 3, 4].map(logIndex).map(entryAt)).toEqual([null, entry(3, 1), null]);
+});
+
 describe("no entries", () => {
   test("if the log has a different, uncommitted entry after the gap", () => {
     const none = { kind: "unavailable", reason: "lagging" } as const;
     expect(request(source([1, 1, 1, 1, 1]), [range(5, 5, 2)])).toEqual(none);
     // If an entry differs, the later ones differ as well.
     expect(request(source([1, 1, 1, 1, 1, 2]), [range(5, 5, 2), range(6, 6, 2)])).toEqual(none);
+  });
+
+  test("if the entry before the gap is a base with an unknown term", () => {
+    const complete = source([1, 2, 2], { base: id(2, 1) });
+    const termAt = (at: LogIndex) => (at === 2 ? null : complete.termAt(at));
+    expect(request({ ...complete, termAt }, [range(5, 5, 2)])).toMatchObject({ reason: "damaged" });
+  });
+
+  test("if the only missing entry is the base, or the damaged last entry", () => {
+    const only = (from: ReturnType<typeof source>) => request(from, [range(4, 4, 2)], id(3, 1));
+    expect(only(source([], { base: id(4, 2) }))).toMatchObject({ reason: "compacted" });
+    expect(only({ ...source([1, 1, 1, 2]), entryAt: () => null })).toMatchObject({
+      reason: "damaged",
+    });
   });
 
   test("if the log ends before the anchor", () => {
@@ -189,8 +234,8 @@ describe("a snapshot fetch", () => {
       });
     }
 
-    request({ id: snapshot }: SnapshotFile, offset: number) {
-      this.server.onRequest(nodeId(2), { kind: "snapshot-chunk", round: 3, snapshot, offset });
+    request({ id: snapshot }: SnapshotFile, offset: number, { from = 2, round = 3 } = {}) {
+      this.server.onRequest(nodeId(from), { kind: "snapshot-chunk", round, snapshot, offset });
       return this.chunkReader.drainDiskEffects();
     }
   }
@@ -218,6 +263,47 @@ describe("a snapshot fetch", () => {
         answer: { kind: "unavailable", reason: "other-snapshot" },
       },
     });
+  });
+
+  test("does not get chunks of another snapshot that is being fetched", () => {
+    const stage = new Stage();
+    stage.request(stage.newest, 0);
+    expect(stage.request(file(4), 0, { from: 3 })).toEqual([]);
+  });
+
+  test("is refused if the file cannot be read any more", () => {
+    const stage = new Stage();
+    stage.request(stage.newest, 0);
+    stage.chunkReader.onRead(1, new Uint8Array(0));
+    expect(stage.responses).toMatchObject([{ round: 3, answer: { reason: "other-snapshot" } }]);
+  });
+
+  test("keeps the file after the latest request of any peer, also a repeated one", () => {
+    const stage = new Stage(500);
+    for (const from of [2, 3]) stage.request(stage.newest, 0, { from });
+    stage.now = 10;
+    stage.request(stage.newest, 0);
+    expect(stage.server.pinnedUntil(stage.newest.file)).toBe(millis(10 + keepAfterRequestMs));
+  });
+
+  test("waits while 16 reads are in progress", () => {
+    const stage = new Stage();
+    for (let offset = 0; offset < 16; offset++)
+      expect(stage.request(stage.newest, offset)).toHaveLength(1);
+    expect(stage.request(stage.newest, 16)).toEqual([]);
+    stage.chunkReader.onRead(1, new Uint8Array(1));
+    expect(stage.request(stage.newest, 16)).toHaveLength(1);
+  });
+
+  test("with chunks of one datagram repeats a chunk at once", () => {
+    const stage = new Stage();
+    for (let copy = 0; copy < 2; copy++)
+      expect(stage.request(stage.newest, 0)).toMatchObject([{ length: 136 }]);
+  });
+
+  test("that starts again gets its first chunk at once", () => {
+    const stage = new Stage(500);
+    for (const round of [3, 4]) expect(stage.request(stage.newest, 0, { round })).toHaveLength(1);
   });
 
   test("of an unknown snapshot is refused", () => {

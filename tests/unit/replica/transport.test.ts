@@ -1,7 +1,14 @@
-/** Messages between two servers that are larger than a datagram. */
+/** Messages of a server that are larger than a datagram. */
 import { expect, test } from "bun:test";
-import { logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
+import { logIndex, millis, noDeadline, nodeId, term } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
+import { statusRequestSchema } from "../../../src/protocol/client-messages.ts";
+import {
+  ReliableTransfer,
+  senderLimits,
+  senderTiming,
+  type TransferMessage,
+} from "../../../src/protocol/reliable-transfer.ts";
 import type { Message } from "../../../src/raft/message.ts";
 import { Counters } from "../../../src/replica/counters.ts";
 import { type IncomingMessage, ReplicaTransport } from "../../../src/replica/transport.ts";
@@ -9,7 +16,10 @@ import { type IncomingMessage, ReplicaTransport } from "../../../src/replica/tra
 const [one, two] = [nodeId(1), nodeId(2)];
 const addresses = new Map([one, two].map((id) => [id, { host: "10.0.0.1", port: 7100 + id }]));
 
-const transportOf = (me: typeof one): ReplicaTransport =>
+const transportOf = (
+  me: typeof one,
+  { servesClients = true, counters = new Counters() } = {},
+): ReplicaTransport =>
   new ReplicaTransport({
     settings: {
       ...{ me, cluster: 7, incarnation: me, addresses },
@@ -18,9 +28,9 @@ const transportOf = (me: typeof one): ReplicaTransport =>
     incarnations: new Map(),
     configuration: { voters: [one, two], outgoing: [], learners: [] },
     random: seededRandom(me),
-    counters: new Counters(),
+    counters,
     report: () => {},
-    servesClients: true,
+    servesClients,
   });
 
 test("a large append arrives unchanged although other messages are encoded while it is sent", () => {
@@ -62,4 +72,93 @@ test("a large append arrives unchanged although other messages are encoded while
     one.kind === "message" && one.message.kind === "append-request" ? [one.message] : [],
   );
   expect(appends).toEqual([append as never]);
+});
+
+const start = millis(0);
+const client = { host: "fe80::1", port: 5000 };
+const sentKinds = (transport: ReplicaTransport) =>
+  transport.drainDatagrams(start).map(({ kind }) => kind);
+const clientEndpoint = () =>
+  new ReliableTransfer({ group: "client", chunkBodyBytes: 1100, random: seededRandom(9) });
+
+const receiveFromClient = (transport: ReplicaTransport, message: TransferMessage, from = client) =>
+  transport.receive(start, {
+    ...message,
+    from,
+    sender: { cluster: 7, node: 0, incarnation: 0, role: "operator" },
+  });
+
+function sendToPeer(transport: ReplicaTransport, bytes: number): void {
+  const answer = { kind: "snapshot-chunk", offset: 0, chunk: new Uint8Array(bytes) } as const;
+  transport.sendRepairResponse(two, { round: 1, availableSnapshot: null, answer });
+}
+
+test("at most four large messages wait for a peer, and small ones overtake them", () => {
+  const counters = new Counters();
+  const transport = transportOf(one, { counters });
+  for (let count = 0; count < 5; count++) sendToPeer(transport, 1500);
+  sendToPeer(transport, 10);
+  expect(counters.get("chunked-appends")).toBe(4);
+  expect(counters.get("chunked-appends-dropped")).toBe(1);
+  expect(sentKinds(transport)).toEqual(["repair-response", "peer-chunk", "peer-chunk"]);
+  expect(sentKinds(transport)).toEqual([]);
+  expect(transport.nextDeadline()).toBe(millis(senderTiming.firstTimeoutMs));
+});
+
+test("a peer that restarts with another data folder cannot complete a message", () => {
+  const counters = new Counters();
+  const [sender, receiver] = [transportOf(one), transportOf(two, { counters })];
+  sendToPeer(sender, 1500);
+  const received = sender.drainDatagrams(start).flatMap(({ kind, body }, at) =>
+    receiver.receive(start, {
+      from: addresses.get(one)!,
+      kind,
+      body,
+      sender: { cluster: 7, node: one, incarnation: 1 + at, role: "peer" },
+    }),
+  );
+  expect(received).toMatchObject([{ kind: "new-peer" }]);
+  expect(counters.get("dropped-wrong-incarnation")).toBe(1);
+});
+
+test("a response is sent in chunks if it exceeds a datagram, and refused if too many wait", () => {
+  const counters = new Counters();
+  const transport = transportOf(one, { counters });
+  const send = (excess: number) =>
+    transport.sendToClient(
+      client,
+      "response-batch",
+      new Uint8Array(transport.bodyBytesMax + excess),
+    );
+  for (let count = 0; count < senderLimits.transfersPerDestinationMax; count++)
+    expect(send(1)).toBe("chunks");
+  expect([send(1), send(0)]).toEqual(["refused", "datagram"]);
+  expect(counters.get("chunked-responses-refused")).toBe(1);
+  expect(sentKinds(transport)).toEqual(["response-batch", "client-chunk", "client-chunk"]);
+});
+
+test("a large status is retransmitted until its client acknowledges it, also during a repair", () => {
+  const transport = transportOf(one, { servesClients: false });
+  const endpoint = clientEndpoint();
+  transport.sendStatus({ to: client, id: 1, text: "x".repeat(1500) });
+  for (const chunk of transport.drainDatagrams(start)) {
+    expect(chunk.to).toEqual(client);
+    endpoint.receive(0, chunk, start);
+  }
+  const [ack] = endpoint.drainDatagrams(start);
+  receiveFromClient(transport, ack!, { ...client, port: 5001 });
+  expect(transport.nextDeadline()).toBe(millis(senderTiming.firstTimeoutMs));
+  receiveFromClient(transport, ack!);
+  expect(transport.nextDeadline()).toBe(noDeadline);
+});
+
+test("chunks of a client are acknowledged only if the server serves clients", () => {
+  const endpoint = clientEndpoint();
+  endpoint.enqueue(0, { kind: "status-request", body: statusRequestSchema.encode({ id: 1 }) });
+  const [chunk] = endpoint.drainDatagrams(start);
+  for (const servesClients of [true, false]) {
+    const transport = transportOf(one, { servesClients });
+    receiveFromClient(transport, chunk!);
+    expect(sentKinds(transport)).toEqual(servesClients ? ["client-chunk-ack"] : []);
+  }
 });

@@ -231,3 +231,126 @@ describe("after a snapshot", () => {
 test("an empty log has no gap", () => {
   expect(new PartialLog({ index: noIndex, term: noTerm }, noIndex).gap).toBe(null);
 });
+
+describe("a log with base 2, commit index 3 and entries 2 2 - - 3 -, whose gap was already read", () => {
+  function gappedLog(): PartialLog {
+    const log = new PartialLog(id(2, 1), logIndex(3));
+    for (const index of [3, 4]) log.append(entry(index, 2));
+    log.resumeAfterDamage(id(8, 4), damage(2, 4, false));
+    log.addRecovered([entry(7, 3)]);
+    expect(log.gap).toMatchObject({ from: 5, to: 6 });
+    return log;
+  }
+  const fill = (log: PartialLog, ...indexes: number[]) =>
+    log.fillGap(
+      log.gap!,
+      indexes.map((index) => entry(index, 2)),
+    );
+
+  /** Claim, change, resulting "base.term: entries", and commit index. */
+  const cases: readonly [string, (log: PartialLog) => unknown, string, number][] = [
+    ["an entry replaces all later ones", (log) => log.append(entry(6, 5)), "2.1: 2 2 - 5", 3],
+    [
+      "an entry at the base moves the base to an unknown term",
+      (log) => log.append(entry(2, 5)),
+      "1.null: 5",
+      3,
+    ],
+    ["entry 1 moves the base to the start", (log) => log.append(entry(1, 5)), "0.0: 5", 3],
+    [
+      "more damage can open an earlier gap",
+      (log) => log.resumeAfterDamage(id(7, 5), damage(4, 5, true)),
+      "2.1: 2 - - - -",
+      3,
+    ],
+    [
+      "a log that became shorter keeps only committed entries",
+      (log) => log.resumeAfterDamage(id(5, 4), damage(4, 4, true)),
+      "2.1: 2 - -",
+      3,
+    ],
+    [
+      "a log that ends before its base gets a new base",
+      (log) => log.resumeAfterDamage(id(1, 5), damage(4, 5, true)),
+      "1.5: ",
+      3,
+    ],
+    [
+      "recovered entries fill only missing places",
+      (log) => log.addRecovered([entry(4, 1), entry(6, 3), entry(9, 4)]),
+      "2.1: 2 2 - 3 3 -",
+      3,
+    ],
+    ["the next gap follows a filled one", (log) => fill(log, 5, 6), "2.1: 2 2 2 2 3 -", 3],
+    ["entries beyond the gap are refused", (log) => fill(log, 5, 6, 7), "2.1: 2 2 - - 3 -", 3],
+    ["entries of a later gap are refused", (log) => fill(log, 8), "2.1: 2 2 - - 3 -", 3],
+    [
+      "entries that are not consecutive are refused",
+      (log) => fill(log, 5, 5),
+      "2.1: 2 2 - - 3 -",
+      3,
+    ],
+    [
+      "a conflict opens a gap after the commit index",
+      (log) => log.truncateConflict(id(7, 5)),
+      "2.1: 2 - - - -",
+      7,
+    ],
+    ["a truncation to the base keeps the commit index", (log) => log.truncateToBase(), "2.1: ", 3],
+    [
+      "a snapshot up to the last entry leaves no entries",
+      (log) => log.rebaseOnSnapshot(id(8, 4)),
+      "8.4: ",
+      8,
+    ],
+    [
+      "a snapshot with another last entry leaves no entries",
+      (log) => log.rebaseOnSnapshot(id(4, 3)),
+      "4.3: ",
+      4,
+    ],
+    [
+      "the entries of a snapshot are committed",
+      (log) => log.rebaseOnSnapshot(id(4, 2)),
+      "4.2: - - 3 -",
+      4,
+    ],
+    [
+      "a snapshot before the base opens a gap up to the base",
+      (log) => log.rebaseOnSnapshot(id(1, 1)),
+      "1.1: - 2 2 - - 3 -",
+      3,
+    ],
+  ];
+
+  test.each(cases)("%s", (_, change, expected, commitIndex) => {
+    const log = gappedLog();
+    change(log);
+    expect(`${log.base.index}.${log.base.term}: ${shown(log)}`).toBe(expected);
+    expect(log.commitIndex).toBe(logIndex(commitIndex));
+    expect(log.missingCount).toBe(expected.split("-").length - 1);
+    const { gap } = log;
+    expect(gap && { from: gap.from, to: gap.to }).toEqual(listGaps(log)[0] ?? null);
+  });
+
+  test("knows the terms of its base and of its missing last entry", () => {
+    const log = gappedLog();
+    expect([2, 5, 8].map((index) => log.termAt(logIndex(index)))).toEqual([term(1), null, term(4)]);
+  });
+});
+
+test("if the commit index is before the base, damage and conflicts discard all entries", () => {
+  const log = new PartialLog(id(2, 1), noIndex);
+  log.append(entry(3, 1));
+  log.resumeAfterDamage(id(4, 2), damage(1, 2, true));
+  expect(shown(log)).toBe("- -");
+  log.truncateConflict(id(3, 3));
+  expect(shown(log)).toBe("-");
+});
+
+test("the entry after a snapshot is fetched again if the term of the base was unknown", () => {
+  const log = new PartialLog(id(3, 1), noIndex);
+  for (const index of [3, 4]) log.append(entry(index, 2));
+  log.rebaseOnSnapshot(id(2, 1));
+  expect(shown(log)).toBe("- 2");
+});

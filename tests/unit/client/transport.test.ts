@@ -1,0 +1,53 @@
+/** Responses that are larger than a datagram, in the transport of a client. */
+import { expect, test } from "bun:test";
+import { millis, noDeadline, nodeId } from "../../../src/base/ids.ts";
+import { seededRandom } from "../../../src/base/random.ts";
+import { Nodes } from "../../../src/client/nodes.ts";
+import { ClientTransport } from "../../../src/client/transport.ts";
+import { statusResponseSchema } from "../../../src/protocol/client-messages.ts";
+import { ReliableTransfer, type TransferMessage } from "../../../src/protocol/reliable-transfer.ts";
+
+const now = millis(0);
+
+function connect() {
+  const random = seededRandom(1);
+  const nodes = new Nodes(
+    [1, 2].map((id) => ({ id: nodeId(id), address: { host: "10.0.0.1", port: id } })),
+  );
+  const transport = new ClientTransport({ cluster: 7, datagramBytesMax: 1200, random }, nodes);
+  const node = nodes.all[1]!;
+  const server = new ReliableTransfer({ group: "client", chunkBodyBytes: 1100, random });
+  const body = statusResponseSchema.encode({ id: 1, text: "x".repeat(1500) }).slice();
+  server.enqueue(0, { kind: "status-response", body });
+  const receive = (message: TransferMessage, cluster = 7) =>
+    transport.receive(
+      {
+        ...message,
+        from: node.address,
+        sender: { cluster, node: nodeId(2), incarnation: 1, role: "peer" },
+      },
+      now,
+    )?.message.kind;
+  return { transport, node, receive, chunks: server.drainDatagrams(now) };
+}
+
+test("the chunks of a response are reported as progress and acknowledged at once to their node", () => {
+  const { transport, node, receive, chunks } = connect();
+  expect(transport.nextDeadline()).toBe(noDeadline);
+  expect(chunks.map((chunk) => receive(chunk))).toEqual(["chunk", "status"]);
+  expect(transport.nextDeadline()).toBeLessThanOrEqual(now);
+  expect(transport.drainDatagrams(now)).toMatchObject([
+    { to: node.address, kind: "client-chunk-ack" },
+  ]);
+});
+
+test("a malformed chunk is not reported as progress", () => {
+  expect(connect().receive({ kind: "client-chunk", body: new Uint8Array(1) })).toBe("dropped");
+});
+
+test("the chunks of another cluster are acknowledged but not delivered", () => {
+  const { transport, node, receive, chunks } = connect();
+  for (const chunk of chunks) expect(receive(chunk, 8)).toBeUndefined();
+  expect(node.otherCluster).toBe(8);
+  expect(transport.drainDatagrams(now)).toMatchObject([{ cluster: 0, kind: "client-chunk-ack" }]);
+});
