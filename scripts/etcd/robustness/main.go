@@ -106,7 +106,8 @@ func recordChanges(hosts []string) func(revision int64) []model.EtcdRequest {
 	watcher, err := clientv3.New(clientv3.Config{Endpoints: hosts})
 	check(err)
 	responses := watcher.Watch(context.Background(), "\x00", clientv3.WithFromKey(), clientv3.WithRev(2), clientv3.WithCreatedNotify())
-	check((<-responses).Err())
+	created := <-responses
+	check(created.Err())
 	done, target := make(chan []model.EtcdRequest), make(chan int64, 1)
 	go func() {
 		transactions, leases := []model.EtcdRequest{}, map[int64]bool{}
