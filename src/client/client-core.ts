@@ -201,8 +201,8 @@ export class ClientCore {
   }
 
   /**
-   * Returns only the results. Requests that callers submit on a result are then sent by the same
-   * drainOutput() call.
+   * Returns only the results. Deliver them before drainOutput(), so that it also sends the requests
+   * that their callbacks submit.
    */
   drainCompleted(): readonly CompletedRequest[] {
     const { completed } = this.#requests;
@@ -250,8 +250,8 @@ export class ClientCore {
     if (spec.kind === "node-query") return spec.node;
     if (!requiresLeader(spec)) {
       if (isSuspect(this.#readNode, this.#now)) this.#switchReadNode();
-      // Refusals arrive at once. Without a pause, a client would do nothing else while no process
-      // listens.
+      // If no process listens, "connection refused" arrives at once. Without a pause, the client would
+      // retry in a busy loop.
       const resumeAt = addMs(this.#readNode.refusedAt, clientTiming.suspicionMsMin);
       return this.#hasPassed(resumeAt) ? this.#readNode : null;
     }
@@ -269,7 +269,7 @@ export class ClientCore {
 
   /**
    * Returns whether the command can be sent to the leader now. If so, a new write has a request id.
-   * Writes are sent only to a confirmed leader, so that most are never sent during an outage.
+   * Writes are sent only to a confirmed leader: a write that was never sent times out as rejected, not as unknown.
    */
   #prepareCommand(pending: PendingRequest, batch: SendBatch): boolean {
     if (pending.requestId === null) {
@@ -294,6 +294,7 @@ export class ClientCore {
     return true;
   }
 
+  /** Starts the internal request unless it is pending. Returns false: the command cannot be sent yet. */
   #waitForInternal(kind: "register" | "probe", { deadline }: PendingRequest): false {
     const spec = { kind };
     this.#internal[kind] ??= this.#requests.add({ spec, deadline, retryOf: null }, this.#now);
@@ -364,10 +365,10 @@ export class ClientCore {
       return this.#onReply(attempt, outcome);
     }
     const { pending, epoch } = attempt;
-    // Channels drop duplicates, but chunks are retransmitted. So a copy of a large request may still reach a leader. If
-    // the node refuses the request, it refuses the copy too, because that depends only on the bytes.
-    const isSentAgain = this.#transport.needsChunks(commandBytes(pending));
-    if (outcome.kind !== "refused" && isSentAgain) pending.mayHaveApplied = true;
+    // The encrypted channel drops duplicated datagrams, but chunks are retransmitted. So the node may receive a large request
+    // again, and accept it then. Only "refused" is final, because the node gives the same answer to every copy.
+    const isChunked = this.#transport.needsChunks(commandBytes(pending));
+    if (outcome.kind !== "refused" && isChunked) pending.mayHaveApplied = true;
     // If a newer attempt is in flight, the request continues with the response to that one.
     const isLastAttempt = pending.lastAttempt === attempt && pending.state === "waiting";
     const isForLeader = requiresLeader(pending.spec);
@@ -504,7 +505,7 @@ export class ClientCore {
       case "command":
         return this.#onCommandReply(attempt, outcome);
       case "read":
-        return this.#commit(pending, outcome);
+        return this.#completeWithReply(pending, outcome);
       case "probe":
       case "node-query":
         return;
@@ -526,7 +527,7 @@ export class ClientCore {
       if (pending.state === "waiting") this.#retryLater(pending);
     } else if (reply.kind === "done" && pending.refusal !== null)
       this.#reject(pending, { kind: "refused", refusal: pending.refusal });
-    else this.#commit(pending, outcome);
+    else this.#completeWithReply(pending, outcome);
   }
 
   /**
@@ -586,7 +587,7 @@ export class ClientCore {
     }
   }
 
-  #commit(pending: PendingRequest, outcome: Replied): void {
+  #completeWithReply(pending: PendingRequest, outcome: Replied): void {
     acknowledgeSequence(pending);
     const { session, requestId, spec } = pending;
     // A retry of an earlier write of this session succeeded: the session window is not blocked any
@@ -609,8 +610,8 @@ export class ClientCore {
   }
 
   /**
-   * After a timeout, does not acknowledge the sequence number, so that the write can be retried with
-   * the same id, exactly once.
+   * After a timeout, does not acknowledge the sequence number, so that the caller can retry the write
+   * with the same id. The store applies it at most once.
    */
   #completeUnknown(pending: PendingRequest, reason: UnknownReason): void {
     const { session, requestId } = pending;

@@ -1,7 +1,7 @@
 /**
  * Tracks the node that is probably the leader. The target changes if its node redirects, does not
  * respond or has no quorum. Each change starts a new epoch, and responses to requests of older
- * epochs are ignored: so a thousand redirects in one datagram count as one.
+ * epochs do not change the target: so a thousand redirects in one datagram count as one.
  */
 import { addMs, type Millis, millis } from "../base/ids.ts";
 import type { Random } from "../base/random.ts";

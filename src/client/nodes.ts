@@ -28,6 +28,7 @@ export type Node = {
   suspectUntil: Millis;
   /** When the last chunk, or acknowledgement of a chunk, arrived from this node. */
   lastChunkAt: Millis;
+  /** When the kernel last reported that no process listens at the address. */
   refusedAt: Millis;
   /** Id of the other cluster that responds at this address; null if none does. */
   otherCluster: number | null;

@@ -254,8 +254,8 @@ function writeBody(
         requestId,
         "a write has a request id before it is sent",
       );
-      // A retry from another session acknowledges nothing: this client does not know which replies
-      // that session has received.
+      // A retry by request id (`retryOf`) acknowledges nothing: the session may belong to another client,
+      // which may still wait for replies.
       const acknowledged = session?.acknowledged ?? 1;
       const { operation } = spec;
       const command: StoreCommand = {

@@ -1,7 +1,7 @@
 /**
  * Client side of a session (dissertation 6.3). Numbers the writes and tells the cluster up to which
  * number all replies have arrived. A write with an unknown outcome is never acknowledged, so it can
- * be retried with the same id, exactly once, while the session exists. If such a write blocks the
+ * be retried with the same id while the session exists. If such a write blocks the
  * window, the client registers a new session.
  */
 import { assert } from "../base/assert.ts";

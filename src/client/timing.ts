@@ -10,7 +10,7 @@ export const clientTiming = {
   /** Bounds of the response timeout that is computed from measured round trips. */
   timeoutMsMin: 100,
   timeoutMsMax: 1_000,
-  /** The response timeout doubles with each attempt, up to this. */
+  /** The response timeout doubles with each of `PendingRequest.timeouts`, up to this. */
   retryMsMax: 1_000,
   /** Added to the response timeout per KiB of the request. */
   timeoutMsPerKiB: 2,

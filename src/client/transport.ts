@@ -135,7 +135,7 @@ export class ClientTransport {
     }
   }
 
-  /** The response updates the list of nodes. A node of another cluster reveals itself by it. */
+  /** The response updates the list of nodes. It also shows if the node belongs to another cluster. */
   requestMembers(node: Node): void {
     this.sendNodeQuery(node, membersRequestId, { kind: "status" });
   }
@@ -156,7 +156,7 @@ export class ClientTransport {
 
   #sendDatagram(node: Node, kind: DatagramKind, body: Uint8Array): void {
     const cluster = kindsForAnyCluster.includes(kind) ? 0 : this.#cluster;
-    // Members can report addresses of others that are names.
+    // An address from the list of members can contain a host name.
     const { host, port } = node.address;
     const numeric = this.#options.namedNodes?.resolveHost(host)[0] ?? host;
     this.#datagrams.push({ to: { host: numeric, port }, receiver: 0, cluster, kind, body });

@@ -347,7 +347,7 @@ function codeOf(code: string): DiskErrorCode {
 export const fsyncLimits = {
   /** Larger syncs always run in the thread pool. */
   bytesMax: 1 << 18,
-  /** Maximum average duration for `sync`. */
+  /** Syncs run in the event loop only up to this average duration. */
   fastMs: 1,
   /** After one sync of this duration, a long series of fast ones is required again. */
   slowMs: 10,
@@ -415,7 +415,7 @@ export function createDataFolder(folder: string): void {
 
 /**
  * The folder exists, but the process that created it may have ended before it synced the parent.
- * Without read permission for the parent, assume that it did.
+ * Without read permission for the parent, assume that the parent is synced.
  */
 function syncReadableFolder(path: string): void {
   try {

@@ -14,7 +14,7 @@ export class EventLoop {
   #cancelTimer: (() => void) | null = null;
   readonly #run = () => this.run();
 
-  /** `turn` returns when it must run again although nothing has arrived. */
+  /** `turn` returns the time of the next turn, in case no input arrives before. */
   constructor(clock: Clock, turn: (now: Millis) => Millis) {
     this.#clock = clock;
     this.#turn = turn;

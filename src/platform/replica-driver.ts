@@ -46,7 +46,7 @@ export class ReplicaDriver {
     this.#loop.schedule();
   }
 
-  /** The replica completes its writes. The journal has its trailer at once, unless an fsync is in flight. */
+  /** Tells the replica to complete its writes. Unless an fsync is in flight, it writes the journal's trailer during this call. */
   prepareStop(): void {
     this.#inbox.push({ kind: "prepare-stop" });
     this.#loop.run();
@@ -78,8 +78,8 @@ export class ReplicaDriver {
       return noDeadline;
     }
     this.#performDiskEffects(effects.disk);
-    // The replica has deferred work to the next turn. If this turn had no inputs, that turn waits for
-    // the timer.
+    // If `wakeAt` has passed, the replica has deferred work, and the next turn is scheduled at once. After a turn
+    // without inputs, the timer starts it instead, so that such turns cannot form a busy loop.
     if (effects.wakeAt > now || inputs.length === 0) return effects.wakeAt;
     this.#loop.schedule();
     return noDeadline;

@@ -17,8 +17,8 @@
  *               id, outcome                          all others (requestOutcome)
  *
  * A batch may be lost, duplicated, delayed or reordered, and the responses to it may come in several batches and in any
- * order. A response echoes the `id` of its request. Only a session (store/sessions.ts) prevents that a write which is
- * sent twice is applied twice.
+ * order. A response echoes the `id` of its request. Only a session (store/sessions.ts) prevents a repeated write
+ * from being applied twice.
  */
 import { type Address, formatAddress, parseAddress } from "../base/address.ts";
 import { assert } from "../base/assert.ts";
@@ -82,7 +82,7 @@ const readOperation = operationSchema.convert<ReadOperation>(
 );
 
 const requestBody = union({
-  /** A stale read returns what the node has applied; the node contacts no other node. */
+  /** A stale read returns what the node has applied; the response waits for no other node. */
   read: { operation: readOperation, consistency: oneOf(["linearizable", "stale"]) },
   /**
    * Answered by any node whose store is at most `ageMsMax` old. Otherwise the node asks the leader for a read index

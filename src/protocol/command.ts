@@ -256,7 +256,7 @@ export function writePut({ session, sequence, acknowledged, operation }: PlainPu
 }
 
 /**
- * Returns the positions of key and value in an encoded put, without copying them, or null if the bytes are not an
+ * Returns the positions of key and value in an encoded put, without copying them, or null if the bytes are not a
  * plain put. The result is a shared object, valid until the next call.
  */
 export function viewPut(encoded: Uint8Array): EncodedPut | null {

@@ -149,7 +149,7 @@ function setMemberInfo(
   return "changed";
 }
 
-/** An unknown incarnation (null) differs from none. */
+/** An unknown incarnation (null) matches every incarnation. */
 const incarnationsDiffer = (a: number | null, b: number | null): boolean =>
   a !== null && b !== null && a !== b;
 

@@ -47,7 +47,7 @@ export type VoteResponse = Envelope & {
   readonly answer: VoteAnswer;
 };
 
-/** Leader to follower (paper Fig. 2, AppendEntries RPC). A probe has no entries. */
+/** Leader to follower (paper Fig. 2, AppendEntries RPC). `entries` is empty if the leader probes at the end of its log. */
 export type AppendRequest = Envelope & {
   readonly kind: "append-request";
   /** The entry before `entries` (prevLogIndex and prevLogTerm). */

@@ -1,7 +1,7 @@
 /**
  * Compact storage for old log entries, which are applied and rarely read.
  *
- * A log keeps some hundred thousand entries for followers and watchers that lag behind. As objects they need three
+ * A log keeps some hundred thousand entries for followers that lag behind. As objects they need three
  * times the memory, and the garbage collector scans them again and again. Here, a block of entries stores all bodies
  * in one byte array, and terms, times and end offsets in three number arrays. Reading an entry creates a new object
  * that is equal to the original.

@@ -156,8 +156,8 @@ function flush(state: RaftState): void {
   if (role.kind !== "leader") return;
   const isStillLeader = continueMembershipChange(state, role);
   if (!isStillLeader) return;
-  // Not only when a heartbeat is due: under a constant load of reads, heartbeat rounds for reads postpone that time
-  // again and again.
+  // Check on every flush, not at `nextHeartbeatAt`: each heartbeat round for reads postpones that time, so under a
+  // constant load of reads it is never reached.
   resendOverdue(state, role);
   if (state.now >= role.nextHeartbeatAt) sendHeartbeats(state, role);
   replicate(state, role);

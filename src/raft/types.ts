@@ -23,7 +23,7 @@ export type Configuration = {
 };
 
 /**
- * Address and incarnation of a member. A data folder that was wiped or restored gets a new incarnation, so it
+ * Address and incarnation of a member. A server whose data folder was wiped gets a new incarnation, so it
  * counts as a different server. null: not known yet.
  */
 export type MemberInfo = {

@@ -179,7 +179,7 @@ export class ClientService {
     return this.#upToDateAt === null ? null : Math.ceil(now - this.#upToDateAt);
   }
 
-  /** Requests a read index if the known staleness is older than `ageMsMax`. */
+  /** If the bound on the staleness is unknown or above `ageMsMax`, requests a read index, which lowers it. */
   requestStaleness(now: Millis, ageMsMax: number): void {
     const ageMs = this.ageMs(now);
     if (knownLeader(this.#state) !== null && (ageMs === null || ageMs > ageMsMax))
@@ -311,5 +311,6 @@ function payloadBytes(reply: Reply): number {
 }
 
 const busy: RequestOutcome = { kind: "busy" };
+/** Another entry was committed at the index of the write, so this attempt had no effect. */
 const replaced: RequestOutcome = { kind: "replaced" };
 const malformed: RequestOutcome = { kind: "refused", reason: "malformed" };

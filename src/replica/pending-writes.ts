@@ -14,7 +14,7 @@ export const requestLimits = {
   readBytesMax: 1 << 20,
 } as const;
 
-/** Where to send the response: the client's address and its id of the request. */
+/** Where to send the response: the client's address and the id of the attempt. */
 export type RequestOrigin = { readonly from: Address; readonly id: number };
 
 /** Identifies a write. A request that registers a session has no session yet. */

@@ -1,7 +1,7 @@
 /**
  * Writes the durable state to the journal: term, vote, entries and the current snapshot. It
  * compares the state with what was written last, so no handler can forget to persist a change. Only one fsync is in flight
- * at a time. Messages are delayed until the journal contains what they promise.
+ * at a time. A vote or an acknowledgement is sent only after the fsync of the state that it reports.
  */
 import { assert, unreachable } from "../base/assert.ts";
 import { addMs, type Millis, noDeadline, type Term } from "../base/ids.ts";
@@ -130,7 +130,7 @@ export class Persister {
 }
 
 /**
- * Delays messages until the journal contains what they promise.
+ * Delays messages until the state that they report is durable.
  *
  * Votes (including a candidate's vote for itself in its vote request) and acknowledgements of appends wait for the
  * disk. No message is sent in a term that is not durable yet. All other messages are sent at once, so the leader

@@ -146,7 +146,7 @@ export class Replica {
   readonly #recorder: ActivityRecorder;
   readonly #linkMonitor: LinkMonitor;
   /** The configuration that the transport uses. */
-  #appliedConfiguration: Configuration;
+  #transportConfiguration: Configuration;
   #now: Millis;
   #failure: OperatorError | null = null;
   /** Datagrams are ignored, because they could cause further writes to the journal. */
@@ -226,7 +226,7 @@ export class Replica {
       chunkReader: snapshots.chunkReader,
       counters,
     });
-    this.#appliedConfiguration = recovered.configuration;
+    this.#transportConfiguration = recovered.configuration;
     this.#applyConfiguration();
     const ageMs = (at: Millis) => this.clientService.ageMs(at);
     this.#watcherGroup = new WatcherGroup({ state, stateMachine, ageMs, transport, counters });
@@ -336,7 +336,7 @@ export class Replica {
       if (this.#failure === null) this.#processInput(input);
     }
     if (this.#failure !== null) return stopEffects(this.#failure, this.#events.splice(0));
-    this.#advanceTime();
+    this.#handleRequestsAndTimers();
     this.persister.persistChanges();
     const effects = drainEffects(this.state);
     this.#events.push(...effects.events);
@@ -355,7 +355,7 @@ export class Replica {
   }
 
   /**
-   * Other servers wait only for a follower's disk. So a follower first writes and acknowledges, and applies
+   * The leader waits for a follower's fsync, but not for its store. So a follower first writes and acknowledges, and applies
    * committed entries in the next turn. The leader applies at once, because its clients wait for the result.
    */
   #canDeferApply(inputs: readonly ReplicaInput[]): boolean {
@@ -464,8 +464,11 @@ export class Replica {
     this.snapshots.onDurable(durable);
   }
 
-  /** Called after the inputs, so that a message of the leader in this turn still resets the election timeout. */
-  #advanceTime(): void {
+  /**
+   * The phase "time": proposes the writes of clients and runs the timers. It follows the inputs, so that a message of the
+   * leader in this turn still resets the election timeout.
+   */
+  #handleRequestsAndTimers(): void {
     const now = this.#now;
     this.clientService.handleRequests(now);
     const isStalled = this.persister.isStalled(now);
@@ -482,8 +485,8 @@ export class Replica {
   /** A configuration is used as soon as it is in the log, also for addresses and incarnations. */
   #applyConfiguration(): void {
     const { current } = this.state.membership;
-    if (current === this.#appliedConfiguration) return;
-    this.#appliedConfiguration = current;
+    if (current === this.#transportConfiguration) return;
+    this.#transportConfiguration = current;
     this.#transport.applyConfiguration(current);
     this.#identityHandshake.refresh(this.#now);
   }

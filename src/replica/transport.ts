@@ -114,7 +114,7 @@ export class ReplicaTransport {
   readonly bodyBytesMax: number;
   readonly #peerTransfers: ReliableTransfer<NodeId>;
   readonly #clientTransfers: ReliableTransfer<string>;
-  /** The responses of this turn, by client. A socket uses one object for all datagrams from an address. */
+  /** The responses of this turn, by client. `Address` works as a key, because a socket reuses one object per sender. */
   readonly #responses = new Map<Address, ClientResponse[]>();
   /** When to tell the members where clients reach this server. */
   #clientAddressDueAt: Millis;
@@ -173,7 +173,7 @@ export class ReplicaTransport {
 
   #receiveFromPeer(now: Millis, datagram: ReceivedDatagram): readonly IncomingMessage[] {
     const { from, sender, kind, body } = datagram;
-    const peer = sender.node as NodeId; // A channel between servers connects two of them.
+    const peer = sender.node as NodeId; // Only servers can send peer messages, so it is not 0.
     const check = this.peers.validateSender(peer, sender.incarnation, from);
     if (check.kind === "refused") {
       this.#counters.add("dropped-wrong-incarnation");

@@ -73,6 +73,7 @@ const noEffects: readonly DiskEffect[] = [];
 export class Journal {
   readonly identity: JournalIdentity;
   readonly #file: string;
+  /** How often the journal has been opened. */
   readonly #openCount: number;
   readonly #segmentBytesMax: number;
   readonly #batch = new WriteBatch();
@@ -253,6 +254,7 @@ export class Journal {
   #append(bytes: Uint8Array, commitIndex: LogIndex): DiskEffect {
     const { end, headerChecksum, previousChecksum } = this.#activeSegment;
     const written = this.#written;
+    // The header describes the records before this batch, so its commit index excludes entries that the batch adds or replaces.
     const committedInFile = Math.min(commitIndex, written.last.index, this.#lowestIndex - 1);
     const knownCommitIndex = maxIndex(written.commitIndex, logIndex(committedInFile));
     assertConsistent(written.applyCommit(knownCommitIndex));
@@ -326,7 +328,7 @@ const keptBytesMax = 1 << 23;
  * Collects the records of the next write while the previous write is synced. A batch begins with space for a batch
  * header. Its checksums are computed when the batch is written, because they depend on the previous record.
  *
- * Two buffers are used alternately, so returned bytes stay valid until the second next call of drain(), and no memory
+ * Two buffers are used alternately, so returned bytes stay valid while the next batch is collected, and no memory
  * is allocated per record.
  */
 export class WriteBatch {

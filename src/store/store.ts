@@ -58,7 +58,7 @@ import { applyTransaction } from "./transaction.ts";
 
 export type Store = Keyspace & {
   readonly sessions: Sessions;
-  /** Cluster time of the last applied entry. */
+  /** Cluster time of the last applied command. */
   time: Millis;
 };
 

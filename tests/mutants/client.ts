@@ -73,8 +73,8 @@ export const clientMutants: readonly Mutant[] = [
     name: "retransmitted-chunks-ignored",
     why: "A chunk of a large write that a follower refused is retransmitted and reaches a leader (I21).",
     file: "client/client-core.ts",
-    before: `const isSentAgain = this.#transport.needsChunks(commandBytes(pending));`,
-    after: `const isSentAgain = this.#transport.needsChunks(commandBytes(pending)) && this.#now < 0;`,
+    before: `const isChunked = this.#transport.needsChunks(commandBytes(pending));`,
+    after: `const isChunked = this.#transport.needsChunks(commandBytes(pending)) && this.#now < 0;`,
   },
   {
     name: "refusal-of-a-retry-reported-as-rejected",
@@ -87,8 +87,8 @@ export const clientMutants: readonly Mutant[] = [
     name: "refusal-counts-as-unknown-outcome",
     why: "A write that a node refuses at the first attempt is not reported at once, because a copy of it may exist.",
     file: "client/client-core.ts",
-    before: `outcome.kind !== "refused" && isSentAgain`,
-    after: `isSentAgain`,
+    before: `outcome.kind !== "refused" && isChunked`,
+    after: `isChunked`,
   },
   {
     name: "cancelled-refusal-reported-as-committed",

@@ -336,8 +336,8 @@ export const replicaMutants: readonly Mutant[] = [
     name: "addresses-in-the-log-unknown-after-a-restart",
     why: "Members that joined after the snapshot have no address when a server restarts, so a cluster whose founders were replaced elects no leader.",
     file: "replica/replica.ts",
-    before: "this.#appliedConfiguration = recovered.configuration;",
-    after: "this.#appliedConfiguration = this.state.membership.current;",
+    before: "this.#transportConfiguration = recovered.configuration;",
+    after: "this.#transportConfiguration = this.state.membership.current;",
   },
   {
     name: "answered-reads-stay-pending",
