@@ -137,7 +137,7 @@ const initialBytes = 1 << 13;
 const bytesMax = 1 << 20;
 
 /**
- * Buffer for the datagrams of one event-loop tick, reused in the next tick: by then they have been sent. Without it, a
+ * Buffer for the datagrams of one turn of the event loop, reused in the next turn: by then they have been sent. Without it, a
  * busy leader would allocate megabytes per second.
  */
 export class SendBuffer {
@@ -145,22 +145,22 @@ export class SendBuffer {
   #used = 0;
   #isInUse = false;
 
-  /** Returns `length` bytes to write to. They stay valid until the first call after `endTick`. */
+  /** Returns `length` bytes to write to. They stay valid until the first call after `endTurn`. */
   allocate(length: number): Uint8Array {
     if (length < pooledBytesMin) return new Uint8Array(length);
-    if (!this.#isInUse) this.#startTick();
+    if (!this.#isInUse) this.#startTurn();
     const from = this.#used;
     this.#used += length;
-    // If the buffer is full, the next tick gets a larger one.
+    // If the buffer is full, the next turn gets a larger one.
     if (this.#used > this.#bytes.length) return new Uint8Array(length);
     return this.#bytes.subarray(from, this.#used);
   }
 
-  endTick(): void {
+  endTurn(): void {
     this.#isInUse = false;
   }
 
-  #startTick(): void {
+  #startTurn(): void {
     this.#isInUse = true;
     if (this.#used > this.#bytes.length && this.#bytes.length < bytesMax) {
       let length = Math.max(initialBytes, this.#bytes.length);

@@ -232,7 +232,7 @@ export class SecureChannels {
     const outgoing = this.#outgoing;
     this.#outgoing = [];
     this.#options.transmit(outgoing);
-    this.#buffer.endTick();
+    this.#buffer.endTurn();
   }
 
   // Sending.

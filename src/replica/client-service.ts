@@ -103,7 +103,7 @@ export class ClientService {
     const origin: RequestOrigin = { from, id: request.id };
     const { body } = request;
     if (body.kind === "read" && body.consistency === "stale") {
-      this.requestStaleness(now, this.#state.settings.timing.heartbeatMs);
+      this.requestReadIndexIfOlder(now, this.#state.settings.timing.heartbeatMs);
       return this.answerRead(now, { origin, operation: body.operation, withAge: true });
     }
     if (body.kind === "bounded-staleness-read") return this.#handleBoundedRead(now, origin, body);
@@ -180,7 +180,7 @@ export class ClientService {
   }
 
   /** If the bound on the staleness is unknown or above `ageMsMax`, requests a read index, which lowers it. */
-  requestStaleness(now: Millis, ageMsMax: number): void {
+  requestReadIndexIfOlder(now: Millis, ageMsMax: number): void {
     const ageMs = this.ageMs(now);
     if (knownLeader(this.#state) !== null && (ageMs === null || ageMs > ageMsMax))
       this.#refreshRequested = true;

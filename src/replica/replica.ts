@@ -475,7 +475,7 @@ export class Replica {
     this.#step(this.state, now, { kind: isStalled ? "disk-stalled" : "tick" });
     this.snapshots.activateCompleted(now);
     if (this.#watcherGroup.count > 0)
-      this.clientService.requestStaleness(now, watcherLimits.ageRefreshMs);
+      this.clientService.requestReadIndexIfOlder(now, watcherLimits.ageRefreshMs);
     this.#leaseExpirer.propose(now);
     this.clientService.startReads(now);
     this.#step(this.state, now, { kind: "flush" });

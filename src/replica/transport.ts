@@ -403,7 +403,7 @@ export class ReplicaTransport {
     }
     const outgoing = this.#outgoing;
     this.#outgoing = [];
-    this.#sendBuffer.endTick();
+    this.#sendBuffer.endTurn();
     return outgoing;
   }
 

@@ -112,8 +112,8 @@ export const keyTableMutants: readonly Mutant[] = [
     name: "datagrams-of-a-tick-share-a-buffer",
     why: "The second datagram of a tick overwrites the first.",
     file: "protocol/datagram.ts",
-    before: `    if (!this.#isInUse) this.#startTick();`,
-    after: "    this.#startTick();",
+    before: `    if (!this.#isInUse) this.#startTurn();`,
+    after: "    this.#startTurn();",
   },
   {
     name: "history-beyond-the-compaction",

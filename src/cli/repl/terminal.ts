@@ -20,7 +20,7 @@ import { listAllKeys } from "../../store/command.ts";
 import type { TargetFlags } from "../args/target.ts";
 import { type CommandContext, type CommandExit, version } from "../command.ts";
 import { clientCommands } from "../commands/client/client.ts";
-import type { ClientContext, Cluster, Connection } from "../commands/client/context.ts";
+import type { ClientContext, ClusterClient, Connection } from "../commands/client/context.ts";
 import { sendRequest } from "../commands/client/run-operation.ts";
 import type { Messages } from "../output/output.ts";
 import { type SignalName, Signals, signalExitCode } from "../signals.ts";
@@ -320,7 +320,7 @@ export function completionContextAt(line: string): CompletionContext {
  */
 export async function completeLine(
   line: string,
-  cluster: Cluster,
+  cluster: ClusterClient,
 ): Promise<readonly [completions: string[], replaced: string]> {
   const context = completionContextAt(line);
   switch (context.kind) {
@@ -340,7 +340,7 @@ export async function completeLine(
 }
 
 /** The read is linearizable, so that a key that was just written is found. */
-async function findKeys(typed: string, cluster: Cluster): Promise<readonly string[]> {
+async function findKeys(typed: string, cluster: ClusterClient): Promise<readonly string[]> {
   const prefix = toBinaryString(encodeUtf8(typed));
   const result = await sendRequest(cluster, {
     operation: { ...listAllKeys, prefix, limit: completionLimits.keysMax },

@@ -397,7 +397,7 @@ export class LivenessChecker {
     const silent = this.#coreMembers().filter(({ replica, localClock }) => {
       const now = localClock.now();
       const ageMs = replica?.clientService.ageMs(now) ?? Number.POSITIVE_INFINITY;
-      replica?.clientService.requestStaleness(now, this.#electionTimeoutMs);
+      replica?.clientService.requestReadIndexIfOlder(now, this.#electionTimeoutMs);
       return ageMs > 3 * this.#electionTimeoutMs;
     });
     const names = silent.map(({ id }) => `n${id}`).join(", ");

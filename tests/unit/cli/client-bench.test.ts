@@ -5,7 +5,7 @@ import { must } from "../../../src/base/assert.ts";
 import { type Millis, millis } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import { checkThresholds } from "../../../src/cli/commands/client/bench.ts";
-import type { Cluster } from "../../../src/cli/commands/client/context.ts";
+import type { ClusterClient } from "../../../src/cli/commands/client/context.ts";
 import {
   BenchWorkload,
   LoadGenerator,
@@ -21,7 +21,7 @@ const mixOf = (text: string) => must(mixType.parse(text), "the mix is valid");
 /**
  * Answers each request after a chosen latency, on a simulated clock that advances in small steps.
  */
-class TimedCluster implements Cluster {
+class TimedCluster implements ClusterClient {
   readonly requests: { readonly at: number; readonly request: Request }[] = [];
   readonly #pending: { readonly at: number; readonly complete: () => void }[] = [];
   readonly #latency: (at: number) => number;
@@ -107,7 +107,7 @@ const createPlan = (overrides: Partial<LoadPlan>): LoadPlan => ({
   ...overrides,
 });
 
-const measure = (cluster: Cluster, overrides: Partial<LoadPlan>): Promise<Measurements> =>
+const measure = (cluster: ClusterClient, overrides: Partial<LoadPlan>): Promise<Measurements> =>
   new LoadGenerator(createPlan(overrides), [cluster]).run();
 
 describe("a closed loop", () => {

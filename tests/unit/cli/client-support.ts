@@ -4,7 +4,7 @@ import { concat, encodeUtf8 } from "../../../src/base/bytes.ts";
 import { logIndex, type Millis, millis, nodeId, term } from "../../../src/base/ids.ts";
 import type {
   ClientContext,
-  Cluster,
+  ClusterClient,
   Connection,
 } from "../../../src/cli/commands/client/context.ts";
 import { rootCommand } from "../../../src/cli/commands/root.ts";
@@ -32,7 +32,7 @@ export type ClusterBehavior =
   | "hangs"
   | ((request: Request) => RequestResult);
 
-export class FakeCluster implements Cluster {
+export class FakeCluster implements ClusterClient {
   behavior: ClusterBehavior = "answers";
   readonly store = createStore();
   readonly requests: Request[] = [];

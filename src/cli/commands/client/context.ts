@@ -18,10 +18,10 @@ import type { CommandContext } from "../../command.ts";
 import { Interrupted, type SignalName, Signals } from "../../signals.ts";
 
 /** The part of `Client` that the commands use. */
-export type Cluster = Pick<Client, "now" | "submit" | "timeOutAll" | "close">;
+export type ClusterClient = Pick<Client, "now" | "submit" | "timeOutAll" | "close">;
 
 export type Connection = {
-  readonly cluster: Cluster;
+  readonly cluster: ClusterClient;
   /** Where the list of nodes comes from, for error messages. */
   readonly source: string;
   /** Whether the cluster was started on this machine with `cluster up`. */

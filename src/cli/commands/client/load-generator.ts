@@ -15,7 +15,7 @@ import type { Random } from "../../../base/random.ts";
 import type { ReadConsistency, RequestResult } from "../../../client/request.ts";
 import { getOperation, type Operation, putOperation } from "../../../store/command.ts";
 import { parseCount, type ValueType } from "../../args/flag-values.ts";
-import type { Cluster } from "./context.ts";
+import type { ClusterClient } from "./context.ts";
 
 export type LoadPlan = {
   readonly workload: BenchWorkload;
@@ -42,7 +42,7 @@ export type Measurements = {
 };
 
 type LoadClient = {
-  readonly cluster: Cluster;
+  readonly cluster: ClusterClient;
   readonly done: (result: RequestResult) => void;
   kind: WorkloadKind;
   dueAt: Millis;
@@ -71,7 +71,7 @@ export class LoadGenerator {
   #longestGapMs = 0;
 
   /** Distributes the clients evenly over the connections. */
-  constructor(plan: LoadPlan, connections: readonly Cluster[]) {
+  constructor(plan: LoadPlan, connections: readonly ClusterClient[]) {
     const first = connections[0];
     assert(first !== undefined, "the load generator needs a connection");
     this.#plan = plan;
@@ -86,7 +86,7 @@ export class LoadGenerator {
     this.#endAt = end.kind === "after-ms" ? addMs(this.#measuredFrom, end.ms) : noDeadline;
   }
 
-  #newClient(cluster: Cluster): LoadClient {
+  #newClient(cluster: ClusterClient): LoadClient {
     const client: LoadClient = {
       cluster,
       kind: "put",

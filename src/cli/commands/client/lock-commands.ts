@@ -60,7 +60,7 @@ import {
 import { formatValue } from "../../output/format-values.ts";
 import type { Output } from "../../output/output.ts";
 import {
-  type Cluster,
+  type ClusterClient,
   clientArgs,
   clientOf,
   type OperationScope,
@@ -425,7 +425,7 @@ type LockRunResult = {
  * together with it.
  */
 function runWithLock(
-  cluster: Cluster,
+  cluster: ClusterClient,
   { lock, group, start, onWaiting }: LockRunOptions,
 ): Promise<LockRunResult> {
   const { promise, resolve } = Promise.withResolvers<LockRunResult>();
@@ -434,7 +434,7 @@ function runWithLock(
   /** Result of the last failed request to enter the queue. */
   let enqueueFailure: RequestResult | null = null;
 
-  const submit: Cluster["submit"] = (request, onResult) =>
+  const submit: ClusterClient["submit"] = (request, onResult) =>
     cluster.submit(request, (result) => {
       const isEnqueue = request.operation.kind === "put";
       if (isEnqueue && result.kind !== "committed") enqueueFailure = result;

@@ -12,7 +12,7 @@ import type { TargetFlags } from "../../args/target.ts";
 import type { CommandContext } from "../../command.ts";
 import { describeOperation } from "../../output/format-values.ts";
 import { Interrupted } from "../../signals.ts";
-import { type Cluster, clientArgs, type OperationScope, withConnection } from "./context.ts";
+import { type ClusterClient, clientArgs, type OperationScope, withConnection } from "./context.ts";
 import { printReply } from "./print-results.ts";
 import { rejectedError, replyError, unknownOutcomeError } from "./request-errors.ts";
 
@@ -110,7 +110,10 @@ export async function executeExpecting<Kind extends Reply["kind"]>(
   throw replyError({ ...request, ...scope }, result.requestId, reply);
 }
 
-export function sendRequest(cluster: Cluster, request: OperationRequest): Promise<RequestResult> {
+export function sendRequest(
+  cluster: ClusterClient,
+  request: OperationRequest,
+): Promise<RequestResult> {
   const { operation, consistency = "linearizable", retryOf = null, timeoutMs, ageMsMax } = request;
   const deadline = addMs(cluster.now, timeoutMs);
   return new Promise((resolve) =>
