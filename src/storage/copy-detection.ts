@@ -12,6 +12,7 @@
  * The first location file is durable before the journal is created, so a crash never leaves a journal without one.
  */
 import { encodeUtf8 } from "../base/bytes.ts";
+import type { OperatorError } from "../base/error.ts";
 import type { NodeId } from "../base/ids.ts";
 import type { Disk, FileIdentity } from "./disk.ts";
 import {
@@ -66,6 +67,12 @@ export function acceptCopy(disk: Disk, node: NodeId): boolean {
   });
 }
 
+/** Whether the location file proves that the journal has lost durable records at its end. Also works on copied files. */
+export function hasLostEnd(disk: Disk, node: NodeId): boolean {
+  const location = readNewestLocation(disk, node);
+  return location !== null && findLostEnd(disk, node, location.end) !== null;
+}
+
 function hasJournal(disk: Disk, node: NodeId): boolean {
   const names = disk.list();
   const own = [
@@ -97,13 +104,18 @@ const sameFile = (a: FileIdentity, b: FileIdentity): boolean =>
   a.inode === b.inode && (a.birthTime === b.birthTime || a.birthTime === 0n || b.birthTime === 0n);
 
 function checkNotRolledBack(disk: Disk, node: NodeId, known: JournalEnd): void {
+  const error = findLostEnd(disk, node, known);
+  if (error !== null) throw error;
+}
+
+function findLostEnd(disk: Disk, node: NodeId, known: JournalEnd): OperatorError | null {
   const end = currentEnd(disk, node);
-  if (end === null || end.segment > known.segment) return;
+  if (end === null || end.segment > known.segment) return null;
   const location = { folder: disk.folder, node };
   if (end.segment < known.segment || end.bytes < known.bytes)
-    throw rolledBackJournalError(location, { end, known });
+    return rolledBackJournalError(location, { end, known });
   const offset = findTornWriteBefore(disk, activeSegmentName(node), known.bytes);
-  if (offset !== null) throw damagedEndError(location, { offset, known });
+  return offset === null ? null : damagedEndError(location, { offset, known });
 }
 
 /** Returns the offset before `end` at which opening or repairing the journal would truncate it, or null. */

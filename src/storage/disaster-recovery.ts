@@ -7,6 +7,7 @@
  */
 import { indexAfter, type LogIndex, maxIndex, millis, type NodeId, noTerm } from "../base/ids.ts";
 import type { Configuration, Entry, EntryId } from "../raft/types.ts";
+import { hasLostEnd } from "./copy-detection.ts";
 import type { Disk } from "./disk.ts";
 import type { RepairedJournal } from "./install-repaired.ts";
 import {
@@ -27,6 +28,8 @@ export type JournalCandidate =
       readonly last: EntryId;
       /** Entries that are missing because of damage, and all later ones. */
       readonly damaged: IndexRange | null;
+      /** Whether an unknown number of durable entries is missing at the end. */
+      readonly hasLostEnd: boolean;
       /** Lower bound of the commit index. It can be after `last`. */
       readonly commitIndex: LogIndex;
       readonly configuration: Configuration;
@@ -50,6 +53,7 @@ export function readCandidate(disk: Disk, node: NodeId): JournalCandidate {
     node,
     last: lastReadable(result.salvage),
     damaged: gap === null ? null : { from: gap.from, to: log.last.index },
+    hasLostEnd: hasLostEnd(disk, node),
     commitIndex: maxIndex(state.commitIndex, log.base.index),
     configuration: state.configuration,
   };
@@ -90,7 +94,9 @@ export function estimateLoss(
 ): DataLoss {
   const readable = candidates.filter((candidate) => candidate.kind === "readable");
   const committed = readable.map(({ commitIndex }) => commitIndex).reduce(maxIndex);
-  const complete = readable.filter(({ damaged }) => damaged === null).map(({ node }) => node);
+  const complete = readable
+    .filter((candidate) => candidate.damaged === null && !candidate.hasLostEnd)
+    .map(({ node }) => node);
   const groups = [configuration.voters, configuration.outgoing].filter(({ length }) => length > 0);
   const hasMajority = groups.every(
     (group) => 2 * group.filter((id) => complete.includes(id)).length > group.length,

@@ -4,6 +4,7 @@ import { must } from "../../../src/base/assert.ts";
 import { logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
 import type { Configuration } from "../../../src/raft/types.ts";
 import type { SimDisk } from "../../../src/simulator/disk.ts";
+import { recordLocation } from "../../../src/storage/copy-detection.ts";
 import {
   estimateLoss,
   type JournalCandidate,
@@ -87,6 +88,18 @@ describe("the estimated data loss", () => {
       uncertain: { from: 8, to: 9 },
     });
     expect(lossAmong(candidate(1, [9], 9))).toMatchObject({ hasMajority: false, uncertain: null });
+  });
+
+  test("is unknown if a location file proves that a log of the majority has lost its end", () => {
+    const disk = journalOf(2, [8]);
+    const bytes = disk.size("node2.log");
+    recordLocation(disk, nodeId(2), { segment: 1, bytes });
+    const loss = () => lossAmong(candidate(1, [3]), readCandidate(disk, nodeId(2)));
+    expect(loss().hasMajority).toBe(true);
+    disk.truncate("node2.log", bytes - 400);
+    expect(loss().hasMajority).toBe(false);
+    disk.append("node2.log", new Uint8Array(400));
+    expect(loss().hasMajority).toBe(false);
   });
 
   test("contains committed entries that only a damaged log shows", () => {

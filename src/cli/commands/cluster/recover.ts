@@ -215,8 +215,9 @@ function formatCandidate(candidate: JournalCandidate): string {
         : unrecoverableReasons[reason]
     }`;
   }
-  const { last, commitIndex, damaged } = candidate;
-  const text = `last entry ${last.index}, term ${last.term}, committed up to ${commitIndex} or later`;
+  const { last, commitIndex, damaged, hasLostEnd } = candidate;
+  const end = hasLostEnd ? "; the end of the log is lost" : "";
+  const text = `last entry ${last.index}, term ${last.term}, committed up to ${commitIndex} or later${end}`;
   return damaged === null ? text : `${text}; damaged from entry ${damaged.from} to ${damaged.to}`;
 }
 
@@ -247,8 +248,8 @@ function formatLoss(
 
 function candidateJson(candidate: JournalCandidate): object {
   if (candidate.kind === "unreadable") return candidate;
-  const { node, kind, last, commitIndex: commit, damaged } = candidate;
-  return { node, kind, last, commit, damaged };
+  const { node, kind, last, commitIndex: commit, damaged, hasLostEnd } = candidate;
+  return { node, kind, last, commit, damaged, hasLostEnd };
 }
 
 const noReadableLogError = (
