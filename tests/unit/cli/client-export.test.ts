@@ -64,6 +64,15 @@ describe("export", () => {
     );
   });
 
+  test("warns that keys with a lease do not expire after an import", async () => {
+    const cluster = await clusterWith({ a: "1" });
+    expect((await client(["export"], { cluster })).stderr).toBe("");
+    await client(["put", "b", "2", "--ttl", "1m"], { cluster });
+    const { exit, stderr } = await client(["export"], { cluster });
+    expect(exit).toBe(0);
+    expect(stderr).toContain("1 key with a lease");
+  });
+
   test("exports one revision despite concurrent writes, and --at exports it again until it is compacted", async () => {
     const cluster = new FakeCluster();
     const script = Array.from({ length: 1500 }, (_, at) => `put key${at} v`).join("\n");

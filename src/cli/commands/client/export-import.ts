@@ -12,6 +12,7 @@ import {
 import { validateOperation } from "../../../protocol/command.ts";
 import {
   type ListOperation,
+  noLease,
   type Operation,
   putOperation,
   storeLimits,
@@ -70,6 +71,7 @@ async function exportAll(scope: OperationScope, listing: ListRequest): Promise<v
   const { output, messages } = scope.context;
   const { prefix, revision } = listing.operation;
   let keys = 0;
+  let leasedKeys = 0;
   let exported: number = revision;
   let isStarted = false;
   try {
@@ -79,6 +81,7 @@ async function exportAll(scope: OperationScope, listing: ListRequest): Promise<v
       isStarted = true;
       for (const item of page.items) await output.printLine(formatKeyLine(item));
       keys += page.items.length;
+      leasedKeys += page.items.filter(({ lease }) => lease !== noLease).length;
     }
   } catch (error) {
     if (!isRevisionUnavailable(error)) throw error;
@@ -87,6 +90,11 @@ async function exportAll(scope: OperationScope, listing: ListRequest): Promise<v
   }
   await output.printLine(formatLastLine(keys));
   await output.flush();
+  if (leasedKeys > 0) {
+    await messages.printLine(
+      `warning: the export contains ${pluralize(leasedKeys, "key")} with a lease; after an import, such keys do not expire and their locks stay held`,
+    );
+  }
   if (messages.isTerminal && !output.isTerminal) {
     await messages.printLine(`exported ${pluralize(keys, "key")} at revision ${exported}`);
   }
