@@ -203,4 +203,32 @@ export const lockMutants: readonly Mutant[] = [
     before: "predecessor !== null && this.#limit === 1",
     after: "predecessor !== null",
   },
+  {
+    name: "lock-renewal-waits-for-queue-request",
+    why: "A waiter does not renew its lease while a slow poll is in flight and loses its place.",
+    file: "client/lock-client.ts",
+    before: "if (renewer === null || !this.#isInQueue()) return null;",
+    after: "if (renewer === null || !this.#isInQueue() || this.#inflight.size > 0) return null;",
+  },
+  {
+    name: "lock-busy-reported-as-released",
+    why: "A client that must not wait reports a held lock as released instead of busy.",
+    file: "client/lock-client.ts",
+    before: 'this.#releaseReason = "busy";',
+    after: "",
+  },
+  {
+    name: "lock-nonce-not-padded",
+    why: "A waiter with a small nonce is not recognised in the queue and reports the lock as lost.",
+    file: "client/lock-queue.ts",
+    before: '.padStart(nonceDigits, "0")',
+    after: "",
+  },
+  {
+    name: "etcd-lock-waits-for-own-key",
+    why: "A waiter is not woken when the holder releases the lock.",
+    file: "gateway/etcd/locks.ts",
+    before: "changeBelow(feed, prefix, header!, signal)",
+    after: "changeBelow(feed, key, header!, signal)",
+  },
 ];

@@ -295,4 +295,25 @@ export const protocolMutants: readonly Mutant[] = [
     before: 'else if (state === "expired") this.#endFirst(to);',
     after: 'else if (state === "expired") this.#outgoing.get(to)?.shift();',
   },
+  {
+    name: "duplicate-chunk-not-selectively-acked",
+    why: "Duplicate chunks cause no ack, so a transfer stalls when the acks of a full window are lost.",
+    file: "protocol/reliable-transfer.ts",
+    before: "if (this.#received.has(index)) return true;",
+    after: "if (this.#received.has(index)) return false;",
+  },
+  {
+    name: "transfer-id-wrapped-with-bit-mask",
+    why: "Transfer ids are cut to signed 32 bits, so after half of all starts a sender's chunks have invalid ids.",
+    file: "protocol/reliable-transfer.ts",
+    before: "this.#nextTransferId = (this.#nextTransferId + 1) % idLimits.uint48Max;",
+    after: "this.#nextTransferId = (this.#nextTransferId + 1) & idLimits.uint48Max;",
+  },
+  {
+    name: "sender-quota-counts-all-senders",
+    why: "More than four concurrent senders evict each other's incomplete messages.",
+    file: "protocol/reliable-transfer.ts",
+    before: ".filter((message) => message.from === from)",
+    after: "",
+  },
 ];

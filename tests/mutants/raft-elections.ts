@@ -295,4 +295,18 @@ export const raftElectionMutants: readonly Mutant[] = [
       "if (!state.membership.current.voters.includes(id) || progress.matchIndex <= bestMatch) continue;",
     after: "if (progress.matchIndex <= bestMatch) continue;",
   },
+  {
+    name: "timeout-now-time-is-deadline",
+    why: "A lost TimeoutNow is never repeated, so the transfer fails.",
+    file: "raft/leadership-transfer.ts",
+    before: "transfer.timeoutNowSentAt = state.now;",
+    after: "transfer.timeoutNowSentAt = transfer.deadline;",
+  },
+  {
+    name: "transfer-waits-for-reads",
+    why: "Under continuous reads a transfer neither completes nor times out, and writes stay refused.",
+    file: "raft/raft.ts",
+    before: "continueTransfer(state, role);",
+    after: "if (role.reads.confirming === null) continueTransfer(state, role);",
+  },
 ];

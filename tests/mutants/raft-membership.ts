@@ -262,4 +262,25 @@ export const raftMembershipMutants: readonly Mutant[] = [
     before: "this.#history.findLast(",
     after: "this.#history.find(",
   },
+  {
+    name: "empty-base-configuration-only-at-index-zero",
+    why: "A joined node cannot restart if its oldest segment after compaction begins before its first configuration entry.",
+    file: "raft/membership.ts",
+    before: "memberIds(base.configuration).length === 0",
+    after: "base.index === 0",
+  },
+  {
+    name: "transfer-to-self-checked-after-term",
+    why: "A retry that reaches the new leader reports a conflict although the transfer succeeded.",
+    file: "replica/admin-handler.ts",
+    before: 'if (command.target === state.settings.me) return { kind: "done" };',
+    after: "",
+  },
+  {
+    name: "removed-leader-picks-first-voter",
+    why: "A removed leader hands over to the first voter even if it is down, so the cluster waits for an election timeout.",
+    file: "raft/membership-change.ts",
+    before: "const successor = bestTransferTarget(state);",
+    after: "const successor = state.membership.current.voters[0] ?? null;",
+  },
 ];

@@ -220,4 +220,32 @@ export const readMutants: readonly Mutant[] = [
     before: "index: m.index }",
     after: "index: m.index < state.commitIndex ? m.index : state.commitIndex }",
   },
+  {
+    name: "late-read-index-drops-uncovered-reads",
+    why: "A response to an earlier request drops the reads that only the retry covers, which are never answered.",
+    file: "raft/follower-reads.ts",
+    before: "inflight.reads = inflight.reads.slice(covered.length);",
+    after: "inflight.reads = [];",
+  },
+  {
+    name: "confirmed-read-capped-at-own-commit",
+    why: "A lagging follower answers a confirmed read before it has the entries up to the read index.",
+    file: "replica/client-service.ts",
+    before: "batch.index = index;",
+    after: "batch.index = Math.min(index, this.#state.commitIndex) as LogIndex;",
+  },
+  {
+    name: "bounded-read-redirected-by-followers",
+    why: "Followers and learners redirect reads that need a read index instead of serving them.",
+    file: "replica/client-service.ts",
+    before: "if (knownLeader(this.#state) === null) return",
+    after: 'if (this.#state.role.kind !== "leader") return',
+  },
+  {
+    name: "staleness-refresh-flag-stays",
+    why: "After one stale read a follower requests read indexes without end.",
+    file: "replica/client-service.ts",
+    before: "this.#refreshRequested = false;",
+    after: "",
+  },
 ];

@@ -366,4 +366,26 @@ export const snapshotMutants: readonly Mutant[] = [
     before: "journal.takeObsoleteSegment(obsoleteIndex)",
     after: "journal.takeObsoleteSegment(state.log.base.index)",
   },
+  {
+    name: "kept-log-install-resets-membership",
+    why: "A follower that keeps its log when it installs a snapshot forgets the configurations after the snapshot and uses outdated voters.",
+    file: "raft/snapshot.ts",
+    before: "state.commitIndex = last.index;",
+    after:
+      "state.commitIndex = last.index;\n  state.membership.onReset({ index: last.index, configuration });",
+  },
+  {
+    name: "snapshot-metadata-takes-newest-members",
+    why: "A snapshot contains an uncommitted configuration, which its receivers keep even if the change is rolled back.",
+    file: "replica/snapshots/manager.ts",
+    before: "{ last: { index, term }, time, configuration }",
+    after: "{ last: { index, term }, time, configuration: state.membership.current }",
+  },
+  {
+    name: "membership-compacted-to-log-end",
+    why: "After a compaction, an uncommitted configuration cannot be rolled back.",
+    file: "raft/snapshot.ts",
+    before: "onCompacted(to)",
+    after: "onCompacted(state.log.lastIndex)",
+  },
 ];

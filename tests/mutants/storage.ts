@@ -369,4 +369,32 @@ export const storageMutants: readonly Mutant[] = [
     before: "return this.#window.length >= length;",
     after: "return this.#window.length > length || offset === 0;",
   },
+  {
+    name: "header-search-skips-first-slot-of-block",
+    why: "A batch header at the start of a search block is missed, so damage before it can be truncated as a torn write.",
+    file: "storage/record-reader.ts",
+    before: "let within = 0;",
+    after: "let within = recordAlignment;",
+  },
+  {
+    name: "last-record-across-window-looks-truncated",
+    why: "An intact last record that crosses the end of a read block is reported as torn or damaged.",
+    file: "storage/record-reader.ts",
+    before: "offset + length > this.#source.size",
+    after: "offset + length >= this.#source.size",
+  },
+  {
+    name: "header-magic-read-relative-to-first-block",
+    why: "No batch header beyond the first search block is found, so a long damaged range is truncated as a torn write.",
+    file: "storage/record-reader.ts",
+    before: "readU32(chunk, within + batchHeaderMagicAt)",
+    after: "readU32(chunk, at - bad.offset + within + batchHeaderMagicAt)",
+  },
+  {
+    name: "read-window-start-advanced-by-length",
+    why: "A record across two read blocks is read at the wrong position and reported as damaged.",
+    file: "storage/record-reader.ts",
+    before: "this.#windowAt = offset;",
+    after: "this.#windowAt = window.length === 0 ? offset : windowAt + window.length;",
+  },
 ];

@@ -129,3 +129,14 @@ test("a compaction releases the configurations before it", () => {
   leader.input({ kind: "compact-log", compactIndex: logIndex(2) });
   expect(leader.state.membership.previous).toBeNull();
 });
+
+test("a compaction keeps the configuration to which an uncommitted one can be rolled back", () => {
+  const leader = new Solo();
+  leader.winElection();
+  leader.receive(appendAccepted(2, 1, 1));
+  const committed = leader.state.membership.current;
+  leader.input({ kind: "change-membership", target: configuration, leaving: [] });
+  leader.state.log.drainUnpersisted();
+  leader.input({ kind: "compact-log", compactIndex: logIndex(1) });
+  expect(leader.state.membership.previous).toEqual(committed);
+});

@@ -8,7 +8,11 @@ import {
   nodeId,
   term,
 } from "../../../src/base/ids.ts";
-import type { RepairResponse } from "../../../src/protocol/peer-messages.ts";
+import {
+  type RepairResponse,
+  repairRequestSchema,
+  repairResponseSchema,
+} from "../../../src/protocol/peer-messages.ts";
 import { Log } from "../../../src/raft/log.ts";
 import type { Entry, EntryId } from "../../../src/raft/types.ts";
 import { Counters } from "../../../src/replica/counters.ts";
@@ -23,6 +27,7 @@ import {
   type SnapshotFile,
   snapshotFile,
 } from "../../../src/replica/snapshots/snapshot-file.ts";
+import { fromNode, LoneReplica } from "../../harness/lone-replica.ts";
 
 const id = (index: number, termNumber: number): EntryId => ({
   index: logIndex(index),
@@ -322,3 +327,40 @@ describe("a snapshot fetch", () => {
     expect(stage.request(stage.newest, 500)).toMatchObject([{ offset: 500 }]);
   });
 });
+
+test.each([
+  { commitIndex: 0, answer: "unavailable" },
+  { commitIndex: 1, answer: "conflict" },
+])(
+  "a replica reports a different entry as a conflict only if it is committed: $answer",
+  ({ commitIndex, answer }) => {
+    const follower = new LoneReplica();
+    const index = logIndex(1);
+    const previous = { index: logIndex(0), term: term(0) };
+    follower.receive({
+      kind: "append-request",
+      from: nodeId(2),
+      to: follower.me,
+      term: term(1),
+      previous,
+      entries: [{ index, term: term(1), time: millis(0), kind: "noop", body: null }],
+      commitIndex: logIndex(commitIndex),
+    });
+    follower.finishSyncs();
+    const knownEntries = [{ from: index, to: index, term: term(2) }];
+    const request = repairRequestSchema.encode({
+      kind: "entries",
+      round: 1,
+      previous,
+      to: index,
+      knownEntries,
+    });
+    const { datagrams } = follower.replica.handle(millis(0), [
+      fromNode(nodeId(3), "repair-request", request),
+    ]);
+    const responses = datagrams.filter(({ kind }) => kind === "repair-response");
+    expect(responses.map(({ body }) => repairResponseSchema.decode(body))).toMatchObject([
+      { answer: { kind: answer } },
+    ]);
+  },
+);
