@@ -140,6 +140,12 @@ export class JournalState {
     this.#configurations = [{ index: last.index, configuration }, ...later];
   }
 
+  /** Call it for a segment header after a damaged range. Batch headers do not repeat the peers and the configuration. */
+  restoreFromHeader({ peers, previous, configuration }: HeaderFields): void {
+    this.peers = peers;
+    this.#configurations = [...this.#configurations, { index: previous.index, configuration }];
+  }
+
   applyPeer(node: NodeId, incarnation: number): void {
     this.peers = new Map(this.peers).set(node, incarnation);
   }

@@ -289,7 +289,10 @@ class JournalScanner {
       return null;
     }
     state.overwrittenCount = 0;
-    if (reason === null) return null;
+    if (reason === null) {
+      if (this.#damages.length > 0) state.restoreFromHeader(header);
+      return null;
+    }
     const problem = { kind: "segment-order", reason } as const;
     if (this.#options.policy !== "salvage" || reason === "other-identity") return problem;
     if (reason === "header-mismatch") {

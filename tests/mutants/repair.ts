@@ -498,4 +498,11 @@ export const repairMutants: readonly Mutant[] = [
     before: '"client-chunk-ack",',
     after: "",
   },
+  {
+    name: "peers-of-a-damaged-closed-segment-forgotten",
+    why: "After a repair, a node waits for the confirmation of a lost member, or accepts a wiped one.",
+    file: "storage/scan.ts",
+    before: "if (this.#damages.length > 0) state.restoreFromHeader(header);",
+    after: "",
+  },
 ];

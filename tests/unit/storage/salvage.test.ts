@@ -118,6 +118,20 @@ describe("a salvaged journal", () => {
     expect(damages).toMatchObject([{ file: active, bytes: 40 }]);
   });
 
+  test("takes peers and members of a damaged range from the header of the next segment", () => {
+    const bench = fiveEntries();
+    const from = bench.disk.size(active) + batchHeaderRecordBytes;
+    bench.recordPeer(nodeId(2), 0x22);
+    bench.recordEntry({ ...three, learners: [nodeId(4)] });
+    bench.syncAll();
+    const length = bench.disk.size(active) - from;
+    rotate(bench);
+    const closed = must(bench.disk.list()[0], "there is a closed segment");
+    bench.disk.overwrite(closed, from, new Uint8Array(length));
+    const { peers, configuration } = salvaged(bench.disk).state;
+    expect([peers.get(nodeId(2)), configuration.learners]).toEqual([0x22, [nodeId(4)]]);
+  });
+
   test("knows the last entry from the trailer", () => {
     const { disk } = fiveEntries();
     disk.flipBit(active, entryAt(disk, "entry 5") * 8);
