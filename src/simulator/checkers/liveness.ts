@@ -116,7 +116,7 @@ export class LivenessChecker {
   #waitForProgress(): void {
     const answersMs = timeLimits.responseTimeouts * this.#electionTimeoutMs + this.#responseMs();
     const agreementMs = timeLimits.agreementTimeouts * this.#electionTimeoutMs;
-    this.#waitFor("L1", this.#leaderMs(), () => this.#leaderProblem());
+    this.#waitFor("L1", this.#leaderMs(), () => this.#syncProblem() ?? this.#leaderProblem());
     this.#waitFor("L2", answersMs, () => this.#responseProblem());
     this.#requestFromAll(answersMs);
     const watchedMs =
@@ -127,6 +127,14 @@ export class LivenessChecker {
     this.#waitFor("L2", answersMs, () => this.#readIndexProblem());
     // Clients that hold locks go on writing while the members request their read indexes, so the servers must agree again.
     this.#waitFor("L3", agreementMs, agreement);
+  }
+
+  /** A sync that started before the healing can still fail, and stop its server. */
+  #syncProblem(): string | null {
+    const server = this.#core.find(({ disk }) =>
+      [...disk.pendingSyncs.values()].some(({ fails }) => fails),
+    );
+    return server === undefined ? null : `a failing sync of n${server.id} has not ended`;
   }
 
   #leaderMs(): number {
