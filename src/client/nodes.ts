@@ -30,6 +30,8 @@ export type Node = {
   lastChunkAt: Millis;
   /** When the kernel last reported that no process listens at the address. */
   refusedAt: Millis;
+  /** When the node was last asked for the members because the interval had passed. */
+  membersRequestedAt: Millis | null;
   /** Id of the other cluster that responds at this address; null if none does. */
   otherCluster: number | null;
   hasOtherSecret: boolean;
@@ -47,6 +49,7 @@ const unusedNode: Omit<Node, "index" | "address" | "id"> = {
   suspectUntil: distantPast,
   lastChunkAt: distantPast,
   refusedAt: distantPast,
+  membersRequestedAt: null,
   otherCluster: null,
   hasOtherSecret: false,
   isFormer: false,

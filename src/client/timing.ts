@@ -36,7 +36,7 @@ export const clientTiming = {
   timeoutCheckMsMin: 5,
   /** A node that has not responded for this time is reported as silent. */
   silentMs: 100,
-  /** While nodes respond, one of them is asked for the members of the cluster at this interval. */
+  /** Each node that responds is asked for the members of the cluster at this interval. */
   membersMs: 1_000,
   /**
    * A session that has been idle for this time is not used for new writes: the cluster may have

@@ -2,7 +2,7 @@
  * Encodes requests and decodes responses. Messages larger than a datagram are sent
  * as chunks. Does not know about leaders and sessions.
  *
- * Also keeps the list of nodes up to date: while nodes respond, one of them is asked for its status
+ * Also keeps the list of nodes up to date: each node that responds is asked for its status
  * from time to time, which contains the addresses of the members.
  */
 import type { Address, ResolveHost } from "../base/address.ts";
@@ -82,8 +82,7 @@ export class ClientTransport {
    * later. 0: unknown.
    */
   #cluster: number;
-  /** When to ask for the members again; null before the first response. */
-  #membersDueAt: Millis | null = null;
+  #firstResponseAt: Millis | null = null;
   #namesDueAt: Millis | null = null;
 
   constructor(options: ClientTransportOptions, nodes: Nodes) {
@@ -190,12 +189,20 @@ export class ClientTransport {
     if (message.kind === "status") {
       this.#nodes.onMembers(memberAddressesIn(message.response.text), now);
     }
-    const isDue = this.#membersDueAt !== null && now >= this.#membersDueAt;
-    if (isDue) this.requestMembers(node);
-    if (isDue || this.#membersDueAt === null) {
-      this.#membersDueAt = addMs(now, clientTiming.membersMs);
-    }
+    this.#requestMembersIfDue(node, now);
     return { node, message };
+  }
+
+  /**
+   * Each node has its own interval. With a common one, the client could ask the same removed node again and again, and never
+   * the one that knows the new members. A short-lived client asks no node.
+   */
+  #requestMembersIfDue(node: Node, now: Millis): void {
+    this.#firstResponseAt ??= now;
+    const since = node.membersRequestedAt ?? this.#firstResponseAt;
+    if (now < addMs(since, clientTiming.membersMs)) return;
+    node.membersRequestedAt = now;
+    this.requestMembers(node);
   }
 
   #decodeMessage(node: Node, datagram: TransferMessage, now: Millis): ServerMessage {

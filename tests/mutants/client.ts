@@ -20,7 +20,7 @@ export const clientMutants: readonly Mutant[] = [
     name: "client-does-not-learn-members",
     why: "A client loses the cluster when the nodes that it was given have left.",
     file: "client/transport.ts",
-    before: "if (isDue) this.requestMembers(node);",
+    before: "this.#requestMembersIfDue(node, now);",
     after: "",
   },
   {
@@ -254,5 +254,12 @@ export const clientMutants: readonly Mutant[] = [
     file: "client/nodes.ts",
     before: "node.refusedAt >= node.waitingSince",
     after: "node.refusedAt > node.waitingSince",
+  },
+  {
+    name: "members-requested-from-one-node",
+    why: "A client can ask only removed nodes for the members, and never finds the leader.",
+    file: "client/transport.ts",
+    before: "node.membersRequestedAt = now;",
+    after: "this.#firstResponseAt = now;",
   },
 ];

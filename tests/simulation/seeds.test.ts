@@ -106,6 +106,10 @@ const regressionSeeds = [
     seed: 179816242401678,
     was: "the checker missed a reset of matchIndex that an acknowledgement followed in the same turn",
   },
+  {
+    seed: 179819364511434,
+    was: "a client asked only a removed server for the members, and never found the new leader",
+  },
 ];
 
 test.each(regressionSeeds)("seed $seed violates no invariant ($was)", ({ seed }) => {
@@ -115,7 +119,7 @@ test.each(regressionSeeds)("seed $seed violates no invariant ($was)", ({ seed })
 test("a leader outside the healed majority that commits nothing is cut off, and the majority answers", () => {
   const events: string[] = [];
   const { failure, exemptions } = runSeed(179813158203049, {
-    steps: 750,
+    steps: 825,
     without: new Set(["disk-cut", "disk-full", "membership"]),
     onLine: (line) => events.push(line),
   });

@@ -1,4 +1,4 @@
-/** Responses that are larger than a datagram, in the transport of a client. */
+/** The transport of a client: responses that are larger than a datagram, and requests for the members. */
 import { expect, test } from "bun:test";
 import { millis, noDeadline, nodeId } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
@@ -28,7 +28,7 @@ function connect() {
       },
       now,
     )?.message.kind;
-  return { transport, node, receive, chunks: server.drainDatagrams(now) };
+  return { transport, nodes, node, receive, chunks: server.drainDatagrams(now) };
 }
 
 test("the chunks of a response are reported as progress and acknowledged at once to their node", () => {
@@ -50,4 +50,19 @@ test("the chunks of another cluster are acknowledged but not delivered", () => {
   for (const chunk of chunks) expect(receive(chunk, 8)).toBeUndefined();
   expect(node.otherCluster).toBe(8);
   expect(transport.drainDatagrams(now)).toMatchObject([{ cluster: 0, kind: "client-chunk-ack" }]);
+});
+
+test("every node that responds is asked for the members once a second, also if another one always responds first", () => {
+  const { transport, nodes } = connect();
+  const askedAt = (ms: number): number[] => {
+    for (const { id, address: from } of nodes.all) {
+      const sender = { cluster: 7, node: id!, incarnation: 1, role: "peer" } as const;
+      transport.receive(
+        { from, sender, kind: "response-batch", body: Uint8Array.of(0x90) },
+        millis(ms),
+      );
+    }
+    return transport.drainDatagrams(millis(ms)).map(({ to }) => to.port);
+  };
+  expect([0, 999, 1000, 1999, 2000].map(askedAt)).toEqual([[], [], [1, 2], [], [1, 2]]);
 });
