@@ -1,8 +1,8 @@
 /** Generates puts like a client: one session, random keys, and the resulting log entries. */
 
-import { encodeUtf8, toBinaryString } from "../../src/base/bytes.ts";
 import { type LogIndex, logIndex, millis, type Term, term } from "../../src/base/ids.ts";
 import { type Random, seededRandom } from "../../src/base/random.ts";
+import { benchKey } from "../../src/cli/commands/client/load-generator.ts";
 import { encodeCommand } from "../../src/protocol/command.ts";
 import type { Entry } from "../../src/raft/types.ts";
 import type { StoreCommand } from "../../src/store/command.ts";
@@ -58,6 +58,6 @@ export class Puts {
     const { keys, order } = this.#options;
     const inTurn = order === "each-once-first" && sequence <= keys;
     const number = inTurn ? sequence - 1 : this.#random.below(keys);
-    return toBinaryString(encodeUtf8(`bench-${number}`));
+    return benchKey(number, keys);
   }
 }

@@ -1,7 +1,7 @@
 /** Applying committed entries to the store, and reads. */
 import { must } from "../../src/base/assert.ts";
-import { encodeUtf8, toBinaryString } from "../../src/base/bytes.ts";
 import { seededRandom } from "../../src/base/random.ts";
+import { benchKey } from "../../src/cli/commands/client/load-generator.ts";
 import type { Entry } from "../../src/raft/types.ts";
 import { Counters } from "../../src/replica/counters.ts";
 import { DivergenceCheck } from "../../src/replica/divergence-check.ts";
@@ -52,7 +52,7 @@ function applying(keys: number): Bench<readonly Entry[]> {
 function reading(keys: number): Bench<readonly string[]> {
   const { machine } = filled(keys);
   const random = seededRandom(9);
-  const key = (): string => toBinaryString(encodeUtf8(`bench-${random.below(keys)}`));
+  const key = (): string => benchKey(random.below(keys), keys);
   return {
     prepare: () => Array.from({ length: inputs }, key),
     work: (wanted) => {

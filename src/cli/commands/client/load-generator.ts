@@ -262,10 +262,9 @@ const isWriteKind = (kind: WorkloadKind): boolean => kind === "put" || kind === 
 
 const benchKeyPrefix = "bench-";
 
-function benchKeys(count: number): readonly string[] {
-  const digits = `${count - 1}`.length;
-  return Array.from({ length: count }, (_, at) => benchKeyPrefix + `${at}`.padStart(digits, "0"));
-}
+/** One of `count` keys of equal length. */
+export const benchKey = (at: number, count: number): string =>
+  benchKeyPrefix + `${at}`.padStart(`${count - 1}`.length, "0");
 
 const letters = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
@@ -288,7 +287,7 @@ export class BenchWorkload {
   constructor(options: { mix: WorkloadMix; keys: number; valueBytes: number; random: Random }) {
     this.#mix = options.mix;
     this.#totalWeight = options.mix.reduce((sum, { weight }) => sum + weight, 0);
-    this.#keys = benchKeys(options.keys);
+    this.#keys = Array.from({ length: options.keys }, (_, at) => benchKey(at, options.keys));
     this.#value = benchValue(options.valueBytes, options.random);
     this.#random = options.random;
   }
