@@ -130,6 +130,11 @@ export class IdentityHandshake {
     return this.#nextRequestAt;
   }
 
+  /** While peers are unconfirmed, this server requests no votes. So a vote that arrives is for its earlier incarnation. */
+  mayReceive(message: Message): boolean {
+    return message.kind !== "vote-response" || this.#unconfirmedPeers.length === 0;
+  }
+
   /** Whether this server may send the message. While peers are unconfirmed, votes and acknowledgements are not sent. */
   maySend(message: Message): boolean {
     if (this.#unconfirmedPeers.length === 0) return true;

@@ -397,6 +397,8 @@ export class Replica {
   #onMessage(from: Address, message: IncomingMessage): void {
     switch (message.kind) {
       case "message":
+        if (!this.#identityHandshake.mayReceive(message.message))
+          return this.counters.add("dropped-wrong-incarnation");
         if (this.#plausibilityCheck.accepts(this.state, message.message))
           return this.#step(this.state, this.#now, message);
         return this.counters.add("dropped-implausible");

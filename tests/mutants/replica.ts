@@ -442,4 +442,11 @@ export const replicaMutants: readonly Mutant[] = [
     before: "systemClock.now() + transferTiming.waitMs",
     after: "systemClock.now() + transferTiming.pollMs",
   },
+  {
+    name: "wiped-server-counts-late-votes",
+    why: "A vote for its earlier incarnation elects a wiped server (I1).",
+    file: "replica/replica.ts",
+    before: "!this.#identityHandshake.mayReceive(message.message)",
+    after: "false",
+  },
 ];

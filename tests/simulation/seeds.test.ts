@@ -110,6 +110,7 @@ const regressionSeeds = [
     seed: 179819364511434,
     was: "a client asked only a removed server for the members, and never found the new leader",
   },
+  { seed: 179819622819553, was: "a late vote for its earlier incarnation elected a wiped server" },
 ];
 
 test.each(regressionSeeds)("seed $seed violates no invariant ($was)", ({ seed }) => {

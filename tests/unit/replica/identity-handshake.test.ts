@@ -40,6 +40,17 @@ test("with an unconfirmed peer, votes and acknowledgements are not sent", () => 
   expect(replica.replica.describe()).toContain("(unconfirmed-by 2 3)");
 });
 
+test("a wiped server is not elected by late votes for its earlier incarnation", () => {
+  const replica = new LoneReplica({ unconfirmed: true });
+  const { state } = replica.replica;
+  replica.wait(state.settings.timing.electionMsMax);
+  for (const kind of ["pre-vote-response", "vote-response"] as const) {
+    replica.receive({ kind, from: two, to: one, term: term(1), answer: "granted" });
+    replica.finishSyncs();
+  }
+  expect(state.role.kind).toBe("candidate");
+});
+
 test("when all peers have confirmed, votes and acknowledgements are sent", () => {
   const replica = new LoneReplica({ unconfirmed: true });
   replica.receiveIdentity(two, confirmation);
