@@ -3,6 +3,8 @@
 const encoder = new TextEncoder();
 const strictDecoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
+export type ByteRange = { readonly bytes: Uint8Array; readonly from: number; readonly to: number };
+
 export const emptyBytes: Uint8Array = new Uint8Array(0);
 
 export const encodeUtf8 = (text: string): Uint8Array => encoder.encode(text);

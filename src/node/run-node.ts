@@ -24,7 +24,7 @@ import { checkNotCopied, recordLocation } from "../storage/copy-detection.ts";
 import { activeSegmentName } from "../storage/file-names.ts";
 import type { Journal } from "../storage/journal.ts";
 import { type OpenedJournal, openJournal, type RecoveredJournal } from "../storage/open-journal.ts";
-import { seedBucketHash } from "../store/key-table.ts";
+import { seedBucketHash } from "../store/hash-index.ts";
 import { electionMsMaxFor, etcdFlags, formatFlags, httpFlags, type NodeConfig } from "./config.ts";
 import { GatewayProcess } from "./gateway-process.ts";
 import { discoverClusterId, updateMembership } from "./join.ts";

@@ -6,7 +6,7 @@ import { decodeCommand, viewPut } from "../protocol/command.ts";
 import type { Entry } from "../raft/types.ts";
 import type { RecoveredJournal } from "../storage/open-journal.ts";
 import type { ReadOperation, Reply, StoreCommand } from "../store/command.ts";
-import { bucketHash } from "../store/key-table.ts";
+import { bucketHash } from "../store/hash-index.ts";
 import type { Leases } from "../store/leases.ts";
 import {
   applyCommand,

@@ -1,5 +1,5 @@
 /**
- * A hash table from keys to their versions, stored in byte arrays. There is no JavaScript object per key or version, so
+ * The keys and their versions, stored in byte arrays. There is no JavaScript object per key or version, so
  * millions of them cost the garbage collector nothing, and a put touches few cache lines.
  *
  * Every write adds a version that links to the previous one; a deletion adds a version without a value (a tombstone). So
@@ -21,12 +21,9 @@
  *               `milestoneDistance`; 0: none
  *   56  number  revision of the milestone
  *   64          key, value
- *
- * BUCKET, two words: the hash of the key (`bucketHash`), and the slab pointer + 1 of the newest version; 0: the bucket is
- * free. Collisions are resolved by linear probing. At least half of the buckets are free.
  */
 import { assert } from "../base/assert.ts";
-import { ownSlice, sliceForReading, toBinaryString } from "../base/bytes.ts";
+import { type ByteRange, ownSlice, sliceForReading, toBinaryString } from "../base/bytes.ts";
 import {
   maxRevision,
   nextRevision,
@@ -44,11 +41,16 @@ import {
   storeLimits,
 } from "./command.ts";
 import { addToHash, hashItem, hashKey, removeFromHash } from "./content-hash.ts";
+import { bucketHash, HashIndex } from "./hash-index.ts";
 import { mergeKeys, OrderedKeys } from "./ordered-keys.ts";
 import { PointerQueue } from "./pointer-queue.ts";
-import { byteOffset, SlabAllocator, type SlabPointer, slabIndex } from "./slab-allocator.ts";
-
-export type ByteRange = { readonly bytes: Uint8Array; readonly from: number; readonly to: number };
+import {
+  byteOffset,
+  noRecord,
+  SlabAllocator,
+  type SlabPointer,
+  slabIndex,
+} from "./slab-allocator.ts";
 
 export type WriteOptions = {
   readonly revision: Revision;
@@ -92,9 +94,6 @@ const atMilestone = 13;
 const atMilestoneRevision = 14;
 
 const tombstone = -1;
-const initialBuckets = 16;
-const notFound = -1;
-const noRecord = -1;
 const uint32Range = 2 ** 32;
 /** Bounds the time of a slice of a snapshot: keys that have changed since `compactRevision` are visited, but not returned. */
 const scanKeysMax = 500;
@@ -120,8 +119,8 @@ export class KeyTable {
   historyBytes = 0;
   limits: HistoryLimits;
   readonly #slabs = new SlabAllocator();
-  #buckets = new Int32Array(2 * initialBuckets);
-  #usedBuckets = 0;
+  /** The newest version of each key. */
+  readonly #newest = new HashIndex((record, key) => this.#hasKey(record, key));
   readonly #liveKeys = new OrderedKeys();
   /** Keys that do not exist now, but at an earlier revision that can be read. */
   readonly #deletedKeys = new OrderedKeys();
@@ -190,7 +189,7 @@ export class KeyTable {
 
   /** The same at a revision from `compactRevision` on. */
   peekAt(key: string, revision: Revision): StoredValue | undefined {
-    const record = this.#versionAt(this.#findNewest(toScratchKey(key)), revision);
+    const record = this.#versionAt(this.#newest.find(toScratchKey(key)), revision);
     return record === noRecord || this.#isTombstone(record) ? undefined : this.#storedValue(record);
   }
 
@@ -219,7 +218,7 @@ export class KeyTable {
   /** `#deletedKeys` also contains compacted keys that were not released yet. This differs between replicas. */
   *#readableDeletedKeysFrom(from: string): Generator<string, undefined> {
     for (const key of this.#deletedKeys.keysFrom(from)) {
-      const newest = this.#findNewest(toScratchKey(key));
+      const newest = this.#newest.find(toScratchKey(key));
       if (this.#revisionOf(newest) > this.#compactRevision) yield key;
     }
     return undefined;
@@ -229,7 +228,7 @@ export class KeyTable {
   *versionsOf(key: string, revision: Revision): Generator<KeyVersion> {
     // Older versions than the one at `compactRevision` cannot be read, but may still be in memory.
     const start = maxRevision(revision, this.#compactRevision);
-    let record = this.#versionAt(this.#findNewest(toScratchKey(key)), start);
+    let record = this.#versionAt(this.#newest.find(toScratchKey(key)), start);
     while (record !== noRecord) {
       const version = this.#versionOf(record);
       const isCompacted = version.revision <= this.#compactRevision;
@@ -254,8 +253,8 @@ export class KeyTable {
   }
 
   putBytes(key: ByteRange, value: ByteRange, { revision, lease }: WriteOptions): LeaseId {
-    const bucket = this.#findBucket(key);
-    const newest = bucket === notFound ? noRecord : this.#recordIn(bucket);
+    const hash = bucketHash(key);
+    const newest = this.#newest.find(key, hash);
     const isNew = newest === noRecord || this.#isTombstone(newest);
     const previousLease = isNew ? noLease : this.#numberOf(newest, atLease);
     const keyText = isNew ? toBinaryString(key.bytes, key.from, key.to) : "";
@@ -268,8 +267,7 @@ export class KeyTable {
       lease,
     });
     this.#writeValue(record, value);
-    if (bucket === notFound) this.#insertBucket(key, record);
-    else this.#buckets[bucket + 1] = record + 1;
+    this.#newest.set(hash, { previous: newest, record });
     if (isNew) this.#liveKeys.add(keyText);
     if (isNew && newest !== noRecord) this.#deletedKeys.remove(keyText);
     if (isNew) this.#size += 1;
@@ -280,8 +278,8 @@ export class KeyTable {
   /** Returns the lease that the key had, or 0. Returns null if the key does not exist. */
   delete(key: string, revision: Revision): LeaseId | null {
     const range = toScratchKey(key);
-    const bucket = this.#findBucket(range);
-    const newest = bucket === notFound ? noRecord : this.#recordIn(bucket);
+    const hash = bucketHash(range);
+    const newest = this.#newest.find(range, hash);
     if (newest === noRecord || this.#isTombstone(newest)) return null;
     const previousLease = this.#numberOf(newest, atLease);
     const record = this.#createRecord(range, tombstone, {
@@ -292,7 +290,7 @@ export class KeyTable {
       created: noRevision,
       lease: 0,
     });
-    this.#buckets[bucket + 1] = record + 1;
+    this.#newest.set(hash, { previous: newest, record });
     this.#liveKeys.remove(key);
     this.#deletedKeys.add(key);
     this.#size -= 1;
@@ -346,10 +344,8 @@ export class KeyTable {
 
   /** Loads the newest versions of keys that will be written next, as `#prefetch` does. `hashes`: results of `bucketHash`. */
   prefetchKeys(hashes: readonly number[]): void {
-    const buckets = this.#buckets;
-    const mask = buckets.length - 1;
     const count = Math.min(prefetchCount, hashes.length);
-    for (let at = 0; at < count; at++) prefetched[at] = this.#recordIn((hashes[at]! << 1) & mask);
+    for (let at = 0; at < count; at++) prefetched[at] = this.#newest.firstCandidate(hashes[at]!);
     for (let at = 0; at < count; at++) {
       if (prefetched[at] !== noRecord) prefetched[at] = this.#load(prefetched[at]!);
     }
@@ -475,11 +471,10 @@ export class KeyTable {
   #releaseTombstone(record: SlabPointer): void {
     if (!this.#isTombstone(record) || this.#revisionOf(record) > this.#compactRevision) return;
     const key = this.#keyRange(record);
-    const bucket = this.#findBucket(key);
-    if (this.#recordIn(bucket) !== record) return;
+    if (this.#newest.find(key) !== record) return;
     assert(!this.#isScanned(record), "the version before it would be scanned, too");
     this.#deletedKeys.remove(toBinaryString(key.bytes, key.from, key.to));
-    this.#removeBucket(bucket);
+    this.#newest.remove(bucketHash(key), record);
     this.#slabs.free(record);
   }
 
@@ -522,7 +517,7 @@ export class KeyTable {
         if (bytes >= bytesMin || visited === scanKeysMax) return versions;
         visited += 1;
         scan.key = key;
-        const record = this.#versionAt(this.#findNewest(toScratchKey(key)), scan.revision);
+        const record = this.#versionAt(this.#newest.find(toScratchKey(key)), scan.revision);
         if (record !== noRecord && this.#isUnchanged(scan, record)) add(record);
       }
       scan.key = null;
@@ -561,7 +556,7 @@ export class KeyTable {
   restore(version: KeyVersion): boolean {
     const { key, value, revision, lease } = version;
     const range = toScratchKey(key);
-    const newest = this.#findNewest(range);
+    const newest = this.#newest.find(range);
     if (revision > this.#compactRevision) {
       const { begin, end } = this.#written;
       const last = end === begin ? this.#compactRevision : this.revisionAt(end - 1);
@@ -579,7 +574,7 @@ export class KeyTable {
     });
     this.#writeValue(record, { bytes: value, from: 0, to: value.length });
     this.contentHash = addToHash(this.contentHash, this.#wordOf(record, atItemHash) >>> 0);
-    this.#insertBucket(range, record);
+    this.#newest.set(bucketHash(range), { previous: noRecord, record });
     this.#liveKeys.add(key);
     this.#size += 1;
     return true;
@@ -715,32 +710,9 @@ export class KeyTable {
     return record;
   }
 
-  // Buckets
-
   #findLive(key: string): SlabPointer {
-    const newest = this.#findNewest(toScratchKey(key));
+    const newest = this.#newest.find(toScratchKey(key));
     return newest === noRecord || this.#isTombstone(newest) ? noRecord : newest;
-  }
-
-  #findNewest(key: ByteRange): SlabPointer {
-    const bucket = this.#findBucket(key);
-    return bucket === notFound ? noRecord : this.#recordIn(bucket);
-  }
-
-  /** Returns the position of the key's bucket in `#buckets`, or `notFound`. */
-  #findBucket(key: ByteRange): number {
-    const buckets = this.#buckets;
-    const hash = bucketHash(key);
-    const mask = buckets.length - 1;
-    for (let bucket = (hash << 1) & mask; ; bucket = (bucket + 2) & mask) {
-      // Not `< 0`: a large pointer is negative as a signed integer.
-      if (buckets[bucket + 1] === 0) return notFound;
-      if (buckets[bucket] === hash && this.#hasKey(this.#recordIn(bucket), key)) return bucket;
-    }
-  }
-
-  #recordIn(bucket: number): SlabPointer {
-    return (this.#buckets[bucket + 1]! - 1) | 0;
   }
 
   #hasKey(record: SlabPointer, { bytes, from, to }: ByteRange): boolean {
@@ -750,62 +722,6 @@ export class KeyTable {
     for (let at = from; at < to; at++) if (recordBytes[at + gap] !== bytes[at]) return false;
     return true;
   }
-
-  #insertBucket(key: ByteRange, record: SlabPointer): void {
-    this.#usedBuckets += 1;
-    if (4 * this.#usedBuckets > this.#buckets.length) this.#grow();
-    insertBucket(this.#buckets, bucketHash(key), record);
-  }
-
-  #grow(): void {
-    const old = this.#buckets;
-    this.#buckets = new Int32Array(2 * old.length);
-    for (let bucket = 0; bucket < old.length; bucket += 2) {
-      if (old[bucket + 1] !== 0) insertBucket(this.#buckets, old[bucket]!, old[bucket + 1]! - 1);
-    }
-  }
-
-  /** Removes a bucket and moves later colliding buckets back, because linear probing stops at the first free bucket. */
-  #removeBucket(bucket: number): void {
-    this.#usedBuckets -= 1;
-    const buckets = this.#buckets;
-    const mask = buckets.length - 1;
-    let free = bucket;
-    for (let next = (bucket + 2) & mask; buckets[next + 1] !== 0; next = (next + 2) & mask) {
-      const home = (buckets[next]! << 1) & mask;
-      if (((next - home) & mask) < ((next - free) & mask)) continue;
-      buckets[free] = buckets[next]!;
-      buckets[free + 1] = buckets[next + 1]!;
-      free = next;
-    }
-    buckets[free + 1] = 0;
-  }
-}
-
-/** Uses the first free bucket at or after the hash. */
-function insertBucket(buckets: Int32Array, hash: number, record: SlabPointer): void {
-  const mask = buckets.length - 1;
-  let bucket = (hash << 1) & mask;
-  while (buckets[bucket + 1] !== 0) bucket = (bucket + 2) & mask;
-  buckets[bucket] = hash;
-  buckets[bucket + 1] = record + 1;
-}
-
-let bucketHashSeed = 0x811c9dc5;
-
-/**
- * Sets a random hash seed. Called once at startup, before the first table is created. Without it, a client could choose
- * keys that all collide. The replicated state does not depend on the seed.
- */
-export function seedBucketHash(seed: number): void {
-  bucketHashSeed = seed | 0;
-}
-
-/** FNV-1a, with the high bits mixed into the low ones. */
-export function bucketHash({ bytes, from, to }: ByteRange): number {
-  let hash = bucketHashSeed;
-  for (let at = from; at < to; at++) hash = Math.imul(hash ^ bytes[at]!, 0x01000193);
-  return hash ^ (hash >>> 15);
 }
 
 /** The bytes of a key that was passed as a string. */

@@ -1,85 +1,148 @@
 /**
- * A sorted set of keys, stored in blocks, so that adding a key moves at most a few hundred others. How the keys are
- * distributed over the blocks depends on the order of insertion and is not part of the replicated state.
+ * A sorted set of keys, stored in blocks, so that adding a key moves at most a few hundred others. A block contains the bytes
+ * of its keys: with a string for each of a million keys, a garbage collection would stop the node for 50 ms.
+ *
+ * How the keys are distributed over the blocks depends on the order of insertion and is not part of the replicated state.
  */
 import { assert, must } from "../base/assert.ts";
+import { emptyBytes, toBinaryString } from "../base/bytes.ts";
 
-const blockKeysMax = 512;
+/** A block is split if its keys are longer in total. Several times the length of the longest key. */
+const blockBytesMax = 8192;
 
 export class OrderedKeys {
   /** Blocks are not empty, and all keys of a block are less than those of the next one. */
-  readonly #blocks: string[][] = [];
+  readonly #blocks: KeyBlock[] = [];
 
   get isEmpty(): boolean {
     return this.#blocks.length === 0;
   }
 
-  /** The last key, or "" if there are no keys. */
-  get last(): string {
-    return this.#blocks.at(-1)?.at(-1) ?? "";
-  }
-
   add(key: string): void {
-    if (key > this.last) return this.#append(key);
-    const blockAt = Math.max(0, this.#findBlock(key));
-    const block = must(this.#blocks[blockAt], "the index is in range");
-    const at = lowerBound(block, key);
-    assert(block[at] !== key, "a key is added once");
-    block.splice(at, 0, key);
-    if (block.length > blockKeysMax) {
-      this.#blocks.splice(blockAt + 1, 0, block.splice(blockKeysMax / 2));
-    }
-  }
-
-  /** If all keys are added in order, all blocks are full. */
-  #append(key: string): void {
-    const block = this.#blocks[this.#blocks.length - 1];
-    if (block === undefined || block.length >= blockKeysMax) this.#blocks.push([key]);
-    else block.push(key);
+    if (this.isEmpty) this.#blocks.push(new KeyBlock());
+    const blockAt = this.#findBlock(key);
+    const block = this.#blocks[blockAt]!;
+    block.add(key);
+    if (block.usedBytes > blockBytesMax) this.#blocks.splice(blockAt + 1, 0, block.split());
   }
 
   remove(key: string): void {
     const blockAt = this.#findBlock(key);
     const block = must(this.#blocks[blockAt], "a removed key is in a block");
-    const at = lowerBound(block, key);
-    assert(block[at] === key, "a removed key exists");
-    block.splice(at, 1);
-    if (block.length === 0) this.#blocks.splice(blockAt, 1);
+    block.remove(key);
+    if (block.count === 0) this.#blocks.splice(blockAt, 1);
   }
 
   /** Returns the keys >= `from`, in order. The set must not change before the last one is read. */
   *keysFrom(from: string): Generator<string, undefined> {
-    const firstBlock = Math.max(0, this.#findBlock(from));
+    const firstBlock = this.#findBlock(from);
     for (let blockAt = firstBlock; blockAt < this.#blocks.length; blockAt++) {
-      const block = must(this.#blocks[blockAt], "the index is in range");
-      const first = blockAt === firstBlock ? lowerBound(block, from) : 0;
-      for (let at = first; at < block.length; at++) yield block[at]!;
+      const block = this.#blocks[blockAt]!;
+      const first = blockAt === firstBlock ? block.lowerBound(from) : 0;
+      for (let at = first; at < block.count; at++) yield block.keyAt(at);
     }
   }
 
-  /** Returns the position of the last block whose first key is <= `key`, or -1. */
+  /** Returns the position of the last block whose first key is <= `key`, or 0. */
   #findBlock(key: string): number {
     let low = 0;
-    let high = this.#blocks.length;
-    while (low < high) {
-      const middle = (low + high) >>> 1;
-      if (must(this.#blocks[middle]?.[0], "no block is empty") <= key) low = middle + 1;
-      else high = middle;
+    let high = this.#blocks.length - 1;
+    // A snapshot is restored in the order of its keys, so the last block is tried first.
+    for (let middle = high; low < high; middle = (low + high + 1) >>> 1) {
+      if (this.#blocks[middle]!.compare(0, key) <= 0) low = middle;
+      else high = middle - 1;
     }
-    return low - 1;
+    return low;
   }
 }
 
-/** Returns the position of the first key that is >= `key`. */
-function lowerBound(block: readonly string[], key: string): number {
-  let low = 0;
-  let high = block.length;
-  while (low < high) {
-    const middle = (low + high) >>> 1;
-    if (must(block[middle], "the index is in range") < key) low = middle + 1;
-    else high = middle;
+/** Sorted keys, one after the other in a byte array. */
+class KeyBlock {
+  #bytes = emptyBytes;
+  /** The offset of each key in `#bytes`, and then the end of the last key. */
+  #offsets = [0];
+
+  get count(): number {
+    return this.#offsets.length - 1;
   }
-  return low;
+
+  get usedBytes(): number {
+    return this.#offsets[this.count]!;
+  }
+
+  keyAt(at: number): string {
+    return toBinaryString(this.#bytes, this.#offsets[at], this.#offsets[at + 1]);
+  }
+
+  /** The result is negative if the key at this position is less than `key`, and 0 if they are equal. */
+  compare(at: number, key: string): number {
+    const from = this.#offsets[at]!;
+    const length = this.#offsets[at + 1]! - from;
+    for (let byte = 0; byte < length && byte < key.length; byte++) {
+      const difference = this.#bytes[from + byte]! - key.charCodeAt(byte);
+      if (difference !== 0) return difference;
+    }
+    return length - key.length;
+  }
+
+  /** Returns the position of the first key that is >= `key`. Tries the last key first, as `#findBlock` does. */
+  lowerBound(key: string): number {
+    let low = 0;
+    let high = this.count;
+    for (let middle = high - 1; low < high; middle = (low + high) >>> 1) {
+      if (this.compare(middle, key) < 0) low = middle + 1;
+      else high = middle;
+    }
+    return low;
+  }
+
+  add(key: string): void {
+    const { count, usedBytes } = this;
+    const at = this.lowerBound(key);
+    assert(at === count || this.compare(at, key) !== 0, "a key is added once");
+    this.#reserve(usedBytes + key.length);
+    const offsets = this.#offsets;
+    const from = offsets[at]!;
+    this.#bytes.copyWithin(from + key.length, from, usedBytes);
+    for (let byte = 0; byte < key.length; byte++) this.#bytes[from + byte] = key.charCodeAt(byte);
+    offsets.push(usedBytes + key.length);
+    for (let moved = count; moved > at; moved--) offsets[moved] = offsets[moved - 1]! + key.length;
+  }
+
+  remove(key: string): void {
+    const { count, usedBytes } = this;
+    const at = this.lowerBound(key);
+    assert(at < count && this.compare(at, key) === 0, "a removed key exists");
+    const offsets = this.#offsets;
+    this.#bytes.copyWithin(offsets[at]!, offsets[at + 1]!, usedBytes);
+    for (let moved = at; moved < count; moved++) offsets[moved] = offsets[moved + 1]! - key.length;
+    offsets.pop();
+    if (4 * this.usedBytes < this.#bytes.length) this.#keepFirst(this.count);
+  }
+
+  /** Moves the second half of the bytes to a new block. */
+  split(): KeyBlock {
+    const at = this.#offsets.findIndex((offset) => offset >= blockBytesMax / 2);
+    const from = this.#offsets[at]!;
+    const second = new KeyBlock();
+    second.#bytes = this.#bytes.slice(from, this.usedBytes);
+    second.#offsets = this.#offsets.slice(at).map((offset) => offset - from);
+    this.#keepFirst(at);
+    return second;
+  }
+
+  /** Also frees the unused memory. */
+  #keepFirst(count: number): void {
+    this.#offsets = this.#offsets.slice(0, count + 1);
+    this.#bytes = this.#bytes.slice(0, this.usedBytes);
+  }
+
+  #reserve(length: number): void {
+    if (length <= this.#bytes.length) return;
+    const larger = new Uint8Array(length + (length >> 1));
+    larger.set(this.#bytes);
+    this.#bytes = larger;
+  }
 }
 
 /** Merges sorted keys. No key is in both. */

@@ -8,6 +8,8 @@
 import { assert, must } from "../base/assert.ts";
 
 export type SlabPointer = number;
+/** Compare with this value, not with `< 0`: a large pointer is negative as a signed integer. */
+export const noRecord: SlabPointer = -1;
 
 const slabBytes = 1 << 16;
 const offsetBits = 12;

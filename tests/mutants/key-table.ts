@@ -12,7 +12,7 @@ export const keyTableMutants: readonly Mutant[] = [
   {
     name: "deleted-key-hides-the-next",
     why: "A key that had collided with another one is not found after that one was deleted (I5).",
-    file: "store/key-table.ts",
+    file: "store/hash-index.ts",
     before: "if (((next - home) & mask) < ((next - free) & mask)) continue;",
     after: "if (((next - home) & mask) >= 0) continue;",
   },
@@ -63,7 +63,7 @@ export const keyTableMutants: readonly Mutant[] = [
     name: "tombstone-of-a-new-key-freed",
     why: "A key that was deleted and created again disappears when its deletion is compacted.",
     file: "store/key-table.ts",
-    before: "    if (this.#recordIn(bucket) !== record) return;\n",
+    before: "    if (this.#newest.find(key) !== record) return;\n",
     after: "",
   },
   {
