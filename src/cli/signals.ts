@@ -2,6 +2,7 @@
  * Receives SIGINT, SIGTERM and SIGHUP as values to await. While an instance exists, these signals do
  * not end the process.
  */
+import { interruptibleBy } from "../base/interruptible.ts";
 import { duplicateSignalMs } from "../client/locked-command.ts";
 
 const signalNames = ["SIGINT", "SIGTERM", "SIGHUP"] as const;
@@ -76,10 +77,11 @@ export async function pollUntilSignal(
     received = signal;
     return signal;
   });
+  const wait = interruptibleBy(interrupted);
   try {
     for (;;) {
       await poll(() => received !== null);
-      const signal = await Promise.race([interrupted, Bun.sleep(everyMs)]);
+      const signal = await wait(Bun.sleep(everyMs));
       if (signal !== undefined) return signal;
     }
   } finally {

@@ -15,7 +15,7 @@ import type { ConfigurationChange } from "../raft/configuration-change.ts";
 import { isVoter, memberIds } from "../raft/membership.ts";
 import type { MemberInfo } from "../raft/types.ts";
 import type { Replica } from "../replica/replica.ts";
-import type { RecoveredJournal } from "../storage/open-journal.ts";
+import type { JournalIdentity } from "../storage/record.ts";
 import type { JoinOptions, NodeConfig } from "./config.ts";
 import type { Logger } from "./logger.ts";
 
@@ -25,10 +25,14 @@ const membershipTiming = {
   roundMs: 5_000,
 } as const;
 
+/** What the node found in its data folder. */
+export type StartState = { readonly isFirstStart: boolean; readonly isLogEmpty: boolean };
+
 type MembershipOptions = {
   readonly config: NodeConfig;
   readonly keys: RoleKeys;
-  readonly recovered: RecoveredJournal;
+  readonly identity: JournalIdentity;
+  readonly start: StartState;
   readonly replica: Replica;
   readonly log: Logger;
   /** Aborted when the node stops. */
@@ -37,12 +41,11 @@ type MembershipOptions = {
 
 /** Resolves when all requests are answered. Rejects if the cluster refuses to add this node. */
 export async function updateMembership(options: MembershipOptions): Promise<void> {
-  const { config, recovered, log } = options;
+  const { config, start, log } = options;
   const { join } = config;
-  const isNew = recovered.entries.length === 0 && recovered.base.index === 0;
-  if (join === null || !isNew) await announceAddress(options);
+  if (join === null || !start.isLogEmpty) await announceAddress(options);
   if (join === null) return;
-  if (isNew) {
+  if (start.isLogEmpty) {
     log.info(
       `n${config.id} asks to join the cluster: ${join.addresses.map(formatAddress).join(", ")}`,
     );
@@ -77,8 +80,8 @@ async function requestPromotion(
  * could not reach this node.
  */
 async function announceAddress(options: MembershipOptions): Promise<void> {
-  const { config, recovered, replica, log } = options;
-  if (recovered.origin === "created") return;
+  const { config, start, replica, log } = options;
+  if (start.isFirstStart) return;
   const { current } = replica.state.membership;
   const member = current.memberInfo?.find(({ id }) => id === config.id);
   if (member?.address != null && addressesEqual(member.address, config.advertise)) return;
@@ -136,10 +139,10 @@ function targetAddresses({ config, replica }: MembershipOptions): readonly Addre
   );
 }
 
-const ownMemberInfo = ({ config, recovered }: MembershipOptions): MemberInfo => ({
+const ownMemberInfo = ({ config, identity }: MembershipOptions): MemberInfo => ({
   id: config.id,
   address: config.advertise,
-  incarnation: recovered.identity.incarnation,
+  incarnation: identity.incarnation,
 });
 
 export const refusalMessages: Readonly<Record<AdminRefusalReason, string>> = {

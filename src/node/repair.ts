@@ -4,6 +4,7 @@
  */
 import type { Address } from "../base/address.ts";
 import type { OperatorError } from "../base/error.ts";
+import { interruptibleBy } from "../base/interruptible.ts";
 import type { FileDisk } from "../platform/disk.ts";
 import { ReplicaDriver } from "../platform/replica-driver.ts";
 import { openSecureSocket, thisMachine } from "../platform/secure-socket.ts";
@@ -31,7 +32,7 @@ export type RepairOptions = {
   readonly keys: RoleKeys;
   readonly log: Logger;
   /** Resolves when the node must stop. */
-  readonly stopRequested: Promise<unknown>;
+  readonly stopRequested: Promise<string>;
   /** `describe` returns the state of the repair, for SIGUSR1. */
   readonly onRepairStarted: (describe: () => string) => void;
 };
@@ -96,7 +97,8 @@ async function runRepair(
     onStopped: (error) => finished.reject(error),
   });
   try {
-    return await Promise.race([finished.promise, stopRequested.then(() => "stopped" as const)]);
+    const outcome = await interruptibleBy(stopRequested)(finished.promise);
+    return typeof outcome === "string" ? "stopped" : outcome;
   } finally {
     driver.stop();
     socket.close();

@@ -27,7 +27,7 @@ import { type OpenedJournal, openJournal, type RecoveredJournal } from "../stora
 import { seedBucketHash } from "../store/hash-index.ts";
 import { electionMsMaxFor, etcdFlags, formatFlags, httpFlags, type NodeConfig } from "./config.ts";
 import { GatewayProcess } from "./gateway-process.ts";
-import { discoverClusterId, updateMembership } from "./join.ts";
+import { discoverClusterId, type StartState, updateMembership } from "./join.ts";
 import { isBlockedLinks, LinkFilter } from "./link-filter.ts";
 import { startLocationRecorder } from "./location-recorder.ts";
 import { createLogger, type Logger } from "./logger.ts";
@@ -62,11 +62,10 @@ async function serve(config: NodeConfig, log: Logger): Promise<ExitCode> {
     onMessage: (message) => isBlockedLinks(message) && links.apply(message),
   });
 
-  const startedAt = systemClock.now();
   const addresses = addressSettings(config, log);
   const keys = keysOf(config, log);
   const disk = new FileDisk(config.dataFolder, (synced) => driver.push(synced));
-  const opened = await openNodeJournal(config, {
+  const opened = await openReplica(config, {
     disk,
     addresses,
     keys,
@@ -77,18 +76,12 @@ async function serve(config: NodeConfig, log: Logger): Promise<ExitCode> {
     },
   });
   if (opened === "stopped") return exitCodes.ok;
-  const { journal, recovered } = opened;
-  checkMembers(config, recovered);
-  logRecovery(config, recovered, log, systemClock.now() - startedAt);
-
-  const secretIds = () => keys.of("peer").map(formatKeyId);
-  const settings = { ...replicaSettings(config, addresses, recovered), secretIds };
-  const random = systemRandom();
-  const replica = new Replica({ settings, journal, recovered, random, now: systemClock.now() });
+  const { journal, replica, start } = opened;
+  const { identity } = journal;
   running = replica;
   const failed = Promise.withResolvers<never>();
   const socket = await openSecureSocket(thisMachine, config.listen, {
-    me: recovered.identity,
+    me: identity,
     keys,
     links,
     onDatagram: (datagram) => driver.onDatagram(datagram),
@@ -107,7 +100,7 @@ async function serve(config: NodeConfig, log: Logger): Promise<ExitCode> {
 
   const aborter = new AbortController();
   const { signal } = aborter;
-  updateMembership({ config, recovered, replica, log, keys, signal }).catch(failed.reject);
+  updateMembership({ config, identity, start, replica, log, keys, signal }).catch(failed.reject);
   const { warn } = log;
   const locationRecorder = startLocationRecorder({ disk, node: config.id, journal, warn });
   try {
@@ -183,6 +176,34 @@ function startGateways(config: NodeConfig, log: Logger): readonly GatewayProcess
       : [start("gateway", { ...http, what: "HTTP" }, { ...httpFlags(http), local: true })]),
     ...(etcd === null ? [] : [start("etcd", { ...etcd, what: "etcd's API" }, etcdFlags(etcd))]),
   ];
+}
+
+/**
+ * Creates the replica from the journal. The result does not contain the recovered entries and store: they would stay in memory
+ * as long as the node runs.
+ */
+async function openReplica(
+  config: NodeConfig,
+  options: OpenOptions,
+): Promise<{ journal: Journal; replica: Replica; start: StartState } | "stopped"> {
+  const { addresses, keys, log } = options;
+  const startedAt = systemClock.now();
+  const opened = await openNodeJournal(config, options);
+  if (opened === "stopped") return opened;
+  const { journal, recovered } = opened;
+  checkMembers(config, recovered);
+  logRecovery(config, recovered, log, systemClock.now() - startedAt);
+
+  const secretIds = () => keys.of("peer").map(formatKeyId);
+  const settings = { ...replicaSettings(config, addresses, recovered), secretIds };
+  const random = systemRandom();
+  const replica = new Replica({ settings, journal, recovered, random, now: systemClock.now() });
+  const { origin, entries, base } = recovered;
+  const start = {
+    isFirstStart: origin === "created",
+    isLogEmpty: entries.length === 0 && base.index === 0,
+  };
+  return { journal, replica, start };
 }
 
 /** Returns "stopped" if the node was stopped during the repair of the journal. */

@@ -56,7 +56,11 @@ import { Persister } from "./persister.ts";
 import { PlausibilityCheck } from "./plausibility.ts";
 import { RepairServer, repairSourceOf } from "./repair/server.ts";
 import { SnapshotManager } from "./snapshots/manager.ts";
-import { defaultSnapshotSettings, type SnapshotSettings } from "./snapshots/snapshot-file.ts";
+import {
+  defaultSnapshotSettings,
+  type SnapshotSettings,
+  snapshotFile,
+} from "./snapshots/snapshot-file.ts";
 import { recoveredState, StateMachine } from "./state-machine.ts";
 import {
   type IncomingMessage,
@@ -248,7 +252,7 @@ export class Replica {
       stateMachine,
       journal: this.#journal,
       counters,
-      recovered: snapshot,
+      recovered: snapshot && snapshotFile(identity.node, snapshot.id, snapshot.metadata),
       bytesAfterSnapshot,
       onInstalled: (upTo) => clientService.pendingWrites.dropWrites(upTo),
       pinnedUntil: (file) => this.repairServer.pinnedUntil(file),

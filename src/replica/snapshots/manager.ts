@@ -24,7 +24,6 @@ import type { SnapshotId } from "../../raft/types.ts";
 import type { DiskEffect } from "../../storage/disk.ts";
 import { temporarySnapshotName } from "../../storage/file-names.ts";
 import type { Journal, JournalPosition } from "../../storage/journal.ts";
-import type { RecoveredSnapshot } from "../../storage/open-journal.ts";
 import type { SnapshotRecord } from "../../storage/record.ts";
 import { snapshotIdsEqual } from "../../storage/snapshot/format.ts";
 import type { Counters } from "../counters.ts";
@@ -56,7 +55,8 @@ type SnapshotManagerOptions = {
   readonly stateMachine: StateMachine;
   readonly journal: Journal;
   readonly counters: Counters;
-  readonly recovered: RecoveredSnapshot | null;
+  /** Without its store, which must be freed when a received snapshot replaces it. */
+  readonly recovered: SnapshotFile | null;
   /** Size of the log entries after the snapshot. */
   readonly bytesAfterSnapshot: number;
   /** The store was replaced by that of a received snapshot. */
@@ -100,8 +100,7 @@ export class SnapshotManager {
     this.chunkReader = new ChunkReader(this.#nextOperationId);
     this.senders = new SnapshotSenderPool({ settings, state, counters, reader: this.chunkReader });
     this.#journalBytesAtSnapshot = journal.bytesWritten - options.bytesAfterSnapshot;
-    this.#currentFile =
-      recovered === null ? null : snapshotFile(this.#me, recovered.id, recovered.metadata);
+    this.#currentFile = recovered;
   }
 
   /** The active snapshot. */

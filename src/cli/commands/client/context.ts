@@ -3,8 +3,10 @@
  * connection and ends on a signal. At the prompt, all commands share one connection. Tests pass a
  * fake cluster.
  */
+
 import { formatAddress } from "../../../base/address.ts";
 import { exitCodes, OperatorError } from "../../../base/error.ts";
+import { interruptibleBy } from "../../../base/interruptible.ts";
 import { defaultDatagramBytes } from "../../../base/network.ts";
 import type { NodeTarget } from "../../../client/cluster-status.ts";
 import { Client } from "../../../platform/client.ts";
@@ -92,8 +94,9 @@ export async function* untilInterrupted<T>(
   items: AsyncIterable<T>,
 ): AsyncGenerator<T> {
   const iterator = items[Symbol.asyncIterator]();
+  const wait = interruptibleBy(interrupted);
   for (;;) {
-    const next = await Promise.race([interrupted, iterator.next()]);
+    const next = await wait(iterator.next());
     if (typeof next === "string") throw new Interrupted(next);
     if (next.done === true) return;
     yield next.value;
