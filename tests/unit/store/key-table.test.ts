@@ -1,4 +1,5 @@
 /** The key table behaves like a Map of which a copy is kept at every revision. */
+import { heapStats } from "bun:jsc";
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
 import { encodeUtf8, toBinaryString, toHex } from "../../../src/base/bytes.ts";
@@ -228,6 +229,17 @@ describe("memory", () => {
     const write = (table: KeyTable, revision: number) =>
       put(table, key(`k${revision % 10}`), value(100, revision), revision);
     expect(bytesAfter(10_000, write)).toBe(bytesAfter(1000, write));
+  });
+
+  test("has no object per key for the garbage collector to visit", () => {
+    const countObjects = (): number => {
+      Bun.gc(true);
+      return heapStats().objectCount;
+    };
+    const table = new KeyTable();
+    const before = countObjects();
+    for (let at = 0; at < 100_000; at++) put(table, `key-${at}`, value(1, 1), at + 2);
+    expect(countObjects() - before).toBeLessThan(table.size / 10);
   });
 
   test("of deleted keys is reused", () => {

@@ -188,13 +188,19 @@ test("a page never exceeds the key limit", () => {
   expect(reply.continueAfter).toBe(reply.items.at(-1)?.key ?? null);
 });
 
-test("keys remain sorted while many are added and removed", () => {
+test.each<[string, (number: number) => string]>([
+  ["short keys", String],
+  [
+    "keys of all lengths",
+    (number) => `${number}`.padEnd(number % (storeLimits.keyBytesMax + 1), "\xff\0"),
+  ],
+])("%s remain sorted while many are added and removed", (_, keyOf) => {
   const random = seededRandom(7);
   const order = new OrderedKeys();
   const present = new Set<string>();
   for (let step = 0; step < 30_000; step++) {
     // First it grows, so that blocks are split; then it shrinks until it is empty.
-    const key = String(random.below(9_000));
+    const key = keyOf(random.below(9_000));
     const grows = random.below(10) < (step < 18_000 ? 8 : 1);
     if (grows && !present.has(key)) {
       order.add(key);

@@ -1,0 +1,32 @@
+import { expect, test } from "bun:test";
+import { type ByteRange, emptyBytes } from "../../../src/base/bytes.ts";
+import { seededRandom } from "../../../src/base/random.ts";
+import { HashIndex } from "../../../src/store/hash-index.ts";
+import { noRecord } from "../../../src/store/slab-allocator.ts";
+
+/** In these tests, a key is a number below 256, and so is the low byte of its records. */
+const rangeOf = (key: number): ByteRange => ({ bytes: emptyBytes, from: key, to: key });
+
+test.each<[string, (key: number) => number]>([
+  ["are spread over the shards", (key) => Math.imul(key, 0x9e3779b1)],
+  ["are equal", () => 7],
+  ["collide at the end of a shard", (key) => -1 - (key % 20)],
+])("the index behaves like a Map if the hashes %s", (_, hashOf) => {
+  const random = seededRandom(3);
+  const index = new HashIndex((record, { from }) => (record & 0xff) === from);
+  const expected = new Map<number, number>();
+  for (let step = 0; step < 5000; step++) {
+    const key = random.below(200);
+    const previous = index.find(rangeOf(key), hashOf(key));
+    expect(previous).toBe(expected.get(key) ?? noRecord);
+    if (previous !== noRecord && random.below(2) === 0) {
+      index.remove(hashOf(key), previous);
+      expected.delete(key);
+    } else {
+      // Half of the pointers are negative.
+      const record = (random.below(2 ** 24) << 8) | key;
+      index.set(hashOf(key), { previous, record });
+      expected.set(key, record);
+    }
+  }
+});
