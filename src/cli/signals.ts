@@ -2,8 +2,9 @@
  * Receives SIGINT, SIGTERM and SIGHUP as values to await. While an instance exists, these signals do
  * not end the process.
  */
-import { interruptibleBy } from "../base/interruptible.ts";
+
 import { duplicateSignalMs } from "../client/locked-command.ts";
+import { interruptibleBy } from "../platform/interruptible.ts";
 
 const signalNames = ["SIGINT", "SIGTERM", "SIGHUP"] as const;
 export type SignalName = (typeof signalNames)[number];

@@ -4,8 +4,8 @@
  */
 import type { Address } from "../base/address.ts";
 import type { OperatorError } from "../base/error.ts";
-import { interruptibleBy } from "../base/interruptible.ts";
 import type { FileDisk } from "../platform/disk.ts";
+import { interruptibleBy } from "../platform/interruptible.ts";
 import { ReplicaDriver } from "../platform/replica-driver.ts";
 import { openSecureSocket, thisMachine } from "../platform/secure-socket.ts";
 import { systemClock, systemRandom } from "../platform/system.ts";

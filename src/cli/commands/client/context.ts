@@ -6,10 +6,10 @@
 
 import { formatAddress } from "../../../base/address.ts";
 import { exitCodes, OperatorError } from "../../../base/error.ts";
-import { interruptibleBy } from "../../../base/interruptible.ts";
 import { defaultDatagramBytes } from "../../../base/network.ts";
 import type { NodeTarget } from "../../../client/cluster-status.ts";
 import { Client } from "../../../platform/client.ts";
+import { interruptibleBy } from "../../../platform/interruptible.ts";
 import { type QueryStatus, queryStatus } from "../../../platform/node-client.ts";
 import { resolveAddress } from "../../../platform/resolve-host.ts";
 import { type WatchOptions, WatchStream } from "../../../platform/watch-stream.ts";

@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import { interruptibleBy } from "../../../src/base/interruptible.ts";
+import { interruptibleBy } from "../../../src/platform/interruptible.ts";
 
 const never = new Promise<never>(() => {});
 
