@@ -1,9 +1,11 @@
 /**
- * Compares the built executable with other programs under the same closed-loop load, in turns, on
- * the same cores:
+ * Compares the built executable with other programs under the same closed-loop load, on the same cores:
  *
- *   bun run bench [--against FILE] [--limit FILE] [--etcd FILE] [--turns 5] [--seconds 4]
- *   [--warmup 4] [--etcd-api] [--no-library] [--only REGEXP] [--json FILE]
+ *   bun run bench [--against FILE] [--limit FILE] [--etcd FILE] [--runs 3] [--seconds 8]
+ *   [--warmup 6] [--etcd-api] [--no-library] [--only REGEXP] [--json FILE]
+ *
+ * In a run, rusty-boat and one other program start with fresh data, and their load generators take turns (measure/turns.ts).
+ * `--seconds` and `--warmup` are the time that each of them gets.
  *
  * `--against` is another build of rusty-boat, for example of an earlier commit.
  * `--etcd-api` compares only with etcd, and etcdbench is the client of both.
@@ -18,9 +20,28 @@ import { dirname, join } from "node:path";
 import { parseArgs } from "node:util";
 import { secretPath } from "../src/platform/secret-file.ts";
 import { waitUntilHealthy, withRustyBoat } from "./etcd/servers.ts";
-import { bench, type Load, nodesOf, usualLoad, withCluster } from "./measure/cluster.ts";
-import { buildExecutable, executable, machine, output, root, say } from "./measure/programs.ts";
+import {
+  bench,
+  benchOps,
+  type Cluster,
+  type Load,
+  nodesOf,
+  type Span,
+  usualBasePort,
+  usualLoad,
+  withCluster,
+} from "./measure/cluster.ts";
+import {
+  buildExecutable,
+  count,
+  executable,
+  machine,
+  output,
+  root,
+  say,
+} from "./measure/programs.ts";
 import { median } from "./measure/statistics.ts";
+import { inTurns, type Share } from "./measure/turns.ts";
 
 type NamedLoad = Load & { readonly name: string; readonly nodes: number };
 
@@ -42,12 +63,15 @@ const loads: readonly NamedLoad[] = [
   load("put, 64 clients, 5 nodes", { nodes: 5 }),
 ];
 
-type Figures = { readonly opsPerSecond: number; readonly p50Ms: number; readonly p99Ms: number };
+type Figures = { readonly opsPerSecond: number; readonly p50Ms: number };
+
+/** How a program runs its load generator, and for how long. */
+type Turn = Span & Pick<Share, "run">;
 
 type Program = {
   readonly name: string;
-  /** null: the program cannot run this load. */
-  readonly measure: (load: NamedLoad, seconds: number) => Promise<Figures | null>;
+  readonly canRun: (load: NamedLoad) => boolean;
+  readonly measure: (load: NamedLoad, turn: Turn) => Promise<Figures>;
 };
 
 const { values: flags } = parseArgs({
@@ -57,57 +81,70 @@ const { values: flags } = parseArgs({
     etcd: { type: "string" },
     "etcd-api": { type: "boolean", default: false },
     "no-library": { type: "boolean", default: false },
-    warmup: { type: "string", default: "4" },
-    turns: { type: "string", default: "5" },
-    seconds: { type: "string", default: "4" },
+    warmup: { type: "string", default: "6" },
+    runs: { type: "string", default: "3" },
+    seconds: { type: "string", default: "8" },
     only: { type: "string", default: "" },
     json: { type: "string" },
   },
 });
 
 /** Time for the JIT compiler to optimize the programs. */
-const warmupMs = 1000 * Number(flags.warmup);
+const warmupMs = 1000 * count(flags.warmup, "--warmup");
+const seconds = count(flags.seconds, "--seconds");
+const runs = count(flags.runs, "--runs");
 
-const rustyBoat = (name: string, program: string): Program => ({
+/** For the second cluster of a run. */
+const otherBasePort = usualBasePort + 50;
+
+/** Starts a cluster. For a load of gets, it first writes so many random keys that almost all of them exist. */
+const withKeys = <T>(
+  one: NamedLoad,
+  options: { readonly program: string; readonly basePort: number },
+  use: (cluster: Cluster) => Promise<T>,
+): Promise<T> =>
+  withCluster({ nodes: one.nodes, ...options }, async (cluster) => {
+    if (one.mix === "get") await benchOps(cluster, { ...one, mix: "put" }, 5 * one.keys);
+    return use(cluster);
+  });
+
+const rustyBoat = (name: string, program: string, basePort: number): Program => ({
   name,
-  measure: (one, seconds) =>
-    withCluster({ nodes: one.nodes, program }, (cluster) =>
-      bench(cluster, one, { warmupMs, seconds }),
-    ),
+  canRun: () => true,
+  measure: (one, turn) =>
+    withKeys(one, { program, basePort }, (cluster) => bench(cluster, one, turn, turn.run)),
 });
-
-const ownName = "rusty-boat";
 
 /** The same nodes, with the npm package as the client. */
 const library = (node: string): Program => ({
   name: "library on Node.js",
-  measure: async ({ name: _, nodes, ...one }, seconds) => {
-    if (one.connections !== undefined) return null;
-    return withCluster({ nodes }, async (cluster) => {
+  canRun: ({ connections }) => connections === undefined,
+  measure: (one, turn) =>
+    withKeys(one, { program: executable, basePort: otherBasePort }, async (cluster) => {
       const source = await Bun.file(join(import.meta.dir, "measure", "library-load.ts")).text();
       const program = join(cluster.folder, "library-load.mjs");
       writeFileSync(program, new Bun.Transpiler({ loader: "ts" }).transformSync(source));
       const addresses = (await nodesOf(cluster)).map(({ address }) => address).join(",");
       const options = { nodes: addresses, secretFile: secretPath(cluster.folder) };
-      const parameters = [options, one, { warmupMs, seconds }].map((part) => JSON.stringify(part));
+      const parameters = [options, one, turn].map((part) => JSON.stringify(part));
       const path = join(root, "dist", "library", "index.js");
-      return JSON.parse(await output([node, program, path, ...parameters]));
-    });
-  },
+      return JSON.parse(await turn.run([node, program, path, ...parameters]));
+    }),
 });
 
-/** `… ops/s=123 p50=1.2ms p99=3.4ms …` */
+/** `… ops/s=123 p50=1.2ms …` */
 function figuresIn(line: string): Figures {
   const figure = (name: string): number => Number(new RegExp(`${name}=([\\d.]+)`).exec(line)?.[1]);
-  const found = { opsPerSecond: figure("ops/s"), p50Ms: figure("p50"), p99Ms: figure("p99") };
+  const found = { opsPerSecond: figure("ops/s"), p50Ms: figure("p50") };
   if (Object.values(found).some(Number.isNaN)) throw new Error(`no figures in: ${line}`);
   return found;
 }
 
 const limit = (file: string): Program => ({
   name: "limit",
-  async measure({ nodes, clients, connections, valueBytes, mix }, seconds) {
-    if (mix !== "put" || nodes !== 3 || clients > 256 || connections !== undefined) return null;
+  canRun: ({ nodes, clients, connections, mix }) =>
+    mix === "put" && nodes === 3 && clients <= 256 && connections === undefined,
+  async measure({ clients, valueBytes }, turn) {
     const folder = mkdtempSync(join(tmpdir(), "limit-bench-"));
     const env = { ...process.env, LIMIT_DIR: folder };
     const nodeProcesses = [0, 1, 2].map((node) =>
@@ -119,8 +156,9 @@ const limit = (file: string): Program => ({
     );
     try {
       await Bun.sleep(700);
-      const words = [process.execPath, file, "client", `${clients}`, `${valueBytes}`, `${seconds}`];
-      return figuresIn(await output(words));
+      const words = [process.execPath, file, "client", `${clients}`, `${valueBytes}`];
+      await turn.run([...words, `${turn.warmupMs / 1000}`]);
+      return figuresIn(await turn.run([...words, `${turn.seconds}`]));
     } finally {
       for (const child of nodeProcesses) child.kill("SIGKILL");
       await Promise.all(nodeProcesses.map((child) => child.exited));
@@ -133,50 +171,58 @@ const limit = (file: string): Program => ({
 async function etcdLoad(
   { file, endpoints }: { readonly file: string; readonly endpoints: string },
   { clients, connections = Math.min(clients, 16), valueBytes, mix }: Load,
-  seconds: number,
+  turn: Turn,
 ): Promise<Figures> {
   const words = [file, `-endpoints=${endpoints}`, `-conns=${connections}`, `-vsize=${valueBytes}`];
   if (mix === "get") await output([...words, "-clients=256", "-op=put", "-seconds=3"]);
   words.push(`-clients=${clients}`, `-op=${mix}`);
-  await output([...words, `-seconds=${flags.warmup}`]);
-  const line = await output([...words, `-seconds=${seconds}`]);
+  await turn.run([...words, `-seconds=${turn.warmupMs / 1000}`]);
+  const line = await turn.run([...words, `-seconds=${turn.seconds}`]);
   if (!line.includes("errs=0")) throw new Error(`requests have failed: ${line}`);
   return figuresIn(line);
 }
 
 const etcdApi = (file: string): Program => ({
-  name: ownName,
-  measure: (one, seconds) =>
-    withRustyBoat(one.nodes)((endpoints) => etcdLoad({ file, endpoints }, one, seconds)),
+  name: "rusty-boat",
+  canRun: () => true,
+  measure: (one, turn) =>
+    withRustyBoat(one.nodes)((endpoints) => etcdLoad({ file, endpoints }, one, turn)),
 });
 
 const etcd = (file: string): Program => ({
   name: "etcd",
-  async measure(one, seconds) {
-    if (one.nodes !== 3) return null;
+  canRun: ({ nodes }) => nodes === 3,
+  async measure(one, turn) {
     const folder = mkdtempSync(join(tmpdir(), "etcd-bench-"));
     const up = join(dirname(file), "etcd-up.sh");
     const endpoints = (await output(["bash", up, folder])).trim();
+    const pids = (await Bun.file(join(folder, "pids")).text()).trim().split("\n");
+    const kill = (): void => {
+      for (const pid of pids) process.kill(Number(pid), "SIGKILL");
+    };
+    process.once("exit", kill);
     try {
       await Promise.all(endpoints.split(",").map((address) => waitUntilHealthy(address)));
-      return await etcdLoad({ file, endpoints }, one, seconds);
+      return await etcdLoad({ file, endpoints }, one, turn);
     } finally {
-      const pids = (await Bun.file(join(folder, "pids")).text()).trim().split("\n");
-      for (const pid of pids) process.kill(Number(pid), "SIGKILL");
+      process.off("exit", kill);
+      kill();
       await Bun.sleep(300);
       rmSync(folder, { recursive: true, force: true });
     }
   },
 });
 
-function programs(): Program[] {
+/** The first one is compared with each of the others. */
+function programs(): readonly [Program, ...Program[]] {
   if (flags["etcd-api"]) {
     if (flags.etcd !== undefined) return [etcdApi(flags.etcd), etcd(flags.etcd)];
     say("--etcd-api needs --etcd FILE");
     process.exit(2);
   }
-  const found = [rustyBoat(ownName, executable)];
-  if (flags.against !== undefined) found.push(rustyBoat("other build", flags.against));
+  const found: [Program, ...Program[]] = [rustyBoat("rusty-boat", executable, usualBasePort)];
+  if (flags.against !== undefined)
+    found.push(rustyBoat("other build", flags.against, otherBasePort));
   const node = Bun.which("node");
   if (node === null) say("skipped: the library on Node.js (node is not installed)");
   else if (!flags["no-library"]) found.push(library(node));
@@ -189,63 +235,66 @@ function programs(): Program[] {
 
 type Row = {
   readonly load: string;
-  readonly program: string;
-  readonly turns: readonly Figures[];
+  /** The other program; null if rusty-boat has run alone. */
+  readonly other: string | null;
+  /** For each run: the figures of rusty-boat, and of the other program. */
+  readonly runs: readonly (readonly Figures[])[];
 };
 
-async function measureLoad(
-  one: NamedLoad,
-  all: readonly Program[],
-  turns: number,
-  seconds: number,
-): Promise<Row[]> {
-  const rows = new Map(all.map(({ name }) => [name, [] as Figures[]]));
-  for (let turn = 0; turn < turns; turn++) {
-    const results: string[] = [];
-    for (const { name, measure } of all) {
-      const figures = await measure(one, seconds);
-      if (figures === null) continue;
-      rows.get(name)?.push(figures);
-      results.push(`${name} ${Math.round(figures.opsPerSecond).toLocaleString("en")}/s`);
-    }
-    say(`${one.name}, turn ${turn + 1} of ${turns}: ${results.join(", ")}`);
+const formatRate = (opsPerSecond: number): string => Math.round(opsPerSecond).toLocaleString("en");
+
+async function compare(one: NamedLoad, compared: readonly Program[]): Promise<Row> {
+  const measure =
+    (program: Program) =>
+    async ({ count, run }: Share): Promise<Figures> => {
+      const turn = { run, warmupMs: count * warmupMs, seconds: count * seconds };
+      const { opsPerSecond, p50Ms } = await program.measure(one, turn);
+      return { opsPerSecond: count * opsPerSecond, p50Ms };
+    };
+  const results: (readonly Figures[])[] = [];
+  while (results.length < runs) {
+    const figures = await inTurns(compared.map(measure));
+    results.push(figures);
+    const rates = figures.map(
+      ({ opsPerSecond }, at) => `${compared[at]?.name} ${formatRate(opsPerSecond)}/s`,
+    );
+    say(`${one.name}, run ${results.length} of ${runs}: ${rates.join(", ")}`);
   }
-  return [...rows].map(([program, figures]) => ({ load: one.name, program, turns: figures }));
+  return { load: one.name, other: compared[1]?.name ?? null, runs: results };
 }
 
-/** Formats a Markdown table with medians, and the ratios of rusty-boat to each program per turn. */
-function table(rows: readonly Row[]): string {
-  const lines = [
-    "| load | program | ops/s | p50 ms | p99 ms | rusty-boat to it: ops/s | p50 |",
-    "|---|---|---|---|---|---|---|",
+/** Formats a row of a Markdown table: medians of the runs, and the range of their ratios. */
+function formatRow({ load: name, other, runs: results }: Row): string {
+  const figures = (at: number, figure: keyof Figures): number[] =>
+    results.map((result) => result[at]?.[figure] ?? Number.NaN);
+  const cellsOf = (at: number): string[] => [
+    formatRate(median(figures(at, "opsPerSecond"))),
+    median(figures(at, "p50Ms")).toFixed(2),
   ];
-  for (const { load: name, program, turns } of rows) {
-    if (turns.length === 0) continue;
-    const ours = rows.find((row) => row.load === name && row.program === ownName)?.turns ?? [];
-    const of = (pick: (figures: Figures) => number) => median(turns.map(pick));
-    const ratio = (pick: (figures: Figures) => number) =>
-      median(turns.map((figures, turn) => pick(ours[turn] ?? figures) / pick(figures))).toFixed(2);
-    const own = program === ownName;
-    const ratios = own ? ["", ""] : [ratio((f) => f.opsPerSecond), ratio((f) => f.p50Ms)];
-    const cells = [
-      ...[name, program, Math.round(of((f) => f.opsPerSecond)).toLocaleString("en")],
-      ...[of((f) => f.p50Ms).toFixed(2), of((f) => f.p99Ms).toFixed(2), ...ratios],
-    ];
-    lines.push(`| ${cells.join(" | ")} |`);
-  }
-  return lines.join("\n");
+  if (other === null) return `| ${[name, ...cellsOf(0)].join(" | ")} | | | | |`;
+  const others = figures(1, "opsPerSecond");
+  const ratios = figures(0, "opsPerSecond").map((rate, run) => rate / others[run]!);
+  const range = `${Math.min(...ratios).toFixed(2)} to ${Math.max(...ratios).toFixed(2)}`;
+  const ratio = `${median(ratios).toFixed(2)} (${range})`;
+  return `| ${[name, ...cellsOf(0), other, ...cellsOf(1), ratio].join(" | ")} |`;
 }
 
 await buildExecutable();
 await output([process.execPath, join(import.meta.dir, "build-library.ts")]);
 const rows: Row[] = [];
-const chosen = loads.filter(({ name }) => new RegExp(flags.only).test(name));
-const all = programs();
-for (const one of chosen) {
-  rows.push(...(await measureLoad(one, all, Number(flags.turns), Number(flags.seconds))));
+const [own, ...others] = programs();
+for (const one of loads.filter(({ name }) => new RegExp(flags.only).test(name))) {
+  const pairs = others.filter(({ canRun }) => canRun(one)).map((other) => [own, other]);
+  for (const compared of pairs.length > 0 ? pairs : [[own]])
+    rows.push(await compare(one, compared));
 }
+const table = [
+  "| load | ops/s | p50 ms | other program | its ops/s | its p50 ms | ratio of ops/s |",
+  "|---|---:|---:|---|---:|---:|---|",
+  ...rows.map(formatRow),
+];
 process.stdout.write(
-  `${table(rows)}\n\n${machine()}; ${flags.turns} turns of ${flags.seconds} s, medians.\n`,
+  `${table.join("\n")}\n\n${machine()}; medians of ${runs} runs of ${seconds} s.\n`,
 );
 if (flags.json !== undefined)
   writeFileSync(flags.json, `${JSON.stringify({ machine: machine(), rows }, null, 2)}\n`);

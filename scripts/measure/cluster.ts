@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { executable, output } from "./programs.ts";
 
 /** Outside the range of commonly used ports. */
-const usualBasePort = 17_700;
+export const usualBasePort = 17_700;
 
 export type Load = {
   readonly clients: number;
@@ -101,14 +101,15 @@ export async function withCluster<T>(
  * the handlers.
  */
 function takeDownOnSignal(down: readonly string[]): () => void {
-  const takeDown = (_: string, signal: number): never => {
-    Bun.spawnSync([...down]);
-    process.exit(128 + signal);
-  };
+  const exit = (_: string, signal: number): never => process.exit(128 + signal);
+  const takeDown = (): void => void Bun.spawnSync([...down]);
   const signals = ["SIGINT", "SIGTERM"] as const;
-  for (const signal of signals) process.once(signal, takeDown);
+  for (const signal of signals) process.once(signal, exit);
+  // Several clusters can run at the same time. Each must stop before `removeFolders`.
+  process.prependOnceListener("exit", takeDown);
   return () => {
-    for (const signal of signals) process.off(signal, takeDown);
+    for (const signal of signals) process.off(signal, exit);
+    process.off("exit", takeDown);
   };
 }
 
@@ -121,9 +122,14 @@ export const benchWords = ({ folder, program }: Cluster, load: Load): string[] =
 ];
 
 /** Throws if a request failed: results of a cluster with errors are meaningless. */
-export async function bench(cluster: Cluster, load: Load, span: Span): Promise<Figures> {
+export async function bench(
+  cluster: Cluster,
+  load: Load,
+  span: Span,
+  run = output,
+): Promise<Figures> {
   const length = ["--seconds", `${span.seconds}`, "--warmup", `${span.warmupMs}ms`];
-  return cleanFigures(await output([...benchWords(cluster, load), ...length]));
+  return cleanFigures(await run([...benchWords(cluster, load), ...length]));
 }
 
 /** Sends exactly this many requests, without a warm-up. */

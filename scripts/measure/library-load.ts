@@ -11,6 +11,8 @@ const { warmupMs, seconds }: Span = JSON.parse(span);
 const library: { connect: typeof connect } = await import(path);
 const boat: Boat = await library.connect(JSON.parse(options));
 const value = new Uint8Array(valueBytes);
+/** The keys of `client bench` have equal lengths. */
+const digits = `${keys - 1}`.length;
 
 /** Returns the latencies in milliseconds, in ascending order. */
 async function run(durationMs: number): Promise<readonly number[]> {
@@ -18,7 +20,7 @@ async function run(durationMs: number): Promise<readonly number[]> {
   const end = performance.now() + durationMs;
   const client = async (): Promise<void> => {
     for (let began = performance.now(); began < end; ) {
-      const key = `bench-${Math.floor(Math.random() * keys)}`;
+      const key = `bench-${`${Math.floor(Math.random() * keys)}`.padStart(digits, "0")}`;
       await (mix === "put" ? boat.put(key, value) : boat.get(key));
       const now = performance.now();
       latencies.push(now - began);

@@ -11,9 +11,17 @@ export const say = (line: string): void => {
   process.stderr.write(`${line}\n`);
 };
 
+export const start = (words: readonly string[]) =>
+  Bun.spawn([...words], { stdin: "ignore", stdout: "pipe", stderr: "pipe" });
+
 /** Runs a command and returns its output. Throws with the output if it fails. */
-export async function output(words: readonly string[]): Promise<string> {
-  const child = Bun.spawn([...words], { stdin: "ignore", stdout: "pipe", stderr: "pipe" });
+export const output = async (words: readonly string[]): Promise<string> =>
+  outputOf(start(words), words);
+
+export async function outputOf(
+  child: ReturnType<typeof start>,
+  words: readonly string[],
+): Promise<string> {
   const [stdout, stderr] = await Promise.all([child.stdout.text(), child.stderr.text()]);
   const exit = await child.exited;
   if (exit !== 0) throw new Error(`${words.join(" ")} ended with ${exit}: ${stdout}${stderr}`);
