@@ -111,10 +111,9 @@ class GrpcWriter implements ResponseWriter<unknown> {
   }
 
   async send(response: unknown): Promise<void> {
-    const message = this.#method.response.encode(response);
-    const framed = new Uint8Array(prefixBytes + message.length);
-    writeUint32(framed, 1, message.length);
-    framed.set(message, prefixBytes);
+    const framed = this.#method.response.encode(response, prefixBytes);
+    framed[0] = 0;
+    writeUint32(framed, 1, framed.length - prefixBytes);
     this.#stream.sendHeaders(responseHeaders);
     if (!this.#stream.send(framed)) await this.#stream.drained();
   }

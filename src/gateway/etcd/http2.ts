@@ -5,7 +5,7 @@
  * FRAME: u24 length of the payload, u8 type, u8 flags, u32 stream, payload.
  */
 import type { Duplex } from "node:stream";
-import { concat, encodeUtf8, sliceForReading } from "../../base/bytes.ts";
+import { concat, emptyBytes, encodeUtf8, sliceForReading } from "../../base/bytes.ts";
 import { asUint8Array } from "../../protocol/messagepack.ts";
 import { type Header, HeaderDecoder, HpackError } from "./hpack.ts";
 
@@ -95,7 +95,7 @@ export class Http2Connection {
   readonly #onStream: (stream: Http2Stream, headers: Headers) => StreamHandler;
   readonly #headers = new HeaderDecoder();
   readonly #streams = new Map<number, Http2Stream>();
-  #received: Uint8Array = new Uint8Array(0);
+  #received = emptyBytes;
   #hasPreface = false;
   #lastStream = 0;
   /** A block of headers whose continuation has not arrived. */
@@ -237,7 +237,7 @@ export class Http2Connection {
       this.#onFrame(bytes[at + 3]!, bytes[at + 4]!, stream, payload);
       at = end;
     }
-    this.#received = sliceForReading(bytes, at, bytes.length);
+    this.#received = at === bytes.length ? emptyBytes : sliceForReading(bytes, at, bytes.length);
   }
 
   #onFrame(type: number, frameFlags: number, stream: number, payload: Uint8Array): void {
@@ -452,7 +452,8 @@ export class Http2Stream {
       const data = this.#waiting[0]!;
       const length = Math.min(data.length, frameBytesMax, this.window, connection.window);
       if (length <= 0) return;
-      connection.writeFrame(frameTypes.data, 0, this.#id, sliceForReading(data, 0, length));
+      const part = length === data.length ? data : data.subarray(0, length);
+      connection.writeFrame(frameTypes.data, 0, this.#id, part);
       this.window -= length;
       connection.window -= length;
       if (length === data.length) this.#waiting.shift();

@@ -44,7 +44,8 @@ type ValueOf<F> = F extends Field<infer Value> ? Value : never;
 
 export type Message<Value> = FieldType<Value | null> & {
   decode(bytes: Uint8Array): Value;
-  encode(value: Value): Uint8Array;
+  /** The message begins after `prefixBytes` bytes, which the caller must overwrite. */
+  encode(value: Value, prefixBytes?: number): Uint8Array;
   /** Field names are those of the .proto file. Missing fields are left out. */
   messageToJson(value: Value): unknown;
   messageFromJson(json: unknown): Value;
@@ -182,12 +183,13 @@ class Writer {
     }
   }
 
-  /** Returns what `write` writes. */
-  record(write: () => void): Uint8Array {
+  /** Returns what `write` writes, after `prefixBytes` bytes with any content. */
+  record(write: () => void, prefixBytes: number): Uint8Array {
     if (this.#bytes.length > keptBytesMax) this.#bytes = new Uint8Array(initialBytes);
     this.#at = this.#bytes.length;
     write();
-    return this.#bytes.slice(this.#at);
+    this.#reserve(prefixBytes);
+    return this.#bytes.slice(this.#at - prefixBytes);
   }
 
   #reserve(length: number): void {
@@ -389,7 +391,8 @@ export function message<F extends Fields>(
     toJson: (value) => codec.messageToJson(value!),
     fromJson: (json) => codec.messageFromJson(json),
     decode: (encoded) => readFields(new Reader(encoded, encoded.length)),
-    encode: (value) => writer.record(() => writeFields(writer, value)),
+    encode: (value, prefixBytes = 0) =>
+      writer.record(() => writeFields(writer, value), prefixBytes),
     create: (some) => ({ ...empty(), ...some }),
     messageToJson: (value) => {
       const json: Record<string, unknown> = {};

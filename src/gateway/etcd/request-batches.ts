@@ -1,6 +1,7 @@
 /**
  * Sends requests together under load. Each datagram and each entry of the journal costs the nodes far more than one more request in it,
  * and the requests of many etcd clients arrive one after the other. While there are many in flight, new ones wait for the next response.
+ * After a large batch, they wait for a fixed time instead: fewer batches also mean fewer writes to the connections of the clients.
  */
 
 const limits = {
@@ -8,29 +9,36 @@ const limits = {
   inFlightMax: 8,
   /** A request waits at most this long. */
   waitMs: 3,
+  /** A batch with this many requests is large. */
+  largeCount: 64,
+  waitAfterLargeMs: 1,
 } as const;
 
 export class RequestBatches {
   #inFlight = 0;
+  #waiting = 0;
+  #wasLastBatchLarge = false;
   /** Resolved when the requests that wait may be sent. */
   #nextBatch: PromiseWithResolvers<void> | null = null;
   #timer: ReturnType<typeof setTimeout> | undefined;
 
   async send<Result>(request: () => Promise<Result>): Promise<Result> {
-    if (this.#inFlight >= limits.inFlightMax) await this.#waitForBatch();
+    if (this.#inFlight >= limits.inFlightMax || this.#wasLastBatchLarge) await this.#waitForBatch();
     this.#inFlight += 1;
     try {
       return await request();
     } finally {
       this.#inFlight -= 1;
-      this.#sendBatch();
+      if (!this.#wasLastBatchLarge) this.#sendBatch();
     }
   }
 
   #waitForBatch(): Promise<void> {
+    this.#waiting += 1;
     if (this.#nextBatch === null) {
       this.#nextBatch = Promise.withResolvers();
-      this.#timer = setTimeout(() => this.#sendBatch(), limits.waitMs);
+      const waitMs = this.#wasLastBatchLarge ? limits.waitAfterLargeMs : limits.waitMs;
+      this.#timer = setTimeout(() => this.#sendBatch(), waitMs);
     }
     return this.#nextBatch.promise;
   }
@@ -38,6 +46,8 @@ export class RequestBatches {
   #sendBatch(): void {
     if (this.#nextBatch === null) return;
     clearTimeout(this.#timer);
+    this.#wasLastBatchLarge = this.#waiting >= limits.largeCount;
+    this.#waiting = 0;
     this.#nextBatch.resolve();
     this.#nextBatch = null;
   }

@@ -3,8 +3,7 @@ import { expect, test } from "bun:test";
 import { RequestBatches } from "../../../src/gateway/etcd/request-batches.ts";
 
 /** Requests that end when the test says so. */
-function startRequests(count: number) {
-  const batches = new RequestBatches();
+function startRequests(count: number, batches = new RequestBatches()) {
   const sent: (() => void)[] = [];
   const results = Array.from({ length: count }, (_, at) =>
     batches.send(() => new Promise<number>((resolve) => sent.push(() => resolve(at)))),
@@ -24,6 +23,19 @@ test("further requests are sent together after the next response, and all get th
   expect(sent).toHaveLength(50);
   for (const end of sent) end();
   expect(await Promise.all(results)).toEqual(Array.from({ length: 50 }, (_, at) => at));
+});
+
+test("after a large batch, a response does not end the wait; after a small one, requests are sent at once again", async () => {
+  const batches = new RequestBatches();
+  const large = startRequests(8 + 64, batches);
+  large.sent[0]!();
+  await large.results[0];
+  const next = startRequests(1, batches);
+  for (const end of large.sent) end();
+  await Promise.all(large.results);
+  expect(next.sent).toHaveLength(0);
+  while (next.sent.length === 0) await new Promise(setImmediate);
+  expect(startRequests(1, batches).sent).toHaveLength(1);
 });
 
 test("without a response, they are sent after a short time", async () => {
