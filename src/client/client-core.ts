@@ -383,11 +383,6 @@ export class ClientCore {
         if (isLastAttempt && !isForLeader) return this.#tryAnotherNode(node, pending);
         if (isLastAttempt) this.#retryLater(pending);
         return;
-      case "no-quorum":
-        node.reportedRole = { kind: "has-no-quorum" };
-        this.#leaderFinder.onNoQuorum(epoch, this.#now);
-        if (isLastAttempt) this.#requests.enqueue(pending);
-        return;
       case "replaced":
         if (isLastAttempt) this.#requests.enqueue(pending);
         return;

@@ -1,6 +1,6 @@
 /**
- * Tracks the node that is probably the leader. The target changes if its node redirects, does not
- * respond or has no quorum. Each change starts a new epoch, and responses to requests of older
+ * Tracks the node that is probably the leader. The target changes if its node redirects or does not
+ * respond. Each change starts a new epoch, and responses to requests of older
  * epochs do not change the target: so a thousand redirects in one datagram count as one.
  */
 import { addMs, type Millis, millis } from "../base/ids.ts";
@@ -58,11 +58,6 @@ export class LeaderFinder {
     // also cause suspicion, and skipping a live leader would cost more than one request.
     if (isSuspect(hint, now)) this.#backOff(now);
     this.#setTarget(hint);
-  }
-
-  /** The target is a leader without a quorum. */
-  onNoQuorum(epoch: number, now: Millis): void {
-    if (epoch === this.epoch) this.#tryNextLater(now);
   }
 
   /** The node does not respond. */

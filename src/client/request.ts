@@ -74,7 +74,7 @@ export type Request = {
 export type Rejection =
   /** The operation exceeds a limit. It was not sent. */
   | { readonly kind: "invalid"; readonly problem: InvalidOperationReason }
-  /** A node rejected the request as such: different protocol version, or corrupted data. */
+  /** A node cannot decode the request, or the key of the client does not permit it. */
   | { readonly kind: "refused"; readonly refusal: RequestRefusalReason }
   /** No node has responded since the request was submitted. */
   | { readonly kind: "unreachable" }
@@ -147,7 +147,6 @@ export type ReportedRole =
   | { readonly kind: "leads" }
   | { readonly kind: "follows"; readonly leader: NodeId }
   | { readonly kind: "knows-no-leader" }
-  | { readonly kind: "has-no-quorum" }
   | { readonly kind: "busy" }
   /** It responded, but the response did not reveal its role. */
   | { readonly kind: "alive" };
@@ -240,8 +239,6 @@ function formatReportedRole(role: ReportedRole): string {
       return `follows ${role.leader}`;
     case "knows-no-leader":
       return "knows no leader";
-    case "has-no-quorum":
-      return "leads without a quorum";
     case "busy":
       return "busy";
     case "alive":

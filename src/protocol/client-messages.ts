@@ -213,12 +213,13 @@ const requestOutcome = union({
   replied: { reply: replySchema, index, term },
   /** Nothing was appended. `address` is that of the leader, if known. */
   "not-leader": { leader: nullable(node), address: nullable(addressText) },
-  /** The queue is full. Nothing was appended; the client can retry later. */
+  /** The node is overloaded, or is transferring leadership. Nothing was appended; the client can retry later. */
   busy: {},
-  /** The request is invalid on every node, at any time: it is not a known command or read, or it exceeds a limit. */
-  refused: { reason: oneOf(["malformed", "too-large", "not-permitted"]) },
-  /** The leader cannot reach a quorum. Nothing was appended, or the read was not answered. */
-  "no-quorum": {},
+  /**
+   * The node refuses every copy of this request: it cannot decode the command, or the key of the client does not permit it. A
+   * node with another version may accept it.
+   */
+  refused: { reason: oneOf(["malformed", "not-permitted"]) },
   /** A later leader replaced the entry of this attempt, which therefore never commits. */
   replaced: {},
   /**

@@ -333,12 +333,15 @@ test("two nodes that name each other as the leader are tried in turn, with pause
   expect(asked).toBeLessThan(200);
 });
 
-test("the client leaves a leader without a quorum", () => {
+test("the client leaves a leader that has stepped down and knows no successor", () => {
   const cluster = new FakeCluster({ size: 3 });
   cluster.elect(1);
   cluster.submit({ operation: put("first") });
   cluster.advance(50);
-  cluster.node(1).behavior = { kind: "responds", outcome: { kind: "no-quorum" } };
+  cluster.node(1).behavior = {
+    kind: "responds",
+    outcome: { kind: "not-leader", leader: null, address: null },
+  };
   cluster.at(50, () => cluster.elect(2, [2, 3]));
   const handle = cluster.submit({ operation: put("v") });
   cluster.advance(500);

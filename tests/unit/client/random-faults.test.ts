@@ -76,7 +76,10 @@ function injectFault(cluster: FakeCluster): void {
     case 2:
       node.behavior = {
         kind: "responds",
-        outcome: { kind: random.below(2) === 0 ? "busy" : "no-quorum" },
+        outcome:
+          random.below(2) === 0
+            ? { kind: "busy" }
+            : { kind: "not-leader", leader: null, address: null },
       };
       return;
     default:

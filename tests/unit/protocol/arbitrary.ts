@@ -187,8 +187,7 @@ const anyOutcome: fc.Arbitrary<RequestOutcome> = fc.oneof(
   fc.constantFrom<RequestOutcome>(
     { kind: "busy" },
     { kind: "refused", reason: "malformed" },
-    { kind: "refused", reason: "too-large" },
-    { kind: "no-quorum" },
+    { kind: "refused", reason: "not-permitted" },
     { kind: "replaced" },
   ),
 );
