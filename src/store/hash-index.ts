@@ -110,9 +110,13 @@ export function seedBucketHash(seed: number): void {
   bucketHashSeed = seed | 0;
 }
 
-/** FNV-1a, with the high bits mixed into the low ones. */
+/**
+ * FNV-1a, and then all bits are mixed. Without that, keys that are binary counters would fill all shards evenly, and all shards
+ * would grow in the same turn.
+ */
 export function bucketHash({ bytes, from, to }: ByteRange): number {
   let hash = bucketHashSeed;
   for (let at = from; at < to; at++) hash = Math.imul(hash ^ bytes[at]!, 0x01000193);
-  return hash ^ (hash >>> 15);
+  hash = Math.imul(hash ^ (hash >>> 15), 0x85ebca6b);
+  return hash ^ (hash >>> 13);
 }

@@ -1,6 +1,6 @@
 /**
- * The keys and their versions, stored in byte arrays. There is no JavaScript object per key or version, so
- * millions of them cost the garbage collector nothing, and a put touches few cache lines.
+ * The keys and their versions, stored in byte arrays. One JavaScript object holds kilobytes of keys or versions, so
+ * millions of them cost the garbage collector little, and a put touches few cache lines.
  *
  * Every write adds a version that links to the previous one; a deletion adds a version without a value (a tombstone). So
  * the table can be read at each revision from `compactRevision` on. Versions that no such revision shows are freed in the

@@ -1,5 +1,5 @@
 /**
- * A sorted set of keys, stored in blocks, so that adding a key moves at most a few hundred others. A block contains the bytes
+ * A sorted set of keys, stored in blocks, so that adding a key moves at most 8 KiB. A block contains the bytes
  * of its keys: with a string for each of a million keys, a garbage collection would stop the node for 50 ms.
  *
  * How the keys are distributed over the blocks depends on the order of insertion and is not part of the replicated state.

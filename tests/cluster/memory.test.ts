@@ -1,8 +1,9 @@
 /** A node frees what it needed only for its start. Otherwise each full garbage collection would have to visit it. */
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { readFileSync, writeFileSync } from "node:fs";
+import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { formatClusterId } from "../../src/base/ids.ts";
+import { damagedFileName } from "../../src/storage/file-names.ts";
 import {
   buildExecutable,
   eventually,
@@ -74,4 +75,5 @@ test("a node frees the entries that it has read for a repair", async () => {
   bytes[bytes.length >> 1]! ^= 1;
   writeFileSync(cluster.file(1), bytes);
   await expectEntriesFreed();
+  expect(existsSync(damagedFileName(cluster.file(1), 1))).toBe(true);
 });
