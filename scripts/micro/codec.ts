@@ -99,7 +99,7 @@ const batchOf = <T>(make: (id: number) => T): readonly T[] =>
 function request(source: Puts, id: number): OutgoingRequest {
   const command = source.command();
   if (!isPlainPut(command)) throw new Error("the first command was made before");
-  return { id, body: command };
+  return { id, body: { kind: "plain-put", put: command } };
 }
 
 function response(id: number): ClientResponse {

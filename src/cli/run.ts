@@ -28,7 +28,7 @@ type ProcessIO = {
   readonly argv: readonly string[];
   readonly environment: Environment;
   readonly isStdinTerminal: boolean;
-  /** Default: the flags of the line select a cluster. */
+  /** Set by the prompt and by tests. If absent, each command connects to the cluster that its flags name. */
   readonly client?: ClientContext;
   readonly stdout: ProcessStream;
   readonly stderr: ProcessStream;

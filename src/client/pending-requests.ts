@@ -59,10 +59,7 @@ export type PendingRequest = {
   spec: RequestSpec;
   readonly submittedAt: Millis;
   deadline: Millis;
-  /**
-   * Set when a new write is first sent. A retry of an earlier write has a request id but no
-   * session.
-   */
+  /** Set when a new write is first sent. Null for a retry by request id (`retryOf`): its session may belong to another client. */
   session: ClientSession | null;
   requestId: RequestId | null;
   body: OutgoingRequest["body"] | null;
@@ -230,7 +227,8 @@ export const isWrite = (spec: RequestSpec): boolean =>
 
 /** Length of the command, or of its key and value if it is not encoded yet; 0 for a read. */
 export function commandBytes({ body }: PendingRequest): number {
-  if (body?.kind === "request") return body.operation.key.length + body.operation.value.length;
+  if (body?.kind === "plain-put")
+    return body.put.operation.key.length + body.put.operation.value.length;
   return body?.kind === "write" ? body.command.length : 0;
 }
 
@@ -265,7 +263,9 @@ function writeBody(
         acknowledged,
         operation,
       };
-      return isPlainPut(command) ? command : { kind: "write", command: encodeCommand(command) };
+      return isPlainPut(command)
+        ? { kind: "plain-put", put: command }
+        : { kind: "write", command: encodeCommand(command) };
     }
     case "register": {
       const nonce = random.below(nonceMax);

@@ -23,8 +23,8 @@ import { randomId } from "./system.ts";
 /** What a client uses of the machine that it runs on. */
 export type ClientMachine = Machine & {
   /**
-   * Returns the promise. Simulated time passes only while a caller waits for such a promise. `nextChange`: the caller waits
-   * for changes from this revision on. Such a wait counts only after the store has reached the revision.
+   * For `testCluster`, where simulated time advances only while such a promise is pending. The real machine returns `promise`
+   * unchanged. A watch passes its next revision as `nextChange`: it advances the time only after the store has reached that revision.
    */
   readonly wait: <T>(promise: Promise<T>, nextChange?: Revision) => Promise<T>;
 };

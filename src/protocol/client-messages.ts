@@ -105,19 +105,19 @@ export type RequestBody =
 /** The client chooses `id`, an integer below 2^48. */
 export type ClientRequest = { readonly id: number; readonly body: RequestBody };
 
-/** A put may be passed unencoded. It is encoded directly into the batch, which saves one buffer. */
 export type OutgoingRequest = {
   readonly id: number;
-  readonly body: RequestBody | PlainPut;
+  /** A plain put is not encoded yet. It is encoded directly into the batch, which saves one buffer. */
+  readonly body: RequestBody | { readonly kind: "plain-put"; readonly put: PlainPut };
 };
 
 const requestCodes = { write: 0, linearizable: 1, stale: 2 } as const;
 
 function writeRequest({ id, body }: OutgoingRequest): void {
-  if (body.kind === "request") {
+  if (body.kind === "plain-put") {
     packer.array(3, [id, requestCodes.write]);
     const from = packer.beginBinary();
-    writePut(body);
+    writePut(body.put);
     packer.endBinary(from);
   } else if (body.kind === "write") {
     packer.array(3, [id, requestCodes.write]);

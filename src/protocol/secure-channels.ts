@@ -113,7 +113,7 @@ const codes = { hello: 0xf0, challenge: 0xf1, open: 0xf2, accepted: 0xf3, unknow
 
 export const identityBytes = 14;
 const challengeBytes = handshakeAt + nonceBytes + macBytes + identityBytes + macBytes;
-/** A hello is longer than its answer, so that a forged source address draws less than was sent. */
+/** A hello is longer than its answer, so that a forged source address cannot amplify traffic. */
 const helloBytes = challengeBytes + 2;
 const openBytes = headerBytes + 1 + nonceBytes + macBytes + 8 + tagBytes;
 const unknownBytes = handshakeAt + 6;

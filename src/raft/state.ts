@@ -1,8 +1,8 @@
 /**
  * The Raft state of one server (paper Fig. 2, "State"), its settings, and the effects of its steps.
  *
- * Handlers change the state in place, for speed. The replica compares term, vote and log before and after a batch of
- * inputs and writes the differences to disk, so that no handler can forget to persist something.
+ * Handlers change the state in place, for speed. After each turn, the replica records the term and the vote if they have
+ * changed, and the entries that the log marks as unpersisted. So no handler can forget to persist something.
  */
 import { assert } from "../base/assert.ts";
 import type { LogIndex, Millis, NodeId, Term } from "../base/ids.ts";

@@ -58,9 +58,9 @@ export class ClientService {
   #nextReadId: ReadId = 1;
   /**
    * The store contains everything that was committed at this time; null: unknown since the server started. A read index
-   * includes every entry that was committed before the server requested it, so the store is this old when the read index is
-   * applied. Heartbeats give no such bound, because a heartbeat can be delayed in the network for any time. The server's
-   * monotonic clock does not count the time while the machine is suspended.
+   * includes every entry that was committed before the server requested it, so when the read index is applied, this field
+   * becomes the time of that request. Heartbeats give no such bound, because the network can delay one for any time. The
+   * server's monotonic clock does not count the time while the machine is suspended.
    */
   #upToDateAt: Millis | null = null;
   /** Whether to request a read index without a read that waits for it. */

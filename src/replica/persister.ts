@@ -1,6 +1,6 @@
 /**
  * Writes the durable state to the journal: term, vote, entries and the current snapshot. It
- * compares the state with what was written last, so no handler can forget to persist a change. Only one fsync is in flight
+ * compares the state with what was recorded last, so no handler can forget to persist a change. Only one fsync is in flight
  * at a time. A vote or an acknowledgement is sent only after the fsync of the state that it reports.
  */
 import { assert, unreachable } from "../base/assert.ts";
@@ -24,7 +24,7 @@ export class Persister {
   readonly #state: RaftState;
   readonly durabilityGate: DurabilityGate;
   readonly #snapshots: SnapshotManager;
-  /** The hard state that was written to the journal last. */
+  /** The hard state that was recorded in the journal last. */
   #persisted: HardState;
   /** The fsync in flight: its start time, and the last log entry that it makes durable. */
   #pendingSync: PendingSync | null = null;
@@ -78,7 +78,7 @@ export class Persister {
     if (this.#pendingSync === null) this.#trailerAt = now;
   }
 
-  /** Writes everything to the journal that has changed since the last call. */
+  /** Records all changes since the last call in the journal's current batch. `drainDiskEffects` returns the write and the fsync. */
   persistChanges(): void {
     const { term, votedFor } = this.#state;
     if (term !== this.#persisted.term || votedFor !== this.#persisted.votedFor) {
@@ -140,7 +140,7 @@ export class DurabilityGate {
   /** Sorted by `waitsFor`. */
   readonly #queue: WaitingMessage[] = [];
   #durableTerm: Term;
-  /** The newest term written to the journal, and the journal position after it. */
+  /** The newest term recorded in the journal, and the journal position after it. */
   #recordedTerm: { readonly term: Term; readonly at: JournalPosition } | null = null;
 
   constructor(durableTerm: Term) {
@@ -151,7 +151,7 @@ export class DurabilityGate {
     return this.#queue.length;
   }
 
-  /** The term was written to the journal. It is durable when the journal is durable up to `at`. */
+  /** The term was recorded in the journal. It is durable when the journal is durable up to `at`. */
   onTermRecorded(term: Term, at: JournalPosition): void {
     assert(term >= this.#durableTerm, "terms are recorded in order");
     this.#recordedTerm = { term, at };

@@ -2,7 +2,8 @@
  * One server, deterministic and synchronous: datagrams, time and disk completions go in, effects come out.
  *
  * Each call of `handle` is a turn of five phases, always in this order:
- *   input    each input becomes a step of Raft, except client requests, which wait for the next phase
+ *   input    Raft messages and completed fsyncs become steps of Raft; reads and writes of clients wait for the next
+ *            phase; other messages are handled at once
  *   time     timers run; the writes of the turn become one proposal, and its reads one read index request
  *   persist  changes of the durable state are recorded in the journal
  *   send     Raft messages, unless they depend on state that is not durable yet
@@ -360,7 +361,8 @@ export class Replica {
 
   /**
    * The leader waits for a follower's fsync, but not for its store. So a follower first writes and acknowledges, and applies
-   * committed entries in the next turn. The leader applies at once, because its clients wait for the result.
+   * committed entries in the next turn without inputs, or after `deferredTurnsMax` turns. The leader applies at once, because
+   * its clients wait for the result.
    */
   #canDeferApply(inputs: readonly ReplicaInput[]): boolean {
     if (this.state.role.kind === "leader" || this.#deferredTurns >= deferredTurnsMax) return false;

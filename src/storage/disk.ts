@@ -101,7 +101,7 @@ export class DiskError extends Error {
  * DiskError stops the node; nothing is retried.
  */
 export type DiskEffect =
-  /** `bytes` belong to the journal and are valid until the second next flush. Do not keep them. */
+  /** `bytes` can be a buffer that the journal reuses. Write them before the next flush, and do not keep them. */
   | { readonly kind: "append"; readonly file: string; readonly bytes: Uint8Array }
   | { readonly kind: "sync"; readonly file: string; readonly operationId: number }
   | SegmentRotation

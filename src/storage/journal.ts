@@ -2,8 +2,10 @@
  * The journal writer. Collects records and writes them with one append and one sync at a time (group commit). It does
  * not access the disk: it returns effects, and the caller reports the completion of each sync.
  *
- * A record may be acknowledged when `durable` has reached the `position` that was read after recording it. During a
- * sync, new records are added to the next batch. Each batch begins with a batch header that records how far the file
+ * `position` counts the records, and `durable` counts those that are synced. After adding a record, the caller notes
+ * `position`. When `durable` reaches that value, the record may be acknowledged.
+ *
+ * During a sync, new records are added to the next batch. Each batch begins with a batch header that records how far the file
  * was durable (record.ts), which distinguishes damage from a torn write.
  */
 import { assert } from "../base/assert.ts";

@@ -95,7 +95,7 @@ export function lookupRequest(
   touchSession(sessions, session, time);
   acknowledge(sessions, session, request.acknowledged);
   if (request.sequence < session.acknowledged) return alreadyAcknowledged;
-  // `acknowledged` can become the next sequence, which must fit into a snapshot.
+  // `deleteOldReplies` can set `acknowledged` to `sequence + 1`, and a snapshot stores it in 48 bits.
   if (request.sequence === idLimits.uint48Max) return windowExceeded;
   if (request.sequence >= session.acknowledged + sessions.limits.sessionWindow)
     return windowExceeded;

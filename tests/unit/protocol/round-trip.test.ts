@@ -218,7 +218,7 @@ for (const length of [0, 230, 231, 65_509, 65_510, 300_000]) {
     if (!isPlainPut(put)) throw new Error("the put has no condition");
     const command = encodeCommand(put);
     const batch = [1, 2].map((id) => ({ id, body: { kind: "write", command } }) as const);
-    const unencoded = [1, 2].map((id) => ({ id, body: put }));
+    const unencoded = [1, 2].map((id) => ({ id, body: { kind: "plain-put", put } }) as const);
     expect(packRequests(unencoded, 1 << 20)).toEqual([encodeRequestBatch(batch)]);
   });
 }

@@ -25,7 +25,7 @@ export type OperationRequest = {
   readonly consistency?: ReadConsistency;
   /** Maximum staleness of a stale read. */
   readonly ageMsMax?: number | undefined;
-  /** Id of an earlier attempt. */
+  /** Request id of the write that this request retries. */
   readonly retryOf?: RequestId | null;
 };
 
@@ -36,7 +36,7 @@ type Committed<R extends Reply> = Omit<Extract<RequestResult, { kind: "committed
 
 export const writeArgs = {
   "request-id": option(
-    "Id of an earlier attempt of the same request, which is then applied at most once",
+    "Request id of an earlier write to retry; the write is applied at most once",
     requestIdType,
   ),
   ...clientArgs,
