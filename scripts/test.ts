@@ -14,11 +14,19 @@ const testMsMax = 600_000;
 
 type Suite = { readonly name: string; readonly words: readonly string[] };
 
+/** Unit tests that simulate thousands of runs. They stay in their folders, where `bun run mutants` finds them. */
+const longUnitTests = [
+  "tests/unit/storage/crash.test.ts",
+  "tests/unit/simulator/planted-bugs.test.ts",
+  "tests/unit/linearizability/large.test.ts",
+];
+
 const suites: readonly Suite[] = [
   {
     name: "quick",
     words: [
       "--parallel=2",
+      ...longUnitTests.map((file) => `--path-ignore-patterns=${file}`),
       "tests/tidy.test.ts",
       "tests/unit/",
       "tests/contract/",
@@ -27,7 +35,7 @@ const suites: readonly Suite[] = [
     ],
   },
   { name: "browser", words: ["tests/browser/"] },
-  { name: "simulation", words: ["--parallel=2", "tests/simulation/"] },
+  { name: "simulation", words: ["--parallel=2", "tests/simulation/", ...longUnitTests] },
   { name: "cluster", words: ["tests/cluster/"] },
 ];
 

@@ -86,7 +86,7 @@ async function startFrom(preparedFolder: string): Promise<Start> {
   copyLogs(preparedFolder, folder, 1);
   const listen = `${address.host}:${address.port}`;
   const flags = ["--id", "1", "--listen", listen, "--data", folder, preparedCluster.flag];
-  const words = [executable, "node", ...flags, "--snapshot-every", "1000000000"];
+  const words = [executable, "node", ...flags, "--insecure", "--snapshot-every", "1000000000"];
   const began = performance.now();
   const child = Bun.spawn(words, { stdin: "ignore", stdout: "ignore", stderr: "pipe" });
   try {

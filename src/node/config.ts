@@ -43,7 +43,7 @@ export type NodeConfig = {
   readonly dataFolder: string;
   /** 1 to 2^48 - 1. 0: a joining node learns the id from the cluster. */
   readonly clusterId: number;
-  /** Path of the file with the secret; null: no secret. */
+  /** Path of the file with the secret; null: `--insecure`. */
   readonly secretFile: string | null;
   /**
    * If the journal is damaged, fetch the lost entries from other nodes. Otherwise the node does not start.
@@ -245,6 +245,7 @@ export function nodeArguments(config: NodeConfig): string[] {
     mtu: config.datagramBytesMax,
     "log-level": config.logLevel,
     "secret-file": config.secretFile,
+    insecure: config.secretFile === null || null,
     repair: config.repair,
     ...httpFlags(config.http),
     ...etcdFlags(config.etcd),

@@ -16,6 +16,7 @@ const addressOf = (id: number): string => `[::1]:${17_719 + id}`;
 
 function start(id: number, ...flags: readonly string[]): Bun.Subprocess {
   const words = ["node", `--id=${id}`, `--data=${folder}`, "--cluster-id=00000000abcd", ...flags];
+  if (!flags.some((flag) => flag.startsWith("--secret-file"))) words.push("--insecure");
   const node = Bun.spawn([executable, ...words], { stdio: ["ignore", "ignore", "ignore"] });
   nodes.set(id, node);
   return node;

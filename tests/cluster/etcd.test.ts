@@ -302,6 +302,7 @@ test("other machines need certificates", async () => {
   const words = [
     "node",
     "--id=1",
+    "--insecure",
     "--etcd=0.0.0.0:7858",
     `--data=${join(temporaryFolder(), "data")}`,
   ];

@@ -110,6 +110,7 @@ test("a node serves its own health and metrics, and ends the server with itself"
   const words = [
     "node",
     "--id=1",
+    "--insecure",
     "--listen=127.0.0.1:7898",
     "--http=127.0.0.1:7899",
     `--data=${folder}`,
@@ -146,7 +147,13 @@ test("if a port is in use, `cluster up` prints another address, and a node says 
   supervisor.kill();
   await supervisor.exited;
 
-  const words = ["node", "--id=1", "--listen=127.0.0.1:7896", "--http=127.0.0.1:7894"];
+  const words = [
+    "node",
+    "--id=1",
+    "--insecure",
+    "--listen=127.0.0.1:7896",
+    "--http=127.0.0.1:7894",
+  ];
   const node = Bun.spawn([executable, ...words, `--data=${folder}/alone`], { stderr: "pipe" });
   await findLine(node.stderr, /n1 does not serve HTTP: .*; trying again in /);
   other.stop();

@@ -89,7 +89,14 @@ test.each([
 ])("a watch ends if %s runs at the same address", async (_, flags, reason) => {
   const address = "127.0.0.1:17440";
   const startNode = (...more: readonly string[]) =>
-    startCommand("node", "--id=1", `--listen=${address}`, `--data=${temporaryFolder()}`, ...more);
+    startCommand(
+      "node",
+      "--id=1",
+      "--insecure",
+      `--listen=${address}`,
+      `--data=${temporaryFolder()}`,
+      ...more,
+    );
   const put = () => runExecutable(["client", "put", "a", "1", "--nodes", address]);
   const first = startNode();
   for (let count = 0; count < 5; count++) expect((await put()).exit).toBe(0);

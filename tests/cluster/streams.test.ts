@@ -12,7 +12,17 @@ beforeAll(buildExecutable);
 
 const startNode = (port: number, stderr: "pipe" | number) =>
   Bun.spawn(
-    [executable, "node", "--id", "1", "--listen", `127.0.0.1:${port}`, "--data", temporaryFolder()],
+    [
+      executable,
+      "node",
+      "--id",
+      "1",
+      "--insecure",
+      "--listen",
+      `127.0.0.1:${port}`,
+      "--data",
+      temporaryFolder(),
+    ],
     { stdin: "ignore", stdout: "ignore", stderr },
   );
 

@@ -21,7 +21,7 @@ import {
   nodeLimits,
 } from "../../node/config.ts";
 import { acceptCopiedNode } from "../../node/location-recorder.ts";
-import { findSecretFile, readPeerSecrets } from "../../platform/secret-file.ts";
+import { findSecretFile, readPeerSecrets, secretPath } from "../../platform/secret-file.ts";
 import {
   address,
   clusterId,
@@ -151,6 +151,9 @@ const nodeArgs = {
     "File with the secret of the cluster; default: `secret` in the data folder",
     text("file"),
   ),
+  insecure: flag(
+    "Run without a secret, on loopback only: every local process can control the node",
+  ),
   repair: flag("If the journal is damaged, fetch the lost entries from the other nodes", {
     default: false,
     negativeDescription: "If the journal is damaged, do not start (default)",
@@ -168,16 +171,17 @@ export const nodeCommand = command({
   description: "Run one node of a cluster in this process.",
   args: nodeArgs,
   examples: {
-    "rusty-boat node --id 1": "a cluster of one node",
+    "rusty-boat node --id 1 --insecure": "a cluster of one node, for experiments",
     "rusty-boat node --id 2 --listen 10.0.0.2:7101 --secret-file s --peers 1=…,2=…,3=…":
       "a node of a new cluster of three",
     "rusty-boat node --id 4 --listen 10.0.0.4:7101 --secret-file s --join 10.0.0.1:7101":
       "join a cluster; the node becomes a voter once it has caught up",
-    "rusty-boat node --id 1 --check --json": "print the effective configuration",
+    "rusty-boat node --id 1 --secret-file s --check --json": "print the effective configuration",
   },
   async run({ args, context }) {
     const config = parseNodeConfig(args);
     checkNodeConfig(config);
+    if (args["accept-copied-data"] !== true) checkInsecureFlag(args, config);
     readHttpCertificate(args);
     readEtcdCertificates(args);
     if (args.check === true) {
@@ -239,6 +243,32 @@ function parseNodeConfig(args: NodeFlags): NodeConfig {
     etcd: parseEtcdFlags(args),
     ...tuning,
   };
+}
+
+/** A node never runs without a secret by accident, for example because the file was lost. */
+function checkInsecureFlag(
+  { insecure = false }: NodeFlags,
+  { id, secretFile, dataFolder }: NodeConfig,
+): void {
+  if (insecure && secretFile !== null) {
+    throw usageError({
+      code: "conflicting-flags",
+      message: "--insecure cannot be used with a secret",
+      reason: `the node has the secret file ${secretFile}`,
+      suggestions: ["run the command without --insecure"],
+    });
+  }
+  if (insecure || secretFile !== null) return;
+  throw usageError({
+    code: "secret-required",
+    message: `node ${id} needs a secret`,
+    reason: `--secret-file is not given, and ${secretPath(dataFolder)} does not exist`,
+    suggestions: [
+      "pass the secret of the cluster: --secret-file FILE",
+      { purpose: "start a new cluster with a new secret", command: "cluster up 1" },
+      "let every process on this machine control the node: --insecure",
+    ],
+  });
 }
 
 /** 0: a joining node learns the cluster id from the cluster. */

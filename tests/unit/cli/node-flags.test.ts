@@ -20,13 +20,20 @@ writeFileSync(clientFile, `client:${digits}\n`, { mode: 0o600 });
 writeFileSync(join(folder, "other"), "hello", { mode: 0o600 });
 writeFileSync(join(folder, "exposed"), `peer:${digits}\n`, { mode: 0o644 });
 
+/** Adds a secret, unless the arguments say where it is. */
+function runCheck(args: readonly string[]) {
+  const secret = args.some((arg) => /^--(secret-file|data)=/.test(arg))
+    ? []
+    : [`--secret-file=${peerFile}`];
+  return runArgv(rootCommand, ["node", ...args, ...secret, "--check", "--json"]);
+}
 const check = async (...args: string[]) => {
-  const result = await runArgv(rootCommand, ["node", ...args, "--check", "--json"]);
+  const result = await runCheck(args);
   expect(result.stderr).toBe("");
   return JSON.parse(result.stdout);
 };
 const refused = async (...args: string[]) => {
-  const result = await runArgv(rootCommand, ["node", ...args, "--check", "--json"]);
+  const result = await runCheck(args);
   expect(result.stdout).toBe("");
   const { code, exitCode, message } = JSON.parse(result.stderr).error;
   return { code, exitCode, message };
@@ -35,7 +42,9 @@ const peers = "--peers=1=127.0.0.1:7101,2=127.0.0.1:7102,3=127.0.0.1:7103";
 
 describe("the effective configuration", () => {
   test("has defaults for a cluster on this machine", async () => {
-    expect(await check("--id=2", "--listen=127.0.0.1:7102", peers, `--data=${folder}`)).toEqual({
+    expect(
+      await check("--id=2", "--listen=127.0.0.1:7102", peers, `--data=${folder}`, "--insecure"),
+    ).toEqual({
       id: 2,
       listen: "127.0.0.1:7102",
       advertise: "127.0.0.1:7102",
@@ -69,7 +78,7 @@ describe("the effective configuration", () => {
   });
 
   test("is printed as in docs/cli.md", async () => {
-    const command = ["node", "--id", "1", "--check"];
+    const command = ["node", "--id", "1", "--insecure", "--check"];
     const { stdout } = await runArgv(rootCommand, [...command, "--data", "/srv/boat/data"]);
     const document = readFileSync(join(import.meta.dir, "../../../docs/cli.md"), "utf8");
     expect(document).toContain(`$ rusty-boat ${command.join(" ")}\n${stdout}\`\`\``);
@@ -172,6 +181,12 @@ describe("invalid flags", () => {
     [["--id=1", "--snapshot-every=0"], "bad-value"],
     [["--id=1", "--log-level=loud"], "bad-value"],
     [["--id=1", "--listen=10.0.0.1:7101", "--data=no-such-folder"], "secret-required"],
+    [
+      ["--id=1", "--listen=10.0.0.1:7101", "--data=no-such-folder", "--insecure"],
+      "secret-required",
+    ],
+    [["--id=1", "--data=no-such-folder"], "secret-required"],
+    [["--id=1", `--secret-file=${peerFile}`, "--insecure"], "conflicting-flags"],
     [["--id=4", "--join=10.0.0.1:7101"], "local-address"],
     [["--id=1", "--advertise-client=0.0.0.0:7101"], "local-address"],
     [["--id=4", "--join=10.0.0.1:7101", "--listen=0.0.0.0:7101"], "local-address"],
