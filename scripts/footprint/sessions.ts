@@ -5,9 +5,7 @@
 
 import { must } from "../../src/base/assert.ts";
 import { addMs } from "../../src/base/ids.ts";
-import { readClusterFile } from "../../src/devcluster/cluster-file.ts";
 import { Client, type ClientTarget } from "../../src/platform/client.ts";
-import { followSecretFile, secretPath } from "../../src/platform/secret-file.ts";
 import {
   getOperation,
   type Operation,
@@ -15,7 +13,7 @@ import {
   storeLimits,
   type TxnOperation,
 } from "../../src/store/command.ts";
-import { type Cluster, nodesOf, withCluster } from "../measure/cluster.ts";
+import { nodesOf, targetOf, withCluster } from "../measure/cluster.ts";
 import { say } from "../measure/programs.ts";
 import { bytes, number } from "../measure/table.ts";
 import { type Memory, memoryOf } from "./memory.ts";
@@ -63,16 +61,6 @@ export async function sessionsRow(clients: number): Promise<Row> {
 
 const ownBytes = (memories: ReadonlyMap<number, Memory>, pid: number): number =>
   must(memories.get(pid), "the node runs").own;
-
-function targetOf({ folder }: Cluster): ClientTarget {
-  const file = must(readClusterFile(folder), "a running cluster has a file");
-  return {
-    nodes: file.nodes,
-    cluster: file.clusterId,
-    keys: followSecretFile(secretPath(folder)),
-    datagramBytesMax: 60_000,
-  };
-}
 
 /** Sends one request from a new client, which then ends. */
 async function runClient(target: ClientTarget, operation: Operation): Promise<void> {

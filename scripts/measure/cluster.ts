@@ -5,6 +5,10 @@
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { must } from "../../src/base/assert.ts";
+import { readClusterFile } from "../../src/devcluster/cluster-file.ts";
+import type { ClientTarget } from "../../src/platform/client.ts";
+import { followSecretFile, secretPath } from "../../src/platform/secret-file.ts";
 import { executable, output } from "./programs.ts";
 
 /** Outside the range of commonly used ports. */
@@ -159,3 +163,14 @@ export async function statusOf({ folder, program }: Cluster): Promise<ClusterSta
 /** Returns the status of every node. */
 export const nodesOf = async (cluster: Cluster): Promise<readonly NodeState[]> =>
   (await statusOf(cluster)).nodes;
+
+/** For a client in this process. */
+export function targetOf({ folder }: Cluster): ClientTarget {
+  const file = must(readClusterFile(folder), "a running cluster has a file");
+  return {
+    nodes: file.nodes,
+    cluster: file.clusterId,
+    keys: followSecretFile(secretPath(folder)),
+    datagramBytesMax: 60_000,
+  };
+}
