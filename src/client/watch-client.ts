@@ -347,7 +347,7 @@ export class WatchClient {
     const canMove = this.#nodes.all.length > 1;
     const idleSince = millis(Math.max(connectedAt, this.#lastProgressAt));
     const idleAt = canMove ? addMs(idleSince, timing.idleMs) : noDeadline;
-    // If other nodes have compacted the entry at `next`, a lagging node gets less time.
+    // If other nodes have compacted the revision `next`, a lagging node gets less time.
     const laggingMs = this.#compacted === null ? timing.laggingMs : timing.firstResponseMs;
     const laggingAt =
       laggingSince === null || !canMove ? noDeadline : addMs(laggingSince, laggingMs);

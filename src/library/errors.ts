@@ -5,7 +5,7 @@ import { type InvalidOperationReason, invalidOperationReasons } from "../protoco
 import type { Reply } from "../store/command.ts";
 
 /** Whether the failed request took effect. "unknown": it may have, or may still. */
-export type Applied = "yes" | "no" | "unknown";
+export type Applied = "no" | "unknown";
 
 /** What happened to a request whose outcome was unknown. */
 export type SettledOutcome = {
@@ -43,7 +43,7 @@ export class BoatError extends Error {
    * answer is final. Otherwise returns what is known.
    */
   async settle(): Promise<SettledOutcome> {
-    if (this.applied !== "unknown") return { applied: this.applied === "yes" };
+    if (this.applied === "no") return { applied: false };
     if (this.#settle === null)
       throw new BoatError("this request has no id", { ...this, code: "cannot-settle" });
     return this.#settle();

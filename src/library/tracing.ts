@@ -11,9 +11,9 @@ import { BoatError } from "./errors.ts";
 export type CallMessage = {
   readonly attributes: {
     readonly "db.system.name": "rusty-boat";
-    /** The method: `put`. */
+    /** The operation: `put`, `incr`, `lease-grant`. */
     readonly "db.operation.name": string;
-    /** The method and the key, prefix or name: `put config/color`. */
+    /** The operation and the key, prefix or name: `put config/color`. */
     readonly "db.query.text": string;
     /** The code of the error, if the call has failed. */
     "error.type"?: string;
@@ -24,7 +24,7 @@ const channel = tracingChannel<CallMessage>("rusty-boat:call");
 
 /** @internal The names of the command line: `put`, `delete`, `list`. */
 export const describeOperation = (operation: Operation) => ({
-  name: operation.kind.replace(/-(leased|range)$/, ""),
+  name: operation.kind.replace(/-range$/, ""),
   subject: decodeKey(
     "key" in operation ? operation.key : "prefix" in operation ? operation.prefix : "",
   ),

@@ -291,7 +291,7 @@ const replicaSettings = (
   ...addresses,
   cluster: identity.cluster,
   incarnation: identity.incarnation,
-  // After a snapshot the log keeps the entries since the previous one, for followers and watchers that lag.
+  // After a snapshot the log keeps the entries since the previous one, for followers that lag.
   snapshots: { everyEntries: config.snapshotEntries, keptEntriesMax: config.snapshotEntries },
   datagramBytesMax: config.datagramBytesMax,
   timing: {

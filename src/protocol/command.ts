@@ -108,8 +108,7 @@ const txnOperations: Schema<readonly TxnOperation[]> = array(
   txnOperationsMax,
 );
 
-/** Operations that are within the limits (validateOperation). */
-export const operationSchema: Schema<Operation> = union({
+const operationFields = {
   noop: {},
   put: { key, value, condition, expiry: nullable(expiry) },
   delete: { key },
@@ -125,7 +124,14 @@ export const operationSchema: Schema<Operation> = union({
   "lease-revoke": { lease },
   "lease-keep-alive": { lease },
   leases: { after: lease, limit: uint },
-}).where((decoded) => validateOperation(decoded) === null);
+};
+
+export const operationKinds: readonly string[] = Object.keys(operationFields);
+
+/** Operations that are within the limits (validateOperation). */
+export const operationSchema: Schema<Operation> = union(operationFields).where(
+  (decoded) => validateOperation(decoded) === null,
+);
 
 const areAscending = (ids: readonly number[]): boolean =>
   ids.every((id, at) => at === 0 || id > ids[at - 1]!);

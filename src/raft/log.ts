@@ -52,7 +52,7 @@ export const isLessUpToDate = (last: EntryId, other: EntryId): boolean =>
 
 export type PackingOptions = {
   readonly entriesPerBlock: number;
-  /** Number of newest entries that are not packed, because followers and watchers are about to read them. */
+  /** Number of newest entries that are not packed, because they are about to be sent to followers and applied. */
   readonly recentCount: number;
 };
 

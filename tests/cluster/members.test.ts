@@ -145,3 +145,10 @@ test("a node that is restarted with another address announces it and stays a mem
     await moved.exited;
   }
 });
+
+test("if `cluster add` times out, it does not advise a second run, which would start another node", async () => {
+  const { exit, stderr } = await cluster.runClusterCommand("add", "--timeout", "1ms");
+  expect(exit).toBe(5);
+  expect(stderr).toContain("continues to join");
+  expect(stderr).not.toContain("run the command again");
+});

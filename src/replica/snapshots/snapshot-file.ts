@@ -27,9 +27,8 @@ export type SnapshotSettings = {
   /** or after this many bytes of the journal. */
   readonly everyBytes: number;
   /**
-   * Maximum number and size of the entries that stay in the log although a snapshot contains them. Followers and
-   * watchers that lag a little need them. They cover some seconds at full load; a watcher that loses its server
-   * finds the next one in about a second.
+   * Maximum number and size of the entries that stay in the log although a snapshot contains them. Followers that lag a
+   * little need them. They cover some seconds at full load.
    */
   readonly keptEntriesMax: number;
   readonly keptBytesMax: number;

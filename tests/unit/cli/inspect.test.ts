@@ -82,6 +82,11 @@ describe("the list of records", () => {
     expect(stdout).toContain('(put #x"ff" #x"ff00fe")');
   });
 
+  test.each(["compact", "history"])("--kind accepts the operation %s", async (kind) => {
+    using folder = Folder.of(new LogWriter().enterTerm(1).write(["leader", register]));
+    expect((await inspect(folder, ["data/node1.log", "--kind", kind])).exit).toBe(0);
+  });
+
   test("shows which entries an entry replaces", async () => {
     const log = new LogWriter()
       .enterTerm(1)

@@ -149,7 +149,7 @@ test("a leader that stepped down sends nothing, keeps its vote, and may campaign
   expect(solo.state.electionDeadline).toBeGreaterThanOrEqual(solo.now);
 });
 
-test("a leader whose disk does not respond steps down; other roles do not change", () => {
+test("a leader whose disk does not respond steps down; other roles do not change (P35)", () => {
   const solo = reader();
   solo.input({ kind: "disk-stalled" });
   expect(solo.state.role.kind).toBe("follower");

@@ -227,8 +227,6 @@ export function replyError(
   }
   const id = requestId === null ? "?" : formatRequestId(requestId);
   if (reply.kind === "revision-unavailable") return revisionError(request, reply.revision);
-  if (["already-acknowledged", "session-unknown", "window-exceeded"].includes(reply.kind))
-    return outcomeExpiredError(request, id, deletedReplyReason(id));
   const isCancelled = reply.kind === "done";
   return new OperatorError({
     code: isCancelled ? "cancelled" : "request-id-reused",

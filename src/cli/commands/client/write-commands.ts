@@ -208,7 +208,7 @@ export const txnCommand = command({
   },
   examples: {
     [`rusty-boat client txn '(if (= (revision "k") 3) (put "k" "v") (get "k"))'`]:
-      "write at revision 3, otherwise read",
+      "write if the key has revision 3, otherwise read",
     [`rusty-boat client txn '(if (and (exists "a") (< (value "b") "m")) (do (delete "a") (incr "n")))'`]:
       "compare and change several keys",
     [`rusty-boat client txn '(do (put "a" "1") (put "b" "2"))'`]: "without a comparison",
@@ -324,7 +324,7 @@ export const outcomeCommand = command({
       await scope.context.output.print({
         text: () => {
           if (isApplied) return `${name} was applied${position}`;
-          return `${name} was not applied${isCancelled ? " and is now cancelled" : `: ${reason ?? kind}${position}`}`;
+          return `${name} was not applied${isCancelled ? " and is now cancelled" : `: ${reason ?? kind}`}`;
         },
         json: () => ({ ok: isApplied, requestId: formatRequestId(id), outcome, revision, reason }),
       });

@@ -213,7 +213,7 @@ async function waitForMember(
   isDone: (members: ReportedMemberSets) => boolean,
 ): Promise<ClusterStatus> {
   let reported = "";
-  return pollStatusUntil(args, async (status) => {
+  const hasJoined = async (status: ClusterStatus): Promise<boolean> => {
     const { members } = status;
     await checkIsRunning(args, node);
     if (members === null || (isDone(members) && !isAdmitted(status, node))) return false;
@@ -222,7 +222,9 @@ async function waitForMember(
     if (line !== reported) await context.messages.printLine(line);
     reported = line;
     return false;
-  });
+  };
+  const advice = `wait: node${node} continues to join, and the same command would start another node`;
+  return pollStatusUntil(args, hasJoined, advice);
 }
 
 /**
@@ -251,13 +253,14 @@ async function checkIsRunning({ data }: MemberFlags, node: NodeId): Promise<void
 async function pollStatusUntil(
   args: MemberFlags,
   isDone: (status: ClusterStatus) => boolean | Promise<boolean>,
+  advice = retryAdvice,
 ): Promise<ClusterStatus> {
   const { timeout: timeoutMs } = args;
   const deadline = performance.now() + timeoutMs;
   for (;;) {
     const status = await queryCluster(resolveTarget(args), pollTiming.responseMs);
     if (await isDone(status)) return status;
-    if (performance.now() > deadline) throw timeoutError(timeoutMs, null);
+    if (performance.now() > deadline) throw timeoutError(timeoutMs, null, advice);
     await Bun.sleep(pollTiming.intervalMs);
   }
 }
@@ -314,21 +317,24 @@ function throwUnlessDone(outcome: AdminResult, timeoutMs: number): void {
         exitCode: exitCodes.negative,
       });
     case "timed-out":
-      throw timeoutError(timeoutMs, outcome.reason);
+      throw timeoutError(timeoutMs, outcome.reason, retryAdvice);
     default:
       return unreachable(outcome);
   }
 }
 
-function timeoutError(timeoutMs: number, reason: AdminPendingReason | null): OperatorError {
+const retryAdvice = "run the command again: a completed change is not repeated";
+
+function timeoutError(
+  timeoutMs: number,
+  reason: AdminPendingReason | null,
+  advice: string,
+): OperatorError {
   return new OperatorError({
     code: "change-timed-out",
     message: `the change was not completed within ${Math.round(timeoutMs / 1000)} s`,
     reason: reason === null ? "no leader has confirmed it" : pendingReasons[reason],
-    suggestions: [
-      { command: "cluster status" },
-      "run the command again: a completed change is not repeated",
-    ],
+    suggestions: [{ command: "cluster status" }, advice],
     exitCode: exitCodes.outcomeUnknown,
     effect: "the cluster may still complete the change",
   });

@@ -37,9 +37,9 @@ export const clientSecretCommand = command({
     ),
   },
   examples: {
-    "rusty-boat cluster client-secret > client-secret":
+    "(umask 077; rusty-boat cluster client-secret > client-secret)":
       "with this key, clients can read and write, but not vote",
-    "rusty-boat cluster client-secret --role reader > reader-secret":
+    "(umask 077; rusty-boat cluster client-secret --role reader > reader-secret)":
       "with this key, clients can read and watch",
   },
   async run({ args, context }) {

@@ -57,7 +57,7 @@ export function readEtcdCertificates(args: {
       reason: "every client that reaches the port could read and change all keys",
       suggestions: [
         "--etcd-cert FILE --etcd-key FILE --etcd-ca FILE",
-        "use an address of this machine: --etcd 127.0.0.1:2379",
+        "use a loopback address: --etcd 127.0.0.1:2379",
       ],
       exitCode: exitCodes.usage,
     });

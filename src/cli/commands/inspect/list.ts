@@ -2,7 +2,7 @@
 import { formatSexp } from "../../../base/sexpr/format.ts";
 import { type Sexp, symbolOrString, tagged } from "../../../base/sexpr/value.ts";
 import type { OpenFile } from "../../../platform/disk.ts";
-import { decodeCommand } from "../../../protocol/command.ts";
+import { decodeCommand, operationKinds } from "../../../protocol/command.ts";
 import type { Entry } from "../../../raft/types.ts";
 import { unreadableJournalError } from "../../../storage/errors.ts";
 import {
@@ -53,9 +53,8 @@ export type ListOptions = {
 /** Kinds of records, kinds of entries, and operations of commands. */
 export const recordKinds: readonly string[] = [
   ...["header", "batch-header", "entry", "state", "peer", "snapshot"],
-  ...["noop", "command", "configuration", "register", "put", "delete", "delete-range", "cas"],
-  ...["get", "list", "incr", "txn", "lease-grant", "lease-revoke", "lease-keep-alive", "leases"],
-  ...["expire", "unreadable"],
+  ...["command", "configuration", "register", "expire", "unreadable"],
+  ...operationKinds,
 ];
 
 /** Prints the logs, one after the other. If a log is damaged, prints its readable part, then throws. */
