@@ -17,7 +17,7 @@ import { createDataFolder } from "../platform/disk.ts";
 import { queryCluster } from "../platform/node-client.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
 import { type ClusterNode, removeDataFiles, writeClusterFile } from "./cluster-file.ts";
-import { addressAt, assertPortFree, type ClusterPlan } from "./cluster-plan.ts";
+import { addressAt, assertPortFree, type ClusterPlan, initialAddresses } from "./cluster-plan.ts";
 import {
   type ClusterReady,
   type ClusterState,
@@ -252,9 +252,12 @@ export class LocalCluster {
   #startOptions(id: NodeId): NodeStartOptions {
     const node = must(this.#nodes.get(id), "only known nodes are started");
     const { address, joinedAs, replaces } = node;
-    const addresses = [...this.#nodes.values()]
-      .filter((other) => other !== node)
-      .map((other) => other.address);
+    const others = [...this.#nodes.values()].filter((other) => other !== node);
+    // `--join` needs an address, also if all other nodes were removed.
+    const addresses =
+      others.length > 0
+        ? others.map((other) => other.address)
+        : [...initialAddresses(this.#options.plan.file).values()];
     return { id, address, join: joinedAs === null ? null : { addresses, as: joinedAs, replaces } };
   }
 

@@ -86,7 +86,7 @@ export type PutOptions = CallOptions & {
   readonly lease?: Lease;
 };
 
-/** Keys that begin with `prefix`, are at least `from`, and less than `to`. */
+/** Keys that begin with `prefix`, are at least `from`, and less than `to`. An empty `to` is an error. */
 export type Range = { readonly prefix?: string; readonly from?: string; readonly to?: string };
 
 /** Options of `watch`. */
@@ -550,11 +550,12 @@ const abortError = (signal: AbortSignal, settle?: () => Promise<SettledOutcome>)
 
 const revisionOf = ({ at = 0 }: ReadOptions): Revision => toRevision(at);
 
-const encodeRange = ({ prefix = "", from = "", to = "" }: Range) => ({
-  prefix: encodeKey(prefix),
-  from: encodeKey(from),
-  to: encodeKey(to),
-});
+function encodeRange({ prefix = "", from = "", to }: Range) {
+  // For the store, an empty end means no end.
+  if (to === "")
+    throw new BoatError("the end of a range is empty", { code: "key-empty", applied: "no" });
+  return { prefix: encodeKey(prefix), from: encodeKey(from), to: encodeKey(to ?? "") };
+}
 
 /** A node as it reports itself. The other fields are null if it does not answer. */
 export type NodeStatus = {

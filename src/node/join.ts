@@ -113,9 +113,7 @@ async function retryUntilAnswered(
     });
     if (result.kind !== "timed-out") return result;
     // The response may have been lost. A committed promotion in our own log is as good.
-    const [change, ...others] = changes;
-    if (change?.kind === "promote" && others.length === 0 && hasVote(options))
-      return { kind: "done" };
+    if (changes[0]?.kind === "promote" && isPromoted(options)) return { kind: "done" };
     const reason = result.reason ?? "no leader found";
     if (reason !== reported) log.info(`n${config.id} waits for the membership change: ${reason}`);
     reported = reason;
@@ -123,10 +121,12 @@ async function retryUntilAnswered(
   return null;
 }
 
-const hasVote = ({ config, replica }: MembershipOptions): boolean => {
+/** Whether the committed configuration has this node as a voter, and does not have the member that it replaces. */
+function isPromoted({ config, replica }: MembershipOptions): boolean {
   const { current, configurationIndex } = replica.state.membership;
+  if (memberIds(current).some((id) => id === config.join?.replaces)) return false;
   return isVoter(current, config.id) && configurationIndex <= replica.state.commitIndex;
-};
+}
 
 /** Addresses of the members in the log, then those from the flags. */
 function targetAddresses({ config, replica }: MembershipOptions): readonly Address[] {

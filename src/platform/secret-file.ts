@@ -85,6 +85,10 @@ const otherKindError = (path: string, expected: Role, found: Role): OperatorErro
     exitCode: exitCodes.usage,
   });
 
+/** The redirection is inside the parentheses, so that the mask applies to the file. */
+export const createSecretAdvice =
+  "create a secret: (umask 077; echo \"peer:$(od -An -tx1 -N32 /dev/urandom | tr -d ' \\n')\" > secret)";
+
 export function readSecrets(path: string): readonly Secret[] {
   const secrets = parseSecrets(readSmallFile(path));
   if (secrets !== null) return secrets;
@@ -92,9 +96,7 @@ export function readSecrets(path: string): readonly Secret[] {
     code: "bad-secret",
     message: `${path} is not a secret file`,
     reason: `the file must contain one line: ${roles.join(":, ")}: and 64 hex digits`,
-    suggestions: [
-      '(umask 077; printf peer:; od -An -tx1 -N32 /dev/urandom | tr -d " \\n"; echo) > secret',
-    ],
+    suggestions: [createSecretAdvice],
     exitCode: exitCodes.usage,
   });
 }

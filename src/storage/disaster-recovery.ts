@@ -6,6 +6,7 @@
  * writes. Of a damaged journal, only the entries before the first missing one are used.
  */
 import { indexAfter, type LogIndex, maxIndex, millis, type NodeId, noTerm } from "../base/ids.ts";
+import { isLessUpToDate } from "../raft/log.ts";
 import type { Configuration, Entry, EntryId } from "../raft/types.ts";
 import { hasLostEnd } from "./copy-detection.ts";
 import type { Disk } from "./disk.ts";
@@ -69,16 +70,16 @@ export function mostUpToDate(candidates: readonly JournalCandidate[]): ReadableC
   let best: ReadableCandidate | null = null;
   for (const candidate of candidates) {
     if (candidate.kind !== "readable") continue;
-    if (best === null || isMoreUpToDate(candidate.last, best.last)) best = candidate;
+    if (best === null || isLessUpToDate(best.last, candidate.last)) best = candidate;
   }
   return best;
 }
 
-const isMoreUpToDate = (a: EntryId, b: EntryId): boolean =>
-  a.term === b.term ? a.index > b.index : a.term > b.term;
-
 export type DataLoss = {
-  /** Whether a majority of the voters has a complete journal. In a joint configuration: of both groups. */
+  /**
+   * Whether a majority of the voters has a complete journal. In a joint configuration: of both groups. The voters are those of the
+   * most up-to-date journal, which then contains all acknowledged writes.
+   */
   readonly hasMajority: boolean;
   /** Highest commit index in all journals. */
   readonly committed: LogIndex;
@@ -89,9 +90,11 @@ export type DataLoss = {
 };
 
 export function estimateLoss(
-  { last: { index }, configuration }: ReadableCandidate,
+  selected: ReadableCandidate,
   candidates: readonly JournalCandidate[],
 ): DataLoss {
+  const { index } = selected.last;
+  const { configuration } = mostUpToDate(candidates) ?? selected;
   const readable = candidates.filter((candidate) => candidate.kind === "readable");
   const committed = readable.map(({ commitIndex }) => commitIndex).reduce(maxIndex);
   const complete = readable

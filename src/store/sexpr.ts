@@ -115,9 +115,19 @@ const limit = integerField(`limit from 1 to ${listKeysMax}`, 1, listKeysMax);
 const ttlMs = integerField(`TTL from ${leaseMsMin} to ${leaseMsMax} ms`, leaseMsMin, leaseMsMax);
 const { kind: _, ...listDefaults } = listAllKeys;
 
+/** For the store, an empty end means no end. That is written by leaving out the option. */
+const rangeEnd: typeof key = {
+  ...key,
+  parse: (value, where) => {
+    const end = key.parse(value, where);
+    if (end === "") throw new CommandSyntaxError(`has an empty key${where}`);
+    return end;
+  },
+};
+
 const range: Syntax = {
   values: { prefix },
-  options: { from: ["from", key], to: ["to", key] },
+  options: { from: ["from", key], to: ["to", rangeEnd] },
   defaults: { from: "", to: "" },
 };
 

@@ -152,3 +152,18 @@ test("if `cluster add` times out, it does not advise a second run, which would s
   expect(stderr).toContain("continues to join");
   expect(stderr).not.toContain("run the command again");
 });
+
+test("a node that has replaced the only initial member starts again", async () => {
+  const single = await RealCluster.up({ size: 1, basePort: 17_420 });
+  try {
+    for (const words of [
+      ["replace", "1"],
+      ["stop", "2"],
+      ["restart", "2"],
+    ] as const)
+      expect((await single.runClusterCommand(...words)).exit).toBe(0);
+    expect(await single.leader()).toBe(2);
+  } finally {
+    await single.destroy();
+  }
+});

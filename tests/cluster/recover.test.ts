@@ -41,8 +41,17 @@ test("a running cluster cannot be recovered", async () => {
   expect(stderr).toContain("error[folder-locked]");
 });
 
-test("--dry-run reports which writes may be lost, and without --from no files are written", async () => {
+test("with all logs, only the report for an up-to-date one says that nothing is lost", async () => {
+  await old.runClusterCommand("stop", "1");
+  expect((await runExecutable(["client", "put", "late", "1", "--data", old.folder])).exit).toBe(0);
   await old.interrupt();
+  expect((await recover("--dry-run")).stdout).toContain("no acknowledged write is lost");
+  const { stdout } = await recover("--dry-run", "--from", "1");
+  expect(stdout).toContain("this log may lack any write after entry");
+  expect(stdout).not.toContain("no acknowledged write is lost");
+});
+
+test("--dry-run reports which writes may be lost, and without --from no files are written", async () => {
   for (const id of [1, 3]) rmSync(old.file(id));
   const before = readFileSync(old.file(2), "hex");
   expect((await recover("--out", out)).exit).toBe(2);

@@ -169,3 +169,21 @@ test("nodes on several hosts get the new secret when their files are copied, twi
     for (const node of nodes) node.kill("SIGKILL");
   }
 });
+
+test("a local cluster also waits for a member that has its own copy of the secret", async () => {
+  const data = temporaryFolder();
+  copyFileSync(cluster.secretFile, join(data, "secret"));
+  const flags = ["--id=9", "--listen=127.0.0.1:17393", `--join=127.0.0.1:${cluster.basePort}`];
+  const node = Bun.spawn([executable, "node", ...flags, `--data=${data}`], { stderr: "ignore" });
+  try {
+    await eventually("the node is a member", async () => {
+      const { nodes } = await cluster.status();
+      return nodes.find(({ id, applied }) => id === 9 && applied > 0) ?? null;
+    });
+    const { exit, stderr } = await cluster.runClusterCommand("rotate-secret", "--timeout=2s");
+    expect(exit).toBe(1);
+    expect(stderr).toMatch(/waited for .*node9 to accept the new secret/);
+  } finally {
+    node.kill("SIGKILL");
+  }
+});

@@ -201,8 +201,15 @@ export const storageMutants: readonly Mutant[] = [
     name: "recovery-from-longest-log",
     why: "A cluster is recovered from a long but outdated log, and acknowledged writes are lost.",
     file: "storage/disaster-recovery.ts",
-    before: "a.term === b.term ? a.index > b.index : a.term > b.term;",
-    after: "a.index > b.index;",
+    before: "isLessUpToDate(best.last, candidate.last)",
+    after: "best.last.index < candidate.last.index",
+  },
+  {
+    name: "recovery-counts-outdated-voters",
+    why: "`cluster recover` says that no write is lost, although the only voter is lost.",
+    file: "storage/disaster-recovery.ts",
+    before: "const { configuration } = mostUpToDate(candidates) ?? selected;",
+    after: "const { configuration } = selected;",
   },
   {
     name: "recovered-node-has-voted",

@@ -223,12 +223,13 @@ export function parseNodeList(text: string): readonly NodeId[] | null {
   return ids;
 }
 
-/**
- * Encodes an argument as UTF-8. The runtime has replaced invalid UTF-8 in arguments by replacement
- * characters; the original bytes are lost, so such an argument is an error.
- */
+/** The runtime has replaced invalid UTF-8 in arguments by replacement characters. The original bytes are lost. */
+export const isIntact = (argument: string): boolean =>
+  !argument.includes("\ufffd") && argument.isWellFormed();
+
+/** Encodes an argument as UTF-8. Throws if it is not intact. */
 export function encodeArgument(argument: string, name: string): Uint8Array {
-  if (!argument.includes("\ufffd") && argument.isWellFormed()) return encodeUtf8(argument);
+  if (isIntact(argument)) return encodeUtf8(argument);
   throw usageError({
     code: "bad-utf8",
     message: `${name} is not valid UTF-8`,
@@ -247,6 +248,14 @@ export const valueType: ValueType<Uint8Array> = {
 
 /** A key as text, or as bytes in the notation that `ls` prints: `#x"00ff"`. */
 export const keyType: ValueType<string> = { ...text("key"), parse: parseKeyArgument };
+
+/** For the store, an empty end means no end. So `--to "$UNSET"` would select all keys. */
+export const rangeEndType: ValueType<string> = {
+  ...keyType,
+  parse: (word) => parseKeyArgument(word) || null,
+  expected: "a key that is not empty",
+  example: "log/2026",
+};
 
 function parseKeyArgument(word: string): string {
   if (!word.startsWith('#x"')) return toBinaryString(encodeArgument(word, "the key"));

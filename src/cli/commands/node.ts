@@ -21,7 +21,12 @@ import {
   nodeLimits,
 } from "../../node/config.ts";
 import { acceptCopiedNode } from "../../node/location-recorder.ts";
-import { findSecretFile, readPeerSecrets, secretPath } from "../../platform/secret-file.ts";
+import {
+  createSecretAdvice,
+  findSecretFile,
+  readPeerSecrets,
+  secretPath,
+} from "../../platform/secret-file.ts";
 import {
   address,
   clusterId,
@@ -265,7 +270,7 @@ function checkInsecureFlag(
     reason: `--secret-file is not given, and ${secretPath(dataFolder)} does not exist`,
     suggestions: [
       "pass the secret of the cluster: --secret-file FILE",
-      { purpose: "start a new cluster with a new secret", command: "cluster up 1" },
+      createSecretAdvice,
       "let every process on this machine control the node: --insecure",
     ],
   });

@@ -52,6 +52,13 @@ describe("an invalid command line sends nothing", () => {
     expect(result.exit).toBe(127);
     expect(cluster.requests).toEqual([]);
   });
+
+  test("a command is not run with an argument whose bytes the runtime has replaced", async () => {
+    const cluster = new FakeCluster();
+    const result = await client(["lock", "a", "--", "echo", "caf\ufffd"], { cluster });
+    expect(result.stderr).toContain("error[bad-utf8]");
+    expect(cluster.requests).toEqual([]);
+  });
 });
 
 /** Its clock starts with the first request. */

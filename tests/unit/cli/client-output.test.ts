@@ -172,6 +172,14 @@ test("del deletes nothing without a key or --prefix, with both, or if the range 
   expect(cluster.store.keys.size).toBe(storeLimits.rangeKeysMax + 1);
 });
 
+test("an empty end of a range is an error, and does not select all keys", async () => {
+  const cluster = await clusterWith({ a: "1" });
+  for (const words of [["del", "--prefix", "a"], ["ls"], ["export"]])
+    expect((await client([...words, "--to", ""], { cluster })).exit).toBe(2);
+  expect((await client([], { cluster, stdin: '(delete-range "a" (to ""))' })).exit).toBe(2);
+  expect(cluster.store.keys.size).toBe(1);
+});
+
 test("a deletion of a range whose outcome is unknown can be retried with its request id", async () => {
   const cluster = await clusterWith({ "it's": "1" });
   cluster.behavior = "loses-answers";

@@ -251,6 +251,15 @@ describe("secrets", () => {
     }
   });
 
+  test("that are created as an error suggests are accepted", async () => {
+    const { stderr } = await runCheck(["--id=1", "--data=no-such-folder"]);
+    const { suggestions }: { suggestions: string[] } = JSON.parse(stderr).error;
+    const script = /create a secret: (.*)/.exec(suggestions.join("\n"))?.[1];
+    const cwd = mkdtempSync(join(folder, "suggested-"));
+    Bun.spawnSync(["sh", "-c", `umask 022; ${script}`], { cwd });
+    expect((await check("--id=1", `--data=${cwd}`)).secretFile).toBe(join(cwd, "secret"));
+  });
+
   test("in the data folder are found without a flag", async () => {
     writeFileSync(join(folder, "secret"), `peer:${digits}\n`, { mode: 0o600 });
     const { secretFile } = await check("--id=1", `--data=${folder}`, "--listen=10.0.0.1:7101");

@@ -33,12 +33,13 @@ test("arguments that the cluster cannot store are rejected with the reason, and 
     () => boat.txn({ if: [{ key: "k", revision: 1.5 }], do: [{ put: "k", value: "v" }] }),
     async () => boat.watch({ after: Number.NaN }).next(),
     () => boat.put("", "v"),
+    () => boat.delete({ prefix: "log/", to: "" }),
     () => boat.put("k", undefined as unknown as string),
     () => boat.lock(""),
   ];
   expect(await Promise.all(calls.map(codeOf))).toEqual([
     ...Array.from({ length: 4 }, () => "number-out-of-range"),
-    ...["key-empty", "value-not-json", "name-empty"],
+    ...["key-empty", "key-empty", "value-not-json", "name-empty"],
   ]);
   boat.close();
 });

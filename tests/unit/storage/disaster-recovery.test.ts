@@ -102,6 +102,14 @@ describe("the estimated data loss", () => {
     expect(loss().hasMajority).toBe(false);
   });
 
+  test("counts the voters of the most up-to-date log, also if another log is selected", () => {
+    const outdated = must(mostUpToDate([candidate(1, [3])]), "it is readable");
+    const newer = must(mostUpToDate([candidate(2, [9])]), "it is readable");
+    expect(estimateLoss(outdated, [outdated, newer]).hasMajority).toBe(true);
+    const removed = { ...newer, configuration: { ...five, voters: [nodeId(3)] } };
+    expect(estimateLoss(outdated, [outdated, removed]).hasMajority).toBe(false);
+  });
+
   test("contains committed entries that only a damaged log shows", () => {
     const disk = journalOf(2, [30], 30);
     disk.flipBit("node2.log", 8 * 400);

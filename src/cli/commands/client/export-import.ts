@@ -18,7 +18,14 @@ import {
   storeLimits,
   type TxnOperation,
 } from "../../../store/command.ts";
-import { argument, flag, keyType, option, optionalArgument } from "../../args/flag-values.ts";
+import {
+  argument,
+  flag,
+  keyType,
+  option,
+  optionalArgument,
+  rangeEndType,
+} from "../../args/flag-values.ts";
 import { usageError } from "../../args/usage-errors.ts";
 import { type CommandContext, command } from "../../command.ts";
 import { pluralize, roundMs } from "../../output/format-values.ts";
@@ -41,7 +48,7 @@ export const exportCommand = command({
   args: {
     prefix: optionalArgument("Export only keys with this prefix", keyType),
     from: option("First key of the range", keyType),
-    to: option("End of the range (exclusive)", keyType),
+    to: option("End of the range (exclusive)", rangeEndType),
     at: option(
       "Export this revision, if it is not compacted (default: the current one)",
       atRevision,

@@ -44,6 +44,7 @@ import {
   durationIn,
   encodeArgument,
   flag,
+  isIntact,
   option,
   text,
   type ValueType,
@@ -183,7 +184,7 @@ async function runUnderLock(scope: OperationScope, options: LockOptions): Promis
   const { connection, context } = scope;
   const client = clientOf(scope);
   const { lock, limit, commandLine, ttlMs, waitMs, timeoutMs } = options;
-  checkCommandExists(commandLine);
+  checkCommand(commandLine);
   const group = context.isStdinTerminal ? "shared-group" : "own-group";
   const prefix = queuePrefix(lock);
   // If the prompt reads its commands from a pipe, the child must not consume them.
@@ -231,8 +232,16 @@ async function runUnderLock(scope: OperationScope, options: LockOptions): Promis
   return exit;
 }
 
-/** Called before the lock is requested, so that a missing command does not block the lock. */
-function checkCommandExists(commandLine: readonly string[]): void {
+/** Called before the lock is requested, so that a command that cannot run does not block the lock. */
+function checkCommand(commandLine: readonly string[]): void {
+  if (!commandLine.every(isIntact)) {
+    throw usageError({
+      code: "bad-utf8",
+      message: "an argument of the command is not valid UTF-8",
+      reason: "the command would get other bytes",
+      suggestions: ["put the command into a script, and run the script"],
+    });
+  }
   const [name] = commandLine;
   if (name === undefined || name.includes("/") || Bun.which(name) !== null) return;
   throw cannotStartError(name, Object.assign(new Error(name), { code: "ENOENT" }));

@@ -21,6 +21,7 @@ import {
   keyType,
   option,
   optionalArgument,
+  rangeEndType,
   revisionType,
   type ValueType,
 } from "../../args/flag-values.ts";
@@ -112,7 +113,7 @@ export const listCommand = command({
   args: {
     prefix: optionalArgument("List only keys with this prefix", keyType),
     from: option("First key of the range", keyType),
-    to: option("End of the range (exclusive)", keyType),
+    to: option("End of the range (exclusive)", rangeEndType),
     values: flag("Print the values too"),
     limit: option("Maximum number of keys (default: all)", countIn({ min: 1, max: limitMax })),
     at: option("List the keys at this revision (default: the current one)", atRevision),

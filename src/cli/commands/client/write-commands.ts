@@ -17,6 +17,7 @@ import {
   leaseId,
   option,
   optionalArgument,
+  rangeEndType,
   requestIdType,
   revisionType,
   text,
@@ -101,7 +102,7 @@ export const deleteCommand = command({
       { ...keyType, valueHint: "prefix" },
     ),
     from: option("With --prefix: first key", keyType),
-    to: option("With --prefix: end (exclusive)", keyType),
+    to: option("With --prefix: end (exclusive)", rangeEndType),
     ...writeArgs,
   },
   examples: {

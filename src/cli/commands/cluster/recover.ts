@@ -11,6 +11,7 @@ import { nodeLimits } from "../../../node/config.ts";
 import { listFolder } from "../../../platform/disk.ts";
 import { withLockedJournals } from "../../../platform/file-lock.ts";
 import { randomId } from "../../../platform/system.ts";
+import { isLessUpToDate } from "../../../raft/log.ts";
 import { checkNotCopied, recordLocation } from "../../../storage/copy-detection.ts";
 import {
   type DataLoss,
@@ -189,10 +190,13 @@ function formatReport({
     (candidate) => `node${candidate.node}: ${formatCandidate(candidate)}`,
   );
   lines.push(`using the log of node${source.node}: keeps entries up to ${index}, term ${term}`);
-  if (source.node !== best.node) {
-    lines.push(`warning: the log of node${best.node} is more up to date`);
+  const isOutdated = isLessUpToDate(source.last, best.last);
+  if (isOutdated) {
+    lines.push(
+      `warning: the log of node${best.node} is more up to date; this log may lack any write after entry ${Math.min(index, source.commitIndex)}`,
+    );
   }
-  lines.push(...formatLoss(loss, index));
+  lines.push(...formatLoss(loss, { last: best.last.index, isOutdated }));
   if (created === null) {
     const flags = `--data ${folder} --from ${source.node} --out recovered`;
     lines.push("dry run: no files were written", `next: rusty-boat cluster recover ${flags}`);
@@ -223,16 +227,15 @@ function formatCandidate(candidate: JournalCandidate): string {
 
 function formatLoss(
   { hasMajority, committed, lost, uncertain }: DataLoss,
-  last: number,
+  { last, isOutdated }: { readonly last: number; readonly isOutdated: boolean },
 ): readonly string[] {
   const lines: string[] = [];
   if (lost !== null)
     lines.push(`lost: entries ${lost.from} to ${lost.to} were committed, but are not in this log`);
   if (hasMajority) {
-    lines.push(
-      "a majority of the logs is readable, so no acknowledged write is lost",
-      "recovery is not necessary: `rusty-boat cluster up` can start these nodes",
-    );
+    if (!isOutdated)
+      lines.push("a majority of the logs is readable, so no acknowledged write is lost");
+    lines.push("recovery is not necessary: `rusty-boat cluster up` can start these nodes");
   } else {
     lines.push(
       `possibly lost: writes after entry ${Math.max(last, committed)} that only the lost nodes have`,

@@ -7,6 +7,7 @@
 import { resolve } from "node:path";
 import { formatAddress } from "../../../base/address.ts";
 import { exitCodes, OperatorError, type Suggestion } from "../../../base/error.ts";
+import type { NodeId } from "../../../base/ids.ts";
 import { queryCluster } from "../../../platform/node-client.ts";
 import {
   createSecret,
@@ -137,18 +138,21 @@ async function waitForNodes(
   for (;;) {
     const target = resolveTarget(args);
     const { nodes } = await queryCluster(target, pollTiming.responseMs);
-    // The stopped nodes of this machine will read the file when they start.
-    const others = nodes.filter(
-      ({ status, pid }) =>
-        !isDone(status?.secrets ?? []) && !(target.isLocalCluster && pid === null),
-    );
+    // The nodes of `cluster up` share the file. A member that was started in another way can have its own copy.
+    const sharesFile = (id: NodeId | null): boolean =>
+      target.isLocalCluster && target.nodes.some((node) => node.id === id);
+    const others = nodes.filter(({ id, status, pid }) => {
+      if (status !== null) return !isDone(status.secrets ?? []);
+      // A stopped node reads the file when it starts.
+      return pid !== null || !sharesFile(id);
+    });
     if (others.length === 0) return;
     const names = others
       .map(({ id, address }) => (id === null ? formatAddress(address) : `node${id}`))
       .join(", ");
     const hint = `copy ${path} to the machines of these nodes`;
     if (performance.now() > deadline) throw incompleteError(`${names} ${goal}`, [hint, ...next]);
-    const line = `waiting for ${names} ${goal}${target.isLocalCluster ? "" : `: ${hint}`}`;
+    const line = `waiting for ${names} ${goal}${others.every(({ id }) => sharesFile(id)) ? "" : `: ${hint}`}`;
     if (line !== reported) await context.messages.printLine(line);
     reported = line;
     await Bun.sleep(pollTiming.intervalMs);
