@@ -134,9 +134,10 @@ export class TestCluster {
     this.#cluster.server(node).kill();
   }
 
-  /** Starts a node again, or all nodes that do not run. */
+  /** Starts a node again; if it runs, kills it first. Without an argument: starts all nodes that do not run. */
   restart(node?: number): void {
     const { servers } = this.#cluster;
+    if (node !== undefined && this.#cluster.server(node).isRunning) this.kill(node);
     const stopped = [...servers.values()].filter(({ isRunning }) => !isRunning);
     for (const server of node === undefined ? stopped : [this.#cluster.server(node)])
       server.start();

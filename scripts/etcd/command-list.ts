@@ -152,6 +152,9 @@ const transactions: readonly CommandLine[] = [
   txn(`value("missing") != "x"`, "get t", "get missing"),
   txn(`version("t") < "0"`, "get t", ""),
   txn(`mod("t") != "0"`, "", ""),
+  ...["=", "!=", "<", ">"].flatMap((relation) =>
+    ["-1", "9223372036854775807"].map((number) => txn(`mod("t") ${relation} "${number}"`, "", "")),
+  ),
   txn("", "", ""),
   txn("", "put t 8\nput t 9", ""),
   txn("", "", "put t 8\nput t 9"),
@@ -352,6 +355,9 @@ const jsonApi: readonly CommandLine[] = [
     post kv/range '{"key": "YQ==", "revision": 999999}'
     post kv/range '{"key": "YQ==", "limit": "1", "sort_order": "DESCEND", "sort_target": "MOD"}'
     post kv/range '{"key": "YQ==", "sort_order": "SIDEWAYS"}'
+    post kv/range '{"key": "YQ==", "revision": "9223372036854775807"}'
+    post kv/compaction '{"revision": "9223372036854775807"}'
+    printf '{"key": "YQ==", "color": "\\351"}' | curl -s --data-binary @- $ENDPOINTS/v3/kv/range
     post kv/deleterange '{"key": "bm9uZQ=="}'
     post kv/txn '{"compare": [{"key": "YQ==", "target": "VALUE", "value": "MQ=="}], "success": [{"requestRange": {"key": "YQ=="}}]}'
     post kv/txn '{"compare": [{"key": "YQ==", "result": "GREATER", "target": "VERSION", "version": 99}], "failure": [{"request_put": {"key": "YQ=="}}]}'

@@ -114,8 +114,8 @@ export class LockedCommand {
   readonly #forwarded: (ForwardedSignal | "SIGCONT")[] = [];
   #reportedWaiting: LockClient | null = null;
   #isKilled = false;
-  /** Whether this process was in the queue of the lock. */
-  #wasQueued = false;
+  /** Whether a response has shown another client before this one in the queue. */
+  #hasSeenPredecessor = false;
   /** The last request, if it failed. */
   #lastFailure: RequestResult | null = null;
 
@@ -260,7 +260,9 @@ export class LockedCommand {
 
   #acquire(now: Millis, responseDeadline: Millis): void {
     const { state } = this.#lockClient;
-    if (state.kind === "waiting") this.#wasQueued = true;
+    const isBehind =
+      state.kind === "waiting" ? state.predecessor !== null : state.kind === "releasing";
+    if (isBehind) this.#hasSeenPredecessor = true;
     if (state.kind === "held") return this.#start(state.token);
     if (state.kind === "ended") return this.#onLockEnded(state, now);
     if (this.#needsResponse() && now >= responseDeadline) {
@@ -339,8 +341,7 @@ export class LockedCommand {
     const isReleased = this.#lockClient.state.kind === "ended";
     this.#phase = { kind: "ended" };
     // It is unknown whether another client holds the lock.
-    const isUnanswered =
-      result.kind === "busy" && !this.#wasQueued && (!isReleased || this.#lastFailure !== null);
+    const isUnanswered = result.kind === "busy" && !this.#hasSeenPredecessor;
     const known = isUnanswered
       ? ({ kind: "unanswered", result: this.#lastFailure } as const)
       : result;

@@ -23,6 +23,7 @@ import {
   type Operation,
   type PutCondition,
   putOperation,
+  storeLimits,
 } from "../store/command.ts";
 import { addAbortListener, untilAborted } from "./abort.ts";
 import {
@@ -37,8 +38,11 @@ import {
 import {
   AbortError,
   BoatError,
+  checkArgument,
+  checkLimits,
   closedError,
   conditionFailedError,
+  invalidOperationError,
   rejectionError,
   replyError,
   type SettledOutcome,
@@ -130,6 +134,7 @@ export class Boat {
 
   /** @internal */
   static async open(target: ClientTarget, timeoutMs = defaultTimeoutMs, hint = ""): Promise<Boat> {
+    checkLimits({ timeoutMs });
     const client = await Client.open(target);
     const deadline = addMs(client.now, timeoutMs);
     // A node names all members. So the client can continue if the nodes that it was given fail.
@@ -149,6 +154,14 @@ export class Boat {
   /** Writes a key. Throws a ConditionFailedError if a condition is given and does not hold. */
   async put(key: string, value: Value, options: PutOptions = {}): Promise<{ revision: number }> {
     const { ifAbsent, ifRevision, ttlMs, lease } = options;
+    checkArgument(
+      ttlMs === undefined || lease === undefined,
+      "`ttlMs` and `lease` exclude each other",
+    );
+    checkArgument(
+      ifAbsent !== true || ifRevision === undefined,
+      "`ifAbsent` and `ifRevision` exclude each other",
+    );
     const revision = ifAbsent === true ? 0 : ifRevision;
     const condition: PutCondition =
       revision === undefined
@@ -169,8 +182,12 @@ export class Boat {
     throw replyError(reply);
   }
 
-  /** Deletes one key, or all keys in a range. Returns how many existed. */
+  /** Deletes one key, or all keys in a range. Returns how many existed. The range of all keys is `{ prefix: "" }`. */
   async delete(keys: string | Range, options: CallOptions = {}): Promise<number> {
+    checkArgument(
+      typeof keys === "string" || isExplicitRange(keys),
+      "`delete` takes a key, or a range that has strings as `prefix`, `from` or `to`, and nothing else",
+    );
     const operation: Operation =
       typeof keys === "string"
         ? { kind: "delete", key: encodeKey(keys) }
@@ -223,8 +240,16 @@ export class Boat {
    * loop waits.
    */
   watch(options: WatchOptions = {}): AsyncGenerator<Change, void> {
-    const { after, signal } = options;
-    if (after !== undefined) return this.#changes(Promise.resolve(toRevision(after)), options);
+    checkArgument(typeof options === "object", '`watch` takes an object: { prefix: "a/" }');
+    checkLimits(options);
+    const { prefix = "", after, signal } = options;
+    if (encodeKey(prefix).length > storeLimits.keyBytesMax)
+      throw invalidOperationError("key-too-long");
+    if (after !== undefined) {
+      // The first reported revision must be valid, too.
+      toRevision(after + 1);
+      return this.#changes(Promise.resolve(toRevision(after)), options);
+    }
     const start = this.#currentRevision(signal);
     const onStarted = (): void => {
       if (this.#startingWatch === starting) this.#startingWatch = null;
@@ -343,15 +368,14 @@ export class Boat {
     options: LockOptions & { readonly limit?: number; readonly candidate?: string },
     work: ((held: Held) => T | Promise<T>) | undefined,
   ): Promise<T | Lock> {
-    const { signal, limit = 1, candidate = "" } = options;
-    if (name.name === "")
+    const { limit = 1, candidate = "" } = options;
+    if (encodeKey(name.name) === "")
       throw new BoatError("the name of a lock is empty", { code: "name-empty", applied: "no" });
     if (!Number.isSafeInteger(limit) || limit < 1) {
       const text = `the limit of a semaphore is a number from 1, not ${limit}`;
       throw new BoatError(text, { code: "invalid-limit", applied: "no" });
     }
-    if (this.#closed.signal.aborted) throw closedError();
-    if (signal?.aborted === true) throw abortError(signal);
+    this.#checkCall(options);
     const acquire = (): Promise<Lock> =>
       Lock.acquire({
         ...options,
@@ -412,7 +436,7 @@ export class Boat {
   /** Asks every node for its state. Does not fail if nodes do not answer. */
   async status(options: CallOptions = {}): Promise<ClusterStatus> {
     const { signal, timeoutMs = this.#timeoutMs } = options;
-    if (signal?.aborted === true) throw abortError(signal);
+    this.#checkCall(options);
     const status = queryStatus(this.#currentTarget(), timeoutMs);
     return this.#machine.wait(
       signal === undefined ? status : untilAborted(status, signal, () => abortError(signal)),
@@ -448,13 +472,19 @@ export class Boat {
     return this.#send(operation, options, { consistency });
   }
 
+  /** Throws if the call must not begin. */
+  #checkCall(options: CallOptions): void {
+    checkLimits(options);
+    if (this.#closed.signal.aborted) throw closedError();
+    if (options.signal?.aborted === true) throw abortError(options.signal);
+  }
+
   async #send(
     operation: Operation,
     options: CallOptions,
     how: SendOptions = {},
   ): Promise<Committed> {
-    if (this.#closed.signal.aborted) throw closedError();
-    if (options.signal?.aborted === true) throw abortError(options.signal);
+    this.#checkCall(options);
     try {
       if (!isTraced()) return await this.#request(operation, options, how);
       const { name, subject } = describeOperation(operation);
@@ -513,7 +543,8 @@ export class Boat {
   }
 
   #toError(result: Exclude<RequestResult, Committed>, isRead: boolean): BoatError {
-    if (result.kind === "rejected") return rejectionError(result, this.#hint);
+    if (result.kind === "rejected")
+      return this.#closed.signal.aborted ? closedError() : rejectionError(result, this.#hint);
     assert(result.kind === "unknown", "only a request to a node has another result");
     const { requestId, nodes } = result;
     return new TimeoutError(
@@ -528,8 +559,19 @@ export class Boat {
 
   /** A no-op with the same id returns the reply of the request, or takes its place. */
   async #settle(retryOf: RequestId): Promise<SettledOutcome> {
-    const { reply } = await this.#send({ kind: "noop" }, {}, { retryOf });
-    return { applied: isAppliedReply(reply) };
+    try {
+      const { reply } = await this.#send({ kind: "noop" }, {}, { retryOf });
+      return { applied: isAppliedReply(reply) };
+    } catch (error) {
+      if (!(error instanceof BoatError) || error.applied === "unknown") throw error;
+      // The no-op had no effect. That says nothing about the request.
+      const { message, code } = error;
+      throw new BoatError(message, {
+        code,
+        applied: "unknown",
+        settle: () => this.#settle(retryOf),
+      });
+    }
   }
 }
 
@@ -550,7 +592,17 @@ const abortError = (signal: AbortSignal, settle?: () => Promise<SettledOutcome>)
 
 const revisionOf = ({ at = 0 }: ReadOptions): Revision => toRevision(at);
 
-function encodeRange({ prefix = "", from = "", to }: Range) {
+/** Without a bound, a range has all keys. So an entry, an array or an undefined prefix must not count as a range. */
+function isExplicitRange(range: Range): boolean {
+  const fields = Object.entries(range ?? {});
+  const isBound = ([name, value]: readonly [string, unknown]): boolean =>
+    ["prefix", "from", "to"].includes(name) && typeof value === "string";
+  return fields.length > 0 && fields.every(isBound);
+}
+
+function encodeRange(range: Range) {
+  checkArgument(typeof range === "object", 'a range must be an object: { prefix: "a/" }');
+  const { prefix = "", from = "", to } = range;
   // For the store, an empty end means no end.
   if (to === "")
     throw new BoatError("the end of a range is empty", { code: "key-empty", applied: "no" });

@@ -1,7 +1,7 @@
 /** Keys and values as the library's users see them. Keys are text; values are bytes, text or JSON. */
 
 import { encodeUtf8, fromBinaryString, toBinaryString } from "../base/bytes.ts";
-import { BoatError } from "./errors.ts";
+import { BoatError, checkArgument } from "./errors.ts";
 
 /** Bytes (also those of an ArrayBuffer) are stored as they are, text as UTF-8, and other objects and arrays as JSON. */
 export type Value = string | Uint8Array | object;
@@ -25,9 +25,17 @@ export type Change =
   | { readonly type: "delete"; readonly key: string; readonly revision: number };
 
 /** @internal */
-export const encodeKey = (key: string): string => toBinaryString(encodeUtf8(key));
+export function encodeKey(key: string): string {
+  // UTF-8 has no form for a lone surrogate, so different keys would become one.
+  checkArgument(
+    typeof key === "string" && key.isWellFormed(),
+    "a key must be a string without lone surrogates",
+  );
+  return toBinaryString(encodeUtf8(key));
+}
 
-const decoder = new TextDecoder();
+/** Keeps a byte order mark at the beginning, which belongs to the key or the value. */
+const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 
 /** @internal */
 export const decodeKey = (key: string): string => decoder.decode(fromBinaryString(key));
@@ -57,5 +65,5 @@ export const entryOf = (stored: {
   revision: stored.revision,
   bytes: stored.value,
   text: () => decoder.decode(stored.value),
-  json: <T>() => JSON.parse(decoder.decode(stored.value)) as T,
+  json: <T>() => JSON.parse(decoder.decode(stored.value).replace(/^\ufeff/, "")) as T,
 });

@@ -89,8 +89,32 @@ export const conditionFailedError = (key: string, revision: number): ConditionFa
     revision,
   );
 
-const invalidOperationError = (code: InvalidOperationReason): BoatError =>
+/** @internal */
+export const invalidOperationError = (code: InvalidOperationReason): BoatError =>
   new BoatError(invalidOperationReasons[code], { code, applied: "no" });
+
+/** @internal For mistakes that the types do not prevent, or not in JavaScript. */
+export function checkArgument(isValid: boolean, rule: string): asserts isValid {
+  if (!isValid) throw new BoatError(rule, { code: "invalid-argument", applied: "no" });
+}
+
+/** @internal Throws a BoatError if a time limit or the signal cannot be used. A limit of NaN would never end. */
+export function checkLimits(options: {
+  readonly timeoutMs?: number;
+  readonly waitMs?: number;
+  readonly signal?: AbortSignal;
+}): void {
+  const { timeoutMs = 0, waitMs = 0, signal } = options;
+  checkArgument(
+    typeof timeoutMs === "number" && timeoutMs >= 0,
+    "`timeoutMs` must be a number from 0",
+  );
+  checkArgument(typeof waitMs === "number" && waitMs >= 0, "`waitMs` must be a number from 0");
+  checkArgument(
+    signal === undefined || typeof signal?.aborted === "boolean",
+    "`signal` must be an AbortSignal",
+  );
+}
 
 /** @internal Throws a BoatError if the number cannot be a revision. */
 export function toRevision(number: number): Revision {

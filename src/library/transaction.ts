@@ -8,6 +8,7 @@ import {
   type TxnOperation,
 } from "../store/command.ts";
 import { type Entry, encodeKey, encodeValue, entryOf, type Value } from "./entry.ts";
+import { checkArgument } from "./errors.ts";
 
 /** A condition of a transaction: on the value or the revision of a key, or whether it exists. */
 export type TxnCondition = { readonly key: string } & (
@@ -69,9 +70,20 @@ export function decodeResult(
   return { succeeded: branch === "then", revision, results };
 }
 
+/** The types permit several of the fields, but only the first one would have an effect. */
+function checkOneOf(part: TxnCondition | TxnStep, fields: readonly string[]): void {
+  const count = fields.filter((field) => field in part).length;
+  checkArgument(
+    count === 1,
+    `a part of a transaction must have exactly one of: ${fields.join(", ")}`,
+  );
+}
+
 function toCompare(condition: TxnCondition): Compare {
   const keys = encodeKey(condition.key);
+  checkOneOf(condition, ["exists", "value", "revision"]);
   if ("exists" in condition) {
+    checkArgument(typeof condition.exists === "boolean", "`exists` must be true or false");
     const exists = { kind: "exists", keys } as const;
     return condition.exists ? exists : { kind: "not", operand: exists };
   }
@@ -81,6 +93,7 @@ function toCompare(condition: TxnCondition): Compare {
 }
 
 function toOperation(step: TxnStep): TxnOperation {
+  checkOneOf(step, ["put", "delete", "get", "increment"]);
   if ("put" in step) return putOperation(encodeKey(step.put), encodeValue(step.value));
   if ("delete" in step) return { kind: "delete", key: encodeKey(step.delete) };
   if ("get" in step) return getOperation(encodeKey(step.get));

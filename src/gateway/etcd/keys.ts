@@ -2,6 +2,7 @@
 import { assert, must, unreachable } from "../../base/assert.ts";
 import { bytesEqual, emptyBytes } from "../../base/bytes.ts";
 import {
+  idLimits,
   isUint48,
   previousRevision,
   type Revision,
@@ -80,7 +81,8 @@ export function rangeStream(store: EtcdStore, request: RangeRequest): Promise<Ra
   return range(store, request);
 }
 
-const toReadRevision = (revision: number): number => Math.max(0, revision);
+const toReadRevision = (revision: number): number =>
+  Math.min(Math.max(0, revision), idLimits.uint48Max);
 
 /** If the order of the keys decides which ones are returned, etcd reads one more than the limit before it sorts them. */
 function readLimit(request: RangeRequest): number {
@@ -253,6 +255,7 @@ export async function compact(
   // Nothing is compacted at the revision of the empty store.
   const isRepeated = revision <= compacted && compacted > 1;
   if (revision < 0 || isRepeated) throw etcdError("compacted");
+  if (!isUint48(revision)) throw etcdError("futureRevision");
   await store.waitForWrites();
   if (revision <= current) await feed.reaches(toRevision(revision));
   const reply = await store.request({ kind: "compact", revision: toRevision(revision) });
@@ -418,12 +421,21 @@ function toOperation(
 }
 
 const relations = { EQUAL: "=", GREATER: ">", LESS: "<", NOT_EQUAL: "!=" } as const;
+const mirrored = { "=": "=", ">": "<", "<": ">", "!=": "!=" } as const;
+
+type NumberCondition = Extract<Condition, { kind: "number" }>;
 
 function toCondition(compare: Compare): Condition {
   const keys = toKeyRange(compare);
   const { target, result } = compare;
   if (target === null || result === null) throw etcdError("invalidSortOption");
   const relation = relations[result];
+  const withNumber = (field: NumberCondition["field"], operand: number): NumberCondition => {
+    if (isUint48(operand)) return { kind: "number", field, keys, relation, operand };
+    // The store has no such number, so the result is the same for all keys: `x > -1` holds, as does `x < uint48Max`.
+    const outside = operand < 0 ? mirrored[relation] : relation;
+    return { kind: "number", field, keys, relation: outside, operand: idLimits.uint48Max };
+  };
   switch (target) {
     case "VALUE": {
       const condition = { kind: "value", keys, relation, value: compare.value } as const;
@@ -433,13 +445,13 @@ function toCondition(compare: Compare): Condition {
         : condition;
     }
     case "VERSION":
-      return { kind: "number", field: "version", keys, relation, operand: compare.version };
+      return withNumber("version", compare.version);
     case "CREATE":
-      return { kind: "number", field: "created", keys, relation, operand: compare.createRevision };
+      return withNumber("created", compare.createRevision);
     case "MOD":
-      return { kind: "number", field: "revision", keys, relation, operand: compare.modRevision };
+      return withNumber("revision", compare.modRevision);
     case "LEASE":
-      return { kind: "number", field: "lease", keys, relation, operand: compare.lease };
+      return withNumber("lease", compare.lease);
     default:
       return unreachable(target);
   }

@@ -236,9 +236,14 @@ export const bool: FieldType<boolean> = {
   },
 };
 
+/** Padding is optional. `Buffer.from` would drop a single character at the end. */
+const isBase64 = (json: string): boolean =>
+  /^[\w+/-]*={0,2}$/.test(json) &&
+  (json.endsWith("=") ? json.length % 4 === 0 : json.length % 4 !== 1);
+
 const fromBase64 = (json: unknown): Uint8Array => {
-  const isBase64 = typeof json === "string" && /^[\w+/-]*={0,2}$/.test(json);
-  if (!isBase64) throw new DecodeError(`${JSON.stringify(json)} is not in base64`);
+  if (typeof json !== "string" || !isBase64(json))
+    throw new DecodeError(`${JSON.stringify(json)} is not in base64`);
   return new Uint8Array(Buffer.from(json, "base64"));
 };
 const toBase64 = (bytes: Uint8Array): string =>

@@ -98,3 +98,9 @@ test("a message can be larger than the buffer", () => {
 test("the encoding has no missing fields", () => {
   expect(toHex(sample.encode(sample.create({})))).toBe("");
 });
+
+test("base64 with a character that belongs to no byte is refused", () => {
+  expect(bytes.fromJson("aGk")).toEqual(bytes.fromJson("aGk="));
+  for (const json of ["hello", "hello=", "aGk=="])
+    expect(() => bytes.fromJson(json)).toThrow("base64");
+});

@@ -485,3 +485,31 @@ test("calls are published with the attribute names of OpenTelemetry", async () =
     { "db.operation.name": "incr", "error.type": expect.any(String) },
   ]);
 });
+
+test("a byte order mark belongs to the key and to the text, but not to JSON", async () => {
+  await boat.put("\ufeffid", "\ufeff1");
+  const [entry] = await boat.list();
+  expect([entry?.key, entry?.text(), entry?.json<number>()]).toEqual(["\ufeffid", "\ufeff1", 1]);
+});
+
+test("if `settle` fails, the outcome stays unknown", async () => {
+  await boat.put("session", "");
+  const sent = errorOf(boat.increment("n"));
+  await cluster.advance(0.5);
+  const unsent = errorOf(boat.increment("n"));
+  boat.close();
+  expect(await unsent).toMatchObject({ code: "closed", applied: "no" });
+  expect(await errorOf(boat.status())).toMatchObject({ code: "closed" });
+  const failure = await errorOf((await sent).settle());
+  expect(failure).toMatchObject({ code: "closed", applied: "unknown" });
+});
+
+test("if the wait ends before the first response, a free lock is not reported as held", async () => {
+  const error = await errorOf(boat.lock("free", { waitMs: 0.01 }));
+  expect(error.message).toStartWith("no response");
+});
+
+test("a node that runs can be restarted", async () => {
+  cluster.restart(await cluster.leader());
+  expect(await boat.increment("n")).toBe(1);
+});

@@ -44,6 +44,36 @@ test("arguments that the cluster cannot store are rejected with the reason, and 
   boat.close();
 });
 
+test("an argument that would be ignored or misread is an error, and nothing is sent", async () => {
+  const boat = await connect({ nodes: "127.0.0.1:1", timeoutMs: 100 });
+  const wrong = (value: unknown) => value as never;
+  const entry = { key: "a", revision: 2 };
+  const notRanges = [entry, ["a"], 7, null, {}, { prefix: undefined }, { prefx: "a", to: "b" }];
+  const calls: readonly (() => unknown)[] = [
+    ...notRanges.map((keys) => () => boat.delete(wrong(keys))),
+    () => boat.list(wrong("a/")),
+    () => boat.watch(wrong("a/")),
+    () => boat.get("\ud800"),
+    () => boat.put(wrong(entry), "v"),
+    () => boat.put("k", "v", { ttlMs: 1000, lease: wrong({ id: 1 }) }),
+    () => boat.put("k", "v", { ifAbsent: true, ifRevision: 3 }),
+    () => boat.increment("k", 1, { signal: wrong(null) }),
+    () => boat.get("k", { timeoutMs: wrong("500") }),
+    () => boat.lock("k", { waitMs: Number.NaN }),
+    () => connect({ nodes: "127.0.0.1:1", timeoutMs: Number.NaN }),
+    () => boat.txn({ if: [{ key: "k", exists: true, value: "v" }], do: [] }),
+    () => boat.txn({ if: [{ key: "k", exists: wrong(undefined) }], do: [] }),
+    () => boat.txn({ do: [{ put: "a", value: "v", delete: "b" }] }),
+  ];
+  for (const call of calls) {
+    const error = { code: "invalid-argument", applied: "no" };
+    await expect((async () => call())(), `${call}`).rejects.toMatchObject(error);
+  }
+  expect(() => boat.watch({ prefix: "x".repeat(66_000) })).toThrow("at most 1024 bytes");
+  expect(() => boat.watch({ after: 2 ** 48 - 1 })).toThrow(BoatError);
+  boat.close();
+});
+
 test("without any configuration, the error explains the address and how to start a cluster", async () => {
   const [previousFolder, url] = [process.cwd(), process.env["RUSTY_BOAT_URL"]];
   const folder = mkdtempSync(join(tmpdir(), "rusty-boat-"));

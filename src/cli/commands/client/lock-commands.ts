@@ -344,17 +344,18 @@ function lockBusyError(
 /** The process could not be added to the lock's queue. */
 function lockFailedError(
   scope: OperationScope,
-  { lock, owner, ttlMs, timeoutMs }: LockOptions,
+  { lock, owner, ttlMs, timeoutMs, waitMs }: LockOptions,
   result: RequestResult | null,
 ): OperatorError {
   const operation = enqueueOperation({ key: queuePrefix(lock), value: owner, ttlMs });
   const request = { name: formatLockName(lock), operation, timeoutMs, ...scope };
   if (result?.kind === "rejected") return rejectedError(request, result);
   if (result?.kind === "committed") return replyError(request, null, result.reply);
+  const waitedMs = waitMs === 0 ? timeoutMs : Math.min(waitMs, timeoutMs);
   return new OperatorError({
     code: "no-answer",
     message: `${formatLockName(lock)} was not acquired`,
-    reason: `unknown after ${formatDuration(timeoutMs)} whether the lock request was queued${formatNodes(result)}`,
+    reason: `unknown after ${formatDuration(waitedMs)} whether the lock is free${formatNodes(result)}`,
     suggestions: [
       { command: "client status" },
       `wait longer: --timeout ${formatDuration(timeoutMs * 2)}`,
