@@ -93,9 +93,8 @@ function explainNoLeader(nodes: readonly ObservedNode[]): string {
   const repairing = responding.filter(({ role }) => role === "repairing").map(({ id }) => id);
   if (responding.length - repairing.length < needed)
     return `No leader: ${formatNodes(repairing)} ${verb(repairing, "repairs its journal", "repair their journals")}.`;
-  const rejected = responding.find(({ rejectedBy }) => rejectedBy.length > 0);
-  if (rejected !== undefined)
-    return `No leader: node ${rejected.id} may not vote, because ${formatNodes(rejected.rejectedBy)} ${verb(rejected.rejectedBy, "knows", "know")} another data folder of it.`;
+  const rejected = findRejectedNode(responding);
+  if (rejected !== null) return `No leader: ${rejected}.`;
   const waiting = responding.find(({ unconfirmedBy }) => unconfirmedBy.length > 0);
   if (waiting !== undefined)
     return `No leader yet: a new cluster needs all its nodes once, and node ${waiting.id} waits for ${formatNodes(waiting.unconfirmedBy)}.`;
@@ -114,6 +113,14 @@ function explainNoLeader(nodes: readonly ObservedNode[]): string {
   return `No leader at the moment: ${who} elect one, which usually takes a second or two.`;
 }
 
+/** A node that has lost its data folder. The others ignore it, which would look like cut links. */
+function findRejectedNode(statuses: readonly NodeStatus[]): string | null {
+  const rejected = statuses.find(({ rejectedBy }) => rejectedBy.length > 0);
+  if (rejected === undefined) return null;
+  const { id, rejectedBy } = rejected;
+  return `node ${id} may not vote, because ${formatNodes(rejectedBy)} ${verb(rejectedBy, "knows", "know")} another data folder of it`;
+}
+
 // With a leader.
 
 /** The most serious problem, as the end of a sentence. */
@@ -129,6 +136,8 @@ function findProblem(
   }
   const repairing = members.find(({ status }) => status?.role === "repairing");
   if (repairing !== undefined) return `node ${repairing.id} repairs its journal`;
+  const rejected = findRejectedNode(members.flatMap(({ status }) => status ?? []));
+  if (rejected !== null) return rejected;
   const cut = cutLinks(members);
   const isolated = findIsolatedNode(cut, members);
   if (isolated !== null) return `node ${isolated} cannot reach any other node`;

@@ -7,7 +7,7 @@ import { readFileSync, renameSync, rmSync, statSync, writeFileSync } from "node:
 import { join } from "node:path";
 import { type Address, formatAddress, parseAddress } from "../base/address.ts";
 import { type ExitCode, errorCode, errorMessage, exitCodes, OperatorError } from "../base/error.ts";
-import { formatClusterId, type NodeId, nodeId } from "../base/ids.ts";
+import { formatClusterId, isNodeId, type NodeId, nodeId } from "../base/ids.ts";
 import { parseClusterId } from "../node/config.ts";
 import { listFolder } from "../platform/disk.ts";
 
@@ -152,6 +152,9 @@ export function removeDataFiles(dataFolder: string): void {
   }
 }
 
-/** Whether the folder contains the log of at least one node. */
-export const hasNodeData = (dataFolder: string): boolean =>
-  listFolder(dataFolder).some((name) => /^node\d+\.log$/.test(name));
+/** Ids of the nodes whose active segment is in the folder, sorted. */
+export const nodesWithJournal = (dataFolder: string): readonly NodeId[] =>
+  listFolder(dataFolder)
+    .map((name) => Number(/^node(\d+)\.log$/.exec(name)?.[1]))
+    .filter(isNodeId)
+    .sort((a, b) => a - b);

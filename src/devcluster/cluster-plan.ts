@@ -6,7 +6,12 @@ import { type Address, formatAddress } from "../base/address.ts";
 import { errorCode, errorMessage, exitCodes, OperatorError } from "../base/error.ts";
 import { type NodeId, nodeId } from "../base/ids.ts";
 import { randomId } from "../platform/system.ts";
-import { type ClusterFile, clusterFilePath, hasNodeData, readClusterFile } from "./cluster-file.ts";
+import {
+  type ClusterFile,
+  clusterFilePath,
+  nodesWithJournal,
+  readClusterFile,
+} from "./cluster-file.ts";
 
 export const clusterDefaults = { nodes: 3, basePort: 7101 } as const;
 const host = "127.0.0.1";
@@ -34,8 +39,8 @@ export function planCluster(options: UpOptions): ClusterPlan {
   const { dataFolder, isFresh } = options;
   const saved = isFresh ? null : readClusterFile(dataFolder);
   const clusterId = options.clusterId ?? saved?.clusterId ?? null;
-  if (!isFresh && clusterId === null && hasNodeData(dataFolder))
-    throw missingClusterFileError(dataFolder);
+  const highestId = isFresh || clusterId !== null ? undefined : nodesWithJournal(dataFolder).at(-1);
+  if (highestId !== undefined) throw missingClusterFileError(dataFolder, highestId);
   const count = nodeCountOf(options, saved);
   const basePort = options.basePort ?? saved?.basePort ?? clusterDefaults.basePort;
   if (basePort + count - 1 > portMax) throw portRangeError(basePort, count);
@@ -132,7 +137,8 @@ function portRangeError(basePort: number, count: number): OperatorError {
   });
 }
 
-function missingClusterFileError(dataFolder: string): OperatorError {
+/** `cluster up N` starts the nodes 1 to N, so N must be the highest id, not the number of members. */
+function missingClusterFileError(dataFolder: string, highestId: NodeId): OperatorError {
   return new OperatorError({
     code: "no-cluster-file",
     message: `${clusterFilePath(dataFolder)} is missing, but the folder contains data of nodes`,
@@ -141,9 +147,12 @@ function missingClusterFileError(dataFolder: string): OperatorError {
       {
         purpose: "print the cluster id",
         command: "inspect --summary",
-        args: [`${dataFolder}/node1.log`],
+        args: [`${dataFolder}/node${highestId}.log`],
       },
-      { purpose: "then pass it", command: "cluster up N --cluster-id ID" },
+      {
+        purpose: "then pass it (and `cluster remove` former members again)",
+        command: `cluster up ${highestId} --cluster-id ID`,
+      },
       { purpose: "delete the existing data", command: "cluster up --fresh" },
     ],
     exitCode: exitCodes.environment,

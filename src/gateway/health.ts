@@ -31,7 +31,12 @@ const isReady: readonly Check[] = [
   ...isAlive,
   {
     name: "journal",
-    findProblem: (status) => (status?.role === "repairing" ? "it is being repaired" : null),
+    findProblem: (status) => {
+      if (status?.role === "repairing") return "it is being repaired";
+      return (status?.rejectedBy.length ?? 0) > 0
+        ? "other nodes know another data folder of this node"
+        : null;
+    },
   },
   {
     name: "leader",

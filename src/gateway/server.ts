@@ -159,8 +159,9 @@ export class Gateway {
       );
     const role = roleOf(request.headers.get("authorization"), this.#options);
     const isPublic = needed === "none" || (needed === "none-on-loopback" && this.#isLocal);
-    if (!isPublic && !includesRole(role, needed === "operator" ? needed : "reader"))
-      return errorResponse(401, `${route} needs a key: Authorization: Bearer reader:…`);
+    const neededRole = needed === "operator" ? needed : "reader";
+    if (!isPublic && !includesRole(role, neededRole))
+      return errorResponse(401, `${route} needs a key: Authorization: Bearer ${neededRole}:…`);
     switch (route) {
       case "GET /":
         return new Response(this.#page, { headers: pageHeaders });

@@ -34,6 +34,9 @@ export type JournalCandidate =
       /** Lower bound of the commit index. It can be after `last`. */
       readonly commitIndex: LogIndex;
       readonly configuration: Configuration;
+      readonly incarnation: number;
+      /** The incarnations that the journal has recorded for the members. */
+      readonly peers: ReadonlyMap<NodeId, number>;
     }
   | {
       readonly kind: "unreadable";
@@ -46,9 +49,12 @@ export type ReadableCandidate = Extract<JournalCandidate, { kind: "readable" }>;
 export function readCandidate(disk: Disk, node: NodeId): JournalCandidate {
   const result = salvageJournal(disk, { node, cluster: 0 });
   if (result.kind === "unrecoverable") return { kind: "unreadable", node, reason: result.reason };
-  const { log, state } = result.salvage;
+  const { log, state, identity } = result.salvage;
   if (needsSnapshot(result.salvage)) return { kind: "unreadable", node, reason: "snapshot-lost" };
   const { gap } = log;
+  const peers = new Map(state.peers);
+  for (const { id, incarnation } of state.configuration.memberInfo ?? [])
+    if (incarnation !== null) peers.set(id, incarnation);
   return {
     kind: "readable",
     node,
@@ -57,6 +63,8 @@ export function readCandidate(disk: Disk, node: NodeId): JournalCandidate {
     hasLostEnd: hasLostEnd(disk, node),
     commitIndex: maxIndex(state.commitIndex, log.base.index),
     configuration: state.configuration,
+    incarnation: identity.incarnation,
+    peers,
   };
 }
 
@@ -97,8 +105,13 @@ export function estimateLoss(
   const { configuration } = mostUpToDate(candidates) ?? selected;
   const readable = candidates.filter((candidate) => candidate.kind === "readable");
   const committed = readable.map(({ commitIndex }) => commitIndex).reduce(maxIndex);
+  // A node that has started without its files has a new, empty journal.
+  const isOriginal = ({ node, incarnation }: ReadableCandidate): boolean =>
+    readable.every(({ peers }) => (peers.get(node) ?? incarnation) === incarnation);
   const complete = readable
-    .filter((candidate) => candidate.damaged === null && !candidate.hasLostEnd)
+    .filter(
+      (candidate) => candidate.damaged === null && !candidate.hasLostEnd && isOriginal(candidate),
+    )
     .map(({ node }) => node);
   const groups = [configuration.voters, configuration.outgoing].filter(({ length }) => length > 0);
   const hasMajority = groups.every(

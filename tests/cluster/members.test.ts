@@ -153,6 +153,23 @@ test("if `cluster add` times out, it does not advise a second run, which would s
   expect(stderr).not.toContain("run the command again");
 });
 
+test("`cluster remove` stops a node that an interrupted `cluster replace` has left", async () => {
+  const small = await RealCluster.up({ size: 2, basePort: 17_420 });
+  try {
+    expect((await small.runClusterCommand("replace", "2", "--timeout=1ms")).exit).toBe(5);
+    await eventually("node 3 has replaced node 2", async () =>
+      (await small.runClusterCommand("doctor")).stdout.match(
+        /^Node [13] leads, and node [13] follows/,
+      ),
+    );
+    expect((await small.runClusterCommand("remove", "2")).exit).toBe(0);
+    expect((await small.status()).nodes.map(({ id }) => id)).toEqual([1, 3]);
+    expect((await small.runClusterCommand("doctor")).stdout).not.toContain("node 2");
+  } finally {
+    await small.destroy();
+  }
+});
+
 test("a node that has replaced the only initial member starts again", async () => {
   const single = await RealCluster.up({ size: 1, basePort: 17_420 });
   try {

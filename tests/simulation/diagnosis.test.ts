@@ -173,3 +173,15 @@ test("a slow disk and a lossy link are named", () => {
     "Node 1 leads, but 40 % of the messages from node 3 to node 2 are lost.",
   );
 });
+
+test("a node has lost its files", () => {
+  const cluster = startCluster(3);
+  const server = cluster.server(3);
+  server.kill();
+  for (const name of server.disk.list()) server.disk.remove(name);
+  server.start();
+  cluster.clock.advance(4000);
+  expect(diagnose(cluster).text).toBe(
+    "Node 1 leads, but node 3 may not vote, because nodes 1 and 2 know another data folder of it.",
+  );
+});

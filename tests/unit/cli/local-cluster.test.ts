@@ -152,6 +152,10 @@ describe("the plan", () => {
     const folder = newFolder();
     writeFileSync(join(folder, "node1.log"), "x");
     expect(thrownBy(() => planCluster(options(folder)))?.code).toBe("no-cluster-file");
+    // After membership changes, the highest id is not the number of members.
+    writeFileSync(join(folder, "node12.log"), "");
+    const { suggestions } = thrownBy(() => planCluster(options(folder))) ?? {};
+    expect(JSON.stringify(suggestions)).toContain("cluster up 12 --cluster-id ID");
     expect(planCluster({ ...options(folder), clusterId: 7 }).file.clusterId).toBe(7);
   });
 

@@ -72,10 +72,11 @@ test("a node that does not respond, or whose disk does not, is not alive", async
   expect((await health("/livez", stalled)).status).toBe(503);
 });
 
-test("a node that repairs its journal, or lags far behind, is not ready", async () => {
+test("a node that repairs its journal, has lost it, or lags far behind, is not ready", async () => {
   for (const change of [
     ["(role leader)", "(role repairing)"],
     ["(commit 7)", "(commit 2000)"],
+    ["(commit 7)", "(commit 7) (rejected-by 2)"],
   ] as const) {
     const changed = message(status.replace(change[0], change[1]));
     expect((await health("/readyz", changed)).status).toBe(503);

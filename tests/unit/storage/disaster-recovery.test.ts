@@ -102,6 +102,17 @@ describe("the estimated data loss", () => {
     expect(loss().hasMajority).toBe(false);
   });
 
+  test("does not count the new journal of a node that has lost its files", () => {
+    const empty = must(mostUpToDate([candidate(2, [])]), "it is readable");
+    const hasMajority = (recorded: number): boolean => {
+      const disk = newDisk();
+      new LogWriter(1, { disk }).recordPeer(2, recorded).enterTerm(1).write(["leader"]);
+      return lossAmong(readCandidate(disk, nodeId(1)), empty).hasMajority;
+    };
+    expect(hasMajority(empty.incarnation)).toBe(true);
+    expect(hasMajority(empty.incarnation + 1)).toBe(false);
+  });
+
   test("counts the voters of the most up-to-date log, also if another log is selected", () => {
     const outdated = must(mostUpToDate([candidate(1, [3])]), "it is readable");
     const newer = must(mostUpToDate([candidate(2, [9])]), "it is readable");

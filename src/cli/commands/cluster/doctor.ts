@@ -5,11 +5,11 @@
 import { join, resolve } from "node:path";
 import { must } from "../../../base/assert.ts";
 import { type ExitCode, exitCodes, type OperatorError } from "../../../base/error.ts";
-import { isNodeId, type NodeId } from "../../../base/ids.ts";
+import type { NodeId } from "../../../base/ids.ts";
 import type { FeedMessage } from "../../../client/cluster-activity.ts";
 import { type Diagnosis, diagnoseCluster } from "../../../client/diagnosis.ts";
+import { nodesWithJournal } from "../../../devcluster/cluster-file.ts";
 import { ClusterObserver } from "../../../platform/cluster-observer.ts";
-import { listFolder } from "../../../platform/disk.ts";
 import { activeSegmentName } from "../../../storage/file-names.ts";
 import { resolveTarget, targetArgs } from "../../args/target.ts";
 import { command } from "../../command.ts";
@@ -65,18 +65,17 @@ type StoppedNode = {
   readonly error: OperatorError | null;
 };
 
-/** Checks the files of all nodes in the folder that do not respond. */
+/** Checks the files of all members in the folder that do not respond. */
 function checkStoppedNodes(
   dataFolder: string,
   messages: readonly FeedMessage[],
 ): readonly StoppedNode[] {
   const responding = messages.filter(({ activity }) => activity !== null).map(({ node }) => node);
-  const nodes = listFolder(dataFolder).flatMap((name) => {
-    const id = Number(/^node(\d+)\.log$/.exec(name)?.[1]);
-    return isNodeId(id) && !responding.includes(id) ? [id] : [];
-  });
-  return nodes
-    .sort((a, b) => a - b)
+  // The files of a removed node stay in the folder.
+  const isMember = (id: NodeId): boolean =>
+    responding.length === 0 || messages.some(({ node }) => node === id);
+  return nodesWithJournal(dataFolder)
+    .filter((id) => isMember(id) && !responding.includes(id))
     .map((node) => {
       const path = join(dataFolder, activeSegmentName(node));
       const log = must(openLogs([path], "log")[0], "a path has a log");

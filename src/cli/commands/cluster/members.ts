@@ -86,7 +86,9 @@ export const removeCommand = command({
   },
   async run({ args, context }) {
     const { node } = args;
-    await checkIsMember(args, node);
+    // After an interrupted `remove` or `replace`, the supervisor still runs a node that is not a member.
+    const { isLocalCluster, nodes } = resolveTarget(args);
+    if (!isLocalCluster || !nodes.some(({ id }) => id === node)) await checkIsMember(args, node);
     await requestChange(context, args, { kind: "change", changes: [{ kind: "remove", id: node }] });
     await removeFromSupervisor(args, node);
     const status = await waitForStableMembership(args);
