@@ -39,6 +39,7 @@ import {
   output,
   root,
   say,
+  stopAtExit,
 } from "./measure/programs.ts";
 import { median } from "./measure/statistics.ts";
 import { inTurns, type Share } from "./measure/turns.ts";
@@ -154,13 +155,18 @@ const limit = (file: string): Program => ({
         stderr: "ignore",
       }),
     );
+    const kill = (): void => {
+      for (const child of nodeProcesses) child.kill("SIGKILL");
+    };
+    const cancel = stopAtExit(kill);
     try {
       await Bun.sleep(700);
       const words = [process.execPath, file, "client", `${clients}`, `${valueBytes}`];
       await turn.run([...words, `${turn.warmupMs / 1000}`]);
       return figuresIn(await turn.run([...words, `${turn.seconds}`]));
     } finally {
-      for (const child of nodeProcesses) child.kill("SIGKILL");
+      cancel();
+      kill();
       await Promise.all(nodeProcesses.map((child) => child.exited));
       rmSync(folder, { recursive: true, force: true });
     }
@@ -200,12 +206,12 @@ const etcd = (file: string): Program => ({
     const kill = (): void => {
       for (const pid of pids) process.kill(Number(pid), "SIGKILL");
     };
-    process.once("exit", kill);
+    const cancel = stopAtExit(kill);
     try {
       await Promise.all(endpoints.split(",").map((address) => waitUntilHealthy(address)));
       return await etcdLoad({ file, endpoints }, one, turn);
     } finally {
-      process.off("exit", kill);
+      cancel();
       kill();
       await Bun.sleep(300);
       rmSync(folder, { recursive: true, force: true });

@@ -1,5 +1,5 @@
 # Three nodes on one machine:
-#   (umask 027; printf peer:; od -An -tx1 -N32 /dev/urandom | tr -d ' \n'; echo) > secret && sudo chown 10001 secret
+#   (umask 027; echo "peer:$(od -An -tx1 -N32 /dev/urandom | tr -d ' \n')" > secret) && sudo chown 10001 secret
 #   docker compose -f docs/deploy/compose.yaml up --detach
 x-node: &node
   build: { context: ../.., dockerfile: docs/deploy/Dockerfile }

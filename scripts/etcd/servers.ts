@@ -1,7 +1,7 @@
 /** Starts etcd, or a cluster of rusty-boat that speaks etcd's protocol, on loopback. */
 import { join } from "node:path";
 import { type Cluster, nodesOf, temporaryFolder, withCluster } from "../measure/cluster.ts";
-import { output, say } from "../measure/programs.ts";
+import { output, say, stopAtExit } from "../measure/programs.ts";
 
 /** Calls `use` with the address for clients, and always stops the server. */
 export type WithServer = <T>(use: (address: string) => Promise<T>) => Promise<T>;
@@ -60,12 +60,12 @@ export const withEtcd =
     const kill = (): void => {
       for (const child of children) child.kill("SIGKILL");
     };
-    process.once("exit", kill);
+    const cancel = stopAtExit(kill);
     try {
       for (const { address } of members) await waitUntilHealthy(address);
       return await use(members.map(({ address }) => address).join());
     } finally {
-      process.off("exit", kill);
+      cancel();
       kill();
       await Promise.all(children.map(({ exited }) => exited));
     }

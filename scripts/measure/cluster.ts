@@ -9,7 +9,7 @@ import { must } from "../../src/base/assert.ts";
 import { readClusterFile } from "../../src/devcluster/cluster-file.ts";
 import type { ClientTarget } from "../../src/platform/client.ts";
 import { followSecretFile, secretPath } from "../../src/platform/secret-file.ts";
-import { executable, output } from "./programs.ts";
+import { executable, output, stopAtExit } from "./programs.ts";
 
 /** Outside the range of commonly used ports. */
 export const usualBasePort = 17_700;
@@ -76,7 +76,7 @@ export async function withCluster<T>(
   const folder = temporaryFolder();
   const dataFlags = ["--data", folder];
   const down = [program, "cluster", "down", ...dataFlags];
-  const end = takeDownOnSignal(down);
+  const end = stopAtExit(() => Bun.spawnSync(down));
   try {
     prepare?.(folder);
     const up = [
@@ -98,23 +98,6 @@ export async function withCluster<T>(
     end();
     rmSync(folder, { recursive: true, force: true });
   }
-}
-
-/**
- * Without this, the cluster would survive an interrupted script. Returns a function that removes
- * the handlers.
- */
-function takeDownOnSignal(down: readonly string[]): () => void {
-  const exit = (_: string, signal: number): never => process.exit(128 + signal);
-  const takeDown = (): void => void Bun.spawnSync([...down]);
-  const signals = ["SIGINT", "SIGTERM"] as const;
-  for (const signal of signals) process.once(signal, exit);
-  // Several clusters can run at the same time. Each must stop before `removeFolders`.
-  process.prependOnceListener("exit", takeDown);
-  return () => {
-    for (const signal of signals) process.off(signal, exit);
-    process.off("exit", takeDown);
-  };
 }
 
 /** Arguments of `client bench` for this load, without its duration. */

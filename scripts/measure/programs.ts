@@ -23,9 +23,23 @@ export async function outputOf(
   words: readonly string[],
 ): Promise<string> {
   const [stdout, stderr] = await Promise.all([child.stdout.text(), child.stderr.text()]);
-  const exit = await child.exited;
-  if (exit !== 0) throw new Error(`${words.join(" ")} ended with ${exit}: ${stdout}${stderr}`);
+  const code = await child.exited;
+  if (code !== 0) throw new Error(`${words.join(" ")} ended with ${code}: ${stdout}${stderr}`);
   return stdout;
+}
+
+const exit = (_: string, signal: number): never => process.exit(128 + signal);
+
+/** Calls `stop` if this process ends, also by a signal: child processes would survive it. Returns a function that cancels that. */
+export function stopAtExit(stop: () => void): () => void {
+  const signals = ["SIGINT", "SIGTERM", "SIGHUP"] as const;
+  for (const signal of signals) process.on(signal, exit);
+  // Before temporary folders are removed.
+  process.prependOnceListener("exit", stop);
+  return () => {
+    for (const signal of signals) process.off(signal, exit);
+    process.off("exit", stop);
+  };
 }
 
 /** Rebuilds the executable if the sources have changed. */

@@ -5,7 +5,7 @@
  * The servers are not stopped. The requests that are in flight at the end of a turn complete in the next one, so the highest
  * latencies have no meaning.
  */
-import { outputOf, start } from "./programs.ts";
+import { outputOf, start, stopAtExit } from "./programs.ts";
 
 const turnMs = 1000;
 
@@ -44,12 +44,12 @@ export async function inTurns<T>(
     return outputOf(generator, words);
   };
   // A stopped process does not end on Ctrl-C.
-  process.once("exit", killAll);
+  const cancel = stopAtExit(killAll);
   const results = programs.map((program, at) =>
     program({ count, run: (words) => run(at, words) }).finally(() => ready[at]?.resolve()),
   );
   await Promise.allSettled(results);
   clearInterval(await timer);
-  process.off("exit", killAll);
+  cancel();
   return Promise.all(results);
 }

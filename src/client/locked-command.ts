@@ -283,6 +283,7 @@ export class LockedCommand {
   #onLockEnded(state: Extract<LockClient["state"], { kind: "ended" }>, now: Millis): void {
     switch (state.reason) {
       case "lost":
+        this.#hasSeenPredecessor = false;
         this.#lockClient = this.#options.createLockClient(now);
         this.#phase = {
           kind: "acquiring",

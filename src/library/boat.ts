@@ -39,6 +39,7 @@ import {
   AbortError,
   BoatError,
   checkArgument,
+  checkFields,
   checkLimits,
   closedError,
   conditionFailedError,
@@ -111,6 +112,14 @@ type SendOptions = {
 type Committed = Extract<RequestResult, { kind: "committed" }>;
 
 const defaultTimeoutMs = 5000;
+const putOptions: readonly (keyof PutOptions)[] = [
+  "ifAbsent",
+  "ifRevision",
+  "ttlMs",
+  "lease",
+  "signal",
+  "timeoutMs",
+];
 
 /** A client of the cluster, from `connect`. One per process is enough: calls at the same time share datagrams. */
 export class Boat {
@@ -153,16 +162,18 @@ export class Boat {
 
   /** Writes a key. Throws a ConditionFailedError if a condition is given and does not hold. */
   async put(key: string, value: Value, options: PutOptions = {}): Promise<{ revision: number }> {
-    const { ifAbsent, ifRevision, ttlMs, lease } = options;
+    checkFields(options, putOptions);
+    const { ifAbsent = false, ifRevision, ttlMs, lease } = options;
+    checkArgument(typeof ifAbsent === "boolean", "`ifAbsent` must be true or false");
     checkArgument(
       ttlMs === undefined || lease === undefined,
       "`ttlMs` and `lease` exclude each other",
     );
     checkArgument(
-      ifAbsent !== true || ifRevision === undefined,
+      !ifAbsent || ifRevision === undefined,
       "`ifAbsent` and `ifRevision` exclude each other",
     );
-    const revision = ifAbsent === true ? 0 : ifRevision;
+    const revision = ifAbsent ? 0 : ifRevision;
     const condition: PutCondition =
       revision === undefined
         ? { kind: "always" }
@@ -182,7 +193,7 @@ export class Boat {
     throw replyError(reply);
   }
 
-  /** Deletes one key, or all keys in a range. Returns how many existed. The range of all keys is `{ prefix: "" }`. */
+  /** Deletes one key, or all keys in a range. Returns how many existed. The range of all keys is `{ prefix: "" }`. An undefined bound is an error. */
   async delete(keys: string | Range, options: CallOptions = {}): Promise<number> {
     checkArgument(
       typeof keys === "string" || isExplicitRange(keys),
@@ -230,6 +241,7 @@ export class Boat {
 
   /** Executes all steps of `do` if all conditions hold, otherwise all of `else`: either all take effect, or none. */
   async txn(transaction: Transaction, options: CallOptions = {}): Promise<TxnResult> {
+    checkFields(transaction, ["if", "do", "else"]);
     const { reply } = await this.#send(encodeTransaction(transaction), options);
     if (reply.kind !== "transacted") throw replyError(reply);
     return decodeResult(transaction, reply);
@@ -240,7 +252,7 @@ export class Boat {
    * loop waits.
    */
   watch(options: WatchOptions = {}): AsyncGenerator<Change, void> {
-    checkArgument(typeof options === "object", '`watch` takes an object: { prefix: "a/" }');
+    checkFields(options, ["prefix", "after", "signal"]);
     checkLimits(options);
     const { prefix = "", after, signal } = options;
     if (encodeKey(prefix).length > storeLimits.keyBytesMax)
@@ -592,16 +604,16 @@ const abortError = (signal: AbortSignal, settle?: () => Promise<SettledOutcome>)
 
 const revisionOf = ({ at = 0 }: ReadOptions): Revision => toRevision(at);
 
-/** Without a bound, a range has all keys. So an entry, an array or an undefined prefix must not count as a range. */
+/** Whether the range has a bound, and none that is undefined by mistake. Otherwise a deletion would select too many keys. */
 function isExplicitRange(range: Range): boolean {
-  const fields = Object.entries(range ?? {});
-  const isBound = ([name, value]: readonly [string, unknown]): boolean =>
-    ["prefix", "from", "to"].includes(name) && typeof value === "string";
-  return fields.length > 0 && fields.every(isBound);
+  const isComplete = Object.values(range ?? {}).every((bound) => typeof bound === "string");
+  return (
+    isComplete && (range?.prefix !== undefined || range?.to !== undefined || Boolean(range?.from))
+  );
 }
 
 function encodeRange(range: Range) {
-  checkArgument(typeof range === "object", 'a range must be an object: { prefix: "a/" }');
+  checkFields(range, ["prefix", "from", "to"]);
   const { prefix = "", from = "", to } = range;
   // For the store, an empty end means no end.
   if (to === "")

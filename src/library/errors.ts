@@ -98,6 +98,18 @@ export function checkArgument(isValid: boolean, rule: string): asserts isValid {
   if (!isValid) throw new BoatError(rule, { code: "invalid-argument", applied: "no" });
 }
 
+/** @internal Throws a BoatError unless the value is an object with no other fields than these. Such a field would be ignored. */
+export function checkFields(value: object, fields: readonly string[]): void {
+  const isObject = typeof value === "object" && value !== null && !Array.isArray(value);
+  checkArgument(
+    isObject && Object.keys(value).every((field) => fields.includes(field)),
+    `the argument must be an object with no other fields than: ${fields.join(", ")}`,
+  );
+}
+
+/** A negative time has passed, as in `deadline - Date.now()`. */
+const isTime = (ms: number): boolean => typeof ms === "number" && !Number.isNaN(ms);
+
 /** @internal Throws a BoatError if a time limit or the signal cannot be used. A limit of NaN would never end. */
 export function checkLimits(options: {
   readonly timeoutMs?: number;
@@ -105,11 +117,8 @@ export function checkLimits(options: {
   readonly signal?: AbortSignal;
 }): void {
   const { timeoutMs = 0, waitMs = 0, signal } = options;
-  checkArgument(
-    typeof timeoutMs === "number" && timeoutMs >= 0,
-    "`timeoutMs` must be a number from 0",
-  );
-  checkArgument(typeof waitMs === "number" && waitMs >= 0, "`waitMs` must be a number from 0");
+  checkArgument(isTime(timeoutMs), "`timeoutMs` must be a number");
+  checkArgument(isTime(waitMs), "`waitMs` must be a number");
   checkArgument(
     signal === undefined || typeof signal?.aborted === "boolean",
     "`signal` must be an AbortSignal",

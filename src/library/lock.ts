@@ -70,7 +70,8 @@ export class Lock implements Held {
   private constructor(request: LockRequest) {
     const { client, machine, name, limit, value, timeoutMs: requestTimeoutMs } = request;
     const random = machine.random();
-    const { ttlMs = defaultTtlMs, waitMs = Number.POSITIVE_INFINITY } = request;
+    const { ttlMs = defaultTtlMs } = request;
+    const waitMs = Math.max(0, request.waitMs ?? Number.POSITIVE_INFINITY);
     const createLockClient = (now: Millis): LockClient =>
       new LockClient({
         prefix: queuePrefix(name),

@@ -513,3 +513,8 @@ test("a node that runs can be restarted", async () => {
   cluster.restart(await cluster.leader());
   expect(await boat.increment("n")).toBe(1);
 });
+
+test("a negative time limit has passed", async () => {
+  expect(await errorOf(boat.get("k", { timeoutMs: -1 }))).toMatchObject({ name: "TimeoutError" });
+  expect(await boat.lock("free", { waitMs: -1 }, () => "held")).toBe("held");
+});

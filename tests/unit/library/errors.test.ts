@@ -51,8 +51,14 @@ test("an argument that would be ignored or misread is an error, and nothing is s
   const notRanges = [entry, ["a"], 7, null, {}, { prefix: undefined }, { prefx: "a", to: "b" }];
   const calls: readonly (() => unknown)[] = [
     ...notRanges.map((keys) => () => boat.delete(wrong(keys))),
-    () => boat.list(wrong("a/")),
-    () => boat.watch(wrong("a/")),
+    () => boat.delete({ from: "" }),
+    ...["a/", ["a/"], null, { prefx: "a/" }].flatMap((range) => [
+      () => boat.list(wrong(range)),
+      () => boat.watch(wrong(range)),
+    ]),
+    () => boat.put("k", "v", { ifAbsent: wrong(1) }),
+    () => boat.put("k", "v", wrong({ ttl: 1000 })),
+    () => boat.txn(wrong({ iff: [], do: [] })),
     () => boat.get("\ud800"),
     () => boat.put(wrong(entry), "v"),
     () => boat.put("k", "v", { ttlMs: 1000, lease: wrong({ id: 1 }) }),

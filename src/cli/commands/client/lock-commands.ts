@@ -351,14 +351,14 @@ function lockFailedError(
   const request = { name: formatLockName(lock), operation, timeoutMs, ...scope };
   if (result?.kind === "rejected") return rejectedError(request, result);
   if (result?.kind === "committed") return replyError(request, null, result.reply);
-  const waitedMs = waitMs === 0 ? timeoutMs : Math.min(waitMs, timeoutMs);
+  const isWaitShorter = waitMs > 0 && waitMs < timeoutMs;
   return new OperatorError({
     code: "no-answer",
     message: `${formatLockName(lock)} was not acquired`,
-    reason: `unknown after ${formatDuration(waitedMs)} whether the lock is free${formatNodes(result)}`,
+    reason: `no response has shown in time whether the lock is free${formatNodes(result)}`,
     suggestions: [
       { command: "client status" },
-      `wait longer: --timeout ${formatDuration(timeoutMs * 2)}`,
+      `wait longer: ${isWaitShorter ? "--wait" : "--timeout"} ${formatDuration(timeoutMs * 2)}`,
     ],
     exitCode: exitCodes.notApplied,
     effect:
