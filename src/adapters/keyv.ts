@@ -28,7 +28,11 @@ export class KeyvBoat {
 
   /** Stores a text. */
   async set(key: string, value: string, ttlMs?: number): Promise<boolean> {
-    await this.#boat.put(this.#prefix + key, value, ttlMs === undefined ? {} : { ttlMs });
+    await this.#boat.put(
+      this.#prefix + key,
+      value,
+      ttlMs === undefined ? {} : { ttlMs: Math.ceil(ttlMs) },
+    );
     return true;
   }
 

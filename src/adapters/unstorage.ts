@@ -72,7 +72,9 @@ export function boatDriver(options: DriverOptions = {}): BoatDriver {
       const boat = await getInstance();
       const after = await currentRevision(boat);
       watches.add(stop);
-      void follow(boat, { prefix, after, signal: stop.signal }, callback);
+      // In a microtask, so that an error of the callback is an uncaught error, but does not end the watch.
+      const report: WatchCallback = (event, key) => queueMicrotask(() => callback(event, key));
+      void follow(boat, { prefix, after, signal: stop.signal }, report);
       return () => {
         stop.abort();
         watches.delete(stop);

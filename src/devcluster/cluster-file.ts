@@ -135,8 +135,8 @@ const isLocalUrl = (url: string | undefined): boolean =>
  */
 const dataFilePatterns = [
   /^node\d+\.(log|txt|snap)$/,
-  /** Closed segments, snapshots, truncated tails and temporary files. */
-  /^node\d+\.(\d+\.)?(log|snap)(\.[\w-]+)?$/,
+  /** Closed segments, snapshots, truncated tails damaged and temporary files (storage/file-names.ts). */
+  /^node\d+\.(\d{15}\.)?(log|snap)(\.(new|part|repaired|repairing|(damaged|truncated)(-\d+)+))?$/,
   /^node\d+\.location(-\d+|\.new)$/,
   /^cluster\.json(\.new)?$/,
   /^(cluster|gateway)\.txt$/,

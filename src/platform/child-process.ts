@@ -8,6 +8,9 @@
  * The terminal then sends Ctrl-C to both. To stop the command, its descendants are looked up in the
  * process table. Otherwise the command gets a session of its own, and signals are sent to its
  * process group.
+ *
+ * A shell ends at once on SIGTERM, while its present step may need longer. So if a signal has ended the
+ * command, it counts as running until its descendants have ended, too.
  */
 import { closeSync, openSync, readdirSync, readFileSync } from "node:fs";
 import { constants } from "node:os";
@@ -45,6 +48,11 @@ const applicationSignals: readonly string[] = ["SIGUSR1", "SIGUSR2"];
 /** These signals are also sent to the descendants of the command. */
 const treeSignals: readonly string[] = ["SIGTERM", "SIGHUP", "SIGKILL"];
 
+/** These also reach descendants that have left the group of the command, such as the command of an inner lock. */
+const enforcedSignals: readonly string[] = ["SIGKILL", "SIGSTOP", "SIGCONT"];
+/** Interval at which the descendants of an ended command are looked up. */
+const pollMs = 50;
+
 /** Starts the command. Throws an OperatorError if that fails. */
 export function startChildProcess(options: ChildProcessOptions): ChildProcess {
   const hasOwnGroup = options.group === "own-group" && process.platform !== "win32";
@@ -53,14 +61,22 @@ export function startChildProcess(options: ChildProcessOptions): ChildProcess {
   const target = hasOwnGroup ? -child.pid : child.pid;
   reaper?.watch(target);
   let hasEnded = false;
-  const ended = child.exited.then(() => {
-    hasEnded = true;
-    reaper?.disarm();
-    return exitOf(child);
-  });
   const tree = new ProcessTree(child.pid);
+  const ended = child.exited.then(async () => {
+    hasEnded = true;
+    const exit = exitOf(child);
+    while (shellExitCode(exit) > 128 && tree.hasRunningDescendants()) await Bun.sleep(pollMs);
+    reaper?.disarm();
+    return exit;
+  });
   const signal = (name: ChildProcessSignal): void => {
-    if (hasOwnGroup && !applicationSignals.includes(name)) return send(-child.pid, name);
+    if (hasOwnGroup && !applicationSignals.includes(name)) {
+      // Before the signal, because the descendants of an ended process cannot be found.
+      const descendants = tree.listDescendants();
+      send(-child.pid, name);
+      if (enforcedSignals.includes(name)) for (const pid of descendants) send(pid, name);
+      return;
+    }
     // Suspend the command first, so that it cannot start new processes between the lookup and the
     // signal.
     if (!hasOwnGroup && name === "SIGKILL" && !hasEnded) send(child.pid, "SIGSTOP");
@@ -131,7 +147,7 @@ export const shellExitCode = ({ code, signal }: ProcessExit): number =>
 type ProcessRow = { readonly pid: number; readonly parent: number; readonly startTime: string };
 
 /**
- * Finds the descendants of a process that share its process group with others. They are looked up in the process table.
+ * Finds the descendants of a process in the process table.
  * The start time of a process detects a reused pid.
  */
 class ProcessTree {
@@ -144,6 +160,11 @@ class ProcessTree {
 
   constructor(root: number) {
     this.#root = root;
+  }
+
+  /** Whether descendants that `listDescendants` has found still run. */
+  hasRunningDescendants(): boolean {
+    return this.#known.size > 0 && this.listDescendants().length > 0;
   }
 
   /** Returns the running descendants, including those found earlier. The root is not included. */
@@ -164,6 +185,7 @@ class ProcessTree {
   }
 }
 
+/** Does not contain zombies: they have ended, and may never be reaped in a container. */
 function processTable(): readonly ProcessRow[] {
   return process.platform === "linux" ? readProc() : readPs();
 }
@@ -176,6 +198,7 @@ function readProc(): readonly ProcessRow[] {
       // time (20th).
       const text = readFileSync(`/proc/${name}/stat`, "latin1");
       const fields = text.slice(text.lastIndexOf(")") + 2).split(" ");
+      if (fields[0] === "Z") return [];
       return [{ pid: Number(name), parent: Number(fields[1]), startTime: fields[19] ?? "" }];
     } catch {
       // The process has ended in the meantime.
@@ -186,12 +209,13 @@ function readProc(): readonly ProcessRow[] {
 
 function readPs(): readonly ProcessRow[] {
   try {
-    const ran = Bun.spawnSync(["ps", "-A", "-o", "pid=,ppid=,lstart="]);
+    const ran = Bun.spawnSync(["ps", "-A", "-o", "pid=,ppid=,stat=,lstart="]);
     return ran.stdout
       .toString()
       .split("\n")
       .flatMap((line) => {
-        const [, pid, parent, startTime = ""] = /^\s*(\d+)\s+(\d+)\s+(.*)$/.exec(line) ?? [];
+        const [, pid, parent, startTime = ""] =
+          /^\s*(\d+)\s+(\d+)\s+[^Z\s]\S*\s+(.*)$/.exec(line) ?? [];
         return pid === undefined ? [] : [{ pid: Number(pid), parent: Number(parent), startTime }];
       });
   } catch {

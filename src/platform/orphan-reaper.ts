@@ -23,7 +23,7 @@ export type OrphanReaper = {
  * script then finds the command by its environment. The arguments are the grace period in seconds
  * and the environment variable.
  *
- * Without a process group, `find_descendants` finds the descendants in the process table. `all` contains
+ * `find_descendants` finds the descendants in the process table, also those that have left the process group. `all` contains
  * "pid:start time" for each of them; the start time detects a reused pid.
  */
 const script = `
@@ -79,26 +79,21 @@ signal_all() {
   for process in $all; do kill -s "$1" "\${process%%:*}"; done
 }
 
+# The command was never started.
+[ "$target" = ended ] && exit 0
+root=\${target#-}
+find_descendants
 case "$target" in
-  # The command was never started.
-  ended) ;;
-  -*)
-    kill -s TERM -- "$target"
-    sleep "$grace"
-    kill -s KILL -- "$target"
-    ;;
-  *)
-    root=$target
-    find_descendants
-    signal_all TERM
-    sleep "$grace"
-    find_descendants
-    # A suspended process cannot start new ones between the lookup and SIGKILL.
-    signal_all STOP
-    find_descendants
-    signal_all KILL
-    ;;
+  -*) kill -s TERM -- "$target" ;;
+  *) signal_all TERM ;;
 esac
+sleep "$grace"
+find_descendants
+# A suspended process cannot start new ones between the lookup and SIGKILL.
+signal_all STOP
+case "$target" in -*) kill -s KILL -- "$target" ;; esac
+find_descendants
+signal_all KILL
 `;
 
 /** `gracePeriodMs`: time between SIGTERM and SIGKILL. Returns null if there is no shell. */

@@ -51,4 +51,18 @@ export const libraryMutants: readonly Mutant[] = [
     before: "operation = { ...operation, after, revision };",
     after: "operation = { ...operation, after };",
   },
+  {
+    name: "delete-takes-anything-for-a-range",
+    why: "`delete({ prefix: undefined })` deletes all keys.",
+    file: "library/boat.ts",
+    before: `typeof keys === "string" || isExplicitRange(keys),`,
+    after: `typeof keys === "string" || isExplicitRange !== undefined,`,
+  },
+  {
+    name: "failed-settle-reports-no-effect",
+    why: "A write that was applied is reported as not applied, and a retry applies it again.",
+    file: "library/boat.ts",
+    before: `if (!(error instanceof BoatError) || error.applied === "unknown") throw error;`,
+    after: "if (!(error instanceof BoatError) || error.code !== '') throw error;",
+  },
 ];

@@ -104,9 +104,16 @@ export const lockedCommandMutants: readonly Mutant[] = [
     name: "orphan-reaper-not-disarmed",
     why: "The command has ended normally, and the processes that it left in the background are killed when this process ends.",
     file: "platform/child-process.ts",
-    before: `    hasEnded = true;
-    reaper?.disarm();`,
-    after: `    hasEnded = true;`,
+    before: `    reaper?.disarm();
+    return exit;`,
+    after: `    return exit;`,
+  },
+  {
+    name: "lock-released-before-the-descendants-end",
+    why: "SIGTERM ends the shell of a script, and the next holder starts while a step of the script still runs.",
+    file: "platform/child-process.ts",
+    before: "shellExitCode(exit) > 128 && tree.hasRunningDescendants()",
+    after: "shellExitCode(exit) > 255 && tree.hasRunningDescendants()",
   },
   {
     name: "descendants-not-signalled",

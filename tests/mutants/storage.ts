@@ -205,6 +205,13 @@ export const storageMutants: readonly Mutant[] = [
     after: "best.last.index < candidate.last.index",
   },
   {
+    name: "recovery-counts-wiped-nodes",
+    why: "`cluster recover` takes the empty journals of wiped nodes for a majority, and says that no write is lost.",
+    file: "storage/disaster-recovery.ts",
+    before: "(peers.get(node) ?? incarnation) === incarnation",
+    after: "peers.has(node) || incarnation > 0",
+  },
+  {
     name: "recovery-counts-outdated-voters",
     why: "`cluster recover` says that no write is lost, although the only voter is lost.",
     file: "storage/disaster-recovery.ts",

@@ -2,7 +2,7 @@
  * The adapters on a simulated cluster, without the packages that they are for. tests/cluster/adapters.test.ts has the test
  * suites of those.
  */
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { KeyvBoat } from "../../../src/adapters/keyv.ts";
 import { runCoordinator } from "../../../src/adapters/node-cron.ts";
 import { boatDriver } from "../../../src/adapters/unstorage.ts";
@@ -103,4 +103,27 @@ test("unstorage: after a compaction, a watch reports every key and continues", a
   });
   await all.promise;
   expect(events).toEqual(["remove after-0", "update a", "update b", "remove after-1"]);
+});
+
+test("keyv: a TTL may have a fraction", async () => {
+  await using cluster = await testCluster();
+  expect(await new KeyvBoat(await cluster.connect()).set("k", "v", 1500.5)).toBe(true);
+});
+
+test("unstorage: an error of the callback is reported, and does not end the watch", async () => {
+  await using cluster = await testCluster();
+  const driver = boatDriver({ boat: await cluster.connect() });
+  const uncaught: unknown[] = [];
+  using _ = spyOn(globalThis, "queueMicrotask").mockImplementation((task) => {
+    Promise.resolve()
+      .then(task)
+      .catch((error) => uncaught.push(error));
+  });
+  await driver.watch((_event, key) => {
+    throw key;
+  });
+  for (const key of ["a", "b"]) await driver.setItem(key, "");
+  await cluster.advance("1s");
+  expect(uncaught).toEqual(["a", "b"]);
+  await driver.dispose();
 });

@@ -279,5 +279,6 @@ describe("import", () => {
 
   test("exits 7 if the file does not exist", async () => {
     expect((await client(["import", join(folder, "none")])).exit).toBe(7);
+    expect((await client(["import", join(import.meta.path, "below-a-file")])).exit).toBe(7);
   });
 });

@@ -194,8 +194,11 @@ describe("--fresh", () => {
   test.each([
     "node1.log",
     "node12.txt",
-    "node1.42.snap",
-    "node1.000000000042.log",
+    "node1.000000000000042.snap.part",
+    "node1.000000000000042.log",
+    "node1.000000000000042.log.damaged-2",
+    "node1.log.repairing",
+    "node1.log.truncated-4096-2",
     "node1.log.new",
     "node1.log.truncated-4096",
     "node1.location-7",
@@ -214,7 +217,9 @@ describe("--fresh", () => {
     "mynode1.log",
     "node1",
     "notes.txt",
-    "node1.log.bak/",
+    "node1.log.bak",
+    "node1.log.gz",
+    "node1.20261225.log",
     "cluster.json.bak",
   ])("keeps %s", (name) => {
     expect(isDataFile(name)).toBe(false);

@@ -62,16 +62,20 @@ test("the exit code is that of the command, or 128 plus the signal number", () =
 });
 
 for (const group of ["own-group", "shared-group"] as const) {
-  test(`${group}: SIGKILL also reaches the processes that the command started, even after the command has ended`, async () => {
+  test(`${group}: if a signal ends the command, it counts as running until its child processes have ended; SIGKILL reaches them`, async () => {
     const [parentPath, childPath] = [newPath(), newPath()];
     const stubborn = `sh -c 'trap "" TERM; echo $$ > ${childPath}; while ${testsRun}; do sleep 0.02; done'`;
-    const child = start(`${stubborn} & echo $! > ${parentPath}; wait; :`, group);
-    const pid = Number(await readLine(childPath));
+    const child = start(`${stubborn} & echo $$ > ${parentPath}; wait; :`, group);
+    const [parent, pid] = [Number(await readLine(parentPath)), Number(await readLine(childPath))];
+    const wasAliveAtEnd = child.ended.then(() => isProcessAlive(pid));
     child.signal("SIGTERM");
-    expect((await child.ended).signal).toBe("SIGTERM");
+    await waitForExit(parent);
+    // The exit of the command has been handled before that of a later one.
+    await start(":").ended;
     expect(isProcessAlive(pid)).toBe(true);
     child.signal("SIGKILL");
-    await waitForExit(pid);
+    expect(await wasAliveAtEnd).toBe(false);
+    expect((await child.ended).signal).toBe("SIGTERM");
   });
 
   test(`${group}: SIGUSR1 reaches only the command itself`, async () => {
@@ -142,6 +146,30 @@ test("if the parent is killed, the command gets SIGTERM and then SIGKILL", async
 });
 
 const testWithProc = process.platform === "linux" ? test : test.skip;
+
+/** As the command of an inner `client lock`. */
+const inOwnSession = (path: string): string =>
+  `setsid sh -c 'trap "" TERM; echo $$ > ${path}; while ${testsRun}; do sleep 0.02; done' & wait`;
+
+testWithProc("SIGKILL reaches a child process in another session (needs setsid)", async () => {
+  const path = newPath();
+  const child = start(inOwnSession(path));
+  const pid = Number(await readLine(path));
+  child.signal("SIGKILL");
+  await waitForExit(pid);
+});
+
+testWithProc(
+  "if the parent is killed, a child process in another session is stopped (needs setsid)",
+  async () => {
+    const path = newPath();
+    const { parent, started } = startParent(inOwnSession(path), false);
+    const pid = Number(await readLine(path));
+    await started;
+    parent.kill("SIGKILL");
+    await waitForExit(pid);
+  },
+);
 
 testWithProc(
   "if the parent is killed while it starts the command, the command is stopped (needs /proc)",

@@ -152,7 +152,11 @@ export const importCommand = command({
 
 /** Other inputs, for example `/dev/stdin` or `<(zcat backup.gz)`, can be read only once. */
 function isRegularFile(path: string): boolean {
-  return path !== "-" && statSync(path, { throwIfNoEntry: false })?.isFile() === true;
+  try {
+    return path !== "-" && statSync(path).isFile();
+  } catch (error) {
+    throw unreadableFileError(path, error);
+  }
 }
 
 async function* readLines(context: CommandContext, file: string): AsyncGenerator<string> {
