@@ -357,7 +357,7 @@ const jsonApi: readonly CommandLine[] = [
     post kv/range '{"key": "YQ==", "sort_order": "SIDEWAYS"}'
     post kv/range '{"key": "YQ==", "revision": "9223372036854775807"}'
     post kv/compaction '{"revision": "9223372036854775807"}'
-    printf '{"key": "YQ==", "color": "\\351"}' | curl -s --data-binary @- $ENDPOINTS/v3/kv/range
+    printf '{"key": "YQ==", "color": "\\351"}' | curl -s --data-binary @- $ENDPOINTS/v3/kv/range | grep -o '"code":3'
     post kv/deleterange '{"key": "bm9uZQ=="}'
     post kv/txn '{"compare": [{"key": "YQ==", "target": "VALUE", "value": "MQ=="}], "success": [{"requestRange": {"key": "YQ=="}}]}'
     post kv/txn '{"compare": [{"key": "YQ==", "result": "GREATER", "target": "VERSION", "version": 99}], "failure": [{"request_put": {"key": "YQ=="}}]}'

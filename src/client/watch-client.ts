@@ -90,7 +90,7 @@ export class WatchClient {
     readonly tried: Set<Node>;
   } | null = null;
   #servedAt: Millis;
-  /** Set while the only responses are those of another store. */
+  /** Set when a node with another store responds, until a response shows the watched store. */
   #otherStore: { readonly since: Millis; readonly by: OtherStore } | null = null;
   #ended: WatchEnded | null = null;
 
@@ -230,18 +230,17 @@ export class WatchClient {
       this.#connection.lastResponseAt = this.#now;
       this.#current = batch.current;
       const { ageMs } = batch;
-      if (ageMs !== null && ageMs < timing.upToDateMs) this.#connection.laggingSince = null;
-      else this.#connection.laggingSince ??= this.#now;
+      const isUpToDate = ageMs !== null && ageMs < timing.upToDateMs;
+      const isBehind = batch.current < previousRevision(this.#next);
       // The node has everything that was committed until shortly before, but not the last revision that has arrived here.
       // A batch that begins earlier was sent before that and is late.
-      if (
-        batch.from === this.#next &&
-        batch.current < previousRevision(this.#next) &&
-        ageMs !== null &&
-        ageMs < timing.upToDateMs
-      )
-        return this.#onOtherStore({ kind: "older-store", last: batch.current });
-      this.#otherStore = null;
+      const isOlderStore = isUpToDate && isBehind && batch.from === this.#next;
+      // The clock of the node may have stopped. So it counts as lagging, and the watch asks other nodes before it ends.
+      if (isUpToDate && !isOlderStore) this.#connection.laggingSince = null;
+      else this.#connection.laggingSince ??= this.#now;
+      if (isOlderStore) return this.#onOtherStore({ kind: "older-store", last: batch.current });
+      // After a switch, the first batch of a node with an older store is not up to date.
+      if (!isBehind || this.#otherStore?.by.kind !== "older-store") this.#otherStore = null;
       const isStalled = this.#connection.laggingSince !== null && batch.to < this.#next;
       if (!this.#requiresLeader || !isStalled) this.#servedAt = this.#now;
     }
@@ -262,6 +261,7 @@ export class WatchClient {
     this.#next = nextRevision(batch.to);
     this.#lastProgressAt = this.#now;
     this.#compacted = null;
+    this.#otherStore = null;
   }
 
   #onEnd(node: Node, end: WatchEnd): void {

@@ -20,8 +20,15 @@ export const watchMutants: readonly Mutant[] = [
     name: "watch-takes-a-lagging-node-for-a-replaced-store",
     why: "A watch ends because a follower that lags does not have the last entries yet.",
     file: "client/watch-client.ts",
-    before: "ageMs !== null && ageMs < timing.upToDateMs)\n        return this.#onOtherStore",
-    after: "ageMs !== 0)\n        return this.#onOtherStore",
+    before: "const isOlderStore = isUpToDate && isBehind",
+    after: "const isOlderStore = isBehind",
+  },
+  {
+    name: "watch-ends-without-asking-other-nodes",
+    why: "One node with a stopped clock, or with another store, ends a watch that the other nodes could serve (I25).",
+    file: "client/watch-client.ts",
+    before: "if (isUpToDate && !isOlderStore) this",
+    after: "if (isUpToDate) this",
   },
   {
     name: "watch-skips-compacted-entries",

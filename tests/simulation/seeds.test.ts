@@ -111,6 +111,10 @@ const regressionSeeds = [
     was: "a client asked only a removed server for the members, and never found the new leader",
   },
   { seed: 179819622819553, was: "a late vote for its earlier incarnation elected a wiped server" },
+  {
+    seed: 1201,
+    was: "a watch took a server with a stopped clock for an older store, and asked no other one",
+  },
 ];
 
 test.each(regressionSeeds)("seed $seed violates no invariant ($was)", ({ seed }) => {

@@ -1,5 +1,6 @@
 /** The same methods as JSON over HTTP/1.1, and what monitors ask: `GET /version` and `GET /health`. */
 import type { IncomingMessage, ServerResponse } from "node:http";
+import { concat, decodeUtf8 } from "../../base/bytes.ts";
 import { errorMessage } from "../../base/error.ts";
 import { isOwnHost, isOwnOrigin } from "../access.ts";
 import { etcdError, grpcCodes, toEtcdError } from "./errors.ts";
@@ -47,8 +48,8 @@ export async function serveJson(
       if (bytes > bodyBytesMax) throw etcdError("requestTooLarge");
       chunks.push(chunk);
     }
-    // As in etcd, invalid UTF-8 becomes replacement characters.
-    const body = Buffer.concat(chunks).toString();
+    const body = decodeUtf8(concat(chunks));
+    if (body === null) throw new DecodeError("the request is not in UTF-8");
     const message = method.request.messageFromJson(JSON.parse(body === "" ? "{}" : body));
     const url = `${scheme}://${request.headers.host ?? ""}`;
     const call = new Call({ url, requiresLeader: false });

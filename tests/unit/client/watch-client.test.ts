@@ -327,6 +327,25 @@ test("the watch ends if the log of an up-to-date node has an earlier revision th
   expect(harness.client.ended).toEqual({ kind: "replaced", next: toRevision(71), by });
 });
 
+test.each([
+  ["one node", false],
+  ["all nodes", true],
+])("the watch asks the other nodes before it ends: an older store at %s", (_, isEverywhere) => {
+  const harness = new Harness();
+  const first = harness.last.node;
+  harness.batch(first, 5, 70);
+  let previous = first;
+  for (let passed = 0; passed < timing.replacedMs + 2_000; passed += 100) {
+    const { node } = harness.last;
+    const current = toRevision(node === first || isEverywhere ? 20 : 70);
+    // In its first response, a node does not know how old its store is.
+    harness.batch(node, 71, 70, { current, events: [], ageMs: node === previous ? 60 : null });
+    previous = node;
+    harness.advance(100);
+  }
+  expect(harness.client.ended !== null).toBe(isEverywhere);
+});
+
 test("batches that arrive late do not show an older store", () => {
   const harness = new Harness(1);
   harness.batch(1, 5, 70);
