@@ -65,7 +65,9 @@ export class SimNetwork {
   readonly #clock: Clock;
   readonly #sockets = new Map<string, Socket>();
   /** Datagrams that were sent before `sentBefore` and match `isLost` are not delivered. */
-  #inFlightFilter: { readonly sentBefore: Millis; readonly isLost: InFlightFilter } | null = null;
+  /** Numbers the datagrams. The time cannot tell whether one was sent before `dropInFlight` in the same instant. */
+  #scheduledCount = 0;
+  #inFlightFilter: { readonly sentBefore: number; readonly isLost: InFlightFilter } | null = null;
 
   constructor(clock: Clock) {
     this.#clock = clock;
@@ -106,7 +108,7 @@ export class SimNetwork {
 
   /** Drops the datagrams in flight for which `isLost` returns true. `due` is the delivery time. */
   dropInFlight(isLost: InFlightFilter): void {
-    this.#inFlightFilter = { sentBefore: this.#clock.now(), isLost };
+    this.#inFlightFilter = { sentBefore: this.#scheduledCount, isLost };
   }
 
   #send(from: Address, { to, bytes }: OutgoingDatagram): void {
@@ -131,13 +133,13 @@ export class SimNetwork {
     sent: SentDatagram,
     { delayMs, bytes, isDuplicate }: DatagramDelivery,
   ): void {
-    const sentAt = this.#clock.now();
-    const due = millis(sentAt + delayMs);
+    const number = this.#scheduledCount++;
+    const due = millis(this.#clock.now() + delayMs);
     const socketWhenSent = this.#sockets.get(sent.to);
     if (isDuplicate) this.counts.duplicated += 1;
     this.#clock.scheduleAt(due, () => {
       const socket = this.#sockets.get(sent.to);
-      if (socket === undefined || this.#isDropped(sent, sentAt, due)) return;
+      if (socket === undefined || this.#isDropped(sent, number, due)) return;
       if (socket !== socketWhenSent) {
         this.counts["delivered-after-restart"] += 1;
         if (isDuplicate) this.counts["duplicates-after-restart"] += 1;
@@ -146,9 +148,9 @@ export class SimNetwork {
     });
   }
 
-  #isDropped(sent: SentDatagram, sentAt: Millis, due: Millis): boolean {
+  #isDropped(sent: SentDatagram, number: number, due: Millis): boolean {
     const dropped = this.#inFlightFilter;
-    if (dropped === null || sentAt >= dropped.sentBefore) return false;
+    if (dropped === null || number >= dropped.sentBefore) return false;
     return dropped.isLost(sent, due);
   }
 }

@@ -112,6 +112,10 @@ const regressionSeeds = [
   },
   { seed: 179819622819553, was: "a late vote for its earlier incarnation elected a wiped server" },
   {
+    seed: 179823041703813,
+    was: "a request from the instant of the healing was not dropped, and promoted a server that stayed down",
+  },
+  {
     seed: 1201,
     was: "a watch took a server with a stopped clock for an older store, and asked no other one",
   },
@@ -124,7 +128,7 @@ test.each(regressionSeeds)("seed $seed violates no invariant ($was)", ({ seed })
 test("a leader outside the healed majority that commits nothing is cut off, and the majority answers", () => {
   const events: string[] = [];
   const { failure, exemptions } = runSeed(179813158203049, {
-    steps: 825,
+    steps: 823,
     without: new Set(["disk-cut", "disk-full", "membership"]),
     onLine: (line) => events.push(line),
   });
