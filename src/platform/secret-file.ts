@@ -85,9 +85,9 @@ const otherKindError = (path: string, expected: Role, found: Role): OperatorErro
     exitCode: exitCodes.usage,
   });
 
-/** The redirection is inside the parentheses, so that the mask applies to the file. */
+/** The redirection is inside the parentheses, so that the mask applies to the file. `set -C` keeps an existing secret. */
 export const createSecretAdvice =
-  "create a secret: (umask 077; echo \"peer:$(od -An -tx1 -N32 /dev/urandom | tr -d ' \\n')\" > secret)";
+  "create a secret: (umask 077; set -C; echo \"peer:$(od -An -tx1 -N32 /dev/urandom | tr -d ' \\n')\" > secret)";
 
 export function readSecrets(path: string): readonly Secret[] {
   const secrets = parseSecrets(readSmallFile(path));
