@@ -107,6 +107,27 @@ test("strange requests do not end the server", async () => {
   socket.end();
 });
 
+test("a body that is not UTF-8 is refused", async () => {
+  const body = Buffer.from('{"success":[],"\xff":1}', "latin1");
+  expect((await fetch(`http://${etcd}/v3/kv/txn`, { method: "POST", body })).status).toBe(400);
+});
+
+test("revisions that the store cannot have are compared and refused as in etcd", async () => {
+  await put("limits", "1");
+  const key = base64("limits");
+  const huge = `${2 ** 50}`;
+  const holds = async (result: string, mod_revision: string) => {
+    const compare = [{ key, target: "MOD", result, mod_revision }];
+    const { header, succeeded } = await call("kv/txn", m.txnResponse, { compare });
+    return header ? succeeded : "refused";
+  };
+  expect([await holds("GREATER", "-1"), await holds("LESS", "-1")]).toEqual([true, false]);
+  expect([await holds("GREATER", huge), await holds("LESS", huge)]).toEqual([false, true]);
+  const future = { message: "etcdserver: mvcc: required revision is a future revision" };
+  expect(await (await post("kv/range", { key, revision: huge })).json()).toMatchObject(future);
+  expect(await (await post("kv/compaction", { revision: huge })).json()).toMatchObject(future);
+});
+
 test("a transaction selects a branch, and a range in it is sorted", async () => {
   await put("txn/b", "1");
   await put("txn/a", "2");

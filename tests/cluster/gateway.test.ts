@@ -62,9 +62,9 @@ test("keys and controls need a key that permits it", async () => {
       decodeUtf8(found.value),
   ).toBe("blue");
   const control = { method: "POST", body: JSON.stringify({ kind: "heal" }) };
-  expect(
-    (await fetch(`${url}/control`, { ...control, headers: await keyOf("client") })).status,
-  ).toBe(401);
+  const refused = await fetch(`${url}/control`, { ...control, headers: await keyOf("client") });
+  expect(refused.status).toBe(401);
+  expect(await refused.text()).toContain("Bearer operator:");
   expect((await fetch(`${url}/control`, { ...control, headers: headers() })).status).toBe(200);
   const foreign = { ...headers(), origin: "http://other.example" };
   expect((await fetch(`${url}/control`, { ...control, headers: foreign })).status).toBe(403);
