@@ -35,5 +35,5 @@ await run(warmupMs);
 const latencies = await run(seconds * 1000);
 const at = (fraction: number): number => latencies[Math.floor(latencies.length * fraction)] ?? 0;
 const opsPerSecond = latencies.length / seconds;
-process.stdout.write(JSON.stringify({ opsPerSecond, p50Ms: at(0.5), p99Ms: at(0.99) }));
+process.stdout.write(JSON.stringify({ opsPerSecond, p50Ms: at(0.5) }));
 boat.close();

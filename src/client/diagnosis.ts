@@ -113,7 +113,7 @@ function explainNoLeader(nodes: readonly ObservedNode[]): string {
   return `No leader at the moment: ${who} elect one, which usually takes a second or two.`;
 }
 
-/** A node that has lost its data folder. The others ignore it, which would look like cut links. */
+/** Describes a node that has lost its data folder, or returns null. The other nodes ignore it, which looks like cut links. */
 function findRejectedNode(statuses: readonly NodeStatus[]): string | null {
   const rejected = statuses.find(({ rejectedBy }) => rejectedBy.length > 0);
   if (rejected === undefined) return null;

@@ -239,7 +239,7 @@ export class WatchClient {
       if (isUpToDate && !isOlderStore) this.#connection.laggingSince = null;
       else this.#connection.laggingSince ??= this.#now;
       if (isOlderStore) return this.#onOtherStore({ kind: "older-store", last: batch.current });
-      // After a switch, the first batch of a node with an older store is not up to date.
+      // After a switch, a node does not know the age of its store yet. Its first batch must not cancel an earlier finding.
       if (!isBehind || this.#otherStore?.by.kind !== "older-store") this.#otherStore = null;
       const isStalled = this.#connection.laggingSince !== null && batch.to < this.#next;
       if (!this.#requiresLeader || !isStalled) this.#servedAt = this.#now;

@@ -135,7 +135,7 @@ const isLocalUrl = (url: string | undefined): boolean =>
  */
 const dataFilePatterns = [
   /^node\d+\.(log|txt|snap)$/,
-  /** Closed segments, snapshots, truncated tails damaged and temporary files (storage/file-names.ts). */
+  /** Closed segments, snapshots, truncated tails, damaged files and temporary files (storage/file-names.ts). */
   /^node\d+\.(\d{15}\.)?(log|snap)(\.(new|part|repaired|repairing|(damaged|truncated)(-\d+)+))?$/,
   /^node\d+\.location(-\d+|\.new)$/,
   /^cluster\.json(\.new)?$/,

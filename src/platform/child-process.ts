@@ -9,7 +9,7 @@
  * process table. Otherwise the command gets a session of its own, and signals are sent to its
  * process group.
  *
- * A shell ends at once on SIGTERM, while its present step may need longer. So if a signal has ended the
+ * A shell ends at once on SIGTERM, while its child process may need longer. So if a signal has ended the
  * command, it counts as running until its descendants have ended, too.
  */
 import { closeSync, openSync, readdirSync, readFileSync } from "node:fs";

@@ -64,9 +64,9 @@ export class SimNetwork {
   };
   readonly #clock: Clock;
   readonly #sockets = new Map<string, Socket>();
-  /** Datagrams that were sent before `sentBefore` and match `isLost` are not delivered. */
   /** Numbers the datagrams. The time cannot tell whether one was sent before `dropInFlight` in the same instant. */
   #scheduledCount = 0;
+  /** Datagrams whose number is below `sentBefore` and that match `isLost` are not delivered. */
   #inFlightFilter: { readonly sentBefore: number; readonly isLost: InFlightFilter } | null = null;
 
   constructor(clock: Clock) {

@@ -223,13 +223,13 @@ export function parseNodeList(text: string): readonly NodeId[] | null {
   return ids;
 }
 
-/** The runtime has replaced invalid UTF-8 in arguments by replacement characters. The original bytes are lost. */
-export const isIntact = (argument: string): boolean =>
+/** The runtime replaces invalid UTF-8 in arguments by U+FFFD, and the original bytes are lost. So U+FFFD counts as invalid. */
+export const isValidUtf8 = (argument: string): boolean =>
   !argument.includes("\ufffd") && argument.isWellFormed();
 
-/** Encodes an argument as UTF-8. Throws if it is not intact. */
+/** Encodes an argument as UTF-8. Throws if it is not valid UTF-8. */
 export function encodeArgument(argument: string, name: string): Uint8Array {
-  if (isIntact(argument)) return encodeUtf8(argument);
+  if (isValidUtf8(argument)) return encodeUtf8(argument);
   throw usageError({
     code: "bad-utf8",
     message: `${name} is not valid UTF-8`,

@@ -44,7 +44,7 @@ import {
   durationIn,
   encodeArgument,
   flag,
-  isIntact,
+  isValidUtf8,
   option,
   text,
   type ValueType,
@@ -234,11 +234,11 @@ async function runUnderLock(scope: OperationScope, options: LockOptions): Promis
 
 /** Called before the lock is requested, so that a command that cannot run does not block the lock. */
 function checkCommand(commandLine: readonly string[]): void {
-  if (!commandLine.every(isIntact)) {
+  if (!commandLine.every(isValidUtf8)) {
     throw usageError({
       code: "bad-utf8",
       message: "an argument of the command is not valid UTF-8",
-      reason: "the command would get other bytes",
+      reason: "the invalid bytes cannot be passed on to the command unchanged",
       suggestions: ["put the command into a script, and run the script"],
     });
   }
@@ -341,7 +341,7 @@ function lockBusyError(
   });
 }
 
-/** The process could not be added to the lock's queue. */
+/** The cluster refused the request for the lock, or did not answer in time. */
 function lockFailedError(
   scope: OperationScope,
   { lock, owner, ttlMs, timeoutMs, waitMs }: LockOptions,
@@ -355,7 +355,7 @@ function lockFailedError(
   return new OperatorError({
     code: "no-answer",
     message: `${formatLockName(lock)} was not acquired`,
-    reason: `no response has shown in time whether the lock is free${formatNodes(result)}`,
+    reason: `the cluster did not answer in time, so it is unknown whether the lock is free${formatNodes(result)}`,
     suggestions: [
       { command: "client status" },
       `wait longer: ${isWaitShorter ? "--wait" : "--timeout"} ${formatDuration(timeoutMs * 2)}`,
