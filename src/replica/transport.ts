@@ -115,7 +115,7 @@ export class ReplicaTransport {
   readonly #peerTransfers: ReliableTransfer<NodeId>;
   readonly #clientTransfers: ReliableTransfer<string>;
   /** The responses of this turn, by client. `Address` works as a key, because a socket reuses one object per sender. */
-  readonly #responses = new Map<Address, ClientResponse[]>();
+  #responses = new Map<Address, ClientResponse[]>();
   /** When to tell the members where clients reach this server. */
   #clientAddressDueAt: Millis;
   #outgoing: DatagramToSend[] = [];
@@ -346,11 +346,14 @@ export class ReplicaTransport {
   }
 
   #sendResponses(): void {
+    if (this.#responses.size === 0) return;
     for (const [to, responses] of this.#responses) {
       for (const body of packResponses(responses, this.bodyBytesMax))
         this.sendToClient(to, "response-batch", body);
     }
-    this.#responses.clear();
+    // After `clear`, the runtime links the old table of a Map to the new one. If one such table is in the old generation, all
+    // later ones and their responses survive until a full garbage collection.
+    this.#responses = new Map();
   }
 
   sendStatus(status: { to: Address; id: number; text: string }): void {

@@ -1,4 +1,5 @@
 /** Messages of a server that are larger than a datagram. */
+import { edenGC, fullGC } from "bun:jsc";
 import { expect, test } from "bun:test";
 import { logIndex, millis, noDeadline, nodeId, term } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
@@ -161,4 +162,19 @@ test("chunks of a client are acknowledged only if the server serves clients", ()
     receiveFromClient(transport, chunk!);
     expect(sentKinds(transport)).toEqual(servesClients ? ["client-chunk-ack"] : []);
   }
+});
+
+test("responses that were sent do not survive a collection of the young objects", () => {
+  const transport = transportOf(one);
+  const client = { host: "10.0.0.9", port: 5000 };
+  const turn = (): void => {
+    for (let id = 0; id < 64; id++) transport.respond(client, { id, outcome: { kind: "busy" } });
+    transport.drainDatagrams(millis(0));
+  };
+  turn();
+  fullGC();
+  const before = edenGC();
+  for (let count = 0; count < 1000; count++) turn();
+  // The responses have 4 MB in total.
+  expect(edenGC() - before).toBeLessThan(1_000_000);
 });
