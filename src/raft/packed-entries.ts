@@ -12,8 +12,6 @@ import type { Entry } from "./types.ts";
 
 /** Longer bodies are not copied into the byte array. */
 const packableBodyBytesMax = 4096;
-/** Byte arrays of dropped blocks are reused, up to this size in total: allocating costs more than filling them. */
-const freeBufferBytesMax = 32 << 20;
 /** Sizes of byte arrays are multiples of this, so that dropped ones can be reused more often. */
 const bodyBufferAlignment = 4096;
 
@@ -22,16 +20,16 @@ type Block = {
   readonly times: Float64Array;
   /** End offset of each body in `bodies`. */
   readonly ends: Uint32Array;
-  readonly bodies: Uint8Array;
+  bodies: Uint8Array;
   /** Entries that cannot be packed (large commands, no-ops, configurations), by their position in the block. */
-  readonly unpacked: ReadonlyMap<number, Entry>;
+  readonly unpacked: Map<number, Entry>;
 };
 
 export class PackedEntries {
   readonly entriesPerBlock: number;
-  #blocks: Block[] = [];
-  readonly #freeBuffers: Uint8Array[] = [];
-  #freeBufferBytes = 0;
+  readonly #blocks: Block[] = [];
+  /** The blocks that were dropped last. They are reused, because new ones would cause full garbage collections. */
+  #spareBlocks: Block[] = [];
   /** Number of dropped entries in the first block. */
   #droppedCount = 0;
 
@@ -77,10 +75,8 @@ export class PackedEntries {
 
   addBlock(entries: readonly Entry[]): void {
     assert(entries.length === this.entriesPerBlock, "a block is full");
-    const terms = new Float64Array(entries.length);
-    const times = new Float64Array(entries.length);
-    const ends = new Uint32Array(entries.length);
-    const unpacked = new Map<number, Entry>();
+    const block = this.#emptyBlock();
+    const { terms, times, ends, unpacked } = block;
     let bytes = 0;
     for (let position = 0; position < entries.length; position++) {
       const entry = entries[position]!;
@@ -90,34 +86,37 @@ export class PackedEntries {
       else unpacked.set(position, entry);
       ends[position] = bytes;
     }
-    const bodies = this.#allocateBuffer(bytes);
+    const allocatedBytes = Math.ceil(bytes / bodyBufferAlignment) * bodyBufferAlignment;
+    if (block.bodies.length < bytes || block.bodies.length > 2 * allocatedBytes)
+      block.bodies = new Uint8Array(allocatedBytes);
+    const { bodies } = block;
     for (let position = 0; position < entries.length; position++) {
       const entry = entries[position]!;
       if (isPackable(entry)) bodies.set(entry.body, ends[position]! - entry.body.length);
     }
-    this.#blocks.push({ terms, times, ends, bodies, unpacked });
+    this.#blocks.push(block);
   }
 
   /** Drops the `count` oldest entries, or all if there are fewer. */
   dropOldest(count: number): void {
     const dropped = this.#droppedCount + Math.min(count, this.count);
     const droppedBlocks = Math.floor(dropped / this.entriesPerBlock);
-    for (const { bodies } of this.#blocks.slice(0, droppedBlocks)) this.#recycleBuffer(bodies);
-    this.#blocks = this.#blocks.slice(droppedBlocks);
+    this.#spareBlocks = this.#blocks.splice(0, droppedBlocks);
+    for (const { unpacked } of this.#spareBlocks) unpacked.clear();
     this.#droppedCount = dropped % this.entriesPerBlock;
   }
 
-  #recycleBuffer(buffer: Uint8Array): void {
-    if (this.#freeBufferBytes + buffer.length > freeBufferBytesMax) return;
-    this.#freeBuffers.push(buffer);
-    this.#freeBufferBytes += buffer.length;
-  }
-
-  #allocateBuffer(bytes: number): Uint8Array {
-    const buffer = this.#freeBuffers.pop();
-    this.#freeBufferBytes -= buffer?.length ?? 0;
-    if (buffer !== undefined && buffer.length >= bytes && buffer.length <= 2 * bytes) return buffer;
-    return new Uint8Array(Math.ceil(bytes / bodyBufferAlignment) * bodyBufferAlignment);
+  #emptyBlock(): Block {
+    const { entriesPerBlock: length } = this;
+    return (
+      this.#spareBlocks.pop() ?? {
+        terms: new Float64Array(length),
+        times: new Float64Array(length),
+        ends: new Uint32Array(length),
+        bodies: new Uint8Array(0),
+        unpacked: new Map(),
+      }
+    );
   }
 
   /** `at` also counts the dropped entries of the first block. */
