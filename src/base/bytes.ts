@@ -25,9 +25,11 @@ export const toBinaryString = (bytes: Uint8Array, from = 0, to = bytes.length): 
   // Several times faster than a loop over the characters.
   latin1Slice.call(bytes, from, to);
 
-/** Maps each byte to the character with the same code. Unlike `toString("latin1")`, it accepts any Uint8Array on Node.js. */
-const { latin1Slice } = Buffer.prototype as unknown as {
+/** Methods of `Buffer` that accept any Uint8Array, also on Node.js. */
+const { latin1Slice, copy } = Buffer.prototype as unknown as {
+  /** Maps each byte to the character with the same code. */
   latin1Slice: (this: Uint8Array, from: number, to: number) => string;
+  copy: (this: Uint8Array, target: Uint8Array, at: number, from: number, to: number) => void;
 };
 
 export function fromBinaryString(text: string): Uint8Array {
@@ -79,6 +81,11 @@ export const sliceForKeeping = (bytes: Uint8Array, from: number, to: number): Ui
   bytes.buffer.byteLength > retainedBytesMax
     ? bytes.slice(from, to)
     : sliceForReading(bytes, from, to);
+
+/** Copies the range to `target`, from `at` on. Unlike `subarray` with `set`, it creates no garbage. */
+export function copyRange({ bytes, from, to }: ByteRange, target: Uint8Array, at: number): void {
+  copy.call(bytes, target, at, from, to);
+}
 
 export function concat(parts: readonly Uint8Array[]): Uint8Array {
   let length = 0;

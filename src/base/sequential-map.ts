@@ -1,56 +1,75 @@
 /**
  * A map for sequentially allocated integer keys whose values are removed soon, such as request ids. Each key has a slot
- * in a ring buffer, which is ten times cheaper than a `Map`. If the slot is still in use when a later key needs it, the
- * old value moves to an overflow `Map`.
+ * in a ring buffer, which is ten times cheaper than a `Map` and creates no garbage. If the slot is still in use when another
+ * key needs it, the old value moves to an overflow `Map`.
  */
-const slotCount = 1024;
+const slotsMin = 2;
+const slotsMax = 1024;
 
 export class SequentialMap<Value extends object> {
-  readonly #keys = new Float64Array(slotCount);
-  readonly #values = new Array<Value | null>(slotCount).fill(null);
+  /** The length of both arrays is a power of two. */
+  #keys = new Array<number>(slotsMin).fill(0);
+  #values = new Array<Value | null>(slotsMin).fill(null);
   readonly #overflow = new Map<number, Value>();
-  #newestKey = 0;
+  #size = 0;
 
-  /** `key` must be positive, and either greater than all previous keys or a key that was removed. */
+  get size(): number {
+    return this.#size;
+  }
+
+  /** The map must not contain `key`. */
   add(key: number, value: Value): void {
-    const slot = slotOf(key);
+    this.#size += 1;
+    if (2 * this.#size > this.#keys.length && this.#keys.length < slotsMax) this.#grow();
+    const slot = this.#slotOf(key);
     const previous = this.#values[slot]!;
     if (previous !== null) this.#overflow.set(this.#keys[slot]!, previous);
     this.#keys[slot] = key;
     this.#values[slot] = value;
-    this.#newestKey = key;
   }
 
   get(key: number): Value | null {
-    const slot = slotOf(key);
-    return this.#keys[slot] === key ? this.#values[slot]! : (this.#overflow.get(key) ?? null);
+    const slot = this.#slotOf(key);
+    if (this.#keys[slot] === key) return this.#values[slot]!;
+    return this.#overflow.size === 0 ? null : (this.#overflow.get(key) ?? null);
   }
 
   /** Removes the value and returns it, or null if the key has none. */
   remove(key: number): Value | null {
-    const slot = slotOf(key);
-    if (this.#keys[slot] !== key) return this.#removeOverflow(key);
-    const value = this.#values[slot]!;
-    this.#values[slot] = null;
+    const value = this.get(key);
+    if (value === null) return null;
+    const slot = this.#slotOf(key);
+    if (this.#keys[slot] === key) this.#values[slot] = null;
+    else this.#overflow.delete(key);
+    this.#size -= 1;
     return value;
   }
 
-  #removeOverflow(key: number): Value | null {
-    const value = this.#overflow.get(key) ?? null;
-    if (value !== null) this.#overflow.delete(key);
-    return value;
+  /** All keys with their values, sorted by key. */
+  entries(): (readonly [key: number, value: Value])[] {
+    const entries: (readonly [number, Value])[] = [...this.#overflow];
+    for (const [slot, value] of this.#values.entries())
+      if (value !== null) entries.push([this.#keys[slot]!, value]);
+    return entries.sort(([a], [b]) => a - b);
   }
 
   /** All values, in the order of their keys. The caller may remove values during the iteration. */
   *[Symbol.iterator](): Generator<Value> {
-    yield* this.#overflow.values();
-    const oldest = this.#newestKey - slotCount + 1;
-    for (let key = oldest; key < oldest + slotCount; key++) {
-      const value = this.#values[slotOf(key)]!;
-      if (value !== null) yield value;
-    }
+    for (const [key, value] of this.entries()) if (this.get(key) === value) yield value;
+  }
+
+  /** `&` also works for keys above 2^32. */
+  #slotOf(key: number): number {
+    return key & (this.#keys.length - 1);
+  }
+
+  #grow(): void {
+    const entries = this.entries();
+    const slots = 2 * this.#keys.length;
+    this.#keys = new Array<number>(slots).fill(0);
+    this.#values = new Array<Value | null>(slots).fill(null);
+    this.#overflow.clear();
+    this.#size -= entries.length;
+    for (const [key, value] of entries) this.add(key, value);
   }
 }
-
-/** `&` also works for keys above 2^32 and for negative numbers. */
-const slotOf = (key: number): number => key & (slotCount - 1);

@@ -78,7 +78,7 @@ export function readEntry(
   bytes: Uint8Array,
   offset: number,
   end: number,
-  extractBody = copyRange,
+  extractBody = copyOfRange,
 ): Entry | null {
   const bodyAt = offset + entryHeaderBytes;
   if (offset < 0 || end > bytes.length || bodyAt > end) return null;
@@ -105,7 +105,7 @@ export function readEntry(
   }
 }
 
-const copyRange = (bytes: Uint8Array, from: number, to: number): Uint8Array =>
+const copyOfRange = (bytes: Uint8Array, from: number, to: number): Uint8Array =>
   bytes.slice(from, to);
 
 /** Encoded size of the configuration. */

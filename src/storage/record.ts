@@ -70,7 +70,7 @@
  */
 import { assert } from "../base/assert.ts";
 import { fromBinaryString } from "../base/bytes.ts";
-import { crc32 } from "../base/checksum.ts";
+import { crc32OfRange } from "../base/checksum.ts";
 import {
   isNodeId,
   type LogIndex,
@@ -178,7 +178,7 @@ export const computeChecksum = (
   at: number,
   end: number,
   previousChecksum: number,
-): number => crc32(bytes.subarray(at + 4, end), previousChecksum);
+): number => crc32OfRange({ bytes, from: at + 4, to: end }, previousChecksum);
 
 /** Writes the checksums of all records in `bytes` and returns the last one. */
 export function writeChecksums(bytes: Uint8Array, previousChecksum: number): number {
@@ -252,8 +252,8 @@ export function readBatchHeader(
 }
 
 const batchHeaderChecksum = (bytes: Uint8Array, payload: number, headerChecksum: number): number =>
-  crc32(
-    bytes.subarray(payload + batchHeaderFieldsAt, payload + batchHeaderPayloadBytes),
+  crc32OfRange(
+    { bytes, from: payload + batchHeaderFieldsAt, to: payload + batchHeaderPayloadBytes },
     headerChecksum,
   );
 

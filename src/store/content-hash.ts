@@ -3,16 +3,17 @@
  * contents, not on their history, so replicas can compare it, and it can be updated in constant time when a key
  * changes. 32 bits are enough to detect errors; the hash does not protect against attacks.
  */
-import { crc32, crc32OfText } from "../base/checksum.ts";
+import type { ByteRange } from "../base/bytes.ts";
+import { crc32OfRange, crc32OfText } from "../base/checksum.ts";
 import type { Revision } from "../base/ids.ts";
 
 /** Finalized, so that the hash of an item differs from the checksum of key and value written one after the other. */
 export const hashKey = (key: string): number => finalizeHash(crc32OfText(key));
 
 /** `keyHash` is the result of `hashKey`. */
-export function hashItem(keyHash: number, value: Uint8Array, revision: Revision): number {
+export function hashItem(keyHash: number, value: ByteRange, revision: Revision): number {
   const high = Math.floor(revision / 2 ** 32);
-  return finalizeHash(crc32(value, keyHash) ^ Math.imul(revision, 0x9e3779b1) ^ high);
+  return finalizeHash(crc32OfRange(value, keyHash) ^ Math.imul(revision, 0x9e3779b1) ^ high);
 }
 
 /** The finalizer of MurmurHash3: every input bit affects every output bit. */
@@ -39,7 +40,8 @@ type Contents = {
 export function computeContentHash({ keys }: Contents): number {
   let sum = 0;
   for (const [key, { value, revision }] of keys) {
-    sum = addToHash(sum, hashItem(hashKey(key), value, revision));
+    const range = { bytes: value, from: 0, to: value.length };
+    sum = addToHash(sum, hashItem(hashKey(key), range, revision));
   }
   return sum;
 }

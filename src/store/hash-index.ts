@@ -36,10 +36,13 @@ export class HashIndex {
     }
   }
 
-  /** Returns the record that `find` looks at first, without reading it. */
+  /** Returns the first record with this hash, without reading it. Returns `noRecord` if there is none. */
   firstCandidate(hash: number): SlabPointer {
     const buckets = this.#shards[shardOf(hash)]!;
-    return recordIn(buckets, firstBucket(buckets, hash));
+    let bucket = firstBucket(buckets, hash);
+    while (buckets[bucket] !== hash && recordIn(buckets, bucket) !== noRecord)
+      bucket = nextBucket(buckets, bucket);
+    return recordIn(buckets, bucket);
   }
 
   /** `previous` is the result of `find` for the key of `record`. */

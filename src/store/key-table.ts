@@ -2,9 +2,13 @@
  * The keys and their versions, stored in byte arrays. One JavaScript object holds kilobytes of keys or versions, so
  * millions of them cost the garbage collector little, and a put touches few cache lines.
  *
- * Every write adds a version that links to the previous one; a deletion adds a version without a value (a tombstone). So
- * the table can be read at each revision from `compactRevision` on. Versions that no such revision shows are freed in the
- * order in which they were replaced, a few with each write.
+ * Every write creates a version that links to the previous one; a deletion creates a version without a value (a tombstone).
+ * So the table can be read at each revision from `compactRevision` on. Versions that no such revision shows are freed in
+ * the order in which they were replaced, a few with each write. The links to them remain, but no reader follows the link
+ * of a compacted version.
+ *
+ * If a small version is replaced by one of a similar size, it is copied to the end of the history, and the new one takes its
+ * place. So the newest versions stay in the processor's cache, and the history is written and freed sequentially.
  *
  * RECORD, in a slab (slab-allocator.ts). A number is two words, the low one first.
  *    0  word    hash of the key, the seed for the hash of the item (content-hash.ts)
@@ -20,10 +24,17 @@
  *   52  word    slab pointer + 1 of the last milestone: the last earlier version whose position is a multiple of
  *               `milestoneDistance`; 0: none
  *   56  number  revision of the milestone
- *   64          key, value
+ *   64  word    position in `#changes` of the change that wrote this version, modulo 2^32
+ *   68          key, value
  */
 import { assert } from "../base/assert.ts";
-import { type ByteRange, ownSlice, sliceForReading, toBinaryString } from "../base/bytes.ts";
+import {
+  type ByteRange,
+  copyRange,
+  ownSlice,
+  sliceForReading,
+  toBinaryString,
+} from "../base/bytes.ts";
 import {
   maxRevision,
   nextRevision,
@@ -43,12 +54,13 @@ import {
 import { addToHash, hashItem, hashKey, removeFromHash } from "./content-hash.ts";
 import { bucketHash, HashIndex } from "./hash-index.ts";
 import { mergeKeys, OrderedKeys } from "./ordered-keys.ts";
-import { PointerQueue } from "./pointer-queue.ts";
+import { RowQueue } from "./row-queue.ts";
 import {
   byteOffset,
   noRecord,
   SlabAllocator,
   type SlabPointer,
+  sizeClass,
   slabIndex,
 } from "./slab-allocator.ts";
 
@@ -71,14 +83,25 @@ export type VersionScan = {
   readonly revision: Revision;
   /** The last key that was read, or null if the scan has reached the changes. */
   key: string | null;
-  /** Positions in `#written` of the next change, and after the last one. */
+  /** Positions in `#changes` of the next change, and after the last one. */
   change: number;
   readonly changesEnd: number;
+  /** Position in `#held` of the first version that is kept for this scan. */
+  readonly heldBegin: number;
+};
+
+/** A version whose key and value lie in `bytes`, one after the other. It is valid until the table changes. */
+export type VersionView = KeyMetadata & {
+  readonly bytes: Uint8Array;
+  readonly keyFrom: number;
+  readonly keyLength: number;
+  /** null: a deletion. */
+  readonly valueLength: number | null;
 };
 
 export const emptyRevision = toRevision(1);
 
-const headerBytes = 64;
+const headerBytes = 68;
 /** Positions in a record, in words. */
 const atKeyHash = 0;
 const atItemHash = 1;
@@ -92,17 +115,31 @@ const atLease = 10;
 const atPosition = 12;
 const atMilestone = 13;
 const atMilestoneRevision = 14;
+const atChange = 16;
+
+/** Columns of `#changes`. They contain all that compaction needs, so it does not read the versions. */
+const columns = {
+  revisionLow: 0,
+  revisionHigh: 1,
+  /** The version that the change wrote, and the one that it replaced or `noRecord`. */
+  written: 2,
+  replaced: 3,
+  /** The share of the change in `historyBytes`. */
+  bytes: 4,
+  isDeletion: 5,
+} as const;
 
 const tombstone = -1;
 const uint32Range = 2 ** 32;
 /** Bounds the time of a slice of a snapshot: keys that have changed since `compactRevision` are visited, but not returned. */
 const scanKeysMax = 500;
-const releasesPerTurn = 5000;
 /** Versions that are freed with each write. More than one, so that a backlog shrinks. */
 const releasesPerWrite = 3;
+/** A larger record is not copied when it is replaced. */
+const copiedBytesMax = 512;
 /** Records that are loaded into the processor's cache together. */
 export const prefetchCount = 64;
-/** Receives what `#prefetch` loads, so that the compiler does not remove the loads. */
+/** Receives what `prefetchKeys` loads, so that the compiler does not remove the loads. */
 const prefetched = new Int32Array(prefetchCount);
 /** So a search in a million versions of a key takes about two thousand steps. */
 const milestoneDistance = 1024;
@@ -127,18 +164,15 @@ export class KeyTable {
   #size = 0;
   #revision = emptyRevision;
   #compactRevision = emptyRevision;
-  /** Versions in the order in which they were written. */
-  readonly #written = new PointerQueue();
-  /** Position in `#written` of the first version that has not released the one it replaced. */
+  /** A row for each write and deletion, in their order. */
+  readonly #changes = new RowQueue(Object.keys(columns).length);
+  /** Position in `#changes` of the first change whose replaced version is not released. */
   #nextRelease = 0;
-  /** Position in `#written` of the first version after `#compactRevision`. */
+  /** Position in `#changes` of the first change after `#compactRevision`. */
   #firstChange = 0;
   #scan: VersionScan | null = null;
-  /**
-   * Compacted versions that the scan needs, in the order of their release after it. A reader never uses the milestone of
-   * such a version, so `atMilestone` points to the version that replaced it.
-   */
-  readonly #held = new PointerQueue();
+  /** Compacted versions that are freed after a scan, because the scan needs them. */
+  readonly #held = new RowQueue(1);
 
   constructor(limits: HistoryLimits = storeLimits) {
     this.limits = limits;
@@ -257,21 +291,26 @@ export class KeyTable {
     const newest = this.#newest.find(key, hash);
     const isNew = newest === noRecord || this.#isTombstone(newest);
     const previousLease = isNew ? noLease : this.#numberOf(newest, atLease);
-    const keyText = isNew ? toBinaryString(key.bytes, key.from, key.to) : "";
-    const record = this.#createRecord(key, value.to - value.from, {
-      keyHash: newest === noRecord ? hashKey(keyText) : this.#wordOf(newest, atKeyHash) >>> 0,
-      previous: newest,
+    const valueLength = value.to - value.from;
+    const historyBytes = isNew ? versionOverheadBytes : this.#historyBytesOf(newest);
+    const record =
+      newest === noRecord
+        ? this.#createRecord(key, valueLength)
+        : this.#replaceRecord(newest, valueLength);
+    if (record !== newest) this.#newest.set(hash, { previous: newest, record });
+    this.#writeMetadata(record, {
       revision,
-      version: isNew ? 1 : nextVersion(this.#versionNumberOf(newest)),
-      created: isNew ? revision : (this.#numberOf(newest, atCreated) as Revision),
+      created: isNew ? revision : (this.#numberOf(record, atCreated) as Revision),
+      version: isNew ? 1 : nextVersion(this.#versionNumberOf(record)),
       lease,
     });
     this.#writeValue(record, value);
-    this.#newest.set(hash, { previous: newest, record });
-    if (isNew) this.#liveKeys.add(keyText);
-    if (isNew && newest !== noRecord) this.#deletedKeys.remove(keyText);
-    if (isNew) this.#size += 1;
-    this.#recordChange(record);
+    this.#recordChange(record, historyBytes);
+    if (!isNew) return previousLease;
+    const keyText = toBinaryString(key.bytes, key.from, key.to);
+    this.#liveKeys.add(keyText);
+    if (newest !== noRecord) this.#deletedKeys.remove(keyText);
+    this.#size += 1;
     return previousLease;
   }
 
@@ -282,67 +321,40 @@ export class KeyTable {
     const newest = this.#newest.find(range, hash);
     if (newest === noRecord || this.#isTombstone(newest)) return null;
     const previousLease = this.#numberOf(newest, atLease);
-    const record = this.#createRecord(range, tombstone, {
-      keyHash: this.#wordOf(newest, atKeyHash) >>> 0,
-      previous: newest,
-      revision,
-      version: 0,
-      created: noRevision,
-      lease: 0,
-    });
+    const historyBytes = this.#historyBytesOf(newest) + versionOverheadBytes + key.length;
+    const record = this.#replaceRecord(newest, tombstone);
     this.#newest.set(hash, { previous: newest, record });
+    this.#writeMetadata(record, { revision, created: noRevision, version: 0, lease: noLease });
+    this.#setItemHash(record, 0);
     this.#liveKeys.remove(key);
     this.#deletedKeys.add(key);
     this.#size -= 1;
-    this.#recordChange(record);
+    this.#recordChange(record, historyBytes);
     return previousLease;
   }
 
-  /** The newest version of a key has been written. */
-  #recordChange(record: SlabPointer): void {
-    const previous = this.#previousOf(record);
-    const removedHash = previous === noRecord ? 0 : this.#wordOf(previous, atItemHash) >>> 0;
-    const addedHash = this.#wordOf(record, atItemHash) >>> 0;
-    this.contentHash = addToHash(removeFromHash(this.contentHash, removedHash), addedHash);
+  /**
+   * The newest version of a key has been written. `bytes` is the size of the version that it replaced, and of `record` itself if
+   * it is a tombstone. A new key also counts: otherwise one write could exceed the limit after a million new keys, and compact
+   * all of them at once.
+   */
+  #recordChange(record: SlabPointer, bytes: number): void {
     const revision = this.#revisionOf(record);
     assert(revision > this.#compactRevision, "the revision of a change is not compacted");
     // Greater only while a snapshot is restored.
     if (this.#revision < revision) this.#revision = revision;
-    this.#written.push(record);
-    this.historyBytes += this.#historyBytesOf(record);
+    this.#setWord(record, atChange, this.#changes.end);
+    const isDeletion = this.#isTombstone(record) ? 1 : 0;
+    const replaced = this.#previousOf(record);
+    this.#changes.push([revision, revision / uint32Range, record, replaced, bytes, isDeletion]);
+    this.historyBytes += bytes;
     for (let count = 0; count < releasesPerWrite; count++) this.#releaseNext();
   }
 
-  // History
-
-  /** Makes the revisions before `revision` unreadable. Their versions are freed with the next writes. */
-  compact(revision: Revision): void {
-    assert(revision <= this.#revision, "only revisions of the past are compacted");
-    if (revision <= this.#compactRevision) return;
-    this.#compactRevision = revision;
-    for (; this.#firstChange < this.#written.end; this.#firstChange++) {
-      const record = this.#written.at(this.#firstChange);
-      if (this.#revisionOf(record) > revision) return;
-      if (this.#firstChange % prefetchCount === 0)
-        this.#prefetch(this.#firstChange + 1, this.#written.end);
-      this.historyBytes -= this.#historyBytesOf(record);
-    }
-  }
-
   /**
-   * Loads the next changes and the versions that they replaced into the processor's cache, which they have left long ago. In a
-   * short loop, the processor waits for many of them at once. Otherwise each write would wait twice.
+   * Loads the newest versions of keys that will be written next into the processor's cache. In a short loop, the processor
+   * waits for many of them at once. Otherwise each write would wait. `hashes`: results of `bucketHash`.
    */
-  #prefetch(from: number, end: number): void {
-    const count = Math.min(prefetchCount, end - from);
-    for (let at = 0; at < count; at++) prefetched[at] = this.#load(this.#written.at(from + at));
-    for (let at = 0; at < count; at++) {
-      const previous = this.#previousOf(this.#written.at(from + at));
-      if (previous !== noRecord) prefetched[at] = this.#load(previous);
-    }
-  }
-
-  /** Loads the newest versions of keys that will be written next, as `#prefetch` does. `hashes`: results of `bucketHash`. */
   prefetchKeys(hashes: readonly number[]): void {
     const count = Math.min(prefetchCount, hashes.length);
     for (let at = 0; at < count; at++) prefetched[at] = this.#newest.firstCandidate(hashes[at]!);
@@ -359,15 +371,27 @@ export class KeyTable {
     return words[word]! ^ words[word + 16]! ^ words[Math.min(word + 32, last)]!;
   }
 
+  // History
+
+  /** Makes the revisions before `revision` unreadable. Their versions are freed with the next writes. */
+  compact(revision: Revision): void {
+    assert(revision <= this.#revision, "only revisions of the past are compacted");
+    if (revision <= this.#compactRevision) return;
+    this.#compactRevision = revision;
+    for (; this.#firstChange < this.#changes.end; this.#firstChange++) {
+      if (this.revisionAt(this.#firstChange) > revision) return;
+      this.historyBytes -= this.#changes.get(this.#firstChange, columns.bytes);
+    }
+  }
+
   /** Compacts the history to its limits. The result depends only on the writes, so it is the same on all replicas. */
   limitHistory(): void {
     const { historyBytesMax, historyChangesMax } = this.limits;
-    const changes = this.#written;
     while (
       this.historyBytes > historyBytesMax ||
-      changes.end - this.#firstChange > historyChangesMax
+      this.#changes.end - this.#firstChange > historyChangesMax
     ) {
-      this.compact(this.#revisionOf(changes.at(this.#firstChange)));
+      this.compact(this.revisionAt(this.#firstChange));
     }
   }
 
@@ -382,7 +406,7 @@ export class KeyTable {
   /** Returns the position of the first change after `revision`, or `changesEnd`. */
   findChange(revision: Revision): number {
     let low = this.#firstChange;
-    let high = this.#written.end;
+    let high = this.#changes.end;
     while (low < high) {
       const middle = Math.floor((low + high) / 2);
       if (this.revisionAt(middle) <= revision) low = middle + 1;
@@ -392,16 +416,17 @@ export class KeyTable {
   }
 
   get changesEnd(): number {
-    return this.#written.end;
+    return this.#changes.end;
   }
 
   revisionAt(position: number): Revision {
-    return this.#revisionOf(this.#written.at(position));
+    const low = this.#changes.get(position, columns.revisionLow) >>> 0;
+    return joinWords(low, this.#changes.get(position, columns.revisionHigh)) as Revision;
   }
 
   /** Returns a view of the change, or null if its key has another prefix. */
   changeAt(position: number, prefix: string): KeyVersion | null {
-    const record = this.#written.at(position);
+    const record = this.#changes.get(position, columns.written);
     const { bytes, from, to } = this.#keyRange(record);
     if (to - from < prefix.length) return null;
     for (let at = 0; at < prefix.length; at++) {
@@ -410,72 +435,52 @@ export class KeyTable {
     return this.#versionOf(record);
   }
 
-  /**
-   * Size of the version that `record` replaced, and of `record` itself if it is a tombstone. A new key also counts:
-   * otherwise one write could exceed the limit after a million new keys, and compact all of them at once.
-   */
   #historyBytesOf(record: SlabPointer): number {
-    const keyBytes = versionOverheadBytes + this.#wordOf(record, atKeyLength);
-    const previous = this.#previousOf(record);
-    const valueBytes = previous === noRecord ? tombstone : this.#valueLength(previous);
-    const replaced = valueBytes === tombstone ? versionOverheadBytes : keyBytes + valueBytes;
-    return this.#isTombstone(record) ? replaced + keyBytes : replaced;
+    return versionOverheadBytes + this.#wordOf(record, atKeyLength) + this.#valueLength(record);
   }
 
   /** Frees a version that no readable revision shows, if there is one. */
   #releaseNext(): void {
     if (this.#nextRelease === this.#firstChange) return this.#releaseHeld();
-    const record = this.#written.at(this.#nextRelease);
-    this.#nextRelease += 1;
-    if (this.#scan === null) this.#written.dropBefore(this.#nextRelease);
-    const replaced = this.#previousOf(record);
-    if (replaced === noRecord) return this.#releaseTombstone(record);
-    if (this.#isScanned(replaced)) {
-      this.#held.push(replaced);
-      this.#setWord(replaced, atMilestone, record + 1);
-      return;
+    const position = this.#nextRelease++;
+    const replaced = this.#changes.get(position, columns.replaced);
+    const isDeletion = this.#changes.get(position, columns.isDeletion) === 1;
+    const scan = this.#scan;
+    if (scan === null) this.#changes.dropBefore(this.#nextRelease);
+    if (replaced === noRecord) return;
+    if (scan !== null) {
+      if (this.#revisionOf(replaced) <= scan.revision) return this.#held.push([replaced]);
+      // The scan still follows the links from the newest version to the one that it reads.
+      const written = this.#changes.get(position, columns.written);
+      this.#setWord(written, atPrevious, this.#previousOf(replaced) + 1);
     }
-    const older = this.#previousOf(replaced);
+    if (isDeletion) this.#releaseTombstone(this.#keyRange(replaced));
     this.#slabs.free(replaced);
-    this.#setWord(record, atPrevious, older + 1);
-    if (older === noRecord) this.#releaseTombstone(record);
-    else this.#setWord(older, atMilestone, record + 1);
   }
 
-  /** Whether the scan in progress can still read the version. */
-  #isScanned(record: SlabPointer): boolean {
-    return this.#scan !== null && this.#revisionOf(record) <= this.#scan.revision;
-  }
-
-  /** Frees one of the versions that the previous scan has kept. */
+  /** Frees one of the versions that an earlier scan has needed. */
   #releaseHeld(): void {
-    if (this.#scan !== null || this.#held.length === 0) return;
-    const version = this.#held.at(this.#held.begin);
-    this.#held.dropBefore(this.#held.begin + 1);
-    const replacement = (this.#wordOf(version, atMilestone) - 1) | 0;
+    const held = this.#held;
+    if (held.begin === (this.#scan?.heldBegin ?? held.end)) return;
+    const version = held.get(held.begin, 0);
+    held.dropBefore(held.begin + 1);
+    this.#releaseTombstone(this.#keyRange(version));
     this.#slabs.free(version);
-    this.#setWord(replacement, atPrevious, 0);
-    this.#releaseTombstone(replacement);
   }
 
-  /**
-   * Frees some of the versions that the previous scan has kept. Returns whether none are left. Call it until then before
-   * `beginScan`, which would free all of them at once.
-   */
-  releaseScanned(): boolean {
-    for (let count = 0; count < releasesPerTurn; count++) this.#releaseHeld();
-    return this.#held.length === 0;
-  }
-
-  /** Removes a deleted key with its last version. Without effect if the key was created again or has other versions. */
-  #releaseTombstone(record: SlabPointer): void {
-    if (!this.#isTombstone(record) || this.#revisionOf(record) > this.#compactRevision) return;
-    const key = this.#keyRange(record);
-    if (this.#newest.find(key) !== record) return;
-    assert(!this.#isScanned(record), "the version before it would be scanned, too");
+  /** Removes the key if it is deleted and no reader needs an earlier version of it. */
+  #releaseTombstone(key: ByteRange): void {
+    const newest = this.#newest.find(key);
+    if (newest === noRecord || !this.#isTombstone(newest)) return;
+    if (this.#isRecent(newest) && this.#previousOf(newest) !== noRecord) return;
     this.#deletedKeys.remove(toBinaryString(key.bytes, key.from, key.to));
-    this.#newest.remove(bucketHash(key), record);
-    this.#slabs.free(record);
+    this.#newest.remove(bucketHash(key), newest);
+    this.#slabs.free(newest);
+  }
+
+  /** Whether the version was written after the lowest revision that is still read, by clients or by the scan. */
+  #isRecent(record: SlabPointer): boolean {
+    return this.#revisionOf(record) > (this.#scan?.compactRevision ?? this.#compactRevision);
   }
 
   // Snapshots: first the keys that have not changed since `compactRevision`, sorted; then all changes since then, each
@@ -484,29 +489,28 @@ export class KeyTable {
   /** Starts to read all versions that can be read now. The table may change until `endScan`. One scan at a time. */
   beginScan(): VersionScan {
     assert(this.#scan === null, "the previous scan has ended");
-    while (this.#held.length > 0) this.#releaseHeld();
     this.#scan = {
       compactRevision: this.#compactRevision,
       revision: this.#revision,
       key: "",
       change: this.#firstChange,
-      changesEnd: this.#written.end,
+      changesEnd: this.#changes.end,
+      heldBegin: this.#held.end,
     };
     return this.#scan;
   }
 
   /**
-   * Returns the next versions until their size reaches `bytesMin`. Visits at most `scanKeysMax` keys, so it can return
-   * fewer, also none, before `isScanComplete`. The values are views.
+   * Passes the next versions to `visit`, until their keys and values have `bytesMin` bytes. Looks at `scanKeysMax` keys at
+   * most, so it can pass fewer, or none, before `isScanComplete`.
    */
-  readScan(scan: VersionScan, bytesMin: number): readonly KeyVersion[] {
-    const versions: KeyVersion[] = [];
+  readScan(scan: VersionScan, bytesMin: number, visit: (version: VersionView) => void): void {
     let bytes = 0;
     let visited = 0;
     const add = (record: SlabPointer): void => {
-      const version = this.#versionOf(record);
-      versions.push(version);
-      bytes += version.key.length + (version.value?.length ?? 0);
+      const version = this.#viewOf(record);
+      bytes += version.keyLength + (version.valueLength ?? 0);
+      visit(version);
     };
     if (scan.key !== null) {
       for (const key of mergeKeys(
@@ -514,7 +518,7 @@ export class KeyTable {
         this.#deletedKeys.keysFrom(scan.key),
       )) {
         if (key === scan.key) continue;
-        if (bytes >= bytesMin || visited === scanKeysMax) return versions;
+        if (bytes >= bytesMin || visited === scanKeysMax) return;
         visited += 1;
         scan.key = key;
         const record = this.#versionAt(this.#newest.find(toScratchKey(key)), scan.revision);
@@ -523,13 +527,10 @@ export class KeyTable {
       scan.key = null;
     }
     for (; bytes < bytesMin && scan.change < scan.changesEnd; scan.change++) {
-      if (scan.change % prefetchCount === 0) this.#prefetch(scan.change, scan.changesEnd);
-      const record = this.#written.at(scan.change);
-      const previous = this.#previousOf(record);
-      if (previous !== noRecord && this.#isUnchanged(scan, previous)) add(previous);
-      add(record);
+      const replaced = this.#changes.get(scan.change, columns.replaced);
+      if (replaced !== noRecord && this.#isUnchanged(scan, replaced)) add(replaced);
+      add(this.#changes.get(scan.change, columns.written));
     }
-    return versions;
   }
 
   isScanComplete({ key, change, changesEnd }: VersionScan): boolean {
@@ -558,7 +559,7 @@ export class KeyTable {
     const range = toScratchKey(key);
     const newest = this.#newest.find(range);
     if (revision > this.#compactRevision) {
-      const { begin, end } = this.#written;
+      const { begin, end } = this.#changes;
       const last = end === begin ? this.#compactRevision : this.revisionAt(end - 1);
       if (revision < last || revision > this.#revision) return false;
       if (newest !== noRecord && this.#revisionOf(newest) >= revision) return false;
@@ -567,13 +568,9 @@ export class KeyTable {
       return true;
     }
     if (value === null || newest !== noRecord) return false;
-    const record = this.#createRecord(range, value.length, {
-      ...version,
-      keyHash: hashKey(key),
-      previous: noRecord,
-    });
+    const record = this.#createRecord(range, value.length);
+    this.#writeMetadata(record, version);
     this.#writeValue(record, { bytes: value, from: 0, to: value.length });
-    this.contentHash = addToHash(this.contentHash, this.#wordOf(record, atItemHash) >>> 0);
     this.#newest.set(bucketHash(range), { previous: noRecord, record });
     this.#liveKeys.add(key);
     this.#size += 1;
@@ -582,54 +579,76 @@ export class KeyTable {
 
   // Records
 
-  #createRecord(
-    key: ByteRange,
-    valueLength: number,
-    fields: Pick<KeyVersion, "revision" | "created" | "version" | "lease"> & {
-      readonly keyHash: number;
-      readonly previous: SlabPointer;
-    },
-  ): SlabPointer {
+  /** Returns the record for the first version of a key. The caller writes its metadata and its value. */
+  #createRecord(key: ByteRange, valueLength: number): SlabPointer {
     const keyLength = key.to - key.from;
     assert(keyLength <= storeLimits.keyBytesMax, "the key length was checked before");
-    const record = this.#slabs.allocate(headerBytes + keyLength + Math.max(0, valueLength));
-    const words = this.#slabs.words[slabIndex(record)]!;
+    const record = this.#slabs.allocate(recordBytes(keyLength, valueLength));
+    const bytes = this.#slabs.bytes[slabIndex(record)]!;
     const begin = byteOffset(record);
-    const word = begin >> 2;
-    words[word + atKeyHash] = fields.keyHash;
-    words[word + atItemHash] = 0;
-    writeNumber(words, word + atRevision, fields.revision);
-    words[word + atKeyLength] = keyLength;
-    words[word + atValueLength] = valueLength;
-    words[word + atPrevious] = fields.previous + 1;
-    words[word + atVersion] = fields.version;
-    writeNumber(words, word + atCreated, fields.created);
-    writeNumber(words, word + atLease, fields.lease);
-    this.#writeMilestone(words, word, fields.previous);
-    copy(key, this.#slabs.bytes[slabIndex(record)]!, begin + headerBytes);
+    bytes.fill(0, begin, begin + headerBytes);
+    copyRange(key, bytes, begin + headerBytes);
+    this.#setWord(record, atKeyHash, hashKey(toBinaryString(key.bytes, key.from, key.to)));
+    this.#setWord(record, atKeyLength, keyLength);
+    this.#setWord(record, atValueLength, valueLength);
     return record;
   }
 
-  #writeMilestone(words: Int32Array, word: number, previous: SlabPointer): void {
-    const position = previous === noRecord ? -1 : this.#wordOf(previous, atPosition);
-    words[word + atPosition] = position + 1;
-    words[word + atMilestone] = 0;
-    writeNumber(words, word + atMilestoneRevision, 0);
-    if (previous === noRecord) return;
-    const isMilestone = position % milestoneDistance === 0;
-    const milestone = isMilestone ? previous + 1 : this.#wordOf(previous, atMilestone);
-    const revisionAt = isMilestone ? atRevision : atMilestoneRevision;
-    words[word + atMilestone] = milestone;
-    writeNumber(words, word + atMilestoneRevision, this.#numberOf(previous, revisionAt));
+  /**
+   * Returns the record for the next version of a key, which can be `newest` itself. It still has the metadata of the replaced
+   * version. The caller writes the new metadata and the value.
+   */
+  #replaceRecord(newest: SlabPointer, valueLength: number): SlabPointer {
+    const keyLength = this.#wordOf(newest, atKeyLength);
+    const oldBytes = recordBytes(keyLength, this.#valueLength(newest));
+    const newBytes = recordBytes(keyLength, valueLength);
+    let record = newest;
+    let replaced = newest;
+    if (oldBytes <= copiedBytesMax && sizeClass(oldBytes) === sizeClass(newBytes)) {
+      replaced = this.#slabs.append(oldBytes);
+      this.#slabs.copy({ from: newest, to: replaced, length: oldBytes });
+      if (this.#isRecent(newest))
+        this.#changes.set(this.#changeOf(newest), columns.written, replaced);
+    } else {
+      record = this.#slabs.allocate(newBytes);
+      this.#slabs.copy({ from: newest, to: record, length: headerBytes + keyLength });
+    }
+    const position = this.#wordOf(record, atPosition);
+    if (position % milestoneDistance === 0) {
+      this.#setWord(record, atMilestone, replaced + 1);
+      this.#setNumber(record, atMilestoneRevision, this.#revisionOf(record));
+    }
+    this.#setWord(record, atPosition, position + 1);
+    this.#setWord(record, atPrevious, replaced + 1);
+    this.#setWord(record, atValueLength, valueLength);
+    return record;
+  }
+
+  /** Returns the position in `#changes` of the change that wrote a recent version. */
+  #changeOf(record: SlabPointer): number {
+    const { end } = this.#changes;
+    return end - ((end - this.#wordOf(record, atChange)) >>> 0);
+  }
+
+  #writeMetadata(record: SlabPointer, { revision, created, version, lease }: KeyMetadata): void {
+    this.#setNumber(record, atRevision, revision);
+    this.#setNumber(record, atCreated, created);
+    this.#setWord(record, atVersion, version);
+    this.#setNumber(record, atLease, lease);
   }
 
   #writeValue(record: SlabPointer, value: ByteRange): void {
     const { bytes, to } = this.#keyRange(record);
     const keyHash = this.#wordOf(record, atKeyHash) >>> 0;
-    // Not of the stored copy: its memory is rarely in the processor's cache.
-    const written = toScratchValue(value);
-    bytes.set(written, to);
-    this.#setWord(record, atItemHash, hashItem(keyHash, written, this.#revisionOf(record)));
+    copyRange(value, bytes, to);
+    this.#setItemHash(record, hashItem(keyHash, value, this.#revisionOf(record)));
+  }
+
+  /** Replaces the share of the key in the content hash. */
+  #setItemHash(record: SlabPointer, itemHash: number): void {
+    const removedHash = this.#wordOf(record, atItemHash) >>> 0;
+    this.contentHash = addToHash(removeFromHash(this.contentHash, removedHash), itemHash);
+    this.#setWord(record, atItemHash, itemHash);
   }
 
   #wordOf(record: SlabPointer, at: number): number {
@@ -641,7 +660,12 @@ export class KeyTable {
   }
 
   #numberOf(record: SlabPointer, at: number): number {
-    return readNumber(this.#slabs.words[slabIndex(record)]!, (byteOffset(record) >> 2) + at);
+    return joinWords(this.#wordOf(record, at) >>> 0, this.#wordOf(record, at + 1));
+  }
+
+  #setNumber(record: SlabPointer, at: number, value: number): void {
+    this.#setWord(record, at, value);
+    this.#setWord(record, at + 1, value / uint32Range);
   }
 
   #revisionOf(record: SlabPointer): Revision {
@@ -696,6 +720,14 @@ export class KeyTable {
     return { key, value, revision, created, version, lease };
   }
 
+  #viewOf(record: SlabPointer): VersionView {
+    const { bytes, from, to } = this.#keyRange(record);
+    const valueLength = this.#isTombstone(record) ? null : this.#valueLength(record);
+    const { revision, created, version, lease } = this.#metadataOf(record);
+    const keyLength = to - from;
+    return { bytes, keyFrom: from, keyLength, valueLength, revision, created, version, lease };
+  }
+
   /** Returns the version that `revision` shows, which can be a tombstone. */
   #versionAt(newest: SlabPointer, revision: Revision): SlabPointer {
     // Milestones before `compactRevision` can be freed.
@@ -717,12 +749,15 @@ export class KeyTable {
 
   #hasKey(record: SlabPointer, { bytes, from, to }: ByteRange): boolean {
     if (this.#wordOf(record, atKeyLength) !== to - from) return false;
-    const recordBytes = this.#slabs.bytes[slabIndex(record)]!;
+    const stored = this.#slabs.bytes[slabIndex(record)]!;
     const gap = byteOffset(record) + headerBytes - from;
-    for (let at = from; at < to; at++) if (recordBytes[at + gap] !== bytes[at]) return false;
+    for (let at = from; at < to; at++) if (stored[at + gap] !== bytes[at]) return false;
     return true;
   }
 }
+
+const recordBytes = (keyLength: number, valueLength: number): number =>
+  headerBytes + keyLength + Math.max(0, valueLength);
 
 /** The bytes of a key that was passed as a string. */
 const scratchKey = new Uint8Array(storeLimits.keyBytesMax);
@@ -731,35 +766,4 @@ const scratchKey = new Uint8Array(storeLimits.keyBytesMax);
 function toScratchKey(key: string): ByteRange {
   for (let at = 0; at < key.length; at++) scratchKey[at] = key.charCodeAt(at);
   return { bytes: scratchKey, from: 0, to: key.length };
-}
-
-/** Up to this length, a loop is faster than `set`. */
-const loopBytesMax = 128;
-
-function copy({ bytes, from, to }: ByteRange, target: Uint8Array, at: number): void {
-  if (to - from > loopBytesMax) target.set(bytes.subarray(from, to), at);
-  else for (let byte = from; byte < to; byte++) target[at + byte - from] = bytes[byte]!;
-}
-
-/** An array of each short length. A copy into one of them is faster than a new array, which is not in the processor's cache. */
-const scratchValues = Array.from(
-  { length: loopBytesMax + 1 },
-  (_, length) => new Uint8Array(length),
-);
-
-/** Returns the bytes of the range, valid until the next call. */
-function toScratchValue(range: ByteRange): Uint8Array {
-  const { bytes, from, to } = range;
-  if (to - from > loopBytesMax) return sliceForReading(bytes, from, to);
-  const scratch = scratchValues[to - from]!;
-  copy(range, scratch, 0);
-  return scratch;
-}
-
-const readNumber = (words: Int32Array, at: number): number =>
-  joinWords(words[at]! >>> 0, words[at + 1]!);
-
-function writeNumber(words: Int32Array, at: number, value: number): void {
-  words[at] = value;
-  words[at + 1] = value / uint32Range;
 }

@@ -9,6 +9,7 @@
  */
 import { assert } from "../base/assert.ts";
 import { idLimits, type LogIndex, type Millis } from "../base/ids.ts";
+import { SequentialMap } from "../base/sequential-map.ts";
 import { type Reply, type SessionId, storeLimits } from "./command.ts";
 
 export type Session = {
@@ -19,7 +20,7 @@ export type Session = {
   /** The client has received all replies below this sequence. They are no longer cached. */
   acknowledged: number;
   /** Cached replies to writes, by sequence. */
-  readonly replies: Map<number, Reply>;
+  readonly replies: SequentialMap<Reply>;
   /** Approximate size of `replies`, see replyBytes(). */
   replyBytes: number;
 };
@@ -64,7 +65,7 @@ export const createSession = (
 ): Session => ({
   kind: "session",
   ...parts,
-  replies: new Map(),
+  replies: new SequentialMap(),
   replyBytes: 0,
 });
 
@@ -100,7 +101,7 @@ export function lookupRequest(
   if (request.sequence >= session.acknowledged + sessions.limits.sessionWindow)
     return windowExceeded;
   const reply = session.replies.get(request.sequence);
-  return reply === undefined ? session : { kind: "reply", reply };
+  return reply === null ? session : { kind: "reply", reply };
 }
 
 /** Caches the reply to a write for retries. */
@@ -125,7 +126,7 @@ export function addReply(
   reply: Reply,
 ): void {
   const bytes = replyBytes(reply);
-  session.replies.set(sequence, reply);
+  session.replies.add(sequence, reply);
   session.replyBytes += bytes;
   sessions.replyBytes += bytes;
 }
@@ -153,7 +154,8 @@ function deleteOldReplies(sessions: Sessions): void {
   for (const session of sessions.byId.values()) {
     if (sessions.replyBytes <= sessions.limits.replyBytesMax / 2) return;
     if (session.replies.size === 0 || session.id === sessions.lastUsedId) continue;
-    acknowledge(sessions, session, Math.max(...session.replies.keys()) + 1);
+    const [lastSequence] = session.replies.entries().at(-1)!;
+    acknowledge(sessions, session, lastSequence + 1);
   }
 }
 
@@ -175,9 +177,8 @@ function acknowledge(sessions: Sessions, session: Session, acknowledged: number)
   if (acknowledged <= session.acknowledged) return;
   const end = Math.min(acknowledged, session.acknowledged + sessions.limits.sessionWindow);
   for (let sequence = session.acknowledged; sequence < end; sequence++) {
-    const reply = session.replies.get(sequence);
-    if (reply === undefined) continue;
-    session.replies.delete(sequence);
+    const reply = session.replies.remove(sequence);
+    if (reply === null) continue;
     const bytes = replyBytes(reply);
     session.replyBytes -= bytes;
     sessions.replyBytes -= bytes;

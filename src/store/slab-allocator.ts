@@ -2,10 +2,14 @@
  * A slab allocator for records of any size. Each slab is a large byte array with slots of one size, so the garbage
  * collector has few objects to scan. Freed slots are reused, and a slab without records is released.
  *
+ * Records that are freed in about the order of their creation can be appended instead. Such a slab has records of any size,
+ * and is reused only as a whole.
+ *
  * A slab pointer has 32 bits: the number of the slab, and the offset in it in units of 16 bytes. This is enough for 64
  * GiB of small records, or for a million large records that have a slab of their own.
  */
 import { assert, must } from "../base/assert.ts";
+import { copyRange } from "../base/bytes.ts";
 
 export type SlabPointer = number;
 /** Compare with this value, not with `< 0`: a large pointer is negative as a signed integer. */
@@ -16,11 +20,15 @@ const offsetBits = 12;
 const slabsMax = 2 ** (32 - offsetBits) - 1;
 /** A larger record gets a slab of its own. */
 const sharedSlabRecordBytesMax = slabBytes / 8;
+const spareSlabsMax = 512;
 const noSlot = -1;
 
 export const slabIndex = (pointer: SlabPointer): number => pointer >>> offsetBits;
 export const byteOffset = (pointer: SlabPointer): number =>
   (pointer & ((1 << offsetBits) - 1)) << 4;
+
+/** The slot size of a slab with appended records. */
+const anySize = 0;
 
 type SlabInfo = {
   readonly slotBytes: number;
@@ -42,6 +50,10 @@ export class SlabAllocator {
   readonly #freeSlabs: number[] = [];
   /** Slabs with free slots, by slot size. */
   readonly #partialSlabs = new Map<number, number[]>();
+  /** The slab to which records are appended, or -1. */
+  #appendSlab = -1;
+  /** Slabs of appended records that have become empty. Some are kept, so that a history of constant size allocates nothing. */
+  readonly #spareSlabs: number[] = [];
 
   get allocatedBytes(): number {
     return this.bytes.reduce((sum, { length }) => sum + length, 0);
@@ -64,22 +76,55 @@ export class SlabAllocator {
     return (slab << offsetBits) | (begin >> 4);
   }
 
+  /** Like `allocate`, but the record follows the one that was appended before. */
+  append(bytes: number): SlabPointer {
+    assert(bytes <= sharedSlabRecordBytesMax, "an appended record is small");
+    const previous = this.#slabInfo[this.#appendSlab];
+    if (previous === undefined || previous.unusedOffset + bytes > slabBytes)
+      this.#appendSlab = this.#spareSlabs.pop() ?? this.#addSlab(anySize, []);
+    const info = this.#slabInfo[this.#appendSlab]!;
+    const begin = info.unusedOffset;
+    info.unusedOffset += (bytes + 15) & -16;
+    info.usedSlots += 1;
+    return (this.#appendSlab << offsetBits) | (begin >> 4);
+  }
+
+  /** Copies the beginning of a record to another record. */
+  copy({ from, to, length }: { from: SlabPointer; to: SlabPointer; length: number }): void {
+    const begin = byteOffset(from);
+    const source = { bytes: this.bytes[slabIndex(from)]!, from: begin, to: begin + length };
+    copyRange(source, this.bytes[slabIndex(to)]!, byteOffset(to));
+  }
+
   free(pointer: SlabPointer): void {
     const slab = slabIndex(pointer);
     const info = must(this.#slabInfo[slab], "a freed record is in a slab");
+    assert(info.usedSlots > 0, "a record is freed once");
+    info.usedSlots -= 1;
+    if (info.slotBytes === anySize) return this.#onAppendedFreed(slab, info);
     const { partial } = info;
     if (this.#isFull(slab, info)) partial.push(slab);
     this.words[slab]![byteOffset(pointer) >> 2] = info.firstFreeSlot;
     info.firstFreeSlot = byteOffset(pointer);
-    info.usedSlots -= 1;
-    assert(info.usedSlots >= 0, "a record is freed once");
     // One slab per slot size remains: otherwise, adding and removing a single key could allocate a slab each time.
     if (info.usedSlots === 0 && (partial.length > 1 || info.slotBytes > sharedSlabRecordBytesMax)) {
       partial.splice(partial.indexOf(slab), 1);
-      this.bytes[slab] = new Uint8Array(0);
-      this.words[slab] = new Int32Array(0);
-      this.#freeSlabs.push(slab);
+      this.#releaseSlab(slab);
     }
+  }
+
+  #onAppendedFreed(slab: number, info: SlabInfo): void {
+    if (info.usedSlots > 0) return;
+    info.unusedOffset = 0;
+    if (slab === this.#appendSlab) return;
+    if (this.#spareSlabs.length < spareSlabsMax) this.#spareSlabs.push(slab);
+    else this.#releaseSlab(slab);
+  }
+
+  #releaseSlab(slab: number): void {
+    this.bytes[slab] = new Uint8Array(0);
+    this.words[slab] = new Int32Array(0);
+    this.#freeSlabs.push(slab);
   }
 
   #isFull(slab: number, { firstFreeSlot, unusedOffset, slotBytes }: SlabInfo): boolean {

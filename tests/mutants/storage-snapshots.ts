@@ -117,8 +117,8 @@ export const storageSnapshotMutants: readonly Mutant[] = [
     name: "replies-missing-in-snapshot",
     why: "After a restart from a snapshot, a retried request is applied twice (I18).",
     file: "storage/snapshot/store-serializer.ts",
-    before: "replies.toSorted(([a], [b]) => a - b)",
-    after: "replies.toSorted(([a], [b]) => a - b).slice(1)",
+    before: "[sequence, reply] of replies)",
+    after: "[sequence, reply] of replies.slice(1))",
   },
   {
     name: "sessions-sorted-by-id",
@@ -167,9 +167,8 @@ export const storageSnapshotMutants: readonly Mutant[] = [
     name: "grown-buffer-loses-its-beginning",
     why: "If a block of a snapshot is larger than expected, its first keys are zeros (I17).",
     file: "storage/snapshot/store-serializer.ts",
-    before: `        larger.set(buffer.subarray(0, begin));
-`,
-    after: "",
+    before: "concat([buffer, new Uint8Array(end)])",
+    after: "new Uint8Array(2 * end)",
   },
   {
     name: "encoded-snapshot-loses-its-beginning",

@@ -6,8 +6,8 @@ export const storeMutants: readonly Mutant[] = [
     name: "retry-applied-twice",
     why: "A request that is sent twice takes effect twice (I18).",
     file: "store/sessions.ts",
-    before: `return reply === undefined ? session : { kind: "reply", reply };`,
-    after: `return reply !== null ? session : { kind: "reply", reply };`,
+    before: `return reply === null ? session : { kind: "reply", reply };`,
+    after: `return reply !== undefined ? session : { kind: "reply", reply };`,
   },
   {
     name: "failed-condition-not-remembered",
@@ -236,16 +236,16 @@ export const storeMutants: readonly Mutant[] = [
     name: "deleted-replies-forget-their-requests",
     why: "Replies are deleted to save memory, and a retry is applied again (I18).",
     file: "store/sessions.ts",
-    before: "    acknowledge(sessions, session, Math.max(...session.replies.keys()) + 1);",
+    before: "    acknowledge(sessions, session, lastSequence + 1);",
     after:
-      "    sessions.replyBytes -= session.replyBytes;\n    session.replyBytes = 0;\n    session.replies.clear();",
+      "    sessions.replyBytes -= session.replyBytes;\n    session.replyBytes = 0;\n    for (const [at] of session.replies.entries()) session.replies.remove(at);",
   },
   {
     name: "replies-of-a-snapshot-have-no-size",
     why: "A server that starts from a snapshot deletes replies later than the others (I17).",
     file: "storage/snapshot/store-serializer.ts",
     before: "  addReply(sessions, session, sequence, reply);",
-    after: "  session.replies.set(sequence, reply);",
+    after: "  session.replies.add(sequence, reply);",
   },
   {
     name: "size-of-removed-sessions-remains",

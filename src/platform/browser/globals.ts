@@ -6,6 +6,10 @@ function latin1Slice(this: Uint8Array, from: number, to: number): string {
   return text;
 }
 
+function copy(this: Uint8Array, target: Uint8Array, at: number, from: number, to: number): void {
+  target.set(this.subarray(from, to), at);
+}
+
 function compare(one: Uint8Array, other: Uint8Array): number {
   const length = Math.min(one.length, other.length);
   for (let at = 0; at < length; at++)
@@ -13,7 +17,7 @@ function compare(one: Uint8Array, other: Uint8Array): number {
   return Math.sign(one.length - other.length);
 }
 
-export const Buffer = { prototype: { latin1Slice }, compare };
+export const Buffer = { prototype: { latin1Slice, copy }, compare };
 
 /** Browsers delay `setTimeout` by 4 ms if it is nested, and by a second or more in a hidden tab. They do not delay messages. */
 export function setImmediate(callback: () => void): void {

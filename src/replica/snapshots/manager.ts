@@ -281,9 +281,7 @@ export class SnapshotManager {
 
   /** Returns the remaining disk effects. They are not urgent and follow the journal writes. */
   advance(now: Millis): readonly DiskEffect[] {
-    const writer = this.#writer;
-    const { keys } = this.#options.stateMachine.store;
-    if (writer === null && this.isSnapshotDue() && keys.releaseScanned()) this.#startWriter(now);
+    if (this.#writer === null && this.isSnapshotDue()) this.#startWriter(now);
     const effects = [...this.chunkReader.drainDiskEffects()];
     if (this.#writer !== null) effects.push(...this.#writer.advance(now));
     if (this.#incoming !== null) effects.push(...this.#incoming.file.drainDiskEffects());

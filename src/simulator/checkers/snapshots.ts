@@ -99,7 +99,7 @@ export function storeDifference(store: Store, model: StoreModel): string | null 
       return `has ${session.replies.size} replies to session ${id} instead of ${replies.size}`;
     for (const [sequence, reply] of replies) {
       const cached = session.replies.get(sequence);
-      if (cached === undefined || !repliesEqual(cached, reply))
+      if (cached === null || !repliesEqual(cached, reply))
         return `has another reply to request ${sequence} of session ${id}`;
     }
   }

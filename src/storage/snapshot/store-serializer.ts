@@ -32,7 +32,7 @@
  * To add a part to the store's state, append a section to the list, with a kind that was never used. `serialize` runs
  * between two log entries and must not copy large data. A reader rejects unknown kinds.
  */
-import { concat, emptyBytes, toBinaryString } from "../../base/bytes.ts";
+import { concat, copyRange, emptyBytes, toBinaryString } from "../../base/bytes.ts";
 import { millis, revision as toRevision } from "../../base/ids.ts";
 import {
   readU16,
@@ -43,8 +43,8 @@ import {
   writeU48,
 } from "../../base/little-endian.ts";
 import { isValidTtl, replySchema } from "../../protocol/command.ts";
-import { type KeyVersion, type Reply, storeLimits } from "../../store/command.ts";
-import { emptyRevision } from "../../store/key-table.ts";
+import { type Reply, storeLimits } from "../../store/command.ts";
+import { emptyRevision, type VersionView } from "../../store/key-table.ts";
 import { attachKey, restoreLease } from "../../store/leases.ts";
 import { addReply, createSession, type Session, type Sessions } from "../../store/sessions.ts";
 import { createStore, type Store } from "../../store/store.ts";
@@ -158,25 +158,21 @@ const deletedLength = 2 ** 32 - 1;
 
 function serializeKeys({ keys }: Store, blockBytes: number): Iterator<Uint8Array, unknown> {
   const scan = keys.beginScan();
-  let buffer = new Uint8Array(2 * blockBytes);
+  let buffer: Uint8Array = new Uint8Array(2 * blockBytes);
   /** Length of the current block, and the size of its keys and values. */
   let length = 0;
   let contentBytes = 0;
+  const add = (version: VersionView): void => {
+    const itemBytes = version.keyLength + (version.valueLength ?? 0);
+    const end = length + versionHeaderBytes + itemBytes;
+    if (end > buffer.length) buffer = concat([buffer, new Uint8Array(end)]);
+    writeVersion(version, buffer, length);
+    contentBytes += itemBytes;
+    length = end;
+  };
   return {
     next: () => {
-      const versions = keys.readScan(scan, blockBytes - contentBytes);
-      const begin = length;
-      for (const { key, value } of versions) {
-        const itemBytes = key.length + (value?.length ?? 0);
-        contentBytes += itemBytes;
-        length += versionHeaderBytes + itemBytes;
-      }
-      if (length > buffer.length) {
-        const larger = new Uint8Array(2 * length);
-        larger.set(buffer.subarray(0, begin));
-        buffer = larger;
-      }
-      writeVersions(versions, buffer, begin);
+      keys.readScan(scan, blockBytes - contentBytes, add);
       const isComplete = keys.isScanComplete(scan);
       if (contentBytes < blockBytes && !isComplete) return { done: false, value: emptyBytes };
       if (length === 0) {
@@ -194,24 +190,16 @@ function serializeKeys({ keys }: Store, blockBytes: number): Iterator<Uint8Array
   };
 }
 
-function writeVersions(versions: readonly KeyVersion[], bytes: Uint8Array, begin: number): void {
-  let at = begin;
-  for (const { key, value, revision, created, version, lease } of versions) {
-    writeU16(bytes, at, key.length);
-    writeU32(bytes, at + 2, value === null ? deletedLength : value.length);
-    writeU48(bytes, at + 6, revision);
-    writeU48(bytes, at + 12, created);
-    writeU32(bytes, at + 18, version);
-    writeU48(bytes, at + 22, lease);
-    at += versionHeaderBytes;
-    for (let character = 0; character < key.length; character++) {
-      bytes[at + character] = key.charCodeAt(character);
-    }
-    at += key.length;
-    if (value === null) continue;
-    bytes.set(value, at);
-    at += value.length;
-  }
+function writeVersion(view: VersionView, target: Uint8Array, at: number): void {
+  const { bytes, keyFrom, keyLength, valueLength } = view;
+  writeU16(target, at, keyLength);
+  writeU32(target, at + 2, valueLength ?? deletedLength);
+  writeU48(target, at + 6, view.revision);
+  writeU48(target, at + 12, view.created);
+  writeU32(target, at + 18, view.version);
+  writeU48(target, at + 22, view.lease);
+  const keyAndValue = { bytes, from: keyFrom, to: keyFrom + keyLength + (valueLength ?? 0) };
+  copyRange(keyAndValue, target, at + versionHeaderBytes);
 }
 
 const deserializeKeys = ({ keys }: Store, block: Uint8Array): boolean =>
@@ -255,7 +243,7 @@ function serializeSessions({ sessions }: Store, blockBytes: number): Iterator<Ui
       id,
       lastUsed,
       acknowledged,
-      replies: [...replies],
+      replies: replies.entries(),
     }),
   );
   return joinItems(sessionItems(copies), blockBytes);
@@ -269,7 +257,7 @@ function* sessionItems(sessions: readonly SessionCopy[]): Generator<Uint8Array> 
     writeU48(item, 7, lastUsed);
     writeU48(item, 13, acknowledged);
     yield item;
-    for (const [sequence, reply] of replies.toSorted(([a], [b]) => a - b)) {
+    for (const [sequence, reply] of replies) {
       yield replyItem(sequence, reply);
     }
   }
@@ -323,7 +311,7 @@ function readReply(sessions: Sessions, block: Uint8Array, at: number): number | 
 const isInWindow = ({ limits }: Sessions, session: Session, sequence: number): boolean =>
   sequence >= session.acknowledged &&
   sequence < session.acknowledged + limits.sessionWindow &&
-  !session.replies.has(sequence);
+  session.replies.get(sequence) === null;
 
 // The complete store.
 

@@ -40,3 +40,16 @@ test("values can be removed during an iteration, which then skips them", () => {
   }
   expect(keys).toEqual(Array.from({ length: 2_500 }, (_, at) => 2 * at + 1));
 });
+
+test("keys in any order: the same as a sorted Map, also while the ring buffer grows", () => {
+  const random = seededRandom(1);
+  const some = new SequentialMap<Value>();
+  const all = new Map<number, Value>();
+  for (let step = 0; step < 500; step++) {
+    const key = 1 + 8 * random.below(300);
+    expect(some.remove(key)).toBe(all.get(key) ?? null);
+    if (!all.delete(key)) some.add(key, all.set(key, { key }).get(key)!);
+    expect(some.size).toBe(all.size);
+  }
+  expect(some.entries()).toEqual([...all].sort(([a], [b]) => a - b));
+});

@@ -192,13 +192,6 @@ describe("taking a snapshot", () => {
     expect(new Server({ everyBytes: 1000 }, 1000).applyUpTo(1).manager.isSnapshotDue()).toBe(true);
   });
 
-  test("waits until the store has released the versions that it kept for the previous one", () => {
-    const server = new Server().applyUpTo(10);
-    server.stateMachine.store.keys.releaseScanned = () => false;
-    server.turn();
-    expect(server.files).toEqual([]);
-  });
-
   test("replaces the previous one only after the fsyncs of its file and its record", () => {
     const server = new Server().take(10).applyUpTo(20);
     const { manager, solo } = server;

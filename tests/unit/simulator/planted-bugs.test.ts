@@ -124,7 +124,8 @@ describe("the checkers detect", () => {
         const machine = replica.stateMachine;
         const apply = machine.apply.bind(machine);
         machine.apply = (entry, decoded) => {
-          for (const { replies } of replica.store.sessions.byId.values()) replies.clear();
+          for (const { replies } of replica.store.sessions.byId.values())
+            for (const [sequence] of replies.entries()) replies.remove(sequence);
           return apply(entry, decoded);
         };
       }),

@@ -1,4 +1,5 @@
 /** Serialization of the store into snapshot blocks, also while the store changes. */
+
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
 import { concat, encodeUtf8, toHex } from "../../../src/base/bytes.ts";
@@ -17,6 +18,7 @@ import {
   type StoreLimits,
 } from "../../../src/store/store.ts";
 import { anyOperation } from "../store/arbitrary.ts";
+import { readVersions } from "../store/scan.ts";
 
 const anyCommand: fc.Arbitrary<StoreCommand> = fc.oneof(
   { weight: 1, arbitrary: fc.record({ kind: fc.constant("register" as const), nonce: fc.nat() }) },
@@ -89,15 +91,15 @@ function deserialize(blocks: readonly SectionBlock[]): Store {
 /** The complete replicated state as text. Order matters where it is part of the state. */
 function describeStore(store: Store): string {
   const scan = store.keys.beginScan();
-  const versions = store.keys.readScan(scan, 1 << 30).map((version) => ({
+  const versions = readVersions(store.keys, scan).map((version) => ({
     ...version,
     value: version.value === null ? null : toHex(version.value),
   }));
   store.keys.endScan();
   const sessions = [...store.sessions.byId.values()].map((session) => ({
     ...session,
-    replies: [...session.replies]
-      .sort(([a], [b]) => a - b)
+    replies: session.replies
+      .entries()
       .map(([sequence, reply]) => [sequence, toHex(replySchema.encode(reply))]),
   }));
   const leases = [...store.leases.byId.values()].map((lease) => ({

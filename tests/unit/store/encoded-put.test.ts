@@ -9,6 +9,7 @@ import type { Operation, StoreCommand } from "../../../src/store/command.ts";
 import { putOperation } from "../../../src/store/command.ts";
 import { applyCommand, applyPut, createStore } from "../../../src/store/store.ts";
 import { anyOperation } from "./arbitrary.ts";
+import { readVersions } from "./scan.ts";
 
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 const anyPut: fc.Arbitrary<Operation> = fc
@@ -43,7 +44,7 @@ test("with any other commands", () => {
         expect(reply).toEqual(applyCommand(ordinary, context, plain));
       }
       const [actual, expected] = [fast, ordinary].map(({ keys, leases }) => ({
-        versions: keys.readScan(keys.beginScan(), 1 << 20),
+        versions: readVersions(keys, keys.beginScan()),
         hash: keys.contentHash,
         leases: [...leases.byId],
       }));

@@ -1,6 +1,6 @@
 /** The key table behaves like a Map of which a copy is kept at every revision. */
 import { heapStats } from "bun:jsc";
-import { describe, expect, test } from "bun:test";
+import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import fc from "fast-check";
 import { encodeUtf8, toBinaryString, toHex } from "../../../src/base/bytes.ts";
 import { revision as toRevision } from "../../../src/base/ids.ts";
@@ -8,11 +8,38 @@ import { seededRandom } from "../../../src/base/random.ts";
 import type { KeyVersion } from "../../../src/store/command.ts";
 import { type StoredValue, storeLimits } from "../../../src/store/command.ts";
 import { KeyTable, type VersionScan } from "../../../src/store/key-table.ts";
+import { byteOffset, SlabAllocator, slabIndex } from "../../../src/store/slab-allocator.ts";
+import { readVersions } from "./scan.ts";
 
 const key = (text: string): string => toBinaryString(encodeUtf8(text));
 const value = (length: number, fill: number): Uint8Array => new Uint8Array(length).fill(fill);
 const put = (table: KeyTable, name: string, content: Uint8Array, revision: number): number =>
   table.put(name, content, { revision: toRevision(revision), lease: 0 });
+
+/** Records that were allocated and are not freed. */
+let recordCount = 0;
+
+const { allocate, append, free } = SlabAllocator.prototype;
+const counted = (create: typeof allocate) =>
+  function (this: SlabAllocator, bytes: number) {
+    recordCount += 1;
+    return create.call(this, bytes);
+  };
+
+/** Overwrites the header of the record, so that reading it gives a wrong result at once. */
+function freeAndOverwrite(this: SlabAllocator, record: number): void {
+  recordCount -= 1;
+  this.bytes[slabIndex(record)]!.fill(0x7f, byteOffset(record), byteOffset(record) + 68);
+  free.call(this, record);
+}
+
+beforeAll(() => {
+  const checked = { allocate: counted(allocate), append: counted(append), free: freeAndOverwrite };
+  Object.assign(SlabAllocator.prototype, checked);
+});
+afterAll(() => {
+  Object.assign(SlabAllocator.prototype, { allocate, append, free });
+});
 
 /** Few enough keys that they collide, and enough that the table grows. */
 const anyKey = fc.integer({ min: 0, max: 40 }).map((number) => key(`k${number}`));
@@ -134,9 +161,9 @@ function scan(table: KeyTable, bytesMin: number, between: () => void = () => und
   const progress = table.beginScan();
   const versions: KeyVersion[] = [];
   for (;;) {
-    const next = table.readScan(progress, bytesMin);
+    const next = readVersions(table, progress, bytesMin);
     if (next.length === 0) break;
-    versions.push(...next.map((one) => ({ ...one, value: one.value?.slice() ?? null })));
+    versions.push(...next);
     between();
   }
   table.endScan();
@@ -184,6 +211,39 @@ test("a scan returns the versions from its beginning, and a table restored from 
   );
 });
 
+test("scans that follow each other return their versions, and afterwards every record is freed", () => {
+  // Few keys, so that they are often deleted and created again.
+  const step = fc.tuple(anyStep, fc.nat(5), fc.constantFrom(null, 1, 2, 100));
+  const steps = fc.array(
+    step.map(([one, number, length]) => ({ ...one, key: key(`k${number}`), length })),
+    { maxLength: 40, size: "max" },
+  );
+  fc.assert(
+    fc.property(fc.array(steps, { maxLength: 6 }), anyLimits, (rounds, limits) => {
+      const [table, model] = [new KeyTable(limits), new Model()];
+      recordCount = 0;
+      for (const during of rounds) {
+        model.entry += 1;
+        const expected = scan(table, 1 << 30);
+        const progress = table.beginScan();
+        applySteps(table, model, during);
+        expect(readVersions(table, progress)).toEqual(expected);
+        table.endScan();
+      }
+      expectEqual(table, model);
+      let revision = model.entry + 1;
+      for (const name of [...table.keysFrom("")]) table.delete(name, toRevision(revision));
+      for (let count = 0; count < 150; count++) {
+        table.compact(table.revision);
+        put(table, key("last"), value(1, 1), ++revision);
+      }
+      // The last version, and the one before it.
+      expect(recordCount).toBe(2);
+    }),
+    { numRuns: 300 },
+  );
+});
+
 test("one of thousands of versions of a key is found, also while old ones are freed during a scan", () => {
   const table = new KeyTable({ historyChangesMax: 4000, historyBytesMax: 1 << 30 });
   const random = seededRandom(5);
@@ -196,7 +256,7 @@ test("one of thousands of versions of a key is found, also while old ones are fr
     table.limitHistory();
     if (revision === 6000) progress = table.beginScan();
     if (revision === 15_000 && progress !== null) {
-      const versions = table.readScan(progress, 1 << 30);
+      const versions = readVersions(table, progress);
       expect(versions.map((version) => Number(version.revision))).toEqual(
         versions.map((_, at) => 6001 - versions.length + at),
       );

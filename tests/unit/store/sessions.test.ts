@@ -84,7 +84,7 @@ test("an acknowledged reply is dropped, and its request is never applied again",
   const session = register();
   request(session, { sequence: 1, operation: create });
   request(session, { sequence: 2, acknowledged: 2, operation: { kind: "delete", key: "k" } });
-  expect(store.sessions.byId.get(session)?.replies.has(1)).toBe(false);
+  expect(store.sessions.byId.get(session)?.replies.get(1)).toBeNull();
   const late = request(session, { sequence: 1, operation: create });
   expect(late).toEqual({ kind: "already-acknowledged" });
   expect(store.keys.size).toBe(0);

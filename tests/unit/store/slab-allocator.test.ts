@@ -52,6 +52,27 @@ test("records keep their contents while others are added and removed", () => {
   );
 });
 
+test("appended records keep their contents, and a history of constant size reuses its slabs", () => {
+  const slabs = new SlabAllocator();
+  const random = seededRandom(1);
+  const view = ({ pointer, length }: { pointer: SlabPointer; length: number }) =>
+    slabs.bytes[slabIndex(pointer)]!.subarray(byteOffset(pointer), byteOffset(pointer) + length);
+  const history: { pointer: SlabPointer; length: number; mark: number }[] = [];
+  for (let at = 0; at < 20_000; at++) {
+    const length = 1 + random.below(512);
+    history.push({ pointer: slabs.append(length), length, mark: at % 251 });
+    view(history.at(-1)!).fill(at % 251);
+    // Sometimes the history is compacted completely.
+    while (history.length > (at % 3000 === 1500 ? 0 : 1000)) {
+      const oldest = history.shift()!;
+      expect(view(oldest)).toEqual(new Uint8Array(oldest.length).fill(oldest.mark));
+      slabs.free(oldest.pointer);
+    }
+  }
+  // 1,000 records have about four slabs in total.
+  expect(slabs.allocatedBytes).toBeLessThanOrEqual(6 << 16);
+});
+
 test("freed slots are reused, and empty slabs are released", () => {
   const slabs = new SlabAllocator();
   const take = (): SlabPointer[] => Array.from({ length: 10_000 }, () => slabs.allocate(100));

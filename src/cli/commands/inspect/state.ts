@@ -113,7 +113,7 @@ const sessionJson = ({ id, lastUsed, acknowledged, replies }: Session): object =
   id,
   lastUsed,
   acknowledged,
-  replies: [...replies]
-    .sort(([a], [b]) => a - b)
+  replies: replies
+    .entries()
     .map(([sequence, reply]) => ({ sequence, reply: formatSexp(replyToSexp(reply)) })),
 });
