@@ -5,6 +5,7 @@
 import { type Address, formatAddress } from "../base/address.ts";
 import { errorCode, errorMessage, exitCodes, OperatorError } from "../base/error.ts";
 import { type NodeId, nodeId } from "../base/ids.ts";
+import { nodeLimits } from "../node/config.ts";
 import { randomId } from "../platform/system.ts";
 import {
   type ClusterFile,
@@ -39,10 +40,12 @@ export function planCluster(options: UpOptions): ClusterPlan {
   const { dataFolder, isFresh } = options;
   const saved = isFresh ? null : readClusterFile(dataFolder);
   const clusterId = options.clusterId ?? saved?.clusterId ?? null;
-  const highestId = isFresh || clusterId !== null ? undefined : nodesWithJournal(dataFolder).at(-1);
-  if (highestId !== undefined) throw missingClusterFileError(dataFolder, highestId);
-  const count = nodeCountOf(options, saved);
+  const journals = isFresh || saved !== null ? [] : nodesWithJournal(dataFolder);
+  const highestId = journals.at(-1) ?? 0;
+  if (highestId > 0 && clusterId === null) throw missingClusterFileError(dataFolder, highestId);
   const basePort = options.basePort ?? saved?.basePort ?? clusterDefaults.basePort;
+  const hasHighIds = options.nodes === null && highestId > nodeLimits.nodesMax;
+  const count = hasHighIds ? highestId : nodeCountOf(options, saved);
   if (basePort + count - 1 > portMax) throw portRangeError(basePort, count);
   const file = {
     clusterId: clusterId ?? randomId(),
@@ -52,8 +55,30 @@ export function planCluster(options: UpOptions): ClusterPlan {
     secretFile: options.secretFile ?? saved?.secretFile ?? null,
     supervisor: null,
   };
-  return { dataFolder, isFresh, file: { ...file, nodes: nodesOf(saved, file) } };
+  const members = hasHighIds ? joinedMembers(journals, basePort) : { nodes: nodesOf(saved, file) };
+  return { dataFolder, isFresh, file: { ...file, ...members } };
 }
+
+/**
+ * The nodes of a cluster without cluster.json whose ids are too high for initial members. Its members have changed, so the
+ * log contains them and their addresses. A node that has joined as a learner does not request another change.
+ */
+const joinedMembers = (
+  ids: readonly NodeId[],
+  basePort: number,
+): Pick<ClusterFile, "nodes" | "initialNodeCount"> => ({
+  nodes: ids.map((id) => ({
+    id,
+    address: addressAt(basePort, id),
+    pid: null,
+    joinedAs: "learner",
+  })),
+  initialNodeCount: 1,
+});
+
+/** `cluster up N`. Without a valid N, the command takes the nodes from the data folder. */
+const upCommand = (count: number): string =>
+  count <= nodeLimits.nodesMax ? `cluster up ${count}` : "cluster up";
 
 function nodesOf(
   saved: ClusterFile | null,
@@ -117,7 +142,7 @@ function nodeCountOf(options: UpOptions, saved: ClusterFile | null): number {
     message: `${options.dataFolder} contains a cluster of ${existing} nodes, not ${options.nodes}`,
     reason: "the members of an existing cluster are stored in its log",
     suggestions: [
-      { command: `cluster up ${existing}` },
+      { command: upCommand(existing) },
       { purpose: "add a node to the running cluster", command: "cluster add" },
       { purpose: "remove a node from it", command: "cluster remove NODE" },
       "start a new cluster in another folder: --data FOLDER",
@@ -138,7 +163,7 @@ function portRangeError(basePort: number, count: number): OperatorError {
 }
 
 /** `cluster up N` starts the nodes 1 to N, so N must be the highest id, not the number of members. */
-function missingClusterFileError(dataFolder: string, highestId: NodeId): OperatorError {
+function missingClusterFileError(dataFolder: string, highestId: number): OperatorError {
   return new OperatorError({
     code: "no-cluster-file",
     message: `${clusterFilePath(dataFolder)} is missing, but the folder contains data of nodes`,
@@ -151,7 +176,7 @@ function missingClusterFileError(dataFolder: string, highestId: NodeId): Operato
       },
       {
         purpose: "then pass it (and `cluster remove` former members again)",
-        command: `cluster up ${highestId} --cluster-id ID`,
+        command: `${upCommand(highestId)} --cluster-id ID`,
       },
       { purpose: "delete the existing data", command: "cluster up --fresh" },
     ],
@@ -179,7 +204,7 @@ export async function assertPortFree(
           ? `UDP port ${address.port} is in use, perhaps by another cluster`
           : errorMessage(error),
       suggestions: [
-        { command: `cluster up ${nodes.length} --base-port ${otherPort}` },
+        { command: `${upCommand(nodes.length)} --base-port ${otherPort}` },
         "stop the program that uses the port",
       ],
       exitCode: exitCodes.environment,

@@ -159,6 +159,21 @@ describe("the plan", () => {
     expect(planCluster({ ...options(folder), clusterId: 7 }).file.clusterId).toBe(7);
   });
 
+  test("without cluster.json, the suggested command starts nodes with ids above 31, too", async () => {
+    const folder = newFolder();
+    for (const id of [2, 33, 40]) writeFileSync(join(folder, `node${id}.log`), "");
+    const run = (line: string) => runArgv(rootCommand, [...line.split(" "), "--json"]);
+    const { suggestions } = JSON.parse((await run(`cluster up --data ${folder}`)).stderr).error;
+    const suggested = suggestions[1].replace(/.*: rusty-boat /, "").replace(" ID", " 000000000007");
+    // With this flag, the command checks the configuration of each node and starts none.
+    expect(await run(`${suggested} --accept-copied-data`)).toMatchObject({ exit: 0, stderr: "" });
+    const plan = planCluster({ ...options(folder), clusterId: 7 });
+    expect(plan.file.nodes.map(({ address }) => address.port)).toEqual([7102, 7133, 7140]);
+    expect(plan.file.highestNodeId).toBe(40);
+    const high = { ...options(folder), clusterId: 7, basePort: 65_500 };
+    expect(thrownBy(() => planCluster(high))?.code).toBe("out-of-range");
+  });
+
   test("rejects ports above 65535", () => {
     const last = { ...options(newFolder()), nodes: 3, basePort: 65_534 };
     expect(thrownBy(() => planCluster(last))?.code).toBe("out-of-range");
