@@ -113,7 +113,8 @@ async function retryUntilAnswered(
     });
     if (result.kind !== "timed-out") return result;
     // The response may have been lost. A committed promotion in our own log is as good.
-    if (changes[0]?.kind === "promote" && isPromoted(options)) return { kind: "done" };
+    if (changes[0]?.kind === "promote" && isPromoted(config, replica.state))
+      return { kind: "done" };
     const reason = result.reason ?? "no leader found";
     if (reason !== reported) log.info(`n${config.id} waits for the membership change: ${reason}`);
     reported = reason;
@@ -122,10 +123,13 @@ async function retryUntilAnswered(
 }
 
 /** Whether the committed configuration has this node as a voter, and does not have the member that it replaces. */
-function isPromoted({ config, replica }: MembershipOptions): boolean {
-  const { current, configurationIndex } = replica.state.membership;
-  if (memberIds(current).some((id) => id === config.join?.replaces)) return false;
-  return isVoter(current, config.id) && configurationIndex <= replica.state.commitIndex;
+export function isPromoted(
+  { id, join }: Pick<NodeConfig, "id" | "join">,
+  { membership, commitIndex }: Pick<Replica["state"], "membership" | "commitIndex">,
+): boolean {
+  const { current, configurationIndex } = membership;
+  if (memberIds(current).some((member) => member === join?.replaces)) return false;
+  return isVoter(current, id) && configurationIndex <= commitIndex;
 }
 
 /** Addresses of the members in the log, then those from the flags. */
