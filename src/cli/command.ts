@@ -5,7 +5,7 @@
  * To add a command, export `command({...})` from a file and list it in its group's `commands`.
  */
 
-import { type ArgDef, type ArgsDef, type CommandDef, type ParsedArgs, runCommand } from "citty";
+import { type ArgDef, type ArgsDef, type ParsedArgs, parseArgs } from "citty";
 import packageJson from "../../package.json" with { type: "json" };
 import { type ExitCode, exitCodes } from "../base/error.ts";
 import { hasValueType, parseValue, type ValueType } from "./args/flag-values.ts";
@@ -23,7 +23,6 @@ type VariadicArgument = {
 };
 
 type CommandHelp = {
-  readonly name: string;
   readonly description: string;
   /** What each command line does. */
   readonly examples: Readonly<Record<string, string>>;
@@ -47,11 +46,14 @@ export type Command = CommandHelp & {
   readonly commands: CommandLoaders | null;
   /** Subcommand that a group runs if none is given. */
   readonly defaultCommand: string | null;
-  /** Runs a leaf with the flags and arguments of a `CommandLine`; null for a group. */
-  readonly start:
-    | ((argv: readonly string[], context: CommandContext) => Promise<CommandExit>)
-    | null;
+  /** Runs a leaf with the flags and arguments of `context.line`; null for a group. */
+  readonly start: ((context: CommandContext) => Promise<CommandExit>) | null;
 };
+
+/** `name` is the words that select the command: `rusty-boat client put`. */
+export type NamedCommand = Command & { readonly name: string };
+
+export const named = (name: string, command: Command): NamedCommand => ({ ...command, name });
 
 /** Flags of every command; they may precede or follow its name. */
 export const globalArgs = {
@@ -76,6 +78,15 @@ export const globalArgs = {
     description: "Print the script that completes commands and flags in a shell",
   },
 } as const satisfies ArgsDef;
+
+/** Writes flags and arguments in a form that citty cannot misunderstand. */
+export const formatArgv = (
+  flags: CommandLine["flags"],
+  positionals: readonly string[],
+): string[] => [...[...flags].map(([name, value]) => `--${name}=${value}`), "--", ...positionals];
+
+export const flagsOf = (args: ArgsDef): readonly (readonly [name: string, definition: ArgDef])[] =>
+  Object.entries(args).filter(([, { type }]) => type !== "positional");
 
 export const positionalNames = (args: ArgsDef): readonly string[] =>
   Object.keys(args).filter((name) => args[name]?.type === "positional");
@@ -114,27 +125,15 @@ export function command<const T extends ArgsDef>(
     readonly run: (context: CommandInput<T>) => Promise<CommandExit> | Promise<void>;
   },
 ): Command {
-  const positionalCount = positionalNames(options.args).length;
   const definitions = { ...globalArgs, ...options.args };
-  const definition: CommandDef<T & typeof globalArgs> = {
-    args: definitions,
-    run: ({ args, data }) =>
-      options.run({
-        args: parseValues(definitions, args),
-        rest: args._.slice(positionalCount),
-        context: data as CommandContext,
-      }),
+  const start = async (context: CommandContext): Promise<CommandExit> => {
+    const { flags, positionals } = context.line;
+    const parsed = parseArgs<typeof definitions>(formatArgv(flags, positionals), definitions);
+    const rest = positionals.slice(positionalNames(options.args).length);
+    const exit = await options.run({ args: parseValues(definitions, parsed), rest, context });
+    return exit ?? exitCodes.ok;
   };
-  return {
-    rest: null,
-    ...options,
-    commands: null,
-    defaultCommand: null,
-    start: async (argv, context) => {
-      const { result } = await runCommand(definition, { rawArgs: [...argv], data: context });
-      return (result as CommandExit | undefined) ?? exitCodes.ok;
-    },
-  };
+  return { rest: null, ...options, commands: null, defaultCommand: null, start };
 }
 
 export const group = (

@@ -9,10 +9,11 @@ import { type CommandLine, type Environment, parseCommandLine } from "./args/par
 import type { TargetFlags } from "./args/target.ts";
 import { conflictingFlags } from "./args/usage-errors.ts";
 import {
-  type Command,
   type CommandContext,
   type CommandExit,
+  formatArgv,
   globalArgs,
+  type NamedCommand,
   version,
 } from "./command.ts";
 import type { ClientContext } from "./commands/client/context.ts";
@@ -36,12 +37,12 @@ type ProcessIO = {
 
 type GlobalFlags = ParsedArgs<typeof globalArgs>;
 
-export async function runCommandLine(root: Command, io: ProcessIO): Promise<CommandExit> {
+export async function runCommandLine(root: NamedCommand, io: ProcessIO): Promise<CommandExit> {
   const line = await parseCommandLine(root, io.argv, io.environment);
-  const flags = parseArgs<typeof globalArgs>([...line.flags, ...line.environmentFlags], globalArgs);
+  const flags = parseArgs<typeof globalArgs>(formatArgv(line.flags, []), globalArgs);
   const context = createContext(line, flags, io);
   try {
-    const exit = await runParsed(flags, context);
+    const exit = await runParsed(root, flags, context);
     await context.output.flush();
     return exit;
   } catch (error) {
@@ -55,27 +56,27 @@ export async function runCommandLine(root: Command, io: ProcessIO): Promise<Comm
 }
 
 async function runParsed(
+  root: NamedCommand,
   { version: isVersion, help, completion, json, sexpr }: GlobalFlags,
   context: CommandContext,
 ): Promise<CommandExit> {
   const { output, line } = context;
-  const { path, flags, environmentFlags, positionals, error } = line;
+  const { command, error } = line;
   if (isVersion === true) {
     await output.print({ text: () => `rusty-boat ${version}`, json: () => ({ version }) });
     return exitCodes.ok;
   }
   if (completion !== undefined) {
-    await output.printLine(await completionScript(path[0]!, completion));
+    await output.printLine(await completionScript(root, completion));
     return exitCodes.ok;
   }
   if (help === true) {
-    await output.printLine(await formatHelp(path, output.colors));
+    await output.printLine(await formatHelp(command, output.colors));
     return exitCodes.ok;
   }
   if (error !== null) throw error;
   if (json === true && sexpr === true) throw conflictingFlags(["--json", "--sexpr"]);
-  const start = must(path[path.length - 1]?.start, "the path ends with a command");
-  return start([...flags, ...environmentFlags, "--", ...positionals], context);
+  return must(command.start, "a line without an error selects a leaf")(context);
 }
 
 async function reportError(

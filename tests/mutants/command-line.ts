@@ -6,8 +6,7 @@ export const commandLineMutants: readonly Mutant[] = [
     name: "flags-of-the-locked-command-are-taken",
     why: "`lock NAME make -v` prints the version and does not run make.",
     file: "cli/args/parse-args.ts",
-    before:
-      "const acceptsFlags = !isAfterSeparator && !isInCommandLine(lastOf(path), positionals);",
+    before: "const acceptsFlags = !isAfterSeparator && !isInCommandLine(command, positionals);",
     after: "const acceptsFlags = !isAfterSeparator;",
   },
   {

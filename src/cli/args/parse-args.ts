@@ -2,64 +2,70 @@
  * Finds the command of a command line and prepares its flags and arguments for citty, which defines and parses them.
  *
  * citty alone accepts unknown flags, drops unexpected arguments, treats `-5` as a flag, and loses flags that precede the
- * command's name. So this layer checks each word, writes each flag as `--name=value`, and puts the arguments after `--`.
+ * command's name. So this layer checks each word and separates the flags from the arguments.
  */
 import type { ArgDef } from "citty";
 import { OperatorError } from "../../base/error.ts";
-import { type Command, globalArgs, isRequired, positionalNames } from "../command.ts";
+import {
+  flagsOf,
+  globalArgs,
+  isRequired,
+  type NamedCommand,
+  named,
+  positionalNames,
+} from "../command.ts";
 import { hasValueType, parseValue } from "./flag-values.ts";
 import * as usageErrors from "./usage-errors.ts";
 
 export type Environment = Readonly<Record<string, string | undefined>>;
 
 export type CommandLine = {
-  /** The groups and the command, from the root. */
-  readonly path: readonly Command[];
-  /** `--name=value`. The last one of a name counts. */
-  readonly flags: readonly string[];
-  /** The flags that are set by environment variables and not on the command line. */
-  readonly environmentFlags: readonly string[];
+  readonly command: NamedCommand;
+  /** The value of each flag that the command line or the environment sets. Booleans are `true` or `false`. */
+  readonly flags: ReadonlyMap<string, string>;
+  /** Those that are on the command line. */
+  readonly typedFlags: ReadonlyMap<string, string>;
   readonly positionals: readonly string[];
   readonly error: OperatorError | null;
 };
 
 export async function parseCommandLine(
-  root: Command,
+  root: NamedCommand,
   argv: readonly string[],
   environment: Environment,
 ): Promise<CommandLine> {
-  const path = [root];
-  const flags: string[] = [];
+  let command = root;
+  const typedFlags = new Map<string, string>();
   const positionals: string[] = [];
   const errors: OperatorError[] = [];
   let isAfterSeparator = false;
   for (let at = 0; at < argv.length; at++) {
     const word = argv[at]!;
-    const { commands } = lastOf(path);
-    const acceptsFlags = !isAfterSeparator && !isInCommandLine(lastOf(path), positionals);
+    const acceptsFlags = !isAfterSeparator && !isInCommandLine(command, positionals);
     if (acceptsFlags && word === "--") isAfterSeparator = true;
     else if (acceptsFlags && isFlag(word)) {
-      const flag = collectErrors(errors, () => parseFlag(word, argv[at + 1], path));
+      const flag = collectErrors(errors, () => parseFlag(word, argv[at + 1], command));
       if (flag?.usesNextWord === true) at += 1;
-      if (flag !== null) flags.push(flag.text);
-    } else if (commands === null) positionals.push(word);
-    else if (Object.hasOwn(commands, word)) path.push(await commands[word]!());
-    else if (path.length === 1 && word === "help") flags.push("--help=true");
-    else errors.push(usageErrors.unknownCommand(word, Object.keys(commands), path));
+      if (flag !== null) typedFlags.set(flag.name, flag.value);
+    } else if (command.commands === null) positionals.push(word);
+    else if (Object.hasOwn(command.commands, word)) command = await loadSubcommand(command, word);
+    else if (command === root && word === "help") typedFlags.set("help", "true");
+    else errors.push(usageErrors.unknownCommand(word, command));
   }
-  const { commands, defaultCommand } = lastOf(path);
-  if (errors.length === 0 && commands !== null && !flags.includes("--help=true")) {
-    if (defaultCommand !== null) path.push(await commands[defaultCommand]!());
-    else if (path.length === 1) flags.push("--help=true");
+  if (errors.length === 0 && command.commands !== null && typedFlags.get("help") !== "true") {
+    if (command.defaultCommand !== null)
+      command = await loadSubcommand(command, command.defaultCommand);
+    else if (command === root) typedFlags.set("help", "true");
   }
-  const environmentFlags = findEnvironmentFlags(path, flags, environment).flatMap(
-    (flag) => collectErrors(errors, () => [formatFlag(flag, path)]) ?? [],
-  );
-  collectErrors(errors, () => checkArguments(path, [...flags, ...environmentFlags], positionals));
-  return { path, flags, environmentFlags, positionals, error: errors[0] ?? null };
+  const flags = new Map(typedFlags);
+  for (const flag of findEnvironmentFlags(command, typedFlags, environment))
+    collectErrors(errors, () => flags.set(flag.name, checkValue(flag, command)));
+  collectErrors(errors, () => checkArguments(command, flags, positionals));
+  return { command, flags, typedFlags, positionals, error: errors[0] ?? null };
 }
 
-const lastOf = (path: readonly Command[]): Command => path[path.length - 1]!;
+const loadSubcommand = async ({ name, commands }: NamedCommand, word: string) =>
+  named(`${name} ${word}`, await commands![word]!());
 
 /** Parsing continues after an error, because `--help` and the output format may follow. */
 function collectErrors<T>(errors: OperatorError[], work: () => T): T | null {
@@ -73,7 +79,7 @@ function collectErrors<T>(errors: OperatorError[], work: () => T): T | null {
 }
 
 /** Whether the previous words begin a command that `lock` or `elect` will run: `lock NAME make -j4`. */
-const isInCommandLine = ({ args, rest }: Command, positionals: readonly string[]): boolean =>
+const isInCommandLine = ({ args, rest }: NamedCommand, positionals: readonly string[]): boolean =>
   rest?.isCommandLine === true && positionals.length > positionalNames(args).length;
 
 /** `-` and negative numbers are positional arguments. */
@@ -90,32 +96,31 @@ type GivenFlag = {
 function parseFlag(
   word: string,
   nextWord: string | undefined,
-  path: readonly Command[],
-): { readonly text: string; readonly usesNextWord: boolean } {
-  const args = { ...globalArgs, ...lastOf(path).args };
+  command: NamedCommand,
+): { readonly name: string; readonly value: string; readonly usesNextWord: boolean } {
+  const args = { ...globalArgs, ...command.args };
   const equals = word.indexOf("=");
   const typed = equals < 0 ? word : word.slice(0, equals);
-  const found = Object.entries(args).find((entry) => spellings(...entry).includes(typed));
-  if (found === undefined) throw usageErrors.unknownFlag(typed, args, path);
+  const found = flagsOf(args).find((entry) => spellings(...entry).includes(typed));
+  if (found === undefined) throw usageErrors.unknownFlag(typed, args, command);
   const [name, definition] = found;
   const joined = equals < 0 ? undefined : word.slice(equals + 1);
   if (definition.type === "boolean") {
     const isNegated = typed === `--no-${name}`;
-    if (isNegated && joined !== undefined) throw usageErrors.invalidBoolean(typed, joined, path);
+    if (isNegated && joined !== undefined) throw usageErrors.invalidBoolean(typed, joined, command);
     const flag = { name, definition, value: joined ?? String(!isNegated), source: typed };
-    return { text: formatFlag(flag, path), usesNextWord: false };
+    return { name, value: checkValue(flag, command), usesNextWord: false };
   }
   const value = joined ?? nextWord;
   if (value === undefined || (joined === undefined && isFlag(value))) {
-    throw usageErrors.missingValue(name, definition, path);
+    throw usageErrors.missingValue(name, definition, command);
   }
   const flag = { name, definition, value, source: `--${name}` };
-  return { text: formatFlag(flag, path), usesNextWord: joined === undefined };
+  return { name, value: checkValue(flag, command), usesNextWord: joined === undefined };
 }
 
 /** How a flag can be typed. Only boolean flags accept the prefix `--no-`. */
 function spellings(name: string, definition: ArgDef): readonly string[] {
-  if (definition.type === "positional") return [];
   const negated = definition.type === "boolean" ? [`--no-${name}`] : [];
   return [`--${name}`, ...negated, ...aliases(definition).map((alias) => `-${alias}`)];
 }
@@ -125,52 +130,44 @@ export function aliases(definition: ArgDef): readonly string[] {
   return typeof alias === "string" ? [alias] : (alias ?? []);
 }
 
-/** Checks the value of a flag and writes both in the form that citty cannot misunderstand. */
-function formatFlag(flag: GivenFlag, path: readonly Command[]): string {
-  const { name, definition, value, source } = flag;
+/** Returns the value of a flag, for a boolean one `true` or `false`. Throws if it is invalid. */
+function checkValue(flag: GivenFlag, command: NamedCommand): string {
+  const { definition, value, source } = flag;
   if (definition.type === "boolean") {
     const isOn = /^(1|true|yes|on)$/i.test(value);
-    if (isOn || /^(0|false|no|off)$/i.test(value)) return `--${name}=${isOn}`;
-    throw usageErrors.invalidBoolean(source, value, path);
+    if (isOn || /^(0|false|no|off)$/i.test(value)) return String(isOn);
+    throw usageErrors.invalidBoolean(source, value, command);
   }
   if (definition.type === "enum" && definition.options?.includes(value) === false) {
-    throw usageErrors.invalidChoice(source, value, definition.options, path);
+    throw usageErrors.invalidChoice(source, value, definition.options, command);
   }
   if (hasValueType(definition)) parseValue(definition, { source, value });
-  return `--${name}=${value}`;
-}
-
-/** The name and value of a flag of a `CommandLine`. */
-export function splitFlag(flag: string): readonly [name: string, value: string] {
-  const equals = flag.indexOf("=");
-  return [flag.slice("--".length, equals), flag.slice(equals + 1)];
+  return value;
 }
 
 export const environmentVariable = (flag: string): string =>
   `RUSTY_BOAT_${flag.toUpperCase().replaceAll("-", "_")}`;
 
-export const hasEnvironmentVariable = (flag: string, definition: ArgDef): boolean =>
-  definition.type !== "positional" && !flagsThatPrint.includes(flag);
+/** The exceptions are the flags with which no command runs. */
+export const hasEnvironmentVariable = (flag: string): boolean =>
+  !["help", "version", "completion"].includes(flag);
 
-/** With these flags, no command runs. */
-const flagsThatPrint: readonly string[] = ["help", "version", "completion"];
-
-const isFormatFlag = (flag: string): boolean => /^--(json|sexpr)=/.test(flag);
+const formats = ["json", "sexpr"];
 
 /**
  * Flags that are set by environment variables and not on the command line. An empty variable counts as not set. A format
  * flag on the command line overrides the variables of both formats.
  */
 function findEnvironmentFlags(
-  path: readonly Command[],
-  typedFlags: readonly string[],
+  command: NamedCommand,
+  typedFlags: CommandLine["flags"],
   environment: Environment,
 ): readonly GivenFlag[] {
-  return Object.entries({ ...globalArgs, ...lastOf(path).args }).flatMap(([name, definition]) => {
+  return flagsOf({ ...globalArgs, ...command.args }).flatMap(([name, definition]) => {
     const source = environmentVariable(name);
-    const value = hasEnvironmentVariable(name, definition) ? (environment[source] ?? "") : "";
-    const isOverridden = typedFlags.some(
-      (flag) => flag.startsWith(`--${name}=`) || (isFormatFlag(flag) && isFormatFlag(`--${name}=`)),
+    const value = hasEnvironmentVariable(name) ? (environment[source] ?? "") : "";
+    const isOverridden = (formats.includes(name) ? formats : [name]).some((flag) =>
+      typedFlags.has(flag),
     );
     return value === "" || isOverridden ? [] : [{ name, definition, value, source }];
   });
@@ -178,27 +175,25 @@ function findEnvironmentFlags(
 
 /** Throws if an argument or a required flag is missing, or if there are too many arguments. */
 function checkArguments(
-  path: readonly Command[],
-  flags: readonly string[],
+  command: NamedCommand,
+  flags: CommandLine["flags"],
   positionals: readonly string[],
 ): void {
-  const { args, rest, commands } = lastOf(path);
-  if (commands !== null) throw usageErrors.missingCommand(path);
+  const { args, rest, commands } = command;
+  if (commands !== null) throw usageErrors.missingCommand(command);
   const names = positionalNames(args);
   const missing = names.slice(positionals.length).find((name) => isRequired(args[name]!));
-  if (missing !== undefined) throw usageErrors.missingArgument(missing, path);
+  if (missing !== undefined) throw usageErrors.missingArgument(missing, command);
   const variadic = positionals.slice(names.length);
   if (rest === null && variadic[0] !== undefined) {
-    throw usageErrors.unexpectedArgument(variadic[0], path);
+    throw usageErrors.unexpectedArgument(variadic[0], command);
   }
   if (rest !== null && variadic.length < rest.min) {
-    throw usageErrors.missingArgument(rest.name, path);
+    throw usageErrors.missingArgument(rest.name, command);
   }
-  for (const [name, definition] of Object.entries(args)) {
-    const isGiven = flags.some((flag) => flag.startsWith(`--${name}=`));
-    if (definition.type !== "positional" && isRequired(definition) && !isGiven) {
-      throw usageErrors.missingFlag(name, definition, path);
-    }
+  for (const [name, definition] of flagsOf(args)) {
+    if (isRequired(definition) && !flags.has(name))
+      throw usageErrors.missingFlag(name, definition, command);
   }
 }
 

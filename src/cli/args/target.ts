@@ -4,31 +4,36 @@
  * first node.
  */
 import { resolve } from "node:path";
-import type { ArgsDef } from "citty";
 import { formatAddress } from "../../base/address.ts";
 import type { NodeTarget } from "../../client/cluster-status.ts";
 import { readClusterFile } from "../../devcluster/cluster-file.ts";
 import { findSecretFile, followSecretFile } from "../../platform/secret-file.ts";
 import { publicKeys, type RoleKeys } from "../../protocol/encryption.ts";
-import { address, clusterId, nodeName, parseValue, type ValueType } from "./flag-values.ts";
+import {
+  address,
+  clusterId,
+  nodeName,
+  option,
+  parseValue,
+  text,
+  type ValueType,
+} from "./flag-values.ts";
 
+/** The values remain text, because suggested commands repeat them. */
 export const targetArgs = {
-  nodes: {
-    type: "string",
-    valueHint: "host:port,…",
-    description: "Nodes to connect to (default: from cluster.json, or 127.0.0.1:7101)",
-  },
-  "cluster-id": {
-    type: "string",
-    valueHint: "id",
-    description: "Accept only nodes of this cluster: 12 hex digits (default: from cluster.json)",
-  },
-  "secret-file": {
-    type: "string",
-    valueHint: "file",
-    description: "File with a secret or a key (default: the one of `cluster up`)",
-  },
-} as const satisfies ArgsDef;
+  nodes: option(
+    "Nodes to connect to (default: from cluster.json, or 127.0.0.1:7101)",
+    text("host:port,…"),
+  ),
+  "cluster-id": option(
+    "Accept only nodes of this cluster: 12 hex digits (default: from cluster.json)",
+    text("id"),
+  ),
+  "secret-file": option(
+    "File with a secret or a key (default: the one of `cluster up`)",
+    text("file"),
+  ),
+} as const;
 
 export const targetFlagNames = ["nodes", "cluster-id", "secret-file"] as const;
 
@@ -77,8 +82,8 @@ export function resolveTarget(args: TargetFlags): Target {
 }
 
 /** `host:port,host:port` or `1=host:port,2=host:port`. */
-const parseNodes = (text: string): readonly NodeTarget[] =>
-  text.split(",").map((part) => {
+const parseNodes = (list: string): readonly NodeTarget[] =>
+  list.split(",").map((part) => {
     const [location = "", id] = part.split("=").reverse();
     const parse = <Value>(type: ValueType<Value>, value: string): Value =>
       parseValue(type, { source: "--nodes", value: value.trim() });

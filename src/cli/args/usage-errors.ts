@@ -1,14 +1,13 @@
 /** Errors for an invalid command line. Each one suggests a correction. */
 import type { ArgDef, ArgsDef } from "citty";
 import { exitCodes, OperatorError, type Suggestion } from "../../base/error.ts";
-import { type Command, isRequired } from "../command.ts";
+import { flagsOf, isRequired, type NamedCommand } from "../command.ts";
 
-type CommandPath = readonly Command[];
+const helpCommand = ({ name }: NamedCommand): string => `${name} --help`;
 
-export const fullCommandName = (path: CommandPath): string =>
-  path.map((step) => step.name).join(" ");
-
-const helpCommand = (path: CommandPath): string => `${fullCommandName(path)} --help`;
+/** What stands for the value of a flag: `DURATION`. */
+export const placeholder = (name: string, { valueHint }: ArgDef): string =>
+  (valueHint ?? name).toUpperCase();
 
 /** An error that is found before anything is sent or written. */
 export function usageError(details: {
@@ -24,8 +23,8 @@ export function usageError(details: {
   });
 }
 
-export function unknownFlag(typed: string, args: ArgsDef, path: CommandPath): OperatorError {
-  const names = flagNames(args);
+export function unknownFlag(typed: string, args: ArgsDef, command: NamedCommand): OperatorError {
+  const names = flagsOf(args).map(([name]) => `--${name}`);
   const closest = closestMatch(typed, names);
   const longFlagWithOneDash = /^-[a-zA-Z]{2,}$/.test(typed)
     ? closestMatch(`-${typed}`, names)
@@ -33,66 +32,60 @@ export function unknownFlag(typed: string, args: ArgsDef, path: CommandPath): Op
   const suggestion = closest ?? longFlagWithOneDash;
   return usageError({
     code: "unknown-flag",
-    message: `${fullCommandName(path)}: unknown flag ${typed}`,
+    message: `${command.name}: unknown flag ${typed}`,
     reason:
       suggestion === null
         ? `valid flags are ${names.join(" ")}`
         : `the most similar flag is ${suggestion}`,
     suggestions: [
-      suggestion ?? helpCommand(path),
+      suggestion ?? helpCommand(command),
       `to pass it as a value, put it after --: -- ${typed}`,
     ],
   });
 }
 
-function flagNames(args: ArgsDef): string[] {
-  return Object.entries(args)
-    .filter(([, definition]) => definition.type !== "positional")
-    .map(([name]) => `--${name}`);
-}
-
-export function unknownCommand(
-  typed: string,
-  known: readonly string[],
-  path: CommandPath,
-): OperatorError {
+export function unknownCommand(typed: string, command: NamedCommand): OperatorError {
+  const known = Object.keys(command.commands ?? {});
   const closest = closestMatch(typed, known);
   return usageError({
     code: "unknown-command",
-    message: `${fullCommandName(path)}: unknown command "${typed}"`,
+    message: `${command.name}: unknown command "${typed}"`,
     reason: `valid commands are ${known.join(", ")}`,
     suggestions:
       closest === null
-        ? [helpCommand(path)]
-        : [`${fullCommandName(path)} ${closest}`, helpCommand(path)],
+        ? [helpCommand(command)]
+        : [`${command.name} ${closest}`, helpCommand(command)],
   });
 }
 
-export function missingCommand(path: CommandPath): OperatorError {
-  const { commands } = path[path.length - 1]!;
+export function missingCommand(command: NamedCommand): OperatorError {
   return usageError({
     code: "missing-command",
-    message: `${fullCommandName(path)} needs a subcommand`,
-    reason: `valid subcommands are ${Object.keys(commands ?? {}).join(", ")}`,
-    suggestions: [helpCommand(path)],
+    message: `${command.name} needs a subcommand`,
+    reason: `valid subcommands are ${Object.keys(command.commands ?? {}).join(", ")}`,
+    suggestions: [helpCommand(command)],
   });
 }
 
-export function missingValue(name: string, definition: ArgDef, path: CommandPath): OperatorError {
+export function missingValue(
+  name: string,
+  definition: ArgDef,
+  command: NamedCommand,
+): OperatorError {
   return usageError({
     code: "missing-value",
     message: `--${name} needs a value`,
     reason: "no value follows it; a value that begins with a dash must be joined with =",
-    suggestions: [`--${name}=${(definition.valueHint ?? name).toUpperCase()}`, helpCommand(path)],
+    suggestions: [`--${name}=${placeholder(name, definition)}`, helpCommand(command)],
   });
 }
 
-export function invalidBoolean(typed: string, value: string, path: CommandPath): OperatorError {
+export function invalidBoolean(typed: string, value: string, command: NamedCommand): OperatorError {
   return usageError({
     code: "bad-value",
     message: `invalid value "${value}" for ${typed}`,
     reason: "expected on or off, yes or no, true or false, 1 or 0",
-    suggestions: [helpCommand(path)],
+    suggestions: [helpCommand(command)],
   });
 }
 
@@ -100,14 +93,14 @@ export function invalidChoice(
   source: string,
   value: string,
   options: readonly string[],
-  path: CommandPath,
+  command: NamedCommand,
 ): OperatorError {
   const closest = closestMatch(value, options);
   return usageError({
     code: "bad-value",
     message: `invalid value "${value}" for ${source}`,
     reason: `expected one of ${options.join(", ")}`,
-    suggestions: [closest === null ? helpCommand(path) : `${source}=${closest}`],
+    suggestions: [closest === null ? helpCommand(command) : `${source}=${closest}`],
   });
 }
 
@@ -128,30 +121,34 @@ export function invalidValue(details: {
   });
 }
 
-export function missingArgument(name: string, path: CommandPath): OperatorError {
+export function missingArgument(name: string, command: NamedCommand): OperatorError {
   return usageError({
     code: "missing-argument",
-    message: `${fullCommandName(path)} needs ${name.toUpperCase()}`,
+    message: `${command.name} needs ${name.toUpperCase()}`,
     reason: "a required argument is missing",
-    suggestions: [usageLine(path), helpCommand(path)],
+    suggestions: [usageLine(command), helpCommand(command)],
   });
 }
 
-export function unexpectedArgument(word: string, path: CommandPath): OperatorError {
+export function unexpectedArgument(word: string, command: NamedCommand): OperatorError {
   return usageError({
     code: "unexpected-argument",
-    message: `${fullCommandName(path)}: unexpected argument "${word}"`,
+    message: `${command.name}: unexpected argument "${word}"`,
     reason: "the command takes fewer arguments",
-    suggestions: [usageLine(path), "put quotes around a value that contains spaces"],
+    suggestions: [usageLine(command), "put quotes around a value that contains spaces"],
   });
 }
 
-export function missingFlag(name: string, definition: ArgDef, path: CommandPath): OperatorError {
+export function missingFlag(
+  name: string,
+  definition: ArgDef,
+  command: NamedCommand,
+): OperatorError {
   return usageError({
     code: "missing-flag",
-    message: `${fullCommandName(path)} needs --${name}`,
+    message: `${command.name} needs --${name}`,
     reason: definition.description ?? "it has no default",
-    suggestions: [`--${name}=${(definition.valueHint ?? name).toUpperCase()}`, helpCommand(path)],
+    suggestions: [`--${name}=${placeholder(name, definition)}`, helpCommand(command)],
   });
 }
 
@@ -167,19 +164,18 @@ export const conflictingFlags = (
   });
 
 /** `rusty-boat client put KEY VALUE`, with optional arguments in brackets, and `flags` where they belong. */
-export function usageLine(path: CommandPath, flags: readonly string[] = []): string {
-  const leaf = path[path.length - 1]!;
-  const words = [fullCommandName(path)];
-  if (leaf.commands !== null) words.push("COMMAND");
-  for (const [name, definition] of Object.entries(leaf.args)) {
+export function usageLine(command: NamedCommand, flags: readonly string[] = []): string {
+  const words = [command.name];
+  if (command.commands !== null) words.push("COMMAND");
+  for (const [name, definition] of Object.entries(command.args)) {
     if (definition.type === "positional") {
       words.push(isRequired(definition) ? name.toUpperCase() : `[${name.toUpperCase()}]`);
     } else if (isRequired(definition)) {
-      words.push(`--${name} ${(definition.valueHint ?? name).toUpperCase()}`);
+      words.push(`--${name} ${placeholder(name, definition)}`);
     }
   }
-  if (leaf.rest === null) return [...words, ...flags].join(" ");
-  const { name, min, isCommandLine = false } = leaf.rest;
+  if (command.rest === null) return [...words, ...flags].join(" ");
+  const { name, min, isCommandLine = false } = command.rest;
   const rest = `${isCommandLine ? "-- " : ""}${name.toUpperCase()}…`;
   const last = min === 0 ? `[${rest}]` : rest;
   return [...words, ...(isCommandLine ? [...flags, last] : [last, ...flags])].join(" ");

@@ -172,7 +172,6 @@ const nodeArgs = {
 } as const;
 
 export const nodeCommand = command({
-  name: "node",
   description: "Run one node of a cluster in this process.",
   args: nodeArgs,
   examples: {

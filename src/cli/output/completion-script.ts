@@ -1,9 +1,8 @@
 /** Scripts that complete commands and flags in bash, zsh and fish, generated from the definitions of the commands. */
 import type { ArgsDef } from "citty";
-import { type Command, globalArgs } from "../command.ts";
+import { type Command, flagsOf, globalArgs } from "../command.ts";
 
-export const shells = ["bash", "zsh", "fish"] as const;
-export type Shell = (typeof shells)[number];
+type Shell = (typeof globalArgs.completion.options)[number];
 
 /** A flag or the name of a command. */
 type Word = { readonly text: string; readonly description: string };
@@ -36,16 +35,15 @@ async function listPositions(command: Command, path: string): Promise<readonly P
     commands.push({ text: name, description: firstSentence(child.description) });
     nested.push(...(await listPositions(child, `${path} ${name}`.trim())));
   }
-  return [{ path, commands, flags: flagsOf(command.args) }, ...nested];
+  return [{ path, commands, flags: describeFlags(command.args) }, ...nested];
 }
 
-function flagsOf(args: ArgsDef): readonly Flag[] {
-  return Object.entries(args).flatMap(([name, definition]) => {
-    if (definition.type === "positional") return [];
+function describeFlags(args: ArgsDef): readonly Flag[] {
+  return flagsOf(args).map(([name, definition]) => {
     const values = definition.type === "enum" ? (definition.options ?? null) : null;
     const takesValue = definition.type !== "boolean";
     const description = firstSentence(definition.description ?? "");
-    return [{ text: `--${name}`, description, takesValue, values }];
+    return { text: `--${name}`, description, takesValue, values };
   });
 }
 
@@ -55,7 +53,7 @@ const firstSentence = (text: string): string =>
     .split(/[.;:] /)[0]!
     .replace(/\.$/, "");
 
-const globalFlags = flagsOf(globalArgs);
+const globalFlags = describeFlags(globalArgs);
 
 const quote = (text: string): string => `'${text.replaceAll("'", "'\\''")}'`;
 

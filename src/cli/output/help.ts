@@ -1,23 +1,22 @@
 /** Formats the help of a command from the same definitions that the parser uses. */
 import type { ArgDef, ArgsDef } from "citty";
 import { aliases, environmentVariable, hasEnvironmentVariable } from "../args/parse-args.ts";
-import { fullCommandName, usageLine } from "../args/usage-errors.ts";
-import { type Command, globalArgs } from "../command.ts";
+import { placeholder, usageLine } from "../args/usage-errors.ts";
+import { type Command, flagsOf, globalArgs, type NamedCommand } from "../command.ts";
 import type { Colors } from "./output.ts";
 
 type Row = readonly [left: string, right: string];
 
-export async function formatHelp(path: readonly Command[], colors: Colors): Promise<string> {
-  const leaf = path[path.length - 1]!;
+export async function formatHelp(command: NamedCommand, colors: Colors): Promise<string> {
   const sections = [
-    leaf.description,
-    section(colors, "Usage", [[usageLine(path, ["[FLAGS]"]), ""]]),
-    section(colors, "Commands", await commandRows(leaf)),
-    section(colors, "Arguments", argumentRows(leaf)),
-    section(colors, "Flags", flagRows(leaf.args)),
+    command.description,
+    section(colors, "Usage", [[usageLine(command, ["[FLAGS]"]), ""]]),
+    section(colors, "Commands", await commandRows(command)),
+    section(colors, "Arguments", argumentRows(command)),
+    section(colors, "Flags", flagRows(command.args)),
     section(colors, "Flags of every command", flagRows(globalArgs)),
-    section(colors, "Examples", Object.entries(leaf.examples)),
-    footer(path),
+    section(colors, "Examples", Object.entries(command.examples)),
+    command.commands === null ? "" : `For help on a command, run: ${command.name} COMMAND --help`,
   ];
   return sections.filter((text) => text !== "").join("\n\n");
 }
@@ -31,30 +30,30 @@ function section(colors: Colors, title: string, rows: readonly Row[]): string {
   return [colors.bold(title), ...lines].join("\n");
 }
 
-async function commandRows(leaf: Command): Promise<Row[]> {
+async function commandRows(command: Command): Promise<Row[]> {
   const rows: Row[] = [];
-  for (const [name, load] of Object.entries(leaf.commands ?? {})) {
+  for (const [name, load] of Object.entries(command.commands ?? {})) {
     rows.push([name, (await load()).description]);
   }
   return rows;
 }
 
-function argumentRows(leaf: Command): Row[] {
+function argumentRows(command: Command): Row[] {
   const rows: Row[] = [];
-  for (const [name, definition] of Object.entries(leaf.args)) {
+  for (const [name, definition] of Object.entries(command.args)) {
     if (definition.type !== "positional") continue;
     rows.push([name.toUpperCase(), describeArgument(definition, [])]);
   }
-  if (leaf.rest !== null) rows.push([`${leaf.rest.name.toUpperCase()}…`, leaf.rest.description]);
+  if (command.rest !== null)
+    rows.push([`${command.rest.name.toUpperCase()}…`, command.rest.description]);
   return rows;
 }
 
 function flagRows(args: ArgsDef): Row[] {
   const rows: Row[] = [];
-  for (const [name, definition] of Object.entries(args)) {
-    if (definition.type === "positional") continue;
+  for (const [name, definition] of flagsOf(args)) {
     const short = aliases(definition).map((alias) => `-${alias}, `);
-    const notes = hasEnvironmentVariable(name, definition) ? [environmentVariable(name)] : [];
+    const notes = hasEnvironmentVariable(name) ? [environmentVariable(name)] : [];
     rows.push([
       `${short.join("")}--${name}${valueHint(name, definition)}`,
       describeArgument(definition, notes),
@@ -69,7 +68,7 @@ function flagRows(args: ArgsDef): Row[] {
 function valueHint(name: string, definition: ArgDef): string {
   if (definition.type === "boolean") return "";
   if (definition.type === "enum") return ` ${definition.options?.join("|") ?? name.toUpperCase()}`;
-  return ` ${(definition.valueHint ?? name).toUpperCase()}`;
+  return ` ${placeholder(name, definition)}`;
 }
 
 function describeArgument(definition: ArgDef, notes: readonly string[]): string {
@@ -77,11 +76,4 @@ function describeArgument(definition: ArgDef, notes: readonly string[]): string 
   if (definition.default !== undefined) extra.unshift(`default: ${definition.default}`);
   const description = definition.description ?? "";
   return extra.length === 0 ? description : `${description} [${extra.join(", ")}]`;
-}
-
-function footer(path: readonly Command[]): string {
-  const leaf = path[path.length - 1]!;
-  return leaf.commands === null
-    ? ""
-    : `For help on a command, run: ${fullCommandName(path)} COMMAND --help`;
 }

@@ -10,9 +10,16 @@ import type { Sexp } from "../../base/sexpr/value.ts";
 import type { Operation } from "../../store/command.ts";
 import { parseOperation } from "../../store/sexpr.ts";
 import { argument } from "../args/flag-values.ts";
-import { type Environment, environmentVariable, splitFlag } from "../args/parse-args.ts";
+import { type Environment, environmentVariable } from "../args/parse-args.ts";
 import { usageError } from "../args/usage-errors.ts";
-import { type Command, type CommandContext, type CommandExit, command, group } from "../command.ts";
+import {
+  type CommandContext,
+  type CommandExit,
+  command,
+  group,
+  type NamedCommand,
+  named,
+} from "../command.ts";
 import { clientCommands } from "../commands/client/client.ts";
 import { type ClientContext, clientArgs } from "../commands/client/context.ts";
 import { runOperation } from "../commands/client/run-operation.ts";
@@ -37,7 +44,7 @@ export class LineRunner {
     this.#context = context;
     this.#client = client;
     // The flags of the prompt apply to its lines as environment variables, so that a line can override them.
-    const flags = context.line.flags.map(splitFlag);
+    const flags = [...context.line.typedFlags];
     this.#environment = {
       ...context.environment,
       ...Object.fromEntries(flags.map(([name, value]) => [environmentVariable(name), value])),
@@ -75,7 +82,7 @@ export class LineRunner {
     return { kind: "completed", exit: await this.#runCommand(expressionCommand, ["--", text]) };
   }
 
-  #runCommand(root: Command, words: readonly string[]): Promise<CommandExit> {
+  #runCommand(root: NamedCommand, words: readonly string[]): Promise<CommandExit> {
     const { output, messages, isStdinTerminal } = this.#context;
     const stdout: OutputSink = {
       write: (bytes) => this.#trackClosedPipe(() => output.write(bytes)),
@@ -105,36 +112,40 @@ export class LineRunner {
   }
 }
 
-const promptCommands = group({
-  name: "client",
-  description:
-    "Each line is a command, or an operation as an s-expression, which can continue on the next line.",
-  examples: {
-    "put color blue": "write a key",
-    '(put "color" "blue" (if-revision 3))': "write it if its revision is 3",
-    '(put "color" #x"00ff")': "write bytes",
-    '(if (= (revision "k") 3) (put "k" "v") (get "k"))':
-      "a transaction; comparisons: = != < <= > >=, exists, and, or, not",
-    '(do (put "k" "v") (delete "l"))': "several writes at once",
-    "# text": "a comment",
-    ".exit": "like Ctrl-D; Ctrl-C ends the running command",
-  },
-  commands: clientCommands,
-});
+const promptCommands = named(
+  "client",
+  group({
+    description:
+      "Each line is a command, or an operation as an s-expression, which can continue on the next line.",
+    examples: {
+      "put color blue": "write a key",
+      '(put "color" "blue" (if-revision 3))': "write it if its revision is 3",
+      '(put "color" #x"00ff")': "write bytes",
+      '(if (= (revision "k") 3) (put "k" "v") (get "k"))':
+        "a transaction; comparisons: = != < <= > >=, exists, and, or, not",
+      '(do (put "k" "v") (delete "l"))': "several writes at once",
+      "# text": "a comment",
+      ".exit": "like Ctrl-D; Ctrl-C ends the running command",
+    },
+    commands: clientCommands,
+  }),
+);
 
 /** Runs a line that is not a command: an s-expression, or an invalid line, whose error it reports. */
-const expressionCommand = command({
-  name: "expression",
-  description: "One operation as an s-expression.",
-  args: { line: argument("An s-expression"), ...clientArgs },
-  examples: {},
-  async run(call) {
-    const line = parseLine(call.args.line);
-    if (line.kind === "expression")
-      return runOperation(call, { operation: parseExpression(line.value) });
-    throw invalidLineError("reason" in line ? line.reason : "it is not an s-expression");
-  },
-});
+const expressionCommand = named(
+  "expression",
+  command({
+    description: "One operation as an s-expression.",
+    args: { line: argument("An s-expression"), ...clientArgs },
+    examples: {},
+    async run(call) {
+      const line = parseLine(call.args.line);
+      if (line.kind === "expression")
+        return runOperation(call, { operation: parseExpression(line.value) });
+      throw invalidLineError("reason" in line ? line.reason : "it is not an s-expression");
+    },
+  }),
+);
 
 function parseExpression(value: Sexp): Operation {
   const parsed = parseOperation(value);

@@ -21,7 +21,6 @@ import { LineRunner } from "./line-runner.ts";
 import { invalidLineError, splitLines } from "./parse-line.ts";
 
 export const promptCommand = command({
-  name: "prompt",
   description: "Run commands line by line. This is the default command of client.",
   args: clientArgs,
   examples: {

@@ -4,7 +4,7 @@ import { Glob } from "bun";
 import { AssertionError } from "../../../src/base/assert.ts";
 import { OperatorError } from "../../../src/base/error.ts";
 import { formatSexp } from "../../../src/base/sexpr/format.ts";
-import { command, group } from "../../../src/cli/command.ts";
+import { command, group, named } from "../../../src/cli/command.ts";
 import { formatError, toOperatorError } from "../../../src/cli/output/format-error.ts";
 import { escapeControl, jsonToSexp } from "../../../src/cli/output/format-values.ts";
 import {
@@ -94,21 +94,22 @@ test("control characters in errors are escaped", () => {
 });
 
 const commandThatThrows = (thrown: unknown) =>
-  group({
-    name: "rusty-boat",
-    description: "",
-    examples: {},
-    commands: {
-      fail: async () =>
-        command({
-          name: "fail",
-          description: "",
-          examples: {},
-          args: {},
-          run: (): Promise<void> => Promise.reject(thrown),
-        }),
-    },
-  });
+  named(
+    "rusty-boat",
+    group({
+      description: "",
+      examples: {},
+      commands: {
+        fail: async () =>
+          command({
+            description: "",
+            examples: {},
+            args: {},
+            run: (): Promise<void> => Promise.reject(thrown),
+          }),
+      },
+    }),
+  );
 
 test("an OperatorError is printed on stderr and sets the exit code", async () => {
   const { exit, stdout, stderr } = await runArgv(commandThatThrows(noQuorum), ["fail"]);

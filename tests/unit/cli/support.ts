@@ -1,8 +1,8 @@
 /** Runs a command line in this process and captures its output. */
 
 import { argument, flag, option, text } from "../../../src/cli/args/flag-values.ts";
-import type { Command } from "../../../src/cli/command.ts";
-import { command, group } from "../../../src/cli/command.ts";
+import type { NamedCommand } from "../../../src/cli/command.ts";
+import { command, group, named } from "../../../src/cli/command.ts";
 import { runCommandLine } from "../../../src/cli/run.ts";
 
 export type RunResult = {
@@ -18,7 +18,7 @@ export type TestOptions = {
 };
 
 export async function runArgv(
-  root: Command,
+  root: NamedCommand,
   words: readonly string[],
   options: TestOptions = {},
 ): Promise<RunResult> {
@@ -46,33 +46,32 @@ export class TextSink {
  * Commands for testing the parser: positional and variadic arguments, boolean and enum flags, and a
  * default command.
  */
-export const testCommands = group({
-  name: "rusty-boat",
-  description: "Test commands.",
-  examples: {},
-  commands: {
-    client: async () =>
-      group({
-        name: "client",
-        description: "Client commands.",
-        examples: {
-          "rusty-boat client put k v": "writes",
-        },
-        defaultCommand: "prompt",
-        commands: { put: async () => put, lock: async () => lock, prompt: async () => prompt },
-      }),
-    tools: async () =>
-      group({
-        name: "tools",
-        description: "Group without a default command.",
-        examples: {},
-        commands: { put: async () => put },
-      }),
-  },
-});
+export const testCommands = named(
+  "rusty-boat",
+  group({
+    description: "Test commands.",
+    examples: {},
+    commands: {
+      client: async () =>
+        group({
+          description: "Client commands.",
+          examples: {
+            "rusty-boat client put k v": "writes",
+          },
+          defaultCommand: "prompt",
+          commands: { put: async () => put, lock: async () => lock, prompt: async () => prompt },
+        }),
+      tools: async () =>
+        group({
+          description: "Group without a default command.",
+          examples: {},
+          commands: { put: async () => put },
+        }),
+    },
+  }),
+);
 
 const put = command({
-  name: "put",
   description: "Writes a key.",
   examples: {
     "rusty-boat client put color blue": "writes blue",
@@ -96,7 +95,6 @@ const put = command({
 });
 
 const lock = command({
-  name: "lock",
   description: "Runs a command.",
   examples: {},
   args: { name: argument("") },
@@ -108,7 +106,6 @@ const lock = command({
 });
 
 const prompt = command({
-  name: "prompt",
   description: "Reads lines.",
   examples: {},
   args: {},

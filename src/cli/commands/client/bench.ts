@@ -101,7 +101,6 @@ const benchArgs = {
 } as const;
 
 export const benchCommand = command({
-  name: "bench",
   description: "Measure the throughput and latency of the cluster.",
   args: benchArgs,
   examples: {

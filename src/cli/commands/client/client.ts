@@ -26,7 +26,6 @@ export const clientCommands = {
 
 /** The group's flags may precede the command. Without a command, they apply to the prompt. */
 export const clientCommand = group({
-  name: "client",
   description: "Read and write the store. Without a command, start a prompt.",
   examples: {
     "rusty-boat client put color blue": "write a key",

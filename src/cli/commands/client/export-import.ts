@@ -43,7 +43,6 @@ import { invalidOperationError, isRevisionUnavailable } from "./request-errors.t
 import { execute } from "./run-operation.ts";
 
 export const exportCommand = command({
-  name: "export",
   description: "Print all keys and values at one revision as JSON lines.",
   args: {
     prefix: optionalArgument("Export only keys with this prefix", keyType),
@@ -134,7 +133,6 @@ const incompleteExportError = ({ details }: OperatorError, keys: number): Operat
  * revision.
  */
 export const importCommand = command({
-  name: "import",
   description: "Write the keys of an export. Other keys are not changed.",
   args: { file: argument("File that `export` printed; - for standard input"), ...clientArgs },
   examples: {

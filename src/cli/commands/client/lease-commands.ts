@@ -8,7 +8,6 @@ import { printLeases } from "./print-results.ts";
 import { executeExpecting, runOperation, writeArgs } from "./run-operation.ts";
 
 const grantCommand = command({
-  name: "grant",
   description: "Create a lease that expires after TTL unless it is renewed.",
   args: {
     ttl: argument("Time to live, like 30s", duration),
@@ -29,7 +28,6 @@ const grantCommand = command({
 const leaseArgs = { lease: argument("Id of the lease", leaseId), ...writeArgs } as const;
 
 const revokeCommand = command({
-  name: "revoke",
   description: "Delete a lease and its keys. Exit 1 if the lease does not exist.",
   args: leaseArgs,
   examples: { "rusty-boat client lease revoke 42": "" },
@@ -38,7 +36,6 @@ const revokeCommand = command({
 });
 
 const keepAliveCommand = command({
-  name: "keep-alive",
   description: "Renew a lease for its full TTL. Exit 1 if the lease does not exist.",
   args: leaseArgs,
   examples: { "rusty-boat client lease keep-alive 42": "" },
@@ -47,7 +44,6 @@ const keepAliveCommand = command({
 });
 
 const listLeasesCommand = command({
-  name: "ls",
   description: "List all leases, ordered by id.",
   args: clientArgs,
   examples: { "rusty-boat client lease ls": "" },
@@ -66,7 +62,6 @@ const listLeasesCommand = command({
 });
 
 export const leaseGroup = group({
-  name: "lease",
   description: "Manage leases. When a lease expires, its keys are deleted.",
   examples: {
     "rusty-boat client lease grant 30s": "print the id of a new lease",

@@ -113,7 +113,6 @@ const rest = {
 } as const;
 
 export const lockCommand = command({
-  name: "lock",
   description: "Run a command while holding a lock.",
   args: {
     ...lockArgs,
@@ -136,7 +135,6 @@ export const lockCommand = command({
 });
 
 export const electCommand = command({
-  name: "elect",
   description: "Wait to become the leader, then run a command, or stay leader until a signal.",
   args: { ...lockArgs, observe: flag("Print the leader and every change of it until Ctrl-C") },
   rest,

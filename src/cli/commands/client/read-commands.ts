@@ -72,7 +72,6 @@ function parseConsistency({
 }
 
 export const getCommand = command({
-  name: "get",
   description: "Print the value of a key. Exit 1 if the key does not exist.",
   args: {
     key: argument("The key", keyType),
@@ -108,7 +107,6 @@ export const getCommand = command({
 const limitMax = 10_000_000;
 
 export const listCommand = command({
-  name: "ls",
   description: "List keys in byte order.",
   args: {
     prefix: optionalArgument("List only keys with this prefix", keyType),
@@ -232,7 +230,6 @@ const versionsMax = 1_000_000;
 const versionsDefault = 100;
 
 export const historyCommand = command({
-  name: "history",
   description: "Print the previous values of a key, the newest first.",
   args: {
     key: argument("The key", keyType),

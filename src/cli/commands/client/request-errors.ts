@@ -26,8 +26,7 @@ import {
   storeLimits,
   type TxnRefusal,
 } from "../../../store/command.ts";
-import { splitFlag } from "../../args/parse-args.ts";
-import { fullCommandName, usageError } from "../../args/usage-errors.ts";
+import { usageError } from "../../args/usage-errors.ts";
 import { describeOperation, formatKey, shellQuote } from "../../output/format-values.ts";
 import type { Connection, OperationScope } from "./context.ts";
 import { type OperationRequest, writeArgs } from "./run-operation.ts";
@@ -174,16 +173,15 @@ function noResponseError(
 
 /** The same command line with the request id. The flags that select the cluster are added when the error is printed. */
 function suggestRetry({ context }: FailedRequest, id: string): readonly Suggestion[] {
-  const { path, flags, positionals } = context.line;
-  const { args } = path[path.length - 1]!;
+  const { typedFlags, positionals } = context.line;
+  const { name: commandName, args } = context.line.command;
   if (!("request-id" in args)) return [];
-  const given = flags.flatMap((flag) => {
-    const [name, value] = splitFlag(flag);
+  const given = [...typedFlags].flatMap(([name, value]) => {
     if (!(name in args) || name in writeArgs) return [];
     if (args[name]?.type === "boolean") return value === "true" ? [`--${name}`] : [];
     return [`--${name}=${shellQuote(value)}`];
   });
-  const command = fullCommandName(path).replace(/^rusty-boat /, "");
+  const command = commandName.replace(/^rusty-boat /, "");
   return [{ command, args: positionals, flags: [...given, "--request-id", id] }];
 }
 

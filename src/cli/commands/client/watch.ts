@@ -37,7 +37,6 @@ const watchCommandLimits = {
 } as const;
 
 export const watchCommand = command({
-  name: "watch",
   description: "Print all changes of keys in order until Ctrl-C.",
   args: {
     prefix: optionalArgument("Watch only keys with this prefix", keyType),

@@ -34,7 +34,6 @@ import { execute, runOperation, writeArgs } from "./run-operation.ts";
 const keyDescription = "Key of 1 to 1024 bytes";
 
 export const putCommand = command({
-  name: "put",
   description: "Write a key.",
   args: {
     key: argument(keyDescription, keyType),
@@ -93,7 +92,6 @@ const missingValueError = (): OperatorError =>
   });
 
 export const deleteCommand = command({
-  name: "del",
   description: "Delete a key, or all keys with a prefix. Exit 1 if the key does not exist.",
   args: {
     key: optionalArgument(keyDescription, keyType),
@@ -131,7 +129,6 @@ const missingKeyError = (): OperatorError =>
   });
 
 export const casCommand = command({
-  name: "cas",
   description: "Compare and swap: write a key only if its value is OLD. Exit 1 otherwise.",
   args: {
     key: argument(keyDescription, keyType),
@@ -157,7 +154,6 @@ const increment: ValueType<number> = {
 };
 
 export const incrCommand = command({
-  name: "incr",
   description: "Increment an integer. Exit 1 if the key's value is not a decimal integer.",
   args: {
     key: argument(keyDescription, keyType),
@@ -175,7 +171,6 @@ export const incrCommand = command({
 });
 
 export const mputCommand = command({
-  name: "mput",
   description: "Write several keys atomically.",
   args: writeArgs,
   rest: { name: "key value", description: "Alternating keys and values", min: 1 },
@@ -201,7 +196,6 @@ const keyWithoutValueError = (key: string): OperatorError =>
   });
 
 export const txnCommand = command({
-  name: "txn",
   description: "Run a transaction. Exit 1 if its comparison is false and it has no else branch.",
   args: {
     expression: argument("An s-expression", { ...text(), parse: parseTransaction }),
@@ -246,7 +240,6 @@ const invalidTransactionError = (problem: string, usage: string): OperatorError 
   });
 
 export const compactCommand = command({
-  name: "compact",
   description:
     "Delete the old versions of all keys up to a revision, which becomes the lowest one.",
   args: {
@@ -298,7 +291,6 @@ const refusedReplies: readonly Reply["kind"][] = [
  * The result is also "not applied" for an id that was never used, and for a no-op.
  */
 export const outcomeCommand = command({
-  name: "outcome",
   description:
     "Determine whether a request was applied; if it was not, cancel it. Exit 0 if applied, else 1.",
   args: {

@@ -2,7 +2,6 @@
 import { group } from "../../command.ts";
 
 export const clusterCommand = group({
-  name: "cluster",
   description: "Run and manage a cluster on this machine, and simulate failures.",
   examples: {
     "rusty-boat cluster up 5": "run five nodes until Ctrl-C",

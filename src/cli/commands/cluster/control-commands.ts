@@ -43,7 +43,6 @@ const actionResult = (text: string, action: string, node: NodeId | null): Comman
 
 const nodeActionCommand = (action: NodeAction, description: string, pastTense: string): Command =>
   command({
-    name: action,
     description,
     args: {
       node: argument("Id of the node: 3 or node3, or the word leader", nodeOrLeader),
@@ -86,7 +85,6 @@ export const nodeActionCommands: Readonly<Record<NodeAction, Command>> = {
 };
 
 export const partitionCommand = command({
-  name: "partition",
   description: "Simulate a network partition between groups of nodes. Replaces the previous one.",
   args: {
     groups: argument(
@@ -124,7 +122,6 @@ export function parseGroups(text: string): readonly (readonly NodeId[])[] {
 }
 
 export const healCommand = command({
-  name: "heal",
   description: "End the simulated network partition.",
   args: {},
   examples: {
@@ -137,7 +134,6 @@ export const healCommand = command({
 });
 
 export const downCommand = command({
-  name: "down",
   description: "Stop all nodes and their supervisor. The data is kept.",
   args: {},
   examples: {

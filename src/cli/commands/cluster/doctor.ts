@@ -23,7 +23,6 @@ import { timeoutArg } from "./status.ts";
 const observedMs = 1000;
 
 export const doctorCommand = command({
-  name: "doctor",
   description:
     "Say why there is no leader, or which node needs attention. Exits with 1 if one does, with 4 without a leader, with 3 if no node responds.",
   args: {

@@ -22,7 +22,6 @@ import { etcdArgs, readEtcdCertificates, readHttpCertificate, tlsArgs } from "./
 const transferTimeoutMs = 10_000;
 
 export const gatewayCommand = command({
-  name: "gateway",
   description:
     "Serve health checks, metrics and the live page of a cluster over HTTP, until interrupted. `cluster up` and `node --http` start it, too.",
   args: {
@@ -76,7 +75,6 @@ export const gatewayCommand = command({
 const observeMs = 1000;
 
 export const etcdCommand = command({
-  name: "etcd",
   description:
     "Serve etcd's API for a cluster, until interrupted. `cluster up --etcd` and `node --etcd` start it, too.",
   args: { ...etcdArgs, ...targetArgs },

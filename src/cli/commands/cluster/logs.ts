@@ -20,7 +20,6 @@ const linesMax = 1_000_000;
 const pollMs = 100;
 
 export const logsCommand = command({
-  name: "logs",
   description: "Print the logs of the nodes.",
   args: {
     node: optionalArgument("Id of a node; default: all nodes", nodeName),

@@ -34,7 +34,6 @@ const memberArgs = { ...targetArgs, ...startArgs } as const;
 type MemberFlags = TargetFlags & { readonly timeout: number };
 
 export const addCommand = command({
-  name: "add",
   description:
     "Start a new node and add it to the cluster. It becomes a voter once it has caught up.",
   args: {
@@ -56,7 +55,6 @@ export const addCommand = command({
 });
 
 export const replaceCommand = command({
-  name: "replace",
   description: "Start a new node that replaces a lost one, once it has caught up.",
   args: { node: nodeArg, ...startArgs },
   examples: {
@@ -78,7 +76,6 @@ export const replaceCommand = command({
 });
 
 export const removeCommand = command({
-  name: "remove",
   description: "Remove a node from the cluster. Its data is kept, and its id is not reused.",
   args: { node: nodeArg, ...memberArgs },
   examples: {
@@ -97,7 +94,6 @@ export const removeCommand = command({
 });
 
 export const promoteCommand = command({
-  name: "promote",
   description: "Make a learner a voter.",
   args: { node: nodeArg, ...memberArgs },
   examples: {
@@ -118,7 +114,6 @@ export const promoteCommand = command({
 });
 
 export const transferCommand = command({
-  name: "transfer",
   description: "Transfer the leadership to a node. Writes pause for a moment.",
   args: { node: nodeArg, ...memberArgs },
   examples: {

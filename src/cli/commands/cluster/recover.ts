@@ -31,7 +31,6 @@ import { type CommandContext, command } from "../../command.ts";
 import { pluralize } from "../../output/format-values.ts";
 
 export const recoverCommand = command({
-  name: "recover",
   description: "Create a new cluster from the log of one node, if a majority of the nodes is lost.",
   args: {
     "dry-run": flag("Print which logs are readable and which writes may be lost"),

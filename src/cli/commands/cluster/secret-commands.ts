@@ -23,7 +23,6 @@ import { resolveTarget, type TargetFlags, targetArgs } from "../../args/target.t
 import { type CommandContext, command } from "../../command.ts";
 
 export const clientSecretCommand = command({
-  name: "client-secret",
   description: "Print a key for clients, derived from the secret of the cluster.",
   args: {
     role: {
@@ -57,7 +56,6 @@ export const clientSecretCommand = command({
 });
 
 export const rotateSecretCommand = command({
-  name: "rotate-secret",
   description: "Replace the secret of the cluster while it runs, or continue to do so.",
   args: {
     "keep-old": flag("Keep the old secret valid, until the command runs without this flag"),

@@ -21,7 +21,6 @@ export const timeoutArg = option("Maximum time to wait for each node", duration,
 
 /** `cluster status` and `client status`. */
 export const statusCommand = command({
-  name: "status",
   description:
     "Show the leader and the state of each node. Exits with 4 without a quorum, with 3 if no node responds.",
   args: { ...targetArgs, timeout: timeoutArg },

@@ -44,6 +44,7 @@ import {
   type CommandExit,
   type CommandInput,
   command,
+  formatArgv,
 } from "../../command.ts";
 import { type SignalName, Signals, signalExitCode } from "../../signals.ts";
 import {
@@ -98,7 +99,6 @@ const upArgs = {
 } as const;
 
 export const upCommand = command({
-  name: "up",
   description: "Start a cluster on this machine and supervise it. Existing data is kept.",
   args: upArgs,
   examples: {
@@ -118,9 +118,9 @@ export const upCommand = command({
       });
     }
     if (args.detach !== true) return superviseLocked(context, args);
-    const { flags, environmentFlags, positionals } = context.line;
-    const otherFlags = [...flags, ...environmentFlags].filter((flag) => !/^--detach=/.test(flag));
-    const argv = ["cluster", "up", ...otherFlags, "--", ...positionals];
+    const flags = new Map(context.line.flags);
+    flags.delete("detach");
+    const argv = ["cluster", "up", ...formatArgv(flags, context.line.positionals)];
     return startDetached(context, plan.dataFolder, argv);
   },
 });

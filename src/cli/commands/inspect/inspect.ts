@@ -66,7 +66,6 @@ const inspectArgs = {
 } as const;
 
 export const inspectCommand = command({
-  name: "inspect",
   description: "Read the log of a node: records, history of a key, state at any index.",
   args: inspectArgs,
   rest: {
