@@ -204,16 +204,14 @@ function checkArguments(
 export function pickExclusive<const Name extends string>(
   call: {
     readonly args: Readonly<Record<string, unknown>>;
-    readonly context: { readonly environment: Environment };
+    readonly context: { readonly line: CommandLine };
   },
   names: readonly Name[],
 ): Name | null {
   const givenValue = (name: string) => call.args[name.replace(/^--/, "").toLowerCase()];
   const given = names.filter((name) => (givenValue(name) ?? false) !== false);
-  const isSetInEnvironment = (name: string) =>
-    name.startsWith("--") &&
-    (call.context.environment[environmentVariable(name.slice(2))] ?? "") !== "";
-  const typed = given.filter((name) => !isSetInEnvironment(name));
+  const { typedFlags } = call.context.line;
+  const typed = given.filter((name) => !name.startsWith("--") || typedFlags.has(name.slice(2)));
   const effective = typed.length > 0 ? typed : given;
   if (effective.length > 1) throw usageErrors.conflictingFlags(effective);
   return effective[0] ?? null;

@@ -206,6 +206,12 @@ describe("the environment", () => {
     });
   });
 
+  test("does not hide a conflict between two flags on the command line", async () => {
+    const argv = "client put k v --ttl 1s --lease 4 --timeout 1ms".split(" ");
+    const { stderr } = await runArgv(rootCommand, argv, { environment: { RUSTY_BOAT_TTL: "9s" } });
+    expect(stderr).toContain("--ttl and --lease cannot be used together");
+  });
+
   test("an empty variable is not set", async () => {
     const value = await parse("client put k v", { environment: { RUSTY_BOAT_TTL: "" } });
     expect(value.ttl).toBeNull();
