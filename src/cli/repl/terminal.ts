@@ -342,10 +342,8 @@ export async function completeLine(
 /** The read is linearizable, so that a key that was just written is found. */
 async function findKeys(typed: string, cluster: ClusterClient): Promise<readonly string[]> {
   const prefix = toBinaryString(encodeUtf8(typed));
-  const result = await sendRequest(cluster, {
-    operation: { ...listAllKeys, prefix, limit: completionLimits.keysMax },
-    timeoutMs: completionLimits.waitMs,
-  });
+  const operation = { ...listAllKeys, prefix, limit: completionLimits.keysMax };
+  const result = await sendRequest(cluster, { operation }, completionLimits.waitMs);
   if (result.kind !== "committed" || result.reply.kind !== "listed") return [];
   return result.reply.items.flatMap(({ key }) => decodeUtf8(fromBinaryString(key)) ?? []);
 }

@@ -111,16 +111,17 @@ export const benchCommand = command({
   },
   async run(call) {
     const { args, context } = call;
-    const settings = createSettings(call);
-    const { "min-ops": minOps = null, "max-p99": maxP99Ms = null } = args;
+    const { mix, timeout: timeoutMs, "min-ops": minOps = null, "max-p99": maxP99Ms = null } = args;
+    const plan = createPlan(call);
+    const connectionsMin = Math.ceil(args.clients / benchLimits.clientsPerConnection);
     const connections: Connection[] = [];
     try {
-      while (connections.length < settings.connections)
+      while (connections.length < Math.max(args.connections ?? 1, connectionsMin))
         connections.push(await clientOf(call).connect(args));
-      const scope = { connection: connections[0]!, context };
-      await execute(scope, probeRequest(settings));
-      const measurements = await runLoad(settings, connections, context);
-      const report = createReport(settings, measurements);
+      const scope = { connection: connections[0]!, context, timeoutMs };
+      await execute(scope, probeRequest(mix));
+      const measurements = await runLoad(plan, connections, context);
+      const report = createReport({ ...args, connections: connections.length }, plan, measurements);
       await context.output.print({
         text: () => formatReport(report, context.output.colors),
         json: () => report,
@@ -137,21 +138,20 @@ export const benchCommand = command({
  * A first request that finds the leader before the measurement starts, and fails if there is no
  * cluster.
  */
-const probeRequest = ({ mix, plan }: BenchSettings) =>
+const probeRequest = (mix: WorkloadMix) =>
   ({
     name: "bench",
     operation: probeOperation(mix),
     consistency: mix.every(({ kind }) => kind === "stale") ? "stale" : "linearizable",
-    timeoutMs: plan.timeoutMs,
   }) as const;
 
 async function runLoad(
-  settings: BenchSettings,
+  plan: LoadPlan,
   connections: readonly Connection[],
   context: CommandContext,
 ): Promise<Measurements> {
   const load = new LoadGenerator(
-    settings.plan,
+    plan,
     connections.map(({ cluster }) => cluster),
   );
   for (const { interrupted } of connections) void interrupted.then(() => load.stop());
@@ -181,11 +181,11 @@ function showProgress(
   }, benchLimits.progressMs);
 }
 
-function createSettings(call: CommandInput<typeof benchArgs>): BenchSettings {
+function createPlan(call: CommandInput<typeof benchArgs>): LoadPlan {
   const { args } = call;
   const { mix, keys, seed, clients, rate = null, "value-size": valueBytes } = args;
   const ops = pickExclusive(call, ["--seconds", "--ops"]) === "--ops" ? args.ops : undefined;
-  const plan: LoadPlan = {
+  return {
     workload: new BenchWorkload({ mix, keys, valueBytes, random: seededRandom(seed) }),
     clients,
     end:
@@ -196,25 +196,22 @@ function createSettings(call: CommandInput<typeof benchArgs>): BenchSettings {
     rate,
     timeoutMs: args.timeout,
   };
-  const connectionsMin = Math.ceil(clients / benchLimits.clientsPerConnection);
-  const connections = Math.max(args.connections ?? 1, connectionsMin);
-  return { plan, connections, mix, keys, valueBytes, seed };
 }
 
-type BenchSettings = {
-  readonly plan: LoadPlan;
-  readonly connections: number;
-  readonly mix: WorkloadMix;
-  readonly keys: number;
-  readonly valueBytes: number;
-  readonly seed: number;
-};
+type BenchFlags = CommandInput<typeof benchArgs>["args"];
 
 /** Scripts rely on these fields (docs/cli.md). */
 type BenchReport = ReturnType<typeof createReport>;
 
 function createReport(
-  { plan, connections, mix, keys, valueBytes, seed }: BenchSettings,
+  {
+    connections,
+    mix,
+    keys,
+    "value-size": valueBytes,
+    seed,
+  }: BenchFlags & { readonly connections: number },
+  plan: LoadPlan,
   { latency, elapsedMs, longestGapMs, errorsByCode, outcomesUnknown, unsent }: Measurements,
 ) {
   const percentile = (percent: number): number | null =>

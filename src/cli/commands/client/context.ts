@@ -62,7 +62,15 @@ export const clientArgs = {
   ),
 } as const;
 
-export type OperationScope = { readonly context: CommandContext; readonly connection: Connection };
+/** What all requests of one command have in common. */
+export type OperationScope = {
+  readonly context: CommandContext;
+  readonly connection: Connection;
+  readonly timeoutMs: number;
+};
+
+/** The values of `clientArgs`. */
+export type ClientFlags = TargetFlags & { readonly timeout: number };
 
 export const clientOf = ({ context }: { readonly context: CommandContext }): ClientContext =>
   context.client ?? commandLineContext;
@@ -105,12 +113,12 @@ export async function* untilInterrupted<T>(
 
 /** Opens a connection, runs `work`, and closes the connection even if `work` fails. */
 export async function withConnection<T>(
-  { context, args }: { readonly context: CommandContext; readonly args: TargetFlags },
+  { context, args }: { readonly context: CommandContext; readonly args: ClientFlags },
   work: (scope: OperationScope) => Promise<T>,
 ): Promise<T> {
   const connection = await clientOf({ context }).connect(args);
   try {
-    return await work({ context, connection });
+    return await work({ context, connection, timeoutMs: args.timeout });
   } finally {
     connection.close();
   }

@@ -1,7 +1,6 @@
 /** `client export` prints all keys at one revision, and `client import` writes them. client/export-format.ts has the format. */
 import { statSync } from "node:fs";
 import { appliedState, errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
-import { noRevision } from "../../../base/ids.ts";
 import {
   exportVersion,
   formatFirstLine,
@@ -11,7 +10,6 @@ import {
 } from "../../../client/export-format.ts";
 import { validateOperation } from "../../../protocol/command.ts";
 import {
-  type ListOperation,
   noLease,
   type Operation,
   putOperation,
@@ -38,7 +36,7 @@ import {
   untilInterrupted,
   withConnection,
 } from "./context.ts";
-import { atRevision, type ListRequest, parseRange, readPages } from "./read-commands.ts";
+import { atRevision, type ListRequest, listOperation, readPages } from "./read-commands.ts";
 import { invalidOperationError, isRevisionUnavailable } from "./request-errors.ts";
 import { execute } from "./run-operation.ts";
 
@@ -62,14 +60,9 @@ export const exportCommand = command({
   },
   run(call) {
     const { args } = call;
-    const { timeout: timeoutMs } = args;
-    const operation: ListOperation = {
-      ...parseRange(args),
-      includeValues: true,
-      revision: args.at ?? noRevision,
-    };
+    const operation = listOperation({ ...args, values: true });
     const consistency = args.stale === true ? "stale" : "linearizable";
-    return withConnection(call, (scope) => exportAll(scope, { operation, consistency, timeoutMs }));
+    return withConnection(call, (scope) => exportAll(scope, { operation, consistency }));
   },
 });
 
@@ -140,11 +133,11 @@ export const importCommand = command({
     "rusty-boat client import - < backup.jsonl": "read standard input",
   },
   async run(call) {
-    const { file, timeout: timeoutMs } = call.args;
+    const { file } = call.args;
     const readInput = () => readBatches(readLines(call.context, file));
     // A file can be read twice, so it is checked completely before anything is written.
     if (isRegularFile(file)) for await (const _ of readInput());
-    return withConnection(call, (scope) => importAll(scope, readInput(), { file, timeoutMs }));
+    return withConnection(call, (scope) => importAll(scope, readInput(), file));
   },
 });
 
@@ -169,7 +162,7 @@ async function* readLines(context: CommandContext, file: string): AsyncGenerator
 async function importAll(
   scope: OperationScope,
   batches: AsyncIterable<ImportBatch>,
-  { file, timeoutMs }: { readonly file: string; readonly timeoutMs: number },
+  file: string,
 ): Promise<void> {
   const { connection } = scope;
   const { messages, output } = scope.context;
@@ -180,7 +173,7 @@ async function importAll(
   try {
     for await (const { puts, line } of untilInterrupted(connection, batches)) {
       if (puts.length > 0) {
-        const request = { name: "the import", operation: createOperation(puts), timeoutMs };
+        const request = { name: "the import", operation: createOperation(puts) };
         const { reply } = await execute(scope, request);
         done.keys += puts.length;
         done.entries += 1;

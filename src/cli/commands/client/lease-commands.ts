@@ -52,8 +52,7 @@ const listLeasesCommand = command({
       const items: ListedLease[] = [];
       for (let after: LeaseId = 0; ; ) {
         const operation = { kind: "leases", after, limit: storeLimits.listKeysMax } as const;
-        const request = { operation, timeoutMs: call.args.timeout };
-        const { reply } = await executeExpecting(scope, request, "leases-listed");
+        const { reply } = await executeExpecting(scope, { operation }, "leases-listed");
         for (const item of reply.items) items.push(item);
         if (!reply.hasMore) return printLeases(scope, { ...reply, items });
         after = must(reply.items.at(-1), "a page that is not the last one has a lease").lease;

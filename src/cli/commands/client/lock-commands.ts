@@ -158,7 +158,6 @@ type LockOptions = {
   readonly owner: Uint8Array;
   readonly ttlMs: number;
   readonly waitMs: number;
-  readonly timeoutMs: number;
 };
 
 function runLockCommand(
@@ -166,12 +165,12 @@ function runLockCommand(
   { args, rest: commandLine, context }: CommandInput<typeof lockArgs>,
   limit = 1,
 ): Promise<CommandExit> | Promise<void> {
-  const { name, ttl: ttlMs, wait: waitMs = Number.POSITIVE_INFINITY, timeout: timeoutMs } = args;
+  const { name, ttl: ttlMs, wait: waitMs = Number.POSITIVE_INFINITY } = args;
   const selection = { context, args: { ...args, command: commandLine.length > 0 } };
   const action = pickExclusive(selection, ["--show", "--observe", "COMMAND"]);
   if (action === null && kind !== "elect") throw missingCommandError(name);
   const owner = encodeUtf8(args.as ?? `${hostname()}/${process.pid}`);
-  const options = { lock: { kind, name }, limit, commandLine, owner, ttlMs, waitMs, timeoutMs };
+  const options = { lock: { kind, name }, limit, commandLine, owner, ttlMs, waitMs };
   const call = { args, context };
   if (action === "--show") return withConnection(call, (scope) => printLockQueue(scope, options));
   if (action === "--observe") return withConnection(call, (scope) => watchLeader(scope, options));
@@ -179,9 +178,9 @@ function runLockCommand(
 }
 
 async function runUnderLock(scope: OperationScope, options: LockOptions): Promise<CommandExit> {
-  const { connection, context } = scope;
+  const { connection, context, timeoutMs } = scope;
   const client = clientOf(scope);
-  const { lock, limit, commandLine, ttlMs, waitMs, timeoutMs } = options;
+  const { lock, limit, commandLine, ttlMs, waitMs } = options;
   checkCommand(commandLine);
   const group = context.isStdinTerminal ? "shared-group" : "own-group";
   const prefix = queuePrefix(lock);
@@ -342,11 +341,12 @@ function lockBusyError(
 /** The cluster refused the request for the lock, or did not answer in time. */
 function lockFailedError(
   scope: OperationScope,
-  { lock, owner, ttlMs, timeoutMs, waitMs }: LockOptions,
+  { lock, owner, ttlMs, waitMs }: LockOptions,
   result: RequestResult | null,
 ): OperatorError {
   const operation = enqueueOperation({ key: queuePrefix(lock), value: owner, ttlMs });
-  const request = { name: formatLockName(lock), operation, timeoutMs, ...scope };
+  const request = { name: formatLockName(lock), operation, ...scope };
+  const { timeoutMs } = scope;
   if (result?.kind === "rejected") return rejectedError(request, result);
   if (result?.kind === "committed") return replyError(request, null, result.reply);
   const isWaitShorter = waitMs > 0 && waitMs < timeoutMs;
@@ -417,7 +417,7 @@ type LockRunOptions = {
   readonly lock: LockedCommandOptions;
   readonly group: ProcessGroup;
   /** Throws an OperatorError if the process cannot be started. */
-  readonly start: (held: { readonly token: number; readonly key: string }) => ChildProcess;
+  readonly start: (held: HeldLock) => ChildProcess;
   readonly onWaiting: (predecessor: KeyVersion) => void;
 };
 
@@ -518,22 +518,12 @@ type LockQueueState = {
   readonly revision: Revision;
 };
 
-type LockQuery = {
-  readonly lock: LockName;
-  /** Number of holders at the same time. */
-  readonly limit: number;
-  readonly timeoutMs: number;
-};
-
-async function readLockQueue(
-  scope: OperationScope,
-  { lock, timeoutMs }: LockQuery,
-): Promise<LockQueueState> {
+async function readLockQueue(scope: OperationScope, lock: LockName): Promise<LockQueueState> {
   const prefix = queuePrefix(lock);
   const operation = { ...listAllKeys, prefix, includeValues: true };
   const entries: KeyVersion[] = [];
   let revision = noRevision;
-  for await (const page of readPages(scope, { operation, timeoutMs })) {
+  for await (const page of readPages(scope, { operation })) {
     for (const item of page.items) if (isWaiterKey(prefix, item.key)) entries.push(item);
     revision = page.revision ?? revision;
   }
@@ -541,13 +531,13 @@ async function readLockQueue(
 }
 
 /** Fails with exit code 1 if the lock is not held. */
-async function printLockQueue(scope: OperationScope, query: LockQuery): Promise<void> {
-  const queue = await readLockQueue(scope, query);
-  const { lock, limit } = query;
+async function printLockQueue(scope: OperationScope, options: LockOptions): Promise<void> {
+  const { lock, limit } = options;
+  const queue = await readLockQueue(scope, lock);
   const holders = queue.entries.slice(0, limit);
   const waiting = queue.entries.slice(limit);
   const [holder] = holders;
-  if (holder === undefined) throw notHeldError(query);
+  if (holder === undefined) throw notHeldError(options);
   const role = lock.kind === "elect" ? "leads" : "holds";
   const format = ({ revision, value }: KeyVersion, state: string): string =>
     `${revision}  ${state}  ${formatOwner(value)}`;
@@ -578,7 +568,7 @@ const queueEntryJson = ({ key, revision, lease, value }: KeyVersion) => ({
 
 /** `client lock build --limit 3 --show`. */
 const suggestLockCommand = (
-  { lock, limit }: Pick<LockQuery, "lock" | "limit">,
+  { lock, limit }: Pick<LockOptions, "lock" | "limit">,
   ...flags: readonly string[]
 ) => ({
   command: `client ${lock.kind === "elect" ? "elect" : "lock"}`,
@@ -586,8 +576,8 @@ const suggestLockCommand = (
   flags: [...(lock.kind === "semaphore" ? ["--limit", `${limit}`] : []), ...flags],
 });
 
-const notHeldError = (query: LockQuery): OperatorError => {
-  const { lock } = query;
+const notHeldError = (options: LockOptions): OperatorError => {
+  const { lock } = options;
   return new OperatorError({
     code: "not-held",
     message:
@@ -595,22 +585,21 @@ const notHeldError = (query: LockQuery): OperatorError => {
         ? `election ${JSON.stringify(lock.name)} has no leader`
         : `${formatLockName(lock)} is not held`,
     reason: "no process holds it or waits for it",
-    suggestions: [suggestLockCommand(query, ...(lock.kind === "elect" ? [] : ["--", "COMMAND"]))],
+    suggestions: [suggestLockCommand(options, ...(lock.kind === "elect" ? [] : ["--", "COMMAND"]))],
     exitCode: exitCodes.negative,
     effect: "nothing to show",
   });
 };
 
 /** Prints the leader, and every change of the leader in order, until a signal arrives. */
-async function watchLeader(scope: OperationScope, query: LockQuery): Promise<void> {
-  const queue = await readLockQueue(scope, query);
+async function watchLeader(scope: OperationScope, { lock }: LockOptions): Promise<void> {
+  const queue = await readLockQueue(scope, lock);
   const { connection, context } = scope;
-  const { lock, timeoutMs } = query;
   const prefix = queuePrefix(lock);
   const entries = new Map(queue.entries.map((item) => [item.key, item]));
   let leader = queue.entries[0];
   await printLeader(context.output, lock, { leader, revision: queue.revision });
-  const watch = { prefix, from: nextRevision(queue.revision), timeoutMs };
+  const watch = { prefix, from: nextRevision(queue.revision) };
   for await (const update of readChanges(scope, watch)) {
     if (update.kind === "compacted") throw compactedError(lock);
     for (const event of update.events) {

@@ -5,7 +5,7 @@ import { unreachable } from "../../../base/assert.ts";
 import { bytesJson, keyJson } from "../../../base/bytes.ts";
 import { formatDuration } from "../../../base/duration.ts";
 import type { Revision } from "../../../base/ids.ts";
-import { formatRequestId, type RequestResult } from "../../../client/request.ts";
+import { formatRequestId } from "../../../client/request.ts";
 import {
   type KeyMetadata,
   type KeyVersion,
@@ -25,9 +25,7 @@ import {
 import type { Colors, Messages } from "../../output/output.ts";
 import { clientOf, type OperationScope } from "./context.ts";
 import { failedWithoutElse } from "./request-errors.ts";
-import type { OperationRequest } from "./run-operation.ts";
-
-type Committed = Extract<RequestResult, { kind: "committed" }> & { readonly ms: number };
+import type { Committed, OperationRequest } from "./run-operation.ts";
 
 /** Returns false, and prints nothing, if the reply is not a success of this operation. */
 export async function printReply(

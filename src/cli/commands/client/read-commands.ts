@@ -89,16 +89,13 @@ export const getCommand = command({
   },
   run(call) {
     const { args, context } = call;
-    const readOptions = parseConsistency(call);
-    const operation = getOperation(args.key, args.at);
-    if (args.revision !== true) return runOperation(call, { operation, ...readOptions });
-    const { timeout: timeoutMs } = args;
+    const request = { operation: getOperation(args.key, args.at), ...parseConsistency(call) };
+    if (args.revision !== true) return runOperation(call, request);
     return withConnection(call, async (scope) => {
-      const request = { operation, ...readOptions, timeoutMs };
       const { revision } = (await executeExpecting(scope, request, "found")).reply;
       return context.output.print({
         text: () => `${revision}`,
-        json: () => ({ ok: true, key: keyJson(operation.key), revision }),
+        json: () => ({ ok: true, key: keyJson(args.key), revision }),
       });
     });
   },
@@ -127,29 +124,28 @@ export const listCommand = command({
   },
   run(call) {
     const { args } = call;
-    const { timeout: timeoutMs } = args;
     const keysMax = args.limit ?? Number.POSITIVE_INFINITY;
-    const operation = {
-      ...parseRange(args),
-      includeValues: args.values === true,
-      revision: args.at ?? noRevision,
-    };
+    const operation = listOperation(args);
     const isLatest = args.latest === true;
-    const listing = { operation, isLatest, keysMax, ...parseConsistency(call), timeoutMs };
+    const listing = { operation, isLatest, keysMax, ...parseConsistency(call) };
     return withConnection(call, (scope) => listAll(scope, listing));
   },
 });
 
-/** The keys that PREFIX, `--from` and `--to` select. */
-export const parseRange = (args: {
+/** The list that the flags of `ls` or `export` select. */
+export const listOperation = (args: {
   readonly prefix?: string | undefined;
   readonly from?: string | undefined;
   readonly to?: string | undefined;
+  readonly at?: Revision | undefined;
+  readonly values?: boolean | undefined;
 }): ListOperation => ({
   ...listAllKeys,
   prefix: args.prefix ?? "",
   from: args.from ?? "",
   to: args.to ?? "",
+  revision: args.at ?? noRevision,
+  includeValues: args.values === true,
 });
 
 export type ListRequest = ReadOptions & {
@@ -157,7 +153,6 @@ export type ListRequest = ReadOptions & {
   /** Read each page in its latest state. Default: all pages show the revision of the first one. */
   readonly isLatest?: boolean;
   readonly keysMax?: number;
-  readonly timeoutMs: number;
 };
 
 /**
@@ -227,14 +222,13 @@ async function readList(scope: OperationScope, listing: ListRequest): Promise<Li
 }
 
 const versionsMax = 1_000_000;
-const versionsDefault = 100;
 
 export const historyCommand = command({
   description: "Print the previous values of a key, the newest first.",
   args: {
     key: argument("The key", keyType),
     limit: option("Maximum number of versions", countIn({ min: 1, max: versionsMax }), {
-      default: `${versionsDefault}`,
+      default: "100",
     }),
     ...consistencyArgs,
     ...clientArgs,
@@ -244,14 +238,14 @@ export const historyCommand = command({
     "rusty-boat inspect data/node1.log --key color": "include rejected and replaced writes",
   },
   run(call) {
-    const { key, limit, timeout: timeoutMs } = call.args;
+    const { key, limit } = call.args;
     const readOptions = parseConsistency(call);
     return withConnection(call, async (scope) => {
       const items: KeyVersion[] = [];
       for (let before = noRevision; ; ) {
         const pageLimit = Math.min(limit - items.length, storeLimits.listKeysMax);
         const operation = { kind: "history", key, before, limit: pageLimit } as const;
-        const request = { operation, ...readOptions, timeoutMs };
+        const request = { operation, ...readOptions };
         const { reply } = await executeExpecting(scope, request, "history");
         for (const item of reply.items) items.push(item);
         if (!reply.hasMore || items.length >= limit)

@@ -42,7 +42,7 @@ type Explanation = {
   readonly suggestions: readonly Suggestion[];
 };
 
-const nameOf = ({ name, operation }: OperationRequest): string =>
+export const nameOf = ({ name, operation }: OperationRequest): string =>
   name ?? describeOperation(operation);
 
 export function rejectedError(request: FailedRequest, { reason, nodes }: Rejected): OperatorError {
@@ -85,7 +85,7 @@ export function rejectedError(request: FailedRequest, { reason, nodes }: Rejecte
 }
 
 export function noNodeAnswersError(
-  { connection, timeoutMs }: Pick<FailedRequest, "connection" | "timeoutMs">,
+  { connection, timeoutMs }: OperationScope,
   nodes: readonly NodeReport[],
 ): OperatorError {
   const needsSecret = nodes.some((node) => node.reachability.kind === "other-secret");

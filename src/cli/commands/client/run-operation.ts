@@ -8,17 +8,20 @@ import { addMs } from "../../../base/ids.ts";
 import type { ReadConsistency, RequestId, RequestResult } from "../../../client/request.ts";
 import type { Operation, Reply } from "../../../store/command.ts";
 import { option, requestIdType } from "../../args/flag-values.ts";
-import type { TargetFlags } from "../../args/target.ts";
 import type { CommandContext } from "../../command.ts";
-import { describeOperation } from "../../output/format-values.ts";
 import { Interrupted } from "../../signals.ts";
-import { type ClusterClient, clientArgs, type OperationScope, withConnection } from "./context.ts";
+import {
+  type ClientFlags,
+  type ClusterClient,
+  clientArgs,
+  type OperationScope,
+  withConnection,
+} from "./context.ts";
 import { printReply } from "./print-results.ts";
-import { rejectedError, replyError, unknownOutcomeError } from "./request-errors.ts";
+import { nameOf, rejectedError, replyError, unknownOutcomeError } from "./request-errors.ts";
 
 export type OperationRequest = {
   readonly operation: Operation;
-  readonly timeoutMs: number;
   /** Names the request in messages. Default: its operation, like `put "color"`. */
   readonly name?: string;
   /** Default: linearizable. */
@@ -29,7 +32,10 @@ export type OperationRequest = {
   readonly retryOf?: RequestId | null;
 };
 
-type Committed<R extends Reply> = Omit<Extract<RequestResult, { kind: "committed" }>, "reply"> & {
+export type Committed<R extends Reply = Reply> = Omit<
+  Extract<RequestResult, { kind: "committed" }>,
+  "reply"
+> & {
   readonly reply: R;
   readonly ms: number;
 };
@@ -42,19 +48,16 @@ export const writeArgs = {
   ...clientArgs,
 } as const;
 
-type RequestFlags = TargetFlags & {
-  readonly timeout: number;
-  readonly "request-id"?: RequestId | undefined;
-};
+type RequestFlags = ClientFlags & { readonly "request-id"?: RequestId | undefined };
 
 /** Connects to the cluster, sends the operation and prints the reply. */
 export function runOperation(
   { args, context }: { readonly args: RequestFlags; readonly context: CommandContext },
-  options: Omit<OperationRequest, "timeoutMs" | "retryOf">,
+  options: Omit<OperationRequest, "retryOf">,
 ): Promise<void> {
-  const { timeout: timeoutMs, "request-id": retryOf = null } = args;
+  const { "request-id": retryOf = null } = args;
   return withConnection({ args, context }, async (scope) => {
-    const request = { ...options, retryOf, timeoutMs };
+    const request = { ...options, retryOf };
     const result = await execute(scope, request);
     if (!(await printReply(scope, request, result)))
       throw replyError({ ...request, ...scope }, result.requestId ?? retryOf, result.reply);
@@ -68,20 +71,19 @@ export function runOperation(
 export async function execute(
   scope: OperationScope,
   request: OperationRequest,
-): Promise<Committed<Reply>> {
-  const { connection, context } = scope;
+): Promise<Committed> {
+  const { connection, context, timeoutMs } = scope;
   const { cluster } = connection;
   const startedAt = cluster.now;
   const throwIfInterrupted = async (): Promise<void> => {
     const signal = connection.interruptedBy();
     if (signal === null) return;
-    const name = request.name ?? describeOperation(request.operation);
-    await context.messages.printLine(`${name} was interrupted; nothing was done`);
+    await context.messages.printLine(`${nameOf(request)} was interrupted; nothing was done`);
     throw new Interrupted(signal);
   };
   // A signal ends only the requests that are pending when it arrives.
   await throwIfInterrupted();
-  const result = await sendRequest(cluster, request);
+  const result = await sendRequest(cluster, request, timeoutMs);
   switch (result.kind) {
     case "committed":
       return { ...result, ms: cluster.now - startedAt };
@@ -113,8 +115,9 @@ export async function executeExpecting<Kind extends Reply["kind"]>(
 export function sendRequest(
   cluster: ClusterClient,
   request: OperationRequest,
+  timeoutMs: number,
 ): Promise<RequestResult> {
-  const { operation, consistency = "linearizable", retryOf = null, timeoutMs, ageMsMax } = request;
+  const { operation, consistency = "linearizable", retryOf = null, ageMsMax } = request;
   const deadline = addMs(cluster.now, timeoutMs);
   return new Promise((resolve) =>
     cluster.submit({ operation, consistency, retryOf, deadline, ageMsMax }, resolve),

@@ -10,7 +10,7 @@ import {
   type Revision,
 } from "../../../base/ids.ts";
 import { formatNodeReports } from "../../../client/request.ts";
-import type { WatchUpdate } from "../../../platform/watch-stream.ts";
+import type { WatchOptions, WatchUpdate } from "../../../platform/watch-stream.ts";
 import { getOperation, type KeyVersion, listAllKeys, storeLimits } from "../../../store/command.ts";
 import { emptyRevision } from "../../../store/key-table.ts";
 import {
@@ -21,7 +21,7 @@ import {
   optionalArgument,
   revisionType,
 } from "../../args/flag-values.ts";
-import { command } from "../../command.ts";
+import { type CommandInput, command } from "../../command.ts";
 import { formatKey, formatValue } from "../../output/format-values.ts";
 import type { Output } from "../../output/output.ts";
 import { clientArgs, type OperationScope, throwIfInterrupted, withConnection } from "./context.ts";
@@ -36,18 +36,20 @@ const watchCommandLimits = {
   silentMs: 5_000,
 } as const;
 
+const watchArgs = {
+  prefix: optionalArgument("Watch only keys with this prefix", keyType),
+  from: option("First revision to print changes of (default: new changes only)", revisionType),
+  prev: flag("Print the value before each change, too"),
+  count: option(
+    "Exit after this number of changes",
+    countIn({ min: 1, max: watchCommandLimits.countMax }),
+  ),
+  ...clientArgs,
+} as const;
+
 export const watchCommand = command({
   description: "Print all changes of keys in order until Ctrl-C.",
-  args: {
-    prefix: optionalArgument("Watch only keys with this prefix", keyType),
-    from: option("First revision to print changes of (default: new changes only)", revisionType),
-    prev: flag("Print the value before each change, too"),
-    count: option(
-      "Exit after this number of changes",
-      countIn({ min: 1, max: watchCommandLimits.countMax }),
-    ),
-    ...clientArgs,
-  },
+  args: watchArgs,
   examples: {
     "rusty-boat client watch user/": "print new changes below user/",
     "rusty-boat client watch --from 1 --json":
@@ -59,33 +61,23 @@ export const watchCommand = command({
     const { prefix = "" } = args;
     if (prefix.length > storeLimits.keyBytesMax)
       throw invalidOperationError("key-too-long", { ...listAllKeys, prefix });
-    const options: WatchCommandOptions = {
-      prefix,
-      from: args.from === undefined ? null : args.from === noRevision ? emptyRevision : args.from,
-      showsPrevious: args.prev === true,
-      count: args.count ?? Number.POSITIVE_INFINITY,
-      timeoutMs: args.timeout,
-    };
-    return withConnection(call, (scope) => printEvents(scope, options));
+    return withConnection(call, (scope) => printEvents(scope, args));
   },
 });
 
-type WatchCommandOptions = {
-  readonly prefix: string;
-  /** null: after the current revision. */
-  readonly from: Revision | null;
-  readonly showsPrevious: boolean;
-  readonly count: number;
-  readonly timeoutMs: number;
-};
-
 async function printEvents(
   scope: OperationScope,
-  { prefix, count, timeoutMs, showsPrevious, ...options }: WatchCommandOptions,
+  {
+    prefix = "",
+    from,
+    prev,
+    count = Number.POSITIVE_INFINITY,
+  }: CommandInput<typeof watchArgs>["args"],
 ): Promise<void> {
   const { connection, context } = scope;
   const { output, messages } = context;
-  let next = options.from ?? nextRevision(await readRevision(scope, timeoutMs));
+  let next =
+    from === noRevision ? emptyRevision : (from ?? nextRevision(await readRevision(scope)));
   let printedEvents = 0;
   let progressAt = performance.now();
   if (output.format === "text") await messages.printLine(`watching from revision ${next}`);
@@ -94,10 +86,9 @@ async function printEvents(
     await output.flush();
     if (output.format === "text") await messages.printLine(`to continue: --from ${next}`);
   };
-  const watch = { prefix, from: next, timeoutMs };
-  for await (const update of readChanges(scope, watch)) {
+  for await (const update of readChanges(scope, { prefix, from: next })) {
     if (update.kind === "compacted") throw compactedError(prefix, update);
-    const previous = showsPrevious ? await readPrevious(scope, update.events, timeoutMs) : [];
+    const previous = prev === true ? await readPrevious(scope, update.events) : [];
     for (const [at, event] of update.events.entries()) {
       await printEvent(output, event, previous[at]);
       printedEvents += 1;
@@ -117,8 +108,8 @@ async function printEvents(
 }
 
 /** Returns the current revision of the store. */
-async function readRevision(scope: OperationScope, timeoutMs: number): Promise<Revision> {
-  const request = { name: "watch", operation: { ...listAllKeys, limit: 1 }, timeoutMs };
+async function readRevision(scope: OperationScope): Promise<Revision> {
+  const request = { name: "watch", operation: { ...listAllKeys, limit: 1 } };
   return (await executeExpecting(scope, request, "listed")).reply.revision;
 }
 
@@ -128,29 +119,23 @@ type PreviousValue = Uint8Array | null | undefined;
 const readPrevious = (
   scope: OperationScope,
   events: readonly KeyVersion[],
-  timeoutMs: number,
 ): Promise<readonly PreviousValue[]> =>
   Promise.all(
     events.map(async ({ key, revision }) => {
       const operation = getOperation(key, previousRevision(revision));
-      const { reply } = await execute(scope, { operation, timeoutMs });
+      const { reply } = await execute(scope, { operation });
       if (reply.kind === "found") return reply.value;
       return reply.kind === "absent" ? null : undefined;
     }),
   );
 
-type ChangesOptions = {
-  readonly prefix: string;
-  readonly from: Revision;
-  readonly timeoutMs: number;
-};
-
 /** Yields all changes below a prefix in log order, until a signal arrives. The timeout applies only to the first response. */
 export async function* readChanges(
-  { connection, context: { messages } }: OperationScope,
-  { prefix, from, timeoutMs }: ChangesOptions,
+  scope: OperationScope,
+  watch: WatchOptions,
 ): AsyncGenerator<Extract<WatchUpdate, { kind: "events" | "compacted" }>> {
-  const stream = await connection.openWatch({ prefix, from });
+  const { connection, context, timeoutMs } = scope;
+  const stream = await connection.openWatch(watch);
   void connection.interrupted.then(() => stream.close());
   let remainingMs: number | null = timeoutMs;
   try {
@@ -168,8 +153,10 @@ export async function* readChanges(
           throw storeReplacedError(update);
         case "silence":
           if (remainingMs !== null && remainingMs <= 0)
-            throw noNodeAnswersError({ connection, timeoutMs }, update.nodes);
-          await messages.printLine(`no node answers: ${formatNodeReports(update.nodes)}; retrying`);
+            throw noNodeAnswersError(scope, update.nodes);
+          await context.messages.printLine(
+            `no node answers: ${formatNodeReports(update.nodes)}; retrying`,
+          );
           break;
         case "closed":
           return;

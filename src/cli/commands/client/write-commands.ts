@@ -300,9 +300,9 @@ export const outcomeCommand = command({
   examples: { "rusty-boat client outcome 12-3": "print the outcome of request 12-3" },
   run: (call) =>
     withConnection(call, async (scope) => {
-      const { id, timeout: timeoutMs } = call.args;
+      const { id } = call.args;
       const name = `request ${formatRequestId(id)}`;
-      const request = { name, operation: { kind: "noop" }, retryOf: id, timeoutMs } as const;
+      const request = { name, operation: { kind: "noop" }, retryOf: id } as const;
       const { reply } = await execute(scope, request);
       const { kind } = reply;
       const isApplied = isAppliedReply(reply);
