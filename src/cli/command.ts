@@ -99,7 +99,9 @@ export const isRequired = (definition: ArgDef): boolean =>
 type ArgValue<Definition, Parsed> =
   Definition extends ValueType<infer Value> ? Value | Extract<Parsed, undefined> : Parsed;
 
-type ArgValues<T extends ArgsDef> = { readonly [K in keyof T]: ArgValue<T[K], ParsedArgs<T>[K]> };
+export type ArgValues<T extends ArgsDef> = {
+  readonly [K in keyof T]: ArgValue<T[K], ParsedArgs<T>[K]>;
+};
 
 function parseValues<T extends ArgsDef>(definitions: T, parsed: ParsedArgs<T>): ArgValues<T> {
   const entries = Object.entries(definitions).map(([name, definition]) => {

@@ -10,7 +10,7 @@ import { exitCodes, OperatorError } from "../base/error.ts";
 import { type NodeId, nodeId } from "../base/ids.ts";
 import { type ClusterStatus, clusterStatus } from "../client/cluster-status.ts";
 import type { Partition } from "../gateway/control-action.ts";
-import { type EtcdOptions, etcdFlags, formatFlags, type JoinOptions } from "../node/config.ts";
+import { formatFlags, type GatewayConfig, type JoinOptions } from "../node/config.ts";
 import { GatewayProcess } from "../node/gateway-process.ts";
 import { describeExit } from "../platform/child-process.ts";
 import { createDataFolder } from "../platform/disk.ts";
@@ -52,7 +52,7 @@ type LocalClusterOptions = {
   /** Address of the HTTP server; null: none. */
   readonly http: Address | null;
   /** The server for etcd clients; null: none. */
-  readonly etcd: EtcdOptions | null;
+  readonly etcd: GatewayConfig | null;
   readonly onEvent: (event: ClusterEvent) => void;
 };
 
@@ -146,34 +146,24 @@ export class LocalCluster {
     const { dataFolder: data } = plan;
     const logPath = join(data, "gateway.txt");
     if (etcd !== null) {
-      const address = formatAddress(etcd.listen);
-      this.#gateways.push(
-        new GatewayProcess({
-          command: "etcd",
-          flags: formatFlags({ ...etcdFlags(etcd), data }),
-          logPath,
-          onListening: () => onEvent({ kind: "etcd", address }),
-        }),
-      );
+      const flags = formatFlags({ ...etcd.flags, data });
+      const onListening = () => onEvent({ kind: "etcd", address: formatAddress(etcd.listen) });
+      this.#gateways.push(new GatewayProcess({ command: "etcd", flags, logPath, onListening }));
     }
-    if (http !== null) this.#startHttp(http, data, logPath);
+    if (http !== null) {
+      const flags = formatFlags({ http: formatAddress(http), data });
+      const onListening = () => this.#announcePage(http);
+      this.#gateways.push(new GatewayProcess({ command: "gateway", flags, logPath, onListening }));
+    }
   }
 
-  #startHttp(http: Address, data: string, logPath: string): void {
-    const gateway = new GatewayProcess({
-      command: "gateway",
-      flags: formatFlags({ http: formatAddress(http), data }),
-      logPath,
-      onListening: () => {
-        if (this.#page !== null) return;
-        // The part after # is not sent to servers, and the page removes it from the address.
-        this.#page = `http://${formatAddress(http)}/#key=${this.#token}`;
-        if (this.#readyInfo === null) return;
-        this.#readyInfo = { ...this.#readyInfo, page: this.#page };
-        this.#options.onEvent({ kind: "page", page: this.#page });
-      },
-    });
-    this.#gateways.push(gateway);
+  #announcePage(http: Address): void {
+    if (this.#page !== null) return;
+    // The part after # is not sent to servers, and the page removes it from the address.
+    this.#page = `http://${formatAddress(http)}/#key=${this.#token}`;
+    if (this.#readyInfo === null) return;
+    this.#readyInfo = { ...this.#readyInfo, page: this.#page };
+    this.#options.onEvent({ kind: "page", page: this.#page });
   }
 
   /** Stops the nodes one after the other, the leader last. */

@@ -56,27 +56,18 @@ export type NodeConfig = {
   readonly datagramBytesMax: number;
   readonly logLevel: LogLevel;
   /** The HTTP server of the node; null: none. */
-  readonly http: HttpOptions | null;
+  readonly http: GatewayConfig | null;
   /** The server for etcd clients; null: none. */
-  readonly etcd: EtcdOptions | null;
+  readonly etcd: GatewayConfig | null;
 };
 
-type ServerOptions = {
+export type GatewayConfig = {
   readonly listen: Address;
-  /** Paths of certificate and private key; null: no encryption. */
-  readonly certificateFile: string | null;
-  readonly keyFile: string | null;
+  /** Flags of `node` that it passes on to `cluster gateway` or `cluster etcd`, including the address. */
+  readonly flags: Flags;
 };
 
-export type HttpOptions = ServerOptions & {
-  /** Other sites whose pages may connect with the library. */
-  readonly origins: readonly string[];
-};
-
-export type EtcdOptions = ServerOptions & {
-  /** Path of the certificate of the authority that signs those of clients. */
-  readonly clientCaFile: string | null;
-};
+type Flags = Readonly<Record<string, string | number | boolean | null | undefined>>;
 
 export const nodeLimits = {
   nodesMax: 31,
@@ -247,38 +238,14 @@ export function nodeArguments(config: NodeConfig): string[] {
     "secret-file": config.secretFile,
     insecure: config.secretFile === null || null,
     repair: config.repair,
-    ...httpFlags(config.http),
-    ...etcdFlags(config.etcd),
+    ...config.http?.flags,
+    ...config.etcd?.flags,
   });
   return ["node", ...flags];
 }
 
-/** Flags of `node` and of `cluster gateway`. */
-export const httpFlags = (http: HttpOptions | null) =>
-  http === null
-    ? {}
-    : {
-        http: formatAddress(http.listen),
-        "http-cert": http.certificateFile,
-        "http-key": http.keyFile,
-        "http-origin": http.origins.length === 0 ? null : http.origins.join(","),
-      };
-
-/** Flags of `node` and of `cluster etcd`. */
-export const etcdFlags = (etcd: EtcdOptions | null) =>
-  etcd === null
-    ? {}
-    : {
-        etcd: formatAddress(etcd.listen),
-        "etcd-cert": etcd.certificateFile,
-        "etcd-key": etcd.keyFile,
-        "etcd-ca": etcd.clientCaFile,
-      };
-
 /** Formats flags for a command line: `--name=value`, `--name` or `--no-name`. Omits null and undefined. */
-export const formatFlags = (
-  flags: Readonly<Record<string, string | number | boolean | null | undefined>>,
-): readonly string[] =>
+export const formatFlags = (flags: Flags): readonly string[] =>
   Object.entries(flags).flatMap(([name, value]) => {
     if (value === null || value === undefined) return [];
     if (typeof value === "boolean") return [value ? `--${name}` : `--no-${name}`];

@@ -4,7 +4,7 @@
  */
 import { existsSync } from "node:fs";
 import { join as joinPath } from "node:path";
-import { type Address, formatAddress, isWildcard } from "../base/address.ts";
+import { formatAddress, isWildcard } from "../base/address.ts";
 import { formatDuration } from "../base/duration.ts";
 import { type ExitCode, exitCodes, OperatorError } from "../base/error.ts";
 import { createDataFolder, FileDisk } from "../platform/disk.ts";
@@ -25,7 +25,7 @@ import { activeSegmentName } from "../storage/file-names.ts";
 import type { Journal } from "../storage/journal.ts";
 import { type OpenedJournal, openJournal, type RecoveredJournal } from "../storage/open-journal.ts";
 import { seedBucketHash } from "../store/hash-index.ts";
-import { electionMsMaxFor, etcdFlags, formatFlags, httpFlags, type NodeConfig } from "./config.ts";
+import { electionMsMaxFor, formatFlags, type NodeConfig } from "./config.ts";
 import { GatewayProcess } from "./gateway-process.ts";
 import { discoverClusterId, type StartState, updateMembership } from "./join.ts";
 import { isBlockedLinks, LinkFilter } from "./link-filter.ts";
@@ -153,29 +153,24 @@ function startGateways(config: NodeConfig, log: Logger): readonly GatewayProcess
   const { http, etcd, id, listen, dataFolder: data, secretFile } = config;
   const host = isWildcard(listen.host) ? "127.0.0.1" : listen.host;
   const nodes = `${id}=${formatAddress({ ...listen, host })}`;
-  const access = { nodes, data, "secret-file": secretFile };
-  const start = (
-    command: "gateway" | "etcd",
-    { listen: own, what }: { readonly listen: Address; readonly what: string },
-    flags: Parameters<typeof formatFlags>[0],
-  ): GatewayProcess =>
-    new GatewayProcess({
+  const servers = [
+    { server: http, what: "HTTP", command: "gateway", extra: { local: true } },
+    { server: etcd, what: "etcd's API", command: "etcd", extra: {} },
+  ] as const;
+  return servers.flatMap(({ server, what, command, extra }) => {
+    if (server === null) return [];
+    return new GatewayProcess({
       command,
-      flags: formatFlags({ ...flags, ...access }),
+      flags: formatFlags({ ...server.flags, ...extra, nodes, data, "secret-file": secretFile }),
       logPath: null,
       onListening: (port) =>
-        log.info(`n${id} serves ${what} on ${formatAddress({ ...own, port })}`),
+        log.info(`n${id} serves ${what} on ${formatAddress({ ...server.listen, port })}`),
       onFailed: (reason, restartMs) =>
         log.warn(
           `n${id} does not serve ${what}: ${reason}; trying again in ${formatDuration(restartMs)}`,
         ),
     });
-  return [
-    ...(http === null
-      ? []
-      : [start("gateway", { ...http, what: "HTTP" }, { ...httpFlags(http), local: true })]),
-    ...(etcd === null ? [] : [start("etcd", { ...etcd, what: "etcd's API" }, etcdFlags(etcd))]),
-  ];
+  });
 }
 
 /**

@@ -10,9 +10,7 @@ import {
   checkNodeConfig,
   defaultAdvertise,
   derivedClusterId,
-  type EtcdOptions,
   electionMsMaxFor,
-  type HttpOptions,
   type JoinOptions,
   logLevels,
   type NodeConfig,
@@ -42,9 +40,16 @@ import {
   type ValueType,
 } from "../args/flag-values.ts";
 import { conflictingFlags, usageError } from "../args/usage-errors.ts";
-import { type CommandContext, type CommandInput, command } from "../command.ts";
+import { type ArgValues, type CommandContext, type CommandInput, command } from "../command.ts";
 import type { CommandResult } from "../output/output.ts";
-import { etcdArgs, readEtcdCertificates, readHttpCertificate, tlsArgs } from "./cluster/tls.ts";
+import {
+  etcdArgs,
+  etcdConfig,
+  httpConfig,
+  readEtcdCertificates,
+  readHttpCertificate,
+  tlsArgs,
+} from "./cluster/tls.ts";
 
 /** Flags that `cluster up` accepts too and passes to the nodes that it starts. */
 export const tuningArgs = {
@@ -81,9 +86,7 @@ export const tuningArgs = {
   },
 } as const satisfies ArgsDef;
 
-type TuningFlags = Pick<CommandInput<typeof tuningArgs>["args"], keyof typeof tuningArgs>;
-
-export const parseTuning = (args: TuningFlags, addresses: Iterable<Address>) => ({
+export const parseTuning = (args: ArgValues<typeof tuningArgs>, addresses: Iterable<Address>) => ({
   heartbeatMs: args.heartbeat,
   electionMsMin: args.election,
   segmentBytesMax: args["segment-size"],
@@ -243,8 +246,8 @@ function parseNodeConfig(args: NodeFlags): NodeConfig {
     clusterId: args["cluster-id"] ?? defaultClusterId(peers, join),
     secretFile,
     repair: args.repair,
-    http: parseHttpFlags(args),
-    etcd: parseEtcdFlags(args),
+    http: httpConfig(args),
+    etcd: etcdConfig(args),
     ...tuning,
   };
 }
@@ -300,28 +303,6 @@ function configResult(config: NodeConfig): CommandResult {
     }),
   };
 }
-
-const parseHttpFlags = (args: NodeFlags): HttpOptions | null =>
-  args.http === undefined
-    ? null
-    : {
-        listen: args.http,
-        certificateFile: args["http-cert"] ?? null,
-        keyFile: args["http-key"] ?? null,
-        origins: args["http-origin"] ?? [],
-      };
-
-export const parseEtcdFlags = (
-  args: Pick<NodeFlags, "etcd" | "etcd-cert" | "etcd-key" | "etcd-ca">,
-): EtcdOptions | null =>
-  args.etcd === undefined
-    ? null
-    : {
-        listen: args.etcd,
-        certificateFile: args["etcd-cert"] ?? null,
-        keyFile: args["etcd-key"] ?? null,
-        clientCaFile: args["etcd-ca"] ?? null,
-      };
 
 /** Parses `--join` and the flags that depend on it; null if `--join` is not given. */
 function parseJoinFlags(args: NodeFlags): JoinOptions | null {

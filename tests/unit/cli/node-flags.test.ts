@@ -118,12 +118,11 @@ describe("the effective configuration", () => {
       logLevel: "debug",
       http: {
         listen: { host: "127.0.0.1", port: 7100 },
-        ...{ certificateFile: null, keyFile: null },
-        origins: ["https://a.example", "https://b.example"],
+        flags: { http: "127.0.0.1:7100", "http-origin": "https://a.example,https://b.example" },
       },
       etcd: {
         listen: { host: "127.0.0.1", port: 2379 },
-        ...{ certificateFile: null, keyFile: null, clientCaFile: null },
+        flags: { etcd: "127.0.0.1:2379" },
       },
     };
     const { peers: addresses, clusterId, ...plain } = config;

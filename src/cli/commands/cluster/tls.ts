@@ -1,8 +1,10 @@
 /** Flags and certificates of the HTTP server and of the server for etcd clients. */
 import { readFileSync } from "node:fs";
-import { type Address, isLoopback } from "../../../base/address.ts";
+import { type Address, formatAddress, isLoopback } from "../../../base/address.ts";
 import { errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
+import type { GatewayConfig } from "../../../node/config.ts";
 import { address, option, text, type ValueType } from "../../args/flag-values.ts";
+import type { ArgValues } from "../../command.ts";
 
 const isOrigin = (site: string): boolean => URL.canParse(site) && new URL(site).origin === site;
 
@@ -29,20 +31,42 @@ export const etcdArgs = {
   ),
 } as const;
 
-export type Certificate = { readonly certificate: string; readonly key: string };
+type TlsFlags = ArgValues<typeof tlsArgs>;
+type EtcdFlags = ArgValues<typeof etcdArgs>;
 
-export const readHttpCertificate = (args: {
-  readonly "http-cert"?: string | undefined;
-  readonly "http-key"?: string | undefined;
-}): Certificate | null => readCertificate("http", args["http-cert"], args["http-key"]);
+export function httpConfig(
+  args: TlsFlags & { readonly http: Address | undefined },
+): GatewayConfig | null {
+  if (args.http === undefined) return null;
+  const flags = {
+    http: formatAddress(args.http),
+    "http-cert": args["http-cert"],
+    "http-key": args["http-key"],
+    "http-origin": args["http-origin"]?.join(","),
+  };
+  return { listen: args.http, flags };
+}
+
+export function etcdConfig(args: EtcdFlags): GatewayConfig | null {
+  if (args.etcd === undefined) return null;
+  const flags = {
+    etcd: formatAddress(args.etcd),
+    "etcd-cert": args["etcd-cert"],
+    "etcd-key": args["etcd-key"],
+    "etcd-ca": args["etcd-ca"],
+  };
+  return { listen: args.etcd, flags };
+}
+
+type Certificate = { readonly certificate: string; readonly key: string };
+
+export const readHttpCertificate = (args: TlsFlags): Certificate | null =>
+  readCertificate("http", args["http-cert"], args["http-key"]);
 
 /** Outside this machine, clients need certificates. */
-export function readEtcdCertificates(args: {
-  readonly etcd?: Address | undefined;
-  readonly "etcd-cert"?: string | undefined;
-  readonly "etcd-key"?: string | undefined;
-  readonly "etcd-ca"?: string | undefined;
-}): (Certificate & { readonly clientCa: string | null }) | null {
+export function readEtcdCertificates(
+  args: EtcdFlags,
+): (Certificate & { readonly clientCa: string | null }) | null {
   const { etcd: listen, "etcd-ca": caFile } = args;
   const certificate = readCertificate("etcd", args["etcd-cert"], args["etcd-key"]);
   const clientCa = caFile === undefined ? null : readPem("--etcd-ca", caFile);

@@ -16,7 +16,6 @@ import { type ClusterReady, callControl, type FailedNode } from "../../../devclu
 import { LocalCluster, type NodeStartOptions } from "../../../devcluster/local-cluster.ts";
 import {
   checkNodeConfig,
-  type EtcdOptions,
   type NodeConfig,
   nodeArguments,
   nodeLimits,
@@ -47,16 +46,10 @@ import {
   formatArgv,
 } from "../../command.ts";
 import { type SignalName, Signals, signalExitCode } from "../../signals.ts";
-import {
-  acceptCopiedFiles,
-  acceptCopyFlag,
-  parseEtcdFlags,
-  parseTuning,
-  tuningArgs,
-} from "../node.ts";
+import { acceptCopiedFiles, acceptCopyFlag, parseTuning, tuningArgs } from "../node.ts";
 import { Dashboard } from "./dashboard.ts";
 import { createEventPrinter, type EventView, eventResult } from "./events.ts";
-import { etcdArgs } from "./tls.ts";
+import { etcdArgs, etcdConfig } from "./tls.ts";
 
 const httpAddress: ValueType<Address | "off"> = {
   valueHint: "host:port",
@@ -110,7 +103,7 @@ export const upCommand = command({
   async run({ args, context }) {
     const plan = planCluster(parseUpFlags(args));
     if (plan.file.secretFile !== null) readPeerSecrets(plan.file.secretFile);
-    checkConfigs(plan, createConfigFactory(plan, args));
+    checkConfigs(plan, args);
     if (args["accept-copied-data"] === true) {
       return acceptCopiedFiles(context, {
         dataFolder: plan.dataFolder,
@@ -139,42 +132,37 @@ function parseUpFlags(args: UpFlags) {
   };
 }
 
-/** Returns a function that creates the configuration of a node, also for nodes that are added later. */
-function createConfigFactory(
+function nodeConfig(
   plan: ClusterPlan,
   args: UpFlags,
-): (node: NodeStartOptions) => NodeConfig {
-  const { clusterId, nodes } = plan.file;
-  const initialPeers = initialAddresses(plan.file);
-  const tuning = parseTuning(
-    args,
-    nodes.map(({ address }) => address),
-  );
-  return ({ id, address, join }) => ({
+  { id, address, join }: NodeStartOptions,
+): NodeConfig {
+  const addresses = plan.file.nodes.map((node) => node.address);
+  return {
     id,
     listen: address,
     advertise: address,
     advertiseClient: null,
-    peers: join === null ? initialPeers : new Map([[id, address]]),
+    peers: join === null ? initialAddresses(plan.file) : new Map([[id, address]]),
     join,
     dataFolder: plan.dataFolder,
-    clusterId,
+    clusterId: plan.file.clusterId,
     secretFile: secretFileOf(plan),
     repair: args.repair,
     http: null,
     etcd: null, // There is one server of each kind for all nodes.
-    ...tuning,
-  });
+    ...parseTuning(args, addresses),
+  };
 }
 
 const secretFileOf = ({ dataFolder, file }: ClusterPlan): string =>
   file.secretFile ?? secretPath(dataFolder);
 
 /** Validates the configurations of all nodes before any node is started. */
-function checkConfigs(plan: ClusterPlan, configOf: (node: NodeStartOptions) => NodeConfig): void {
+function checkConfigs(plan: ClusterPlan, args: UpFlags): void {
   for (const { id, address, joinedAs } of plan.file.nodes) {
     const join = joinedAs === null ? null : { addresses: [address], as: joinedAs, replaces: null };
-    checkNodeConfig(configOf({ id, address, join }));
+    checkNodeConfig(nodeConfig(plan, args, { id, address, join }));
   }
 }
 
@@ -186,38 +174,29 @@ async function superviseLocked(context: CommandContext, args: UpFlags): Promise<
   try {
     const plan = planCluster(parseUpFlags(args));
     if (plan.file.secretFile === null) ensureSecretFile(secretPath(dataFolder));
-    return await supervise(context, plan, {
-      configOf: createConfigFactory(plan, args),
-      http: args.http,
-      etcd: parseEtcdFlags(args),
-    });
+    return await supervise(context, plan, args);
   } finally {
     lock.release();
   }
 }
 
-type SuperviseOptions = {
-  readonly configOf: (node: NodeStartOptions) => NodeConfig;
-  readonly http: Address | "off" | undefined;
-  readonly etcd: EtcdOptions | null;
-};
-
 async function supervise(
   context: CommandContext,
   plan: ClusterPlan,
-  { configOf, http, etcd }: SuperviseOptions,
+  args: UpFlags,
 ): Promise<CommandExit> {
+  const etcd = etcdConfig(args);
   const secretFile = secretFileOf(plan);
   readPeerSecrets(secretFile);
   if (etcd !== null) assertTcpPortFree("--etcd", etcd.listen);
-  const httpAddress = httpAddressFor(http, plan.file.basePort);
+  const httpAddress = httpAddressFor(args.http, plan.file.basePort);
   const signals = new Signals();
   let view: EventView | null = null;
   const cluster = new LocalCluster({
     plan,
     http: httpAddress,
     etcd,
-    argumentsFor: (node) => nodeArguments(configOf(node)),
+    argumentsFor: (node) => nodeArguments(nodeConfig(plan, args, node)),
     keys: followSecretFile(secretFile),
     onEvent: (event) => view?.show(event),
   });
