@@ -26,7 +26,13 @@ import {
   type FailedNode,
   serveControl,
 } from "./control.ts";
-import { lastErrorText, lastLogLines, nodeLogPath, spawnNode } from "./node-process.ts";
+import {
+  failureExitCode,
+  lastErrorText,
+  lastLogLines,
+  nodeLogPath,
+  spawnNode,
+} from "./node-process.ts";
 import {
   formatPartition,
   type SupervisedNode,
@@ -76,8 +82,7 @@ export class LocalCluster {
   readonly #supervisor: Supervisor;
   readonly #token = randomBytes(24).toString("base64url");
   readonly #startedAt = performance.now();
-  readonly #ready = Promise.withResolvers<ClusterReady>();
-  readonly #down = Promise.withResolvers<"down">();
+  readonly #stopRequested = Promise.withResolvers<"down" | OperatorError>();
   readonly #nodes: Map<NodeId, ClusterMember>;
   #highestNodeId: number;
   #control: ControlServer | null = null;
@@ -102,18 +107,11 @@ export class LocalCluster {
       wait: (ms) => Bun.sleep(ms),
       onEvent: (event) => this.#onSupervisorEvent(event),
     });
-    // Prevents an unhandled rejection if no caller awaits `ready`.
-    this.#ready.promise.catch(() => undefined);
   }
 
-  /** Resolves when there is a leader. Rejects when too many nodes have failed to elect one. */
-  get ready(): Promise<ClusterReady> {
-    return this.#ready.promise;
-  }
-
-  /** Resolves when `cluster down` was executed in another terminal. */
-  get downRequested(): Promise<"down"> {
-    return this.#down.promise;
+  /** Resolves when `cluster down` was executed, or with an error when too many nodes have failed to elect a first leader. */
+  get stopRequested(): Promise<"down" | OperatorError> {
+    return this.#stopRequested.promise;
   }
 
   get nodes(): readonly SupervisedNode[] {
@@ -219,7 +217,7 @@ export class LocalCluster {
       case "heal":
         return this.#supervisor.heal();
       case "down":
-        return this.#down.resolve("down");
+        return this.#stopRequested.resolve("down");
       default:
         return unreachable(request);
     }
@@ -258,14 +256,14 @@ export class LocalCluster {
     if (event.kind === "ended") this.#failIfNoQuorumPossible();
   }
 
-  /** Rejects `ready` if too few nodes are left to elect the first leader. */
+  /** Requests the stop if too few nodes are left to elect the first leader. */
   #failIfNoQuorumPossible(): void {
     if (this.#readyInfo !== null) return;
     const failed = this.#failedNodes();
     const { size } = this.#nodes;
     const [first] = failed;
     if (first === undefined || size - failed.length > size / 2) return;
-    this.#ready.reject(
+    this.#stopRequested.resolve(
       new OperatorError({
         code: "nodes-failed",
         message: `the cluster cannot elect a leader: ${failed.length} of ${size} nodes failed`,
@@ -283,10 +281,9 @@ export class LocalCluster {
     const failed = this.nodes.filter(({ state }) => state === "failed");
     return failed.map(({ id, exit: lastExit }) => {
       const exit = must(lastExit, "a failed node has an exit status");
-      const known = Object.values(exitCodes).find((code) => code === exit.code && code !== 0);
       const error = lastErrorText(this.#logPath(id));
       const reason = `failed with ${describeExit(exit)}: ${error}`;
-      return { node: id, exitCode: known ?? exitCodes.environment, reason };
+      return { node: id, exitCode: failureExitCode(exit.code), reason };
     });
   }
 
@@ -319,7 +316,6 @@ export class LocalCluster {
     const ready = { nodes, leader, term, ms, failed: this.#failedNodes(), page: this.#page };
     this.#readyInfo = ready;
     this.#options.onEvent({ kind: "ready", ...ready });
-    this.#ready.resolve(ready);
   }
 
   /**

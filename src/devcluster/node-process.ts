@@ -7,7 +7,7 @@
  */
 import { statSync } from "node:fs";
 import { join } from "node:path";
-import { errorCode } from "../base/error.ts";
+import { type ExitCode, errorCode, exitCodes } from "../base/error.ts";
 import type { NodeId } from "../base/ids.ts";
 import type { ProcessExit } from "../client/locked-command.ts";
 import type { BlockedLinks } from "../node/link-filter.ts";
@@ -56,6 +56,10 @@ export function spawnNode(args: readonly string[], logPath: string): NodeProcess
     }),
   };
 }
+
+/** The exit code with which to report that a child process has ended unexpectedly with `code`. */
+export const failureExitCode = (code: number | null): ExitCode =>
+  Object.values(exitCodes).find((known) => known === code && code !== 0) ?? exitCodes.environment;
 
 /** Whether a process with this id exists. The system may have reused the id for another process. */
 export function processExists(pid: number): boolean {

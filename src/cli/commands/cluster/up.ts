@@ -14,6 +14,7 @@ import {
 } from "../../../devcluster/cluster-plan.ts";
 import { type ClusterReady, callControl, type FailedNode } from "../../../devcluster/control.ts";
 import { LocalCluster, type NodeStartOptions } from "../../../devcluster/local-cluster.ts";
+import { failureExitCode } from "../../../devcluster/node-process.ts";
 import {
   checkNodeConfig,
   type NodeConfig,
@@ -207,16 +208,12 @@ async function supervise(
     : createEventPrinter(output);
   try {
     await cluster.start();
-    const failed = cluster.ready.then(
-      () => new Promise<never>(() => undefined),
-      (error: unknown) => ({ error }),
-    );
-    const reason = await Promise.race([signals.next(), cluster.downRequested, view.closed, failed]);
+    const reason = await Promise.race([signals.next(), cluster.stopRequested, view.closed]);
     view.show({ kind: "stopping" });
     const killed = await stopCluster(cluster, signals);
     if (killed !== null) return signalExitCode(killed);
     view.show({ kind: "down" });
-    if (typeof reason === "object") throw reason.error;
+    if (reason instanceof OperatorError) throw reason;
     return exitCodes.ok;
   } catch (error) {
     cluster.killAll();
@@ -267,7 +264,11 @@ async function startDetached(
       supervisor.exited.then(() => "ended" as const),
       signals.next().then((name) => ({ name })),
     ]);
-    if (outcome === "ended") return await printFailure(context, supervisor, logPath);
+    if (outcome === "ended") {
+      // The output of the supervisor already has the requested format.
+      await context.messages.printLine(readFileSync(logPath, "utf8").trimEnd());
+      return failureExitCode(supervisor.exitCode);
+    }
     if (outcome === "timed-out") throw noLeaderYetError(supervisor.pid);
     if ("name" in outcome) {
       supervisor.kill("SIGTERM");
@@ -299,17 +300,6 @@ async function waitUntilReady(
     await Bun.sleep(detachTiming.pollMs);
   }
   return "timed-out";
-}
-
-/** Prints the output of the supervisor unchanged. It already has the requested format. */
-async function printFailure(
-  context: CommandContext,
-  child: Bun.Subprocess,
-  logPath: string,
-): Promise<CommandExit> {
-  await context.messages.printLine(readFileSync(logPath, "utf8").trimEnd());
-  const known = Object.values(exitCodes).find((exit) => exit === child.exitCode);
-  return known === undefined || known === exitCodes.ok ? exitCodes.environment : known;
 }
 
 /** The cluster has a leader, but some nodes have failed. */
