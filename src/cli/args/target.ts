@@ -35,6 +35,12 @@ export const targetArgs = {
   ),
 } as const;
 
+/** `--secret-file` of the commands that need the secret itself, not a key. */
+export const clusterSecretArg = option(
+  "File with the secret of the cluster; default: `secret` in the data folder",
+  text("file"),
+);
+
 export const targetFlagNames = ["nodes", "cluster-id", "secret-file"] as const;
 
 export type TargetFlags = { readonly data: string } & {

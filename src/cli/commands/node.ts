@@ -36,9 +36,9 @@ import {
   option,
   parseNodeName,
   sizeIn,
-  text,
   type ValueType,
 } from "../args/flag-values.ts";
+import { clusterSecretArg } from "../args/target.ts";
 import { conflictingFlags, usageError } from "../args/usage-errors.ts";
 import { type ArgValues, type CommandContext, type CommandInput, command } from "../command.ts";
 import type { CommandResult } from "../output/output.ts";
@@ -155,10 +155,7 @@ const nodeArgs = {
   learner: flag("With --join: receive the log, but do not become a voter"),
   replaces: option("With --join: remove this member when the new node becomes a voter", nodeName),
   "cluster-id": option("Id of the cluster, 12 hex digits. Default: a hash of --peers", clusterId),
-  "secret-file": option(
-    "File with the secret of the cluster; default: `secret` in the data folder",
-    text("file"),
-  ),
+  "secret-file": clusterSecretArg,
   insecure: flag(
     "Run without a secret, on loopback only: every local process can control the node",
   ),

@@ -4,20 +4,16 @@
  * those of removed nodes.
  */
 import { resolve } from "node:path";
-import { must, unreachable } from "../../../base/assert.ts";
+import { must } from "../../../base/assert.ts";
 import { exitCodes, OperatorError } from "../../../base/error.ts";
 import type { NodeId } from "../../../base/ids.ts";
-import type { ClusterStatus } from "../../../client/cluster-status.ts";
+import type { ClusterStatus, ReportedMembers } from "../../../client/cluster-status.ts";
 import { readClusterFile } from "../../../devcluster/cluster-file.ts";
 import { callControl } from "../../../devcluster/control.ts";
 import { refusalMessages } from "../../../node/join.ts";
-import {
-  type AdminAction,
-  type AdminResult,
-  queryCluster,
-  runAdminRequest,
-} from "../../../platform/node-client.ts";
+import { type AdminAction, queryCluster, runAdminRequest } from "../../../platform/node-client.ts";
 import type { AdminPendingReason } from "../../../protocol/client-messages.ts";
+import { majority } from "../../../raft/quorum.ts";
 import { duration, flag, option } from "../../args/flag-values.ts";
 import { resolveTarget, type TargetFlags, targetArgs } from "../../args/target.ts";
 import { type CommandContext, command } from "../../command.ts";
@@ -32,6 +28,7 @@ const timeoutArg = option("Maximum time to wait for the change", duration, { def
 const startArgs = { timeout: timeoutArg } as const;
 const memberArgs = { ...targetArgs, ...startArgs } as const;
 type MemberFlags = TargetFlags & { readonly timeout: number };
+type MemberCall = { readonly args: MemberFlags; readonly context: CommandContext };
 
 export const addCommand = command({
   description:
@@ -44,13 +41,13 @@ export const addCommand = command({
     "rusty-boat cluster add": "add a voter",
     "rusty-boat cluster add --learner": "add a replica without a vote",
   },
-  async run({ args, context }) {
-    const as = args.learner === true ? "learner" : "voter";
-    const node = await startNode(context, args, { as, replaces: null });
-    const status = await waitForMember(context, args, node, (members) =>
+  async run(call) {
+    const as = call.args.learner === true ? "learner" : "voter";
+    const node = await startNode(call, { as, replaces: null });
+    const status = await waitForMember(call, node, (members) =>
       (as === "voter" ? members.voters : [...members.voters, ...members.learners]).includes(node),
     );
-    return printOutcome(context, { action: "add", node, status });
+    return printOutcome(call, { action: "add", node, status });
   },
 });
 
@@ -60,18 +57,18 @@ export const replaceCommand = command({
   examples: {
     "rusty-boat cluster replace 3": "start a new node and remove node3",
   },
-  async run({ args, context }) {
+  async run(call) {
+    const { args } = call;
     const { node: old } = args;
     await checkIsMember(args, old);
-    const node = await startNode(context, args, { as: "voter", replaces: old });
+    const node = await startNode(call, { as: "voter", replaces: old });
     const status = await waitForMember(
-      context,
-      args,
+      call,
       node,
       ({ voters, learners }) => voters.includes(node) && ![...voters, ...learners].includes(old),
     );
     await removeFromSupervisor(args, old);
-    return printOutcome(context, { action: "replace", node, status });
+    return printOutcome(call, { action: "replace", node, status });
   },
 });
 
@@ -81,15 +78,16 @@ export const removeCommand = command({
   examples: {
     "rusty-boat cluster remove 4": "remove node4",
   },
-  async run({ args, context }) {
+  async run(call) {
+    const { args } = call;
     const { node } = args;
     // After an interrupted `remove` or `replace`, the supervisor still runs a node that is not a member.
     const { isLocalCluster, nodes } = resolveTarget(args);
     if (!isLocalCluster || !nodes.some(({ id }) => id === node)) await checkIsMember(args, node);
-    await requestChange(context, args, { kind: "change", changes: [{ kind: "remove", id: node }] });
+    await requestChange(call, { kind: "change", changes: [{ kind: "remove", id: node }] });
     await removeFromSupervisor(args, node);
     const status = await waitForStableMembership(args);
-    return printOutcome(context, { action: "remove", node, status });
+    return printOutcome(call, { action: "remove", node, status });
   },
 });
 
@@ -99,17 +97,11 @@ export const promoteCommand = command({
   examples: {
     "rusty-boat cluster promote 4": "after cluster add --learner",
   },
-  async run({ args, context }) {
-    const { node } = args;
-    await requestChange(context, args, {
-      kind: "change",
-      changes: [{ kind: "promote", id: node }],
-    });
-    return printOutcome(context, {
-      action: "promote",
-      node,
-      status: await waitForStableMembership(args),
-    });
+  async run(call) {
+    const { node } = call.args;
+    await requestChange(call, { kind: "change", changes: [{ kind: "promote", id: node }] });
+    const status = await waitForStableMembership(call.args);
+    return printOutcome(call, { action: "promote", node, status });
   },
 });
 
@@ -119,11 +111,11 @@ export const transferCommand = command({
   examples: {
     "rusty-boat cluster transfer 2": "make node2 the leader",
   },
-  async run({ args, context }) {
-    const { node } = args;
-    await requestChange(context, args, { kind: "transfer", target: node });
-    const status = await pollStatusUntil(args, ({ leader }) => leader === node);
-    return printOutcome(context, { action: "transfer", node, status });
+  async run(call) {
+    const { node } = call.args;
+    await requestChange(call, { kind: "transfer", target: node });
+    const status = await pollStatusUntil(call.args, ({ leader }) => leader === node);
+    return printOutcome(call, { action: "transfer", node, status });
   },
 });
 
@@ -134,13 +126,13 @@ type MembershipOutcome = {
 };
 
 async function printOutcome(
-  context: CommandContext,
+  { context }: MemberCall,
   { action, node, status }: MembershipOutcome,
 ): Promise<void> {
   const voters = status.members?.voters ?? [];
   const learners = status.members?.learners ?? [];
   const { leader, term } = status;
-  const quorum = quorumOf(voters);
+  const quorum = majority(voters.length);
   const outcome = learners.includes(node) ? "is a learner" : outcomeTexts[action];
   await context.output.print({
     text: () =>
@@ -182,16 +174,13 @@ export function formatJoinProgress(
     : `node${node} has not joined yet`;
 }
 
-const quorumOf = (voters: readonly number[]): number => Math.floor(voters.length / 2) + 1;
-
 /** `5 voters, 2 may fail` */
 const formatVoters = (voters: readonly number[]): string =>
-  `${pluralize(voters.length, "voter")}, ${voters.length - quorumOf(voters)} may fail`;
+  `${pluralize(voters.length, "voter")}, ${voters.length - majority(voters.length)} may fail`;
 
 /** Asks the supervisor to start a new node. The node then sends the join request itself. */
 async function startNode(
-  context: CommandContext,
-  args: MemberFlags,
+  { args, context }: MemberCall,
   options: { readonly as: "voter" | "learner"; readonly replaces: NodeId | null },
 ): Promise<NodeId> {
   const { added } = await requestControl(args.data, { kind: "add", ...options });
@@ -200,14 +189,11 @@ async function startNode(
   return node;
 }
 
-type ReportedMemberSets = NonNullable<ClusterStatus["members"]>;
-
 /** Prints the progress of the new node until it is done and the membership change is committed. */
 async function waitForMember(
-  context: CommandContext,
-  args: MemberFlags,
+  { args, context }: MemberCall,
   node: NodeId,
-  isDone: (members: ReportedMemberSets) => boolean,
+  isDone: (members: ReportedMembers) => boolean,
 ): Promise<ClusterStatus> {
   let reported = "";
   const hasJoined = async (status: ClusterStatus): Promise<boolean> => {
@@ -266,11 +252,7 @@ const waitForStableMembership = (args: MemberFlags): Promise<ClusterStatus> =>
   pollStatusUntil(args, ({ members }) => members !== null && !members.isChanging);
 
 /** Sends the request and prints why it is delayed. */
-async function requestChange(
-  context: CommandContext,
-  args: MemberFlags,
-  action: AdminAction,
-): Promise<void> {
+async function requestChange({ args, context }: MemberCall, action: AdminAction): Promise<void> {
   const { timeout: timeoutMs } = args;
   const target = resolveTarget(args);
   const { clusterId, keys } = target;
@@ -288,7 +270,15 @@ async function requestChange(
       reported = reason;
     },
   });
-  throwUnlessDone(outcome, timeoutMs);
+  if (outcome.kind === "done") return;
+  if (outcome.kind === "timed-out") throw timeoutError(timeoutMs, outcome.reason, retryAdvice);
+  throw new OperatorError({
+    code: outcome.reason,
+    message: "the cluster refused the change",
+    reason: refusalMessages[outcome.reason],
+    suggestions: [{ command: "cluster status" }],
+    exitCode: exitCodes.negative,
+  });
 }
 
 const pendingReasons: Readonly<Record<AdminPendingReason, string>> = {
@@ -300,25 +290,6 @@ const pendingReasons: Readonly<Record<AdminPendingReason, string>> = {
   "would-lose-quorum": "too few of the future voters respond",
   "address-not-confirmed": "the node does not respond at its new address yet",
 };
-
-function throwUnlessDone(outcome: AdminResult, timeoutMs: number): void {
-  switch (outcome.kind) {
-    case "done":
-      return;
-    case "refused":
-      throw new OperatorError({
-        code: outcome.reason,
-        message: "the cluster refused the change",
-        reason: refusalMessages[outcome.reason],
-        suggestions: [{ command: "cluster status" }],
-        exitCode: exitCodes.negative,
-      });
-    case "timed-out":
-      throw timeoutError(timeoutMs, outcome.reason, retryAdvice);
-    default:
-      return unreachable(outcome);
-  }
-}
 
 const retryAdvice = "run the command again: a completed change is not repeated";
 

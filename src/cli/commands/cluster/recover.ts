@@ -185,9 +185,7 @@ function formatReport({
   created,
 }: RecoveryReport): readonly string[] {
   const { index, term } = source.last;
-  const lines = candidates.map(
-    (candidate) => `node${candidate.node}: ${formatCandidate(candidate)}`,
-  );
+  const lines = candidates.map(formatCandidate);
   lines.push(`using the log of node${source.node}: keeps entries up to ${index}, term ${term}`);
   const isOutdated = isLessUpToDate(source.last, best.last);
   if (isOutdated) {
@@ -212,7 +210,7 @@ function formatReport({
 function formatCandidate(candidate: JournalCandidate): string {
   if (candidate.kind === "unreadable") {
     const { reason } = candidate;
-    return `not usable: ${
+    return `node${candidate.node}: not usable: ${
       reason === "snapshot-lost"
         ? "the snapshot before its first log entry is missing or damaged"
         : unrecoverableReasons[reason]
@@ -220,7 +218,7 @@ function formatCandidate(candidate: JournalCandidate): string {
   }
   const { last, commitIndex, damaged, hasLostEnd } = candidate;
   const end = hasLostEnd ? "; the end of the log is lost" : "";
-  const text = `last entry ${last.index}, term ${last.term}, committed up to ${commitIndex} or later${end}`;
+  const text = `node${candidate.node}: last entry ${last.index}, term ${last.term}, committed up to ${commitIndex} or later${end}`;
   return damaged === null ? text : `${text}; damaged from entry ${damaged.from} to ${damaged.to}`;
 }
 
@@ -264,9 +262,7 @@ const noReadableLogError = (
     reason:
       candidates.length === 0
         ? "the folder does not contain any log"
-        : candidates
-            .map((candidate) => `node${candidate.node}: ${formatCandidate(candidate)}`)
-            .join("; "),
+        : candidates.map(formatCandidate).join("; "),
     suggestions: ["select the folder with the data of the nodes: --data FOLDER"],
     exitCode: candidates.length === 0 ? exitCodes.negative : exitCodes.dataDamaged,
     effect: "nothing was changed",

@@ -18,8 +18,13 @@ import {
 } from "../../../platform/secret-file.ts";
 import { formatSecret } from "../../../platform/secret-text.ts";
 import { formatKeyId, keysOf, type Secret } from "../../../protocol/encryption.ts";
-import { duration, flag, option, text } from "../../args/flag-values.ts";
-import { resolveTarget, type TargetFlags, targetArgs } from "../../args/target.ts";
+import { duration, flag, option } from "../../args/flag-values.ts";
+import {
+  clusterSecretArg,
+  resolveTarget,
+  type TargetFlags,
+  targetArgs,
+} from "../../args/target.ts";
 import { type CommandContext, command } from "../../command.ts";
 
 export const clientSecretCommand = command({
@@ -31,10 +36,7 @@ export const clientSecretCommand = command({
       default: "client",
       description: "What the key permits: reads; also writes; also changes of members and leader",
     },
-    "secret-file": option(
-      "File with the secret of the cluster; default: `secret` in the data folder",
-      text("file"),
-    ),
+    "secret-file": clusterSecretArg,
   },
   examples: {
     "(umask 077; rusty-boat cluster client-secret > client-secret)":
@@ -47,11 +49,7 @@ export const clientSecretCommand = command({
     const lines = secrets
       .map(({ bytes }) => formatSecret(deriveSecret(bytes, args.role)))
       .join("\n");
-    await context.output.print({
-      text: () => lines,
-      json: () => ({ secret: lines }),
-    });
-    return exitCodes.ok;
+    await context.output.print({ text: () => lines, json: () => ({ secret: lines }) });
   },
 });
 
@@ -82,10 +80,8 @@ export const rotateSecretCommand = command({
         isDone: (ids) => ids.includes(id),
         next: [{ purpose: "then continue", command: "cluster rotate-secret" }],
       });
-      if (args["keep-old"] === true) {
-        await printOutcome(context, id, "all nodes accept the new secret and the old one");
-        return exitCodes.ok;
-      }
+      if (args["keep-old"] === true)
+        return printOutcome(context, id, "all nodes accept the new secret and the old one");
       writeSecrets(path, [newest]);
     }
     await waitForNodes(rotation, {
@@ -93,7 +89,6 @@ export const rotateSecretCommand = command({
       isDone: (ids) => ids.join() === id,
     });
     await printOutcome(context, id, "all nodes use the new secret; the old one is not valid");
-    return exitCodes.ok;
   },
 });
 

@@ -36,9 +36,9 @@ import {
   flag,
   option,
   optionalArgument,
-  text,
   type ValueType,
 } from "../../args/flag-values.ts";
+import { clusterSecretArg } from "../../args/target.ts";
 import {
   type CommandContext,
   type CommandExit,
@@ -75,10 +75,7 @@ const upArgs = {
   fresh: flag("Delete the existing data of the cluster first"),
   detach: flag("Run in the background; returns when there is a leader. `cluster down` stops it"),
   "cluster-id": option("12 hex digits; default: as in the existing data, else random", clusterId),
-  "secret-file": option(
-    "File with the secret of the cluster; default: `secret` in the data folder",
-    text("file"),
-  ),
+  "secret-file": clusterSecretArg,
   repair: flag("Nodes with a damaged journal fetch the lost entries from the others", {
     default: true,
     negativeDescription: "Nodes with a damaged journal do not start",
