@@ -54,6 +54,17 @@ export class Signals {
   }
 }
 
+/** The signal that interrupts a command, both to await and to check. */
+export function createInterruption() {
+  const { promise, resolve } = Promise.withResolvers<SignalName>();
+  let received: SignalName | null = null;
+  const interrupt = (signal: SignalName): void => {
+    received = signal;
+    resolve(signal);
+  };
+  return { interrupt, interrupted: promise, interruptedBy: () => received };
+}
+
 /** Thrown by a command that a signal has ended. */
 export class Interrupted extends Error {
   readonly signal: SignalName;
@@ -73,15 +84,12 @@ export async function pollUntilSignal(
   poll: (isInterrupted: () => boolean) => Promise<void>,
 ): Promise<SignalName> {
   const signals = new Signals();
-  let received: SignalName | null = null;
-  const interrupted = signals.next().then((signal) => {
-    received = signal;
-    return signal;
-  });
+  const { interrupt, interrupted, interruptedBy } = createInterruption();
+  void signals.next().then(interrupt);
   const wait = interruptibleBy(interrupted);
   try {
     for (;;) {
-      await poll(() => received !== null);
+      await poll(() => interruptedBy() !== null);
       const signal = await wait(Bun.sleep(everyMs));
       if (signal !== undefined) return signal;
     }

@@ -10,21 +10,12 @@ export type Logger = {
   readonly print: (text: string) => void;
   readonly info: (message: string) => void;
   readonly warn: (message: string) => void;
-  readonly debug: (message: string) => void;
-};
-
-const levels: Record<LogLevel, number> = {
-  silent: LogLevels.silent,
-  error: LogLevels.error,
-  warn: LogLevels.warn,
-  info: LogLevels.info,
-  debug: LogLevels.debug,
 };
 
 export function createLogger(level: LogLevel): Logger {
   const stream = { write: createStderrWriter() } as unknown as NodeJS.WriteStream;
   const consola = createConsola({
-    level: levels[level],
+    level: LogLevels[level],
     stdout: stream,
     stderr: stream,
     // Do not merge equal lines: their number matters.
@@ -36,7 +27,6 @@ export function createLogger(level: LogLevel): Logger {
     print: (text) => stream.write(`${text}\n`),
     info: (message) => consola.info(withTime(message)),
     warn: (message) => consola.warn(withTime(message)),
-    debug: (message) => consola.debug(withTime(message)),
   };
 }
 

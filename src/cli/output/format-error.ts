@@ -3,7 +3,7 @@
  * object or s-expression.
  */
 import { join, resolve } from "node:path";
-import { AssertionError, unreachable } from "../../base/assert.ts";
+import { AssertionError } from "../../base/assert.ts";
 import {
   appliedState,
   errorMessage,
@@ -12,11 +12,10 @@ import {
   type OperatorErrorDetails,
   type Suggestion,
 } from "../../base/error.ts";
-import { formatSexp } from "../../base/sexpr/format.ts";
 import { type TargetFlags, targetFlagNames } from "../args/target.ts";
 import { version } from "../command.ts";
-import { escapeControl, jsonToSexp, shellQuote } from "./format-values.ts";
-import type { Colors, Format } from "./output.ts";
+import { escapeControl, shellQuote } from "./format-values.ts";
+import { type Colors, type Format, formatResult } from "./output.ts";
 
 /** If the suggestions do not fit into one line of this length, each gets its own line. */
 const suggestionColumnsMax = 100;
@@ -51,16 +50,11 @@ export function formatError(
 ): string {
   const { format, colors, target = defaultTarget } = options;
   const suggestions = details.suggestions.map((item) => formatSuggestion(item, target));
-  switch (format) {
-    case "text":
-      return formatText(details, suggestions, colors);
-    case "json":
-      return JSON.stringify({ error: errorJson(details, suggestions) });
-    case "sexpr":
-      return formatSexp(jsonToSexp({ error: errorJson(details, suggestions) }));
-    default:
-      return unreachable(format);
-  }
+  const result = {
+    text: () => formatText(details, suggestions, colors),
+    json: () => ({ error: errorJson(details, suggestions) }),
+  };
+  return formatResult(result, format);
 }
 
 function formatText(

@@ -5,7 +5,6 @@
  */
 
 import { styleText } from "node:util";
-import { unreachable } from "../../base/assert.ts";
 import { concat, encodeUtf8 } from "../../base/bytes.ts";
 import { errorCode, errorMessage, exitCodes, OperatorError } from "../../base/error.ts";
 import { formatSexp } from "../../base/sexpr/format.ts";
@@ -29,6 +28,11 @@ export type CommandResult = {
   readonly text: () => string;
   readonly json: () => unknown;
 };
+
+export function formatResult(result: CommandResult, format: Format): string {
+  if (format === "text") return result.text();
+  return format === "json" ? JSON.stringify(result.json()) : formatSexp(jsonToSexp(result.json()));
+}
 
 /**
  * Sends the bytes at once and reports every error. Both calls are made in the same turn of the event
@@ -59,18 +63,8 @@ export class Output {
 
   /** Prints a result, or one item of a stream, as one line. An empty text prints nothing. */
   async print(result: CommandResult): Promise<void> {
-    switch (this.format) {
-      case "text": {
-        const text = result.text();
-        return text === "" ? undefined : this.printLine(text);
-      }
-      case "json":
-        return this.printLine(JSON.stringify(result.json()));
-      case "sexpr":
-        return this.printLine(formatSexp(jsonToSexp(result.json())));
-      default:
-        return unreachable(this.format);
-    }
+    const line = formatResult(result, this.format);
+    if (line !== "") await this.printLine(line);
   }
 
   printLine(text: string): Promise<void> {

@@ -23,7 +23,7 @@ import { clientCommands } from "../commands/client/client.ts";
 import type { ClientContext, ClusterClient, Connection } from "../commands/client/context.ts";
 import { sendRequest } from "../commands/client/run-operation.ts";
 import type { Messages } from "../output/output.ts";
-import { type SignalName, Signals, signalExitCode } from "../signals.ts";
+import { createInterruption, type SignalName, Signals, signalExitCode } from "../signals.ts";
 import { LineRunner } from "./line-runner.ts";
 import { toOneLine } from "./parse-line.ts";
 
@@ -56,21 +56,6 @@ async function forwardSignals(signals: Signals, prompt: Prompt): Promise<never> 
   for (;;) prompt.onSignal(await signals.next());
 }
 
-/** The signal that interrupts the running line. Each line has its own instance. */
-class Interruption {
-  name: SignalName | null = null;
-  readonly #signalled = Promise.withResolvers<SignalName>();
-
-  get signalled(): Promise<SignalName> {
-    return this.#signalled.promise;
-  }
-
-  raise(name: SignalName): void {
-    this.name = name;
-    this.#signalled.resolve(name);
-  }
-}
-
 const firstPrompt = "rusty-boat> ";
 const continuationPrompt = "        ... ";
 
@@ -88,7 +73,8 @@ class Prompt {
   #exitWhenIdle: CommandExit | null = null;
   /** The lines of an incomplete command or s-expression. */
   #unfinished = "";
-  #interruption = new Interruption();
+  /** Each line has its own. */
+  #interruption = createInterruption();
 
   constructor({ connection, context, client }: TerminalOptions, history: InputHistory) {
     const { promise, resolve: end } = Promise.withResolvers<CommandExit>();
@@ -98,12 +84,8 @@ class Prompt {
     this.#history = history;
     this.#messages = context.messages;
     const connect = async (flags: TargetFlags): Promise<Connection> => {
-      const interruption = this.#interruption;
-      return {
-        ...(await client.connect(flags)),
-        interruptedBy: () => interruption.name,
-        interrupted: interruption.signalled,
-      };
+      const { interrupted, interruptedBy } = this.#interruption;
+      return { ...(await client.connect(flags)), interrupted, interruptedBy };
     };
     const releaseTerminal = <T>(work: () => Promise<T>) => this.#releaseTerminal(work);
     this.#commands = new LineRunner(context, { ...client, connect, releaseTerminal });
@@ -150,13 +132,9 @@ class Prompt {
 
   async #runPendingLines(): Promise<void> {
     this.#state = "busy";
-    for (
-      let line = this.#pendingLines.shift();
-      line !== undefined;
-      line = this.#pendingLines.shift()
-    ) {
-      this.#interruption = new Interruption();
-      const text = this.#unfinished + line;
+    while (this.#pendingLines.length > 0) {
+      this.#interruption = createInterruption();
+      const text = this.#unfinished + this.#pendingLines.shift();
       const result = await this.#commands.run(text);
       if (result.kind === "exit") return this.#end(exitCodes.ok);
       if (result.kind === "completed") this.#addToHistory(text);
@@ -204,7 +182,7 @@ class Prompt {
   #cancel(signal: SignalName): void {
     this.#pendingLines.length = 0;
     if (this.#state === "busy") {
-      this.#interruption.raise(signal);
+      this.#interruption.interrupt(signal);
       this.#connection.cluster.timeOutAll();
       return;
     }

@@ -17,7 +17,7 @@ import { durationIn, option } from "../../args/flag-values.ts";
 import { resolveTarget, type Target, type TargetFlags, targetArgs } from "../../args/target.ts";
 import { usageError } from "../../args/usage-errors.ts";
 import type { CommandContext } from "../../command.ts";
-import { Interrupted, type SignalName, Signals } from "../../signals.ts";
+import { createInterruption, Interrupted, type SignalName, Signals } from "../../signals.ts";
 
 /** The part of `Client` that the commands use. */
 export type ClusterClient = Pick<Client, "now" | "submit" | "timeOutAll" | "close">;
@@ -137,10 +137,9 @@ async function openConnection(flags: TargetFlags): Promise<Connection> {
   };
   const cluster = await Client.open(endpoint);
   const signals = new Signals();
-  let interruption: SignalName | null = null;
-  const interrupted = signals.next();
-  void interrupted.then((name) => {
-    interruption = name;
+  const { interrupt, interrupted, interruptedBy } = createInterruption();
+  void signals.next().then((signal) => {
+    interrupt(signal);
     cluster.timeOutAll();
   });
   return {
@@ -148,7 +147,7 @@ async function openConnection(flags: TargetFlags): Promise<Connection> {
     source: target.source,
     isLocalCluster: target.isLocalCluster,
     openWatch: (watch) => WatchStream.open(endpoint, watch),
-    interruptedBy: () => interruption,
+    interruptedBy,
     interrupted,
     close: () => {
       signals.close();
