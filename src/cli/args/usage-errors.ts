@@ -80,14 +80,17 @@ export function missingValue(
   });
 }
 
-export function invalidBoolean(typed: string, value: string, command: NamedCommand): OperatorError {
-  return usageError({
-    code: "bad-value",
-    message: `invalid value "${value}" for ${typed}`,
-    reason: "expected on or off, yes or no, true or false, 1 or 0",
-    suggestions: [helpCommand(command)],
+export const invalidBoolean = (
+  source: string,
+  value: string,
+  command: NamedCommand,
+): OperatorError =>
+  invalidValue({
+    source,
+    value,
+    expected: "on or off, yes or no, true or false, 1 or 0",
+    example: helpCommand(command),
   });
-}
 
 export function invalidChoice(
   source: string,
@@ -96,12 +99,8 @@ export function invalidChoice(
   command: NamedCommand,
 ): OperatorError {
   const closest = closestMatch(value, options);
-  return usageError({
-    code: "bad-value",
-    message: `invalid value "${value}" for ${source}`,
-    reason: `expected one of ${options.join(", ")}`,
-    suggestions: [closest === null ? helpCommand(command) : `${source}=${closest}`],
-  });
+  const example = closest === null ? helpCommand(command) : `${source}=${closest}`;
+  return invalidValue({ source, value, expected: `one of ${options.join(", ")}`, example });
 }
 
 /** The value of a flag or argument could not be parsed, or is out of range. */

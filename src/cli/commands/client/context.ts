@@ -127,14 +127,8 @@ export async function withConnection<T>(
 /** Opens a socket for the cluster. A signal ends all pending requests. */
 async function openConnection(flags: TargetFlags): Promise<Connection> {
   const target = resolveTarget(flags);
-  const nodes = await resolveNodes(target);
-  const endpoint = {
-    nodes,
-    namedNodes: target.nodes.map(({ address }) => address),
-    cluster: target.clusterId,
-    keys: target.keys,
-    datagramBytesMax: defaultDatagramBytes(nodes.map((node) => node.address)),
-  };
+  const namedNodes = target.nodes.map(({ address }) => address);
+  const endpoint = { ...(await resolveEndpoint(target)), namedNodes };
   const cluster = await Client.open(endpoint);
   const signals = new Signals();
   const { interrupt, interrupted, interruptedBy } = createInterruption();
@@ -156,14 +150,15 @@ async function openConnection(flags: TargetFlags): Promise<Connection> {
   };
 }
 
-/** Skips nodes whose host name cannot be resolved; fails if no node is left. */
-export async function resolveNodes({ nodes }: Target): Promise<readonly NodeTarget[]> {
+/** What a client needs to reach the cluster. Skips nodes whose host name cannot be resolved; fails if no node is left. */
+export async function resolveEndpoint({ nodes, clusterId, keys }: Target) {
   const resolved: NodeTarget[] = [];
   for (const node of nodes) {
     const address = await resolveAddress(node.address);
     if (address !== null) resolved.push({ ...node, address });
   }
-  if (resolved.length > 0) return resolved;
+  const datagramBytesMax = defaultDatagramBytes(resolved.map(({ address }) => address));
+  if (resolved.length > 0) return { nodes: resolved, cluster: clusterId, keys, datagramBytesMax };
   throw new OperatorError({
     code: "unknown-host",
     message: "cannot connect to the cluster",

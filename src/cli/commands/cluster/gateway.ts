@@ -5,7 +5,6 @@
 import { resolve } from "node:path";
 import { type Address, formatAddress } from "../../../base/address.ts";
 import { errorCode, errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
-import { defaultDatagramBytes } from "../../../base/network.ts";
 import { readClusterFile } from "../../../devcluster/cluster-file.ts";
 import type { ControlAction } from "../../../gateway/control-action.ts";
 import type { GatewayMessage } from "../../../node/gateway-process.ts";
@@ -15,7 +14,7 @@ import { address, flag, option } from "../../args/flag-values.ts";
 import { resolveTarget, type Target, targetArgs } from "../../args/target.ts";
 import { command } from "../../command.ts";
 import { Signals } from "../../signals.ts";
-import { resolveNodes } from "../client/context.ts";
+import { resolveEndpoint } from "../client/context.ts";
 import { requestControl } from "./control-commands.ts";
 import { etcdArgs, readEtcdCertificates, readHttpCertificate, tlsArgs } from "./tls.ts";
 
@@ -41,7 +40,7 @@ export const gatewayCommand = command({
     const target = resolveTarget(args);
     const { http: listen } = args;
     const tls = readHttpCertificate(args);
-    const nodes = await resolveNodes(target);
+    const { nodes, datagramBytesMax } = await resolveEndpoint(target);
     const token = readClusterFile(resolve(args.data))?.supervisor?.token ?? null;
     // The process of the server for etcd clients does not need this code.
     const { Gateway } = await import("../../../gateway/server.ts");
@@ -59,7 +58,7 @@ export const gatewayCommand = command({
           clusterId: target.clusterId,
           keys: target.keys,
           hasSecret: target.secretFile !== null,
-          datagramBytesMax: defaultDatagramBytes(nodes.map((node) => node.address)),
+          datagramBytesMax,
           control: (action) => executeControl(action, args.data, target),
           controlsProcesses: target.isLocalCluster,
         }),
@@ -86,10 +85,12 @@ export const etcdCommand = command({
     const { etcd: listen = { host: "127.0.0.1", port: 2379 } } = args;
     const tls = readEtcdCertificates(args);
     const target = resolveTarget(args);
-    const { clusterId, keys } = target;
-    const nodes = await resolveNodes(target);
-    const datagramBytesMax = defaultDatagramBytes(nodes.map((node) => node.address));
-    const observer = new ClusterObserver({ nodes, clusterId, keys, timeoutMs: observeMs });
+    const endpoint = await resolveEndpoint(target);
+    const observer = new ClusterObserver({
+      ...target,
+      nodes: endpoint.nodes,
+      timeoutMs: observeMs,
+    });
     // The process of the HTTP server does not need this code.
     const { EtcdServer } = await import("../../../gateway/etcd/server.ts");
     const server = await listenOn("--etcd", listen, () =>
@@ -97,7 +98,7 @@ export const etcdCommand = command({
         listen,
         tls,
         observe: () => observer.observe(),
-        target: { nodes, cluster: clusterId, keys, datagramBytesMax },
+        target: endpoint,
         control: (action) => executeControl(action, args.data, target),
       }),
     );
