@@ -97,13 +97,6 @@ export const durationIn = (range: Range): ValueType<number> => ({
   example: formatDuration(range.example ?? range.min),
 });
 
-export const size: ValueType<number> = {
-  valueHint: "size",
-  parse: parseSize,
-  expected: "a size, like 64KiB or 1MiB",
-  example: "1MiB",
-};
-
 export const sizeIn = (range: Range): ValueType<number> => ({
   valueHint: "size",
   parse: (text) => inRange(parseSize(text), range),

@@ -246,7 +246,7 @@ type ImportBatch = {
 /**
  * Parses an export into batches. Throws at the first invalid line, and if the last line is missing.
  */
-export async function* readBatches(lines: AsyncIterable<string>): AsyncGenerator<ImportBatch> {
+async function* readBatches(lines: AsyncIterable<string>): AsyncGenerator<ImportBatch> {
   let puts: TxnOperation[] = [];
   let [line, keys, bytes] = [0, 0, 0];
   let lastLine: "optional" | "expected" | "seen" = "optional";
