@@ -57,22 +57,23 @@ export function openSocket(
 /** A request with its operation, times and result, for checkers. */
 export type SimRequest = {
   readonly operation: Operation;
-  readonly consistency: ReadConsistency;
   readonly startedAt: Millis;
+  readonly onResult: (result: RequestResult) => void;
   completedAt: Millis | null;
   result: RequestResult | null;
 };
 
 export type SimRequestOptions = {
   readonly consistency?: ReadConsistency;
-  readonly ageMsMax?: number;
+  readonly ageMsMax?: number | undefined;
   readonly timeoutMs?: number;
   /** Id of an earlier attempt whose outcome is unknown. */
   readonly retryOf?: RequestId | null;
+  /** For an invalid operation, it is called before `submit` returns. */
+  readonly onResult?: SimRequest["onResult"];
 };
 
 export class SimClient {
-  onCompleted: (simRequest: SimRequest) => void = () => {};
   readonly address: Address;
   readonly #clock: SimClock;
   readonly #core: ClientCore;
@@ -97,12 +98,12 @@ export class SimClient {
   /** Submits a request. `result` is set when the outcome is known, at the latest at the deadline. */
   submit(operation: Operation, options: SimRequestOptions = {}): SimRequest {
     const { consistency = "linearizable", timeoutMs = 10_000, retryOf = null, ageMsMax } = options;
+    const { onResult = () => {} } = options;
     const startedAt = this.#clock.now();
-    const request = { operation, consistency, startedAt, completedAt: null, result: null };
+    const request = { operation, startedAt, onResult, completedAt: null, result: null };
     const deadline = addMs(startedAt, timeoutMs);
-    const ageLimit = ageMsMax === undefined ? {} : { ageMsMax };
     const handle = this.#core.submit(
-      { operation, consistency, deadline, retryOf, ...ageLimit },
+      { operation, consistency, deadline, retryOf, ageMsMax },
       startedAt,
     );
     this.#pending.set(handle, request);
@@ -144,7 +145,7 @@ export class SimClient {
       request.result = result;
       request.completedAt = this.#clock.now();
       this.#pending.delete(handle);
-      this.onCompleted(request);
+      request.onResult(result);
     }
   }
 }

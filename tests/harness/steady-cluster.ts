@@ -5,8 +5,9 @@
 import { expect } from "bun:test";
 import { must } from "../../src/base/assert.ts";
 import { addMs } from "../../src/base/ids.ts";
-import { LockClient, type LockRequest } from "../../src/client/lock-client.ts";
-import type { SimClient, SimRequest, SimRequestOptions } from "../../src/simulator/client.ts";
+import { LockClient } from "../../src/client/lock-client.ts";
+import type { RequestResult } from "../../src/client/request.ts";
+import type { SimClient, SimRequestOptions } from "../../src/simulator/client.ts";
 import { SimCluster } from "../../src/simulator/cluster.ts";
 import { deliverReliably } from "../../src/simulator/network.ts";
 import type { SimServer } from "../../src/simulator/server.ts";
@@ -125,22 +126,18 @@ export class SteadyCluster {
     const lockClient = new LockClient({
       ...{ prefix: "lock/a/", nonce, value, ttlMs: 3000, shouldWait: true, now: clock.now() },
     });
-    const pending = new Map<SimRequest, LockRequest>();
     const run = (): void => {
       const now = clock.now();
       for (const request of lockClient.drainRequests(now)) {
         const { operation, consistency, retryOf, deadline } = request;
-        const options = { consistency, retryOf, timeoutMs: deadline - now };
-        pending.set(client.submit(operation, options), request);
+        const onResult = (result: RequestResult): void => {
+          lockClient.onResult(request, result, clock.now());
+          run();
+        };
+        client.submit(operation, { consistency, retryOf, timeoutMs: deadline - now, onResult });
       }
       const wakeAt = lockClient.wakeAt(now);
       clock.scheduleAt(wakeAt > now ? wakeAt : addMs(now, 1), run);
-    };
-    client.onCompleted = (sent) => {
-      const request = pending.get(sent);
-      if (request === undefined || sent.result === null) return;
-      lockClient.onResult(request, sent.result, clock.now());
-      run();
     };
     run();
     return {

@@ -9,9 +9,10 @@ import { addMs, type Millis } from "../../base/ids.ts";
 import type { Random } from "../../base/random.ts";
 import { LockClient, type LockRequest } from "../../client/lock-client.ts";
 import { nonceMax, queuePrefix } from "../../client/lock-queue.ts";
+import type { RequestResult } from "../../client/request.ts";
 import { Violation } from "../checkers/invariants.ts";
 import type { RequestRecord } from "../checkers/oracle.ts";
-import type { SimClient, SimRequest } from "../client.ts";
+import type { SimClient } from "../client.ts";
 import type { Coverage } from "../coverage.ts";
 import { exponential } from "../distributions.ts";
 import type { World } from "../world.ts";
@@ -21,7 +22,6 @@ type LockUser = {
   readonly owner: string;
   readonly lock: string;
   readonly client: SimClient;
-  readonly pending: Map<SimRequest, PendingLockRequest>;
   /** The request that created its queue entry. */
   queueRequest: RequestRecord | null;
   lockClient: LockClient;
@@ -31,12 +31,6 @@ type LockUser = {
   /** The client releases the lock at this time, or earlier if it loses it. */
   releaseAt: Millis;
   isAwake: boolean;
-};
-
-type PendingLockRequest = {
-  readonly lockRequest: LockRequest;
-  readonly request: RequestRecord;
-  readonly lockClient: LockClient;
 };
 
 export class LockWorkload {
@@ -81,14 +75,12 @@ export class LockWorkload {
       lock,
       client,
       lockClient,
-      pending: new Map(),
       queueRequest: null,
       token: null,
       hasWaited: false,
       releaseAt: 0 as Millis,
       isAwake: true,
     };
-    client.onCompleted = (simRequest) => this.#onCompleted(user, simRequest);
     this.#users.push(user);
   }
 
@@ -121,14 +113,20 @@ export class LockWorkload {
   }
 
   #sendRequest(user: LockUser, lockRequest: LockRequest): void {
+    const world = this.#world;
     const { lockClient } = user;
-    const { operation, consistency, retryOf } = lockRequest;
-    const startedAt = this.#world.now;
+    const { operation, consistency, retryOf, deadline } = lockRequest;
     const request = this.#requestFor(user, lockRequest);
-    this.#world.recordEvent("requests", user.owner, operation.kind);
-    const timeoutMs = Math.max(1, Math.floor(lockRequest.deadline - startedAt));
-    const asking: PendingLockRequest = { lockRequest, request, lockClient };
-    user.pending.set(user.client.submit(operation, { consistency, timeoutMs, retryOf }), asking);
+    world.recordEvent("requests", user.owner, operation.kind);
+    const timeoutMs = Math.max(1, Math.floor(deadline - world.now));
+    const onResult = (result: RequestResult): void => {
+      world.oracle.onResult(request, result, world.now);
+      world.recordEvent("receives", user.owner, operation.kind, result.kind);
+      if (lockClient !== user.lockClient) return;
+      lockClient.onResult(lockRequest, result, world.now);
+      this.#step(user);
+    };
+    user.client.submit(operation, { consistency, timeoutMs, retryOf, onResult });
   }
 
   /** A retry with the same request id is the same request. */
@@ -147,21 +145,6 @@ export class LockWorkload {
     });
     if (operation.kind === "put") user.queueRequest = request;
     return request;
-  }
-
-  #onCompleted(user: LockUser, simRequest: SimRequest): void {
-    const world = this.#world;
-    const { lockRequest, request, lockClient } = must(
-      user.pending.get(simRequest),
-      "a completed request was sent",
-    );
-    user.pending.delete(simRequest);
-    const result = must(simRequest.result, "a completed request has a result");
-    world.oracle.onResult(request, result, world.now);
-    world.recordEvent("receives", user.owner, request.operation.kind, result.kind);
-    if (lockClient !== user.lockClient) return;
-    lockClient.onResult(lockRequest, result, world.now);
-    this.#step(user);
   }
 
   #updateState(user: LockUser): void {

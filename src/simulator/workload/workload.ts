@@ -10,7 +10,7 @@ import { must } from "../../base/assert.ts";
 import { encodeUtf8 } from "../../base/bytes.ts";
 import { noRevision, type Revision, revision as toRevision } from "../../base/ids.ts";
 import { between, type Random } from "../../base/random.ts";
-import type { ReadConsistency } from "../../client/request.ts";
+import type { ReadConsistency, RequestResult } from "../../client/request.ts";
 import {
   getOperation,
   listAllKeys,
@@ -20,7 +20,7 @@ import {
 } from "../../store/command.ts";
 import { Violation } from "../checkers/invariants.ts";
 import type { RequestRecord } from "../checkers/oracle.ts";
-import type { SimClient, SimRequest, SimWatcher } from "../client.ts";
+import type { SimClient, SimWatcher } from "../client.ts";
 import { bernoulli, exponential, pick, pickWeighted } from "../distributions.ts";
 import type { SimulationPlan } from "../plan.ts";
 import type { World } from "../world.ts";
@@ -37,8 +37,7 @@ import { WatchWorkload } from "./watches.ts";
 type RequestSlot = {
   readonly owner: WorkloadClient;
   request: RequestRecord | null;
-  inFlight: SimRequest | null;
-  incrementsCounter: boolean;
+  readonly incrementsCounter: boolean;
 };
 
 type WorkloadClient = {
@@ -63,7 +62,7 @@ const counterKey = (client: WorkloadClient): string => `count-${client.number}`;
 const counterValue = (count: number): Uint8Array => encodeUtf8(String(count));
 
 function addSlot(owner: WorkloadClient, incrementsCounter: boolean): RequestSlot {
-  const slot = { owner, request: null, inFlight: null, incrementsCounter };
+  const slot = { owner, request: null, incrementsCounter };
   owner.slots.push(slot);
   return slot;
 }
@@ -142,7 +141,6 @@ export class Workload {
     const client = pick(random, this.#clients);
     const old = client.simClient;
     client.simClient = this.#world.cluster.client();
-    client.simClient.onCompleted = (simRequest) => this.#onCompleted(client, simRequest);
     old.close();
   }
 
@@ -176,14 +174,13 @@ export class Workload {
       page: null,
       known: new Map(),
     };
-    simClient.onCompleted = (simRequest) => this.#onCompleted(client, simRequest);
     for (let at = 0; at < this.#plan.requestsInFlight; at++) addSlot(client, at === 0);
     this.#clients.push(client);
   }
 
   #think(slot: RequestSlot): void {
     this.#world.after(exponential(this.#random, this.#plan.thinkTimeMsMean), () => {
-      if (!this.#running || slot.inFlight !== null) return;
+      if (!this.#running || slot.request?.outcome === "open") return;
       if (slot.request?.outcome === "unknown") return this.#retry(slot);
       if (slot.incrementsCounter && this.#random.below(3) === 0)
         return this.#incrementCounter(slot);
@@ -225,21 +222,17 @@ export class Workload {
   }
 
   #submit(slot: RequestSlot, request: RequestRecord): void {
-    const { operation, consistency, ageMsMax, requestId: retryOf } = request;
-    const ageLimit = ageMsMax === null ? {} : { ageMsMax };
-    const options = { consistency, timeoutMs: this.#requestTimeoutMs, retryOf, ...ageLimit };
-    slot.inFlight = slot.owner.simClient.submit(operation, options);
-    const { inFlight } = slot;
-    // Requests that exceed a limit are completed immediately.
-    if (inFlight.result !== null) this.#onCompleted(slot.owner, inFlight);
+    slot.owner.simClient.submit(request.operation, {
+      consistency: request.consistency,
+      ageMsMax: request.ageMsMax ?? undefined,
+      retryOf: request.requestId,
+      timeoutMs: this.#requestTimeoutMs,
+      onResult: (result) => this.#onResult(slot, request, result),
+    });
   }
 
-  #onCompleted(client: WorkloadClient, simRequest: SimRequest): void {
-    const slot = client.slots.find((one) => one.inFlight === simRequest);
-    if (slot === undefined) return;
-    const request = must(slot.request, "a completed attempt belongs to a request");
-    const result = must(simRequest.result, "a completed request has a result");
-    slot.inFlight = null;
+  #onResult(slot: RequestSlot, request: RequestRecord, result: RequestResult): void {
+    const client = slot.owner;
     this.#world.oracle.onResult(request, result, this.#world.now);
     this.#world.recordEvent("receives", `c${client.number}`, request.operation.kind, result.kind);
     this.#recordResult(client, request);

@@ -2,9 +2,10 @@
 import { encodeUtf8 } from "../../../base/bytes.ts";
 import { addMs, type Millis } from "../../../base/ids.ts";
 import { between, type Random } from "../../../base/random.ts";
-import { LockClient, type LockRequest } from "../../../client/lock-client.ts";
+import { LockClient } from "../../../client/lock-client.ts";
 import { nonceMax, queuePrefix } from "../../../client/lock-queue.ts";
-import type { SimClient, SimRequest } from "../../../simulator/client.ts";
+import type { RequestResult } from "../../../client/request.ts";
+import type { SimClient } from "../../../simulator/client.ts";
 import type { SimCluster } from "../../../simulator/cluster.ts";
 
 const ttlMs = 10_000;
@@ -43,7 +44,6 @@ export class LockUsers {
       shouldWait: true,
       now: clock.now(),
     });
-    const requests = new Map<SimRequest, LockRequest>();
     let [hasReleased, hasEnded] = [false, false];
     let wakeAt: Millis | null = null;
     const step = (): void => {
@@ -52,7 +52,11 @@ export class LockUsers {
       for (const request of lock.drainRequests(now)) {
         const { operation, consistency, retryOf, deadline } = request;
         const timeoutMs = Math.max(1, deadline - now);
-        requests.set(client.submit(operation, { consistency, timeoutMs, retryOf }), request);
+        const onResult = (result: RequestResult): void => {
+          lock.onResult(request, result, clock.now());
+          step();
+        };
+        client.submit(operation, { consistency, timeoutMs, retryOf, onResult });
       }
       if (lock.state.kind === "held" && !hasReleased) {
         hasReleased = true;
@@ -72,13 +76,6 @@ export class LockUsers {
         wakeAt = null;
         step();
       });
-    };
-    client.onCompleted = (completed) => {
-      const request = requests.get(completed);
-      requests.delete(completed);
-      if (request === undefined || completed.result === null) return;
-      lock.onResult(request, completed.result, clock.now());
-      step();
     };
     step();
   }

@@ -222,17 +222,13 @@ export class Simulation implements ClusterSource {
   #submit(operation: Operation, key: string): void {
     const write: ClientWrite = { key, sentAt: this.now(), answeredAt: null, index: null };
     this.writes.push(write);
-    const request = this.#client.submit(operation);
-    this.#client.onCompleted = (completed) => {
-      const found = this.#submitted.get(completed);
-      if (found === undefined) return;
-      found.answeredAt = this.now();
-      found.index = completed.result?.kind === "committed" ? completed.result.index : null;
-      this.#submitted.delete(completed);
-    };
-    this.#submitted.set(request, write);
+    this.#client.submit(operation, {
+      onResult: (result) => {
+        write.answeredAt = this.now();
+        write.index = result.kind === "committed" ? result.index : null;
+      },
+    });
   }
-  readonly #submitted = new Map<object, ClientWrite>();
 
   /** `number` identifies the load: when it changes, the old schedule ends. */
   #scheduleWrite(number: number): void {
