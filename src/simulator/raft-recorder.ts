@@ -86,19 +86,16 @@ export class RaftRecorder {
   constructor(world: World) {
     this.#world = world;
     for (const one of world.servers) {
-      const { afterStep } = one.hooks;
-      one.hooks = {
-        ...one.hooks,
-        runRaftStep: (state, now, input) => {
-          const before = this.#capture(state);
-          step(state, now, input);
-          if (this.#isRecorded(one)) this.#record(one, state, input, before);
-        },
-        afterStep: (stepped) => {
-          afterStep?.(stepped);
+      one.runRaftStep = (state, now, input) => {
+        const before = this.#capture(state);
+        step(state, now, input);
+        if (this.#isRecorded(one)) this.#record(one, state, input, before);
+      };
+      one.hooks.push({
+        afterStep: () => {
           if (this.#isRecorded(one)) this.#recordWrite(one);
         },
-      };
+      });
     }
   }
 

@@ -19,16 +19,11 @@ import {
   SecureChannels,
   type SecureChannelsOptions,
 } from "../protocol/secure-channels.ts";
-import type { step } from "../raft/raft.ts";
+import { step } from "../raft/raft.ts";
 import type { Configuration } from "../raft/types.ts";
 import type { AddressSettings } from "../replica/peer-addresses.ts";
 import { RepairingReplica } from "../replica/repair/repairing-replica.ts";
-import {
-  Replica,
-  type ReplicaEffects,
-  type ReplicaInput,
-  type ReplicaSettings,
-} from "../replica/replica.ts";
+import { Replica, type ReplicaInput, type ReplicaSettings } from "../replica/replica.ts";
 import { type DiskEffect, DiskError, performDiskEffect } from "../storage/disk.ts";
 import { withOpenErrors } from "../storage/errors.ts";
 import { installRepairedJournal, type RepairedJournal } from "../storage/install-repaired.ts";
@@ -76,29 +71,24 @@ type EncryptedDatagram = {
  */
 export type CrashPoint = "after-step" | "after-send" | "after-write";
 
-/** Callbacks for checkers and fault injection. All are optional. */
-export type SimServerHooks = {
-  /**
-   * Called before and after the replica handles a batch of inputs; its effects are performed after
-   * that.
-   */
-  readonly beforeStep?: (server: SimServer, inputs: readonly ReplicaInput[]) => void;
-  readonly afterStep?: (server: SimServer) => void;
+/** Callbacks for checkers and fault injection. */
+type SimServerHooks = {
+  /** Called before and after the replica handles a batch of inputs. */
+  readonly beforeStep?: (inputs: readonly ReplicaInput[]) => void;
+  readonly afterStep?: () => void;
   /** Called before the datagrams of a step are sent. */
-  readonly onSend?: (server: SimServer, datagrams: readonly DatagramToSend[]) => void;
+  readonly onSend?: (datagrams: readonly DatagramToSend[]) => void;
   /** Like `onSend`, for a server that repairs its journal. */
-  readonly onRepairSend?: (server: SimServer, datagrams: readonly DatagramToSend[]) => void;
-  readonly onNodeEvent?: (server: SimServer, event: NodeEvent) => void;
+  readonly onRepairSend?: (datagrams: readonly DatagramToSend[]) => void;
+  /** Called after the datagrams of a step are sent and its disk operations are performed. */
+  readonly afterEffects?: () => void;
+  readonly onNodeEvent?: (event: NodeEvent) => void;
   /** Called when the power is cut, while the disk still has the content that the server saw. */
-  readonly beforeCrash?: (server: SimServer) => void;
+  readonly beforeCrash?: () => void;
   /** Called when the journal is repaired and the replica runs. */
-  readonly onRepaired?: (server: SimServer, recovered: RecoveredJournal) => void;
-  /** Called when the server has stopped because of an error; see `failure`. */
-  readonly onStop?: (server: SimServer) => void;
-  /** Runs a step of Raft instead of `step` in raft/raft.ts, which it has to call. */
-  readonly runRaftStep?: typeof step;
-  readonly atCrashPoint?: (server: SimServer, crashPoint: CrashPoint) => boolean;
-  readonly syncMs?: (server: SimServer) => number;
+  readonly onRepaired?: (recovered: RecoveredJournal) => void;
+  /** Called when the server has stopped because of an error. */
+  readonly onStop?: (failure: OperatorError) => void;
 };
 
 /** The running process: a replica, or a repairer that runs until the journal is complete. */
@@ -112,9 +102,13 @@ export class SimServer {
   readonly localClock: LocalClock;
   readonly events: NodeEvent[] = [];
   failure: OperatorError | null = null;
-  /** Called after every step. */
-  onStep: (server: SimServer) => void = () => {};
-  hooks: SimServerHooks = {};
+  /** Called in this order. */
+  readonly hooks: SimServerHooks[] = [];
+  /** Runs a step of Raft. A replacement has to call `step`. */
+  runRaftStep = step;
+  shouldCrashAt: (crashPoint: CrashPoint) => boolean = () => false;
+  /** Returns the duration of a sync that starts now. */
+  nextSyncMs = (): number => this.#settings.syncMs;
   /** Further datagrams are dropped, as by a full socket buffer. */
   inboxMax: number = Number.POSITIVE_INFINITY;
   overflowed = 0;
@@ -228,15 +222,14 @@ export class SimServer {
     }
     const { journal, recovered } = opening;
     const settings = { ...own, ...recovered.identity };
-    const { runRaftStep } = this.hooks;
-    const observed = runRaftStep === undefined ? {} : { step: runRaftStep };
-    const replica = new Replica({ settings, journal, recovered, random, now, ...observed });
+    const step = this.runRaftStep;
+    const replica = new Replica({ settings, journal, recovered, random, now, step });
     return { kind: "replica", replica, journal } as const;
   }
 
   /** Cuts the power. Unsynced data is lost partly, at random, or completely. */
   crash(unsynced: Random | "lose-all"): void {
-    this.hooks.beforeCrash?.(this);
+    for (const hooks of this.hooks) hooks.beforeCrash?.();
     this.#closeProcess();
     this.disk.crash(unsynced);
   }
@@ -318,8 +311,7 @@ export class SimServer {
 
   #onSyncStarted(operationId: number): void {
     const startCount = this.#startCount;
-    const syncMs = this.hooks.syncMs?.(this) ?? this.#settings.syncMs;
-    this.#clock.scheduleAt(addMs(this.#clock.now(), syncMs), () => {
+    this.#clock.scheduleAt(addMs(this.#clock.now(), this.nextSyncMs()), () => {
       if (this.#running === null || this.#startCount !== startCount) return;
       this.push(this.disk.finishSync(operationId));
     });
@@ -342,25 +334,36 @@ export class SimServer {
     const inputs = this.#drainInbox(running.channels);
     // As on a real node, handshakes do not wake the replica.
     if (isWoken && inputs.length === 0) return;
-    const isReplica = running.kind === "replica";
-    const crashesAt = (point: CrashPoint): boolean => isReplica && this.#crashesAt(point);
-    if (isReplica) this.hooks.beforeStep?.(this, inputs);
-    const core = isReplica ? running.replica : running.repairer;
-    const effects: ReplicaEffects = core.handle(this.localClock.now(), inputs);
+    if (running.kind === "replica") this.#stepReplica(running.replica, inputs);
+    else this.#stepRepairer(running.repairer, inputs);
+  }
+
+  #stepReplica(replica: Replica, inputs: readonly ReplicaInput[]): void {
+    for (const hooks of this.hooks) hooks.beforeStep?.(inputs);
+    const effects = replica.handle(this.localClock.now(), inputs);
     this.#logAll(effects.events);
     if (effects.stop !== null) return this.#stop(effects.stop);
-    if (isReplica) this.hooks.afterStep?.(this);
-    if (crashesAt("after-step")) return;
-    const { onSend, onRepairSend } = this.hooks;
-    (isReplica ? onSend : onRepairSend)?.(this, effects.datagrams);
+    for (const hooks of this.hooks) hooks.afterStep?.();
+    if (this.shouldCrashAt("after-step")) return this.crash(this.#random);
+    for (const hooks of this.hooks) hooks.onSend?.(effects.datagrams);
     this.#running?.channels.send(this.localClock.now(), effects.datagrams);
-    if (crashesAt("after-send")) return;
+    if (this.shouldCrashAt("after-send")) return this.crash(this.#random);
     this.#performDiskEffects(effects.disk);
-    if (isReplica) this.onStep(this);
-    if (crashesAt("after-write")) return;
+    for (const hooks of this.hooks) hooks.afterEffects?.();
+    if (this.shouldCrashAt("after-write")) return this.crash(this.#random);
     this.#scheduleWakeUp(effects.wakeAt);
-    if (!isReplica && running.repairer.repairedJournal !== null && this.#running !== null)
-      this.#startRepaired(running.repairer.summary(), running.repairer.repairedJournal);
+  }
+
+  #stepRepairer(repairer: RepairingReplica, inputs: readonly ReplicaInput[]): void {
+    const effects = repairer.handle(this.localClock.now(), inputs);
+    this.#logAll(effects.events);
+    if (effects.stop !== null) return this.#stop(effects.stop);
+    for (const hooks of this.hooks) hooks.onRepairSend?.(effects.datagrams);
+    this.#running?.channels.send(this.localClock.now(), effects.datagrams);
+    this.#performDiskEffects(effects.disk);
+    this.#scheduleWakeUp(effects.wakeAt);
+    if (repairer.repairedJournal !== null && this.isRunning)
+      this.#startRepaired(repairer.summary(), repairer.repairedJournal);
   }
 
   #drainInbox(channels: Channels): readonly ReplicaInput[] {
@@ -383,7 +386,7 @@ export class SimServer {
       const { network, channels } = must(this.#running, "the server runs its repairer");
       this.#running = { network, channels, ...this.createProcess(opening) };
       this.#logAll([{ code: "repair-finished", text: summary }]);
-      this.hooks.onRepaired?.(this, opening.recovered);
+      for (const hooks of this.hooks) hooks.onRepaired?.(opening.recovered);
       this.push({ kind: "tick" });
     } catch (error) {
       if (error instanceof PowerCut) return this.crash(this.#random);
@@ -395,21 +398,14 @@ export class SimServer {
   #logAll(events: readonly NodeEvent[]): void {
     for (const event of events) {
       this.events.push(event);
-      this.hooks.onNodeEvent?.(this, event);
+      for (const hooks of this.hooks) hooks.onNodeEvent?.(event);
     }
   }
 
   #stop(failure: OperatorError): void {
     this.failure = failure;
-    this.#closeProcess();
-    this.disk.onProcessExit();
-    this.hooks.onStop?.(this);
-  }
-
-  #crashesAt(crashPoint: CrashPoint): boolean {
-    if (!this.hooks.atCrashPoint?.(this, crashPoint)) return false;
-    this.crash(this.#random);
-    return true;
+    this.kill();
+    for (const hooks of this.hooks) hooks.onStop?.(failure);
   }
 
   #performDiskEffects(effects: readonly DiskEffect[]): void {

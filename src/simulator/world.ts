@@ -282,8 +282,8 @@ export class World {
 
   #installHooks(server: SimServer): void {
     server.inboxMax = this.plan.inboxMax;
-    server.hooks = {
-      beforeStep: (_, inputs) => {
+    server.hooks.push({
+      beforeStep: (inputs) => {
         if (inputs.length === 0) this.timerSteps += 1;
         if (!this.#isChecked(server)) return;
         this.durableStates.get(server.id)?.refresh();
@@ -292,7 +292,7 @@ export class World {
           this.trace.add(this.now, () => receivedToSexp(server.id, input.datagram));
         }
       },
-      onSend: (_, datagrams) => {
+      onSend: (datagrams) => {
         if (!this.#isChecked(server)) return;
         const durableState = must(
           this.durableStates.get(server.id),
@@ -304,20 +304,20 @@ export class World {
           this.trace.add(this.now, () => sentToSexp(server.id, datagram));
         }
       },
-      onRepairSend: (_, datagrams) => this.messages.checkRepairer(server, datagrams),
+      onRepairSend: (datagrams) => this.messages.checkRepairer(server, datagrams),
       afterStep: () => {
         this.steps += 1;
         if (this.#isChecked(server)) this.safety.afterStep(server);
         else this.#checkWiped(server);
       },
-      onNodeEvent: (_, { code, text }) => {
+      onNodeEvent: ({ code, text }) => {
         // No fault changes the memory of a server, so such a message is a bug of its sender.
         if (code === "message-refused") throw new Violation("I12", text);
         const counter = countedEvents[code];
         if (counter !== undefined) this.coverage.add(counter);
         this.trace.add(this.now, () => tagged("logs", text));
       },
-      onRepaired: (_, recovered) => {
+      onRepaired: (recovered) => {
         this.#repairing.delete(server.id);
         this.coverage.add("repairs-finished");
         this.recordEvent("repaired", `n${server.id}`);
@@ -329,16 +329,15 @@ export class World {
         this.coverage.add("power-cuts");
         this.#markDown(server);
       },
-      onStop: () => {
-        const code = server.failure?.details.code ?? "";
+      onStop: ({ details: { code, reason } }) => {
         this.coverage.add(coverageForStop(code));
         if (code === "store-diverged" && this.coverage.get("corrupted-stores") === 0) {
-          throw new Violation("I5", `n${server.id} stops: ${server.failure?.details.reason}`);
+          throw new Violation("I5", `n${server.id} stops: ${reason}`);
         }
         this.#onStopped(server, "stops");
         this.#markDown(server);
       },
-    };
+    });
   }
 
   /** A wiped server may follow, but it must not lead or commit other entries. */

@@ -47,11 +47,11 @@ export class SteadyCluster {
       planDeliveries: (sent) => [{ ...deliverReliably(sent), delayMs: networkMs }],
     };
     for (const server of this.cluster.servers.values()) {
-      server.hooks = {
-        onSend: (_, datagrams) => {
+      server.hooks.push({
+        onSend: (datagrams) => {
           for (const { kind } of datagrams) this.#sent.set(kind, (this.#sent.get(kind) ?? 0) + 1);
         },
-      };
+      });
     }
     this.cluster.start();
     this.client = this.cluster.client();

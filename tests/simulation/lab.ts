@@ -63,7 +63,8 @@ export class Lab {
     this.random = seededRandom(seed * 31 + 7);
     this.count = servers;
     this.tap = new Wiretap(this.cluster.network, this.cluster.clock, this.random);
-    for (const server of this.cluster.servers.values()) server.onStep = (one) => this.#check(one);
+    for (const server of this.cluster.servers.values())
+      server.hooks.push({ afterEffects: () => this.#check(server) });
     this.cluster.start();
   }
 

@@ -76,8 +76,18 @@ export class DiskFaultInjector {
     this.#electionTimeoutMs = world.plan.timing.electionMsMax;
     this.#random = world.randomStream("disk");
     this.#pending = new Map(world.servers.map(({ id }) => [id, noPendingFaults()]));
-    for (const server of world.servers)
-      server.disk.faults = ({ kind }) => this.#faultFor(this.#pendingFor(server), kind);
+    for (const server of world.servers) {
+      const pending = this.#pendingFor(server);
+      server.disk.faults = ({ kind }) => this.#faultFor(pending, kind);
+      server.shouldCrashAt = (crashPoint) => this.#shouldCrashAt(pending, crashPoint);
+      server.nextSyncMs = () => this.#nextSyncMs(pending);
+      server.hooks.push({
+        onRepaired: () => this.#onRepaired(server),
+        onStop: ({ details }) => {
+          if (details.code === "journal-unrepairable") pending.repair = "failed";
+        },
+      });
+    }
   }
 
   /** Ends all faults except corruption. */
@@ -89,16 +99,14 @@ export class DiskFaultInjector {
     }
   }
 
-  shouldCrashAt(server: SimServer, crashPoint: CrashPoint): boolean {
-    const pending = this.#pendingFor(server);
+  #shouldCrashAt(pending: PendingDiskFaults, crashPoint: CrashPoint): boolean {
     if (pending.powerCutAt !== crashPoint) return false;
     pending.powerCutAt = null;
     this.#world.coverage.add("crash-points");
     return true;
   }
 
-  syncMs(server: SimServer): number {
-    const pending = this.#pendingFor(server);
+  #nextSyncMs(pending: PendingDiskFaults): number {
     const { stallMs } = pending;
     pending.stallMs = 0;
     if (stallMs > 0) return stallMs;
@@ -164,7 +172,7 @@ export class DiskFaultInjector {
     }
     if (outcome.kind === "started") {
       // The power may have been cut after the repair, when only the renames were missing.
-      if (corruption !== null && pending.repair === "started") this.onRepaired(server);
+      if (corruption !== null && pending.repair === "started") this.#onRepaired(server);
       else if (corruption !== null) {
         throw new Violation("I22", `n${server.id} starts on a damaged disk`);
       }
@@ -181,13 +189,8 @@ export class DiskFaultInjector {
   }
 
   /** The corrupted file is no longer used. */
-  onRepaired(server: SimServer): void {
+  #onRepaired(server: SimServer): void {
     Object.assign(this.#pendingFor(server), { corruption: null, repair: "not-tried" });
-  }
-
-  onStopped(server: SimServer): void {
-    if (server.failure?.details.code === "journal-unrepairable")
-      this.#pendingFor(server).repair = "failed";
   }
 
   /**
@@ -199,7 +202,7 @@ export class DiskFaultInjector {
     if (corruption === null || corruption.undo === null) return;
     if (server.repairer !== null) this.#world.kill(server);
     corruption.undo();
-    this.onRepaired(server);
+    this.#onRepaired(server);
     this.#world.coverage.add("damage-repaired");
   }
 
@@ -210,7 +213,7 @@ export class DiskFaultInjector {
       return "gone";
     }
     restore();
-    this.onRepaired(server);
+    this.#onRepaired(server);
     this.#world.coverage.add("damage-repaired");
     return "down";
   }

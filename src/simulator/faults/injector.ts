@@ -92,29 +92,13 @@ export class FaultInjector {
 
   /** Restarts each server some time after it has stopped for any reason. */
   #installHooks(server: SimServer): void {
-    const { hooks } = server;
-    server.hooks = {
-      ...hooks,
-      beforeCrash: (one) => {
-        hooks.beforeCrash?.(one);
-        this.#restartLater(one);
+    server.hooks.push({
+      beforeCrash: () => this.#restartLater(server),
+      onStop: () => this.#restartLater(server),
+      onNodeEvent: ({ code }) => {
+        if (code === "conflict-truncated") this.#loseReplacement(server);
       },
-      onNodeEvent: (one, event) => {
-        hooks.onNodeEvent?.(one, event);
-        if (event.code === "conflict-truncated") this.#loseReplacement(one);
-      },
-      onRepaired: (one, recovered) => {
-        hooks.onRepaired?.(one, recovered);
-        this.disks.onRepaired(one);
-      },
-      onStop: (one) => {
-        hooks.onStop?.(one);
-        this.disks.onStopped(one);
-        this.#restartLater(one);
-      },
-      atCrashPoint: (one, boundary) => this.disks.shouldCrashAt(one, boundary),
-      syncMs: (one) => this.disks.syncMs(one),
-    };
+    });
   }
 
   /**

@@ -213,11 +213,11 @@ describe("during the repair", () => {
     const sentKinds = new Set<string>();
     for (const id of [1, 2]) {
       const hooks = {
-        onRepairSend: (_: SimServer, sent: readonly DatagramToSend[]) => {
+        onRepairSend: (sent: readonly DatagramToSend[]) => {
           for (const { kind } of sent) sentKinds.add(kind);
         },
       };
-      stage.server(id).hooks = hooks;
+      stage.server(id).hooks.push(hooks);
       stage.startRepairing(id);
     }
     stage.cluster.clock.advance(30_000);
@@ -237,11 +237,11 @@ describe("during the repair", () => {
     const stage = waiting();
     const sentKinds: string[] = [];
     stage.startRepairing(1);
-    stage.server(1).hooks = {
-      onRepairSend: (_, sent) => {
+    stage.server(1).hooks.push({
+      onRepairSend: (sent) => {
         for (const { kind } of sent) sentKinds.push(kind);
       },
-    };
+    });
     const transfer = new ReliableTransfer<number>({
       ...{ group: "client", chunkBodyBytes: 1000, random: seededRandom(1) },
     });
@@ -296,7 +296,7 @@ test("the repaired journal contains the incarnations of peers whose first messag
   expect([...peers.keys()].sort()).toEqual([1, 2, 3]);
   stage.damage(2, "value-1");
   const recovered: ReadonlyMap<number, number>[] = [];
-  stage.server(2).hooks = { onRepaired: (_, journal) => recovered.push(journal.peers) };
+  stage.server(2).hooks.push({ onRepaired: (journal) => recovered.push(journal.peers) });
   stage.startRepairing(2);
   stage.waitUntilRepaired(2);
   expect(recovered.length).toBe(1);

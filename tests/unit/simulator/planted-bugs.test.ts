@@ -77,9 +77,7 @@ describe("the checkers detect", () => {
   test("a leader that counts sent entries as durable (I14)", () => {
     const found = failures(
       withEveryReplica((replica, server) => {
-        const { onStep } = server;
-        server.onStep = (one) => {
-          onStep(one);
+        const afterEffects = () => {
           const { role, log } = replica.state;
           if (role.kind !== "leader") return;
           for (const progress of role.followers.values()) {
@@ -87,6 +85,7 @@ describe("the checkers detect", () => {
             progress.nextIndex = (log.lastIndex + 1) as LogIndex;
           }
         };
+        server.hooks.push({ afterEffects });
       }),
       "I14",
     );

@@ -46,15 +46,13 @@ export class Replay implements ClusterSource {
     this.#world = world;
     const observer = new ClusterObserver(world.cluster, this.recording);
     for (const server of world.servers) {
-      const { afterStep } = server.hooks;
-      server.hooks = {
-        ...server.hooks,
-        afterStep: (stepped) => {
-          observer.observe(stepped, 0);
+      // Before the checkers, so that the recording contains the step that fails.
+      server.hooks.unshift({
+        afterStep: () => {
+          observer.observe(server, 0);
           observer.observeAll(100);
-          afterStep?.(stepped);
         },
-      };
+      });
     }
   }
 
