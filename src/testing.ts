@@ -6,8 +6,8 @@ import { type Address, formatAddress } from "./base/address.ts";
 import { must } from "./base/assert.ts";
 import type { Clock } from "./base/clock.ts";
 import { parseDuration } from "./base/duration.ts";
-import { addMs, type Millis, maxRevision, nodeId, noRevision, type Revision } from "./base/ids.ts";
-import { between, type Random } from "./base/random.ts";
+import { addMs, type Millis, maxRevision, noRevision, type Revision } from "./base/ids.ts";
+import type { Random } from "./base/random.ts";
 import { Boat } from "./library/boat.ts";
 import { BoatError } from "./library/errors.ts";
 import type { ConnectOptions } from "./library/target.ts";
@@ -16,7 +16,7 @@ import { publicKeys } from "./protocol/encryption.ts";
 import { defaultPacking } from "./raft/log.ts";
 import { defaultRaftTiming, type RaftTiming } from "./raft/state.ts";
 import { SimCluster } from "./simulator/cluster.ts";
-import type { SimNetwork } from "./simulator/network.ts";
+import { randomDelays, type SimNetwork } from "./simulator/network.ts";
 import { PlainChannels } from "./simulator/plain-channels.ts";
 
 /** Options of `testCluster`. */
@@ -62,11 +62,7 @@ export class TestCluster {
       settings: { timing, syncMs: 0, packing: defaultPacking, openChannels },
     });
     const { network, random } = this.#cluster;
-    network.deliveryModel = {
-      planDeliveries: ({ bytes }) => [
-        { delayMs: between(random, { min: 1, max: 3 }), bytes, isDuplicate: false },
-      ],
-    };
+    network.deliveryModel = randomDelays(random, { min: 1, max: 3 });
     this.#time = new SimulatedTime(this.#cluster);
     this.#cluster.start();
   }
@@ -109,10 +105,7 @@ export class TestCluster {
   async leader(): Promise<number> {
     const end = addMs(this.#cluster.clock.now(), electionMsMax);
     while (this.#cluster.clock.now() < end) {
-      const leaders = this.#cluster
-        .leaders()
-        .map(({ id, replica }) => ({ id, term: replica?.state.term ?? 0 }));
-      const [newest] = leaders.sort((a, b) => b.term - a.term);
+      const [newest] = this.#cluster.leadersByTerm();
       if (newest !== undefined) return newest.id;
       await this.#time.sleep(leaderPollMs);
     }
@@ -156,7 +149,8 @@ export class TestCluster {
       this.#cluster.partition(nodes[at]!, others);
       for (const one of group) {
         if (typeof one === "number") continue;
-        for (const id of others) this.#machineOf(one).unreachable.add(this.#addressOf(id));
+        for (const id of others)
+          this.#machineOf(one).unreachable.add(this.#cluster.addressName(id));
       }
     });
   }
@@ -190,10 +184,6 @@ export class TestCluster {
 
   async [Symbol.asyncDispose](): Promise<void> {
     this.close();
-  }
-
-  #addressOf(node: number): string {
-    return formatAddress(this.#cluster.addressOf(nodeId(node)));
   }
 
   #machineOf(boat: Boat): SimulatedMachine {

@@ -199,7 +199,7 @@ export class SimWatcher {
     if (this.#readDelayMs === 0) return this.#readEvents();
     if (this.#isReadScheduled) return;
     this.#isReadScheduled = true;
-    this.#clock.scheduleAt(addMs(this.#clock.now(), this.#readDelayMs), () => {
+    this.#clock.after(this.#readDelayMs, () => {
       this.#isReadScheduled = false;
       if (this.#isClosed) return;
       this.#readEvents();

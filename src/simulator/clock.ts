@@ -27,6 +27,10 @@ export class SimClock implements Clock {
 
   readonly defer = (callback: () => void): void => void this.scheduleAt(this.#time, callback);
 
+  after(ms: number, callback: () => void): void {
+    this.scheduleAt(addMs(this.#time, ms), callback);
+  }
+
   /** Number of alarms that are later than this time. */
   #countAfter(time: Millis): number {
     let [low, high] = [0, this.#alarms.length];

@@ -129,11 +129,22 @@ export class SimCluster {
     return { host: this.#host, port: firstPort + id - 1 };
   }
 
+  /** The address of a server as the rules of the network see it. */
+  addressName(id: number): string {
+    return formatAddress(this.addressOf(nodeId(id)));
+  }
+
   /** Servers that currently consider themselves leader. There can be several, in different terms. */
   leaders(): readonly SimServer[] {
     return [...this.servers.values()].filter(
       (server) => server.replica?.state.role.kind === "leader",
     );
+  }
+
+  /** Like `leaders`, the highest term first. */
+  leadersByTerm(): readonly SimServer[] {
+    const termOf = ({ replica }: SimServer): number => replica?.state.term ?? 0;
+    return this.leaders().toSorted((a, b) => termOf(b) - termOf(a));
   }
 
   /** Advances the time until `done` returns true. Returns false if that takes longer than `ms`. */
@@ -148,8 +159,7 @@ export class SimCluster {
 
   /** Blocks all links between the two groups, in both directions. */
   partition(one: readonly number[], other: readonly number[]): void {
-    const names = (ids: readonly number[]) =>
-      ids.map((id) => formatAddress(this.addressOf(nodeId(id))));
+    const names = (ids: readonly number[]) => ids.map((id) => this.addressName(id));
     this.network.rules.add(dropOneWay(names(one), names(other)));
     this.network.rules.add(dropOneWay(names(other), names(one)));
   }

@@ -7,6 +7,7 @@ import { assert, must } from "../base/assert.ts";
 import type { Clock } from "../base/clock.ts";
 import { type Millis, millis } from "../base/ids.ts";
 import type { Network, OnDatagram, OutgoingDatagram } from "../base/network.ts";
+import { between, type Random } from "../base/random.ts";
 import { type DatagramKind, kindOfDatagram } from "../protocol/datagram.ts";
 
 /** A datagram in flight. The addresses are formatted by formatAddress. */
@@ -22,7 +23,7 @@ export type DatagramDelivery = {
   readonly isDuplicate: boolean;
 };
 
-export type InFlightFilter = (sent: SentDatagram, due: Millis) => boolean;
+type InFlightFilter = (sent: SentDatagram, due: Millis) => boolean;
 
 export type DeliveryModel = {
   /** Returns all deliveries of this datagram; none if it is lost. */
@@ -33,6 +34,14 @@ export const deliverReliably = ({ bytes }: Pick<SentDatagram, "bytes">): Datagra
   delayMs: 1,
   bytes,
   isDuplicate: false,
+});
+
+/** Delivers every datagram once, after a random delay. */
+export const randomDelays = (
+  random: Random,
+  delayMs: { min: number; max: number },
+): DeliveryModel => ({
+  planDeliveries: (sent) => [{ ...deliverReliably(sent), delayMs: between(random, delayMs) }],
 });
 
 /** Returns true if the rule blocks this datagram. */

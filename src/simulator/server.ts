@@ -268,9 +268,9 @@ export class SimServer {
     const check = (): void => {
       if (this.#running !== running) return;
       if (isTrue() || this.#clock.now() >= deadline) return next();
-      this.#clock.scheduleAt(addMs(this.#clock.now(), shutdownTiming.pollMs), check);
+      this.#clock.after(shutdownTiming.pollMs, check);
     };
-    this.#clock.scheduleAt(addMs(this.#clock.now(), shutdownTiming.pollMs), check);
+    this.#clock.after(shutdownTiming.pollMs, check);
   }
 
   /**
@@ -311,7 +311,7 @@ export class SimServer {
 
   #onSyncStarted(operationId: number): void {
     const startCount = this.#startCount;
-    this.#clock.scheduleAt(addMs(this.#clock.now(), this.nextSyncMs()), () => {
+    this.#clock.after(this.nextSyncMs(), () => {
       if (this.#running === null || this.#startCount !== startCount) return;
       this.push(this.disk.finishSync(operationId));
     });

@@ -3,12 +3,11 @@
  * and the coverage counters. Starts and stops servers; each restart is checked against what was on
  * the disk before.
  */
-import { formatAddress } from "../base/address.ts";
 import { must } from "../base/assert.ts";
 import { encodeUtf8 } from "../base/bytes.ts";
 import { crc32 } from "../base/checksum.ts";
 import { OperatorError } from "../base/error.ts";
-import { addMs, type NodeId } from "../base/ids.ts";
+import type { NodeId } from "../base/ids.ts";
 import { type Random, seededRandom } from "../base/random.ts";
 import { symbolOrString, tagged } from "../base/sexpr/value.ts";
 import { keysOf, publicKeys, type RoleKeys } from "../protocol/encryption.ts";
@@ -101,7 +100,7 @@ export class World {
 
   /** Calls `callback` after this time, rounded up to milliseconds. */
   after(ms: number, callback: () => void): void {
-    this.cluster.clock.scheduleAt(addMs(this.now, Math.ceil(ms)), callback);
+    this.cluster.clock.after(Math.ceil(ms), callback);
   }
 
   /**
@@ -116,8 +115,8 @@ export class World {
     return seededRandom(hash);
   }
 
-  addressName(server: SimServer): string {
-    return formatAddress(this.cluster.addressOf(server.id));
+  addressNames(servers: readonly SimServer[]): readonly string[] {
+    return servers.map(({ id }) => this.cluster.addressName(id));
   }
 
   /** How many more servers may be lost, or have an unreliable disk, without losing a quorum. */
@@ -216,8 +215,7 @@ export class World {
   }
 
   newestLeader(): RaftState | null {
-    const states = this.cluster.leaders().flatMap(({ replica }) => replica?.state ?? []);
-    return states.sort((a, b) => b.term - a.term)[0] ?? null;
+    return this.cluster.leadersByTerm()[0]?.replica?.state ?? null;
   }
 
   /** The highest index of a configuration entry in any log. */

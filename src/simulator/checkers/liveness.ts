@@ -189,9 +189,9 @@ export class LivenessChecker {
       if (world.safety.corruptedStores.has(server.id)) world.kill(server);
     for (const server of this.#core) this.#healServer(server);
     this.#unfreezeClocks();
-    const names = this.#core.map((server) => world.addressName(server));
+    const names = world.addressNames(this.#core);
     const clients = this.#workload.addressNames();
-    const reachable = candidates.map((server) => world.addressName(server));
+    const reachable = world.addressNames(candidates);
     if (!this.#workload.canReach(reachable)) this.exemptions.push("client-without-nodes");
     world.delivery.reliableEnds = new Set([...names, ...clients]);
     // A server outside the core may lead, so the links between clients and all servers are made
@@ -308,8 +308,8 @@ export class LivenessChecker {
 
   #blockOutsiders(how: OutsiderLinks): void {
     const { rules } = this.#world.cluster.network;
-    const core = this.#core.map((server) => this.#world.addressName(server));
-    const ends = this.#outsiders().map((server) => this.#world.addressName(server));
+    const core = this.#world.addressNames(this.#core);
+    const ends = this.#world.addressNames(this.#outsiders());
     rules.clear();
     if (how === "cut-off" || how === "deaf") rules.add(dropOneWay(core, ends));
     if (how === "cut-off" || how === "mute") rules.add(dropOneWay(ends, core));

@@ -210,8 +210,8 @@ export class FaultInjector {
 
   #partition(random: Random): void {
     const world = this.#world;
-    const leaders = world.cluster.leaders().map((server) => world.addressName(server));
-    const all = world.servers.map((server) => world.addressName(server));
+    const leaders = world.addressNames(world.cluster.leaders());
+    const all = world.addressNames(world.servers);
     const shape = pick(random, partitionKinds);
     const rule = createPartition(shape, { all, leaders }, random);
     if (rule === null) return;
@@ -222,7 +222,7 @@ export class FaultInjector {
 
   #blockLinks(kind: "one-way-cut" | "message-filter" | "client-cut", random: Random): void {
     const world = this.#world;
-    const all = world.servers.map((server) => world.addressName(server));
+    const all = world.addressNames(world.servers);
     const one = pick(random, all);
     const forMs = exponential(random, 3 * this.#electionTimeoutMs);
     world.recordEvent(kind, one);

@@ -1,6 +1,6 @@
 /** Clients that compete for a lock through the real LockClient, so that the page has locks and leases to show. */
 import { encodeUtf8 } from "../../../base/bytes.ts";
-import { addMs, type Millis } from "../../../base/ids.ts";
+import type { Millis } from "../../../base/ids.ts";
 import { between, type Random } from "../../../base/random.ts";
 import { LockClient } from "../../../client/lock-client.ts";
 import { nonceMax, queuePrefix } from "../../../client/lock-queue.ts";
@@ -24,13 +24,8 @@ export class LockUsers {
   start(): void {
     for (const [at, name] of workers.entries()) {
       const client = this.#cluster.client();
-      this.#after(2000 + 400 * at, () => this.#queue(name, client));
+      this.#cluster.clock.after(2000 + 400 * at, () => this.#queue(name, client));
     }
-  }
-
-  #after(ms: number, callback: () => void): void {
-    const { clock } = this.#cluster;
-    clock.scheduleAt(addMs(clock.now(), ms), callback);
   }
 
   /** Enters the queue. Afterwards, the worker waits and enters it again. */
@@ -60,19 +55,19 @@ export class LockUsers {
       }
       if (lock.state.kind === "held" && !hasReleased) {
         hasReleased = true;
-        this.#after(between(this.#random, holdMs), () => {
+        clock.after(between(this.#random, holdMs), () => {
           lock.release(clock.now());
           step();
         });
       }
       if (lock.state.kind === "ended") {
         hasEnded = true;
-        return this.#after(1000, () => this.#queue(name, client));
+        return clock.after(1000, () => this.#queue(name, client));
       }
       const next = lock.wakeAt(now);
       if (!Number.isFinite(next) || next === wakeAt) return;
       wakeAt = next;
-      this.#after(Math.max(1, next - now), () => {
+      clock.after(Math.max(1, next - now), () => {
         wakeAt = null;
         step();
       });

@@ -1,5 +1,4 @@
 /** Records the activity of a simulated cluster, as the feed of a real cluster does. */
-import { formatAddress } from "../../../base/address.ts";
 import { NodeActivityReader } from "../../../client/cluster-activity.ts";
 import type { SimCluster } from "../../../simulator/cluster.ts";
 import type { SimServer } from "../../../simulator/server.ts";
@@ -29,17 +28,11 @@ export class ClusterObserver {
   observe(server: SimServer, intervalMs: number): void {
     const at = this.#cluster.clock.now();
     const observed = this.#stateOf(server);
-    const { replica, isPaused } = server;
-    const error = isPaused
-      ? "paused"
-      : replica === null
-        ? server.isRunning
-          ? "repairing"
-          : "stopped"
-        : null;
+    const { replica } = server;
+    const error = errorOf(server);
     if (error === observed.error && at - observed.observedAt < intervalMs) return;
     Object.assign(observed, { observedAt: at, error });
-    const address = formatAddress(this.#cluster.addressOf(server.id));
+    const address = this.#cluster.addressName(server.id);
     const message = { at, node: server.id, address, error };
     if (replica === null || error !== null)
       return this.#recording.add({ ...message, activity: null });
@@ -62,4 +55,11 @@ export class ClusterObserver {
     this.#observed.set(server, observed);
     return observed;
   }
+}
+
+/** Why the server would not answer, or null. */
+function errorOf({ isPaused, isRunning, replica }: SimServer): string | null {
+  if (isPaused) return "paused";
+  if (!isRunning) return "stopped";
+  return replica === null ? "repairing" : null;
 }

@@ -2,14 +2,13 @@
  * A cluster in the browser: the production replicas on the simulated network. A run depends only on its scenario, so the address
  * of the page contains the whole run.
  */
-import { formatAddress } from "../../../base/address.ts";
 import { encodeUtf8 } from "../../../base/bytes.ts";
-import { addMs, millis, nodeId } from "../../../base/ids.ts";
+import { millis } from "../../../base/ids.ts";
 import { between, type Random, seededRandom } from "../../../base/random.ts";
 import { defaultRaftTiming } from "../../../raft/state.ts";
 import type { SimClient } from "../../../simulator/client.ts";
 import { SimCluster } from "../../../simulator/cluster.ts";
-import { type DropRule, deliverReliably, dropOneWay } from "../../../simulator/network.ts";
+import { dropOneWay, randomDelays } from "../../../simulator/network.ts";
 import type { SimServer } from "../../../simulator/server.ts";
 import {
   type Operation,
@@ -68,8 +67,6 @@ export class Simulation implements ClusterSource {
   readonly #observer: ClusterObserver;
   readonly #client: SimClient;
   readonly #random: Random;
-  /** The rule of the network for each cut link. */
-  readonly #cuts = new Map<string, DropRule>();
   readonly #cutHistory: { readonly at: number; readonly links: ReadonlySet<string> }[] = [];
   /** Actions of the scenario that are still to come. */
   #pending: TimedAction[];
@@ -84,14 +81,7 @@ export class Simulation implements ClusterSource {
     this.#cluster = new SimCluster({ seed, servers: nodes, settings: { syncMs, timing } });
     this.#random = seededRandom(seed + 1);
     const { network, random } = this.#cluster;
-    network.deliveryModel = {
-      planDeliveries: (sent) => [
-        {
-          ...deliverReliably(sent),
-          delayMs: between(random, { min: delayMs / 2, max: delayMs * 1.5 }),
-        },
-      ],
-    };
+    network.deliveryModel = randomDelays(random, { min: delayMs / 2, max: delayMs * 1.5 });
     this.#observer = new ClusterObserver(this.#cluster, this.recording);
     this.#cluster.start();
     this.#client = this.#cluster.client();
@@ -148,7 +138,6 @@ export class Simulation implements ClusterSource {
     this.actions.push({ at: this.now(), action });
     if (action.kind !== "load") this.notes.push(noteOf(this.now(), action));
     this.#perform(action);
-    this.#cutHistory.push({ at: this.now(), links: new Set(this.#cuts.keys()) });
     this.#observer.observeAll(0);
   }
 
@@ -176,12 +165,7 @@ export class Simulation implements ClusterSource {
       case "join":
       case "heal":
       case "partition":
-        return this.#setCuts(
-          cutsAfter(action, {
-            cuts: new Set(this.#cuts.keys()),
-            nodes: [...this.#cluster.servers.keys()],
-          }),
-        );
+        return this.#changeLinks(action);
       default:
         return this.#changeNode(action.kind, this.#cluster.server(action.node));
     }
@@ -198,21 +182,18 @@ export class Simulation implements ClusterSource {
     if (kind !== "pause" && kind !== "transfer" && server.isPaused) server.resume();
   }
 
-  #setCuts(links: ReadonlySet<string>): void {
-    const { rules } = this.#cluster.network;
-    for (const [name, rule] of this.#cuts) {
-      if (links.has(name)) continue;
-      rules.delete(rule);
-      this.#cuts.delete(name);
-    }
-    for (const name of links) {
-      if (this.#cuts.has(name)) continue;
-      const [from, to] = name
-        .split(">")
-        .map((id) => formatAddress(this.#cluster.addressOf(nodeId(Number(id)))));
-      const rule = dropOneWay([from!], [to!]);
-      rules.add(rule);
-      this.#cuts.set(name, rule);
+  #changeLinks(control: Control): void {
+    const cluster = this.#cluster;
+    const at = this.now();
+    const links = cutsAfter(control, {
+      cuts: this.cutLinks(at),
+      nodes: [...cluster.servers.keys()],
+    });
+    this.#cutHistory.push({ at, links });
+    cluster.network.rules.clear();
+    for (const link of links) {
+      const [from, to] = link.split(">").map((id) => cluster.addressName(Number(id)));
+      cluster.network.rules.add(dropOneWay([from!], [to!]));
     }
   }
 
@@ -234,7 +215,7 @@ export class Simulation implements ClusterSource {
   #scheduleWrite(number: number): void {
     if (this.writesPerSecond === 0) return;
     const waitMs = between(this.#random, { min: 500, max: 1500 }) / this.writesPerSecond;
-    this.#cluster.clock.scheduleAt(addMs(this.#cluster.clock.now(), waitMs), () => {
+    this.#cluster.clock.after(waitMs, () => {
       if (number !== this.#loadNumber) return;
       this.#writeCount += 1;
       const key = `${keys[this.#random.below(keys.length)]}/${1 + this.#random.below(40)}`;
@@ -244,9 +225,7 @@ export class Simulation implements ClusterSource {
   }
 
   #leader(): SimServer | null {
-    const leaders = this.#cluster.leaders().filter(({ isPaused }) => !isPaused);
-    const termOf = ({ replica }: SimServer): number => replica?.state.term ?? 0;
-    return leaders.toSorted((a, b) => termOf(b) - termOf(a))[0] ?? null;
+    return this.#cluster.leadersByTerm().find(({ isPaused }) => !isPaused) ?? null;
   }
 
   /** Without a leader, the node that has applied most answers. */
