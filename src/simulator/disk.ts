@@ -21,6 +21,7 @@ import {
   type SyncCompleted,
   syncSucceeded,
 } from "../storage/disk.ts";
+import type { ByteSource } from "../storage/record-reader.ts";
 
 /** What goes wrong with an operation. */
 export type DiskFault =
@@ -365,8 +366,11 @@ export class SimFile {
     return Math.min(this.#dirtyFrom, this.#durable.size, this.#lostWriteFrom);
   }
 
-  readDurable(offset: number, length: number): Uint8Array {
-    return this.#durable.bytes.slice(offset, Math.min(offset + length, this.durableSize));
+  /** Reads the bytes that survive a power cut. */
+  durableSource(): ByteSource {
+    const size = this.durableSize;
+    const { bytes } = this.#durable;
+    return { size, read: (offset, length) => bytes.slice(offset, Math.min(offset + length, size)) };
   }
 
   read(offset: number, length: number): Uint8Array {

@@ -12,17 +12,11 @@ import { type Random, seededRandom } from "../base/random.ts";
 import { symbolOrString, tagged } from "../base/sexpr/value.ts";
 import { keysOf, publicKeys, type RoleKeys } from "../protocol/encryption.ts";
 import type { RaftState } from "../raft/state.ts";
-import {
-  captureDisk,
-  checkRecovery,
-  type DiskBeforeRestart,
-  DurableState,
-} from "./checkers/durable-state.ts";
+import { DurableState } from "./checkers/durable-state.ts";
 import { Violation } from "./checkers/invariants.ts";
 import { MessageChecker } from "./checkers/messages.ts";
 import { Oracle } from "./checkers/oracle.ts";
 import { SafetyChecker } from "./checkers/safety.ts";
-import { SnapshotChecker } from "./checkers/snapshots.ts";
 import { SimCluster } from "./cluster.ts";
 import { Coverage, type CoverageName } from "./coverage.ts";
 import { PowerCut } from "./disk.ts";
@@ -56,7 +50,6 @@ export class World {
   readonly safety: SafetyChecker;
   readonly oracle: Oracle;
   readonly locks: LockChecker;
-  readonly snapshots: SnapshotChecker;
   readonly messages: MessageChecker;
   readonly downReasons = new Map<NodeId, DownReason>();
   /** Number of server steps so far. */
@@ -65,31 +58,22 @@ export class World {
   timerSteps = 0;
   /** Servers that run but are still repairing their journals. */
   readonly #repairing = new Set<NodeId>();
-  readonly #disksBeforeRestart = new Map<NodeId, DiskBeforeRestart>();
   readonly keys: RoleKeys;
   readonly servers: readonly SimServer[];
 
   constructor(plan: SimulationPlan) {
     this.plan = plan;
-    this.safety = new SafetyChecker(this.durableStates, {
-      start: plan.start,
-      storeLimits: plan.storeLimits,
-      now: () => this.now,
-      heartbeatMs: plan.timing.heartbeatMs,
-      coverage: this.coverage,
-    });
-    this.oracle = new Oracle(this.safety, maxClockSlowdown(plan), this.coverage);
-    this.snapshots = new SnapshotChecker(this.safety, this.coverage);
     this.locks = new LockChecker(!hasClockFaults(plan), this.coverage);
     const bytes = encodeUtf8("a secret of the seed");
-    const keys = plan.hasSecret ? keysOf({ kind: "peer", bytes }) : publicKeys;
-    this.keys = keys;
+    this.keys = plan.hasSecret ? keysOf({ kind: "peer", bytes }) : publicKeys;
     // The plan contains the settings of the servers.
-    const settings = { ...plan, keys };
+    const settings = { ...plan, keys: this.keys };
     this.cluster = new SimCluster({ ...plan, seed: plan.seed * 2 + 1, host: "10.0.0.1", settings });
     this.servers = [...this.cluster.servers.values()];
     this.delivery = new FaultyDelivery(plan.networkFaults, this.randomStream("network"));
     this.cluster.network.deliveryModel = this.delivery;
+    this.safety = new SafetyChecker(this);
+    this.oracle = new Oracle(this.safety, maxClockSlowdown(plan), this.coverage);
     this.messages = new MessageChecker(plan.datagramBytesMax, this.safety, this.coverage);
     for (const server of this.servers) this.#installHooks(server);
   }
@@ -172,11 +156,10 @@ export class World {
       }
       if (recovered.truncatedTail !== null) this.coverage.add("torn-tails-cut");
       this.#onStarted(server, recovered.identity.incarnation);
-      this.downReasons.delete(id);
       this.recordEvent("starts", `n${id}`);
       return { kind: "started" };
     } catch (error) {
-      this.#disksBeforeRestart.delete(id);
+      this.durableStates.get(id)?.onStartFailed();
       if (error instanceof PowerCut) {
         server.disk.crash(this.cluster.random);
         this.coverage.add("opening-cuts");
@@ -189,18 +172,13 @@ export class World {
   }
 
   #onStarted(server: SimServer, incarnation: number): void {
-    const { id, disk } = server;
+    const { id } = server;
     const replica = must(server.replica, "a server that has started runs");
-    const before = this.durableStates.get(id);
-    const { safety, snapshots } = this;
-    const after = new DurableState({ disk, node: id, safety, snapshots, incarnation });
-    if (before !== undefined && !this.safety.exempt.has(id)) {
-      const diskBefore = this.#disksBeforeRestart.get(id) ?? null;
-      checkRecovery(server, { before, diskBefore, after, safety: this.safety });
-    }
-    this.#disksBeforeRestart.delete(id);
+    const after = new DurableState(server, incarnation, this.safety);
+    if (!this.safety.exempt.has(id)) this.durableStates.get(id)?.checkRecovery(after);
     this.durableStates.set(id, after);
     this.safety.onStarted(id, replica);
+    this.downReasons.delete(id);
   }
 
   /**
@@ -262,7 +240,7 @@ export class World {
     if (durableState !== undefined && this.#isChecked(server)) {
       this.coverage.add("rotations", durableState.rotations);
       durableState.rotations = 0;
-      this.#disksBeforeRestart.set(server.id, captureDisk(server, durableState));
+      durableState.onStopped();
       this.safety.forgetUnpersistedTerms(server.id, durableState.hardState.term);
     }
   }
@@ -320,7 +298,6 @@ export class World {
         this.coverage.add("repairs-finished");
         this.recordEvent("repaired", `n${server.id}`);
         this.#onStarted(server, recovered.identity.incarnation);
-        this.downReasons.delete(server.id);
       },
       beforeCrash: () => {
         this.#onStopped(server, "loses-power");

@@ -13,7 +13,6 @@ import {
   type SnapshotRecord,
 } from "../../storage/record.ts";
 import {
-  type ByteSource,
   type JournalRecord,
   type ReadPosition,
   RecordReader,
@@ -23,14 +22,21 @@ import type { SimDisk, SimFile } from "../disk.ts";
 import type { SimServer } from "../server.ts";
 import { Violation } from "./invariants.ts";
 import type { SafetyChecker } from "./safety.ts";
-import type { SnapshotChecker } from "./snapshots.ts";
+
+/** The active segment when the server stopped. */
+type SegmentAtStop = {
+  readonly file: SimFile | undefined;
+  /** The durable size, and the bytes after it. */
+  readonly durableEnd: number;
+  readonly tail: Uint8Array;
+};
 
 export class DurableState {
   hardState: HardState = { term: noTerm, votedFor: null };
   /** Last index of the current snapshot; 0 if there is none. */
   snapshotIndex = 0;
   /** The term of each log entry, and of the entry before the first one. */
-  readonly #terms = new TermList(0, 0);
+  readonly #terms = new TermList(0, noTerm);
   readonly peers = new Map<NodeId, number>();
   readonly incarnation: number;
   /** Segments started since this object was created. */
@@ -38,28 +44,21 @@ export class DurableState {
   readonly #disk: SimDisk;
   readonly #node: NodeId;
   readonly #safety: SafetyChecker;
-  readonly #snapshots: SnapshotChecker;
   #lastTime = 0;
   #seenDurableVersion = -1;
   #file: SimFile | null = null;
   #position: ReadPosition = startOfFile;
   #hasReadHeader = false;
   #hasReadExistingFiles = false;
+  #atStop: SegmentAtStop | null = null;
 
   /** Reads the files of a server that has just started. */
-  constructor(parts: {
-    disk: SimDisk;
-    node: NodeId;
-    safety: SafetyChecker;
-    snapshots: SnapshotChecker;
-    incarnation: number;
-  }) {
-    this.#disk = parts.disk;
-    this.#node = parts.node;
-    this.#safety = parts.safety;
-    this.#snapshots = parts.snapshots;
-    this.incarnation = parts.incarnation;
-    const { durableFiles } = this.#disk;
+  constructor({ disk, id }: SimServer, incarnation: number, safety: SafetyChecker) {
+    this.#disk = disk;
+    this.#node = id;
+    this.#safety = safety;
+    this.incarnation = incarnation;
+    const { durableFiles } = disk;
     for (const name of closedSegmentNames(this.#node, [...durableFiles.keys()])) {
       this.#startFile(must(durableFiles.get(name), "a name that is listed has a file"));
     }
@@ -69,7 +68,7 @@ export class DurableState {
   }
 
   /** Returns the term of an entry, also if it is covered by the snapshot; null if there is none. */
-  termAt(index: number): Term | 0 | null {
+  termAt(index: number): Term | null {
     const term = this.#terms.at(index);
     if (term !== undefined) return term;
     return index <= this.snapshotIndex ? this.#safety.termAt(index) : null;
@@ -77,11 +76,6 @@ export class DurableState {
 
   get lastIndex(): number {
     return this.#terms.lastIndex;
-  }
-
-  /** Durable size of the active segment. */
-  get durableEnd(): number {
-    return this.#position.offset;
   }
 
   /** The files were damaged. A repair keeps only these records of identities. */
@@ -96,10 +90,63 @@ export class DurableState {
     const active = this.#disk.durableFiles.get(activeSegmentName(this.#node));
     // During a segment rotation there is no active file, and nothing new.
     if (active === undefined) return;
-    if (active !== this.#file) {
-      this.#readNewRecords();
-      this.#startFile(active);
-    } else this.#readNewRecords();
+    this.#readNewRecords();
+    if (active !== this.#file) this.#startFile(active);
+  }
+
+  /** Must be called before the disk loses its unsynced data. */
+  onStopped(): void {
+    this.refresh();
+    const disk = this.#disk;
+    const name = activeSegmentName(this.#node);
+    this.#atStop = null;
+    if (!disk.list().includes(name)) return;
+    const durableEnd = this.#position.offset;
+    const tail = disk.read(name, durableEnd, disk.size(name));
+    this.#atStop = { file: disk.durableFiles.get(name), durableEnd, tail };
+  }
+
+  /** A start that fails may have changed the active segment. */
+  onStartFailed(): void {
+    this.#atStop = null;
+  }
+
+  /**
+   * Checks the state `after` a restart against this one: no durable data is lost, no unwritten data
+   * appears, and only an unsynced tail is truncated.
+   */
+  checkRecovery(after: DurableState): void {
+    this.#checkHardState(after.hardState);
+    let last = Math.min(this.lastIndex, this.#safety.commitIndex);
+    while (last > 0 && this.termAt(last) !== this.#safety.termAt(last)) last -= 1;
+    if (after.termAt(last) !== this.termAt(last)) {
+      throw new Violation("I8", `n${this.#node} lost committed entry ${last} in a restart`);
+    }
+    if (this.#atStop?.file === after.#file) this.#checkTail(this.#atStop);
+  }
+
+  #checkHardState(restored: HardState): void {
+    const id = this.#node;
+    const { term, votedFor } = this.hardState;
+    if (restored.term < term) {
+      throw new Violation("I9", `n${id} was in term ${term}, and starts in ${restored.term}`);
+    }
+    if (restored.term > term || votedFor === null || votedFor === restored.votedFor) return;
+    throw new Violation("I11", `n${id} forgot its vote of term ${term} for n${votedFor}`);
+  }
+
+  /** Opening the journal appends a batch header. Everything before it must be old content. */
+  #checkTail({ durableEnd, tail }: SegmentAtStop): void {
+    const id = this.#node;
+    const name = activeSegmentName(id);
+    const end = this.#disk.size(name) - batchHeaderRecordBytes;
+    if (end < durableEnd) {
+      const what = `n${id} cut its log at byte ${end}`;
+      throw new Violation("I22", `${what}, although ${durableEnd} bytes were synced`);
+    }
+    const kept = this.#disk.read(name, durableEnd, end - durableEnd);
+    if (bytesEqual(kept, tail.subarray(0, kept.length))) return;
+    throw new Violation("I22", `n${id} reads bytes after ${durableEnd} that it had not written`);
   }
 
   #startFile(file: SimFile): void {
@@ -112,11 +159,7 @@ export class DurableState {
   #readNewRecords(): void {
     const file = this.#file;
     if (file === null || file.durableSize === this.#position.offset) return;
-    const source: ByteSource = {
-      size: file.durableSize,
-      read: (offset, length) => file.readDurable(offset, length),
-    };
-    const reader = new RecordReader(source, this.#position);
+    const reader = new RecordReader(file.durableSource(), this.#position);
     for (;;) {
       const next = reader.next();
       if (next.kind === "end") break;
@@ -143,7 +186,7 @@ export class DurableState {
     this.#hasReadHeader = true;
     const { previous, hardState, snapshot } = header;
     this.hardState = hardState;
-    this.#terms.restart(previous.index, previous.index === 0 ? 0 : previous.term);
+    this.#terms.restart(previous.index, previous.index === 0 ? noTerm : previous.term);
     this.snapshotIndex = snapshot?.last.index ?? 0;
   }
 
@@ -151,7 +194,7 @@ export class DurableState {
     const { index, term } = id.last;
     // Older snapshots were checked when they were new, and have been deleted.
     if (this.#disk.durableFiles.has(snapshotName(this.#node, index)))
-      this.#snapshots.check({ disk: this.#disk, node: this.#node, id });
+      this.#safety.snapshots.check(this.#disk, this.#node, id);
     else if (this.#hasReadExistingFiles) {
       throw new Violation(
         "I17",
@@ -170,7 +213,6 @@ export class DurableState {
     const term = terms.at(entry.index - 1);
     if (term === undefined && entry.index <= Math.max(this.snapshotIndex, terms.lastIndex + 1)) {
       // The first segment may start after entries that were replaced later.
-      this.#safety.entries.checkEntry(entry, "forgotten", { node: this.#node, isDisk: true });
       terms.restart(entry.index, entry.term);
       this.#lastTime = entry.time;
       return;
@@ -183,11 +225,7 @@ export class DurableState {
     }
     // The time of a replaced entry is not stored, so only the terms are compared.
     const time = replaces ? 0 : this.#lastTime;
-    this.#safety.entries.checkEntry(
-      entry,
-      { term: term as Term, time },
-      { node: this.#node, isDisk: true },
-    );
+    this.#safety.entries.checkEntry(entry, { term, time }, { node: this.#node, isDisk: true });
     this.#lastTime = entry.time;
     terms.truncate(entry.index - 1);
     terms.push(entry.term);
@@ -197,9 +235,9 @@ export class DurableState {
 /** The terms of consecutive log entries. Unlike an array, the list can begin at any index, also above 2^32. */
 export class TermList {
   #first: number;
-  #terms: (Term | 0)[];
+  #terms: Term[];
 
-  constructor(index: number, term: Term | 0) {
+  constructor(index: number, term: Term) {
     this.#first = index;
     this.#terms = [term];
   }
@@ -208,7 +246,7 @@ export class TermList {
     return this.#first + this.#terms.length - 1;
   }
 
-  at(index: number): Term | 0 | undefined {
+  at(index: number): Term | undefined {
     return this.#terms[index - this.#first];
   }
 
@@ -222,82 +260,8 @@ export class TermList {
   }
 
   /** Replaces the list by one that begins with this entry. */
-  restart(index: number, term: Term | 0): void {
+  restart(index: number, term: Term): void {
     this.#first = index;
     this.#terms = [term];
   }
-}
-
-/** The active segment when the server stopped. */
-export type DiskBeforeRestart = {
-  readonly file: SimFile | null;
-  /** The durable size, and the bytes after it. */
-  readonly durableEnd: number;
-  readonly tail: Uint8Array;
-};
-
-/** Must be called before the disk loses its unsynced data. */
-export function captureDisk(server: SimServer, durableState: DurableState): DiskBeforeRestart {
-  const { disk, id } = server;
-  const name = activeSegmentName(id);
-  durableState.refresh();
-  if (!disk.list().includes(name)) return { file: null, durableEnd: 0, tail: new Uint8Array(0) };
-  const file = disk.durableFiles.get(name) ?? null;
-  const certainEnd = durableState.durableEnd;
-  const tail = disk.read(name, certainEnd, disk.size(name));
-  return { file, durableEnd: certainEnd, tail };
-}
-
-/**
- * Checks a restart against the disk before it: no durable data is lost, no unwritten data appears,
- * and only an unsynced tail is truncated.
- */
-export function checkRecovery(
-  server: SimServer,
-  parts: {
-    before: DurableState;
-    diskBefore: DiskBeforeRestart | null;
-    after: DurableState;
-    safety: SafetyChecker;
-  },
-): void {
-  const { before, diskBefore, after, safety } = parts;
-  const { id } = server;
-  checkHardState(id, before, after);
-  let last = Math.min(before.lastIndex, safety.commitIndex);
-  while (last > 0 && before.termAt(last) !== safety.termAt(last)) last -= 1;
-  if (after.termAt(last) !== before.termAt(last)) {
-    throw new Violation("I8", `n${id} lost committed entry ${last} in a restart`);
-  }
-  if (
-    diskBefore !== null &&
-    diskBefore.file === server.disk.durableFiles.get(activeSegmentName(id))
-  ) {
-    checkTail(server, diskBefore);
-  }
-}
-
-function checkHardState(id: number, before: DurableState, after: DurableState): void {
-  const { term, votedFor } = before.hardState;
-  const restored = after.hardState;
-  if (restored.term < term) {
-    throw new Violation("I9", `n${id} was in term ${term}, and starts in ${restored.term}`);
-  }
-  if (restored.term > term || votedFor === null || votedFor === restored.votedFor) return;
-  throw new Violation("I11", `n${id} forgot its vote of term ${term} for n${votedFor}`);
-}
-
-/** Opening the journal appends a batch header. Everything before it must be old content. */
-function checkTail({ disk, id }: SimServer, { durableEnd, tail }: DiskBeforeRestart): void {
-  const name = activeSegmentName(id);
-  const end = disk.size(name) - batchHeaderRecordBytes;
-  if (end < durableEnd) {
-    throw new Violation(
-      "I22",
-      `n${id} cut at its log at byte ${end}, although ${durableEnd} bytes were synced`,
-    );
-  }
-  const kept = disk.read(name, durableEnd, end - durableEnd);
-  if (kept.length <= tail.length && bytesEqual(kept, tail.subarray(0, kept.length))) return;
-  throw new Violation("I22", `n${id} reads bytes after ${durableEnd} that it had not written`);
 }

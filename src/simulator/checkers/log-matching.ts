@@ -8,9 +8,10 @@
  * without a leader add nothing.
  */
 import { assert, must } from "../../base/assert.ts";
-import { type Millis, millis, type NodeId, type Term } from "../../base/ids.ts";
+import { type Millis, millis, type NodeId, noTerm, type Term } from "../../base/ids.ts";
 import type { Entry } from "../../raft/types.ts";
 import type { LogStart } from "../cluster.ts";
+import type { SimulationPlan } from "../plan.ts";
 import { Violation } from "./invariants.ts";
 import { valuesEqual } from "./store-model.ts";
 
@@ -19,7 +20,7 @@ type Observation = { readonly at: Millis; readonly jumps: number };
 
 type KnownEntry = {
   readonly entry: Entry;
-  readonly before: Term | 0;
+  readonly before: Term;
   /** null if the entry was first seen on a disk, because it was created some time before. */
   readonly observation: Observation | null;
 };
@@ -40,11 +41,10 @@ export class LogMatchingChecker {
   #maxClockRate = 1;
   #clockJumps = 0;
 
-  constructor(parts: { start: LogStart; now: () => Millis; heartbeatMs: number }) {
-    const { start } = parts;
+  constructor({ start, timing }: SimulationPlan, now: () => Millis) {
     this.#start = start;
-    this.#now = parts.now;
-    this.#heartbeatMs = parts.heartbeatMs;
+    this.#now = now;
+    this.#heartbeatMs = timing.heartbeatMs;
     if (start.index === 0) return;
     const entry: Entry = { ...start, kind: "noop", body: null };
     this.#known.set(0, { entry, before: start.term, observation: beforeRun });
@@ -58,19 +58,15 @@ export class LogMatchingChecker {
     return must(this.#known.get(this.#keyOf(index, term)), "the entry was in some log").entry;
   }
 
-  /**
-   * `before` is the previous entry; null for the first one, "forgotten" if it was replaced before
-   * the first segment of the journal.
-   */
+  /** `before` is the previous entry; null for the first one. */
   checkEntry(
     entry: Entry,
-    before: { readonly term: Term; readonly time: number } | "forgotten" | null,
+    before: { readonly term: Term; readonly time: number } | null,
     source: { readonly node: NodeId; readonly isDisk: boolean },
   ): void {
-    if (before === "forgotten") return;
     const where = source.isDisk ? `on the disk of n${source.node}` : `n${source.node}`;
     const { index, term } = entry;
-    const beforeTerm = before?.term ?? 0;
+    const beforeTerm = before?.term ?? noTerm;
     if (beforeTerm > term) {
       throw new Violation(
         "I15",

@@ -3,6 +3,7 @@
  * as soon as it is appended, until it is truncated; quorums of consecutive configurations overlap;
  * a leader starts one change at a time, and only after it has committed an entry of its term.
  */
+import { must } from "../../base/assert.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { RaftState } from "../../raft/state.ts";
 import type { Configuration, Entry } from "../../raft/types.ts";
@@ -30,24 +31,17 @@ export class MembershipChecker {
   onEntryAdded(id: NodeId, state: RaftState, entry: Entry): void {
     if (entry.kind !== "configuration") return;
     const changes = this.#changesOf(id);
-    const before = changes[changes.length - 1];
+    const before = changes.at(-1);
     const problem =
       before === undefined ? null : configurationTransitionError(before.body, entry.body);
     if (problem !== null) throw new Violation("I16", `n${id}, entry ${entry.index}: ${problem}`);
-    if (state.role.kind === "leader" && entry.term === state.term) {
-      this.#checkChangeStart(id, state, { before, entry });
-    }
+    if (state.role.kind === "leader" && entry.term === state.term)
+      this.#checkChangeStart(id, state, entry);
     changes.push(entry);
   }
 
-  #checkChangeStart(
-    id: NodeId,
-    state: RaftState,
-    {
-      before,
-      entry,
-    }: { readonly before: ConfigurationEntry | undefined; readonly entry: ConfigurationEntry },
-  ): void {
+  #checkChangeStart(id: NodeId, state: RaftState, entry: ConfigurationEntry): void {
+    const before = this.#changesOf(id).at(-1);
     const name = `${entry.term}/${entry.index}`;
     if (!this.#startedChanges.has(name)) this.#coverage.add("changes-begun");
     this.#startedChanges.add(name);
@@ -63,7 +57,7 @@ export class MembershipChecker {
 
   onTruncated(id: NodeId, kept: number): void {
     const changes = this.#changesOf(id);
-    while ((changes[changes.length - 1]?.index ?? 0) > kept) {
+    while ((changes.at(-1)?.index ?? 0) > kept) {
       changes.pop();
       this.#coverage.add("changes-rolled-back");
     }
@@ -71,8 +65,7 @@ export class MembershipChecker {
 
   /** The effective configuration must be the newest one in the log. */
   check(id: NodeId, { membership }: RaftState): void {
-    const changes = this.#changesOf(id);
-    const newest = changes[changes.length - 1];
+    const newest = this.#changesOf(id).at(-1);
     if (newest === undefined) return;
     if (membership.current === newest.body && membership.configurationIndex === newest.index)
       return;
@@ -118,9 +111,7 @@ export class MembershipChecker {
   }
 
   #changesOf(id: NodeId): ConfigurationEntry[] {
-    const known = this.#logs.get(id) ?? [];
-    this.#logs.set(id, known);
-    return known;
+    return must(this.#logs.get(id), "the server has started");
   }
 }
 
@@ -140,7 +131,7 @@ export function configurationTransitionError(
     groupsAfter.length === 2 &&
     !sameMembers(before.voters, after.voters)
   ) {
-    return `${formatConfiguration(after)} starts a change while${formatConfiguration(before)} is joint`;
+    return `${formatConfiguration(after)} starts a change while ${formatConfiguration(before)} is joint`;
   }
   return null;
 }

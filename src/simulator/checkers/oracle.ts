@@ -45,8 +45,6 @@ export class Oracle {
   readonly #safety: SafetyChecker;
   /** Upper limit of the simulated time that passes while a server's clock advances by one unit. */
   readonly #maxClockSlowdown: number;
-  /** Commit index at the start of each request, in order. */
-  readonly #commitHistory: { readonly at: Millis; readonly committed: number }[] = [];
 
   constructor(safety: SafetyChecker, maxClockSlowdown: number, coverage: Coverage) {
     this.#coverage = coverage;
@@ -57,7 +55,6 @@ export class Oracle {
   onRequest(
     parts: Pick<RequestRecord, "client" | "operation" | "consistency" | "ageMsMax" | "startedAt">,
   ): RequestRecord {
-    this.#commitHistory.push({ at: parts.startedAt, committed: this.#safety.commitIndex });
     const request: RequestRecord = {
       ...parts,
       committedAtStart: this.#safety.commitIndex,
@@ -73,25 +70,22 @@ export class Oracle {
   /** Called when an attempt ends. If the outcome is unknown, the request may be retried. */
   onResult(request: RequestRecord, result: RequestResult, now: Millis): void {
     request.completedAt = now;
+    if (result.kind === "node-response") return;
+    request.requestId = result.requestId;
     switch (result.kind) {
       case "committed":
         request.outcome = "committed";
-        request.requestId = result.requestId;
         request.reply = result.reply;
         this.#coverage.add("committed");
         return this.#checkResult(request, result);
       case "rejected":
         request.outcome = "rejected";
-        request.requestId = result.requestId;
         this.#coverage.add("rejected");
         return;
       case "unknown":
         request.outcome = result.reason === "deadline" ? "unknown" : "outcome-expired";
-        request.requestId = result.requestId;
         this.#coverage.add(request.outcome);
         if (result.reason !== "deadline") this.#checkForgotten(request, result.reason);
-        return;
-      case "node-response":
         return;
       default:
         return unreachable(result);
@@ -149,9 +143,8 @@ export class Oracle {
 
   #checkStalenessBound(request: RequestRecord, index: number, ageMs: number): void {
     const moment = request.startedAt - ageMs * this.#maxClockSlowdown;
-    let at = this.#commitHistory.length - 1;
-    while (at >= 0 && must(this.#commitHistory[at], "in the list").at > moment) at -= 1;
-    const floor = this.#commitHistory[at]?.committed ?? 0;
+    const floor =
+      this.requests.findLast(({ startedAt }) => startedAt <= moment)?.committedAtStart ?? 0;
     if (index >= floor) return;
     throw violation(
       "I19",

@@ -7,23 +7,24 @@
  * an index are equal up to it.
  */
 import { must } from "../../base/assert.ts";
-import { type LogIndex, logIndex, type Millis, type NodeId, type Term } from "../../base/ids.ts";
+import { type LogIndex, logIndex, type NodeId, noTerm, type Term } from "../../base/ids.ts";
 import { decodeCommand } from "../../protocol/command.ts";
 import { majority } from "../../raft/quorum.ts";
 import { type Leader, type RaftState, replicationLimits } from "../../raft/state.ts";
 import type { Configuration, EntryId } from "../../raft/types.ts";
 import type { Replica } from "../../replica/replica.ts";
-import type { StoreLimits } from "../../store/store.ts";
-import type { LogStart } from "../cluster.ts";
 import type { Coverage } from "../coverage.ts";
 import type { SimServer } from "../server.ts";
+import type { World } from "../world.ts";
 import { type DurableState, TermList } from "./durable-state.ts";
 import { Violation } from "./invariants.ts";
 import { LogMatchingChecker } from "./log-matching.ts";
 import { MembershipChecker } from "./membership.ts";
+import { SnapshotChecker } from "./snapshots.ts";
 import { StoreModel } from "./store-model.ts";
 
 type ObservedServer = {
+  readonly id: NodeId;
   readonly state: RaftState;
   term: Term;
   votedFor: NodeId | null;
@@ -36,12 +37,15 @@ type ObservedServer = {
   base: number;
   /** The effective configuration after the last step. */
   configuration: Configuration;
+  /** Of a leader: the last checked `matchIndex` of each follower. */
+  readonly matchIndexes: Map<NodeId, number>;
 };
 
 export class SafetyChecker {
   readonly entries: LogMatchingChecker;
   readonly model: StoreModel;
   readonly members: MembershipChecker;
+  readonly snapshots: SnapshotChecker;
   /** The last log entry of each candidate, by term and id. */
   readonly #candidates = new Map<Term, Map<NodeId, EntryId>>();
   /** Servers that lost the end of their log to an injected fault. */
@@ -50,8 +54,6 @@ export class SafetyChecker {
   readonly #restarted = new Set<NodeId>();
   /** Servers whose `matchIndex` no leader has lowered since their last restart. */
   readonly #restartedSinceReset = new Set<NodeId>();
-  /** The last checked `matchIndex`, by leader and follower. */
-  readonly #matchIndexes = new Map<NodeId, Map<NodeId, number>>();
   #figure8At = "";
   readonly #coverage: Coverage;
   readonly #durableStates: ReadonlyMap<NodeId, DurableState>;
@@ -64,32 +66,24 @@ export class SafetyChecker {
   /** Servers whose store hash was corrupted by the fault injector, until they restart. */
   readonly corruptedStores = new Set<NodeId>();
 
-  constructor(
-    durableStates: ReadonlyMap<NodeId, DurableState>,
-    parts: {
-      readonly storeLimits: StoreLimits;
-      readonly start: LogStart;
-      readonly now: () => Millis;
-      readonly heartbeatMs: number;
-      readonly coverage: Coverage;
-    },
-  ) {
-    const { index, term } = parts.start;
+  constructor({ plan, cluster, coverage, durableStates }: World) {
+    const { index, term } = plan.start;
     this.#committedTerms = new TermList(index, term);
     this.#committedIn = new TermList(index, term);
     this.#durableStates = durableStates;
-    this.#coverage = parts.coverage;
-    this.members = new MembershipChecker(parts.coverage);
-    this.model = new StoreModel(parts.storeLimits, parts.coverage);
-    this.entries = new LogMatchingChecker(parts);
+    this.#coverage = coverage;
+    this.members = new MembershipChecker(coverage);
+    this.snapshots = new SnapshotChecker(this, coverage);
+    this.model = new StoreModel(plan.storeLimits, coverage);
+    this.entries = new LogMatchingChecker(plan, cluster.clock.now);
   }
 
   get commitIndex(): number {
     return this.#committedTerms.lastIndex;
   }
 
-  termAt(index: number): Term | 0 | null {
-    return index === 0 ? 0 : (this.#committedTerms.at(index) ?? null);
+  termAt(index: number): Term | null {
+    return index === 0 ? noTerm : (this.#committedTerms.at(index) ?? null);
   }
 
   /** Returns the last observed state of a server, or null if it never ran. */
@@ -127,6 +121,7 @@ export class SafetyChecker {
     }
     const { base } = state.log;
     const observed: ObservedServer = {
+      id,
       state,
       term: state.term,
       votedFor: state.votedFor,
@@ -134,9 +129,10 @@ export class SafetyChecker {
       commitIndex: 0,
       applied,
       truncations: state.log.truncationCount,
-      terms: new TermList(base.index, base.index === 0 ? 0 : base.term),
-      base: state.log.base.index,
+      terms: new TermList(base.index, base.index === 0 ? noTerm : base.term),
+      base: base.index,
       configuration: state.membership.current,
+      matchIndexes: new Map(),
     };
     if (applied < base.index) {
       throw new Violation(
@@ -146,8 +142,8 @@ export class SafetyChecker {
     }
     this.#observed.set(id, observed);
     this.members.onStarted(id);
-    this.#checkLog(id, observed);
-    this.#checkCommit(id, observed);
+    this.#checkLog(observed);
+    this.#checkCommit(observed);
   }
 
   afterStep(server: SimServer): void {
@@ -155,37 +151,34 @@ export class SafetyChecker {
     if (replica === null) return;
     const observed = must(this.#observed.get(id), "a server that steps was started");
     const { state } = replica;
-    this.#checkVote(id, observed);
-    this.#checkLog(id, observed);
-    this.#checkRole(id, observed);
-    this.#checkCommit(id, observed);
-    this.#checkApplied(id, observed, replica.applied);
+    this.#checkVote(observed);
+    this.#checkLog(observed);
+    this.#checkRole(observed);
+    this.#checkCommit(observed);
+    this.#checkApplied(observed, replica.applied);
     this.#checkHash(id, replica);
-    if (state.role.kind === "leader") this.#checkLeader(id, observed, state.role);
+    if (state.role.kind === "leader") this.#checkLeader(observed, state.role);
     observed.term = state.term;
     observed.votedFor = state.votedFor;
     observed.role = state.role.kind;
     observed.configuration = state.membership.current;
   }
 
-  #checkLog(id: NodeId, observed: ObservedServer): void {
-    const { log } = observed.state;
-    const { terms } = observed;
-    if (log.truncationCount !== observed.truncations) this.#onTruncated(id, observed);
-    if (log.base.index !== observed.base) this.#onCompacted(id, observed);
+  #checkLog(observed: ObservedServer): void {
+    const { id, state, terms } = observed;
+    const { log } = state;
+    if (log.truncationCount !== observed.truncations) this.#onTruncated(observed);
+    if (log.base.index !== observed.base) this.#onCompacted(observed);
     if (terms.lastIndex === log.lastIndex) return;
     for (let at = terms.lastIndex + 1; at <= log.lastIndex; at++) {
       const entry = log.entryAt(logIndex(at));
       this.entries.checkEntry(entry, this.#previousOf(log, at), { node: id, isDisk: false });
       terms.push(entry.term);
-      this.members.onEntryAdded(id, observed.state, entry);
+      this.members.onEntryAdded(id, state, entry);
     }
-    this.members.check(id, observed.state);
-    if (log.lastTerm > observed.state.term) {
-      throw new Violation(
-        "I15",
-        `n${id} of term ${observed.state.term} has an entry of ${log.lastTerm}`,
-      );
+    this.members.check(id, state);
+    if (log.lastTerm > state.term) {
+      throw new Violation("I15", `n${id} of term ${state.term} has an entry of ${log.lastTerm}`);
     }
   }
 
@@ -195,12 +188,12 @@ export class SafetyChecker {
   }
 
   /** The log was compacted: a durable snapshot must cover the removed entries. */
-  #onCompacted(id: NodeId, observed: ObservedServer): void {
-    const { base } = observed.state.log;
-    const from = observed.base;
-    observed.base = base.index;
-    if (base.index < from)
+  #onCompacted(observed: ObservedServer): void {
+    const { id, state } = observed;
+    const { base } = state.log;
+    if (base.index < observed.base)
       throw new Violation("I10", `the log of n${id} starts at an earlier index again`);
+    observed.base = base.index;
     if (this.#committedTerms.at(base.index) !== base.term) {
       throw new Violation(
         "I8",
@@ -222,12 +215,12 @@ export class SafetyChecker {
     this.members.onStarted(id);
   }
 
-  #onTruncated(id: NodeId, observed: ObservedServer): void {
-    const { log, term } = observed.state;
+  #onTruncated(observed: ObservedServer): void {
+    const { id, state, terms } = observed;
+    const { log, term } = state;
     if (observed.role === "leader" && observed.term === term) {
       throw new Violation("I2", `n${id}, leader of term ${term}, truncated its log`);
     }
-    const { terms } = observed;
     const first = log.base.index;
     let kept = Math.max(first, Math.min(terms.lastIndex, log.lastIndex));
     while (kept > first && terms.at(kept) !== log.termAt(logIndex(kept))) kept -= 1;
@@ -258,8 +251,8 @@ export class SafetyChecker {
     }
   }
 
-  #checkVote(id: NodeId, observed: ObservedServer): void {
-    const { state } = observed;
+  #checkVote(observed: ObservedServer): void {
+    const { id, state } = observed;
     if (state.term < observed.term) {
       throw new Violation("I9", `n${id} went back from term ${observed.term} to ${state.term}`);
     }
@@ -285,8 +278,8 @@ export class SafetyChecker {
     }
   }
 
-  #checkRole(id: NodeId, observed: ObservedServer): void {
-    const { state } = observed;
+  #checkRole(observed: ObservedServer): void {
+    const { id, state } = observed;
     if (state.role.kind !== "leader") return;
     if (observed.role === "leader" && observed.term === state.term) return;
     const other = this.#leaderOf.get(state.term);
@@ -297,7 +290,7 @@ export class SafetyChecker {
     this.#coverage.add("elections");
     this.members.onElected(id, state);
     // A new leader has no confirmed match index.
-    this.#matchIndexes.set(id, new Map());
+    observed.matchIndexes.clear();
     let last = this.commitIndex;
     while (last > 0 && must(this.#committedIn.at(last), "in the log") >= state.term) last -= 1;
     const isForgotten = last < state.log.base.index;
@@ -309,8 +302,8 @@ export class SafetyChecker {
     }
   }
 
-  #checkCommit(id: NodeId, observed: ObservedServer): void {
-    const { state } = observed;
+  #checkCommit(observed: ObservedServer): void {
+    const { id, state } = observed;
     if (state.commitIndex < observed.commitIndex) {
       throw new Violation(
         "I10",
@@ -322,7 +315,7 @@ export class SafetyChecker {
     if (observed.terms.at(known) !== this.#committedTerms.at(known)) {
       throw new Violation("I5", `n${id} commits a different entry ${known}`);
     }
-    if (state.commitIndex > this.commitIndex) this.#commit(id, observed);
+    if (state.commitIndex > this.commitIndex) this.#commit(observed);
     observed.commitIndex = state.commitIndex;
   }
 
@@ -330,8 +323,8 @@ export class SafetyChecker {
    * An entry is committed for the first time: by a leader, and it must be on a majority of the
    * disks.
    */
-  #commit(id: NodeId, observed: ObservedServer): void {
-    const { state } = observed;
+  #commit(observed: ObservedServer): void {
+    const { id, state } = observed;
     const { commitIndex: commit } = state;
     if (state.role.kind !== "leader" && observed.role === "follower") {
       throw new Violation("I6", `n${id} commits entry ${commit} first, but is not the leader`);
@@ -369,22 +362,23 @@ export class SafetyChecker {
     this.model.apply(entry, must(decodeCommand(entry.body), "a committed command can be decoded"));
   }
 
-  #checkApplied(id: NodeId, observed: ObservedServer, applied: number): void {
+  #checkApplied(observed: ObservedServer, applied: number): void {
+    const { id, state } = observed;
     if (applied < observed.applied) {
       throw new Violation("I10", `n${id} goes back from applied ${observed.applied} to ${applied}`);
     }
-    if (applied > observed.state.commitIndex) {
+    if (applied > state.commitIndex) {
       throw new Violation(
         "I5",
-        `n${id} applied entry ${applied}, but its commit index is ${observed.state.commitIndex}`,
+        `n${id} applied entry ${applied}, but its commit index is ${state.commitIndex}`,
       );
     }
     observed.applied = applied;
   }
 
   /** A leader counts an entry as durable only if it is (I14), and its appends in flight are limited (I24). */
-  #checkLeader(id: NodeId, observed: ObservedServer, role: Leader): void {
-    const { state } = observed;
+  #checkLeader(observed: ObservedServer, role: Leader): void {
+    const { id, state, matchIndexes } = observed;
     const own = this.#durableStates.get(id);
     if (
       own !== undefined &&
@@ -392,16 +386,15 @@ export class SafetyChecker {
     ) {
       throw new Violation("I14", `n${id} counts entry ${state.durableIndex} as on its disk`);
     }
-    const matches = must(this.#matchIndexes.get(id), "the leader was elected");
     // A server that is added again starts without a match index.
-    for (const follower of matches.keys()) {
-      if (!role.followers.has(follower)) matches.delete(follower);
+    for (const follower of matchIndexes.keys()) {
+      if (!role.followers.has(follower)) matchIndexes.delete(follower);
     }
     for (const [follower, progress] of role.followers) {
       const { matchIndex, inflight, inflightBytes } = progress;
-      this.#checkMatch({ id, observed, follower, match: matchIndex });
+      this.#checkMatch(observed, follower, matchIndex);
       const { inflightMessagesMax, inflightBytesMax } = replicationLimits;
-      const largest = inflight[inflight.length - 1]?.bytes ?? 0;
+      const largest = inflight.at(-1)?.bytes ?? 0;
       if (inflight.length > inflightMessagesMax || inflightBytes - largest > inflightBytesMax) {
         const what = `n${id} has ${inflight.length} appends under way to n${follower}`;
         throw new Violation("I24", what);
@@ -412,28 +405,20 @@ export class SafetyChecker {
   }
 
   /** Counts the servers of a group that have this entry on their disks. */
-  countHolders(group: readonly NodeId[], index: number, term: Term | 0): number {
-    let count = 0;
-    for (const id of group) if (this.#durableStates.get(id)?.termAt(index) === term) count += 1;
-    return count;
+  countHolders(group: readonly NodeId[], index: number, term: Term): number {
+    return group.filter((id) => this.#durableStates.get(id)?.termAt(index) === term).length;
   }
 
   /** Returns the term of an entry, also if it was compacted. */
-  #termIn({ terms, base }: ObservedServer, index: number): Term | 0 | null {
+  #termIn({ terms, base }: ObservedServer, index: number): Term | null {
     return terms.at(index) ?? (index < base ? this.termAt(index) : null);
   }
 
-  #checkMatch(parts: {
-    id: NodeId;
-    observed: ObservedServer;
-    follower: NodeId;
-    match: number;
-  }): void {
-    const { id, observed, follower, match } = parts;
-    const matches = must(this.#matchIndexes.get(id), "the leader was elected");
-    const before = matches.get(follower) ?? 0;
+  #checkMatch(observed: ObservedServer, follower: NodeId, match: number): void {
+    const { id, matchIndexes } = observed;
+    const before = matchIndexes.get(follower) ?? 0;
     if (match === before) return;
-    matches.set(follower, match);
+    matchIndexes.set(follower, match);
     if (this.exempt.has(follower)) return;
     // A leader compares the logs again after the follower has restarted. An acknowledgement can follow in the same turn.
     if (match < before) {
@@ -458,7 +443,7 @@ export class SafetyChecker {
     const name = `${id}/${state.term}`;
     if (last <= this.commitIndex || this.#figure8At === name) return;
     const { voters } = state.membership.current;
-    const term = state.log.termAt(logIndex(last)) ?? 0;
+    const term = state.log.termAt(logIndex(last)) ?? noTerm;
     if (this.countHolders(voters, last, term) < majority(voters.length)) return;
     this.#figure8At = name;
     this.#coverage.add("figure-8");

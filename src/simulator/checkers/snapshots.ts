@@ -26,8 +26,7 @@ export class SnapshotChecker {
   }
 
   /** Called when a durable journal record refers to the snapshot. */
-  check(parts: { disk: SimDisk; node: NodeId; id: SnapshotId }): void {
-    const { disk, node, id } = parts;
+  check(disk: SimDisk, node: NodeId, id: SnapshotId): void {
     const { index, term } = id.last;
     if (index > this.#safety.commitIndex || this.#safety.termAt(index) !== term) {
       const what = `n${node} has a snapshot up to entry ${index} of term ${term}`;
@@ -46,11 +45,7 @@ export class SnapshotChecker {
       throw new Violation("I17", `two servers have different snapshots up to entry ${index}`);
     }
     this.#checksums.set(index, id.checksum);
-    const source = {
-      size: file.durableSize,
-      read: (at: number, n: number) => file.readDurable(at, n),
-    };
-    const loaded = loadSnapshot(source, id);
+    const loaded = loadSnapshot(file.durableSource(), id);
     if (loaded.kind === "invalid") {
       throw new Violation("I17", `the snapshot of n${node} up to entry ${index}: ${loaded.reason}`);
     }
