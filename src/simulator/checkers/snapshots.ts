@@ -75,13 +75,12 @@ export function storeDifference(store: Store, model: StoreModel): string | null 
     if (!valuesEqual(keys.get(key), expected))
       return `does not have the value of key "${key}" written at revision ${expected.revision}`;
   }
-  const deadlines = (ids: Iterable<number>, deadlineOf: (id: number) => unknown): string =>
-    [...ids].map((id) => `${id} until ${deadlineOf(id)}`).join(", ");
-  const leasesHere = deadlines(leases.byId.keys(), (id) => leases.byId.get(id)?.deadline);
-  const openLeases = deadlines(
-    model.leases.openIds,
-    (id) => model.leases.lastRenewal(id)?.deadline,
-  );
+  const leasesHere = [...leases.byId]
+    .map(([id, { deadline }]) => `${id} until ${deadline}`)
+    .join(", ");
+  const openLeases = model.leases.openIds
+    .map((id) => `${id} until ${model.leases.deadlineOf(id)}`)
+    .join(", ");
   if (leasesHere !== openLeases) return `has the leases ${leasesHere} instead of ${openLeases}`;
   // The order matters: it determines which session is evicted next.
   const [ids, expectedIds] = [[...sessions.byId.keys()].join(", "), model.sessionIds.join(", ")];

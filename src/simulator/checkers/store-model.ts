@@ -10,12 +10,14 @@ import {
   type LogIndex,
   type Millis,
   millis,
+  noDeadline,
   noIndex,
   noRevision,
   type Revision,
   type Term,
   revision as toRevision,
 } from "../../base/ids.ts";
+import { formatRequestId, type RequestId } from "../../client/request.ts";
 import {
   type Compare,
   isReadOperation,
@@ -52,7 +54,7 @@ type Session = {
 };
 
 /** The command at an index of the committed log, with its reply. */
-export type AppliedCommand = {
+type AppliedCommand = {
   readonly command: StoreCommand;
   readonly execute: Reply;
   readonly at: CommitPoint;
@@ -72,8 +74,6 @@ function replySize(reply: Reply): number {
 const sum = (numbers: readonly number[]): number => numbers.reduce((a, b) => a + b, 0);
 
 const repliesSize = ({ replies }: Session): number => sum([...replies.values()].map(replySize));
-
-const requestKey = (session: number, sequence: number): string => `${session}-${sequence}`;
 
 export class StoreModel {
   readonly #versions = new Map<string, Version[]>();
@@ -113,7 +113,7 @@ export class StoreModel {
     this.#outcomes.set(at.index, { command, execute: this.#reply(at, command), at });
     // A lease that was created by a put ends with its last key.
     for (const id of this.#leftLeases) {
-      const isUsed = this.keys.some((key) => this.#valueAt(key, at.index)?.lease === id);
+      const isUsed = this.#keysOfLease(id, at.index).length > 0;
       if (!isUsed && this.leases.findOpen(id)?.origin === "put") this.leases.end(id, at.index);
     }
     for (const { key, value, revision } of this.#changes.slice(before)) {
@@ -135,7 +135,7 @@ export class StoreModel {
     return toRevision(this.#revisions.length);
   }
 
-  revisionAt(index: number): Revision {
+  #revisionAt(index: number): Revision {
     return toRevision(this.#revisions.findLastIndex((changedAt) => changedAt <= index) + 1);
   }
 
@@ -151,8 +151,8 @@ export class StoreModel {
   }
 
   /** Whether the store can be read at `revision` when the entry at `index` is the last applied one. */
-  isReadable(revision: number, index: number): boolean {
-    return revision <= this.revisionAt(index) && revision >= this.#compactedAt(index);
+  #isReadable(revision: number, index: number): boolean {
+    return revision <= this.#revisionAt(index) && revision >= this.#compactedAt(index);
   }
 
   #reply(at: CommitPoint, command: StoreCommand): Reply {
@@ -166,20 +166,17 @@ export class StoreModel {
     return this.#outcomes.get(index) ?? null;
   }
 
-  effectIndexOf(name: { readonly session: number; readonly sequence: number }): LogIndex | null {
-    return this.#effects.get(requestKey(name.session, name.sequence)) ?? null;
+  effectIndexOf(id: RequestId): LogIndex | null {
+    return this.#effects.get(formatRequestId(id)) ?? null;
   }
 
   /** Whether the request was answered with an error for this reason. */
-  hadLostReply(
-    name: { readonly session: number; readonly sequence: number },
-    reason: LostReplyReason,
-  ): boolean {
-    return this.#lostReplies.has(`${reason} ${requestKey(name.session, name.sequence)}`);
+  hadLostReply(id: RequestId, reason: LostReplyReason): boolean {
+    return this.#lostReplies.has(`${reason} ${formatRequestId(id)}`);
   }
 
-  #addLostReply({ session, sequence }: Request, reason: LostReplyReason): void {
-    this.#lostReplies.add(`${reason} ${requestKey(session, sequence)}`);
+  #addLostReply(id: RequestId, reason: LostReplyReason): void {
+    this.#lostReplies.add(`${reason} ${formatRequestId(id)}`);
   }
 
   /** Ids of all requests that took effect, with their index. */
@@ -208,26 +205,23 @@ export class StoreModel {
 
   /** The acknowledged sequence number and the cached replies of a session. */
   sessionOf(name: number): Pick<Session, "acknowledged" | "replies"> | null {
-    const session = this.#sessions.get(name);
-    if (session === undefined) return null;
-    return session;
+    return this.#sessions.get(name) ?? null;
   }
 
   /** `now` is the time in a reply about leases; it is not checked. */
   read(operation: ReadOperation, index: number, now = millis(0)): Reply {
     if (operation.kind === "leases") {
-      const keysOf = (id: LeaseId): number =>
-        this.keys.filter((key) => this.#valueAt(key, index)?.lease === id).length;
+      const keysOf = (id: LeaseId): number => this.#keysOfLease(id, index).length;
       return { kind: "leases-listed", now, ...this.leases.listAt(index, operation, keysOf) };
     }
     if (operation.kind === "history") return this.#versionsOf(operation, index);
     const { revision } = operation;
-    if (revision !== 0 && !this.isReadable(revision, index))
+    if (revision !== 0 && !this.#isReadable(revision, index))
       return { kind: "revision-unavailable", revision };
     // The last entry of a revision is the one before the next revision.
     const readAt = revision === 0 ? index : (this.#revisions[revision] ?? index + 1) - 1;
     const view: View = {
-      revision: this.revisionAt(readAt),
+      revision: this.#revisionAt(readAt),
       keys: this.keys,
       read: (key) => this.#valueAt(key, readAt),
     };
@@ -252,7 +246,7 @@ export class StoreModel {
       return at > 0 && (at >= limit || bytes > storeLimits.listBytesMax);
     });
     const items = (end < 0 ? readable : readable.slice(0, end)).map(withoutIndex);
-    const revision = this.revisionAt(index);
+    const revision = this.#revisionAt(index);
     return { kind: "history", compacted, revision, items, hasMore: end >= 0 };
   }
 
@@ -285,8 +279,7 @@ export class StoreModel {
     for (const [name, session] of this.#sessions)
       if (this.#isIdle(session, time)) this.#expire(name);
     while (this.#sessions.size >= this.#limits.sessionsMax) {
-      const [longest] = [...this.#sessions].sort(([, a], [, b]) => a.usedBy - b.usedBy);
-      this.#sessions.delete(must(longest, "there is one too many")[0]);
+      this.#sessions.delete(must(this.sessionIds[0], "there is one too many"));
       this.#coverage.add("sessions-evicted");
     }
     const replies = new Map<number, Reply>();
@@ -335,7 +328,7 @@ export class StoreModel {
     const isTooLarge = size > 64 && repliesSize(session) + size > this.#limits.sessionReplyBytesMax;
     session.replies.set(sequence, isTooLarge ? deletedReply : reply);
     if (isTooLarge) this.#coverage.add("replies-deleted");
-    this.#effects.set(requestKey(command.session, sequence), index);
+    this.#effects.set(formatRequestId(command), index);
     this.#deleteOldReplies(session);
     return reply;
   }
@@ -348,7 +341,7 @@ export class StoreModel {
 
   #deleteOldReplies(current: Session): void {
     const sessions = [...this.#sessions.values()];
-    const size = (): number => sessions.reduce((sum, one) => sum + repliesSize(one), 0);
+    const size = (): number => sum(sessions.map(repliesSize));
     if (size() <= this.#limits.replyBytesMax) return;
     for (const session of sessions.sort((a, b) => a.usedBy - b.usedBy)) {
       if (size() <= this.#limits.replyBytesMax / 2) return;
@@ -361,13 +354,12 @@ export class StoreModel {
 
   #write(at: CommitPoint, operation: WriteOperation): Reply {
     const { index } = at;
-    const now = this.revisionAt(index);
     switch (operation.kind) {
       case "noop":
         return { kind: "done" };
       case "compact": {
         const { revision } = operation;
-        if (!this.isReadable(revision, index)) return { kind: "revision-unavailable", revision };
+        if (!this.#isReadable(revision, index)) return { kind: "revision-unavailable", revision };
         this.#coverage.add("compactions");
         this.#compact(index, revision);
         return { kind: "compacted", revision };
@@ -379,7 +371,7 @@ export class StoreModel {
           (key) => isIn(operation, key) && this.#valueAt(key, index) !== null,
         );
         for (const key of deleted) this.#change(index, key, null);
-        return { kind: "range-deleted", revision: this.revisionAt(index), keys: deleted.length };
+        return { kind: "range-deleted", revision: this.#revisionAt(index), keys: deleted.length };
       }
       case "lease-grant":
       case "lease-revoke":
@@ -390,7 +382,7 @@ export class StoreModel {
     const { key } = operation;
     const held = this.#valueAt(key, index);
     const revision = held?.revision ?? noRevision;
-    const next = toRevision(now + 1);
+    const next = toRevision(this.revision + 1);
     if (operation.kind === "delete") {
       if (held === null) return { kind: "absent" };
       this.#change(index, key, null);
@@ -451,17 +443,18 @@ export class StoreModel {
 
   /** A lease does not expire before its deadline, even if an entry says so. */
   #expireLeases({ index, time }: CommitPoint, named: readonly LeaseId[]): Reply {
-    const leases = named.filter((id) => {
-      const renewal = this.leases.lastRenewal(id);
-      return renewal !== null && renewal.deadline <= time;
-    });
+    const leases = named.filter((id) => this.leases.deadlineOf(id) <= time);
     this.#coverage.add("leases-expired", leases.length);
     this.#coverage.add("lease-expiries-skipped", named.length - leases.length);
     return { kind: "expired", leases, keys: sum(leases.map((id) => this.#endLease(id, index))) };
   }
 
+  #keysOfLease(id: LeaseId, index: number): readonly string[] {
+    return this.keys.filter((key) => this.#valueAt(key, index)?.lease === id);
+  }
+
   #endLease(id: LeaseId, index: LogIndex): number {
-    const keys = this.keys.filter((key) => this.#valueAt(key, index)?.lease === id);
+    const keys = this.#keysOfLease(id, index);
     this.leases.end(id, index);
     for (const key of keys) this.#change(index, key, null);
     return keys.length;
@@ -472,14 +465,8 @@ export class StoreModel {
     const revision = this.#newRevision(index);
     const created = content === null ? noRevision : (before?.created ?? revision);
     const version = content === null ? 0 : (before?.version ?? 0) + 1;
-    const changed = {
-      ...(content ?? { value: null, lease: 0 }),
-      index,
-      key,
-      revision,
-      created,
-      version,
-    };
+    const { value, lease } = content ?? { value: null, lease: 0 };
+    const changed = { value, lease, index, key, revision, created, version };
     this.#changes.push(changed);
     this.#versions.set(key, [...(this.#versions.get(key) ?? []), changed]);
     if (before !== null) this.#leftLeases.add(before.lease);
@@ -488,7 +475,7 @@ export class StoreModel {
   /** A transaction that is refused changes nothing. */
   #transact({ index }: CommitPoint, operation: Transaction): Reply {
     const transaction = new TransactionModel({
-      revision: this.revisionAt(index),
+      revision: this.#revisionAt(index),
       keys: this.keys,
       read: (key) => this.#valueAt(key, index),
       hasLease: (id) => this.leases.findOpen(id) !== null,
@@ -547,7 +534,7 @@ export const repliesEqual = (a: Reply, b: Reply): boolean =>
     ? valuesEqual({ ...a, now: 0 }, { ...b, now: 0 })
     : valuesEqual(a, b);
 
-/** Compares fields and elements; their order does not matter. */
+/** Compares objects, arrays and bytes by content. The order of the fields does not matter. */
 export function valuesEqual(a: unknown, b: unknown): boolean {
   if (a === b) return true;
   if (a instanceof Uint8Array && b instanceof Uint8Array) return bytesEqual(a, b);
@@ -590,31 +577,13 @@ class TransactionModel {
     this.#store = store;
   }
 
+  /** All conditions, also nested ones, see the store as it was before the transaction. */
   execute(transaction: Transaction): Transacted | Refused {
-    return this.#run(transaction, this.#choose(transaction));
-  }
-
-  /** All conditions are evaluated first. Returns the branch of each transaction. */
-  #choose(transaction: Transaction): ReadonlyMap<Transaction, "then" | "else"> {
     const branch = compareHolds(transaction.compare, this.#store) ? "then" : "else";
-    const chosen = new Map([[transaction, branch as "then" | "else"]]);
-    for (const operation of branch === "then" ? transaction.success : transaction.failure) {
-      if (operation.kind !== "txn") continue;
-      for (const [inner, innerBranch] of this.#choose(operation)) chosen.set(inner, innerBranch);
-    }
-    return chosen;
-  }
-
-  #run(
-    transaction: Transaction,
-    branches: ReadonlyMap<Transaction, "then" | "else">,
-  ): Transacted | Refused {
-    const branch = must(branches.get(transaction), "a branch was chosen");
     const replies: TxnOperationReply[] = [];
     const operations = branch === "then" ? transaction.success : transaction.failure;
     for (const [operationIndex, operation] of operations.entries()) {
-      const reply =
-        operation.kind === "txn" ? this.#run(operation, branches) : this.#apply(operation);
+      const reply = operation.kind === "txn" ? this.execute(operation) : this.#apply(operation);
       if (typeof reply === "string") return { kind: "txn-refused", reason: reply, operationIndex };
       if (reply.kind === "txn-refused") return { ...reply, operationIndex };
       if (operation.kind !== "txn") this.#replyBytes += replySize(reply);
@@ -682,9 +651,9 @@ class TransactionModel {
 function compareHolds(compare: Compare, store: View): boolean {
   switch (compare.kind) {
     case "and":
-      return !compare.operands.some((one) => !compareHolds(one, store));
+      return compare.operands.every((one) => compareHolds(one, store));
     case "or":
-      return !compare.operands.every((one) => !compareHolds(one, store));
+      return compare.operands.some((one) => compareHolds(one, store));
     case "not":
       return !compareHolds(compare.operand, store);
     default:
@@ -710,7 +679,7 @@ function relationHolds(relation: string, order: number): boolean {
 }
 
 /** Index, time and term of a committed entry. */
-export type CommitPoint = { readonly index: LogIndex; readonly time: Millis; readonly term: Term };
+type CommitPoint = { readonly index: LogIndex; readonly time: Millis; readonly term: Term };
 
 type LeaseRecord = {
   readonly id: LeaseId;
@@ -743,12 +712,12 @@ class LeaseModel {
   }
 
   /** Returns the lease if it has not ended. */
-  findOpen(id: LeaseId): Pick<LeaseRecord, "id" | "origin" | "ttlMs"> | null {
-    return this.#find(id);
+  findOpen(id: LeaseId): LeaseRecord | null {
+    return this.#leases.findLast((one) => one.id === id && one.endedAt === null) ?? null;
   }
 
   renew(id: LeaseId, at: CommitPoint): void {
-    const { renewals } = must(this.#find(id), "what is kept alive is open");
+    const { renewals } = must(this.findOpen(id), "a lease that is renewed is open");
     this.#coverage.add("leases-renewed");
     if (renewals.at(-1)?.term !== at.term) {
       this.#coverage.add("leases-renewed-across-terms");
@@ -757,15 +726,14 @@ class LeaseModel {
   }
 
   end(id: LeaseId, at: LogIndex): void {
-    must(this.#find(id), "what ends is open").endedAt = at;
+    must(this.findOpen(id), "a lease that ends is open").endedAt = at;
   }
 
-  /** Returns the last renewal of an open lease, and its deadline. */
-  lastRenewal(id: LeaseId): { readonly renewed: CommitPoint; readonly deadline: Millis } | null {
-    const lease = this.#find(id);
-    if (lease === null) return null;
-    const renewed = must(lease.renewals.at(-1), "a lease began somewhere");
-    return { renewed, deadline: addMs(renewed.time, lease.ttlMs) };
+  /** Returns `noDeadline` if the lease is not open. */
+  deadlineOf(id: LeaseId): Millis {
+    const lease = this.findOpen(id);
+    if (lease === null) return noDeadline;
+    return addMs(must(lease.renewals.at(-1), "a lease was granted").time, lease.ttlMs);
   }
 
   listAt(
@@ -781,7 +749,7 @@ class LeaseModel {
       .sort((a, b) => a.id - b.id);
     const items = all.slice(0, asked.limit).map(({ id, origin, ttlMs, renewals }) => {
       const renewed = renewals.findLast((one) => one.index <= index);
-      const { time } = must(renewed, "a lease that is there began before");
+      const { time } = must(renewed, "a listed lease was granted before");
       return { lease: id, origin, ttlMs, deadline: addMs(time, ttlMs), keys: keysOf(id) };
     });
     return { items, hasMore: all.length > items.length };
@@ -790,9 +758,5 @@ class LeaseModel {
   /** The leases that currently exist. */
   get openIds(): readonly LeaseId[] {
     return this.#leases.filter(({ endedAt }) => endedAt === null).map(({ id }) => id);
-  }
-
-  #find(id: LeaseId): LeaseRecord | null {
-    return this.#leases.findLast((one) => one.id === id && one.endedAt === null) ?? null;
   }
 }
