@@ -259,8 +259,6 @@ function drawStoreLimits(random: Random, clients: number, timing: RaftTiming): S
   return random.below(3) === 0 ? tight : storeLimits;
 }
 
-export type LeasePlan = ReturnType<typeof drawLeasePlan>;
-
 function drawLeasePlan(random: Random) {
   const hasLeases = bernoulli(random, 0.5);
   const percent = between(random, { min: 5, max: 40 });

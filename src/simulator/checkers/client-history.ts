@@ -13,7 +13,7 @@ import type {
   RegisterAction,
   RegisterOperation,
 } from "../linearizability/model.ts";
-import { incrKeyPrefix } from "../workload/operations.ts";
+import { incrKeyPrefix } from "../workload/request-generator.ts";
 import type { RequestRecord } from "./oracle.ts";
 
 export function toHistory(requests: readonly RequestRecord[]): readonly HistoryOperation[] {

@@ -1,0 +1,301 @@
+/** Draws the requests of clients. It learns from replies, so that conditions and leases often match. */
+import { encodeUtf8 } from "../../base/bytes.ts";
+import { noRevision, type Revision, revision as toRevision } from "../../base/ids.ts";
+import { between, type Random } from "../../base/random.ts";
+import type { ReadConsistency } from "../../client/request.ts";
+import {
+  type Compare,
+  comparedFields,
+  comparisonOperators,
+  getOperation,
+  type LeaseId,
+  listAllKeys,
+  noLease,
+  type Operation,
+  type PutCondition,
+  putOperation,
+  type TxnOperation,
+} from "../../store/command.ts";
+import type { RequestRecord } from "../checkers/oracle.ts";
+import { bernoulli, pick, pickWeighted, randomFraction } from "../distributions.ts";
+import type { World } from "../world.ts";
+
+export type DrawnRequest = {
+  readonly operation: Operation;
+  readonly consistency: ReadConsistency;
+  readonly ageMsMax?: number | null;
+};
+
+/** What one client has learned from its replies. */
+export type ClientKnowledge = {
+  /** The last known value and revision of each key. */
+  readonly values: Map<string, { readonly value: Uint8Array; readonly revision: Revision }>;
+  /** The next page of its last list, at the same revision. */
+  nextPage: DrawnRequest | null;
+};
+
+/**
+ * Prefix of the keys for `incr`. Some writes put a non-integer there, so that `incr` is rejected. The
+ * linearizability checker for single keys skips them.
+ */
+export const incrKeyPrefix = "tally-";
+const incrKeyCount = 3;
+/** At the limits of the supported integers, and not integers at all. */
+const edgeCaseIntegers = ["9007199254740990", "-9007199254740989", "many", "007", ""];
+
+const leasedKeyPrefix = "leased-";
+/** Few keys, so that each one is written again with other leases and without one. */
+const leasedKeyCount = 4;
+const knownLeasesMax = 12;
+const compareDepthMax = 3;
+
+export class RequestGenerator {
+  readonly #world: World;
+  readonly #random: Random;
+  /** Leases that the clients know, newest last. */
+  readonly #leases: LeaseId[] = [];
+  #valueCount = 0;
+
+  constructor(world: World, random: Random) {
+    this.#world = world;
+    this.#random = random;
+  }
+
+  learn(client: ClientKnowledge, { operation, consistency, reply }: RequestRecord): void {
+    if (reply === null) return;
+    if (reply.kind === "lease-granted" || (reply.kind === "written" && reply.lease !== noLease)) {
+      this.#leases.push(reply.lease);
+      if (this.#leases.length > knownLeasesMax) this.#leases.shift();
+    }
+    if (operation.kind === "get" && reply.kind === "found") client.values.set(operation.key, reply);
+    if ((operation.kind === "put" || operation.kind === "cas") && reply.kind === "written")
+      client.values.set(operation.key, { value: operation.value, revision: reply.revision });
+    if (operation.kind === "txn" && reply.kind === "transacted") {
+      for (const [at, answer] of reply.replies.entries()) {
+        const step = (reply.branch === "then" ? operation.success : operation.failure)[at];
+        if (step?.kind === "get" && answer.kind === "found") client.values.set(step.key, answer);
+      }
+    }
+    if (operation.kind !== "list") return;
+    client.nextPage = null;
+    if (reply.kind !== "listed" || reply.continueAfter === null) return;
+    const { revision, continueAfter: after } = reply;
+    client.nextPage = { operation: { ...operation, after, revision }, consistency };
+  }
+
+  draw(client: ClientKnowledge): DrawnRequest {
+    const random = this.#random;
+    const { leases, mix, timing } = this.#world.plan;
+    const linearizable = (operation: Operation) =>
+      ({ operation, consistency: "linearizable" }) as const;
+    if (leases.percent > 0 && random.below(100) < leases.percent) {
+      const operation = this.#leaseOperation();
+      if (operation.kind !== "leases") return linearizable(operation);
+      return { operation, consistency: pick(random, ["linearizable", "stale", "logged"] as const) };
+    }
+    const kind = pickWeighted(random, Object.entries(mix) as [keyof typeof mix, number][]);
+    const key = this.#key();
+    switch (kind) {
+      case "put":
+        return linearizable(
+          putOperation(key, this.#value(), { condition: this.#condition(client, key) }),
+        );
+      case "cas": {
+        const expected = client.values.get(key)?.value ?? encodeUtf8("?");
+        return linearizable({ kind, key, expected, value: this.#value() });
+      }
+      case "delete":
+        return linearizable({ kind, key });
+      case "noop":
+        if (random.below(3) > 0) return linearizable({ kind });
+        return linearizable({ kind: "compact", revision: this.#revision() });
+      case "incr":
+        return linearizable(this.#incr());
+      case "txn":
+        return linearizable(this.#transaction(client));
+      case "get":
+        return linearizable(this.#get(key));
+      case "stale": {
+        const operation = this.#get(key);
+        const ageMsMax = random.below(2) === 0 ? null : random.below(2 * timing.electionMsMax);
+        return { operation, consistency: kind, ageMsMax };
+      }
+      case "logged":
+      case "anywhere":
+        return { operation: this.#get(key), consistency: kind };
+      case "list": {
+        if (client.nextPage !== null && random.below(3) > 0) return client.nextPage;
+        const consistencies = ["linearizable", "anywhere", "stale", "logged"] as const;
+        return { operation: this.#list(), consistency: pick(random, consistencies) };
+      }
+    }
+  }
+
+  /** Most reads show the current revision. */
+  #get(key: string): Operation {
+    const drawn = this.#random.below(12);
+    if (drawn === 0) return getOperation(key, this.#revision());
+    if (drawn > 1) return getOperation(key);
+    const before = this.#random.below(2) === 0 ? noRevision : this.#revision();
+    return { kind: "history", key, before, limit: 1 + this.#random.below(5) };
+  }
+
+  #list(): Operation {
+    const random = this.#random;
+    return {
+      ...listAllKeys,
+      after: random.below(2) === 0 ? "" : `key-${random.below(4)}`,
+      prefix: random.below(2) === 0 ? "" : "key-",
+      from: random.below(4) === 0 ? "key-1" : "",
+      to: random.below(4) === 0 ? `key-${2 + random.below(4)}` : "",
+      limit: between(random, { min: 1, max: 6 }),
+      includeValues: random.below(2) !== 0,
+    };
+  }
+
+  #condition(client: ClientKnowledge, key: string): PutCondition {
+    const drawn = this.#random.below(6);
+    if (drawn === 0) return { kind: "absent" };
+    const revision = client.values.get(key)?.revision ?? noRevision;
+    return drawn === 1 ? { kind: "revision", revision } : { kind: "always" };
+  }
+
+  #incr(): TxnOperation {
+    return { kind: "incr", key: this.#incrKey(), by: between(this.#random, { min: -3, max: 5 }) };
+  }
+
+  #transaction(client: ClientKnowledge): TxnOperation {
+    const branch = () =>
+      Array.from({ length: this.#random.below(5) }, () => this.#txnOperation(client));
+    return { kind: "txn", compare: this.#compare(client, 1), success: branch(), failure: branch() };
+  }
+
+  #txnOperation(client: ClientKnowledge): TxnOperation {
+    const random = this.#random;
+    const key = random.below(3) === 0 ? this.#incrKey() : this.#key();
+    switch (random.below(12)) {
+      case 0:
+        return { kind: "delete", key };
+      case 1:
+      case 2:
+        return getOperation(key);
+      case 3:
+      case 4:
+        return this.#incr();
+      case 5:
+        return putOperation(this.#incrKey(), encodeUtf8(pick(random, edgeCaseIntegers)));
+      case 6:
+        return { ...listAllKeys, prefix: "key-", limit: 1 + random.below(4), includeValues: true };
+      case 7:
+        // Not below "key-", because the register model does not support ranges.
+        return { kind: "delete-range", prefix: incrKeyPrefix, from: this.#incrKey(), to: "" };
+      case 8: {
+        const expiry = { kind: "lease", lease: this.#lease() } as const;
+        return putOperation(this.#leasedKey(), this.#value(), { expiry });
+      }
+      case 9:
+        return this.#transaction(client);
+      default:
+        return putOperation(this.#key(), this.#value());
+    }
+  }
+
+  #compare(client: ClientKnowledge, depth: number): Compare {
+    const random = this.#random;
+    const drawn = random.below(depth === compareDepthMax ? 3 : 6);
+    const key = this.#key();
+    const known = client.values.get(key);
+    const isRange = random.below(4) === 0;
+    const keys = isRange ? { prefix: "key-", from: key, to: "" } : key;
+    const relation = pick(random, comparisonOperators);
+    const nested = () => this.#compare(client, depth + 1);
+    switch (drawn) {
+      case 0:
+        return { kind: "exists", keys };
+      case 1: {
+        const field = random.below(2) === 0 ? "revision" : pick(random, comparedFields);
+        const operand = field === "revision" ? (known?.revision ?? 0) : random.below(4);
+        return { kind: "number", field, keys, relation, operand };
+      }
+      case 2:
+        return { kind: "value", keys, relation, value: known?.value ?? encodeUtf8("?") };
+      case 3:
+        return { kind: "not", operand: nested() };
+      default: {
+        const operands = Array.from({ length: random.below(3) }, nested);
+        return { kind: drawn === 4 ? "and" : "or", operands };
+      }
+    }
+  }
+
+  #leaseOperation(): Operation {
+    const random = this.#random;
+    const { ttlMsMax } = this.#world.plan.leases;
+    const ttlMs = 100 + Math.floor(randomFraction(random) * (ttlMsMax - 100));
+    const lease = this.#lease();
+    const key = this.#leasedKey();
+    switch (random.below(12)) {
+      case 0:
+      case 1: {
+        const ids = [noLease, lease, random.below(200)];
+        return { kind: "lease-grant", ttlMs, lease: pick(random, ids) };
+      }
+      case 2:
+        if (random.below(3) > 0) return { kind: "lease-revoke", lease };
+        return { kind: "delete-range", prefix: leasedKeyPrefix, from: key, to: "" };
+      case 3:
+      case 4:
+      case 5:
+        return { kind: "lease-keep-alive", lease };
+      case 6:
+        return { kind: "leases", after: random.below(2) * lease, limit: 1 + random.below(20) };
+      case 7:
+        return putOperation(key, this.#value());
+      case 8:
+        return getOperation(key);
+      default: {
+        const expiry = pick(random, [
+          { kind: "ttl", ttlMs },
+          { kind: "lease", lease },
+        ] as const);
+        const condition = { kind: pick(random, ["always", "always", "absent"] as const) };
+        return putOperation(key, this.#value(), { condition, expiry });
+      }
+    }
+  }
+
+  #key(): string {
+    return `key-${this.#random.below(this.#world.plan.keys)}`;
+  }
+
+  #incrKey(): string {
+    return `${incrKeyPrefix}${this.#random.below(incrKeyCount)}`;
+  }
+
+  #leasedKey(): string {
+    return `${leasedKeyPrefix}${this.#random.below(leasedKeyCount)}`;
+  }
+
+  #lease(): LeaseId {
+    return this.#leases.length === 0 ? 1 : pick(this.#random, this.#leases);
+  }
+
+  /** Mostly one of the last revisions; it can be in the future for the node that answers. */
+  #revision(): Revision {
+    const { revision } = this.#world.safety.model;
+    return toRevision(Math.max(1, revision + 1 - this.#random.below(20)));
+  }
+
+  /** Every value is unique. */
+  #value(): Uint8Array {
+    this.#valueCount += 1;
+    const name = encodeUtf8(`value ${this.#valueCount}`);
+    const { largeValueFraction, largeValueBytesMax } = this.#world.plan;
+    const isLarge = bernoulli(this.#random, largeValueFraction);
+    const length = this.#random.below(isLarge ? largeValueBytesMax : 40);
+    const value = new Uint8Array(Math.max(length, name.length));
+    value.fill(this.#random.below(256));
+    value.set(name);
+    return value;
+  }
+}
