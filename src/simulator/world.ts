@@ -21,10 +21,9 @@ import { SimCluster } from "./cluster.ts";
 import { Coverage, type CoverageName } from "./coverage.ts";
 import { PowerCut } from "./disk.ts";
 import { FaultyDelivery } from "./faults/network-faults.ts";
-import { hasClockFaults, maxClockSlowdown, type SimulationPlan } from "./plan.ts";
+import { maxClockSlowdown, type SimulationPlan } from "./plan.ts";
 import type { SimServer } from "./server.ts";
 import { countedEvents, receivedToSexp, sentToSexp, Trace } from "./trace.ts";
-import { LockChecker } from "./workload/locks.ts";
 
 /** Reason why a server is not running. */
 export type DownReason =
@@ -49,7 +48,6 @@ export class World {
   readonly durableStates = new Map<NodeId, DurableState>();
   readonly safety: SafetyChecker;
   readonly oracle: Oracle;
-  readonly locks: LockChecker;
   readonly messages: MessageChecker;
   readonly downReasons = new Map<NodeId, DownReason>();
   /** Number of server steps so far. */
@@ -63,7 +61,6 @@ export class World {
 
   constructor(plan: SimulationPlan) {
     this.plan = plan;
-    this.locks = new LockChecker(!hasClockFaults(plan), this.coverage);
     const bytes = encodeUtf8("a secret of the seed");
     this.keys = plan.hasSecret ? keysOf({ kind: "peer", bytes }) : publicKeys;
     // The plan contains the settings of the servers.

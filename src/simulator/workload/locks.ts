@@ -5,7 +5,7 @@
  */
 import { must } from "../../base/assert.ts";
 import { bytesEqual, encodeUtf8 } from "../../base/bytes.ts";
-import { addMs, type Millis } from "../../base/ids.ts";
+import { addMs, type Millis, millis, noDeadline } from "../../base/ids.ts";
 import type { Random } from "../../base/random.ts";
 import { LockClient, type LockRequest } from "../../client/lock-client.ts";
 import { nonceMax, queuePrefix } from "../../client/lock-queue.ts";
@@ -15,12 +15,15 @@ import type { RequestRecord } from "../checkers/oracle.ts";
 import type { SimClient } from "../client.ts";
 import type { Coverage } from "../coverage.ts";
 import { exponential } from "../distributions.ts";
+import { hasClockFaults } from "../plan.ts";
 import type { World } from "../world.ts";
+
+const useIntervalMs = 20;
 
 type LockUser = {
   readonly number: number;
   readonly owner: string;
-  readonly lock: string;
+  readonly resource: ProtectedResource;
   readonly client: SimClient;
   /** The request that created its queue entry. */
   queueRequest: RequestRecord | null;
@@ -43,9 +46,12 @@ export class LockWorkload {
     this.#world = world;
     this.#random = world.randomStream("contenders");
     const { locks, lockClients } = world.plan.leases;
-    for (let number = 1; number <= lockClients; number++) {
-      this.#addUser(number, `lock-${1 + (number % locks)}`);
-    }
+    const resources = Array.from(
+      { length: locks },
+      (_, at) => new ProtectedResource(`lock-${at + 1}`, world),
+    );
+    for (let number = 1; number <= lockClients; number++)
+      this.#addUser(number, resources[number % locks]!);
   }
 
   start(): void {
@@ -55,40 +61,34 @@ export class LockWorkload {
   /** Releases all locks; no client acquires one again. */
   finish(): void {
     this.#running = false;
-    for (const user of this.#users) {
-      user.lockClient.release(this.#world.now);
-      this.#step(user);
-    }
+    for (const user of this.#users) this.#giveUp(user);
   }
 
   clients(): readonly SimClient[] {
     return this.#users.map(({ client }) => client);
   }
 
-  #addUser(number: number, lock: string): void {
-    const client = this.#world.cluster.client();
-    const who = `lock client ${number}`;
-    const lockClient = this.#createLockClient(lock, who);
-    const user: LockUser = {
+  #addUser(number: number, resource: ProtectedResource): void {
+    const owner = `lock client ${number}`;
+    this.#users.push({
       number,
-      owner: who,
-      lock,
-      client,
-      lockClient,
+      owner,
+      resource,
+      client: this.#world.cluster.client(),
+      lockClient: this.#createLockClient(resource, owner),
       queueRequest: null,
       token: null,
       hasWaited: false,
-      releaseAt: 0 as Millis,
+      releaseAt: millis(0),
       isAwake: true,
-    };
-    this.#users.push(user);
+    });
   }
 
-  #createLockClient(lock: string, who: string): LockClient {
+  #createLockClient({ lock }: ProtectedResource, owner: string): LockClient {
     return new LockClient({
       prefix: queuePrefix({ kind: "lock", name: lock }),
       nonce: this.#random.below(nonceMax),
-      value: encodeUtf8(who),
+      value: encodeUtf8(owner),
       ttlMs: this.#world.plan.leases.lockTtlMs,
       shouldWait: this.#random.below(8) !== 0,
       now: this.#world.now,
@@ -103,7 +103,8 @@ export class LockWorkload {
       this.#sendRequest(user, lockRequest);
     this.#updateState(user);
     const { lockClient } = user;
-    const wake = Math.min(lockClient.wakeAt(now), this.#nextUseAt(user));
+    const nextUseAt = user.token === null ? noDeadline : now + useIntervalMs;
+    const wake = Math.min(lockClient.wakeAt(now), nextUseAt);
     if (!Number.isFinite(wake)) return;
     this.#world.after(Math.max(1, wake - now), () => {
       if (user.lockClient !== lockClient) return;
@@ -135,13 +136,12 @@ export class LockWorkload {
       user.queueRequest.outcome = "open";
       return user.queueRequest;
     }
-    const startedAt = this.#world.now;
     const request = this.#world.oracle.onRequest({
       client: -user.number,
       operation,
       consistency,
       ageMsMax: null,
-      startedAt,
+      startedAt: this.#world.now,
     });
     if (operation.kind === "put") user.queueRequest = request;
     return request;
@@ -157,17 +157,17 @@ export class LockWorkload {
     if (state.kind === "held" && user.token === null) {
       user.token = state.token;
       this.#checkToken(user, state.token);
-      world.locks.onAcquired(user.lock, { token: state.token, who: user.owner });
+      user.resource.onAcquired(user.owner, state.token);
       if (user.hasWaited) world.coverage.add("locks-waited");
-      world.recordEvent("holds", user.owner, user.lock, `${state.token}`);
+      world.recordEvent("holds", user.owner, user.resource.lock, `${state.token}`);
       user.releaseAt = addMs(world.now, exponential(this.#random, world.plan.leases.lockTtlMs));
     }
-    if (state.kind !== "held" && user.token !== null) this.#release(user);
+    if (state.kind !== "held" && user.token !== null) this.#endUse(user);
     if (state.kind !== "ended") return;
     if (state.reason === "lost") world.coverage.add("locks-lost");
     if (!this.#running) return;
     user.hasWaited = false;
-    user.lockClient = this.#createLockClient(user.lock, user.owner);
+    user.lockClient = this.#createLockClient(user.resource, user.owner);
     const { lockClient } = user;
     world.after(exponential(this.#random, 300), () => {
       if (this.#running && user.lockClient === lockClient) this.#step(user);
@@ -179,43 +179,40 @@ export class LockWorkload {
     const world = this.#world;
     const { lockClient } = user;
     world.after(exponential(this.#random, world.plan.leases.lockTtlMs), () => {
-      if (user.lockClient !== lockClient || lockClient.state.kind !== "waiting") return;
-      lockClient.release(world.now);
-      this.#step(user);
+      if (user.lockClient === lockClient && lockClient.state.kind === "waiting") this.#giveUp(user);
     });
   }
 
   /** The change at the revision of the token must be the queue entry of this client. */
-  #checkToken({ owner: who, lock }: LockUser, token: number): void {
+  #checkToken({ owner, resource }: LockUser, token: number): void {
     const [entry] = this.#world.safety.model.changesIn("", { from: token, to: token });
-    if (entry?.value != null && bytesEqual(entry.value, encodeUtf8(who))) return;
-    throw new Violation(
-      "I27",
-      `${who} holds ${lock} with ${token}, which is not its own queue entry`,
-    );
+    if (entry?.value != null && bytesEqual(entry.value, encodeUtf8(owner))) return;
+    const what = `${owner} holds ${resource.lock} with ${token}`;
+    throw new Violation("I27", `${what}, which is not its own queue entry`);
   }
 
-  #release(user: LockUser): void {
+  /** Releases the lock, or leaves its queue. */
+  #giveUp(user: LockUser): void {
+    user.lockClient.release(this.#world.now);
+    this.#step(user);
+  }
+
+  #endUse(user: LockUser): void {
     const token = must(user.token, "a holder has a token");
-    this.#world.locks.onReleased(user.lock, token);
-    this.#world.recordEvent("releases", user.owner, user.lock, `${token}`);
+    user.resource.onReleased(token);
+    this.#world.recordEvent("releases", user.owner, user.resource.lock, `${token}`);
     user.token = null;
   }
 
   #sleep(user: LockUser, token: number): void {
     const world = this.#world;
-    this.#release(user);
+    this.#endUse(user);
     user.isAwake = false;
     world.after(exponential(this.#random, 2 * world.plan.leases.lockTtlMs), () => {
       user.isAwake = true;
-      world.locks.onWake(user.lock, { token, who: user.owner });
-      user.lockClient.release(world.now);
-      this.#step(user);
+      user.resource.onWake(user.owner, token);
+      this.#giveUp(user);
     });
-  }
-
-  #nextUseAt(user: LockUser): number {
-    return user.token === null ? Number.POSITIVE_INFINITY : this.#world.now + 20;
   }
 
   /**
@@ -223,100 +220,75 @@ export class LockWorkload {
    */
   #useLock(user: LockUser): void {
     if (user.token === null) return;
-    this.#world.locks.onUse(user.lock, { token: user.token, who: user.owner });
+    user.resource.onUse(user.owner, user.token);
     if (this.#random.below(16) === 0) return this.#sleep(user, user.token);
     if (this.#world.now < user.releaseAt) return;
-    // End the use of the resource before releasing the lock.
-    this.#release(user);
-    user.lockClient.release(this.#world.now);
-    this.#step(user);
+    this.#endUse(user);
+    this.#giveUp(user);
   }
 }
 
-type ProtectedResource = {
-  highestToken: number;
-  lastUser: string;
-  /** Owners that rely on the lock, by token. */
-  readonly holders: Map<number, string>;
-};
-
 /**
- * Checks locks from the view of the protected resource, which rejects every token below the highest
+ * Checks a lock from the view of the resource that it protects, which rejects every token below the highest
  * one it has seen. While all clocks are exact, a client that relies on a lock is never rejected,
  * and no two clients rely on it at once (I27). With clock faults, only the order of the tokens is
  * guaranteed.
  */
-export class LockChecker {
+class ProtectedResource {
+  readonly lock: string;
   readonly #coverage: Coverage;
-  /** False if any clock runs fast or slow, or jumps. */
   readonly #clocksAreExact: boolean;
-  readonly #resources = new Map<string, ProtectedResource>();
+  /** Owners that rely on the lock, by token. */
+  readonly #holders = new Map<number, string>();
+  #highestToken = 0;
+  #lastUser = "";
 
-  constructor(clocksAreExact: boolean, coverage: Coverage) {
-    this.#clocksAreExact = clocksAreExact;
+  constructor(lock: string, { plan, coverage }: World) {
+    this.lock = lock;
+    this.#clocksAreExact = !hasClockFaults(plan);
     this.#coverage = coverage;
   }
 
   /** From now on, `owner` relies on the lock. */
-  onAcquired(lock: string, { token, who }: { token: number; who: string }): void {
-    const resource = this.#resourceOf(lock);
-    const other = resource.holders.get(token);
-    if (other !== undefined)
-      throw lockViolation(lock, `${who} and ${other} have the same token,${token}`);
+  onAcquired(owner: string, token: number): void {
+    const other = this.#holders.get(token);
+    if (other !== undefined) this.#fail(`${owner} and ${other} have the same token, ${token}`);
     if (this.#clocksAreExact) {
-      for (const [held, holder] of resource.holders) {
-        throw lockViolation(lock, `${who} holds it with ${token}, and ${holder} relies on ${held}`);
-      }
-      if (token < resource.highestToken) {
-        throw lockViolation(
-          lock,
-          `${who} holds it with ${token}, after ${resource.highestToken} was presented`,
-        );
-      }
+      const what = `${owner} holds it with ${token}`;
+      for (const [held, holder] of this.#holders)
+        this.#fail(`${what}, and ${holder} relies on ${held}`);
+      if (token < this.#highestToken)
+        this.#fail(`${what}, after ${this.#highestToken} was presented`);
     }
-    resource.holders.set(token, who);
+    this.#holders.set(token, owner);
     this.#coverage.add("locks-held");
-    if (resource.highestToken > 0 && resource.lastUser !== who) {
-      this.#coverage.add("locks-handed-over");
-    }
+    if (this.#highestToken > 0 && this.#lastUser !== owner) this.#coverage.add("locks-handed-over");
   }
 
-  onUse(lock: string, { token, who }: { token: number; who: string }): void {
-    const resource = this.#resourceOf(lock);
-    if (token < resource.highestToken) {
+  onUse(owner: string, token: number): void {
+    const highest = this.#highestToken;
+    if (token < highest) {
       this.#coverage.add("locks-fenced");
       if (!this.#clocksAreExact) return;
-      throw lockViolation(
-        lock,
-        `${who} relies on ${token}, but is rejected: ${resource.highestToken} was presented before`,
-      );
+      this.#fail(`${owner} relies on ${token}, but is rejected: ${highest} was presented before`);
     }
-    if (token === resource.highestToken && resource.lastUser !== who) {
-      throw lockViolation(lock, `${who} presents the token of ${resource.lastUser}, ${token}`);
-    }
-    resource.highestToken = token;
-    resource.lastUser = who;
+    if (token === highest && this.#lastUser !== owner)
+      this.#fail(`${owner} presents the token of ${this.#lastUser}, ${token}`);
+    this.#highestToken = token;
+    this.#lastUser = owner;
   }
 
   /** A holder continues after it slept; it may have lost the lock since. */
-  onWake(lock: string, { token, who }: { token: number; who: string }): void {
-    const resource = this.#resourceOf(lock);
-    if (token < resource.highestToken) this.#coverage.add("locks-fenced");
-    else this.onUse(lock, { token, who });
+  onWake(owner: string, token: number): void {
+    if (token < this.#highestToken) this.#coverage.add("locks-fenced");
+    else this.onUse(owner, token);
   }
 
-  onReleased(lock: string, token: number): void {
-    this.#resourceOf(lock).holders.delete(token);
+  onReleased(token: number): void {
+    this.#holders.delete(token);
   }
 
-  #resourceOf(lock: string): ProtectedResource {
-    const known = this.#resources.get(lock);
-    if (known !== undefined) return known;
-    const fresh: ProtectedResource = { highestToken: 0, lastUser: "", holders: new Map() };
-    this.#resources.set(lock, fresh);
-    return fresh;
+  #fail(what: string): never {
+    throw new Violation("I27", `${this.lock}: ${what}`);
   }
 }
-
-const lockViolation = (lock: string, what: string): Violation =>
-  new Violation("I27", `${lock}: ${what}`);

@@ -128,17 +128,15 @@ export class WatchWorkload {
     const actual = events.toSorted(byRevisionAndKey);
     for (let at = 0; at < Math.max(expected.length, actual.length); at++) {
       const [is, should] = [actual[at], expected[at]];
-      if (is !== undefined && should !== undefined && valuesEqual(is, should)) continue;
+      if (valuesEqual(is, should)) continue;
       const what = `watcher ${watch.number} of "${watch.prefix}", revisions ${from} to ${next - 1}`;
       throw new Violation(
         "I25",
         `${what}: received ${formatChange(is)} instead of ${formatChange(should)}`,
       );
     }
-    for (let at = 1; at < events.length; at++) {
-      if ((events[at]?.revision ?? 0) >= (events[at - 1]?.revision ?? 0)) continue;
+    if (events.some(({ revision }, at) => revision < (events[at - 1]?.revision ?? 0)))
       throw new Violation("I25", `watcher ${watch.number} received revisions out of order`);
-    }
     watch.next = next;
     watch.startsLater = false;
     const deletions = events.filter(({ value }) => value === null).length;
