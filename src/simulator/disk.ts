@@ -22,6 +22,7 @@ import {
   syncSucceeded,
 } from "../storage/disk.ts";
 import type { ByteSource } from "../storage/record-reader.ts";
+import { pick, randomBytes } from "./distributions.ts";
 
 /** What goes wrong with an operation. */
 export type DiskFault =
@@ -65,11 +66,9 @@ type PendingSync = {
   readonly fails: boolean;
 };
 
-const noFaults: DiskFaultPlan = () => null;
-
 export class SimDisk implements Disk {
   readonly folder: string;
-  faults: DiskFaultPlan = noFaults;
+  faults: DiskFaultPlan = () => null;
   #files: Directory = new Map();
   #filesOnDisk: Directory = new Map();
   /** Since the last syncFolder, in order. */
@@ -174,9 +173,7 @@ export class SimDisk implements Disk {
 
   syncFolder(): void {
     this.#writeFault("syncFolder", "");
-    this.#filesOnDisk = this.#files;
-    this.#unsyncedChanges = [];
-    this.durableVersion += 1;
+    this.#persistDirectory();
   }
 
   /** Completes the sync with this operation id. Returns the input for the replica. */
@@ -214,10 +211,8 @@ export class SimDisk implements Disk {
   /** Deletes all files. */
   wipe(): void {
     this.#files = new Map();
-    this.#filesOnDisk = this.#files;
-    this.#unsyncedChanges = [];
+    this.#persistDirectory();
     this.pendingSyncs = new Map();
-    this.durableVersion += 1;
   }
 
   /** Exchanges the files of two directories and renames them. */
@@ -231,11 +226,8 @@ export class SimDisk implements Disk {
     const mine = renamed(this.#files, rename.mine);
     this.#files = renamed(other.#files, rename.theirs);
     other.#files = mine;
-    for (const disk of [this, other]) {
-      disk.#filesOnDisk = disk.#files;
-      disk.#unsyncedChanges = [];
-      disk.durableVersion += 1;
-    }
+    this.#persistDirectory();
+    other.#persistDirectory();
   }
 
   /** Returns a copy without faults, to examine what a power cut would leave. */
@@ -256,12 +248,24 @@ export class SimDisk implements Disk {
 
   /** Flips a bit at rest. Bit 0 is the lowest bit of the first byte. */
   flipBit(name: string, bit: number): void {
-    this.#existingFile("read", name).flipBit(bit);
+    const at = bit >>> 3;
+    const [byte] = this.read(name, at, 1);
+    this.overwrite(
+      name,
+      at,
+      Uint8Array.of(must(byte, "the bit is in the file") ^ (1 << (bit & 7))),
+    );
   }
 
   /** Overwrites bytes at rest, like a misdirected write. */
   overwrite(name: string, at: number, bytes: Uint8Array): void {
     this.#existingFile("read", name).overwrite(at, bytes);
+  }
+
+  #persistDirectory(): void {
+    this.#filesOnDisk = this.#files;
+    this.#unsyncedChanges = [];
+    this.durableVersion += 1;
   }
 
   #applyDirectoryChange(change: DirectoryChange): void {
@@ -351,7 +355,7 @@ export class SimFile {
    */
   #lostWriteFrom: number = Number.POSITIVE_INFINITY;
 
-  constructor(bytes: Uint8Array, inode: bigint = nextInode()) {
+  constructor(bytes: Uint8Array, inode: bigint = ++fileCount) {
     this.inode = inode;
     this.#visible = new FileContent(bytes);
     this.#durable = new FileContent(new Uint8Array(0));
@@ -418,7 +422,7 @@ export class SimFile {
 
   /** Cuts the power: synced bytes stay, the rest is random. */
   crash(random: Random | "lose-all"): void {
-    const style = random === "lose-all" ? "lost" : tearStyles[random.below(tearStyles.length)]!;
+    const style = random === "lose-all" ? "lost" : pick(random, tearStyles);
     if (random !== "lose-all" && style !== "lost" && this.#dirtyFrom <= this.#visible.size) {
       this.#tear(style, random);
     }
@@ -434,12 +438,6 @@ export class SimFile {
     copy.#dirtyFrom = this.#dirtyFrom;
     copy.#lostWriteFrom = this.#lostWriteFrom;
     return copy;
-  }
-
-  /** Flips a bit in both the visible and the durable content. */
-  flipBit(bit: number): void {
-    this.#visible.flipBit(bit);
-    if (bit >>> 3 < this.#durable.size) this.#durable.flipBit(bit);
   }
 
   /** Overwrites bytes at rest, like a misdirected write. */
@@ -497,17 +495,8 @@ export class SimFile {
   }
 }
 
-function nextInode(): bigint {
-  fileCount += 1n;
-  return fileCount;
-}
-
-function zerosOrRandomBytes(length: number, random: Random): Uint8Array {
-  const bytes = new Uint8Array(length);
-  if (random.below(2) === 0) return bytes;
-  for (let at = 0; at < length; at++) bytes[at] = random.below(256);
-  return bytes;
-}
+const zerosOrRandomBytes = (length: number, random: Random): Uint8Array =>
+  random.below(2) === 0 ? new Uint8Array(length) : randomBytes(length, random);
 
 /** Growable byte buffer. A gap between the old end and a later write is filled with zeros. */
 class FileContent {
@@ -538,11 +527,5 @@ class FileContent {
 
   copy(): Uint8Array {
     return this.bytes.slice(0, this.size);
-  }
-
-  flipBit(bit: number): void {
-    const at = bit >>> 3;
-    assert(at < this.size, "the bit is in the file");
-    this.bytes[at] = this.bytes[at]! ^ (1 << (bit & 7));
   }
 }

@@ -17,13 +17,9 @@ export const pick = <T>(random: Random, choices: readonly T[]): T =>
 
 /** Returns `count` random elements in their original order, or all if there are fewer. */
 export function sample<T>(random: Random, choices: readonly T[], count: number): readonly T[] {
-  const rest = choices.map((_, at) => at);
-  const taken = new Set<number>();
-  while (taken.size < Math.min(count, choices.length)) {
-    const [at = 0] = rest.splice(random.below(rest.length), 1);
-    taken.add(at);
-  }
-  return choices.filter((_, at) => taken.has(at));
+  const rest = new Set(choices.keys());
+  while (rest.size > Math.max(0, choices.length - count)) rest.delete(pick(random, [...rest]));
+  return choices.filter((_, at) => !rest.has(at));
 }
 
 /** Returns a random choice; its probability is proportional to its weight. */
@@ -38,5 +34,14 @@ export function pickWeighted<T extends string | number>(
     left -= weight;
     if (left <= 0 && weight > 0) return choice;
   }
-  return must(weights[weights.length - 1], "there is a choice")[0];
+  return must(weights.at(-1), "there is a choice")[0];
+}
+
+export const randomBytes = (length: number, random: Random): Uint8Array =>
+  new Uint8Array(length).map(() => random.below(256));
+
+/** Returns a copy in which one random bit differs. */
+export function withFlippedBit(bytes: Uint8Array, random: Random): Uint8Array {
+  const bit = random.below(bytes.length * 8);
+  return bytes.with(bit >>> 3, bytes[bit >>> 3]! ^ (1 << (bit & 7)));
 }
