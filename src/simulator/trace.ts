@@ -3,15 +3,13 @@
  * events to compare two runs of a seed. Events are formatted only when they are printed.
  */
 import type { Millis, NodeId } from "../base/ids.ts";
-import type { NodeEventCode } from "../base/node-event.ts";
 import { formatSexp } from "../base/sexpr/format.ts";
 import { list, type SexpList, symbol, tagged } from "../base/sexpr/value.ts";
 import type { DatagramToSend, ReceivedDatagram } from "../protocol/datagram.ts";
 import { decodeMessage } from "../protocol/peer-messages.ts";
 import { describeMessage } from "../raft/describe.ts";
-import type { CoverageName } from "./coverage.ts";
 
-export type TraceEvent = { readonly at: Millis; readonly render: () => SexpList };
+type TraceEvent = { readonly at: Millis; readonly render: () => SexpList };
 
 const keptEventsMax = 60;
 
@@ -19,7 +17,6 @@ export class Trace {
   /** Called for every event as it happens. */
   onLine: ((line: string) => void) | null = null;
   readonly #events: TraceEvent[] = [];
-  #next = 0;
   #hashState = 0x811c9dc5;
 
   /** Hash over all events so far. Equal for equal runs. */
@@ -35,16 +32,14 @@ export class Trace {
   add(at: Millis, render: () => SexpList): void {
     const event = { at, render };
     this.addToHash(at * 1024);
-    this.#events[this.#next] = event;
-    this.#next = (this.#next + 1) % keptEventsMax;
+    this.#events.push(event);
+    if (this.#events.length > keptEventsMax) this.#events.shift();
     this.onLine?.(formatEvent(event));
   }
 
   /** The last events, oldest first. */
   lines(): readonly string[] {
-    return [...this.#events.slice(this.#next), ...this.#events.slice(0, this.#next)].map(
-      formatEvent,
-    );
+    return this.#events.map(formatEvent);
   }
 }
 
@@ -72,12 +67,3 @@ function datagramToSexp(
   const message = from !== 0 && to !== 0 ? decodeMessage(kind, body, { from, to }) : null;
   return message === null ? list(symbol(kind), body.length) : describeMessage(message);
 }
-
-/** Log events of the servers that the coverage report counts. */
-export const countedEvents: { readonly [Code in NodeEventCode]?: CoverageName } = {
-  "quorum-lost": "quorum-lost",
-  "disk-stalled": "stalled-leaders",
-  "log-replaced-by-snapshot": "snapshots-over-conflict",
-  "follower-restarted": "match-indexes-reset",
-  "transfer-campaign-started": "transfers-completed",
-};

@@ -8,6 +8,7 @@ import { encodeUtf8 } from "../base/bytes.ts";
 import { crc32 } from "../base/checksum.ts";
 import { OperatorError } from "../base/error.ts";
 import type { NodeId } from "../base/ids.ts";
+import type { NodeEventCode } from "../base/node-event.ts";
 import { type Random, seededRandom } from "../base/random.ts";
 import { symbolOrString, tagged } from "../base/sexpr/value.ts";
 import { keysOf, publicKeys, type RoleKeys } from "../protocol/encryption.ts";
@@ -23,21 +24,30 @@ import { PowerCut } from "./disk.ts";
 import { FaultyDelivery } from "./faults/network-faults.ts";
 import { maxClockSlowdown, type SimulationPlan } from "./plan.ts";
 import type { SimServer } from "./server.ts";
-import { countedEvents, receivedToSexp, sentToSexp, Trace } from "./trace.ts";
+import { receivedToSexp, sentToSexp, Trace } from "./trace.ts";
 
 /** Reason why a server is not running. */
-export type DownReason =
+type DownReason =
   | "down"
   /** Permanently down: its disk is corrupted and will not be repaired. */
   | "refused"
   /** Its directory was wiped. It runs with a new incarnation, which the other servers reject. */
   | "wiped";
 
-export type StartOutcome =
+type StartOutcome =
   | { readonly kind: "started" }
   | { readonly kind: "repairing" }
   | { readonly kind: "power-cut" }
   | { readonly kind: "refused"; readonly code: string };
+
+/** Log events of the servers that the coverage report counts. */
+const countedEvents: { readonly [Code in NodeEventCode]?: CoverageName } = {
+  "quorum-lost": "quorum-lost",
+  "disk-stalled": "stalled-leaders",
+  "log-replaced-by-snapshot": "snapshots-over-conflict",
+  "follower-restarted": "match-indexes-reset",
+  "transfer-campaign-started": "transfers-completed",
+};
 
 export class World {
   readonly plan: SimulationPlan;
@@ -90,9 +100,7 @@ export class World {
    */
   randomStream(purpose: string): Random {
     let hash = this.plan.seed;
-    for (const character of purpose) {
-      hash = (hash * 31 + must(character.codePointAt(0), "a character")) % 2 ** 45;
-    }
+    for (const character of purpose) hash = (hash * 31 + character.charCodeAt(0)) % 2 ** 45;
     return seededRandom(hash);
   }
 
@@ -193,43 +201,21 @@ export class World {
     return this.cluster.leadersByTerm()[0]?.replica?.state ?? null;
   }
 
-  /** The highest index of a configuration entry in any log. */
-  newestConfigurationIndex(): number {
-    const states = this.servers.flatMap(({ id }) => this.safety.stateOf(id) ?? []);
-    return Math.max(0, ...states.map(({ membership }) => membership.configurationIndex));
-  }
-
-  /** Loses a server permanently: it restarts with an empty directory, or never. */
-  losePermanently(server: SimServer, reason: "wiped" | "refused", replaceDisk: () => void): void {
-    this.crash(server, "lose-all");
-    this.recordEvent("is-lost", `n${server.id}`, reason);
-    this.downReasons.set(server.id, reason);
-    if (reason === "refused") return;
-    server.disk.wipe();
-    replaceDisk();
-    this.startWiped(server);
-  }
-
-  /** The server crashed or failed to start; it will be started again. */
-  #markDown(server: SimServer): void {
-    server.resume();
-    if (!this.downReasons.has(server.id)) this.downReasons.set(server.id, "down");
-  }
-
   crash(server: SimServer, unsynced: Random | "lose-all"): void {
-    if (server.replica === null && server.repairer === null) return;
-    server.crash(unsynced);
+    if (server.isRunning) server.crash(unsynced);
   }
 
   kill(server: SimServer): void {
-    if (server.replica === null && server.repairer === null) return;
+    if (!server.isRunning) return;
     this.#onStopped(server, "is-killed");
     server.kill();
-    this.#markDown(server);
   }
 
+  /** The server will be started again, without its pause. */
   #onStopped(server: SimServer, reason: string): void {
     this.recordEvent(reason, `n${server.id}`);
+    server.resume();
+    if (!this.downReasons.has(server.id)) this.downReasons.set(server.id, "down");
     // While a journal is being repaired, the state before the repair stays the reference.
     if (this.#repairing.delete(server.id)) return;
     this.collectCounters(server);
@@ -299,7 +285,6 @@ export class World {
       beforeCrash: () => {
         this.#onStopped(server, "loses-power");
         this.coverage.add("power-cuts");
-        this.#markDown(server);
       },
       onStop: ({ details: { code, reason } }) => {
         this.coverage.add(coverageForStop(code));
@@ -307,7 +292,6 @@ export class World {
           throw new Violation("I5", `n${server.id} stops: ${reason}`);
         }
         this.#onStopped(server, "stops");
-        this.#markDown(server);
       },
     });
   }

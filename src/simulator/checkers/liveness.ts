@@ -15,7 +15,7 @@ import { fetchTiming } from "../../replica/repair/server.ts";
 import { snapshotNames } from "../../storage/file-names.ts";
 import { computeContentHash } from "../../store/content-hash.ts";
 import type { SimClock } from "../clock.ts";
-import { sample } from "../distributions.ts";
+import { pick, sample } from "../distributions.ts";
 import type { FaultInjector } from "../faults/injector.ts";
 import { dropOneWay } from "../network.ts";
 import { frozenClockRate } from "../plan.ts";
@@ -177,10 +177,10 @@ export class LivenessChecker {
         !world.isLostPermanently(server.id) && !this.#faults.disks.isCorruptedPermanently(server),
     );
     // A server with unconfirmed peers waits for them, so all servers must be healed.
-    const isBorn = world.haveAllPeersConfirmed();
+    const areConfirmed = world.haveAllPeersConfirmed();
     const { servers, spares } = world.plan;
     const minCoreSize = spares === 0 ? majority(servers) : 1;
-    const minSize = isBorn ? Math.min(minCoreSize, candidates.length) : candidates.length;
+    const minSize = areConfirmed ? Math.min(minCoreSize, candidates.length) : candidates.length;
     this.#core = this.#chooseCore(candidates, minSize, random);
     if (!this.#hasQuorum(candidates)) this.exemptions.push("voters-lost");
     // A corrupted store hash stays until its process ends. As leader, that server would stop all
@@ -264,9 +264,13 @@ export class LivenessChecker {
     );
   }
 
-  #healServer(server: SimServer): void {
-    const boundAddress = this.#world.cluster.addressOf(server.id);
+  #restoreAddress({ id }: SimServer): void {
+    const boundAddress = this.#world.cluster.addressOf(id);
     this.#world.cluster.network.changeAddress(boundAddress, boundAddress);
+  }
+
+  #healServer(server: SimServer): void {
+    this.#restoreAddress(server);
     server.inboxMax = Number.POSITIVE_INFINITY;
     server.resume();
     server.changeClock((time) => time.setRate(1));
@@ -286,14 +290,11 @@ export class LivenessChecker {
 
   /** The links between the other servers and the core stay broken in a random way. */
   #isolateOthers(random: Random): void {
-    const { cluster, plan } = this.#world;
+    const { plan } = this.#world;
     const choices: readonly OutsiderLinks[] = ["cut-off", "deaf", "mute", "as-they-are"];
-    const how = choices[random.below(choices.length)] ?? "cut-off";
+    const how = pick(random, choices);
     const outside = this.#outsiders();
-    for (const { id } of outside) {
-      const boundAddress = cluster.addressOf(id);
-      cluster.network.changeAddress(boundAddress, boundAddress);
-    }
+    for (const server of outside) this.#restoreAddress(server);
     this.#blockOutsiders(how);
     if (outside.every(({ replica }) => replica === null)) return;
     const isHeard = how === "deaf" || how === "as-they-are";
@@ -426,12 +427,8 @@ export class LivenessChecker {
   #checkIdle(): void {
     const world = this.#world;
     const { clock } = world.cluster;
-    clock.advance(
-      Math.max(
-        0,
-        this.#healedAt + timeLimits.stallTimeouts * this.#electionTimeoutMs - clock.now(),
-      ),
-    );
+    const stallsEndAt = this.#healedAt + timeLimits.stallTimeouts * this.#electionTimeoutMs;
+    clock.advance(Math.max(0, stallsEndAt - clock.now()));
     const before = world.coverage.get("elections");
     const timerStepsBefore = world.timerSteps;
     const { peerDatagrams: sentBefore, readIndexRequests: requestsBefore } = world.messages;

@@ -24,13 +24,12 @@ import {
 import { salvageJournal } from "../../storage/salvage.ts";
 import { Violation } from "../checkers/invariants.ts";
 import { type DiskFault, sectorBytes } from "../disk.ts";
-import { exponential, pick, sample } from "../distributions.ts";
+import { exponential, pick, randomBytes, sample, withFlippedBit } from "../distributions.ts";
 import type { ScheduledFaultKind } from "../plan.ts";
 import type { CrashPoint, SimServer } from "../server.ts";
 import type { World } from "../world.ts";
-import { randomBytes } from "./network-faults.ts";
 
-export type DiskFaultKind = Extract<
+type DiskFaultKind = Extract<
   ScheduledFaultKind,
   | "crash-point"
   | "disk-cut"
@@ -201,7 +200,11 @@ export class DiskFaultInjector {
     const { corruption } = this.#pendingFor(server);
     if (corruption === null || corruption.undo === null) return;
     if (server.repairer !== null) this.#world.kill(server);
-    corruption.undo();
+    this.#restore(server, corruption.undo);
+  }
+
+  #restore(server: SimServer, undo: RestoreBytes): void {
+    undo();
     this.#onRepaired(server);
     this.#world.coverage.add("damage-repaired");
   }
@@ -212,19 +215,18 @@ export class DiskFaultInjector {
       this.#world.downReasons.set(server.id, "refused");
       return "gone";
     }
-    restore();
-    this.#onRepaired(server);
-    this.#world.coverage.add("damage-repaired");
+    this.#restore(server, restore);
     return "down";
   }
 
   #damageDisk(kind: "bit-rot" | "lost-tail", server: SimServer, random: Random): void {
     const world = this.#world;
+    const pending = this.#pendingFor(server);
     if (world.downReasons.get(server.id) === "wiped") return;
     // One corruption at a time: after the first one, the file cannot be read to find a place for
     // another.
-    if (this.#pendingFor(server).corruption !== null || this.#pendingFor(server).isTailLost) return;
-    const tolerableLosses = this.#spare();
+    if (pending.corruption !== null || pending.isTailLost) return;
+    const tolerableLosses = this.#tolerableLosses();
     // A server that lost its peer incarnations would accept wiped servers as its old peers
     // (docs/recovery.md).
     if (tolerableLosses < 0) return;
@@ -232,7 +234,7 @@ export class DiskFaultInjector {
     world.crash(server, random);
     if (server.replica !== null || world.downReasons.get(server.id) !== "down") return;
     if (kind === "lost-tail") {
-      if (corruptTail(world, server)) this.#pendingFor(server).isTailLost = true;
+      if (corruptTail(world, server)) pending.isTailLost = true;
       return;
     }
     // After the repair, a server without these records waits until every member has confirmed its identity
@@ -246,14 +248,14 @@ export class DiskFaultInjector {
     // to repair them.
     const isRepaired =
       random.below(2) === 0 || tolerableLosses <= 0 || !world.haveAllPeersConfirmed();
-    this.#pendingFor(server).corruption = { undo: isRepaired ? restore : null };
+    pending.corruption = { undo: isRepaired ? restore : null };
     const salvaged = salvageJournal(server.disk, { node: server.id, cluster: 0 });
     if (salvaged.kind === "salvaged")
       world.durableStates.get(server.id)?.keepPeers(salvaged.salvage.state.peers);
   }
 
   /** How many more servers may be lost permanently. */
-  #spare(): number {
+  #tolerableLosses(): number {
     let damaged = 0;
     for (const server of this.#world.servers) {
       const isUnrecoverable = this.#world.downReasons.get(server.id) === "refused";
@@ -267,7 +269,7 @@ export class DiskFaultInjector {
    * waits for them, and a wiped server never confirms.
    */
   #wipe(server: SimServer): void {
-    if (this.#spare() <= 0 || !this.#world.haveAllPeersConfirmed()) return;
+    if (this.#tolerableLosses() <= 0 || !this.#world.haveAllPeersConfirmed()) return;
     this.#wipeAndRestart(server);
   }
 
@@ -288,12 +290,17 @@ export class DiskFaultInjector {
   #wipeAndRestart(server: SimServer): void {
     if (this.#world.downReasons.has(server.id) || server.replica === null) return;
     this.#world.crash(server, "lose-all");
+    this.startWiped(server);
+  }
+
+  /** Starts a stopped server on an empty disk without faults. */
+  startWiped(server: SimServer): void {
     server.disk.wipe();
-    this.replaceDisk(server);
+    this.#clearFaults(server);
     this.#world.startWiped(server);
   }
 
-  replaceDisk(server: SimServer): void {
+  #clearFaults(server: SimServer): void {
     Object.assign(this.#pendingFor(server), noPendingFaults());
   }
 
@@ -305,7 +312,7 @@ export class DiskFaultInjector {
       if (server.replica === null || world.downReasons.has(server.id)) return;
     }
     for (const server of [one, other]) {
-      this.replaceDisk(server);
+      this.#clearFaults(server);
       world.crash(server, "lose-all");
     }
     const rename = { mine: renameToNode(one.id, other.id), theirs: renameToNode(other.id, one.id) };
@@ -378,11 +385,11 @@ function renameToNode(from: NodeId, to: NodeId): (name: string) => string {
   };
 }
 
-export type RestoreBytes = () => void;
+type RestoreBytes = () => void;
 
-export type ServerDisk = Pick<SimServer, "disk" | "id">;
+type ServerDisk = Pick<SimServer, "disk" | "id">;
 
-export type ActiveSegment = {
+type ActiveSegment = {
   /** Some record of the file proves that the bytes before this offset were durable. */
   readonly provenDurable: number;
   /** The same, using only records that survive a power cut. */
@@ -435,8 +442,11 @@ export const unprovenRecords = ({
 export function corruptRecord({ disk, id }: ServerDisk, { offset }: LocatedRecord): void {
   const name = activeSegmentName(id);
   const at = offset + 4;
-  const byte = must(disk.read(name, at, 1)[0], "a record has a fifth byte");
-  disk.overwrite(name, at, new Uint8Array([byte ^ 1]));
+  disk.overwrite(
+    name,
+    at,
+    disk.read(name, at, 1).map((byte) => byte ^ 1),
+  );
 }
 
 /**
@@ -477,12 +487,6 @@ export function corruptRandomRange(
   };
 }
 
-function withFlippedBit(bytes: Uint8Array, random: Random): Uint8Array {
-  const after = bytes.slice();
-  after[0] = after[0]! ^ (1 << random.below(8));
-  return after;
-}
-
 /**
  * Returns bytes from another place of the file, or random bytes if those are equal to the old ones.
  */
@@ -507,13 +511,9 @@ function misdirectedWrite(
  */
 function corruptTail(world: World, server: SimServer): boolean {
   const active = readActiveSegment(server);
-  const durableState = world.durableStates.get(server.id);
-  if (active === null || durableState === undefined) return false;
-  const tail = unprovenRecords(active);
-  const first = tail[0];
-  const last = lastIndexBeforeTail(active);
-  if (first === undefined || !isTailHeldByMajority(world, { id: server.id, last, tail }))
-    return false;
+  if (active === null || !world.durableStates.has(server.id)) return false;
+  const [first] = unprovenRecords(active);
+  if (first === undefined || !isTailHeldByMajority(world, server.id, active)) return false;
   corruptRecord(server, first);
   // The restart is not checked, because durable data was removed on purpose.
   world.safety.exempt.add(server.id);
@@ -531,15 +531,12 @@ function lastIndexBeforeTail({ records, provenDurable }: ActiveSegment): number 
 }
 
 /** Whether the tail holds only entries, and a majority holds them without this server. They may replace earlier entries. */
-function isTailHeldByMajority(
-  world: World,
-  parts: { readonly id: NodeId; readonly last: number; readonly tail: readonly LocatedRecord[] },
-): boolean {
-  const holders = world.reliableServers().filter((other) => other !== parts.id);
+function isTailHeldByMajority(world: World, id: NodeId, active: ActiveSegment): boolean {
+  const holders = world.reliableServers().filter((other) => other !== id);
   const needed = majority(world.plan.servers);
-  let { last } = parts;
+  let last = lastIndexBeforeTail(active);
   let entries = 0;
-  for (const { record } of parts.tail) {
+  for (const { record } of unprovenRecords(active)) {
     if (record.kind === "batch-header") continue;
     if (record.kind !== "entry") return false;
     const { index, term } = record.entry;

@@ -22,7 +22,7 @@ import { MembershipChanger } from "../workload/membership.ts";
 import type { Workload } from "../workload/workload.ts";
 import type { World } from "../world.ts";
 import { DiskFaultInjector } from "./disk-faults.ts";
-import { createPartition, dropKind, partitionKinds } from "./network-faults.ts";
+import { createPartition, partitionKinds } from "./network-faults.ts";
 
 const filterableKinds: readonly DatagramKind[] = [
   "append-request",
@@ -57,7 +57,7 @@ export class FaultInjector {
     this.#restartRandom = world.randomStream("restart");
     this.#replacementRandom = world.randomStream("replacement");
     this.disks = new DiskFaultInjector(world);
-    this.#membership = new MembershipChanger(world, (server) => this.disks.replaceDisk(server));
+    this.#membership = new MembershipChanger(world, this.disks);
   }
 
   start(): void {
@@ -227,8 +227,10 @@ export class FaultInjector {
     const forMs = exponential(random, 3 * this.#electionTimeoutMs);
     world.recordEvent(kind, one);
     world.coverage.add(`${kind}s`);
-    if (kind === "message-filter")
-      return this.#applyRulesFor([dropKind(pick(random, filterableKinds), one)], forMs);
+    if (kind === "message-filter") {
+      const blocked = pick(random, filterableKinds);
+      return this.#applyRulesFor([({ from }, sent) => from === one && sent === blocked], forMs);
+    }
     if (kind === "client-cut") {
       const clients = this.#workload.addressNames();
       const rules = [dropOneWay([one], clients), dropOneWay(clients, [one])];

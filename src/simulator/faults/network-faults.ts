@@ -6,12 +6,19 @@
  *
  * Partitions are rules that block datagrams. For the liveness phase, links can be made reliable.
  */
-import { assert, unreachable } from "../../base/assert.ts";
+import { unreachable } from "../../base/assert.ts";
 import { concat } from "../../base/bytes.ts";
 import type { Millis } from "../../base/ids.ts";
 import { between, type Random } from "../../base/random.ts";
-import { type DatagramKind, datagramLimits } from "../../protocol/datagram.ts";
-import { bernoulli, exponential, pick, sample } from "../distributions.ts";
+import { datagramLimits } from "../../protocol/datagram.ts";
+import {
+  bernoulli,
+  exponential,
+  pick,
+  randomBytes,
+  sample,
+  withFlippedBit,
+} from "../distributions.ts";
 import {
   type DatagramDelivery,
   type DeliveryModel,
@@ -56,25 +63,26 @@ export class FaultyDelivery implements DeliveryModel {
   };
   /** Links between two of these addresses are reliable: no loss, and a delay of one millisecond. */
   reliableEnds: ReadonlySet<string> = new Set();
+  /** All links of these addresses are reliable. */
   fullyReliableEnds: ReadonlySet<string> = new Set();
   readonly #random: Random;
   readonly #links = new Map<string, Link>();
   readonly #pastDatagrams: SentDatagram[] = [];
   #nextPastSlot = 0;
 
-  constructor(plan: NetworkFaultRates, random: Random) {
-    this.rates = plan;
+  constructor(rates: NetworkFaultRates, random: Random) {
+    this.rates = rates;
     this.#random = random;
   }
 
   planDeliveries(sent: SentDatagram, now: Millis): readonly DatagramDelivery[] {
     if (this.#isReliable(sent)) return [deliverReliably(sent)];
     const { rates } = this;
-    const deliveries: DatagramDelivery[] = [];
-    this.#send(deliveries, sent, now, false);
-    if (bernoulli(this.#random, rates.duplicate)) this.#send(deliveries, sent, now, true);
+    const deliveries = this.#deliver(sent, now, false);
+    if (bernoulli(this.#random, rates.duplicate))
+      deliveries.push(...this.#deliver(sent, now, true));
     if (bernoulli(this.#random, rates.duplicate * rates.staleCopy))
-      this.#sendStaleCopy(deliveries, sent);
+      deliveries.push(...this.#staleCopy(sent));
     this.#keepForReplay(sent);
     return deliveries;
   }
@@ -84,29 +92,23 @@ export class FaultyDelivery implements DeliveryModel {
     return this.fullyReliableEnds.has(from) || this.fullyReliableEnds.has(to);
   }
 
-  #send(
-    deliveries: DatagramDelivery[],
-    sent: SentDatagram,
-    now: Millis,
-    isDuplicate: boolean,
-  ): void {
+  #deliver(sent: SentDatagram, now: Millis, isDuplicate: boolean): DatagramDelivery[] {
     const link = this.#link(sent);
-    if (this.#isLost(link, sent)) return;
-    const delayMs = this.#delay(link, now);
-    deliveries.push({ delayMs, bytes: this.#maybeCorrupted(sent), isDuplicate });
+    if (this.#isLost(link, sent)) return [];
+    return [{ delayMs: this.#delay(link, now), bytes: this.#maybeCorrupted(sent), isDuplicate }];
   }
 
   /** Delivers an old datagram again, of the same link or of any other one. */
-  #sendStaleCopy(deliveries: DatagramDelivery[], { from, to }: SentDatagram): void {
+  #staleCopy({ from, to }: SentDatagram): DatagramDelivery[] {
     const isSameLink = this.#random.below(2) === 0;
     const recorded = isSameLink
       ? this.#pastDatagrams.filter((one) => one.from === from && one.to === to)
       : this.#pastDatagrams;
-    if (recorded.length === 0) return;
+    if (recorded.length === 0) return [];
     const old = pick(this.#random, recorded);
     this.counts["late-duplicates"] += 1;
     const delayMs = exponential(this.#random, 20 * (this.rates.delayMsMean + 10));
-    deliveries.push({ delayMs, bytes: old.bytes, isDuplicate: true });
+    return [{ delayMs, bytes: old.bytes, isDuplicate: true }];
   }
 
   #isLost(link: Link, { bytes }: SentDatagram): boolean {
@@ -173,7 +175,7 @@ const corruptionKinds = [
   "other-header",
 ] as const;
 
-export type CorruptionKind = (typeof corruptionKinds)[number];
+type CorruptionKind = (typeof corruptionKinds)[number];
 
 /**
  * Returns a corrupted copy of `bytes`, or a forged datagram of another program; `other` is an earlier
@@ -181,14 +183,12 @@ export type CorruptionKind = (typeof corruptionKinds)[number];
  */
 function corruptDatagram(
   kind: CorruptionKind,
-  parts: { readonly bytes: Uint8Array; readonly other: Uint8Array },
+  { bytes, other }: { readonly bytes: Uint8Array; readonly other: Uint8Array },
   random: Random,
 ): Uint8Array {
-  const { bytes, other } = parts;
-  assert(bytes.length >= datagramLimits.headerBytes, "the bytes are a complete datagram");
   switch (kind) {
     case "flip-a-bit":
-      return modifiedCopy(bytes, (copy) => flipBit(copy, random.below(copy.length * 8)));
+      return withFlippedBit(bytes, random);
     case "cut-short":
       return bytes.slice(0, random.below(bytes.length));
     case "pad":
@@ -199,35 +199,18 @@ function corruptDatagram(
     }
     case "noise":
       return randomBytes(random.below(200), random);
-    case "other-header":
+    case "other-header": {
       // Version, kind, session or number.
-      return modifiedCopy(bytes, (copy) => {
-        const at = between(random, { min: 2, max: datagramLimits.headerBytes - 1 });
-        copy[at] = copy[at]! ^ (1 + random.below(255));
-      });
+      const at = between(random, { min: 2, max: datagramLimits.headerBytes - 1 });
+      return bytes.with(at, bytes[at]! ^ (1 + random.below(255)));
+    }
     default:
       return unreachable(kind);
   }
 }
 
-function modifiedCopy(bytes: Uint8Array, change: (copy: Uint8Array) => void): Uint8Array {
-  const copy = new Uint8Array(bytes);
-  change(copy);
-  return copy;
-}
-
-function flipBit(bytes: Uint8Array, bit: number): void {
-  bytes[bit >>> 3] = bytes[bit >>> 3]! ^ (1 << (bit & 7));
-}
-
-export function randomBytes(length: number, random: Random): Uint8Array {
-  const bytes = new Uint8Array(length);
-  for (let at = 0; at < length; at++) bytes[at] = random.below(256);
-  return bytes;
-}
-
 export const partitionKinds = ["split", "isolate-one", "isolate-leader", "bridge", "ring"] as const;
-export type PartitionKind = (typeof partitionKinds)[number];
+type PartitionKind = (typeof partitionKinds)[number];
 
 type ServerAddresses = {
   readonly all: readonly string[];
@@ -286,8 +269,4 @@ function isolateGroup(group: readonly string[], all: readonly string[]): DropRul
   const inside = new Set(group);
   const known = new Set(all);
   return ({ from, to }) => known.has(from) && known.has(to) && inside.has(from) !== inside.has(to);
-}
-
-export function dropKind(kind: DatagramKind, from: string): DropRule {
-  return (link, linkKind) => link.from === from && linkKind === kind;
 }

@@ -8,13 +8,8 @@
 import type { Address } from "../../base/address.ts";
 import { must } from "../../base/assert.ts";
 import type { LogIndex, NodeId } from "../../base/ids.ts";
-import type { Random } from "../../base/random.ts";
-import { seededRandom } from "../../base/random.ts";
-import {
-  type AdminOutcome,
-  adminRequestSchema,
-  adminResponseSchema,
-} from "../../protocol/client-messages.ts";
+import { type Random, seededRandom } from "../../base/random.ts";
+import { adminRequestSchema, adminResponseSchema } from "../../protocol/client-messages.ts";
 import type { ReceivedDatagram } from "../../protocol/datagram.ts";
 import type { ConfigurationChange } from "../../raft/configuration-change.ts";
 import { memberIds } from "../../raft/membership.ts";
@@ -22,6 +17,7 @@ import { majority } from "../../raft/quorum.ts";
 import type { RaftState } from "../../raft/state.ts";
 import { openSocket } from "../client.ts";
 import { pick } from "../distributions.ts";
+import type { DiskFaultInjector } from "../faults/disk-faults.ts";
 import type { SimServer } from "../server.ts";
 import type { World } from "../world.ts";
 
@@ -35,24 +31,22 @@ type MembershipChange = {
   readonly random: Random;
   expectedVersion: LogIndex | null;
   elapsedMs: number;
-  isOpen: boolean;
 };
 
 export class MembershipChanger {
   readonly #world: World;
   readonly #socket: ReturnType<typeof openSocket>;
-  readonly #replaceDisk: (server: SimServer) => void;
+  readonly #disks: DiskFaultInjector;
+  /** The change that is being requested. */
   #change: MembershipChange | null = null;
   #requestCount = 0;
   /** Configurations for which a delayed duplicate of a change request could still start a change. */
   readonly #changeableConfigurations = new Set<number>();
   #targetVoters: number;
-  #running = true;
 
-  /** `replaceDisk` clears all faults of the disk of a server. */
-  constructor(world: World, replaceDisk: (server: SimServer) => void) {
+  constructor(world: World, disks: DiskFaultInjector) {
     this.#world = world;
-    this.#replaceDisk = replaceDisk;
+    this.#disks = disks;
     this.#targetVoters = 1 + world.randomStream("goal").below(votersMax);
     const { clock, network } = world.cluster;
     this.#socket = openSocket({ clock, network, keys: world.keys }, address, (datagram) =>
@@ -61,13 +55,12 @@ export class MembershipChanger {
   }
 
   stop(): void {
-    this.#running = false;
     this.#change = null;
   }
 
   inject(random: Random): void {
     const leader = this.#world.newestLeader();
-    if (leader === null || this.#change?.isOpen === true) return;
+    if (leader === null || this.#change !== null) return;
     if (random.below(6) === 0) return this.#loseServer(leader, random);
     const changes = this.#drawChange(leader, random);
     if (changes.length === 0) return;
@@ -78,7 +71,6 @@ export class MembershipChanger {
       random: seededRandom(random.below(2 ** 45)),
       expectedVersion,
       elapsedMs: 0,
-      isOpen: true,
     };
     this.#world.recordEvent("requests-membership-change", ...changes.map(formatChange));
     this.#sendRepeatedly(this.#change);
@@ -136,22 +128,17 @@ export class MembershipChanger {
   }
 
   #sendRepeatedly(change: MembershipChange): void {
-    if (!this.#running || !change.isOpen || change !== this.#change) return;
+    if (change !== this.#change) return;
     const { timing } = this.#world.plan;
     change.elapsedMs += 2 * timing.heartbeatMs;
     if (change.elapsedMs > 8 * timing.electionMsMax) {
-      change.isOpen = false;
+      this.#change = null;
       return;
     }
     const leading = this.#world.newestLeader()?.settings.me;
-    const target =
-      leading !== undefined && change.random.below(4) > 0 ? leading : this.#randomServer(change);
-    this.#send(change, target);
+    const isToLeader = leading !== undefined && change.random.below(4) > 0;
+    this.#send(change, isToLeader ? leading : pick(change.random, this.#world.servers).id);
     this.#world.after(2 * timing.heartbeatMs, () => this.#sendRepeatedly(change));
-  }
-
-  #randomServer({ random }: MembershipChange): NodeId {
-    return pick(random, this.#world.servers).id;
   }
 
   #send(change: MembershipChange, to: NodeId): void {
@@ -169,23 +156,19 @@ export class MembershipChanger {
   }
 
   #onDatagram({ kind, body }: ReceivedDatagram): void {
-    if (kind !== "admin-response") return;
-    const response = adminResponseSchema.decode(body);
-    if (response !== null && this.#change !== null)
-      this.#onResponse(this.#change, response.outcome);
-  }
-
-  #onResponse(change: MembershipChange, outcome: AdminOutcome): void {
+    const change = this.#change;
+    const outcome =
+      kind === "admin-response" ? adminResponseSchema.decode(body)?.outcome : undefined;
+    if (change === null || outcome === undefined) return;
     const { coverage } = this.#world;
-    if (!change.isOpen) return;
     if (outcome.kind === "version-conflict") change.expectedVersion = outcome.configurationIndex;
     if (outcome.kind === "pending" && outcome.reason === "not-caught-up")
       coverage.add("not-caught-up");
     if (outcome.kind === "pending" && outcome.reason === "would-lose-quorum") {
       coverage.add("would-lose-quorum");
-      change.isOpen = false;
+      this.#change = null;
     }
-    if (outcome.kind === "done" || outcome.kind === "refused") change.isOpen = false;
+    if (outcome.kind === "done" || outcome.kind === "refused") this.#change = null;
     if (outcome.kind === "done") coverage.add("membership-changes-done");
   }
 
@@ -197,21 +180,21 @@ export class MembershipChanger {
   #loseServer(leader: RaftState, random: Random): void {
     const world = this.#world;
     const { current, configurationIndex } = leader.membership;
-    if (
-      configurationIndex > leader.commitIndex ||
-      current.outgoing.length > 0 ||
-      this.#changeableConfigurations.has(configurationIndex)
-    )
-      return;
-    if (!world.haveAllPeersConfirmed() || world.newestConfigurationIndex() > configurationIndex)
-      return;
+    const isChanging = configurationIndex > leader.commitIndex || current.outgoing.length > 0;
+    if (isChanging || this.#changeableConfigurations.has(configurationIndex)) return;
+    const hasNewer = ({ id }: SimServer): boolean =>
+      (world.safety.stateOf(id)?.membership.configurationIndex ?? 0) > configurationIndex;
+    if (!world.haveAllPeersConfirmed() || world.servers.some(hasNewer)) return;
     const server = pick(random, world.servers);
     if (!memberIds(current).includes(server.id) || world.downReasons.has(server.id)) return;
     const left = current.voters.filter((id) => id !== server.id && !world.isLostPermanently(id));
     if (server.replica === null || left.length < majority(current.voters.length)) return;
     world.coverage.add("members-lost");
     const how = random.below(2) === 0 && !this.#couldFoundNewCluster(server) ? "wiped" : "refused";
-    world.losePermanently(server, how, () => this.#replaceDisk(server));
+    world.crash(server, "lose-all");
+    world.recordEvent("is-lost", `n${server.id}`, how);
+    if (how === "wiped") this.#disks.startWiped(server);
+    else world.downReasons.set(server.id, how);
   }
 
   /**
@@ -224,12 +207,5 @@ export class MembershipChanger {
   }
 }
 
-const formatChange = (change: ConfigurationChange): string => {
-  switch (change.kind) {
-    case "add":
-    case "move":
-      return `${change.kind} n${change.member.id}`;
-    default:
-      return `${change.kind} n${change.id}`;
-  }
-};
+const formatChange = (change: ConfigurationChange): string =>
+  `${change.kind} n${"member" in change ? change.member.id : change.id}`;
