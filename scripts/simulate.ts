@@ -18,7 +18,6 @@ import {
   type SimulationPlan,
   stepsDefault,
 } from "../src/simulator/plan.ts";
-import { RaftRecorder } from "../src/simulator/raft-recorder.ts";
 import {
   type MinimalFailure,
   runAndVerify,
@@ -27,6 +26,7 @@ import {
 } from "../src/simulator/run.ts";
 import type { World } from "../src/simulator/world.ts";
 import { buildSimulatorPage, simulatorPage } from "./page.ts";
+import { RaftRecorder } from "./spec/raft-recorder.ts";
 import { prepareTlc } from "./spec/tlc.ts";
 import { checkTraces } from "./spec/traces.ts";
 

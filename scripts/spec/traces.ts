@@ -1,5 +1,5 @@
 /** Decides with TLC whether recorded simulator runs are behaviours of the specification (docs/spec/trace.tla). */
-import { formatTrace, type RaftTrace } from "../../src/simulator/raft-recorder.ts";
+import { formatTrace, type RaftTrace } from "./raft-recorder.ts";
 import { runTlc } from "./tlc.ts";
 
 const configuration = `SPECIFICATION TraceSpec

@@ -2,9 +2,10 @@
  * Runs the specification as a detector: `bun tests/mutants/specification.ts A B` records the seeds from A to B, whether or not a checker of
  * the simulator fails, and reports the first one that is no behaviour of docs/spec/raft.tla. Detects nothing without Java.
  */
+
+import { RaftRecorder } from "../../scripts/spec/raft-recorder.ts";
 import { prepareTlc } from "../../scripts/spec/tlc.ts";
 import { checkTraces } from "../../scripts/spec/traces.ts";
-import { RaftRecorder } from "../../src/simulator/raft-recorder.ts";
 import { runSeed } from "../../src/simulator/run.ts";
 
 const tlc = await prepareTlc();

@@ -4,10 +4,10 @@
  */
 import { expect, test } from "bun:test";
 import { runOfModel, smallestModel } from "../../scripts/spec/models.ts";
+import { RaftRecorder, type RaftTrace } from "../../scripts/spec/raft-recorder.ts";
 import { prepareTlc, runTlc } from "../../scripts/spec/tlc.ts";
 import { checkTraces } from "../../scripts/spec/traces.ts";
 import { must } from "../../src/base/assert.ts";
-import { RaftRecorder, type RaftTrace } from "../../src/simulator/raft-recorder.ts";
 import { runSeed } from "../../src/simulator/run.ts";
 
 const tlc = await prepareTlc();

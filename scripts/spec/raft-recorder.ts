@@ -4,18 +4,18 @@
  *
  * One step of the code can be several actions: at the end of a turn, a leader sends heartbeats and appends together.
  */
-import { type NodeId, noIndex } from "../base/ids.ts";
-import { formatSexp } from "../base/sexpr/format.ts";
-import { describeMessage } from "../raft/describe.ts";
-import type { Heartbeat, Message } from "../raft/message.ts";
-import { type RaftInput, step } from "../raft/raft.ts";
-import type { RaftState } from "../raft/state.ts";
-import type { Configuration, EntryId } from "../raft/types.ts";
-import type { SimServer } from "./server.ts";
-import type { World } from "./world.ts";
+import { type NodeId, noIndex } from "../../src/base/ids.ts";
+import { formatSexp } from "../../src/base/sexpr/format.ts";
+import { describeMessage } from "../../src/raft/describe.ts";
+import type { Heartbeat, Message } from "../../src/raft/message.ts";
+import { type RaftInput, step } from "../../src/raft/raft.ts";
+import type { RaftState } from "../../src/raft/state.ts";
+import type { Configuration, EntryId } from "../../src/raft/types.ts";
+import type { SimServer } from "../../src/simulator/server.ts";
+import type { World } from "../../src/simulator/world.ts";
 
 /** A line of the trace. All texts are TLA+ expressions. */
-export type RecordedLine = {
+type RecordedLine = {
   readonly server: NodeId;
   readonly action: string;
   readonly arguments: string;
