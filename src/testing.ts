@@ -35,6 +35,7 @@ export type Duration = number | `${number}${"ms" | "s" | "m" | "h"}`;
 
 /** Starts a cluster and waits until it has a leader. */
 export async function testCluster(options: TestClusterOptions = {}): Promise<TestCluster> {
+  Boat.checkFields(options, ["nodes", "seed"]);
   const cluster = new TestCluster(options);
   await cluster.leader();
   return cluster;
@@ -69,6 +70,7 @@ export class TestCluster {
 
   /** Opens a client. Use one for each process that the test simulates. */
   async connect(options: Pick<ConnectOptions, "timeoutMs"> = {}): Promise<Boat> {
+    Boat.checkFields(options, ["timeoutMs"]);
     const { servers, clusterId, network, random } = this.#cluster;
     this.#clientCount += 1;
     const host = `127.0.1.${this.#clientCount}`;

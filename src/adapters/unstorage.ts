@@ -36,7 +36,10 @@ export function boatDriver(options: DriverOptions = {}): BoatDriver {
   const watches = new Set<AbortController>();
   const getInstance = async (): Promise<Boat> => {
     if (options.boat !== undefined) return options.boat;
-    opened ??= connect(options);
+    // Frameworks add options of their own, which `connect` would refuse.
+    const { nodes, secretFile, secret, timeoutMs } = options;
+    const known: Record<keyof ConnectOptions, unknown> = { nodes, secretFile, secret, timeoutMs };
+    opened ??= connect(known as ConnectOptions);
     try {
       return await opened;
     } catch (error) {

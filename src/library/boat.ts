@@ -112,14 +112,16 @@ type SendOptions = {
 type Committed = Extract<RequestResult, { kind: "committed" }>;
 
 const defaultTimeoutMs = 5000;
+const callOptions: readonly (keyof CallOptions)[] = ["signal", "timeoutMs"];
+const readOptions: readonly (keyof ReadOptions)[] = ["at", "linearizable", ...callOptions];
 const putOptions: readonly (keyof PutOptions)[] = [
   "ifAbsent",
   "ifRevision",
   "ttlMs",
   "lease",
-  "signal",
-  "timeoutMs",
+  ...callOptions,
 ];
+const lockOptions: readonly (keyof LockOptions)[] = ["ttlMs", "waitMs", "signal"];
 
 /** A client of the cluster, from `connect`. One per process is enough: calls at the same time share datagrams. */
 export class Boat {
@@ -141,6 +143,9 @@ export class Boat {
     this.#hint = hint;
   }
 
+  /** @internal For testing.ts: in the package, it can import only what index.ts exports. */
+  static readonly checkFields = checkFields;
+
   /** @internal */
   static async open(target: ClientTarget, timeoutMs = defaultTimeoutMs, hint = ""): Promise<Boat> {
     checkLimits({ timeoutMs });
@@ -154,6 +159,7 @@ export class Boat {
 
   /** Returns the key and its value, or null if the key does not exist. */
   async get(key: string, options: ReadOptions = {}): Promise<Entry | null> {
+    checkFields(options, readOptions);
     const { reply } = await this.#read(getOperation(encodeKey(key), revisionOf(options)), options);
     if (reply.kind === "absent") return null;
     if (reply.kind !== "found") throw replyError(reply);
@@ -195,6 +201,7 @@ export class Boat {
 
   /** Deletes one key, or all keys in a range. Returns how many existed. The range of all keys is `{ prefix: "" }`. An undefined bound is an error. */
   async delete(keys: string | Range, options: CallOptions = {}): Promise<number> {
+    checkFields(options, callOptions);
     checkArgument(
       typeof keys === "string" || isExplicitRange(keys),
       "`delete` takes a key, or a range that has strings as `prefix`, `from` or `to`, and nothing else",
@@ -212,6 +219,7 @@ export class Boat {
 
   /** Returns all entries in the range at one moment, sorted by the bytes of their keys. */
   async list(range: Range = {}, options: ReadOptions = {}): Promise<Entry[]> {
+    checkFields(options, readOptions);
     const entries: Entry[] = [];
     let operation: Operation & { kind: "list" } = {
       ...listAllKeys,
@@ -234,6 +242,7 @@ export class Boat {
 
   /** Adds `by` to a number, which is stored as text. A missing key counts as 0. Returns the sum. */
   async increment(key: string, by = 1, options: CallOptions = {}): Promise<number> {
+    checkFields(options, callOptions);
     const { reply } = await this.#send({ kind: "incr", key: encodeKey(key), by }, options);
     if (reply.kind === "incremented") return reply.value;
     throw replyError(reply);
@@ -241,6 +250,7 @@ export class Boat {
 
   /** Executes all steps of `do` if all conditions hold, otherwise all of `else`: either all take effect, or none. */
   async txn(transaction: Transaction, options: CallOptions = {}): Promise<TxnResult> {
+    checkFields(options, callOptions);
     checkFields(transaction, ["if", "do", "else"]);
     const { reply } = await this.#send(encodeTransaction(transaction), options);
     if (reply.kind !== "transacted") throw replyError(reply);
@@ -354,7 +364,7 @@ export class Boat {
     fourth?: (held: Held) => T | Promise<T>,
   ): Promise<T | Lock> {
     const [options, work] = typeof third === "function" ? [{}, third] : [third, fourth];
-    return this.#hold({ kind: "semaphore", name }, { ...options, limit }, work);
+    return this.#hold({ kind: "semaphore", name, limit }, options, work);
   }
 
   /** Like `lock`, for a job that one process does as long as it lives. `leader` returns the `candidate` that does it. */
@@ -364,7 +374,7 @@ export class Boat {
     work: (held: Held) => T | Promise<T>,
     options: LockOptions = {},
   ): Promise<T> {
-    return this.#hold({ kind: "elect", name }, { ...options, candidate }, work) as Promise<T>;
+    return this.#hold({ kind: "elect", name, candidate }, options, work) as Promise<T>;
   }
 
   /** Returns the candidate that leads an election, or null. */
@@ -376,11 +386,11 @@ export class Boat {
   }
 
   async #hold<T>(
-    name: LockName,
-    options: LockOptions & { readonly limit?: number; readonly candidate?: string },
+    { limit = 1, candidate = "", ...name }: LockName & { limit?: number; candidate?: string },
+    options: LockOptions,
     work: ((held: Held) => T | Promise<T>) | undefined,
   ): Promise<T | Lock> {
-    const { limit = 1, candidate = "" } = options;
+    checkFields(options, lockOptions);
     if (encodeKey(name.name) === "")
       throw new BoatError("the name of a lock is empty", { code: "name-empty", applied: "no" });
     if (!Number.isSafeInteger(limit) || limit < 1) {
@@ -425,6 +435,7 @@ export class Boat {
    *     await boat.put("workers/7", "10.0.0.7", { lease });
    */
   async lease(options: CallOptions & { readonly ttlMs: number }): Promise<Lease> {
+    checkFields(options, ["ttlMs", ...callOptions]);
     const { ttlMs } = options;
     const requestedAt = this.#client.now;
     const { reply } = await this.#send({ kind: "lease-grant", ttlMs, lease: noLease }, options);
@@ -440,6 +451,7 @@ export class Boat {
    * cluster itself does so when there are many old versions.
    */
   async compact(revision: number, options: CallOptions = {}): Promise<void> {
+    checkFields(options, callOptions);
     const operation = { kind: "compact", revision: toRevision(revision) } as const;
     const { reply } = await this.#send(operation, options);
     if (reply.kind !== "compacted") throw replyError(reply);
@@ -447,6 +459,7 @@ export class Boat {
 
   /** Asks every node for its state. Does not fail if nodes do not answer. */
   async status(options: CallOptions = {}): Promise<ClusterStatus> {
+    checkFields(options, callOptions);
     const { signal, timeoutMs = this.#timeoutMs } = options;
     this.#checkCall(options);
     const status = queryStatus(this.#currentTarget(), timeoutMs);

@@ -17,7 +17,7 @@ import {
   readKeys,
   readNodesVariable,
 } from "./environment.ts";
-import { BoatError } from "./errors.ts";
+import { BoatError, checkFields } from "./errors.ts";
 
 /** Options of `connect`. */
 export type ConnectOptions = {
@@ -42,6 +42,7 @@ Start a cluster with: npx rusty-boat cluster up 3`;
 export async function findTarget(
   options: ConnectOptions,
 ): Promise<{ readonly target: ClientTarget; readonly hint: string }> {
+  checkFields(options, ["nodes", "secretFile", "secret", "timeoutMs"]);
   const given = options.nodes ?? readNodesVariable();
   const file = given === undefined ? readClusterFile() : null;
   const texts =

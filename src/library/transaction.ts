@@ -8,7 +8,7 @@ import {
   type TxnOperation,
 } from "../store/command.ts";
 import { type Entry, encodeKey, encodeValue, entryOf, type Value } from "./entry.ts";
-import { checkArgument } from "./errors.ts";
+import { checkArgument, checkFields } from "./errors.ts";
 
 /** A condition of a transaction: on the value or the revision of a key, or whether it exists. */
 export type TxnCondition = { readonly key: string } & (
@@ -70,32 +70,37 @@ export function decodeResult(
   return { succeeded: branch === "then", revision, results };
 }
 
-/** The types permit several of the fields, but only the first one would have an effect. */
-function checkOneOf(part: TxnCondition | TxnStep, fields: readonly string[]): void {
-  const count = fields.filter((field) => field in part).length;
-  checkArgument(
-    count === 1,
-    `a part of a transaction must have exactly one of: ${fields.join(", ")}`,
-  );
-}
-
 function toCompare(condition: TxnCondition): Compare {
   const keys = encodeKey(condition.key);
-  checkOneOf(condition, ["exists", "value", "revision"]);
   if ("exists" in condition) {
+    checkFields(condition, ["key", "exists"]);
     checkArgument(typeof condition.exists === "boolean", "`exists` must be true or false");
     const exists = { kind: "exists", keys } as const;
     return condition.exists ? exists : { kind: "not", operand: exists };
   }
-  return "value" in condition
-    ? { kind: "value", keys, relation: "=", value: encodeValue(condition.value) }
-    : { kind: "number", field: "revision", keys, relation: "=", operand: condition.revision };
+  if ("value" in condition) {
+    checkFields(condition, ["key", "value"]);
+    return { kind: "value", keys, relation: "=", value: encodeValue(condition.value) };
+  }
+  checkArgument("revision" in condition, "a condition must have one of: exists, value, revision");
+  checkFields(condition, ["key", "revision"]);
+  return { kind: "number", field: "revision", keys, relation: "=", operand: condition.revision };
 }
 
 function toOperation(step: TxnStep): TxnOperation {
-  checkOneOf(step, ["put", "delete", "get", "increment"]);
-  if ("put" in step) return putOperation(encodeKey(step.put), encodeValue(step.value));
-  if ("delete" in step) return { kind: "delete", key: encodeKey(step.delete) };
-  if ("get" in step) return getOperation(encodeKey(step.get));
+  if ("put" in step) {
+    checkFields(step, ["put", "value"]);
+    return putOperation(encodeKey(step.put), encodeValue(step.value));
+  }
+  if ("delete" in step) {
+    checkFields(step, ["delete"]);
+    return { kind: "delete", key: encodeKey(step.delete) };
+  }
+  if ("get" in step) {
+    checkFields(step, ["get"]);
+    return getOperation(encodeKey(step.get));
+  }
+  checkArgument("increment" in step, "a step must have one of: put, delete, get, increment");
+  checkFields(step, ["increment", "by"]);
   return { kind: "incr", key: encodeKey(step.increment), by: step.by ?? 1 };
 }

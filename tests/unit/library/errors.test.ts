@@ -3,8 +3,10 @@ import { expect, test } from "bun:test";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { boatDriver } from "../../../src/adapters/unstorage.ts";
 import { BoatError, connect } from "../../../src/index.ts";
 import { findTarget } from "../../../src/library/target.ts";
+import { testCluster } from "../../../src/testing.ts";
 
 test("the stack contains the line that made the call", async () => {
   const boat = await connect({ nodes: "127.0.0.1:1", timeoutMs: 100 });
@@ -78,6 +80,51 @@ test("an argument that would be ignored or misread is an error, and nothing is s
   expect(() => boat.watch({ prefix: "x".repeat(66_000) })).toThrow("at most 1024 bytes");
   expect(() => boat.watch({ after: 2 ** 48 - 1 })).toThrow(BoatError);
   boat.close();
+});
+
+test("every call refuses an option that it does not know", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const boat = await cluster.connect();
+  const wrong = (value: unknown) => value as never;
+  const misspelled = wrong({ timeout: 100 });
+  const calls: readonly (() => Promise<unknown>)[] = [
+    () => boat.get("k", misspelled),
+    () => boat.put("k", "v", misspelled),
+    () => boat.delete("k", wrong({ ifRevision: 3 })),
+    () => boat.list({}, wrong({ limit: 10 })),
+    () => boat.increment("k", 1, wrong({ ttlMs: 1000 })),
+    () => boat.txn({ do: [] }, misspelled),
+    () => boat.txn({ do: [wrong({ put: "k", value: "v", ttlMs: 1000 })] }),
+    () => boat.txn({ do: [wrong({ increment: "k", value: 5 })] }),
+    () => boat.txn({ if: [wrong({ key: "k", revision: 0, relation: ">" })], do: [] }),
+    () => boat.lock("a", wrong({ limit: 2 })),
+    () => boat.lock("b", wrong({ timeoutMs: 100 }), () => undefined),
+    () => boat.semaphore("c", 2, misspelled),
+    () => boat.elect("d", "me", () => undefined, misspelled),
+    () => boat.leader("d", misspelled),
+    () => boat.lease(wrong({ ttlMs: 10_000, id: 7 })),
+    () => boat.compact(1, misspelled),
+    () => boat.status(misspelled),
+    () => connect(wrong({ node: "127.0.0.1:1" })),
+    () => testCluster(wrong({ node: 5 })),
+    () => cluster.connect(misspelled),
+  ];
+  const accepted: string[] = [];
+  for (const call of calls) {
+    const error = await call().catch((error: unknown) => error);
+    if (!(error instanceof BoatError) || error.code !== "invalid-argument")
+      accepted.push(`${call}`);
+  }
+  expect(accepted).toEqual([]);
+  expect(await boat.list()).toEqual([]);
+});
+
+test("the driver for unstorage passes only the options of `connect` to it", async () => {
+  // Nitro adds the name of the driver.
+  const options = { driver: "boat", prefix: "p/", nodes: "127.0.0.1:1", timeoutMs: 1 };
+  const driver = boatDriver(options);
+  await expect(driver.getItem("k")).rejects.toThrow("(127.0.0.1:1 ");
+  await driver.dispose();
 });
 
 test("without any configuration, the error explains the address and how to start a cluster", async () => {
