@@ -325,19 +325,8 @@ export class ClientCore {
       case "responses":
         for (const response of message.responses) this.#onResponse(node, response);
         return;
-      case "status": {
-        const { id, text } = message.response;
-        const { cluster } = this.#transport;
-        return this.#onNodeResponse(id, { kind: "status", text, cluster });
-      }
-      case "activity": {
-        const { activity } = message;
-        return this.#onNodeResponse(activity.id, { kind: "activity", activity });
-      }
-      case "admin": {
-        const { id, outcome } = message.response;
-        return this.#onNodeResponse(id, { kind: "admin", outcome });
-      }
+      case "node-response":
+        return this.#onNodeResponse(message.id, message.response);
       case "chunk":
         node.lastChunkAt = this.#now;
         return;

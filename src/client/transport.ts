@@ -9,16 +9,14 @@ import type { Address, ResolveHost } from "../base/address.ts";
 import { must, unreachable } from "../base/assert.ts";
 import { addMs, type Millis, type NodeId } from "../base/ids.ts";
 import type { Random } from "../base/random.ts";
-import { activityRequestSchema, activitySchema, type NodeActivity } from "../protocol/activity.ts";
+import { activityRequestSchema, activitySchema } from "../protocol/activity.ts";
 import {
-  type AdminResponse,
   adminRequestSchema,
   adminResponseSchema,
   type ClientResponse,
   decodeResponseBatch,
   type OutgoingRequest,
   packRequests,
-  type StatusResponse,
   statusRequestSchema,
   statusResponseSchema,
   type WatchEnd,
@@ -38,7 +36,7 @@ import {
 import { ReliableTransfer, type TransferMessage } from "../protocol/reliable-transfer.ts";
 import { memberAddressesIn } from "./cluster-status.ts";
 import type { Node, Nodes } from "./nodes.ts";
-import type { NodeQuery } from "./request.ts";
+import type { NodeQuery, NodeResponse } from "./request.ts";
 import { clientLimits, clientTiming } from "./timing.ts";
 
 export type ClientTransportOptions = {
@@ -55,9 +53,7 @@ export type ClientTransportOptions = {
 
 export type ServerMessage =
   | { readonly kind: "responses"; readonly responses: readonly ClientResponse[] }
-  | { readonly kind: "status"; readonly response: StatusResponse }
-  | { readonly kind: "activity"; readonly activity: NodeActivity }
-  | { readonly kind: "admin"; readonly response: AdminResponse }
+  | { readonly kind: "node-response"; readonly id: number; readonly response: NodeResponse }
   | { readonly kind: "watch-events"; readonly batch: WatchEvents }
   | { readonly kind: "watch-end"; readonly end: WatchEnd }
   /** A chunk of an incomplete message, or the acknowledgement of a chunk. */
@@ -96,11 +92,6 @@ export class ClientTransport {
       chunkBodyBytes: this.#bodyBytes,
       random,
     });
-  }
-
-  /** The id of the cluster; 0 if it is unknown. */
-  get cluster(): number {
-    return this.#cluster;
   }
 
   /** Whether a command of this size does not fit in one datagram. */
@@ -186,7 +177,7 @@ export class ClientTransport {
       return null;
     }
     this.#nodes.onDatagram(node, id, now);
-    if (message.kind === "status") {
+    if (message.kind === "node-response" && message.response.kind === "status") {
       this.#nodes.onMembers(memberAddressesIn(message.response.text), now);
     }
     this.#requestMembersIfDue(node, now);
@@ -207,7 +198,7 @@ export class ClientTransport {
 
   #decodeMessage(node: Node, datagram: TransferMessage, now: Millis): ServerMessage {
     const received = this.#transfers.receive(node.index, datagram, now);
-    if (received.kind === "message") return decodeServerMessage(received.message);
+    if (received.kind === "message") return decodeServerMessage(received.message, this.#cluster);
     return received.kind === "incomplete" ? { kind: "chunk" } : dropped;
   }
 
@@ -248,28 +239,42 @@ const kindsForAnyCluster: readonly DatagramKind[] = ["status-request", "client-c
 
 const dropped: ServerMessage = { kind: "dropped" };
 
-function decodeServerMessage({ kind, body }: TransferMessage): ServerMessage {
-  if (kind === "response-batch") {
-    const responses = decodeResponseBatch(body);
-    return responses === null ? dropped : { kind: "responses", responses };
+function decodeServerMessage({ kind, body }: TransferMessage, cluster: number): ServerMessage {
+  switch (kind) {
+    case "response-batch": {
+      const responses = decodeResponseBatch(body);
+      return responses === null ? dropped : { kind: "responses", responses };
+    }
+    case "watch-events": {
+      const batch = watchEventsSchema.decode(body);
+      return batch === null ? dropped : { kind, batch };
+    }
+    case "watch-end": {
+      const end = watchEndSchema.decode(body);
+      return end === null ? dropped : { kind, end };
+    }
+    case "status-response": {
+      const status = statusResponseSchema.decode(body);
+      if (status === null) return dropped;
+      return nodeResponse(status.id, { kind: "status", text: status.text, cluster });
+    }
+    case "activity-response": {
+      const activity = activitySchema.decode(body);
+      if (activity === null) return dropped;
+      return nodeResponse(activity.id, { kind: "activity", activity });
+    }
+    case "admin-response": {
+      const admin = adminResponseSchema.decode(body);
+      if (admin === null) return dropped;
+      return nodeResponse(admin.id, { kind: "admin", outcome: admin.outcome });
+    }
+    default:
+      return dropped;
   }
-  if (kind === "watch-events") {
-    const batch = watchEventsSchema.decode(body);
-    return batch === null ? dropped : { kind, batch };
-  }
-  if (kind === "watch-end") {
-    const end = watchEndSchema.decode(body);
-    return end === null ? dropped : { kind, end };
-  }
-  if (kind === "admin-response") {
-    const response = adminResponseSchema.decode(body);
-    return response === null ? dropped : { kind: "admin", response };
-  }
-  if (kind === "activity-response") {
-    const activity = activitySchema.decode(body);
-    return activity === null ? dropped : { kind: "activity", activity };
-  }
-  if (kind !== "status-response") return dropped;
-  const response = statusResponseSchema.decode(body);
-  return response === null ? dropped : { kind: "status", response };
 }
+
+const nodeResponse = (id: number, response: NodeResponse): ServerMessage => ({
+  kind: "node-response",
+  id,
+  response,
+});

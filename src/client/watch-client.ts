@@ -146,11 +146,9 @@ export class WatchClient {
         if (node === this.#connection.node) this.#connection.lastResponseAt = this.#now;
         this.#servedAt = this.#now;
         return;
-      case "status":
+      case "node-response":
         return this.#endIfCompacted();
       case "responses":
-      case "activity":
-      case "admin":
       case "dropped":
         return;
       default:

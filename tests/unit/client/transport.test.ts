@@ -34,7 +34,7 @@ function connect() {
 test("the chunks of a response are reported as progress and acknowledged at once to their node", () => {
   const { transport, node, receive, chunks } = connect();
   expect(transport.nextDeadline()).toBe(noDeadline);
-  expect(chunks.map((chunk) => receive(chunk))).toEqual(["chunk", "status"]);
+  expect(chunks.map((chunk) => receive(chunk))).toEqual(["chunk", "node-response"]);
   expect(transport.nextDeadline()).toBeLessThanOrEqual(now);
   expect(transport.drainDatagrams(now)).toMatchObject([
     { to: node.address, kind: "client-chunk-ack" },
