@@ -11,7 +11,7 @@
  */
 import type { Address } from "../base/address.ts";
 import { must, unreachable } from "../base/assert.ts";
-import { addMs, type Millis, millis, minTime, type NodeId, noDeadline } from "../base/ids.ts";
+import { addMs, type Millis, millis, minTime, noDeadline } from "../base/ids.ts";
 import type { Random } from "../base/random.ts";
 import type {
   ClientResponse,
@@ -22,8 +22,14 @@ import type {
 import { validateOperation } from "../protocol/command.ts";
 import type { DatagramToSend, ReceivedDatagram } from "../protocol/datagram.ts";
 import { isReadOperation, storeLimits } from "../store/command.ts";
-import { LeaderFinder } from "./leader-finder.ts";
-import { isSuspect, mayHaveRefusedConnection, type Node, Nodes } from "./nodes.ts";
+import {
+  isSuspect,
+  LeaderFinder,
+  mayHaveRefusedConnection,
+  type Node,
+  type NodeAddress,
+  Nodes,
+} from "./nodes.ts";
 import {
   type Attempt,
   bodyOf,
@@ -51,7 +57,7 @@ import { ClientTransport, type ClientTransportOptions, type ServerMessage } from
 
 type ClientCoreOptions = ClientTransportOptions & {
   /** At least one. Numeric addresses, not host names: responses are matched by address. */
-  readonly nodes: readonly { readonly id: NodeId | null; readonly address: Address }[];
+  readonly nodes: readonly NodeAddress[];
   /** Maximum number of writes in flight. Tests use less than the cluster's limit. */
   readonly sessionWindow?: number;
   /** After this idle time a session is not used. Tests use a shorter time. */
@@ -233,8 +239,7 @@ export class ClientCore {
     const batch: SendBatch = { requests: new Map(), jitter, largeBytes: 0 };
     const blocked: PendingRequest[] = [];
     // Internal requests are appended to the queue during this loop.
-    for (let index = 0; index < queue.length; index++) {
-      const pending = must(queue[index], "the index is within the queue");
+    for (const pending of queue) {
       if (pending.state !== "queued") continue;
       const node = this.#nextNode(pending, batch);
       if (node === null) blocked.push(pending);

@@ -73,36 +73,6 @@ export const clientLimits = {
 export const exponentialBackoff = (range: { min: number; max: number }, times: number): number =>
   Math.min(range.max, range.min * 2 ** Math.min(times, 30));
 
-/** Timeouts of a watch. */
-export const watchTiming = {
-  /** Interval at which the request is repeated until the node responds for the first time. */
-  retryMs: 100,
-  /** If the node has not responded for the first time by then, the watch switches nodes. */
-  firstResponseMs: 350,
-  /** Interval of keep-alive requests while there are no events. */
-  keepAliveMs: 500,
-  /** A node that has been silent for this time is replaced by another one. */
-  silentMs: 1_500,
-  /**
-   * A node whose data is older than `upToDateMs` is lagging. After `laggingMs` the watch switches
-   * nodes.
-   */
-  upToDateMs: 1_500,
-  laggingMs: 2_000,
-  /**
-   * After this time without events the watch switches nodes: a node with a stopped clock, for
-   * example, cannot detect that it is stuck.
-   */
-  idleMs: 10_000,
-  /** If only nodes with another store respond for this time, the watch ends. */
-  replacedMs: 5_000,
-} as const;
-
-export const watchClientLimits = {
-  /** Receive window: bytes of events that have arrived and that the caller has not read. */
-  windowBytes: 1 << 20,
-} as const;
-
 /**
  * Response timeout from measured round trips: mean plus four times the deviation, as in TCP (RFC
  * 6298). Each attempt has its own id, so a late response is attributed to the right attempt.

@@ -19,7 +19,6 @@ import {
   millis,
   minRevision,
   minTime,
-  type NodeId,
   nextRevision,
   noDeadline,
   previousRevision,
@@ -28,14 +27,43 @@ import {
 import type { WatchEnd, WatchEvents } from "../protocol/client-messages.ts";
 import type { DatagramToSend, ReceivedDatagram } from "../protocol/datagram.ts";
 import type { KeyVersion } from "../store/command.ts";
-import { type Node, Nodes } from "./nodes.ts";
+import { type Node, type NodeAddress, Nodes } from "./nodes.ts";
 import type { NodeReport } from "./request.ts";
-import { watchTiming as timing, watchClientLimits } from "./timing.ts";
 import { ClientTransport, type ClientTransportOptions } from "./transport.ts";
+
+/** Timeouts of a watch. */
+export const watchTiming = {
+  /** Interval at which the request is repeated until the node responds for the first time. */
+  retryMs: 100,
+  /** If the node has not responded for the first time by then, the watch switches nodes. */
+  firstResponseMs: 350,
+  /** Interval of keep-alive requests while there are no events. */
+  keepAliveMs: 500,
+  /** A node that has been silent for this time is replaced by another one. */
+  silentMs: 1_500,
+  /**
+   * A node whose data is older than `upToDateMs` is lagging. After `laggingMs` the watch switches
+   * nodes.
+   */
+  upToDateMs: 1_500,
+  laggingMs: 2_000,
+  /**
+   * After this time without events the watch switches nodes: a node with a stopped clock, for
+   * example, cannot detect that it is stuck.
+   */
+  idleMs: 10_000,
+  /** If only nodes with another store respond for this time, the watch ends. */
+  replacedMs: 5_000,
+} as const;
+
+export const watchClientLimits = {
+  /** Receive window: bytes of events that have arrived and that the caller has not read. */
+  windowBytes: 1 << 20,
+} as const;
 
 export type WatchClientOptions = ClientTransportOptions & {
   /** At least one. Numeric addresses, not host names. */
-  readonly nodes: readonly { readonly id: NodeId | null; readonly address: Address }[];
+  readonly nodes: readonly NodeAddress[];
   readonly prefix: string;
   /** First revision whose changes are returned. */
   readonly from: Revision;
@@ -166,7 +194,7 @@ export class WatchClient {
       address === null ? lastResponseAt === null : this.#nodes.findByAddress(address) === node;
     if (!isOurs) {
       // Perhaps another node refused. Check soon whether our node still responds.
-      this.#nextRequestAt = minTime(this.#nextRequestAt, addMs(this.#now, timing.retryMs));
+      this.#nextRequestAt = minTime(this.#nextRequestAt, addMs(this.#now, watchTiming.retryMs));
       return;
     }
     node.refusedAt = this.#now;
@@ -228,7 +256,7 @@ export class WatchClient {
       this.#connection.lastResponseAt = this.#now;
       this.#current = batch.current;
       const { ageMs } = batch;
-      const isUpToDate = ageMs !== null && ageMs < timing.upToDateMs;
+      const isUpToDate = ageMs !== null && ageMs < watchTiming.upToDateMs;
       const isBehind = batch.current < previousRevision(this.#next);
       // The node has everything that was committed until shortly before, but not the last revision that has arrived here.
       // A batch that begins earlier was sent before that and is late.
@@ -285,7 +313,7 @@ export class WatchClient {
    */
   #onOtherStore(by: OtherStore): void {
     this.#otherStore ??= { since: this.#now, by };
-    if (this.#ended !== null || this.#now < addMs(this.#otherStore.since, timing.replacedMs))
+    if (this.#ended !== null || this.#now < addMs(this.#otherStore.since, watchTiming.replacedMs))
       return;
     this.#ended = { kind: "replaced", next: this.#next, by };
   }
@@ -324,7 +352,7 @@ export class WatchClient {
     this.#nodes.onRequestSent(node, this.#now);
     this.#nextRequestAt = addMs(
       this.#now,
-      lastResponseAt === null ? timing.retryMs : timing.keepAliveMs,
+      lastResponseAt === null ? watchTiming.retryMs : watchTiming.keepAliveMs,
     );
   }
 
@@ -332,7 +360,7 @@ export class WatchClient {
   #isIdle(): boolean {
     const { lastResponseAt, laggingSince } = this.#connection;
     if (lastResponseAt === null || laggingSince !== null) return false;
-    return this.#now < addMs(lastResponseAt, timing.silentMs);
+    return this.#now < addMs(lastResponseAt, watchTiming.silentMs);
   }
 
   /** When to switch to another node if nothing arrives. */
@@ -340,13 +368,14 @@ export class WatchClient {
     const { connectedAt, lastResponseAt, laggingSince } = this.#connection;
     const silentAt =
       lastResponseAt === null
-        ? addMs(connectedAt, timing.firstResponseMs)
-        : addMs(lastResponseAt, timing.silentMs);
+        ? addMs(connectedAt, watchTiming.firstResponseMs)
+        : addMs(lastResponseAt, watchTiming.silentMs);
     const canMove = this.#nodes.all.length > 1;
     const idleSince = millis(Math.max(connectedAt, this.#lastProgressAt));
-    const idleAt = canMove ? addMs(idleSince, timing.idleMs) : noDeadline;
+    const idleAt = canMove ? addMs(idleSince, watchTiming.idleMs) : noDeadline;
     // If other nodes have compacted the revision `next`, a lagging node gets less time.
-    const laggingMs = this.#compacted === null ? timing.laggingMs : timing.firstResponseMs;
+    const laggingMs =
+      this.#compacted === null ? watchTiming.laggingMs : watchTiming.firstResponseMs;
     const laggingAt =
       laggingSince === null || !canMove ? noDeadline : addMs(laggingSince, laggingMs);
     return minTime(minTime(silentAt, laggingAt), idleAt);

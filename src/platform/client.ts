@@ -4,9 +4,10 @@
  */
 import { type Address, isLoopback } from "../base/address.ts";
 import type { Clock } from "../base/clock.ts";
-import { type Millis, type NodeId, noDeadline, type Revision } from "../base/ids.ts";
+import { type Millis, noDeadline, type Revision } from "../base/ids.ts";
 import { SequentialMap } from "../base/sequential-map.ts";
 import { ClientCore } from "../client/client-core.ts";
+import type { NodeAddress } from "../client/nodes.ts";
 import type {
   CompletedRequest,
   NodeReport,
@@ -33,7 +34,7 @@ export const realMachine: ClientMachine = { ...thisMachine, wait: (promise) => p
 
 export type ClientTarget = {
   /** At least one, each with a numeric host. */
-  readonly nodes: readonly { readonly id: NodeId | null; readonly address: Address }[];
+  readonly nodes: readonly NodeAddress[];
   /** The same nodes as they were configured, if some hosts are names. */
   readonly namedNodes?: readonly Address[];
   /** 0: unknown. */

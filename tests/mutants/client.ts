@@ -163,7 +163,7 @@ export const clientMutants: readonly Mutant[] = [
   {
     name: "late-redirect-followed",
     why: "A redirect from an earlier epoch makes the client leave the leader that it has found.",
-    file: "client/leader-finder.ts",
+    file: "client/nodes.ts",
     before: `  onRedirect(epoch: number, hint: Node | null, now: Millis): void {
     if (epoch !== this.epoch) return;`,
     after: "  onRedirect(_epoch: number, hint: Node | null, now: Millis): void {",

@@ -215,7 +215,7 @@ export const watchMutants: readonly Mutant[] = [
     name: "lagging-node-leaves-too-early",
     why: "A watch leaves each node that lags for a moment, and waits for a node that cannot continue it.",
     file: "client/watch-client.ts",
-    before: "this.#compacted === null ? timing.laggingMs : timing.firstResponseMs",
-    after: "this.#compacted === null ? timing.firstResponseMs : timing.laggingMs",
+    before: "this.#compacted === null ? watchTiming.laggingMs : watchTiming.firstResponseMs",
+    after: "this.#compacted === null ? watchTiming.firstResponseMs : watchTiming.laggingMs",
   },
 ];

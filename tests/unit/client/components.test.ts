@@ -2,8 +2,7 @@
 import { expect, test } from "bun:test";
 import { distantPast, type Millis, millis, nodeId } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
-import { LeaderFinder } from "../../../src/client/leader-finder.ts";
-import { Nodes } from "../../../src/client/nodes.ts";
+import { LeaderFinder, Nodes } from "../../../src/client/nodes.ts";
 import { hasUnknownOutcome, PendingRequests } from "../../../src/client/pending-requests.ts";
 import {
   formatNodeReports,

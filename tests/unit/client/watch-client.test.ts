@@ -10,8 +10,11 @@ import {
   revision as toRevision,
 } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
-import { watchTiming as timing, watchClientLimits } from "../../../src/client/timing.ts";
-import { WatchClient } from "../../../src/client/watch-client.ts";
+import {
+  watchTiming as timing,
+  WatchClient,
+  watchClientLimits,
+} from "../../../src/client/watch-client.ts";
 import {
   statusResponseSchema,
   type WatchEvents,
