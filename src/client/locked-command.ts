@@ -9,9 +9,11 @@
  */
 import { assert, unreachable } from "../base/assert.ts";
 import { addMs, type Millis, minTime, noDeadline } from "../base/ids.ts";
+import type { Random } from "../base/random.ts";
 import type { KeyVersion } from "../store/command.ts";
 import { leaseFractions } from "./lease-renewer.ts";
-import type { LockClient, LockRequest } from "./lock-client.ts";
+import { LockClient, type LockRequest } from "./lock-client.ts";
+import { nonceMax } from "./lock-queue.ts";
 import type { RequestResult } from "./request.ts";
 
 /** These signals cancel the wait for the lock. A running command gets all of `forwardedSignals`. */
@@ -92,11 +94,13 @@ type Phase =
   | { readonly kind: "ended" };
 
 export type LockedCommandOptions = {
-  /**
-   * Creates a client with a new queue entry. Called again if the entry is lost before the lock is
-   * acquired.
-   */
-  readonly createLockClient: (now: Millis) => LockClient;
+  /** Prefix of the keys in the queue (lock-queue.ts). */
+  readonly prefix: string;
+  /** Value of this client's key. */
+  readonly value: Uint8Array;
+  /** Number of holders at the same time. */
+  readonly limit: number;
+  readonly random: Random;
   readonly ttlMs: number;
   /** Maximum time to wait for the lock. 0: the lock client does not wait, so only the time for responses is limited. */
   readonly waitMs: number;
@@ -123,7 +127,7 @@ export class LockedCommand {
     this.#options = options;
     this.#effects = effects;
     this.#waitUntil = options.waitMs === 0 ? noDeadline : addMs(now, options.waitMs);
-    this.#lockClient = options.createLockClient(now);
+    this.#lockClient = this.#createLockClient(now);
     this.#phase = { kind: "acquiring", responseDeadline: addMs(now, options.requestTimeoutMs) };
   }
 
@@ -213,6 +217,13 @@ export class LockedCommand {
     }
   }
 
+  /** Each lock client has a new queue entry. If the entry is lost before the lock is acquired, another client takes its place. */
+  #createLockClient(now: Millis): LockClient {
+    const { prefix, value, limit, ttlMs, waitMs, random } = this.#options;
+    const nonce = random.below(nonceMax);
+    return new LockClient({ prefix, nonce, value, ttlMs, limit, now, shouldWait: waitMs > 0 });
+  }
+
   #hasEnded(): boolean {
     return this.#phase.kind === "ended";
   }
@@ -284,7 +295,7 @@ export class LockedCommand {
     switch (state.reason) {
       case "lost":
         this.#hasSeenPredecessor = false;
-        this.#lockClient = this.#options.createLockClient(now);
+        this.#lockClient = this.#createLockClient(now);
         this.#phase = {
           kind: "acquiring",
           responseDeadline: addMs(now, this.#options.requestTimeoutMs),

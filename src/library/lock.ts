@@ -1,8 +1,6 @@
 /** Locks and elections: a function, or the time until `release`, takes the place of the command in `client lock`. */
 import { must } from "../base/assert.ts";
-import type { Millis } from "../base/ids.ts";
-import { LockClient } from "../client/lock-client.ts";
-import { formatLockName, type LockName, nonceMax, queuePrefix } from "../client/lock-queue.ts";
+import { formatLockName, type LockName, queuePrefix } from "../client/lock-queue.ts";
 import type { LockedCommandResult } from "../client/locked-command.ts";
 import { formatNodeReports } from "../client/request.ts";
 import type { Client, ClientMachine } from "../platform/client.ts";
@@ -69,23 +67,13 @@ export class Lock implements Held {
 
   private constructor(request: LockRequest) {
     const { client, machine, name, limit, value, timeoutMs: requestTimeoutMs } = request;
-    const random = machine.random();
+    const prefix = queuePrefix(name);
     const { ttlMs = defaultTtlMs } = request;
     const waitMs = Math.max(0, request.waitMs ?? Number.POSITIVE_INFINITY);
-    const createLockClient = (now: Millis): LockClient =>
-      new LockClient({
-        prefix: queuePrefix(name),
-        nonce: random.below(nonceMax),
-        value,
-        ttlMs,
-        now,
-        shouldWait: waitMs > 0,
-        limit,
-      });
     this.#request = request;
     this.#runner = new LockRunner(
       client,
-      { createLockClient, ttlMs, waitMs, requestTimeoutMs },
+      { prefix, value, limit, ttlMs, waitMs, requestTimeoutMs, random: machine.random() },
       {
         start: ({ token }) => this.#onAcquired(token),
         signal: () => this.#onLost(),

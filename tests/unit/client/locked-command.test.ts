@@ -13,7 +13,7 @@ import {
   term,
   revision as toRevision,
 } from "../../../src/base/ids.ts";
-import { LockClient, type LockRequest } from "../../../src/client/lock-client.ts";
+import type { LockRequest } from "../../../src/client/lock-client.ts";
 import { queuePrefix, waiterKey } from "../../../src/client/lock-queue.ts";
 import {
   type ForwardedSignal,
@@ -58,23 +58,12 @@ class Harness {
   readonly steps: Step[] = [];
   #requests: Pending[] = [];
 
-  constructor(options: { shouldWait?: boolean; waitMs?: number } = {}) {
-    const { shouldWait = true, waitMs = Number.POSITIVE_INFINITY } = options;
-    const createLockClient = (now: typeof this.now): LockClient => {
-      this.lockClientCount += 1;
-      return new LockClient({
-        ...{
-          prefix,
-          nonce: this.lockClientCount,
-          value: encodeUtf8("me"),
-          ttlMs: 1200,
-          shouldWait,
-          now,
-        },
-      });
-    };
+  constructor({ waitMs = Number.POSITIVE_INFINITY } = {}) {
+    // Each lock client draws one number, its nonce.
+    const random = { below: () => ++this.lockClientCount };
+    const value = encodeUtf8("me");
     this.command = new LockedCommand(
-      { createLockClient, ttlMs: 1200, waitMs, requestTimeoutMs: 5000 },
+      { prefix, value, limit: 1, random, ttlMs: 1200, waitMs, requestTimeoutMs: 5000 },
       {
         submit: (request, onResult) => this.#requests.push({ request, onResult }),
         start: (held) => this.steps.push({ kind: "start", ...held }),
@@ -362,7 +351,7 @@ describe("a locked command", () => {
   });
 
   test("that should not wait is busy if another client holds the lock", () => {
-    const harness = new Harness({ shouldWait: false }).enqueue(7).listWaiters([5, 3], [1, 7]);
+    const harness = new Harness({ waitMs: 0 }).enqueue(7).listWaiters([5, 3], [1, 7]);
     harness.confirmRelease();
     expect(harness.lastStep).toMatchObject({ result: { kind: "busy" }, isReleased: true });
   });

@@ -7,7 +7,6 @@ import { bytesJson, emptyBytes, encodeUtf8, keyJson } from "../../../base/bytes.
 import { formatDuration } from "../../../base/duration.ts";
 import { exitCodes, OperatorError } from "../../../base/error.ts";
 import { nextRevision, noRevision, type Revision } from "../../../base/ids.ts";
-import { LockClient } from "../../../client/lock-client.ts";
 import {
   enqueueOperation,
   formatLockName,
@@ -35,7 +34,7 @@ import {
   startChildProcess,
 } from "../../../platform/child-process.ts";
 import { LockRunner } from "../../../platform/lock-runner.ts";
-import { randomId, systemClock } from "../../../platform/system.ts";
+import { systemClock, systemRandom } from "../../../platform/system.ts";
 import { type KeyVersion, listAllKeys, storeLimits } from "../../../store/command.ts";
 import {
   argument,
@@ -189,16 +188,10 @@ async function runUnderLock(scope: OperationScope, options: LockOptions): Promis
   let printError: unknown = null;
   const runOptions: LockRunOptions = {
     lock: {
-      createLockClient: (now) =>
-        new LockClient({
-          prefix,
-          nonce: randomId(),
-          value: options.owner,
-          ttlMs,
-          now,
-          shouldWait: waitMs > 0,
-          limit,
-        }),
+      prefix,
+      value: options.owner,
+      limit,
+      random: systemRandom(),
       ttlMs,
       waitMs,
       requestTimeoutMs: timeoutMs,
