@@ -13,6 +13,7 @@ import {
   noIndex,
 } from "../base/ids.ts";
 import type { ActivityEvent, ActivityRequest, NodeActivity } from "../protocol/activity.ts";
+import { type NodeStatus, parseNodeStatus } from "./cluster-status.ts";
 
 /** What one node has answered, or that it does not answer. All times are those of the observer's clock. */
 export type FeedMessage = {
@@ -24,6 +25,10 @@ export type FeedMessage = {
   /** Why there is no activity; null if there is one. */
   readonly error: string | null;
 };
+
+/** Returns null if the node has not answered. */
+export const statusOf = ({ activity }: FeedMessage): NodeStatus | null =>
+  activity === null ? null : parseNodeStatus(activity.status);
 
 /** Clocks differ in speed by less than this. */
 const driftPerMs = 0.0002;

@@ -1,12 +1,13 @@
 /**
  * Parses the status s-expressions of the nodes and combines them into the status of the cluster.
  */
-import { type Address, addressesEqual, parseAddress } from "../base/address.ts";
+import { addressesEqual, parseAddress } from "../base/address.ts";
 import { formatClusterId, isNodeId, type NodeId } from "../base/ids.ts";
 import { parseSexp, SexpError } from "../base/sexpr/parse.ts";
 import {
   getField,
   getIntegerField,
+  getListField,
   getTextField,
   headSymbol,
   type Sexp,
@@ -65,30 +66,37 @@ export function parseNodeStatus(text: string): NodeStatus | null {
   const role = getTextField(value, "role");
   const term = getIntegerField(value, "term");
   const commit = getIntegerField(value, "commit");
-  const log = listField(value, "log");
-  const store = listField(value, "store");
-  const last = log === null ? null : getIntegerField(log, "last");
+  const last = getIntegerField(getListField(value, "log"), "last");
   if (role === null || term === null || commit === null || last === null) return null;
+  const store = getListField(value, "store");
+  const snapshot = getListField(value, "snapshot");
+  const members = getListField(value, "members");
   return {
     id: id.value,
     role,
     term,
     commit,
-    contentHash: store === null ? null : getTextField(store, "hash"),
+    contentHash: getTextField(store, "hash"),
     last,
     applied: getIntegerField(value, "applied") ?? commit,
-    revision: store === null ? null : getIntegerField(store, "revision"),
-    ...snapshotOf(value),
+    revision: getIntegerField(store, "revision"),
+    snapshot: integersIn(snapshot, "last")[0] ?? 0,
+    snapshotBytes: getIntegerField(snapshot, "bytes") ?? 0,
     leader: getIntegerField(value, "leader"),
-    members: membersOf(value),
+    members: {
+      voters: integersIn(members, "voters"),
+      outgoing: integersIn(members, "outgoing"),
+      learners: integersIn(members, "learners"),
+      isChanging: getField(value, "changing") !== null,
+    },
     addresses: addressesOf(value),
     secrets: (getField(value, "secrets") ?? []).flatMap((id) =>
       id.kind === "string" ? [id.text] : [],
     ),
     matches: matchesOf(value),
     isDiskStalled: getTextField(value, "disk") === "stalled",
-    unconfirmedBy: integersOf(getField(value, "unconfirmed-by") ?? []),
-    rejectedBy: integersOf(getField(value, "rejected-by") ?? []),
+    unconfirmedBy: integersIn(value, "unconfirmed-by"),
+    rejectedBy: integersIn(value, "rejected-by"),
   };
 }
 
@@ -120,32 +128,8 @@ function readOrNull(text: string): Sexp | null {
   }
 }
 
-const listField = (value: Sexp, name: string): Sexp | null => {
-  const items = getField(value, name);
-  return items === null ? null : { kind: "list", items };
-};
-
-function snapshotOf(value: Sexp): Pick<NodeStatus, "snapshot" | "snapshotBytes"> {
-  const snapshot = listField(value, "snapshot");
-  if (snapshot === null) return { snapshot: 0, snapshotBytes: 0 };
-  const [index = 0] = integersOf(getField(snapshot, "last") ?? []);
-  return { snapshot: index, snapshotBytes: getIntegerField(snapshot, "bytes") ?? 0 };
-}
-
-function membersOf(value: Sexp): ReportedMembers {
-  const members = listField(value, "members");
-  const group = (name: string): readonly number[] =>
-    members === null ? [] : integersOf(getField(members, name) ?? []);
-  return {
-    voters: group("voters"),
-    outgoing: group("outgoing"),
-    learners: group("learners"),
-    isChanging: getField(value, "changing") !== null,
-  };
-}
-
-const integersOf = (items: readonly Sexp[]): readonly number[] =>
-  items.flatMap((item) => (item.kind === "integer" ? [item.value] : []));
+const integersIn = (value: Sexp, name: string): readonly number[] =>
+  getListField(value, name).items.flatMap((item) => (item.kind === "integer" ? [item.value] : []));
 
 function matchesOf(value: Sexp): ReadonlyMap<number, number> {
   const matches = new Map<number, number>();
@@ -168,21 +152,14 @@ export type StatusResult =
   /** The host name has no address. */
   | { readonly kind: "unresolved" };
 
+/** The id is null until the node has responded, unless it is configured. */
+export type NodeTarget = NodeAddress & { readonly pid: number | null };
+
 /** One line of `cluster status`. */
-export type NodeStatusReport = {
-  readonly id: NodeId | null;
-  readonly address: Address;
-  readonly pid: number | null;
+export type NodeStatusReport = NodeTarget & {
   readonly status: NodeStatus | null;
   /** Why there is no status; null if there is one. */
   readonly error: string | null;
-};
-
-export type NodeTarget = {
-  /** null: unknown until the node responds. */
-  readonly id: NodeId | null;
-  readonly address: Address;
-  readonly pid: number | null;
 };
 
 /** `clusterId`: the expected one; 0 for any. */
@@ -223,8 +200,13 @@ export type ClusterStatus = {
   readonly nodes: readonly NodeStatusReport[];
 };
 
-export function clusterStatus(nodes: readonly NodeStatusReport[]): ClusterStatus {
-  const statuses = nodes.flatMap((node) => (node.status === null ? [] : [node.status]));
+export const clusterStatus = (nodes: readonly NodeStatusReport[]): ClusterStatus => ({
+  ...combineStatuses(nodes.flatMap(({ status }) => status ?? [])),
+  nodes,
+});
+
+/** `statuses`: those of the nodes that have responded. */
+export function combineStatuses(statuses: readonly NodeStatus[]): Omit<ClusterStatus, "nodes"> {
   const upToDate = mostUpToDate(statuses);
   const leader = upToDate?.role === "leader" ? upToDate : null;
   const term = Math.max(0, ...statuses.map((status) => status.term));
@@ -232,16 +214,14 @@ export function clusterStatus(nodes: readonly NodeStatusReport[]): ClusterStatus
     const isFollowing = status.term === leader?.term && status.leader === leader.id;
     return status !== leader && !isFollowing;
   });
-  const { voters, outgoing } = upToDate?.members ?? noMembers;
+  const { voters = [], outgoing = [] } = upToDate?.members ?? {};
   const isMajorityOf = (group: readonly number[]): boolean =>
     others.filter(({ id }) => group.includes(id)).length > group.length / 2;
   // A leader without a quorum steps down, so its own word counts until a majority says otherwise.
   const isRefuted = isMajorityOf(voters) || isMajorityOf(outgoing);
   const quorum = isRefuted ? "no" : leader === null ? "unknown" : "yes";
-  return { leader: leader?.id ?? null, term, members: leader?.members ?? null, quorum, nodes };
+  return { leader: leader?.id ?? null, term, members: leader?.members ?? null, quorum };
 }
-
-const noMembers = { voters: [], outgoing: [] } as const;
 
 /** The leader with the highest term; without a leader, the node with the most committed entries. */
 const mostUpToDate = (statuses: readonly NodeStatus[]): NodeStatus | null =>

@@ -2,12 +2,9 @@
  * One sentence about the state of a cluster: who leads, why there is no leader, or which node needs attention.
  * `cluster doctor` and the page show it.
  */
-import { parseAddress } from "../base/address.ts";
-import { must } from "../base/assert.ts";
-import { isNodeId } from "../base/ids.ts";
 import type { Durations, LinkReport } from "../protocol/activity.ts";
-import type { FeedMessage } from "./cluster-activity.ts";
-import { clusterStatus, type NodeStatus, parseNodeStatus } from "./cluster-status.ts";
+import { type FeedMessage, statusOf } from "./cluster-activity.ts";
+import { combineStatuses, type NodeStatus } from "./cluster-status.ts";
 
 export type Diagnosis = {
   /** `degraded`: the cluster accepts writes, but a node or a link needs attention. */
@@ -43,17 +40,9 @@ export function diagnoseCluster(
   earlier: readonly FeedMessage[] = [],
 ): Diagnosis {
   const nodes = messages.map(observe);
-  const responding = nodes.filter(({ status }) => status !== null);
-  if (responding.length === 0) return broken(`No node responds: ${formatErrors(nodes)}.`);
-  const { leader: leaderId, quorum } = clusterStatus(
-    nodes.map(({ id, message, status }) => ({
-      id: isNodeId(id) ? id : null,
-      address: must(parseAddress(message.address), "a message contains an address"),
-      pid: null,
-      status,
-      error: message.error,
-    })),
-  );
+  const statuses = nodes.flatMap(({ status }) => status ?? []);
+  if (statuses.length === 0) return broken(`No node responds: ${formatErrors(nodes)}.`);
+  const { leader: leaderId, quorum } = combineStatuses(statuses);
   const leader = nodes.find(({ id }) => id === leaderId);
   if (leader?.status == null || quorum !== "yes") return broken(explainNoLeader(nodes));
   const { voters, learners } = leader.status.members;
@@ -72,7 +61,7 @@ export function diagnoseCluster(
 const broken = (text: string): Diagnosis => ({ state: "broken", text });
 
 function observe(message: FeedMessage): ObservedNode {
-  const status = message.activity === null ? null : parseNodeStatus(message.activity.status);
+  const status = statusOf(message);
   return { id: status?.id ?? message.node ?? 0, message, status };
 }
 
@@ -99,15 +88,9 @@ function explainNoLeader(nodes: readonly ObservedNode[]): string {
   if (waiting !== undefined)
     return `No leader yet: a new cluster needs all its nodes once, and node ${waiting.id} waits for ${formatNodes(waiting.unconfirmedBy)}.`;
   const cut = cutLinks(nodes);
-  const canReachMajority = responding.some(({ id }) => {
-    const reached = responding.filter(
-      (other) =>
-        !cut.some(
-          ({ from, to }) => (from === id && to === other.id) || (from === other.id && to === id),
-        ),
-    );
-    return reached.length >= needed;
-  });
+  const reachedBy = (id: number) =>
+    responding.filter((other) => !isCut(cut, id, other.id) && !isCut(cut, other.id, id));
+  const canReachMajority = responding.some(({ id }) => reachedBy(id).length >= needed);
   if (!canReachMajority) return `No leader: no node reaches a majority; ${formatCuts(cut)}.`;
   const who = silent.length === 0 ? "the nodes" : `${silentText(silent)}, and the others`;
   return `No leader at the moment: ${who} elect one, which usually takes a second or two.`;

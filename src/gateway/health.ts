@@ -2,8 +2,8 @@
  * The checks of `/livez` and `/readyz`, in the form that Kubernetes and etcd use. A node that is not alive should be restarted; one
  * that is not ready should get no requests. A missing leader is no reason for a restart, so `/livez` does not depend on it.
  */
-import type { FeedMessage } from "../client/cluster-activity.ts";
-import { type NodeStatus, parseNodeStatus } from "../client/cluster-status.ts";
+import { type FeedMessage, statusOf } from "../client/cluster-activity.ts";
+import type { NodeStatus } from "../client/cluster-status.ts";
 
 type Check = {
   readonly name: string;
@@ -60,7 +60,7 @@ export function healthResponse(
 ): Response {
   const checks = path === "/livez" ? isAlive : isReady;
   const results = messages.flatMap((message) => {
-    const status = message.activity === null ? null : parseNodeStatus(message.activity.status);
+    const status = statusOf(message);
     const prefix = messages.length === 1 ? "" : `node${message.node ?? ` at ${message.address}`}/`;
     // If the node does not respond, nothing is known about the other checks.
     return (status === null ? checks.slice(0, 1) : checks).map(({ name, findProblem }) => ({

@@ -4,7 +4,13 @@
  * dashboards and alerts work.
  */
 import { parseSexp } from "../base/sexpr/parse.ts";
-import { getField, getIntegerField, headSymbol, type Sexp } from "../base/sexpr/value.ts";
+import {
+  getField,
+  getIntegerField,
+  getListField,
+  headSymbol,
+  type Sexp,
+} from "../base/sexpr/value.ts";
 import type { FeedMessage } from "../client/cluster-activity.ts";
 import { type NodeStatus, parseNodeStatus } from "../client/cluster-status.ts";
 import { type Durations, durationBucketsMs, type NodeActivity } from "../protocol/activity.ts";
@@ -15,8 +21,8 @@ type Sample = { readonly labels?: Labels; readonly value: number };
 type NodeValues = {
   readonly activity: NodeActivity;
   readonly status: NodeStatus;
-  /** A number in the status of the node, such as `store keys`. */
-  readonly number: (path: string) => number;
+  /** A number in the status of the node, such as `keys` in the group `store`. */
+  readonly number: (group: string, name: string) => number;
   readonly counters: ReadonlyMap<string, number>;
 };
 
@@ -83,7 +89,7 @@ const metrics: readonly Metric[] = [
     names: ["rusty_boat_pending_writes", "etcd_server_proposals_pending"],
     type: "gauge",
     help: "Writes that wait until they are committed. Only the leader has some.",
-    samples: ({ number }) => number("waiting writes"),
+    samples: ({ number }) => number("waiting", "writes"),
   },
   {
     names: ["rusty_boat_failed_writes_total", "etcd_server_proposals_failed_total"],
@@ -153,31 +159,31 @@ const metrics: readonly Metric[] = [
     names: ["rusty_boat_keys", "etcd_debugging_mvcc_keys_total"],
     type: "gauge",
     help: "Number of keys.",
-    samples: ({ number }) => number("store keys"),
+    samples: ({ number }) => number("store", "keys"),
   },
   {
     names: ["rusty_boat_leases", "etcd_debugging_lease_total"],
     type: "gauge",
     help: "Number of leases.",
-    samples: ({ number }) => number("store leases"),
+    samples: ({ number }) => number("store", "leases"),
   },
   {
     names: ["rusty_boat_sessions"],
     type: "gauge",
     help: "Number of client sessions.",
-    samples: ({ number }) => number("store sessions"),
+    samples: ({ number }) => number("store", "sessions"),
   },
   {
     names: ["rusty_boat_watchers", "etcd_debugging_mvcc_watcher_total"],
     type: "gauge",
     help: "Number of watches that the node serves.",
-    samples: ({ number }) => number("watches watchers"),
+    samples: ({ number }) => number("watches", "watchers"),
   },
   {
     names: ["rusty_boat_snapshot_bytes"],
     type: "gauge",
     help: "Size of the last snapshot.",
-    samples: ({ number }) => number("snapshot bytes"),
+    samples: ({ number }) => number("snapshot", "bytes"),
   },
   {
     names: ["rusty_boat_events_total"],
@@ -254,11 +260,7 @@ function valuesOf(activity: NodeActivity): NodeValues | null {
     activity,
     status,
     counters: countersIn(description),
-    number: (path) => {
-      const [group = "", name = ""] = path.split(" ");
-      const items = getField(description, group);
-      return items === null ? 0 : (getIntegerField({ kind: "list", items }, name) ?? 0);
-    },
+    number: (group, name) => getIntegerField(getListField(description, group), name) ?? 0,
   };
 }
 

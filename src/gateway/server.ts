@@ -24,8 +24,7 @@ import { type Address, isLoopback } from "../base/address.ts";
 import { encodeUtf8 } from "../base/bytes.ts";
 import { errorMessage, OperatorError } from "../base/error.ts";
 import { addMs } from "../base/ids.ts";
-import type { FeedMessage } from "../client/cluster-activity.ts";
-import { parseNodeStatus } from "../client/cluster-status.ts";
+import { type FeedMessage, statusOf } from "../client/cluster-activity.ts";
 import { diagnoseCluster } from "../client/diagnosis.ts";
 import type { NodeAddress } from "../client/nodes.ts";
 import { formatNodeReports } from "../client/request.ts";
@@ -298,9 +297,9 @@ const errorResponse = (status: number, error: string): Response =>
   Response.json({ error }, { status });
 
 function statusJson(messages: readonly FeedMessage[]): object {
-  const nodes = messages.map(({ node, address, error, activity }) => {
-    const status = activity === null ? null : parseNodeStatus(activity.status);
-    const { matches = new Map(), ...fields } = status ?? {};
+  const nodes = messages.map((message) => {
+    const { node, address, error } = message;
+    const { matches = new Map(), ...fields } = statusOf(message) ?? {};
     return { id: node, address, error, ...fields, matches: Object.fromEntries(matches) };
   });
   return { ...diagnoseCluster(messages), nodes };

@@ -90,6 +90,12 @@ export function getField(value: Sexp, name: string): readonly Sexp[] | null {
   return null;
 }
 
+/** Returns the values of `getField` as a list, so that its fields can be read. It is empty if there is no such item. */
+export const getListField = (value: Sexp, name: string): SexpList => ({
+  kind: "list",
+  items: getField(value, name) ?? [],
+});
+
 /** Returns the integer of an item such as `(term 3)`, or null. */
 export function getIntegerField(value: Sexp, name: string): number | null {
   const only = getSingleValue(value, name);

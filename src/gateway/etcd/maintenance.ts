@@ -1,7 +1,7 @@
 /** etcd's Cluster and Maintenance services, from the status of the nodes. */
 import { formatAddress } from "../../base/address.ts";
-import type { FeedMessage } from "../../client/cluster-activity.ts";
-import { type NodeStatus, parseNodeStatus } from "../../client/cluster-status.ts";
+import { type FeedMessage, statusOf } from "../../client/cluster-activity.ts";
+import type { NodeStatus } from "../../client/cluster-status.ts";
 import { etcdError } from "./errors.ts";
 import type { Member, statusResponse } from "./messages.ts";
 import type { MessageOf } from "./protobuf.ts";
@@ -15,7 +15,7 @@ export const etcdClusterVersion = "3.7.0";
 /** The status of the leader, or of the node that is nearest to it. */
 export function leadingStatus(messages: readonly FeedMessage[]): NodeStatus {
   const [best] = messages
-    .flatMap(({ activity }) => (activity === null ? [] : (parseNodeStatus(activity.status) ?? [])))
+    .flatMap((message) => statusOf(message) ?? [])
     .sort(
       (a, b) =>
         Number(b.role === "leader") - Number(a.role === "leader") ||
