@@ -2,16 +2,14 @@
  * Observes the recent activity of all members of a cluster, also without a leader. Finds the members through the nodes that
  * respond.
  */
-import { type Address, formatAddress } from "../base/address.ts";
-import { addMs, idLimits, logIndex, type Millis, millis } from "../base/ids.ts";
-import { defaultDatagramBytes } from "../base/network.ts";
+import { formatAddress } from "../base/address.ts";
+import { idLimits, logIndex, type Millis, millis } from "../base/ids.ts";
 import { type FeedMessage, NodeActivityReader } from "../client/cluster-activity.ts";
 import { memberAddressesIn, parseNodeStatus } from "../client/cluster-status.ts";
 import type { NodeAddress } from "../client/nodes.ts";
 import { formatReachability } from "../client/request.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
-import { Client } from "./client.ts";
-import { resolveAddress } from "./resolve-host.ts";
+import { NodeClient } from "./node-client.ts";
 
 const nodesMax = 64;
 
@@ -84,9 +82,6 @@ export class ClusterObserver {
   }
 }
 
-/** The client knows only this node: the kernel does not report which node refused a datagram. */
-type Connection = { readonly client: Client; readonly address: Address };
-
 /**
  * Requests that only compare the clocks, before the first one for events. That one includes a handshake and returns all recorded
  * events, so alone it would shift them by ten milliseconds or more.
@@ -104,7 +99,7 @@ class ObservedNode {
   readonly #options: ClusterObserverOptions;
   readonly #reader = new NodeActivityReader();
   #probesLeft = clockProbes;
-  #connection: Connection | null = null;
+  #client: NodeClient | null = null;
   #pending: Promise<FeedMessage> | null = null;
   #isClosed = false;
 
@@ -131,27 +126,20 @@ class ObservedNode {
   }
 
   async #request(): Promise<Partial<FeedMessage>> {
-    this.#connection ??= await this.#connect();
-    if (this.#connection === null) return { error: "the host name has no address" };
-    const { client, address } = this.#connection;
-    const { timeoutMs, wantsEvents = false } = this.#options;
+    const { clusterId: cluster, keys, timeoutMs, wantsEvents = false } = this.#options;
+    this.#client ??= await NodeClient.open(this.#node.address, { cluster, keys });
+    if (this.#client === null) return { error: "the host name has no address" };
     const isProbe = wantsEvents && this.#probesLeft > 0;
+    const wanted = wantsEvents && !isProbe ? this.#reader.request : nothingOlder;
     const sentAt = wallClock();
-    const result = await client.submitToNode({
-      address,
-      deadline: addMs(client.now, timeoutMs),
-      query: {
-        kind: "activity",
-        ...(wantsEvents && !isProbe ? this.#reader.request : nothingOlder),
-      },
-    });
-    if (result.kind !== "node-response" || result.response.kind !== "activity") {
-      const reachability = client.report()[0]?.reachability ?? { kind: "not-asked" };
+    const response = await this.#client.ask({ kind: "activity", ...wanted }, timeoutMs);
+    if (response?.kind !== "activity") {
+      const { reachability } = this.#client;
       // Nothing listens at the address.
       if (reachability.kind === "refused") return { error: "stopped" };
       return { error: formatReachability(reachability) };
     }
-    const { activity } = result.response;
+    const { activity } = response;
     const times = { sentAt, receivedAt: wallClock() };
     if (isProbe) {
       this.#probesLeft -= 1;
@@ -164,17 +152,8 @@ class ObservedNode {
     return { activity: read, node: parseNodeStatus(read.status)?.id ?? null };
   }
 
-  async #connect(): Promise<Connection | null> {
-    const { clusterId: cluster, keys } = this.#options;
-    const address = await resolveAddress(this.#node.address);
-    if (address === null) return null;
-    const datagramBytesMax = defaultDatagramBytes([address]);
-    const nodes = [{ id: null, address }];
-    return { address, client: await Client.open({ nodes, cluster, keys, datagramBytesMax }) };
-  }
-
   close(): void {
     this.#isClosed = true;
-    this.#connection?.client.close();
+    this.#client?.close();
   }
 }

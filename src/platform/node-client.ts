@@ -1,6 +1,7 @@
 /** Requests to single nodes: their status, which every node answers in every state, and membership changes. */
 import { type Address, formatAddress, parseAddress } from "../base/address.ts";
 import { addMs, type LogIndex, type NodeId, type Term } from "../base/ids.ts";
+import { datagramBytesDefault } from "../base/network.ts";
 import {
   type ClusterStatus,
   clusterStatus,
@@ -10,7 +11,7 @@ import {
   toNodeStatusReport,
   unaskedMembers,
 } from "../client/cluster-status.ts";
-import type { NodeQuery, NodeResponse } from "../client/request.ts";
+import type { NodeQuery, NodeResponse, Reachability } from "../client/request.ts";
 import type {
   AdminCommand,
   AdminOutcome,
@@ -22,79 +23,76 @@ import type { ConfigurationChange } from "../raft/configuration-change.ts";
 import { Client, type ClientTarget } from "./client.ts";
 import { resolveAddress } from "./resolve-host.ts";
 
-type NodeAccess = {
-  readonly keys: RoleKeys;
-  readonly timeoutMs: number;
-  readonly machine?: ClientTarget["machine"];
-};
-
-type NodeResult =
-  | { readonly kind: "answered"; readonly response: NodeResponse }
-  | Exclude<StatusResult, { readonly kind: "answered" }>;
+type NodeAccess = Pick<ClientTarget, "cluster" | "keys" | "machine">;
 
 /** Any node accepts requests and responses of this size. */
-const datagramBytesMax = 1200;
+const datagramBytesMax = datagramBytesDefault.network;
 
-/**
- * Uses a client of its own, which knows only this node: the kernel does not report which node refused
- * a datagram. `cluster`: 0 for any.
- */
-async function queryNode(
-  address: Address,
-  query: NodeQuery,
-  { cluster, keys, timeoutMs, machine }: NodeAccess & { readonly cluster: number },
-): Promise<NodeResult> {
-  const node = await resolveAddress(address);
-  if (node === null) return { kind: "unresolved" };
-  const client = await Client.open({
-    nodes: [{ id: null, address: node }],
-    cluster,
-    keys,
-    datagramBytesMax,
-    machine,
-  });
-  try {
-    const deadline = addMs(client.now, timeoutMs);
-    const result = await client.submitToNode({ address: node, deadline, query });
-    if (result.kind === "node-response") return { ...result, kind: "answered" };
-    const [kind] = client.report().map(({ reachability }) => reachability.kind);
-    return kind === "refused" || kind === "other-secret"
-      ? { kind }
-      : { kind: "silent", ms: timeoutMs };
-  } finally {
-    client.close();
+/** A client that knows only one node, because the kernel does not report which node has refused a datagram. */
+export class NodeClient {
+  readonly #client: Client;
+  readonly #address: Address;
+
+  private constructor(client: Client, address: Address) {
+    this.#client = client;
+    this.#address = address;
+  }
+
+  /** Returns null if the host name has no address. */
+  static async open(node: Address, access: NodeAccess): Promise<NodeClient | null> {
+    const address = await resolveAddress(node);
+    if (address === null) return null;
+    const nodes = [{ id: null, address }];
+    return new NodeClient(await Client.open({ ...access, nodes, datagramBytesMax }), address);
+  }
+
+  /** Returns null if the node does not respond. `reachability` then tells why. */
+  async ask(query: NodeQuery, timeoutMs: number): Promise<NodeResponse | null> {
+    const deadline = addMs(this.#client.now, timeoutMs);
+    const result = await this.#client.submitToNode({ address: this.#address, deadline, query });
+    return result.kind === "node-response" ? result.response : null;
+  }
+
+  get reachability(): Reachability {
+    return this.#client.report()[0]?.reachability ?? { kind: "not-asked" };
+  }
+
+  close(): void {
+    this.#client.close();
   }
 }
 
-type StatusQuery = NodeAccess & { readonly nodes: readonly Address[] };
+type StatusQuery = Omit<NodeAccess, "cluster"> & {
+  readonly nodes: readonly Address[];
+  readonly timeoutMs: number;
+};
 
 /** Returns one result per address, in the same order. Never rejects because of a node. */
 export type QueryStatus = (query: StatusQuery) => Promise<readonly StatusResult[]>;
 
-export const queryStatus: QueryStatus = ({ nodes, ...access }) =>
+export const queryStatus: QueryStatus = ({ nodes, keys, machine, timeoutMs }) =>
   Promise.all(
     nodes.map(async (address): Promise<StatusResult> => {
-      const result = await queryNode(address, { kind: "status" }, { ...access, cluster: 0 });
-      if (result.kind !== "answered") return result;
-      const { response } = result;
-      return response.kind === "status"
-        ? { ...response, kind: "answered" }
-        : { kind: "silent", ms: access.timeoutMs };
+      const node = await NodeClient.open(address, { cluster: 0, keys, machine });
+      if (node === null) return { kind: "unresolved" };
+      const response = await node.ask({ kind: "status" }, timeoutMs);
+      const { kind } = node.reachability;
+      node.close();
+      if (response?.kind === "status") return { ...response, kind: "answered" };
+      if (kind === "refused" || kind === "other-secret") return { kind };
+      return { kind: "silent", ms: timeoutMs };
     }),
   );
 
+type ClusterQuery = Omit<NodeAccess, "cluster"> & {
+  readonly nodes: readonly NodeTarget[];
+  /** 0: the cluster is not checked. */
+  readonly clusterId: number;
+};
+
 /** Asks the nodes and all members that they name. */
 export async function queryCluster(
-  {
-    nodes,
-    clusterId,
-    keys,
-    machine,
-  }: Pick<NodeAccess, "keys" | "machine"> & {
-    readonly nodes: readonly NodeTarget[];
-    /** 0: the cluster is not checked. */
-    readonly clusterId: number;
-  },
+  { nodes, clusterId, keys, machine }: ClusterQuery,
   timeoutMs: number,
   query: QueryStatus = queryStatus,
 ): Promise<ClusterStatus> {
@@ -196,8 +194,8 @@ async function sendOnce(
     action.kind === "change"
       ? { ...action, expectedVersion: expected.configurationIndex }
       : { ...action, expectedVersion: expected.term };
-  const access = { cluster: clusterId, keys, timeoutMs: adminTiming.responseMs };
-  const result = await queryNode(to, { kind: "admin", command }, access);
-  if (result.kind !== "answered" || result.response.kind !== "admin") return null;
-  return result.response.outcome;
+  const node = await NodeClient.open(to, { cluster: clusterId, keys });
+  const response = await node?.ask({ kind: "admin", command }, adminTiming.responseMs);
+  node?.close();
+  return response?.kind === "admin" ? response.outcome : null;
 }
