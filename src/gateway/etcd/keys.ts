@@ -1,6 +1,6 @@
 /** etcd's KV service. */
 import { assert, must, unreachable } from "../../base/assert.ts";
-import { bytesEqual, emptyBytes } from "../../base/bytes.ts";
+import { emptyBytes } from "../../base/bytes.ts";
 import {
   idLimits,
   isUint48,
@@ -44,7 +44,7 @@ import {
   type TxnResponse,
   txnRequest,
 } from "./messages.ts";
-import { type EtcdStore, noKeys, toKeyRange, toKeyValue, unexpected } from "./store.ts";
+import { type EtcdStore, type Keys, noKeys, toKeyRange, toKeyValue, unexpected } from "./store.ts";
 
 /** Comparisons or operations in a branch of a transaction, together with those around it. */
 const operationsMax = 128;
@@ -72,13 +72,13 @@ export async function range(store: EtcdStore, request: RangeRequest): Promise<Ra
 }
 
 /** For large ranges. etcd supports only the order of the keys there. */
-export function rangeStream(store: EtcdStore, request: RangeRequest): Promise<RangeResponse> {
+export async function rangeStream(store: EtcdStore, request: RangeRequest) {
   checkRange(request);
   if (!isInKeyOrder(request))
     throw new EtcdError("unimplemented", "RangeStream does not support custom sort orders");
   if (hasRevisionFilters(request))
     throw new EtcdError("unimplemented", "RangeStream does not support revision filters");
-  return range(store, request);
+  return { rangeResponse: await range(store, request) };
 }
 
 const toReadRevision = (revision: number): number =>
@@ -165,6 +165,9 @@ export const deleteRange = (
   request: DeleteRangeRequest,
 ): Promise<DeleteRangeResponse> => store.delayCompaction(applyDeleteRange(store, request));
 
+const putWithLease = (key: string, value: Uint8Array, lease: LeaseId) =>
+  putOperation(key, value, { expiry: lease === noLease ? null : { kind: "lease", lease } });
+
 async function applyPut(store: EtcdStore, request: PutRequest): Promise<PutResponse> {
   checkPut(request);
   const { key, value, lease, prevKv, ignoreValue, ignoreLease } = request;
@@ -173,8 +176,7 @@ async function applyPut(store: EtcdStore, request: PutRequest): Promise<PutRespo
     const { responses } = await transact(store, txnRequest.create({ success }));
     return responses[0]!.responsePut!;
   }
-  const expiry = lease === 0 ? null : ({ kind: "lease", lease } as const);
-  const reply = await store.request(putOperation(key, value, { expiry }));
+  const reply = await store.request(putWithLease(key, value, lease));
   if (reply.kind === "lease-unknown") throw etcdError("leaseNotFound");
   if (reply.kind === "lease-limit") throw etcdError("requestTooLarge");
   if (reply.kind !== "written") throw unexpected(reply);
@@ -325,11 +327,7 @@ function refusalError(reason: TxnRefusal, past: PastRanges): EtcdError {
  */
 function failingOperation(reason: "not-an-integer" | "out-of-range", lease: LeaseId): TxnOperation {
   const value = reason === "out-of-range" ? encodeInteger(Number.MAX_SAFE_INTEGER) : emptyBytes;
-  const expiry = lease === noLease ? null : ({ kind: "lease", lease } as const);
-  const success = [
-    putOperation("\0", value, { expiry }),
-    { kind: "incr", key: "\0", by: 1 } as const,
-  ];
+  const success = [putWithLease("\0", value, lease), { kind: "incr", key: "\0", by: 1 } as const];
   return { kind: "txn", compare: { kind: "and", operands: [] }, success, failure: [] };
 }
 
@@ -389,9 +387,6 @@ function toTransaction(
   };
 }
 
-/** The fields that select keys. */
-type Keys = Pick<RangeRequest, "key" | "rangeEnd">;
-
 function toOperation(
   { requestRange, requestPut, requestDeleteRange, requestTxn }: RequestOp,
   reads: EarlierReads,
@@ -410,9 +405,7 @@ function toOperation(
       return failingOperation("not-an-integer", requestPut.lease);
     const value = ignoreValue ? present!.value! : requestPut.value;
     const lease = ignoreLease ? present!.lease : requestPut.lease;
-    return putOperation(key, value, {
-      expiry: lease === noLease ? null : { kind: "lease", lease },
-    });
+    return putWithLease(key, value, lease);
   }
   if (requestDeleteRange !== null)
     return { kind: "delete-range", ...toKeyRange(requestDeleteRange) };
@@ -541,7 +534,7 @@ function checkRange({ key, sortOrder, sortTarget }: RangeRequest): void {
 
 function checkPut({ key, value, lease, ignoreValue, ignoreLease }: PutRequest): void {
   checkKey(key);
-  if (ignoreValue && !bytesEqual(value, emptyBytes)) throw etcdError("valueProvided");
+  if (ignoreValue && value.length > 0) throw etcdError("valueProvided");
   if (ignoreLease && lease !== 0) throw etcdError("leaseProvided");
   if (key.length > storeLimits.keyBytesMax) throw etcdError("requestTooLarge");
   if (!isUint48(lease)) throw etcdError("leaseNotFound");

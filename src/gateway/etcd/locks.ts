@@ -21,6 +21,7 @@ import {
   txnRequest,
 } from "./messages.ts";
 import type { EtcdStore } from "./store.ts";
+import type { ResponseWriter } from "./watches.ts";
 
 /** TTL of the lease for a request without one, in seconds. */
 const defaultTtl = 60;
@@ -137,7 +138,7 @@ export async function findLeader(
 export async function observeLeader(
   { store, feed }: { readonly store: EtcdStore; readonly feed: ChangeFeed },
   name: string,
-  send: (leader: { readonly header: Header; readonly kv: KeyValue }) => Promise<void>,
+  writer: ResponseWriter<{ readonly header: Header; readonly kv: KeyValue }>,
   signal: AbortSignal,
 ): Promise<void> {
   const endUse = feed.use(nextRevision(await store.currentRevision()));
@@ -145,7 +146,7 @@ export async function observeLeader(
   try {
     while (!signal.aborted) {
       const { header, kv } = await findLeader(store, name);
-      if (kv !== null && kv.modRevision !== sent) await send({ header, kv });
+      if (kv !== null && kv.modRevision !== sent) await writer.send({ header, kv });
       sent = kv?.modRevision ?? 0;
       await changeBelow(feed, `${name}/`, header, signal);
     }

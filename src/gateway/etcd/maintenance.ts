@@ -1,11 +1,17 @@
-/** etcd's Cluster and Maintenance services, from the status of the nodes. */
+/** etcd's Cluster and Maintenance services. */
+
 import { formatAddress } from "../../base/address.ts";
+import { encodeUtf8 } from "../../base/bytes.ts";
+import { noRevision } from "../../base/ids.ts";
 import { type FeedMessage, statusOf } from "../../client/cluster-activity.ts";
 import type { NodeStatus } from "../../client/cluster-status.ts";
+import { formatFirstLine, formatKeyLine, formatLastLine } from "../../client/export-format.ts";
+import { listAllKeys } from "../../store/command.ts";
 import { etcdError } from "./errors.ts";
-import type { Member, statusResponse } from "./messages.ts";
+import type { Member, SnapshotResponse, statusResponse } from "./messages.ts";
 import type { MessageOf } from "./protobuf.ts";
-import type { EtcdStore } from "./store.ts";
+import { type EtcdStore, unexpected } from "./store.ts";
+import type { ResponseWriter } from "./watches.ts";
 
 /** Clients choose the functions that they use by this version of etcd. */
 export const etcdVersion = "3.7.4";
@@ -26,26 +32,19 @@ export function leadingStatus(messages: readonly FeedMessage[]): NodeStatus {
   return best;
 }
 
+export const memberIds = ({ members: { voters, outgoing, learners } }: NodeStatus): number[] =>
+  [...new Set([...voters, ...outgoing, ...learners])].sort((a, b) => a - b);
+
 /**
  * Every member is listed with the address of this server, which forwards requests to the leader.
  * `clientUrl`: such as "http://127.0.0.1:2379".
  */
-export function listMembers(
-  { members, addresses }: NodeStatus,
-  clientUrl: string,
-): readonly Member[] {
-  const { voters, outgoing, learners } = members;
-  const ids = [...new Set([...voters, ...outgoing, ...learners])].sort((a, b) => a - b);
-  return ids.map((ID) => {
-    const address = addresses.find(({ id }) => id === ID)?.address;
+export function listMembers(status: NodeStatus, clientUrl: string): readonly Member[] {
+  return memberIds(status).map((ID) => {
+    const address = status.addresses.find(({ id }) => id === ID)?.address;
     const peerURLs = address === undefined ? [] : [`udp://${formatAddress(address)}`];
-    return {
-      ID,
-      name: `node${ID}`,
-      peerURLs,
-      clientURLs: [clientUrl],
-      isLearner: learners.includes(ID),
-    };
+    const isLearner = status.members.learners.includes(ID);
+    return { ID, name: `node${ID}`, peerURLs, clientURLs: [clientUrl], isLearner };
   });
 }
 
@@ -69,4 +68,51 @@ export function describeStatus(
     errors: leader === null ? [etcdError("noLeader").message] : [],
     isLearner: status.members.learners.includes(status.id),
   };
+}
+
+// Snapshots
+
+/** As in etcd. Clients limit the size of a message. */
+const blobBytesMax = 32 << 10;
+
+/** A file of etcd consists of sectors and a SHA-256. etcdctl checks only that the size fits, so empty lines take the place of both. */
+const sectorBytes = 512;
+const checksumBytes = 32;
+const paddingAfter = (bytes: number): string =>
+  "\n".repeat(sectorBytes - (bytes % sectorBytes) + checksumBytes);
+
+/**
+ * `etcdctl snapshot save`: sends the keys at one revision, in the format that `client import` reads. Reads a page of keys only when the
+ * client has accepted the previous one.
+ */
+export async function sendSnapshot(
+  store: EtcdStore,
+  writer: ResponseWriter<SnapshotResponse>,
+  signal: AbortSignal,
+): Promise<void> {
+  let revision = noRevision;
+  let [keys, totalBytes] = [0, 0];
+  // The size is not known in advance. Some clients stop reading when `remainingBytes` is 0.
+  const send = async (blob: Uint8Array, remainingBytes: number): Promise<void> => {
+    const header = store.header(revision);
+    await writer.send({ header, remainingBytes, blob, version: etcdClusterVersion });
+    signal.throwIfAborted();
+  };
+  for (let after: string | null = ""; after !== null; ) {
+    const page = await store.request({ ...listAllKeys, includeValues: true, after, revision });
+    if (page.kind === "revision-unavailable") throw etcdError("compacted");
+    if (page.kind !== "listed") throw unexpected(page);
+    // The format has no leases. Without its lease, a restored lock would never be released.
+    const lines = page.items.filter(({ lease }) => lease === 0).map(formatKeyLine);
+    keys += lines.length;
+    if (revision === noRevision) lines.unshift(formatFirstLine("", page.revision));
+    if (page.continueAfter === null) lines.push(formatLastLine(keys));
+    revision = page.revision;
+    after = page.continueAfter;
+    const bytes = encodeUtf8(lines.map((line) => `${line}\n`).join(""));
+    totalBytes += bytes.length;
+    for (let at = 0; at < bytes.length; at += blobBytesMax)
+      await send(bytes.subarray(at, at + blobBytesMax), 1);
+  }
+  await send(encodeUtf8(paddingAfter(totalBytes)), 0);
 }

@@ -27,7 +27,7 @@ const header = message({
 export type Header = MessageOf<typeof header>;
 const withHeader = { header: field(1, header) };
 
-const keyValue = message({
+export const keyValue = message({
   key: field(1, binaryString),
   createRevision: field(2, int64),
   modRevision: field(3, int64),

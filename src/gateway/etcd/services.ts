@@ -4,25 +4,24 @@ import { emptyBytes } from "../../base/bytes.ts";
 import { isNodeId } from "../../base/ids.ts";
 import type { FeedMessage } from "../../client/cluster-activity.ts";
 import type { NodeStatus } from "../../client/cluster-status.ts";
-import type { ClientTarget } from "../../platform/client.ts";
 import type { ControlAction } from "../control-action.ts";
-import type { ChangeFeed } from "./change-feed.ts";
 import { EtcdError, type EtcdErrorName, etcdError } from "./errors.ts";
 import { compact, deleteRange, put, range, rangeStream, transact } from "./keys.ts";
 import { allLeases, grantLease, keepAlive, revokeLease, timeToLive } from "./leases.ts";
 import { acquire, findLeader, observeLeader, proclaim, resign } from "./locks.ts";
-import { describeStatus, leadingStatus, listMembers } from "./maintenance.ts";
+import {
+  describeStatus,
+  leadingStatus,
+  listMembers,
+  memberIds,
+  sendSnapshot,
+} from "./maintenance.ts";
 import * as m from "./messages.ts";
 import type { Message } from "./protobuf.ts";
-import { readSnapshot } from "./snapshot.ts";
-import type { EtcdStore } from "./store.ts";
-import { type ResponseWriter, WatchSession } from "./watches.ts";
+import { type ResponseWriter, WatchSession, type WatchSource } from "./watches.ts";
 
 /** What the methods use. */
-export type EtcdServices = {
-  readonly store: EtcdStore;
-  readonly target: ClientTarget;
-  readonly feed: ChangeFeed;
+export type EtcdServices = WatchSource & {
   /** Asks the nodes for their status. */
   readonly observe: () => Promise<readonly FeedMessage[]>;
   readonly control: (action: ControlAction) => Promise<void>;
@@ -84,6 +83,14 @@ async function readHash(services: EtcdServices): Promise<{ header: m.Header; has
   return { header: services.store.header(revision ?? 0), hash };
 }
 
+/** Ends the call when the work has ended, with its error if it fails. */
+function endAfter(work: Promise<void>, writer: Pick<ResponseWriter<unknown>, "end">): void {
+  work.then(
+    () => writer.end(null),
+    (error) => writer.end(error),
+  );
+}
+
 /** A method with one request and one response. */
 const unary = <Request, Response>(
   request: Message<Request>,
@@ -95,12 +102,8 @@ const unary = <Request, Response>(
   hasManyResponses: false,
   open: (services, call, writer) => ({
     receive: (received) => {
-      respond(services, received, call)
-        .then((answer) => writer.send(answer))
-        .then(
-          () => writer.end(null),
-          (error) => writer.end(error),
-        );
+      const sent = respond(services, received, call).then((answer) => writer.send(answer));
+      endAfter(sent, writer);
     },
     finish: () => undefined,
   }),
@@ -122,6 +125,9 @@ const refused = (error: EtcdErrorName) =>
     throw etcdError(error);
   });
 
+/** A method that has nothing to do here. */
+const ignored = command(m.emptyMessage, async () => undefined);
+
 const noUsers = command(m.emptyMessage, async () => {
   throw new EtcdError("unimplemented", "users and roles are not supported");
 });
@@ -137,22 +143,9 @@ const memberAddition = command(m.emptyMessage, async () => {
   throw membersFixed();
 });
 
-function needMember({ members }: NodeStatus, id: number): void {
-  const { voters, outgoing, learners } = members;
-  if (![...voters, ...outgoing, ...learners].includes(id)) throw etcdError("memberNotFound");
+function needMember(status: NodeStatus, id: number): void {
+  if (!memberIds(status).includes(id)) throw etcdError("memberNotFound");
 }
-
-const rangeStreaming = streaming(m.rangeRequest, m.rangeStreamResponse, ({ store }, _, writer) => ({
-  receive: (request) => {
-    Promise.try(rangeStream, store, request)
-      .then((rangeResponse) => writer.send({ rangeResponse }))
-      .then(
-        () => writer.end(null),
-        (error) => writer.end(error),
-      );
-  },
-  finish: () => undefined,
-}));
 
 /** Requests of a stream that wait for those before them. */
 const waitingRequestsMax = 10_000;
@@ -199,28 +192,13 @@ const watch = streaming(
 );
 
 const observe = streaming(m.leaderRequest, m.leaderResponse, (services, { signal }, writer) => ({
-  receive: ({ name }) => {
-    observeLeader(services, name, (leader) => writer.send(leader), signal).then(
-      () => writer.end(null),
-      (error) => writer.end(error),
-    );
-  },
+  receive: ({ name }) => endAfter(observeLeader(services, name, writer, signal), writer),
   finish: () => undefined,
 }));
 
 const snapshot = streaming(m.emptyMessage, m.snapshotResponse, ({ store }, { signal }, writer) => ({
   receive: () => undefined,
-  finish: async () => {
-    try {
-      for await (const response of readSnapshot(store)) {
-        await writer.send(response);
-        signal.throwIfAborted();
-      }
-      writer.end(null);
-    } catch (error) {
-      writer.end(error as Error);
-    }
-  },
+  finish: () => endAfter(sendSnapshot(store, writer, signal), writer),
 }));
 
 /** Each with its path below `/v3/` in the JSON API; null: only gRPC. */
@@ -229,7 +207,10 @@ const services: Readonly<
 > = {
   "etcdserverpb.KV": {
     Range: ["kv/range", unary(m.rangeRequest, m.rangeResponse, ({ store }, r) => range(store, r))],
-    RangeStream: [null, rangeStreaming],
+    RangeStream: [
+      null,
+      unary(m.rangeRequest, m.rangeStreamResponse, ({ store }, r) => rangeStream(store, r)),
+    ],
     Put: ["kv/put", unary(m.putRequest, m.putResponse, ({ store }, r) => put(store, r))],
     DeleteRange: [
       "kv/deleterange",
@@ -302,7 +283,7 @@ const services: Readonly<
       }),
     ],
     // The journal is compacted without requests.
-    Defragment: ["maintenance/defragment", command(m.emptyMessage, async () => undefined)],
+    Defragment: ["maintenance/defragment", ignored],
     Hash: ["maintenance/hash", unary(m.emptyMessage, m.hashResponse, readHash)],
     HashKV: [
       "maintenance/hashkv",
@@ -335,17 +316,17 @@ const services: Readonly<
       })),
     ],
     AuthEnable: ["auth/enable", refused("rootUserNotFound")],
-    AuthDisable: ["auth/disable", command(m.emptyMessage, async () => undefined)],
+    AuthDisable: ["auth/disable", ignored],
     Authenticate: ["auth/authenticate", refused("authNotEnabled")],
     UserAdd: ["auth/user/add", noUsers],
-    UserList: ["auth/user/list", command(m.emptyMessage, async () => undefined)],
+    UserList: ["auth/user/list", ignored],
     UserGet: ["auth/user/get", refused("userNotFound")],
     UserDelete: ["auth/user/delete", refused("userNotFound")],
     UserChangePassword: ["auth/user/changepw", refused("userNotFound")],
     UserGrantRole: ["auth/user/grant", refused("userNotFound")],
     UserRevokeRole: ["auth/user/revoke", refused("userNotFound")],
     RoleAdd: ["auth/role/add", noUsers],
-    RoleList: ["auth/role/list", command(m.emptyMessage, async () => undefined)],
+    RoleList: ["auth/role/list", ignored],
     RoleGet: ["auth/role/get", refused("roleNotFound")],
     RoleDelete: ["auth/role/delete", refused("roleNotFound")],
     RoleGrantPermission: ["auth/role/grant", refused("roleNotFound")],

@@ -1,5 +1,6 @@
 /** The cluster as the store of etcd's API. Every request is that of a normal client with a session, so a retry is applied once. */
 import { unreachable } from "../../base/assert.ts";
+import { emptyBytes } from "../../base/bytes.ts";
 import { addMs, maxRevision, noRevision, type Revision } from "../../base/ids.ts";
 import type { Rejection } from "../../client/request.ts";
 import type { Client } from "../../platform/client.ts";
@@ -177,14 +178,10 @@ function rejectionError(reason: Rejection): EtcdError {
 
 export const unexpected = (reply: Reply): Error => new Error(`unexpected reply: ${reply.kind}`);
 
-/** An empty range end selects one key, "\0" all keys from the first one on. */
-export function toKeyRange({
-  key,
-  rangeEnd,
-}: {
-  readonly key: string;
-  readonly rangeEnd: string;
-}): KeyRange {
+/** The fields of a request that select keys. An empty range end selects one key, "\0" all keys from the first one on. */
+export type Keys = { readonly key: string; readonly rangeEnd: string };
+
+export function toKeyRange({ key, rangeEnd }: Keys): KeyRange {
   const to = rangeEnd === "" ? `${key}\0` : rangeEnd === "\0" ? "" : rangeEnd;
   // Nothing is stored after the last key of this length.
   const [from, end] = [toBound(key), toBound(to)];
@@ -204,18 +201,11 @@ function toBound(key: string): string | null {
     : cut.slice(0, -1) + String.fromCharCode(cut.charCodeAt(cut.length - 1) + 1);
 }
 
-export const toKeyValue = ({
-  key,
-  value,
-  revision,
-  created,
-  version,
-  lease,
-}: KeyVersion): KeyValue => ({
-  key,
-  createRevision: created,
-  modRevision: revision,
-  version,
-  value: value ?? new Uint8Array(0),
-  lease,
+export const toKeyValue = (stored: KeyVersion): KeyValue => ({
+  key: stored.key,
+  createRevision: stored.created,
+  modRevision: stored.revision,
+  version: stored.version,
+  value: stored.value ?? emptyBytes,
+  lease: stored.lease,
 });

@@ -16,6 +16,7 @@ import { etcdError } from "./errors.ts";
 import {
   type Event,
   type KeyValue,
+  keyValue,
   type WatchCreateRequest,
   type WatchRequest,
   type WatchResponse,
@@ -343,7 +344,7 @@ class Watch {
     const prevKv =
       isCreated || !this.#request.prevKv ? null : await this.#previousOf(version, previous);
     return value === null
-      ? { type: "DELETE", kv: { ...emptyKeyValue, key, modRevision: revision }, prevKv }
+      ? { type: "DELETE", kv: keyValue.create({ key, modRevision: revision }), prevKv }
       : { type: "PUT", kv: toKeyValue(version), prevKv };
   }
 
@@ -375,15 +376,6 @@ class Watch {
     }
   }
 }
-
-const emptyKeyValue: KeyValue = {
-  key: "",
-  createRevision: 0,
-  modRevision: 0,
-  version: 0,
-  value: new Uint8Array(0),
-  lease: 0,
-};
 
 function toFragments(events: readonly Event[]): readonly (readonly Event[])[] {
   const parts: Event[][] = [];
