@@ -1,28 +1,27 @@
 /**
- * The UDP socket of the library on Node.js and Deno, with the interface of udp-socket.ts. The build of the library replaces that
- * file by this one (scripts/build-library.ts).
+ * The UDP socket of the library on Node.js and Deno, with as much of udp-socket.ts as a client uses. The build of the library replaces
+ * that file by this one (scripts/build-library.ts).
  */
 import { createSocket, type Socket, type SocketOptions } from "node:dgram";
 import { lookup } from "node:dns";
 import { isIP } from "node:net";
 import { type Address, formatAddress } from "../base/address.ts";
 import { errorCode, errorMessage } from "../base/error.ts";
-import type { SocketEvents, UdpSocket } from "./udp-socket.ts";
+import type { Network } from "../base/network.ts";
+import type { SocketEvents } from "./udp-socket.ts";
 
 const receiveBufferBytes = 4 << 20;
 
 /** Port 0 selects any free port. */
-export async function openUdpSocket(listen: Address, events: SocketEvents): Promise<UdpSocket> {
+export async function openUdpSocket(listen: Address, events: SocketEvents): Promise<Network> {
   const socket = createSocket({
     type: listen.host.includes(":") ? "udp6" : "udp4",
     lookup: lookupName,
   });
   await bind(socket, listen);
-  let refused = 0;
+  enlargeReceiveBuffer(socket);
   const onError = (error: Error | null): void => {
-    if (error === null) return;
     if (errorCode(error) === "ECONNREFUSED") events.onRefused?.();
-    else refused += 1;
   };
   socket.on("message", (bytes, { address, port }) =>
     events.onDatagram({ host: address.replace(/^::ffff:(?=.*\.)/, ""), port }, bytes),
@@ -30,8 +29,6 @@ export async function openUdpSocket(listen: Address, events: SocketEvents): Prom
   socket.on("error", onError);
   return {
     address: { host: listen.host, port: socket.address().port },
-    receiveBuffer: enlargeReceiveBuffer(socket),
-    refused: () => refused,
     close: () => socket.close(),
     send(datagrams) {
       for (const { to, bytes } of datagrams) socket.send(bytes, to.port, to.host, onError);
@@ -60,11 +57,10 @@ const bind = (socket: Socket, { host, port }: Address): Promise<void> =>
   });
 
 /** The default holds fewer than a hundred full datagrams. */
-function enlargeReceiveBuffer(socket: Socket): UdpSocket["receiveBuffer"] {
+function enlargeReceiveBuffer(socket: Socket): void {
   try {
     socket.setRecvBufferSize(receiveBufferBytes);
-    return { kind: "enlarged", bytes: socket.getRecvBufferSize() };
-  } catch (error) {
-    return { kind: "default", reason: errorMessage(error) };
+  } catch {
+    // The client retries the requests whose responses are dropped.
   }
 }
