@@ -5,7 +5,7 @@
  * One step of the code can be several actions: at the end of a turn, a leader sends heartbeats and appends together.
  */
 import { type NodeId, noIndex } from "../../src/base/ids.ts";
-import { formatSexp } from "../../src/base/sexpr/format.ts";
+import { formatSexp } from "../../src/base/sexpr.ts";
 import { describeMessage } from "../../src/raft/describe.ts";
 import type { Heartbeat, Message } from "../../src/raft/message.ts";
 import { type RaftInput, step } from "../../src/raft/raft.ts";

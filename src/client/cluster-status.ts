@@ -3,15 +3,16 @@
  */
 import { addressesEqual, parseAddress } from "../base/address.ts";
 import { formatClusterId, isNodeId, type NodeId } from "../base/ids.ts";
-import { parseSexp, SexpError } from "../base/sexpr/parse.ts";
 import {
   getField,
   getIntegerField,
   getListField,
   getTextField,
   headSymbol,
+  parseSexp,
   type Sexp,
-} from "../base/sexpr/value.ts";
+  SexpError,
+} from "../base/sexpr.ts";
 import type { NodeAddress } from "./nodes.ts";
 
 export type NodeStatus = {

@@ -3,14 +3,14 @@
  * process; these values are counted by the nodes. Names that begin with `etcd_` have the same meaning as in etcd, so its
  * dashboards and alerts work.
  */
-import { parseSexp } from "../base/sexpr/parse.ts";
 import {
   getField,
   getIntegerField,
   getListField,
   headSymbol,
+  parseSexp,
   type Sexp,
-} from "../base/sexpr/value.ts";
+} from "../base/sexpr.ts";
 import type { FeedMessage } from "../client/cluster-activity.ts";
 import { type NodeStatus, parseNodeStatus } from "../client/cluster-status.ts";
 import { type Durations, durationBucketsMs, type NodeActivity } from "../protocol/activity.ts";

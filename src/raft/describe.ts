@@ -2,11 +2,10 @@
 import { formatAddress } from "../base/address.ts";
 import { unreachable } from "../base/assert.ts";
 import type { NodeId } from "../base/ids.ts";
-import { list, type SexpInput, type SexpList, symbol, tagged } from "../base/sexpr/value.ts";
+import { list, type SexpInput, type SexpList, symbol, tagged } from "../base/sexpr.ts";
 import { isJoint, memberIds } from "./membership.ts";
 import type { AppendAnswer, Message } from "./message.ts";
-import type { Progress, RaftState, Role } from "./state.ts";
-import { knownLeader } from "./state.ts";
+import { knownLeader, type Progress, type RaftState, type Role } from "./state.ts";
 import type { Configuration, EntryId, MemberInfo } from "./types.ts";
 
 const none = symbol("none");

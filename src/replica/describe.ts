@@ -1,7 +1,6 @@
 /** `(node 1 (role leader) (term 3) … (applied 42) … (journal …) (waiting …) (counters …))` */
 import { indexAfter, type NodeId } from "../base/ids.ts";
-import { formatSexp } from "../base/sexpr/format.ts";
-import { list, type SexpList, symbol, symbolOrString, tagged } from "../base/sexpr/value.ts";
+import { formatSexp, list, type SexpList, symbol, symbolOrString, tagged } from "../base/sexpr.ts";
 import { describeState } from "../raft/describe.ts";
 import type { RaftState } from "../raft/state.ts";
 import type { Journal } from "../storage/journal.ts";

@@ -3,8 +3,7 @@
  * events to compare two runs of a seed. Events are formatted only when they are printed.
  */
 import type { Millis, NodeId } from "../base/ids.ts";
-import { formatSexp } from "../base/sexpr/format.ts";
-import { list, type SexpList, symbol, tagged } from "../base/sexpr/value.ts";
+import { formatSexp, list, type SexpList, symbol, tagged } from "../base/sexpr.ts";
 import type { DatagramToSend, ReceivedDatagram } from "../protocol/datagram.ts";
 import { decodeMessage } from "../protocol/peer-messages.ts";
 import { describeMessage } from "../raft/describe.ts";

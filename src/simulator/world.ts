@@ -10,7 +10,7 @@ import { OperatorError } from "../base/error.ts";
 import type { NodeId } from "../base/ids.ts";
 import type { NodeEventCode } from "../base/node-event.ts";
 import { type Random, seededRandom } from "../base/random.ts";
-import { symbolOrString, tagged } from "../base/sexpr/value.ts";
+import { symbolOrString, tagged } from "../base/sexpr.ts";
 import { keysOf, publicKeys, type RoleKeys } from "../protocol/encryption.ts";
 import type { RaftState } from "../raft/state.ts";
 import { DurableState } from "./checkers/durable-state.ts";

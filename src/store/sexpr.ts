@@ -17,15 +17,15 @@
 import { unreachable } from "../base/assert.ts";
 import { encodeUtf8, fromBinaryString, toBinaryString } from "../base/bytes.ts";
 import { idLimits, noRevision } from "../base/ids.ts";
-import { formatSexp } from "../base/sexpr/format.ts";
 import {
+  formatSexp,
   headSymbol,
   type Sexp,
   type SexpInput,
   stringOrBytes,
   symbol,
   tagged,
-} from "../base/sexpr/value.ts";
+} from "../base/sexpr.ts";
 import {
   type Compare,
   type ComparisonOperator,

@@ -1,9 +1,9 @@
 /** Formats keys, values and operations as text and JSON. */
 import { unreachable } from "../../base/assert.ts";
 import { decodeUtf8, fromBinaryString } from "../../base/bytes.ts";
-import { formatSexp } from "../../base/sexpr/format.ts";
 import {
   bytes,
+  formatSexp,
   integer,
   list,
   listFrom,
@@ -12,7 +12,7 @@ import {
   stringOrBytes,
   symbol,
   symbolOrString,
-} from "../../base/sexpr/value.ts";
+} from "../../base/sexpr.ts";
 import type { Operation } from "../../store/command.ts";
 import { keyToSexp } from "../../store/sexpr.ts";
 

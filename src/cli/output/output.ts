@@ -7,7 +7,7 @@
 import { styleText } from "node:util";
 import { concat, encodeUtf8 } from "../../base/bytes.ts";
 import { errorCode, errorMessage, exitCodes, OperatorError } from "../../base/error.ts";
-import { formatSexp } from "../../base/sexpr/format.ts";
+import { formatSexp } from "../../base/sexpr.ts";
 import { jsonToSexp } from "./format-values.ts";
 
 export type Format = "text" | "json" | "sexpr";

@@ -5,8 +5,7 @@
 
 import { unreachable } from "../../base/assert.ts";
 import { exitCodes } from "../../base/error.ts";
-import { formatSexp } from "../../base/sexpr/format.ts";
-import type { Sexp } from "../../base/sexpr/value.ts";
+import { formatSexp, type Sexp } from "../../base/sexpr.ts";
 import type { Operation } from "../../store/command.ts";
 import { parseOperation } from "../../store/sexpr.ts";
 import { argument } from "../args/flag-values.ts";

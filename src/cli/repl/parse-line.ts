@@ -7,8 +7,7 @@
  * backslash continues on the next line, as in a shell.
  */
 import type { OperatorError } from "../../base/error.ts";
-import { parseSexp, SexpError } from "../../base/sexpr/parse.ts";
-import type { Sexp } from "../../base/sexpr/value.ts";
+import { parseSexp, type Sexp, SexpError } from "../../base/sexpr.ts";
 import { usageError } from "../args/usage-errors.ts";
 
 type PromptLine =

@@ -1,15 +1,15 @@
 /** Any s-expression, for properties. */
 import fc from "fast-check";
-import { isSymbolToken } from "../../../src/base/sexpr/tokens.ts";
 import {
   bytes,
   dottedList,
   integer,
+  isSymbolToken,
   listFrom,
   type Sexp,
   string,
   symbol,
-} from "../../../src/base/sexpr/value.ts";
+} from "../../../src/base/sexpr.ts";
 
 const atom: fc.Arbitrary<Sexp> = fc.oneof(
   fc

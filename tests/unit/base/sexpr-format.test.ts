@@ -1,17 +1,17 @@
 import { expect, test } from "bun:test";
 import fc from "fast-check";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
-import { formatSexp } from "../../../src/base/sexpr/format.ts";
-import { parseSexp } from "../../../src/base/sexpr/parse.ts";
 import {
   dottedList,
+  formatSexp,
   list,
+  parseSexp,
   type Sexp,
   stringOrBytes,
   symbol,
   symbolOrString,
   tagged,
-} from "../../../src/base/sexpr/value.ts";
+} from "../../../src/base/sexpr.ts";
 import { anySexp } from "./arbitrary.ts";
 
 const cases: readonly (readonly [claim: string, value: Sexp, text: string])[] = [

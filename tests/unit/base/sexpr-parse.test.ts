@@ -1,14 +1,16 @@
 import { expect, test } from "bun:test";
 import fc from "fast-check";
-import { formatSexp } from "../../../src/base/sexpr/format.ts";
-import { parseSexp, SexpError, type SexpErrorDetails } from "../../../src/base/sexpr/parse.ts";
-import { sexpLimits } from "../../../src/base/sexpr/tokens.ts";
 import {
+  formatSexp,
   getField,
   getIntegerField,
   getTextField,
   headSymbol,
-} from "../../../src/base/sexpr/value.ts";
+  parseSexp,
+  SexpError,
+  type SexpErrorDetails,
+  sexpLimits,
+} from "../../../src/base/sexpr.ts";
 
 const accepted: readonly (readonly [claim: string, text: string, canonical: string])[] = [
   ["the original's Set", '(Set "k" "v")', '(Set "k" "v")'],

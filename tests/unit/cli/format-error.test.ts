@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { Glob } from "bun";
 import { AssertionError } from "../../../src/base/assert.ts";
 import { OperatorError } from "../../../src/base/error.ts";
-import { formatSexp } from "../../../src/base/sexpr/format.ts";
+import { formatSexp } from "../../../src/base/sexpr.ts";
 import { command, group, named } from "../../../src/cli/command.ts";
 import { formatError, toOperatorError } from "../../../src/cli/output/format-error.ts";
 import { escapeControl, jsonToSexp } from "../../../src/cli/output/format-values.ts";

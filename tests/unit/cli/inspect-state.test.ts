@@ -1,7 +1,6 @@
 /** `inspect --at`: the state at any index, compared with a model. */
 import { describe, expect, test } from "bun:test";
-import { formatSexp } from "../../../src/base/sexpr/format.ts";
-import { parseSexp } from "../../../src/base/sexpr/parse.ts";
+import { formatSexp, parseSexp } from "../../../src/base/sexpr.ts";
 import {
   type Body,
   Folder,

@@ -1,7 +1,6 @@
 /** `inspect` on intact logs: output formats and flags. */
 import { describe, expect, test } from "bun:test";
-import { formatSexp } from "../../../src/base/sexpr/format.ts";
-import { parseSexp } from "../../../src/base/sexpr/parse.ts";
+import { formatSexp, parseSexp } from "../../../src/base/sexpr.ts";
 import { rootCommand } from "../../../src/cli/commands/root.ts";
 import { runCommandLine } from "../../../src/cli/run.ts";
 import {

@@ -1,7 +1,7 @@
 /** Raft state and messages as s-expressions, as in `status` and traces. */
 import { expect, test } from "bun:test";
 import { logIndex, nodeId } from "../../../src/base/ids.ts";
-import { formatSexp } from "../../../src/base/sexpr/format.ts";
+import { formatSexp } from "../../../src/base/sexpr.ts";
 import {
   describeConfiguration,
   describeMessage,

@@ -6,7 +6,7 @@ import { must } from "../../../src/base/assert.ts";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { nodeId, noIndex } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
-import { formatSexp } from "../../../src/base/sexpr/format.ts";
+import { formatSexp } from "../../../src/base/sexpr.ts";
 import { recordToSexp } from "../../../src/cli/commands/inspect/format-record.ts";
 import type { SimDisk } from "../../../src/simulator/disk.ts";
 import { describeProblem, describeReadablePart } from "../../../src/storage/errors.ts";

@@ -3,8 +3,7 @@ import { expect, test } from "bun:test";
 import fc from "fast-check";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { millis, revision as toRevision } from "../../../src/base/ids.ts";
-import { formatSexp } from "../../../src/base/sexpr/format.ts";
-import { parseSexp } from "../../../src/base/sexpr/parse.ts";
+import { formatSexp, parseSexp } from "../../../src/base/sexpr.ts";
 import { getOperation, type Reply, type StoreCommand } from "../../../src/store/command.ts";
 import {
   commandToSexp,

@@ -3,7 +3,7 @@
 import { describe, expect, test } from "bun:test";
 import { decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
 import { logIndex, millis, revision as toRevision } from "../../../src/base/ids.ts";
-import { parseSexp } from "../../../src/base/sexpr/parse.ts";
+import { parseSexp } from "../../../src/base/sexpr.ts";
 import {
   type Operation,
   putOperation,

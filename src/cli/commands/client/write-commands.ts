@@ -3,8 +3,7 @@
 import { createReadStream } from "node:fs";
 import { concat } from "../../../base/bytes.ts";
 import { errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
-import { formatSexp } from "../../../base/sexpr/format.ts";
-import { parseSexp, SexpError } from "../../../base/sexpr/parse.ts";
+import { formatSexp, parseSexp, SexpError } from "../../../base/sexpr.ts";
 import { formatRequestId, isAppliedReply } from "../../../client/request.ts";
 import { type Operation, putOperation, type Reply, storeLimits } from "../../../store/command.ts";
 import { operationToSexp, parseOperation } from "../../../store/sexpr.ts";

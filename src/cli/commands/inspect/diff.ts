@@ -6,7 +6,7 @@
 import { bytesEqual } from "../../../base/bytes.ts";
 import { exitCodes } from "../../../base/error.ts";
 import { formatClusterId } from "../../../base/ids.ts";
-import { formatSexp } from "../../../base/sexpr/format.ts";
+import { formatSexp } from "../../../base/sexpr.ts";
 import { entryBytes, writeEntry } from "../../../protocol/entry.ts";
 import type { Entry } from "../../../raft/types.ts";
 import type { CommandContext, CommandExit } from "../../command.ts";

@@ -6,8 +6,7 @@
 import { unreachable } from "../../../base/assert.ts";
 import { bytesJson, keyJson } from "../../../base/bytes.ts";
 import { formatClusterId } from "../../../base/ids.ts";
-import { formatSexp } from "../../../base/sexpr/format.ts";
-import { list, type Sexp, type SexpList, tagged } from "../../../base/sexpr/value.ts";
+import { formatSexp, list, type Sexp, type SexpList, tagged } from "../../../base/sexpr.ts";
 import { decodeCommand } from "../../../protocol/command.ts";
 import { describeConfiguration } from "../../../raft/describe.ts";
 import type { Entry } from "../../../raft/types.ts";

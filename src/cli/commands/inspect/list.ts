@@ -1,6 +1,5 @@
 /** Prints the records of files or logs, or the history of a key, one record per line. `--follow` also prints new records. */
-import { formatSexp } from "../../../base/sexpr/format.ts";
-import { type Sexp, symbolOrString, tagged } from "../../../base/sexpr/value.ts";
+import { formatSexp, type Sexp, symbolOrString, tagged } from "../../../base/sexpr.ts";
 import type { OpenFile } from "../../../platform/disk.ts";
 import { decodeCommand, operationKinds } from "../../../protocol/command.ts";
 import type { Entry } from "../../../raft/types.ts";

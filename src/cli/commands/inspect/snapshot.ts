@@ -5,8 +5,7 @@
 import { unreachable } from "../../../base/assert.ts";
 import { exitCodes } from "../../../base/error.ts";
 import { formatClusterId } from "../../../base/ids.ts";
-import { formatSexp } from "../../../base/sexpr/format.ts";
-import { tagged } from "../../../base/sexpr/value.ts";
+import { formatSexp, tagged } from "../../../base/sexpr.ts";
 import { describeConfiguration } from "../../../raft/describe.ts";
 import {
   loadSnapshot,

@@ -6,7 +6,7 @@
 
 import { bytesJson, keyJson } from "../../../base/bytes.ts";
 import { exitCodes } from "../../../base/error.ts";
-import { formatSexp } from "../../../base/sexpr/format.ts";
+import { formatSexp } from "../../../base/sexpr.ts";
 import { formatHash } from "../../../store/content-hash.ts";
 import type { Lease } from "../../../store/leases.ts";
 import type { Session } from "../../../store/sessions.ts";

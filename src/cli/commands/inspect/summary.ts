@@ -3,7 +3,7 @@
  */
 import { type ExitCode, exitCodes, type OperatorError } from "../../../base/error.ts";
 import { formatClusterId, type NodeId, type Term } from "../../../base/ids.ts";
-import { formatSexp } from "../../../base/sexpr/format.ts";
+import { formatSexp } from "../../../base/sexpr.ts";
 import { describeConfiguration } from "../../../raft/describe.ts";
 import type { SegmentHeader } from "../../../storage/record.ts";
 import type { JournalRecord } from "../../../storage/record-reader.ts";

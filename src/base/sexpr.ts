@@ -1,0 +1,488 @@
+/**
+ * S-expressions, the notation for status, logs, `inspect`, test scenarios and failure reports. Each value has only one
+ * representation: the dotted list `(a . (b c))` becomes `(a b c)`, so that equal values give equal text.
+ *
+ * SYNTAX
+ *   token     the characters between white space, parentheses, `"` and `;`
+ *   integer   a token of digits with an optional sign: `7`, `-7`, `+7`, `007`;
+ *             an error beyond 2^53 - 1
+ *   symbol    any other token: `put`, `-`, `1a`, `127.0.0.1:7101`. Case-sensitive.
+ *   dot       the token `.`, inside a list before its last value
+ *   string    `"…"` with the escapes \" \\ \n \t \r \xNN \u{…}: code points in two,
+ *             and in one to six hex digits
+ *   bytes     `#x"00ff"`; a token begins with `#` nowhere else
+ *   comment   from `;` to the end of the line
+ *
+ * The characters ' ` , | [ ] { } \ are reserved: tokens cannot contain them.
+ */
+import { assert, must, unreachable } from "./assert.ts";
+import { decodeUtf8, fromHex, toHex } from "./bytes.ts";
+
+// Values
+
+export type Sexp =
+  | { readonly kind: "symbol"; readonly name: string }
+  /** A safe integer. Fractions are not supported. */
+  | { readonly kind: "integer"; readonly value: number }
+  | { readonly kind: "string"; readonly text: string }
+  | { readonly kind: "bytes"; readonly bytes: Uint8Array }
+  | { readonly kind: "list"; readonly items: readonly Sexp[] }
+  /** `(a b . c)`: at least one item, and a tail that is no list. */
+  | { readonly kind: "dotted"; readonly items: readonly Sexp[]; readonly tail: Sexp };
+
+export type SexpList = Extract<Sexp, { kind: "list" }>;
+
+/** The constructors also accept plain numbers, strings and bytes. */
+export type SexpInput = Sexp | number | string | Uint8Array;
+
+export function symbol(name: string): Sexp {
+  assert(isSymbolToken(name), "the name is valid as a symbol");
+  return { kind: "symbol", name };
+}
+
+export function integer(value: number): Sexp {
+  assert(Number.isSafeInteger(value), "the value is a safe integer");
+  return { kind: "integer", value: value === 0 ? 0 : value };
+}
+
+export const string = (text: string): Sexp => ({ kind: "string", text });
+
+/** Does not copy `value`. */
+export const bytes = (value: Uint8Array): Sexp => ({ kind: "bytes", bytes: value });
+
+export const list = (...items: readonly SexpInput[]): SexpList => listFrom(items);
+
+export const listFrom = (items: readonly SexpInput[]): SexpList => ({
+  kind: "list",
+  items: items.map(toSexp),
+});
+
+/** `(name item item …)`. */
+export const tagged = (name: string, ...items: readonly SexpInput[]): SexpList => ({
+  kind: "list",
+  items: [symbol(name), ...items.map(toSexp)],
+});
+
+/** `(items … . tail)`, or a plain list if `tail` is a list. */
+export function dottedList(items: readonly SexpInput[], tail: SexpInput): Sexp {
+  assert(items.length > 0, "a dotted list has an item before the dot");
+  const before = items.map(toSexp);
+  const after = toSexp(tail);
+  if (after.kind === "list") return { kind: "list", items: [...before, ...after.items] };
+  if (after.kind !== "dotted") return { kind: "dotted", items: before, tail: after };
+  return { kind: "dotted", items: [...before, ...after.items], tail: after.tail };
+}
+
+function toSexp(input: SexpInput): Sexp {
+  if (typeof input === "number") return integer(input);
+  if (typeof input === "string") return string(input);
+  return input instanceof Uint8Array ? bytes(input) : input;
+}
+
+/** Returns a string if the bytes are printable UTF-8, otherwise bytes. Does not copy `value`. */
+export function stringOrBytes(value: Uint8Array): Sexp {
+  const text = decodeUtf8(value);
+  return text !== null && isPrintableText(text) ? string(text) : bytes(value);
+}
+
+/** Returns a symbol if the text is a valid symbol, otherwise a string. */
+export const symbolOrString = (text: string): Sexp =>
+  isSymbolToken(text) ? { kind: "symbol", name: text } : string(text);
+
+export function headSymbol(value: Sexp): string | null {
+  if (value.kind !== "list" && value.kind !== "dotted") return null;
+  const head = value.items[0];
+  return head?.kind === "symbol" ? head.name : null;
+}
+
+/** Returns the values after the name in the first item `(name …)` of a list, or null if there is no such item. */
+export function getField(value: Sexp, name: string): readonly Sexp[] | null {
+  if (value.kind !== "list") return null;
+  for (const item of value.items) {
+    if (item.kind === "list" && headSymbol(item) === name) return item.items.slice(1);
+  }
+  return null;
+}
+
+/** Returns the values of `getField` as a list, so that its fields can be read. It is empty if there is no such item. */
+export const getListField = (value: Sexp, name: string): SexpList => ({
+  kind: "list",
+  items: getField(value, name) ?? [],
+});
+
+/** Returns the integer of an item such as `(term 3)`, or null. */
+export function getIntegerField(value: Sexp, name: string): number | null {
+  const only = getSingleValue(value, name);
+  return only?.kind === "integer" ? only.value : null;
+}
+
+/** Returns the text of an item such as `(role leader)` or `(role "leader")`, or null. */
+export function getTextField(value: Sexp, name: string): string | null {
+  const only = getSingleValue(value, name);
+  if (only?.kind === "symbol") return only.name;
+  return only?.kind === "string" ? only.text : null;
+}
+
+function getSingleValue(value: Sexp, name: string): Sexp | null {
+  const parts = getField(value, name);
+  return parts?.length === 1 ? (parts[0] ?? null) : null;
+}
+
+// Tokens
+
+export const sexpLimits = {
+  /** Nesting depth of lists. The parser rejects more, so that input cannot exhaust the stack. */
+  nestingMax: 256,
+} as const;
+
+const integerPattern = /^[+-]?[0-9]+$/;
+const reservedPattern = /['`,|[\]{}\\]/;
+
+/**
+ * Characters that a terminal would execute, hide or reorder: control characters, unusual spaces, zero-width and
+ * bidirectional marks, surrogates, tags. A fixed list, because the Unicode tables of the runtime change between
+ * versions.
+ */
+const nonPrintableRanges: readonly (readonly [first: number, last: number])[] = [
+  [0x00, 0x1f],
+  [0x7f, 0xa0],
+  [0xad, 0xad],
+  [0x61c, 0x61c],
+  [0x180e, 0x180e],
+  [0x2000, 0x200f],
+  [0x2028, 0x202f],
+  [0x205f, 0x206f],
+  [0x3000, 0x3000],
+  [0xd800, 0xdfff],
+  [0xfeff, 0xfeff],
+  [0xfff9, 0xffff],
+  [0xe0000, 0xe0fff],
+];
+
+const isIntegerToken = (token: string): boolean => integerPattern.test(token);
+
+function isNonPrintable(character: string): boolean {
+  const code = character.codePointAt(0) ?? 0;
+  return nonPrintableRanges.some(([first, last]) => code >= first && code <= last);
+}
+
+const isWhitespace = (character: string): boolean =>
+  character === " " || character === "\n" || character === "\t" || character === "\r";
+
+const isDelimiter = (character: string): boolean =>
+  isWhitespace(character) ||
+  character === "(" ||
+  character === ")" ||
+  character === '"' ||
+  character === ";";
+
+function symbolProblem(token: string): string | null {
+  if (token.startsWith("#")) return '"#" begins bytes: #x"00ff"';
+  const reserved = reservedPattern.exec(token)?.[0];
+  if (reserved === "'" || reserved === "`") return 'strings need double quotes: "text"';
+  if (reserved !== undefined) return `"${reserved}" is allowed only in a string`;
+  return [...token].some(isNonPrintable) ? "it contains an invisible character" : null;
+}
+
+/** Fast check that accepts nearly all symbols. */
+const simpleSymbolPattern = /^[a-zA-Z][a-zA-Z0-9-]*$/;
+
+export function isSymbolToken(token: string): boolean {
+  if (simpleSymbolPattern.test(token)) return true;
+  if (token === "" || token === "." || isIntegerToken(token)) return false;
+  for (const character of token) if (isDelimiter(character)) return false;
+  return symbolProblem(token) === null;
+}
+
+const printableAsciiPattern = /^[ -~\n\t\r]*$/;
+
+/** Whether a text contains only printable characters, spaces, tabs and line ends. */
+function isPrintableText(text: string): boolean {
+  if (printableAsciiPattern.test(text)) return true;
+  for (const character of text) {
+    if (isNonPrintable(character) && !isWhitespace(character)) return false;
+  }
+  return true;
+}
+
+// Formatting
+
+/** Formats in one line. In strings, characters that a terminal would not show are escaped as `\u{…}`. */
+export const formatSexp = (value: Sexp): string => formatAt(value, 0);
+
+function formatAt(value: Sexp, depth: number): string {
+  assert(depth <= sexpLimits.nestingMax, "the value is not nested too deeply to be parsed");
+  switch (value.kind) {
+    case "symbol":
+      return value.name;
+    case "integer":
+      return String(value.value);
+    case "string":
+      return formatString(value.text);
+    case "bytes":
+      return `#x"${toHex(value.bytes)}"`;
+    case "list":
+      return `(${formatItems(value.items, depth + 1)})`;
+    case "dotted":
+      return `(${formatItems(value.items, depth + 1)} . ${formatAt(value.tail, depth + 1)})`;
+    default:
+      return unreachable(value);
+  }
+}
+
+const formatItems = (items: readonly Sexp[], depth: number): string =>
+  items.map((item) => formatAt(item, depth)).join(" ");
+
+const escapedPattern = /["\\]|[^ -~]/;
+const shortEscapes: ReadonlyMap<string, string> = new Map([
+  ['"', '\\"'],
+  ["\\", "\\\\"],
+  ["\n", "\\n"],
+  ["\t", "\\t"],
+  ["\r", "\\r"],
+]);
+
+function formatString(text: string): string {
+  if (!escapedPattern.test(text)) return `"${text}"`;
+  let out = '"';
+  for (const character of text) out += shortEscapes.get(character) ?? escapeCharacter(character);
+  return `${out}"`;
+}
+
+const escapeCharacter = (character: string): string =>
+  isNonPrintable(character)
+    ? `\\u{${must(character.codePointAt(0), "a character").toString(16)}}`
+    : character;
+
+// Parsing
+
+export type SexpErrorDetails = {
+  readonly line: number;
+  readonly column: number;
+  /** `incomplete`: the text is valid so far, but ends too early. */
+  readonly kind: "incomplete" | "malformed";
+  readonly expected: string;
+  readonly found: string;
+};
+
+/** Incomplete text has its own kind of error, so that a prompt can ask for the next line. Line and column count from 1. */
+export class SexpError extends Error {
+  override readonly name = "SexpError";
+  readonly details: SexpErrorDetails;
+
+  constructor(details: SexpErrorDetails) {
+    super(
+      `${details.line}:${details.column}: expected ${details.expected}, found ${details.found}`,
+    );
+    this.details = details;
+  }
+}
+
+/** Parses a text that contains exactly one value. Throws SexpError. */
+export function parseSexp(text: string): Sexp {
+  const cursor: Cursor = { text, at: 0 };
+  skipWhitespace(cursor);
+  const value = parseValue(cursor, 0);
+  skipWhitespace(cursor);
+  if (cursor.at < text.length) throw malformed(cursor, cursor.at, "the end after one value");
+  return value;
+}
+
+type Cursor = { readonly text: string; at: number };
+
+const currentCharacter = (cursor: Cursor): string => cursor.text.charAt(cursor.at);
+
+function skipWhitespace(cursor: Cursor): void {
+  while (cursor.at < cursor.text.length) {
+    if (currentCharacter(cursor) === ";") {
+      const lineEnd = cursor.text.indexOf("\n", cursor.at);
+      cursor.at = lineEnd < 0 ? cursor.text.length : lineEnd;
+    } else if (isWhitespace(currentCharacter(cursor))) {
+      cursor.at++;
+    } else {
+      return;
+    }
+  }
+}
+
+function parseValue(cursor: Cursor, depth: number): Sexp {
+  if (cursor.at >= cursor.text.length) throw incomplete(cursor, "a value");
+  switch (currentCharacter(cursor)) {
+    case "(":
+      return parseList(cursor, depth + 1);
+    case ")":
+      throw malformed(cursor, cursor.at, "a value");
+    case '"':
+      return string(parseString(cursor));
+    case "#":
+      return parseBytes(cursor);
+    default:
+      return parseToken(cursor);
+  }
+}
+
+function parseList(cursor: Cursor, depth: number): Sexp {
+  const open = cursor.at;
+  if (depth > sexpLimits.nestingMax) {
+    throw malformed(cursor, open, `at most ${sexpLimits.nestingMax} lists inside each other`);
+  }
+  cursor.at++;
+  const items: Sexp[] = [];
+  for (;;) {
+    skipWhitespace(cursor);
+    if (cursor.at >= cursor.text.length) throw incomplete(cursor, expectedClosing(cursor, open));
+    if (currentCharacter(cursor) === ")") {
+      cursor.at++;
+      return { kind: "list", items };
+    }
+    if (isDot(cursor)) return parseTail(cursor, { items, open, depth });
+    items.push(parseValue(cursor, depth));
+  }
+}
+
+/** Whether the next token is a single dot. `.5` and `...` are symbols. */
+function isDot(cursor: Cursor): boolean {
+  if (currentCharacter(cursor) !== ".") return false;
+  const next = cursor.text.charAt(cursor.at + 1);
+  return next === "" || isDelimiter(next);
+}
+
+type OpenList = { readonly items: readonly Sexp[]; readonly open: number; readonly depth: number };
+
+function parseTail(cursor: Cursor, list: OpenList): Sexp {
+  if (list.items.length === 0) throw malformed(cursor, cursor.at, "a value before the dot");
+  cursor.at++;
+  skipWhitespace(cursor);
+  const tail = parseValue(cursor, list.depth);
+  skipWhitespace(cursor);
+  if (cursor.at >= cursor.text.length) throw incomplete(cursor, expectedClosing(cursor, list.open));
+  if (currentCharacter(cursor) !== ")") {
+    throw malformed(
+      cursor,
+      cursor.at,
+      `one value after the dot, then ${expectedClosing(cursor, list.open)}`,
+    );
+  }
+  cursor.at++;
+  return dottedList(list.items, tail);
+}
+
+function expectedClosing(cursor: Cursor, open: number): string {
+  const position = positionOf(cursor.text, open);
+  return `")" for the "(" at ${position.line}:${position.column}`;
+}
+
+function parseString(cursor: Cursor): string {
+  const { text } = cursor;
+  let out = "";
+  cursor.at++;
+  let from = cursor.at;
+  for (; cursor.at < text.length; cursor.at++) {
+    const character = currentCharacter(cursor);
+    if (character === '"') {
+      out += text.slice(from, cursor.at);
+      cursor.at++;
+      return out;
+    }
+    if (character === "\\") {
+      out += text.slice(from, cursor.at) + parseEscape(cursor);
+      from = cursor.at + 1;
+    }
+  }
+  throw incomplete(cursor, "a closing quote");
+}
+
+const simpleEscapes: ReadonlyMap<string, string> = new Map([
+  ['"', '"'],
+  ["\\", "\\"],
+  ["n", "\n"],
+  ["t", "\t"],
+  ["r", "\r"],
+]);
+const codeEscape = /x([0-9a-fA-F]{2})|u\{([0-9a-fA-F]{1,6})\}/y;
+const codePointMax = 0x10ffff;
+
+/** Parses one escape. The cursor remains on its last character. */
+function parseEscape(cursor: Cursor): string {
+  const backslash = cursor.at;
+  if (backslash + 1 >= cursor.text.length)
+    throw incomplete(cursor, "an escape and a closing quote");
+  const simple = simpleEscapes.get(cursor.text.charAt(backslash + 1));
+  if (simple !== undefined) {
+    cursor.at++;
+    return simple;
+  }
+  codeEscape.lastIndex = backslash + 1;
+  const match = codeEscape.exec(cursor.text);
+  const code = Number.parseInt(match?.[1] ?? match?.[2] ?? "", 16);
+  if (match === null || code > codePointMax) {
+    throw malformed(cursor, backslash, 'one of the escapes \\" \\\\ \\n \\t \\r \\xNN \\u{NNNN}');
+  }
+  cursor.at += match[0].length;
+  return String.fromCodePoint(code);
+}
+
+function parseBytes(cursor: Cursor): Sexp {
+  const start = cursor.at;
+  if (!cursor.text.startsWith('#x"', start)) {
+    throw malformed(cursor, start, 'bytes as #x"00ff"');
+  }
+  const close = cursor.text.indexOf('"', start + 3);
+  if (close < 0) {
+    cursor.at = cursor.text.length;
+    throw incomplete(cursor, "a closing quote");
+  }
+  const value = fromHex(cursor.text.slice(start + 3, close));
+  if (value === null) throw malformed(cursor, start + 3, "an even number of hex digits");
+  cursor.at = close + 1;
+  return bytes(value);
+}
+
+function parseToken(cursor: Cursor): Sexp {
+  const start = cursor.at;
+  while (cursor.at < cursor.text.length && !isDelimiter(currentCharacter(cursor))) cursor.at++;
+  const token = cursor.text.slice(start, cursor.at);
+  if (isIntegerToken(token)) {
+    const value = Number(token);
+    if (Number.isSafeInteger(value)) return integer(value);
+    throw malformed(cursor, start, "an integer between -(2^53 - 1) and 2^53 - 1");
+  }
+  if (token === ".") throw malformed(cursor, start, "a value (a dot is allowed only in a list)");
+  const problem = symbolProblem(token);
+  if (problem !== null) throw malformed(cursor, start, `a value (${problem})`);
+  return { kind: "symbol", name: token };
+}
+
+const incomplete = (cursor: Cursor, expected: string): SexpError =>
+  new SexpError({
+    ...positionOf(cursor.text, cursor.text.length),
+    kind: "incomplete",
+    expected,
+    found: "the end of the text",
+  });
+
+const malformed = (cursor: Cursor, at: number, expected: string): SexpError =>
+  new SexpError({
+    ...positionOf(cursor.text, at),
+    kind: "malformed",
+    expected,
+    found: excerpt(cursor.text, at),
+  });
+
+const excerptLength = 20;
+
+/** Returns the token at a position, shortened if it is long. */
+function excerpt(text: string, at: number): string {
+  if (at >= text.length) return "the end of the text";
+  let end = at + 1;
+  while (end < text.length && !isDelimiter(text.charAt(end))) end++;
+  const token = text.slice(at, end);
+  const isLong = token.length > excerptLength;
+  return JSON.stringify(isLong ? `${token.slice(0, excerptLength)}…` : token);
+}
+
+function positionOf(text: string, at: number): { readonly line: number; readonly column: number } {
+  const lines = text.slice(0, at).split("\n");
+  const last = must(lines.at(-1), "a text has at least one line");
+  return { line: lines.length, column: [...last].length + 1 };
+}
