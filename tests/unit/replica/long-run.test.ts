@@ -10,9 +10,12 @@ import { SteadyCluster } from "../../harness/steady-cluster.ts";
 
 observeMaps();
 
-/** Parts of the simulation, and what has a high fixed limit: the channels, and the events for the page. */
+/**
+ * Parts of the simulation, and what has a high fixed limit: the channels, and the events for the page. The spare blocks of a log are
+ * replaced by each compaction.
+ */
 const isIgnored = (path: string): boolean =>
-  /\.(disk|localClock|#clock|#?network|#socket|events|hooks|#?random|channels|#recorder)$/.test(
+  /\.(disk|localClock|#clock|#?network|#socket|events|hooks|#?random|channels|#recorder|#spareBlocks)$/.test(
     path,
   );
 
