@@ -28,6 +28,7 @@ const replacements: Readonly<Record<string, string>> = {
   "base/checksum.ts": `
     import { crc32 as crc } from "node:zlib";
     export const crc32 = (bytes, seed = 0) => crc(bytes, seed);
+    export const crc32OfRange = ({ bytes, from, to }, seed) => crc(bytes.subarray(from, to), seed);
     export const crc32OfText = crc32;`,
 };
 
