@@ -17,10 +17,16 @@ export class SequentialMap<Value extends object> {
     return this.#size;
   }
 
+  /** For tests. */
+  get slotCount(): number {
+    return this.#keys.length;
+  }
+
   /** The map must not contain `key`. */
   add(key: number, value: Value): void {
     this.#size += 1;
-    if (2 * this.#size > this.#keys.length && this.#keys.length < slotsMax) this.#grow();
+    if (2 * this.#size > this.#keys.length && this.#keys.length < slotsMax)
+      this.#resize(2 * this.#keys.length);
     const slot = this.#slotOf(key);
     const previous = this.#values[slot]!;
     if (previous !== null) this.#overflow.set(this.#keys[slot]!, previous);
@@ -58,14 +64,20 @@ export class SequentialMap<Value extends object> {
     for (const [key, value] of this.entries()) if (this.get(key) === value) yield value;
   }
 
+  /** Frees the slots of a map that has had far more values than now. */
+  shrink(): void {
+    let slots = slotsMin;
+    while (slots < 2 * this.#size) slots *= 2;
+    if (4 * slots <= this.#keys.length) this.#resize(slots);
+  }
+
   /** `&` also works for keys above 2^32. */
   #slotOf(key: number): number {
     return key & (this.#keys.length - 1);
   }
 
-  #grow(): void {
+  #resize(slots: number): void {
     const entries = this.entries();
-    const slots = 2 * this.#keys.length;
     this.#keys = new Array<number>(slots).fill(0);
     this.#values = new Array<Value | null>(slots).fill(null);
     this.#overflow.clear();

@@ -34,6 +34,7 @@ import {
   ownSlice,
   sliceForReading,
   toBinaryString,
+  viewBytesMin,
 } from "../base/bytes.ts";
 import {
   maxRevision,
@@ -135,8 +136,8 @@ const uint32Range = 2 ** 32;
 const scanKeysMax = 500;
 /** Versions that are freed with each write. More than one, so that a backlog shrinks. */
 const releasesPerWrite = 3;
-/** A larger record is not copied when it is replaced. */
-const copiedBytesMax = 512;
+/** A larger record is not copied when it is replaced. So a view of a value is never overwritten in place. */
+const copiedBytesMax = viewBytesMin;
 /** Records that are loaded into the processor's cache together. */
 export const prefetchCount = 64;
 /** Receives what `prefetchKeys` loads, so that the compiler does not remove the loads. */
@@ -449,7 +450,7 @@ export class KeyTable {
     if (scan === null) this.#changes.dropBefore(this.#nextRelease);
     if (replaced === noRecord) return;
     if (scan !== null) {
-      if (this.#revisionOf(replaced) <= scan.revision) return this.#held.push([replaced]);
+      if (this.#isScanned(replaced)) return this.#held.push([replaced]);
       // The scan still follows the links from the newest version to the one that it reads.
       const written = this.#changes.get(position, columns.written);
       this.#setWord(written, atPrevious, this.#previousOf(replaced) + 1);
@@ -476,6 +477,11 @@ export class KeyTable {
     this.#deletedKeys.remove(toBinaryString(key.bytes, key.from, key.to));
     this.#newest.remove(bucketHash(key), newest);
     this.#slabs.free(newest);
+  }
+
+  /** Whether the version existed when the scan in progress began. */
+  #isScanned(record: SlabPointer): boolean {
+    return this.#scan !== null && this.#revisionOf(record) <= this.#scan.revision;
   }
 
   /** Whether the version was written after the lowest revision that is still read, by clients or by the scan. */
@@ -604,7 +610,9 @@ export class KeyTable {
     const newBytes = recordBytes(keyLength, valueLength);
     let record = newest;
     let replaced = newest;
-    if (oldBytes <= copiedBytesMax && sizeClass(oldBytes) === sizeClass(newBytes)) {
+    const fits = oldBytes <= copiedBytesMax && sizeClass(oldBytes) === sizeClass(newBytes);
+    // A copy that is held for the scan would keep its whole slab in memory.
+    if (fits && !this.#isScanned(newest)) {
       replaced = this.#slabs.append(oldBytes);
       this.#slabs.copy({ from: newest, to: replaced, length: oldBytes });
       if (this.#isRecent(newest))

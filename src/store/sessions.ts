@@ -41,19 +41,28 @@ export type Sessions = {
   lastUsedId: SessionId;
   /** Approximate size of the cached replies of all sessions. */
   replyBytes: number;
+  /** Sessions that were registered in this process. Not part of the replicated state. */
+  registrations: number;
 };
+
+/** After this many registrations, the sessions free unused memory: a client that has ended may have had many writes in flight. */
+const shrinkInterval = 256;
 
 export const createSessions = (sessionLimits: SessionLimits = storeLimits): Sessions => ({
   limits: sessionLimits,
   byId: new Map(),
   lastUsedId: 0,
   replyBytes: 0,
+  registrations: 0,
 });
 
 /** The index of the registering entry becomes the session id, so ids are unique. */
 export function registerSession(sessions: Sessions, index: LogIndex, time: Millis): SessionId {
   assert(!sessions.byId.has(index), "each log index registers at most one session");
   removeExpired(sessions, time);
+  sessions.registrations += 1;
+  if (sessions.registrations % shrinkInterval === 0)
+    for (const { replies } of sessions.byId.values()) replies.shrink();
   while (sessions.byId.size >= sessions.limits.sessionsMax) evictLeastRecentlyUsed(sessions);
   sessions.byId.set(index, createSession({ id: index, lastUsed: time, acknowledged: 1 }));
   sessions.lastUsedId = index;

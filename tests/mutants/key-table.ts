@@ -149,8 +149,8 @@ export const keyTableMutants: readonly Mutant[] = [
     name: "newest-version-freed-during-a-snapshot",
     why: "A snapshot contains freed memory: the last version before it was compacted while it was written.",
     file: "store/key-table.ts",
-    before: "this.#revisionOf(replaced) <= scan.revision",
-    after: "this.#revisionOf(replaced) < scan.revision",
+    before: "this.#revisionOf(record) <= this.#scan.revision",
+    after: "this.#revisionOf(record) < this.#scan.revision",
   },
   {
     name: "changes-dropped-during-a-snapshot",
@@ -228,6 +228,20 @@ export const keyTableMutants: readonly Mutant[] = [
     file: "store/key-table.ts",
     before: "sizeClass(oldBytes) === sizeClass(newBytes)",
     after: "sizeClass(oldBytes) <= sizeClass(newBytes)",
+  },
+  {
+    name: "held-versions-keep-their-slabs",
+    why: "During a snapshot, the memory grows with the number of writes.",
+    file: "store/key-table.ts",
+    before: "fits && !this.#isScanned(newest)",
+    after: "fits",
+  },
+  {
+    name: "idle-sessions-keep-their-slots",
+    why: "Each client that had many writes in flight leaves 16 KiB on every node (I24).",
+    file: "store/sessions.ts",
+    before: "for (const { replies } of sessions.byId.values()) replies.shrink();",
+    after: "sessions.registrations = 0;",
   },
   {
     name: "slab-in-use-becomes-a-spare-one",

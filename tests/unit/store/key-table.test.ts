@@ -310,6 +310,19 @@ describe("memory", () => {
     expect(bytesAfter(10_000, write)).toBe(bytesAfter(1000, write));
   });
 
+  test("does not grow while a few of many writes replace versions that a scan needs", () => {
+    const table = new KeyTable({ historyChangesMax: 10, historyBytesMax: 1 << 20 });
+    let revision = 1;
+    for (let at = 0; at < 100; at++) put(table, `cold-${at}`, value(64, 1), ++revision);
+    table.beginScan();
+    for (let at = 0; at < 40_000; at++) {
+      put(table, at % 400 === 0 ? `cold-${at / 400}` : "hot", value(64, at), ++revision);
+      table.limitHistory();
+    }
+    // The writes have 5 MiB in total.
+    expect(table.allocatedBytes).toBeLessThan(1 << 19);
+  });
+
   test("does not grow while the same key changes during a scan", () => {
     const table = new KeyTable({ historyChangesMax: 10, historyBytesMax: 1 << 20 });
     let revision = 1;

@@ -255,3 +255,13 @@ test("the size of cached replies is 0 when all are acknowledged or their session
   request(2, { sequence: 5, time: 100 });
   expect(store.sessions.replyBytes).toBe(0);
 });
+
+test("a session that had many writes in flight frees their memory when other clients register", () => {
+  store = createStore();
+  const session = register();
+  for (let sequence = 1; sequence <= 1000; sequence++) request(session, { sequence });
+  const last = request(session, { sequence: 1001, acknowledged: 1001 });
+  for (let count = 0; count < 256; count++) register();
+  expect(store.sessions.byId.get(session)?.replies.slotCount).toBe(2);
+  expect(request(session, { sequence: 1001, acknowledged: 1001 })).toEqual(last);
+});
