@@ -12,7 +12,7 @@ import { Boat } from "./library/boat.ts";
 import { BoatError } from "./library/errors.ts";
 import type { ConnectOptions } from "./library/target.ts";
 import type { ClientMachine, ClientTarget } from "./platform/client.ts";
-import { publicKeys } from "./protocol/encryption.ts";
+import { wellKnownKeys } from "./protocol/encryption.ts";
 import { defaultPacking } from "./raft/log.ts";
 import { defaultRaftTiming, type RaftTiming } from "./raft/state.ts";
 import { SimCluster } from "./simulator/cluster.ts";
@@ -78,7 +78,7 @@ export class TestCluster {
     const target: ClientTarget = {
       nodes: [...servers.keys()].map((id) => ({ id, address: this.#cluster.addressOf(id) })),
       cluster: clusterId,
-      keys: publicKeys,
+      keys: wellKnownKeys,
       datagramBytesMax: 60_000,
       machine,
     };

@@ -7,7 +7,7 @@ import { rmSync } from "node:fs";
 import { encodeUtf8, toBinaryString } from "../../src/base/bytes.ts";
 import { millis, nodeId } from "../../src/base/ids.ts";
 import { Client } from "../../src/platform/client.ts";
-import { publicKeys } from "../../src/protocol/encryption.ts";
+import { wellKnownKeys } from "../../src/protocol/encryption.ts";
 import { putOperation } from "../../src/store/command.ts";
 import { temporaryFolder } from "../measure/cluster.ts";
 import { copyLogs, preparedCluster, prepareLogs } from "../measure/prepared.ts";
@@ -109,7 +109,7 @@ async function firstPut(): Promise<void> {
   const client = await Client.open({
     nodes,
     cluster,
-    keys: publicKeys,
+    keys: wellKnownKeys,
     datagramBytesMax: 60_000,
   });
   const key = toBinaryString(encodeUtf8("bench-1"));

@@ -47,7 +47,7 @@ function followerAppends(): Bench<readonly AppendRequest[]> {
     work: (requests) => {
       for (const message of requests) {
         step(state, now, { kind: "message", message });
-        state.log.drainUnpersisted();
+        state.log.drainUnrecorded();
         drainEffects(state);
       }
     },
@@ -134,7 +134,7 @@ function newBatches(leading: Leading): readonly (readonly Uint8Array[])[] {
 function propose({ state }: Leading, commands: readonly Uint8Array[]): void {
   step(state, now, { kind: "propose", commands });
   step(state, now, { kind: "flush" });
-  state.log.drainUnpersisted();
+  state.log.drainUnrecorded();
   drainEffects(state);
 }
 
@@ -168,6 +168,6 @@ function newState(): RaftState {
 
 function compact(state: RaftState): void {
   if (state.log.lastIndex - state.log.base.index < logEntriesMax) return;
-  state.log.drainUnpersisted();
+  state.log.drainUnrecorded();
   step(state, now, { kind: "compact-log", compactIndex: state.commitIndex });
 }

@@ -1,7 +1,6 @@
 /**
- * CRC-32 (IEEE), the checksum of log records and datagrams. Uses the runtime's implementation, which is forty times
- * faster than one in TypeScript. This is the only use of the runtime library below platform/, because it is a pure
- * function.
+ * CRC-32 (IEEE), the checksum of journal records, snapshots, chunked messages and the contents of the store. Uses the runtime's
+ * implementation, which is forty times faster than one in TypeScript for long inputs.
  */
 import { hash } from "bun";
 import { assert } from "./assert.ts";

@@ -236,12 +236,12 @@ export function commandBytes({ body }: PendingRequest): number {
 export function bodyOf(pending: PendingRequest, random: Random): OutgoingRequest["body"] {
   const { spec } = pending;
   assert(spec.kind !== "node-query", "a request to one node is not sent in a batch");
-  if (spec.kind === "read") return readBody(spec, pending.attemptCount);
-  pending.body ??= writeBody(pending, spec, random);
+  if (spec.kind === "read") return bodyOfRead(spec, pending.attemptCount);
+  pending.body ??= commandBody(pending, spec, random);
   return pending.body;
 }
 
-function writeBody(
+function commandBody(
   { requestId, session }: PendingRequest,
   spec: Exclude<RequestSpec, { kind: "read" | "node-query" }>,
   random: Random,
@@ -286,7 +286,7 @@ const probe = getOperation("\0");
  * If the leader did not serve the first attempt, any node may serve the next ones with a read index
  * of its own (P27). Only the leader knows the remaining TTL of leases.
  */
-function readBody(
+function bodyOfRead(
   { operation, consistency, ageMsMax }: Extract<RequestSpec, { kind: "read" }>,
   attemptCount: number,
 ): OutgoingRequest["body"] {

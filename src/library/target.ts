@@ -7,7 +7,7 @@ import { resolveAddress } from "../platform/resolve-host.ts";
 import { parseSecrets } from "../platform/secret-text.ts";
 import type { SocketEvents } from "../platform/udp-socket.ts";
 import { clientUrl, readGreeting, WebSocketNetwork } from "../platform/websocket-network.ts";
-import { keysOf, publicKeys, type RoleKeys } from "../protocol/encryption.ts";
+import { keysOf, type RoleKeys, wellKnownKeys } from "../protocol/encryption.ts";
 import {
   type ClusterFile,
   hasUdp,
@@ -72,7 +72,7 @@ export async function findTarget(
     nodes: found.map((address) => ({ id: null, address })),
     namedNodes: addresses,
     cluster: file === null ? 0 : Number.parseInt(file.cluster, 16),
-    keys: keys ?? publicKeys,
+    keys: keys ?? wellKnownKeys,
     datagramBytesMax: defaultDatagramBytes(found),
   };
   if (given === undefined && file === null) return { target, hint: defaultAddressHint };
@@ -119,7 +119,7 @@ async function findThroughGateways(
     nodes: greeting.nodes.map((text) => ({ id: null, address: toAddress(text) })),
     cluster: 0,
     datagramBytesMax: greeting.datagramBytesMax,
-    keys: keys ?? publicKeys,
+    keys: keys ?? wellKnownKeys,
     machine: {
       ...realMachine,
       openSocket: async (_: Address, events: SocketEvents) => new WebSocketNetwork(urls, events),

@@ -15,7 +15,7 @@ import { followSecretFile } from "../platform/secret-file.ts";
 import { openSecureSocket, type SecureSocket, thisMachine } from "../platform/secure-socket.ts";
 import { randomId, systemClock, systemRandom } from "../platform/system.ts";
 import type { UdpSocket } from "../platform/udp-socket.ts";
-import { formatKeyId, publicKeys, type RoleKeys } from "../protocol/encryption.ts";
+import { formatKeyId, type RoleKeys, wellKnownKeys } from "../protocol/encryption.ts";
 import { emptyConfiguration, memberIds } from "../raft/membership.ts";
 import type { Configuration } from "../raft/types.ts";
 import type { AddressSettings } from "../replica/peer-addresses.ts";
@@ -273,7 +273,7 @@ function addressSettings(config: NodeConfig, log: Logger): AddressSettings {
 
 const keysOf = ({ id, secretFile }: NodeConfig, log: Logger): RoleKeys =>
   secretFile === null
-    ? publicKeys
+    ? wellKnownKeys
     : followSecretFile(secretFile, ({ details }) =>
         log.warn(`n${id} keeps its keys: ${details.message}: ${details.reason}`),
       );

@@ -132,7 +132,7 @@ export class FileDisk implements Disk {
     };
     // A sync can wait for the other work of the file system: 40 ms while an old snapshot is freed.
     const isIdle = this.#syncsInProgress === 0 && this.#removalsInProgress === 0;
-    if (isIdle && this.#fsyncPolicy.modeFor(bytes) === "sync") return onDone(syncNow(descriptor));
+    if (isIdle && this.#fsyncPolicy.modeFor(bytes) === "inline") return onDone(syncNow(descriptor));
     this.#syncsInProgress += 1;
     fdatasync(descriptor, (error) => {
       this.#syncsInProgress -= 1;
@@ -357,12 +357,12 @@ export const fsyncLimits = {
 } as const;
 
 /**
- * Decides whether fdatasync runs in the event loop (`sync`) or in the thread pool (`async`).
+ * Decides whether fdatasync runs in the event loop (`inline`) or in the thread pool.
  *
  * On a fast disk, fdatasync takes about as long as a switch to a worker thread and back, and the
  * node can do little else meanwhile. On a slow disk it must not block the event loop, because
- * heartbeats are due. So `sync` is used only after a series of short syncs, and only for few bytes.
- * One long sync switches back to `async`. A disk that stalls can block the event loop once; for the
+ * heartbeats are due. So it runs inline only after a series of short syncs, and only for few bytes.
+ * One long sync switches back to the thread pool. A disk that stalls can block the event loop once; for the
  * other nodes this looks like a paused node.
  */
 export class FsyncPolicy {
@@ -370,12 +370,14 @@ export class FsyncPolicy {
   #fastSyncsLeft: number = fsyncLimits.fastSyncsNeeded.atFirst;
 
   /** Returns how to sync this number of bytes. */
-  modeFor(bytes: number): "sync" | "async" {
-    if (bytes > fsyncLimits.bytesMax) return "async";
-    return this.#fastSyncsLeft === 0 && this.#averageMs <= fsyncLimits.fastMs ? "sync" : "async";
+  modeFor(bytes: number): "inline" | "thread-pool" {
+    if (bytes > fsyncLimits.bytesMax) return "thread-pool";
+    return this.#fastSyncsLeft === 0 && this.#averageMs <= fsyncLimits.fastMs
+      ? "inline"
+      : "thread-pool";
   }
 
-  /** Records the duration of a sync, including the thread switches for `async`. */
+  /** Records the duration of a sync, including the switches to the thread pool and back. */
   record(ms: number, bytes: number): void {
     if (bytes > fsyncLimits.bytesMax) return;
     this.#averageMs += (ms - this.#averageMs) * fsyncLimits.smoothing;

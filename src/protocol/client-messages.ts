@@ -270,8 +270,8 @@ function writeItems(items: readonly KeyVersion[]): void {
 
 function readItem(): KeyVersion | null {
   if (unpacker.arrayLength() !== 6) return null;
-  const revision = unpacker.termOrIndex();
-  const created = unpacker.termOrIndex();
+  const revision = unpacker.revision();
+  const created = unpacker.revision();
   const version = unpacker.uint48();
   const lease = unpacker.uint48();
   const key = unpacker.byteString();
@@ -295,7 +295,7 @@ function readResponse(): ClientResponse | null {
   if (index === null || term === null) return null;
   if (fieldCount === 3)
     return { id, outcome: { kind: "replied", reply: { kind: "absent" }, index, term } };
-  const revision = unpacker.termOrIndex();
+  const revision = unpacker.revision();
   if (revision === null) return null;
   if (fieldCount === 4) {
     const reply = { kind: "written", revision, lease: noLease } as const;
@@ -310,7 +310,7 @@ function readResponse(): ClientResponse | null {
     return { id, outcome: { kind: "replied", reply, index, term } };
   }
   if (fieldCount !== 8) return null;
-  const created = unpacker.termOrIndex();
+  const created = unpacker.revision();
   const version = unpacker.uint48();
   const lease = unpacker.uint48();
   const value = unpacker.binary();

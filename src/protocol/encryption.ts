@@ -20,7 +20,7 @@ import { encodeUtf8 } from "../base/bytes.ts";
 import { readU32, readU48 } from "../base/little-endian.ts";
 import { asUint8Array } from "./messagepack.ts";
 
-/** What the holder of a key may do. Each role may do what the next one may do, except "peer". */
+/** What the holder of a key may do. An operator may do all that a client may do, and a client all that a reader may do. */
 export const roles = ["peer", "operator", "client", "reader"] as const;
 
 /**
@@ -76,7 +76,7 @@ function keysForRole({ kind, bytes }: Secret, role: Role): readonly RoleKey[] {
 export const formatKeyId = ({ id }: RoleKey): string => id.toString(16).padStart(8, "0");
 
 /** For clusters without a secret. Everybody can compute these keys, so such nodes listen on loopback only. */
-export const publicKeys: RoleKeys = keysOf({
+export const wellKnownKeys: RoleKeys = keysOf({
   kind: "peer",
   bytes: encodeUtf8("rusty-boat without a secret"),
 });

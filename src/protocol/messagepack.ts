@@ -189,6 +189,7 @@ export const unpacker = {
   uint48: (): number | null => readUint48(),
   /** Like uint48, with the type of a term or log index. */
   termOrIndex: readUint48,
+  revision: (): Revision | null => readUint48(),
   /** The result is a copy. */
   binary(): Uint8Array | null {
     const from = skipBinary();

@@ -48,7 +48,7 @@ const snapshot: Schema<SnapshotId> = struct({
 });
 const chunk = bytes(Number.POSITIVE_INFINITY).where(({ length }) => length > 0);
 
-/** Messages of Raft except the frequent ones. The datagram header contains kind, sender and receiver. */
+/** Messages of Raft except the frequent ones. The datagram gives the kind, and its channel gives sender and receiver. */
 type DeclaredKind = Exclude<
   MessageKind,
   "append-request" | "append-response" | "heartbeat" | "heartbeat-response"

@@ -359,7 +359,7 @@ export class SecureChannels {
     channel.received.add(number);
     channel.usedAt = this.#now;
     channel.openMessage = null;
-    if (!this.#isFrom(channel, from)) this.#onMoved(channel, from);
+    if (!this.#isFrom(channel, from)) this.#bindToAddress(channel, from);
     if (kind === null) return null;
     const { sender } = channel;
     const isPeerChannel = sender.role === "peer";
@@ -381,7 +381,7 @@ export class SecureChannels {
    * Datagrams for a client are sent in the channel whose last datagram came from its address. Datagrams for a server are sent
    * in the newest one, because a late datagram of a process that has ended must not replace it.
    */
-  #onMoved(channel: Channel, from: Address): void {
+  #bindToAddress(channel: Channel, from: Address): void {
     const { node, role } = channel.sender;
     this.#removeLink(channel);
     const link = this.#linkTo(from, role === "peer" ? node : 0);
@@ -491,7 +491,7 @@ export class SecureChannels {
         receiveKey: keys.toResponder,
         openMessage: null,
       });
-      this.#onMoved(channel, from);
+      this.#bindToAddress(channel, from);
     }
     this.#outgoing.push({ to: from, bytes: this.#encrypt(channel, codes.accepted, emptyBytes) });
     return null;

@@ -2,7 +2,7 @@
  * The in-memory copy of the log.
  *
  *     base       entries
- *     (3, t1)    4 t1   5 t2   6 t2   7 t4        firstUnpersisted = 6: entries 6 and 7 are not in the journal yet
+ *     (3, t1)    4 t1   5 t2   6 t2   7 t4        firstUnrecorded = 6: entries 6 and 7 are not in the journal yet
  *
  * `base` is the last entry of the snapshot, or (0, 0) if there is no snapshot. Terms never decrease along the log.
  * Old entries are stored in packed form (packed-entries.ts); this makes no difference to callers.
@@ -67,7 +67,7 @@ export class Log {
   #entries: Entry[];
   readonly #recentCount: number;
   /** Index of the first entry that has not been passed to the journal. */
-  #firstUnpersisted: LogIndex;
+  #firstUnrecorded: LogIndex;
   /** Counts truncations, so that the invariants can check that a leader never truncates its log. */
   truncationCount = 0;
 
@@ -82,9 +82,9 @@ export class Log {
     this.#packed = new PackedEntries(packing.entriesPerBlock);
     this.#recentCount = packing.recentCount;
     this.#entries = [];
-    this.#firstUnpersisted = indexAfter(base.index);
+    this.#firstUnrecorded = indexAfter(base.index);
     for (const entry of recovered) this.append(entry);
-    this.#firstUnpersisted = indexAfter(this.lastIndex);
+    this.#firstUnrecorded = indexAfter(this.lastIndex);
   }
 
   get firstIndex(): LogIndex {
@@ -141,7 +141,7 @@ export class Log {
     const entries = this.#entries;
     const packableCount = Math.min(
       entries.length - this.#recentCount,
-      entryCount(this.base.index, minIndex(applied, indexBefore(this.#firstUnpersisted))) -
+      entryCount(this.base.index, minIndex(applied, indexBefore(this.#firstUnrecorded))) -
         packed.count,
     );
     if (packableCount < packed.entriesPerBlock) return;
@@ -167,14 +167,14 @@ export class Log {
     assert(from <= this.lastIndex, "truncation removes at least one entry");
     // Packed entries are committed, so all removed entries are in `entries`.
     this.#entries.length = from - this.base.index - 1 - this.#packed.count;
-    this.#firstUnpersisted = minIndex(this.#firstUnpersisted, from);
+    this.#firstUnrecorded = minIndex(this.#firstUnrecorded, from);
     this.truncationCount += 1;
   }
 
   /** Removes the entries up to and including `to`, because a snapshot contains them (dissertation 5.1). */
   compact(to: LogIndex): void {
     if (to <= this.base.index) return;
-    assert(to < this.#firstUnpersisted, "compacted entries have been passed to the journal");
+    assert(to < this.#firstUnrecorded, "compacted entries have been passed to the journal");
     const { index, term, time } = this.entryAt(to);
     const removedCount = entryCount(this.base.index, to);
     this.#entries = this.#entries.slice(Math.max(0, removedCount - this.#packed.count));
@@ -191,7 +191,7 @@ export class Log {
     this.#packed.dropOldest(this.#packed.count);
     this.base = { index: base.index, term: base.term };
     this.#baseTime = time;
-    this.#firstUnpersisted = indexAfter(base.index);
+    this.#firstUnrecorded = indexAfter(base.index);
   }
 
   /**
@@ -249,12 +249,12 @@ export class Log {
   }
 
   /** Returns the entries that the journal does not have yet, and marks them as passed to the journal. */
-  drainUnpersisted(): readonly Entry[] {
-    if (this.#firstUnpersisted > this.lastIndex) return noEntries;
-    const first = this.#firstUnpersisted - this.base.index - 1 - this.#packed.count;
-    const unpersisted = this.#entries.slice(first);
-    this.#firstUnpersisted = indexAfter(this.lastIndex);
-    return unpersisted;
+  drainUnrecorded(): readonly Entry[] {
+    if (this.#firstUnrecorded > this.lastIndex) return noEntries;
+    const first = this.#firstUnrecorded - this.base.index - 1 - this.#packed.count;
+    const unrecorded = this.#entries.slice(first);
+    this.#firstUnrecorded = indexAfter(this.lastIndex);
+    return unrecorded;
   }
 }
 

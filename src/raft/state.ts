@@ -1,8 +1,8 @@
 /**
  * The Raft state of one server (paper Fig. 2, "State"), its settings, and the effects of its steps.
  *
- * Handlers change the state in place, for speed. After each turn, the replica records the term and the vote if they have
- * changed, and the entries that the log marks as unpersisted. So no handler can forget to persist something.
+ * Handlers change the state in place, for speed. In each turn, the replica records the term and the vote if they have
+ * changed, and the entries that the log marks as unrecorded. So no handler can forget to persist something.
  */
 import { assert } from "../base/assert.ts";
 import type { LogIndex, Millis, NodeId, Term } from "../base/ids.ts";

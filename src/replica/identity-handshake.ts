@@ -1,5 +1,5 @@
 /**
- * A new server sends no vote and no acknowledgement until every initial member has stored its incarnation.
+ * An initial member sends no vote and no acknowledgement until every other one has stored its incarnation.
  *
  * The reason: a server whose disk was wiped has forgotten its votes and acknowledgements. Together with a member
  * that never saw its old incarnation, it could form a majority without a committed entry (P16). A member that has

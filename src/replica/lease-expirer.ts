@@ -3,7 +3,7 @@
  * store checks the deadline again when it applies the entry (store/leases.ts).
  *
  * A leader proposes expiries only after it has applied all entries of earlier terms, because one of them may have
- * renewed a lease. In the same turn, it has checked its quorum and its disk (`Replica.tick`), so a leader that was
+ * renewed a lease. In the same turn, it has checked its quorum and its disk, so a leader that was
  * suspended, or whose disk stalls, has stepped down and expires nothing (P30). If the disk blocked the whole
  * process, old heartbeat responses can still confirm a deposed leader; then its proposals are not committed.
  *

@@ -1,7 +1,7 @@
 /**
  * Where to send the datagrams for another server.
  *
- * While a server responds, datagrams are sent to the source address of its own: only the server itself can send
+ * While a server responds, datagrams are sent to the address that its datagrams come from: only the server itself can send
  * valid ones, and each only once (protocol/secure-channels.ts).
  *
  * Addresses in the log and in the settings are hints for finding a silent server. It can move while others are stopped, so

@@ -25,7 +25,7 @@ export class Persister {
   readonly durabilityGate: DurabilityGate;
   readonly #snapshots: SnapshotManager;
   /** The hard state that was recorded in the journal last. */
-  #persisted: HardState;
+  #recorded: HardState;
   /** The fsync in flight: its start time, and the last log entry that it makes durable. */
   #pendingSync: PendingSync | null = null;
   #trailerAt: Millis = noDeadline;
@@ -35,13 +35,13 @@ export class Persister {
     journal: Journal;
     state: RaftState;
     snapshots: SnapshotManager;
-    persisted: HardState;
+    recorded: HardState;
   }) {
     this.#journal = options.journal;
     this.#state = options.state;
-    this.durabilityGate = new DurabilityGate(options.persisted.term);
+    this.durabilityGate = new DurabilityGate(options.recorded.term);
     this.#snapshots = options.snapshots;
-    this.#persisted = options.persisted;
+    this.#recorded = options.recorded;
   }
 
   /** Whether an fsync takes longer than an election timeout. A leader must step down then. */
@@ -79,24 +79,24 @@ export class Persister {
   }
 
   /** Records all changes since the last call in the journal's current batch. `drainDiskEffects` returns the write and the fsync. */
-  persistChanges(): void {
+  recordChanges(): void {
     const { term, votedFor } = this.#state;
-    if (term !== this.#persisted.term || votedFor !== this.#persisted.votedFor) {
-      this.#persisted = { term, votedFor };
-      this.#journal.recordState(this.#persisted);
+    if (term !== this.#recorded.term || votedFor !== this.#recorded.votedFor) {
+      this.#recorded = { term, votedFor };
+      this.#journal.recordState(this.#recorded);
       this.durabilityGate.onTermRecorded(term, this.#journal.position);
     }
     const snapshot = this.#snapshots.unrecordedActivation;
-    if (snapshot?.log === "discarded") this.#persistSnapshot(snapshot);
-    for (const entry of this.#state.log.drainUnpersisted()) this.#journal.recordEntry(entry);
-    if (snapshot?.log === "kept") this.#persistSnapshot(snapshot);
+    if (snapshot?.log === "discarded") this.#recordSnapshot(snapshot);
+    for (const entry of this.#state.log.drainUnrecorded()) this.#journal.recordEntry(entry);
+    if (snapshot?.log === "kept") this.#recordSnapshot(snapshot);
   }
 
   /**
    * If the log is kept, the record of the snapshot follows the entries up to the snapshot. If the log is discarded,
    * the record precedes the new entries.
    */
-  #persistSnapshot(activation: PendingActivation): void {
+  #recordSnapshot(activation: PendingActivation): void {
     const { snapshot, log } = activation;
     const { configuration } = snapshot.metadata;
     this.#journal.recordSnapshot(snapshot.id, { log, configuration });

@@ -4,8 +4,8 @@
  * Each call of `handle` is a turn of five phases, always in this order:
  *   input    Raft messages and completed fsyncs become steps of Raft; reads and writes of clients wait for the next
  *            phase; other messages are handled at once
- *   time     timers run; the writes of the turn become one proposal, and its reads one read index request
- *   persist  changes of the durable state are recorded in the journal
+ *   propose  the writes of the turn become one proposal, and its reads one read index request; timers run
+ *   record   changes of the durable state are added to the journal's next write
  *   send     Raft messages, unless they depend on state that is not durable yet
  *   apply    committed entries change the store; clients and watchers get their responses
  * All datagrams go through ReplicaTransport. The caller sends them first and then performs the disk effects.
@@ -219,9 +219,9 @@ export class Replica {
     this.adminHandler = new AdminHandler(state, transport, this.#step);
     this.snapshots = this.#createSnapshotManager(recovered);
     const { snapshots } = this;
-    const persisted = recovered.hardState;
+    const recorded = recovered.hardState;
     const journal = this.#journal;
-    this.persister = new Persister({ journal, state, snapshots, persisted });
+    this.persister = new Persister({ journal, state, snapshots, recorded });
     this.repairServer = new RepairServer({
       transport,
       source: () => repairSourceOf(state.log, state.commitIndex),
@@ -342,7 +342,7 @@ export class Replica {
     }
     if (this.#failure !== null) return stopEffects(this.#failure, this.#events.splice(0));
     this.#handleRequestsAndTimers();
-    this.persister.persistChanges();
+    this.persister.recordChanges();
     const effects = drainEffects(this.state);
     this.#events.push(...effects.events);
     this.#sendMessages(effects);
@@ -473,7 +473,7 @@ export class Replica {
   }
 
   /**
-   * The phase "time": proposes the writes of clients and runs the timers. It follows the inputs, so that a message of the
+   * Proposes the writes of clients and runs the timers. It follows the inputs, so that a message of the
    * leader in this turn still resets the election timeout.
    */
   #handleRequestsAndTimers(): void {

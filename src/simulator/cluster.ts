@@ -6,7 +6,7 @@ import { type Address, formatAddress } from "../base/address.ts";
 import { must } from "../base/assert.ts";
 import { addMs, type Millis, millis, type NodeId, nodeId, noIndex, noTerm } from "../base/ids.ts";
 import { type Random, seededRandom } from "../base/random.ts";
-import { publicKeys } from "../protocol/encryption.ts";
+import { wellKnownKeys } from "../protocol/encryption.ts";
 import { emptyConfiguration, memberIds } from "../raft/membership.ts";
 import { defaultRaftTiming } from "../raft/state.ts";
 import type { EntryId } from "../raft/types.ts";
@@ -53,7 +53,7 @@ const defaultSettings: SharedSettings = {
   segmentBytesMax: 64 << 20,
   syncMs: 1,
   cluster: 0xc1,
-  keys: publicKeys,
+  keys: wellKnownKeys,
   storeLimits,
 };
 

@@ -11,7 +11,7 @@ import type { NodeId } from "../base/ids.ts";
 import type { NodeEventCode } from "../base/node-event.ts";
 import { type Random, seededRandom } from "../base/random.ts";
 import { symbolOrString, tagged } from "../base/sexpr.ts";
-import { keysOf, publicKeys, type RoleKeys } from "../protocol/encryption.ts";
+import { keysOf, type RoleKeys, wellKnownKeys } from "../protocol/encryption.ts";
 import type { RaftState } from "../raft/state.ts";
 import { DurableState } from "./checkers/durable-state.ts";
 import { Violation } from "./checkers/invariants.ts";
@@ -72,7 +72,7 @@ export class World {
   constructor(plan: SimulationPlan) {
     this.plan = plan;
     const bytes = encodeUtf8("a secret of the seed");
-    this.keys = plan.hasSecret ? keysOf({ kind: "peer", bytes }) : publicKeys;
+    this.keys = plan.hasSecret ? keysOf({ kind: "peer", bytes }) : wellKnownKeys;
     // The plan contains the settings of the servers.
     const settings = { ...plan, keys: this.keys };
     this.cluster = new SimCluster({ ...plan, seed: plan.seed * 2 + 1, host: "10.0.0.1", settings });
@@ -224,7 +224,7 @@ export class World {
       this.coverage.add("rotations", durableState.rotations);
       durableState.rotations = 0;
       durableState.onStopped();
-      this.safety.forgetUnpersistedTerms(server.id, durableState.hardState.term);
+      this.safety.forgetUnrecordedTerms(server.id, durableState.hardState.term);
     }
   }
 

@@ -285,6 +285,7 @@ export const isTxnOperation = (operation: Operation): operation is TxnOperation 
  * below `acknowledged`, so the store drops them.
  */
 export type StoreCommand =
+  /** `nonce` is a random number that distinguishes the registrations in a log. The store ignores it: each one creates a session. */
   | { readonly kind: "register"; readonly nonce: number }
   | {
       readonly kind: "request";

@@ -117,7 +117,7 @@ export class Server {
   drainEffects(): { readonly free: readonly Message[]; readonly effects: RaftEffects } {
     const state = this.live;
     const effects = drainEffects(state);
-    const entries = state.log.drainUnpersisted();
+    const entries = state.log.drainUnrecorded();
     const { term, votedFor, commitIndex } = state;
     const same = term === this.#recorded.term && votedFor === this.#recorded.votedFor;
     const install = this.#installing;
@@ -156,14 +156,14 @@ export class Server {
   #persist(write: Write): void {
     this.disk.hardState = write.hardState;
     this.disk.commitIndex = write.commitIndex;
-    if (write.install !== null) this.#persistSnapshot(write.install);
+    if (write.install !== null) this.#recordSnapshot(write.install);
     for (const entry of write.entries) {
       this.disk.entries = this.disk.entries.filter(({ index }) => index < entry.index);
       this.disk.entries.push(entry);
     }
   }
 
-  #persistSnapshot({ snapshot, log }: Install): void {
+  #recordSnapshot({ snapshot, log }: Install): void {
     this.disk.snapshot = snapshot;
     this.disk.entries =
       log === "keep-log"
@@ -190,7 +190,7 @@ export class Server {
     );
     const configuration = membership.configurationAt(to);
     const snapshot = { last: { index: to, term: last.term }, time, configuration, terms };
-    this.#persistSnapshot({ snapshot, log: "keep-log" });
+    this.#recordSnapshot({ snapshot, log: "keep-log" });
     return snapshot;
   }
 

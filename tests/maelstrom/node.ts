@@ -20,7 +20,7 @@ import { FileDisk } from "../../src/platform/disk.ts";
 import { ReplicaDriver } from "../../src/platform/replica-driver.ts";
 import { randomId, systemClock, systemRandom } from "../../src/platform/system.ts";
 import type { Endpoint } from "../../src/protocol/datagram.ts";
-import { publicKeys } from "../../src/protocol/encryption.ts";
+import { wellKnownKeys } from "../../src/protocol/encryption.ts";
 import { SecureChannels } from "../../src/protocol/secure-channels.ts";
 import type { RaftTiming } from "../../src/raft/state.ts";
 import { Replica } from "../../src/replica/replica.ts";
@@ -76,7 +76,7 @@ export class MaelstromNode {
     const cluster = 1 + crc32(encodeUtf8(this.#names.join("\n")));
     const openChannel = (port: number, me: Endpoint): SecureChannels =>
       new SecureChannels({
-        ...{ me, keys: publicKeys, random: systemRandom() },
+        ...{ me, keys: wellKnownKeys, random: systemRandom() },
         transmit: (datagrams) => this.#forward(port, datagrams),
       });
     const incarnation = randomId();

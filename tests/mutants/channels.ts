@@ -92,8 +92,8 @@ export const channelMutants: readonly Mutant[] = [
     name: "moved-process-not-followed",
     why: "A process that has moved gets no responses until the handshake is repeated.",
     file: "protocol/secure-channels.ts",
-    before: "if (!this.#isFrom(channel, from)) this.#onMoved(channel, from);",
-    after: "if (channel.link === null) this.#onMoved(channel, from);",
+    before: "if (!this.#isFrom(channel, from)) this.#bindToAddress(channel, from);",
+    after: "if (channel.link === null) this.#bindToAddress(channel, from);",
   },
   {
     name: "first-channel-of-an-address-is-kept",

@@ -51,7 +51,7 @@ export const raftReplicationMutants: readonly Mutant[] = [
     name: "truncation-not-written-to-the-journal",
     why: "Truncated entries reappear after a crash (I3, I8).",
     file: "raft/log.ts",
-    before: `    this.#firstUnpersisted = minIndex(this.#firstUnpersisted, from);
+    before: `    this.#firstUnrecorded = minIndex(this.#firstUnrecorded, from);
 `,
     after: "",
   },

@@ -35,8 +35,8 @@ export const replicaMutants: readonly Mutant[] = [
     name: "vote-not-persisted",
     why: "A server that restarts after voting can vote again in the same term (I11, I12, I1).",
     file: "replica/persister.ts",
-    before: "if (term !== this.#persisted.term || votedFor !== this.#persisted.votedFor) {",
-    after: "if (term !== this.#persisted.term) {",
+    before: "if (term !== this.#recorded.term || votedFor !== this.#recorded.votedFor) {",
+    after: "if (term !== this.#recorded.term) {",
   },
   {
     name: "vote-sent-before-it-is-durable",

@@ -35,8 +35,8 @@ export const snapshotMutants: readonly Mutant[] = [
     why: "When a snapshot replaces the log, cluster time starts again at zero, and leases do not expire (I5).",
     file: "raft/log.ts",
     before: `    this.#baseTime = time;
-    this.#firstUnpersisted = indexAfter(base.index);`,
-    after: "    this.#firstUnpersisted = indexAfter(base.index);",
+    this.#firstUnrecorded = indexAfter(base.index);`,
+    after: "    this.#firstUnrecorded = indexAfter(base.index);",
   },
   {
     name: "snapshot-does-not-change-the-configuration",
@@ -135,8 +135,8 @@ export const snapshotMutants: readonly Mutant[] = [
     name: "snapshot-record-before-the-entries-that-it-keeps",
     why: "The journal refers to entries that it does not contain yet, so the node cannot start.",
     file: "replica/persister.ts",
-    before: `    if (snapshot?.log === "discarded") this.#persistSnapshot(snapshot);`,
-    after: "    if (snapshot !== null) this.#persistSnapshot(snapshot);",
+    before: `    if (snapshot?.log === "discarded") this.#recordSnapshot(snapshot);`,
+    after: "    if (snapshot !== null) this.#recordSnapshot(snapshot);",
   },
   {
     name: "joining-server-waits-for-initial-members",

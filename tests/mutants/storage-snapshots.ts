@@ -182,11 +182,11 @@ export const storageSnapshotMutants: readonly Mutant[] = [
     name: "record-of-a-snapshot-before-its-entries",
     why: "A server that installs a snapshot in the turn in which its last entries arrive ends with an exception.",
     file: "replica/persister.ts",
-    before: `    if (snapshot?.log === "discarded") this.#persistSnapshot(snapshot);
-    for (const entry of this.#state.log.drainUnpersisted()) this.#journal.recordEntry(entry);
+    before: `    if (snapshot?.log === "discarded") this.#recordSnapshot(snapshot);
+    for (const entry of this.#state.log.drainUnrecorded()) this.#journal.recordEntry(entry);
     if (snapshot?.log === "kept")`,
-    after: `    if (snapshot?.log === "kept") this.#persistSnapshot(snapshot);
-    for (const entry of this.#state.log.drainUnpersisted()) this.#journal.recordEntry(entry);
+    after: `    if (snapshot?.log === "kept") this.#recordSnapshot(snapshot);
+    for (const entry of this.#state.log.drainUnrecorded()) this.#journal.recordEntry(entry);
     if (snapshot?.log === "discarded")`,
   },
   {

@@ -10,7 +10,7 @@ import {
   activityLimits,
   type NodeActivity,
 } from "../../src/protocol/activity.ts";
-import { publicKeys } from "../../src/protocol/encryption.ts";
+import { wellKnownKeys } from "../../src/protocol/encryption.ts";
 import { progressLimits } from "../../src/replica/activity-recorder.ts";
 import { openSocket } from "../../src/simulator/client.ts";
 import { SimCluster } from "../../src/simulator/cluster.ts";
@@ -192,7 +192,7 @@ test("a client without a key gets the activity of a node", () => {
   const nodes = [{ id: leader.id, address: cluster.addressOf(leader.id) }];
   const core = new ClientCore({ nodes, cluster: 0, datagramBytesMax: 1200, random }, clock.now());
   const address = { host: "127.0.0.1", port: 30_000 };
-  const socket = openSocket({ clock, network, keys: publicKeys }, address, (datagram) =>
+  const socket = openSocket({ clock, network, keys: wellKnownKeys }, address, (datagram) =>
     core.receive(datagram, clock.now()),
   );
   core.submitToNode(

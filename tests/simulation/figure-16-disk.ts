@@ -95,7 +95,7 @@ class GatedDisk implements ElectionDisk {
   changed(before: Vote): void {
     const { term, votedFor, log } = this.#parts.state;
     const isSame = term === before.term && votedFor === before.votedFor;
-    if (log.drainUnpersisted().length === 0 && isSame) return;
+    if (log.drainUnrecorded().length === 0 && isSame) return;
     this.#position = (this.#position + 1) as JournalPosition;
     if (!isSame) this.#gate.onTermRecorded(term, this.#position);
   }

@@ -24,7 +24,7 @@ export type CommandLine = {
   /** The value of each flag that the command line or the environment sets. Booleans are `true` or `false`. */
   readonly flags: ReadonlyMap<string, string>;
   /** Those that are on the command line. */
-  readonly typedFlags: ReadonlyMap<string, string>;
+  readonly commandLineFlags: ReadonlyMap<string, string>;
   readonly positionals: readonly string[];
   readonly error: OperatorError | null;
 };
@@ -35,7 +35,7 @@ export async function parseCommandLine(
   environment: Environment,
 ): Promise<CommandLine> {
   let command = root;
-  const typedFlags = new Map<string, string>();
+  const commandLineFlags = new Map<string, string>();
   const positionals: string[] = [];
   const errors: OperatorError[] = [];
   let isAfterSeparator = false;
@@ -46,22 +46,22 @@ export async function parseCommandLine(
     else if (acceptsFlags && isFlag(word)) {
       const flag = collectErrors(errors, () => parseFlag(word, argv[at + 1], command));
       if (flag?.usesNextWord === true) at += 1;
-      if (flag !== null) typedFlags.set(flag.name, flag.value);
+      if (flag !== null) commandLineFlags.set(flag.name, flag.value);
     } else if (command.commands === null) positionals.push(word);
     else if (Object.hasOwn(command.commands, word)) command = await loadSubcommand(command, word);
-    else if (command === root && word === "help") typedFlags.set("help", "true");
+    else if (command === root && word === "help") commandLineFlags.set("help", "true");
     else errors.push(usageErrors.unknownCommand(word, command));
   }
-  if (errors.length === 0 && command.commands !== null && typedFlags.get("help") !== "true") {
+  if (errors.length === 0 && command.commands !== null && commandLineFlags.get("help") !== "true") {
     if (command.defaultCommand !== null)
       command = await loadSubcommand(command, command.defaultCommand);
-    else if (command === root) typedFlags.set("help", "true");
+    else if (command === root) commandLineFlags.set("help", "true");
   }
-  const flags = new Map(typedFlags);
-  for (const flag of findEnvironmentFlags(command, typedFlags, environment))
+  const flags = new Map(commandLineFlags);
+  for (const flag of findEnvironmentFlags(command, commandLineFlags, environment))
     collectErrors(errors, () => flags.set(flag.name, checkValue(flag, command)));
   collectErrors(errors, () => checkArguments(command, flags, positionals));
-  return { command, flags, typedFlags, positionals, error: errors[0] ?? null };
+  return { command, flags, commandLineFlags, positionals, error: errors[0] ?? null };
 }
 
 const loadSubcommand = async ({ name, commands }: NamedCommand, word: string) =>
@@ -160,14 +160,14 @@ const formats = ["json", "sexpr"];
  */
 function findEnvironmentFlags(
   command: NamedCommand,
-  typedFlags: CommandLine["flags"],
+  commandLineFlags: CommandLine["flags"],
   environment: Environment,
 ): readonly GivenFlag[] {
   return flagsOf({ ...globalArgs, ...command.args }).flatMap(([name, definition]) => {
     const source = environmentVariable(name);
     const value = hasEnvironmentVariable(name) ? (environment[source] ?? "") : "";
     const isOverridden = (formats.includes(name) ? formats : [name]).some((flag) =>
-      typedFlags.has(flag),
+      commandLineFlags.has(flag),
     );
     return value === "" || isOverridden ? [] : [{ name, definition, value, source }];
   });
@@ -210,8 +210,10 @@ export function pickExclusive<const Name extends string>(
 ): Name | null {
   const givenValue = (name: string) => call.args[name.replace(/^--/, "").toLowerCase()];
   const given = names.filter((name) => (givenValue(name) ?? false) !== false);
-  const { typedFlags } = call.context.line;
-  const typed = given.filter((name) => !name.startsWith("--") || typedFlags.has(name.slice(2)));
+  const { commandLineFlags } = call.context.line;
+  const typed = given.filter(
+    (name) => !name.startsWith("--") || commandLineFlags.has(name.slice(2)),
+  );
   const effective = typed.length > 0 ? typed : given;
   if (effective.length > 1) throw usageErrors.conflictingFlags(effective);
   return effective[0] ?? null;

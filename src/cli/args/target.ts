@@ -8,7 +8,7 @@ import { formatAddress } from "../../base/address.ts";
 import type { NodeTarget } from "../../client/cluster-status.ts";
 import { readClusterFile } from "../../devcluster/cluster-file.ts";
 import { findSecretFile, followSecretFile } from "../../platform/secret-file.ts";
-import { publicKeys, type RoleKeys } from "../../protocol/encryption.ts";
+import { type RoleKeys, wellKnownKeys } from "../../protocol/encryption.ts";
 import {
   address,
   clusterId,
@@ -67,7 +67,7 @@ export function resolveTarget(args: TargetFlags): Target {
   const file = readClusterFile(dataFolder);
   const { nodes, "cluster-id": id } = args;
   const secretFile = args["secret-file"] ?? file?.secretFile ?? findSecretFile(dataFolder);
-  const keys = secretFile === null ? publicKeys : followSecretFile(secretFile);
+  const keys = secretFile === null ? wellKnownKeys : followSecretFile(secretFile);
   const given =
     id === undefined ? null : parseValue(clusterId, { source: "--cluster-id", value: id });
   // With `--nodes`, the cluster id of `cluster.json` is not used: the nodes may be of another cluster.

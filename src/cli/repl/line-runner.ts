@@ -43,7 +43,7 @@ export class LineRunner {
     this.#context = context;
     this.#client = client;
     // The flags of the prompt apply to its lines as environment variables, so that a line can override them.
-    const flags = [...context.line.typedFlags];
+    const flags = [...context.line.commandLineFlags];
     this.#environment = {
       ...context.environment,
       ...Object.fromEntries(flags.map(([name, value]) => [environmentVariable(name), value])),

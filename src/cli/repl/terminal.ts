@@ -119,7 +119,7 @@ class Prompt {
   }
 
   #complete(line: string, done: CompleterCallback): void {
-    completeLine(line, this.#connection.cluster).then(
+    completeLine(line, this.#connection.client).then(
       ([completions, replaced]) => done(null, [completions, replaced]),
       () => done(null, [[], line]),
     );
@@ -183,7 +183,7 @@ class Prompt {
     this.#pendingLines.length = 0;
     if (this.#state === "busy") {
       this.#interruption.interrupt(signal);
-      this.#connection.cluster.timeOutAll();
+      this.#connection.client.timeOutAll();
       return;
     }
     this.#unfinished = "";

@@ -95,7 +95,7 @@ export class SafetyChecker {
    * A single voter elects itself without sending a message. If the power fails before its term is
    * durable, the term can be used again, also by another server.
    */
-  forgetUnpersistedTerms(id: NodeId, durable: Term): void {
+  forgetUnrecordedTerms(id: NodeId, durable: Term): void {
     const terms = [...this.#leaderOf].filter(([term, leader]) => leader === id && term > durable);
     for (const [term] of terms) this.#leaderOf.delete(term);
     if (terms.length > 0) this.entries.forgetTerms(new Set(terms.map(([term]) => term)));

@@ -163,7 +163,7 @@ function createClientContext(options: ClientTestOptions): ClientContext {
   const input = typeof options.stdin === "string" ? encodeUtf8(options.stdin) : options.stdin;
   return {
     connect: async () => ({
-      cluster,
+      client: cluster,
       source: "data/cluster.json",
       isLocalCluster: true,
       openWatch: async () => watchOf([]),

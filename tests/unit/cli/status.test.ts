@@ -12,7 +12,7 @@ import {
   toNodeStatusReport,
 } from "../../../src/client/cluster-status.ts";
 import { queryCluster } from "../../../src/platform/node-client.ts";
-import { publicKeys } from "../../../src/protocol/encryption.ts";
+import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
 
 const report = (id: number, rest: string): StatusResult => ({
   kind: "answered",
@@ -215,7 +215,7 @@ node3  127.0.0.1:7103  4713  silent for 500 ms`,
 test("one node is enough to find the others", async () => {
   const addresses = [1, 2, 3].map((id) => `(${id} "10.0.0.${id}:7101")`).join(" ");
   const asked: string[] = [];
-  const target = { clusterId: 0xabc, keys: publicKeys };
+  const target = { clusterId: 0xabc, keys: wellKnownKeys };
   const nodes = [{ id: null, pid: null, address: { host: "10.0.0.2", port: 7101 } }];
   const status = await queryCluster({ ...target, nodes }, 500, async (query) =>
     query.nodes.map(({ host }) => {

@@ -20,7 +20,7 @@ import {
 } from "../../../src/platform/secure-socket.ts";
 import { decodeRequestBatch, type RequestBody } from "../../../src/protocol/client-messages.ts";
 import { decodeCommand } from "../../../src/protocol/command.ts";
-import { publicKeys } from "../../../src/protocol/encryption.ts";
+import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
 import { putOperation, type Reply } from "../../../src/store/command.ts";
 import { encodeResponseBatch } from "../../harness/batches.ts";
 
@@ -50,7 +50,7 @@ async function startNode(): Promise<{ address: Address; batches: number[] }> {
     thisMachine,
     { host: "127.0.0.1", port: 0 },
     {
-      ...{ me: { cluster, node: sender, incarnation: 3 }, keys: publicKeys },
+      ...{ me: { cluster, node: sender, incarnation: 3 }, keys: wellKnownKeys },
       onDatagram(datagram) {
         if (datagram.kind !== "request-batch") return;
         const requests = must(decodeRequestBatch(datagram.body), "a batch");
@@ -73,7 +73,7 @@ async function connect(address: Address): Promise<Client> {
   const client = await Client.open({
     nodes,
     cluster,
-    keys: publicKeys,
+    keys: wellKnownKeys,
     datagramBytesMax: 9000,
   });
   toClose.push(client);

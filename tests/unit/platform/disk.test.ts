@@ -44,7 +44,7 @@ test.each([
   ["another file is synced", (disk: FileDisk) => disk.startSync("snapshot", 0)],
 ])("a sync does not block the event loop while %s", async (_, startWork) => {
   const policy = new FsyncPolicy();
-  policy.modeFor = (bytes) => (bytes === 0 ? "sync" : "async");
+  policy.modeFor = (bytes) => (bytes === 0 ? "inline" : "thread-pool");
   let onSynced = (): void => {};
   const disk = new FileDisk(folder, ({ operationId }) => operationId === 1 && onSynced(), policy);
   const isSyncBlocking = (): Promise<boolean> =>

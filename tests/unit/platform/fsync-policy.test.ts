@@ -11,24 +11,26 @@ function recordSyncs(count: number, ms: number, policy = new FsyncPolicy()): Fsy
 }
 
 test("`sync` is used only after a series of fast syncs", () => {
-  expect(recordSyncs(fastSyncsNeeded.atFirst - 1, 0.2).modeFor(smallBytes)).toBe("async");
-  expect(recordSyncs(fastSyncsNeeded.atFirst, 0.2).modeFor(smallBytes)).toBe("sync");
+  expect(recordSyncs(fastSyncsNeeded.atFirst - 1, 0.2).modeFor(smallBytes)).toBe("thread-pool");
+  expect(recordSyncs(fastSyncsNeeded.atFirst, 0.2).modeFor(smallBytes)).toBe("inline");
 });
 
 test("a slow disk always uses `async`", () => {
-  expect(recordSyncs(5000, 3).modeFor(smallBytes)).toBe("async");
+  expect(recordSyncs(5000, 3).modeFor(smallBytes)).toBe("thread-pool");
 });
 
 test("after one slow sync, a long series of fast ones is required", () => {
   const policy = recordSyncs(100, 0.2);
   policy.record(fsyncLimits.slowMs, smallBytes);
-  expect(recordSyncs(fastSyncsNeeded.afterLong - 1, 0.2, policy).modeFor(smallBytes)).toBe("async");
-  expect(recordSyncs(1, 0.2, policy).modeFor(smallBytes)).toBe("sync");
+  expect(recordSyncs(fastSyncsNeeded.afterLong - 1, 0.2, policy).modeFor(smallBytes)).toBe(
+    "thread-pool",
+  );
+  expect(recordSyncs(1, 0.2, policy).modeFor(smallBytes)).toBe("inline");
 });
 
 test("large syncs use `async` and do not affect the policy for small ones", () => {
   const policy = recordSyncs(100, 0.2);
-  expect(policy.modeFor(bytesMax + 1)).toBe("async");
+  expect(policy.modeFor(bytesMax + 1)).toBe("thread-pool");
   policy.record(50, bytesMax + 1);
-  expect(policy.modeFor(smallBytes)).toBe("sync");
+  expect(policy.modeFor(smallBytes)).toBe("inline");
 });

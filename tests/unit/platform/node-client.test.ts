@@ -9,7 +9,7 @@ import {
   type SecureSocket,
   thisMachine,
 } from "../../../src/platform/secure-socket.ts";
-import { publicKeys } from "../../../src/protocol/encryption.ts";
+import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
 import { emptyConfiguration } from "../../../src/raft/membership.ts";
 import { Counters } from "../../../src/replica/counters.ts";
 import { ReplicaTransport } from "../../../src/replica/transport.ts";
@@ -31,7 +31,7 @@ async function startNode(text: string): Promise<Address> {
     thisMachine,
     { host: "127.0.0.1", port: 0 },
     {
-      ...{ me, keys: publicKeys },
+      ...{ me, keys: wellKnownKeys },
       onDatagram(datagram) {
         const now = millis(performance.now());
         for (const message of transport.receive(now, datagram)) {
@@ -46,7 +46,7 @@ async function startNode(text: string): Promise<Address> {
   return socket.address;
 }
 
-const access = { keys: publicKeys, timeoutMs: 10_000 };
+const access = { keys: wellKnownKeys, timeoutMs: 10_000 };
 
 test("a status that is larger than a datagram arrives", async () => {
   const text = `(node 1 (counters ${"(x 1) ".repeat(2_000)}))`;

@@ -120,7 +120,7 @@ test("compaction removes old entries and keeps the others", () => {
   expect(Number(log.firstIndex)).toBe(4);
   log.compact(logIndex(5));
   expect([log.lastIndex, log.lastTerm]).toEqual([logIndex(5), term(4)]);
-  expect(log.drainUnpersisted()).toEqual([]);
+  expect(log.drainUnrecorded()).toEqual([]);
 });
 
 test("entries that were not passed to the journal cannot be compacted", () => {
@@ -134,7 +134,7 @@ test("a log that was reset to a snapshot accepts the entries after it", () => {
   log.resetTo(entryId(3, 2), millis(70));
   expect([log.last, log.lastTime]).toEqual([entryId(3, 2), millis(70)]);
   log.append(initialEntry(4, 2));
-  expect(log.drainUnpersisted().map(({ index }) => Number(index))).toEqual([4]);
+  expect(log.drainUnrecorded().map(({ index }) => Number(index))).toEqual([4]);
   expect(log.truncationCount).toBe(1);
   expect(() => log.resetTo(entryId(4, 2), millis(0))).toThrow("is not discarded");
 });
@@ -196,8 +196,7 @@ test("a compaction keeps the last entries, limited in number and bytes", () => {
 
 test("each entry is passed to the journal once; after a truncation, the new entries follow", () => {
   const log = logOf(1, 1);
-  const taken = () =>
-    log.drainUnpersisted().map(({ index, term: t }) => [Number(index), Number(t)]);
+  const taken = () => log.drainUnrecorded().map(({ index, term: t }) => [Number(index), Number(t)]);
   expect(taken()).toEqual([]);
   log.append(initialEntry(3, 1));
   log.append(initialEntry(4, 1));
@@ -332,7 +331,7 @@ test("a log with packed entries behaves like one without", () => {
           for (const log of [plain, packs]) log.truncate(logIndex(commit + 1), logIndex(commit));
         } else if (kind === 8 && commit - much > 10) {
           for (const log of [plain, packs]) {
-            log.drainUnpersisted();
+            log.drainUnrecorded();
             log.compact(logIndex(commit - much));
           }
         } else if (kind === 10 && much === 5) {
@@ -340,7 +339,7 @@ test("a log with packed entries behaves like one without", () => {
           commit = last + 3;
           for (const log of [plain, packs])
             log.resetTo(entryId(commit, 1 + Math.floor(commit / 7)), millis(commit * 3));
-        } else expect(packs.drainUnpersisted()).toEqual(plain.drainUnpersisted());
+        } else expect(packs.drainUnrecorded()).toEqual(plain.drainUnrecorded());
         packs.packApplied(logIndex(commit));
         expect(contents(packs)).toEqual(contents(plain));
         expect(plain.lastTime).toBe(millis(plain.lastIndex * 3));

@@ -125,7 +125,7 @@ test("a compaction releases the configurations before it", () => {
   leader.receive(appendAccepted(2, 1, 1));
   leader.input({ kind: "change-membership", target: configuration, leaving: [] });
   leader.receive(appendAccepted(2, 1, 2));
-  leader.state.log.drainUnpersisted();
+  leader.state.log.drainUnrecorded();
   leader.input({ kind: "compact-log", compactIndex: logIndex(2) });
   expect(leader.state.membership.previous).toBeNull();
 });
@@ -136,7 +136,7 @@ test("a compaction keeps the configuration to which an uncommitted one can be ro
   leader.receive(appendAccepted(2, 1, 1));
   const committed = leader.state.membership.current;
   leader.input({ kind: "change-membership", target: configuration, leaving: [] });
-  leader.state.log.drainUnpersisted();
+  leader.state.log.drainUnrecorded();
   leader.input({ kind: "compact-log", compactIndex: logIndex(1) });
   expect(leader.state.membership.previous).toEqual(committed);
 });

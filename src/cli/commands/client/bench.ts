@@ -152,7 +152,7 @@ async function runLoad(
 ): Promise<Measurements> {
   const load = new LoadGenerator(
     plan,
-    connections.map(({ cluster }) => cluster),
+    connections.map(({ client }) => client),
   );
   for (const { interrupted } of connections) void interrupted.then(() => load.stop());
   const progress = context.messages.isTerminal ? showProgress(load, context) : null;

@@ -23,7 +23,7 @@ import { createInterruption, Interrupted, type SignalName, Signals } from "../..
 export type ClusterClient = Pick<Client, "now" | "submit" | "timeOutAll" | "close">;
 
 export type Connection = {
-  readonly cluster: ClusterClient;
+  readonly client: ClusterClient;
   /** Where the list of nodes comes from, for error messages. */
   readonly source: string;
   /** Whether the cluster was started on this machine with `cluster up`. */
@@ -129,15 +129,15 @@ async function openConnection(flags: TargetFlags): Promise<Connection> {
   const target = resolveTarget(flags);
   const namedNodes = target.nodes.map(({ address }) => address);
   const endpoint = { ...(await resolveEndpoint(target)), namedNodes };
-  const cluster = await Client.open(endpoint);
+  const client = await Client.open(endpoint);
   const signals = new Signals();
   const { interrupt, interrupted, interruptedBy } = createInterruption();
   void signals.next().then((signal) => {
     interrupt(signal);
-    cluster.timeOutAll();
+    client.timeOutAll();
   });
   return {
-    cluster,
+    client,
     source: target.source,
     isLocalCluster: target.isLocalCluster,
     openWatch: (watch) => WatchStream.open(endpoint, watch),
@@ -145,7 +145,7 @@ async function openConnection(flags: TargetFlags): Promise<Connection> {
     interrupted,
     close: () => {
       signals.close();
-      cluster.close();
+      client.close();
     },
   };
 }

@@ -166,7 +166,7 @@ async function importAll(
 ): Promise<void> {
   const { connection } = scope;
   const { messages, output } = scope.context;
-  const startedAt = connection.cluster.now;
+  const startedAt = connection.client.now;
   const done = { keys: 0, entries: 0, line: 0, revision: 0 };
   const progress = () => `${pluralize(done.keys, "key")} written, up to line ${done.line}`;
   let reportedAt = startedAt;
@@ -180,7 +180,7 @@ async function importAll(
         if ("revision" in reply) done.revision = reply.revision;
       }
       done.line = line;
-      const { now } = connection.cluster;
+      const { now } = connection.client;
       if (now - reportedAt < progressMs || !messages.isTerminal) continue;
       reportedAt = now;
       await messages.printLine(progress());
@@ -203,7 +203,7 @@ async function importAll(
       effect: "the keys written so far remain; writing a key again changes only its revision",
     });
   }
-  const ms = roundMs(connection.cluster.now - startedAt);
+  const ms = roundMs(connection.client.now - startedAt);
   const { keys, entries, line, revision } = done;
   await output.print({
     text: () => {

@@ -216,7 +216,7 @@ async function runUnderLock(scope: OperationScope, options: LockOptions): Promis
       );
     },
   };
-  const result = await client.releaseTerminal(() => runWithLock(connection.cluster, runOptions));
+  const result = await client.releaseTerminal(() => runWithLock(connection.client, runOptions));
   const exit = await reportResult(scope, options, result);
   if (printError !== null) throw printError;
   return exit;

@@ -173,10 +173,10 @@ function noResponseError(
 
 /** The same command line with the request id. The flags that select the cluster are added when the error is printed. */
 function suggestRetry({ context }: FailedRequest, id: string): readonly Suggestion[] {
-  const { typedFlags, positionals } = context.line;
+  const { commandLineFlags, positionals } = context.line;
   const { name: commandName, args } = context.line.command;
   if (!("request-id" in args)) return [];
-  const given = [...typedFlags].flatMap(([name, value]) => {
+  const given = [...commandLineFlags].flatMap(([name, value]) => {
     if (!(name in args) || name in writeArgs) return [];
     if (args[name]?.type === "boolean") return value === "true" ? [`--${name}`] : [];
     return [`--${name}=${shellQuote(value)}`];

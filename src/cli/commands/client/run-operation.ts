@@ -73,8 +73,8 @@ export async function execute(
   request: OperationRequest,
 ): Promise<Committed> {
   const { connection, context, timeoutMs } = scope;
-  const { cluster } = connection;
-  const startedAt = cluster.now;
+  const { client } = connection;
+  const startedAt = client.now;
   const throwIfInterrupted = async (): Promise<void> => {
     const signal = connection.interruptedBy();
     if (signal === null) return;
@@ -83,10 +83,10 @@ export async function execute(
   };
   // A signal ends only the requests that are pending when it arrives.
   await throwIfInterrupted();
-  const result = await sendRequest(cluster, request, timeoutMs);
+  const result = await sendRequest(client, request, timeoutMs);
   switch (result.kind) {
     case "committed":
-      return { ...result, ms: cluster.now - startedAt };
+      return { ...result, ms: client.now - startedAt };
     case "rejected":
       await throwIfInterrupted();
       throw rejectedError({ ...request, ...scope }, result);
@@ -113,13 +113,13 @@ export async function executeExpecting<Kind extends Reply["kind"]>(
 }
 
 export function sendRequest(
-  cluster: ClusterClient,
+  client: ClusterClient,
   request: OperationRequest,
   timeoutMs: number,
 ): Promise<RequestResult> {
   const { operation, consistency = "linearizable", retryOf = null, ageMsMax } = request;
-  const deadline = addMs(cluster.now, timeoutMs);
+  const deadline = addMs(client.now, timeoutMs);
   return new Promise((resolve) =>
-    cluster.submit({ operation, consistency, retryOf, deadline, ageMsMax }, resolve),
+    client.submit({ operation, consistency, retryOf, deadline, ageMsMax }, resolve),
   );
 }
