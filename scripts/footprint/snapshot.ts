@@ -15,6 +15,7 @@ import {
 } from "../measure/cluster.ts";
 import { copyLogs, preparedCluster, prepareLogs } from "../measure/prepared.ts";
 import { say } from "../measure/programs.ts";
+import { median } from "../measure/statistics.ts";
 import { number } from "../measure/table.ts";
 import { bounded, informational, notMeasured, type Row } from "./row.ts";
 
@@ -23,18 +24,27 @@ const warmupPuts = 200_000;
 /** The removal of the old files belongs to a snapshot. */
 const cleanupMs = 500;
 const requestTimeoutMs = 10_000;
+/** A node takes a snapshot after a little more than one put per key, so this many puts per key give five snapshots. */
+const putsPerKey = 6;
 
-/** Response times in milliseconds. */
-type Latencies = { readonly during: number[]; readonly between: number[] };
+/** Response times in milliseconds: for each snapshot, and between them. */
+type Latencies = { readonly during: number[][]; readonly between: number[] };
 
+/**
+ * All snapshots do the same work, so a pause that they cause occurs in each of them. The full garbage collections of the runtime
+ * and the pauses of the machine occur at any time. So the goal applies to the median of the snapshots.
+ */
 export async function snapshotRows(keys: number): Promise<readonly Row[]> {
   const { during, between } = await measurePauses(keys);
-  const what = `slowest response during snapshots of ${number(keys)} keys`;
+  const what = `slowest response during a snapshot of ${number(keys)} keys`;
   if (during.length === 0) return [notMeasured(what, "the node took no snapshot")];
-  const goal = { value: goalMs, shown: `${number(goalMs)} ms` };
+  const each = during.map((latencies) => slowest(latencies).value);
+  const value = median(each);
+  const shown = `median ${number(value)} ms (${each.map((ms) => number(ms)).join(", ")})`;
   return [
-    bounded(what, slowest(during), goal),
-    informational("slowest response between these snapshots", slowest(between).shown),
+    bounded(what, { value, shown }, { value: goalMs, shown: `${number(goalMs)} ms` }),
+    informational("slowest response during all these snapshots", slowest(during.flat()).shown),
+    informational("slowest response between them", slowest(between).shown),
   ];
 }
 
@@ -45,9 +55,8 @@ function slowest(latencies: readonly number[]) {
   return { value, shown };
 }
 
-/** Writes twice as many values as there are keys, so that a snapshot replaces another one. */
 function measurePauses(keys: number): Promise<Latencies> {
-  say(`${number(2 * keys)} puts over ${number(keys)} keys`);
+  say(`${number(putsPerKey * keys)} puts over ${number(keys)} keys`);
   const load = { ...usualLoad, keys };
   const prepared = temporaryFolder();
   prepareLogs(prepared, 1, { ...load, entries: keys });
@@ -55,7 +64,7 @@ function measurePauses(keys: number): Promise<Latencies> {
   return withCluster({ nodes: 1, flags: [preparedCluster.flag], prepare }, async (cluster) => {
     await benchOps(cluster, load, warmupPuts);
     const done = new AbortController();
-    const writes = benchOps(cluster, load, 2 * keys).finally(() => done.abort());
+    const writes = benchOps(cluster, load, putsPerKey * keys).finally(() => done.abort());
     const [latencies] = await Promise.all([pollStatus(cluster, done.signal), writes]);
     return latencies;
   });
@@ -79,9 +88,12 @@ async function pollStatus(cluster: Cluster, signal: AbortSignal): Promise<Latenc
     await requestStatus();
     for (let snapshotUntil = 0; !signal.aborted; await Bun.sleep(1)) {
       const sentAt = client.now;
-      if ((await requestStatus()).includes("(taking-snapshot "))
+      if ((await requestStatus()).includes("(taking-snapshot ")) {
+        if (sentAt >= snapshotUntil) latencies.during.push([]);
         snapshotUntil = client.now + cleanupMs;
-      (sentAt < snapshotUntil ? latencies.during : latencies.between).push(client.now - sentAt);
+      }
+      const period = sentAt < snapshotUntil ? latencies.during.at(-1)! : latencies.between;
+      period.push(client.now - sentAt);
     }
     return latencies;
   } finally {
