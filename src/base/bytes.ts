@@ -78,9 +78,9 @@ export const ownSlice = (slice: Uint8Array): Uint8Array =>
  * alive.
  */
 export const sliceForKeeping = (bytes: Uint8Array, from: number, to: number): Uint8Array =>
-  bytes.buffer.byteLength > retainedBytesMax
+  to - from < viewBytesMin || bytes.buffer.byteLength > retainedBytesMax
     ? bytes.slice(from, to)
-    : sliceForReading(bytes, from, to);
+    : bytes.subarray(from, to);
 
 /** Copies the range to `target`, from `at` on. Unlike `subarray` with `set`, it creates no garbage. */
 export function copyRange({ bytes, from, to }: ByteRange, target: Uint8Array, at: number): void {
