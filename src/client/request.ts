@@ -102,8 +102,8 @@ export type RequestResult =
       readonly term: Term;
       readonly requestId: RequestId | null;
       /**
-       * Only for stale reads: upper bound for the staleness, or null if the node has not heard from a
-       * leader since it started.
+       * Only for stale reads: upper bound for the staleness, or null if the node has not completed a
+       * read index request since it started.
        */
       readonly ageMs?: number | null;
     }

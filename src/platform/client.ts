@@ -24,8 +24,8 @@ import { randomId } from "./system.ts";
 /** What a client uses of the machine that it runs on. */
 export type ClientMachine = Machine & {
   /**
-   * For `testCluster`, where simulated time advances only while such a promise is pending. The real machine returns `promise`
-   * unchanged. A watch passes its next revision as `nextChange`: it advances the time only after the store has reached that revision.
+   * Wraps a promise that the caller awaits. The real machine returns `promise` unchanged. `testCluster` advances simulated time
+   * only while a wrapped promise is pending; for a watch, only when the store has reached the revision `nextChange`.
    */
   readonly wait: <T>(promise: Promise<T>, nextChange?: Revision) => Promise<T>;
 };
@@ -178,7 +178,7 @@ export const openSocket = (
     onDropped: (reason, from) => {
       if (reason === "wrong-key") core.onOtherSecret(from);
     },
-    onRefused: () => {
+    onConnectionRefused: () => {
       core.onConnectionRefused(null, machine.clock.now());
       onInput();
     },

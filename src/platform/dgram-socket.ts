@@ -21,7 +21,7 @@ export async function openUdpSocket(listen: Address, events: SocketEvents): Prom
   await bind(socket, listen);
   enlargeReceiveBuffer(socket);
   const onError = (error: Error | null): void => {
-    if (errorCode(error) === "ECONNREFUSED") events.onRefused?.();
+    if (errorCode(error) === "ECONNREFUSED") events.onConnectionRefused?.();
   };
   socket.on("message", (bytes, { address, port }) =>
     events.onDatagram({ host: address.replace(/^::ffff:(?=.*\.)/, ""), port }, bytes),

@@ -32,7 +32,7 @@ export type SecureSocket<Socket extends Network = Network> = Omit<Socket, "send"
 };
 
 type SecureSocketOptions = Omit<SecureChannelsOptions, "random" | "transmit"> &
-  Pick<SocketEvents, "onRefused"> & {
+  Pick<SocketEvents, "onConnectionRefused"> & {
     readonly onDatagram: (datagram: ReceivedDatagram) => void;
     /** Simulates a network partition. */
     readonly links?: {
@@ -47,7 +47,7 @@ type SecureSocketOptions = Omit<SecureChannelsOptions, "random" | "transmit"> &
 export async function openSecureSocket<Socket extends Network>(
   { clock, random, openSocket, openChannels }: Machine<Socket>,
   listen: Address,
-  { onDatagram, onRefused, links, ...options }: SecureSocketOptions,
+  { onDatagram, onConnectionRefused, links, ...options }: SecureSocketOptions,
 ): Promise<SecureSocket<Socket>> {
   const channels = openChannels({
     ...options,
@@ -55,7 +55,7 @@ export async function openSecureSocket<Socket extends Network>(
     transmit: (datagrams) => socket.send(links?.filterOutgoing(datagrams) ?? datagrams),
   });
   const socket = await openSocket(listen, {
-    ...(onRefused === undefined ? {} : { onRefused }),
+    ...(onConnectionRefused === undefined ? {} : { onConnectionRefused }),
     onDatagram: (from, bytes) => {
       if (links?.acceptsFrom(from) === false) return;
       const datagram = channels.receive(clock.now(), from, bytes);

@@ -22,7 +22,7 @@ export type SocketEvents = {
   /**
    * The kernel reports that no process listens at one of the addresses; it does not report which.
    */
-  readonly onRefused?: () => void;
+  readonly onConnectionRefused?: () => void;
 };
 
 /** Port 0 selects any free port. */
@@ -39,7 +39,7 @@ export async function openUdpSocket(listen: Address, events: SocketEvents): Prom
         // Bun does not reuse the buffer, so the bytes can be kept.
         events.onDatagram(sources.intern(unmapIpv4(host), port), bytes);
       },
-      error: () => events.onRefused?.(),
+      error: () => events.onConnectionRefused?.(),
     },
   });
   const receiveBuffer = enlargeBuffers(udp);

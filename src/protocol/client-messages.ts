@@ -224,7 +224,7 @@ const requestOutcome = union({
   replaced: {},
   /**
    * Reply to a stale read. It includes everything that was committed `ageMs` before the response. null: unknown,
-   * because the node has had no contact with a leader since it started.
+   * because the node has not completed a read index request since it started.
    */
   "stale-read": { reply: replySchema, index, term, ageMs: nullable(uint) },
 });

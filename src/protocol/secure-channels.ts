@@ -122,7 +122,7 @@ type Channel = {
   readonly id: number;
   /** Channels are numbered in the order in which they began. */
   readonly order: number;
-  readonly sender: Endpoint & { readonly role: Role };
+  readonly remote: Endpoint & { readonly role: Role };
   readonly roleKey: RoleKey;
   readonly sendKey: CipherKey;
   readonly receiveKey: CipherKey;
@@ -276,7 +276,7 @@ export class SecureChannels {
   }
 
   #sendIn(channel: Channel, { to, cluster = 0, kind, body }: DatagramToSend): void {
-    if (cluster !== 0 && cluster !== channel.sender.cluster)
+    if (cluster !== 0 && cluster !== channel.remote.cluster)
       return this.#options.onDropped?.("unsent-other-cluster", to);
     if (channel.openMessage !== null) this.#outgoing.push({ to, bytes: channel.openMessage });
     this.#outgoing.push({ to, bytes: this.#encrypt(channel, codeOfKind(kind), body) });
@@ -361,10 +361,10 @@ export class SecureChannels {
     channel.openMessage = null;
     if (!this.#isFrom(channel, from)) this.#bindToAddress(channel, from);
     if (kind === null) return null;
-    const { sender } = channel;
-    const isPeerChannel = sender.role === "peer";
+    const { remote } = channel;
+    const isPeerChannel = remote.role === "peer";
     if ((groupOfKind(kind) === "peer") !== isPeerChannel) return "wrong-sender";
-    return { from, sender, kind, body };
+    return { from, sender: remote, kind, body };
   }
 
   #isFrom(channel: Channel, from: Address): boolean {
@@ -373,8 +373,8 @@ export class SecureChannels {
     return link.channel === channel || !this.#isClient(channel);
   }
 
-  #isClient({ sender }: Channel): boolean {
-    return this.#options.me.node !== 0 && sender.role !== "peer";
+  #isClient({ remote }: Channel): boolean {
+    return this.#options.me.node !== 0 && remote.role !== "peer";
   }
 
   /**
@@ -382,12 +382,12 @@ export class SecureChannels {
    * in the newest one, because a late datagram of a process that has ended must not replace it.
    */
   #bindToAddress(channel: Channel, from: Address): void {
-    const { node, role } = channel.sender;
+    const { node, role } = channel.remote;
     this.#removeLink(channel);
     const link = this.#linkTo(from, role === "peer" ? node : 0);
     channel.link = link;
     const current = link.channel;
-    const isNewer = current?.sender.node === node && current.order < channel.order;
+    const isNewer = current?.remote.node === node && current.order < channel.order;
     if (current === null || isNewer || this.#isClient(channel)) this.#use(link, channel);
   }
 
@@ -446,7 +446,7 @@ export class SecureChannels {
     const proof = { role: this.#role, nonce, cookie: bytes.slice(cookieAt, cookieAt + macBytes) };
     const keys = deriveKeys(roleKey, proof, { initiator: me, responder });
     const channel = this.#addChannel(keys, {
-      sender: { ...responder, role: this.#role },
+      remote: { ...responder, role: this.#role },
       roleKey,
       sendKey: keys.toResponder,
       receiveKey: keys.toInitiator,
@@ -485,7 +485,7 @@ export class SecureChannels {
     if (channel === undefined) {
       if (role !== "peer" && !this.#makeRoom()) return "too-many-channels";
       channel = this.#addChannel(keys, {
-        sender: { ...initiator, role },
+        remote: { ...initiator, role },
         roleKey,
         sendKey: keys.toInitiator,
         receiveKey: keys.toResponder,
@@ -519,7 +519,7 @@ export class SecureChannels {
 
   #addChannel(
     { id }: ChannelKeys,
-    parts: Pick<Channel, "sender" | "roleKey" | "sendKey" | "receiveKey" | "openMessage">,
+    parts: Pick<Channel, "remote" | "roleKey" | "sendKey" | "receiveKey" | "openMessage">,
   ): Channel {
     this.#makeRoom();
     this.#channelCount += 1;

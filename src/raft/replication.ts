@@ -2,7 +2,7 @@
  * Log replication (§5.3), the commit index (§5.4.2) and heartbeats.
  *
  * In the paper a heartbeat is an empty AppendEntries RPC. Here it is a separate message: the follower answers it
- * without waiting for its disk, and it is never queued behind large appends.
+ * without waiting for its entries to be synced, and it is never queued behind large appends.
  */
 import { assert, must } from "../base/assert.ts";
 import type { LogIndex, Millis, NodeId } from "../base/ids.ts";

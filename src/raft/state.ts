@@ -69,7 +69,10 @@ export type InflightAppend = {
 
 /** The leader's view of one follower. */
 export type Progress = {
-  /** Highest log index that the follower has on disk and that matches our log. Decreases only if its disk lost data. */
+  /**
+   * Highest log index that the follower has on disk and that matches our log. It is reset if a restarted follower confirms less than
+   * it had acknowledged.
+   */
   matchIndex: LogIndex;
   /** Index of the next entry to send. Always greater than `matchIndex`. */
   nextIndex: LogIndex;

@@ -246,10 +246,10 @@ export class ClientService {
     const { pendingWrites } = this;
     const { index, term } = entry;
     const write = pendingWrites.removeWrite(index);
-    const isCommitted = write !== null && write.term === term;
-    const result = this.#stateMachine.apply(entry, isCommitted ? write.command : null);
+    const isSameEntry = write !== null && write.term === term;
+    const result = this.#stateMachine.apply(entry, isSameEntry ? write.command : null);
     if (write === null) return;
-    if (!isCommitted) return this.#failWrite(write.origin, replaced);
+    if (!isSameEntry) return this.#failWrite(write.origin, replaced);
     const reply = must(result, "the entry of a pending write is a command");
     this.answer(write.origin, { kind: "replied", reply, index, term });
   }

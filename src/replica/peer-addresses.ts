@@ -70,7 +70,7 @@ export class PeerAddresses {
 
   /** An address from which the server has responded lately; null if it is silent. */
   sourceOf(peer: NodeId): Address | null {
-    const source = this.#sources.get(peer)?.find(({ heardAt }) => this.#isRecent(heardAt));
+    const source = this.#sources.get(peer)?.find(({ heardAt }) => this.#isAfterCompaction(heardAt));
     return source?.address ?? null;
   }
 
@@ -98,7 +98,8 @@ export class PeerAddresses {
   /** Numeric addresses to which datagrams for the server are sent now. */
   targetsOf(peer: NodeId): readonly Address[] {
     const sources = this.#sources.get(peer) ?? [];
-    if (!sources.some(({ heardAt }) => this.#isRecent(heardAt))) return this.#allOf(peer, sources);
+    if (!sources.some(({ heardAt }) => this.#isAfterCompaction(heardAt)))
+      return this.#allOf(peer, sources);
     return sources.filter((source) => this.#isActive(source)).map(({ address }) => address);
   }
 
@@ -164,7 +165,7 @@ export class PeerAddresses {
     return this.#resolved([announced]).some((address) => {
       const source = this.#sourceAt(peer, address);
       if (source !== null) source.announcedAt = this.#now;
-      return source !== null && this.#isRecent(source.heardAt);
+      return source !== null && this.#isAfterCompaction(source.heardAt);
     });
   }
 
@@ -194,10 +195,10 @@ export class PeerAddresses {
   }
 
   #isActive({ heardAt, announcedAt }: Source): boolean {
-    return this.#isRecent(heardAt) || this.#isRecent(announcedAt);
+    return this.#isAfterCompaction(heardAt) || this.#isAfterCompaction(announcedAt);
   }
 
-  #isRecent(time: Millis): boolean {
+  #isAfterCompaction(time: Millis): boolean {
     return this.#now < addMs(time, limits.silentMs);
   }
 }

@@ -1,6 +1,7 @@
 /**
  * Writes the durable state to the journal: term, vote, entries and the current snapshot. It
- * compares the state with what was recorded last, so no handler can forget to persist a change. Only one fsync is in flight
+ * finds the changes itself: it compares term and vote with what it recorded last, and takes the entries that the log marks as
+ * unrecorded. So no handler can forget to persist a change. Only one fsync is in flight
  * at a time. A vote or an acknowledgement is sent only after the fsync of the state that it reports.
  */
 import { assert, unreachable } from "../base/assert.ts";

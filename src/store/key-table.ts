@@ -3,12 +3,12 @@
  * millions of them cost the garbage collector little, and a put touches few cache lines.
  *
  * Every write creates a version that links to the previous one; a deletion creates a version without a value (a tombstone).
- * So the table can be read at each revision from `compactRevision` on. Versions that no such revision shows are freed in
- * the order in which they were replaced, a few with each write. The links to them remain, but no reader follows the link
- * of a compacted version.
+ * So the table can be read at each revision from `compactRevision` on. A version that was replaced at or before
+ * `compactRevision` is freed; each write frees a few. Its successor keeps a dangling pointer. That is safe, because readers stop at the
+ * first version at or below `compactRevision`.
  *
- * If a small version is replaced by one of a similar size, it is copied to the end of the history, and the new one takes its
- * place. So the newest versions stay in the processor's cache, and the history is written and freed sequentially.
+ * If a small version is replaced by one of a similar size, the old one is copied away (`SlabAllocator.append`), and the new one
+ * is written in its place. So the newest versions stay in the same memory, and old ones are written and freed sequentially.
  *
  * RECORD, in a slab (slab-allocator.ts). A number is two words, the low one first.
  *    0  word    hash of the key, the seed for the hash of the item (content-hash.ts)
@@ -20,8 +20,8 @@
  *   28  word    version: number of writes since the key was created
  *   32  number  revision at which the key was created
  *   40  number  lease of the key; 0: none
- *   48  word    position in the list of the key's versions, from 0
- *   52  word    slab pointer + 1 of the last milestone: the last earlier version whose position is a multiple of
+ *   48  word    ordinal: number of earlier versions of the key, including deletions
+ *   52  word    slab pointer + 1 of the last milestone: the last earlier version whose ordinal is a multiple of
  *               `milestoneDistance`; 0: none
  *   56  number  revision of the milestone
  *   64  word    position in `#changes` of the change that wrote this version, modulo 2^32
@@ -100,10 +100,11 @@ export type VersionView = KeyMetadata & {
   readonly valueLength: number | null;
 };
 
+/** The revision of an empty store, as in etcd. */
 export const emptyRevision = toRevision(1);
 
 const headerBytes = 68;
-/** Positions in a record, in words. */
+/** Offsets in a record, in words. */
 const atKeyHash = 0;
 const atItemHash = 1;
 const atRevision = 2;
@@ -113,7 +114,7 @@ const atPrevious = 6;
 const atVersion = 7;
 const atCreated = 8;
 const atLease = 10;
-const atPosition = 12;
+const atOrdinal = 12;
 const atMilestone = 13;
 const atMilestoneRevision = 14;
 const atChange = 16;
@@ -136,24 +137,24 @@ const uint32Range = 2 ** 32;
 const scanKeysMax = 500;
 /** Versions that are freed with each write. More than one, so that a backlog shrinks. */
 const releasesPerWrite = 3;
-/** A larger record is not copied when it is replaced. So a view of a value is never overwritten in place. */
+/** Only records up to this size are overwritten in place. Readers get copies of such small values, so no view is overwritten. */
 const copiedBytesMax = viewBytesMin;
 /** Records that are loaded into the processor's cache together. */
 export const prefetchCount = 64;
 /** Receives what `prefetchKeys` loads, so that the compiler does not remove the loads. */
 const prefetched = new Int32Array(prefetchCount);
-/** So a search in a million versions of a key takes about two thousand steps. */
+/** A search can jump from milestone to milestone. In a million versions of a key, it takes about two thousand steps. */
 const milestoneDistance = 1024;
 /** The number of writes is stored in 32 bits. It stops at the maximum. */
 export const nextVersion = (version: number): number => Math.min(version + 1, uint32Range - 1);
 
-/** Memory of a version besides its key and value, for `historyBytes`. */
+/** What `historyBytes` counts for a version besides its key and value. It decides what is compacted, so it must not change. */
 const versionOverheadBytes = 64;
 
 export class KeyTable {
   /** See content-hash.ts. */
   contentHash = 0;
-  /** Approximate size of the versions that are kept only for earlier revisions. */
+  /** Approximate size of the history: the changes after `compactRevision`, with the versions that they replaced. */
   historyBytes = 0;
   limits: HistoryLimits;
   readonly #slabs = new SlabAllocator();
@@ -335,9 +336,8 @@ export class KeyTable {
   }
 
   /**
-   * The newest version of a key has been written. `bytes` is the size of the version that it replaced, and of `record` itself if
-   * it is a tombstone. A new key also counts: otherwise one write could exceed the limit after a million new keys, and compact
-   * all of them at once.
+   * Adds a row to `#changes` for the version that was just written, and adds `bytes` to `historyBytes`. A new key replaces nothing,
+   * but its `bytes` are not 0. Otherwise a million new keys would stay in the history, and one later write would compact them all.
    */
   #recordChange(record: SlabPointer, bytes: number): void {
     const revision = this.#revisionOf(record);
@@ -450,7 +450,7 @@ export class KeyTable {
     if (scan === null) this.#changes.dropBefore(this.#nextRelease);
     if (replaced === noRecord) return;
     if (scan !== null) {
-      if (this.#isScanned(replaced)) return this.#held.push([replaced]);
+      if (this.#existedAtScanStart(replaced)) return this.#held.push([replaced]);
       // The scan still follows the links from the newest version to the one that it reads.
       const written = this.#changes.get(position, columns.written);
       this.#setWord(written, atPrevious, this.#previousOf(replaced) + 1);
@@ -473,19 +473,18 @@ export class KeyTable {
   #releaseTombstone(key: ByteRange): void {
     const newest = this.#newest.find(key);
     if (newest === noRecord || !this.#isTombstone(newest)) return;
-    if (this.#isRecent(newest) && this.#previousOf(newest) !== noRecord) return;
+    if (this.#isAfterCompaction(newest) && this.#previousOf(newest) !== noRecord) return;
     this.#deletedKeys.remove(toBinaryString(key.bytes, key.from, key.to));
     this.#newest.remove(bucketHash(key), newest);
     this.#slabs.free(newest);
   }
 
-  /** Whether the version existed when the scan in progress began. */
-  #isScanned(record: SlabPointer): boolean {
+  #existedAtScanStart(record: SlabPointer): boolean {
     return this.#scan !== null && this.#revisionOf(record) <= this.#scan.revision;
   }
 
-  /** Whether the version was written after the lowest revision that is still read, by clients or by the scan. */
-  #isRecent(record: SlabPointer): boolean {
+  /** Whether the version is newer than `compactRevision`. During a scan, the `compactRevision` of the scan counts. */
+  #isAfterCompaction(record: SlabPointer): boolean {
     return this.#revisionOf(record) > (this.#scan?.compactRevision ?? this.#compactRevision);
   }
 
@@ -528,13 +527,13 @@ export class KeyTable {
         visited += 1;
         scan.key = key;
         const record = this.#versionAt(this.#newest.find(toScratchKey(key)), scan.revision);
-        if (record !== noRecord && this.#isUnchanged(scan, record)) add(record);
+        if (record !== noRecord && this.#isVisibleAtCompaction(scan, record)) add(record);
       }
       scan.key = null;
     }
     for (; bytes < bytesMin && scan.change < scan.changesEnd; scan.change++) {
       const replaced = this.#changes.get(scan.change, columns.replaced);
-      if (replaced !== noRecord && this.#isUnchanged(scan, replaced)) add(replaced);
+      if (replaced !== noRecord && this.#isVisibleAtCompaction(scan, replaced)) add(replaced);
       add(this.#changes.get(scan.change, columns.written));
     }
   }
@@ -543,8 +542,7 @@ export class KeyTable {
     return key === null && change === changesEnd;
   }
 
-  /** Whether the version is the one that `scan.compactRevision` shows. */
-  #isUnchanged({ compactRevision }: VersionScan, record: SlabPointer): boolean {
+  #isVisibleAtCompaction({ compactRevision }: VersionScan, record: SlabPointer): boolean {
     return this.#revisionOf(record) <= compactRevision && !this.#isTombstone(record);
   }
 
@@ -612,27 +610,27 @@ export class KeyTable {
     let replaced = newest;
     const fits = oldBytes <= copiedBytesMax && sizeClass(oldBytes) === sizeClass(newBytes);
     // A copy that is held for the scan would keep its whole slab in memory.
-    if (fits && !this.#isScanned(newest)) {
+    if (fits && !this.#existedAtScanStart(newest)) {
       replaced = this.#slabs.append(oldBytes);
       this.#slabs.copy({ from: newest, to: replaced, length: oldBytes });
-      if (this.#isRecent(newest))
+      if (this.#isAfterCompaction(newest))
         this.#changes.set(this.#changeOf(newest), columns.written, replaced);
     } else {
       record = this.#slabs.allocate(newBytes);
       this.#slabs.copy({ from: newest, to: record, length: headerBytes + keyLength });
     }
-    const position = this.#wordOf(record, atPosition);
-    if (position % milestoneDistance === 0) {
+    const ordinal = this.#wordOf(record, atOrdinal);
+    if (ordinal % milestoneDistance === 0) {
       this.#setWord(record, atMilestone, replaced + 1);
       this.#setNumber(record, atMilestoneRevision, this.#revisionOf(record));
     }
-    this.#setWord(record, atPosition, position + 1);
+    this.#setWord(record, atOrdinal, ordinal + 1);
     this.#setWord(record, atPrevious, replaced + 1);
     this.#setWord(record, atValueLength, valueLength);
     return record;
   }
 
-  /** Returns the position in `#changes` of the change that wrote a recent version. */
+  /** Returns the position in `#changes` of the change that wrote a version after the compaction. */
   #changeOf(record: SlabPointer): number {
     const { end } = this.#changes;
     return end - ((end - this.#wordOf(record, atChange)) >>> 0);

@@ -1,6 +1,6 @@
 /**
  * A slab allocator for records of any size. Each slab is a large byte array with slots of one size, so the garbage
- * collector has few objects to scan. Freed slots are reused, and a slab without records is released.
+ * collector has few objects to scan. Freed slots are reused. Empty slabs are released, except for a reserve.
  *
  * Records that are freed in about the order of their creation can be appended instead. Such a slab has records of any size,
  * and is reused only as a whole.
@@ -52,7 +52,7 @@ export class SlabAllocator {
   readonly #partialSlabs = new Map<number, number[]>();
   /** The slab to which records are appended, or -1. */
   #appendSlab = -1;
-  /** Slabs of appended records that have become empty. Some are kept, so that a history of constant size allocates nothing. */
+  /** Slabs of appended records that have become empty. They are reused, so appending and freeing create no garbage. */
   readonly #spareSlabs: number[] = [];
 
   get allocatedBytes(): number {

@@ -92,7 +92,7 @@ export function applyCommand(
   }
 }
 
-/** Fast path of `applyCommand` for a put without a condition and a lease. The result is the same. */
+/** Fast path of `applyCommand` for a plain put (no condition, TTL or lease). The result is the same. */
 export function applyPut(store: Store, time: Millis, put: EncodedPut): Reply {
   store.time = time;
   store.keys.limitHistory();

@@ -91,7 +91,8 @@ export const keyTableMutants: readonly Mutant[] = [
     name: "snapshot-without-the-replaced-version",
     why: "After a restart from a snapshot, an earlier revision lacks the keys that have changed since (I17).",
     file: "store/key-table.ts",
-    before: "if (replaced !== noRecord && this.#isUnchanged(scan, replaced)) add(replaced);",
+    before:
+      "if (replaced !== noRecord && this.#isVisibleAtCompaction(scan, replaced)) add(replaced);",
     after: "if (replaced === scan.change) add(replaced);",
   },
   {
@@ -184,7 +185,7 @@ export const keyTableMutants: readonly Mutant[] = [
     name: "change-points-to-the-newest-version",
     why: "A watch reports the current value of a key for its earlier changes (I25).",
     file: "store/key-table.ts",
-    before: "if (this.#isRecent(newest))\n",
+    before: "if (this.#isAfterCompaction(newest))\n",
     after: "if (newest === noRecord)\n",
   },
   {
@@ -198,7 +199,7 @@ export const keyTableMutants: readonly Mutant[] = [
     name: "readable-tombstone-freed",
     why: "A key that was deleted twice loses its earlier versions when the first deletion is compacted (I19).",
     file: "store/key-table.ts",
-    before: "if (this.#isRecent(newest) && this.#previousOf(newest) !== noRecord) return;",
+    before: "if (this.#isAfterCompaction(newest) && this.#previousOf(newest) !== noRecord) return;",
     after: "",
   },
   {
@@ -233,7 +234,7 @@ export const keyTableMutants: readonly Mutant[] = [
     name: "held-versions-keep-their-slabs",
     why: "During a snapshot, the memory grows with the number of writes.",
     file: "store/key-table.ts",
-    before: "fits && !this.#isScanned(newest)",
+    before: "fits && !this.#existedAtScanStart(newest)",
     after: "fits",
   },
   {

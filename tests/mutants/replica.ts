@@ -119,8 +119,8 @@ export const replicaMutants: readonly Mutant[] = [
     name: "reply-for-another-entry",
     why: "A client gets the reply of the entry that replaced its write (I21, I5).",
     file: "replica/client-service.ts",
-    before: "const isCommitted = write !== null && write.term === term;",
-    after: "const isCommitted = write !== null && write.term > 0;",
+    before: "const isSameEntry = write !== null && write.term === term;",
+    after: "const isSameEntry = write !== null && write.term > 0;",
   },
   {
     name: "replaced-write-stays-pending",
