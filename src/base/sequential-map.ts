@@ -8,7 +8,7 @@ const slotsMax = 1024;
 
 export class SequentialMap<Value extends object> {
   /** The length of both arrays is a power of two. */
-  #keys = new Array<number>(slotsMin).fill(0);
+  #keys = new Float64Array(slotsMin);
   #values = new Array<Value | null>(slotsMin).fill(null);
   readonly #overflow = new Map<number, Value>();
   #size = 0;
@@ -42,10 +42,11 @@ export class SequentialMap<Value extends object> {
 
   /** Removes the value and returns it, or null if the key has none. */
   remove(key: number): Value | null {
-    const value = this.get(key);
-    if (value === null) return null;
     const slot = this.#slotOf(key);
-    if (this.#keys[slot] === key) this.#values[slot] = null;
+    const isInSlot = this.#keys[slot] === key;
+    const value = isInSlot ? this.#values[slot]! : this.get(key);
+    if (value === null) return null;
+    if (isInSlot) this.#values[slot] = null;
     else this.#overflow.delete(key);
     this.#size -= 1;
     return value;
@@ -78,7 +79,7 @@ export class SequentialMap<Value extends object> {
 
   #resize(slots: number): void {
     const entries = this.entries();
-    this.#keys = new Array<number>(slots).fill(0);
+    this.#keys = new Float64Array(slots);
     this.#values = new Array<Value | null>(slots).fill(null);
     this.#overflow.clear();
     this.#size -= entries.length;

@@ -134,13 +134,14 @@ const columns = {
 const tombstone = -1;
 const uint32Range = 2 ** 32;
 /** Bounds the time of a slice of a snapshot: keys that have changed since `compactRevision` are visited, but not returned. */
-const scanKeysMax = 500;
+const scanKeysMax = 250;
 /** Versions that are freed with each write. More than one, so that a backlog shrinks. */
 const releasesPerWrite = 3;
 /** Only records up to this size are overwritten in place. Readers get copies of such small values, so no view is overwritten. */
 const copiedBytesMax = viewBytesMin;
 /** Records that are loaded into the processor's cache together. */
 export const prefetchCount = 64;
+const usualRecordBytes = 160;
 /** Receives what `prefetchKeys` loads, so that the compiler does not remove the loads. */
 const prefetched = new Int32Array(prefetchCount);
 /** A search can jump from milestone to milestone. In a million versions of a key, it takes about two thousand steps. */
@@ -362,6 +363,7 @@ export class KeyTable {
     for (let at = 0; at < count; at++) {
       if (prefetched[at] !== noRecord) prefetched[at] = this.#load(prefetched[at]!);
     }
+    prefetched[0] = this.#slabs.prefetchAppended(count * usualRecordBytes);
   }
 
   /** Reads from the first three cache lines of a record. The result has no meaning. */
@@ -532,10 +534,18 @@ export class KeyTable {
       scan.key = null;
     }
     for (; bytes < bytesMin && scan.change < scan.changesEnd; scan.change++) {
+      if (scan.change % prefetchCount === 0) this.#prefetchChanges(scan);
       const replaced = this.#changes.get(scan.change, columns.replaced);
       if (replaced !== noRecord && this.#isVisibleAtCompaction(scan, replaced)) add(replaced);
       add(this.#changes.get(scan.change, columns.written));
     }
+  }
+
+  /** Loads the versions of the next changes, as `prefetchKeys` does. */
+  #prefetchChanges({ change, changesEnd }: VersionScan): void {
+    const count = Math.min(prefetchCount, changesEnd - change);
+    for (let at = 0; at < count; at++)
+      prefetched[at] = this.#load(this.#changes.get(change + at, columns.written));
   }
 
   isScanComplete({ key, change, changesEnd }: VersionScan): boolean {

@@ -89,6 +89,17 @@ export class SlabAllocator {
     return (this.#appendSlab << offsetBits) | (begin >> 4);
   }
 
+  /** Loads the memory for the next appended records into the processor's cache. The result has no meaning. */
+  prefetchAppended(bytes: number): number {
+    const words = this.words[this.#appendSlab];
+    if (words === undefined) return 0;
+    const from = this.#slabInfo[this.#appendSlab]!.unusedOffset >> 2;
+    const to = Math.min(words.length, from + (bytes >> 2));
+    let sum = 0;
+    for (let word = from; word < to; word += 16) sum ^= words[word]!;
+    return sum;
+  }
+
   /** Copies the beginning of a record to another record. */
   copy({ from, to, length }: { from: SlabPointer; to: SlabPointer; length: number }): void {
     const begin = byteOffset(from);
