@@ -41,10 +41,13 @@ export function hasRoomForLease(leases: Leases): boolean {
   return leases.byId.size < leases.limits.leasesMax;
 }
 
+/** Far above the log indexes, so that no later entry gets the same id. Odd, so that the search can reach every id. */
+const leaseIdStep = 2 ** 40 + 1;
+
 /** The log index, unless a client has chosen this id for its lease. */
 export function unusedLeaseId(leases: Leases, index: LogIndex): LeaseId {
   let id: LeaseId = index;
-  while (leases.byId.has(id)) id += 1;
+  while (id === 0 || leases.byId.has(id)) id = (id + leaseIdStep) % 2 ** 48;
   return id;
 }
 

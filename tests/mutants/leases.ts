@@ -241,4 +241,11 @@ export const leaseMutants: readonly Mutant[] = [
     before: "deadline: addMs(now, this.#ttlMs * leaseFractions.renew)",
     after: "deadline: this.validUntil",
   },
+  {
+    name: "automatic-lease-id-reused",
+    why: "The holder of a lease that has ended can renew or revoke the lease of another client.",
+    file: "store/leases.ts",
+    before: "const leaseIdStep = 2 ** 40 + 1;",
+    after: "const leaseIdStep = 1;",
+  },
 ];

@@ -702,10 +702,10 @@ class LeaseModel {
     this.#coverage = coverage;
   }
 
-  /** Id 0: the first free one from the log index on. */
+  /** Id 0: the log index, or if that is in use, an id far above all log indexes. */
   grant(parts: Pick<LeaseRecord, "id" | "origin" | "ttlMs">, at: CommitPoint): LeaseId {
     let { id } = parts;
-    if (id === 0) for (id = at.index; this.findOpen(id) !== null; ) id += 1;
+    if (id === 0) for (id = at.index; this.findOpen(id) !== null; ) id += 2 ** 40 + 1;
     this.#leases.push({ ...parts, id, renewals: [at], endedAt: null });
     this.#coverage.add("leases-granted");
     return id;

@@ -329,3 +329,14 @@ test("in a transaction, incr keeps the lease of a key and put removes it, as out
   bench.expire(1000, lease);
   expect(bench.keys).toEqual(["put"]);
 });
+
+test("an automatic id is not given out twice, also if clients have chosen the next ids", () => {
+  const bench = new Bench();
+  for (const lease of [5, 6, 7]) bench.at(0, { kind: "lease-grant", ttlMs: 1000, lease });
+  const ids: number[] = [];
+  for (let count = 0; count < 10; count++) {
+    ids.push(bench.grant(0, 1000));
+    bench.at(0, { kind: "lease-revoke", lease: ids.at(-1)! });
+  }
+  expect(new Set(ids).size).toBe(ids.length);
+});
