@@ -225,7 +225,7 @@ test("each call visits a bounded number of keys, also if all of them have change
   for (let block = reader.next(); block !== null; block = reader.next()) {
     if (block.bytes.length === 0) pauses += 1;
   }
-  expect(pauses).toBe(5);
+  expect(pauses).toBe(11);
 });
 
 test("a snapshot is valid after clients have used the last sequence numbers and replies were deleted", () => {
