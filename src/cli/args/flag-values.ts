@@ -161,7 +161,7 @@ export const leaseId: ValueType<LeaseId> = {
     const id = parseCount(text);
     return isUint48(id) && id > 0 ? id : null;
   },
-  expected: "a lease id, as `lease grant` prints it",
+  expected: "a lease id, from 1 to 2^48 - 1",
   example: "42",
 };
 

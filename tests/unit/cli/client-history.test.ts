@@ -53,3 +53,31 @@ test("an empty key or an invalid limit is a usage error", async () => {
   expect((await client(["history", "k", "--limit", "0"])).exit).toBe(2);
   expect((await client(["history", ""])).exit).toBe(2);
 });
+
+test("says on a terminal that the limit has cut off older versions", async () => {
+  const options = { cluster: await clusterWithHistory(), stderr: "terminal" } as const;
+  const hint = "there are more versions";
+  expect((await client(["history", "k", "--limit", "2"], options)).stderr).toContain(hint);
+  expect((await client(["history", "k", "--limit", "3"], options)).stderr).not.toContain(hint);
+});
+
+test("a key that is absent at an earlier revision is not said to be absent now", async () => {
+  const { stderr } = await client(["get", "k", "--at", "4"], {
+    cluster: await clusterWithHistory(),
+  });
+  expect(stderr).toContain("the key did not exist at revision 4");
+  expect(stderr).toContain("client history k");
+});
+
+test("a list cannot be read both at a revision and in its latest state", async () => {
+  const result = await client(["ls", "--at", "2", "--latest"], {
+    cluster: await clusterWithHistory(),
+  });
+  expect(result).toMatchObject({ exit: 2, stderr: expect.stringContaining("conflicting-flags") });
+});
+
+test("a transaction says that its list is incomplete", async () => {
+  const words = ["txn", '(do (list "k" (limit 1)))'];
+  const { stdout } = await client(words, { cluster: await clusterWithHistory() });
+  expect(stdout).toContain('there are more keys; continue with (after "KEY")');
+});

@@ -129,6 +129,7 @@ export type ClientTestOptions = {
   readonly cluster?: FakeCluster;
   readonly stdin?: string | Uint8Array;
   readonly stdout?: "terminal" | "pipe";
+  readonly stderr?: "terminal" | "pipe";
   readonly environment?: Readonly<Record<string, string>>;
   readonly connection?: Partial<Connection>;
   readonly status?: readonly StatusResult[];
@@ -195,7 +196,7 @@ export async function client(
     environment: options.environment ?? {},
     isStdinTerminal: false,
     stdout: { sink: stdout, isTerminal: options.stdout === "terminal" },
-    stderr: { sink: stderr, isTerminal: false },
+    stderr: { sink: stderr, isTerminal: options.stderr === "terminal" },
   });
   const text = (sink: Sink) => new TextDecoder().decode(concat(sink.chunks));
   const errorText = text(stderr);

@@ -208,7 +208,8 @@ async function importAll(
   await output.print({
     text: () => {
       const total = `${pluralize(keys, "key")} written in ${pluralize(entries, "entry", "entries")}`;
-      return `${output.colors.green("ok")}  ${total}  (up to line ${line}, revision ${revision}, ${ms.toFixed(1)} ms)`;
+      const written = keys === 0 ? "" : `up to line ${line}, revision ${revision}, `;
+      return `${output.colors.green("ok")}  ${total}  (${written}${ms.toFixed(1)} ms)`;
     },
     json: () => ({ ok: true, ...done, ms }),
   });

@@ -101,7 +101,7 @@ function effectOf(operation: Operation, reply: Reply, colors: Colors): Effect | 
         return { lines: [`${text}, was ${formatValue(operation.expected)}`], data: { key } };
       const { expiry } = operation;
       const { lease } = reply;
-      if (expiry === null) return { lines: [text], data: { key } };
+      if (expiry === null || lease === noLease) return { lines: [text], data: { key } };
       if (expiry.kind === "lease")
         return { lines: [`${text}, with lease ${lease}`], data: { key, lease } };
       const { ttlMs } = expiry;
@@ -163,6 +163,8 @@ function effectOf(operation: Operation, reply: Reply, colors: Colors): Effect | 
       if (reply.kind !== "listed") return null;
       const { items, continueAfter } = reply;
       const lines = items.map((item) => formatItem(item, colors));
+      if (continueAfter !== null)
+        lines.push(colors.dim('there are more keys; continue with (after "KEY")'));
       return { lines, data: { items: items.map(itemJson), more: continueAfter !== null } };
     }
     case "history":
@@ -287,13 +289,13 @@ export async function printList(
 }
 
 /** Prints revision and value of each version, the newest first. */
-export function printHistory(
-  { context: { output } }: OperationScope,
+export async function printHistory(
+  { context: { output, messages } }: OperationScope,
   key: string,
   { items, hasMore, compacted, revision }: Omit<Extract<Reply, { kind: "history" }>, "kind">,
 ): Promise<void> {
   const { dim } = output.colors;
-  return output.print({
+  await output.print({
     text: () =>
       items
         .map(({ revision: at, value }) => {
@@ -314,6 +316,8 @@ export function printHistory(
       ),
     }),
   });
+  if (output.format === "text" && hasMore && messages.isTerminal)
+    await messages.printLine("there are more versions; raise the limit");
 }
 
 type LeaseList = Pick<Extract<Reply, { kind: "leases-listed" }>, "now" | "items" | "hasMore">;

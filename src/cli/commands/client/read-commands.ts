@@ -124,9 +124,9 @@ export const listCommand = command({
   },
   run(call) {
     const { args } = call;
+    const isLatest = pickExclusive(call, ["--at", "--latest"]) === "--latest";
     const keysMax = args.limit ?? Number.POSITIVE_INFINITY;
-    const operation = listOperation(args);
-    const isLatest = args.latest === true;
+    const operation = listOperation(isLatest ? { ...args, at: undefined } : args);
     const listing = { operation, isLatest, keysMax, ...parseConsistency(call) };
     return withConnection(call, (scope) => listAll(scope, listing));
   },

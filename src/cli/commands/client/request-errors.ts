@@ -2,6 +2,7 @@
  * Errors of requests: the request was rejected, its outcome is unknown, or its reply is a negative
  * result or belongs to another request with the same request id.
  */
+
 import { unreachable } from "../../../base/assert.ts";
 import { formatDuration } from "../../../base/duration.ts";
 import {
@@ -10,6 +11,7 @@ import {
   type SuggestedCommand,
   type Suggestion,
 } from "../../../base/error.ts";
+import { noRevision } from "../../../base/ids.ts";
 import {
   formatNodeReports,
   formatRequestId,
@@ -243,10 +245,20 @@ export function replyError(
 /** Why the operation had no effect. Null if the reply does not say so, or belongs to another operation. */
 function explainNegativeReply(request: FailedRequest, reply: Reply): Explanation | null {
   const { operation } = request;
-  const showValue = { purpose: "see the current value", ...suggestRead(request) };
+  const showValue =
+    "key" in operation
+      ? { purpose: "see the current value", ...suggestRead(request) }
+      : { purpose: "see the current values", command: "client ls --values" };
   switch (reply.kind) {
     case "absent":
       if (operation.kind !== "get" && operation.kind !== "delete") return null;
+      if (operation.kind === "get" && operation.revision !== noRevision) {
+        return {
+          code: "no-such-key",
+          reason: `the key did not exist at revision ${operation.revision}`,
+          suggestions: [{ command: "client history", args: [formatKey(operation.key)] }],
+        };
+      }
       return {
         code: "no-such-key",
         reason: "the key does not exist",

@@ -216,7 +216,10 @@ function storeReplacedError({
 }: Extract<WatchUpdate, { kind: "replaced" }>): OperatorError {
   return new OperatorError({
     code: "store-replaced",
-    message: "the nodes have another store than the one that was watched",
+    message:
+      by.kind === "other-cluster"
+        ? "the nodes have another store than the one that was watched"
+        : "the nodes have not reached the revision of the watch: it is in the future, or their store was replaced",
     reason:
       by.kind === "other-cluster"
         ? `cluster ${formatClusterId(by.cluster)} answers at their addresses`
