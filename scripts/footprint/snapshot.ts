@@ -1,12 +1,13 @@
 /**
- * Measures how long a node with many keys pauses under load: during its snapshots, and between them. Pauses of the machine and of
- * this process count too.
+ * Measures how long a node with many keys pauses during its snapshots, and between them. For every second snapshot, the load generator
+ * is stopped, which shows what the snapshot itself causes. Pauses of the machine and of this process count too.
  */
 import { must } from "../../src/base/assert.ts";
 import { addMs } from "../../src/base/ids.ts";
 import { Client } from "../../src/platform/client.ts";
 import {
   benchOps,
+  benchWords,
   type Cluster,
   targetOf,
   temporaryFolder,
@@ -14,8 +15,7 @@ import {
   withCluster,
 } from "../measure/cluster.ts";
 import { copyLogs, preparedCluster, prepareLogs } from "../measure/prepared.ts";
-import { say } from "../measure/programs.ts";
-import { median } from "../measure/statistics.ts";
+import { outputOf, say, start, stopAtExit } from "../measure/programs.ts";
 import { number } from "../measure/table.ts";
 import { bounded, informational, notMeasured, type Row } from "./row.ts";
 
@@ -24,27 +24,21 @@ const warmupPuts = 200_000;
 /** The removal of the old files belongs to a snapshot. */
 const cleanupMs = 500;
 const requestTimeoutMs = 10_000;
-/** A node takes a snapshot after a little more than one put per key, so this many puts per key give five snapshots. */
-const putsPerKey = 6;
+/** A node takes a snapshot after a little more than one put per key. */
+const putsPerKey = 7;
 
-/** Response times in milliseconds: for each snapshot, and between them. */
-type Latencies = { readonly during: number[][]; readonly between: number[] };
+/** Response times in milliseconds. */
+type Latencies = Readonly<Record<"alone" | "underLoad" | "between", number[]>>;
 
-/**
- * All snapshots do the same work, so a pause that they cause occurs in each of them. The full garbage collections of the runtime
- * and the pauses of the machine occur at any time. So the goal applies to the median of the snapshots.
- */
 export async function snapshotRows(keys: number): Promise<readonly Row[]> {
-  const { during, between } = await measurePauses(keys);
-  const what = `slowest response during a snapshot of ${number(keys)} keys`;
-  if (during.length === 0) return [notMeasured(what, "the node took no snapshot")];
-  const each = during.map((latencies) => slowest(latencies).value);
-  const value = median(each);
-  const shown = `median ${number(value)} ms (${each.map((ms) => number(ms)).join(", ")})`;
+  const { alone, underLoad, between } = await measurePauses(keys);
+  const what = `slowest response during snapshots of ${number(keys)} keys`;
+  if (underLoad.length === 0) return [notMeasured(what, "the node took too few snapshots")];
+  const goal = { value: goalMs, shown: `${number(goalMs)} ms` };
   return [
-    bounded(what, { value, shown }, { value: goalMs, shown: `${number(goalMs)} ms` }),
-    informational("slowest response during all these snapshots", slowest(during.flat()).shown),
-    informational("slowest response between them", slowest(between).shown),
+    bounded(`${what}, without other load`, slowest(alone), goal),
+    bounded(`${what}, under full load`, slowest(underLoad), goal),
+    informational("slowest response under full load, between snapshots", slowest(between).shown),
   ];
 }
 
@@ -63,19 +57,31 @@ function measurePauses(keys: number): Promise<Latencies> {
   const prepare = (folder: string) => copyLogs(prepared, folder, 1);
   return withCluster({ nodes: 1, flags: [preparedCluster.flag], prepare }, async (cluster) => {
     await benchOps(cluster, load, warmupPuts);
-    const done = new AbortController();
-    const writes = benchOps(cluster, load, putsPerKey * keys).finally(() => done.abort());
-    const [latencies] = await Promise.all([pollStatus(cluster, done.signal), writes]);
+    const words = [
+      ...benchWords(cluster, load),
+      "--ops",
+      `${putsPerKey * keys}`,
+      "--timeout",
+      "60s",
+    ];
+    const generator = start(words);
+    // A stopped process does not end on Ctrl-C.
+    const cancel = stopAtExit(() => generator.kill("SIGKILL"));
+    const [latencies] = await Promise.all([
+      pollStatus(cluster, generator),
+      outputOf(generator, words),
+    ]);
+    cancel();
     return latencies;
   });
 }
 
 /** Asks for the status every millisecond. The response waits for no disk, and says whether the node takes a snapshot. */
-async function pollStatus(cluster: Cluster, signal: AbortSignal): Promise<Latencies> {
+async function pollStatus(cluster: Cluster, generator: Bun.Subprocess): Promise<Latencies> {
   const target = targetOf(cluster);
   const { address } = must(target.nodes[0], "the cluster has a node");
   const client = await Client.open(target);
-  const latencies: Latencies = { during: [], between: [] };
+  const latencies: Latencies = { alone: [], underLoad: [], between: [] };
   const requestStatus = async (): Promise<string> => {
     const deadline = addMs(client.now, requestTimeoutMs);
     const result = await client.submitToNode({ address, deadline, query: { kind: "status" } });
@@ -86,14 +92,20 @@ async function pollStatus(cluster: Cluster, signal: AbortSignal): Promise<Latenc
   try {
     // The first request includes the handshake.
     await requestStatus();
-    for (let snapshotUntil = 0; !signal.aborted; await Bun.sleep(1)) {
+    let period: keyof Latencies = "between";
+    let snapshots = 0;
+    for (let snapshotUntil = 0; generator.exitCode === null; await Bun.sleep(1)) {
       const sentAt = client.now;
-      if ((await requestStatus()).includes("(taking-snapshot ")) {
-        if (sentAt >= snapshotUntil) latencies.during.push([]);
-        snapshotUntil = client.now + cleanupMs;
+      const isTaking = (await requestStatus()).includes("(taking-snapshot ");
+      if (isTaking) snapshotUntil = client.now + cleanupMs;
+      if (isTaking && period === "between") {
+        period = snapshots++ % 2 === 0 ? "alone" : "underLoad";
+        if (period === "alone") generator.kill("SIGSTOP");
       }
-      const period = sentAt < snapshotUntil ? latencies.during.at(-1)! : latencies.between;
-      period.push(client.now - sentAt);
+      latencies[period].push(client.now - sentAt);
+      if (period === "between" || client.now < snapshotUntil) continue;
+      period = "between";
+      generator.kill("SIGCONT");
     }
     return latencies;
   } finally {
