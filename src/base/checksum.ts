@@ -13,6 +13,7 @@ export const crc32 = (bytes: Uint8Array, seed = 0): number => hash.crc32(bytes, 
 const scratchArrays: Uint8Array[] = [];
 const scratchBytesMax = 256;
 
+/** Like `crc32`, for a range. The caller checks that the range is within the bytes. */
 export function crc32OfRange(range: ByteRange, seed: number): number {
   const { bytes, from, to } = range;
   const length = to - from;

@@ -70,7 +70,7 @@ export class PeerAddresses {
 
   /** An address from which the server has responded lately; null if it is silent. */
   sourceOf(peer: NodeId): Address | null {
-    const source = this.#sources.get(peer)?.find(({ heardAt }) => this.#isAfterCompaction(heardAt));
+    const source = this.#sources.get(peer)?.find(({ heardAt }) => this.#isRecent(heardAt));
     return source?.address ?? null;
   }
 
@@ -98,8 +98,7 @@ export class PeerAddresses {
   /** Numeric addresses to which datagrams for the server are sent now. */
   targetsOf(peer: NodeId): readonly Address[] {
     const sources = this.#sources.get(peer) ?? [];
-    if (!sources.some(({ heardAt }) => this.#isAfterCompaction(heardAt)))
-      return this.#allOf(peer, sources);
+    if (!sources.some(({ heardAt }) => this.#isRecent(heardAt))) return this.#allOf(peer, sources);
     return sources.filter((source) => this.#isActive(source)).map(({ address }) => address);
   }
 
@@ -165,7 +164,7 @@ export class PeerAddresses {
     return this.#resolved([announced]).some((address) => {
       const source = this.#sourceAt(peer, address);
       if (source !== null) source.announcedAt = this.#now;
-      return source !== null && this.#isAfterCompaction(source.heardAt);
+      return source !== null && this.#isRecent(source.heardAt);
     });
   }
 
@@ -195,10 +194,10 @@ export class PeerAddresses {
   }
 
   #isActive({ heardAt, announcedAt }: Source): boolean {
-    return this.#isAfterCompaction(heardAt) || this.#isAfterCompaction(announcedAt);
+    return this.#isRecent(heardAt) || this.#isRecent(announcedAt);
   }
 
-  #isAfterCompaction(time: Millis): boolean {
+  #isRecent(time: Millis): boolean {
     return this.#now < addMs(time, limits.silentMs);
   }
 }

@@ -36,7 +36,7 @@ export class HashIndex {
     }
   }
 
-  /** Returns the first record with this hash, without reading it. Returns `noRecord` if there is none. */
+  /** Returns the first record with this hash, without reading it. If no key has this hash, returns `noRecord`. */
   firstCandidate(hash: number): SlabPointer {
     const buckets = this.#shards[shardOf(hash)]!;
     let bucket = firstBucket(buckets, hash);

@@ -119,7 +119,7 @@ const atMilestone = 13;
 const atMilestoneRevision = 14;
 const atChange = 16;
 
-/** Columns of `#changes`. They contain all that compaction needs, so it does not read the versions. */
+/** Columns of `#changes`, in the order in which `#recordChange` writes them. They contain all that compaction needs, so it does not read the versions. */
 const columns = {
   revisionLow: 0,
   revisionHigh: 1,
@@ -141,6 +141,7 @@ const releasesPerWrite = 3;
 const copiedBytesMax = viewBytesMin;
 /** Records that are loaded into the processor's cache together. */
 export const prefetchCount = 64;
+/** Size of a record with a short key and a value of 64 bytes. It only decides how much memory is loaded ahead. */
 const usualRecordBytes = 160;
 /** Receives what `prefetchKeys` loads, so that the compiler does not remove the loads. */
 const prefetched = new Int32Array(prefetchCount);

@@ -41,7 +41,10 @@ export function hasRoomForLease(leases: Leases): boolean {
   return leases.byId.size < leases.limits.leasesMax;
 }
 
-/** Far above the log indexes, so that no later entry gets the same id. Odd, so that the search can reach every id. */
+/**
+ * If an id is in use, this number is added. It is far above all log indexes, so no later entry gets the same id. It is odd, so the
+ * search can reach every id.
+ */
 const leaseIdStep = 2 ** 40 + 1;
 
 /** The log index, unless a client has chosen this id for its lease. */

@@ -20,6 +20,7 @@ const offsetBits = 12;
 const slabsMax = 2 ** (32 - offsetBits) - 1;
 /** A larger record gets a slab of its own. */
 const sharedSlabRecordBytesMax = slabBytes / 8;
+/** Limits the empty slabs that are kept for appended records to 32 MiB. */
 const spareSlabsMax = 512;
 const noSlot = -1;
 

@@ -114,7 +114,7 @@ export const addressMutants: readonly Mutant[] = [
     name: "moved-server-not-followed",
     why: "A server that has moved is sent its datagrams at its old addresses too, without end.",
     file: "replica/peer-addresses.ts",
-    before: "if (!sources.some(({ heardAt }) => this.#isAfterCompaction(heardAt))) return",
+    before: "if (!sources.some(({ heardAt }) => this.#isRecent(heardAt))) return",
     after: "if (sources.length < 2) return",
   },
   {
@@ -142,7 +142,7 @@ export const addressMutants: readonly Mutant[] = [
     name: "announced-address-accepted-without-an-answer",
     why: "An address change is written to the log although the member does not respond there.",
     file: "replica/peer-addresses.ts",
-    before: "source !== null && this.#isAfterCompaction(source.heardAt)",
+    before: "source !== null && this.#isRecent(source.heardAt)",
     after: "source !== null",
   },
 ];

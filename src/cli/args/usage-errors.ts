@@ -5,7 +5,7 @@ import { flagsOf, isRequired, type NamedCommand } from "../command.ts";
 
 const helpCommand = ({ name }: NamedCommand): string => `${name} --help`;
 
-/** What stands for the value of a flag: `DURATION`. */
+/** Returns the placeholder for the value of a flag in usage texts, such as `DURATION`. */
 export const placeholder = (name: string, { valueHint }: ArgDef): string =>
   (valueHint ?? name).toUpperCase();
 

@@ -165,6 +165,13 @@ describe("import", () => {
     expect(contents(to)).toBe("a=1 b=two\nlines other=stays");
   });
 
+  test("names no revision if the export has no keys", async () => {
+    const cluster = new FakeCluster();
+    const { stdout: stdin } = await client(["export"], { cluster });
+    const { stdout } = await client(["import", "-"], { cluster, stdin });
+    expect(stdout).toMatch(/^ok {2}0 keys written in 0 entries {2}\([\d.]+ ms\)/);
+  });
+
   test("reads standard input, and accepts a file without first and last line", async () => {
     const cluster = new FakeCluster();
     const { stdout } = await client(["import", "-", "--json"], { cluster, stdin: lines });

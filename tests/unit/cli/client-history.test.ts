@@ -81,3 +81,13 @@ test("a transaction says that its list is incomplete", async () => {
   const { stdout } = await client(words, { cluster: await clusterWithHistory() });
   expect(stdout).toContain('there are more keys; continue with (after "KEY")');
 });
+
+test("a put with lease 0 in a transaction is printed without a lease", async () => {
+  const { stdout } = await client(["txn", '(do (put "m" "1" (lease 0)))']);
+  expect(stdout).toContain("m = 1\n");
+});
+
+test("a transaction that fails suggests a command that shows values", async () => {
+  const { stderr } = await client(["txn", '(do (put "b" "x") (incr "b"))']);
+  expect(stderr).toContain("client ls --values");
+});

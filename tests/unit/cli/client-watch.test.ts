@@ -88,6 +88,14 @@ test("exits 1 if the entries were compacted, and names the first available revis
   expect(JSON.stringify(result.error)).toContain("watch k --from 40");
 });
 
+test("a watch from a future revision does not claim that the store was replaced", async () => {
+  const by = { kind: "older-store", last: toRevision(5) } as const;
+  const { setting } = watching([{ kind: "replaced", next: toRevision(99), by }]);
+  const { exit, stderr } = await client(["watch", "--from", "99"], setting);
+  expect(exit).toBe(1);
+  expect(stderr).toContain("the nodes have not reached the revision of the watch");
+});
+
 const refusingNodes = [
   { id: null, address: { host: "127.0.0.1", port: 7101 }, reachability: { kind: "refused" } },
 ] as const;

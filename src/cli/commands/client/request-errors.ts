@@ -2,7 +2,6 @@
  * Errors of requests: the request was rejected, its outcome is unknown, or its reply is a negative
  * result or belongs to another request with the same request id.
  */
-
 import { unreachable } from "../../../base/assert.ts";
 import { formatDuration } from "../../../base/duration.ts";
 import {

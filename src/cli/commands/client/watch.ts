@@ -219,11 +219,11 @@ function storeReplacedError({
     message:
       by.kind === "other-cluster"
         ? "the nodes have another store than the one that was watched"
-        : "the nodes have not reached the revision of the watch: it is in the future, or their store was replaced",
+        : "the nodes have not reached the revision of the watch",
     reason:
       by.kind === "other-cluster"
         ? `cluster ${formatClusterId(by.cluster)} answers at their addresses`
-        : `their current revision is ${by.last}, but the next change was expected at revision ${next}`,
+        : `their current revision is ${by.last}, but the next change was expected at revision ${next}; either --from is too high, or the store was replaced`,
     suggestions: ["read the current values, then watch again without --from"],
     exitCode: exitCodes.negative,
     effect: "no further changes can be read",
