@@ -507,7 +507,7 @@ export class ClientCore {
     const { reply } = outcome;
     if (reply.kind === "session-unknown" && this.#session?.id === requestId?.session)
       this.#session = null;
-    // Since this attempt was sent, the request has got a new id.
+    // If the request got a new request id after this attempt was sent, the reply belongs to the old one.
     if (requestId !== pending.requestId) return;
     if (reply.kind === "session-unknown") this.#onReplyLost(pending, "session-expired");
     else if (reply.kind === "already-acknowledged") this.#onReplyLost(pending, "reply-deleted");

@@ -31,7 +31,7 @@ export type Node = {
   lastChunkAt: Millis;
   /** When the kernel last reported that no process listens at the address. */
   refusedAt: Millis;
-  /** When the node was last asked for the members because the interval had passed. */
+  /** When the periodic refresh of the member list last asked this node. */
   membersRequestedAt: Millis | null;
   /** Id of the other cluster that responds at this address; null if none does. */
   otherCluster: number | null;
@@ -72,7 +72,8 @@ export class Nodes {
     this.membersKnownAt = now;
     const ids = new Set(members.map(({ id }) => id));
     for (const node of this.all) {
-      // A member may also have an address that it does not know, such as a forwarded port.
+      // Marks all addresses as former; `addMember` below clears the listed ones. The address that has just responded is
+      // kept, because a member does not always know it (a forwarded port).
       node.isFormer = node.id === null || !ids.has(node.id) || node.lastResponseAt < now;
     }
     for (const { id, address } of members) this.addMember({ id, address });

@@ -74,7 +74,7 @@ export type Request = {
 export type Rejection =
   /** The operation exceeds a limit. It was not sent. */
   | { readonly kind: "invalid"; readonly problem: InvalidOperationReason }
-  /** A node cannot decode the request, or the key of the client does not permit it. */
+  /** A node cannot decode the request, or the role of the client does not permit it. */
   | { readonly kind: "refused"; readonly refusal: RequestRefusalReason }
   /** No node has responded since the request was submitted. */
   | { readonly kind: "unreachable" }

@@ -25,7 +25,8 @@ import { randomId } from "./system.ts";
 export type ClientMachine = Machine & {
   /**
    * Wraps a promise that the caller awaits. The real machine returns `promise` unchanged. `testCluster` advances simulated time
-   * only while a wrapped promise is pending; for a watch, only when the store has reached the revision `nextChange`.
+   * only while a wrapped promise is pending. For a watch, `nextChange` is the revision that it waits for. Waiting for a watch
+   * advances simulated time only after the store has reached that revision.
    */
   readonly wait: <T>(promise: Promise<T>, nextChange?: Revision) => Promise<T>;
 };
@@ -147,7 +148,7 @@ export class Client {
   }
 }
 
-/** The options that all cores of src/client have in common. */
+/** The options that `ClientCore` and the other classes without I/O in client/ share. */
 export const coreOptions = (target: ClientTarget) => {
   const { nodes, cluster, datagramBytesMax, namedNodes: addresses } = target;
   return {

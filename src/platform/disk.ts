@@ -1,5 +1,5 @@
 /**
- * Disk contract on the real file system, for one folder. Files that are appended to stay open; all
+ * Implements `Disk` (storage/disk.ts) on the real file system, for one folder. Files that are appended to stay open; all
  * other operations open and close the file. Other processes can read data that has been written but
  * not yet synced.
  *
@@ -349,9 +349,10 @@ export const fsyncLimits = {
   bytesMax: 1 << 18,
   /** Syncs run in the event loop only up to this average duration. */
   fastMs: 1,
-  /** After one sync of this duration, a long series of fast ones is required again. */
+  /** A sync of this duration is slow. */
   slowMs: 10,
-  fastSyncsNeeded: { atFirst: 32, afterLong: 1000 },
+  /** Number of fast syncs that are required before syncs run in the event loop. */
+  fastSyncsNeeded: { atFirst: 32, afterSlowSync: 1000 },
   /** Weight of the newest sync in the moving average. */
   smoothing: 1 / 8,
 } as const;
@@ -362,7 +363,7 @@ export const fsyncLimits = {
  * On a fast disk, fdatasync takes about as long as a switch to a worker thread and back, and the
  * node can do little else meanwhile. On a slow disk it must not block the event loop, because
  * heartbeats are due. So it runs inline only after a series of short syncs, and only for few bytes.
- * One long sync switches back to the thread pool. A disk that stalls can block the event loop once; for the
+ * One slow sync switches back to the thread pool. A disk that stalls can block the event loop once; for the
  * other nodes this looks like a paused node.
  */
 export class FsyncPolicy {
@@ -381,7 +382,7 @@ export class FsyncPolicy {
   record(ms: number, bytes: number): void {
     if (bytes > fsyncLimits.bytesMax) return;
     this.#averageMs += (ms - this.#averageMs) * fsyncLimits.smoothing;
-    if (ms >= fsyncLimits.slowMs) this.#fastSyncsLeft = fsyncLimits.fastSyncsNeeded.afterLong;
+    if (ms >= fsyncLimits.slowMs) this.#fastSyncsLeft = fsyncLimits.fastSyncsNeeded.afterSlowSync;
     else if (this.#fastSyncsLeft > 0) this.#fastSyncsLeft -= 1;
   }
 }

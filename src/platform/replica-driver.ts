@@ -78,8 +78,8 @@ export class ReplicaDriver {
       return noDeadline;
     }
     this.#performDiskEffects(effects.disk);
-    // If `wakeAt` has passed, the replica has deferred work, and the next turn is scheduled at once. After a turn
-    // without inputs, the timer starts it instead, so that such turns cannot form a busy loop.
+    // If `wakeAt` has passed, the replica has deferred work, and the next turn is scheduled at once. If this turn
+    // had no inputs, the next turn is left to the timer, so that empty turns cannot form a busy loop.
     if (effects.wakeAt > now || inputs.length === 0) return effects.wakeAt;
     this.#loop.schedule();
     return noDeadline;

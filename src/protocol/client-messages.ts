@@ -17,7 +17,7 @@
  *               id, outcome                          all others (requestOutcome)
  *
  * A batch may be lost, duplicated, delayed or reordered, and the responses to it may come in several batches and in any
- * order. A response echoes the `id` of its request. Only a session (store/sessions.ts) prevents a repeated write
+ * order. A response repeats the `id` of the attempt that it answers. Only a session (store/sessions.ts) prevents a repeated write
  * from being applied twice.
  */
 import { type Address, formatAddress, parseAddress } from "../base/address.ts";
@@ -67,7 +67,7 @@ import {
   type ValueOf,
 } from "./schema.ts";
 
-const startedRevision = integer<Revision>(1, idLimits.uint48Max);
+const positiveRevision = integer<Revision>(1, idLimits.uint48Max);
 
 /** `host:port` of a server. */
 export const addressText = text.where(
@@ -102,7 +102,7 @@ export type RequestBody =
   /** `command` is encoded (command.ts). */
   { readonly kind: "write"; readonly command: Uint8Array } | ValueOf<typeof requestBody>;
 
-/** The client chooses `id`, an integer below 2^48. */
+/** `id` identifies the attempt, so a retry has a new one. The client chooses it: an integer below 2^48. */
 export type ClientRequest = { readonly id: number; readonly body: RequestBody };
 
 export type OutgoingRequest = {
@@ -207,16 +207,16 @@ export const decodeRequestBatch = (body: Uint8Array): readonly ClientRequest[] |
 
 // Responses.
 
-/** The outcome of one attempt. Only `replied` means that a write was applied. */
+/** The outcome of one attempt. */
 const requestOutcome = union({
-  /** A write was applied, or a read was answered, at this log position. */
+  /** The entry of a write was committed, or a read was answered, at this log position. `reply` says whether the write had an effect. */
   replied: { reply: replySchema, index, term },
   /** Nothing was appended. `address` is that of the leader, if known. */
   "not-leader": { leader: nullable(node), address: nullable(addressText) },
   /** The node is overloaded, or is transferring leadership. Nothing was appended; the client can retry later. */
   busy: {},
   /**
-   * The node refuses every copy of this request: it cannot decode the command, or the key of the client does not permit it. A
+   * The node refuses every copy of this request: it cannot decode the command, or the role of the client does not permit it. A
    * node with another version may accept it.
    */
   refused: { reason: oneOf(["malformed", "not-permitted"]) },
@@ -403,7 +403,7 @@ export type StatusResponse = ValueOf<typeof statusResponseSchema>;
 export const watchRequestSchema = struct({
   id: uint,
   /** The client has received all changes before this revision. */
-  next: startedRevision,
+  next: positiveRevision,
   /** Bytes of events that the client accepts now. */
   receiveWindow: uint,
   prefix: key,
@@ -415,7 +415,7 @@ export const watchCancelSchema = struct({ id: uint });
 /** All changes of the prefix at the revisions from `from` to `to`. Without new revisions, `to` is `from` - 1. */
 export const watchEventsSchema = struct({
   id: uint,
-  from: startedRevision,
+  from: positiveRevision,
   to: revision,
   current: revision,
   /** Everything that was committed `ageMs` milliseconds ago is applied. null: unknown. */

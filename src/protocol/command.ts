@@ -220,7 +220,7 @@ export function encodeCommand(toEncode: StoreCommand): Uint8Array {
 
 /** Returns null if the bytes are malformed. Never throws. The result does not refer to `encoded`. */
 export function decodeCommand(encoded: Uint8Array): StoreCommand | null {
-  const put = viewPut(encoded);
+  const put = viewPlainPut(encoded);
   if (put === null) return command.decode(encoded);
   const { session, sequence, acknowledged } = put;
   const operation = putOperation(decodePutKey(put), decodePutValue(put));
@@ -265,7 +265,7 @@ export function writePut({ session, sequence, acknowledged, operation }: PlainPu
  * Returns the positions of key and value in an encoded put, without copying them, or null if the bytes are not a
  * plain put. The result is a shared object, valid until the next call.
  */
-export function viewPut(encoded: Uint8Array): EncodedPut | null {
+export function viewPlainPut(encoded: Uint8Array): EncodedPut | null {
   if (unpacker.begin(encoded) !== putFieldCount || unpacker.uint48() !== requestCode) return null;
   const session = unpacker.uint48();
   const sequence = unpacker.uint48();

@@ -9,8 +9,8 @@
  *       datagrams                                     ──▶
  *                                                     ◀──  accepted, datagrams
  *
- * - Both have a key of the role (encryption.ts). The MAC and the tag prove it, and the nonce and the cookie make the
- *   channel new. The initiator names the keys that it has, and the responder chooses one that both have: so the secret of a
+ * - Both have a key of the role (encryption.ts). The MAC and the tag prove it. The nonce and the cookie give each
+ *   channel fresh keys, so a recorded handshake cannot be replayed. The initiator names the keys that it has, and the responder chooses one that both have: so the secret of a
  *   cluster can be replaced while it runs.
  * - The cookie is a MAC over address and nonce. So the responder keeps no state until the initiator has shown that it receives
  *   at its address, and a hello is longer than its answer.

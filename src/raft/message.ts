@@ -85,15 +85,15 @@ export type Heartbeat = Envelope & {
   readonly clusterTime: Millis;
 };
 
-/** Follower to leader. Does not wait for the disk. */
+/** Follower to leader. Sent without waiting for entries to be synced. It waits only if the follower's term is not on disk yet. */
 export type HeartbeatResponse = Envelope & {
   readonly kind: "heartbeat-response";
   /** The round of the heartbeat, or 0 if the heartbeat was from an older term. */
   readonly round: number;
   /**
    * Highest index up to which the follower knows that its log matches the leader's: its commit index, or the last index
-   * that an append of this leader has confirmed since the follower started. If it is lower than the leader's
-   * `matchIndex`, the follower has restarted and may have lost entries.
+   * that an append of this leader has confirmed since the follower started. If it is lower than what the follower had
+   * acknowledged when the round began (`matchIndexAtRound`), the follower has restarted and may have lost entries.
    */
   readonly matchIndex: LogIndex;
 };

@@ -48,7 +48,7 @@ export type RaftSettings = {
   /** The id of this server. */
   readonly me: NodeId;
   readonly timing: RaftTiming;
-  /** Size limit of one append. A larger entry is sent alone. */
+  /** Size limit of an ordinary append. An append that begins with a larger entry is limited by `largeAppends`. */
   readonly appendBytesMax: number;
   /**
    * Limits for appends whose first entry is larger than `appendBytesMax`: bytes of one append, and number of appends

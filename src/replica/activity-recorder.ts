@@ -8,7 +8,7 @@ import { assert } from "../base/assert.ts";
 import { distantPast, indexBefore, type LogIndex, type Millis, noIndex } from "../base/ids.ts";
 import type { NodeEvent } from "../base/node-event.ts";
 import { type ActivityEvent, activityLimits, type RecentEntry } from "../protocol/activity.ts";
-import { decodeCommand, viewPut } from "../protocol/command.ts";
+import { decodeCommand, viewPlainPut } from "../protocol/command.ts";
 import { estimatedEntryBytes } from "../raft/log.ts";
 import { knownLeader, type Progress, type RaftState } from "../raft/state.ts";
 import type { Entry } from "../raft/types.ts";
@@ -133,7 +133,7 @@ export class ActivityRecorder {
   }
 
   /** Before a client reads the events, so that the newest one shows the present state. */
-  recordPresent(at: Millis, state: RaftState, applied: LogIndex): void {
+  recordCurrentProgress(at: Millis, state: RaftState, applied: LogIndex): void {
     const known = this.#recorded;
     if (known !== null && at - known.at < progressLimits.presentMsMin) return;
     if (compareProgress(known, state, applied) !== "none") this.#addProgress(at, state, applied);
@@ -251,7 +251,7 @@ export function recentEntries({ log }: RaftState, after: LogIndex): readonly Rec
 function summarizeEntry(entry: Entry): RecentEntry {
   const { index, term, kind } = entry;
   if (kind !== "command") return { index, term, operation: kind, key: null };
-  const put = viewPut(entry.body);
+  const put = viewPlainPut(entry.body);
   if (put !== null) return { index, term, operation: "put", key: decodePutKey(put) };
   const command = decodeCommand(entry.body);
   assert(command !== null, "commands in the log are valid");

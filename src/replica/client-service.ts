@@ -8,7 +8,7 @@ import { must } from "../base/assert.ts";
 import type { LogIndex, Millis } from "../base/ids.ts";
 import { addToIndex, entryCount } from "../base/ids.ts";
 import type { ClientRequest, RequestBody, RequestOutcome } from "../protocol/client-messages.ts";
-import { decodeCommand, viewPut } from "../protocol/command.ts";
+import { decodeCommand, viewPlainPut } from "../protocol/command.ts";
 import { proposalRefusal, type step } from "../raft/raft.ts";
 import { knownLeader, type RaftState, type ReadId } from "../raft/state.ts";
 import type { Entry } from "../raft/types.ts";
@@ -59,8 +59,8 @@ export class ClientService {
   /**
    * The store contains everything that was committed at this time; null: unknown since the server started. A read index
    * includes every entry that was committed before the server requested it, so when the read index is applied, this field
-   * becomes the time of that request. Heartbeats give no such bound, because the network can delay one for any time. The
-   * server's monotonic clock does not count the time while the machine is suspended.
+   * becomes the time of that request. Heartbeats give no such bound, because the network can delay one for any time.
+   * If the machine was suspended, the reported age is too low, because the monotonic clock stops meanwhile.
    */
   #upToDateAt: Millis | null = null;
   /** Whether to request a read index without a read that waits for it. */
@@ -134,7 +134,7 @@ export class ClientService {
   #proposeWrite(origin: RequestOrigin, bytes: Uint8Array): void {
     const { pendingWrites } = this;
     const state = this.#state;
-    const put = viewPut(bytes);
+    const put = viewPlainPut(bytes);
     const command = put === null ? decodeCommand(bytes) : null;
     const id = put ?? writeIdOf(command);
     if (id === null) return this.answer(origin, malformed);

@@ -308,10 +308,10 @@ export class Replica {
     });
   }
 
-  /** What has happened after the last response to the same client. */
+  /** For the live page: the events and entries since its previous request. */
   activity({ id, after, entriesAfter }: ActivityRequest): NodeActivity {
     const { startedAt, sync, commit } = this.#recorder;
-    this.#recorder.recordPresent(this.#now, this.state, this.applied);
+    this.#recorder.recordCurrentProgress(this.#now, this.state, this.applied);
     return {
       id,
       startedAt,
@@ -360,9 +360,9 @@ export class Replica {
   }
 
   /**
-   * The leader waits for a follower's fsync, but not for its store. So a follower first writes and acknowledges, and applies
-   * committed entries in the next turn without inputs, or after `deferredTurnsMax` turns. The leader applies at once, because
-   * its clients wait for the result.
+   * The leader waits for a follower's fsync, but not for its store. So a follower first writes and acknowledges. It postpones
+   * applying committed entries until a turn has no inputs, but for at most `deferredTurnsMax` turns. The leader applies at once,
+   * because its clients wait for the result.
    */
   #canDeferApply(inputs: readonly ReplicaInput[]): boolean {
     if (this.state.role.kind === "leader" || this.#deferredTurns >= deferredTurnsMax) return false;
@@ -405,6 +405,7 @@ export class Replica {
       case "message":
         if (!this.#identityHandshake.mayReceive(message.message))
           return this.counters.add("dropped-wrong-incarnation");
+        // A term or an index that no working server can have sent must not reach Raft.
         if (this.#plausibilityCheck.accepts(this.state, message.message))
           return this.#step(this.state, this.#now, message);
         return this.counters.add("dropped-implausible");
@@ -505,7 +506,7 @@ export class Replica {
     const { messages } = effects;
     messages.push(...snapshots.onRaftEffects(effects), ...snapshots.drainMessages());
     for (const message of this.persister.releaseMessages(messages)) {
-      // No receiver would accept a message of an older term.
+      // If the term has changed since the message was created, the message is obsolete.
       if (message.term < this.state.term || !this.#identityHandshake.maySend(message)) continue;
       this.#transport.sendMessage(message);
     }
@@ -538,8 +539,8 @@ export class Replica {
 
   #wakeAt(): Millis {
     if (this.stateMachine.applied < this.state.commitIndex) return this.#now;
-    // While the disk stalls, Raft checks for it only once per heartbeat interval. The completion of the fsync wakes
-    // the server anyway.
+    // While the disk stalls, Raft gets no ticks, so its deadline may be in the past. The server then wakes once per
+    // heartbeat interval, and when the fsync completes.
     const raft = this.persister.isStalled(this.#now)
       ? addMs(this.#now, this.#settings.timing.heartbeatMs)
       : nextDeadline(this.state);

@@ -2,7 +2,7 @@
 import { assert, must, unreachable } from "../base/assert.ts";
 import type { LogIndex, Millis } from "../base/ids.ts";
 import { indexAfter, noIndex } from "../base/ids.ts";
-import { decodeCommand, viewPut } from "../protocol/command.ts";
+import { decodeCommand, viewPlainPut } from "../protocol/command.ts";
 import type { Entry } from "../raft/types.ts";
 import type { RecoveredJournal } from "../storage/open-journal.ts";
 import type { ReadOperation, Reply, StoreCommand } from "../store/command.ts";
@@ -10,7 +10,7 @@ import { bucketHash } from "../store/hash-index.ts";
 import type { Leases } from "../store/leases.ts";
 import {
   applyCommand,
-  applyPut,
+  applyPlainPut,
   createStore,
   type EntryPosition,
   readStore,
@@ -102,7 +102,7 @@ export class StateMachine {
   prefetch(entries: readonly Entry[]): void {
     const hashes: number[] = [];
     for (const entry of entries) {
-      const put = entry.kind === "command" ? viewPut(entry.body) : null;
+      const put = entry.kind === "command" ? viewPlainPut(entry.body) : null;
       if (put !== null)
         hashes.push(bucketHash({ bytes: put.bytes, from: put.keyFrom, to: put.keyTo }));
     }
@@ -110,8 +110,8 @@ export class StateMachine {
   }
 
   #applyCommand(position: EntryPosition, body: Uint8Array, decoded: StoreCommand | null): Reply {
-    const put = decoded === null ? viewPut(body) : null;
-    if (put !== null) return applyPut(this.store, position.time, put);
+    const put = decoded === null ? viewPlainPut(body) : null;
+    if (put !== null) return applyPlainPut(this.store, position.time, put);
     const command = decoded ?? must(decodeCommand(body), "commands in the log are valid");
     return applyCommand(this.store, position, command);
   }

@@ -190,7 +190,7 @@ export class ReplicaTransport {
     if (!this.peers.shouldReport(sender)) return;
     const text =
       `n${this.#settings.me} ignores n${sender}: the data folder of n${sender} was replaced, so its votes are lost. ` +
-      "Restore the old data folder";
+      "Put the original data folder back (a copy does not start), or replace the node";
     this.#report({ code: "peer-rejected", text });
   }
 

@@ -79,9 +79,9 @@ export class Journal {
   readonly #openCount: number;
   readonly #segmentBytesMax: number;
   readonly #batch = new WriteBatch();
-  /** State with the records of the current batch. */
+  /** The journal's state after the current batch. */
   #recorded: JournalState;
-  /** State without them. */
+  /** The journal's state before the current batch. */
   #written: JournalState;
   #activeSegment: ActiveSegmentState;
   /** Oldest first. */
@@ -121,7 +121,7 @@ export class Journal {
     this.#durableOffset = parts.activeSegment.end;
     this.#durableJournalEnd = {
       segment: parts.activeSegment.segment,
-      // Opening ends with a batch header without records. Like a trailer, it may be lost.
+      // When a journal is opened, a batch header without records is appended last. Like a trailer, it may be lost.
       bytes: parts.activeSegment.end - batchHeaderRecordBytes,
     };
   }

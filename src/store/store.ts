@@ -93,7 +93,7 @@ export function applyCommand(
 }
 
 /** Fast path of `applyCommand` for a plain put (no condition, TTL or lease). The result is the same. */
-export function applyPut(store: Store, time: Millis, put: EncodedPut): Reply {
+export function applyPlainPut(store: Store, time: Millis, put: EncodedPut): Reply {
   store.time = time;
   store.keys.limitHistory();
   const lookup = lookupRequest(store.sessions, put, time);

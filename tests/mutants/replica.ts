@@ -28,7 +28,7 @@ export const replicaMutants: readonly Mutant[] = [
     why: "A disk that stalls from time to time blocks the event loop, and with it the heartbeats.",
     file: "platform/disk.ts",
     before:
-      "if (ms >= fsyncLimits.slowMs) this.#fastSyncsLeft = fsyncLimits.fastSyncsNeeded.afterLong;",
+      "if (ms >= fsyncLimits.slowMs) this.#fastSyncsLeft = fsyncLimits.fastSyncsNeeded.afterSlowSync;",
     after: "if (ms >= fsyncLimits.slowMs) this.#fastSyncsLeft = 0;",
   },
   {

@@ -22,7 +22,7 @@ test("a slow disk always uses `async`", () => {
 test("after one slow sync, a long series of fast ones is required", () => {
   const policy = recordSyncs(100, 0.2);
   policy.record(fsyncLimits.slowMs, smallBytes);
-  expect(recordSyncs(fastSyncsNeeded.afterLong - 1, 0.2, policy).modeFor(smallBytes)).toBe(
+  expect(recordSyncs(fastSyncsNeeded.afterSlowSync - 1, 0.2, policy).modeFor(smallBytes)).toBe(
     "thread-pool",
   );
   expect(recordSyncs(1, 0.2, policy).modeFor(smallBytes)).toBe("inline");

@@ -4,10 +4,10 @@ import { expect, test } from "bun:test";
 import fc from "fast-check";
 import { must } from "../../../src/base/assert.ts";
 import { logIndex, millis } from "../../../src/base/ids.ts";
-import { decodeCommand, encodeCommand, viewPut } from "../../../src/protocol/command.ts";
+import { decodeCommand, encodeCommand, viewPlainPut } from "../../../src/protocol/command.ts";
 import type { Operation, StoreCommand } from "../../../src/store/command.ts";
 import { putOperation } from "../../../src/store/command.ts";
-import { applyCommand, applyPut, createStore } from "../../../src/store/store.ts";
+import { applyCommand, applyPlainPut, createStore } from "../../../src/store/store.ts";
 import { anyOperation } from "./arbitrary.ts";
 import { readVersions } from "./scan.ts";
 
@@ -38,9 +38,11 @@ test("with any other commands", () => {
         const context = { index: logIndex(at + 2), time: millis(at + 2) };
         const body = encodeCommand(command);
         const plain = must(decodeCommand(body), "it was encoded");
-        const put = viewPut(body);
+        const put = viewPlainPut(body);
         const reply =
-          put === null ? applyCommand(fast, context, plain) : applyPut(fast, context.time, put);
+          put === null
+            ? applyCommand(fast, context, plain)
+            : applyPlainPut(fast, context.time, put);
         expect(reply).toEqual(applyCommand(ordinary, context, plain));
       }
       const [actual, expected] = [fast, ordinary].map(({ keys, leases }) => ({
