@@ -13,6 +13,7 @@ import {
   fdatasync,
   fdatasyncSync,
   fstatSync,
+  fsync,
   fsyncSync,
   ftruncateSync,
   mkdirSync,
@@ -40,6 +41,8 @@ import type { ByteSource } from "../storage/record-reader.ts";
 import { flushDrive } from "./libc.ts";
 
 const fileMode = 0o600;
+/** Windows cannot open folders; NTFS journals file names itself. */
+const canSyncFolders = process.platform !== "win32";
 
 export class FileDisk implements Disk {
   readonly folder: string;
@@ -126,7 +129,7 @@ export class FileDisk implements Disk {
     const bytes = this.#unsynced.get(name) ?? 0;
     this.#unsynced.delete(name);
     const onDone = (error: unknown) => {
-      const outcome = outcomeOf(name, descriptor, error);
+      const outcome = outcomeOf({ operation: "startSync", name, descriptor, error });
       this.#fsyncPolicy.record(performance.now() - startedAt, bytes);
       this.#onSynced({ kind: "synced", operationId, outcome });
     };
@@ -134,11 +137,27 @@ export class FileDisk implements Disk {
     const isIdle = this.#syncsInProgress === 0 && this.#removalsInProgress === 0;
     if (isIdle && this.#fsyncPolicy.modeFor(bytes) === "inline") return onDone(syncNow(descriptor));
     this.#syncsInProgress += 1;
-    fdatasync(descriptor, (error) => {
-      this.#syncsInProgress -= 1;
-      if (!this.#isClosing) return onDone(error);
-      if (this.#syncsInProgress === 0) this.#closeDescriptors();
+    fdatasync(descriptor, (error) => this.#onThreadSynced(() => onDone(error)));
+  }
+
+  startFolderSync(operationId: number): void {
+    const operation = "startFolderSync";
+    if (!canSyncFolders)
+      return this.#onSynced({ kind: "synced", operationId, outcome: syncSucceeded });
+    const descriptor = withDiskErrors(operation, "", () => openSync(this.folder, "r"));
+    this.#syncsInProgress += 1;
+    fsync(descriptor, (error) => {
+      const outcome = outcomeOf({ operation, name: "", descriptor, error });
+      closeSync(descriptor);
+      this.#onThreadSynced(() => this.#onSynced({ kind: "synced", operationId, outcome }));
     });
+  }
+
+  /** After `close`, the result of a sync is not reported. */
+  #onThreadSynced(report: () => void): void {
+    this.#syncsInProgress -= 1;
+    if (!this.#isClosing) return report();
+    if (this.#syncsInProgress === 0) this.#closeDescriptors();
   }
 
   rename(from: string, to: string): void {
@@ -297,9 +316,15 @@ function syncNow(descriptor: number): unknown {
   }
 }
 
-function outcomeOf(name: string, descriptor: number, error: unknown): SyncOutcome {
+function outcomeOf(sync: {
+  readonly operation: DiskOperation;
+  readonly name: string;
+  readonly descriptor: number;
+  readonly error: unknown;
+}): SyncOutcome {
+  const { operation, name, descriptor, error } = sync;
   if (error !== null && error !== undefined) {
-    return { kind: "failed", error: diskError("startSync", name, error) };
+    return { kind: "failed", error: diskError(operation, name, error) };
   }
   flushDrive(descriptor);
   return syncSucceeded;
@@ -429,9 +454,7 @@ function syncReadableFolder(path: string): void {
 }
 
 function syncFolder(path: string): void {
-  // Windows cannot open folders; NTFS journals file names itself.
-  if (process.platform === "win32") return;
-  withFile(path, constants.O_RDONLY, syncFully);
+  if (canSyncFolders) withFile(path, constants.O_RDONLY, syncFully);
 }
 
 /** Names in a folder. Empty if the folder does not exist. */

@@ -104,13 +104,11 @@ export class Persister {
     activation.recordPosition = this.#journal.position;
   }
 
-  /** Returns the disk effects of this turn in order: renames, journal writes, then other files. */
+  /** Returns the disk effects of this turn in order: journal writes, then other files. */
   drainDiskEffects(now: Millis): readonly DiskEffect[] {
-    const renames = this.#snapshots.drainRenames();
     const journal = this.#flushJournal(now);
     const others = this.#snapshots.advance(now);
-    if (renames.length + others.length === 0) return journal;
-    return [...renames, ...journal, ...others];
+    return others.length === 0 ? journal : [...journal, ...others];
   }
 
   #flushJournal(now: Millis): readonly DiskEffect[] {

@@ -31,7 +31,7 @@ export type DiskFault =
   /** create and append: `bytes` bytes are written, then the operation fails. */
   | { readonly kind: "partial-write"; readonly code: DiskErrorCode; readonly bytes: number }
   /**
-   * sync and startSync: the sync fails. Later syncs succeed, but do not write the data that this
+   * sync, startSync and startFolderSync: the sync fails. Later syncs succeed, but do not write the data that this
    * one lost.
    */
   | { readonly kind: "sync-lost" }
@@ -61,9 +61,11 @@ type DirectoryChange = {
 };
 
 type PendingSync = {
-  readonly file: SimFile;
-  readonly size: number;
+  /** null: the folder. */
+  readonly file: SimFile | null;
   readonly fails: boolean;
+  /** Makes what existed at the start of the sync durable, or loses it. */
+  readonly complete: (fails: boolean) => void;
 };
 
 export class SimDisk implements Disk {
@@ -81,7 +83,7 @@ export class SimDisk implements Disk {
   readonly #onSyncStarted: (operationId: number) => void;
 
   /**
-   * `onSyncStarted` is called for each startSync. Its receiver calls finishSync when the sync
+   * `onSyncStarted` is called for each startSync and startFolderSync. Its receiver calls finishSync when the sync
    * completes.
    */
   constructor(parts: {
@@ -155,7 +157,22 @@ export class SimDisk implements Disk {
     for (const other of this.pendingSyncs.values()) {
       assert(other.file !== file, "a file has at most one pending sync");
     }
-    this.pendingSyncs.set(operationId, { file, size: file.size, fails });
+    const { size } = file;
+    const complete = (fails: boolean) => (fails ? file.failSync(size) : file.sync(size));
+    this.pendingSyncs.set(operationId, { file, fails, complete });
+    this.#onSyncStarted(operationId);
+  }
+
+  startFolderSync(operationId: number): void {
+    const fails = this.#syncFails("startFolderSync", "");
+    const changes = new Set(this.#unsyncedChanges);
+    const complete = (fails: boolean): void => {
+      if (fails) return;
+      const synced = this.#unsyncedChanges.filter((change) => changes.has(change));
+      this.#filesOnDisk = synced.reduce(applyChange, this.#filesOnDisk);
+      this.#unsyncedChanges = this.#unsyncedChanges.slice(synced.length);
+    };
+    this.pendingSyncs.set(operationId, { file: null, fails, complete });
     this.#onSyncStarted(operationId);
   }
 
@@ -178,15 +195,17 @@ export class SimDisk implements Disk {
 
   /** Completes the sync with this operation id. Returns the input for the replica. */
   finishSync(operationId: number): SyncCompleted {
-    const { file, size, fails } = must(this.pendingSyncs.get(operationId), "the sync is pending");
+    const { file, fails, complete } = must(
+      this.pendingSyncs.get(operationId),
+      "the sync is pending",
+    );
     this.pendingSyncs.delete(operationId);
+    complete(fails);
     if (!fails) {
-      file.sync(size);
       this.durableVersion += 1;
       return { kind: "synced", operationId, outcome: syncSucceeded };
     }
-    file.failSync(size);
-    const error = diskError("io", "startSync", "");
+    const error = diskError("io", file === null ? "startFolderSync" : "startSync", "");
     return { kind: "synced", operationId, outcome: { kind: "failed", error } };
   }
 

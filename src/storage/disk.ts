@@ -1,9 +1,9 @@
 /**
  * The disk interface of the journal: one folder of files that are only appended to or truncated. All operations are
- * synchronous except startSync, so that a node can process messages while the disk syncs.
+ * synchronous except startSync and startFolderSync, so that a node can process messages while the disk syncs.
  *
  * Two implementations pass the same contract tests (tests/contract/disk-contract.ts): platform/disk.ts and
- * simulator/disk.ts. Their constructors define how the completion of startSync is delivered.
+ * simulator/disk.ts. Their constructors define how the completion of these two is delivered.
  */
 import { unreachable } from "../base/assert.ts";
 
@@ -41,12 +41,14 @@ export interface Disk {
   readonly remove: (name: string) => void;
   /** Returns when all previous create, rename and remove operations are durable. */
   readonly syncFolder: () => void;
+  /** Starts to make the previous create, rename and remove operations durable. The completion contains `operationId`. */
+  readonly startFolderSync: (operationId: number) => void;
 }
 
 /** Inode number, which the file system can reuse, and creation time in nanoseconds; 0 for unknown. */
 export type FileIdentity = { readonly inode: bigint; readonly birthTime: bigint };
 
-/** The completion of startSync. */
+/** The completion of startSync or startFolderSync. */
 export type SyncCompleted = {
   readonly kind: "synced";
   readonly operationId: number;
@@ -107,10 +109,9 @@ export type DiskEffect =
   | SegmentRotation
   /** Creates a snapshot file that is written or received. */
   | { readonly kind: "create"; readonly file: string; readonly bytes: Uint8Array }
-  /** Gives a complete and durable file its final name. The name is durable afterwards. */
-  | { readonly kind: "rename-into-place"; readonly temporary: string; readonly file: string }
-  /** Removes a file durably, so that a crash cannot change the order of removals. */
+  | { readonly kind: "rename"; readonly from: string; readonly to: string }
   | { readonly kind: "remove"; readonly file: string }
+  | { readonly kind: "sync-folder"; readonly operationId: number }
   /** Reads a part of a file. The result is a ReadCompleted. */
   | {
       readonly kind: "read";
@@ -151,13 +152,14 @@ export function performDiskEffect(disk: Disk, effect: DiskEffect): ReadCompleted
     case "create":
       disk.create(effect.file, effect.bytes);
       return null;
-    case "rename-into-place":
-      disk.rename(effect.temporary, effect.file);
-      disk.syncFolder();
+    case "rename":
+      disk.rename(effect.from, effect.to);
       return null;
     case "remove":
       disk.remove(effect.file);
-      disk.syncFolder();
+      return null;
+    case "sync-folder":
+      disk.startFolderSync(effect.operationId);
       return null;
     case "read": {
       const bytes = disk.read(effect.file, effect.offset, effect.length);

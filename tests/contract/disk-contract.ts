@@ -162,6 +162,17 @@ export function diskContract(name: string, make: () => DiskUnderTest): void {
       expect(text("a")).toBe("one two");
     });
 
+    test("startFolderSync completes with its operation id", async () => {
+      disk.create("a", encodeUtf8(""));
+      const synced = under.nextSynced();
+      disk.startFolderSync(42);
+      expect(await synced).toEqual({
+        kind: "synced",
+        operationId: 42,
+        outcome: { kind: "durable" },
+      });
+    });
+
     test("every operation on a missing file fails with the code missing", () => {
       const operations: readonly (() => unknown)[] = [
         () => disk.size("x"),

@@ -13,8 +13,8 @@ export const simulatorMutants: readonly Mutant[] = [
     name: "simulated-sync-includes-later-writes",
     why: "A simulated sync makes data durable that was written after it started.",
     file: "simulator/disk.ts",
-    before: "file.sync(size);",
-    after: "file.sync(Math.max(size, file.size));",
+    before: ": file.sync(size)",
+    after: ": file.sync(Math.max(size, file.size))",
   },
   {
     name: "simulated-directory-entries-always-durable",

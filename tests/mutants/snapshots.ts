@@ -114,8 +114,8 @@ export const snapshotMutants: readonly Mutant[] = [
     name: "snapshot-published-before-it-is-durable",
     why: "After a power cut, a file with its final name is incomplete (I12, I22).",
     file: "replica/snapshots/snapshot-file.ts",
-    before: `if (this.#sync.isFinal && this.state === "complete") this.state = "durable";`,
-    after: `if (this.state === "complete") this.state = "durable";`,
+    before: `this.state === "complete" && this.#sync.state === "complete"`,
+    after: `this.state === "complete"`,
   },
   {
     name: "snapshot-chunk-sent-only-once",
@@ -185,9 +185,16 @@ export const snapshotMutants: readonly Mutant[] = [
     name: "one-obsolete-file-removed-per-snapshot",
     why: "Each snapshot removes only one of the files that it replaces, and the disk fills up.",
     file: "replica/snapshots/manager.ts",
-    before: `    else counters.add("segments-removed");
+    before: `    this.#removalSync = null;
     this.#isCleanupDue = true;`,
-    after: `    else counters.add("segments-removed");`,
+    after: "    this.#removalSync = null;",
+  },
+  {
+    name: "snapshot-taken-before-a-discarded-one-is-removed",
+    why: "Both files get the same name, and the node stops with a disk error.",
+    file: "replica/snapshots/manager.ts",
+    before: "this.#writer === null && this.#discarded.length === 0 &&",
+    after: "this.#writer === null &&",
   },
   {
     name: "write-at-the-end-of-a-snapshot-stays-pending",
@@ -298,9 +305,9 @@ export const snapshotMutants: readonly Mutant[] = [
     name: "finished-snapshot-is-never-followed-by-another",
     why: "A server takes one snapshot after its start, and its log grows without end.",
     file: "replica/snapshots/manager.ts",
-    before: `    this.#activate(taken, this.#writer.file, "kept");
+    before: `log: "kept", recordPosition: null };
     this.#writer = null;`,
-    after: `    this.#activate(taken, this.#writer.file, "kept");`,
+    after: `log: "kept", recordPosition: null };`,
   },
   {
     name: "snapshot-receiver-restart-ignored",

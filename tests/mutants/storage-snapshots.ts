@@ -5,18 +5,16 @@ export const storageSnapshotMutants: readonly Mutant[] = [
   {
     name: "snapshot-name-not-synced",
     why: "A power cut can keep the snapshot record and lose the name of its file, so the start of the log is missing (I8).",
-    file: "storage/disk.ts",
-    before: `      disk.rename(effect.temporary, effect.file);
-      disk.syncFolder();`,
-    after: "      disk.rename(effect.temporary, effect.file);",
+    file: "replica/snapshots/snapshot-file.ts",
+    before: `this.state = "renamed";`,
+    after: `this.state = "durable";`,
   },
   {
     name: "removals-not-ordered",
     why: "A power cut can keep an old segment and lose the next one, and the node refuses to start.",
-    file: "storage/disk.ts",
-    before: `      disk.remove(effect.file);
-      disk.syncFolder();`,
-    after: "      disk.remove(effect.file);",
+    file: "replica/snapshots/manager.ts",
+    before: "if (this.#removalSync !== null) return noEffects;",
+    after: "",
   },
   {
     name: "segment-removed-too-early",

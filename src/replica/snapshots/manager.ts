@@ -1,7 +1,7 @@
 /**
  * Manages the snapshots of one server (dissertation ch. 5): taking, receiving, sending and removing them.
  *
- * A snapshot is activated in three steps: its file is durable and gets its final name; then a record in the journal
+ * A snapshot is activated in three steps: its file is durable under its final name; then a record in the journal
  * refers to it; when that record is durable, the log entries and files that it replaces may be removed.
  */
 import { assert, must } from "../../base/assert.ts";
@@ -22,7 +22,7 @@ import { decideSnapshotInstall } from "../../raft/snapshot.ts";
 import { type RaftEffects, type RaftState, reportEvent } from "../../raft/state.ts";
 import type { SnapshotId } from "../../raft/types.ts";
 import type { DiskEffect } from "../../storage/disk.ts";
-import { temporarySnapshotName } from "../../storage/file-names.ts";
+import { snapshotName, temporarySnapshotName } from "../../storage/file-names.ts";
 import type { Journal, JournalPosition } from "../../storage/journal.ts";
 import type { SnapshotRecord } from "../../storage/record.ts";
 import { snapshotIdsEqual } from "../../storage/snapshot/format.ts";
@@ -39,7 +39,7 @@ import {
 } from "./snapshot-file.ts";
 import { SnapshotWriter } from "./writer.ts";
 
-/** A snapshot whose file gets its final name, and whose journal record is not durable yet. */
+/** A snapshot whose file is durable, and whose journal record is not durable yet. */
 export type PendingActivation = {
   readonly snapshot: SnapshotFile;
   readonly log: SnapshotRecord["log"];
@@ -82,7 +82,8 @@ export class SnapshotManager {
   #discarded: TemporaryFile[] = [];
   /** Files of replaced snapshots. */
   #obsoleteFiles: string[] = [];
-  #renames: DiskEffect[] = [];
+  /** Operation id of the folder sync that makes the last removal durable, while it is in flight. */
+  #removalSync: number | null = null;
   /**
    * Value of `journal.bytesWritten` when the newest snapshot was started. Negative if that was before the server
    * started.
@@ -125,6 +126,9 @@ export class SnapshotManager {
     this.#writer?.file.onSynced(operationId);
     this.#incoming?.file.onSynced(operationId);
     for (const file of this.#discarded) file.onSynced(operationId);
+    if (operationId !== this.#removalSync) return;
+    this.#removalSync = null;
+    this.#isCleanupDue = true;
   }
 
   /**
@@ -184,8 +188,9 @@ export class SnapshotManager {
   #startReceiver(id: SnapshotId): IncomingSnapshot {
     const { cluster, counters } = this.#options;
     counters.add("snapshot-receives");
-    const name = temporarySnapshotName(this.#me, id.last.index, "received");
-    const file = new TemporaryFile(name, this.#nextOperationId);
+    const temporary = temporarySnapshotName(this.#me, id.last.index, "received");
+    const final = snapshotName(this.#me, id.last.index);
+    const file = new TemporaryFile({ temporary, final }, this.#nextOperationId);
     const append = (chunk: Uint8Array) => file.append(chunk);
     return { file, receiver: new SnapshotReceiver({ id, cluster, append }) };
   }
@@ -211,7 +216,8 @@ export class SnapshotManager {
   activateCompleted(now: Millis): void {
     this.#cancelObsoleteReceiver();
     if (this.#activation !== null || (this.#writer === null && this.#incoming === null)) return;
-    if (this.#incoming?.file.state === "durable") return this.#install(now, this.#incoming);
+    if (this.#incoming?.file.state === "durable")
+      return this.#install(now, this.#incoming.receiver);
     const taken = this.#writer?.completed() ?? null;
     if (this.#writer === null || taken === null) return;
     assert(
@@ -221,7 +227,7 @@ export class SnapshotManager {
     const { counters } = this.#options;
     counters.add("snapshots-taken");
     if (this.#writer.sliceCount > 1) counters.add("snapshots-sliced");
-    this.#activate(taken, this.#writer.file, "kept");
+    this.#activation = { snapshot: taken, log: "kept", recordPosition: null };
     this.#writer = null;
     const { last, bytes } = taken.id;
     const text = `n${this.#me} took a snapshot up to entry ${last.index} (${bytes} bytes)`;
@@ -234,13 +240,14 @@ export class SnapshotManager {
     if (last !== undefined && last.index <= this.#options.state.commitIndex) this.#cancelReceiver();
   }
 
-  #install(now: Millis, { receiver, file }: IncomingSnapshot): void {
+  #install(now: Millis, receiver: SnapshotReceiver): void {
     const { state, stateMachine, counters } = this.#options;
     const { metadata, store } = must(receiver.content, "a durable snapshot is complete");
     const decision = decideSnapshotInstall(state, metadata);
     if (decision === "ignore") return this.#cancelReceiver();
     const snapshot = snapshotFile(this.#me, receiver.id, metadata);
-    this.#activate(snapshot, file, decision === "keep-log" ? "kept" : "discarded");
+    const log = decision === "keep-log" ? "kept" : "discarded";
+    this.#activation = { snapshot, log, recordPosition: null };
     this.#incoming = null;
     this.#cancelWriter();
     counters.add(decision === "keep-log" ? "snapshots-log-kept" : "snapshots-log-discarded");
@@ -248,13 +255,6 @@ export class SnapshotManager {
     stateMachine.restore(store, upTo);
     this.#options.step(state, now, { kind: "install-snapshot", metadata });
     this.#options.onInstalled(upTo);
-  }
-
-  #activate(snapshot: SnapshotFile, temporary: TemporaryFile, log: SnapshotRecord["log"]): void {
-    const { file } = snapshot;
-    this.#renames.push({ kind: "rename-into-place", temporary: temporary.name, file });
-    temporary.onRenamed();
-    this.#activation = { snapshot, log, recordPosition: null };
   }
 
   /** Returns the snapshot chunks to send now. */
@@ -271,24 +271,18 @@ export class SnapshotManager {
     return this.#activation?.recordPosition === null ? this.#activation : null;
   }
 
-  /** Returns the renames of snapshot files. They must precede the journal record that refers to the file. */
-  drainRenames(): readonly DiskEffect[] {
-    if (this.#renames.length === 0) return noEffects;
-    const renames = this.#renames;
-    this.#renames = [];
-    return renames;
-  }
-
-  /** Returns the remaining disk effects. They are not urgent and follow the journal writes. */
+  /** Returns the disk effects. They are not urgent and follow the journal writes. */
   advance(now: Millis): readonly DiskEffect[] {
-    if (this.#writer === null && this.isSnapshotDue()) this.#startWriter(now);
     const effects = [...this.chunkReader.drainDiskEffects()];
-    if (this.#writer !== null) effects.push(...this.#writer.advance(now));
-    if (this.#incoming !== null) effects.push(...this.#incoming.file.drainDiskEffects());
     for (const file of this.#discarded) effects.push(...file.drainDiskEffects());
     if (this.#discarded.length > 0) {
-      this.#discarded = this.#discarded.filter(({ state }) => state !== "closed");
+      this.#discarded = this.#discarded.filter(({ state }) => state !== "removed");
     }
+    // A discarded file can have the name of the next snapshot, so it must be removed first.
+    if (this.#writer === null && this.#discarded.length === 0 && this.isSnapshotDue())
+      this.#startWriter(now);
+    if (this.#writer !== null) effects.push(...this.#writer.advance(now));
+    if (this.#incoming !== null) effects.push(...this.#incoming.file.drainDiskEffects());
     if (this.#isCleanupDue || now >= this.#cleanupAt) effects.push(...this.#collectGarbage(now));
     return effects;
   }
@@ -341,7 +335,7 @@ export class SnapshotManager {
   }
 
   /**
-   * Compacts the log and removes one obsolete file per turn, oldest first: a removal can block on the disk, and a
+   * Compacts the log and removes the oldest obsolete file. The next file waits until this removal is durable, because a
    * crash must not leave a gap between the files.
    */
   #collectGarbage(now: Millis): readonly DiskEffect[] {
@@ -355,6 +349,7 @@ export class SnapshotManager {
       if (compactIndex < currentFile.id.last.index) counters.add("log-tail-kept");
     }
     const snapshot = this.#findDeletableSnapshot(now);
+    if (this.#removalSync !== null) return noEffects;
     // A received snapshot replaces the log in memory before its record is durable. Until then, a restart needs the
     // segments after the active snapshot.
     const obsoleteIndex = minIndex(state.log.base.index, currentFile.id.last.index);
@@ -364,8 +359,11 @@ export class SnapshotManager {
     if (snapshot !== null)
       this.#obsoleteFiles = this.#obsoleteFiles.filter((name) => name !== snapshot);
     else counters.add("segments-removed");
-    this.#isCleanupDue = true;
-    return [{ kind: "remove", file }];
+    this.#removalSync = this.#nextOperationId();
+    return [
+      { kind: "remove", file },
+      { kind: "sync-folder", operationId: this.#removalSync },
+    ];
   }
 
   /** An obsolete snapshot that is not sent or fetched any more, or null. */

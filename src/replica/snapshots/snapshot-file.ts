@@ -62,31 +62,38 @@ export const snapshotLimits = {
 } as const;
 
 /**
- * A snapshot file while it is written. Intermediate fsyncs keep the last one short, and writing pauses while too
- * many bytes wait for the disk. A discarded file is removed after its fsync has completed.
+ * A snapshot file until it is activated. It is written under a temporary name, synced, and renamed; then the folder is synced.
+ * Intermediate fsyncs keep the last one short, and writing pauses while too many bytes wait for the disk. A discarded file is
+ * removed after its fsync has completed.
  */
 export class TemporaryFile {
-  readonly name: string;
   /**
-   * "complete": all bytes are written; "durable": the last fsync has completed; "discarded": will be removed;
-   * "closed": removed, or renamed to its final name.
+   * "complete": all bytes are written; "synced": they are durable; "renamed": the file has its final name; "durable": that
+   * name is durable; "discarded": will be removed; "removed".
    */
-  state: "open" | "complete" | "durable" | "discarded" | "closed" = "open";
+  state: "open" | "complete" | "synced" | "renamed" | "durable" | "discarded" | "removed" = "open";
+  #name: string;
+  readonly #finalName: string;
   readonly #nextOperationId: () => number;
   #effects: DiskEffect[];
   #unsyncedBytes = 0;
-  #sync: { readonly operationId: number; readonly isFinal: boolean } | null = null;
+  /** The fsync in flight, and the state in which it began. */
+  #sync: { readonly operationId: number; readonly state: TemporaryFile["state"] } | null = null;
 
-  constructor(name: string, nextOperationId: () => number) {
-    this.name = name;
+  constructor(
+    names: { readonly temporary: string; readonly final: string },
+    nextOperationId: () => number,
+  ) {
+    this.#name = names.temporary;
+    this.#finalName = names.final;
     this.#nextOperationId = nextOperationId;
-    this.#effects = [{ kind: "create", file: name, bytes: new Uint8Array(0) }];
+    this.#effects = [{ kind: "create", file: this.#name, bytes: new Uint8Array(0) }];
   }
 
   append(bytes: Uint8Array): void {
     assert(this.state === "open", "only an open file can be appended to");
     if (bytes.length === 0) return;
-    this.#effects.push({ kind: "append", file: this.name, bytes });
+    this.#effects.push({ kind: "append", file: this.#name, bytes });
     this.#unsyncedBytes += bytes.length;
   }
 
@@ -99,40 +106,49 @@ export class TemporaryFile {
   }
 
   discard(): void {
-    if (this.state !== "closed") this.state = "discarded";
-  }
-
-  onRenamed(): void {
-    assert(this.state === "durable", "a file is durable before it gets its final name");
-    this.state = "closed";
+    this.state = "discarded";
   }
 
   /** Called for every fsync. Ignores those of other files. */
   onSynced(operationId: number): void {
     if (this.#sync?.operationId !== operationId) return;
-    if (this.#sync.isFinal && this.state === "complete") this.state = "durable";
+    if (this.state === "complete" && this.#sync.state === "complete") this.state = "synced";
+    else if (this.state === "renamed") this.state = "durable";
     this.#sync = null;
   }
 
   drainDiskEffects(): readonly DiskEffect[] {
-    const isDue = this.state === "complete" || this.#unsyncedBytes >= snapshotLimits.syncBytes;
-    const isInUse = this.state === "open" || this.state === "complete";
-    if (this.#sync === null && isInUse && isDue) {
-      this.#sync = {
-        operationId: this.#nextOperationId(),
-        isFinal: this.state === "complete",
-      };
-      this.#effects.push({ kind: "sync", file: this.name, operationId: this.#sync.operationId });
-      this.#unsyncedBytes = 0;
-    }
-    if (this.state === "discarded" && this.#sync === null) {
-      this.#effects.push({ kind: "remove", file: this.name });
-      this.state = "closed";
-    }
+    if (this.#sync === null) this.#startNextStep();
     if (this.#effects.length === 0) return none;
     const effects = this.#effects;
     this.#effects = [];
     return effects;
+  }
+
+  #startNextStep(): void {
+    const { state } = this;
+    if (
+      state === "complete" ||
+      (state === "open" && this.#unsyncedBytes >= snapshotLimits.syncBytes)
+    ) {
+      this.#unsyncedBytes = 0;
+      this.#effects.push({ kind: "sync", file: this.#name, operationId: this.#beginSync() });
+    } else if (state === "synced") {
+      this.#effects.push({ kind: "rename", from: this.#name, to: this.#finalName });
+      this.#name = this.#finalName;
+      this.state = "renamed";
+      this.#effects.push({ kind: "sync-folder", operationId: this.#beginSync() });
+    } else if (state === "discarded") {
+      // The removal need not be durable: a node that starts removes every snapshot that its journal does not refer to.
+      this.#effects.push({ kind: "remove", file: this.#name });
+      this.state = "removed";
+    }
+  }
+
+  /** Returns the operation id. */
+  #beginSync(): number {
+    this.#sync = { operationId: this.#nextOperationId(), state: this.state };
+    return this.#sync.operationId;
   }
 }
 

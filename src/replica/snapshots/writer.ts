@@ -5,7 +5,7 @@
 import { addMs, type Millis, type NodeId, noDeadline } from "../../base/ids.ts";
 import type { SnapshotMetadata } from "../../raft/types.ts";
 import type { DiskEffect } from "../../storage/disk.ts";
-import { temporarySnapshotName } from "../../storage/file-names.ts";
+import { snapshotName, temporarySnapshotName } from "../../storage/file-names.ts";
 import { SnapshotEncoder } from "../../storage/snapshot/format.ts";
 import { StoreSerializer } from "../../storage/snapshot/store-serializer.ts";
 import type { Store } from "../../store/store.ts";
@@ -42,8 +42,9 @@ export class SnapshotWriter {
     this.#encoder = new SnapshotEncoder({ ...metadata, cluster });
     this.#serializer = new StoreSerializer(store, settings.blockBytes);
     this.#sliceBytes = settings.sliceBytes;
-    const name = temporarySnapshotName(me, metadata.last.index, "made");
-    this.file = new TemporaryFile(name, nextOperationId);
+    const { index } = metadata.last;
+    const temporary = temporarySnapshotName(me, index, "made");
+    this.file = new TemporaryFile({ temporary, final: snapshotName(me, index) }, nextOperationId);
     this.#nextSliceAt = now;
   }
 

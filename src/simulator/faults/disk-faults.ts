@@ -335,7 +335,7 @@ export class DiskFaultInjector {
         return { kind: "power-cut" };
       }
     }
-    const isSync = kind === "sync" || kind === "startSync";
+    const isSync = kind === "sync" || kind === "startSync" || kind === "startFolderSync";
     if (pending.nextSyncFails && isSync) {
       pending.nextSyncFails = false;
       return { kind: "sync-lost" };

@@ -103,7 +103,8 @@ export class LogWriter {
     const temporary = temporarySnapshotName(node, index, "made");
     this.disk.create(temporary, bytes);
     this.disk.sync(temporary);
-    performDiskEffect(this.disk, { kind: "rename-into-place", temporary, file });
+    this.disk.rename(temporary, file);
+    this.disk.syncFolder();
     this.#journal.recordSnapshot(id, { log: "kept", configuration: members });
     this.#flush();
     for (let old = this.#journal.takeObsoleteSegment(index); old !== null; ) {

@@ -123,6 +123,17 @@ describe.if(process.platform === "linux")("the operating system is asked to sync
     expect(() => disk.syncFolder()).toThrow("syncFolder : io");
   });
 
+  test("the names in a folder, in the thread pool", async () => {
+    symlinkSync("/proc/self", join(folder, "data"));
+    const done = Promise.withResolvers<SyncCompleted>();
+    new FileDisk(join(folder, "data"), done.resolve).startFolderSync(7);
+    const error = { code: "io", operation: "startFolderSync" };
+    expect(await done.promise).toMatchObject({
+      operationId: 7,
+      outcome: { kind: "failed", error },
+    });
+  });
+
   test("the name of the folder itself", () => {
     expect(() => new FileDisk("/proc/self", () => {})).toThrow("syncFolder : io");
   });

@@ -106,7 +106,7 @@ class Server {
     solo.input({ kind: "flush" });
     manager.activateCompleted(solo.now);
     const messages = manager.drainMessages();
-    for (const effect of [...manager.drainRenames(), ...manager.advance(solo.now)]) {
+    for (const effect of manager.advance(solo.now)) {
       if (effect.kind !== "read") performDiskEffect(disk, effect);
       else
         manager.chunkReader.onRead(
@@ -117,12 +117,17 @@ class Server {
     return messages;
   }
 
-  finishSyncs(count = this.disk.pendingSyncs.size): void {
-    for (const operationId of [...this.disk.pendingSyncs.keys()].slice(0, count)) {
-      this.disk.finishSync(operationId);
-      this.manager.onSynced(operationId);
-    }
+  /** Completes the sync at this position among those in flight; -1: the newest. */
+  finishSync(at = 0): void {
+    const operationId = must([...this.disk.pendingSyncs.keys()].at(at), "a sync is in flight");
+    this.disk.finishSync(operationId);
+    this.manager.onSynced(operationId);
     this.turn();
+  }
+
+  /** Also completes the syncs that follow from those in flight. */
+  finishSyncs(): void {
+    while (this.disk.pendingSyncs.size > 0) this.finishSync();
   }
 
   writeRecord(): void {
@@ -308,6 +313,16 @@ describe("a received snapshot", () => {
     expect(server.files).toEqual(["30.snap.new"]);
   });
 
+  test("that is discarded under its final name postpones the server's own snapshot of that entry", () => {
+    const server = new Server();
+    server.receive(snapshotOf(30));
+    server.finishSync();
+    server.applyUpTo(30).turn();
+    expect([server.files, server.manager.inProgress.taking]).toEqual([["30.snap"], null]);
+    server.finishSync();
+    expect(server.files).toEqual(["30.snap.new"]);
+  });
+
   test("is removed if the server has become leader", () => {
     const server = new Server();
     server.receive(snapshotOf(30));
@@ -320,7 +335,9 @@ describe("a received snapshot", () => {
     const server = new Server().applyUpTo(10);
     server.turn();
     server.receive(snapshotOf(50));
-    server.finishSyncs(1);
+    // The file of the server's own snapshot, and then its name.
+    server.finishSync();
+    server.finishSync(-1);
     expect(server.receive(snapshotOf(50))).toEqual([]);
     server.finishSyncs();
     expect(server.installed).toEqual([]);
@@ -330,15 +347,15 @@ describe("a received snapshot", () => {
 });
 
 describe("the cleanup", () => {
-  test("removes one file per turn, and keeps the segments of the entries that stay in the log", () => {
+  test("removes a file when the previous removal is durable, and keeps the segments of the entries that stay in the log", () => {
     const server = new Server({ keptEntriesMax: 3 }).take(10);
     for (const lastIndex of [12, 17, 18]) server.closeSegment(lastIndex);
     server.take(20);
-    expect([server.files, server.wakesInMs]).toEqual([
-      ["12.log", "17.log", "18.log", "20.snap"],
-      0,
-    ]);
-    for (let count = 0; count < 3; count++) server.turn();
+    server.turn();
+    expect(server.files).toEqual(["12.log", "17.log", "18.log", "20.snap"]);
+    server.finishSync();
+    expect(server.files).toEqual(["17.log", "18.log", "20.snap"]);
+    server.finishSyncs();
     expect([server.files, server.wakesInMs]).toEqual([["18.log", "20.snap"], noDeadline]);
   });
 
@@ -353,7 +370,7 @@ describe("the cleanup", () => {
     expect(server.wakesInMs).toBe(100);
     server.turn(100);
     expect(server.files).toEqual(["20.snap", "30.snap"]);
-    server.turn();
+    server.finishSyncs();
     expect(server.wakesInMs).toBe(200);
   });
 });
@@ -409,6 +426,7 @@ describe("a transfer", () => {
     expect([server.files[0], log.base.index]).toEqual(["10.snap", logIndex(10)]);
     server.solo.receive(message);
     server.turn();
+    server.finishSyncs();
     expect(server.manager.senders.targets).toMatchObject(remaining.map((to) => ({ to })));
     expect(server.files).not.toContain("10.snap");
     expect(log.base.index).toBeGreaterThan(10);

@@ -100,7 +100,8 @@ test("a snapshot is installed in the turn in which its last entries arrive", () 
   const { id, bytes } = snapshot(1);
   const offer = { kind: "snapshot-request", ...envelope, snapshot: id, offset: 0 } as const;
   replica.receive({ ...offer, chunk: bytes });
-  // The fsync of the journal, which contains the new term.
+  // The fsync of the journal, which contains the new term, and that of the snapshot file. The fsync of its name follows.
+  replica.finishSync();
   replica.finishSync();
   const entries = [1, 2, 3].map(
     (index) =>
@@ -145,8 +146,8 @@ test("the log that a received snapshot replaces survives a power loss until the 
   server.receive(heartbeat(2, 1, { commitIndex: 1 }));
   const { id, bytes } = snapshot(1, 9);
   server.receive({ kind: "snapshot-request", ...envelope, snapshot: id, offset: 0, chunk: bytes });
-  // The server's own snapshot of entry 1, the received one, and the record of the first, which starts a cleanup.
-  for (let count = 0; count < 3; count++) server.finishSync();
+  // The server's own snapshot of entry 1, the received one, their names, and the record of the first, which starts a cleanup.
+  for (let count = 0; count < 5; count++) server.finishSync();
   expect(server.replica.applied).toBe(logIndex(9));
   server.disk.syncFolder();
   server.disk.crash("lose-all");

@@ -9,10 +9,13 @@ function operationIds(): () => number {
 }
 
 const kinds = (effects: readonly DiskEffect[]): readonly string[] =>
-  effects.map((effect) => (effect.kind === "sync" ? `sync ${effect.operationId}` : effect.kind));
+  effects.map((effect) =>
+    "operationId" in effect ? `${effect.kind} ${effect.operationId}` : effect.kind,
+  );
 
 describe("a temporary file", () => {
-  const newFile = (): TemporaryFile => new TemporaryFile("n.snap.new", operationIds());
+  const newFile = (): TemporaryFile =>
+    new TemporaryFile({ temporary: "n.snap.new", final: "n.snap" }, operationIds());
 
   test("is synced after every few mebibytes, not after every write", () => {
     const file = newFile();
@@ -23,7 +26,7 @@ describe("a temporary file", () => {
     expect(kinds(file.drainDiskEffects())).toEqual(["append"]);
   });
 
-  test("is durable after an fsync that began after its last write", () => {
+  test("is renamed after an fsync that began after its last write, and is durable after an fsync of the folder", () => {
     const file = newFile();
     file.append(new Uint8Array(snapshotLimits.syncBytes));
     expect(kinds(file.drainDiskEffects())).toEqual(["create", "append", "sync 1"]);
@@ -34,6 +37,9 @@ describe("a temporary file", () => {
     expect(file.state).toBe("complete");
     expect(kinds(file.drainDiskEffects())).toEqual(["sync 2"]);
     file.onSynced(2);
+    expect(kinds(file.drainDiskEffects())).toEqual(["rename", "sync-folder 3"]);
+    expect(file.state).toBe("renamed");
+    file.onSynced(3);
     expect(file.state).toBe("durable");
   });
 
@@ -57,14 +63,15 @@ describe("a temporary file", () => {
     expect(kinds(file.drainDiskEffects())).toEqual(["create", "append", "remove"]);
   });
 
-  test("is not removed after it got its final name", () => {
+  test("that is discarded after it was renamed is removed under its final name", () => {
     const file = newFile();
     file.finish();
     file.drainDiskEffects();
     file.onSynced(1);
-    file.onRenamed();
+    file.drainDiskEffects();
     file.discard();
-    expect(file.drainDiskEffects()).toEqual([]);
+    file.onSynced(2);
+    expect(file.drainDiskEffects()).toEqual([{ kind: "remove", file: "n.snap" }]);
   });
 
   test("that is discarded is removed after its fsync has completed", () => {
@@ -75,6 +82,6 @@ describe("a temporary file", () => {
     expect(kinds(file.drainDiskEffects())).toEqual([]);
     file.onSynced(1);
     expect(kinds(file.drainDiskEffects())).toEqual(["remove"]);
-    expect(file.state).toBe("closed");
+    expect(file.state).toBe("removed");
   });
 });

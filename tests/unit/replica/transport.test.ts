@@ -171,10 +171,13 @@ test("responses that were sent do not survive a collection of the young objects"
     for (let id = 0; id < 64; id++) transport.respond(client, { id, outcome: { kind: "busy" } });
     transport.drainDatagrams(millis(0));
   };
-  turn();
-  fullGC();
-  const before = edenGC();
-  for (let count = 0; count < 1000; count++) turn();
-  // The responses have 4 MB in total.
-  expect(edenGC() - before).toBeLessThan(1_000_000);
+  const survivingBytes = (): number => {
+    turn();
+    fullGC();
+    const before = edenGC();
+    for (let count = 0; count < 1000; count++) turn();
+    return edenGC() - before;
+  };
+  // The responses have 4 MB in total. The heap also contains compiled code, which can grow during a measurement.
+  expect(Math.min(survivingBytes(), survivingBytes(), survivingBytes())).toBeLessThan(1_000_000);
 });

@@ -100,6 +100,17 @@ describe("a pending sync", () => {
     expect(text(disk)).toBe("one two");
   });
 
+  test("of the folder makes only the names durable that were changed before it started", () => {
+    const disk = halfSynced("one", encodeUtf8(""));
+    disk.rename("a", "b");
+    disk.startFolderSync(1);
+    disk.rename("b", "c");
+    expect([...disk.durableFiles.keys()]).toEqual(["a"]);
+    disk.finishSync(1);
+    disk.crash("lose-all");
+    expect(disk.list()).toEqual(["b"]);
+  });
+
   test("guarantees nothing if a power cut interrupts it", () => {
     const disk = halfSynced("one", encodeUtf8(" two"));
     disk.startSync("a", 1);

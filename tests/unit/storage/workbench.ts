@@ -174,7 +174,8 @@ export class Workbench {
     const temporary = temporarySnapshotName(me, index, "made");
     const id = this.#write(temporary, end);
     this.disk.sync(temporary);
-    performDiskEffect(this.disk, { kind: "rename-into-place", temporary, file });
+    this.disk.rename(temporary, file);
+    this.disk.syncFolder();
     const before = this.snapshot;
     this.snapshot = end;
     if (log === "discarded") {
@@ -202,16 +203,21 @@ export class Workbench {
     return id;
   }
 
+  #removeDurably(file: string): void {
+    this.disk.remove(file);
+    this.disk.syncFolder();
+  }
+
   /** Removes the files that the snapshot covers one by one, when its record is durable. */
   removeObsoleteFiles(): void {
     const outdated = this.#outdated;
     if (outdated === null || this.durableCount < outdated.at) return;
     const { name } = outdated;
     this.#outdated = null;
-    if (name !== null) performDiskEffect(this.disk, { kind: "remove", file: name });
+    if (name !== null) this.#removeDurably(name);
     const base = must(this.snapshot, "a snapshot was recorded").last.index;
     for (let file = this.journal.takeObsoleteSegment(base); file !== null; ) {
-      performDiskEffect(this.disk, { kind: "remove", file });
+      this.#removeDurably(file);
       this.removed += 1;
       file = this.journal.takeObsoleteSegment(base);
     }
