@@ -1,13 +1,12 @@
 /**
- * Core of the client: finds the leader, retries unanswered requests, and uses a session so
- * that a retried write is applied once. Deterministic and without I/O: the caller passes in
- * datagrams and the time. One instance serves thousands of concurrent requests.
+ * The logic of the client: finds the leader, retries unanswered requests, and uses a session so that a retried write is
+ * applied once. Deterministic and without I/O: the caller passes in datagrams and the time. One instance serves
+ * thousands of concurrent requests.
  *
- * Use: after any call, call drainOutput(), send the datagrams and deliver the results; call tick()
- * at `wakeAt`.
+ * Use: after any call, call drainOutput(), send the datagrams and deliver the results; call tick() at `wakeAt`.
  *
- * A request is queued until nextNode() finds a node for it, and then waits for the response. A
- * timeout or a response without a result queues it again.
+ * A request is queued until nextNode() finds a node for it, and then waits for the response. After a timeout, or a
+ * response such as "not-leader" or "busy", the request is queued again.
  */
 import type { Address } from "../base/address.ts";
 import { must, unreachable } from "../base/assert.ts";
@@ -58,9 +57,9 @@ import { ClientTransport, type ClientTransportOptions, type ServerMessage } from
 type ClientCoreOptions = ClientTransportOptions & {
   /** At least one. Numeric addresses, not host names: responses are matched by address. */
   readonly nodes: readonly NodeAddress[];
-  /** Maximum number of writes in flight. Tests use less than the cluster's limit. */
+  /** Size of the session window, which limits the writes in flight. Default: the cluster's limit. Tests use less. */
   readonly sessionWindow?: number;
-  /** After this idle time a session is not used. Tests use a shorter time. */
+  /** If a session has been idle for this time, new writes register another one. Tests use a shorter time. */
   readonly sessionIdleMsMax?: number;
 };
 
@@ -75,7 +74,10 @@ type SendBatch = {
   readonly requests: Map<Node, OutgoingRequest[]>;
   /** Random factor for the response timeouts, so that clients do not retry together. */
   readonly jitter: number;
-  /** Total size of the large requests in this batch. */
+  /**
+   * Total size of the large requests in this batch. A request is large if it does not fit one datagram and is sent in
+   * chunks.
+   */
   largeBytes: number;
 };
 
@@ -94,14 +96,17 @@ export class ClientCore {
   #now: Millis;
   /** Session of new writes. */
   #session: ClientSession | null = null;
-  /** The pending internal requests: the registration of a session, and the search for a leader. */
+  /**
+   * The pending requests that the client makes for itself: "register" creates a session, and "probe" is a read that
+   * confirms the leader.
+   */
   readonly #internal: Record<"register" | "probe", PendingRequest | null> = {
     register: null,
     probe: null,
   };
   /** Node for reads that any node may serve. */
   #readNode: Node;
-  /** When a backoff ends, so that the queue must be checked again. */
+  /** The earliest time at which a queued request that waits for a backoff can be sent. */
   #resumeAt: Millis = noDeadline;
 
   constructor(options: ClientCoreOptions, now: Millis) {
@@ -119,8 +124,8 @@ export class ClientCore {
   }
 
   /**
-   * The result is returned once by drainOutput() or drainCompleted(), at the deadline at the
-   * latest.
+   * Queues the request. drainOutput() or drainCompleted() returns its result once, with the returned handle, at the
+   * deadline at the latest.
    */
   submit(request: Request, now: Millis): RequestHandle {
     this.#advanceTo(now);
@@ -145,8 +150,9 @@ export class ClientCore {
   }
 
   /**
-   * The kernel reported that no process listens at `address`. If the address is null, every node
-   * that was sent something just now is a candidate, and its requests are retried soon.
+   * The kernel reported that no process listens at `address` (ICMP port unreachable). `address` is null if the socket
+   * does not report it. Then the candidates are the nodes with a recent unanswered request. A single candidate counts
+   * as down; with several, their requests are retried soon.
    */
   onConnectionRefused(address: Address | null, now: Millis): void {
     this.#advanceTo(now);
@@ -168,7 +174,10 @@ export class ClientCore {
     }
   }
 
-  /** The node at `from` uses another secret than this client. */
+  /**
+   * The handshake with the node at `from` failed, because that node has a different cluster secret. Error messages
+   * report this.
+   */
   onOtherSecret(from: Address): void {
     this.#nodes.onOtherSecret(from);
   }
@@ -207,8 +216,8 @@ export class ClientCore {
   }
 
   /**
-   * Returns only the results. Deliver them before drainOutput(), so that it also sends the requests
-   * that their callbacks submit.
+   * Returns only the results. If the caller delivers them before it calls drainOutput(), that call also sends the
+   * requests that the callbacks submit.
    */
   drainCompleted(): readonly CompletedRequest[] {
     const { completed } = this.#requests;
@@ -235,10 +244,11 @@ export class ClientCore {
     this.#resumeAt = noDeadline;
     const { queue } = this.#requests;
     if (queue.length === 0) return;
+    // From 1 to 1.25.
     const jitter = 1 + this.#random.below(100) / 400;
     const batch: SendBatch = { requests: new Map(), jitter, largeBytes: 0 };
     const blocked: PendingRequest[] = [];
-    // Internal requests are appended to the queue during this loop.
+    // #nextNode can append an internal request to `queue`. This loop then sends that request too.
     for (const pending of queue) {
       if (pending.state !== "queued") continue;
       const node = this.#nextNode(pending, batch);
@@ -265,7 +275,7 @@ export class ClientCore {
     return this.#leaderFinder.target;
   }
 
-  /** If the time has not passed, the queue is checked again then. */
+  /** If `time` has not passed, also schedules a wake-up for it. */
   #hasPassed(time: Millis): boolean {
     if (time <= this.#now) return true;
     this.#resumeAt = minTime(this.#resumeAt, time);
@@ -273,8 +283,9 @@ export class ClientCore {
   }
 
   /**
-   * Returns whether the command can be sent to the leader now. If so, a new write has a request id.
-   * Writes are sent only to a confirmed leader: a write that was never sent times out as rejected, not as unknown.
+   * Returns whether the command can be sent to the leader now. If so, the command has a request id and a body. Commands
+   * are sent only to a confirmed leader (`LeaderFinder.isConfirmed`): a write that was never sent times out as
+   * rejected, not as unknown.
    */
   #prepareCommand(pending: PendingRequest, batch: SendBatch): boolean {
     if (pending.requestId === null) {
@@ -291,6 +302,7 @@ export class ClientCore {
     pending.body ??= bodyOf(pending, this.#random);
     const bytes = commandBytes(pending);
     if (!this.#transport.needsChunks(bytes)) return true;
+    // The large requests of this batch are not in the transport yet, so their transfers are estimated from their size.
     const transfers =
       this.#transport.pendingTransfers(this.#leaderFinder.target) +
       batch.largeBytes / clientLimits.largeBatchBytes;
@@ -299,7 +311,7 @@ export class ClientCore {
     return true;
   }
 
-  /** Starts the internal request unless it is pending. Returns false: the command cannot be sent yet. */
+  /** Starts the internal request unless it is already pending. Always returns false, as the result of #prepareCommand. */
   #waitForInternal(kind: "register" | "probe", { deadline }: PendingRequest): false {
     const spec = { kind };
     this.#internal[kind] ??= this.#requests.add({ spec, deadline, retryOf: null }, this.#now);
@@ -359,11 +371,12 @@ export class ClientCore {
       return this.#onReply(attempt, outcome);
     }
     const { pending, epoch } = attempt;
-    // The encrypted channel drops duplicated datagrams, but chunks are retransmitted. So the node may receive a large request
-    // again, and accept it then. Only "refused" is final, because the node gives the same answer to every copy.
+    // The remaining outcomes say that the node did not accept this copy of the attempt. A single datagram has no second
+    // copy, because the encrypted channel drops duplicates. But chunks are retransmitted, so the node may receive a
+    // large request again and accept it then. Only "refused" holds for every copy.
     const isChunked = this.#transport.needsChunks(commandBytes(pending));
     if (outcome.kind !== "refused" && isChunked) pending.mayHaveApplied = true;
-    // If a newer attempt is in flight, the request continues with the response to that one.
+    // Only the response to the newest attempt causes a retry.
     const isLastAttempt = pending.lastAttempt === attempt && pending.state === "waiting";
     const isForLeader = requiresLeader(pending.spec);
     switch (outcome.kind) {
@@ -418,7 +431,8 @@ export class ClientCore {
     const previous = this.#leaderFinder.epoch;
     const knownCount = this.#nodes.all.length;
     const hint = this.#nodes.addFromHint(outcome, this.#now);
-    // The members have changed, and the nodes that are known here may leave the cluster soon.
+    // The leader was unknown to this client, so the members may have changed. Fetch them now, before the known nodes
+    // leave the cluster.
     if (hint !== null && this.#nodes.all.length > knownCount) this.#transport.requestMembers(hint);
     this.#leaderFinder.onRedirect(epoch, hint, this.#now);
     if (this.#leaderFinder.epoch !== previous) this.#requeueLarge(node);
@@ -461,9 +475,9 @@ export class ClientCore {
   }
 
   /**
-   * This node refuses the write, but another one may have accepted an earlier attempt, for example a
-   * leader with a newer version. Sends a no-op with the same request id: the reply is the cached one
-   * of the write if the write was applied, and otherwise the write can never be applied.
+   * A node has refused the write, but another node, such as a leader that runs a newer release, may have accepted an
+   * earlier attempt. Sends a no-op with the same request id to find out. If the write was applied, the store returns
+   * its cached reply. Otherwise the no-op uses up the id, so the write can never be applied.
    */
   #cancelRefused(pending: PendingRequest, refusal: RequestRefusalReason): void {
     if (pending.spec.kind === "command" && pending.spec.operation.kind !== "noop") {
@@ -512,7 +526,8 @@ export class ClientCore {
     if (reply.kind === "session-unknown") this.#onReplyLost(pending, "session-expired");
     else if (reply.kind === "already-acknowledged") this.#onReplyLost(pending, "reply-deleted");
     else if (reply.kind === "window-exceeded") {
-      // Happens only to a retry of an earlier write. It waits until the session has advanced.
+      // The sequence number is beyond the session window. This happens only with `retryOf`. The request is repeated
+      // until the session's owner has acknowledged enough replies.
       if (pending.state === "waiting") this.#retryLater(pending);
     } else if (reply.kind === "done" && pending.refusal !== null)
       this.#reject(pending, { kind: "refused", refusal: pending.refusal });
@@ -520,9 +535,9 @@ export class ClientCore {
   }
 
   /**
-   * The session has expired, or the cluster has deleted the reply. A write may have been applied
-   * before that, by this or an earlier attempt, so its outcome is unknown. A read had no effect and
-   * continues with a new request id.
+   * The session has expired, or the cluster has deleted the reply. A write may have been applied before that, by this
+   * or an earlier attempt, so its outcome is unknown. A read that went through the log had no effect, and continues
+   * with a new request id.
    */
   #onReplyLost(pending: PendingRequest, reason: "session-expired" | "reply-deleted"): void {
     if (isWrite(pending.spec)) return this.#completeUnknown(pending, reason);
@@ -546,7 +561,7 @@ export class ClientCore {
     const { node, sentAt } = lastAttempt;
     if (node.lastResponseAt < sentAt) {
       if (!this.#nodes.onTimeout(node, sentAt, this.#now)) return;
-      // Perhaps another cluster runs there now.
+      // Another cluster may now run at this address and ignore our requests. It would still answer this status request.
       this.#transport.requestMembers(node);
       return this.#abandonNode(node);
     }
@@ -557,13 +572,16 @@ export class ClientCore {
     else if (this.#readNode === node) this.#switchReadNode();
   }
 
-  /** Whether chunks of a large message are being exchanged with the node. */
+  /**
+   * Whether the node has recently sent or acknowledged a chunk. Then a large request or response is still in transfer,
+   * and a retry would only add traffic.
+   */
   #isReceivingChunks({ node, sentAt }: Attempt): boolean {
     if (node.lastChunkAt < sentAt || this.#now - sentAt >= clientTiming.chunksMsMax) return false;
     return this.#now - node.lastChunkAt < clientTiming.timeoutMsMin;
   }
 
-  /** The node seems to be down. Queues the requests that wait for its response again, for other nodes. */
+  /** The node seems to be down. Requests that wait for its response are queued again, to be sent to other nodes. */
   #abandonNode(node: Node): void {
     this.#transport.cancelTransfers(node);
     this.#leaderFinder.onTimeout(node, this.#now);
@@ -579,8 +597,8 @@ export class ClientCore {
   #completeWithReply(pending: PendingRequest, outcome: Replied): void {
     acknowledgeSequence(pending);
     const { session, requestId, spec } = pending;
-    // A retry of an earlier write of this session succeeded: the session window is not blocked any
-    // more.
+    // A `retryOf` request has resolved an unknown write of our own session, so that write no longer blocks the session
+    // window.
     if (session === null && requestId !== null && this.#session?.id === requestId.session) {
       this.#session.resolveUnknown(requestId.sequence);
     }
@@ -599,8 +617,8 @@ export class ClientCore {
   }
 
   /**
-   * After a timeout, does not acknowledge the sequence number, so that the caller can retry the write
-   * with the same id. The store applies it at most once.
+   * If the deadline has passed, the sequence number is not acknowledged. So the store keeps the cached reply, and the
+   * caller can retry the write with the same request id.
    */
   #completeUnknown(pending: PendingRequest, reason: UnknownReason): void {
     const { session, requestId } = pending;
@@ -624,7 +642,10 @@ export class ClientCore {
     else this.#reject(pending, this.#timeoutReason(pending));
   }
 
-  /** An internal request lasts as long as other requests are queued. */
+  /**
+   * An internal request has reached its deadline. If another request is still queued, the internal one continues until
+   * that request's deadline.
+   */
   #extendInternal(pending: PendingRequest, kind: "register" | "probe"): void {
     const waiting = this.#requests.queue.find(
       ({ state, deadline }) => state === "queued" && deadline > this.#now,
@@ -640,6 +661,7 @@ export class ClientCore {
   }
 }
 
+/** A read goes through the log, as a command, only if it is "logged" or reuses a request id. */
 function specOf({ operation, consistency, ageMsMax, retryOf }: Request): RequestSpec {
   if (isReadOperation(operation) && consistency !== "logged" && retryOf === null) {
     return { kind: "read", operation, consistency, ageMsMax: ageMsMax ?? null };

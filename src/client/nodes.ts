@@ -15,11 +15,11 @@ export type Node = {
   /** Index in `Nodes.all`. */
   readonly index: number;
   address: Address;
-  /** Taken from its datagrams. null until the first one arrives, unless configured. */
+  /** From the configuration, a list of members, or the node's datagrams; null while unknown. */
   id: NodeId | null;
   lastResponseAt: Millis;
   reportedRole: ReportedRole | null;
-  /** When the oldest unanswered datagram was sent; null if there is none. */
+  /** When the first request since the node's last response was sent; null if there was no such request. */
   waitingSince: Millis | null;
   lastRequestAt: Millis;
   /** Consecutive timeouts. Attempts that were in flight at the same time count as one. */
@@ -33,14 +33,18 @@ export type Node = {
   refusedAt: Millis;
   /** When the periodic refresh of the member list last asked this node. */
   membersRequestedAt: Millis | null;
-  /** Id of the other cluster that responds at this address; null if none does. */
+  /** If a node of another cluster responds at this address, the id of that cluster; otherwise null. */
   otherCluster: number | null;
+  /** Whether the handshake failed because the node has a different cluster secret. */
   hasOtherSecret: boolean;
-  /** Whether the last list of members does not contain the node. It may be outdated. */
+  /**
+   * Whether this address is missing from the last list of members. That list may be outdated, so the address is still
+   * tried.
+   */
   isFormer: boolean;
 };
 
-const unusedNode: Omit<Node, "index" | "address" | "id"> = {
+const initialNodeState: Omit<Node, "index" | "address" | "id"> = {
   lastResponseAt: distantPast,
   reportedRole: null,
   waitingSince: null,
@@ -59,6 +63,7 @@ const unusedNode: Omit<Node, "index" | "address" | "id"> = {
 export class Nodes {
   readonly all: Node[] = [];
   readonly #byAddress = new Map<string, Node>();
+  /** When the last list of members arrived. */
   membersKnownAt = distantPast;
 
   constructor(configured: readonly NodeAddress[]) {
@@ -66,20 +71,27 @@ export class Nodes {
     for (const { id, address } of configured) this.getOrAdd(address).id = id;
   }
 
-  /** A node has reported the members. Nodes that it does not name stay, because its list may be old. */
+  /**
+   * A node has sent its list of members. Known nodes that are missing from the list are kept, because the list may be
+   * outdated.
+   */
   onMembers(members: readonly NodeAddress[], now: Millis): void {
     if (members.length === 0) return;
     this.membersKnownAt = now;
     const ids = new Set(members.map(({ id }) => id));
     for (const node of this.all) {
-      // Marks all addresses as former; `addMember` below clears the listed ones. The address that has just responded is
-      // kept, because a member does not always know it (a forwarded port).
+      // Marks the addresses as former; `addMember` below clears the mark of the listed ones. A member that has just
+      // responded is not marked: the client may reach it at an address that is not in the list, such as a forwarded
+      // port.
       node.isFormer = node.id === null || !ids.has(node.id) || node.lastResponseAt < now;
     }
     for (const { id, address } of members) this.addMember({ id, address });
   }
 
-  /** Adds a node that another node named. If there are too many, it takes the place of a former one. */
+  /**
+   * Adds a node that another node named. At `nodesMax`, it replaces a former member; if there is no former member,
+   * returns null.
+   */
   addMember({ id, address }: NodeAddress): Node | null {
     const known = this.findByAddress(address);
     const node = known ?? (this.all.length < clientLimits.nodesMax ? this.#add(address) : null);
@@ -96,7 +108,7 @@ export class Nodes {
     if (oldest === undefined) return null;
     this.#byAddress.delete(formatAddress(oldest.address));
     this.#byAddress.set(formatAddress(address), oldest);
-    return Object.assign(oldest, { ...unusedNode, id, address });
+    return Object.assign(oldest, { ...initialNodeState, id, address });
   }
 
   getOrAdd(address: Address): Node {
@@ -104,7 +116,7 @@ export class Nodes {
   }
 
   #add(address: Address): Node {
-    const node: Node = { ...unusedNode, index: this.all.length, address, id: null };
+    const node: Node = { ...initialNodeState, index: this.all.length, address, id: null };
     this.all.push(node);
     this.#byAddress.set(formatAddress(address), node);
     return node;
@@ -129,9 +141,9 @@ export class Nodes {
   }
 
   /**
-   * Returns the node that another node named as the leader and adds it if it is unknown. Returns
-   * null if the hint contains no usable address. The leader may have moved, so a known address at
-   * which it does not respond is not used.
+   * `hint` is the leader that a "not-leader" response names. Returns that node, and adds it if it is unknown. Returns
+   * null if the hint names neither a known node nor a usable address. If the leader does not respond at its known
+   * address, it may have moved, so the address in the hint is preferred.
    */
   addFromHint(
     hint: { readonly leader: NodeId | null; readonly address: string | null },
@@ -164,9 +176,9 @@ export class Nodes {
   }
 
   /**
-   * Called when an attempt times out; returns whether the node is now suspected to be down. A
-   * single timeout may be a lost datagram, so it counts only for a node that has never responded.
-   * Attempts sent before the last timeout do not count again.
+   * Called when an attempt times out; returns whether the node is now suspected to be down. A single timeout may be a
+   * lost datagram, so it causes suspicion only if the node has never responded. Attempts sent before the last timeout
+   * do not count again.
    */
   onTimeout(node: Node, sentAt: Millis, now: Millis): boolean {
     if (sentAt >= node.lastTimeoutAt) {
@@ -233,9 +245,9 @@ function reachabilityOf(node: Node, now: Millis): Reachability {
 }
 
 /**
- * Tracks the node that is probably the leader. The target changes if its node redirects or does not
- * respond. Each change starts a new epoch, and responses to requests of older
- * epochs do not change the target: so a thousand redirects in one datagram count as one.
+ * Tracks the target: the node that is probably the leader. The target changes if it answers "not-leader" (a redirect)
+ * or does not respond. Each change starts a new epoch, and responses to attempts of older epochs do not change the
+ * target. So a thousand redirects in one datagram count as one.
  */
 export class LeaderFinder {
   target: Node;
@@ -254,6 +266,7 @@ export class LeaderFinder {
    * other.
    */
   #redirects = 0;
+  /** Backoffs since the last confirmation. Each one doubles the next pause. */
   #backoffs = 0;
   /** Last node that was chosen by round robin, not by a redirect. */
   #roundRobinNode: Node;

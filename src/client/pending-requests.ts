@@ -1,7 +1,7 @@
 /**
- * Pending requests, their attempts, and what is sent for them. Each attempt has its own id on the wire, so a response can
- * be matched to an attempt. A write is rejected only if every one of its attempts is known to have
- * no effect, now or later.
+ * Pending requests, their attempts (transmissions), and the bodies that are sent. Each attempt has its own id on the
+ * wire, so a response can be matched to an attempt. A write is rejected only if every one of its attempts is known to
+ * have no effect, now or later.
  */
 import { assert, must, unreachable } from "../base/assert.ts";
 import { type Millis, millis, noDeadline } from "../base/ids.ts";
@@ -27,6 +27,7 @@ import type {
 import type { ClientSession } from "./session.ts";
 import { clientLimits, clientTiming } from "./timing.ts";
 
+/** What a request asks for. */
 export type RequestSpec =
   /** Goes through the log, within a session. */
   | { readonly kind: "command"; readonly operation: Operation }
@@ -49,7 +50,10 @@ export type Attempt = {
   readonly sentAt: Millis;
   /** `LeaderFinder.epoch` when the attempt was sent. */
   readonly epoch: number;
-  /** Request id when the attempt was sent. A read can get a new one, see ClientCore.#onReplyLost(). */
+  /**
+   * Request id when the attempt was sent. A read that goes through the log can get a new one, see
+   * ClientCore.#onReplyLost().
+   */
   readonly requestId: RequestId | null;
 };
 
@@ -62,22 +66,27 @@ export type PendingRequest = {
   /** Set when a new write is first sent. Null for a retry by request id (`retryOf`): its session may belong to another client. */
   session: ClientSession | null;
   requestId: RequestId | null;
+  /** What is sent. It is built once and reused by retries. Always null for a "read" and a "node-query". */
   body: OutgoingRequest["body"] | null;
   /** `queued`: ready to be sent. `waiting`: for a response, or for `retryAt` to be sent again. */
   state: "queued" | "waiting" | "completed";
   retryAt: Millis;
   attemptCount: number;
-  /** Consecutive attempts without a response from a node that responded to other requests. */
+  /**
+   * Consecutive attempts without a response from a node that responded to other requests. Each one doubles the response
+   * timeout.
+   */
   timeouts: number;
-  /** How often a node has answered that it cannot serve the request now. */
+  /** How often a response, such as "busy", has delayed the next attempt. Each time doubles the delay. */
   pauses: number;
+  /** Whether a node has answered "busy". If the deadline passes, that is reported as the reason. */
   wasBusy: boolean;
-  /** Attempts whose response is still accepted, oldest first. Usually one or none. */
+  /** Unanswered attempts whose response is still accepted, oldest first. Usually at most one. */
   openAttempts: readonly Attempt[];
   lastAttempt: Attempt | null;
   /** Whether an attempt that is no longer in `openAttempts` may have been applied. */
   mayHaveApplied: boolean;
-  /** Why the write was refused, while the no-op determines whether it was applied before. */
+  /** Why a node refused the write. Set when the write is replaced by a no-op (see `spec`). */
   refusal: RequestRefusalReason | null;
 };
 
@@ -97,8 +106,12 @@ const firstAttemptIdMax = 2 ** 40;
 export class PendingRequests {
   /** Incomplete requests by handle. */
   readonly active = new SequentialMap<PendingRequest>();
-  /** Requests to send, roughly in submission order. Contains completed ones too. */
+  /**
+   * Requests to send, roughly in submission order. A request that completes while it is queued stays here until the
+   * queue is next processed.
+   */
   queue: PendingRequest[] = [];
+  /** Results that the caller has not collected yet. */
   completed: CompletedRequest[] = [];
   /** Lower bound for the next deadline or retry. */
   nextTimeoutAt: Millis = noDeadline;
@@ -190,8 +203,8 @@ export class PendingRequests {
   }
 
   /**
-   * Removes and returns the attempt with this id; null if the request is complete or the attempt
-   * was dropped.
+   * Removes and returns the attempt with this id; null if the request is complete or the attempt was dropped because of
+   * `openAttemptsMax`.
    */
   finishAttempt(id: number): Attempt | null {
     const attempt = this.#attempts.remove(id);
@@ -225,14 +238,17 @@ export const requiresLeader = (spec: RequestSpec): boolean =>
 export const isWrite = (spec: RequestSpec): boolean =>
   spec.kind === "command" && canChangeStore(spec.operation);
 
-/** Length of the command, or of its key and value if it is not encoded yet; 0 for a read. */
+/**
+ * Size of the request's command. For a plain put, which is encoded later, the size of its key and value. 0 for a read,
+ * or if there is no body yet.
+ */
 export function commandBytes({ body }: PendingRequest): number {
   if (body?.kind === "plain-put")
     return body.put.operation.key.length + body.put.operation.value.length;
   return body?.kind === "write" ? body.command.length : 0;
 }
 
-/** Returns what is sent. A retried write has the same body. A retried read can have another one. */
+/** Returns the body of the next attempt. All attempts of a write have the same body. For reads, see bodyOfRead(). */
 export function bodyOf(pending: PendingRequest, random: Random): OutgoingRequest["body"] {
   const { spec } = pending;
   assert(spec.kind !== "node-query", "a request to one node is not sent in a batch");
@@ -279,12 +295,13 @@ function commandBody(
 }
 
 const nonceMax = 2 ** 48;
-/** Any key: only the responder matters. */
+/** The key is arbitrary: a reply to any linearizable read confirms the leader. */
 const probe = getOperation("\0");
 
 /**
- * If the leader did not serve the first attempt, any node may serve the next ones with a read index
- * of its own (P27). Only the leader knows the remaining TTL of leases.
+ * A "bounded-staleness-read" with `ageMsMax` 0 is a linearizable read that a follower may serve too, after it has
+ * obtained a read index. Retries use that form, so that they succeed at any node that knows the leader. A list of
+ * leases never does, because only the leader knows their remaining TTL.
  */
 function bodyOfRead(
   { operation, consistency, ageMsMax }: Extract<RequestSpec, { kind: "read" }>,

@@ -1,6 +1,6 @@
 /**
- * Requests, their results, and the text that says which nodes responded. A request is committed, rejected (it had no effect
- * and never will), or unknown.
+ * Requests, their results, and the text that says which nodes responded. The result of a request is "committed" (the
+ * store has replied, also to a read), "rejected" (it had no effect and never will), or "unknown".
  */
 import { type Address, formatAddress } from "../base/address.ts";
 import { unreachable } from "../base/assert.ts";
@@ -45,7 +45,7 @@ export function parseRequestId(text: string): RequestId | null {
  * `linearizable`: sees every write acknowledged before. Sent to the leader, which saves one round
  * trip; if the leader does not respond, any node may serve it.
  *
- * `anywhere`: linearizable too, but sent to any node.
+ * `anywhere` (`--any`): linearizable too, but sent to any node. A follower asks the leader for a read index.
  *
  * `stale`: the state that the node has applied so far.
  *
@@ -60,7 +60,10 @@ export type Request = {
    */
   readonly operation: Operation;
   readonly consistency: ReadConsistency;
-  /** Maximum staleness of a stale read. Nodes that cannot guarantee it do not serve the read. */
+  /**
+   * Maximum staleness of a stale read. A node that cannot guarantee it first obtains a read index, as for a
+   * linearizable read.
+   */
   readonly ageMsMax?: number | undefined;
   /** A request without a response by then is completed as rejected or unknown. */
   readonly deadline: Millis;
@@ -130,8 +133,9 @@ export type NodeRequest = {
 
 export type NodeQuery =
   | { readonly kind: "status" }
-  /** What has happened on the node after the last response (protocol/activity.ts). */
+  /** The node's events and log entries since the previous such query (protocol/activity.ts). */
   | ({ readonly kind: "activity" } & Omit<ActivityRequest, "id">)
+  /** A membership change or a leadership transfer. */
   | { readonly kind: "admin"; readonly command: AdminCommand };
 
 export type NodeResponse =
@@ -174,12 +178,14 @@ const appliedReplies: readonly Reply["kind"][] = [
   ...(["lease-granted", "lease-renewed", "lease-revoked"] as const),
 ];
 
-/** Whether the write with this reply changed something. */
+/**
+ * Whether the reply says that the store executed the write, and did not refuse it, for example because of a condition.
+ */
 export const isAppliedReply = ({ kind }: Reply): boolean => appliedReplies.includes(kind);
 
 /**
- * `2 of 5 nodes answered and 3 are needed (1 follows 3; 4 knows no leader; 2 refused; 3, 5 silent
- * for 2 s)`.
+ * Example, with node ids in the parentheses:
+ * `2 of 5 nodes answered and 3 are needed (1 follows 3; 4 knows no leader; 2 refused; 3, 5 silent for 2 s)`.
  */
 export function formatNodeReports(nodes: readonly NodeReport[]): string {
   const answered = nodes.filter((node) => node.reachability.kind === "answered").length;

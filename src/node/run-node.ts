@@ -1,6 +1,6 @@
 /**
- * Runs one node in this process. `serve` is the whole life of a node, from top to bottom: open the journal, run the
- * replica on a socket, join the cluster, and stop.
+ * Runs one node in this process. `serve` has the steps in order: open the journal, run the replica on a socket, join
+ * the cluster, and stop.
  */
 import { existsSync } from "node:fs";
 import { join as joinPath } from "node:path";
@@ -41,6 +41,7 @@ const lastSyncTiming = { waitMs: 1000, pollMs: 5 } as const;
 export async function runNode(config: NodeConfig): Promise<ExitCode> {
   const log = createLogger(config.logLevel);
   createDataFolder(config.dataFolder);
+  // With a known seed, a client could choose keys that all collide in the store's hash table.
   seedBucketHash(randomId());
   const lock = lockJournal(config.dataFolder, config.id);
   try {
@@ -51,11 +52,15 @@ export async function runNode(config: NodeConfig): Promise<ExitCode> {
 }
 
 async function serve(config: NodeConfig, log: Logger): Promise<ExitCode> {
-  /** The repair of the journal, if it is damaged, then the replica. */
+  /**
+   * What currently describes the node's state: a placeholder, then the repair if the journal is damaged, then the
+   * replica.
+   */
   let running: Pick<Replica, "describe" | "isAddressOf"> = {
     describe: () => "(starting)",
     isAddressOf: () => false,
   };
+  // Drops datagrams when `cluster partition` simulates a network partition.
   const links = new LinkFilter((id, address) => running.isAddressOf(id, address));
   const stopRequested = waitForStop({
     onShowState: () => log.print(running.describe()),
@@ -102,6 +107,7 @@ async function serve(config: NodeConfig, log: Logger): Promise<ExitCode> {
   const { signal } = aborter;
   updateMembership({ config, identity, start, replica, log, keys, signal }).catch(failed.reject);
   const { warn } = log;
+  // Periodically writes the journal's length to the location file, so that a restored backup is detected.
   const locationRecorder = startLocationRecorder({ disk, node: config.id, journal, warn });
   try {
     const reason = await Promise.race([stopRequested, failed.promise]);
@@ -122,12 +128,13 @@ async function serve(config: NodeConfig, log: Logger): Promise<ExitCode> {
 }
 
 /**
- * Installs the signal handlers. Resolves when the node must stop: on SIGTERM, on SIGINT, or when the supervisor that
- * started it has ended.
+ * Installs the signal handlers. Resolves when the node must stop: on SIGTERM, on SIGINT, or when its supervisor (the
+ * `cluster up` process that started it) has ended.
  */
 function waitForStop(handlers: {
   /** SIGUSR1: print the state of the node. */
   readonly onShowState: () => void;
+  /** A message from the supervisor. */
   readonly onMessage: (message: unknown) => void;
 }): Promise<"signal" | "supervisor-gone"> {
   const { promise, resolve } = Promise.withResolvers<"signal" | "supervisor-gone">();
@@ -148,7 +155,10 @@ type OpenOptions = Pick<
   readonly addresses: AddressSettings;
 };
 
-/** Starts the servers for other protocols as separate processes, so that neither their load nor a crash disturbs the node. */
+/**
+ * Starts the gateways, for HTTP and for etcd's API, as separate processes, so that neither their load nor a crash
+ * disturbs the node.
+ */
 function startGateways(config: NodeConfig, log: Logger): readonly GatewayProcess[] {
   const { http, etcd, id, listen, dataFolder: data, secretFile } = config;
   const host = isWildcard(listen.host) ? "127.0.0.1" : listen.host;
@@ -174,8 +184,8 @@ function startGateways(config: NodeConfig, log: Logger): readonly GatewayProcess
 }
 
 /**
- * Creates the replica from the journal. The result does not contain the recovered entries and store: they would stay in memory
- * as long as the node runs.
+ * Creates the replica from the journal. The result does not contain the recovered entries and store: `serve` would keep
+ * them in memory as long as the node runs.
  */
 async function openReplica(
   config: NodeConfig,
@@ -215,7 +225,8 @@ async function openNodeJournal(
   const opened = config.repair
     ? await openOrRepair({ ...options, journal, listen, transport })
     : openJournal(journal);
-  // Before the node votes or acknowledges anything that an older copy of the journal lacks.
+  // Updates the location file before the node votes or acknowledges anything, so that an older copy of the journal is
+  // detected.
   if (opened !== "stopped") recordLocation(disk, node, opened.journal.end);
   return opened;
 }
@@ -236,7 +247,10 @@ export async function transferLeadership(
   }
 }
 
-/** The trailer of the journal proves that its end was durable. It can only be written after the last fsync. */
+/**
+ * Waits for the last fsync and for the journal's trailer. Without the trailer, damage to the last write could be
+ * mistaken for a torn write.
+ */
 async function completeWrites(driver: ReplicaDriver, journal: Journal): Promise<void> {
   driver.prepareStop();
   const deadline = systemClock.now() + lastSyncTiming.waitMs;
@@ -249,7 +263,10 @@ const initialConfiguration = ({ peers, join }: NodeConfig): Configuration =>
     ? { voters: [...peers.keys()].sort((a, b) => a - b), outgoing: [], learners: [] }
     : emptyConfiguration;
 
-/** 0: unknown. An existing journal contains the cluster id. A new node that joins asks the cluster for it. */
+/**
+ * Returns the cluster id. A new node that joins asks the cluster for it. Returns 0 (unknown) if the id is to be read
+ * from the existing journal.
+ */
 async function clusterIdOf(config: NodeConfig, keys: RoleKeys): Promise<number> {
   const { clusterId, join, dataFolder, id } = config;
   if (clusterId !== 0 || join === null) return clusterId;
@@ -298,9 +315,8 @@ const replicaSettings = (
 });
 
 /**
- * The voters are stored in the journal, so a different `--peers` would have no effect on them: reject it.
- * After a membership change the log contains the members, and `--peers` only supplies addresses that the log
- * does not contain.
+ * Throws if `--peers` names other members than the journal, because the flag cannot change the members. After a
+ * membership change the log contains the members, and `--peers` only supplies addresses that the log does not contain.
  */
 function checkMembers(config: NodeConfig, recovered: RecoveredJournal): void {
   const { configuration, origin, entries, base } = recovered;

@@ -1,6 +1,6 @@
 /**
- * ClientCore on a real socket. Requests that are submitted in the same turn of the event loop share
- * datagrams.
+ * Connects `ClientCore`, the client's logic without I/O, to a socket and a clock. Requests that are submitted in the
+ * same turn of the event loop share datagrams.
  */
 import { type Address, isLoopback } from "../base/address.ts";
 import type { Clock } from "../base/clock.ts";
@@ -24,21 +24,25 @@ import { randomId } from "./system.ts";
 /** What a client uses of the machine that it runs on. */
 export type ClientMachine = Machine & {
   /**
-   * Wraps a promise that the caller awaits. The real machine returns `promise` unchanged. `testCluster` advances simulated time
-   * only while a wrapped promise is pending. For a watch, `nextChange` is the revision that it waits for. Waiting for a watch
-   * advances simulated time only after the store has reached that revision.
+   * Wraps a promise that the caller awaits. The real machine returns `promise` unchanged. `testCluster` advances
+   * simulated time only while a wrapped promise is pending. A watch passes `nextChange`, the revision that it waits
+   * for; its promise advances simulated time only after the store has reached that revision.
    */
   readonly wait: <T>(promise: Promise<T>, nextChange?: Revision) => Promise<T>;
 };
 
 export const realMachine: ClientMachine = { ...thisMachine, wait: (promise) => promise };
 
+/** The cluster to connect to, and how. */
 export type ClientTarget = {
   /** At least one, each with a numeric host. */
   readonly nodes: readonly NodeAddress[];
-  /** The same nodes as they were configured, if some hosts are names. */
+  /**
+   * The addresses as they were configured, if some contain host names. The client resolves the names again while it
+   * runs.
+   */
   readonly namedNodes?: readonly Address[];
-  /** 0: unknown. */
+  /** Id of the cluster. 0: the client adopts the id of the first node that responds. */
   readonly cluster: number;
   readonly keys: RoleKeys;
   readonly datagramBytesMax: number;
@@ -57,6 +61,7 @@ export class Client {
   readonly #loop: EventLoop;
   /** Callbacks by request handle. */
   readonly #waiting = new SequentialMap<OnResult>();
+  /** The value of `now` while results are delivered; otherwise null. */
   #frozenNow: Millis | null = null;
   #isClosed = false;
 
@@ -76,8 +81,8 @@ export class Client {
   }
 
   /**
-   * Constant while results are delivered, so that callbacks that submit new requests do not each
-   * read the clock.
+   * The current time. It is constant while results are delivered, so that callbacks that submit new requests do not
+   * each read the clock.
    */
   get now(): Millis {
     return this.#frozenNow ?? this.clock.now();
@@ -107,6 +112,7 @@ export class Client {
     this.#loop.run();
   }
 
+  /** Returns for each known node whether it responds. */
   report(): readonly NodeReport[] {
     return this.#core.report(this.now);
   }
@@ -122,8 +128,8 @@ export class Client {
   }
 
   /**
-   * Delivers results first: callbacks usually submit the next request, which is then sent in this
-   * turn.
+   * Delivers results first: callbacks usually submit the next request, which is then sent in this turn. Returns the
+   * time of the next turn.
    */
   #turn(now: Millis): Millis {
     this.#core.tick(now);
@@ -170,6 +176,7 @@ export const openSocket = (
 ): Promise<SecureSocket> => {
   const machine = machineOf(target);
   return openSecureSocket(machine, localAddressFor(target), {
+    // Node id 0 identifies a client (`Endpoint` in protocol/datagram.ts).
     me: { cluster: 0, node: 0, incarnation: randomId(machine.random()) },
     keys: target.keys,
     onDatagram: (datagram) => {
@@ -187,8 +194,8 @@ export const openSocket = (
 };
 
 /**
- * Binds to loopback if all nodes are on loopback, otherwise to any address. A socket for IPv6 can also send to IPv4
- * addresses, if it is not bound to one of its own.
+ * Returns the address to bind to: loopback if all nodes are on loopback, otherwise the wildcard address. With both IPv4
+ * and IPv6 nodes it is always `::`, because an IPv6 socket that is bound to `::1` cannot send to IPv4 addresses.
  */
 export function localAddressFor({
   nodes,

@@ -1,7 +1,7 @@
 /**
- * Implements `Disk` (storage/disk.ts) on the real file system, for one folder. Files that are appended to stay open; all
- * other operations open and close the file. Other processes can read data that has been written but
- * not yet synced.
+ * Implements `Disk` (storage/disk.ts) on the real file system, for one folder. Files that are appended to stay open;
+ * all other operations open and close the file. Other processes, such as `inspect`, can read data that has been written
+ * but not yet synced.
  *
  * Files contain all keys and values, so only their owner may read them (0600).
  */
@@ -197,8 +197,8 @@ export class FileDisk implements Disk {
   }
 
   /**
-   * Closes all files after the running syncs. Their results are not reported. No other method may
-   * be called afterwards.
+   * Closes all files when the syncs in progress have finished. `onSynced` is not called for these syncs. No other
+   * method may be called afterwards.
    */
   close(): void {
     this.#isClosing = true;
@@ -254,7 +254,7 @@ export function openFile(path: string): OpenFile {
   };
 }
 
-/** Returns the existing bytes in this range of a file. Throws the system's errors. */
+/** Returns this range of a file, or less at the end of the file. Throws system errors, not DiskError. */
 export const readBytes = (path: string, offset: number, length: number): Uint8Array =>
   withFile(path, constants.O_RDONLY, (descriptor) => readAll(descriptor, offset, length));
 
@@ -297,7 +297,10 @@ function readAll(descriptor: number, offset: number, length: number): Uint8Array
   return bytes;
 }
 
-/** A single write may be partial. Without an offset, the bytes are appended. */
+/**
+ * Loops because one system call may write only some of the bytes. Without an offset, writes at the descriptor's
+ * position.
+ */
 function writeAll(descriptor: number, bytes: Uint8Array, offset: number | null = null): void {
   let done = 0;
   while (done < bytes.length) {
@@ -370,13 +373,16 @@ function codeOf(code: string): DiskErrorCode {
 }
 
 export const fsyncLimits = {
-  /** Larger syncs always run in the thread pool. */
+  /** A sync of more bytes always runs in the thread pool. */
   bytesMax: 1 << 18,
   /** Syncs run in the event loop only up to this average duration. */
   fastMs: 1,
-  /** A sync of this duration is slow. */
+  /** A sync that takes at least this long is slow, and moves the following syncs to the thread pool. */
   slowMs: 10,
-  /** Number of fast syncs that are required before syncs run in the event loop. */
+  /**
+   * Number of consecutive syncs below `slowMs` before syncs run in the event loop: after the start, and after a slow
+   * sync.
+   */
   fastSyncsNeeded: { atFirst: 32, afterSlowSync: 1000 },
   /** Weight of the newest sync in the moving average. */
   smoothing: 1 / 8,
@@ -414,7 +420,7 @@ export class FsyncPolicy {
 
 /**
  * Creates the folder and its missing parents. A new folder survives a power failure only if its parent has been synced
- * too. Throws the system's errors.
+ * too. Throws system errors, not DiskError.
  */
 function createFolder(folder: string): void {
   const path = resolve(folder);
@@ -442,8 +448,8 @@ export function createDataFolder(folder: string): void {
 }
 
 /**
- * The folder exists, but the process that created it may have ended before it synced the parent.
- * Without read permission for the parent, assume that the parent is synced.
+ * Syncs the parent of an existing data folder, because the process that created the folder may have ended before it did
+ * so. Without read permission, `path` cannot be synced and is assumed to be durable.
  */
 function syncReadableFolder(path: string): void {
   try {

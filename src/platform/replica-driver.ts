@@ -1,6 +1,6 @@
 /**
- * Runs a replica: collects inputs, calls `handle`, sends the datagrams, and performs the disk effects.
- * The order of these steps is part of the replica's contract; the driver makes no decisions.
+ * Runs a replica: collects inputs, calls `handle`, sends the datagrams, and then performs the disk effects. Sending
+ * comes first, so that followers write while the leader's own disk does. The driver makes no decisions.
  */
 import type { Clock } from "../base/clock.ts";
 import { type Millis, noDeadline } from "../base/ids.ts";
@@ -10,7 +10,7 @@ import type { Replica, ReplicaInput } from "../replica/replica.ts";
 import { type Disk, DiskError, performDiskEffect } from "../storage/disk.ts";
 import { EventLoop } from "./event-loop.ts";
 
-/** A replica, or a RepairingReplica before the journal is usable. */
+/** A replica, or a RepairingReplica while a damaged journal is repaired. */
 type InputHandler = Pick<Replica, "handle">;
 
 type ReplicaDriverOptions = {
@@ -46,7 +46,10 @@ export class ReplicaDriver {
     this.#loop.schedule();
   }
 
-  /** Tells the replica to complete its writes. Unless an fsync is in flight, it writes the journal's trailer during this call. */
+  /**
+   * Tells the replica to complete its writes, and runs a turn at once. If everything is durable, that turn writes the
+   * journal's trailer.
+   */
   prepareStop(): void {
     this.#inbox.push({ kind: "prepare-stop" });
     this.#loop.run();
@@ -78,14 +81,15 @@ export class ReplicaDriver {
       return noDeadline;
     }
     this.#performDiskEffects(effects.disk);
-    // If `wakeAt` has passed, the replica has deferred work, and the next turn is scheduled at once. If this turn
-    // had no inputs, the next turn is left to the timer, so that empty turns cannot form a busy loop.
+    // If `wakeAt` has passed, the replica has postponed work, such as applying entries, and the next turn is scheduled
+    // at once. If this turn had no inputs, the next turn is left to the timer, so that empty turns cannot form a busy
+    // loop.
     if (effects.wakeAt > now || inputs.length === 0) return effects.wakeAt;
     this.#loop.schedule();
     return noDeadline;
   }
 
-  /** A disk error stops the node; the remaining effects are not performed. */
+  /** After a disk error, the remaining effects are not performed, and the replica stops in its next turn. */
   #performDiskEffects(effects: readonly Parameters<typeof performDiskEffect>[1][]): void {
     try {
       for (const effect of effects) {

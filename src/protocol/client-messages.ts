@@ -1,8 +1,9 @@
 /**
  * Messages between clients and servers: requests and responses, status, watches and administration.
  *
- * A request-batch is an array of requests, a response-batch an array of responses. The most frequent ones have shorter
- * forms with a faster encoder. Lists are among them, because every read of an etcd client is a list.
+ * A request-batch is a MessagePack array of requests, a response-batch an array of responses. Each is an array of
+ * the fields below. The most frequent ones have shorter forms with a faster encoder. The list operation is among them,
+ * because the etcd gateway turns every read into a list.
  *
  *    request    id, 0, command                       write; the command (command.ts) goes unchanged into the log
  *               id, 1, key                           linearizable get
@@ -15,6 +16,9 @@
  *               id, index, term, revision, items     the last page of a list with values;
  *                                                    item: revision, created, version, lease, key, value
  *               id, outcome                          all others (requestOutcome)
+ *
+ * `index` and `term` identify the write's log entry, or for a read the last applied entry. `created` is the revision that
+ * created the key, and `version` counts its writes since then.
  *
  * A batch may be lost, duplicated, delayed or reordered, and the responses to it may come in several batches and in any
  * order. A response repeats the `id` of the attempt that it answers. Only a session (store/sessions.ts) prevents a repeated write
@@ -85,9 +89,9 @@ const requestBody = union({
   /** A stale read returns what the node has applied; the response waits for no other node. */
   read: { operation: readOperation, consistency: oneOf(["linearizable", "stale"]) },
   /**
-   * Answered by any node whose store is at most `ageMsMax` old. Otherwise the node asks the leader for a read index
-   * (dissertation 6.4). With 0, the read is linearizable. Leases are excluded, because only the leader knows when they
-   * expire.
+   * Any node answers at once if its store is stale by at most `ageMsMax`. Otherwise the node first asks the leader for
+   * a read index (dissertation 6.4). With 0, the read is linearizable. Leases are excluded, because only the leader
+   * knows when they expire.
    */
   "bounded-staleness-read": {
     operation: readOperation.convert<Exclude<ReadOperation, { readonly kind: "leases" }>>(
@@ -223,8 +227,8 @@ const requestOutcome = union({
   /** A later leader replaced the entry of this attempt, which therefore never commits. */
   replaced: {},
   /**
-   * Reply to a stale read. It includes everything that was committed `ageMs` before the response. null: unknown,
-   * because the node has not completed a read index request since it started.
+   * Reply to a stale or bounded-staleness read. It reflects everything that was committed at least `ageMs` before the
+   * response. `ageMs` is null if the node has not completed a read index request since it started.
    */
   "stale-read": { reply: replySchema, index, term, ageMs: nullable(uint) },
 });
@@ -417,6 +421,7 @@ export const watchEventsSchema = struct({
   id: uint,
   from: positiveRevision,
   to: revision,
+  /** The current revision of the node's store. */
   current: revision,
   /** Everything that was committed `ageMs` milliseconds ago is applied. null: unknown. */
   ageMs: nullable(uint),
@@ -457,7 +462,8 @@ assert(
 );
 
 // Administration: membership changes and leadership transfer. A request states the desired result, so it can be retried
-// until it is reached. It also states the version that it is based on, so a late duplicate has no effect.
+// until that result is reached. It also names the configuration or term that it expects (`expectedVersion`), so a late
+// duplicate has no effect.
 
 const address = text.convert<Address>(formatAddress, (encoded) => {
   const parsed = parseAddress(encoded);
@@ -489,13 +495,15 @@ const change = encodedChange.convert<ConfigurationChange>(
 const adminCommand = union({
   change: {
     changes: array(change, 64).where(({ length }) => length > 0),
-    /** Index of the configuration that is to be changed. null: the response will contain it. */
+    /**
+     * Log index of the configuration that is to be changed. If null, a "version-conflict" response supplies the index.
+     */
     expectedVersion: nullable(index),
   },
   transfer: {
     /** null: the most up-to-date voter. */
     target: nullable(node),
-    /** Term of the leader that is to be replaced. null: the response will contain it. */
+    /** Term of the leader that is to be replaced. If null, a "version-conflict" response supplies the term. */
     expectedVersion: nullable(term),
   },
 });
@@ -536,7 +544,7 @@ const adminOutcome = union({
   "not-leader": { leader: nullable(node), address: nullable(addressText) },
   /** A retry does not help. */
   refused: { reason: adminRefusalReason },
-  /** The expected version is missing or not current. */
+  /** `expectedVersion` is null or outdated. The fields are the current values. */
   "version-conflict": { configurationIndex: index, term },
 });
 export type AdminOutcome = ValueOf<typeof adminOutcome>;

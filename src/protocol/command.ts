@@ -1,11 +1,14 @@
 /**
  * Encoding of commands, of the operations in them, and of their replies. A client encodes its command. The bytes go
  * unchanged into the log, to disk and to the other servers, and are decoded when the entry is applied. Therefore the
- * encoding is part of the file format, and every later version must decode it. All servers of one version must accept and
- * reject exactly the same bytes, otherwise their stores would diverge.
+ * encoding is part of the file format, and every later release must decode it. All servers of one release must accept
+ * and reject exactly the same bytes, otherwise their stores would diverge.
  *
- * A put without condition and lease is the most frequent command. Its encoder and decoder are several times as fast, and its
- * fields are: 1, session, sequence, acknowledged, 1, key, value
+ * A `union` (schema.ts) encodes a kind as its position in the union, so existing kinds must keep their order.
+ *
+ * A plain put (no condition, TTL or lease) is the most frequent command, and has an encoder and a decoder of its own
+ * that are several times as fast. It is the MessagePack array: 1 (request), session, sequence, acknowledged, 1 (put),
+ * key, value.
  */
 import { assert, unreachable } from "../base/assert.ts";
 import { emptyBytes } from "../base/bytes.ts";
@@ -54,10 +57,10 @@ import {
 
 const { keyBytesMax, valueBytesMax, listKeysMax, txnOperationsMax, incrementMax } = storeLimits;
 
-/** Largest size of one operation or comparison without its key and value. */
-const nodeHeaderBytesMax = 64;
+/** Largest size of one part of a transaction (an operation or a comparison) without its key and value. */
+const partHeaderBytesMax = 64;
 assert(
-  valueBytesMax + (txnOperationsMax + storeLimits.compareNodesMax) * nodeHeaderBytesMax <=
+  valueBytesMax + (txnOperationsMax + storeLimits.compareNodesMax) * partHeaderBytesMax <=
     entryLimits.bodyBytesMax,
   "the largest transaction fits into an entry",
 );
@@ -227,7 +230,7 @@ export function decodeCommand(encoded: Uint8Array): StoreCommand | null {
   return { kind: "request", session, sequence, acknowledged, operation };
 }
 
-// Puts without a condition and a lease.
+// Plain puts.
 
 export type PlainPut = Extract<StoreCommand, { readonly kind: "request" }> & {
   readonly operation: {
@@ -303,8 +306,8 @@ const sharedView: EncodedPut = {
 // Validation, before operations are encoded and after they are decoded.
 
 /**
- * Why every server rejects an operation. All keys and values of a `cas` or of a transaction share one log entry, so
- * their total length is limited like one value.
+ * Why an operation is invalid. Clients and servers make the same checks. All keys and values of a `cas` or of a
+ * transaction share one log entry, so their total length is limited like one value.
  */
 export const invalidOperationReasons = {
   "key-empty": "a key must have at least 1 byte",
@@ -443,7 +446,7 @@ const operationsOf = ({ success, failure }: Transaction): readonly TxnOperation[
 const innerTransactions = (transaction: Transaction): readonly Transaction[] =>
   operationsOf(transaction).filter((operation) => operation.kind === "txn");
 
-/** Checked first, because the other functions are recursive. */
+/** Checked first: the other functions recurse without a limit, so deep nesting would overflow the stack. */
 const isTxnDeeperThan = (depth: number, transaction: Transaction): boolean =>
   depth === 0 || innerTransactions(transaction).some((inner) => isTxnDeeperThan(depth - 1, inner));
 

@@ -9,18 +9,21 @@
  *       datagrams                                     ──▶
  *                                                     ◀──  accepted, datagrams
  *
- * - Both have a key of the role (encryption.ts). The MAC and the tag prove it. The nonce and the cookie give each
- *   channel fresh keys, so a recorded handshake cannot be replayed. The initiator names the keys that it has, and the responder chooses one that both have: so the secret of a
- *   cluster can be replaced while it runs.
- * - The cookie is a MAC over address and nonce. So the responder keeps no state until the initiator has shown that it receives
- *   at its address, and a hello is longer than its answer.
+ * - The role is peer, operator, client or reader. An identity is an `Endpoint`: cluster, node id and incarnation. A tag is
+ *   the cipher's authentication tag.
+ * - Both processes have the key of the role (encryption.ts). The responder proves that with the MAC, the initiator with the
+ *   tag. The nonce and the cookie give each channel fresh keys, so a recorded handshake cannot be replayed.
+ * - A hello names the role keys that the initiator has, and the responder chooses one that both have. So the secret can be
+ *   replaced while the cluster runs.
+ * - The cookie is a MAC over the initiator's address and nonce. So the responder keeps no state until the initiator has
+ *   returned the cookie, which shows that the address is not forged.
  * - `open` is repeated before every datagram until the responder has answered.
  * - After a restart, a process has no channels. It answers a datagram of an unknown channel with `unknown`, and the sender
  *   starts a new handshake. This answer is not authenticated, but a forged one costs only a handshake.
  *
- * HANDSHAKE MESSAGES. Magic and version as in datagram.ts, then u8 code, and:
+ * HANDSHAKE MESSAGES. Magic and version as in datagram.ts, then u8 code, and these fields (a bare number counts bytes):
  *    f0 hello      u8 role, 16 nonce, u32 ids of up to two keys (0: none), zeros up to 68 bytes
- *    f1 challenge  16 nonce, 16 cookie, u48 cluster, u16 node, u48 incarnation, 16 MAC over nonce to incarnation
+ *    f1 challenge  16 nonce, 16 cookie, u48 cluster, u16 node, u48 incarnation, 16 MAC over all bytes before it
  *    f2 open       u48 channel id, u32 0, u8 role, 16 nonce, 16 cookie, u16 node, u48 incarnation, 16 tag of an empty body
  *    f3 accepted   a datagram of the channel with an empty body
  *    f4 unknown    u48 channel id
@@ -88,25 +91,30 @@ export const dropReasons = [
 export type DropReason = (typeof dropReasons)[number];
 
 export const channelLimits = {
-  /** Further clients are rejected until a channel has not been used for a while. */
+  /** At this number, further clients are rejected until some channel has been idle for twice `cookieMs`. */
   channelsMax: 8192,
   /** Datagrams that wait for a handshake, per destination. A further one replaces the oldest. */
   waitingMax: 32,
+  /** A datagram that has waited this long for a handshake is dropped. */
   waitingMsMax: 1000,
   /** An unanswered hello is repeated, with the next datagram, after this time. */
   helloMs: 100,
   /** If the responder has not answered an `open` after this time, the handshake starts again. */
   openMs: 500,
-  /** A cookie is valid for this time, and at most twice as long. */
+  /** Interval at which the key for cookies is replaced. The previous key stays valid for one more interval. */
   cookieMs: 5000,
-  /** Interval at which the channels of replaced keys are closed. */
+  /** Interval of the check that closes channels whose role key is no longer accepted. */
   keysMs: 1000,
-  /** Datagrams of a channel in one direction. Then a new channel begins. */
+  /**
+   * Maximum number of datagrams in one direction of a channel. Their numbers must not repeat, so a new channel is
+   * needed then.
+   */
   datagramsMax: 2 ** 32 - 1,
 } as const;
 
 const { headerBytes, tagBytes } = datagramLimits;
 const nonceBytes = 16;
+/** Offset of the first field of a handshake message, after magic, version and code. */
 const handshakeAt = 4;
 const keyIdsAt = handshakeAt + 1 + nonceBytes;
 const codes = { hello: 0xf0, challenge: 0xf1, open: 0xf2, accepted: 0xf3, unknown: 0xf4 } as const;
@@ -126,19 +134,21 @@ type Channel = {
   readonly roleKey: RoleKey;
   readonly sendKey: CipherKey;
   readonly receiveKey: CipherKey;
+  /** The numbers of the received datagrams, to drop duplicates. */
   readonly received: ReplayWindow;
   readonly openedAt: Millis;
   sentCount: number;
   usedAt: Millis;
-  /** For the address where the last datagram came from. */
+  /** The link for the address from which the channel's last datagram came. */
   link: Link | null;
-  /** Sent before every datagram until the responder has answered. */
+  /** The initiator's `open`, sent before every datagram. Null once the responder has answered, and at the responder. */
   openMessage: Uint8Array | null;
 };
 
-/** A destination, and the channel for it. */
+/** A destination, and the channel in which datagrams are sent to it. */
 type Link = {
   readonly to: Address;
+  /** The node that must be at `to`. 0: a client, or any node. */
   readonly receiver: NodeId | 0;
   channel: Channel | null;
   /** Nonce of the handshake in progress. */
@@ -150,9 +160,9 @@ type Link = {
 export type SecureChannelsOptions = {
   readonly me: Endpoint;
   readonly keys: RoleKeys;
-  /** Unpredictable in production. */
+  /** The source of nonces and cookie keys, so it must be unpredictable in production. */
   readonly random: Random;
-  /** Sends encrypted datagrams. Their bytes are valid during the call. */
+  /** Sends encrypted datagrams. Their bytes are valid only during the call. */
   readonly transmit: (datagrams: readonly OutgoingDatagram[]) => void;
   /** `address`: the source of a received datagram, or the destination of one that was not sent. */
   readonly onDropped?: (reason: DropReason, address: Address) => void;
@@ -222,7 +232,8 @@ export class SecureChannels {
       if (accepted.has(channel.roleKey.id)) continue;
       this.#channels.delete(channel.id);
       this.#stopSendingIn(channel);
-      // If the key is accepted again, a recorded `open` must not start the same channel.
+      // Invalidates all cookies. Otherwise, if the role key is accepted again, a recorded `open` could recreate this
+      // channel.
       this.#cookieKeysAt = distantPast;
     }
   }
@@ -269,7 +280,8 @@ export class SecureChannels {
       channel.openMessage !== null && this.#now >= addMs(channel.openedAt, channelLimits.openMs);
     const { datagramsMax = channelLimits.datagramsMax } = this.#options;
     const isUsedUp = channel.sentCount >= datagramsMax;
-    // The other process notices with its next datagram. A server cannot start a new channel with a client itself.
+    // The other process gets `unknown` for its next datagram and starts a handshake. A server depends on that, because
+    // it cannot start a channel with a client.
     if (isUsedUp) this.#channels.delete(channel.id);
     if (isUnanswered || isUsedUp) link.channel = null;
     return link.channel;
@@ -320,12 +332,12 @@ export class SecureChannels {
     switch (bytes[3]) {
       case codes.hello:
         if (bytes.length !== helloBytes) return "wrong-length";
-        return this.#maySpendOn(from) ? this.#onHello(from, bytes) : "too-many-from-source";
+        return this.#mayAnswer(from) ? this.#onHello(from, bytes) : "too-many-from-source";
       case codes.challenge:
         return bytes.length === challengeBytes ? this.#onChallenge(bytes) : "wrong-length";
       case codes.open:
         if (bytes.length !== openBytes) return "wrong-length";
-        return this.#maySpendOn(from) ? this.#onOpen(from, bytes) : "too-many-from-source";
+        return this.#mayAnswer(from) ? this.#onOpen(from, bytes) : "too-many-from-source";
       case codes.unknown:
         return bytes.length === unknownBytes ? this.#onUnknownChannel(bytes) : "wrong-length";
       default:
@@ -333,7 +345,11 @@ export class SecureChannels {
     }
   }
 
-  #maySpendOn = ({ host }: Address): boolean => this.#sourceBudget.take(this.#now, host);
+  /**
+   * Limits the answers to hosts that have not proven a key, so that a flood of such datagrams cannot overload the
+   * process.
+   */
+  #mayAnswer = ({ host }: Address): boolean => this.#sourceBudget.take(this.#now, host);
 
   #onDatagram(from: Address, bytes: Uint8Array): ReceivedDatagram | DropReason | null {
     if (bytes.length < headerBytes + tagBytes) return "too-short";
@@ -342,7 +358,7 @@ export class SecureChannels {
     if (kind === null && code !== codes.accepted) return "unknown-kind";
     const channel = this.#channels.get(readU48(bytes, 4));
     if (channel === undefined) {
-      if (!this.#maySpendOn(from)) return "too-many-from-source";
+      if (!this.#mayAnswer(from)) return "too-many-from-source";
       const answer = handshakeMessage(codes.unknown, unknownBytes);
       answer.set(bytes.subarray(4, 10), handshakeAt);
       this.#outgoing.push({ to: from, bytes: answer, isForUnauthenticated: true });
@@ -367,6 +383,7 @@ export class SecureChannels {
     return { from, sender: remote, kind, body };
   }
 
+  /** Whether the channel is already bound to this address, so that #bindToAddress is not needed. */
   #isFrom(channel: Channel, from: Address): boolean {
     const { link } = channel;
     if (link === null || !addressesEqual(link.to, from)) return false;
@@ -378,8 +395,9 @@ export class SecureChannels {
   }
 
   /**
-   * Datagrams for a client are sent in the channel whose last datagram came from its address. Datagrams for a server are sent
-   * in the newest one, because a late datagram of a process that has ended must not replace it.
+   * Links the channel to the address, and chooses the channel for sending there. For a client, that is the channel that
+   * was last heard from the address. For a server, it is the newest channel: after the server has restarted, a late
+   * datagram in its old channel must not displace the new one.
    */
   #bindToAddress(channel: Channel, from: Address): void {
     const { node, role } = channel.remote;
@@ -391,6 +409,7 @@ export class SecureChannels {
     if (current === null || isNewer || this.#isClient(channel)) this.#use(link, channel);
   }
 
+  /** Makes `channel` the link's channel, and sends the datagrams that waited for it. */
   #use(link: Link, channel: Channel): void {
     link.channel = channel;
     this.#endHandshake(link);
@@ -413,7 +432,7 @@ export class SecureChannels {
     const role = roles[bytes[handshakeAt]!];
     const known = role === undefined ? [] : keys.of(role);
     const named = [readU32(bytes, keyIdsAt), readU32(bytes, keyIdsAt + 4)];
-    // Without a common key, the initiator notices that the MAC is from another one.
+    // Without a common key, any key is used: the initiator then cannot verify the MAC, and reports "wrong-key".
     const key = known.find(({ id }) => named.includes(id)) ?? known[0];
     if (me.node === 0 || key === undefined) return "wrong-receiver";
     const nonce = bytes.subarray(handshakeAt + 1, handshakeAt + 1 + nonceBytes);
@@ -500,13 +519,13 @@ export class SecureChannels {
   /** The other process has been restarted, or has forgotten the channel. */
   #onUnknownChannel(bytes: Uint8Array): DropReason | null {
     const channel = this.#channels.get(readU48(bytes, handshakeAt));
-    // A datagram can overtake the `open` before it.
+    // If the `open` is unanswered, a datagram may only have overtaken it, so the channel is kept.
     if (channel === undefined || channel.openMessage !== null) return "unknown-channel";
     this.#stopSendingIn(channel);
     return null;
   }
 
-  /** Starts a new handshake, unless the other process is a client. */
+  /** Stops sending in the channel. Starts a new handshake, unless the other process is a client. */
   #stopSendingIn(channel: Channel): void {
     const { me } = this.#options;
     for (const link of this.#links.values()) {
@@ -538,9 +557,9 @@ export class SecureChannels {
   }
 
   /**
-   * If there are too many channels, removes the one that was unused for the longest time. Returns whether there is room.
-   * Removes none whose cookie may be valid: otherwise a recorded `open` would start the same channel again, with the same
-   * keys and an empty window.
+   * At `channelsMax`, removes the least recently used channel. Returns whether there is room. A channel stays while its
+   * cookie may be valid: otherwise a recorded `open` would recreate it with the same keys and an empty `ReplayWindow`,
+   * and recorded datagrams would be accepted again.
    */
   #makeRoom(): boolean {
     if (this.#channels.size < channelLimits.channelsMax) return true;
@@ -555,7 +574,7 @@ export class SecureChannels {
     return true;
   }
 
-  /** A client has one address, so the number of links to clients is limited by that of the channels. */
+  /** Removes the link of a client's channel. So a server never has more links to clients than channels. */
   #removeLink(channel: Channel): void {
     const { link } = channel;
     if (link?.channel === channel && this.#isClient(channel)) this.#links.delete(keyOf(link));
@@ -582,7 +601,10 @@ export class SecureChannels {
 const keyOf = ({ to, receiver }: Pick<Link, "to" | "receiver">): string =>
   `${receiver} ${formatAddress(to)}`;
 
-/** Byte 2 to 13: version, kind, channel and number. */
+/**
+ * The cipher's nonce, not that of the handshake. It is bytes 2 to 13 of the header: version, kind, channel id and
+ * datagram number.
+ */
 const nonceIn = (datagram: Uint8Array): Uint8Array => datagram.slice(2, 2 + cipherNonceBytes);
 
 function writeHeader(bytes: Uint8Array, code: number, id: number, number: number): void {
@@ -633,6 +655,7 @@ function deriveKeys(
   return deriveChannelKeys(roleKey.bytes, transcript);
 }
 
+/** The fields of an `open` that repeat the hello and the challenge. */
 type OpenProof = {
   readonly role: Role;
   readonly nonce: Uint8Array;

@@ -4,7 +4,8 @@
  *     base       entries
  *     (3, t1)    4 t1   5 t2   6 t2   7 t4        firstUnrecorded = 6: entries 6 and 7 are not in the journal yet
  *
- * `base` is the last entry of the snapshot, or (0, 0) if there is no snapshot. Terms never decrease along the log.
+ * `base` is the last compacted entry, or (0, 0) if the log was never compacted. The snapshot can end after `base`, because
+ * some entries are kept for followers that lag. Terms never decrease along the log.
  * Old entries are stored in packed form (packed-entries.ts); this makes no difference to callers.
  */
 import { assert, must } from "../base/assert.ts";
@@ -28,7 +29,10 @@ export const zeroEntryId: EntryId = { index: noIndex, term: noTerm };
 /** Consecutive entries of one term. Both ends are included. */
 export type TermRange = { readonly from: LogIndex; readonly to: LogIndex; readonly term: Term };
 
-/** A repair request names at most this many ranges, plus the last entry of the log. */
+/**
+ * A server that repairs its journal describes its remaining entries to peers with at most this many `TermRange`s, plus
+ * one for its last entry.
+ */
 export const termRangesMax = 8;
 
 /** Estimated size of an entry without its body. */
@@ -61,6 +65,7 @@ export const defaultPacking: PackingOptions = { entriesPerBlock: 256, recentCoun
 export class Log {
   /** The entry before the first one in this log. */
   base: EntryId;
+  /** The value of `lastTime` while the log has no entries. */
   #baseTime: Millis;
   readonly #packed: PackedEntries;
   /** The entries after the packed ones. */
@@ -100,6 +105,7 @@ export class Log {
     return last?.term ?? must(this.termAt(this.lastIndex), "the last entry has a term");
   }
 
+  /** Cluster time of the last entry. */
   get lastTime(): Millis {
     const last = this.#entries[this.#entries.length - 1];
     if (last !== undefined) return last.time;
@@ -110,7 +116,7 @@ export class Log {
     return { index: this.lastIndex, term: this.lastTerm };
   }
 
-  /** Returns null if the log has no entry at `index`, or has compacted it. */
+  /** Returns null if `index` is before `base` or after the last entry. */
   termAt(index: LogIndex): Term | null {
     if (index === this.base.index) return this.base.term;
     const offset = index - this.base.index - 1;
@@ -136,6 +142,7 @@ export class Log {
     return bytes;
   }
 
+  /** Packs whole blocks of entries that are applied and passed to the journal, except for the newest `recentCount`. */
   packApplied(applied: LogIndex): void {
     const packed = this.#packed;
     const entries = this.#entries;
@@ -165,7 +172,7 @@ export class Log {
   truncate(from: LogIndex, commitIndex: LogIndex): void {
     assert(from > commitIndex, "a committed entry is never truncated");
     assert(from <= this.lastIndex, "truncation removes at least one entry");
-    // Packed entries are committed, so all removed entries are in `entries`.
+    // Packed entries are committed, so all removed entries are in `#entries`.
     this.#entries.length = from - this.base.index - 1 - this.#packed.count;
     this.#firstUnrecorded = minIndex(this.#firstUnrecorded, from);
     this.truncationCount += 1;
@@ -206,7 +213,7 @@ export class Log {
     let index = last;
     let bytes = 0;
     while (index > this.base.index && entryCount(index, last) < retain.entries) {
-      // Counts whole blocks where possible: 250,000 single entries take 10 ms.
+      // Counts whole blocks where possible: counting 250,000 entries one by one would block the node for 10 ms.
       const blockBytes = this.#blockBytesAt(index);
       const hasRoomForBlock = entryCount(index, last) + entriesPerBlock <= retain.entries;
       if (blockBytes !== null && hasRoomForBlock && bytes + blockBytes <= retain.bytes) {

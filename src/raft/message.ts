@@ -1,6 +1,6 @@
 /**
- * The messages between servers. Each type names the RPC of the paper that it implements.
- * The network may lose, duplicate, delay and reorder messages.
+ * The messages between servers. A type that implements an RPC of the paper names it. The network may lose, duplicate,
+ * delay and reorder messages.
  */
 import type { LogIndex, Millis, NodeId, Term } from "../base/ids.ts";
 import type { Entry, EntryId, SnapshotId } from "./types.ts";
@@ -72,20 +72,24 @@ export type AppendResponse = Envelope & {
   readonly answer: AppendAnswer;
 };
 
-/** Leader to all members. */
+/**
+ * Leader to all other members. Unlike the paper's empty AppendEntries RPC, it does not compare logs (see
+ * replication.ts).
+ */
 export type Heartbeat = Envelope & {
   readonly kind: "heartbeat";
   /** The leader's commit index, but at most the receiver's `matchIndex`. */
   readonly commitIndex: LogIndex;
   /**
-   * Number of the heartbeat round in this term. If a quorum answers a round, the leader was still leader when it began.
+   * Number of the heartbeat round in this term. If a quorum answers a round, the sender was still the leader when the
+   * round began.
    */
   readonly round: number;
-  /** The leader's cluster time, rounded down. A new leader continues from it. */
+  /** The leader's cluster time, rounded down. If the receiver becomes leader, it continues from this time. */
   readonly clusterTime: Millis;
 };
 
-/** Follower to leader. Sent without waiting for entries to be synced. It waits only if the follower's term is not on disk yet. */
+/** Follower to leader. It waits for the follower's term to be on disk, but not for entries. */
 export type HeartbeatResponse = Envelope & {
   readonly kind: "heartbeat-response";
   /** The round of the heartbeat, or 0 if the heartbeat was from an older term. */
@@ -107,7 +111,7 @@ export type SnapshotRequest = Envelope & {
 };
 
 /**
- * Follower to leader: it has the first `receivedBytes` bytes of the snapshot. An AppendResponse confirms the
+ * Follower to leader: the follower has the first `receivedBytes` bytes of the snapshot. An AppendResponse confirms the
  * installation.
  */
 export type SnapshotResponse = Envelope & {

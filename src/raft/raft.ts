@@ -54,7 +54,7 @@ export type RaftInput =
   | { readonly kind: "tick" }
   /** Commands of clients. Ignored if `proposalRefusal` returns a reason. */
   | { readonly kind: "propose"; readonly commands: readonly Uint8Array[] }
-  /** A client requests a linearizable read. */
+  /** Requests a read index for linearizable reads. The result appears in `readsReady` or `readsFailed` of the effects. */
   | { readonly kind: "read"; readonly readId: ReadId }
   /** This server's disk has all log entries up to `last`. */
   | { readonly kind: "durable"; readonly last: EntryId }
@@ -66,13 +66,19 @@ export type RaftInput =
       /** Addresses of the removed members: they still vote in the joint configuration, so others must reach them. */
       readonly leaving: readonly MemberInfo[];
     }
-  /** A received snapshot is on disk. The caller has asked `decideSnapshotInstall` what to do with its state machine. */
+  /**
+   * A received snapshot is on disk. Unless `decideSnapshotInstall` returns "ignore", the caller also replaces its state
+   * machine.
+   */
   | { readonly kind: "install-snapshot"; readonly metadata: SnapshotMetadata }
   /** A snapshot on disk contains all entries up to `compactIndex`, so the log does not need them. */
   | { readonly kind: "compact-log"; readonly compactIndex: LogIndex }
   /** This server's disk does not respond. A leader steps down. */
   | { readonly kind: "disk-stalled" }
-  /** The end of a batch of inputs: the leader sends what has accumulated. */
+  /**
+   * The last input of a turn. The leader sends new entries and due heartbeats; a follower sends its read index
+   * requests.
+   */
   | { readonly kind: "flush" };
 
 /** Why this server accepts no commands now. */
@@ -203,8 +209,8 @@ function onMessage(state: RaftState, m: Message): void {
 }
 
 /**
- * Whether the higher term of a message is adopted. The exceptions: the term of a pre-vote is only proposed, and a
- * server with a live leader ignores vote requests.
+ * Whether the higher term of a message is adopted. There are two exceptions. A pre-vote request, and the response that
+ * grants it, carry a term that has not begun yet. A server with a live leader ignores vote requests.
  */
 function shouldAdoptTerm(state: RaftState, m: Message): boolean {
   switch (m.kind) {
@@ -219,7 +225,7 @@ function shouldAdoptTerm(state: RaftState, m: Message): boolean {
   }
 }
 
-/** When the next "tick" input is due. */
+/** When the next "tick" and "flush" inputs are due. */
 export const nextDeadline = (state: RaftState): Millis =>
   state.role.kind === "leader"
     ? state.role.nextHeartbeatAt

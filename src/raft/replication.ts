@@ -1,8 +1,8 @@
 /**
  * Log replication (§5.3), the commit index (§5.4.2) and heartbeats.
  *
- * In the paper a heartbeat is an empty AppendEntries RPC. Here it is a separate message: the follower answers it
- * without waiting for its entries to be synced, and it is never queued behind large appends.
+ * In the paper a heartbeat is an empty AppendEntries RPC. Here it is a separate message, so the follower can answer
+ * before its entries are synced, and heartbeats are never queued behind large appends.
  */
 import { assert, must } from "../base/assert.ts";
 import type { LogIndex, Millis, NodeId } from "../base/ids.ts";
@@ -76,8 +76,8 @@ function tryAppend(state: RaftState, m: AppendRequest): AppendAnswer {
 }
 
 /**
- * Removes entries that conflict with the leader's log. A message that ends before our last entry is no conflict: it may
- * be an old one that arrives late (P7).
+ * Removes entries that conflict with the leader's log. Only a different term at the same index is a conflict. An append
+ * that ends before our last entry may be an old one that arrives late (P7 in docs/pitfalls.md).
  */
 function truncateConflict(state: RaftState, from: LogIndex, m: AppendRequest): void {
   const to = state.log.lastIndex;
@@ -94,8 +94,8 @@ function truncateConflict(state: RaftState, from: LogIndex, m: AppendRequest): v
 }
 
 /**
- * If the entry of the hint was compacted, the hint is `log.base`. That entry is committed, so the leader has it in its
- * log or snapshot.
+ * `hint` tells the leader where to probe next (see `AppendAnswer`). If that entry was compacted here, the hint is
+ * `log.base`, which is committed, so the leader has it in its log or snapshot.
  */
 const rejectAppend = ({ log }: RaftState, m: AppendRequest): AppendAnswer => ({
   kind: "rejected",
@@ -104,8 +104,8 @@ const rejectAppend = ({ log }: RaftState, m: AppendRequest): AppendAnswer => ({
 });
 
 /**
- * Resets the election timer and advances the commit index, but only over entries that an append of this leader has
- * confirmed. A leader of an older term learns the newer one from the response.
+ * Resets the election timer and advances the commit index, but only up to `confirmedIndex`. A leader of an older term
+ * learns the newer term from the response.
  */
 export function onHeartbeat(state: RaftState, m: Heartbeat): void {
   const { term } = state;
@@ -161,7 +161,9 @@ function finishCatchUpRound(state: RaftState, matchIndex: LogIndex, round: Catch
   round.roundStartedAt = state.now;
 }
 
-/** Continues probing at the last entry that both logs can have in common. Both servers skip whole terms (§5.3, end). */
+/**
+ * Continues probing after the last entry that both logs can have in common. Both servers skip whole terms (§5.3, end).
+ */
 function onAppendRejected(
   state: RaftState,
   progress: Progress,
@@ -209,8 +211,9 @@ export function onHeartbeatResponse(state: RaftState, m: HeartbeatResponse): voi
 }
 
 /**
- * The follower confirms fewer entries than it had acknowledged. So it has restarted, and its disk may have lost some of
- * them. The leader sends a probe after the last acknowledged entry to check that. The commit index does not decrease.
+ * The follower's heartbeat response reports a lower index than the follower had acknowledged. So the follower has
+ * restarted, and its disk may have lost entries. The leader checks that with a probe after the last acknowledged entry.
+ * The commit index does not decrease.
  */
 function resetProgress(state: RaftState, m: HeartbeatResponse, progress: Progress): void {
   reportEvent(
@@ -237,8 +240,8 @@ export function onDurable(state: RaftState, last: EntryId): void {
 }
 
 /**
- * Paper Fig. 2, Leaders 4. A leader commits only entries of its own term by counting copies; earlier entries are
- * committed with them (§5.4.2, Fig. 8; P1).
+ * Paper Fig. 2, last rule for leaders. A leader commits only entries of its own term by counting copies; earlier
+ * entries are committed with them (§5.4.2, Fig. 8; P1).
  */
 function advanceCommitIndex(state: RaftState): void {
   const { role } = state;
@@ -255,7 +258,7 @@ function advanceCommitIndex(state: RaftState): void {
 const matchIndexOf = (state: RaftState, role: Leader, id: NodeId): LogIndex =>
   id === state.settings.me ? state.durableIndex : (role.followers.get(id)?.matchIndex ?? noIndex);
 
-/** Sends new entries to all followers. Called once per batch of inputs. */
+/** Sends new entries to all followers. Called once per turn. */
 export function replicate(state: RaftState, role: Leader): void {
   for (const [id, progress] of role.followers) {
     if (progress.mode === "probing") sendProbe(state, id, progress);
@@ -297,8 +300,8 @@ function fillInflightWindow(state: RaftState, to: NodeId, progress: Progress): v
 }
 
 /**
- * Limits the number of large appends in flight. The transport splits each into several datagrams and queues them. In a
- * long queue, an append would time out before it is sent.
+ * Limits the number of large appends (see `RaftSettings.largeAppends`) in flight. The transport splits each into
+ * several datagrams and queues them. In a long queue, an append would time out before it is sent.
  */
 function shouldDelayLargeAppend(
   { log, settings }: RaftState,

@@ -57,6 +57,7 @@ export type RaftSettings = {
   readonly largeAppends?: { readonly bytesMax: number; readonly inflightMax: number };
   /** Whether a server runs a pre-vote before it campaigns (dissertation 9.6). */
   readonly preVote: boolean;
+  /** How old log entries are packed in memory. Default: `defaultPacking`. */
   readonly packing?: PackingOptions;
 };
 
@@ -70,8 +71,8 @@ export type InflightAppend = {
 /** The leader's view of one follower. */
 export type Progress = {
   /**
-   * Highest log index that the follower has on disk and that matches our log. It is reset if a restarted follower confirms less than
-   * it had acknowledged.
+   * Highest log index that the follower has on disk and that matches our log. It is reset to 0 if a heartbeat response
+   * shows that the follower has restarted and may have lost entries.
    */
   matchIndex: LogIndex;
   /** Index of the next entry to send. Always greater than `matchIndex`. */
@@ -85,13 +86,16 @@ export type Progress = {
   /** Oldest first. */
   inflight: InflightAppend[];
   inflightBytes: number;
-  /** Time until an unacknowledged append is sent again. Doubles with every retry. */
+  /** Time until an unacknowledged append is sent again. Doubles with every retry, up to `electionMsMin`. */
   resendMs: number;
   /** Time of the last response from the follower in this term. */
   lastContactAt: Millis;
   /** The latest heartbeat round that the follower has answered. */
   acknowledgedRound: number;
-  /** `matchIndex` at the beginning of the current heartbeat round. */
+  /**
+   * `matchIndex` at the beginning of the current heartbeat round. A response to that round with a lower index reveals a
+   * restart.
+   */
   matchIndexAtRound: LogIndex;
   /** Catch-up state of a learner; null for voters. */
   catchUp: CatchUp | null;
@@ -103,10 +107,10 @@ export type Progress = {
  */
 export type CatchUp = { targetIndex: LogIndex; roundStartedAt: Millis; lastRoundMs: number };
 
-/** Identifies a linearizable read of a local client. */
+/** Identifies a read index request of this server. All linearizable reads that its clients send in one turn share one. */
 export type ReadId = number;
 
-/** Source of a read index request: a local client, or a follower that serves reads of its own clients. */
+/** Source of a read index request: this server, or a follower that serves reads of its own clients. */
 export type ReadRequest =
   | { readonly kind: "local"; readonly readId: ReadId }
   | { readonly kind: "follower"; readonly follower: NodeId; readonly id: number };
@@ -125,7 +129,9 @@ export type LeaderReads = {
 
 export type LeadershipTransfer = {
   readonly target: NodeId;
+  /** If this server is still the leader at this time, it abandons the transfer. */
   readonly deadline: Millis;
+  /** When the last `TimeoutNow` was sent; null before the first one, which waits until the target has the whole log. */
   timeoutNowSentAt: Millis | null;
 };
 
@@ -143,8 +149,9 @@ export type Leader = {
   /** Index of the no-op entry that this leader appended when it was elected. */
   readonly firstIndexOfTerm: LogIndex;
   readonly electedAt: Millis;
-  /** Current cluster time (see `Entry`). */
+  /** Current cluster time (see `Entry` in types.ts). */
   clusterTime: Millis;
+  /** Number of the latest heartbeat round of this term. */
   round: number;
   nextHeartbeatAt: Millis;
   reads: LeaderReads;
@@ -187,26 +194,29 @@ export type RaftState = {
   readonly membership: Membership;
   commitIndex: LogIndex;
   /**
-   * Highest index up to which an append of this term's leader has confirmed our log since this process started.
-   * Entries after it can conflict with the leader's log, so a heartbeat does not commit them. A restart resets it: a
-   * truncation that was not yet on disk is lost in a crash, and the log again contains the conflicting entries.
+   * Highest index up to which an append of this term's leader has matched our log since this process started. Entries
+   * after it can conflict with the leader's log, so a heartbeat does not commit them. It is not persisted: a crash can
+   * undo a truncation that was not on disk yet, and the log then contains the conflicting entries again.
    */
   confirmedIndex: LogIndex;
   /**
-   * Cluster time of the last leader that this server knows, and the leader's term. If this server becomes leader and its
-   * log ends in that term, it continues from there. Otherwise the time since the last entry would be lost, and a lease
-   * would never expire while the leader changes often and nothing is written.
+   * The latest cluster time that this server has heard from a leader, and that leader's term. If this server becomes
+   * leader and its log ends in that term, its cluster time starts at this value. Otherwise it starts at the time of the
+   * last entry. Without this field, a lease would never expire while the leader changes often and nothing is written.
    */
   lastClusterTime: { readonly term: Term; readonly time: Millis };
   /** Highest index up to which this server's log is on its own disk. */
   durableIndex: LogIndex;
-  /** Reads of local clients while this server is not the leader. */
+  /** Read index requests of this server while it is not the leader. */
   readonly followerReads: FollowerReads;
   /** When the next election timeout ends. */
   electionDeadline: Millis;
   /** When the last message from the leader of the current term arrived. */
   lastLeaderContactAt: Millis;
-  /** The last leader of any term, and when this server heard from it. Only explains elections to the operator. */
+  /**
+   * The last leader of any term, and when this server heard from it. Used only in the events that explain an election
+   * to the operator.
+   */
   readonly lastLeader: { id: NodeId | null; heardAt: Millis };
   effects: RaftEffects;
 };
@@ -214,9 +224,9 @@ export type RaftState = {
 /** What a restarted server has read from its disk. */
 export type RecoveredState = {
   readonly hardState: HardState;
-  /** The last entry of the snapshot, or `zeroEntryId` if there is no snapshot. */
+  /** The entry before the first one in `entries`; `zeroEntryId` if the log was never compacted. */
   readonly base: EntryId;
-  /** Cluster time of the entry `base`. Absent if there is no snapshot. */
+  /** Cluster time at the end of the snapshot, if there is one. Used only while the log has no entries. */
   readonly baseTime?: Millis;
   readonly entries: readonly Entry[];
   /** The configuration in force at `base`. */

@@ -28,7 +28,7 @@ import type { ReplicaTransport } from "./transport.ts";
 type BoundedRead = Extract<RequestBody, { kind: "bounded-staleness-read" }>;
 type ConfirmedRead = { readonly readId: ReadId; readonly index: LogIndex };
 
-/** `withAge`: the response contains the staleness of the store. */
+/** `withAge`: the response reports the age (staleness) of the store, see `ageMs`. */
 type PendingRead = {
   readonly origin: RequestOrigin;
   readonly operation: ReadOperation;
@@ -57,15 +57,16 @@ export class ClientService {
   #readCount = 0;
   #nextReadId: ReadId = 1;
   /**
-   * The store contains everything that was committed at this time; null: unknown since the server started. A read index
-   * includes every entry that was committed before the server requested it, so when the read index is applied, this field
-   * becomes the time of that request. Heartbeats give no such bound, because the network can delay one for any time.
-   * If the machine was suspended, the reported age is too low, because the monotonic clock stops meanwhile.
+   * The store contains everything that was committed before this time; null: unknown since the server started. When the
+   * store reaches a read index, this field becomes the time at which that index was requested. Heartbeats give no such
+   * bound, because the network can delay a heartbeat for any time. If the machine was suspended, the reported age is
+   * too low, because the monotonic clock stops meanwhile.
    */
   #upToDateAt: Millis | null = null;
-  /** Whether to request a read index without a read that waits for it. */
+  /** Whether to request a read index although no read waits for it, only to advance `#upToDateAt`. */
   #refreshRequested = false;
   readonly #counters: Counters;
+  /** Requests of this turn that `handleRequests` has not handled yet. */
   #received: { readonly from: Address; readonly requests: readonly ClientRequest[] }[] = [];
   /** Commands to propose, in order. Their entries follow the last entry of the log. */
   #commands: Uint8Array[] = [];
@@ -179,7 +180,7 @@ export class ClientService {
     return this.#upToDateAt === null ? null : Math.ceil(now - this.#upToDateAt);
   }
 
-  /** If the bound on the staleness is unknown or above `ageMsMax`, requests a read index, which lowers it. */
+  /** If `ageMs` is unknown or above `ageMsMax`, the next `startReads` requests a read index, which lowers `ageMs`. */
   requestReadIndexIfOlder(now: Millis, ageMsMax: number): void {
     const ageMs = this.ageMs(now);
     if (knownLeader(this.#state) !== null && (ageMs === null || ageMs > ageMsMax))
@@ -198,7 +199,7 @@ export class ClientService {
     this.#step(this.#state, now, { kind: "read", readId });
   }
 
-  /** Leadership was lost before these reads were confirmed. Clients retry at another server. */
+  /** The leader was lost or changed before these reads were confirmed. Their clients get "not-leader" and retry. */
   failReads(readIds: readonly ReadId[]): void {
     for (const readId of readIds) {
       this.#counters.add("reads-failed");
@@ -273,8 +274,8 @@ export class ClientService {
   }
 
   /**
-   * The leader knows the current cluster time and the remaining TTL of leases more precisely than the last applied
-   * entry.
+   * The leader lists leases with its current cluster time, because the time of the last applied entry would overstate
+   * their remaining TTL.
    */
   #read(operation: ReadOperation): Reply {
     const { role } = this.#state;
@@ -287,8 +288,8 @@ export class ClientService {
 }
 
 /**
- * Null if clients may not write this command. Only the leader proposes an expiry, because only the leader knows
- * cluster time (lease-expirer.ts).
+ * Returns null if the command is malformed or is an "expire". Clients may not send that command: only the leader
+ * decides when leases expire (lease-expirer.ts).
  */
 function writeIdOf(command: StoreCommand | null): WriteId | null {
   if (command?.kind === "register") return noSession;

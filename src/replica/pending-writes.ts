@@ -9,15 +9,19 @@ export const requestLimits = {
   /** Maximum number of pending writes, and of the bytes of their commands. Further writes are rejected as "busy". */
   writesMax: 16_384,
   writeBytesMax: 64 << 20,
+  /** Maximum number of reads that wait for a read index. Further reads are rejected as "busy". */
   readsMax: 65_536,
-  /** Maximum number of key and value bytes in the replies of one turn. Further reads are rejected as "busy". */
+  /**
+   * Maximum number of key and value bytes in the replies to the reads of one turn. Further reads are rejected as
+   * "busy".
+   */
   readBytesMax: 1 << 20,
 } as const;
 
 /** Where to send the response: the client's address and the id of the attempt. */
 export type RequestOrigin = { readonly from: Address; readonly id: number };
 
-/** Identifies a write. A request that registers a session has no session yet. */
+/** The request id of a write. `session` is null for a request that registers a session. */
 export type WriteId = { readonly session: SessionId | null; readonly sequence: number };
 
 /** A write that waits for the entry at `index`, proposed in `term`. */
@@ -25,13 +29,17 @@ export type PendingWrite = WriteId & {
   origin: RequestOrigin;
   readonly index: LogIndex;
   readonly term: Term;
-  /** Null for a plain put, which is applied directly from the entry. */
+  /**
+   * The decoded command, kept so that it is not decoded again. Null for a plain put, which is applied directly from the
+   * entry.
+   */
   readonly command: StoreCommand | null;
   /** Size of the command. */
   readonly bytes: number;
 };
 
 export class PendingWrites {
+  /** By log index. */
   readonly #writes = new SequentialMap<PendingWrite>();
   #writeCount = 0;
   /** Log index of each pending write, by session and sequence number. */
@@ -63,8 +71,8 @@ export class PendingWrites {
   }
 
   /**
-   * A write that already waits at this index belonged to a truncated entry. It gets no response, because another
-   * server may still commit that entry.
+   * A write that already waits at this index belonged to a truncated entry. It is dropped without a response, because
+   * another server may still commit that entry. Its client retries after a timeout.
    */
   addWrite(write: PendingWrite): void {
     const { index } = write;
@@ -80,9 +88,9 @@ export class PendingWrites {
   }
 
   /**
-   * Removes the write that waits for the entry at this index; called when the entry is applied. If the applied entry
-   * has another term, the write was replaced. Truncation alone does not prove that: another server may still hold the
-   * entry, become leader and commit it (paper Fig. 8).
+   * Removes the write that waits at this index. A write keeps waiting if its entry is truncated: another server may
+   * still hold the entry, become leader and commit it (paper Fig. 8). The write has failed only if an entry of another
+   * term is applied at its index.
    */
   removeWrite(index: LogIndex): PendingWrite | null {
     const write = this.#writes.remove(index);
@@ -91,14 +99,13 @@ export class PendingWrites {
   }
 
   /**
-   * A snapshot up to this entry was installed. It is unknown whether these writes are in it, so they get no
-   * response; clients retry them with the same id.
+   * A snapshot up to `upTo` was installed. It is unknown whether the snapshot contains the writes that wait up to
+   * there, so they get no response. Clients retry them with the same request id.
    */
   dropWrites(upTo: LogIndex): void {
     for (const { index } of this.#writes) if (index <= upTo) this.removeWrite(index);
   }
 
-  /** Updates the counters and the index after `write` was removed. */
   #onWriteRemoved(write: PendingWrite): void {
     this.#writeCount -= 1;
     this.#writeBytes -= write.bytes;

@@ -13,7 +13,10 @@ import type { DiskEffect } from "../storage/disk.ts";
 import type { Journal, JournalPosition } from "../storage/journal.ts";
 import type { PendingActivation, SnapshotManager } from "./snapshots/manager.ts";
 
-/** An idle server writes a trailer after this time. It marks the end of the journal as durable. */
+/**
+ * If no write follows an fsync within this time, the journal gets a trailer. The trailer proves that the last write was
+ * durable, so later damage to that write is not mistaken for a torn write.
+ */
 const idleTrailerMs = 200;
 
 type WaitingMessage = { readonly message: Message; readonly waitsFor: JournalPosition };
@@ -25,10 +28,11 @@ export class Persister {
   readonly #state: RaftState;
   readonly durabilityGate: DurabilityGate;
   readonly #snapshots: SnapshotManager;
-  /** The hard state that was recorded in the journal last. */
+  /** The term and vote that were last recorded in the journal. */
   #recorded: HardState;
   /** The fsync in flight: its start time, and the last log entry that it makes durable. */
   #pendingSync: PendingSync | null = null;
+  /** When to write the trailer, unless another write comes first. */
   #trailerAt: Millis = noDeadline;
   #isStopping = false;
 
@@ -45,7 +49,7 @@ export class Persister {
     this.#recorded = options.recorded;
   }
 
-  /** Whether an fsync takes longer than an election timeout. A leader must step down then. */
+  /** Whether the fsync in flight has lasted for the maximum election timeout. A leader must step down then. */
   isStalled(now: Millis): boolean {
     if (this.#pendingSync === null) return false;
     return now >= addMs(this.#pendingSync.startedAt, this.#state.settings.timing.electionMsMax);
@@ -65,7 +69,10 @@ export class Persister {
     return { durable, last: pendingSync.last, durationMs };
   }
 
-  /** Holds back the messages that must wait for an fsync. Returns the others, after those whose fsync has completed. */
+  /**
+   * Returns the messages to send now: first the earlier ones whose fsync has completed, then those of `messages` that
+   * need no fsync. The rest wait in the gate.
+   */
   releaseMessages(messages: readonly Message[]): readonly Message[] {
     const released = this.durabilityGate.release(this.#journal.durable);
     const sendable = this.durabilityGate.holdBack(messages, this.#journal);
@@ -75,7 +82,7 @@ export class Persister {
   /** From now on, writes the trailer as soon as everything is durable. */
   prepareStop(now: Millis): void {
     this.#isStopping = true;
-    // An fsync in flight sets the time when it completes.
+    // If an fsync is in flight, `onSynced` sets `#trailerAt`.
     if (this.#pendingSync === null) this.#trailerAt = now;
   }
 
@@ -94,8 +101,9 @@ export class Persister {
   }
 
   /**
-   * If the log is kept, the record of the snapshot follows the entries up to the snapshot. If the log is discarded,
-   * the record precedes the new entries.
+   * Records that the node now restarts from this snapshot. If the log is kept, this record must follow the entries that
+   * the snapshot covers. If the log is discarded, the record must precede the new entries, or a restart would discard
+   * them too.
    */
   #recordSnapshot(activation: PendingActivation): void {
     const { snapshot, log } = activation;
@@ -132,8 +140,8 @@ export class Persister {
  * Delays messages until the state that they report is durable.
  *
  * Votes (including a candidate's vote for itself in its vote request) and acknowledgements of appends wait for the
- * disk. No message is sent in a term that is not durable yet. All other messages are sent at once, so the leader
- * writes its disk in parallel with its followers (dissertation 10.2.1).
+ * disk. No message is sent in a term that is not durable yet. All other messages are sent at once, so the leader writes
+ * to its disk in parallel with its followers (dissertation 10.2.1).
  */
 export class DurabilityGate {
   /** Sorted by `waitsFor`. */

@@ -4,11 +4,11 @@
  * Each call of `handle` is a turn of five phases, always in this order:
  *   input    Raft messages and completed fsyncs become steps of Raft; reads and writes of clients wait for the next
  *            phase; other messages are handled at once
- *   propose  the writes of the turn become one proposal, and its reads one read index request; timers run
- *   record   changes of the durable state are added to the journal's next write
- *   send     Raft messages, unless they depend on state that is not durable yet
+ *   propose  the turn's writes become one proposal, and its reads one read index request; timeouts are checked
+ *   record   changes of term, vote and log are added to the journal's next write
+ *   send     Raft messages are sent, unless they depend on state that is not durable yet
  *   apply    committed entries change the store; clients and watchers get their responses
- * All datagrams go through ReplicaTransport. The caller sends them first and then performs the disk effects.
+ * All datagrams go through ReplicaTransport. The driver (platform/replica-driver.ts) performs the effects.
  */
 import type { Address } from "../base/address.ts";
 import { unreachable } from "../base/assert.ts";
@@ -80,17 +80,20 @@ export type ReplicaInput =
   | { readonly kind: "disk-failed"; readonly error: DiskError }
   /** A deadline has passed, or the caller only reports the current time. */
   | { readonly kind: "tick" }
-  /** Transfer leadership to `target`; null: to the follower with the longest log. */
+  /** Transfer leadership to `target`; null: to the responsive voter with the longest log. */
   | { readonly kind: "transfer-leadership"; readonly target: NodeId | null }
-  /** The server will stop when its journal ends with a trailer. Until then it only completes its writes. */
+  /**
+   * The process is about to stop. The replica ignores further datagrams, completes its disk writes, and writes the
+   * journal's trailer.
+   */
   | { readonly kind: "prepare-stop" };
 
 /**
- * The caller sends the datagrams first and then performs the disk effects in order. No datagram depends on them:
- * messages that wait for the disk are returned by a later call, after the fsync.
+ * The caller sends the datagrams first and then performs the disk effects in order. No datagram depends on these disk
+ * effects: messages that wait for the disk are returned by a later call, after the fsync.
  */
 export type ReplicaEffects = {
-  /** The bodies are valid until the next call. */
+  /** The bodies are valid until the next call of `handle`. */
   readonly datagrams: readonly DatagramToSend[];
   readonly disk: readonly DiskEffect[];
   /** Events to report to the operator. */
@@ -150,11 +153,11 @@ export class Replica {
   readonly repairServer: RepairServer;
   readonly #recorder: ActivityRecorder;
   readonly #linkMonitor: LinkMonitor;
-  /** The configuration that the transport uses. */
+  /** The membership configuration that was last passed to the transport. */
   #transportConfiguration: Configuration;
   #now: Millis;
   #failure: OperatorError | null = null;
-  /** Datagrams are ignored, because they could cause further writes to the journal. */
+  /** Set by "prepare-stop". Datagrams are then ignored, because they could cause further writes to the journal. */
   #isStopping = false;
   readonly #events: NodeEvent[] = [];
   /** Number of consecutive turns that ended with committed entries not applied. */
@@ -283,7 +286,7 @@ export class Replica {
     return this.#transport.peers.addresses.isAddressOf(node, address);
   }
 
-  /** The status as an s-expression. Equal states print equal bytes. */
+  /** The node's status as an s-expression, for status requests and SIGUSR1. Equal states give equal text. */
   describe(): string {
     const { state, stateMachine, counters } = this;
     const { pendingWrites, pendingReadCount } = this.clientService;
@@ -308,7 +311,7 @@ export class Replica {
     });
   }
 
-  /** For the live page: the events and entries since its previous request. */
+  /** For the web page that shows the cluster: the events and entries since the page's previous request. */
   activity({ id, after, entriesAfter }: ActivityRequest): NodeActivity {
     const { startedAt, sync, commit } = this.#recorder;
     this.#recorder.recordCurrentProgress(this.#now, this.state, this.applied);
@@ -360,9 +363,9 @@ export class Replica {
   }
 
   /**
-   * The leader waits for a follower's fsync, but not for its store. So a follower first writes and acknowledges. It postpones
-   * applying committed entries until a turn has no inputs, but for at most `deferredTurnsMax` turns. The leader applies at once,
-   * because its clients wait for the result.
+   * A commit waits for a follower's fsync, but not for the follower to apply entries. So a follower first writes and
+   * acknowledges. It postpones applying committed entries until a turn has no inputs, but for at most
+   * `deferredTurnsMax` turns. The leader applies at once, because its clients wait for the result.
    */
   #canDeferApply(inputs: readonly ReplicaInput[]): boolean {
     if (this.state.role.kind === "leader" || this.#deferredTurns >= deferredTurnsMax) return false;
@@ -474,8 +477,8 @@ export class Replica {
   }
 
   /**
-   * Proposes the writes of clients and runs the timers. It follows the inputs, so that a message of the
-   * leader in this turn still resets the election timeout.
+   * The "propose" phase. It runs after all inputs, so that a message from the leader in this turn resets the election
+   * timeout before that timeout is checked.
    */
   #handleRequestsAndTimers(): void {
     const now = this.#now;
@@ -483,6 +486,7 @@ export class Replica {
     const isStalled = this.persister.isStalled(now);
     this.#step(this.state, now, { kind: isStalled ? "disk-stalled" : "tick" });
     this.snapshots.activateCompleted(now);
+    // Watchers are told the staleness of the store, which only a read index bounds.
     if (this.#watcherGroup.count > 0)
       this.clientService.requestReadIndexIfOlder(now, watcherLimits.ageRefreshMs);
     this.#leaseExpirer.propose(now);
@@ -491,7 +495,10 @@ export class Replica {
     this.#applyConfiguration();
   }
 
-  /** A configuration is used as soon as it is in the log, also for addresses and incarnations. */
+  /**
+   * A configuration takes effect as soon as it is in the log (dissertation 4.1). So the transport gets its addresses
+   * and incarnations then too.
+   */
   #applyConfiguration(): void {
     const { current } = this.state.membership;
     if (current === this.#transportConfiguration) return;
@@ -528,6 +535,7 @@ export class Replica {
     this.#watcherGroup.serve(this.#now);
   }
 
+  /** The leader periodically sends the hash of its store, so that a follower detects if its own store differs. */
   #broadcastHash(): void {
     const { role } = this.state;
     if (role.kind !== "leader") return;

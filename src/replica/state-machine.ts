@@ -1,4 +1,4 @@
-/** The replicated state machine. Applies each committed entry once, in log order, and returns its reply (§5.3). */
+/** Applies each committed entry to the store once, in log order, and returns its reply (§5.3). */
 import { assert, must, unreachable } from "../base/assert.ts";
 import type { LogIndex, Millis } from "../base/ids.ts";
 import { indexAfter, noIndex } from "../base/ids.ts";
@@ -52,7 +52,7 @@ export class StateMachine {
     this.#lastApplied = applied;
   }
 
-  /** A store from a snapshot has the default limits. */
+  /** Sets this server's limits: a new store, or one from a snapshot, has the default limits. */
   #withLimits(store: Store): Store {
     store.keys.limits = this.#limits;
     return { ...store, sessions: { ...store.sessions, limits: this.#limits } };
@@ -77,8 +77,8 @@ export class StateMachine {
   }
 
   /**
-   * `decoded` is the decoded command if the caller has it. It is null for a plain put, which is applied directly
-   * from the entry. Returns null if the entry is not a command.
+   * `decoded` is the entry's command if the caller has already decoded it; otherwise null. Returns null if the entry is
+   * not a command.
    */
   apply(entry: Entry, decoded: StoreCommand | null): Reply | null {
     assert(entry.index === indexAfter(this.#lastApplied), "each entry is applied once, in order");
@@ -116,6 +116,7 @@ export class StateMachine {
     return applyCommand(this.store, position, command);
   }
 
+  /** If the leader has sent the hash of its store at this index, compares it with ours. */
   #checkDivergence(): void {
     if (this.#divergenceCheck.awaitedIndex === this.#lastApplied)
       this.#divergenceCheck.onApplied(this.store.keys.contentHash);

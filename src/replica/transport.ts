@@ -1,7 +1,7 @@
 /**
  * Decodes received messages and encodes messages to peers and clients. Drops and counts messages that are malformed or
- * from a peer that has lost its data, and refuses requests that the role of a client does not permit. Messages larger than a
- * datagram are sent in chunks.
+ * from a peer with a changed incarnation (it has lost its data), and refuses requests that the role of a client does
+ * not permit. Messages larger than a datagram are sent in chunks.
  */
 import type { Address } from "../base/address.ts";
 import { must } from "../base/assert.ts";
@@ -65,13 +65,17 @@ export type ReplicaTransportSettings = AddressSettings & {
   readonly cluster: number;
   readonly incarnation: number;
   readonly datagramBytesMax: number;
-  /** Ids of the secrets that this server accepts, for its status. They show the progress of a secret rotation. */
+  /**
+   * Ids of the cluster secrets that this server accepts. Its status lists them, so that an operator can follow the
+   * replacement of a secret.
+   */
   readonly secretIds?: () => readonly string[];
 };
 
 /** A decoded message. */
 export type IncomingMessage =
   | { readonly kind: "message"; readonly message: Message }
+  /** Not sent by the peer: its first datagram has revealed its incarnation, which the journal must record. */
   | { readonly kind: "new-peer"; readonly peer: NodeId; readonly incarnation: number }
   | { readonly kind: "requests"; readonly requests: readonly ClientRequest[] }
   | { readonly kind: "status-request"; readonly id: number }
@@ -95,12 +99,15 @@ const kindsWhileRepairing: readonly DatagramKind[] = [
 ];
 
 /**
- * Maximum number of messages that are being sent in chunks to one peer. Further ones are dropped, and the sender of the
- * message sends it again after a timeout.
+ * Maximum number of messages that are being sent in chunks to one peer. Further ones are dropped like lost datagrams,
+ * and are sent again after a timeout.
  */
 const chunkedMessagesMax = 4;
 
-/** Limits for appends that are sent in chunks. Two in flight keep the link busy. */
+/**
+ * Limits for appends that are sent in chunks. With two in flight, one is transmitted while the other awaits its
+ * acknowledgement.
+ */
 export const largeAppends = { bytesMax: 1 << 18, inflightMax: 2 } as const;
 
 export class ReplicaTransport {
@@ -111,12 +118,16 @@ export class ReplicaTransport {
   readonly #report: (event: NodeEvent) => void;
   readonly #servesClients: boolean;
   readonly peers: Peers;
+  /** Maximum size of a message that fits one datagram. */
   readonly bodyBytesMax: number;
   readonly #peerTransfers: ReliableTransfer<NodeId>;
   readonly #clientTransfers: ReliableTransfer<string>;
   /** The responses of this turn, by client. `Address` works as a key, because a socket reuses one object per sender. */
   #responses = new Map<Address, ClientResponse[]>();
-  /** When to tell the members where clients reach this server. */
+  /**
+   * When to tell the other members again at which address clients reach this server. Never, unless that address is
+   * configured separately.
+   */
   #clientAddressDueAt: Millis;
   #outgoing: DatagramToSend[] = [];
   readonly #sendBuffer = new SendBuffer();
@@ -130,7 +141,10 @@ export class ReplicaTransport {
     counters: Counters;
     /** Called for each event that the operator should see. */
     report: (event: NodeEvent) => void;
-    /** If false, clients get only the status. Chunks of their requests are not acknowledged, so they try another node. */
+    /**
+     * False while the journal is repaired. Clients then get only status and activity. Chunks of their requests are not
+     * acknowledged, so they try another node.
+     */
     servesClients: boolean;
   }) {
     const { settings, incarnations, configuration, random, counters, report } = options;
@@ -158,6 +172,7 @@ export class ReplicaTransport {
     return member !== null && node === me ? { ...member, incarnation } : member;
   }
 
+  /** The `host:port` at which clients reach the node; null if unknown. */
   addressText(node: NodeId | null): string | null {
     return this.peers.addressText(node);
   }
@@ -194,7 +209,10 @@ export class ReplicaTransport {
     this.#report({ code: "peer-rejected", text });
   }
 
-  /** A peer with a changed incarnation may only ask which incarnation of it is known here. */
+  /**
+   * A peer with a changed incarnation may only ask which incarnation this server has stored for it. The answer tells
+   * the peer why it is ignored (identity-handshake.ts).
+   */
   #decodeIdentityRequest(
     kind: DatagramKind,
     body: Uint8Array,
@@ -351,8 +369,9 @@ export class ReplicaTransport {
       for (const body of packResponses(responses, this.bodyBytesMax))
         this.sendToClient(to, "response-batch", body);
     }
-    // After `clear`, the runtime links the old table of a Map to the new one. If one such table is in the old generation, all
-    // later ones and their responses survive until a full garbage collection.
+    // A new Map, not `clear()`: after `clear()`, the runtime links the Map's old hash table to the new one. Once one of
+    // these tables is in the garbage collector's old generation, all later tables and their responses survive until a
+    // full collection.
     this.#responses = new Map();
   }
 
@@ -384,15 +403,15 @@ export class ReplicaTransport {
   }
 
   #sendDatagram(to: Address, receiver: NodeId | 0, kind: DatagramKind, body: Uint8Array): void {
-    // The encoders reuse their buffer.
+    // The body is copied, because the encoders reuse their buffer.
     const copy = this.#sendBuffer.allocate(body.length);
     copy.set(body);
     this.#outgoing.push({ to, receiver, kind, body: copy });
   }
 
   /**
-   * Returns all datagrams to send now. Their bodies are valid until the next call of a method. Chunks come last, so
-   * that they do not delay small messages.
+   * Returns all datagrams to send now. Their bodies are valid until the transport next sends or drains. Chunks come
+   * last, so that they do not delay small messages.
    */
   drainDatagrams(now: Millis): readonly DatagramToSend[] {
     this.peers.addresses.advanceTo(now);
@@ -420,8 +439,8 @@ export class ReplicaTransport {
 }
 
 /**
- * Identifies a client in chunked transfers. The address can be read back from it, so the transport keeps no table of
- * addresses that could lose one while a transfer is in flight.
+ * Identifies a client in chunked transfers. `clientAddress` converts the key back, so the transport needs no table of
+ * addresses, whose entries could be evicted during a transfer.
  */
 const clientKey = ({ host, port }: Address): string => `${port} ${host}`;
 

@@ -2,8 +2,8 @@
  * The disk interface of the journal: one folder of files that are only appended to or truncated. All operations are
  * synchronous except startSync and startFolderSync, so that a node can process messages while the disk syncs.
  *
- * Two implementations pass the same contract tests (tests/contract/disk-contract.ts): platform/disk.ts and
- * simulator/disk.ts. Their constructors define how the completion of these two is delivered.
+ * platform/disk.ts implements it with real files, and simulator/disk.ts in memory. Both must pass the tests in
+ * tests/contract/disk-contract.ts. Their constructors define how the completion of a started sync is delivered.
  */
 import { unreachable } from "../base/assert.ts";
 
@@ -13,22 +13,28 @@ export interface Disk {
   /** Returns the names of the files in the folder, sorted. */
   readonly list: () => readonly string[];
   readonly size: (name: string) => number;
-  /** Returns the identity of a file. Renaming and writing do not change it; a copy has another one. */
+  /**
+   * Returns the identity of a file. Renaming and writing do not change it; a copy has another one, which reveals a
+   * restored backup.
+   */
   readonly identity: (name: string) => FileIdentity;
-  /** Returns `length` bytes from `offset`, or fewer at the end of the file. The caller owns them. */
+  /** Returns `length` bytes from `offset`, or fewer at the end of the file. The caller may keep and change them. */
   readonly read: (name: string, offset: number, length: number) => Uint8Array;
   /** Creates a file with these bytes. Fails if it exists. Neither name nor bytes are durable yet. */
   readonly create: (name: string, bytes: Uint8Array) => void;
-  /** Appends bytes. They are visible to readers at once, and durable after a sync. An error can leave a part of them. */
+  /**
+   * Appends bytes. They are visible to readers at once, and durable after a sync. After an error, some of them may be
+   * in the file.
+   */
   readonly append: (name: string, bytes: Uint8Array) => void;
   /** Truncates the file. Durable after a sync. */
   readonly truncate: (name: string, size: number) => void;
   /**
-   * Rewrites the bytes from `offset` to the end unchanged. After a failed sync the kernel may report them as clean
-   * although they never reached the disk, and no later sync writes them. Durable after a sync.
+   * Rewrites the bytes from `offset` to the end unchanged. After a failed sync the kernel may mark cached bytes as
+   * written although they never reached the disk, and later syncs skip them. Rewriting makes the next sync write them.
    */
   readonly rewriteTail: (name: string, offset: number) => void;
-  /** Returns when all bytes of the file are durable. For opening, rotation and repair. */
+  /** Blocks until all bytes of the file are durable. Only for rare operations, such as opening, rotation and repair. */
   readonly sync: (name: string) => void;
   /**
    * Starts to sync the current bytes of the file. The completion contains `operationId`. At most one sync per file is
@@ -45,7 +51,10 @@ export interface Disk {
   readonly startFolderSync: (operationId: number) => void;
 }
 
-/** Inode number, which the file system can reuse, and creation time in nanoseconds; 0 for unknown. */
+/**
+ * Inode number and creation time in nanoseconds (0: unknown). The time is needed because a file system can reuse an
+ * inode number.
+ */
 export type FileIdentity = { readonly inode: bigint; readonly birthTime: bigint };
 
 /** The completion of startSync or startFolderSync. */
@@ -56,7 +65,7 @@ export type SyncCompleted = {
 };
 
 /**
- * A failed sync is not retried. The kernel may have discarded the bytes and marked them clean, so a second sync could
+ * A failed sync is not retried; the node stops. The kernel may have marked the bytes as written, so a second sync could
  * succeed without writing them.
  */
 export type SyncOutcome =

@@ -6,7 +6,9 @@
  * `position`. When `durable` reaches that value, the record may be acknowledged.
  *
  * During a sync, new records are added to the next batch. Each batch begins with a batch header that records how far the file
- * was durable (record.ts), which distinguishes damage from a torn write.
+ * was durable (record.ts). After a crash, an invalid record before that offset is damage, not a torn write.
+ *
+ * Batches are appended to the active file (segment). When it is full, a rotation closes it and starts a new one.
  */
 import { assert } from "../base/assert.ts";
 import { type LogIndex, logIndex, maxIndex, type NodeId } from "../base/ids.ts";
@@ -36,7 +38,7 @@ import {
 } from "./record.ts";
 
 declare const position: unique symbol;
-/** Number of records since the journal was opened. */
+/** Number of records added since the journal was opened, without headers. */
 export type JournalPosition = number & { readonly [position]: true };
 
 /** The position after opening. All earlier records are durable. */
@@ -47,23 +49,30 @@ export const segmentBytesDefault = 64 * 2 ** 20;
 
 /** Write position in the active file. */
 export type ActiveSegmentState = {
+  /** Counts the files of the journal, from 1. */
   readonly segment: number;
-  /** Number in the name of the last closed file, 0 for none. */
+  /** Number in the name of the last closed file (file-names.ts); 0 if no file was closed. */
   readonly lastClosedNumber: number;
   /** Index of the first entry that the active file can contain. */
   readonly firstIndex: LogIndex;
+  /** Length of the file in bytes. */
   end: number;
-  /** Checksum of the last record. */
+  /** Checksum of the last record. The checksum of the next record continues from it. */
   previousChecksum: number;
+  /** Checksum of the file's first record. A batch header has a second checksum that continues from it. */
   readonly headerChecksum: number;
 };
 
-/** Durable end of a journal. It never decreases. */
+/**
+ * Durable end of a journal. It never decreases, so a journal that ends earlier is a restored backup
+ * (copy-detection.ts).
+ */
 export type JournalEnd = Pick<ActiveSegmentState, "segment"> & { readonly bytes: number };
 
-/** A closed file and the last entry before the next file. */
+/** A closed file, and the last index of the log when the file was closed. */
 export type ClosedSegment = { readonly name: string; readonly lastIndex: LogIndex };
 
+/** A sync in progress. It makes the journal durable up to `position`, which is byte `end` of the active file. */
 type Sync = {
   readonly operationId: number;
   readonly position: JournalPosition;
@@ -75,23 +84,22 @@ const noEffects: readonly DiskEffect[] = [];
 export class Journal {
   readonly identity: JournalIdentity;
   readonly #file: string;
-  /** How often the journal has been opened. */
+  /** How often the journal has been opened. Every header stores this number. */
   readonly #openCount: number;
   readonly #segmentBytesMax: number;
   readonly #batch = new WriteBatch();
-  /** The journal's state after the current batch. */
+  /** The state (term, vote, last entry, …) that a restart would read if the current batch were on disk. */
   #recorded: JournalState;
-  /** The journal's state before the current batch. */
+  /** The same state without the current batch. */
   #written: JournalState;
   #activeSegment: ActiveSegmentState;
   /** Oldest first. */
   readonly #closedSegments: ClosedSegment[];
-  /** Number of bytes written since the journal was opened. */
-  #bytes = 0;
+  #bytesWritten = 0;
   /** All bytes of the active file before this offset are durable. */
   #durableOffset: number;
   #durableJournalEnd: JournalEnd;
-  /** Lowest entry index in the current batch. */
+  /** Lowest log index that the current batch adds or replaces; infinite if there is no such index. */
   #lowestIndex: number = Number.POSITIVE_INFINITY;
   #recordedCount = 0;
   #durablePosition: JournalPosition = startPosition;
@@ -121,7 +129,8 @@ export class Journal {
     this.#durableOffset = parts.activeSegment.end;
     this.#durableJournalEnd = {
       segment: parts.activeSegment.segment,
-      // When a journal is opened, a batch header without records is appended last. Like a trailer, it may be lost.
+      // Opening a journal appends a trailer. If that trailer is damaged, a restart truncates it as a torn write, so it
+      // does not count.
       bytes: parts.activeSegment.end - batchHeaderRecordBytes,
     };
   }
@@ -135,17 +144,17 @@ export class Journal {
     return this.#durablePosition;
   }
 
-  /** Durable end of the journal. Also valid during a rotation. */
+  /** During a rotation, this stays in the closed file until the first sync of the new file has completed. */
   get end(): JournalEnd {
     return this.#durableJournalEnd;
   }
 
   /** Number of bytes written since the journal was opened. */
   get bytesWritten(): number {
-    return this.#bytes;
+    return this.#bytesWritten;
   }
 
-  /** Whether the file ends with a batch header that covers all other records. */
+  /** Whether the active file ends with a trailer (see `writeTrailer`). */
   get hasTrailer(): boolean {
     return this.#hasTrailer;
   }
@@ -156,7 +165,10 @@ export class Journal {
     return this.#operationId;
   }
 
-  /** Records an entry. It replaces the entry with the same index and all later ones. Record its term first. */
+  /**
+   * Records an entry. It replaces the entry with the same index and all later ones. If its term is new, call
+   * `recordState` first.
+   */
   recordEntry(entry: Entry): void {
     assertConsistent(this.#recorded.applyEntry(entry));
     this.#batch.addEntry(entry);
@@ -171,8 +183,8 @@ export class Journal {
   }
 
   /**
-   * Records the first known incarnation of a peer; or that of the node itself, when all peers have stored it. Replaces
-   * an earlier record of the same node.
+   * Records the first known incarnation of a peer. A node also records its own, once all peers have stored it
+   * (replica/identity-handshake.ts). Replaces an earlier record of the same node.
    */
   recordPeer(node: NodeId, incarnation: number): void {
     this.#recorded.applyPeer(node, incarnation);
@@ -181,8 +193,8 @@ export class Journal {
   }
 
   /**
-   * Activates a snapshot. Its file must be durable under its final name. "discarded": the log does not contain the last
-   * entry of the snapshot and restarts after it.
+   * Records that a restart begins with this snapshot. Its file must be durable under its final name. `log` is
+   * "discarded" if the log does not contain the snapshot's last entry; the log then restarts after that entry.
    */
   recordSnapshot(
     id: SnapshotId,
@@ -191,14 +203,16 @@ export class Journal {
     const record = { kind: "snapshot", id, ...options } as const;
     assertConsistent(this.#recorded.applySnapshot(record));
     this.#batch.addSnapshot(record);
-    // The commit index may now cover entries that differ from the discarded ones.
+    // The discarded entries are still in the file and may conflict with the snapshot. So the header of this batch must
+    // not mark any more of them as committed.
     if (options.log === "discarded") this.#lowestIndex = 1;
     this.#recordedCount += 1;
   }
 
   /**
-   * Returns the oldest closed file if it contains no entry after `base`, otherwise null. The caller removes the files one
-   * by one, so that a crash leaves no gap. The snapshot that covers them and its record must be durable.
+   * Returns the oldest closed file if it contains no entry after `base`, otherwise null. The caller removes the files
+   * one by one, so that a crash leaves no gap. The snapshot that contains their entries must be durable, and so must
+   * its record in the journal.
    */
   takeObsoleteSegment(base: LogIndex): string | null {
     const [oldest] = this.#closedSegments;
@@ -208,8 +222,8 @@ export class Journal {
   }
 
   /**
-   * Writes the current batch and starts a sync. Returns no effects if the batch is empty or a sync is in progress. The
-   * caller performs the effects in order before it calls flush or writeTrailer again.
+   * Returns the effects that write the current batch and start a sync. Returns no effects if the batch is empty or a
+   * sync is in progress. The caller performs the effects in order before it calls flush or writeTrailer again.
    */
   flush(known: { readonly commitIndex: LogIndex }): readonly DiskEffect[] {
     if (this.#batch.isEmpty || this.#sync !== null) return noEffects;
@@ -225,7 +239,10 @@ export class Journal {
     return effects;
   }
 
-  /** Returns whether the operation is a sync of the journal. Otherwise it is that of a snapshot file. */
+  /**
+   * Whether the id belongs to the journal's sync in progress. Syncs of snapshot files get their ids from the journal
+   * too.
+   */
   isOwnSync(operationId: number): boolean {
     return this.#sync?.operationId === operationId;
   }
@@ -244,7 +261,8 @@ export class Journal {
 
   /**
    * Writes a trailer to an idle journal: a batch header without a batch. It proves that all records before it were
-   * durable, so a later invalid byte in them is recognized as damage. Nothing depends on it, so it is not synced.
+   * durable, so a later invalid byte in them is recognized as damage. No acknowledgement depends on the trailer, so it
+   * is not synced.
    */
   writeTrailer(known: { readonly commitIndex: LogIndex }): readonly DiskEffect[] {
     if (this.#hasTrailer || this.#sync !== null || !this.#batch.isEmpty) return noEffects;
@@ -252,7 +270,7 @@ export class Journal {
     return [this.#append(new Uint8Array(batchHeaderRecordBytes), known.commitIndex)];
   }
 
-  /** `bytes` begin with space for a batch header. */
+  /** Fills in the batch header, for which `bytes` begin with free space, and the checksums. Returns the write. */
   #append(bytes: Uint8Array, commitIndex: LogIndex): DiskEffect {
     const { end, headerChecksum, previousChecksum } = this.#activeSegment;
     const written = this.#written;
@@ -263,7 +281,7 @@ export class Journal {
     assertConsistent(
       this.#recorded.applyCommit(maxIndex(knownCommitIndex, this.#recorded.commitIndex)),
     );
-    this.#bytes += bytes.length;
+    this.#bytesWritten += bytes.length;
     const { hardState, last, overwrittenCount } = written;
     writeBatchHeader(bytes, 0, {
       offset: end,
@@ -305,6 +323,7 @@ export class Journal {
       headerChecksum: readChecksum(header, 0),
     };
     this.#durableOffset = header.length;
+    // `overwrittenCount` is per file, so only the current batch counts in the new file.
     this.#recorded.overwrittenCount -= this.#written.overwrittenCount;
     this.#written.overwrittenCount = 0;
     return {
@@ -323,15 +342,16 @@ function assertConsistent(inconsistency: Inconsistency | null): void {
 }
 
 const initialBytes = 1 << 16;
-/** A larger buffer is released after use. */
+/** A batch buffer that has grown beyond this size is not reused, so that one large batch does not hold memory forever. */
 const keptBytesMax = 1 << 23;
 
 /**
  * Collects the records of the next write while the previous write is synced. A batch begins with space for a batch
- * header. Its checksums are computed when the batch is written, because they depend on the previous record.
+ * header. The checksums are computed when the batch is written: each continues from the previous one, and the batch
+ * header is not known earlier.
  *
- * Two buffers are used alternately, so returned bytes stay valid while the next batch is collected, and no memory
- * is allocated per record.
+ * Two buffers are used alternately, so returned bytes stay valid while the next batch is collected, and no memory is
+ * allocated per record.
  */
 export class WriteBatch {
   #bytes = new Uint8Array(initialBytes);

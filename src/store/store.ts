@@ -1,5 +1,5 @@
 /**
- * The replicated state machine: keys, sessions and leases. `applyCommand` depends only on the store and the entry, so
+ * The state that Raft replicates: keys, sessions and leases. `applyCommand` depends only on the store and the entry, so
  * all replicas that have applied the same entries have equal stores. It changes the store in place, for speed.
  */
 import { unreachable } from "../base/assert.ts";
@@ -70,6 +70,7 @@ export const createStore = (limits: Partial<StoreLimits> = {}): Store => ({
   time: millis(0),
 });
 
+/** Log index and cluster time of the entry that is applied. */
 export type EntryPosition = { readonly index: LogIndex; readonly time: Millis };
 
 export function applyCommand(
@@ -79,6 +80,7 @@ export function applyCommand(
 ): Reply {
   store.time = time;
   store.keys.limitHistory();
+  // `revision` is used only if the command changes a key.
   const context = { index, time, revision: nextRevision(store.keys.revision) };
   switch (command.kind) {
     case "register":
@@ -105,6 +107,7 @@ export function applyPlainPut(store: Store, time: Millis, put: EncodedPut): Repl
     { bytes, from: valueFrom, to: valueTo },
     { revision, lease: noLease },
   );
+  // A put without a lease removes the key from the lease that it had.
   if (previousLease !== noLease) detachKey(store.leases, previousLease, decodePutKey(put));
   const reply: Reply = { kind: "written", revision, lease: noLease };
   cacheReply(store.sessions, lookup, put.sequence, reply);
@@ -200,7 +203,7 @@ function applyConditionalPut(
 }
 
 /**
- * Executes a read. `now` is the current cluster time; the leader knows it more exactly than the last entry. The reply
+ * Executes a read. `now` is the current cluster time; the default is the time of the last applied command. The reply
  * contains copies of the values.
  */
 export function readStore(

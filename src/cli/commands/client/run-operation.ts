@@ -1,6 +1,6 @@
 /**
- * Sends one operation and prints its result. Used by client commands and by the prompt's
- * s-expressions.
+ * Sends one operation and prints its result, for the `client` commands and for s-expressions that are typed at the
+ * interactive prompt (cli/repl/).
  */
 
 import { unreachable } from "../../../base/assert.ts";
@@ -37,9 +37,11 @@ export type Committed<R extends Reply = Reply> = Omit<
   "reply"
 > & {
   readonly reply: R;
+  /** Time from submitting the request to its result. */
   readonly ms: number;
 };
 
+/** The flags of every command that writes. */
 export const writeArgs = {
   "request-id": option(
     "Request id of an earlier write to retry; the write is applied at most once",
@@ -65,8 +67,8 @@ export function runOperation(
 }
 
 /**
- * Sends the request and waits for the reply. Throws an OperatorError if there is none, and
- * `Interrupted` if a signal ended the request before it was accepted.
+ * Sends the request and waits for the reply. Throws an OperatorError if the request was rejected or its outcome is
+ * unknown. Throws `Interrupted` if a signal, such as Ctrl-C, ended the request and the request had no effect.
  */
 export async function execute(
   scope: OperationScope,
@@ -81,7 +83,7 @@ export async function execute(
     await context.messages.printLine(`${nameOf(request)} was interrupted; nothing was done`);
     throw new Interrupted(signal);
   };
-  // A signal ends only the requests that are pending when it arrives.
+  // A signal ends only the requests that are already pending, so an earlier signal must be checked here.
   await throwIfInterrupted();
   const result = await sendRequest(client, request, timeoutMs);
   switch (result.kind) {

@@ -252,7 +252,7 @@ export const compactCommand = command({
   },
 });
 
-/** Returns at most one byte more than the maximum; that byte shows that the value is too large. */
+/** Returns at most `valueBytesMax` + 1 bytes. The extra byte shows that the value is too large. */
 async function readValue(input: AsyncIterable<Uint8Array>, source: string): Promise<Uint8Array> {
   const chunks: Uint8Array[] = [];
   let length = 0;
@@ -275,6 +275,7 @@ async function readValue(input: AsyncIterable<Uint8Array>, source: string): Prom
   return concat(chunks).subarray(0, storeLimits.valueBytesMax + 1);
 }
 
+/** Replies to a write that reached the store and changed nothing. */
 const refusedReplies: readonly Reply["kind"][] = [
   ...(["condition-failed", "absent", "not-incremented", "txn-refused", "range-too-large"] as const),
   ...(["revision-unavailable", "lease-exists", "lease-unknown", "lease-limit"] as const),
@@ -283,11 +284,11 @@ const refusedReplies: readonly Reply["kind"][] = [
 /**
  * `client outcome ID`: determines what happened to a request that got no response.
  *
- * Sends a no-op with the same request id. If the request was applied, the cluster returns its cached
- * reply. If not, the no-op uses up the id, so the request can never be applied later. The result is
- * therefore final, and the command cancels a request that has not been applied yet.
+ * Sends a no-op with the same request id. If the request was applied, the cluster returns its cached reply. If not, the
+ * no-op uses up the id, so the request can never be applied later. The result is therefore final, and the command
+ * cancels a request that has not been applied yet.
  *
- * The result is also "not applied" for an id that was never used, and for a no-op.
+ * The result is also "not applied" if the id was never used, or if the request was itself a no-op.
  */
 export const outcomeCommand = command({
   description:
