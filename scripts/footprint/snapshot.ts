@@ -2,9 +2,10 @@
  * Measures how long a node with many keys pauses during its snapshots, and between them. For every second snapshot, the load generator
  * is stopped, which shows what the snapshot itself causes. Pauses of the machine and of this process count too.
  */
-import { must } from "../../src/base/assert.ts";
+import { readdirSync } from "node:fs";
 import { addMs } from "../../src/base/ids.ts";
 import { Client } from "../../src/platform/client.ts";
+import { getOperation } from "../../src/store/command.ts";
 import {
   benchOps,
   benchWords,
@@ -23,6 +24,8 @@ const goalMs = 10;
 const warmupPuts = 200_000;
 /** The removal of the old files belongs to a snapshot. */
 const cleanupMs = 500;
+/** A snapshot takes seconds, so its file need not be looked for more often. */
+const readsPerListing = 10;
 const requestTimeoutMs = 10_000;
 /** A node takes a snapshot after a little more than one put per key. */
 const putsPerKey = 7;
@@ -68,7 +71,7 @@ function measurePauses(keys: number): Promise<Latencies> {
     // A stopped process does not end on Ctrl-C.
     const cancel = stopAtExit(() => generator.kill("SIGKILL"));
     const [latencies] = await Promise.all([
-      pollStatus(cluster, generator),
+      measureReads(cluster, generator),
       outputOf(generator, words),
     ]);
     cancel();
@@ -76,33 +79,45 @@ function measurePauses(keys: number): Promise<Latencies> {
   });
 }
 
-/** Asks for the status every millisecond. The response waits for no disk, and says whether the node takes a snapshot. */
-async function pollStatus(cluster: Cluster, generator: Bun.Subprocess): Promise<Latencies> {
-  const target = targetOf(cluster);
-  const { address } = must(target.nodes[0], "the cluster has a node");
-  const client = await Client.open(target);
+/**
+ * Sends a stale read every millisecond, which waits for no disk. A request for the status would create so much garbage
+ * that it causes pauses itself. The temporary file of a snapshot shows that the node takes one.
+ */
+async function measureReads(cluster: Cluster, generator: Bun.Subprocess): Promise<Latencies> {
+  const client = await Client.open(targetOf(cluster));
   const latencies: Latencies = { alone: [], underLoad: [], between: [] };
-  const requestStatus = async (): Promise<string> => {
+  const operation = getOperation("absent");
+  /** Returns the response time. */
+  const read = async (): Promise<number> => {
+    const sentAt = performance.now();
     const deadline = addMs(client.now, requestTimeoutMs);
-    const result = await client.submitToNode({ address, deadline, query: { kind: "status" } });
-    if (result.kind === "node-response" && result.response.kind === "status")
-      return result.response.text;
-    throw new Error("the node does not respond");
+    const result = await client.request({
+      operation,
+      consistency: "stale",
+      deadline,
+      retryOf: null,
+    });
+    if (result.kind !== "committed") throw new Error("the node does not respond");
+    return performance.now() - sentAt;
   };
+  const isTakingSnapshot = () =>
+    readdirSync(cluster.folder).some((name) => name.endsWith(".snap.new"));
   try {
     // The first request includes the handshake.
-    await requestStatus();
+    await read();
     let period: keyof Latencies = "between";
     let snapshots = 0;
-    for (let snapshotUntil = 0; generator.exitCode === null; await Bun.sleep(1)) {
-      const sentAt = client.now;
-      const isTaking = (await requestStatus()).includes("(taking-snapshot ");
+    let snapshotUntil = 0;
+    while (generator.exitCode === null) {
+      const times: number[] = [];
+      for (; times.length < readsPerListing; await Bun.sleep(1)) times.push(await read());
+      const isTaking = isTakingSnapshot();
       if (isTaking) snapshotUntil = client.now + cleanupMs;
       if (isTaking && period === "between") {
         period = snapshots++ % 2 === 0 ? "alone" : "underLoad";
         if (period === "alone") generator.kill("SIGSTOP");
       }
-      latencies[period].push(client.now - sentAt);
+      latencies[period].push(...times);
       if (period === "between" || client.now < snapshotUntil) continue;
       period = "between";
       generator.kill("SIGCONT");

@@ -3,32 +3,35 @@
  *
  * A log keeps some hundred thousand entries for followers that lag behind. As objects they need three
  * times the memory, and the garbage collector scans them again and again. Here, a block of entries stores all bodies
- * in one byte array, and terms, times and end offsets in three number arrays. Reading an entry creates a new object
- * that is equal to the original.
+ * in one byte array, and two 32-bit numbers for each entry. Reading an entry creates a new object that is equal to the
+ * original.
  */
 import { assert, must } from "../base/assert.ts";
-import { type LogIndex, logIndex, millis, type Term, term } from "../base/ids.ts";
+import { addMs, type LogIndex, type Millis, type Term } from "../base/ids.ts";
 import type { Entry } from "./types.ts";
 
 /** Longer bodies are not copied into the byte array. */
 const packableBodyBytesMax = 4096;
 /** Sizes of byte arrays are multiples of this, so that dropped ones can be reused more often. */
-const bodyBufferAlignment = 4096;
+const bodyBufferAlignment = 1024;
 
 type Block = {
-  readonly terms: Float64Array;
-  readonly times: Float64Array;
+  /** Term and time of the first entry. */
+  readonly term: Term;
+  readonly time: Millis;
+  /** Milliseconds from `time` to the time of each entry. */
+  readonly delays: Uint32Array;
   /** End offset of each body in `bodies`. */
   readonly ends: Uint32Array;
-  bodies: Uint8Array;
-  /** Entries that cannot be packed (large commands, no-ops, configurations), by their position in the block. */
+  readonly bodies: Uint8Array;
+  /** Entries that cannot be packed (see `isPackable`), by their position in the block. */
   readonly unpacked: Map<number, Entry>;
 };
 
 export class PackedEntries {
   readonly entriesPerBlock: number;
   readonly #blocks: Block[] = [];
-  /** The blocks that were dropped last. They are reused, because new ones would cause full garbage collections. */
+  /** The blocks that were dropped last. Their arrays are reused, because new ones would cause full garbage collections. */
   #spareBlocks: Block[] = [];
   /** Number of dropped entries in the first block. */
   #droppedCount = 0;
@@ -44,7 +47,8 @@ export class PackedEntries {
   /** `offset` 0 is the oldest entry that was not dropped, here and below. */
   termAt(offset: number): Term {
     const at = offset + this.#droppedCount;
-    return term(must(this.#blockOf(at).terms[at % this.entriesPerBlock], "a block is full"));
+    const block = this.#blockOf(at);
+    return (block.unpacked.get(at % this.entriesPerBlock) ?? block).term;
   }
 
   /**
@@ -65,36 +69,34 @@ export class PackedEntries {
   entryAt(offset: number, index: LogIndex): Entry {
     const at = offset + this.#droppedCount;
     const position = at % this.entriesPerBlock;
-    const { terms, times, ends, bodies, unpacked } = this.#blockOf(at);
+    const { term, time, delays, ends, bodies, unpacked } = this.#blockOf(at);
     const entry = unpacked.get(position);
     if (entry !== undefined) return entry;
     const body = bodies.slice(position === 0 ? 0 : ends[position - 1], ends[position]);
-    const time = millis(times[position]!);
-    return { index: logIndex(index), term: term(terms[position]!), time, kind: "command", body };
+    return { index, term, time: addMs(time, delays[position]!), kind: "command", body };
   }
 
   addBlock(entries: readonly Entry[]): void {
     assert(entries.length === this.entriesPerBlock, "a block is full");
-    const block = this.#emptyBlock();
-    const { terms, times, ends, unpacked } = block;
+    const first = entries[0]!;
+    const spare = this.#spareBlocks.pop();
+    const delays = spare?.delays ?? new Uint32Array(entries.length);
+    const ends = spare?.ends ?? new Uint32Array(entries.length);
+    const unpacked = spare?.unpacked ?? new Map<number, Entry>();
     let bytes = 0;
     for (let position = 0; position < entries.length; position++) {
       const entry = entries[position]!;
-      terms[position] = entry.term;
-      times[position] = entry.time;
-      if (isPackable(entry)) bytes += entry.body.length;
+      delays[position] = entry.time - first.time;
+      if (isPackable(entry, first)) bytes += entry.body.length;
       else unpacked.set(position, entry);
       ends[position] = bytes;
     }
-    const allocatedBytes = Math.ceil(bytes / bodyBufferAlignment) * bodyBufferAlignment;
-    if (block.bodies.length < bytes || block.bodies.length > 2 * allocatedBytes)
-      block.bodies = new Uint8Array(allocatedBytes);
-    const { bodies } = block;
+    const bodies = reuseOrAllocate(spare?.bodies, bytes);
     for (let position = 0; position < entries.length; position++) {
       const entry = entries[position]!;
-      if (isPackable(entry)) bodies.set(entry.body, ends[position]! - entry.body.length);
+      if (isPackable(entry, first)) bodies.set(entry.body, ends[position]! - entry.body.length);
     }
-    this.#blocks.push(block);
+    this.#blocks.push({ term: first.term, time: first.time, delays, ends, bodies, unpacked });
   }
 
   /** Drops the `count` oldest entries, or all if there are fewer. */
@@ -106,19 +108,6 @@ export class PackedEntries {
     this.#droppedCount = dropped % this.entriesPerBlock;
   }
 
-  #emptyBlock(): Block {
-    const { entriesPerBlock: length } = this;
-    return (
-      this.#spareBlocks.pop() ?? {
-        terms: new Float64Array(length),
-        times: new Float64Array(length),
-        ends: new Uint32Array(length),
-        bodies: new Uint8Array(0),
-        unpacked: new Map(),
-      }
-    );
-  }
-
   /** `at` also counts the dropped entries of the first block. */
   #blockOf(at: number): Block {
     return must(
@@ -128,5 +117,19 @@ export class PackedEntries {
   }
 }
 
-const isPackable = (entry: Entry): entry is Extract<Entry, { readonly kind: "command" }> =>
-  entry.kind === "command" && entry.body.length <= packableBodyBytesMax;
+/** Whether the entry is a small command with the term of the first entry of its block, and at most 49 days newer. */
+function isPackable(
+  entry: Entry,
+  first: Entry,
+): entry is Extract<Entry, { readonly kind: "command" }> {
+  if (entry.kind !== "command" || entry.body.length > packableBodyBytesMax) return false;
+  const delayMs = entry.time - first.time;
+  return entry.term === first.term && delayMs >>> 0 === delayMs;
+}
+
+/** Returns an array of at least `bytes` bytes: `spare`, unless it is too small or far too large. */
+function reuseOrAllocate(spare: Uint8Array | undefined, bytes: number): Uint8Array {
+  const length = Math.ceil(bytes / bodyBufferAlignment) * bodyBufferAlignment;
+  const fits = spare !== undefined && spare.length >= bytes && spare.length <= 2 * length;
+  return fits ? spare : new Uint8Array(length);
+}

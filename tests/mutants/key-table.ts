@@ -273,6 +273,20 @@ export const keyTableMutants: readonly Mutant[] = [
     after: "",
   },
   {
+    name: "packed-entry-gets-the-term-of-its-block",
+    why: "The log returns an earlier term for an old entry.",
+    file: "raft/packed-entries.ts",
+    before: "return entry.term === first.term && delayMs",
+    after: "return delayMs",
+  },
+  {
+    name: "packed-time-overflows",
+    why: "After 49 days without a write, the log returns an earlier time for an old entry.",
+    file: "raft/packed-entries.ts",
+    before: " && delayMs >>> 0 === delayMs;",
+    after: " && delayMs >= 0;",
+  },
+  {
     name: "grown-sequential-map-loses-overflow",
     why: "A cached reply is lost, and its request is applied twice (I18).",
     file: "base/sequential-map.ts",

@@ -348,6 +348,21 @@ test("a log with packed entries behaves like one without", () => {
   );
 });
 
+test("packed entries keep their times, also if months lie between them", () => {
+  const log = new Log(entryId(0, 0), [], millis(0), { entriesPerBlock: 3, recentCount: 0 });
+  const times = [5, 2 ** 32 + 4, 2 ** 32 + 5];
+  for (const [at, time] of times.entries())
+    log.append({
+      ...entryId(at + 1, 1),
+      time: millis(time),
+      kind: "command",
+      body: Uint8Array.of(at),
+    });
+  log.drainUnrecorded();
+  log.packApplied(logIndex(3));
+  expect(log.entriesFrom(logIndex(1), 1e9).map(({ time }): number => time)).toEqual(times);
+});
+
 /** The results of all queries. */
 const contents = (log: Log) => ({
   ...{ base: log.base, last: log.last, lastTime: log.lastTime, first: log.firstIndex },
