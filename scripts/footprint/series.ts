@@ -1,4 +1,5 @@
 /** Measures memory and files of a cluster from idle to millions of writes. */
+import { defaultSnapshotSettings } from "../../src/replica/snapshots/snapshot-file.ts";
 import { segmentBytesDefault } from "../../src/storage/journal.ts";
 import {
   benchOps,
@@ -98,10 +99,15 @@ function rowsOf(found: {
   ];
 }
 
-/** The sample before the first write is not part of the series. */
+/** The log in memory grows until the second snapshot. The series begins there. */
+const fullLogPuts = 2 * defaultSnapshotSettings.everyEntries;
+
 function flat(what: string, samples: readonly Sample[], of: (sample: Sample) => number): Row {
-  const factor = growth(samples.slice(1).map(of));
-  const shown = `${factor.toFixed(2)} times: minimum during the second half of the puts, compared to the first half`;
+  const series = samples.filter(({ puts }) => puts >= fullLogPuts).map(of);
+  if (series.length < 2)
+    return notMeasured(`growth of ${what}`, `needs more than ${number(fullLogPuts)} puts`);
+  const factor = growth(series);
+  const shown = `${factor.toFixed(2)} times: minimum in the second half, compared to the first half, from ${number(fullLogPuts)} puts on`;
   const most = { value: goals.growth, shown: `${goals.growth} times` };
   return bounded(`growth of ${what}`, { value: factor, shown }, most);
 }

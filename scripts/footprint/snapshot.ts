@@ -1,6 +1,7 @@
 /**
  * Measures how long a node with many keys pauses during its snapshots, and between them. For every second snapshot, the load generator
- * is stopped, which shows what the snapshot itself causes. Pauses of the machine and of this process count too.
+ * is stopped, which shows what the snapshot itself causes. Pauses of the machine and of this process count too;
+ * the delays of this process's own timer show how long they are.
  */
 import { readdirSync } from "node:fs";
 import { addMs } from "../../src/base/ids.ts";
@@ -30,16 +31,20 @@ const requestTimeoutMs = 10_000;
 /** A node takes a snapshot after a little more than one put per key. */
 const putsPerKey = 7;
 
-/** Response times in milliseconds. */
-type Latencies = Readonly<Record<"alone" | "underLoad" | "between", number[]>>;
+/** Response times in milliseconds. `timer`: durations of a sleep of 1 ms, during the same time as `alone`. */
+type Latencies = Readonly<Record<"alone" | "underLoad" | "between" | "timer", number[]>>;
 
 export async function snapshotRows(keys: number): Promise<readonly Row[]> {
-  const { alone, underLoad, between } = await measurePauses(keys);
+  const { alone, underLoad, between, timer } = await measurePauses(keys);
   const what = `slowest response during snapshots of ${number(keys)} keys`;
   if (underLoad.length === 0) return [notMeasured(what, "the node took too few snapshots")];
   const goal = { value: goalMs, shown: `${number(goalMs)} ms` };
   return [
     bounded(`${what}, without other load`, slowest(alone), goal),
+    informational(
+      "longest sleep of 1 ms in the measuring process, meanwhile",
+      slowest(timer).shown,
+    ),
     bounded(`${what}, under full load`, slowest(underLoad), goal),
     informational("slowest response under full load, between snapshots", slowest(between).shown),
   ];
@@ -85,7 +90,7 @@ function measurePauses(keys: number): Promise<Latencies> {
  */
 async function measureReads(cluster: Cluster, generator: Bun.Subprocess): Promise<Latencies> {
   const client = await Client.open(targetOf(cluster));
-  const latencies: Latencies = { alone: [], underLoad: [], between: [] };
+  const latencies: Latencies = { alone: [], underLoad: [], between: [], timer: [] };
   const operation = getOperation("absent");
   /** Returns the response time. */
   const read = async (): Promise<number> => {
@@ -105,12 +110,17 @@ async function measureReads(cluster: Cluster, generator: Bun.Subprocess): Promis
   try {
     // The first request includes the handshake.
     await read();
-    let period: keyof Latencies = "between";
+    let period: Exclude<keyof Latencies, "timer"> = "between";
     let snapshots = 0;
     let snapshotUntil = 0;
     while (generator.exitCode === null) {
       const times: number[] = [];
-      for (; times.length < readsPerListing; await Bun.sleep(1)) times.push(await read());
+      while (times.length < readsPerListing) {
+        times.push(await read());
+        const sleptAt = performance.now();
+        await Bun.sleep(1);
+        if (period === "alone") latencies.timer.push(performance.now() - sleptAt);
+      }
       const isTaking = isTakingSnapshot();
       if (isTaking) snapshotUntil = client.now + cleanupMs;
       if (isTaking && period === "between") {

@@ -284,8 +284,8 @@ export class ClientCore {
 
   /**
    * Returns whether the command can be sent to the leader now. If so, the command has a request id and a body. Commands
-   * are sent only to a confirmed leader (`LeaderFinder.isConfirmed`): a write that was never sent times out as
-   * rejected, not as unknown.
+   * are sent only to a confirmed leader (`LeaderFinder.isConfirmed`). So during an outage a write usually stays
+   * unsent, and can be reported as rejected instead of unknown.
    */
   #prepareCommand(pending: PendingRequest, batch: SendBatch): boolean {
     if (pending.requestId === null) {
@@ -561,7 +561,8 @@ export class ClientCore {
     const { node, sentAt } = lastAttempt;
     if (node.lastResponseAt < sentAt) {
       if (!this.#nodes.onTimeout(node, sentAt, this.#now)) return;
-      // Another cluster may now run at this address and ignore our requests. It would still answer this status request.
+      // Another cluster may now run at this address and ignore our requests. It would still answer `requestMembers`,
+      // which sends a status request.
       this.#transport.requestMembers(node);
       return this.#abandonNode(node);
     }

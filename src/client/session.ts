@@ -1,7 +1,7 @@
 /**
  * Client side of a session (dissertation 6.3). Numbers the writes and tells the cluster up to which
- * number all replies have arrived. A write with an unknown outcome is never acknowledged, so it can
- * be retried with the same id while the session exists. If such a write blocks the
+ * number all replies have arrived. A write that has timed out with an unknown outcome stays unacknowledged,
+ * so it can be retried with the same id while the session exists. If such a write blocks the
  * window, the client registers a new session.
  */
 import { assert } from "../base/assert.ts";
@@ -41,7 +41,7 @@ export class ClientSession {
     const pending = this.#next - this.acknowledged - this.#completed.size - this.#unknown.size;
     if (pending === 0 && now - this.usedAt >= this.#idleMsMax) return "exhausted";
     if (this.#next < this.acknowledged + this.#window) return "open";
-    // A full window drains as replies arrive. A write with an unknown outcome never leaves it.
+    // A full window drains as replies arrive. A write that has timed out leaves it only if the caller retries that write.
     return this.#unknown.has(this.acknowledged) ? "exhausted" : "full";
   }
 
@@ -53,7 +53,7 @@ export class ClientSession {
     return sequence;
   }
 
-  /** The reply has arrived, or the write is certain to have no effect. */
+  /** The client no longer needs this reply: it has arrived, the write had no effect, or the cluster has lost the reply. */
   acknowledge(sequence: number): void {
     assert(sequence >= this.acknowledged, "a sequence number is completed once");
     // Replies usually arrive in order.
@@ -62,7 +62,7 @@ export class ClientSession {
     while (this.#completed.delete(this.acknowledged)) this.acknowledged++;
   }
 
-  /** The write ended with an unknown outcome. */
+  /** The write has timed out with an unknown outcome. */
   markUnknown(sequence: number): void {
     this.#unknown.add(sequence);
   }

@@ -133,8 +133,8 @@ export class FileDisk implements Disk {
       this.#fsyncPolicy.record(performance.now() - startedAt, bytes);
       this.#onSynced({ kind: "synced", operationId, outcome });
     };
-    // A sync can wait for the other work of the file system: 40 ms while an old snapshot is freed.
-    const isIdle = this.#syncsInProgress === 0 && this.#removalsInProgress === 0;
+    // A sync can wait for the other work of the file system: 11 ms while a snapshot is written, 40 ms while an old one is freed.
+    const isIdle = this.#syncsInProgress + this.#removalsInProgress + this.#unsynced.size === 0;
     if (isIdle && this.#fsyncPolicy.modeFor(bytes) === "inline") return onDone(syncNow(descriptor));
     this.#syncsInProgress += 1;
     fdatasync(descriptor, (error) => this.#onThreadSynced(() => onDone(error)));

@@ -76,8 +76,8 @@ export type RaftInput =
   /** This server's disk does not respond. A leader steps down. */
   | { readonly kind: "disk-stalled" }
   /**
-   * The last input of a turn. The leader sends new entries and due heartbeats; a follower sends its read index
-   * requests.
+   * Once per turn, after all messages and proposals. The leader sends new entries and due heartbeats; a follower sends
+   * its read index requests.
    */
   | { readonly kind: "flush" };
 

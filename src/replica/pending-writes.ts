@@ -71,8 +71,8 @@ export class PendingWrites {
   }
 
   /**
-   * A write that already waits at this index belonged to a truncated entry. It is dropped without a response, because
-   * another server may still commit that entry. Its client retries after a timeout.
+   * If an older write still waits at this index, its entry was truncated. That write is dropped without a response,
+   * because another server may still commit that entry. Its client retries after a timeout.
    */
   addWrite(write: PendingWrite): void {
     const { index } = write;
@@ -88,7 +88,7 @@ export class PendingWrites {
   }
 
   /**
-   * Removes the write that waits at this index. A write keeps waiting if its entry is truncated: another server may
+   * Removes the write that waits at this index. Truncating an entry does not remove its write, because another server may
    * still hold the entry, become leader and commit it (paper Fig. 8). The write has failed only if an entry of another
    * term is applied at its index.
    */

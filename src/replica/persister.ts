@@ -140,8 +140,8 @@ export class Persister {
  * Delays messages until the state that they report is durable.
  *
  * Votes (including a candidate's vote for itself in its vote request) and acknowledgements of appends wait for the
- * disk. No message is sent in a term that is not durable yet. All other messages are sent at once, so the leader writes
- * to its disk in parallel with its followers (dissertation 10.2.1).
+ * disk. While the journal has unsynced records, a message with a term above the durable term waits too. All other messages
+ * are sent at once, so the leader writes to its disk in parallel with its followers (dissertation 10.2.1).
  */
 export class DurabilityGate {
   /** Sorted by `waitsFor`. */

@@ -486,7 +486,7 @@ export class Replica {
     const isStalled = this.persister.isStalled(now);
     this.#step(this.state, now, { kind: isStalled ? "disk-stalled" : "tick" });
     this.snapshots.activateCompleted(now);
-    // Watchers are told the staleness of the store, which only a read index bounds.
+    // Watchers are told how stale the store may be. Only a recent read index gives that bound.
     if (this.#watcherGroup.count > 0)
       this.clientService.requestReadIndexIfOlder(now, watcherLimits.ageRefreshMs);
     this.#leaseExpirer.propose(now);

@@ -270,7 +270,7 @@ export class Journal {
     return [this.#append(new Uint8Array(batchHeaderRecordBytes), known.commitIndex)];
   }
 
-  /** Fills in the batch header, for which `bytes` begin with free space, and the checksums. Returns the write. */
+  /** `bytes` begins with free space for the batch header. Fills in that header and the checksums, and returns the write. */
   #append(bytes: Uint8Array, commitIndex: LogIndex): DiskEffect {
     const { end, headerChecksum, previousChecksum } = this.#activeSegment;
     const written = this.#written;

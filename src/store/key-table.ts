@@ -139,7 +139,7 @@ const scanKeysMax = 250;
 const releasesPerWrite = 3;
 /** Only records up to this size are overwritten in place. Readers get copies of such small values, so no view is overwritten. */
 const copiedBytesMax = viewBytesMin;
-/** Records that are loaded into the processor's cache together. */
+/** Number of keys whose versions are loaded into the processor's cache together. */
 export const prefetchCount = 64;
 /** Size of a record with a short key and a value of 64 bytes. It only decides how much memory is loaded ahead. */
 const usualRecordBytes = 160;

@@ -39,10 +39,15 @@ const options = {
   segmentBytesMax: 4096,
 };
 
+const writeSnapshot = (disk: FileDisk) => disk.append("snapshot", encodeUtf8("large"));
+const syncSnapshot = (disk: FileDisk) => disk.startSync("snapshot", 0);
+
 test.each([
-  ["a removed file is freed", (disk: FileDisk) => disk.remove("snapshot")],
-  ["another file is synced", (disk: FileDisk) => disk.startSync("snapshot", 0)],
-])("a sync does not block the event loop while %s", async (_, startWork) => {
+  ["a removed file is freed", [(disk: FileDisk) => disk.remove("snapshot")], []],
+  ["another file has unsynced bytes", [writeSnapshot], [syncSnapshot]],
+  ["another file is synced", [writeSnapshot, syncSnapshot], []],
+  ["the folder is synced", [(disk: FileDisk) => disk.startFolderSync(0)], []],
+])("a sync does not block the event loop while %s", async (_, startWork, endWork) => {
   const policy = new FsyncPolicy();
   policy.modeFor = (bytes) => (bytes === 0 ? "inline" : "thread-pool");
   let onSynced = (): void => {};
@@ -55,10 +60,10 @@ test.each([
       hasReturned = true;
     });
   for (const name of ["journal", "snapshot"]) disk.create(name, encodeUtf8(name));
-  disk.append("snapshot", encodeUtf8("large"));
   expect(await isSyncBlocking()).toBe(true);
-  startWork(disk);
+  for (const step of startWork) step(disk);
   expect(await isSyncBlocking()).toBe(false);
+  for (const step of endWork) step(disk);
   // After the work, syncs run in the event loop again.
   while (!(await isSyncBlocking()));
   disk.close();
