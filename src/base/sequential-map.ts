@@ -1,5 +1,5 @@
 /**
- * A map for sequentially allocated integer keys whose values are removed soon, such as request ids. Each key has a slot
+ * A map for sequentially allocated integer keys whose values are removed soon, such as log indexes. Each key has a slot
  * in a ring buffer, which is ten times cheaper than a `Map` and creates no garbage. If the slot is still in use when another
  * key needs it, the old value moves to an overflow `Map`.
  */

@@ -371,9 +371,9 @@ export class ClientCore {
       return this.#onReply(attempt, outcome);
     }
     const { pending, epoch } = attempt;
-    // The remaining outcomes say that the node did not accept this copy of the attempt. A single datagram has no second
-    // copy, because the encrypted channel drops duplicates. But chunks are retransmitted, so the node may receive a
-    // large request again and accept it then. Only "refused" holds for every copy.
+    // The remaining outcomes say that the node did not accept the request. That is final if the request fit one datagram,
+    // because the encrypted channel drops duplicates. A request in chunks can arrive again through retransmission, and be
+    // accepted then, unless the outcome is "refused".
     const isChunked = this.#transport.needsChunks(commandBytes(pending));
     if (outcome.kind !== "refused" && isChunked) pending.mayHaveApplied = true;
     // Only the response to the newest attempt causes a retry.

@@ -120,6 +120,7 @@ export class FileDisk implements Disk {
   }
 
   sync(name: string): void {
+    this.#unsynced.delete(name);
     withDiskErrors("sync", name, () => withFile(this.#path(name), constants.O_RDWR, syncFully));
   }
 
@@ -396,6 +397,8 @@ export const fsyncLimits = {
  * heartbeats are due. So it runs inline only after a series of short syncs, and only for few bytes.
  * One slow sync switches back to the thread pool. A disk that stalls can block the event loop once; for the
  * other nodes this looks like a paused node.
+ *
+ * On macOS, the flush of the drive's cache (`flushDrive`) follows each sync, and always runs in the event loop.
  */
 export class FsyncPolicy {
   #averageMs = 0;

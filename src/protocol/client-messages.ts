@@ -221,7 +221,7 @@ const requestOutcome = union({
   busy: {},
   /**
    * The node refuses every copy of this request: it cannot decode the command, or the role of the client does not permit it. A
-   * node with another version may accept it.
+   * node that runs another release may accept it.
    */
   refused: { reason: oneOf(["malformed", "not-permitted"]) },
   /** A later leader replaced the entry of this attempt, which therefore never commits. */

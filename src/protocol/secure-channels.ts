@@ -9,8 +9,8 @@
  *       datagrams                                     ──▶
  *                                                     ◀──  accepted, datagrams
  *
- * - The role is peer, operator, client or reader. An identity is an `Endpoint`: cluster, node id and incarnation. A tag is
- *   the cipher's authentication tag.
+ * - The role is peer, operator, client or reader. An identity is an `Endpoint`: cluster, node id and incarnation
+ *   (`open` omits the cluster). A tag is the cipher's authentication tag.
  * - Both processes have the key of the role (encryption.ts). The responder proves that with the MAC, the initiator with the
  *   tag. The nonce and the cookie give each channel fresh keys, so a recorded handshake cannot be replayed.
  * - A hello names the role keys that the initiator has, and the responder chooses one that both have. So the secret can be
@@ -395,9 +395,9 @@ export class SecureChannels {
   }
 
   /**
-   * Links the channel to the address, and chooses the channel for sending there. For a client, that is the channel that
-   * was last heard from the address. For a server, it is the newest channel: after the server has restarted, a late
-   * datagram in its old channel must not displace the new one.
+   * Links the channel to the address, and chooses the channel for sending there. If the other process is a client, that is
+   * the channel of its last datagram. If it is a server, that is the newest channel: after the server has restarted, a
+   * late datagram in its old channel must not displace the new one.
    */
   #bindToAddress(channel: Channel, from: Address): void {
     const { node, role } = channel.remote;

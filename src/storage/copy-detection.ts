@@ -49,7 +49,7 @@ export function checkNotCopied(disk: Disk, node: NodeId): void {
   });
 }
 
-/** Records that the journal is durable up to `end`, so that an older version can be detected. */
+/** Records that the journal is durable up to `end`, so that an older copy can be detected. */
 export function recordLocation(disk: Disk, node: NodeId, end: JournalEnd = startOfJournal): void {
   withOpenErrors(disk, () => writeLocation(disk, node, end));
 }

@@ -5,7 +5,15 @@
  * other node would vote for it (paper 5.4.1). If a majority of the journals is complete, it contains all acknowledged
  * writes. Of a damaged journal, only the entries before the first missing one are used.
  */
-import { indexAfter, type LogIndex, maxIndex, millis, type NodeId, noTerm } from "../base/ids.ts";
+import {
+  indexAfter,
+  type LogIndex,
+  maxIndex,
+  millis,
+  type NodeId,
+  noTerm,
+  type Term,
+} from "../base/ids.ts";
 import { isLessUpToDate } from "../raft/log.ts";
 import type { Configuration, Entry, EntryId } from "../raft/types.ts";
 import { hasLostEnd } from "./copy-detection.ts";
@@ -152,7 +160,8 @@ export function planRecoveredJournal(
     openCount: 0,
     peers: new Map(),
     damagedSnapshots: [],
-    hardState: { term: state.hardState.term, votedFor: null },
+    // A received snapshot can have a higher term than the journal had recorded.
+    hardState: { term: Math.max(term, state.hardState.term) as Term, votedFor: null },
     commitIndex: log.base.index,
     base: { index: log.base.index, term: log.base.term ?? noTerm },
     configuration: salvage.configuration,

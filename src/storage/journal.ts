@@ -183,8 +183,8 @@ export class Journal {
   }
 
   /**
-   * Records the first known incarnation of a peer. A node also records its own, once all peers have stored it
-   * (replica/identity-handshake.ts). Replaces an earlier record of the same node.
+   * Records the incarnation of a node, and replaces an earlier record of that node. The replica calls this when it first
+   * hears from a peer, and for itself once all peers have stored its incarnation (replica/identity-handshake.ts).
    */
   recordPeer(node: NodeId, incarnation: number): void {
     this.#recorded.applyPeer(node, incarnation);

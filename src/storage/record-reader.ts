@@ -52,7 +52,7 @@ export type BadRecordReason =
   /** Kind 0: bytes that were never written. */
   | "no-record"
   | "checksum"
-  /** The checksum matches: a newer version wrote the record, or there is a bug. */
+  /** The checksum matches: a newer release wrote the record, or there is a bug. */
   | "unknown-kind"
   | "unknown-version"
   | "malformed";

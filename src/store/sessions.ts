@@ -17,7 +17,7 @@ export type Session = {
   readonly id: SessionId;
   /** Cluster time of the last request or of the registration. */
   lastUsed: Millis;
-  /** The client has received all replies below this sequence. They are no longer cached. */
+  /** Replies below this sequence are no longer cached: the client has acknowledged them, or `deleteOldReplies` has deleted them. */
   acknowledged: number;
   /** Cached replies to writes, by sequence. */
   readonly replies: SequentialMap<Reply>;
@@ -45,7 +45,10 @@ export type Sessions = {
   registrations: number;
 };
 
-/** After this many registrations, the sessions free unused memory: a client that has ended may have had many writes in flight. */
+/**
+ * After this many registrations, every session shrinks its map of replies. A map grows with the writes in flight, and would
+ * stay large after its client has ended.
+ */
 const shrinkInterval = 256;
 
 export const createSessions = (sessionLimits: SessionLimits = storeLimits): Sessions => ({
@@ -105,7 +108,8 @@ export function lookupRequest(
   touchSession(sessions, session, time);
   acknowledge(sessions, session, request.acknowledged);
   if (request.sequence < session.acknowledged) return alreadyAcknowledged;
-  // `deleteOldReplies` can set `acknowledged` to `sequence + 1`, and a snapshot stores it in 48 bits.
+  // The highest sequence is refused: `deleteOldReplies` could set `acknowledged` to `sequence + 1`, which would not fit
+  // the 48 bits that a snapshot has for it.
   if (request.sequence === idLimits.uint48Max) return windowExceeded;
   if (request.sequence >= session.acknowledged + sessions.limits.sessionWindow)
     return windowExceeded;

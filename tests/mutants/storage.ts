@@ -222,8 +222,15 @@ export const storageMutants: readonly Mutant[] = [
     name: "recovered-node-has-voted",
     why: "A node of a recovered cluster starts with a vote.",
     file: "storage/disaster-recovery.ts",
-    before: "    hardState: { term: state.hardState.term, votedFor: null },",
-    after: "    hardState: state.hardState,",
+    before: "as Term, votedFor: null },",
+    after: "as Term, votedFor: state.hardState.votedFor },",
+  },
+  {
+    name: "recovered-term-below-its-snapshot",
+    why: "`cluster recover` fails an assertion if the node had received a snapshot of a term that it had not recorded.",
+    file: "storage/disaster-recovery.ts",
+    before: "Math.max(term, state.hardState.term) as Term",
+    after: "state.hardState.term",
   },
   {
     name: "recovered-cluster-keeps-old-members",

@@ -158,7 +158,7 @@ export type SnapshotPart = { readonly offset: number; readonly length: number } 
 
 type SnapshotFormatProblem =
   | "checksum"
-  /** The checksum matches: a newer version wrote the file, or there is a bug. */
+  /** The checksum matches: a newer release wrote the file, or there is a bug. */
   | "unknown-version"
   | "malformed"
   /** There are bytes after the end. */

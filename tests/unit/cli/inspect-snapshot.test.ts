@@ -112,7 +112,9 @@ describe("a snapshot file", () => {
     expect(summary).toMatchObject({ last: { index: 22, term: 1 }, keys: 10, sessions: 1 });
     const fromLog = await inspect(folder, ["data/node1.log", "--at", "22"]);
     expect((await inspect(folder, [snap(22), "--at", "22"])).stdout).toBe(fromLog.stdout);
-    expect((await inspect(folder, [snap(22), "--at", "23"])).exit).not.toBe(0);
+    const earlier = await inspect(folder, [snap(22), "--at", "21"]);
+    expect(earlier.exit).toBe(1);
+    expect(earlier.stderr).toContain("a snapshot contains only the state after its last entry, 22");
     expect((await inspect(folder, [snap(22), "--follow"])).exit).toBe(2);
     expect((await inspect(folder, [snap(22), "data/node1.log"])).exit).toBe(2);
   });

@@ -12,11 +12,14 @@ import {
   planRecoveredJournal,
   readCandidate,
 } from "../../../src/storage/disaster-recovery.ts";
+import { snapshotName } from "../../../src/storage/file-names.ts";
 import { installRepairedJournal } from "../../../src/storage/install-repaired.ts";
 import { openJournal } from "../../../src/storage/open-journal.ts";
 import { salvageJournal } from "../../../src/storage/salvage.ts";
+import { encodeSnapshot } from "../../../src/storage/snapshot/format.ts";
+import { createStore } from "../../../src/store/store.ts";
 import { LogWriter, put, register } from "../cli/inspect-support.ts";
-import { entryPicture, newDisk, segmentBytesMax, Workbench } from "./workbench.ts";
+import { cluster, entryPicture, newDisk, segmentBytesMax, Workbench } from "./workbench.ts";
 
 const five: Configuration = {
   voters: [1, 2, 3, 4, 5].map(nodeId),
@@ -158,8 +161,11 @@ describe("a journal for a new cluster", () => {
   function rewritten(oldDisk: SimDisk) {
     const old = salvageJournal(oldDisk, { node: nodeId(1), cluster: 0 });
     if (old.kind !== "salvaged") throw new Error(old.reason);
-    const { node, cluster } = identity;
-    const plan = planRecoveredJournal(old.salvage, { cluster, configuration: five });
+    const { node } = identity;
+    const plan = planRecoveredJournal(old.salvage, {
+      cluster: identity.cluster,
+      configuration: five,
+    });
     const disk = newDisk();
     installRepairedJournal(disk, { ...plan, identity });
     // The new journal must already be durable.
@@ -167,8 +173,20 @@ describe("a journal for a new cluster", () => {
     const create = { incarnation: 1, configuration: five };
     const open = (expected: number) => openJournal({ disk, node, cluster: expected, create });
     const entries = old.salvage.log.entriesBeforeGap;
-    return { open, recovered: open(cluster).recovered, old: { ...old.salvage, entries } };
+    return { open, recovered: open(identity.cluster).recovered, old: { ...old.salvage, entries } };
   }
+
+  test("has the term of a received snapshot that the old journal had not recorded yet", () => {
+    const bench = new Workbench();
+    bench.recordState(1, null);
+    bench.syncAll();
+    const last = { index: logIndex(9), term: term(3) };
+    const header = { last, time: millis(9), configuration: five, cluster };
+    bench.disk.create(snapshotName(nodeId(1), 9), encodeSnapshot(header, createStore()).bytes);
+    const { recovered } = rewritten(bench.disk);
+    expect(recovered.entries).toMatchObject([{ index: 10, term: 3 }]);
+    expect(recovered.hardState.term).toBe(last.term);
+  });
 
   test("has the same entries, a new identity and the new members", () => {
     const { recovered, old } = rewritten(journalOf(1, [60, 3], 40));

@@ -107,6 +107,19 @@ export const noSuchEntryError = (details: {
     exitCode: exitCodes.negative,
   });
 
+export const otherSnapshotIndexError = (details: {
+  readonly path: string;
+  readonly index: number;
+  readonly last: number;
+}): OperatorError =>
+  inspectError({
+    code: "no-such-entry",
+    message: `${details.path} has no state after entry ${details.index}`,
+    reason: `a snapshot contains only the state after its last entry, ${details.last}`,
+    suggestions: [{ command: `inspect --at ${details.last}`, args: [details.path] }],
+    exitCode: exitCodes.negative,
+  });
+
 export const unreadableCommandError = (path: string, index: number): OperatorError =>
   inspectError({
     code: "log-incompatible",

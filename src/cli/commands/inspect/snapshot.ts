@@ -15,7 +15,7 @@ import {
 import { sectionName } from "../../../storage/snapshot/store-serializer.ts";
 import type { CommandContext, CommandExit } from "../../command.ts";
 import { escapeControl, jsonToSexpFields, pluralize } from "../../output/format-values.ts";
-import { damagedSnapshotError, logOnlyFlagError, noSuchEntryError } from "./errors.ts";
+import { damagedSnapshotError, logOnlyFlagError, otherSnapshotIndexError } from "./errors.ts";
 import type { InspectPlan } from "./inspect.ts";
 import { closedLogFile, type LogFile } from "./log-files.ts";
 import { Replay, type StartSnapshot } from "./log-reader.ts";
@@ -89,7 +89,7 @@ async function inspectSnapshot(
     }
     case "state":
       if (plan.index !== last.index)
-        throw noSuchEntryError({ path, index: plan.index, last: last.index });
+        throw otherSnapshotIndexError({ path, index: plan.index, last: last.index });
       return printState(output, new Replay(snapshot), plan.key);
     default:
       return unreachable(plan);
