@@ -371,9 +371,9 @@ export class ClientCore {
       return this.#onReply(attempt, outcome);
     }
     const { pending, epoch } = attempt;
-    // The remaining outcomes say that the node did not accept the request. That is final if the request fit one datagram,
-    // because the encrypted channel drops duplicates. A request in chunks can arrive again through retransmission, and be
-    // accepted then, unless the outcome is "refused".
+    // The remaining outcomes say that this attempt had no effect. That is final if the request fit one datagram, because the
+    // encrypted channel drops duplicates. A request in chunks can arrive a second time, and that copy may be applied. Only
+    // "refused" holds for every copy.
     const isChunked = this.#transport.needsChunks(commandBytes(pending));
     if (outcome.kind !== "refused" && isChunked) pending.mayHaveApplied = true;
     // Only the response to the newest attempt causes a retry.
@@ -529,9 +529,10 @@ export class ClientCore {
       // The sequence number is beyond the session window. This happens only with `retryOf`. The request is repeated
       // until the session's owner has acknowledged enough replies.
       if (pending.state === "waiting") this.#retryLater(pending);
-    } else if (reply.kind === "done" && pending.refusal !== null)
+    } else if (reply.kind === "done" && pending.refusal !== null) {
+      // The no-op of `#cancelRefused` was applied, so the refused write never was.
       this.#reject(pending, { kind: "refused", refusal: pending.refusal });
-    else this.#completeWithReply(pending, outcome);
+    } else this.#completeWithReply(pending, outcome);
   }
 
   /**

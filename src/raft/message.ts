@@ -85,7 +85,7 @@ export type Heartbeat = Envelope & {
    * round began.
    */
   readonly round: number;
-  /** The leader's cluster time, rounded down. If the receiver becomes leader, it continues from this time. */
+  /** The leader's cluster time, rounded down. If the receiver becomes leader, it may continue from this time (`initialClusterTime`). */
   readonly clusterTime: Millis;
 };
 

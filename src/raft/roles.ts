@@ -83,8 +83,9 @@ export function becomeLeader(state: RaftState): void {
 }
 
 /**
- * If the log ends in another term than the last known leader's, that leader's time is not used: a later leader whose
- * cluster time was behind may have granted leases, and they would expire early.
+ * A new leader continues from the time of the last heartbeat, if that heartbeat is from the term of its last entry.
+ * Otherwise it continues from the time of that entry. The entry may come from a later leader whose cluster time was
+ * lower, and a jump ahead would expire that leader's leases early.
  */
 function initialClusterTime({ log, lastClusterTime: { term, time } }: RaftState): Millis {
   return term === log.lastTerm && time > log.lastTime ? time : log.lastTime;

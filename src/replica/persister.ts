@@ -1,5 +1,5 @@
 /**
- * Writes the durable state to the journal: term, vote, entries and the current snapshot. It
+ * Writes the durable state to the journal: term, vote, entries, and which snapshot file a restart begins with. It
  * finds the changes itself: it compares term and vote with what it recorded last, and takes the entries that the log marks as
  * unrecorded. So no handler can forget to persist a change. Only one fsync is in flight
  * at a time. A vote or an acknowledgement is sent only after the fsync of the state that it reports.

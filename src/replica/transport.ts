@@ -124,10 +124,7 @@ export class ReplicaTransport {
   readonly #clientTransfers: ReliableTransfer<string>;
   /** The responses of this turn, by client. `Address` works as a key, because a socket reuses one object per sender. */
   #responses = new Map<Address, ClientResponse[]>();
-  /**
-   * When to tell the other members again at which address clients reach this server. Never, unless that address is
-   * configured separately.
-   */
+  /** When this server next announces its client address to the other members. `noDeadline` if it has no `clientAddress`. */
   #clientAddressDueAt: Millis;
   #outgoing: DatagramToSend[] = [];
   readonly #sendBuffer = new SendBuffer();

@@ -372,6 +372,7 @@ export type Reply =
   /** The revision is compacted, or the server has not applied it yet. */
   | { readonly kind: "revision-unavailable"; readonly revision: Revision }
   | { readonly kind: "compacted"; readonly revision: Revision }
+  /** The reply to a "noop". */
   | { readonly kind: "done" }
   | { readonly kind: "incremented"; readonly revision: Revision; readonly value: number }
   /** Nothing was written. `revision` is the current revision of the key, 0 if it does not exist. */

@@ -88,7 +88,7 @@ export type SessionRequest = {
 };
 
 export type RequestLookup =
-  /** The request must be executed in this session: it is new, or it is a read. */
+  /** No reply is cached, so the request must be executed: it is new, or it is a retry of a read that goes through the log. */
   | Session
   /** The request must not be executed; this is the reply. */
   | { readonly kind: "reply"; readonly reply: Reply };
