@@ -371,9 +371,8 @@ export class ClientCore {
       return this.#onReply(attempt, outcome);
     }
     const { pending, epoch } = attempt;
-    // The remaining outcomes say that this attempt had no effect. That is final if the request fit one datagram, because the
-    // encrypted channel drops duplicates. A request in chunks can arrive a second time, and that copy may be applied. Only
-    // "refused" holds for every copy.
+    // The remaining outcomes say that the copy which the node received had no effect. A request in one datagram arrives at
+    // most once. A request in chunks can arrive twice, and the second copy may be applied, unless the node refuses the request.
     const isChunked = this.#transport.needsChunks(commandBytes(pending));
     if (outcome.kind !== "refused" && isChunked) pending.mayHaveApplied = true;
     // Only the response to the newest attempt causes a retry.

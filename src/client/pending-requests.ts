@@ -68,7 +68,7 @@ export type PendingRequest = {
   requestId: RequestId | null;
   /** What is sent. It is built once and reused by retries. Always null for a "read" and a "node-query". */
   body: OutgoingRequest["body"] | null;
-  /** `queued`: ready to be sent. `waiting`: for a response, or for `retryAt` to be sent again. */
+  /** `queued`: ready to be sent. `waiting`: waits for a response, or until `retryAt`, when it is queued again. */
   state: "queued" | "waiting" | "completed";
   retryAt: Millis;
   attemptCount: number;
@@ -248,7 +248,10 @@ export function commandBytes({ body }: PendingRequest): number {
   return body?.kind === "write" ? body.command.length : 0;
 }
 
-/** Returns the body of the next attempt. All attempts of a write have the same body. For reads, see bodyOfRead(). */
+/**
+ * Returns the body of the next attempt. All attempts of a write have the same body, unless a no-op has replaced it (see
+ * `spec`). For reads, see bodyOfRead().
+ */
 export function bodyOf(pending: PendingRequest, random: Random): OutgoingRequest["body"] {
   const { spec } = pending;
   assert(spec.kind !== "node-query", "a request to one node is not sent in a batch");

@@ -20,7 +20,8 @@
  * `index` and `term` identify the write's log entry, or for a read the last applied entry. `created` is the revision that
  * created the key, and `version` counts its writes since then.
  *
- * A batch may be lost, duplicated, delayed or reordered, and the responses to it may come in several batches and in any
+ * A batch may be lost, delayed or reordered. The channel drops duplicate datagrams, but a batch that is sent in chunks
+ * can arrive twice. The responses to a batch may come in several batches and in any
  * order. A response repeats the `id` of the attempt that it answers. Only a session (store/sessions.ts) prevents a repeated write
  * from being applied twice.
  */

@@ -1,6 +1,7 @@
 /**
- * Encrypted channels over datagrams. A channel connects two processes, so a datagram proves its sender, its receiver and its
- * cluster, and is accepted once. This module does no I/O: the caller passes in datagrams and the time.
+ * Encrypted channels over datagrams. A channel connects two processes and has its own keys. So a datagram that decrypts
+ * proves its sender, its receiver and its cluster. Datagrams are numbered, so each is accepted once.
+ * This module does no I/O: the caller passes in datagrams and the time.
  *
  *    initiator                                             responder
  *       hello      role, nonce                        ──▶

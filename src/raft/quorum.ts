@@ -69,7 +69,7 @@ function majorityValue(group: readonly NodeId[], valueFor: (id: NodeId) => numbe
 
 const sortedScratch: number[] = [];
 
-/** Returns the highest log index that a quorum has on disk, but at most `last` (paper Fig. 2, Leaders 4). */
+/** Returns the highest log index that a quorum has on disk, but at most `last` (paper Fig. 2, last rule for leaders). */
 export function quorumMatchIndex(
   configuration: Configuration,
   matchIndexOf: (id: NodeId) => LogIndex,

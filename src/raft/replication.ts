@@ -35,7 +35,7 @@ import type { Entry, EntryId } from "./types.ts";
 
 // Follower
 
-/** Called for every message from the leader of the current term. */
+/** Called for each append, heartbeat and snapshot chunk from the leader of the current term. */
 export function onLeaderContact(state: RaftState, leader: NodeId): void {
   assert(state.role.kind !== "leader", "a term has at most one leader");
   becomeFollower(state, leader);

@@ -39,8 +39,8 @@ export function becomeFollower(state: RaftState, leader: NodeId | null): void {
   }
   if (role.kind === "follower" && role.leader === leader) return;
   state.role = { kind: "follower", leader };
-  // A leader has no election timeout, so it starts one now. A candidate that lost keeps its current timeout (§5.2):
-  // all losers of a split vote learn of it at the same time, and with new timeouts they would collide again.
+  // A leader has no election timeout, so it starts one now. A candidate that lost keeps the random timeout that it
+  // chose when its election began (§5.2).
   if (role.kind === "leader") resetElectionTimer(state);
   if (leader === null) return;
   const { me } = state.settings;
@@ -84,8 +84,8 @@ export function becomeLeader(state: RaftState): void {
 
 /**
  * A new leader continues from the time of the last heartbeat, if that heartbeat is from the term of its last entry.
- * Otherwise it continues from the time of that entry. The entry may come from a later leader whose cluster time was
- * lower, and a jump ahead would expire that leader's leases early.
+ * Otherwise it continues from the time of that entry. In that case the heartbeat may be from an older leader whose
+ * cluster time was higher, and continuing from it would expire the newer leader's leases early.
  */
 function initialClusterTime({ log, lastClusterTime: { term, time } }: RaftState): Millis {
   return term === log.lastTerm && time > log.lastTime ? time : log.lastTime;

@@ -211,7 +211,7 @@ export type RaftState = {
   readonly followerReads: FollowerReads;
   /** When the next election timeout ends. */
   electionDeadline: Millis;
-  /** When the last message from the leader of the current term arrived. */
+  /** When the last append, heartbeat or snapshot chunk from the leader of the current term arrived. */
   lastLeaderContactAt: Millis;
   /**
    * The last leader of any term, and when this server heard from it. Used only in the events that explain an election

@@ -6,13 +6,13 @@ import { SequentialMap } from "../base/sequential-map.ts";
 import type { SessionId, StoreCommand } from "../store/command.ts";
 
 export const requestLimits = {
-  /** Maximum number of pending writes, and of the bytes of their commands. Further writes are rejected as "busy". */
+  /** Maximum number of pending writes, and of the bytes of their commands. Further writes are answered with "busy". */
   writesMax: 16_384,
   writeBytesMax: 64 << 20,
-  /** Maximum number of reads that wait for a read index. Further reads are rejected as "busy". */
+  /** Maximum number of reads that wait for a read index. Further reads are answered with "busy". */
   readsMax: 65_536,
   /**
-   * Maximum number of key and value bytes in the replies to the reads of one turn. Further reads are rejected as
+   * Maximum number of key and value bytes in the replies to the reads of one turn. Further reads are answered with
    * "busy".
    */
   readBytesMax: 1 << 20,

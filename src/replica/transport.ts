@@ -124,7 +124,7 @@ export class ReplicaTransport {
   readonly #clientTransfers: ReliableTransfer<string>;
   /** The responses of this turn, by client. `Address` works as a key, because a socket reuses one object per sender. */
   #responses = new Map<Address, ClientResponse[]>();
-  /** When this server next announces its client address to the other members. `noDeadline` if it has no `clientAddress`. */
+  /** When this server next tells the other members the address at which clients reach it. `noDeadline` if `clientAddress` is not set. */
   #clientAddressDueAt: Millis;
   #outgoing: DatagramToSend[] = [];
   readonly #sendBuffer = new SendBuffer();
@@ -418,7 +418,7 @@ export class ReplicaTransport {
       this.#sendPeerDatagram(to, kind, body);
     }
     for (const { to, kind, body } of this.#clientTransfers.drainDatagrams(now)) {
-      this.#sendDatagram(clientAddress(to), 0, kind, body);
+      this.#sendDatagram(addressOfClientKey(to), 0, kind, body);
     }
     const outgoing = this.#outgoing;
     this.#outgoing = [];
@@ -441,7 +441,7 @@ export class ReplicaTransport {
  */
 const clientKey = ({ host, port }: Address): string => `${port} ${host}`;
 
-function clientAddress(key: string): Address {
+function addressOfClientKey(key: string): Address {
   const end = key.indexOf(" ");
   return { host: key.slice(end + 1), port: Number(key.slice(0, end)) };
 }

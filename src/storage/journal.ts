@@ -64,8 +64,8 @@ export type ActiveSegmentState = {
 };
 
 /**
- * Durable end of a journal. It never decreases, so a journal that ends before the end that the location file has
- * stored is a restored backup (copy-detection.ts).
+ * Durable end of a journal. The location file stores this value. It never decreases, so a shorter journal is a
+ * restored backup (copy-detection.ts).
  */
 export type JournalEnd = Pick<ActiveSegmentState, "segment"> & { readonly bytes: number };
 

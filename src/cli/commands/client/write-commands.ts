@@ -276,7 +276,7 @@ async function readValue(input: AsyncIterable<Uint8Array>, source: string): Prom
 }
 
 /** Replies to a write that reached the store and changed nothing. */
-const refusedReplies: readonly Reply["kind"][] = [
+const repliesWithoutChange: readonly Reply["kind"][] = [
   ...(["condition-failed", "absent", "not-incremented", "txn-refused", "range-too-large"] as const),
   ...(["revision-unavailable", "lease-exists", "lease-unknown", "lease-limit"] as const),
 ];
@@ -308,7 +308,7 @@ export const outcomeCommand = command({
       const isApplied = isAppliedReply(reply);
       const isCancelled = kind === "done";
       // The cluster no longer has the reply of the request.
-      if (!isApplied && !isCancelled && !refusedReplies.includes(kind))
+      if (!isApplied && !isCancelled && !repliesWithoutChange.includes(kind))
         throw replyError({ ...request, ...scope }, id, reply);
       const revision = "revision" in reply ? reply.revision : undefined;
       const reason = "reason" in reply ? reply.reason : undefined;
