@@ -359,6 +359,16 @@ describe("the cleanup", () => {
     expect([server.files, server.wakesInMs]).toEqual([["18.log", "20.snap"], noDeadline]);
   });
 
+  test("that becomes due again removes nothing until the previous removal is durable", () => {
+    const server = new Server().take(10);
+    server.pinnedUntil.set(snapshotName(me, 10), 100);
+    server.closeSegment(12);
+    server.take(20).turn(100);
+    expect(server.files).toEqual(["10.snap", "20.snap"]);
+    server.finishSync();
+    expect(server.files).toEqual(["20.snap"]);
+  });
+
   test("is due at the start, for files that were left before a restart", () => {
     expect(new Server().wakesInMs).toBe(0);
   });
