@@ -5,6 +5,7 @@
 import { expect, test } from "bun:test";
 import { Coverage, type CoverageName } from "../../src/simulator/coverage.ts";
 import { runAndVerify, runSeed, type SimulationResult } from "../../src/simulator/run.ts";
+import type { World } from "../../src/simulator/world.ts";
 
 const seeds = 40;
 const steps = 900;
@@ -125,10 +126,22 @@ test.each(regressionSeeds)("seed $seed violates no invariant ($was)", ({ seed })
   expect(runSeed(seed).failure).toBeNull();
 });
 
+/** The healing of the network keeps this rule. So n2 can stay the leader by heartbeats, and commits nothing. */
+function dropAppendsOfSecondServer(world: World): void {
+  const { rules } = world.cluster.network;
+  const clear = rules.clear.bind(rules);
+  rules.clear = () => {
+    clear();
+    const names = world.addressNames(world.servers.slice(1, 2));
+    rules.add(({ from }, kind) => names.includes(from) && kind === "append-request");
+  };
+}
+
 test("a leader outside the healed majority that commits nothing is cut off, and the majority answers", () => {
   const events: string[] = [];
-  const { failure, exemptions } = runSeed(179813158203049, {
-    steps: 823,
+  const { failure, exemptions } = runSeed(48, {
+    steps: 300,
+    observe: dropAppendsOfSecondServer,
     without: new Set(["disk-cut", "disk-full", "membership"]),
     onLine: (line) => events.push(line),
   });
