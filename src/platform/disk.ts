@@ -134,7 +134,7 @@ export class FileDisk implements Disk {
       this.#fsyncPolicy.record(performance.now() - startedAt, bytes);
       this.#onSynced({ kind: "synced", operationId, outcome });
     };
-    // A sync can wait for the other work of the file system: 11 ms while a snapshot is written, 40 ms while an old one is freed.
+    // A sync can wait for other work of the file system, such as writing a snapshot or freeing an old one (40 ms).
     const isIdle = this.#syncsInProgress + this.#removalsInProgress + this.#unsynced.size === 0;
     if (isIdle && this.#fsyncPolicy.modeFor(bytes) === "inline") return onDone(syncNow(descriptor));
     this.#syncsInProgress += 1;

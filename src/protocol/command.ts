@@ -6,8 +6,8 @@
  *
  * A `union` (schema.ts) encodes a kind as its position in the union, so existing kinds must keep their order.
  *
- * A plain put (no condition, TTL or lease) is the most frequent command, and has an encoder and a decoder of its own
- * that are several times as fast. It is the MessagePack array: 1 (request), session, sequence, acknowledged, 1 (put),
+ * A plain put (no condition, TTL or lease) is the most frequent command. A hand-written encoder and decoder
+ * handle it several times as fast. It is the MessagePack array: 1 (request), session, sequence, acknowledged, 1 (put),
  * key, value.
  */
 import { assert, unreachable } from "../base/assert.ts";

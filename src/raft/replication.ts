@@ -240,7 +240,7 @@ export function onDurable(state: RaftState, last: EntryId): void {
 }
 
 /**
- * Paper Fig. 2, last rule for leaders. A leader commits only entries of its own term by counting copies; earlier
+ * Paper Fig. 2, last rule for leaders. The leader counts copies only for entries of the current term; earlier
  * entries are committed with them (§5.4.2, Fig. 8; P1).
  */
 function advanceCommitIndex(state: RaftState): void {

@@ -110,7 +110,7 @@ export type CatchUp = { targetIndex: LogIndex; roundStartedAt: Millis; lastRound
 /** Identifies a read index request of this server. All linearizable reads that its clients send in one turn share one. */
 export type ReadId = number;
 
-/** Source of a read index request: this server, or a follower that serves reads of its own clients. */
+/** Source of a read index request: this server, or a follower that serves a read. */
 export type ReadRequest =
   | { readonly kind: "local"; readonly readId: ReadId }
   | { readonly kind: "follower"; readonly follower: NodeId; readonly id: number };

@@ -100,8 +100,8 @@ export class IdentityHandshake {
     this.#report({
       code: "identity-rejected",
       text:
-        `n${this.#me} cannot vote or acknowledge: n${by} knows a different data folder of n${this.#me}. Put the original ` +
-        `data folder back (a copy does not start), or replace the node (cluster replace ${this.#me}; if a majority is lost: cluster recover)`,
+        `n${this.#me} cannot vote or acknowledge: n${by} knows a different data folder of n${this.#me}. Use the original ` +
+        `data folder (not a backup), or replace the node (cluster replace ${this.#me}; if a majority is lost: cluster recover)`,
     });
   }
 

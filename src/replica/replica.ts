@@ -486,7 +486,7 @@ export class Replica {
     const isStalled = this.persister.isStalled(now);
     this.#step(this.state, now, { kind: isStalled ? "disk-stalled" : "tick" });
     this.snapshots.activateCompleted(now);
-    // Watchers are told how stale the store may be. Only a recent read index gives that bound.
+    // The server reports the staleness of its store to watchers. It needs a recent read index to compute that.
     if (this.#watcherGroup.count > 0)
       this.clientService.requestReadIndexIfOlder(now, watcherLimits.ageRefreshMs);
     this.#leaseExpirer.propose(now);

@@ -202,7 +202,7 @@ export class ReplicaTransport {
     if (!this.peers.shouldReport(sender)) return;
     const text =
       `n${this.#settings.me} ignores n${sender}: the data folder of n${sender} was replaced, so its votes are lost. ` +
-      "Put the original data folder back (a copy does not start), or replace the node";
+      "Use the original data folder (not a backup), or replace the node";
     this.#report({ code: "peer-rejected", text });
   }
 

@@ -69,7 +69,7 @@ export const snapshotLimits = {
 export class TemporaryFile {
   /**
    * "complete": all bytes are written; "synced": they are durable; "renamed": the file has its final name; "durable": that
-   * name is durable; "discarded": will be removed; "removed".
+   * name is durable; "discarded": the file will be removed; "removed": the removal was returned as an effect.
    */
   state: "open" | "complete" | "synced" | "renamed" | "durable" | "discarded" | "removed" = "open";
   #name: string;

@@ -45,6 +45,11 @@ const syncSnapshot = (disk: FileDisk) => disk.startSync("snapshot", 0);
 test.each([
   ["a removed file is freed", [(disk: FileDisk) => disk.remove("snapshot")], []],
   ["another file has unsynced bytes", [writeSnapshot], [syncSnapshot]],
+  [
+    "another file waits for a blocking sync",
+    [writeSnapshot],
+    [(disk: FileDisk) => disk.sync("snapshot")],
+  ],
   ["another file is synced", [writeSnapshot, syncSnapshot], []],
   ["the folder is synced", [(disk: FileDisk) => disk.startFolderSync(0)], []],
 ])("a sync does not block the event loop while %s", async (_, startWork, endWork) => {

@@ -94,11 +94,10 @@ export const missingStartError = (path: string, firstIndex: number): OperatorErr
     exitCode: exitCodes.dataDamaged,
   });
 
-export const noSuchEntryError = (details: {
-  readonly path: string;
-  readonly index: number;
-  readonly last: number;
-}): OperatorError =>
+/** `index` was requested from a file whose last entry is `last`. */
+type MissingIndex = { readonly path: string; readonly index: number; readonly last: number };
+
+export const noSuchEntryError = (details: MissingIndex): OperatorError =>
   inspectError({
     code: "no-such-entry",
     message: `${details.path} has no entry ${details.index}`,
@@ -107,11 +106,7 @@ export const noSuchEntryError = (details: {
     exitCode: exitCodes.negative,
   });
 
-export const otherSnapshotIndexError = (details: {
-  readonly path: string;
-  readonly index: number;
-  readonly last: number;
-}): OperatorError =>
+export const otherSnapshotIndexError = (details: MissingIndex): OperatorError =>
   inspectError({
     code: "no-such-entry",
     message: `${details.path} has no state after entry ${details.index}`,
