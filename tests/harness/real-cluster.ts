@@ -37,11 +37,16 @@ export type ExecutableResult = {
 };
 
 /** Runs the executable and waits for its exit. */
-export async function runExecutable(
+export const runExecutable = (args: readonly string[], stdin = ""): Promise<ExecutableResult> =>
+  runProgram(executable, args, stdin);
+
+/** Runs a program, such as the executable of a release, and waits for its exit. */
+export async function runProgram(
+  program: string,
   args: readonly string[],
   stdin = "",
 ): Promise<ExecutableResult> {
-  const child = Bun.spawn([executable, ...args], {
+  const child = Bun.spawn([program, ...args], {
     stdin: new Blob([stdin]),
     stdout: "pipe",
     stderr: "pipe",
@@ -114,11 +119,13 @@ export class RealCluster {
     folder?: string;
     /** Additional flags of `cluster up`. */
     flags?: readonly string[];
+    /** The executable that runs the cluster. Default: that of this tree. */
+    program?: string;
   }): Promise<RealCluster> {
     const { size, basePort, folder = temporaryFolder(), flags = [] } = options;
     const words = ["cluster", "up", `${size}`, "--data", folder, "--base-port", `${basePort}`];
     words.push(...flags);
-    const supervisor = Bun.spawn([executable, ...words], {
+    const supervisor = Bun.spawn([options.program ?? executable, ...words], {
       stdin: "ignore",
       stdout: "pipe",
       stderr: "pipe",

@@ -1,0 +1,90 @@
+/** Builds the released commits from the history of this repository (docs/compatibility.md). */
+import {
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  symlinkSync,
+} from "node:fs";
+import { dirname, join } from "node:path";
+
+const root = dirname(dirname(import.meta.dir));
+
+/** The released commits, oldest first. */
+export const releasedCommits = {
+  c388a25: "c388a2582f688f96af4d092330c532bec61a268d",
+  f6f3598a: "f6f3598a1e70e51123b8c9d5e0d5e37ecdc46ec5",
+} as const;
+export type ReleaseName = keyof typeof releasedCommits;
+
+export type Release = {
+  /** The source of the commit. */
+  readonly tree: string;
+  readonly executable: string;
+  /** The folder of the npm package, or null if the release has no library. */
+  readonly library: string | null;
+};
+
+export function hasRelease(name: ReleaseName): boolean {
+  if (Bun.which("git") === null) return false;
+  const words = ["git", "cat-file", "-e", `${releasedCommits[name]}^{commit}`];
+  return Bun.spawnSync(words, { cwd: root }).success;
+}
+
+/** For the name of a test that needs the release. */
+export const skippedWithout = (name: ReleaseName): string =>
+  hasRelease(name) ? "" : `: skipped, the history of this clone lacks commit ${name}`;
+
+async function run(words: readonly string[], cwd: string): Promise<void> {
+  const child = Bun.spawn([...words], { cwd, stdin: "ignore", stdout: "pipe", stderr: "pipe" });
+  const [stdout, stderr] = await Promise.all([child.stdout.text(), child.stderr.text()]);
+  if ((await child.exited) !== 0) throw new Error(`${words.join(" ")}: ${stdout}${stderr}`);
+}
+
+const readManifest = (folder: string) =>
+  JSON.parse(readFileSync(join(folder, "package.json"), "utf8"));
+
+/** Whether this checkout has installed each dependency of `tree`, in the same version. */
+function hasDependenciesOf(tree: string): boolean {
+  return Object.entries(readManifest(tree).dependencies).every(([name, version]) => {
+    const installed = join(root, "node_modules", name);
+    return existsSync(installed) && readManifest(installed).version === version;
+  });
+}
+
+async function build(name: ReleaseName, tree: string): Promise<void> {
+  const archive = join(tree, "source.tar");
+  await run(["git", "archive", `--output=${archive}`, releasedCommits[name]], root);
+  await run(["tar", "-xf", archive], tree);
+  rmSync(archive);
+  if (hasDependenciesOf(tree)) symlinkSync(join(root, "node_modules"), join(tree, "node_modules"));
+  else await run([process.execPath, "install"], tree);
+  await run([process.execPath, "scripts/build.ts"], tree);
+  if (existsSync(join(tree, "scripts", "build-library.ts"))) {
+    await run([process.execPath, "scripts/build-library.ts"], tree);
+  }
+}
+
+/** Builds a release in `dist/released`, unless it is there. */
+export async function buildRelease(name: ReleaseName): Promise<Release> {
+  const tree = join(root, "dist", "released", name);
+  if (!existsSync(tree)) {
+    // Built aside and renamed, so that an interrupted build is not taken for a complete one.
+    mkdirSync(dirname(tree), { recursive: true });
+    const aside = mkdtempSync(`${tree}-`);
+    try {
+      await build(name, aside);
+      if (!existsSync(tree)) renameSync(aside, tree);
+    } finally {
+      rmSync(aside, { recursive: true, force: true });
+    }
+  }
+  const library = join(tree, "dist", "library");
+  return {
+    tree,
+    executable: join(tree, "dist", "rusty-boat"),
+    library: existsSync(library) ? library : null,
+  };
+}
