@@ -85,12 +85,10 @@ IsLost(configuration, rejecting) ==
     \E group \in {configuration.voters, configuration.outgoing} :
         group # {} /\ ~IsMajority(group, group \ rejecting)
 
-\* Configurations of the entries `from`..`to` of a log.
-RECURSIVE ConfigurationsIn(_, _, _)
+\* Configurations of the entries `from`..`to` of a log. Not recursive: a long log would overflow the stack of TLC.
 ConfigurationsIn(log, from, to) ==
-    IF from > to THEN <<>>
-    ELSE IF log[from].configuration = None THEN ConfigurationsIn(log, from + 1, to)
-    ELSE <<[index |-> from, configuration |-> log[from].configuration]>> \o ConfigurationsIn(log, from + 1, to)
+    LET Item(index) == [index |-> index, configuration |-> log[index].configuration]
+    IN SelectSeq([k \in 1..(to - from + 1) |-> Item(from + k - 1)], LAMBDA item : item.configuration # None)
 
 \* The log now has `log`, which differs from `s.log` from index `from` on.
 ReplaceLog(s, from, log) ==

@@ -82,16 +82,23 @@ SnapshotMessage ==
 \* Replaces AfterReceipt of raft.tla.
 StillReceivedLater(m) == IF Arguments.isLast THEN messages \ {m} ELSE messages
 
+\* The steps of a wiped server are not recorded, so the line contains the whole message.
+ReceiveFromWiped(i) ==
+    /\ Arguments.hasRecentLeader \in HasRecentLeader(server[i])
+    /\ Complete(i, OnMessage(server[i], Arguments.fromWiped, Arguments.hasRecentLeader, Arguments.resetsProgress), messages)
+
 Receive(i) ==
     IF IsSnapshotMessage
     THEN /\ Arguments.message[1] = "snapshot-request" =>
                 [term |-> Arguments.message[3], id |-> Arguments.from] \in leaders
          /\ Complete(i, OnMessage(server[i], SnapshotMessage, FALSE, FALSE), messages)
     ELSE LET sent == {m \in messages : m.from = Arguments.from /\ Summary(m) = Arguments.message}
-         IN IF sent = {} THEN IsEqual("messages that can be received from this server",
-                                      {Summary(m) : m \in {one \in messages : one.from = Arguments.from /\ one.to = i}},
-                                      {Arguments.message})
-            ELSE ReceiveMessage(i, CHOOSE m \in sent : TRUE, Arguments.hasRecentLeader, Arguments.resetsProgress)
+         IN IF sent # {}
+            THEN ReceiveMessage(i, CHOOSE m \in sent : TRUE, Arguments.hasRecentLeader, Arguments.resetsProgress)
+            ELSE IF "fromWiped" \in DOMAIN Arguments THEN ReceiveFromWiped(i)
+            ELSE IsEqual("messages that can be received from this server",
+                         {Summary(m) : m \in {one \in messages : one.from = Arguments.from /\ one.to = i}},
+                         {Arguments.message})
 
 \* What a crash can leave of a write that changes the disk from `old` to `new`: the term and vote, then entries in order.
 PartlyWritten(old, new, lastIndex) ==
@@ -157,6 +164,8 @@ RaftStep(i) ==
       [] Action = "CancelTransfer" -> CancelTransfer(i)
       [] Action = "Compact" -> Compact(i, Arguments)
       [] Action = "Durable" -> Durable(i, Arguments)
+      \* The recorder knows no action for these effects. They differ from those of a step that does nothing.
+      [] Action = "NoAction" -> Complete(i, server[i], messages)
       [] Action = "Install" ->
              Complete(i, InstallSnapshot(server[i], [log |-> Snapshot(Arguments.index),
                  configuration |-> NewConfiguration(Arguments.configuration[1], Arguments.configuration[2],

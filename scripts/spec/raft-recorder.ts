@@ -2,17 +2,40 @@
  * Records the Raft steps of all servers as a trace for docs/spec/trace.tla: which action of the specification each step is, the
  * messages that it sent, and the state after it. A step that changes nothing and sends nothing is not recorded.
  *
- * One step of the code can be several actions: at the end of a turn, a leader sends heartbeats and appends together.
+ * One step of the code can be several actions: at the end of a turn, a leader sends heartbeats and appends together. An effect that
+ * belongs to no action is recorded as `NoAction`, which the specification rejects.
  */
 import { type NodeId, noIndex } from "../../src/base/ids.ts";
 import { formatSexp } from "../../src/base/sexpr.ts";
 import { describeMessage } from "../../src/raft/describe.ts";
-import type { Heartbeat, Message } from "../../src/raft/message.ts";
-import { type RaftInput, step } from "../../src/raft/raft.ts";
-import type { RaftState } from "../../src/raft/state.ts";
-import type { Configuration, EntryId } from "../../src/raft/types.ts";
+import { memberIds } from "../../src/raft/membership.ts";
+import type { AppendAnswer, Heartbeat, Message } from "../../src/raft/message.ts";
+import type { RaftInput } from "../../src/raft/raft.ts";
+import type { RaftEffects, RaftState, ReadRequest } from "../../src/raft/state.ts";
+import type { Configuration, EntryId, HardState } from "../../src/raft/types.ts";
 import type { SimServer } from "../../src/simulator/server.ts";
 import type { World } from "../../src/simulator/world.ts";
+
+/** What the recorder uses of a simulated server. */
+export type RecordedServer = Pick<SimServer, "id" | "runRaftStep" | "hooks" | "repairer"> & {
+  readonly replica: { readonly state: RaftState } | null;
+};
+
+/** The synced content of a disk. */
+type RecordedDisk = {
+  refresh(): void;
+  termAt(index: number): number | null | undefined;
+  readonly lastIndex: number;
+  readonly hardState: HardState;
+};
+
+/** What the recorder uses of the simulated world. */
+export type RecordedWorld = Pick<World, "steps" | "downReasons"> & {
+  readonly plan: Pick<World["plan"], "servers" | "start" | "preVote" | "steps">;
+  readonly servers: readonly RecordedServer[];
+  readonly durableStates: ReadonlyMap<NodeId, RecordedDisk>;
+  readonly safety: Pick<World["safety"], "exempt">;
+};
 
 /** A line of the trace. All texts are TLA+ expressions. */
 type RecordedLine = {
@@ -41,8 +64,8 @@ type Before = {
   readonly role: RaftState["role"]["kind"];
   readonly round: number;
   readonly pendingReads: number;
-  /** Local reads that wait for the answers to a heartbeat round. */
-  readonly confirmingReadIds: ReadonlySet<number>;
+  /** Reads that wait for the answers to a heartbeat round. */
+  readonly confirmingReads: readonly ReadRequest[];
   readonly transfer: NodeId | null;
   readonly lastIndex: number;
   readonly baseIndex: number;
@@ -55,9 +78,19 @@ type Before = {
   readonly stateText: string;
 };
 
+type ReadyRead = RaftEffects["readsReady"][number];
+
+/** What one step of the code has done. */
+type StepResult = {
+  readonly before: Before;
+  readonly sent: readonly Message[];
+  readonly readsReady: readonly ReadyRead[];
+  readonly hasChanged: boolean;
+};
+
 type Action = Pick<RecordedLine, "action" | "arguments"> & {
   readonly sent: readonly Message[];
-  readonly readsReady?: string;
+  readonly readsReady?: readonly ReadyRead[];
   readonly received?: RecordedLine["received"];
 };
 
@@ -72,20 +105,25 @@ const boolean = (value: boolean): string => (value ? "TRUE" : "FALSE");
 const server = (id: NodeId | null): string => (id === null ? "None" : String(id));
 const groups = ({ voters, outgoing, learners }: Configuration): string =>
   tuple(set(voters), set(outgoing), set(learners));
+const answeredIndex = (answer: AppendAnswer): number =>
+  answer.kind === "accepted" ? answer.index : answer.previous;
 
 export class RaftRecorder {
-  readonly #world: World;
+  readonly #world: RecordedWorld;
   readonly #lines: RecordedLine[] = [];
   /** TLC has 32-bit integers, so each id of a read gets a small number. */
   readonly #readNumbers = new Map<string, number>();
   /** What each server has written to its journal, and whether it is synced. */
   readonly #written = new Map<NodeId, { readonly state: string; isSynced: boolean }>();
   readonly #hasSent = new Set<NodeId>();
+  /** The configuration of each server when its turn began. The replica checks the incarnations of senders against it. */
+  readonly #turnConfigurations = new Map<NodeId, Configuration>();
 
   /** Must be called before the servers start. */
-  constructor(world: World) {
+  constructor(world: RecordedWorld) {
     this.#world = world;
     for (const one of world.servers) {
+      const step = one.runRaftStep;
       one.runRaftStep = (state, now, input) => {
         const before = this.#capture(state);
         step(state, now, input);
@@ -117,7 +155,7 @@ export class RaftRecorder {
   }
 
   /** A wiped server is not part of the cluster any more. */
-  #isRecorded({ id }: SimServer): boolean {
+  #isRecorded({ id }: RecordedServer): boolean {
     const { plan, steps, downReasons } = this.#world;
     return steps < plan.steps && downReasons.get(id) !== "wiped";
   }
@@ -137,10 +175,7 @@ export class RaftRecorder {
     return record({ index: this.#index(index), term: this.#term(term) });
   }
 
-  #readsText(
-    me: NodeId,
-    reads: readonly { readonly readId: number; readonly index: number }[],
-  ): string {
+  #readsText(me: NodeId, reads: readonly ReadyRead[]): string {
     return set(
       reads.map(({ readId, index }) =>
         tuple(this.#readNumber(me, "read", readId), this.#index(index)),
@@ -162,11 +197,7 @@ export class RaftRecorder {
       role: role.kind,
       round: isLeader ? role.round : 0,
       pendingReads: isLeader ? role.reads.pending.length : 0,
-      confirmingReadIds: new Set(
-        (isLeader ? (role.reads.confirming?.requests ?? []) : []).flatMap((request) =>
-          request.kind === "local" ? [request.readId] : [],
-        ),
-      ),
+      confirmingReads: isLeader ? (role.reads.confirming?.requests ?? []) : [],
       transfer: isLeader ? (role.transfer?.target ?? null) : null,
       lastIndex: log.lastIndex,
       baseIndex: log.base.index,
@@ -212,17 +243,19 @@ export class RaftRecorder {
     return tuple(text(role.kind), [...role.votes.values()].filter(Boolean).length);
   }
 
-  #record(one: SimServer, state: RaftState, input: RaftInput, before: Before): void {
+  #record(one: RecordedServer, state: RaftState, input: RaftInput, before: Before): void {
     if (input.kind === "start") return this.#recordStart(one, state);
     if (input.kind === "durable") this.#recordSync(one);
     const sent = state.effects.messages.slice(before.sentCount);
     if (sent.length > 0) this.#hasSent.add(one.id);
     const after = this.#stateText(state);
-    const actions = this.#actionsOf(state, input, {
+    const result: StepResult = {
       before,
       sent,
+      readsReady: state.effects.readsReady.slice(before.readyCount),
       hasChanged: after !== before.stateText,
-    });
+    };
+    const actions = withRemainingEffects(this.#actionsOf(state, input, result), result);
     for (const [
       at,
       { action, sent: messages, readsReady, received, ...rest },
@@ -234,30 +267,21 @@ export class RaftRecorder {
         received: received ?? null,
         sent: messages.map((message) => this.#summary(message)),
         after: at === actions.length - 1 ? after : "<<>>",
-        readsReady: readsReady ?? "{}",
+        readsReady: this.#readsText(one.id, readsReady ?? []),
         text: describeInput(one.id, input),
       });
     }
   }
 
-  #actionsOf(
-    state: RaftState,
-    input: RaftInput,
-    step: {
-      readonly before: Before;
-      readonly sent: readonly Message[];
-      readonly hasChanged: boolean;
-    },
-  ): readonly Action[] {
-    const { before, sent, hasChanged } = step;
+  #actionsOf(state: RaftState, input: RaftInput, result: StepResult): readonly Action[] {
+    const { before, sent, readsReady, hasChanged } = result;
     const { me } = state.settings;
-    const readsReady = this.#readsText(me, state.effects.readsReady.slice(before.readyCount));
     const one = (action: string, argument: string | number = "{}"): readonly Action[] => [
       { action, arguments: String(argument), sent, readsReady },
     ];
     switch (input.kind) {
       case "message":
-        return [this.#receive(state, input.message, { before, sent, readsReady })];
+        return [this.#receive(state, input.message, result)];
       case "tick":
       case "disk-stalled":
         if (before.role === "leader") return hasChanged ? one("StepDown") : [];
@@ -287,27 +311,19 @@ export class RaftRecorder {
         return hasChanged ? one("Compact", this.#index(input.compactIndex)) : [];
       case "flush":
         return before.role === "leader"
-          ? this.#leaderFlush(state, { before, sent })
-          : this.#followerFlush(state, { before, sent });
+          ? this.#leaderFlush(state, result)
+          : this.#followerFlush(state, result);
       default:
         return [];
     }
   }
 
-  #receive(
-    state: RaftState,
-    message: Message,
-    step: {
-      readonly before: Before;
-      readonly sent: readonly Message[];
-      readonly readsReady: string;
-    },
-  ): Action {
-    const { before, sent, readsReady } = step;
+  #receive(state: RaftState, message: Message, { before, sent, readsReady }: StepResult): Action {
     const { from } = message;
     const matchIndex =
       state.role.kind === "leader" ? state.role.followers.get(from)?.matchIndex : undefined;
     const summary = this.#summary(message);
+    const fromWiped = this.#messageOfWiped(message);
     return {
       action: "ReceiveMessage",
       arguments: record({
@@ -318,6 +334,7 @@ export class RaftRecorder {
             sent.some((m) => "answer" in m && m.answer === "leader-alive"),
         ),
         resetsProgress: boolean(matchIndex === noIndex && (before.matchIndexes.get(from) ?? 0) > 0),
+        ...(fromWiped === null ? {} : { fromWiped }),
       }),
       sent,
       readsReady,
@@ -325,10 +342,41 @@ export class RaftRecorder {
     };
   }
 
-  #followerFlush(
-    state: RaftState,
-    { before, sent }: { readonly before: Before; readonly sent: readonly Message[] },
-  ): readonly Action[] {
+  /**
+   * A server accepts messages of non-members without knowing their incarnation (replica/peers.ts), so those of a wiped server can
+   * reach Raft. Returns such a message as a record of the specification, otherwise null. A wiped server is never a leader.
+   */
+  #messageOfWiped(m: Message): string | null {
+    if (this.#world.downReasons.get(m.from) !== "wiped") return null;
+    const configuration = this.#turnConfigurations.get(m.to);
+    if (configuration === undefined || memberIds(configuration).includes(m.from)) return null;
+    const envelope = { kind: text(m.kind), from: m.from, to: m.to, term: this.#term(m.term) };
+    switch (m.kind) {
+      case "pre-vote-request":
+        return record({ ...envelope, lastEntry: this.#entryId(m.lastEntry) });
+      case "vote-request":
+        return record({
+          ...envelope,
+          lastEntry: this.#entryId(m.lastEntry),
+          reason: text(m.reason),
+        });
+      case "pre-vote-response":
+      case "vote-response":
+        return record({ ...envelope, answer: text(m.answer) });
+      case "append-response": {
+        const index = this.#index(answeredIndex(m.answer));
+        return record({ ...envelope, answer: text(m.answer.kind), index });
+      }
+      case "heartbeat-response":
+        return record({ ...envelope, round: m.round, matchIndex: this.#index(m.matchIndex) });
+      case "read-index-request":
+        return record({ ...envelope, id: this.#readNumber(m.from, "request", m.id) });
+      default:
+        return null;
+    }
+  }
+
+  #followerFlush(state: RaftState, { before, sent }: StepResult): readonly Action[] {
     const { inflight } = state.followerReads;
     const none = { arguments: "{}", sent };
     if (inflight !== null && inflight.lastId !== before.requestId) {
@@ -341,49 +389,45 @@ export class RaftRecorder {
     return inflight === null && before.requestId !== null ? [{ ...none, action: "FailReads" }] : [];
   }
 
-  #leaderFlush(
-    state: RaftState,
-    { before, sent }: { readonly before: Before; readonly sent: readonly Message[] },
-  ): readonly Action[] {
+  #leaderFlush(state: RaftState, { before, sent, readsReady }: StepResult): readonly Action[] {
     const { role, membership, settings } = state;
     const actions: Action[] = [];
     const add = (
       action: string,
       argument: string | number = "{}",
       messages: readonly Message[] = [],
-      readsReady = "{}",
-    ) => actions.push({ action, arguments: String(argument), sent: messages, readsReady });
+      reads: readonly ReadyRead[] = [],
+    ) => actions.push({ action, arguments: String(argument), sent: messages, readsReady: reads });
     if (before.requestId !== null) add("FailReads");
     for (const id of before.followerReadIds)
       add("RequestRead", this.#readNumber(settings.me, "read", id));
     const timeoutNow = sent.filter(({ kind }) => kind === "timeout-now");
-    // Reads complete in a flush if a change removes the voters that had not answered, or if the leader is the only voter.
-    const firstHeartbeat = sent.findIndex(({ kind }) => kind === "heartbeat");
-    const responses = (isEarlier: boolean): readonly Message[] =>
-      sent.filter(
-        ({ kind }, at) => kind === "read-index-response" && at < firstHeartbeat === isEarlier,
-      );
-    const reads = (isEarlier: boolean): string =>
-      this.#readsText(
-        settings.me,
-        state.effects.readsReady
-          .slice(before.readyCount)
-          .filter(({ readId }) => before.confirmingReadIds.has(readId) === isEarlier),
-      );
     if (role.kind !== "leader") {
       add("ContinueChange", server(timeoutNow[0]?.to ?? null), timeoutNow);
       return actions;
     }
-    if (membership.configurationIndex !== before.configurationIndex)
-      add("ContinueChange", "None", responses(true), reads(true));
+    // Reads complete at two points of a flush. First those that were waiting for a round, if a change removes the voters that had not
+    // answered. Then those of a new round, if the leader is the only voter. A repeated request can be in both groups, so they are
+    // separated by count.
+    const responses = sent.filter(({ kind }) => kind === "read-index-response");
+    const reads = [...readsReady];
+    if (membership.configurationIndex !== before.configurationIndex) {
+      const localCount = before.confirmingReads.filter(({ kind }) => kind === "local").length;
+      const followerCount = before.confirmingReads.length - localCount;
+      add(
+        "ContinueChange",
+        "None",
+        responses.splice(0, followerCount),
+        reads.splice(0, localCount),
+      );
+    }
     const attaches =
       before.pendingReads + before.followerReadIds.length > 0 && role.reads.pending.length === 0;
     for (let round = before.round + 1; round <= role.round; round++) {
       const isOfRound = (m: Message): m is Heartbeat => m.kind === "heartbeat" && m.round === round;
       const isAttached = attaches && round === role.round;
       const heartbeats = sent.filter(isOfRound);
-      if (isAttached)
-        add("SendHeartbeats", "TRUE", [...heartbeats, ...responses(false)], reads(false));
+      if (isAttached) add("SendHeartbeats", "TRUE", [...heartbeats, ...responses], reads);
       else add("SendHeartbeats", "FALSE", heartbeats);
     }
     const appends = sent.filter((m) => m.kind === "append-request");
@@ -415,11 +459,8 @@ export class RaftRecorder {
           ...[entries.length, index(m.commitIndex)],
         );
       }
-      case "append-response": {
-        const { answer } = m;
-        const at = answer.kind === "accepted" ? answer.index : answer.previous;
-        return tuple(...begin, text(answer.kind), index(at));
-      }
+      case "append-response":
+        return tuple(...begin, text(m.answer.kind), index(answeredIndex(m.answer)));
       case "heartbeat":
         return tuple(...begin, m.round, index(m.commitIndex));
       case "heartbeat-response":
@@ -436,7 +477,10 @@ export class RaftRecorder {
   }
 
   /** A line about the disk, which is no step of Raft. */
-  #recordDisk(one: SimServer, line: Pick<RecordedLine, "action" | "arguments" | "text">): void {
+  #recordDisk(
+    one: RecordedServer,
+    line: Pick<RecordedLine, "action" | "arguments" | "text">,
+  ): void {
     const nothing = { sent: [], after: "<<>>", readsReady: "{}", received: null };
     this.#lines.push({ server: one.id, ...line, ...nothing });
   }
@@ -458,10 +502,11 @@ export class RaftRecorder {
   }
 
   /** The end of a turn: the replica writes what has changed. */
-  #recordWrite(one: SimServer): void {
+  #recordWrite(one: RecordedServer): void {
     const { replica, id } = one;
     if (replica === null) return;
     const { state } = replica;
+    this.#turnConfigurations.set(id, state.membership.current);
     const written = this.#written.get(id);
     const current = `${this.#persistentText({ ...state, last: state.log.last })} ${state.log.truncationCount}`;
     const hasSent = this.#hasSent.delete(id);
@@ -475,7 +520,7 @@ export class RaftRecorder {
   }
 
   /** Reads the disk itself, not what the replica believes about it. */
-  #recordSync(one: SimServer): void {
+  #recordSync(one: RecordedServer): void {
     const { id } = one;
     const durable = this.#world.durableStates.get(id);
     const written = this.#written.get(id);
@@ -492,8 +537,9 @@ export class RaftRecorder {
     });
   }
 
-  #recordStart(one: SimServer, state: RaftState): void {
+  #recordStart(one: RecordedServer, state: RaftState): void {
     const { id } = one;
+    this.#turnConfigurations.set(id, state.membership.current);
     this.#written.delete(id);
     this.#hasSent.delete(id);
     const { term, votedFor, log, commitIndex } = state;
@@ -525,6 +571,17 @@ export class RaftRecorder {
     const description = `n${id} starts with a repaired disk, or one that has lost synced data`;
     this.#recordDisk(one, { action: "Replace", arguments: argument, text: description });
   }
+}
+
+/** Adds a line for what the step has done outside `actions`, so that no message, read or change of state escapes the check. */
+function withRemainingEffects(actions: readonly Action[], result: StepResult): readonly Action[] {
+  const sent = result.sent.filter((m) => !actions.some((one) => one.sent.includes(m)));
+  const readsReady = result.readsReady.filter(
+    (read) => !actions.some((one) => one.readsReady?.includes(read)),
+  );
+  const hidesChange = result.hasChanged && actions.length === 0;
+  if (sent.length === 0 && readsReady.length === 0 && !hidesChange) return actions;
+  return [...actions, { action: "NoAction", arguments: "{}", sent, readsReady }];
 }
 
 const describeInput = (id: NodeId, input: RaftInput): string =>

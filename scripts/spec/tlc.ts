@@ -76,6 +76,8 @@ export async function runTlc(run: TlcRun): Promise<TlcResult> {
         ...[
           "java",
           "-Xmx4g",
+          // TLC writes its standard modules there, under names that are the same in every process.
+          `-Djava.io.tmpdir=${folder}`,
           ...(run.javaFlags ?? ["-XX:+UseParallelGC"]),
           "-cp",
           jar.path,

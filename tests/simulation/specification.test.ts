@@ -8,7 +8,13 @@ import { RaftRecorder, type RaftTrace } from "../../scripts/spec/raft-recorder.t
 import { prepareTlc, runTlc } from "../../scripts/spec/tlc.ts";
 import { checkTraces } from "../../scripts/spec/traces.ts";
 import { must } from "../../src/base/assert.ts";
+import { logIndex, nodeId, term } from "../../src/base/ids.ts";
+import { zeroEntryId } from "../../src/raft/log.ts";
+import type { Message } from "../../src/raft/message.ts";
+import { type RaftInput, step } from "../../src/raft/raft.ts";
+import { defaultRaftTiming, type RaftState, send } from "../../src/raft/state.ts";
 import { runSeed } from "../../src/simulator/run.ts";
+import { RecordedCluster } from "./recorded-cluster.ts";
 
 const tlc = await prepareTlc();
 const skipReason = tlc.kind === "unavailable" ? ` (skipped: ${tlc.reason})` : "";
@@ -42,4 +48,138 @@ specTest(`a step with another result is rejected${skipReason}`, async () => {
   const [description] = await checkTraces([{ ...trace, lines }]);
   expect(description).toContain(`line ${at + 1} of ${lines.length}: Propose`);
   expect(description).toContain("log in the specification, then in the run");
+});
+
+type Removal = {
+  /** The servers whose reads wait for a heartbeat round that n2 never answers. */
+  readonly waiting: readonly number[];
+  /** What else the leader receives in the turn in which it appends C-new. */
+  readonly arriving: "nothing" | "read" | "repeated-request";
+  /** Without a learner, the leader has no follower left and sends no heartbeats. */
+  readonly keepsLearner: boolean;
+  readonly isHeartbeatDue: boolean;
+};
+
+/** n1 removes the other voter, n2. The flush that appends C-new completes all reads. */
+function recordRemoval({ waiting, arriving, keepsLearner, isHeartbeatDue }: Removal): RaftTrace {
+  const cluster = new RecordedCluster({ voters: 2, servers: 3 });
+  cluster.electFirstServer();
+  const learners = keepsLearner ? [3] : [];
+  if (keepsLearner) cluster.turn(1, [changeTo([1, 2], learners)]);
+  cluster.exchange();
+  cluster.turn(1, [changeTo([1], learners)]);
+  cluster.turn(2, cluster.take(2, "append-request"));
+  if (waiting.includes(2)) cluster.turn(2, [{ kind: "read", readId: 1 }]);
+  const requests = cluster.take(1, "read-index-request");
+  const reads: RaftInput[] = waiting.includes(1) ? [{ kind: "read", readId: 2 }] : [];
+  cluster.turn(1, [...requests, ...reads]);
+  expect(cluster.take(2, "read-index-response")).toEqual([]);
+
+  if (isHeartbeatDue) cluster.wait(defaultRaftTiming.heartbeatMs);
+  const others: Record<Removal["arriving"], readonly RaftInput[]> = {
+    nothing: [],
+    read: [{ kind: "read", readId: 3 }],
+    "repeated-request": requests,
+  };
+  const { readsReady } = cluster.turn(1, [
+    ...cluster.take(1, "append-response"),
+    ...others[arriving],
+  ]);
+  expect(readsReady.length + cluster.take(2, "read-index-response").length).toBe(
+    waiting.length + others[arriving].length,
+  );
+  return cluster.trace;
+}
+
+const changeTo = (voters: readonly number[], learners: readonly number[]): RaftInput => ({
+  kind: "change-membership",
+  target: { voters: voters.map(nodeId), outgoing: [], learners: learners.map(nodeId) },
+  leaving: [],
+});
+
+specTest(`reads that a membership change completes are accepted${skipReason}`, async () => {
+  const removals: Removal[] = [];
+  for (const waiting of [[], [1], [2], [1, 2]])
+    for (const arriving of ["nothing", "read", "repeated-request"] as const)
+      for (const keepsLearner of [false, true])
+        for (const isHeartbeatDue of [false, true])
+          removals.push({ waiting, arriving, keepsLearner, isHeartbeatDue });
+  const rejections = await checkTraces(removals.map(recordRemoval));
+  const results = removals.map((removal, at) => ({ ...removal, rejection: rejections[at] }));
+  expect(results.filter(({ rejection }) => rejection !== null)).toEqual([]);
+});
+
+specTest(`an effect that belongs to no action is rejected${skipReason}`, async () => {
+  const [from, to] = [nodeId(1), nodeId(2)];
+  const mistakes: Record<string, (state: RaftState) => void> = {
+    messages: (state) => {
+      const index = state.commitIndex;
+      send(state, { kind: "read-index-response", from, to, term: state.term, id: 1, index });
+    },
+    reads: (state) => {
+      state.effects.readsReady.push({ readId: 1, index: state.commitIndex });
+    },
+    confirmedIndex: (state) => {
+      state.confirmedIndex = state.commitIndex;
+    },
+  };
+  const traces = Object.values(mistakes).map((mistake) => {
+    let isWrong = false;
+    const cluster = new RecordedCluster({
+      ...{ voters: 2, servers: 2 },
+      step: (state, now, input) => {
+        step(state, now, input);
+        if (isWrong) mistake(state);
+      },
+    });
+    cluster.electFirstServer();
+    isWrong = true;
+    cluster.turn(1, []);
+    return cluster.trace;
+  });
+  expect(await checkTraces(traces)).toEqual(
+    Object.keys(mistakes).map((name) => expect.stringContaining(`${name} in the specification`)),
+  );
+});
+
+specTest(`only a non-member may be heard after it is wiped${skipReason}`, async () => {
+  const envelope = { from: nodeId(2), to: nodeId(1), term: term(2) };
+  const [lastEntry, index] = [zeroEntryId, logIndex(1)];
+  const messages: readonly Message[] = [
+    { ...envelope, kind: "pre-vote-request", lastEntry },
+    { ...envelope, kind: "pre-vote-response", answer: "stale-term" },
+    { ...envelope, kind: "vote-request", lastEntry, reason: "timeout" },
+    { ...envelope, kind: "vote-request", lastEntry, reason: "transfer" },
+    { ...envelope, kind: "vote-response", answer: "granted" },
+    { ...envelope, kind: "append-response", answer: { kind: "accepted", index } },
+    { ...envelope, kind: "heartbeat-response", round: 1, matchIndex: index },
+    { ...envelope, kind: "read-index-request", id: 1 },
+  ];
+  const record = (message: Message, sender: "member" | "removed" | "removed-not-wiped") => {
+    const cluster = new RecordedCluster({ voters: 1, servers: 2 });
+    cluster.electFirstServer();
+    cluster.turn(1, [changeTo([1], [2])]);
+    if (sender !== "removed-not-wiped") cluster.markAsWiped(2);
+    if (sender !== "member") cluster.turn(1, [changeTo([1], [])]);
+    cluster.turn(1, [{ kind: "message", message }]);
+    return cluster.trace;
+  };
+  const allowed = messages.map((message) => record(message, "removed"));
+  const forbidden = [
+    ...messages.map((message) => record(message, "member")),
+    ...messages.map((message) => record(message, "removed-not-wiped")),
+    record({ ...envelope, kind: "timeout-now" }, "removed"),
+  ];
+  expect(await checkTraces([...allowed, ...forbidden])).toEqual([
+    ...allowed.map(() => null),
+    ...forbidden.map(() => expect.stringContaining("messages that can be received")),
+  ]);
+});
+
+specTest(`a step with thousands of entries is checked${skipReason}`, async () => {
+  const cluster = new RecordedCluster({ voters: 1, servers: 1 });
+  cluster.electFirstServer();
+  const commands = Array.from({ length: 3000 }, () => new Uint8Array(1));
+  cluster.turn(1, [{ kind: "propose", commands }]);
+  expect(await checkTraces([cluster.trace])).toEqual([null]);
 });
