@@ -608,12 +608,14 @@ Compact(i, index) ==
     /\ index \in 1..server[i].commitIndex
     /\ Complete(i, CompactLog(server[i], index), messages)
 
-\* A write to the disk of server `i` completes: the disk has `written`, and the messages `released` have waited for it.
-Persisted(i, written, released) ==
-    /\ disk' = [disk EXCEPT ![i] = written]
-    /\ waiting' = [waiting EXCEPT ![i] = @ \ released]
-    /\ messages' = messages \cup released
-    /\ UNCHANGED <<server, leaders, committed, staleReads>>
+\* A write to the disk of server `i` completes: the disk has `written`, and the messages `earlier` have waited for it.
+\* Later messages that waited only for their term can be sent too: the code decides at the end of a turn what must wait.
+Persisted(i, written, earlier) ==
+    LET released == earlier \cup {m \in waiting[i] : ~MustWait(written, m)}
+    IN /\ disk' = [disk EXCEPT ![i] = written]
+       /\ waiting' = [waiting EXCEPT ![i] = @ \ released]
+       /\ messages' = messages \cup released
+       /\ UNCHANGED <<server, leaders, committed, staleReads>>
 
 \* The server learns that its log is on disk up to `last`.
 Durable(i, last) ==

@@ -1,6 +1,6 @@
 /**
  * A cluster of Raft states whose steps are recorded for the specification. A script chooses the inputs of each turn, so it reaches
- * combinations that are rare in simulated runs. Disks sync at the end of each turn.
+ * combinations that are rare in simulated runs.
  */
 import {
   RaftRecorder,
@@ -29,6 +29,8 @@ type Member = RecordedServer & { readonly server: Server };
 
 export class RecordedCluster {
   inFlight: Message[] = [];
+  /** These servers sync at the input "sync". The others sync after each turn. */
+  readonly slowDisks = new Set<number>();
   readonly members: readonly Member[];
   readonly #recorder: RaftRecorder;
   readonly #downReasons: RecordedWorld["downReasons"] = new Map();
@@ -67,20 +69,22 @@ export class RecordedCluster {
     this.#now = addMs(this.#now, ms);
   }
 
-  /** The server handles the inputs and one flush, whose effects are returned. Then its disk syncs. */
-  turn(id: number, inputs: readonly RaftInput[]): RaftEffects {
+  /** The server handles the inputs and one flush. Returns their effects. */
+  turn(id: number, inputs: readonly (RaftInput | "sync")[]): RaftEffects {
     const { server, runRaftStep, hooks } = must(this.members[id - 1], `n${id} exists`);
     for (const input of [...inputs, { kind: "flush" } as const])
-      runRaftStep(server.live, this.#now, input);
+      runRaftStep(server.live, this.#now, input === "sync" ? this.#sync(server) : input);
     for (const { afterStep } of hooks) afterStep?.();
     const { free, effects } = server.drainEffects();
     this.inFlight.push(...free);
-    if (server.pendingWrites > 0) {
-      const { last, freed } = server.completeWrite();
-      this.inFlight.push(...freed);
-      this.turn(id, [{ kind: "durable", last }]);
-    }
+    if (server.pendingWrites > 0 && !this.slowDisks.has(id)) this.turn(id, ["sync"]);
     return effects;
+  }
+
+  #sync(server: Server): RaftInput {
+    const { last, freed } = server.completeWrite();
+    this.inFlight.push(...freed);
+    return { kind: "durable", last };
   }
 
   /** Removes the messages of this kind to a server from the network, and returns them as inputs. */

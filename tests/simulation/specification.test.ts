@@ -183,3 +183,31 @@ specTest(`a step with thousands of entries is checked${skipReason}`, async () =>
   cluster.turn(1, [{ kind: "propose", commands }]);
   expect(await checkTraces([cluster.trace])).toEqual([null]);
 });
+
+specTest(`a sync in the same turn releases what waits only for the term${skipReason}`, async () => {
+  const record = (kind: Message["kind"], syncs: readonly "sync"[]): RaftTrace => {
+    const cluster = new RecordedCluster({ voters: 3, servers: 3 });
+    cluster.slowDisks.add(2);
+    cluster.wait(defaultRaftTiming.electionMsMax);
+    cluster.turn(1, [{ kind: "tick" }]);
+    for (const id of [2, 3]) cluster.turn(id, cluster.take(id, "vote-request"));
+    cluster.turn(1, cluster.take(1, "vote-response"));
+    // The sync covers the term and the vote of n2, but not the new entry.
+    const received = [...cluster.take(2, "heartbeat"), ...cluster.take(2, "append-request")];
+    const { messages } = cluster.turn(2, [...received, ...syncs]);
+    const message = must(
+      messages.find((m) => m.kind === kind),
+      "n2 has responded",
+    );
+    cluster.turn(1, [{ kind: "message", message }]);
+    return cluster.trace;
+  };
+  const tooEarly = expect.stringContaining("messages that can be received");
+  expect(
+    await checkTraces([
+      record("heartbeat-response", ["sync"]),
+      record("heartbeat-response", []),
+      record("append-response", ["sync"]),
+    ]),
+  ).toEqual([null, tooEarly, tooEarly]);
+});
