@@ -78,6 +78,8 @@ export const appliedState = ({ applied, exitCode }: OperatorErrorDetails): Appli
 export const errorMessage = (error: unknown): string =>
   error instanceof Error ? error.message : String(error);
 
-/** Code of a system error, such as `ENOENT`. null: another error. */
+/** Code of a system error, such as `ENOENT`. null: another error. In Jest, the errors of Node.js are no instances of `Error`. */
 export const errorCode = (error: unknown): string | null =>
-  error instanceof Error && "code" in error && typeof error.code === "string" ? error.code : null;
+  typeof error === "object" && error !== null && "code" in error && typeof error.code === "string"
+    ? error.code
+    : null;
