@@ -1,16 +1,27 @@
 /**
- * Builds the npm package of the library into dist/library: `bun run build:library`. It has ES modules without
- * dependencies, which run on Node.js, Deno, Bun and in browsers, with their type declarations.
+ * Builds the npm package of the library into dist/library: `bun run build:library`. It has no dependencies, and runs on Node.js,
+ * Deno, Bun and in browsers. Code with classes exists once, as CommonJS, and the ES modules export it again. So `import` and
+ * `require` give the same classes, and the same types.
  */
-import { copyFileSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
+import {
+  copyFileSync,
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  writeFileSync,
+} from "node:fs";
+import { createRequire } from "node:module";
+import { dirname, join, posix, relative } from "node:path";
 import type { BuildConfig, BunPlugin } from "bun";
+import project from "../package.json";
 import { browserRuntime } from "./browser-runtime.ts";
-import { entryPoints, writeDeclarations } from "./declarations.ts";
-import { platforms } from "./executable.ts";
+import { entryPoints, hasCompiler, writeDeclarations } from "./declarations.ts";
 
-const root = import.meta.dirname.replace(/\/scripts$/, "");
-const folder = join(root, "dist", "library");
+const root = dirname(import.meta.dir);
+const load = createRequire(import.meta.url);
 
 /** The packages for which there are adapters, and the versions that these support. */
 const adapted: Readonly<Record<string, string>> = {
@@ -35,11 +46,10 @@ const replacements: Readonly<Record<string, string>> = {
 const portable: BunPlugin = {
   name: "portable",
   setup(build) {
-    const names = Object.keys(replacements).map((name) => name.replaceAll(".", "\\."));
-    build.onLoad({ filter: new RegExp(`/src/(${names.join("|")})$`) }, ({ path }) => ({
-      contents: replacements[path.slice(join(root, "src").length + 1)]!,
-      loader: "ts",
-    }));
+    build.onLoad({ filter: /\.ts$/ }, ({ path }) => {
+      const contents = replacements[relative(join(root, "src"), path).replaceAll("\\", "/")];
+      return contents === undefined ? undefined : { contents, loader: "ts" };
+    });
   },
 };
 
@@ -57,73 +67,134 @@ const sharesIndex: BunPlugin = {
   },
 };
 
-rmSync(folder, { recursive: true, force: true });
-mkdirSync(folder, { recursive: true });
-let bytes = 0;
-for (const path of [...Object.values(entryPoints), "launcher"]) {
-  bytes += await bundle(path, {
-    target: "node",
-    // Line breaks remain: Node.js prints the line of an uncaught error. Short names in the largest file keep the package below 300 KB.
-    minify: { syntax: true, identifiers: path === "testing" },
-    plugins: path === "index" ? [portable] : [portable, sharesIndex],
-  });
+mkdirSync(join(root, "dist"), { recursive: true });
+// Built aside and renamed, because the first commands of an installation from git may build at the same time.
+const aside = mkdtempSync(join(root, "dist", ".build-"));
+const folder = join(aside, "library");
+try {
+  mkdirSync(folder);
+  writeManifest();
+  writeDocuments();
+  for (const path of Object.values(entryPoints)) await writeEntryPoint(path);
+  write("launcher.js", await bundle("launcher", { target: "node" }));
+  const plugins = [browserRuntime({ "./environment.ts": "library/browser-environment.ts" })];
+  write("browser.js", await bundle("index", { target: "browser", minify: true, plugins }));
+  if (hasCompiler) writeTypes();
+  replaceLibrary();
+} finally {
+  rmSync(aside, { recursive: true });
 }
-bytes += await bundle("index", {
-  ...{ target: "browser", naming: "browser.js", minify: true },
-  plugins: [browserRuntime({ "./environment.ts": "library/browser-environment.ts" })],
-});
-writeDeclarations(join(folder, "types"));
-writePackage();
-process.stderr.write(`built dist/library, ${Math.ceil(bytes / 1024)} KiB of code\n`);
+process.stderr.write("built dist/library\n");
 
-/** Bundles a file below src, and returns the size in bytes. */
-async function bundle(path: string, options: Partial<BuildConfig>): Promise<number> {
-  const built = await Bun.build({
+function write(file: string, text: string): void {
+  mkdirSync(dirname(join(folder, file)), { recursive: true });
+  writeFileSync(join(folder, file), text);
+}
+
+/** Bundles a file below src, and returns the code. */
+async function bundle(path: string, options: Partial<BuildConfig>): Promise<string> {
+  const { outputs } = await Bun.build({
     entrypoints: [join(root, "src", `${path}.ts`)],
-    ...{ root: join(root, "src"), outdir: folder, format: "esm", throw: false },
     ...options,
   });
-  for (const log of built.logs) process.stderr.write(`${log}\n`);
-  if (!built.success) process.exit(1);
-  return built.outputs.reduce((sum, { size }) => sum + size, 0);
+  return outputs[0]!.text();
 }
 
-function writePackage(): void {
-  const { name, version, description, license } = JSON.parse(
-    readFileSync(join(root, "package.json"), "utf8"),
+async function writeEntryPoint(path: string): Promise<void> {
+  const options: Partial<BuildConfig> = {
+    target: "node",
+    // Line breaks remain: Node.js prints the line of an uncaught error. The largest file gets short names.
+    minify: { syntax: true, identifiers: path === "testing" },
+    plugins: path === "index" ? [portable] : [portable, sharesIndex],
+  };
+  const code = await bundle(path, { ...options, format: "cjs", banner: '"use strict";' });
+  // An application that esbuild bundles as an ES module has no `require` for the modules of Node.js.
+  const commonJs = code.replaceAll(
+    /\brequire\(("node:[\w/]+")\)/g,
+    "(process.getBuiltinModule?.($1) ?? $&)",
   );
+  write(`${path}.cjs`, commonJs);
+  if (path.startsWith("adapters/")) {
+    // Adapters are small and also run in browsers, so they are ES modules of their own.
+    write(`${path}.js`, await bundle(path, options));
+    return;
+  }
+  const names = Object.keys(load(join(folder, `${path}.cjs`))).join(", ");
+  // Node.js finds the names that an ES module may import by this pattern.
+  write(`${path}.cjs`, `${commonJs}0 && (module.exports = { ${names} });\n`);
+  write(`${path}.js`, `export { ${names} } from "./${posix.basename(path)}.cjs";\n`);
+}
+
+/** The declarations are in types/, as CommonJS. Beside each module is a file that exports them again. */
+function writeTypes(): void {
+  writeDeclarations(join(folder, "types"));
+  write("types/package.json", '{ "type": "commonjs" }\n');
+  for (const path of Object.values(entryPoints)) {
+    const from = `from "./${posix.relative(posix.dirname(path), `types/${path}.js`)}";\n`;
+    const declarations = readFileSync(join(folder, "types", `${path}.d.ts`), "utf8");
+    const defaultExport = /^export \{ \w+ as default \}/m.exec(declarations)?.[0];
+    const text = `export * ${from}${defaultExport === undefined ? "" : `${defaultExport} ${from}`}`;
+    for (const extension of ["d.ts", "d.cts"]) write(`${path}.${extension}`, text);
+  }
+}
+
+function writeManifest(): void {
+  const { name, version, description, license, engines } = project;
+  const entries = Object.entries(entryPoints);
+  // Jest with jsdom has the condition `browser` and cannot load an ES module; it has neither `module` nor `import`.
+  const browser = { types: "./index.d.ts", default: "./browser.js" };
+  const conditionsOf = (path: string): object => ({
+    ...(path === "index" ? { browser: { module: browser.default, import: browser } } : {}),
+    require: { types: `./${path}.d.cts`, default: `./${path}.cjs` },
+    default: { types: `./${path}.d.ts`, default: `./${path}.js` },
+  });
   const manifest = {
     ...{ name, version, description, license, type: "module", sideEffects: false },
-    exports: Object.fromEntries(
-      Object.entries(entryPoints).map(([name, path]) => [
-        name,
-        {
-          types: `./types/${path}.d.ts`,
-          ...(name === "." ? { browser: "./browser.js" } : {}),
-          default: `./${path}.js`,
-        },
-      ]),
-    ),
+    exports: {
+      ...Object.fromEntries(entries.map(([entry, path]) => [entry, conditionsOf(path)])),
+      "./package.json": "./package.json",
+    },
+    // For TypeScript's resolution `node10`, which does not read `exports`.
+    ...{ main: "./index.cjs", types: "./index.d.cts" },
+    typesVersions: {
+      "*": Object.fromEntries(
+        entries
+          .filter(([entry]) => entry !== ".")
+          .map(([entry, path]) => [entry.slice(2), [`./${path}.d.cts`]]),
+      ),
+    },
     bin: { [name]: "launcher.js" },
-    engines: { node: ">=20.15" },
+    engines: { node: engines.node },
     peerDependencies: adapted,
     peerDependenciesMeta: Object.fromEntries(
       Object.keys(adapted).map((adaptedName) => [adaptedName, { optional: true }]),
     ),
-    optionalDependencies: Object.fromEntries(
-      platforms.map((platform) => [`@rusty-boat/${platform}`, version]),
-    ),
   };
-  writeFileSync(join(folder, "package.json"), `${JSON.stringify(manifest, null, 2)}\n`);
+  write("package.json", `${JSON.stringify(manifest, null, 2)}\n`);
+}
+
+function writeDocuments(): void {
   const readme = readFileSync(join(root, "docs", "library.md"), "utf8");
-  writeFileSync(join(folder, "README.md"), readme);
+  write("README.md", readme);
   for (const [, page = ""] of readme.matchAll(/\]\(([\w-]+\.md)\)/g))
     copyFileSync(join(root, "docs", page), join(folder, page));
   for (const file of ["LICENSE", "CHANGELOG.md"])
     copyFileSync(join(root, file), join(folder, file));
-  const licenses = bundled.map(
-    (dependency) =>
-      `${dependency}\n\n${readFileSync(join(root, "node_modules", dependency, "LICENSE"), "utf8")}`,
-  );
-  writeFileSync(join(folder, "THIRD-PARTY-LICENSES"), licenses.join("\n\n"));
+  const licenses = bundled.map((dependency) => {
+    const files = load.resolve.paths(dependency)!.map((path) => join(path, dependency, "LICENSE"));
+    return `${dependency}\n\n${readFileSync(files.find(existsSync)!, "utf8")}`;
+  });
+  write("THIRD-PARTY-LICENSES", licenses.join("\n\n"));
+}
+
+function replaceLibrary(): void {
+  const library = join(root, "dist", "library");
+  try {
+    if (existsSync(library)) renameSync(library, join(aside, "previous"));
+    renameSync(folder, library);
+  } catch (error) {
+    // Another build was faster, and its result is the same.
+    const { code } = error as NodeJS.ErrnoException;
+    if (code !== "ENOENT" && code !== "ENOTEMPTY") throw error;
+  }
 }

@@ -1,10 +1,11 @@
 /** Builds the executable: `bun scripts/build.ts [--if-stale]`. With `--if-stale`, only if a source file is newer. */
 import { mkdirSync, mkdtempSync, readdirSync, renameSync, rmSync, statSync } from "node:fs";
 import { dirname, join } from "node:path";
+import { executableName } from "../src/platform/run-executable.js";
 import { compileExecutable } from "./executable.ts";
 
 const root = dirname(import.meta.dir);
-const executable = join(root, "dist", "rusty-boat");
+const executable = join(root, "dist", executableName);
 const madeFrom = [
   "package.json",
   "tsconfig.json",
@@ -33,7 +34,7 @@ async function build(): Promise<string | null> {
   // Built in a temporary directory and renamed, so that running processes are not disturbed.
   const folder = mkdtempSync(join(dirname(executable), ".build-"));
   try {
-    const built = join(folder, "rusty-boat");
+    const built = join(folder, executableName);
     const failure = await compileExecutable(built);
     if (failure === null) renameSync(built, executable);
     return failure;

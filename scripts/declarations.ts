@@ -1,5 +1,5 @@
 /** The type declarations of the npm package. */
-import { globSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { existsSync, globSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 
 const root = join(import.meta.dir, "..");
@@ -13,9 +13,14 @@ export const entryPoints: Readonly<Record<string, string>> = {
   "./unstorage": "adapters/unstorage",
 };
 
+const tsc = join(root, "node_modules", "typescript", "bin", "tsc");
+
+/** False in an installation from git that got no development dependencies. */
+export const hasCompiler = existsSync(tsc);
+
 /** Writes the declarations of the entry points and of src/library. They refer to no other file. */
 export function writeDeclarations(folder: string): void {
-  const compiler = [process.execPath, join(root, "node_modules", ".bin", "tsc")];
+  const compiler = [process.execPath, tsc];
   const { exitCode, stdout } = Bun.spawnSync(
     [...compiler, "-p", "src/library", "--outDir", folder],
     { cwd: root },
@@ -24,7 +29,7 @@ export function writeDeclarations(folder: string): void {
   const typed = new Set(Object.values(entryPoints).map((path) => `${path}.d.ts`));
   for (const path of globSync("**/*.d.ts", { cwd: folder })) {
     const file = join(folder, path);
-    if (typed.has(path) || path.startsWith("library/")) {
+    if (typed.has(path.replaceAll("\\", "/")) || /^library[\\/]/.test(path)) {
       writeFileSync(file, readFileSync(file, "utf8").replaceAll(/(from "\.[^"]*)\.ts"/g, '$1.js"'));
     } else rmSync(file);
   }

@@ -2,8 +2,11 @@
  * Builds the npm packages of a release into dist/release, with their SHA-256 checksums: the library, and the executable for
  * each platform. `bun scripts/release.ts [PLATFORM …]` builds only these platforms. The exit code is 1 if a platform cannot be
  * built. It publishes nothing.
+ *
+ * The library does not name the packages of the platforms, because an installation would look for them in a registry, where
+ * anyone could publish them. With `--for-registry`, it has those that were built as optional dependencies.
  */
-import { copyFileSync, mkdirSync, rmSync, writeFileSync } from "node:fs";
+import { copyFileSync, cpSync, mkdirSync, rmSync, writeFileSync } from "node:fs";
 import { basename, join } from "node:path";
 import manifest from "../package.json";
 import { compileExecutable, type Platform, platforms } from "./executable.ts";
@@ -42,6 +45,7 @@ async function packExecutable(platform: Platform): Promise<void> {
     writeFileSync(join(built, "package.json"), JSON.stringify(content));
     copyFileSync(join(root, "LICENSE"), join(built, "LICENSE"));
     await pack(built);
+    packedPlatforms[content.name] = version;
   } else {
     process.stderr.write(`skipped ${platform}, which cannot be built: ${failure}\n`);
     process.exitCode = 1;
@@ -49,20 +53,35 @@ async function packExecutable(platform: Platform): Promise<void> {
   rmSync(built, { recursive: true });
 }
 
-const wanted = process.argv.slice(2);
+async function packLibrary(): Promise<void> {
+  const built = join(folder, "library");
+  cpSync(join(root, "dist", "library"), built, { recursive: true });
+  if (isForRegistry) {
+    const file = join(built, "package.json");
+    const content = { ...(await Bun.file(file).json()), optionalDependencies: packedPlatforms };
+    writeFileSync(file, `${JSON.stringify(content, null, 2)}\n`);
+  }
+  await pack(built);
+  rmSync(built, { recursive: true });
+}
+
+const isForRegistry = process.argv.includes("--for-registry");
+const wanted = process.argv.slice(2).filter((word) => word !== "--for-registry");
 const unknown = wanted.find((name) => !platforms.some((platform) => platform === name));
 if (unknown !== undefined)
   throw new Error(`unknown platform ${unknown}; the platforms are ${platforms.join(", ")}`);
 
 const checksums: string[] = [];
+/** Names and versions. */
+const packedPlatforms: Record<string, string> = {};
 rmSync(folder, { recursive: true, force: true });
 mkdirSync(folder, { recursive: true });
 const library = Bun.spawnSync([process.execPath, join(import.meta.dir, "build-library.ts")], {
   stderr: "inherit",
 });
 if (!library.success) process.exit(1);
-await pack(join(root, "dist", "library"));
 for (const platform of platforms) {
   if (wanted.length === 0 || wanted.includes(platform)) await packExecutable(platform);
 }
+await packLibrary();
 writeFileSync(join(folder, "SHA256SUMS"), `${checksums.join("\n")}\n`);

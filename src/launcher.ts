@@ -1,46 +1,34 @@
 #!/usr/bin/env node
 /**
- * The command `rusty-boat` of the npm package. It runs the executable for this platform, which is in an optional
- * dependency (scripts/release.ts).
+ * The command `rusty-boat` of a release. It runs the executable for this platform, which is in a package of its own
+ * (scripts/release.ts).
  */
-import { spawn } from "node:child_process";
-import { readFileSync } from "node:fs";
 import { createRequire } from "node:module";
-import { constants } from "node:os";
+import { dirname, join } from "node:path";
+import { currentPlatform, executableName, fail, runExecutable } from "./platform/run-executable.js";
 
-const { platform, arch, argv } = process;
-const libc = platform === "linux" && usesMusl() ? "-musl" : "";
-const executable = findExecutable(`@rusty-boat/${platform}-${arch}${libc}`);
-const child = spawn(executable, argv.slice(2), { stdio: "inherit" });
-for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"] as const) {
-  // The executable stops its nodes before it exits. It ignores the second signal if a terminal has sent Ctrl-C to both processes.
-  process.on(signal, () => child.kill(signal));
-}
-child.on("error", ({ message }) => fail(`the executable cannot be started: ${message}`));
-child.on("exit", (code, signal) => {
-  process.exit(code ?? 128 + constants.signals[signal ?? "SIGKILL"]);
-});
+const load = createRequire(import.meta.url);
+const { version, optionalDependencies = {} } = load("./package.json");
+const platform = currentPlatform();
+const name = `@rusty-boat/${platform}`;
 
-/** Minimal systems may lack `ldd`; these have glibc more often than musl. */
-function usesMusl(): boolean {
+// Only a package that is built for a registry may send the user there.
+const step =
+  name in optionalDependencies
+    ? "Install it with: npm install --include=optional"
+    : `Install it beside rusty-boat, from the files of the release: npm install ./rusty-boat-${platform}-${version}.tgz`;
+
+function findManifest(): string {
   try {
-    return readFileSync("/usr/bin/ldd", "latin1").includes("musl");
+    return load.resolve(`${name}/package.json`);
   } catch {
-    return false;
+    return fail(`the package ${name}, which contains the executable, is not installed\n  ${step}`);
   }
 }
 
-function findExecutable(name: string): string {
-  try {
-    const file = platform === "win32" ? "rusty-boat.exe" : "rusty-boat";
-    return createRequire(import.meta.url).resolve(`${name}/${file}`);
-  } catch {
-    return fail(`the package ${name} is not installed
-  It contains the executable. npm installs it on Linux, macOS and Windows: npm install --include=optional`);
-  }
+const manifest = findManifest();
+const installed: string = load(manifest).version;
+if (installed !== version) {
+  fail(`the package ${name} has version ${installed}, but rusty-boat has ${version}\n  ${step}`);
 }
-
-function fail(message: string): never {
-  process.stderr.write(`error: ${message}\n`);
-  process.exit(1);
-}
+runExecutable(join(dirname(manifest), executableName));

@@ -5,6 +5,7 @@
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { entryPoints } from "../../scripts/declarations.ts";
 import { examplesIn, libraryProgram } from "../harness/examples.ts";
 import { buildExecutable, RealCluster, temporaryFolder } from "../harness/real-cluster.ts";
 
@@ -13,14 +14,18 @@ const folder = temporaryFolder();
 const basePort = 17_450;
 
 /** Installs a program from npm; null if that is impossible. */
-const install = (name: string): string | null => {
+const install = (name: string, program = name.replace(/@.*/, "")): string | null => {
   const { success } = Bun.spawnSync([process.execPath, "add", "--trust", name], { cwd: folder });
-  return success ? join(folder, "node_modules", ".bin", name.replace(/@.*/, "")) : null;
+  return success ? join(folder, "node_modules", ".bin", program) : null;
 };
 
 writeFileSync(join(folder, "package.json"), '{ "type": "module" }');
 const node = Bun.which("node");
 const vitest = node === null ? null : install("vitest@4.1.12");
+const jest = node === null ? null : install("jest@30.5.2");
+const esbuild = node === null ? null : install("esbuild@0.28.2");
+const publint = node === null ? null : install("publint@0.3.25");
+const attw = node === null ? null : install("@arethetypeswrong/cli@0.18.5", "attw");
 const deno = install("deno@2.9.6");
 
 async function run(command: readonly string[], env: Record<string, string> = {}): Promise<string> {
@@ -89,6 +94,86 @@ for (const [name, command] of runtimes) {
   );
 }
 
+const tarball = (): string => [...new Bun.Glob("*.tgz").scanSync(folder)][0]!;
+
+test.skipIf(publint === null)(`publint finds no fault${skipped(publint)}`, async () => {
+  expect(await run([publint!, "--strict", tarball()])).toContain("All good");
+});
+
+test.skipIf(attw === null)(
+  `the types resolve under node10, node16 and bundler${skipped(attw)}`,
+  async () => {
+    expect(await run([attw!, "--no-definitely-typed", tarball()])).toContain("No problems found");
+  },
+);
+
+test("a client from a CommonJS module has the type that an ES module expects", async () => {
+  writeFileSync(join(folder, "opens.cts"), 'export { connect } from "rusty-boat";');
+  writeFileSync(
+    join(folder, "uses.mts"),
+    `import type { Boat } from "rusty-boat";
+    import driver from "rusty-boat/unstorage";
+    import { connect } from "./opens.cjs";
+    const boat: Boat = await connect();
+    driver({ boat });
+    // @ts-expect-error
+    boat.put(1);`,
+  );
+  const tsc = [process.execPath, join(root, "node_modules", ".bin", "tsc"), "--noEmit", "--strict"];
+  expect(await run([...tsc, "--module", "node16", "--target", "esnext", "uses.mts"])).toBe("");
+});
+
+const sameClasses = `
+  import assert from "node:assert/strict";
+  import { createRequire } from "node:module";
+  const require = createRequire(import.meta.url);
+  const required = {};
+  for (const entry of ${JSON.stringify(Object.keys(entryPoints))}) {
+    const name = "rusty-boat" + entry.slice(1);
+    required[entry] = require(name);
+    assert.deepEqual(Object.keys(required[entry]).sort(), Object.keys(await import(name)).sort());
+  }
+  const library = await import("rusty-boat");
+  for (const [name, value] of Object.entries(library)) {
+    assert.equal(require("rusty-boat")[name], value);
+    assert.equal(value.name, name);
+  }
+  const cluster = await required["./testing"].testCluster();
+  const boat = await cluster.connect();
+  await assert.rejects(boat.put("key", "value", { ifRevision: 7 }), library.ConditionFailedError);
+  cluster.close();
+  console.log(require("rusty-boat/package.json").name);`;
+
+for (const [name, command] of runtimes) {
+  test.skipIf(command === null)(
+    `import and require give the same classes on ${name}${skipped(command)}`,
+    async () => {
+      writeFileSync(join(folder, "same-classes.js"), sameClasses);
+      expect(await run([...command!, "same-classes.js"])).toBe("rusty-boat\n");
+    },
+  );
+}
+
+test.skipIf(node === null)(
+  `require needs nothing that Node.js 20.15 lacks${skipped(node)}`,
+  async () => {
+    const program = `delete process.getBuiltinModule;
+      require("rusty-boat/testing").testCluster().then((cluster) => console.log(cluster.now > 0));`;
+    const flag = "--no-experimental-require-module";
+    const hasFlag = Bun.spawnSync([node!, flag, "-e", "0"]).success;
+    expect(await run([node!, ...(hasFlag ? [flag] : []), "-e", program])).toBe("true\n");
+  },
+);
+
+test.skipIf(esbuild === null)(
+  `an application that is bundled as an ES module runs${skipped(esbuild)}`,
+  async () => {
+    const flags = ["--bundle", "--platform=node", "--format=esm", "--outfile=bundled.js"];
+    await run([esbuild!, ...flags, "library.js"]);
+    expect(await run([node!, "bundled.js"])).toContain("only this process deploys now");
+  },
+);
+
 const runners = [
   { name: "node --test", module: "node:test", command: node === null ? null : [node, "--test"] },
   { name: "bun test", module: "bun:test", command: [process.execPath, "test", "--timeout=60000"] },
@@ -111,6 +196,33 @@ for (const { name, module, command } of runners) {
     expect(output).toContain("a worker that was paused does not overwrite newer work");
   });
 }
+
+test.skipIf(jest === null)(
+  `testCluster works under Jest without flags${skipped(jest)}`,
+  async () => {
+    writeFileSync(
+      join(folder, "simulated.test.cjs"),
+      `const { ConditionFailedError } = require("rusty-boat");
+    const { testCluster } = require("rusty-boat/testing");
+    jest.setTimeout(60000);
+    test("a counter survives its leader", async () => {
+      const cluster = await testCluster();
+      const boat = await cluster.connect();
+      await cluster.killLeader();
+      expect(await boat.increment("visits")).toBe(1);
+      await boat.put("bytes", new Uint8Array([104, 105]));
+      expect((await boat.get("bytes")).text()).toBe("hi");
+      await expect(boat.put("key", "value", { ifRevision: 7 })).rejects.toThrow(ConditionFailedError);
+      cluster.close();
+    });
+    test("a missing data/cluster.json is no error", async () => {
+      const connecting = require("rusty-boat").connect({ secretFile: "missing" });
+      await expect(connecting).rejects.toThrow("the secret file missing cannot be read");
+    });`,
+    );
+    expect(await run([jest!, "simulated.test.cjs"])).toContain("2 passed");
+  },
+);
 
 test.skipIf(node === null)(
   `a datagram that is sent directly before the socket is closed arrives on Node.js${skipped(node)}`,
@@ -148,6 +260,17 @@ test.skipIf(node === null)(
         if (command === null) continue;
         expect(await run([...command, "real.js"], env)).toContain("only this process deploys now");
       }
+      if (jest === null) return;
+      writeFileSync(
+        join(folder, "real.test.cjs"),
+        `jest.setTimeout(60000);
+        test("reads", async () => {
+          const boat = await require("rusty-boat").connect();
+          expect((await boat.get("config/color")).text()).toBe("blue");
+          boat.close();
+        });`,
+      );
+      expect(await run([jest, "real.test.cjs"], env)).toContain("1 passed");
     } finally {
       await cluster.destroy();
     }

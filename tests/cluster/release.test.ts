@@ -1,33 +1,39 @@
 /**
- * The packages of a release, as a new user gets them: from an npm registry, into an empty folder, with Node.js or Bun alone.
- * The registry is on the loopback interface.
+ * The packages of a release, as a new user gets them: into an empty folder, with Node.js or Bun alone. The registry is on the
+ * loopback interface.
  */
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { mkdirSync, readdirSync, rmSync } from "node:fs";
+import { readdirSync, rmSync } from "node:fs";
 import { dirname, join } from "node:path";
+import { version } from "../../package.json";
+import { currentPlatform } from "../../src/platform/run-executable.js";
+import { UserFolder } from "../harness/installation.ts";
 import { temporaryFolder } from "../harness/real-cluster.ts";
 
 const root = join(import.meta.dir, "../..");
 const release = join(root, "dist", "release");
 const folder = temporaryFolder();
 const node = Bun.which("node");
+const bun = process.execPath;
+const platform = currentPlatform();
+const libraryFile = `rusty-boat-${version}.tgz`;
+const executableFile = `rusty-boat-${platform}-${version}.tgz`;
+const withoutNode = node === null ? ": skipped, Node.js is not installed" : "";
 
-let registry: Bun.Server<undefined>;
-
-beforeAll(async () => {
-  const platform = `${process.platform}-${process.arch}`;
-  const built = Bun.spawnSync([process.execPath, "scripts/release.ts", platform], { cwd: root });
+function buildPackages(...flags: string[]): void {
+  const built = Bun.spawnSync([bun, "scripts/release.ts", platform, ...flags], { cwd: root });
   expect({ success: built.success, stderr: `${built.stderr}` }).toMatchObject({ success: true });
-  registry = await serveRegistry();
-});
+}
 
-afterAll(async () => {
-  await registry?.stop(true);
-  rmSync(folder, { recursive: true, force: true });
-});
+beforeAll(() => buildPackages());
 
-/** Serves the packages in dist/release. */
-async function serveRegistry(): Promise<Bun.Server<undefined>> {
+afterAll(() => rmSync(folder, { recursive: true, force: true }));
+
+/** Serves these files of dist/release, and records the names that are looked up. */
+async function serveRegistry(
+  published: readonly string[],
+  lookups: string[],
+): Promise<Bun.Server<undefined>> {
   const documents = new Map<string, object>();
   const server = Bun.serve({
     hostname: "127.0.0.1",
@@ -35,13 +41,14 @@ async function serveRegistry(): Promise<Bun.Server<undefined>> {
     fetch({ url }) {
       const path = decodeURIComponent(new URL(url).pathname.slice(1));
       if (path.endsWith(".tgz")) return new Response(Bun.file(join(release, path)));
+      lookups.push(path);
       const document = documents.get(path);
       return document === undefined
         ? Response.json({ error: "not found" }, { status: 404 })
         : Response.json(document);
     },
   });
-  for (const file of readdirSync(release).filter((name) => name.endsWith(".tgz"))) {
+  for (const file of published) {
     const bytes = await Bun.file(join(release, file)).bytes();
     const files = await new Bun.Archive(bytes).files();
     const manifest = JSON.parse((await files.get("package/package.json")?.text()) ?? "");
@@ -54,75 +61,70 @@ async function serveRegistry(): Promise<Bun.Server<undefined>> {
   return server;
 }
 
-type Child = Bun.Subprocess<"ignore", "pipe", "inherit">;
-
-/** Resolves when a process has printed the text. The rest is read too, because a closed pipe ends the process. */
-function printed(child: Child, text: string): Promise<void> {
-  const { promise, resolve, reject } = Promise.withResolvers<void>();
-  void (async () => {
-    let output = "";
-    for await (const chunk of child.stdout.pipeThrough(new TextDecoderStream())) {
-      output += chunk;
-      if (output.includes(text)) resolve();
-    }
-    reject(new Error(`no "${text}" in: ${output}`));
-  })();
-  return promise;
+/** The user has this runtime and this registry, and nothing else. */
+function createUser(name: string, options: { runtime: string; registry: URL }): UserFolder {
+  const path = join(folder, name);
+  return new UserFolder(path, {
+    ...{ HOME: path, PATH: `${dirname(options.runtime)}:/usr/bin:/bin` },
+    ...{ npm_config_registry: `${options.registry}`, npm_config_audit: "false" },
+  });
 }
 
-test("the library is smaller than 300 KB", () => {
-  const library = readdirSync(release).find((name) => /^rusty-boat-\d/.test(name)) ?? "";
-  expect(Bun.file(join(release, library)).size).toBeLessThan(300_000);
+const isOurName = (name: string): boolean => name.includes("rusty-boat");
+
+test("the library is smaller than 600 KB", () => {
+  expect(readdirSync(release).sort()).toEqual(["SHA256SUMS", libraryFile, executableFile]);
+  expect(Bun.file(join(release, libraryFile)).size).toBeLessThan(600_000);
 });
 
-const bun = process.execPath;
 const users = [
   {
-    ...{ name: "Node.js", path: dirname(node ?? ""), basePort: 17_500 },
-    ...{ install: ["npm", "install"], execute: ["npx"], run: ["node"] },
+    ...{ name: "npm", runtime: node, basePort: 17_500, execute: ["npx"] },
+    ...{ install: ["npm", "install"], reinstall: ["npm", "ci"] },
   },
   {
-    ...{ name: "Bun", path: dirname(bun), basePort: 17_510 },
-    ...{ install: [bun, "add"], execute: [bun, "x"], run: [bun] },
+    ...{ name: "Bun", runtime: bun, basePort: 17_510, execute: [bun, "x"] },
+    ...{ install: [bun, "add"], reinstall: [bun, "install", "--frozen-lockfile"] },
   },
 ];
 
-for (const { name, path, basePort, install, execute, run } of users) {
-  const isSkipped = name === "Node.js" && node === null;
-  const reason = isSkipped ? ": skipped, it is not installed" : "";
-  test.skipIf(isSkipped)(
-    `the README's example survives its leader on ${name}${reason}`,
+for (const { name, runtime, basePort, install, reinstall, execute } of users) {
+  test.concurrent.skipIf(runtime === null)(
+    `${name} installs the files, again from its lockfile, and looks up no name of ours${runtime === null ? withoutNode : ""}`,
     async () => {
-      const cwd = join(folder, name);
-      mkdirSync(cwd);
-      const env = {
-        ...{ HOME: cwd, PATH: `${path}:/usr/bin:/bin`, npm_config_registry: `${registry.url}` },
-      };
-      // `detached` starts a new process group, which gets SIGINT as from a terminal.
-      const start = (...words: string[]): Child =>
-        Bun.spawn(words, { cwd, env, detached: true, stdin: "ignore", stdout: "pipe" });
-      const call = async (...words: string[]): Promise<string> => {
-        const child = start(...words);
-        const output = await child.stdout.text();
-        expect({ words, exit: await child.exited }).toEqual({ words, exit: 0 });
-        return output;
-      };
-      await call(...install, "rusty-boat");
-      const boat = [...execute, "rusty-boat"];
-      const cluster = start(...boat, "cluster", "up", "3", `--base-port=${basePort}`);
-      try {
-        await printed(cluster, "ready ");
-        const readme = await Bun.file(join(root, "README.md")).text();
-        await Bun.write(join(cwd, "example.mjs"), /```js\n([\s\S]*?)```/.exec(readme)?.[1] ?? "");
-        const example = start(...run, "example.mjs");
-        await printed(example, "fencing token");
-        const { leader } = JSON.parse(await call(...boat, "cluster", "status", "--json"));
-        await call(...boat, "cluster", "kill", `${leader}`);
-        expect(await example.exited).toBe(0);
-      } finally {
-        process.kill(-cluster.pid, "SIGINT");
-      }
-      await cluster.exited;
+      const lookups: string[] = [];
+      await using registry = await serveRegistry([], lookups);
+      const user = createUser(name, { runtime: runtime!, registry: registry.url });
+      const command = [...execute, "rusty-boat"];
+      await user.call(...install, join(release, libraryFile));
+      expect(await user.attempt(...command, "--version")).toMatchObject({
+        ...{ exit: 1, stderr: expect.stringContaining(`npm install ./${executableFile}`) },
+      });
+      await user.call(...install, join(release, executableFile));
+      rmSync(join(user.path, "node_modules"), { recursive: true });
+      await user.call(...reinstall);
+      await user.followReadme({ command, runtime: runtime!, basePort });
+      expect(lookups.filter(isOurName)).toEqual([]);
+
+      const manifest = join(user.path, "node_modules", "@rusty-boat", platform, "package.json");
+      rmSync(manifest);
+      await Bun.write(manifest, '{ "version": "0.0.1" }');
+      expect((await user.attempt(...command, "--version")).stderr).toContain("has version 0.0.1");
     },
   );
 }
+
+test.skipIf(node === null)(
+  `built for a registry, the library brings the executable, and names only platforms that were built${withoutNode}`,
+  async () => {
+    buildPackages("--for-registry");
+    const lookups: string[] = [];
+    await using registry = await serveRegistry([libraryFile, executableFile], lookups);
+    const user = createUser("registry", { runtime: node!, registry: registry.url });
+    await user.call("npm", "install", "rusty-boat");
+    expect(await user.call("npx", "rusty-boat", "--version")).toContain(version);
+    expect(new Set(lookups.filter(isOurName))).toEqual(
+      new Set(["rusty-boat", `@rusty-boat/${platform}`]),
+    );
+  },
+);
