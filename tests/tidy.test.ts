@@ -10,6 +10,7 @@ const layers = [
   "protocol",
   "storage",
   "replica",
+  "upgrade",
   "client",
   "simulator",
   "platform",

@@ -10,6 +10,7 @@ import { type ExitCode, errorCode, errorMessage, exitCodes, OperatorError } from
 import { formatClusterId, isNodeId, type NodeId, nodeId } from "../base/ids.ts";
 import { parseClusterId } from "../node/config.ts";
 import { listFolder } from "../platform/disk.ts";
+import { format1FilePattern, upgradeClusterJson } from "../upgrade/format1-files.ts";
 
 export type ClusterNode = {
   readonly id: NodeId;
@@ -109,7 +110,8 @@ type SavedFile = Omit<ClusterFile, "clusterId" | "nodes"> & {
 
 export function parseClusterFile(text: string): ClusterFile | null {
   try {
-    const { format: savedFormat, cluster, nodes: saved, ...rest } = JSON.parse(text) as SavedFile;
+    const json = upgradeClusterJson(JSON.parse(text)) as SavedFile;
+    const { format: savedFormat, cluster, nodes: saved, ...rest } = json;
     const clusterId = parseClusterId(cluster);
     const nodes = saved.flatMap((node) => {
       const address = parseAddress(node.address);
@@ -138,6 +140,7 @@ const dataFilePatterns = [
   /** Closed segments, snapshots, truncated tails, damaged files and temporary files (storage/file-names.ts). */
   /^node\d+\.(\d{15}\.)?(log|snap)(\.(new|part|repaired|repairing|(damaged|truncated)(-\d+)+))?$/,
   /^node\d+\.location(-\d+|\.new)$/,
+  format1FilePattern,
   /^cluster\.json(\.new)?$/,
   /^(cluster|gateway)\.txt$/,
 ];

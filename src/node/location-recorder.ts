@@ -6,10 +6,11 @@
 import { existsSync } from "node:fs";
 import { OperatorError } from "../base/error.ts";
 import type { NodeId } from "../base/ids.ts";
-import { withLockedJournals } from "../platform/file-lock.ts";
-import { acceptCopy, recordLocation } from "../storage/copy-detection.ts";
+import { flockJournals, withLockedJournals } from "../platform/file-lock.ts";
+import { recordLocation } from "../storage/copy-detection.ts";
 import type { Disk } from "../storage/disk.ts";
 import type { Journal } from "../storage/journal.ts";
+import { acceptCopyOfAnyFormat } from "../upgrade/detect-format.ts";
 
 const updateMs = 10 * 60_000;
 
@@ -53,5 +54,10 @@ export function startLocationRecorder({
  */
 export function acceptCopiedNode(folder: string, node: NodeId): boolean {
   if (!existsSync(folder)) return false;
-  return withLockedJournals(folder, [node], (disk) => acceptCopy(disk, node));
+  const oldLock = flockJournals(folder, [node]);
+  try {
+    return withLockedJournals(folder, [node], (disk) => acceptCopyOfAnyFormat(disk, node));
+  } finally {
+    oldLock.release();
+  }
 }

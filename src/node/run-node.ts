@@ -26,6 +26,7 @@ import type { Journal } from "../storage/journal.ts";
 import { type OpenedJournal, openJournal, type RecoveredJournal } from "../storage/open-journal.ts";
 import { seedBucketHash } from "../store/hash-index.ts";
 import { electionMsMaxFor, formatFlags, type NodeConfig } from "./config.ts";
+import { convertNodeFiles } from "./convert-files.ts";
 import { GatewayProcess } from "./gateway-process.ts";
 import { discoverClusterId, type StartState, updateMembership } from "./join.ts";
 import { isBlockedLinks, LinkFilter } from "./link-filter.ts";
@@ -43,6 +44,7 @@ export async function runNode(config: NodeConfig): Promise<ExitCode> {
   createDataFolder(config.dataFolder);
   // With a known seed, a client could choose keys that all collide in the store's hash table.
   seedBucketHash(randomId());
+  convertNodeFiles(config.dataFolder, config.id, (text) => log.info(text));
   const lock = lockJournal(config.dataFolder, config.id);
   try {
     return await serve(config, log);

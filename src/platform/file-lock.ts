@@ -6,12 +6,13 @@
  * The files are never removed: otherwise two processes could lock two different files with the same name.
  */
 import { Database, SQLiteError } from "bun:sqlite";
-import { readFileSync, writeFileSync } from "node:fs";
+import { closeSync, existsSync, openSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { errorMessage, exitCodes, OperatorError } from "../base/error.ts";
 import type { NodeId } from "../base/ids.ts";
 import { DiskError } from "../storage/disk.ts";
 import { FileDisk, folderError } from "./disk.ts";
+import { libc } from "./libc.ts";
 
 export type FileLock = { readonly release: () => void };
 
@@ -42,6 +43,33 @@ export function withLockedJournals<T>(
 /** Two supervisors of one data folder would each start some of the nodes. */
 export const lockSupervisor = (folder: string): FileLock =>
   acquireLock(join(folder, "cluster.lock"), (holder) => clusterLockedError(folder, holder));
+
+const exclusiveWithoutWaiting = 2 | 4;
+
+/**
+ * The first release locks `node1.lock` itself, with `flock`, and does not see the other locks.
+ * Locks the journals of these nodes in its way. Creates no file. Without the C library, that release uses SQLite too.
+ */
+export function flockJournals(folder: string, nodes: readonly NodeId[]): FileLock {
+  const descriptors: number[] = [];
+  const release = (): void => {
+    for (const descriptor of descriptors.splice(0)) closeSync(descriptor);
+  };
+  try {
+    for (const node of nodes) {
+      const path = join(folder, `node${node}.lock`);
+      if (!existsSync(path)) continue;
+      const descriptor = openSync(path, "r");
+      descriptors.push(descriptor);
+      if ((libc()?.flock(descriptor, exclusiveWithoutWaiting) ?? 0) !== 0)
+        throw nodeLockedError(folder, node, readHolder(path));
+    }
+    return { release };
+  } catch (error) {
+    release();
+    throw error instanceof OperatorError ? error : folderError(folder, error);
+  }
+}
 
 /** Keeps locked databases reachable: garbage collection would close them and release the lock. */
 const heldDatabases = new Set<Database>();

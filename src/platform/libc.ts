@@ -1,6 +1,6 @@
 /**
  * C library functions that Bun does not offer: flushing the drive cache (on macOS fsync does not do
- * it), and the size of a socket's receive buffer. If the library cannot be loaded,
+ * it), the size of a socket's receive buffer, and `flock`. If the library cannot be loaded,
  * callers use a fallback.
  */
 import { dlopen, FFIType } from "bun:ffi";
@@ -9,6 +9,7 @@ const { i32, ptr, u32 } = FFIType;
 
 const signatures = {
   fcntl: { args: [i32, i32], returns: i32 },
+  flock: { args: [i32, i32], returns: i32 },
   setsockopt: { args: [i32, i32, i32, ptr, u32], returns: i32 },
   getsockopt: { args: [i32, i32, i32, ptr, ptr], returns: i32 },
 } as const;

@@ -26,6 +26,7 @@ import {
   closedSegmentNames,
   locationFileName,
   locationFileNumbers,
+  locationWord,
   repairedSegmentName,
   temporaryLocationFileName,
 } from "./file-names.ts";
@@ -36,13 +37,18 @@ import { scanJournal } from "./scan.ts";
 
 type LocationRecord = { readonly file: FileIdentity; readonly end: JournalEnd };
 
+/** How the location files of a data format are named, and how many bytes before their end may never have been synced. */
+export type LocationFormat = { readonly word: string; readonly unsyncedBytesMax: number };
+
+const currentFormat: LocationFormat = { word: locationWord, unsyncedBytesMax: 0 };
+
 const startOfJournal: JournalEnd = { segment: 0, bytes: 0 };
 
 /** Call this before the journal is opened or created. Throws an OperatorError if it is a copy or has lost its end. */
-export function checkNotCopied(disk: Disk, node: NodeId): void {
+export function checkNotCopied(disk: Disk, node: NodeId, format = currentFormat): void {
   withOpenErrors(disk, () => {
-    if (!hasJournal(disk, node)) return writeLocation(disk, node, startOfJournal);
-    const location = readNewestLocation(disk, node);
+    if (!hasJournal(disk, node)) return writeLocation(disk, node, startOfJournal, format);
+    const location = readNewestLocation(disk, node, format);
     if (location?.isOriginal !== true)
       throw copiedJournalError({ folder: disk.folder, node }, location);
     checkNotRolledBack(disk, node, location.end);
@@ -51,25 +57,25 @@ export function checkNotCopied(disk: Disk, node: NodeId): void {
 
 /** Records that the journal is durable up to `end`, so that an older copy can be detected. */
 export function recordLocation(disk: Disk, node: NodeId, end: JournalEnd = startOfJournal): void {
-  withOpenErrors(disk, () => writeLocation(disk, node, end));
+  withOpenErrors(disk, () => writeLocation(disk, node, end, currentFormat));
 }
 
 /** Marks a copied journal as the original, after an operator confirmed it. Returns false if it is not a copy. */
-export function acceptCopy(disk: Disk, node: NodeId): boolean {
+export function acceptCopy(disk: Disk, node: NodeId, format = currentFormat): boolean {
   return withOpenErrors(disk, () => {
     if (!hasJournal(disk, node)) return false;
-    const location = readNewestLocation(disk, node);
+    const location = readNewestLocation(disk, node, format);
     const end = location?.end ?? startOfJournal;
     checkNotRolledBack(disk, node, end);
     if (location?.isOriginal === true) return false;
-    writeLocation(disk, node, end);
+    writeLocation(disk, node, end, format);
     return true;
   });
 }
 
 /** Whether the location file proves that the journal has lost durable records at its end. Also works on copied files. */
-export function hasLostEnd(disk: Disk, node: NodeId): boolean {
-  const location = readNewestLocation(disk, node);
+export function hasLostEnd(disk: Disk, node: NodeId, format = currentFormat): boolean {
+  const location = readNewestLocation(disk, node, format);
   return location !== null && findLostEnd(disk, node, location.end) !== null;
 }
 
@@ -87,15 +93,16 @@ function hasJournal(disk: Disk, node: NodeId): boolean {
 function readNewestLocation(
   disk: Disk,
   node: NodeId,
+  { word, unsyncedBytesMax }: LocationFormat,
 ): { readonly isOriginal: boolean; readonly end: JournalEnd } | null {
-  const number = locationFileNumbers(node, disk.list()).at(-1);
+  const number = locationFileNumbers(node, disk.list(), word).at(-1);
   if (number === undefined) return null;
-  const name = locationFileName(node, number);
+  const name = locationFileName(node, number, word);
   const location = parseLocation(new TextDecoder().decode(disk.read(name, 0, disk.size(name))));
   if (location === null) return null;
   return {
     isOriginal: sameFile(location.file, disk.identity(name)),
-    end: location.end,
+    end: { ...location.end, bytes: Math.max(0, location.end.bytes - unsyncedBytesMax) },
   };
 }
 
@@ -139,23 +146,23 @@ function currentEnd(disk: Disk, node: NodeId): JournalEnd | null {
   return { segment: first.record.segment, bytes: disk.size(name) };
 }
 
-function writeLocation(disk: Disk, node: NodeId, end: JournalEnd): void {
+function writeLocation(disk: Disk, node: NodeId, end: JournalEnd, { word }: LocationFormat): void {
   const names = disk.list();
-  const older = locationFileNumbers(node, names);
-  const temporary = temporaryLocationFileName(node);
+  const older = locationFileNumbers(node, names, word);
+  const temporary = temporaryLocationFileName(node, word);
   if (names.includes(temporary)) disk.remove(temporary);
   disk.create(temporary, new Uint8Array(0));
   disk.append(temporary, encodeUtf8(formatLocation({ file: disk.identity(temporary), end })));
   disk.sync(temporary);
-  disk.rename(temporary, locationFileName(node, (older.at(-1) ?? 0) + 1));
+  disk.rename(temporary, locationFileName(node, (older.at(-1) ?? 0) + 1, word));
   disk.syncFolder();
-  for (const number of older) disk.remove(locationFileName(node, number));
+  for (const number of older) disk.remove(locationFileName(node, number, word));
 }
 
 const formatLocation = ({ file, end }: LocationRecord): string =>
   `(home (file ${file.inode}) (born ${file.birthTime}) (segment ${end.segment}) (bytes ${end.bytes}))\n`;
 
-function parseLocation(text: string): LocationRecord | null {
+export function parseLocation(text: string): LocationRecord | null {
   const match = /^\(home \(file (\d+)\) \(born (\d+)\) \(segment (\d+)\) \(bytes (\d+)\)\)\n$/.exec(
     text,
   );

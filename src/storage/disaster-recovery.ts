@@ -19,6 +19,7 @@ import type { Configuration, Entry, EntryId } from "../raft/types.ts";
 import { hasLostEnd } from "./copy-detection.ts";
 import type { Disk } from "./disk.ts";
 import type { RepairedJournal } from "./install-repaired.ts";
+import type { RecoveredSnapshot } from "./open-journal.ts";
 import {
   needsSnapshot,
   type SalvagedJournal,
@@ -57,8 +58,17 @@ export type ReadableCandidate = Extract<JournalCandidate, { kind: "readable" }>;
 export function readCandidate(disk: Disk, node: NodeId): JournalCandidate {
   const result = salvageJournal(disk, { node, cluster: 0 });
   if (result.kind === "unrecoverable") return { kind: "unreadable", node, reason: result.reason };
-  const { log, state, identity } = result.salvage;
-  if (needsSnapshot(result.salvage)) return { kind: "unreadable", node, reason: "snapshot-lost" };
+  return toCandidate(result.salvage, hasLostEnd(disk, node));
+}
+
+export function toCandidate(
+  salvage: Pick<SalvagedJournal, "log" | "state" | "identity"> &
+    Parameters<typeof needsSnapshot>[0],
+  isEndLost: boolean,
+): JournalCandidate {
+  const { log, state, identity } = salvage;
+  const { node } = identity;
+  if (needsSnapshot(salvage)) return { kind: "unreadable", node, reason: "snapshot-lost" };
   const { gap } = log;
   const peers = new Map(state.peers);
   for (const { id, incarnation } of state.configuration.memberInfo ?? [])
@@ -66,9 +76,9 @@ export function readCandidate(disk: Disk, node: NodeId): JournalCandidate {
   return {
     kind: "readable",
     node,
-    last: lastReadable(result.salvage),
+    last: lastReadable(salvage),
     damaged: gap === null ? null : { from: gap.from, to: log.last.index },
-    hasLostEnd: hasLostEnd(disk, node),
+    hasLostEnd: isEndLost,
     commitIndex: maxIndex(state.commitIndex, log.base.index),
     configuration: state.configuration,
     incarnation: identity.incarnation,
@@ -76,7 +86,7 @@ export function readCandidate(disk: Disk, node: NodeId): JournalCandidate {
   };
 }
 
-function lastReadable({ log }: SalvagedJournal): EntryId {
+function lastReadable({ log }: Pick<SalvagedJournal, "log">): EntryId {
   const { index, term } = log.entriesBeforeGap.at(-1) ?? log.base;
   return { index, term: term ?? noTerm };
 }
@@ -138,7 +148,9 @@ export function estimateLoss(
  * know no peers. The last entry is a configuration with the new members, so earlier membership changes have no effect.
  */
 export function planRecoveredJournal(
-  salvage: SalvagedJournal,
+  salvage: Pick<SalvagedJournal, "log" | "state" | "configuration"> & {
+    readonly snapshot: Pick<RecoveredSnapshot, "metadata" | "store"> | null;
+  },
   { cluster, configuration }: { readonly cluster: number; readonly configuration: Configuration },
 ): Omit<RepairedJournal, "identity"> {
   const { log, state, snapshot } = salvage;

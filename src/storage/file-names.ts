@@ -55,19 +55,27 @@ export const damagedFileName = (name: string, copy: number): string => `${name}.
 export const truncatedTailName = (node: NodeId, offset: number, copy: number): string =>
   `node${node}.log.truncated-${offset}${copy === 1 ? "" : `-${copy}`}`;
 
+/** In the names of location files. An earlier format has another word. */
+export const locationWord: string = "location";
+
 /** Location file: proves that the journal was not copied. The one with the highest number is valid. */
-export const locationFileName = (node: NodeId, number: number): string =>
-  `node${node}.location-${number}`;
+export const locationFileName = (node: NodeId, number: number, word = locationWord): string =>
+  `node${node}.${word}-${number}`;
 
 /** A location file that is being written. */
-export const temporaryLocationFileName = (node: NodeId): string => `node${node}.location.new`;
+export const temporaryLocationFileName = (node: NodeId, word = locationWord): string =>
+  `node${node}.${word}.new`;
 
 /** Returns the numbers of a node's location files, lowest first. */
-export const locationFileNumbers = (node: NodeId, names: readonly string[]): readonly number[] =>
+export const locationFileNumbers = (
+  node: NodeId,
+  names: readonly string[],
+  word = locationWord,
+): readonly number[] =>
   names
-    .map((name) => /^node(\d+)\.location-(\d{1,15})$/.exec(name))
-    .filter((match) => match !== null && Number(match[1]) === node)
-    .map((match) => Number(match?.[2]))
+    .map((name) => /^node(\d+)\.(\w+)-(\d{1,15})$/.exec(name))
+    .filter((match) => match !== null && Number(match[1]) === node && match[2] === word)
+    .map((match) => Number(match?.[3]))
     .sort((a, b) => a - b);
 
 /** Returns the number in the name of this node's closed segment, or null for other names. */

@@ -21,7 +21,13 @@ import {
 import type { PartialLog } from "./partial-log.ts";
 import type { JournalIdentity } from "./record.ts";
 import { fileSource } from "./record-reader.ts";
-import { type DamagedRange, findSegmentFiles, type ScanResult, scanJournal } from "./scan.ts";
+import {
+  type DamagedRange,
+  findSegmentFiles,
+  type ScanResult,
+  type SegmentFile,
+  scanJournal,
+} from "./scan.ts";
 import { loadSnapshot } from "./snapshot/format.ts";
 
 export type OpenOrSalvageResult =
@@ -81,9 +87,30 @@ type SalvageResult =
 /** Reads all usable records of a damaged journal. */
 export function salvageJournal(
   disk: Disk,
+  owner: { readonly node: NodeId; readonly cluster: number },
+): SalvageResult {
+  const result = salvageSegments(findSegmentFiles(disk, owner.node).files, owner);
+  if (result.kind === "unrecoverable") return result;
+  const { identity, state, log } = result.salvage;
+  const { snapshot, damagedSnapshots } = findNewestSnapshot(disk, identity);
+  if (snapshot !== null) {
+    state.setSnapshotConfiguration(snapshot.metadata);
+    log.rebaseOnSnapshot(snapshot.metadata.last);
+  }
+  const configuration = snapshot?.metadata.configuration ?? result.salvage.configuration;
+  const members = new Set([...result.salvage.otherMembers, ...memberIds(state.configuration)]);
+  const otherMembers = [...members].filter((id) => id !== owner.node).sort((a, b) => a - b);
+  return {
+    kind: "salvaged",
+    salvage: { ...result.salvage, snapshot, damagedSnapshots, configuration, otherMembers },
+  };
+}
+
+/** Like salvageJournal, without a snapshot. */
+export function salvageSegments(
+  files: readonly SegmentFile[],
   { node, cluster }: { readonly node: NodeId; readonly cluster: number },
 ): SalvageResult {
-  const { files } = findSegmentFiles(disk, node);
   const scan = scanJournal(files, { from: "any-segment", keep: "entries", policy: "salvage" });
   const reason = unrecoverableReason(scan);
   if (reason !== null) return { kind: "unrecoverable", reason };
@@ -95,11 +122,6 @@ export function salvageJournal(
   if (identity.node !== node || (cluster !== 0 && identity.cluster !== cluster)) {
     return { kind: "unrecoverable", reason: "other-identity" };
   }
-  const { snapshot, damagedSnapshots } = findNewestSnapshot(disk, identity);
-  if (snapshot !== null) {
-    state.setSnapshotConfiguration(snapshot.metadata);
-    log.rebaseOnSnapshot(snapshot.metadata.last);
-  }
   return {
     kind: "salvaged",
     salvage: {
@@ -109,9 +131,9 @@ export function salvageJournal(
       state,
       log,
       damages,
-      damagedSnapshots,
-      snapshot,
-      configuration: snapshot?.metadata.configuration ?? first.configuration,
+      damagedSnapshots: [],
+      snapshot: null,
+      configuration: first.configuration,
       otherMembers: allMembers([...scan.configurations, state.configuration]).filter(
         (id) => id !== node,
       ),

@@ -24,6 +24,7 @@ import { snapshotMutants } from "./snapshots.ts";
 import { storageMutants } from "./storage.ts";
 import { storageSnapshotMutants } from "./storage-snapshots.ts";
 import { storeMutants } from "./store.ts";
+import { upgradeMutants } from "./upgrade.ts";
 import { watchMutants } from "./watches.ts";
 
 export const mutants: readonly Mutant[] = [
@@ -34,6 +35,7 @@ export const mutants: readonly Mutant[] = [
   ...storageSnapshotMutants,
   ...copyDetectionMutants,
   ...repairMutants,
+  ...upgradeMutants,
   ...replicaMutants,
   ...addressMutants,
   ...snapshotMutants,

@@ -38,7 +38,8 @@ export const copyDetectionMutants: readonly Mutant[] = [
     name: "location-file-created-too-late",
     why: "After a power cut during its first start, a node treats its own journal as a copy.",
     file: "storage/copy-detection.ts",
-    before: "    if (!hasJournal(disk, node)) return writeLocation(disk, node, startOfJournal);",
+    before:
+      "    if (!hasJournal(disk, node)) return writeLocation(disk, node, startOfJournal, format);",
     after: "    if (!hasJournal(disk, node)) return;",
   },
   {

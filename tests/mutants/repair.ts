@@ -453,7 +453,7 @@ export const repairMutants: readonly Mutant[] = [
     name: "salvaged-base-takes-last-configuration",
     why: "A repaired journal has its newest configuration at its base, so snapshots of earlier entries and rollbacks use the wrong members.",
     file: "storage/salvage.ts",
-    before: "?? first.configuration",
+    before: "?? result.salvage.configuration",
     after: "?? state.configuration",
   },
   {

@@ -18,6 +18,7 @@ import {
   nodeDefaults,
   nodeLimits,
 } from "../../node/config.ts";
+import { nodesOfUnknownFormat } from "../../node/convert-files.ts";
 import { acceptCopiedNode } from "../../node/location-recorder.ts";
 import {
   createSecretAdvice,
@@ -25,6 +26,7 @@ import {
   readPeerSecrets,
   secretPath,
 } from "../../platform/secret-file.ts";
+import { unknownFormatAdvice } from "../../upgrade/format1-files.ts";
 import {
   address,
   clusterId,
@@ -204,8 +206,11 @@ export async function acceptCopiedFiles(
   context: CommandContext,
   { dataFolder, nodes }: { readonly dataFolder: string; readonly nodes: readonly NodeId[] },
 ): Promise<ExitCode> {
+  const unknown = nodesOfUnknownFormat(dataFolder, nodes);
   const results = nodes.map((node) => ({ node, isAccepted: acceptCopiedNode(dataFolder, node) }));
   const accepted = results.filter(({ isAccepted }) => isAccepted).map(({ node }) => node);
+  for (const node of unknown.filter((id) => accepted.includes(id)))
+    await context.messages.printLine(unknownFormatAdvice(dataFolder, node));
   await context.output.print({
     text: () => {
       const lines = results.map(({ node, isAccepted }) =>

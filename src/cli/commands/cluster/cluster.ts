@@ -27,6 +27,7 @@ export const clusterCommand = group({
     etcd: async () => (await import("./gateway.ts")).etcdCommand,
     logs: async () => (await import("./logs.ts")).logsCommand,
     recover: async () => (await import("./recover.ts")).recoverCommand,
+    convert: async () => (await import("./convert.ts")).convertCommand,
     add: async () => (await import("./members.ts")).addCommand,
     replace: async () => (await import("./members.ts")).replaceCommand,
     remove: async () => (await import("./members.ts")).removeCommand,

@@ -4,12 +4,12 @@
  * lost nodes had acknowledged are lost; `--dry-run` reports which entries are affected.
  */
 import { exitCodes, OperatorError } from "../../../base/error.ts";
-import { formatClusterId, type NodeId, nodeId } from "../../../base/ids.ts";
+import { formatClusterId, type NodeId } from "../../../base/ids.ts";
 import { readClusterFile, writeClusterFile } from "../../../devcluster/cluster-file.ts";
 import { type ClusterPlan, planCluster } from "../../../devcluster/cluster-plan.ts";
 import { nodeLimits } from "../../../node/config.ts";
 import { listFolder } from "../../../platform/disk.ts";
-import { withLockedJournals } from "../../../platform/file-lock.ts";
+import { flockJournals, withLockedJournals } from "../../../platform/file-lock.ts";
 import { randomId } from "../../../platform/system.ts";
 import { isLessUpToDate } from "../../../raft/log.ts";
 import { checkNotCopied, recordLocation } from "../../../storage/copy-detection.ts";
@@ -25,6 +25,11 @@ import {
 import { unrecoverableReasons } from "../../../storage/errors.ts";
 import { installRepairedJournal } from "../../../storage/install-repaired.ts";
 import { salvageJournal } from "../../../storage/salvage.ts";
+import { isFormat1, nodesInFolder } from "../../../upgrade/detect-format.ts";
+import {
+  planRecoveredFormat1Journal,
+  readFormat1Journal,
+} from "../../../upgrade/format1-journal.ts";
 import { countIn, flag, nodeName, option, text } from "../../args/flag-values.ts";
 import { invalidValue, usageError } from "../../args/usage-errors.ts";
 import { type CommandContext, command } from "../../command.ts";
@@ -73,13 +78,13 @@ export const recoverCommand = command({
 
 /** Reads all journals in the folder, sorted by node id. Throws if a node uses one of them. */
 function readCandidates(folder: string): readonly JournalCandidate[] {
-  const ids = listFolder(folder).map((name) => /^node(\d+)\.(\d{15}\.)?log$/.exec(name)?.[1]);
-  const nodes = [...new Set(ids.filter((id) => id !== undefined).map(Number))]
-    .sort((a, b) => a - b)
-    .map(nodeId);
+  const nodes = nodesInFolder(listFolder(folder));
   if (nodes.length === 0) return [];
+  flockJournals(folder, nodes).release();
   return withLockedJournals(folder, nodes, (disk) =>
-    nodes.map((node) => readCandidate(disk, node)),
+    nodes.map((node) =>
+      isFormat1(disk, node) ? readFormat1Journal(disk, node).candidate : readCandidate(disk, node),
+    ),
   );
 }
 
@@ -131,6 +136,8 @@ function writeRecoveredCluster(folder: string, from: NodeId, plan: ClusterPlan):
   const nodes = file.nodes.map(({ id }) => id);
   const configuration = { voters: nodes, outgoing: [], learners: [] };
   const journal = withLockedJournals(folder, [from], (disk) => {
+    if (isFormat1(disk, from))
+      return planRecoveredFormat1Journal(disk, from, { cluster, configuration });
     const result = salvageJournal(disk, { node: from, cluster: 0 });
     if (result.kind !== "salvaged") throw new TypeError("the journal has become unreadable");
     return planRecoveredJournal(result.salvage, { cluster, configuration });

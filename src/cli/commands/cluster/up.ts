@@ -21,6 +21,7 @@ import {
   nodeArguments,
   nodeLimits,
 } from "../../../node/config.ts";
+import { convertClusterFiles } from "../../../node/convert-files.ts";
 import { spawnProgram } from "../../../platform/child-process.ts";
 import { createDataFolder } from "../../../platform/disk.ts";
 import { lockSupervisor } from "../../../platform/file-lock.ts";
@@ -108,6 +109,12 @@ export const upCommand = command({
         nodes: plan.file.nodes.map(({ id }) => id),
       });
     }
+    // Before the supervisor is detached, so that the progress is visible and does not count as its start.
+    convertClusterFiles(plan.dataFolder, {
+      members: plan.file.nodes.map(({ id }) => id),
+      isFresh: plan.isFresh,
+      report: (text) => void context.messages.printLine(text),
+    });
     if (args.detach !== true) return superviseLocked(context, args);
     const flags = new Map(context.line.flags);
     flags.delete("detach");

@@ -7,14 +7,13 @@ import { unreachable } from "../../../base/assert.ts";
 import { bytesJson, keyJson } from "../../../base/bytes.ts";
 import { formatClusterId } from "../../../base/ids.ts";
 import { formatSexp, list, type Sexp, type SexpList, tagged } from "../../../base/sexpr.ts";
-import { decodeCommand } from "../../../protocol/command.ts";
 import { describeConfiguration } from "../../../raft/describe.ts";
 import type { Entry } from "../../../raft/types.ts";
 import type { JournalRecord, LocatedRecord } from "../../../storage/record-reader.ts";
 import type { StoreCommand } from "../../../store/command.ts";
 import { commandToSexp, replyToSexp } from "../../../store/sexpr.ts";
 import { jsonToSexpFields } from "../../output/format-values.ts";
-import type { EntryOutcome, LogRecord } from "./log-reader.ts";
+import { decodeAnyCommand, type EntryOutcome, type LogRecord } from "./log-reader.ts";
 
 /** `outcome` is null in a list of records, which does not determine it. */
 export type SelectedRecord = LogRecord & { readonly outcome: EntryOutcome | null };
@@ -54,7 +53,7 @@ function bodySexp(entry: Entry): Sexp {
   if (entry.kind === "noop") return tagged("noop");
   if (entry.kind === "configuration")
     return tagged("members", ...describeConfiguration(entry.body));
-  const command = decodeCommand(entry.body);
+  const command = decodeAnyCommand(entry.body);
   return command === null ? tagged("unreadable", entry.body) : commandToSexp(command);
 }
 
@@ -109,7 +108,7 @@ function entryJson(entry: Entry): object {
 function entryParameters(entry: Entry): object {
   if (entry.kind === "noop") return {};
   if (entry.kind === "configuration") return { members: entry.body };
-  return commandParameters(decodeCommand(entry.body));
+  return commandParameters(decodeAnyCommand(entry.body));
 }
 
 function commandParameters(command: StoreCommand | null): object {

@@ -1,7 +1,7 @@
 /** Prints the records of files or logs, or the history of a key, one record per line. `--follow` also prints new records. */
 import { formatSexp, type Sexp, symbolOrString, tagged } from "../../../base/sexpr.ts";
 import type { OpenFile } from "../../../platform/disk.ts";
-import { decodeCommand, operationKinds } from "../../../protocol/command.ts";
+import { operationKinds } from "../../../protocol/command.ts";
 import type { Entry } from "../../../raft/types.ts";
 import { unreadableJournalError } from "../../../storage/errors.ts";
 import {
@@ -26,6 +26,7 @@ import {
   statOrNull,
 } from "./log-files.ts";
 import {
+  decodeAnyCommand,
   EntryTracker,
   type LoggedEntry,
   LogReader,
@@ -184,12 +185,12 @@ function kindsOf(record: JournalRecord): readonly string[] {
   if (record.kind !== "entry") return [record.kind];
   const { entry } = record;
   if (entry.kind !== "command") return [record.kind, entry.kind];
-  return [record.kind, entry.kind, operationOf(decodeCommand(entry.body))];
+  return [record.kind, entry.kind, operationOf(decodeAnyCommand(entry.body))];
 }
 
 /** Whether the entry may read or write this key. */
 function involvesKey(entry: Entry, key: string): boolean {
-  const command = entry.kind === "command" ? decodeCommand(entry.body) : null;
+  const command = entry.kind === "command" ? decodeAnyCommand(entry.body) : null;
   return command?.kind === "request" && isKeyIn(command.operation, key);
 }
 

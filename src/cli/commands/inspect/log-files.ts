@@ -4,7 +4,7 @@
  */
 import { existsSync, readdirSync, type Stats, statSync } from "node:fs";
 import { basename, dirname, join } from "node:path";
-import { bytesEqual, fromBinaryString } from "../../../base/bytes.ts";
+import { bytesEqual, emptyBytes, fromBinaryString } from "../../../base/bytes.ts";
 import { errorCode, type OperatorError } from "../../../base/error.ts";
 import { isNodeId, type NodeId } from "../../../base/ids.ts";
 import { diskError, type OpenFile, openFile, withDiskErrors } from "../../../platform/disk.ts";
@@ -20,6 +20,7 @@ import {
 import { frameBytes } from "../../../storage/record.ts";
 import type { ByteSource } from "../../../storage/record-reader.ts";
 import type { SegmentFile } from "../../../storage/scan.ts";
+import type { FolderFiles } from "../../../upgrade/detect-format.ts";
 import {
   fileNotFoundError,
   isDirectoryError,
@@ -150,6 +151,25 @@ export function closedLogFile(path: string): LogFile {
   return createLogFile(path, { size, read });
 }
 
+/** A file that cannot be read, for example because the running node has removed it, is empty. */
+export function folderFiles(folder: string): FolderFiles {
+  const readOr = <T>(name: string, fallback: T, use: (source: ByteSource) => T): T => {
+    try {
+      return withOpenFile(join(folder, name), use);
+    } catch (error) {
+      if (error instanceof DiskError) return fallback;
+      throw error;
+    }
+  };
+  return {
+    names: withDiskErrors("list", folder, () => readdirSync(folder)),
+    open: (name) => ({
+      size: readOr(name, 0, ({ size }) => size),
+      read: (offset, length) => readOr(name, emptyBytes, ({ read }) => read(offset, length)),
+    }),
+  };
+}
+
 function withOpenFile<T>(path: string, use: (source: ByteSource) => T): T {
   const file = openFile(path);
   try {
@@ -210,7 +230,7 @@ function checkPath(path: string): void {
   if (stat === undefined) throw missingFileError(path);
   if (stat.isDirectory()) throw isDirectoryError(path, findActiveLogs(path));
   if (!stat.isFile()) throw notRegularFileError(path);
-  const [, log, offset] = /^(node\d+\.log)\.truncated-(\d+)/.exec(basename(path)) ?? [];
+  const [, log, offset] = /^(node\d+\.log)\.(?:truncated|cut)-(\d+)/.exec(basename(path)) ?? [];
   if (log !== undefined && offset !== undefined)
     throw truncatedTailError(path, { log: join(dirname(path), log), offset });
 }

@@ -25,6 +25,7 @@ import {
 } from "../../../storage/errors.ts";
 import { snapshotName } from "../../../storage/file-names.ts";
 import {
+  type ByteSource,
   type LocatedRecord,
   type ReadPosition,
   startOfFile,
@@ -37,15 +38,39 @@ import {
   type SegmentEnd,
   scanJournal,
 } from "../../../storage/scan.ts";
-import { type LoadedSnapshot, loadSnapshot } from "../../../storage/snapshot/format.ts";
-import type { Reply } from "../../../store/command.ts";
+import {
+  type LoadedSnapshot,
+  loadSnapshot,
+  type SnapshotLoadFailure,
+} from "../../../storage/snapshot/format.ts";
+import type { Reply, StoreCommand } from "../../../store/command.ts";
 import { applyCommand, createStore, type Store } from "../../../store/store.ts";
+import { convertStore } from "../../../upgrade/convert-store.ts";
+import { type DataFormat, detectFormat, formatOfCommands } from "../../../upgrade/detect-format.ts";
+import { decodeFormat1Command } from "../../../upgrade/format1-commands.ts";
+import {
+  type Format1Snapshot,
+  isFormat1Snapshot,
+  loadFormat1Snapshot,
+} from "../../../upgrade/format1-snapshot.ts";
+import {
+  applyFormat1Command,
+  createFormat1Store,
+  type Format1Store,
+} from "../../../upgrade/format1-store.ts";
 import { escapeControl } from "../../output/format-values.ts";
-import { closedLogFile, type LogFile, type LogFiles, statOrNull } from "./log-files.ts";
+import {
+  closedLogFile,
+  folderFiles,
+  type LogFile,
+  type LogFiles,
+  statOrNull,
+} from "./log-files.ts";
 
 export type LogScan = {
   readonly log: LogFiles;
   readonly result: ScanResult;
+  readonly format: DataFormat;
   /** The last valid entry. Index 0: the log has no entries. */
   readonly last: EntryId;
   readonly commitIndex: number;
@@ -75,6 +100,7 @@ export function scanLog(log: LogFiles, from: ScanOptions["from"] = "any-segment"
   return {
     log,
     result,
+    format: formatOf(log),
     unreadable,
     last: { index: state?.last.index ?? noIndex, term: state?.last.term ?? noTerm },
     commitIndex: state?.commitIndex ?? 0,
@@ -84,6 +110,22 @@ export function scanLog(log: LogFiles, from: ScanOptions["from"] = "any-segment"
       : null,
   };
 }
+
+/** A file with another name has no other files. */
+function formatOf({ path, node, files }: LogFiles): DataFormat {
+  const format =
+    node === null
+      ? formatOfCommands(files.map(({ source }) => source))
+      : detectFormat(folderFiles(dirname(path)), node, "complete");
+  return format ?? 2;
+}
+
+export const decodeCommandOf = (format: DataFormat, body: Uint8Array): StoreCommand | null =>
+  format === 1 ? decodeFormat1Command(body) : decodeCommand(body);
+
+/** For printing. No bytes have different meanings in the two formats. */
+export const decodeAnyCommand = (body: Uint8Array): StoreCommand | null =>
+  decodeCommand(body) ?? decodeFormat1Command(body);
 
 function unreadablePart(log: LogFiles, problem: JournalProblem): UnreadablePart {
   const { offset, kind } = problem;
@@ -262,22 +304,39 @@ type ReplayResult =
   /** The command cannot be decoded, so the state of the store is unknown from here. */
   | { readonly kind: "unreadable" };
 
-export type StartSnapshot = Extract<LoadedSnapshot, { kind: "loaded" }>;
+export type StartSnapshot = Extract<LoadedSnapshot, { kind: "loaded" }> | Format1Snapshot;
+
+/** `id` null accepts any snapshot. */
+export const loadAnySnapshot = (
+  source: ByteSource,
+  id: SnapshotId | null,
+): StartSnapshot | SnapshotLoadFailure =>
+  isFormat1Snapshot(source) ? loadFormat1Snapshot(source, id) : loadSnapshot(source, id);
 
 /** Applies the entries of a log to a store, with the same code as a node. */
 export class Replay {
-  readonly store: Store;
+  readonly #store: Store;
+  /** null: the log has the current format. */
+  readonly #format1Store: Format1Store | null;
   applied: LogIndex = noIndex;
   term: Term = noTerm;
   time = millis(0);
 
-  /** null: start with an empty store. */
-  constructor(snapshot: StartSnapshot | null = null) {
-    this.store = snapshot?.store ?? createStore();
+  /** null: start with an empty store of `format`. */
+  constructor(snapshot: StartSnapshot | null = null, format: DataFormat = 2) {
+    this.#store = snapshot !== null && "store" in snapshot ? snapshot.store : createStore();
+    if (snapshot === null) this.#format1Store = format === 1 ? createFormat1Store() : null;
+    else this.#format1Store = "format1Store" in snapshot ? snapshot.format1Store : null;
     if (snapshot === null) return;
     this.applied = snapshot.header.last.index;
     this.term = snapshot.header.last.term;
     this.time = snapshot.header.time;
+  }
+
+  /** For format 1, each call builds a new store. */
+  get store(): Store {
+    const old = this.#format1Store;
+    return old === null ? this.#store : convertStore(old, { index: this.applied, time: this.time });
   }
 
   apply(entry: Entry): ReplayResult {
@@ -288,9 +347,14 @@ export class Replay {
     this.time = entry.time;
     switch (entry.kind) {
       case "command": {
-        const command = decodeCommand(entry.body);
+        const old = this.#format1Store;
+        const command = decodeCommandOf(old === null ? 2 : 1, entry.body);
         if (command === null) return { kind: "unreadable" };
-        return { kind: "replied", reply: applyCommand(this.store, entry, command) };
+        const reply =
+          old === null
+            ? applyCommand(this.#store, entry, command)
+            : applyFormat1Command(old, entry, command);
+        return reply === null ? { kind: "unchanged" } : { kind: "replied", reply };
       }
       case "noop":
       case "configuration":
@@ -303,7 +367,7 @@ export class Replay {
 
 /** The store before the first entry of the log. null: it is not available. */
 export function startReplay(scan: LogScan): Replay | null {
-  if (scan.indexBefore === 0) return new Replay();
+  if (scan.indexBefore === 0) return new Replay(null, scan.format);
   const snapshot = loadMatchingSnapshot(scan);
   return snapshot === null ? null : new Replay(snapshot);
 }
@@ -325,7 +389,10 @@ export function expectedSnapshot({ log, result }: LogScan): ExpectedSnapshot | n
   return { id, path: join(dirname(log.path), snapshotName(node, id.last.index)) };
 }
 
-export function loadExpectedSnapshot({ id, path }: ExpectedSnapshot): LoadedSnapshot {
+export function loadExpectedSnapshot({
+  id,
+  path,
+}: ExpectedSnapshot): StartSnapshot | SnapshotLoadFailure {
   if (statOrNull(path) === null) return { kind: "invalid", offset: 0, reason: "missing" };
-  return loadSnapshot(closedLogFile(path).source, id);
+  return loadAnySnapshot(closedLogFile(path).source, id);
 }

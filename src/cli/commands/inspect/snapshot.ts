@@ -7,20 +7,18 @@ import { exitCodes } from "../../../base/error.ts";
 import { formatClusterId } from "../../../base/ids.ts";
 import { formatSexp, tagged } from "../../../base/sexpr.ts";
 import { describeConfiguration } from "../../../raft/describe.ts";
-import {
-  loadSnapshot,
-  SnapshotDecoder,
-  type SnapshotPart,
-} from "../../../storage/snapshot/format.ts";
+import type { ByteSource } from "../../../storage/record-reader.ts";
+import { SnapshotDecoder, type SnapshotPart } from "../../../storage/snapshot/format.ts";
 import { sectionName } from "../../../storage/snapshot/store-serializer.ts";
+import { isFormat1Snapshot, readFormat1Blocks } from "../../../upgrade/format1-snapshot.ts";
 import type { CommandContext, CommandExit } from "../../command.ts";
 import { escapeControl, jsonToSexpFields, pluralize } from "../../output/format-values.ts";
 import { damagedSnapshotError, logOnlyFlagError, otherSnapshotIndexError } from "./errors.ts";
 import type { InspectPlan } from "./inspect.ts";
 import { closedLogFile, type LogFile } from "./log-files.ts";
-import { Replay, type StartSnapshot } from "./log-reader.ts";
+import { loadAnySnapshot, Replay, type StartSnapshot } from "./log-reader.ts";
 import { printState } from "./state.ts";
-import { formatRows } from "./summary.ts";
+import { countsOf, formatRows } from "./summary.ts";
 
 export const isSnapshotPath = (path: string): boolean => path.endsWith(".snap");
 
@@ -61,8 +59,7 @@ async function inspectSnapshot(
       });
       return exitCodes.ok;
     case "summary": {
-      const keys = snapshot.store.keys.size;
-      const sessions = snapshot.store.sessions.byId.size;
+      const { keys, sessions } = countsOf(new Replay(snapshot).store);
       const clusterId = formatClusterId(cluster);
       await output.print({
         text: () =>
@@ -97,7 +94,7 @@ async function inspectSnapshot(
 }
 
 function loadWhole({ path, source }: LogFile): StartSnapshot {
-  const loaded = loadSnapshot(source, null);
+  const loaded = loadAnySnapshot(source, null);
   if (loaded.kind === "invalid") throw damagedSnapshotError(path, loaded);
   return loaded;
 }
@@ -106,25 +103,30 @@ async function listBlocks(
   { source, path }: LogFile,
   output: CommandContext["output"],
 ): Promise<void> {
-  const decoder = new SnapshotDecoder();
-  for (let offset = 0; offset < source.size && decoder.problem === null; offset += chunkBytes) {
-    for (const part of decoder.push(source.read(offset, chunkBytes))) {
-      const { kind, ...fields } = blockFields(part);
-      await output.print({
-        text: () => formatSexp(tagged(kind, ...jsonToSexpFields(fields))),
-        json: () => ({
-          file: path,
-          offset: part.offset,
-          length: part.length,
-          kind,
-          index: null,
-          term: null,
-          command: null,
-          ...fields,
-        }),
-      });
-    }
+  for (const part of validBlocks(source)) {
+    const { kind, ...fields } = blockFields(part);
+    await output.print({
+      text: () => formatSexp(tagged(kind, ...jsonToSexpFields(fields))),
+      json: () => ({
+        file: path,
+        offset: part.offset,
+        length: part.length,
+        kind,
+        index: null,
+        term: null,
+        command: null,
+        ...fields,
+      }),
+    });
   }
+}
+
+function* validBlocks(source: ByteSource): Generator<SnapshotPart> {
+  if (isFormat1Snapshot(source))
+    return yield* readFormat1Blocks(source).filter((part) => part.kind !== "invalid");
+  const decoder = new SnapshotDecoder();
+  for (let offset = 0; offset < source.size && decoder.problem === null; offset += chunkBytes)
+    yield* decoder.push(source.read(offset, chunkBytes));
 }
 
 function blockFields(part: SnapshotPart): {

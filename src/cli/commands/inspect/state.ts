@@ -47,7 +47,7 @@ function replayUntil(scan: LogScan, index: number): Replay {
   const canUseSnapshot = snapshot !== null && snapshot.header.last.index <= index;
   if (!canUseSnapshot && scan.indexBefore > 0)
     throw missingStartError(path, snapshot?.header.last.index ?? scan.indexBefore + 1);
-  const replay = new Replay(canUseSnapshot ? snapshot : null);
+  const replay = new Replay(canUseSnapshot ? snapshot : null, scan.format);
   for (const { entry } of finalEntries(scan)) {
     if (replay.applied >= index) break;
     const { kind } = replay.apply(entry);

@@ -7,6 +7,7 @@ import { formatSexp } from "../../../base/sexpr.ts";
 import { describeConfiguration } from "../../../raft/describe.ts";
 import type { SegmentHeader } from "../../../storage/record.ts";
 import type { JournalRecord } from "../../../storage/record-reader.ts";
+import type { Store } from "../../../store/store.ts";
 import type { CommandContext } from "../../command.ts";
 import { escapeControl, pluralize } from "../../output/format-values.ts";
 import { toJson } from "./format-record.ts";
@@ -88,13 +89,14 @@ function countRecords(scan: LogScan) {
     }));
   const { replay } = tracker;
   // The store after the last entry that is known to be committed. null: unknown, because entries are missing.
-  const store = replay && {
-    index: replay.applied,
-    keys: replay.store.keys.size,
-    sessions: replay.store.sessions.byId.size,
-  };
+  const store = replay && { index: replay.applied, ...countsOf(replay.store) };
   return { kinds, terms, replaced, bytes, store };
 }
+
+export const countsOf = ({ keys, sessions }: Store) => ({
+  keys: keys.size,
+  sessions: sessions.byId.size,
+});
 
 function summaryText({ scan, first, state, statistics }: Summary): string {
   const { identity } = first;
@@ -104,6 +106,7 @@ function summaryText({ scan, first, state, statistics }: Summary): string {
   const rows: readonly (readonly [name: string, value: string])[] = [
     ["node", `${identity.node}, incarnation ${formatClusterId(identity.incarnation)}`],
     ["cluster", formatClusterId(identity.cluster)],
+    ...(scan.format === 1 ? [["format", "1"] as const] : []),
     ["opened", pluralize(scan.result.openCount, "time")],
     ["files", `${scan.log.files.length}, ${bytes} bytes`],
     [
@@ -154,6 +157,7 @@ function summaryJson({ scan, first: { identity }, state, statistics }: Summary):
     node: identity.node,
     cluster: formatClusterId(identity.cluster),
     incarnation: formatClusterId(identity.incarnation),
+    ...(scan.format === 1 ? { format: 1 } : {}),
     openCount: scan.result.openCount,
     records: Object.fromEntries(kinds),
     bytes,

@@ -1,6 +1,6 @@
 /**
  * `inspect --verify`: checks whether a node could start with these files, and reports the same errors as the
- * node.
+ * node. It also decodes every command, which a node does only when it applies it.
  */
 import { basename, dirname } from "node:path";
 import { type ExitCode, exitCodes, type OperatorError } from "../../../base/error.ts";
@@ -11,8 +11,16 @@ import {
 } from "../../../storage/errors.ts";
 import type { CommandContext } from "../../command.ts";
 import { escapeControl, pluralize } from "../../output/format-values.ts";
+import { unreadableCommandError } from "./errors.ts";
 import type { LogFiles } from "./log-files.ts";
-import { expectedSnapshot, type LogScan, loadExpectedSnapshot, scanLog } from "./log-reader.ts";
+import {
+  decodeCommandOf,
+  expectedSnapshot,
+  finalEntries,
+  type LogScan,
+  loadExpectedSnapshot,
+  scanLog,
+} from "./log-reader.ts";
 
 /** Prints a verdict for each log, then throws the error of the first invalid one. */
 export async function verifyLogs(
@@ -22,7 +30,7 @@ export async function verifyLogs(
   let firstError: OperatorError | null = null;
   for (const log of logs) {
     const scan = scanLog(log, isComplete(log) ? "first-segment" : "any-segment");
-    const error = findStartError(scan);
+    const error = findStartError(scan) ?? findCommandError(scan);
     firstError ??= error;
     const { last, commitIndex: commit, unreadable: problem } = scan;
     // "unfinished": the node would start and remove the unfinished write at the end.
@@ -31,7 +39,16 @@ export async function verifyLogs(
     const records = scan.result.recordCount;
     await context.output.print({
       text: () => formatVerdict(scan, verdict),
-      json: () => ({ file: log.path, verdict, files, records, last, commit, problem }),
+      json: () => ({
+        file: log.path,
+        verdict,
+        files,
+        records,
+        last,
+        commit,
+        problem,
+        ...(scan.format === 1 ? { format: 1 } : {}),
+      }),
     });
   }
   if (firstError !== null) throw firstError;
@@ -65,9 +82,19 @@ function findSnapshotError(scan: LogScan): OperatorError | null {
   return unreadableSnapshotError(owner, basename(path), loaded);
 }
 
-function formatVerdict({ log, result, unreadable }: LogScan, verdict: string): string {
+/** Replaced entries are never applied. */
+function findCommandError(scan: LogScan): OperatorError | null {
+  for (const { entry, record } of finalEntries(scan)) {
+    if (entry.kind === "command" && decodeCommandOf(scan.format, entry.body) === null)
+      return unreadableCommandError(record.path, entry.index);
+  }
+  return null;
+}
+
+function formatVerdict({ log, result, unreadable, format }: LogScan, verdict: string): string {
   const amount = `${pluralize(log.files.length, "file")}, ${pluralize(result.recordCount, "record")}`;
-  const line = `${verdict}  ${escapeControl(log.path)}: ${amount}, ${describeReadablePart(result)}`;
+  const note = format === 1 ? "; format 1, to be converted" : "";
+  const line = `${verdict}  ${escapeControl(log.path)}: ${amount}, ${describeReadablePart(result)}${note}`;
   if (verdict !== "unfinished" || unreadable === null) return line;
   const { file, offset, bytes } = unreadable;
   return (

@@ -1,0 +1,74 @@
+/** `cluster convert`: converts the data of the first release, for nodes that `cluster up` does not start. */
+import { join } from "node:path";
+import { exitCodes, OperatorError } from "../../../base/error.ts";
+import type { NodeId } from "../../../base/ids.ts";
+import { convertAllFiles } from "../../../node/convert-files.ts";
+import { listFolder } from "../../../platform/disk.ts";
+import { type ConversionResult, isCopy } from "../../../upgrade/convert.ts";
+import { nodesInFolder } from "../../../upgrade/detect-format.ts";
+import { convertedStateName } from "../../../upgrade/format1-files.ts";
+import { command } from "../../command.ts";
+import { pluralize } from "../../output/format-values.ts";
+
+export const convertCommand = command({
+  description:
+    "Convert data of format 1 while all nodes are stopped. `cluster up` does it by itself.",
+  args: {},
+  examples: {
+    "rusty-boat cluster convert --data /var/lib/rusty-boat":
+      "the folder has the files node* of all nodes, or copies of them",
+  },
+  async run({ args: { data }, context }) {
+    if (nodesInFolder(listFolder(data)).length === 0) throw noLogError(data);
+    const result = convertAllFiles(data, (text) => void context.messages.printLine(text));
+    const { converted = [], skipped = [], remaining = [], state = null } = result ?? {};
+    await context.output.print({
+      text: () =>
+        result === null
+          ? `nothing to convert: no journal in ${data} has format 1`
+          : formatResult(data, result).join("\n"),
+      json: () => ({
+        ok: true,
+        data,
+        converted,
+        skipped: skipped.map(({ node, problem }) => ({ node, code: problem.details.code })),
+        remaining,
+        file: remaining.length === 0 ? null : join(data, convertedStateName),
+        state,
+      }),
+    });
+  },
+});
+
+const formatNodes = (nodes: readonly NodeId[]): string =>
+  nodes.map((node) => `node${node}`).join(", ");
+
+function formatResult(folder: string, result: ConversionResult): readonly string[] {
+  const { converted, skipped, remaining, state } = result;
+  const lines: string[] = [];
+  if (state !== null) {
+    const counts = `${pluralize(state.keys, "key")}, ${pluralize(state.leases, "lease")}`;
+    lines.push(`state of the cluster: ${counts}, revision ${state.last.index}`);
+  }
+  if (converted.length > 0) lines.push(`converted: ${formatNodes(converted)}`);
+  const copies = skipped.filter(isCopy).map(({ node }) => node);
+  if (copies.length > 0) lines.push(`only read, because they are copies: ${formatNodes(copies)}`);
+  for (const { node, problem } of skipped.filter((journal) => !isCopy(journal)))
+    lines.push(`not converted: node${node}: ${problem.details.reason}`);
+  lines.push(
+    remaining.length === 0
+      ? "next: start the nodes as before"
+      : `next: copy ${join(folder, convertedStateName)} into the data folder of ${formatNodes(remaining)}, then start all nodes as before`,
+  );
+  return lines;
+}
+
+const noLogError = (folder: string): OperatorError =>
+  new OperatorError({
+    code: "no-readable-log",
+    message: `cannot convert ${folder}`,
+    reason: "the folder does not contain any log",
+    suggestions: ["select the folder with the data of the nodes: --data FOLDER"],
+    exitCode: exitCodes.negative,
+    effect: "nothing was changed",
+  });

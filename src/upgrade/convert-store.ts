@@ -1,0 +1,50 @@
+/**
+ * Builds today's store from one of format 1. Keys keep their revisions, and the revision of the store is the last log
+ * index, so all later revisions are higher than any that format 1 has returned. Format 1 has no history: the store is
+ * compacted at its revision, and each key looks as if its last write had created it.
+ */
+import { assert, must } from "../base/assert.ts";
+import { type LogIndex, type Millis, revision } from "../base/ids.ts";
+import { noLease, type Reply } from "../store/command.ts";
+import { attachKey, restoreLease } from "../store/leases.ts";
+import { addReply, createSession } from "../store/sessions.ts";
+import { createStore, type Store } from "../store/store.ts";
+import type { Format1Store } from "./format1-store.ts";
+
+/** `index` and `time` are those of the last applied entry. */
+export function convertStore(
+  old: Format1Store,
+  { index, time }: { readonly index: LogIndex; readonly time: Millis },
+): Store {
+  const store = createStore();
+  const { keys, leases, sessions } = store;
+  store.time = time;
+  const current = revision(Math.max(index, keys.revision));
+  keys.beginRestore(current, current);
+  for (const [id, { origin, ttlMs, deadline }] of old.leases) {
+    const lease = { id, origin, ttlMs, deadline, keys: new Set<string>(), keyBytes: 0 };
+    assert(restoreLease(leases, lease), "the store has room for the leases of format 1");
+  }
+  const leaseByRevision = new Map<number, number>();
+  for (const key of [...old.keys.keys()].sort()) {
+    const item = must(old.keys.get(key), "the key exists");
+    const version = { key, ...item, created: item.revision, version: 1 };
+    assert(keys.restore(version), "each key is added once");
+    if (item.lease === noLease) continue;
+    attachKey(must(leases.byId.get(item.lease), "the lease of a key exists"), key);
+    leaseByRevision.set(item.revision, item.lease);
+  }
+  // In a snapshot of format 1, the reply to a put lacks the lease.
+  const withLease = (reply: Reply): Reply =>
+    reply.kind === "written"
+      ? { ...reply, lease: leaseByRevision.get(reply.revision) ?? reply.lease }
+      : reply;
+  for (const [id, { lastUsed, acknowledged, replies }] of old.sessions) {
+    const session = createSession({ id, lastUsed, acknowledged });
+    sessions.byId.set(id, session);
+    sessions.lastUsedId = id;
+    for (const [sequence, reply] of [...replies].sort(([a], [b]) => a - b))
+      addReply(sessions, session, sequence, withLease(reply));
+  }
+  return store;
+}

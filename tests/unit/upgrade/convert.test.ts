@@ -1,0 +1,284 @@
+/** The conversion of journals from format 1, on the simulated disk. */
+import { describe, expect, test } from "bun:test";
+import { decodeUtf8 } from "../../../src/base/bytes.ts";
+import { nodeId } from "../../../src/base/ids.ts";
+import { seededRandom } from "../../../src/base/random.ts";
+import type { DiskFault, SimDisk } from "../../../src/simulator/disk.ts";
+import type { Disk } from "../../../src/storage/disk.ts";
+import { acceptCopyOfAnyFormat, isFormat1 } from "../../../src/upgrade/detect-format.ts";
+import { describeFixture } from "../../harness/released-data.ts";
+import { LogWriter, put, register } from "../cli/inspect-support.ts";
+import {
+  contentsOf,
+  convertDisk,
+  copyFiles,
+  diskOf,
+  fixtureDisk,
+  newDisk,
+  oldRequest,
+  refusalOf,
+  startNode,
+  withHomeFiles,
+} from "./support.ts";
+
+function stateOf(disk: Disk, node: number) {
+  const { store, metadata } = startNode(disk, node).snapshot!;
+  return {
+    revision: store.keys.revision as number,
+    keys: [...store.keys].map(([key, { value, revision }]) => ({
+      key,
+      value: decodeUtf8(value),
+      revision,
+    })),
+    leases: [...store.leases.byId.values()].map(({ id, ttlMs, keys }) => ({
+      lease: id,
+      ttlMs,
+      keys: keys.size,
+    })),
+    voters: metadata.configuration.voters,
+    learners: metadata.configuration.learners,
+  };
+}
+
+const keysOf = (disk: Disk, node: number): string[] =>
+  stateOf(disk, node).keys.map(({ key, value, revision }) => `${key}=${value}@${revision}`);
+
+/** Entries 1 to 3 are committed. */
+const logOf = (node: number): LogWriter =>
+  new LogWriter(node)
+    .enterTerm(1, 1)
+    .write(["leader", register, put("a", "1")])
+    .advanceCommit();
+
+/** Nodes 2 and 3 have acknowledged entry 4, but have not recorded that it is committed. */
+const clusterLogs = () =>
+  [logOf(1), logOf(2).write([put("b", "2")]), logOf(3).write([put("b", "2")])] as const;
+
+test.each([
+  ["format-1-log", [1, 2, 3]],
+  ["format-1-snapshots", [2, 3, 4, 5]],
+] as const)("%s: every member gets the state that the release has reported", (name, members) => {
+  const disk = withHomeFiles(fixtureDisk(name));
+  const [before, originals] = [contentsOf(disk), newDisk()];
+  expect(convertDisk(disk, "folder", originals)).toMatchObject({ skipped: [], remaining: [] });
+  const { requestId: _, ...expected } = describeFixture(name);
+  for (const node of members) expect<object>(stateOf(disk, node)).toEqual(expected);
+  expect(contentsOf(originals)).toEqual(before);
+  expect(disk.list().filter((file) => /home|convert/.test(file))).toEqual([]);
+});
+
+describe("the choice of the log", () => {
+  test("a node that lags gets the writes that the others have acknowledged", () => {
+    const disk = diskOf(...clusterLogs());
+    convertDisk(disk);
+    expect(keysOf(disk, 1)).toEqual(["a=1@3", "b=2@4"]);
+  });
+
+  test("the longer log of a deposed leader is dropped", () => {
+    const deposed = logOf(1).write([put("x", "1"), put("y", "1"), put("z", "1")]);
+    const elected = (node: number) =>
+      logOf(node)
+        .enterTerm(2, 2)
+        .write(["leader", put("b", "2")]);
+    const disk = diskOf(deposed, elected(2), elected(3));
+    convertDisk(disk);
+    expect(keysOf(disk, 1)).toEqual(["a=1@3", "b=2@5"]);
+    const hardStates = [1, 2].map((node) => startNode(disk, node).hardState);
+    expect<object>(hardStates).toEqual([
+      { term: 2, votedFor: null },
+      { term: 2, votedFor: 2 },
+    ]);
+  });
+
+  test("an unfinished write at the end of a log is ignored", () => {
+    const disk = diskOf(...clusterLogs());
+    disk.append("node2.log", Uint8Array.of(1, 2, 3));
+    convertDisk(disk);
+    expect(keysOf(disk, 2)).toEqual(["a=1@3", "b=2@4"]);
+  });
+
+  test("a damaged log is replaced, but does not count for the majority", () => {
+    const [first, second, third] = clusterLogs();
+    (second.disk as SimDisk).flipBit("node2.log", 8 * 330);
+    const two = diskOf(first, second);
+    expect(refusalOf(two, () => convertDisk(two))).toBe("conversion-needs-majority");
+    const all = diskOf(first, second, third);
+    convertDisk(all);
+    expect(keysOf(all, 2)).toEqual(["a=1@3", "b=2@4"]);
+  });
+
+  test("a journal without a readable header is left, and the others are converted", () => {
+    const disk = diskOf(...clusterLogs());
+    disk.flipBit("node3.log", 8 * 20);
+    const { converted, skipped } = convertDisk(disk);
+    expect<object>(converted).toEqual([1, 2]);
+    expect(skipped.map(({ problem }) => problem.details.code)).toEqual(["log-damaged"]);
+  });
+
+  test("the logs of two clusters are refused", () => {
+    const disk = diskOf(logOf(1), logOf(2), new LogWriter(3, { cluster: 7 }));
+    expect(refusalOf(disk, () => convertDisk(disk))).toBe("wrong-folder");
+  });
+
+  test("a cluster that has never had a leader is converted", () => {
+    const disk = diskOf(new LogWriter(1), new LogWriter(2), new LogWriter(3));
+    convertDisk(disk);
+    expect(stateOf(disk, 1)).toMatchObject({ revision: 1, keys: [], voters: [1, 2, 3] });
+  });
+
+  test("a node that was not added yet keeps an empty log, so that it asks to join", () => {
+    const disk = diskOf(...clusterLogs(), new LogWriter(4));
+    convertDisk(disk);
+    expect(startNode(disk, 4)).toMatchObject({ snapshot: null, base: { index: 0 } });
+  });
+});
+
+test("a condition compares the log index, and the revision of the store is the last index", () => {
+  const requests = [
+    oldRequest(2, 3, "a", "no", 2),
+    oldRequest(3, 3, "a", "yes", 3),
+    oldRequest(4, 8),
+  ];
+  const disk = diskOf(logOf(1).write(requests), logOf(2));
+  convertDisk(disk);
+  expect(keysOf(disk, 2)).toEqual(["a=yes@5"]);
+  expect(stateOf(disk, 2).revision).toBe(6);
+});
+
+test("a lease keeps its remaining time", () => {
+  const disk = diskOf(logOf(1).write([oldRequest(2, 15, 5000), "leader", "leader"]), logOf(2));
+  convertDisk(disk);
+  const { store, metadata } = startNode(disk, 1).snapshot!;
+  expect(store.leases.byId.get(4)!.deadline - metadata.time).toBe(4998);
+});
+
+test("a lease whose end does not fit into one revision is refused", () => {
+  const puts = Array.from({ length: 1100 }, (_, n) => {
+    const fields = [14, `${n}`.padEnd(1024, "k"), "", 4, 0, 0];
+    return oldRequest(n + 3, ...fields);
+  });
+  const disk = diskOf(logOf(1).write([oldRequest(2, 15, 5000), ...puts]), logOf(2));
+  expect(refusalOf(disk, () => convertDisk(disk))).toBe("lease-too-large");
+});
+
+test("copied journals are converted only after they were accepted", () => {
+  const disk = fixtureDisk("format-1-log");
+  expect(refusalOf(disk, () => convertDisk(disk))).toBe("journal-copied");
+  for (const node of [1, 2]) acceptCopyOfAnyFormat(disk, nodeId(node));
+  expect<object>(convertDisk(disk).converted).toEqual([1, 2]);
+  acceptCopyOfAnyFormat(disk, nodeId(3));
+  expect<object>(convertDisk(disk).converted).toEqual([3]);
+});
+
+describe("nodes on several machines", () => {
+  /** The folder of `cluster convert`, with copies. */
+  function convertCopies(...machines: readonly Disk[]): Disk {
+    const copies = newDisk();
+    for (const machine of machines) copyFiles(machine, copies);
+    expect(convertDisk(copies, "copies").converted).toEqual([]);
+    return copies;
+  }
+
+  const machines = () => clusterLogs().map((log) => diskOf(log)) as [SimDisk, SimDisk, SimDisk];
+
+  test("one of three nodes cannot convert its log alone", () => {
+    const [, disk] = machines();
+    expect(refusalOf(disk, () => convertDisk(disk, "node"))).toBe("conversion-required");
+  });
+
+  test("the only voter can", () => {
+    const disk = diskOf(logOf(1).write([{ voters: [nodeId(1)], outgoing: [], learners: [] }]));
+    convertDisk(disk, "node");
+    expect(keysOf(disk, 1)).toEqual(["a=1@3"]);
+  });
+
+  test("with converted.snap, each node converts its log alone", () => {
+    const disks = machines();
+    const copies = convertCopies(disks[0], disks[1]);
+    for (const [at, disk] of disks.entries()) {
+      copyFiles(copies, disk, /^converted/);
+      convertDisk(disk, "node");
+      expect(keysOf(disk, at + 1)).toEqual(["a=1@3", "b=2@4"]);
+    }
+  });
+
+  test("a node refuses a state from copies that are older than its log", () => {
+    const [, disk] = machines();
+    copyFiles(convertCopies(diskOf(logOf(1)), diskOf(logOf(2))), disk, /^converted/);
+    expect(refusalOf(disk, () => convertDisk(disk, "node"))).toBe("conversion-outdated");
+  });
+
+  test("a node refuses a state that was not copied completely", () => {
+    const [disk, other] = machines();
+    copyFiles(convertCopies(disk, other), disk, /^converted/);
+    disk.truncate("converted.snap", 100);
+    expect(refusalOf(disk, () => convertDisk(disk, "node"))).toBe("snapshot-damaged");
+  });
+
+  test("nodes know each other's incarnations only if they have the same state", () => {
+    const incarnationsWith = (last: LogWriter) => {
+      const disk = diskOf(logOf(1).recordPeer(2, 0xa2), last);
+      convertDisk(disk);
+      return [startNode(disk, 1).peers.get(nodeId(2)), startNode(disk, 2).identity.incarnation];
+    };
+    const [expected, own] = incarnationsWith(logOf(2));
+    expect(own).toBe(expected);
+    expect(incarnationsWith(logOf(2).write(["leader"]))[1]).not.toBe(expected);
+  });
+});
+
+describe("a conversion that is interrupted at any operation of the disks", () => {
+  const start = withHomeFiles(fixtureDisk("format-1-snapshots", /^(node[234]|cluster)/));
+  const { requestId: _, ...expected } = describeFixture("format-1-snapshots");
+
+  /** Returns null if the conversion has fewer operations. */
+  function interrupt(count: number, fault: DiskFault) {
+    const [disk, originals] = [start.copy(), newDisk()];
+    let remaining = count;
+    disk.faults = () => (--remaining === 0 ? fault : null);
+    originals.faults = disk.faults;
+    try {
+      convertDisk(disk, "folder", originals);
+      return null;
+    } catch (error) {
+      if (remaining > 0) throw error;
+      return [disk, originals] as const;
+    }
+  }
+
+  test.each([
+    ["a kill", { kind: "power-cut" }, 0],
+    ["a full disk", { kind: "refused", code: "disk-full" }, 0],
+    ["a power cut", { kind: "power-cut" }, 3],
+  ] as const)("by %s is completed by the next one", (_name, fault, powerCuts) => {
+    const random = seededRandom(1);
+    let count = 1;
+    for (let disks = interrupt(count, fault); disks !== null; disks = interrupt(++count, fault)) {
+      for (let cut = Math.min(1, powerCuts); cut <= powerCuts; cut++) {
+        const [disk, originals] = [disks[0].copy(), disks[1].copy()];
+        if (cut > 0)
+          for (const one of [disk, originals]) one.crash(cut === 1 ? "lose-all" : random);
+        convertDisk(disk, "folder", originals);
+        for (const one of [disk, originals]) one.crash("lose-all");
+        for (const node of [2, 3, 4]) expect<object>(stateOf(disk, node)).toEqual(expected);
+        expect(contentsOf(originals)).toEqual(contentsOf(start));
+      }
+    }
+    expect(count).toBeGreaterThan(100);
+  });
+
+  test("does not make a copy of the folder the original", () => {
+    const fault = { kind: "power-cut" } as const;
+    let count = 1;
+    for (let disks = interrupt(count, fault); disks !== null; disks = interrupt(++count, fault)) {
+      const copy = newDisk();
+      copyFiles(disks[0], copy);
+      const startCopy = () => {
+        if (isFormat1(copy, nodeId(2))) convertDisk(copy);
+        if (isFormat1(copy, nodeId(2))) throw new Error("it is a copy");
+        startNode(copy, 2);
+      };
+      expect(startCopy).toThrow("a copy");
+    }
+  });
+});
