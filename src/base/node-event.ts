@@ -4,34 +4,34 @@
  */
 import type { LogIndex } from "./ids.ts";
 
-/** New codes are added at the end: their positions are part of the protocol (protocol/activity.ts). */
-export const nodeEventCodes = [
-  "campaign-started",
-  "transfer-campaign-started",
-  "vote-answered",
-  "leader-elected",
-  "leader-followed",
-  "stepped-down",
-  "quorum-lost",
-  "disk-stalled",
-  "transfer-started",
-  "transfer-failed",
-  "membership-change-started",
-  "conflict-truncated",
-  "follower-restarted",
-  "snapshot-needed",
-  "snapshot-taken",
-  "snapshot-installed",
-  "log-replaced-by-snapshot",
-  "identity-unconfirmed",
-  "identity-rejected",
-  "peer-rejected",
-  "addresses-tried",
-  "repair-progress",
-  "repair-finished",
-  "message-refused",
-] as const;
-export type NodeEventCode = (typeof nodeEventCodes)[number];
+/** With their numbers in the activity of a node (protocol/activity.ts). */
+export const nodeEventCodes = {
+  "campaign-started": 0,
+  "transfer-campaign-started": 1,
+  "vote-answered": 2,
+  "leader-elected": 3,
+  "leader-followed": 4,
+  "stepped-down": 5,
+  "quorum-lost": 6,
+  "disk-stalled": 7,
+  "transfer-started": 8,
+  "transfer-failed": 9,
+  "membership-change-started": 10,
+  "conflict-truncated": 11,
+  "follower-restarted": 12,
+  "snapshot-needed": 13,
+  "snapshot-taken": 14,
+  "snapshot-installed": 15,
+  "log-replaced-by-snapshot": 16,
+  "identity-unconfirmed": 17,
+  "identity-rejected": 18,
+  "peer-rejected": 19,
+  "addresses-tried": 20,
+  "repair-progress": 21,
+  "repair-finished": 22,
+  "message-refused": 23,
+} as const;
+export type NodeEventCode = keyof typeof nodeEventCodes;
 
 export type NodeEvent = {
   readonly code: NodeEventCode;

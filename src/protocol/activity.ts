@@ -40,15 +40,18 @@ const time = number as Schema<unknown> as Schema<Millis>;
 
 const activityEvent = union({
   /** The role, term, vote or leader of the node has changed, or a candidate has received a vote. */
-  state: {
-    at: time,
-    role: oneOf(["follower", "pre-candidate", "candidate", "leader"]),
-    term,
-    votedFor: nullable(node),
-    leader: nullable(node),
-    /** Answers to the vote requests of this candidate, its own vote included. Empty in other roles. */
-    votes: array(struct({ node, granted: boolean }), Number.POSITIVE_INFINITY),
-  },
+  state: [
+    0,
+    {
+      at: time,
+      role: oneOf({ follower: 0, "pre-candidate": 1, candidate: 2, leader: 3 }),
+      term,
+      votedFor: nullable(node),
+      leader: nullable(node),
+      /** Answers to the vote requests of this candidate, its own vote included. Empty in other roles. */
+      votes: array(struct({ node, granted: boolean }), Number.POSITIVE_INFINITY),
+    },
+  ],
   /**
    * How far the log has got. An entry has been appended, written to disk and so on at the time of the first event whose
    * index is at least that of the entry.
@@ -57,27 +60,36 @@ const activityEvent = union({
    * the entry is applied. A busy node does not record every step, but always those of every 1,024th entry
    * (`progressLimits` in replica/activity-recorder.ts).
    */
-  progress: {
-    at: time,
-    /** Last entry of the log. Decreases when entries are replaced. */
-    last: index,
-    /** Last entry on this node's disk. */
-    durable: index,
-    commit: index,
-    applied: index,
-    /** Only on the leader: the last entry sent to each follower, and the last one that the follower has on its disk. */
-    followers: array(struct({ node, sent: index, acknowledged: index }), Number.POSITIVE_INFINITY),
-  },
+  progress: [
+    1,
+    {
+      at: time,
+      /** Last entry of the log. Decreases when entries are replaced. */
+      last: index,
+      /** Last entry on this node's disk. */
+      durable: index,
+      commit: index,
+      applied: index,
+      /** Only on the leader: the last entry sent to each follower, and the last one that the follower has on its disk. */
+      followers: array(
+        struct({ node, sent: index, acknowledged: index }),
+        Number.POSITIVE_INFINITY,
+      ),
+    },
+  ],
   /** A line of the node's log. `code` is stable, the wording is not. */
-  report: {
-    at: time,
-    code: oneOf(nodeEventCodes),
-    text,
-    /** Only for `conflict-truncated`: the removed entries. */
-    entries: nullable(struct({ from: index, to: index })),
-    /** Only for `campaign-started`: the time since the last message of a leader; null if this node has heard of no leader. */
-    silentMs: nullable(number),
-  },
+  report: [
+    2,
+    {
+      at: time,
+      code: oneOf(nodeEventCodes),
+      text,
+      /** Only for `conflict-truncated`: the removed entries. */
+      entries: nullable(struct({ from: index, to: index })),
+      /** Only for `campaign-started`: the time since the last message of a leader; null if this node has heard of no leader. */
+      silentMs: nullable(number),
+    },
+  ],
 });
 export type ActivityEvent = ValueOf<typeof activityEvent>;
 

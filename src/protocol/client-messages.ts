@@ -88,19 +88,22 @@ const readOperation = operationSchema.convert<ReadOperation>(
 
 const requestBody = union({
   /** A stale read returns what the node has applied; the response waits for no other node. */
-  read: { operation: readOperation, consistency: oneOf(["linearizable", "stale"]) },
+  read: [0, { operation: readOperation, consistency: oneOf({ linearizable: 0, stale: 1 }) }],
   /**
    * Any node answers at once if its store is stale by at most `ageMsMax`. Otherwise the node first asks the leader for
    * a read index (dissertation 6.4). With 0, the read is linearizable. Leases are excluded, because only the leader
    * knows when they expire.
    */
-  "bounded-staleness-read": {
-    operation: readOperation.convert<Exclude<ReadOperation, { readonly kind: "leases" }>>(
-      (read) => read,
-      (decoded) => (decoded.kind === "leases" ? undefined : decoded),
-    ),
-    ageMsMax: uint,
-  },
+  "bounded-staleness-read": [
+    1,
+    {
+      operation: readOperation.convert<Exclude<ReadOperation, { readonly kind: "leases" }>>(
+        (read) => read,
+        (decoded) => (decoded.kind === "leases" ? undefined : decoded),
+      ),
+      ageMsMax: uint,
+    },
+  ],
 });
 
 export type RequestBody =
@@ -215,23 +218,23 @@ export const decodeRequestBatch = (body: Uint8Array): readonly ClientRequest[] |
 /** The outcome of one attempt. */
 const requestOutcome = union({
   /** The entry of a write was committed, or a read was answered, at this log position. `reply` says whether the write had an effect. */
-  replied: { reply: replySchema, index, term },
+  replied: [0, { reply: replySchema, index, term }],
   /** Nothing was appended. `address` is that of the leader, if known. */
-  "not-leader": { leader: nullable(node), address: nullable(addressText) },
+  "not-leader": [1, { leader: nullable(node), address: nullable(addressText) }],
   /** The node is overloaded, or is transferring leadership. Nothing was appended; the client can retry later. */
-  busy: {},
+  busy: [2, {}],
   /**
    * The node refuses every copy of this request: it cannot decode the command, or the role of the client does not permit it. A
    * node that runs another release may accept it.
    */
-  refused: { reason: oneOf(["malformed", "not-permitted"]) },
+  refused: [3, { reason: oneOf({ malformed: 0, "not-permitted": 1 }) }],
   /** A later leader replaced the entry of this attempt, which therefore never commits. */
-  replaced: {},
+  replaced: [4, {}],
   /**
    * Reply to a stale or bounded-staleness read. It reflects everything that was committed at least `ageMs` before the
    * response. `ageMs` is null if the node has not completed a read index request since it started.
    */
-  "stale-read": { reply: replySchema, index, term, ageMs: nullable(uint) },
+  "stale-read": [5, { reply: replySchema, index, term, ageMs: nullable(uint) }],
 });
 export type RequestOutcome = ValueOf<typeof requestOutcome>;
 export type RequestRefusalReason = Extract<RequestOutcome, { kind: "refused" }>["reason"];
@@ -437,7 +440,7 @@ export type WatchEvents = ValueOf<typeof watchEventsSchema>;
 
 export const watchEndSchema = struct({
   id: uint,
-  reason: oneOf(["compacted", "busy"]),
+  reason: oneOf({ compacted: 0, busy: 1 }),
   /** First revision whose changes the node still has; 0 if it is busy. */
   firstAvailable: revision,
 });
@@ -479,10 +482,10 @@ const member: Schema<MemberInfo> = struct({
 }).where((info) => info.address !== null && info.incarnation !== null);
 
 const encodedChange = union({
-  add: { member, replaces: nullable(node) },
-  promote: { id: node },
-  remove: { id: node },
-  move: { member },
+  add: [0, { member, replaces: nullable(node) }],
+  promote: [1, { id: node }],
+  remove: [2, { id: node }],
+  move: [3, { member }],
 });
 const change = encodedChange.convert<ConfigurationChange>(
   (requested) => (requested.kind === "add" ? { replaces: null, ...requested } : requested),
@@ -494,59 +497,65 @@ const change = encodedChange.convert<ConfigurationChange>(
 );
 
 const adminCommand = union({
-  change: {
-    changes: array(change, 64).where(({ length }) => length > 0),
-    /**
-     * Log index of the configuration that is to be changed. If null, a "version-conflict" response supplies the index.
-     */
-    expectedVersion: nullable(index),
-  },
-  transfer: {
-    /** null: the most up-to-date voter. */
-    target: nullable(node),
-    /** Term of the leader that is to be replaced. If null, a "version-conflict" response supplies the term. */
-    expectedVersion: nullable(term),
-  },
+  change: [
+    0,
+    {
+      changes: array(change, 64).where(({ length }) => length > 0),
+      /**
+       * Log index of the configuration that is to be changed. If null, a "version-conflict" response supplies the index.
+       */
+      expectedVersion: nullable(index),
+    },
+  ],
+  transfer: [
+    1,
+    {
+      /** null: the most up-to-date voter. */
+      target: nullable(node),
+      /** Term of the leader that is to be replaced. If null, a "version-conflict" response supplies the term. */
+      expectedVersion: nullable(term),
+    },
+  ],
 });
 export type AdminCommand = ValueOf<typeof adminCommand>;
 
 export const adminRequestSchema = struct({ id: uint, command: adminCommand });
 export type AdminRequest = ValueOf<typeof adminRequestSchema>;
 
-const pendingReason = oneOf([
-  "started",
-  "transferring-leadership",
-  "change-in-progress",
-  "no-commit-in-term",
-  "not-caught-up",
-  "would-lose-quorum",
+const pendingReason = oneOf({
+  started: 0,
+  "transferring-leadership": 1,
+  "change-in-progress": 2,
+  "no-commit-in-term": 3,
+  "not-caught-up": 4,
+  "would-lose-quorum": 5,
   /** The member has not responded at its new address yet. */
-  "address-not-confirmed",
-]);
-const adminRefusalReason = oneOf([
-  "unknown-member",
-  "other-incarnation",
-  "address-taken",
-  "last-voter",
-  "too-many-members",
-  "not-a-voter",
-  "no-successor",
-  "local-address",
-  "not-permitted",
-]);
+  "address-not-confirmed": 6,
+});
+const adminRefusalReason = oneOf({
+  "unknown-member": 0,
+  "other-incarnation": 1,
+  "address-taken": 2,
+  "last-voter": 3,
+  "too-many-members": 4,
+  "not-a-voter": 5,
+  "no-successor": 6,
+  "local-address": 7,
+  "not-permitted": 8,
+});
 export type AdminPendingReason = ValueOf<typeof pendingReason>;
 export type AdminRefusalReason = ValueOf<typeof adminRefusalReason>;
 
 const adminOutcome = union({
   /** The requested state is reached and committed. */
-  done: {},
+  done: [0, {}],
   /** Not done yet; the client retries. */
-  pending: { reason: pendingReason },
-  "not-leader": { leader: nullable(node), address: nullable(addressText) },
+  pending: [1, { reason: pendingReason }],
+  "not-leader": [2, { leader: nullable(node), address: nullable(addressText) }],
   /** A retry does not help. */
-  refused: { reason: adminRefusalReason },
+  refused: [3, { reason: adminRefusalReason }],
   /** `expectedVersion` is null or outdated. The fields are the current values. */
-  "version-conflict": { configurationIndex: index, term },
+  "version-conflict": [4, { configurationIndex: index, term }],
 });
 export type AdminOutcome = ValueOf<typeof adminOutcome>;
 

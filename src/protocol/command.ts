@@ -4,8 +4,6 @@
  * encoding is part of the file format, and every later release must decode it. All servers of one release must accept
  * and reject exactly the same bytes, otherwise their stores would diverge.
  *
- * A `union` (schema.ts) encodes a kind as its position in the union, so existing kinds must keep their order.
- *
  * A plain put (no condition, TTL or lease) is the most frequent command. A hand-written encoder and decoder
  * handle it several times as fast. It is the MessagePack array: 1 (request), session, sequence, acknowledged, 1 (put),
  * key, value.
@@ -16,8 +14,8 @@ import { formatDuration } from "../base/duration.ts";
 import { idLimits, isUint48, type Millis } from "../base/ids.ts";
 import {
   type Compare,
-  comparedFields,
-  comparisonOperators,
+  type ComparedField,
+  type ComparisonOperator,
   decodePutKey,
   decodePutValue,
   type EncodedPut,
@@ -32,9 +30,9 @@ import {
   storeLimits,
   type TxnOperation,
   type TxnOperationReply,
-  txnRefusals,
+  type TxnRefusal,
 } from "../store/command.ts";
-import { incrementErrors } from "../store/increment.ts";
+import type { IncrementError } from "../store/increment.ts";
 import { entryLimits } from "./entry.ts";
 import { packer, unpacker } from "./messagepack.ts";
 import {
@@ -72,14 +70,17 @@ const ttlMs = uint;
 const time = integer<Millis>(0, idLimits.uint48Max);
 
 const condition: Schema<PutCondition> = union({
-  always: {},
-  absent: {},
-  revision: { revision },
+  always: [0, {}],
+  absent: [1, {}],
+  revision: [2, { revision }],
 });
-const expiry = union({ ttl: { ttlMs }, lease: { lease } });
+const expiry = union({ ttl: [0, { ttlMs }], lease: [1, { lease }] });
 const range = { prefix: key, from: key, to: key };
 
-const keySelection: Schema<string | KeyRange> = union({ one: { key }, range }).convert(
+const keySelection: Schema<string | KeyRange> = union({
+  one: [0, { key }],
+  range: [1, range],
+}).convert(
   (keys) => (typeof keys === "string" ? { kind: "one", key: keys } : { kind: "range", ...keys }),
   (decoded) => {
     if (decoded.kind === "one") return decoded.key;
@@ -88,18 +89,19 @@ const keySelection: Schema<string | KeyRange> = union({ one: { key }, range }).c
   },
 );
 
-const relation = oneOf(comparisonOperators);
+const relation = oneOf<ComparisonOperator>({ "=": 0, "!=": 1, "<": 2, "<=": 3, ">": 4, ">=": 5 });
+const comparedField = oneOf<ComparedField>({ revision: 0, created: 1, version: 2, lease: 3 });
 const compares = array(
   recursive(() => compare),
   storeLimits.compareNodesMax,
 );
 const compare: Schema<Compare> = union({
-  exists: { keys: keySelection },
-  number: { field: oneOf(comparedFields), keys: keySelection, relation, operand: uint },
-  value: { keys: keySelection, relation, value },
-  not: { operand: recursive(() => compare) },
-  and: { operands: compares },
-  or: { operands: compares },
+  exists: [0, { keys: keySelection }],
+  number: [1, { field: comparedField, keys: keySelection, relation, operand: uint }],
+  value: [2, { keys: keySelection, relation, value }],
+  not: [3, { operand: recursive(() => compare) }],
+  and: [4, { operands: compares }],
+  or: [5, { operands: compares }],
 });
 
 const by = integer(-incrementMax, incrementMax);
@@ -112,22 +114,22 @@ const txnOperations: Schema<readonly TxnOperation[]> = array(
 );
 
 const operationFields = {
-  noop: {},
-  put: { key, value, condition, expiry: nullable(expiry) },
-  delete: { key },
-  "delete-range": range,
-  cas: { key, expected: value, value },
-  get: { key, revision },
-  list: { ...range, after: key, limit: uint, includeValues: boolean, revision },
-  history: { key, before: revision, limit: uint },
-  incr: { key, by },
-  txn: { compare, success: txnOperations, failure: txnOperations },
-  compact: { revision },
-  "lease-grant": { ttlMs, lease },
-  "lease-revoke": { lease },
-  "lease-keep-alive": { lease },
-  leases: { after: lease, limit: uint },
-};
+  noop: [0, {}],
+  put: [1, { key, value, condition, expiry: nullable(expiry) }],
+  delete: [2, { key }],
+  "delete-range": [3, range],
+  cas: [4, { key, expected: value, value }],
+  get: [5, { key, revision }],
+  list: [6, { ...range, after: key, limit: uint, includeValues: boolean, revision }],
+  history: [7, { key, before: revision, limit: uint }],
+  incr: [8, { key, by }],
+  txn: [9, { compare, success: txnOperations, failure: txnOperations }],
+  compact: [10, { revision }],
+  "lease-grant": [11, { ttlMs, lease }],
+  "lease-revoke": [12, { lease }],
+  "lease-keep-alive": [13, { lease }],
+  leases: [14, { after: lease, limit: uint }],
+} as const;
 
 export const operationKinds: readonly string[] = Object.keys(operationFields);
 
@@ -141,14 +143,17 @@ const areAscending = (ids: readonly number[]): boolean =>
 const leaseIds = (lengthMax: number) => array(positive, lengthMax).where(areAscending);
 
 const command: Schema<StoreCommand> = union({
-  register: { nonce: uint },
-  request: {
-    session: positive,
-    sequence: positive,
-    acknowledged: uint,
-    operation: operationSchema,
-  },
-  expire: { leases: leaseIds(storeLimits.expiryLeasesMax) },
+  register: [0, { nonce: uint }],
+  request: [
+    1,
+    {
+      session: positive,
+      sequence: positive,
+      acknowledged: uint,
+      operation: operationSchema,
+    },
+  ],
+  expire: [2, { leases: leaseIds(storeLimits.expiryLeasesMax) }],
 });
 
 const metadata = { revision, created: revision, version: uint32, lease };
@@ -160,54 +165,73 @@ export const keyVersion: Schema<KeyVersion> = struct({
 const versions = array(keyVersion, listKeysMax);
 const safeInteger = integer(-Number.MAX_SAFE_INTEGER, Number.MAX_SAFE_INTEGER);
 
+const branch = integer(0, 1).convert<"then" | "else">(
+  (name) => (name === "then" ? 0 : 1),
+  (code) => (code === 0 ? "then" : "else"),
+);
+
 const operationReplies = {
-  absent: {},
-  written: { revision, lease },
-  deleted: { revision },
-  "range-deleted": { revision, keys: uint },
-  found: { ...metadata, value },
-  listed: { revision, items: versions, continueAfter: nullable(key) },
-  incremented: { revision, value: safeInteger },
-  transacted: {
-    revision,
-    branch: oneOf(["then", "else"]),
-    replies: array<TxnOperationReply>(
-      recursive(() => txnReply),
-      txnOperationsMax,
-    ),
-  },
-};
+  absent: [0, {}],
+  written: [1, { revision, lease }],
+  deleted: [2, { revision }],
+  "range-deleted": [3, { revision, keys: uint }],
+  found: [4, { ...metadata, value }],
+  listed: [5, { revision, items: versions, continueAfter: nullable(key) }],
+  incremented: [6, { revision, value: safeInteger }],
+  transacted: [
+    7,
+    {
+      revision,
+      branch,
+      replies: array<TxnOperationReply>(
+        recursive(() => txnReply),
+        txnOperationsMax,
+      ),
+    },
+  ],
+} as const;
 const txnReply: Schema<TxnOperationReply> = union(operationReplies);
+
+const incrementError = oneOf<IncrementError>({ "not-an-integer": 0, "out-of-range": 1 });
+const txnRefusal = oneOf<TxnRefusal>({
+  "not-an-integer": 0,
+  "out-of-range": 1,
+  "reply-too-large": 2,
+  "no-such-lease": 3,
+});
 
 export const replySchema: Schema<Reply> = union({
   ...operationReplies,
-  registered: { session: uint },
-  history: { compacted: revision, revision, items: versions, hasMore: boolean },
-  done: {},
-  compacted: { revision },
-  "condition-failed": { revision },
-  "session-unknown": {},
-  "already-acknowledged": {},
-  "window-exceeded": {},
-  "not-incremented": { reason: oneOf(incrementErrors), revision },
-  "txn-refused": { reason: oneOf(txnRefusals), operationIndex: uint },
-  "revision-unavailable": { revision },
-  "range-too-large": {},
-  "lease-granted": { revision, lease },
-  "lease-exists": { lease },
-  "lease-renewed": { lease, ttlMs },
-  "lease-revoked": { revision, lease, keys: uint },
-  "lease-unknown": { lease },
-  "lease-limit": { of: oneOf(["leases", "keys"]) },
-  "leases-listed": {
-    now: time,
-    items: array(
-      struct({ lease, origin: oneOf(["grant", "put"]), ttlMs, deadline: time, keys: uint }),
-      listKeysMax,
-    ),
-    hasMore: boolean,
-  },
-  expired: { leases: leaseIds(storeLimits.expiryLeasesMax), keys: uint },
+  registered: [8, { session: uint }],
+  history: [9, { compacted: revision, revision, items: versions, hasMore: boolean }],
+  done: [10, {}],
+  compacted: [11, { revision }],
+  "condition-failed": [12, { revision }],
+  "session-unknown": [13, {}],
+  "already-acknowledged": [14, {}],
+  "window-exceeded": [15, {}],
+  "not-incremented": [16, { reason: incrementError, revision }],
+  "txn-refused": [17, { reason: txnRefusal, operationIndex: uint }],
+  "revision-unavailable": [18, { revision }],
+  "range-too-large": [19, {}],
+  "lease-granted": [20, { revision, lease }],
+  "lease-exists": [21, { lease }],
+  "lease-renewed": [22, { lease, ttlMs }],
+  "lease-revoked": [23, { revision, lease, keys: uint }],
+  "lease-unknown": [24, { lease }],
+  "lease-limit": [25, { of: oneOf({ leases: 0, keys: 1 }) }],
+  "leases-listed": [
+    26,
+    {
+      now: time,
+      items: array(
+        struct({ lease, origin: oneOf({ grant: 0, put: 1 }), ttlMs, deadline: time, keys: uint }),
+        listKeysMax,
+      ),
+      hasMore: boolean,
+    },
+  ],
+  expired: [27, { leases: leaseIds(storeLimits.expiryLeasesMax), keys: uint }],
 });
 
 /** Asserts that the operation is valid (validateOperation). */

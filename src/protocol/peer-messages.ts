@@ -55,8 +55,14 @@ type DeclaredKind = Exclude<
 >;
 type BodyOf<Kind> = Omit<Extract<Message, { readonly kind: Kind }>, "kind" | "from" | "to">;
 
-const answer = oneOf(["granted", "stale-term", "already-voted", "log-behind", "leader-alive"]);
-const reason = oneOf(["timeout", "transfer"]);
+const answer = oneOf({
+  granted: 0,
+  "stale-term": 1,
+  "already-voted": 2,
+  "log-behind": 3,
+  "leader-alive": 4,
+});
+const reason = oneOf({ timeout: 0, transfer: 1 });
 
 /** The first election starts term 1. */
 const startedTerm = integer<Term>(1, idLimits.uint48Max);
@@ -248,9 +254,9 @@ function decodeEntries(
  * finds out (replica/identity-handshake.ts).
  */
 export const identityMessageSchema = union({
-  request: {},
+  request: [0, {}],
   /** The incarnation of the receiver that the sender has stored durably. */
-  response: { incarnation: positive },
+  response: [1, { incarnation: positive }],
 });
 export type IdentityMessage = ValueOf<typeof identityMessageSchema>;
 
@@ -263,8 +269,8 @@ export type StoreHash = ValueOf<typeof storeHashSchema>;
 
 /** Measures a link (replica/link-monitor.ts). The receiver returns the number in a response. */
 export const linkProbeSchema = union({
-  request: { sequence: positive },
-  response: { sequence: positive },
+  request: [0, { sequence: positive }],
+  response: [1, { sequence: positive }],
 });
 export type LinkProbe = ValueOf<typeof linkProbeSchema>;
 /** Where clients reach the sender, if that is not where the other servers reach it. */
@@ -279,15 +285,18 @@ const termRange: Schema<TermRange> = struct({ from: index, to: index, term: star
 /** Sent to every peer. Responses repeat the round. */
 export const repairRequestSchema = union({
   /** Requests the entries after `previous`, up to `to`. */
-  entries: {
-    round: uint,
-    /** `term` is null if it is not known. */
-    previous: struct({ index, term: nullable(term) }),
-    to: index,
-    /** Entries that the damaged log has after the gap. They ascend and start at `to` or later. */
-    knownEntries: array(termRange, termRangesMax + 1),
-  },
-  "snapshot-chunk": { round: uint, snapshot, offset: uint },
+  entries: [
+    0,
+    {
+      round: uint,
+      /** `term` is null if it is not known. */
+      previous: struct({ index, term: nullable(term) }),
+      to: index,
+      /** Entries that the damaged log has after the gap. They ascend and start at `to` or later. */
+      knownEntries: array(termRange, termRangesMax + 1),
+    },
+  ],
+  "snapshot-chunk": [1, { round: uint, snapshot, offset: uint }],
 }).where((request) => {
   if (request.kind === "snapshot-chunk") return request.offset < request.snapshot.bytes;
   const { previous, to, knownEntries } = request;
@@ -307,13 +316,16 @@ const entries = bytes(Number.POSITIVE_INFINITY).convert<readonly Entry[]>(
 
 export const repairAnswer = union({
   /** "lagging": the log ends before the named entries. "damaged": the server cannot read its own copy. */
-  unavailable: { reason: oneOf(["lagging", "damaged", "compacted", "other-snapshot"]) },
-  entries: { entries: entries.where(({ length }) => length > 0) },
+  unavailable: [
+    0,
+    { reason: oneOf({ lagging: 0, damaged: 1, compacted: 2, "other-snapshot": 3 }) },
+  ],
+  entries: [1, { entries: entries.where(({ length }) => length > 0) }],
   /** The named entry is committed, and the damaged log has a different one at its index. */
-  conflict: { committedEntry: entryId.where(isEntry) },
+  conflict: [2, { committedEntry: entryId.where(isEntry) }],
   /** The log contains an entry that the request names, but not `previous`. */
-  diverged: {},
-  "snapshot-chunk": { offset: uint, chunk },
+  diverged: [3, {}],
+  "snapshot-chunk": [4, { offset: uint, chunk }],
 });
 export type RepairAnswer = ValueOf<typeof repairAnswer>;
 export type RepairUnavailableReason = Extract<RepairAnswer, { kind: "unavailable" }>["reason"];

@@ -2,11 +2,11 @@
  * Declarations of message bodies. One declaration states the fields of a message, their types and their limits. It
  * encodes the message, decodes it, and rejects bytes that do not fulfil it.
  *
- *    struct({ a, b })              an array with the fields in this order
- *    union({ x: { a }, y: {} })    an array: the position of the kind in the declaration, then its fields
- *    oneOf(["x", "y"])             the position in the list
+ *    struct({ a, b })                         an array with the fields in this order
+ *    union({ x: [0, { a }], y: [1, {}] })     an array: the code of the kind, then its fields
+ *    oneOf({ x: 0, y: 1 })                    the code
  *
- * Positions are part of the protocol: new kinds are added at the end.
+ * Codes are part of the protocol and of the files. A code is never changed or reused.
  */
 import { assert } from "../base/assert.ts";
 import { fromBinaryString, toBinaryString } from "../base/bytes.ts";
@@ -121,11 +121,24 @@ export const nullable = <Value>(schema: Schema<Value>): Schema<Value | null> =>
     (field) => (field === null ? null : schema.fromField(field)),
   );
 
-export const oneOf = <const Value>(values: readonly Value[]): Schema<Value> =>
-  new Schema<Value>(
-    (value) => values.indexOf(value),
+export function oneOf<Value extends string>(codes: Readonly<Record<Value, number>>): Schema<Value> {
+  const values = byCode(
+    Object.entries<number>(codes).map(([value, code]) => [code, value as Value]),
+  );
+  return new Schema<Value>(
+    (value) => codes[value],
     (field) => (typeof field === "number" ? values[field] : undefined),
   );
+}
+
+function byCode<Item>(items: readonly (readonly [code: number, item: Item])[]): readonly Item[] {
+  const table: Item[] = [];
+  for (const [code, item] of items) {
+    assert(table[code] === undefined, "every variant has a code of its own");
+    table[code] = item;
+  }
+  return table;
+}
 
 export const array = <Element>(element: Schema<Element>, lengthMax: number) =>
   new Schema<readonly Element[]>(
@@ -159,21 +172,29 @@ export function struct<Value extends object>(shape: Shape<Value>): Schema<Struct
 
 export function union<Cases extends object>(
   cases: {
-    readonly [Kind in keyof Cases]: Shape<Cases[Kind]>;
+    readonly [Kind in keyof Cases]: readonly [code: number, fields: Shape<Cases[Kind]>];
   },
 ): Schema<Union<Cases>> {
-  const kinds = Object.keys(cases);
-  const membersByPosition = Object.values<Shape<object>>(cases).map(membersOf);
+  const variants = Object.entries<readonly [number, object]>(cases).map(
+    ([kind, [code, shape]]) => ({
+      kind,
+      code,
+      members: membersOf(shape),
+    }),
+  );
+  const variantsByKind = new Map(variants.map((variant) => [variant.kind, variant]));
+  const variantsByCode = byCode(variants.map((variant) => [variant.code, variant]));
   return new Schema<Union<Cases>>(
     (value) => {
-      const position = kinds.indexOf(value.kind as string);
-      return pushFields(membersByPosition[position]!, value, [position]);
+      const { code, members } = variantsByKind.get(value.kind as string)!;
+      return pushFields(members, value, [code]);
     },
     (field) => {
-      const position = Array.isArray(field) ? field[0] : undefined;
-      const members = typeof position === "number" ? membersByPosition[position] : undefined;
-      if (members === undefined) return undefined;
-      return readFields(members, field, 1, { kind: kinds[position] }) as Union<Cases> | undefined;
+      const code = Array.isArray(field) ? field[0] : undefined;
+      const variant = typeof code === "number" ? variantsByCode[code] : undefined;
+      if (variant === undefined) return undefined;
+      const { kind, members } = variant;
+      return readFields(members, field, 1, { kind }) as Union<Cases> | undefined;
     },
   );
 }
