@@ -6,6 +6,7 @@ import { Glob } from "bun";
 const layers = [
   "base",
   "raft",
+  "machine",
   "store",
   "protocol",
   "storage",

@@ -33,7 +33,7 @@ type Filled = { readonly machine: StateMachine; readonly source: Puts };
 
 /** All keys exist. */
 function filled(keys: number): Filled {
-  const machine = new StateMachine(null, storeLimits, new DivergenceCheck(new Counters()));
+  const machine = new StateMachine(null, () => storeLimits, new DivergenceCheck(new Counters()));
   const source = new Puts({ keys, valueBytes: 64, order: "each-once-first" });
   for (const entry of source.entries(keys + 1)) machine.apply(entry, null);
   return { machine, source };

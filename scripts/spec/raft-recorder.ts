@@ -287,6 +287,7 @@ export class RaftRecorder {
         if (before.role === "leader") return hasChanged ? one("StepDown") : [];
         return hasChanged || sent.length > 0 ? one("ElectionTimeout") : [];
       case "propose":
+      case "propose-level":
         return hasChanged ? one("Propose", state.log.lastIndex - before.lastIndex) : [];
       case "read":
         return before.role === "leader"

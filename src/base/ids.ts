@@ -15,11 +15,14 @@ export type Term = Brand<"Term">;
 export type LogIndex = Brand<"LogIndex">;
 /** Number of changes of the store so far (store/command.ts). 0: none, for a key that does not exist. */
 export type Revision = Brand<"Revision">;
+/** The commands, limits and rules that a cluster uses (machine/feature-level.ts), from 1. */
+export type FeatureLevel = Brand<"FeatureLevel">;
 /** A time of a monotonic clock, in milliseconds. Durations are plain numbers with names that end in `Ms`. */
 export type Millis = Brand<"Millis">;
 
 export const idLimits = {
   nodeIdMax: 0xffff,
+  featureLevelMax: 0xffff,
   /** Terms and log indexes are stored in six bytes. */
   uint48Max: 2 ** 48 - 1,
 } as const;
@@ -52,6 +55,12 @@ export function logIndex(n: number): LogIndex {
 export function revision(n: number): Revision {
   assert(fitsUint48(n), "a revision is an integer from 0 to 2^48 - 1");
   return n as Revision;
+}
+
+export function featureLevel(n: number): FeatureLevel {
+  const isValid = Number.isInteger(n) && n >= 1 && n <= idLimits.featureLevelMax;
+  assert(isValid, "a feature level is an integer from 1 to 65535");
+  return n as FeatureLevel;
 }
 
 /** Whether a received value is valid as a term, log index or revision. */

@@ -4,7 +4,10 @@
  */
 import type { LogIndex } from "./ids.ts";
 
-/** With their numbers in the activity of a node (protocol/activity.ts). */
+/**
+ * The events in the activity of a node (protocol/activity.ts), with their numbers there. A released client drops an
+ * activity that contains any other number.
+ */
 export const nodeEventCodes = {
   "campaign-started": 0,
   "transfer-campaign-started": 1,
@@ -31,7 +34,12 @@ export const nodeEventCodes = {
   "repair-finished": 22,
   "message-refused": 23,
 } as const;
-export type NodeEventCode = keyof typeof nodeEventCodes;
+
+/** The other events only appear in the output of the node. */
+export type NodeEventCode = keyof typeof nodeEventCodes | "level-raised";
+
+export const isActivityCode = (code: NodeEventCode): code is keyof typeof nodeEventCodes =>
+  code in nodeEventCodes;
 
 export type NodeEvent = {
   readonly code: NodeEventCode;

@@ -8,10 +8,12 @@
  * A request is queued until nextNode() finds a node for it, and then waits for the response. After a timeout, or a
  * response such as "not-leader" or "busy", the request is queued again.
  */
+
 import type { Address } from "../base/address.ts";
 import { must, unreachable } from "../base/assert.ts";
 import { addMs, type Millis, millis, minTime, noDeadline } from "../base/ids.ts";
 import type { Random } from "../base/random.ts";
+import { firstLevel } from "../machine/feature-level.ts";
 import type {
   ClientResponse,
   OutgoingRequest,
@@ -21,6 +23,7 @@ import type {
 import { validateOperation } from "../protocol/command.ts";
 import type { DatagramToSend, ReceivedDatagram } from "../protocol/datagram.ts";
 import { isReadOperation, storeLimits } from "../store/command.ts";
+import { levelOfOperation } from "../store/levels.ts";
 import {
   isSuspect,
   LeaderFinder,
@@ -372,9 +375,12 @@ export class ClientCore {
     }
     const { pending, epoch } = attempt;
     // The remaining outcomes say that the copy which the node received had no effect. A request in one datagram arrives at
-    // most once. A request in chunks can arrive twice, and the second copy may be applied, unless the node refuses the request.
+    // most once. A request in chunks can arrive twice, and the second copy may be applied, unless the node refuses the request
+    // for a lasting reason. The feature level can be raised between the two copies.
     const isChunked = this.#transport.needsChunks(commandBytes(pending));
-    if (outcome.kind !== "refused" && isChunked) pending.mayHaveApplied = true;
+    const isAlwaysRefused =
+      outcome.kind === "refused" && rejectionOf(pending.spec, outcome.reason).kind === "refused";
+    if (!isAlwaysRefused && isChunked) pending.mayHaveApplied = true;
     // Only the response to the newest attempt causes a retry.
     const isLastAttempt = pending.lastAttempt === attempt && pending.state === "waiting";
     const isForLeader = requiresLeader(pending.spec);
@@ -449,7 +455,7 @@ export class ClientCore {
 
   #onRefused(pending: PendingRequest, refusal: RequestRefusalReason, isLastAttempt: boolean): void {
     const { spec } = pending;
-    const rejection: Rejection = { kind: "refused", refusal };
+    const rejection = rejectionOf(spec, refusal);
     switch (spec.kind) {
       case "register":
         // The writes that wait for the session are rejected too.
@@ -463,7 +469,7 @@ export class ClientCore {
         return;
       case "command":
         if (!isWrite(spec) || !hasUnknownOutcome(pending)) this.#reject(pending, rejection);
-        else if (isLastAttempt) this.#cancelRefused(pending, refusal);
+        else if (isLastAttempt) this.#cancelRefused(pending, rejection);
         return;
       case "read":
       case "node-query":
@@ -478,7 +484,7 @@ export class ClientCore {
    * earlier attempt. Sends a no-op with the same request id to find out. If the write was applied, the store returns
    * its cached reply. Otherwise the no-op uses up the id, so the write can never be applied.
    */
-  #cancelRefused(pending: PendingRequest, refusal: RequestRefusalReason): void {
+  #cancelRefused(pending: PendingRequest, refusal: Rejection): void {
     if (pending.spec.kind === "command" && pending.spec.operation.kind !== "noop") {
       pending.spec = { kind: "command", operation: { kind: "noop" } };
       pending.body = null;
@@ -530,7 +536,7 @@ export class ClientCore {
       if (pending.state === "waiting") this.#retryLater(pending);
     } else if (reply.kind === "done" && pending.refusal !== null) {
       // The no-op of `#cancelRefused` was applied, so the refused write never was.
-      this.#reject(pending, { kind: "refused", refusal: pending.refusal });
+      this.#reject(pending, pending.refusal);
     } else this.#completeWithReply(pending, outcome);
   }
 
@@ -660,6 +666,14 @@ export class ClientCore {
     if (nodes.every((node) => node.lastResponseAt < submittedAt)) return { kind: "unreachable" };
     return { kind: wasBusy ? "busy" : "no-leader" };
   }
+}
+
+/** A release without feature levels calls every command of a later level malformed. */
+function rejectionOf(spec: RequestSpec, refusal: RequestRefusalReason): Rejection {
+  const level = "operation" in spec ? levelOfOperation(spec.operation) : firstLevel;
+  return refusal === "level-too-low" || (refusal === "malformed" && level > firstLevel)
+    ? { kind: "level-too-low", level }
+    : { kind: "refused", refusal };
 }
 
 /** A read goes through the log, as a command, only if it is "logged" or reuses a request id. */

@@ -1,6 +1,7 @@
 /**
  * Parses the status s-expressions of the nodes and combines them into the status of the cluster.
  */
+
 import { addressesEqual, parseAddress } from "../base/address.ts";
 import { formatClusterId, isNodeId, type NodeId } from "../base/ids.ts";
 import {
@@ -13,6 +14,7 @@ import {
   type Sexp,
   SexpError,
 } from "../base/sexpr.ts";
+import { firstLevel } from "../machine/feature-level.ts";
 import type { NodeAddress } from "./nodes.ts";
 
 export type NodeStatus = {
@@ -44,6 +46,11 @@ export type NodeStatus = {
   readonly unconfirmedBy: readonly number[];
   /** Those of them that know another data folder of the node. */
   readonly rejectedBy: readonly number[];
+  /** The version of the node's program; null for a simulated node. */
+  readonly release: string | null;
+  /** The feature level of its store, and the highest one that its release supports. */
+  readonly level: number;
+  readonly supportedLevel: number;
 };
 
 /**
@@ -57,6 +64,9 @@ export type ReportedMembers = {
   /** Whether a membership change is in progress. */
   readonly isChanging: boolean;
 };
+
+/** The only version whose status contains neither the version nor a feature level. */
+const releaseWithoutLevels = "0.1.0";
 
 /** Parses the status of a node. Returns null if the text is not a status. */
 export function parseNodeStatus(text: string): NodeStatus | null {
@@ -72,6 +82,7 @@ export function parseNodeStatus(text: string): NodeStatus | null {
   const store = getListField(value, "store");
   const snapshot = getListField(value, "snapshot");
   const members = getListField(value, "members");
+  const supportedLevel = getIntegerField(value, "supported-level");
   return {
     id: id.value,
     role,
@@ -98,6 +109,9 @@ export function parseNodeStatus(text: string): NodeStatus | null {
     isDiskStalled: getTextField(value, "disk") === "stalled",
     unconfirmedBy: integersIn(value, "unconfirmed-by"),
     rejectedBy: integersIn(value, "rejected-by"),
+    release: supportedLevel === null ? releaseWithoutLevels : getTextField(value, "release"),
+    level: getIntegerField(value, "level") ?? firstLevel,
+    supportedLevel: supportedLevel ?? firstLevel,
   };
 }
 
@@ -225,7 +239,7 @@ export function combineStatuses(statuses: readonly NodeStatus[]): Omit<ClusterSt
 }
 
 /** The leader with the highest term; without a leader, the node with the most committed entries. */
-const mostUpToDate = (statuses: readonly NodeStatus[]): NodeStatus | null =>
+export const mostUpToDate = (statuses: readonly NodeStatus[]): NodeStatus | null =>
   statuses.reduce<NodeStatus | null>((best, next) => {
     if (best === null) return next;
     const [isLeader, isBestLeader] = [next.role === "leader", best.role === "leader"];

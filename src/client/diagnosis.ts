@@ -225,7 +225,7 @@ function formatCuts(cuts: readonly CutLink[]): string {
 // Text.
 
 /** `node 2`, `nodes 2 and 3`, `nodes 2, 3 and 4` */
-function formatNodes(ids: readonly number[]): string {
+export function formatNodes(ids: readonly number[]): string {
   const sorted = ids.toSorted((a, b) => a - b);
   if (sorted.length === 1) return `node ${sorted[0]}`;
   return `nodes ${sorted.slice(0, -1).join(", ")} and ${sorted.at(-1)}`;

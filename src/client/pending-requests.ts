@@ -3,11 +3,12 @@
  * wire, so a response can be matched to an attempt. A write is rejected only if every one of its attempts is known to
  * have no effect, now or later.
  */
+
 import { assert, must, unreachable } from "../base/assert.ts";
 import { type Millis, millis, noDeadline } from "../base/ids.ts";
 import type { Random } from "../base/random.ts";
 import { SequentialMap } from "../base/sequential-map.ts";
-import type { OutgoingRequest, RequestRefusalReason } from "../protocol/client-messages.ts";
+import type { OutgoingRequest } from "../protocol/client-messages.ts";
 import { encodeCommand, isPlainPut } from "../protocol/command.ts";
 import {
   canChangeStore,
@@ -20,6 +21,7 @@ import type { Node } from "./nodes.ts";
 import type {
   CompletedRequest,
   NodeQuery,
+  Rejection,
   RequestHandle,
   RequestId,
   RequestResult,
@@ -87,7 +89,7 @@ export type PendingRequest = {
   /** Whether an attempt that is no longer in `openAttempts` may have been applied. */
   mayHaveApplied: boolean;
   /** Why a node refused the write. Set when the write is replaced by a no-op (see `spec`). */
-  refusal: RequestRefusalReason | null;
+  refusal: Rejection | null;
 };
 
 type NewRequest = Pick<PendingRequest, "spec" | "deadline"> & {

@@ -5,6 +5,7 @@
 import { type Address, formatAddress } from "../base/address.ts";
 import { unreachable } from "../base/assert.ts";
 import {
+  type FeatureLevel,
   formatClusterId,
   isUint48,
   type LogIndex,
@@ -78,7 +79,9 @@ export type Rejection =
   /** The operation exceeds a limit. It was not sent. */
   | { readonly kind: "invalid"; readonly problem: InvalidOperationReason }
   /** A node cannot decode the request, or the role of the client does not permit it. */
-  | { readonly kind: "refused"; readonly refusal: RequestRefusalReason }
+  | { readonly kind: "refused"; readonly refusal: Exclude<RequestRefusalReason, "level-too-low"> }
+  /** The operation needs this feature level, and the cluster has a lower one. */
+  | { readonly kind: "level-too-low"; readonly level: FeatureLevel }
   /** No node has responded since the request was submitted. */
   | { readonly kind: "unreachable" }
   /** Nodes respond, but none is a leader with a quorum. */

@@ -242,7 +242,8 @@ const dropped: ServerMessage = { kind: "dropped" };
 function decodeServerMessage({ kind, body }: TransferMessage, cluster: number): ServerMessage {
   switch (kind) {
     case "response-batch": {
-      const responses = decodeResponseBatch(body);
+      // A response of a later release is ignored like a lost one. The others of its batch count.
+      const responses = decodeResponseBatch(body, () => undefined);
       return responses === null ? dropped : { kind: "responses", responses };
     }
     case "watch-events": {

@@ -2,19 +2,21 @@
  * A cluster on this machine while `cluster up` runs: its processes, `cluster.json`, the control channel, and
  * the monitor that polls the nodes for their leader.
  */
+
 import { randomBytes } from "node:crypto";
 import { join } from "node:path";
 import { type Address, formatAddress } from "../base/address.ts";
 import { must, unreachable } from "../base/assert.ts";
 import { exitCodes, OperatorError } from "../base/error.ts";
 import { type NodeId, nodeId } from "../base/ids.ts";
+import { clusterLevel } from "../client/cluster-level.ts";
 import { type ClusterStatus, clusterStatus } from "../client/cluster-status.ts";
 import type { Partition } from "../gateway/control-action.ts";
 import { formatFlags, type GatewayConfig, type JoinOptions } from "../node/config.ts";
 import { GatewayProcess } from "../node/gateway-process.ts";
 import { describeExit } from "../platform/child-process.ts";
 import { createDataFolder } from "../platform/disk.ts";
-import { queryCluster } from "../platform/node-client.ts";
+import { queryCluster, runAdminRequest } from "../platform/node-client.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
 import { type ClusterNode, removeDataFiles, writeClusterFile } from "./cluster-file.ts";
 import { addressAt, assertPortFree, type ClusterPlan, initialAddresses } from "./cluster-plan.ts";
@@ -74,7 +76,13 @@ export type NodeStartOptions = {
  */
 type ClusterMember = ClusterNode & { readonly replaces: NodeId | null };
 
-const timing = { pollUntilReadyMs: 25, pollMs: 400, responseMs: 300, restartMs: 60_000 } as const;
+const timing = {
+  pollUntilReadyMs: 25,
+  pollMs: 400,
+  responseMs: 300,
+  restartMs: 60_000,
+  upgradeMs: 2000,
+} as const;
 const failedNodeLogLines = 5;
 
 export class LocalCluster {
@@ -290,9 +298,26 @@ export class LocalCluster {
   async #monitorCluster(): Promise<void> {
     while (this.#phase === "running") {
       this.#status = await this.#queryNodes();
+      if (this.#phase === "running") await this.#raiseLevel();
       if (this.#phase === "running") this.#updateLeader();
       await Bun.sleep(this.#readyInfo === null ? timing.pollUntilReadyMs : timing.pollMs);
     }
+  }
+
+  /** All nodes run this executable, so the cluster gets its feature level as soon as all members respond. */
+  async #raiseLevel(): Promise<void> {
+    const { nodes, quorum } = this.#status;
+    const status = clusterLevel(nodes.flatMap((node) => node.status ?? []));
+    if (quorum !== "yes" || status === null || status.possible === status.level) return;
+    const { plan, keys } = this.#options;
+    // If this fails, the next poll tries again.
+    await runAdminRequest({
+      action: { kind: "upgrade", level: status.possible },
+      nodes: () => nodes.map(({ address }) => address),
+      clusterId: plan.file.clusterId,
+      keys,
+      timeoutMs: timing.upgradeMs,
+    });
   }
 
   #queryNodes(): Promise<ClusterStatus> {

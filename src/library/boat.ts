@@ -89,6 +89,8 @@ export type PutOptions = CallOptions & {
   readonly ttlMs?: number;
   /** Delete the key when this lease ends. */
   readonly lease?: Lease;
+  /** The key must exist, and keeps its lease or TTL. Needs feature level 2. */
+  readonly keepLease?: boolean;
 };
 
 /** Keys that begin with `prefix`, are at least `from`, and less than `to`. An empty `to` is an error. */
@@ -119,6 +121,7 @@ const putOptions: readonly (keyof PutOptions)[] = [
   "ifRevision",
   "ttlMs",
   "lease",
+  "keepLease",
   ...callOptions,
 ];
 const lockOptions: readonly (keyof LockOptions)[] = ["ttlMs", "waitMs", "signal"];
@@ -169,7 +172,12 @@ export class Boat {
   /** Writes a key. Throws a ConditionFailedError if a condition is given and does not hold. */
   async put(key: string, value: Value, options: PutOptions = {}): Promise<{ revision: number }> {
     checkFields(options, putOptions);
-    const { ifAbsent = false, ifRevision, ttlMs, lease } = options;
+    const { ifAbsent = false, ifRevision, ttlMs, lease, keepLease = false } = options;
+    checkArgument(typeof keepLease === "boolean", "`keepLease` must be true or false");
+    checkArgument(
+      !keepLease || (!ifAbsent && ttlMs === undefined && lease === undefined),
+      "`keepLease` excludes `ifAbsent`, `ttlMs` and `lease`",
+    );
     checkArgument(typeof ifAbsent === "boolean", "`ifAbsent` must be true or false");
     checkArgument(
       ttlMs === undefined || lease === undefined,
@@ -192,8 +200,12 @@ export class Boat {
         : ttlMs === undefined
           ? null
           : { kind: "ttl", ttlMs };
-    const operation = putOperation(encodeKey(key), encodeValue(value), { condition, expiry });
+    const put = putOperation(encodeKey(key), encodeValue(value), { condition, expiry });
+    const operation: Operation = keepLease
+      ? { ...put, kind: "update", expiry: { kind: "keep" } }
+      : put;
     const { reply } = await this.#send(operation, options);
+    if (reply.kind === "absent") throw conditionFailedError(key, 0);
     if (reply.kind === "condition-failed") throw conditionFailedError(key, reply.revision);
     if (reply.kind === "written") return { revision: reply.revision };
     throw replyError(reply);

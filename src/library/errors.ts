@@ -153,6 +153,10 @@ export function rejectionError(
   if (reason.kind === "invalid") {
     return invalidOperationError(reason.problem);
   }
+  if (reason.kind === "level-too-low") {
+    const text = `the call needs feature level ${reason.level}, and the cluster has a lower one: when all nodes run the new release, run \`rusty-boat cluster upgrade\``;
+    return new BoatError(text, { code: reason.kind, applied });
+  }
   if (reason.kind === "refused" && reason.refusal === "not-permitted") {
     const text = "the key of this client permits only reads";
     return new BoatError(text, { code: reason.refusal, applied });

@@ -6,14 +6,17 @@
  * A node whose journal is not empty never asks to be added again: it may have been removed, and its `--join`
  * flag is still there.
  */
+
 import { type Address, addressesEqual, formatAddress } from "../base/address.ts";
 import { exitCodes, OperatorError } from "../base/error.ts";
+import { latestLevel } from "../machine/feature-level.ts";
 import { type AdminResult, queryStatus, runAdminRequest } from "../platform/node-client.ts";
 import type { AdminRefusalReason } from "../protocol/client-messages.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
 import type { ConfigurationChange } from "../raft/configuration-change.ts";
 import { isVoter, memberIds } from "../raft/membership.ts";
 import type { MemberInfo } from "../raft/types.ts";
+import { releaseTooOldError } from "../replica/errors.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { JournalIdentity } from "../storage/record.ts";
 import type { JoinOptions, NodeConfig } from "./config.ts";
@@ -160,12 +163,16 @@ export const refusalMessages: Readonly<Record<AdminRefusalReason, string>> = {
   "not-a-voter": "the node is not a voter",
   "no-successor": "no other voter responds",
   "not-permitted": "only the secret of the nodes or an operator's key permits it",
+  "release-too-old": "the release of a node does not support the feature level",
+  "unknown-request": "the release of the leader does not know this request",
 };
 
 function joinRefusedError(
   { id, dataFolder }: NodeConfig,
   reason: AdminRefusalReason,
 ): OperatorError {
+  if (reason === "release-too-old")
+    return releaseTooOldError(id, { level: null, supportedLevel: latestLevel });
   return new OperatorError({
     code: "join-refused",
     message: `node ${id} cannot join the cluster`,

@@ -2,6 +2,7 @@
  * Runs one node in this process. `serve` has the steps in order: open the journal, run the replica on a socket, join
  * the cluster, and stop.
  */
+
 import { existsSync } from "node:fs";
 import { join as joinPath } from "node:path";
 import { formatAddress, isWildcard } from "../base/address.ts";
@@ -32,6 +33,7 @@ import { discoverClusterId, type StartState, updateMembership } from "./join.ts"
 import { isBlockedLinks, LinkFilter } from "./link-filter.ts";
 import { startLocationRecorder } from "./location-recorder.ts";
 import { createLogger, type Logger } from "./logger.ts";
+import { release } from "./release.ts";
 import { openOrRepair, type RepairOptions } from "./repair.ts";
 
 /** A leader that stops waits up to `waitMs` for another node to take over the leadership. */
@@ -223,7 +225,7 @@ async function openNodeJournal(
   const create = { incarnation: randomId(), configuration: initialConfiguration(config) };
   const journal = { disk, node, cluster: await clusterIdOf(config, keys), create, segmentBytesMax };
   checkNotCopied(disk, node);
-  const transport = { ...addresses, datagramBytesMax };
+  const transport = { ...addresses, datagramBytesMax, release };
   const opened = config.repair
     ? await openOrRepair({ ...options, journal, listen, transport })
     : openJournal(journal);
@@ -314,6 +316,7 @@ const replicaSettings = (
     electionMsMax: electionMsMaxFor(config.electionMsMin),
   },
   preVote: true,
+  release,
 });
 
 /**

@@ -1,6 +1,6 @@
 /** Requests to single nodes: their status, which every node answers in every state, and membership changes. */
 import { type Address, formatAddress, parseAddress } from "../base/address.ts";
-import { addMs, type LogIndex, type NodeId, type Term } from "../base/ids.ts";
+import { addMs, type FeatureLevel, type LogIndex, type NodeId, type Term } from "../base/ids.ts";
 import { datagramBytesDefault } from "../base/network.ts";
 import {
   type ClusterStatus,
@@ -116,7 +116,8 @@ function withoutRepetitions(reports: readonly NodeStatusReport[]): readonly Node
 
 export type AdminAction =
   | { readonly kind: "change"; readonly changes: readonly ConfigurationChange[] }
-  | { readonly kind: "transfer"; readonly target: NodeId };
+  | { readonly kind: "transfer"; readonly target: NodeId }
+  | { readonly kind: "upgrade"; readonly level: FeatureLevel };
 
 export type AdminResult =
   | { readonly kind: "done" }
@@ -137,7 +138,7 @@ type AdminRequestOptions = {
 const adminTiming = { responseMs: 300, retryMs: 50 } as const;
 
 /**
- * Sends a membership change or a leadership transfer and retries it until it is done, is refused, or times out. Follows
+ * Sends a membership change, a leadership transfer or an upgrade, and retries it until it is done, is refused, or times out. Follows
  * redirects to the leader, and updates the expected version after a conflict (see protocol/client-messages.ts).
  */
 export async function runAdminRequest(options: AdminRequestOptions): Promise<AdminResult> {
@@ -185,15 +186,19 @@ function redirectTarget(target: Address | undefined, redirect: string | null): A
   return parseAddress(redirect);
 }
 
+function withExpectedVersion(action: AdminAction, expected: ExpectedVersion): AdminCommand {
+  if (action.kind === "upgrade") return action;
+  return action.kind === "change"
+    ? { ...action, expectedVersion: expected.configurationIndex }
+    : { ...action, expectedVersion: expected.term };
+}
+
 async function sendOnce(
   to: Address,
   { action, clusterId, keys }: AdminRequestOptions,
   expected: ExpectedVersion,
 ): Promise<AdminOutcome | null> {
-  const command: AdminCommand =
-    action.kind === "change"
-      ? { ...action, expectedVersion: expected.configurationIndex }
-      : { ...action, expectedVersion: expected.term };
+  const command = withExpectedVersion(action, expected);
   const node = await NodeClient.open(to, { cluster: clusterId, keys });
   const response = await node?.ask({ kind: "admin", command }, adminTiming.responseMs);
   node?.close();

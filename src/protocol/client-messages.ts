@@ -58,6 +58,7 @@ import {
   array,
   index,
   integer,
+  level,
   node,
   nullable,
   oneOf,
@@ -210,8 +211,10 @@ export const packRequests = (
 ): readonly Uint8Array[] => packBatch(requests, writeRequest, bodyBytes, largeBodyBytes);
 
 /** Returns null if the body is malformed. Never throws. The result does not refer to `body`. */
-export const decodeRequestBatch = (body: Uint8Array): readonly ClientRequest[] | null =>
-  decodeBatch(body, readRequest);
+export const decodeRequestBatch = (
+  body: Uint8Array,
+  onUnknown?: OnUnknown,
+): readonly ClientRequest[] | null => decodeBatch(body, readRequest, onUnknown);
 
 // Responses.
 
@@ -224,10 +227,10 @@ const requestOutcome = union({
   /** The node is overloaded, or is transferring leadership. Nothing was appended; the client can retry later. */
   busy: [2, {}],
   /**
-   * The node refuses every copy of this request: it cannot decode the command, or the role of the client does not permit it. A
-   * node that runs another release may accept it.
+   * The node refuses this request: it cannot decode the request, the role of the client does not permit it, or
+   * it needs a higher feature level than the cluster has. A node that runs another release may accept it.
    */
-  refused: [3, { reason: oneOf({ malformed: 0, "not-permitted": 1 }) }],
+  refused: [3, { reason: oneOf({ malformed: 0, "not-permitted": 1, "level-too-low": 2 }) }],
   /** A later leader replaced the entry of this attempt, which therefore never commits. */
   replaced: [4, {}],
   /**
@@ -335,8 +338,10 @@ export const packResponses = (
 ): readonly Uint8Array[] => packBatch(responses, writeResponse, bodyBytes);
 
 /** Returns null if the body is malformed. Never throws. The result does not refer to `body`. */
-export const decodeResponseBatch = (body: Uint8Array): readonly ClientResponse[] | null =>
-  decodeBatch(body, readResponse);
+export const decodeResponseBatch = (
+  body: Uint8Array,
+  onUnknown?: OnUnknown,
+): readonly ClientResponse[] | null => decodeBatch(body, readResponse, onUnknown);
 
 // Batches.
 
@@ -374,14 +379,39 @@ function packBatch<Element>(
   return bodies;
 }
 
+/**
+ * Called with the id of each element that is well-formed, but that this release cannot decode. Such an element is left out
+ * of the batch. Without this function, it makes the batch malformed.
+ */
+type OnUnknown = (id: number) => void;
+
 function decodeBatch<Element>(
   body: Uint8Array,
   read: () => Element | null,
+  onUnknown: OnUnknown | undefined,
 ): readonly Element[] | null {
   const count = unpacker.begin(body);
   if (count === null || count === 0 || count > batchLimits.elementsMax) return null;
-  const elements = readElements(count, read);
-  return unpacker.isAtEnd() ? elements : null;
+  const elements: Element[] = [];
+  const unknownIds: number[] = [];
+  for (let at = 0; at < count; at++) {
+    const from = unpacker.offset();
+    const element = read();
+    const id = element === null && onUnknown !== undefined ? skipElement(from) : null;
+    if (element !== null) elements.push(element);
+    else if (id !== null) unknownIds.push(id);
+    else return null;
+  }
+  if (!unpacker.isAtEnd()) return null;
+  for (const id of unknownIds) onUnknown?.(id);
+  return elements;
+}
+
+/** Moves to the end of the element that begins at `from`. Returns its id, or null if it is not well-formed. */
+function skipElement(from: number): number | null {
+  unpacker.seek(from);
+  const element = unpacker.value();
+  return Array.isArray(element) ? (uint.fromField(element[0]) ?? null) : null;
 }
 
 function readElements<Element>(
@@ -465,7 +495,7 @@ assert(
   "the changes of an entry fit into a message",
 );
 
-// Administration: membership changes and leadership transfer. A request states the desired result, so it can be retried
+// Administration: membership changes, leadership transfer and upgrades. A request states the desired result, so it can be retried
 // until that result is reached. It also names the configuration or term that it expects (`expectedVersion`), so a late
 // duplicate has no effect.
 
@@ -516,11 +546,17 @@ const adminCommand = union({
       expectedVersion: nullable(term),
     },
   ],
+  /** Raises the feature level of the cluster to at least this one. */
+  upgrade: [2, { level }],
 });
 export type AdminCommand = ValueOf<typeof adminCommand>;
 
 export const adminRequestSchema = struct({ id: uint, command: adminCommand });
 export type AdminRequest = ValueOf<typeof adminRequestSchema>;
+
+/** Returns the id of an admin request whose command this release cannot decode, or null if the body has no id. */
+export const decodeAdminRequestId = (body: Uint8Array): number | null =>
+  unpacker.begin(body) === null ? null : unpacker.uint48();
 
 const pendingReason = oneOf({
   started: 0,
@@ -531,6 +567,8 @@ const pendingReason = oneOf({
   "would-lose-quorum": 5,
   /** The member has not responded at its new address yet. */
   "address-not-confirmed": 6,
+  /** Only for "upgrade": a member has not said yet which levels it supports. */
+  "level-not-confirmed": 7,
 });
 const adminRefusalReason = oneOf({
   "unknown-member": 0,
@@ -542,6 +580,10 @@ const adminRefusalReason = oneOf({
   "no-successor": 6,
   "local-address": 7,
   "not-permitted": 8,
+  /** A member, or a node that asks to become one, does not support the feature level. */
+  "release-too-old": 9,
+  /** The node cannot decode the command. */
+  "unknown-request": 10,
 });
 export type AdminPendingReason = ValueOf<typeof pendingReason>;
 export type AdminRefusalReason = ValueOf<typeof adminRefusalReason>;

@@ -74,7 +74,9 @@ const condition: Schema<PutCondition> = union({
   absent: [1, {}],
   revision: [2, { revision }],
 });
-const expiry = union({ ttl: [0, { ttlMs }], lease: [1, { lease }] });
+const expiries = { ttl: [0, { ttlMs }], lease: [1, { lease }] } as const;
+const expiry = union(expiries);
+const updateExpiry = union({ ...expiries, keep: [2, {}] });
 const range = { prefix: key, from: key, to: key };
 
 const keySelection: Schema<string | KeyRange> = union({
@@ -129,6 +131,8 @@ const operationFields = {
   "lease-revoke": [12, { lease }],
   "lease-keep-alive": [13, { lease }],
   leases: [14, { after: lease, limit: uint }],
+  // From feature level 2 on (store/levels.ts).
+  update: [15, { key, value: nullable(value), condition, expiry: nullable(updateExpiry) }],
 } as const;
 
 export const operationKinds: readonly string[] = Object.keys(operationFields);
@@ -198,6 +202,7 @@ const txnRefusal = oneOf<TxnRefusal>({
   "out-of-range": 1,
   "reply-too-large": 2,
   "no-such-lease": 3,
+  "no-such-key": 4,
 });
 
 export const replySchema: Schema<Reply> = union({
@@ -356,12 +361,13 @@ function assertValid(toEncode: Operation): void {
 
 export function validateOperation(operation: Operation): InvalidOperationReason | null {
   switch (operation.kind) {
-    case "put": {
+    case "put":
+    case "update": {
       const { key, value, condition, expiry } = operation;
       const ttlProblem = expiry?.kind === "ttl" ? validateTtl(expiry.ttlMs) : null;
       return (
         validateKey(key) ??
-        validateValueLength(value.length) ??
+        validateValueLength(value?.length ?? 0) ??
         validateNumber(condition.kind === "revision" ? condition.revision : 0) ??
         validateNumber(expiry?.kind === "lease" ? expiry.lease : 0) ??
         ttlProblem
@@ -459,7 +465,7 @@ function payloadBytes(part: Compare | TxnOperation): number {
   const keys = "keys" in part ? part.keys : "key" in part ? part.key : "prefix" in part ? part : "";
   const keyBytes =
     typeof keys === "string" ? keys.length : keys.prefix.length + keys.from.length + keys.to.length;
-  return keyBytes + ("value" in part ? part.value.length : 0);
+  return keyBytes + ("value" in part ? (part.value?.length ?? 0) : 0);
 }
 
 const operationsOf = ({ success, failure }: Transaction): readonly TxnOperation[] => [

@@ -67,6 +67,7 @@ const codes = {
   "repair-response": 0x13,
   "link-probe": 0x14,
   "client-address": 0x15,
+  "level-exchange": 0x16,
   "request-batch": 0x81,
   "response-batch": 0x82,
   "status-request": 0x83,

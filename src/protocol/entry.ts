@@ -5,10 +5,11 @@
  *    0  u48  index, from 1
  *    6  u48  term, from 1
  *   12  u48  cluster time in milliseconds
- *   18  u8   kind: 1 noop, 2 command, 3 configuration
+ *   18  u8   kind: 1 noop, 2 command, 3 configuration, 4 level
  *   19  u8   0
  *   20  u32  body length
- *   24       body: empty for a noop, the encoded command (command.ts), or a CONFIGURATION
+ *   24       body: empty for a noop, the encoded command (command.ts), a CONFIGURATION, or the feature level as
+ *            u16, from 2
  *
  * CONFIGURATION
  *    0  u16  number of voters     2  u16  number of outgoing voters     4  u16  number of learners
@@ -24,11 +25,13 @@
  * bytes and within the limit, and the body of a noop is empty. A configuration must fill its body exactly, with ids of
  * 1 or more that ascend within each list; the MEMBER of a former member has an incarnation and no address.
  */
+
 import { assert, unreachable } from "../base/assert.ts";
 import { fromBinaryString, toBinaryString } from "../base/bytes.ts";
 import type { LogIndex, NodeId, Term } from "../base/ids.ts";
-import { idLimits, isNodeId, millis, nodeId } from "../base/ids.ts";
+import { featureLevel, idLimits, isNodeId, millis, nodeId } from "../base/ids.ts";
 import { readU16, readU32, readU48, writeU16, writeU32, writeU48 } from "../base/little-endian.ts";
+import { firstLevel } from "../machine/feature-level.ts";
 import type { Configuration, Entry, MemberInfo } from "../raft/types.ts";
 
 export const entryLimits = {
@@ -39,7 +42,8 @@ export const entryLimits = {
 const entryHeaderBytes = 24;
 
 const configurationHeaderBytes = 6;
-const kindCodes = { noop: 1, command: 2, configuration: 3 } as const;
+const kindCodes = { noop: 1, command: 2, configuration: 3, level: 4 } as const;
+const levelBytes = 2;
 
 /** Encoded size of the entry. */
 export const entryBytes = (entry: Entry): number => entryHeaderBytes + bodyBytes(entry);
@@ -66,6 +70,7 @@ export function writeEntry(entry: Entry, target: Uint8Array, offset: number): nu
   if (entry.kind === "configuration") {
     writeConfiguration(entry.body, target, offset + entryHeaderBytes);
   }
+  if (entry.kind === "level") writeU16(target, offset + entryHeaderBytes, entry.body);
   return next;
 }
 
@@ -99,6 +104,11 @@ export function readEntry(
     case kindCodes.configuration: {
       const body = readConfiguration(bytes, bodyAt, next);
       return body === null ? null : { index, term, time, kind: "configuration", body };
+    }
+    case kindCodes.level: {
+      const level = length === levelBytes ? readU16(bytes, bodyAt) : 0;
+      if (level <= firstLevel) return null;
+      return { index, term, time, kind: "level", body: featureLevel(level) };
     }
     default:
       return null;
@@ -174,6 +184,8 @@ function bodyBytes(entry: Entry): number {
       return entry.body.length;
     case "configuration":
       return configurationBytes(entry.body);
+    case "level":
+      return levelBytes;
     default:
       return unreachable(entry);
   }

@@ -208,6 +208,10 @@ export const unpacker = {
   },
   /** Position of the next value. */
   offset: (): number => offset,
+  /** Returns to a position that `offset` has reported. */
+  seek(to: number): void {
+    offset = to;
+  },
   /** The body as a plain Uint8Array. */
   bytes: (): Uint8Array => source,
   isAtEnd: (): boolean => offset === source.length,

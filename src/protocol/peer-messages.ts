@@ -1,5 +1,5 @@
 /**
- * Messages between servers: those of Raft, and those of journal repair, identity exchange and divergence detection.
+ * Messages between servers: those of Raft, and those of journal repair, identity exchange, feature levels and divergence detection.
  *
  * The frequent messages of Raft are arrays of numbers, with a faster encoder:
  *    append-request      term, previous index, previous term, commit index, entries
@@ -24,6 +24,7 @@ import {
   bytes,
   index,
   integer,
+  level,
   nullable,
   oneOf,
   positive,
@@ -259,6 +260,16 @@ export const identityMessageSchema = union({
   response: [1, { incarnation: positive }],
 });
 export type IdentityMessage = ValueOf<typeof identityMessageSchema>;
+
+/**
+ * `level` is the highest feature level that the sender supports (replica/level-keeper.ts). `askedAt` is a time of the
+ * clock of the server that asks; the response repeats it.
+ */
+export const levelMessageSchema = union({
+  request: [0, { level, askedAt: uint }],
+  response: [1, { level, askedAt: uint }],
+});
+export type LevelMessage = ValueOf<typeof levelMessageSchema>;
 
 /** The leader sends the hash of its store after it applied the entry at `index`, so that followers detect divergence. */
 export const storeHashSchema = struct({

@@ -11,6 +11,7 @@
 import { assert } from "../base/assert.ts";
 import { fromBinaryString, toBinaryString } from "../base/bytes.ts";
 import {
+  type FeatureLevel,
   idLimits,
   isNodeId,
   type LogIndex,
@@ -87,6 +88,7 @@ export const uint32 = integer(0, 2 ** 32 - 1);
 export const index = integer<LogIndex>(0, idLimits.uint48Max);
 export const revision = integer<Revision>(0, idLimits.uint48Max);
 export const term = integer<Term>(0, idLimits.uint48Max);
+export const level = integer<FeatureLevel>(1, idLimits.featureLevelMax);
 export const node = new Schema<NodeId>(unchanged, (field) => (isNodeId(field) ? field : undefined));
 
 export const boolean = new Schema<boolean>(unchanged, (field) =>

@@ -43,7 +43,7 @@ export const estimatedEntryBytes = (entry: Entry): number =>
 
 function estimatedBodyBytes(entry: Entry): number {
   if (entry.kind === "command") return entry.body.length;
-  const memberInfo = entry.body?.memberInfo ?? [];
+  const memberInfo = entry.kind === "configuration" ? (entry.body.memberInfo ?? []) : [];
   return 64 + memberInfo.reduce((sum, { address }) => sum + 16 + (address?.host.length ?? 0), 0);
 }
 

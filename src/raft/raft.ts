@@ -7,7 +7,7 @@
  * every step.
  */
 import { unreachable } from "../base/assert.ts";
-import type { LogIndex, Millis, NodeId } from "../base/ids.ts";
+import type { FeatureLevel, LogIndex, Millis, NodeId } from "../base/ids.ts";
 import { millis, minTime } from "../base/ids.ts";
 import {
   onElectionTimeout,
@@ -54,6 +54,8 @@ export type RaftInput =
   | { readonly kind: "tick" }
   /** Commands of clients. Ignored if `proposalRefusal` returns a reason. */
   | { readonly kind: "propose"; readonly commands: readonly Uint8Array[] }
+  /** Like "propose", for an entry that raises the feature level. */
+  | { readonly kind: "propose-level"; readonly level: FeatureLevel }
   /** Requests a read index for linearizable reads. The result appears in `readsReady` or `readsFailed` of the effects. */
   | { readonly kind: "read"; readonly readId: ReadId }
   /** This server's disk has all log entries up to `last`. */
@@ -116,6 +118,8 @@ function handleInput(state: RaftState, input: RaftInput): void {
       return onTick(state);
     case "propose":
       return propose(state, input.commands);
+    case "propose-level":
+      return proposeLevel(state, input.level);
     case "read":
       return requestRead(state, input.readId);
     case "durable":
@@ -142,6 +146,12 @@ function propose(state: RaftState, commands: readonly Uint8Array[]): void {
   const { role } = state;
   if (role.kind !== "leader" || role.transfer !== null) return;
   for (const body of commands) appendAsLeader(state, role, { kind: "command", body });
+}
+
+function proposeLevel(state: RaftState, level: FeatureLevel): void {
+  const { role } = state;
+  if (role.kind === "leader" && proposalRefusal(state) === null)
+    appendAsLeader(state, role, { kind: "level", body: level });
 }
 
 function onTick(state: RaftState): void {

@@ -1,6 +1,6 @@
 /** The basic types of Raft. */
 import type { Address } from "../base/address.ts";
-import type { LogIndex, Millis, NodeId, Term } from "../base/ids.ts";
+import type { FeatureLevel, LogIndex, Millis, NodeId, Term } from "../base/ids.ts";
 
 /** Identifies a log entry. If two logs contain the same EntryId, all entries before it are equal too (§5.3). */
 export type EntryId = { readonly index: LogIndex; readonly term: Term };
@@ -43,7 +43,9 @@ export type Entry =
       readonly time: Millis;
       readonly kind: "configuration";
       readonly body: Configuration;
-    });
+    })
+  /** Raises the feature level of the state machine. For Raft it is an entry like a command. */
+  | (EntryId & { readonly time: Millis; readonly kind: "level"; readonly body: FeatureLevel });
 
 /** The state besides the log that must survive a crash (paper Fig. 2, "Persistent state"). */
 export type HardState = { readonly term: Term; readonly votedFor: NodeId | null };

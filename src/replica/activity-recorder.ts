@@ -4,9 +4,8 @@
  *
  * The recorder compares the state after each turn with what it recorded last, so no handler has to report a change.
  */
-import { assert } from "../base/assert.ts";
 import { distantPast, indexBefore, type LogIndex, type Millis, noIndex } from "../base/ids.ts";
-import type { NodeEvent } from "../base/node-event.ts";
+import { isActivityCode, type NodeEvent } from "../base/node-event.ts";
 import { type ActivityEvent, activityLimits, type RecentEntry } from "../protocol/activity.ts";
 import { decodeCommand, viewPlainPut } from "../protocol/command.ts";
 import { estimatedEntryBytes } from "../raft/log.ts";
@@ -94,7 +93,8 @@ export class ActivityRecorder {
   /** Called at the end of each turn, with the events that the turn reports. */
   onTurn(at: Millis, state: RaftState, applied: LogIndex, events: readonly NodeEvent[]): void {
     for (const { code, text, entries = null, silentMs = null } of events)
-      this.#addOther({ kind: "report", at, code, text, entries, silentMs });
+      if (isActivityCode(code))
+        this.#addOther({ kind: "report", at, code, text, entries, silentMs });
     this.#recordState(at, state);
     this.#recordProgress(at, state, applied);
     this.#measureCommit(at, state, applied);
@@ -254,7 +254,7 @@ function summarizeEntry(entry: Entry): RecentEntry {
   const put = viewPlainPut(entry.body);
   if (put !== null) return { index, term, operation: "put", key: decodePutKey(put) };
   const command = decodeCommand(entry.body);
-  assert(command !== null, "commands in the log are valid");
+  if (command === null) return { index, term, operation: "unknown", key: null };
   if (command.kind !== "request") return { index, term, operation: command.kind, key: null };
   const { operation } = command;
   const key = "key" in operation ? operation.key : null;

@@ -1,11 +1,12 @@
 /**
- * Handles requests of operators: membership changes and leadership transfers. A request states the wanted result,
+ * Handles requests of operators: membership changes, leadership transfers and upgrades. A request states the wanted result,
  * so a retry is safe: it returns whether the result is reached, what it waits for, or why it is refused. No state
  * is kept per request.
  *
  * A request names the configuration or term that the operator saw. If that has changed, the request is rejected, so
  * a delayed duplicate has no effect.
  */
+
 import { unreachable } from "../base/assert.ts";
 import type { Millis, NodeId } from "../base/ids.ts";
 import type { AdminCommand, AdminOutcome } from "../protocol/client-messages.ts";
@@ -14,6 +15,7 @@ import { bestTransferTarget, transferRefusal } from "../raft/leadership-transfer
 import { membershipChangeRefusal } from "../raft/membership-change.ts";
 import type { step } from "../raft/raft.ts";
 import { knownLeader, type RaftState } from "../raft/state.ts";
+import type { LevelKeeper } from "./level-keeper.ts";
 import type { ReplicaTransport } from "./transport.ts";
 
 type CommandOfKind<Kind> = Extract<AdminCommand, { readonly kind: Kind }>;
@@ -22,11 +24,18 @@ export class AdminHandler {
   readonly #state: RaftState;
   readonly #step: typeof step;
   readonly #transport: ReplicaTransport;
+  readonly #levels: LevelKeeper;
 
-  constructor(state: RaftState, transport: ReplicaTransport, runStep: typeof step) {
-    this.#step = runStep;
-    this.#state = state;
-    this.#transport = transport;
+  constructor(options: {
+    state: RaftState;
+    transport: ReplicaTransport;
+    levels: LevelKeeper;
+    step: typeof step;
+  }) {
+    this.#step = options.step;
+    this.#state = options.state;
+    this.#transport = options.transport;
+    this.#levels = options.levels;
   }
 
   handle(now: Millis, command: AdminCommand): AdminOutcome {
@@ -41,6 +50,10 @@ export class AdminHandler {
         return this.#change(now, command);
       case "transfer":
         return this.#transfer(now, command);
+      case "upgrade": {
+        const notReady = membershipChangeRefusal(this.#state, null);
+        return notReady === null ? this.#levels.raise(now, command.level) : pending(notReady);
+      }
       default:
         return unreachable(command);
     }
@@ -60,6 +73,11 @@ export class AdminHandler {
     if (result.kind === "invalid") return { kind: "refused", reason: result.reason };
     const { me } = state.settings;
     if (this.#hasUnconfirmedMove(command, (id) => id !== me)) return addressNotConfirmed;
+    for (const change of changes) {
+      if (change.kind !== "add" || change.member.id === me) continue;
+      const objection = this.#levels.checkNewMember(now, change.member.id, change.member.address);
+      if (objection !== null) return objection;
+    }
     if (expectedVersion !== state.membership.configurationIndex) return versionConflict(state);
     const { target } = result;
     const refusal = membershipChangeRefusal(state, target);

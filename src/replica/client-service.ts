@@ -3,6 +3,7 @@
  * linearizable read is answered when a heartbeat round has confirmed the leader and everything committed before the
  * read is applied (dissertation 6.4). A stale read is answered at once, with its staleness.
  */
+
 import type { Address } from "../base/address.ts";
 import { must } from "../base/assert.ts";
 import type { LogIndex, Millis } from "../base/ids.ts";
@@ -14,8 +15,10 @@ import { knownLeader, type RaftState, type ReadId } from "../raft/state.ts";
 import type { Entry } from "../raft/types.ts";
 import type { ReadOperation, Reply, StoreCommand } from "../store/command.ts";
 import { prefetchCount } from "../store/key-table.ts";
+import { levelOfCommand } from "../store/levels.ts";
 import type { Counters } from "./counters.ts";
 import { clusterTime } from "./lease-expirer.ts";
+import type { LevelKeeper } from "./level-keeper.ts";
 import {
   PendingWrites,
   type RequestOrigin,
@@ -51,6 +54,7 @@ export class ClientService {
   readonly #step: typeof step;
   readonly #stateMachine: StateMachine;
   readonly #transport: ResponseTransport;
+  readonly #levels: Pick<LevelKeeper, "admitsCommand">;
   /** Reads that wait for the next read index request. */
   #newReads: PendingRead[] = [];
   readonly #readBatches = new Map<ReadId, ReadBatch>();
@@ -76,6 +80,7 @@ export class ClientService {
     state: RaftState;
     stateMachine: StateMachine;
     transport: ResponseTransport;
+    levels: Pick<LevelKeeper, "admitsCommand">;
     counters: Counters;
     step: typeof step;
   }) {
@@ -83,6 +88,7 @@ export class ClientService {
     this.#state = options.state;
     this.#stateMachine = options.stateMachine;
     this.#transport = options.transport;
+    this.#levels = options.levels;
     this.#counters = options.counters;
   }
 
@@ -131,7 +137,7 @@ export class ClientService {
     this.#readCount += 1;
   }
 
-  /** Decodes the command before proposing it: an entry that cannot be decoded would stop every server. */
+  /** Decodes the command before proposing it: an entry that cannot be decoded, or that needs a higher feature level, would stop every server. */
   #proposeWrite(origin: RequestOrigin, bytes: Uint8Array): void {
     const { pendingWrites } = this;
     const state = this.#state;
@@ -139,6 +145,8 @@ export class ClientService {
     const command = put === null ? decodeCommand(bytes) : null;
     const id = put ?? writeIdOf(command);
     if (id === null) return this.answer(origin, malformed);
+    const admitted = command === null ? "yes" : this.#levels.admitsCommand(levelOfCommand(command));
+    if (admitted !== "yes") return this.answer(origin, admitted === "no" ? levelTooLow : busy);
     if (pendingWrites.attachRetry(origin, id, state.term)) return;
     if (proposalRefusal(state) !== null) return this.#failWrite(origin, busy);
     if (!pendingWrites.hasRoomForWrite()) return this.#failWrite(origin, busy);
@@ -219,8 +227,8 @@ export class ClientService {
     }
   }
 
-  /** Applies committed entries and answers the writes that wait for them. */
-  applyCommitted(): void {
+  /** Applies committed entries and answers the writes that wait for them. Stops at an unknown command, and returns false then. */
+  applyCommitted(): boolean {
     const { log, commitIndex } = this.#state;
     while (this.#stateMachine.applied < commitIndex) {
       const { applied } = this.#stateMachine;
@@ -228,8 +236,9 @@ export class ClientService {
       const entries: Entry[] = [];
       for (let at = 1; at <= count; at++) entries.push(log.entryAt(addToIndex(applied, at)));
       this.#stateMachine.prefetch(entries);
-      for (const entry of entries) this.#applyNext(entry);
+      for (const entry of entries) if (!this.#applyNext(entry)) return false;
     }
+    return true;
   }
 
   /** Answers the reads whose read index is applied. */
@@ -243,16 +252,20 @@ export class ClientService {
     }
   }
 
-  #applyNext(entry: Entry): void {
+  #applyNext(entry: Entry): boolean {
     const { pendingWrites } = this;
     const { index, term } = entry;
     const write = pendingWrites.removeWrite(index);
     const isSameEntry = write !== null && write.term === term;
     const result = this.#stateMachine.apply(entry, isSameEntry ? write.command : null);
-    if (write === null) return;
-    if (!isSameEntry) return this.#failWrite(write.origin, replaced);
-    const reply = must(result, "the entry of a pending write is a command");
-    this.answer(write.origin, { kind: "replied", reply, index, term });
+    if (result === "unknown-command") return false;
+    if (write === null) return true;
+    if (!isSameEntry) this.#failWrite(write.origin, replaced);
+    else {
+      const reply = must(result, "the entry of a pending write is a command");
+      this.answer(write.origin, { kind: "replied", reply, index, term });
+    }
+    return true;
   }
 
   /** Called at the start of each turn: `readBytesMax` applies to one turn. */
@@ -315,3 +328,4 @@ const busy: RequestOutcome = { kind: "busy" };
 /** Another entry was committed at the index of the write, so this attempt had no effect. */
 const replaced: RequestOutcome = { kind: "replaced" };
 const malformed: RequestOutcome = { kind: "refused", reason: "malformed" };
+const levelTooLow: RequestOutcome = { kind: "refused", reason: "level-too-low" };

@@ -1,6 +1,8 @@
 /** `(node 1 (role leader) (term 3) … (applied 42) … (journal …) (waiting …) (counters …))` */
+
 import { indexAfter, type NodeId } from "../base/ids.ts";
 import { formatSexp, list, type SexpList, symbol, symbolOrString, tagged } from "../base/sexpr.ts";
+import { latestLevel } from "../machine/feature-level.ts";
 import { describeState } from "../raft/describe.ts";
 import type { RaftState } from "../raft/state.ts";
 import type { Journal } from "../storage/journal.ts";
@@ -11,6 +13,7 @@ import { formatHash } from "../store/content-hash.ts";
 import type { Counters } from "./counters.ts";
 import type { SnapshotManager } from "./snapshots/manager.ts";
 import type { StateMachine } from "./state-machine.ts";
+import type { ReplicaTransportSettings } from "./transport.ts";
 
 export function describeReplica(options: {
   state: RaftState;
@@ -28,6 +31,7 @@ export function describeReplica(options: {
   rejecting: readonly NodeId[];
   addresses: ReadonlyMap<NodeId, string>;
   secrets: readonly string[];
+  software: Software;
 }): string {
   const { state, stateMachine, journal, snapshots, waiting, watchers } = options;
   const { counters, unconfirmed, rejecting } = options;
@@ -39,6 +43,8 @@ export function describeReplica(options: {
       ...describeState(state),
       describeAddresses(options.addresses),
       tagged("secrets", ...options.secrets),
+      ...describeSoftware(options.software),
+      tagged("level", stateMachine.level),
       tagged("applied", stateMachine.applied),
       tagged(
         "store",
@@ -69,6 +75,17 @@ export function describeReplica(options: {
   );
 }
 
+type Software = Pick<ReplicaTransportSettings, "release" | "supportedLevel">;
+
+/** `(release "1.2.0") (supported-level 2)` */
+const describeSoftware = ({
+  release,
+  supportedLevel = latestLevel,
+}: Software): readonly SexpList[] => [
+  ...(release === undefined ? [] : [tagged("release", release)]),
+  tagged("supported-level", supportedLevel),
+];
+
 /** `(addresses (1 "10.0.0.1:7101") …)`: clients learn the members from it. */
 const describeAddresses = (addresses: ReadonlyMap<NodeId, string>): SexpList =>
   tagged("addresses", ...[...addresses].map(([id, address]) => list(id, address)));
@@ -98,7 +115,10 @@ function describeSnapshots({ current, inProgress, senders }: SnapshotManager): r
 export function describeRepair(
   { identity, state, log }: SalvagedJournal,
   counters: Counters,
-  addresses: ReadonlyMap<NodeId, string>,
+  {
+    addresses,
+    software,
+  }: { readonly addresses: ReadonlyMap<NodeId, string>; readonly software: Software },
 ): string {
   const counts = counters.sorted().map(([name, count]) => list(symbolOrString(name), count));
   return formatSexp(
@@ -110,6 +130,7 @@ export function describeRepair(
       tagged("commit", log.commitIndex),
       tagged("log", tagged("first", indexAfter(log.base.index)), tagged("last", log.last.index)),
       describeAddresses(addresses),
+      ...describeSoftware(software),
       tagged("applied", log.base.index),
       tagged("missing", log.missingCount),
       tagged("counters", ...counts),

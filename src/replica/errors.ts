@@ -1,6 +1,6 @@
 /** Errors that stop a server. A failed write or fsync is never retried (docs/file-format.md). */
 import { OperatorError } from "../base/error.ts";
-import type { NodeId } from "../base/ids.ts";
+import type { FeatureLevel, LogIndex, NodeId } from "../base/ids.ts";
 import type { RepairUnavailableReason } from "../protocol/peer-messages.ts";
 import type { DiskError } from "../storage/disk.ts";
 import { diskSuggestions } from "../storage/errors.ts";
@@ -49,6 +49,43 @@ export const storeDivergedError = (
     ],
     exitCode: 6,
     effect: "the node has stopped, so clients get no replies from this store",
+  });
+
+/** The cluster has a higher feature level than this server supports. `level` is null if it is not known. */
+export const releaseTooOldError = (
+  me: NodeId,
+  {
+    level,
+    supportedLevel,
+  }: { readonly level: FeatureLevel | null; readonly supportedLevel: FeatureLevel },
+): OperatorError =>
+  new OperatorError({
+    code: "release-too-old",
+    message: `the release of node ${me} is too old for its cluster`,
+    reason: `the cluster has ${level === null ? "a higher feature level" : `feature level ${level}`}, and this release supports levels up to ${supportedLevel}`,
+    suggestions: [
+      `start node ${me} with the release of the other nodes, or a newer one`,
+      { purpose: "show their releases", command: "cluster status" },
+    ],
+    exitCode: 6,
+    effect: "the node has stopped, and its data is intact",
+  });
+
+/** A committed entry contains a command that the feature level of the store does not have. */
+export const unknownCommandError = (
+  me: NodeId,
+  { index, level }: { readonly index: LogIndex; readonly level: FeatureLevel },
+): OperatorError =>
+  new OperatorError({
+    code: "unknown-command",
+    message: `node ${me} cannot apply entry ${index}`,
+    reason: `its command is not one of feature level ${level}, as this release knows it`,
+    suggestions: [
+      `start node ${me} with the release that wrote the entry, or a newer one`,
+      { command: "inspect --verify", dataFiles: [activeSegmentName(me)] },
+    ],
+    exitCode: 6,
+    effect: "the node has stopped, and its data is intact",
   });
 
 /** No other member has a good copy of the missing data. */

@@ -10,11 +10,14 @@
  *   apply    committed entries change the store; clients and watchers get their responses
  * All datagrams go through ReplicaTransport. The driver (platform/replica-driver.ts) performs the effects.
  */
+
 import type { Address } from "../base/address.ts";
 import { unreachable } from "../base/assert.ts";
 import type { OperatorError } from "../base/error.ts";
 import {
   addMs,
+  type FeatureLevel,
+  indexAfter,
   type LogIndex,
   type Millis,
   millis,
@@ -24,12 +27,14 @@ import {
 } from "../base/ids.ts";
 import type { NodeEvent } from "../base/node-event.ts";
 import type { Random } from "../base/random.ts";
+import { latestLevel } from "../machine/feature-level.ts";
 import type { ActivityRequest, NodeActivity } from "../protocol/activity.ts";
 import type { DatagramToSend, ReceivedDatagram } from "../protocol/datagram.ts";
 import type { LinkProbe } from "../protocol/peer-messages.ts";
 import { bestTransferTarget } from "../raft/leadership-transfer.ts";
 import { estimatedEntryBytes, type PackingOptions } from "../raft/log.ts";
 import { memberIds } from "../raft/membership.ts";
+import type { Message } from "../raft/message.ts";
 import { drainEffects, nextDeadline, step } from "../raft/raft.ts";
 import {
   createRaftState,
@@ -37,11 +42,11 @@ import {
   type RaftState,
   type RaftTiming,
 } from "../raft/state.ts";
-import type { Configuration, MemberInfo } from "../raft/types.ts";
+import type { Configuration, Entry, MemberInfo } from "../raft/types.ts";
 import type { DiskEffect, DiskError, ReadCompleted, SyncCompleted } from "../storage/disk.ts";
 import type { Journal } from "../storage/journal.ts";
 import type { RecoveredJournal } from "../storage/open-journal.ts";
-import { storeLimits } from "../store/command.ts";
+import { limitsAt } from "../store/levels.ts";
 import type { Store, StoreLimits } from "../store/store.ts";
 import { ActivityRecorder, recentEntries } from "./activity-recorder.ts";
 import { AdminHandler } from "./admin-handler.ts";
@@ -49,9 +54,15 @@ import { ClientService } from "./client-service.ts";
 import { Counters } from "./counters.ts";
 import { describeReplica } from "./describe.ts";
 import { DivergenceCheck } from "./divergence-check.ts";
-import { diskFailedError, storeDivergedError } from "./errors.ts";
+import {
+  diskFailedError,
+  releaseTooOldError,
+  storeDivergedError,
+  unknownCommandError,
+} from "./errors.ts";
 import { IdentityHandshake } from "./identity-handshake.ts";
 import { LeaseExpirer } from "./lease-expirer.ts";
+import { LevelKeeper } from "./level-keeper.ts";
 import { LinkMonitor } from "./link-monitor.ts";
 import { Persister } from "./persister.ts";
 import { PlausibilityCheck } from "./plausibility.ts";
@@ -125,8 +136,8 @@ const deferredTurnsMax = 2;
 export type ReplicaSettings = ReplicaTransportSettings & {
   readonly timing: RaftTiming;
   readonly preVote: boolean;
-  /** Default: `storeLimits`. All servers of a cluster need the same limits, so only tests change them. */
-  readonly storeLimits?: Partial<StoreLimits>;
+  /** Default: `limitsAt` of store/levels.ts. Limits are part of a feature level, so only the simulator changes them. */
+  readonly limitsAt?: (level: FeatureLevel) => StoreLimits;
   /** Default: `defaultSnapshotSettings`. */
   readonly snapshots?: Partial<SnapshotSettings>;
   /** How old log entries are packed in memory. Only tests change it. */
@@ -147,6 +158,8 @@ export class Replica {
   readonly clientService: ClientService;
   readonly #watcherGroup: WatcherGroup;
   readonly #leaseExpirer: LeaseExpirer;
+  readonly #levels: LevelKeeper;
+  readonly #supportedLevel: FeatureLevel;
   readonly #identityHandshake: IdentityHandshake;
   readonly adminHandler: AdminHandler;
   readonly snapshots: SnapshotManager;
@@ -176,6 +189,7 @@ export class Replica {
     this.#step = options.step ?? step;
     const { me, timing, preVote } = settings;
     this.#settings = settings;
+    this.#supportedLevel = settings.supportedLevel ?? latestLevel;
     this.#journal = options.journal;
     this.#now = now;
     const report = (event: NodeEvent) => this.#events.push(event);
@@ -201,7 +215,7 @@ export class Replica {
     this.#plausibilityCheck = new PlausibilityCheck((text) =>
       report({ code: "message-refused", text }),
     );
-    const limits = { ...storeLimits, ...settings.storeLimits };
+    const limits = settings.limitsAt ?? limitsAt;
     this.stateMachine = new StateMachine(recoveredState(recovered), limits, this.#divergenceCheck);
     const { appendBytesMax } = this.#transport;
     const packing = settings.packing === undefined ? {} : { packing: settings.packing };
@@ -212,14 +226,24 @@ export class Replica {
     );
     const { state, stateMachine, counters } = this;
     const transport = this.#transport;
+    const supportedLevel = this.#supportedLevel;
+    const levels = new LevelKeeper({
+      state,
+      step: this.#step,
+      stateMachine,
+      transport,
+      supportedLevel,
+    });
+    this.#levels = levels;
     this.clientService = new ClientService({
+      levels,
       state,
       step: this.#step,
       stateMachine,
       transport,
       counters,
     });
-    this.adminHandler = new AdminHandler(state, transport, this.#step);
+    this.adminHandler = new AdminHandler({ state, transport, levels, step: this.#step });
     this.snapshots = this.#createSnapshotManager(recovered);
     const { snapshots } = this;
     const recorded = recovered.hardState;
@@ -240,6 +264,21 @@ export class Replica {
     this.#watcherGroup = new WatcherGroup({ state, stateMachine, ageMs, transport, counters });
     this.#leaseExpirer = new LeaseExpirer({ state, stateMachine, step: this.#step });
     this.#step(this.state, now, { kind: "start" });
+    if (stateMachine.level > supportedLevel) this.#stopAsTooOld(stateMachine.level);
+    this.#checkLevelsOf(recovered.entries);
+  }
+
+  /** Stops the server if an entry has a feature level that it does not support. Returns false then. */
+  #checkLevelsOf(entries: readonly Entry[]): boolean {
+    for (const entry of entries)
+      if (entry.kind === "level" && entry.body > this.#supportedLevel)
+        this.#stopAsTooOld(entry.body);
+    return this.#failure === null;
+  }
+
+  #stopAsTooOld(level: FeatureLevel | null): void {
+    const supportedLevel = this.#supportedLevel;
+    this.#failure = releaseTooOldError(this.#settings.me, { level, supportedLevel });
   }
 
   #createSnapshotManager({ snapshot, identity, entries }: RecoveredJournal): SnapshotManager {
@@ -259,6 +298,8 @@ export class Replica {
       recovered: snapshot && snapshotFile(identity.node, snapshot.id, snapshot.metadata),
       bytesAfterSnapshot,
       onInstalled: (upTo) => clientService.pendingWrites.dropWrites(upTo),
+      supportedLevel: this.#supportedLevel,
+      onTooNew: () => this.#stopAsTooOld(null),
       pinnedUntil: (file) => this.repairServer.pinnedUntil(file),
     });
   }
@@ -307,6 +348,7 @@ export class Replica {
       unconfirmed: this.#identityHandshake.unconfirmed,
       rejecting: this.#identityHandshake.rejectingPeers,
       addresses: this.#transport.peers.memberAddresses(),
+      software: this.#settings,
       secrets: this.#settings.secretIds?.() ?? [],
     });
   }
@@ -351,10 +393,8 @@ export class Replica {
     this.#sendMessages(effects);
     this.#apply(effects, defersApply);
     const { divergence } = this.#divergenceCheck;
-    if (divergence !== null) {
-      this.#failure = storeDivergedError(this.#settings.me, divergence);
-      return stopEffects(this.#failure, this.#events.splice(0));
-    }
+    if (divergence !== null) this.#failure = storeDivergedError(this.#settings.me, divergence);
+    if (this.#failure !== null) return stopEffects(this.#failure, this.#events.splice(0));
     const datagrams = this.#transport.drainDatagrams(this.#now);
     const disk = this.persister.drainDiskEffects(this.#now);
     const events = this.#events.splice(0);
@@ -406,12 +446,9 @@ export class Replica {
   #onMessage(from: Address, message: IncomingMessage): void {
     switch (message.kind) {
       case "message":
-        if (!this.#identityHandshake.mayReceive(message.message))
-          return this.counters.add("dropped-wrong-incarnation");
-        // A term or an index that no working server can have sent must not reach Raft.
-        if (this.#plausibilityCheck.accepts(this.state, message.message))
-          return this.#step(this.state, this.#now, message);
-        return this.counters.add("dropped-implausible");
+        return this.#onRaftMessage(message);
+      case "level-exchange":
+        return this.#levels.onMessage(message.from, message.message);
       case "new-peer":
         this.#journal.recordPeer(message.peer, message.incarnation);
         return this.#identityHandshake.refresh(this.#now);
@@ -450,6 +487,18 @@ export class Replica {
     }
   }
 
+  #onRaftMessage(input: { readonly kind: "message"; readonly message: Message }): void {
+    const { message } = input;
+    if (!this.#identityHandshake.mayReceive(message))
+      return this.counters.add("dropped-wrong-incarnation");
+    // A term or an index that no working server can have sent must not reach Raft.
+    if (!this.#plausibilityCheck.accepts(this.state, message))
+      return this.counters.add("dropped-implausible");
+    // The server must not store or acknowledge a level that it cannot apply. Raft rejects an append of an earlier term.
+    const isAppend = message.kind === "append-request" && message.term >= this.state.term;
+    if (!isAppend || this.#checkLevelsOf(message.entries)) this.#step(this.state, this.#now, input);
+  }
+
   #onLinkProbe(from: NodeId, { kind, sequence }: LinkProbe): void {
     if (kind === "request") {
       this.#linkMonitor.onProbe(from, sequence);
@@ -482,6 +531,7 @@ export class Replica {
    */
   #handleRequestsAndTimers(): void {
     const now = this.#now;
+    this.#levels.advanceFounding(now, this.#identityHandshake.unconfirmed.length > 0);
     this.clientService.handleRequests(now);
     const isStalled = this.persister.isStalled(now);
     this.#step(this.state, now, { kind: isStalled ? "disk-stalled" : "tick" });
@@ -527,7 +577,10 @@ export class Replica {
     const { clientService, stateMachine, state } = this;
     clientService.failReads(readsFailed);
     clientService.onReadsConfirmed(readsReady);
-    if (!isDeferred) clientService.applyCommitted();
+    if (!isDeferred && !clientService.applyCommitted()) {
+      const at = { index: indexAfter(stateMachine.applied), level: stateMachine.level };
+      this.#failure = unknownCommandError(this.#settings.me, at);
+    }
     this.#deferredTurns = stateMachine.applied < state.commitIndex ? this.#deferredTurns + 1 : 0;
     clientService.answerConfirmedReads(this.#now);
     this.#broadcastHash();

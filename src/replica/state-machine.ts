@@ -1,6 +1,7 @@
 /** Applies each committed entry to the store once, in log order, and returns its reply (§5.3). */
-import { assert, must, unreachable } from "../base/assert.ts";
-import type { LogIndex, Millis } from "../base/ids.ts";
+
+import { assert, unreachable } from "../base/assert.ts";
+import type { FeatureLevel, LogIndex, Millis } from "../base/ids.ts";
 import { indexAfter, noIndex } from "../base/ids.ts";
 import { decodeCommand, viewPlainPut } from "../protocol/command.ts";
 import type { Entry } from "../raft/types.ts";
@@ -8,6 +9,7 @@ import type { RecoveredJournal } from "../storage/open-journal.ts";
 import type { ReadOperation, Reply, StoreCommand } from "../store/command.ts";
 import { bucketHash } from "../store/hash-index.ts";
 import type { Leases } from "../store/leases.ts";
+import { levelOfCommand } from "../store/levels.ts";
 import {
   applyCommand,
   applyPlainPut,
@@ -16,6 +18,7 @@ import {
   readStore,
   type Store,
   type StoreLimits,
+  setLevel,
 } from "../store/store.ts";
 import type { DivergenceCheck } from "./divergence-check.ts";
 
@@ -23,15 +26,15 @@ export class StateMachine {
   readonly #divergenceCheck: DivergenceCheck;
   #currentStore: Store;
   #lastApplied: LogIndex;
-  readonly #limits: StoreLimits;
+  readonly #limitsAt: (level: FeatureLevel) => StoreLimits;
 
   /** Starts with the store of a snapshot, or with an empty store before the first entry. */
   constructor(
     from: { readonly store: Store; readonly applied: LogIndex } | null,
-    limits: StoreLimits,
+    limitsAt: (level: FeatureLevel) => StoreLimits,
     divergenceCheck: DivergenceCheck,
   ) {
-    this.#limits = limits;
+    this.#limitsAt = limitsAt;
     this.#currentStore = this.#withLimits(from?.store ?? createStore());
     this.#lastApplied = from?.applied ?? noIndex;
     this.#divergenceCheck = divergenceCheck;
@@ -54,8 +57,12 @@ export class StateMachine {
 
   /** Sets this server's limits: a new store, or one from a snapshot, has the default limits. */
   #withLimits(store: Store): Store {
-    store.keys.limits = this.#limits;
-    return { ...store, sessions: { ...store.sessions, limits: this.#limits } };
+    setLevel(store, store.level, this.#limitsAt(store.level));
+    return store;
+  }
+
+  get level(): FeatureLevel {
+    return this.store.level;
   }
 
   get keyCount(): number {
@@ -78,20 +85,26 @@ export class StateMachine {
 
   /**
    * `decoded` is the entry's command if the caller has already decoded it; otherwise null. Returns null if the entry is
-   * not a command.
+   * not a command. Returns "unknown-command", and applies nothing, if the level of the store does not have the command.
    */
-  apply(entry: Entry, decoded: StoreCommand | null): Reply | null {
+  apply(entry: Entry, decoded: StoreCommand | null): Reply | "unknown-command" | null {
     assert(entry.index === indexAfter(this.#lastApplied), "each entry is applied once, in order");
+    const reply = this.#applyEntry(entry, decoded);
+    if (reply === "unknown-command") return reply;
     this.#lastApplied = entry.index;
+    this.#checkDivergence();
+    return reply;
+  }
+
+  #applyEntry(entry: Entry, decoded: StoreCommand | null): Reply | "unknown-command" | null {
     switch (entry.kind) {
-      case "command": {
-        const reply = this.#applyCommand(entry, entry.body, decoded);
-        this.#checkDivergence();
-        return reply;
-      }
+      case "command":
+        return this.#applyCommand(entry, entry.body, decoded);
+      case "level":
+        setLevel(this.store, entry.body, this.#limitsAt(entry.body));
+        return null;
       case "noop":
       case "configuration":
-        this.#checkDivergence();
         return null;
       default:
         return unreachable(entry);
@@ -109,10 +122,15 @@ export class StateMachine {
     this.store.keys.prefetchKeys(hashes);
   }
 
-  #applyCommand(position: EntryPosition, body: Uint8Array, decoded: StoreCommand | null): Reply {
+  #applyCommand(
+    position: EntryPosition,
+    body: Uint8Array,
+    decoded: StoreCommand | null,
+  ): Reply | "unknown-command" {
     const put = decoded === null ? viewPlainPut(body) : null;
     if (put !== null) return applyPlainPut(this.store, position.time, put);
-    const command = decoded ?? must(decodeCommand(body), "commands in the log are valid");
+    const command = decoded ?? decodeCommand(body);
+    if (command === null || levelOfCommand(command) > this.level) return "unknown-command";
     return applyCommand(this.store, position, command);
   }
 

@@ -5,7 +5,15 @@
  */
 import type { Address } from "../base/address.ts";
 import { must } from "../base/assert.ts";
-import { addMs, distantPast, type Millis, minTime, type NodeId, noDeadline } from "../base/ids.ts";
+import {
+  addMs,
+  distantPast,
+  type FeatureLevel,
+  type Millis,
+  minTime,
+  type NodeId,
+  noDeadline,
+} from "../base/ids.ts";
 import type { NodeEvent } from "../base/node-event.ts";
 import type { Random } from "../base/random.ts";
 import {
@@ -21,6 +29,7 @@ import {
   adminResponseSchema,
   type ClientRequest,
   type ClientResponse,
+  decodeAdminRequestId,
   decodeRequestBatch,
   packResponses,
   statusRequestSchema,
@@ -45,7 +54,9 @@ import {
   entriesBytesMax,
   type IdentityMessage,
   identityMessageSchema,
+  type LevelMessage,
   type LinkProbe,
+  levelMessageSchema,
   linkProbeSchema,
   type RepairRequest,
   type RepairResponse,
@@ -70,6 +81,10 @@ export type ReplicaTransportSettings = AddressSettings & {
    * replacement of a secret.
    */
   readonly secretIds?: () => readonly string[];
+  /** The version of the program, for the status. */
+  readonly release?: string;
+  /** Default: `latestLevel`. The simulator and tests run servers of earlier releases with a lower one. */
+  readonly supportedLevel?: FeatureLevel;
 };
 
 /** A decoded message. */
@@ -84,6 +99,7 @@ export type IncomingMessage =
   | { readonly kind: "watch-request"; readonly request: WatchRequest }
   | { readonly kind: "watch-cancel"; readonly id: number }
   | { readonly kind: "identity"; readonly from: NodeId; readonly identity: IdentityMessage }
+  | { readonly kind: "level-exchange"; readonly from: NodeId; readonly message: LevelMessage }
   | { readonly kind: "store-hash"; readonly from: NodeId; readonly hash: StoreHash }
   | { readonly kind: "link-probe"; readonly from: NodeId; readonly probe: LinkProbe }
   | { readonly kind: "repair-request"; readonly from: NodeId; readonly request: RepairRequest }
@@ -224,6 +240,10 @@ export class ReplicaTransport {
       const identity = identityMessageSchema.decode(body);
       return identity === null ? this.#drop("malformed") : [{ kind: "identity", from, identity }];
     }
+    if (kind === "level-exchange") {
+      const message = levelMessageSchema.decode(body);
+      return message === null ? this.#drop("malformed") : [{ kind, from, message }];
+    }
     if (kind === "store-hash") {
       const hash = storeHashSchema.decode(body);
       return hash === null ? this.#drop("malformed") : [{ kind, from, hash }];
@@ -258,7 +278,7 @@ export class ReplicaTransport {
     }
     const received = this.#clientTransfers.receive(clientKey(from), { kind, body }, now);
     if (received.kind !== "message") return nothing;
-    return this.#decodeClientMessage(received.message).map((message) =>
+    return this.#decodeClientMessage(received.message, from).map((message) =>
       this.#refuseForbidden(message, sender.role, from),
     );
   }
@@ -276,14 +296,22 @@ export class ReplicaTransport {
     return { ...message, requests: message.requests.filter((request) => !isWrite(request)) };
   }
 
-  #decodeClientMessage({ kind, body }: TransferMessage): readonly IncomingMessage[] {
+  /** A request of a later release is refused, so that its client does not wait for a timeout. */
+  #decodeClientMessage({ kind, body }: TransferMessage, from: Address): readonly IncomingMessage[] {
     if (kind === "request-batch") {
-      const requests = decodeRequestBatch(body);
+      const requests = decodeRequestBatch(body, (id) => {
+        this.#counters.add("requests-unknown");
+        this.respond(from, { id, outcome: { kind: "refused", reason: "malformed" } });
+      });
       return requests === null ? this.#drop("malformed") : [{ kind: "requests", requests }];
     }
     if (kind === "admin-request") {
       const request = adminRequestSchema.decode(body);
-      return request === null ? this.#drop("malformed") : [{ kind: "admin-request", request }];
+      if (request !== null) return [{ kind: "admin-request", request }];
+      const id = decodeAdminRequestId(body);
+      const outcome = { kind: "refused", reason: "unknown-request" } as const;
+      if (id !== null) this.sendAdminResponse(from, { id, outcome });
+      return this.#drop("malformed");
     }
     if (kind === "watch-request") {
       const request = watchRequestSchema.decode(body);
@@ -335,6 +363,10 @@ export class ReplicaTransport {
 
   sendIdentityMessage(to: NodeId, identity: IdentityMessage): void {
     this.#sendToPeer(to, "identity-exchange", identityMessageSchema.encode(identity));
+  }
+
+  sendLevelMessage(to: NodeId, message: LevelMessage): void {
+    this.#sendPeerDatagram(to, "level-exchange", levelMessageSchema.encode(message));
   }
 
   sendStoreHash(to: NodeId, hash: StoreHash): void {
@@ -436,7 +468,7 @@ export class ReplicaTransport {
 }
 
 /**
- * Identifies a client in chunked transfers. `clientAddress` converts the key back, so the transport needs no table of
+ * Identifies a client in chunked transfers. `addressOfClientKey` converts the key back, so the transport needs no table of
  * addresses, whose entries could be evicted during a transfer.
  */
 const clientKey = ({ host, port }: Address): string => `${port} ${host}`;

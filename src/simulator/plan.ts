@@ -44,6 +44,7 @@ const scheduledFaults = {
   "clock-freeze": [0.15, 3],
   membership: [0.35, 50],
   "address-change": [0.25, 4],
+  upgrade: [0.35, 40],
 } as const;
 
 export type ScheduledFaultKind = keyof typeof scheduledFaults;
@@ -205,10 +206,20 @@ export function drawPlan(seed: number, options: PlanOptions = {}) {
     networkFaults: networkFaults as NetworkFaultRates,
     /** Occurrences per ten election timeouts; 0: never. */
     faultRates,
+    /** The servers that start with a release of the first feature level. */
+    oldServers: faultRates.upgrade === 0 ? [] : drawOldServers(seededRandom(seed + 2 ** 39)),
+    /** No limit of the store differs between the levels so far. In some runs one does, so that the change is tested. */
+    raisedLimits: workload.storeLimits === storeLimits ? {} : { historyChangesMax: 30 },
     snapshots: drawSnapshots(seed, workload.largeValueFraction > 0),
     /** What servers do if their journal is damaged. */
     damagedJournalPolicy: pick(seededRandom(seed + 2 ** 34), ["refuse", "repair"] as const),
   };
+}
+
+function drawOldServers(random: Random): readonly number[] {
+  const probability = pick(random, [0.2, 0.5, 1]);
+  const ids = Array.from({ length: serversMax }, (_, at) => at + 1);
+  return ids.filter(() => bernoulli(random, probability));
 }
 
 function drawSnapshots(seed: number, hasLargeValues: boolean): Partial<SnapshotSettings> {
@@ -248,6 +259,7 @@ function drawStart(random: Random): LogStart {
  */
 function drawStoreLimits(random: Random, clients: number, timing: RaftTiming): StoreLimits {
   const tight = {
+    ...storeLimits,
     sessionsMax: clients + 1 + random.below(3),
     sessionWindow: pick(random, [256, storeLimits.sessionWindow]),
     sessionIdleMs: pick(random, [3, 8, 30]) * timing.electionMsMax,
@@ -295,6 +307,11 @@ const drawNetworkFaults = (random: Random, timing: RaftTiming) => ({
   corrupt: drawAmount(random, 0.4, 0.1),
 });
 
+const ownStreamOffsets: Partial<Record<ScheduledFaultKind, number>> = {
+  "address-change": 2 ** 37,
+  upgrade: 2 ** 38,
+};
+
 function drawFaultRates(
   random: Random,
   seed: number,
@@ -303,7 +320,8 @@ function drawFaultRates(
   const rates = {} as Record<ScheduledFaultKind, number>;
   for (const kind of scheduledFaultKinds) {
     const [presence, max] = scheduledFaults[kind];
-    const stream = kind === "address-change" ? seededRandom(seed + 2 ** 37) : random;
+    const offset = ownStreamOffsets[kind];
+    const stream = offset === undefined ? random : seededRandom(seed + offset);
     rates[kind] = drawAmount(stream, presence, max);
   }
   const hasMembershipChanges = rates.membership > 0;

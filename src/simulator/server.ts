@@ -7,10 +7,11 @@
 import type { Address } from "../base/address.ts";
 import { assert, must } from "../base/assert.ts";
 import { OperatorError } from "../base/error.ts";
-import { addMs, type Millis, type NodeId, noDeadline } from "../base/ids.ts";
+import { addMs, type FeatureLevel, type Millis, type NodeId, noDeadline } from "../base/ids.ts";
 import type { Network } from "../base/network.ts";
 import type { NodeEvent } from "../base/node-event.ts";
 import { type Random, seededRandom } from "../base/random.ts";
+import { firstLevel, latestLevel } from "../machine/feature-level.ts";
 import type { DatagramToSend } from "../protocol/datagram.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
 import {
@@ -40,7 +41,13 @@ export type AddressFlags = Omit<AddressSettings, "me">;
 
 export type SimServerSettings = Pick<
   ReplicaSettings,
-  "timing" | "preVote" | "datagramBytesMax" | "snapshots" | "packing" | keyof AddressFlags
+  | "timing"
+  | "preVote"
+  | "datagramBytesMax"
+  | "snapshots"
+  | "packing"
+  | "supportedLevel"
+  | keyof AddressFlags
 > & {
   readonly id: NodeId;
   readonly cluster: number;
@@ -54,7 +61,14 @@ export type SimServerSettings = Pick<
   /** What the server does if its journal is damaged. Default: refuse to start. */
   readonly damagedJournalPolicy?: "repair" | "refuse";
   readonly storeLimits: StoreLimits;
+  /** The limits that differ from feature level 2 on. */
+  readonly raisedLimits?: Partial<StoreLimits>;
 };
+
+export const limitsOf =
+  ({ storeLimits, raisedLimits }: Pick<SimServerSettings, "storeLimits" | "raisedLimits">) =>
+  (level: FeatureLevel): StoreLimits =>
+    level === firstLevel ? storeLimits : { ...storeLimits, ...raisedLimits };
 
 const shutdownTiming = { transferMs: 1500, lastSyncMs: 1000, pollMs: 10 } as const;
 
@@ -162,6 +176,16 @@ export class SimServer {
     this.#settings = { ...this.#settings, ...flags };
   }
 
+  get supportedLevel(): FeatureLevel {
+    return this.#settings.supportedLevel ?? latestLevel;
+  }
+
+  /** Replaces the executable of a stopped server by one that supports the feature levels up to this one. */
+  changeRelease(supportedLevel: FeatureLevel): void {
+    assert(this.#running === null, "the release of a running server cannot change");
+    this.#settings = { ...this.#settings, supportedLevel };
+  }
+
   /**
    * Starts the server from its disk. Returns null if the journal must be repaired first. Throws if
    * a real node would refuse to start.
@@ -213,7 +237,7 @@ export class SimServer {
   createProcess(opening: OpenOrSalvageResult) {
     const now = this.localClock.now();
     const random = this.#random;
-    const own = { ...this.#settings, me: this.id };
+    const own = { ...this.#settings, me: this.id, limitsAt: limitsOf(this.#settings) };
     if (opening.kind === "damaged") {
       const { salvage, error: openError } = opening;
       const settings = { ...own, ...salvage.identity };
@@ -371,7 +395,9 @@ export class SimServer {
     for (const input of this.#inbox.splice(0)) {
       if (input.kind === "encrypted-datagram") {
         const datagram = channels.receive(this.localClock.now(), input.from, input.bytes);
-        if (datagram !== null) inputs.push({ kind: "datagram", datagram });
+        // The releases of the first level do not know this kind.
+        const isUnknown = datagram?.kind === "level-exchange" && this.supportedLevel === firstLevel;
+        if (datagram !== null && !isUnknown) inputs.push({ kind: "datagram", datagram });
       } else inputs.push(input);
     }
     return inputs;

@@ -3,6 +3,7 @@
  * and the coverage counters. Starts and stops servers; each restart is checked against what was on
  * the disk before.
  */
+
 import { must } from "../base/assert.ts";
 import { encodeUtf8 } from "../base/bytes.ts";
 import { crc32 } from "../base/checksum.ts";
@@ -11,6 +12,7 @@ import type { NodeId } from "../base/ids.ts";
 import type { NodeEventCode } from "../base/node-event.ts";
 import { type Random, seededRandom } from "../base/random.ts";
 import { symbolOrString, tagged } from "../base/sexpr.ts";
+import { firstLevel } from "../machine/feature-level.ts";
 import { keysOf, type RoleKeys, wellKnownKeys } from "../protocol/encryption.ts";
 import type { RaftState } from "../raft/state.ts";
 import { DurableState } from "./checkers/durable-state.ts";
@@ -77,6 +79,8 @@ export class World {
     const settings = { ...plan, keys: this.keys };
     this.cluster = new SimCluster({ ...plan, seed: plan.seed * 2 + 1, host: "10.0.0.1", settings });
     this.servers = [...this.cluster.servers.values()];
+    for (const server of this.servers)
+      if (plan.oldServers.includes(server.id)) server.changeRelease(firstLevel);
     this.delivery = new FaultyDelivery(plan.networkFaults, this.randomStream("network"));
     this.cluster.network.deliveryModel = this.delivery;
     this.safety = new SafetyChecker(this);
@@ -182,6 +186,7 @@ export class World {
     const after = new DurableState(server, incarnation, this.safety);
     if (!this.safety.exempt.has(id)) this.durableStates.get(id)?.checkRecovery(after);
     this.durableStates.set(id, after);
+    this.safety.levels.onStarted(server);
     this.safety.onStarted(id, replica);
     this.downReasons.delete(id);
   }
@@ -287,6 +292,8 @@ export class World {
         this.coverage.add("power-cuts");
       },
       onStop: ({ details: { code, reason } }) => {
+        if (code === "unknown-command")
+          throw new Violation("I28", `n${server.id} stops: ${reason}`);
         this.coverage.add(coverageForStop(code));
         if (code === "store-diverged" && this.coverage.get("corrupted-stores") === 0) {
           throw new Violation("I5", `n${server.id} stops: ${reason}`);
@@ -311,5 +318,6 @@ export class World {
 
 function coverageForStop(code: string): CoverageName {
   if (code === "journal-unrepairable") return "repairs-refused";
+  if (code === "release-too-old") return code;
   return code === "disk-full" || code === "store-diverged" ? code : "sync-errors";
 }

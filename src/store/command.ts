@@ -9,6 +9,7 @@ import { toBinaryString } from "../base/bytes.ts";
 import { type Millis, noRevision, type Revision } from "../base/ids.ts";
 import type { IncrementError } from "./increment.ts";
 
+/** The limits of the latest feature level. `apply` uses those of the level of its store (levels.ts). */
 export const storeLimits = {
   keyBytesMax: 1024,
   valueBytesMax: 1 << 20,
@@ -69,6 +70,8 @@ export const storeLimits = {
   expiryKeysMax: 10_000,
 } as const;
 
+export type StoreLimits = { readonly [Name in keyof typeof storeLimits]: number };
+
 /** Log index of the entry that registered the session (dissertation 6.3). */
 export type SessionId = number;
 
@@ -114,6 +117,15 @@ export type Operation =
       readonly condition: PutCondition;
       /** null: the key stays until it is deleted. */
       readonly expiry: KeyExpiry | null;
+    }
+  /** A put that keeps the value or the lease of a key. If the key does not exist, it changes nothing. */
+  | {
+      readonly kind: "update";
+      readonly key: string;
+      /** null: the key keeps its value. */
+      readonly value: Uint8Array | null;
+      readonly condition: PutCondition;
+      readonly expiry: KeyExpiry | { readonly kind: "keep" } | null;
     }
   | { readonly kind: "delete"; readonly key: string }
   /** Deletes all keys with the prefix that are >= `from` and < `to` ("": unbounded), or none if there are too many. */
@@ -206,6 +218,7 @@ export const canChangeStore = (operation: Operation): boolean =>
     : !isReadOperation(operation);
 
 export type PutOperation = Extract<Operation, { readonly kind: "put" }>;
+export type UpdateOperation = Extract<Operation, { readonly kind: "update" }>;
 export type GetOperation = Extract<Operation, { readonly kind: "get" }>;
 export type ListOperation = Extract<Operation, { readonly kind: "list" }>;
 
@@ -260,12 +273,13 @@ export type Compare =
  */
 export type TxnOperation = Extract<
   Operation,
-  { readonly kind: "put" | "delete" | "delete-range" | "incr" | "get" | "list" | "txn" }
+  { readonly kind: "put" | "update" | "delete" | "delete-range" | "incr" | "get" | "list" | "txn" }
 >;
 
 export const isTxnOperation = (operation: Operation): operation is TxnOperation => {
   switch (operation.kind) {
     case "put":
+    case "update":
       return operation.condition.kind === "always" && operation.expiry?.kind !== "ttl";
     case "get":
     case "list":
@@ -437,6 +451,7 @@ export const txnRefusals = [
   "out-of-range",
   "reply-too-large",
   "no-such-lease",
+  "no-such-key",
 ] as const;
 export type TxnRefusal = (typeof txnRefusals)[number];
 

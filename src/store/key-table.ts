@@ -50,6 +50,7 @@ import {
   type LeaseId,
   noLease,
   type StoredValue,
+  type StoreLimits,
   storeLimits,
 } from "./command.ts";
 import { addToHash, hashItem, hashKey, removeFromHash } from "./content-hash.ts";
@@ -158,7 +159,7 @@ export class KeyTable {
   contentHash = 0;
   /** Approximate size of the history: the changes after `compactRevision`, with the versions that they replaced. */
   historyBytes = 0;
-  limits: HistoryLimits;
+  limits: StoreLimits;
   readonly #slabs = new SlabAllocator();
   /** The newest version of each key. */
   readonly #newest = new HashIndex((record, key) => this.#hasKey(record, key));
@@ -179,7 +180,7 @@ export class KeyTable {
   readonly #held = new RowQueue(1);
 
   constructor(limits: HistoryLimits = storeLimits) {
-    this.limits = limits;
+    this.limits = { ...storeLimits, ...limits };
   }
 
   get size(): number {

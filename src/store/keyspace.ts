@@ -10,16 +10,16 @@ import {
   noLease,
   type Reply,
   type StoredValue,
-  storeLimits,
+  type StoreLimits,
 } from "./command.ts";
-import { type HistoryLimits, KeyTable } from "./key-table.ts";
+import { KeyTable } from "./key-table.ts";
 import { attachKey, createLeases, detachKey, type Leases } from "./leases.ts";
 
 export type Keyspace = { readonly keys: KeyTable; readonly leases: Leases };
 
-export const createKeyspace = (limits: HistoryLimits): Keyspace => ({
+export const createKeyspace = (limits: StoreLimits): Keyspace => ({
   keys: new KeyTable(limits),
-  leases: createLeases(),
+  leases: createLeases(limits),
 });
 
 /** Writes a key and attaches it to a lease that exists; 0: none. */
@@ -43,6 +43,7 @@ export function deleteKey({ keys, leases }: Keyspace, key: string, revision: Rev
 
 /** What a read sees: the keys at one revision, or in a transaction those with its changes so far. */
 export type KeyView = {
+  readonly limits: StoreLimits;
   readonly revision: Revision;
   /** Returns a view of the value, which is valid until the table changes. */
   peek(key: string): StoredValue | undefined;
@@ -55,6 +56,7 @@ export function viewAt(keys: KeyTable, revision: Revision): KeyView | null {
   if (revision === noRevision || revision === keys.revision) return keys;
   if (revision < keys.compactRevision || revision > keys.revision) return null;
   return {
+    limits: keys.limits,
     revision,
     peek: (key) => keys.peekAt(key, revision),
     keysFrom: (from) => keys.readableKeysFrom(from),
@@ -85,12 +87,12 @@ export function listKeys(
     const stored = view.peek(key);
     if (stored === undefined) {
       skipped += 1;
-      if (skipped < storeLimits.listSkippedKeysMax) continue;
+      if (skipped < view.limits.listSkippedKeysMax) continue;
       return { kind: "listed", revision, items, continueAfter: key };
     }
     bytes += key.length + (includeValues ? stored.value.length : 0);
     const last = items.at(-1);
-    if (last !== undefined && (items.length >= limit || bytes > storeLimits.listBytesMax)) {
+    if (last !== undefined && (items.length >= limit || bytes > view.limits.listBytesMax)) {
       return { kind: "listed", revision, items, continueAfter: last.key };
     }
     const { created, version, lease } = stored;
@@ -109,7 +111,7 @@ export function keysToDelete(view: KeyView, range: KeyRange): readonly string[] 
     if (view.peek(key) === undefined) continue;
     keys.push(key);
     bytes += key.length;
-    if (keys.length > storeLimits.rangeKeysMax || bytes > storeLimits.deletedKeyBytesMax)
+    if (keys.length > view.limits.rangeKeysMax || bytes > view.limits.deletedKeyBytesMax)
       return null;
   }
   return keys;

@@ -1,13 +1,6 @@
 /** Applies the commands that concern leases. */
 import type { LogIndex, Millis, Revision } from "../base/ids.ts";
-import {
-  type KeyExpiry,
-  type LeaseId,
-  noLease,
-  type Operation,
-  type Reply,
-  storeLimits,
-} from "./command.ts";
+import { type KeyExpiry, type LeaseId, noLease, type Operation, type Reply } from "./command.ts";
 import { deleteKey, type Keyspace } from "./keyspace.ts";
 import {
   createLease,
@@ -83,6 +76,7 @@ export function expireLeases(
   { time, revision }: EntryContext,
   proposed: readonly LeaseId[],
 ): Reply {
+  const { limits } = store.leases;
   const leases: LeaseId[] = [];
   let [keys, keyBytes] = [0, 0];
   for (const id of proposed) {
@@ -90,8 +84,7 @@ export function expireLeases(
     if (lease === undefined || lease.deadline > time) continue;
     keyBytes += lease.keyBytes;
     const isFull =
-      keys + lease.keys.size > storeLimits.expiryKeysMax ||
-      keyBytes > storeLimits.deletedKeyBytesMax;
+      keys + lease.keys.size > limits.expiryKeysMax || keyBytes > limits.deletedKeyBytesMax;
     if (leases.length > 0 && isFull) break;
     keys += endLease(store, lease, revision);
     leases.push(id);

@@ -6,7 +6,13 @@
  */
 import { assert, must } from "../base/assert.ts";
 import { addMs, type LogIndex, type Millis } from "../base/ids.ts";
-import { type LeaseId, type LeaseOrigin, type ListedLease, storeLimits } from "./command.ts";
+import {
+  type LeaseId,
+  type LeaseOrigin,
+  type ListedLease,
+  type StoreLimits,
+  storeLimits,
+} from "./command.ts";
 import { ExpiryHeap } from "./expiry-heap.ts";
 
 export type Lease = {
@@ -20,17 +26,15 @@ export type Lease = {
   keyBytes: number;
 };
 
-export type LeaseLimits = { readonly leasesMax: number; readonly leaseKeysMax: number };
-
 export type Leases = {
-  readonly limits: LeaseLimits;
+  limits: StoreLimits;
   /** In the order in which they were created. */
   readonly byId: Map<LeaseId, Lease>;
   readonly expiryHeap: ExpiryHeap;
 };
 
-export const createLeases = (leaseLimits: LeaseLimits = storeLimits): Leases => ({
-  limits: leaseLimits,
+export const createLeases = (limits: Partial<StoreLimits> = {}): Leases => ({
+  limits: { ...storeLimits, ...limits },
   byId: new Map(),
   expiryHeap: new ExpiryHeap(),
 });
@@ -91,7 +95,7 @@ export function hasRoomForKeys(leases: Leases, lease: Lease, keys: readonly stri
   const addedBytes = added.reduce((bytes, key) => bytes + key.length, 0);
   return (
     lease.keys.size + added.length <= leases.limits.leaseKeysMax &&
-    lease.keyBytes + addedBytes <= storeLimits.deletedKeyBytesMax
+    lease.keyBytes + addedBytes <= leases.limits.deletedKeyBytesMax
   );
 }
 
@@ -120,7 +124,7 @@ export function expiredLeases(leases: Leases, now: Millis): readonly LeaseId[] {
   const expired: LeaseId[] = [];
   leases.expiryHeap.visitExpired(now, (id) => {
     expired.push(id);
-    return expired.length < storeLimits.expiryLeasesMax ? "next" : "stop";
+    return expired.length < leases.limits.expiryLeasesMax ? "next" : "stop";
   });
   return expired.sort((a, b) => a - b);
 }

@@ -34,7 +34,7 @@ export type SessionLimits = {
 };
 
 export type Sessions = {
-  readonly limits: SessionLimits;
+  limits: SessionLimits;
   /** Ordered by last use, the least recently used session first. */
   readonly byId: Map<SessionId, Session>;
   /** The last session in `byId`, which need not be moved to the end when it is used again; 0: none. */

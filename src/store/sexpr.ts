@@ -38,7 +38,6 @@ import {
   listAllKeys,
   noLease,
   type Operation,
-  type PutCondition,
   type Reply,
   type StoreCommand,
   storeLimits,
@@ -92,11 +91,12 @@ const variantField = (kind: string, name: string, field: Field): Field => ({
   },
 });
 
-const absentField: Field<PutCondition> = {
+/** Like `variantField`, for a kind without a field. */
+const variantFlag = (kind: string): Field<{ readonly kind: string } | null> => ({
   isFlag: true,
-  parse: () => ({ kind: "absent" }),
-  format: ({ kind }) => (kind === "absent" ? [] : null),
-};
+  parse: () => ({ kind }),
+  format: (union) => (union?.kind === kind ? [] : null),
+});
 
 type Syntax = {
   /** Values in this order. Those with a default can be left out. */
@@ -131,6 +131,13 @@ const range: Syntax = {
   defaults: { from: "", to: "" },
 };
 
+const putOptions: Syntax["options"] = {
+  "if-absent": ["condition", variantFlag("absent")],
+  "if-revision": ["condition", variantField("revision", "revision", revision)],
+  ttl: ["expiry", variantField("ttl", "ttlMs", ttlMs)],
+  lease: ["expiry", variantField("lease", "lease", lease)],
+};
+
 const syntaxes: Readonly<
   Record<Exclude<Operation["kind"], "txn">, Syntax & { readonly usage: string }>
 > = {
@@ -138,13 +145,15 @@ const syntaxes: Readonly<
     usage:
       '(put "key" "value")  (put "key" "value" (if-absent))  (put "key" "value" (if-revision 3) (ttl 5000))',
     values: { key, value: bytesField("the value") },
-    options: {
-      "if-absent": ["condition", absentField],
-      "if-revision": ["condition", variantField("revision", "revision", revision)],
-      ttl: ["expiry", variantField("ttl", "ttlMs", ttlMs)],
-      lease: ["expiry", variantField("lease", "lease", lease)],
-    },
+    options: putOptions,
     defaults: { condition: { kind: "always" }, expiry: null },
+  },
+  // Without a value, the key keeps its own.
+  update: {
+    usage: '(update "key" "value" (keep-lease))  (update "key" (lease 12))',
+    values: { key, value: bytesField("the value") },
+    options: { ...putOptions, "keep-lease": ["expiry", variantFlag("keep")] },
+    defaults: { value: null, condition: { kind: "always" }, expiry: null },
   },
   delete: { usage: '(delete "key")', values: { key }, options: {}, defaults: {} },
   // The prefix is required, so that no key is deleted by mistake.
@@ -381,9 +390,10 @@ function parseBranch(value: Sexp): readonly TxnOperation[] {
 function parseTxnOperation(value: Sexp): TxnOperation {
   const operation = parseInner(value);
   const text = formatSexp(value);
-  if (operation.kind === "put" && operation.condition.kind !== "always")
+  const isPut = operation.kind === "put" || operation.kind === "update";
+  if (isPut && operation.condition.kind !== "always")
     throw new CommandSyntaxError(`has a condition in ${text}: in a transaction, use (if …)`);
-  if (operation.kind === "put" && operation.expiry?.kind === "ttl")
+  if (isPut && operation.expiry?.kind === "ttl")
     throw new CommandSyntaxError(`has a TTL in ${text}: in a transaction, use (lease ID)`);
   if (isTxnOperation(operation)) return operation;
   throw new CommandSyntaxError(`has ${text}, which is not allowed in a transaction`);

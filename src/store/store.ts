@@ -2,9 +2,11 @@
  * The state that Raft replicates: keys, sessions and leases. `applyCommand` depends only on the store and the entry, so
  * all replicas that have applied the same entries have equal stores. It changes the store in place, for speed.
  */
-import { unreachable } from "../base/assert.ts";
+
+import { assert, unreachable } from "../base/assert.ts";
 import { bytesEqual } from "../base/bytes.ts";
 import {
+  type FeatureLevel,
   type LogIndex,
   type Millis,
   millis,
@@ -12,6 +14,7 @@ import {
   noRevision,
   previousRevision,
 } from "../base/ids.ts";
+import { firstLevel } from "../machine/feature-level.ts";
 import {
   canChangeStore,
   decodePutKey,
@@ -24,11 +27,12 @@ import {
   type ReadOperation,
   type Reply,
   type StoreCommand,
-  storeLimits,
+  type StoreLimits,
+  type UpdateOperation,
   type WriteOperation,
 } from "./command.ts";
 import { encodeInteger, incrementValue } from "./increment.ts";
-import type { HistoryLimits, KeyTable } from "./key-table.ts";
+import type { KeyTable } from "./key-table.ts";
 import {
   createKeyspace,
   deleteKey,
@@ -46,12 +50,12 @@ import {
   leaseForPut,
 } from "./lease-commands.ts";
 import { detachKey, listLeases } from "./leases.ts";
+import { limitsAt } from "./levels.ts";
 import {
   cacheReply,
   createSessions,
   lookupRequest,
   registerSession,
-  type SessionLimits,
   type Sessions,
 } from "./sessions.ts";
 import { applyTransaction } from "./transaction.ts";
@@ -60,15 +64,30 @@ export type Store = Keyspace & {
   readonly sessions: Sessions;
   /** Cluster time of the last applied command. */
   time: Millis;
+  /** The feature level at which the next command is applied. */
+  level: FeatureLevel;
 };
 
-export type StoreLimits = SessionLimits & HistoryLimits;
+export type { StoreLimits };
 
-export const createStore = (limits: Partial<StoreLimits> = {}): Store => ({
-  ...createKeyspace({ ...storeLimits, ...limits }),
-  sessions: createSessions({ ...storeLimits, ...limits }),
-  time: millis(0),
-});
+export function createStore(changedLimits: Partial<StoreLimits> = {}): Store {
+  const limits = { ...limitsAt(firstLevel), ...changedLimits };
+  const sessions = createSessions(limits);
+  return { ...createKeyspace(limits), sessions, time: millis(0), level: firstLevel };
+}
+
+/** From now on, the store has this level and its limits. Only the simulator and tests pass other limits. */
+export function setLevel(
+  store: Store,
+  level: FeatureLevel,
+  limits: StoreLimits = limitsAt(level),
+): void {
+  assert(level >= store.level, "the feature level never decreases");
+  store.level = level;
+  store.keys.limits = limits;
+  store.leases.limits = limits;
+  store.sessions.limits = limits;
+}
 
 /** Log index and cluster time of the entry that is applied. */
 export type EntryPosition = { readonly index: LogIndex; readonly time: Millis };
@@ -135,6 +154,8 @@ function applyWrite(store: Store, context: EntryContext, operation: WriteOperati
   switch (operation.kind) {
     case "put":
       return applyConditionalPut(store, context, operation);
+    case "update":
+      return applyUpdate(store, context, operation);
     case "delete":
       return deleteKey(store, operation.key, revision)
         ? { kind: "deleted", revision }
@@ -202,6 +223,24 @@ function applyConditionalPut(
   return { kind: "written", revision, lease };
 }
 
+/** As in etcd, an unknown lease is reported before a missing key. */
+function applyUpdate(store: Store, context: EntryContext, operation: UpdateOperation): Reply {
+  const { key, condition, expiry } = operation;
+  if (expiry?.kind === "lease" && !store.leases.byId.has(expiry.lease))
+    return { kind: "lease-unknown", lease: expiry.lease };
+  const stored = store.keys.peek(key);
+  if (stored === undefined) return { kind: "absent" };
+  const kept = stored.lease === noLease ? null : ({ kind: "lease", lease: stored.lease } as const);
+  return applyConditionalPut(store, context, {
+    kind: "put",
+    key,
+    // A copy, because the write can reuse the bytes of the stored value.
+    value: operation.value ?? stored.value.slice(),
+    condition,
+    expiry: expiry?.kind === "keep" ? kept : expiry,
+  });
+}
+
 /**
  * Executes a read. `now` is the current cluster time; the default is the time of the last applied command. The reply
  * contains copies of the values.
@@ -229,7 +268,7 @@ function readHistory(
   const last = before === noRevision ? keys.revision : previousRevision(before);
   for (const version of keys.versionsOf(key, last)) {
     bytes += version.value?.length ?? 0;
-    hasMore = items.length > 0 && (items.length >= limit || bytes > storeLimits.listBytesMax);
+    hasMore = items.length > 0 && (items.length >= limit || bytes > keys.limits.listBytesMax);
     if (hasMore) break;
     items.push({ ...version, value: version.value?.slice() ?? null });
   }

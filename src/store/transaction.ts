@@ -15,7 +15,7 @@ import {
   type Operation,
   type Reply,
   type StoredValue,
-  storeLimits,
+  type StoreLimits,
   type TxnOperation,
   type TxnOperationReply,
 } from "./command.ts";
@@ -50,7 +50,7 @@ type SelectedBranch = {
 export function applyTransaction(store: Keyspace, transaction: Transaction): Reply {
   const view = new TransactionView(store.keys);
   const reply = runBranch(store.leases, view, selectBranch(view, transaction));
-  if (view.isRangeTooLarge || changeBytes(view.writes) > storeLimits.changeBytesMax)
+  if (view.isRangeTooLarge || changeBytes(view) > view.limits.changeBytesMax)
     return { kind: "range-too-large" };
   if (reply.kind === "txn-refused" || !view.hasWritten) return reply;
   const attached = attachedKeys(view.writes);
@@ -80,6 +80,10 @@ class TransactionView implements KeyView {
     this.#keys = keys;
   }
 
+  get limits(): StoreLimits {
+    return this.#keys.limits;
+  }
+
   get revision(): Revision {
     return this.hasWritten ? this.writeRevision : this.#keys.revision;
   }
@@ -96,7 +100,7 @@ class TransactionView implements KeyView {
   *keysFrom(from: string): Generator<string, undefined> {
     for (const key of mergeKeys(this.#keys.keysFrom(from), this.#newKeys.keysFrom(from))) {
       this.#rangeKeys += 1;
-      this.isRangeTooLarge ||= this.#rangeKeys > storeLimits.txnRangeKeysMax;
+      this.isRangeTooLarge ||= this.#rangeKeys > this.limits.txnRangeKeysMax;
       if (this.isRangeTooLarge) return;
       yield key;
     }
@@ -142,7 +146,7 @@ function runBranch(
     if (typeof reply === "string") return { kind: "txn-refused", reason: reply, operationIndex };
     replies.push(reply);
     view.replyBytes += replyBytes(reply);
-    if (view.replyBytes > storeLimits.txnReplyBytesMax)
+    if (view.replyBytes > view.limits.txnReplyBytesMax)
       return { kind: "txn-refused", reason: "reply-too-large", operationIndex };
   }
   return { kind: "transacted", revision: view.revision, branch, replies };
@@ -165,6 +169,17 @@ function runOperation(
       const lease = expiry?.kind === "lease" ? expiry.lease : noLease;
       if (lease !== noLease && !leases.byId.has(lease)) return "no-such-lease";
       view.put(key, value, lease);
+      return { kind: "written", revision, lease };
+    }
+    case "update": {
+      const { key, value, expiry } = operation;
+      const given = expiry?.kind === "lease" ? expiry.lease : noLease;
+      if (given !== noLease && !leases.byId.has(given)) return "no-such-lease";
+      const stored = view.peek(key);
+      if (stored === undefined) return "no-such-key";
+      const lease = expiry?.kind === "keep" ? stored.lease : given;
+      // A copy, because the commit can reuse the bytes of the stored value.
+      view.put(key, value ?? stored.value.slice(), lease);
       return { kind: "written", revision, lease };
     }
     case "delete":
@@ -191,8 +206,8 @@ function runOperation(
 
 type Writes = ReadonlyMap<string, StoredValue | null>;
 
-function changeBytes(writes: Writes): number {
-  let bytes = writes.size * storeLimits.changeHeaderBytes;
+function changeBytes({ writes, limits }: TransactionView): number {
+  let bytes = writes.size * limits.changeHeaderBytes;
   for (const [key, write] of writes) bytes += key.length + (write?.value.length ?? 0);
   return bytes;
 }

@@ -5,8 +5,9 @@
 
 import type { Address } from "../../src/base/address.ts";
 import { assert, must } from "../../src/base/assert.ts";
-import { addMs, millis, type NodeId, nodeId } from "../../src/base/ids.ts";
+import { addMs, type FeatureLevel, millis, type NodeId, nodeId } from "../../src/base/ids.ts";
 import { seededRandom } from "../../src/base/random.ts";
+import { latestLevel } from "../../src/machine/feature-level.ts";
 import {
   type AdminCommand,
   type AdminOutcome,
@@ -30,6 +31,8 @@ import {
   encodeMessage,
   type IdentityMessage,
   identityMessageSchema,
+  type LevelMessage,
+  levelMessageSchema,
   type StoreHash,
   storeHashSchema,
 } from "../../src/protocol/peer-messages.ts";
@@ -68,6 +71,7 @@ export type LoneOptions = {
   readonly joining?: boolean;
   readonly snapshots?: Partial<SnapshotSettings>;
   readonly segmentBytesMax?: number;
+  readonly supportedLevel?: FeatureLevel;
 };
 
 export class LoneReplica {
@@ -79,6 +83,8 @@ export class LoneReplica {
   readonly hashes: ({ readonly to: NodeId } & StoreHash)[] = [];
   /** The identity requests and answers that the replica has sent. */
   readonly identityMessages: ({ readonly to: NodeId } & IdentityMessage)[] = [];
+  /** The questions and answers about feature levels that the replica has sent. */
+  readonly levelMessages: ({ readonly to: NodeId } & LevelMessage)[] = [];
   #now = millis(0);
   readonly #syncs: number[] = [];
 
@@ -109,6 +115,7 @@ export class LoneReplica {
         ),
         timing: defaultRaftTiming,
         preVote: true,
+        supportedLevel: options.supportedLevel ?? latestLevel,
         snapshots: options.snapshots ?? {},
       },
       journal,
@@ -258,6 +265,11 @@ export class LoneReplica {
         this.identityMessages.push({
           to: me,
           ...must(identityMessageSchema.decode(body), "the identity message can be decoded"),
+        });
+      } else if (me !== null && kind === "level-exchange") {
+        this.levelMessages.push({
+          to: me,
+          ...must(levelMessageSchema.decode(body), "the level message can be decoded"),
         });
       } else if (me !== null && kind !== "link-probe") {
         const message = decodeMessage(kind, body, { from: this.me, to: me });

@@ -79,6 +79,7 @@ function codeOf(reason: Rejection): ErrorCode {
     case "invalid":
       return errorCodes.malformedRequest;
     case "refused":
+    case "level-too-low":
       return errorCodes.abort;
   }
 }

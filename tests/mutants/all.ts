@@ -1,4 +1,5 @@
 /** All seeded bugs, in the order in which they are tested. */
+
 import { adapterMutants } from "./adapters.ts";
 import { addressMutants } from "./addresses.ts";
 import { channelMutants } from "./channels.ts";
@@ -8,6 +9,7 @@ import { copyDetectionMutants } from "./copy-detection.ts";
 import { divergenceCheckMutants } from "./divergence-check.ts";
 import { keyTableMutants } from "./key-table.ts";
 import { leaseMutants } from "./leases.ts";
+import { levelMutants } from "./levels.ts";
 import { libraryMutants } from "./library.ts";
 import { lockedCommandMutants } from "./locked-command.ts";
 import { lockMutants } from "./locks.ts";
@@ -47,6 +49,7 @@ export const mutants: readonly Mutant[] = [
   ...storeMutants,
   ...keyTableMutants,
   ...leaseMutants,
+  ...levelMutants,
   ...lockMutants,
   ...libraryMutants,
   ...adapterMutants,

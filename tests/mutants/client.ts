@@ -87,7 +87,7 @@ export const clientMutants: readonly Mutant[] = [
     name: "refusal-counts-as-unknown-outcome",
     why: "A write that a node refuses at the first attempt is not reported at once, because a copy of it may exist.",
     file: "client/client-core.ts",
-    before: `outcome.kind !== "refused" && isChunked`,
+    before: `!isAlwaysRefused && isChunked`,
     after: `isChunked`,
   },
   {

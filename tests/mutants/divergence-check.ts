@@ -55,8 +55,8 @@ export const divergenceCheckMutants: readonly Mutant[] = [
     name: "diverged-server-does-not-stop",
     why: "A difference is detected, but the server does not stop (I5).",
     file: "replica/replica.ts",
-    before: "    if (divergence !== null) {",
-    after: "    if (divergence !== null && this.#now < 0) {",
+    before: "if (divergence !== null) this",
+    after: "if (divergence !== null && this.#now < 0) this",
   },
   {
     name: "leader-never-sends-its-hash",

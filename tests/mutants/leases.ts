@@ -79,8 +79,8 @@ export const leaseMutants: readonly Mutant[] = [
     name: "expiries-per-entry-not-limited",
     why: "One entry ends any number of leases, and delays all other requests (I24).",
     file: "store/leases.ts",
-    before: `return expired.length < storeLimits.expiryLeasesMax ? "next" : "stop";`,
-    after: `return expired.length < storeLimits.leasesMax ? "next" : "stop";`,
+    before: `return expired.length < leases.limits.expiryLeasesMax ? "next" : "stop";`,
+    after: `return expired.length < leases.limits.leasesMax ? "next" : "stop";`,
   },
   {
     name: "snapshot-without-keys-of-leases",
@@ -201,14 +201,14 @@ export const leaseMutants: readonly Mutant[] = [
     name: "lease-without-a-limit-of-bytes",
     why: "The end of a lease with long keys does not fit into a message, and its watchers never continue.",
     file: "store/leases.ts",
-    before: `lease.keyBytes + addedBytes <= storeLimits.deletedKeyBytesMax`,
+    before: `lease.keyBytes + addedBytes <= leases.limits.deletedKeyBytesMax`,
     after: `lease.keyBytes >= 0`,
   },
   {
     name: "expiry-without-a-limit-of-bytes",
     why: "Leases with long keys expire in one entry, whose changes do not fit into a message.",
     file: "store/lease-commands.ts",
-    before: "keyBytes > storeLimits.deletedKeyBytesMax",
+    before: "keyBytes > limits.deletedKeyBytesMax",
     after: "keyBytes < 0",
   },
   {

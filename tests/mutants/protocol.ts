@@ -70,8 +70,8 @@ export const protocolMutants: readonly Mutant[] = [
     name: "batch-with-trailing-bytes-accepted",
     why: "A batch with trailing bytes is accepted (I22).",
     file: "protocol/client-messages.ts",
-    before: "return unpacker.isAtEnd() ? elements : null;",
-    after: "return elements;",
+    before: "if (!unpacker.isAtEnd()) return null;",
+    after: "",
   },
   {
     name: "every-short-reply-is-written",

@@ -446,7 +446,7 @@ export const replicaMutants: readonly Mutant[] = [
     name: "wiped-server-counts-late-votes",
     why: "A vote for its earlier incarnation elects a wiped server (I1).",
     file: "replica/replica.ts",
-    before: "!this.#identityHandshake.mayReceive(message.message)",
+    before: "!this.#identityHandshake.mayReceive(message)",
     after: "false",
   },
 ];

@@ -177,8 +177,8 @@ export const storeMutants: readonly Mutant[] = [
     name: "transaction-reply-not-limited",
     why: "The reply to a transaction can have gigabytes (I24).",
     file: "store/transaction.ts",
-    before: `if (view.replyBytes > storeLimits.txnReplyBytesMax)`,
-    after: `if (view.replyBytes > 1000 * storeLimits.txnReplyBytesMax)`,
+    before: `if (view.replyBytes > view.limits.txnReplyBytesMax)`,
+    after: `if (view.replyBytes > 1000 * view.limits.txnReplyBytesMax)`,
   },
   {
     name: "incr-accepts-leading-zeros",
@@ -305,8 +305,8 @@ export const storeMutants: readonly Mutant[] = [
     name: "range-without-a-limit-of-bytes",
     why: "The deletions of a range do not fit into a message, and its watchers wait indefinitely.",
     file: "store/keyspace.ts",
-    before: "keys.length > storeLimits.rangeKeysMax || bytes > storeLimits.deletedKeyBytesMax",
-    after: "keys.length > storeLimits.rangeKeysMax",
+    before: "keys.length > view.limits.rangeKeysMax || bytes > view.limits.deletedKeyBytesMax",
+    after: "keys.length > view.limits.rangeKeysMax",
   },
   {
     name: "transaction-without-writes-has-a-revision",
@@ -357,8 +357,8 @@ export const storeMutants: readonly Mutant[] = [
     name: "transaction-with-a-truncated-range-takes-effect",
     why: "A transaction decides with a part of a range, because the rest exceeds a limit.",
     file: "store/transaction.ts",
-    before: "view.isRangeTooLarge || changeBytes(view.writes)",
-    after: "changeBytes(view.writes)",
+    before: "view.isRangeTooLarge || changeBytes(view)",
+    after: "changeBytes(view)",
   },
   {
     name: "small-reply-deleted-after-large-ones",

@@ -110,6 +110,8 @@ export function describeOperation(operation: Operation): string {
     case "incr":
     case "history":
       return `${operation.kind} ${quoteKey(operation.key)}`;
+    case "update":
+      return `put ${quoteKey(operation.key)}`;
     case "delete":
       return `del ${quoteKey(operation.key)}`;
     case "delete-range":

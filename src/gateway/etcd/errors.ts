@@ -53,6 +53,9 @@ export class EtcdError extends Error {
   }
 }
 
+/** The cluster does not have the feature level of a request. */
+export class LevelTooLowError extends EtcdError {}
+
 export type EtcdErrorName = keyof typeof texts;
 
 export const toEtcdError = (error: Error): EtcdError => {

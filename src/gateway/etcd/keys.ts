@@ -25,7 +25,7 @@ import {
 import { encodeInteger } from "../../store/increment.ts";
 import { isInRange } from "../../store/keyspace.ts";
 import type { ChangeFeed } from "./change-feed.ts";
-import { EtcdError, etcdError } from "./errors.ts";
+import { EtcdError, etcdError, LevelTooLowError } from "./errors.ts";
 import {
   type Compare,
   type DeleteRangeRequest,
@@ -275,6 +275,21 @@ async function applyTransaction(store: EtcdStore, request: TxnRequest): Promise<
   checkWrites(request.success);
   checkWrites(request.failure);
   const past = await readPast(store, request);
+  try {
+    const reply = await store.request(toTransaction(request, { kept: null, past }));
+    return await txnResponse(store, request, toTransacted(reply, past), past);
+  } catch (error) {
+    if (!(error instanceof LevelTooLowError)) throw error;
+    return transactAtFirstLevel(store, request, past);
+  }
+}
+
+/** Feature level 1 has no "update". So this reads the values and leases that the transaction keeps, and writes them again. */
+async function transactAtFirstLevel(
+  store: EtcdStore,
+  request: TxnRequest,
+  past: PastRanges,
+): Promise<TxnResponse> {
   for (;;) {
     const kept = await readKept(store, request);
     const operation = toTransaction(request, { kept, past });
@@ -286,30 +301,27 @@ async function applyTransaction(store: EtcdStore, request: TxnRequest): Promise<
       relation: "=",
       operand: version?.revision ?? 0,
     }));
-    const reply = await store.request(
-      kept.size === 0
-        ? operation
-        : {
-            kind: "txn",
-            compare: { kind: "and", operands: isUnchanged },
-            success: [operation],
-            failure: [],
-          },
-    );
-    if (reply.kind === "range-too-large" || reply.kind === "lease-limit")
-      throw etcdError("requestTooLarge");
-    if (reply.kind === "txn-refused") throw refusalError(reply.reason, past);
-    if (reply.kind !== "transacted") throw unexpected(reply);
-    if (kept.size === 0) return txnResponse(store, request, reply, past);
-    const [inner] = reply.replies;
+    const compare = { kind: "and", operands: isUnchanged } as const;
+    const reply = await store.request({ kind: "txn", compare, success: [operation], failure: [] });
+    const [inner] = toTransacted(reply, past).replies;
     if (inner?.kind === "transacted") return txnResponse(store, request, inner, past);
   }
+}
+
+/** Throws etcd's error if the transaction has failed. */
+function toTransacted(reply: Reply, past: PastRanges): Transacted {
+  if (reply.kind === "range-too-large" || reply.kind === "lease-limit")
+    throw etcdError("requestTooLarge");
+  if (reply.kind === "txn-refused") throw refusalError(reply.reason, past);
+  if (reply.kind !== "transacted") throw unexpected(reply);
+  return reply;
 }
 
 function refusalError(reason: TxnRefusal, past: PastRanges): EtcdError {
   switch (reason) {
     case "no-such-lease":
       return etcdError("leaseNotFound");
+    case "no-such-key":
     case "not-an-integer":
       return etcdError("keyNotFound");
     case "out-of-range":
@@ -370,8 +382,8 @@ async function readKept(store: EtcdStore, request: TxnRequest): Promise<KeptVers
   return kept;
 }
 
-/** What was read before the transaction. */
-type EarlierReads = { readonly kept: KeptVersions; readonly past: PastRanges };
+/** What was read before the transaction. `kept` is null if the store keeps values and leases itself. */
+type EarlierReads = { readonly kept: KeptVersions | null; readonly past: PastRanges };
 
 function toTransaction(
   { compare, success, failure }: TxnRequest,
@@ -400,7 +412,17 @@ function toOperation(
   }
   if (requestPut !== null) {
     const { key, ignoreValue, ignoreLease } = requestPut;
-    const present = reads.kept.get(key);
+    if ((ignoreValue || ignoreLease) && reads.kept === null) {
+      const { value, condition, expiry } = putWithLease(key, requestPut.value, requestPut.lease);
+      return {
+        kind: "update",
+        key,
+        condition,
+        value: ignoreValue ? null : value,
+        expiry: ignoreLease ? { kind: "keep" } : expiry,
+      };
+    }
+    const present = reads.kept?.get(key);
     if ((ignoreValue || ignoreLease) && !present)
       return failingOperation("not-an-integer", requestPut.lease);
     const value = ignoreValue ? present!.value! : requestPut.value;

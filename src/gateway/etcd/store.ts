@@ -12,7 +12,7 @@ import {
   type Reply,
   storeLimits,
 } from "../../store/command.ts";
-import { type EtcdError, etcdError } from "./errors.ts";
+import { type EtcdError, etcdError, LevelTooLowError } from "./errors.ts";
 import type { Header, KeyValue } from "./messages.ts";
 import { RequestBatches } from "./request-batches.ts";
 
@@ -165,6 +165,11 @@ function rejectionError(reason: Rejection): EtcdError {
   switch (reason.kind) {
     case "invalid":
       return etcdError("requestTooLarge");
+    case "level-too-low":
+      return new LevelTooLowError(
+        "unimplemented",
+        `the request needs feature level ${reason.level}`,
+      );
     case "refused":
     case "unreachable":
     case "no-leader":

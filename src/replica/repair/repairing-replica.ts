@@ -6,6 +6,7 @@
  * Deterministic and synchronous like the replica: datagrams and time go in, effects come out. When
  * `repairedJournal` is not null, the repair is complete. The caller then writes that journal and starts the replica.
  */
+
 import type { Address } from "../../base/address.ts";
 import { must, unreachable } from "../../base/assert.ts";
 import type { OperatorError } from "../../base/error.ts";
@@ -20,6 +21,7 @@ import {
 } from "../../base/ids.ts";
 import type { NodeEvent } from "../../base/node-event.ts";
 import type { Random } from "../../base/random.ts";
+import { latestLevel } from "../../machine/feature-level.ts";
 import type {
   RepairAnswer,
   RepairQuery,
@@ -37,7 +39,7 @@ import {
 import { snapshotIdsEqual } from "../../storage/snapshot/format.ts";
 import { Counters, noDurations } from "../counters.ts";
 import { describeRepair, formatRepairSummary } from "../describe.ts";
-import { diskFailedError, repairFailedError } from "../errors.ts";
+import { diskFailedError, releaseTooOldError, repairFailedError } from "../errors.ts";
 import { type ReplicaEffects, type ReplicaInput, stopEffects } from "../replica.ts";
 import { SnapshotReceiver } from "../snapshots/receiver.ts";
 import { ChunkReader, defaultSnapshotSettings, snapshotFile } from "../snapshots/snapshot-file.ts";
@@ -73,6 +75,7 @@ type SnapshotFetch = {
 
 export class RepairingReplica {
   readonly counters = new Counters();
+  readonly #settings: ReplicaTransportSettings;
   readonly #salvage: SalvagedJournal;
   readonly #openError: OperatorError;
   readonly #transport: ReplicaTransport;
@@ -108,6 +111,7 @@ export class RepairingReplica {
     readonly now: Millis;
   }) {
     const { settings, salvage, openError, random, now } = options;
+    this.#settings = settings;
     this.#salvage = salvage;
     this.#openError = openError;
     this.#startedAt = now;
@@ -146,7 +150,8 @@ export class RepairingReplica {
   }
 
   describe(): string {
-    return describeRepair(this.#salvage, this.counters, this.#transport.peers.memberAddresses());
+    const addresses = this.#transport.peers.memberAddresses();
+    return describeRepair(this.#salvage, this.counters, { addresses, software: this.#settings });
   }
 
   /** Summary for the log: the damage, the entries received and their sources. */
@@ -337,6 +342,11 @@ export class RepairingReplica {
     fetch.retries = 0;
     if (result === "accepted") return this.#requestChunk();
     this.fetch = null;
+    if (result === "too-new") {
+      const { me, supportedLevel = latestLevel } = this.#settings;
+      this.#failure = releaseTooOldError(me, { level: null, supportedLevel });
+      return;
+    }
     if (result === "invalid") {
       this.#countInvalidAnswer();
       return;

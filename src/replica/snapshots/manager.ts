@@ -4,9 +4,11 @@
  * A snapshot is activated in three steps: its file is durable under its final name; then a record in the journal
  * refers to it; when that record is durable, the log entries and files that it replaces may be removed.
  */
+
 import { assert, must } from "../../base/assert.ts";
 import {
   entryCount,
+  type FeatureLevel,
   type LogIndex,
   type Millis,
   minIndex,
@@ -15,6 +17,7 @@ import {
   noDeadline,
   noIndex,
 } from "../../base/ids.ts";
+import { firstLevel } from "../../machine/feature-level.ts";
 import { memberIds } from "../../raft/membership.ts";
 import type { Message, SnapshotRequest } from "../../raft/message.ts";
 import type { step } from "../../raft/raft.ts";
@@ -61,6 +64,9 @@ type SnapshotManagerOptions = {
   readonly bytesAfterSnapshot: number;
   /** The store was replaced by that of a received snapshot. */
   readonly onInstalled: (upTo: LogIndex) => void;
+  readonly supportedLevel: FeatureLevel;
+  /** The leader has sent a snapshot of a higher feature level. */
+  readonly onTooNew: () => void;
   /** Until this time, a server that repairs its journal may request chunks of this file. */
   readonly pinnedUntil: (file: string) => Millis;
 };
@@ -178,6 +184,12 @@ export class SnapshotManager {
     }
     const { receiver, file } = this.#incoming;
     const result = receiver.addChunk(m);
+    const level = receiver.content?.store.level ?? firstLevel;
+    if (result === "too-new" || level > this.#options.supportedLevel) {
+      this.#cancelReceiver();
+      this.#options.onTooNew();
+      return none;
+    }
     if (result === "complete") file.finish();
     if (result !== "invalid") return [this.#responseTo(m, receiver.receivedBytes)];
     this.#options.counters.add("snapshots-invalid");

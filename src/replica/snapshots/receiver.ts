@@ -6,8 +6,8 @@ import type { SnapshotId, SnapshotMetadata } from "../../raft/types.ts";
 import { SnapshotLoader } from "../../storage/snapshot/format.ts";
 import type { Store } from "../../store/store.ts";
 
-/** "unexpected-offset": the chunk does not start where the previous one ended. */
-type ChunkResult = "accepted" | "complete" | "unexpected-offset" | "invalid";
+/** "unexpected-offset": the chunk does not start where the previous one ended. "too-new": only a later release can read the snapshot. */
+type ChunkResult = "accepted" | "complete" | "unexpected-offset" | "invalid" | "too-new";
 
 export class SnapshotReceiver {
   readonly id: SnapshotId;
@@ -38,7 +38,7 @@ export class SnapshotReceiver {
     readonly chunk: Uint8Array;
   }): ChunkResult {
     if (offset !== this.receivedBytes || this.content !== null) return "unexpected-offset";
-    if (!this.#loader.push(chunk)) return "invalid";
+    if (!this.#loader.push(chunk)) return this.#loader.isOfLaterRelease ? "too-new" : "invalid";
     this.#append(chunk);
     this.receivedBytes += chunk.length;
     if (this.receivedBytes < this.id.bytes) return "accepted";

@@ -39,7 +39,7 @@ export class SnapshotWriter {
     const { me, cluster, store, metadata, settings, nextOperationId, now } = options;
     this.#me = me;
     this.metadata = metadata;
-    this.#encoder = new SnapshotEncoder({ ...metadata, cluster });
+    this.#encoder = new SnapshotEncoder({ ...metadata, cluster, level: store.level });
     this.#serializer = new StoreSerializer(store, settings.blockBytes);
     this.#sliceBytes = settings.sliceBytes;
     const { index } = metadata.last;

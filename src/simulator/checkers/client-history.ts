@@ -20,7 +20,9 @@ export function toHistory(requests: readonly RequestRecord[]): readonly HistoryO
   const history: HistoryOperation[] = [];
   const operations = requests.flatMap(({ operation }) => withNested(operation));
   const leased = new Set(
-    operations.flatMap((one) => (one.kind === "put" && one.expiry !== null ? [one.key] : [])),
+    operations.flatMap((one) =>
+      one.kind === "update" || (one.kind === "put" && one.expiry !== null) ? [one.key] : [],
+    ),
   );
   const deletedRanges = operations.filter((one) => one.kind === "delete-range");
   for (const request of requests) {
@@ -58,6 +60,7 @@ function toRegisterOperations(request: RequestRecord): readonly RegisterOperatio
     case "list":
     case "history":
     case "incr":
+    case "update":
     case "lease-grant":
     case "lease-revoke":
     case "lease-keep-alive":

@@ -34,6 +34,7 @@ const kindsWithoutPromises: ReadonlySet<DatagramKind> = new Set([
   "store-hash",
   "link-probe",
   "client-address",
+  "level-exchange",
   "repair-request",
   "repair-response",
 ] as const);

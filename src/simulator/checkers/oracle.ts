@@ -81,6 +81,7 @@ export class Oracle {
       case "rejected":
         request.outcome = "rejected";
         this.#coverage.add("rejected");
+        if (result.reason.kind === "level-too-low") this.#coverage.add("level-too-low");
         return;
       case "unknown":
         request.outcome = result.reason === "deadline" ? "unknown" : "outcome-expired";
@@ -207,6 +208,10 @@ export class Oracle {
       const effect = this.#safety.model.effectIndexOf(request.requestId);
       asked.set(name, request);
       if (request.outcome !== "rejected" || effect === null) continue;
+      // A client cancels a refused write by a no-op with the same id.
+      const { command } = must(this.#safety.model.outcomeAt(effect), "an effect has a command");
+      const isNoop = command.kind === "request" && command.operation.kind === "noop";
+      if (isNoop && request.operation.kind !== "noop") continue;
       throw violation("I21", request, `was rejected, but took effect at ${effect}`);
     }
     if (this.requests.some(({ outcome }) => outcome === "open")) return;

@@ -6,6 +6,7 @@
  * Compares terms instead of entries: log-matching.ts verifies that two logs with the same term at
  * an index are equal up to it.
  */
+
 import { must } from "../../base/assert.ts";
 import { type LogIndex, logIndex, type NodeId, noTerm, type Term } from "../../base/ids.ts";
 import { decodeCommand } from "../../protocol/command.ts";
@@ -14,10 +15,11 @@ import { type Leader, type RaftState, replicationLimits } from "../../raft/state
 import type { Configuration, EntryId } from "../../raft/types.ts";
 import type { Replica } from "../../replica/replica.ts";
 import type { Coverage } from "../coverage.ts";
-import type { SimServer } from "../server.ts";
+import { limitsOf, type SimServer } from "../server.ts";
 import type { World } from "../world.ts";
 import { type DurableState, TermList } from "./durable-state.ts";
 import { Violation } from "./invariants.ts";
+import { LevelChecker } from "./levels.ts";
 import { LogMatchingChecker } from "./log-matching.ts";
 import { MembershipChecker } from "./membership.ts";
 import { SnapshotChecker } from "./snapshots.ts";
@@ -46,6 +48,8 @@ export class SafetyChecker {
   readonly model: StoreModel;
   readonly members: MembershipChecker;
   readonly snapshots: SnapshotChecker;
+  readonly levels: LevelChecker;
+  readonly #limitsAt: ReturnType<typeof limitsOf>;
   /** The last log entry of each candidate, by term and id. */
   readonly #candidates = new Map<Term, Map<NodeId, EntryId>>();
   /** Servers that lost the end of their log to an injected fault. */
@@ -74,6 +78,8 @@ export class SafetyChecker {
     this.#coverage = coverage;
     this.members = new MembershipChecker(coverage);
     this.snapshots = new SnapshotChecker(this, coverage);
+    this.levels = new LevelChecker(coverage);
+    this.#limitsAt = limitsOf(plan);
     this.model = new StoreModel(plan.storeLimits, coverage);
     this.entries = new LogMatchingChecker(plan, cluster.clock.now);
   }
@@ -152,6 +158,9 @@ export class SafetyChecker {
     const observed = must(this.#observed.get(id), "a server that steps was started");
     const { state } = replica;
     this.#checkVote(observed);
+    const checked = Math.max(state.log.base.index, observed.terms.lastIndex);
+    for (let at = checked + 1; at <= state.log.lastIndex; at++)
+      this.levels.onEntryAdded(server, state.log.entryAt(logIndex(at)));
     this.#checkLog(observed);
     this.#checkRole(observed);
     this.#checkCommit(observed);
@@ -358,8 +367,14 @@ export class SafetyChecker {
     this.#committedIn.push(inTerm);
     this.#coverage.add("commits");
     this.members.onCommitted(state, entry);
-    if (entry.kind !== "command") return;
-    this.model.apply(entry, must(decodeCommand(entry.body), "a committed command can be decoded"));
+    const command =
+      entry.kind === "command"
+        ? must(decodeCommand(entry.body), "a committed command can be decoded")
+        : null;
+    this.levels.onCommitted(state, entry, command);
+    if (entry.kind === "level")
+      this.model.raiseLevel(index, entry.body, this.#limitsAt(entry.body));
+    if (command !== null) this.model.apply(entry, command);
   }
 
   #checkApplied(observed: ObservedServer, applied: number): void {

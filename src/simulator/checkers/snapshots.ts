@@ -64,6 +64,7 @@ export class SnapshotChecker {
 /** Returns how the store differs from the newest state of the model, or null. */
 export function storeDifference(store: Store, model: StoreModel): string | null {
   const { keys, leases, sessions } = store;
+  if (store.level !== model.level) return `has level ${store.level} instead of ${model.level}`;
   const versions = model.keys.flatMap((key) => {
     const version = model.versionAt(key, Number.POSITIVE_INFINITY);
     return version?.value == null ? [] : [version];

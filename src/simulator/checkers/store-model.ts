@@ -88,7 +88,12 @@ export class StoreModel {
   readonly leases: LeaseModel;
   /** Leases that a key has left with the entry that is being applied. */
   readonly #leftLeases = new Set<LeaseId>();
-  readonly #limits: StoreLimits;
+  /** Each feature level, with its limits and the index of the entry that began it. */
+  readonly #levels: {
+    readonly at: LogIndex;
+    readonly level: number;
+    readonly limits: StoreLimits;
+  }[];
   /** Changes that are not compacted, with the size of the versions that are kept only because of them. */
   readonly #history: { readonly revision: Revision; readonly bytes: number }[] = [];
   /** The lowest revision that can be read, from each entry on at which it changed. */
@@ -98,9 +103,21 @@ export class StoreModel {
   readonly #lostReplies = new Set<string>();
 
   constructor(limits: StoreLimits = storeLimits, coverage = new Coverage()) {
-    this.#limits = limits;
+    this.#levels = [{ at: noIndex, level: 1, limits }];
     this.#coverage = coverage;
     this.leases = new LeaseModel(coverage);
+  }
+
+  get level(): number {
+    return this.#levels.at(-1)!.level;
+  }
+
+  get #limits(): StoreLimits {
+    return this.#levels.at(-1)!.limits;
+  }
+
+  raiseLevel(at: LogIndex, level: number, limits: StoreLimits): void {
+    this.#levels.push({ at, level, limits });
   }
 
   apply(at: CommitPoint, command: StoreCommand): void {
@@ -196,10 +213,18 @@ export class StoreModel {
 
   /** Returns the model as it was after the entry at `index`, by applying the log again. */
   asOf(index: number): StoreModel {
-    const pastModel = new StoreModel(this.#limits);
+    const [first, ...raises] = this.#levels;
+    const pastModel = new StoreModel(first!.limits);
+    const raiseUpTo = (last: number): void => {
+      while (raises[0] !== undefined && raises[0].at <= last)
+        pastModel.#levels.push(raises.shift()!);
+    };
     for (const { command, at } of this.#outcomes.values()) {
-      if (at.index <= index) pastModel.apply(at, command);
+      if (at.index > index) break;
+      raiseUpTo(at.index);
+      pastModel.apply(at, command);
     }
+    raiseUpTo(index);
     return pastModel;
   }
 
@@ -393,6 +418,20 @@ export class StoreModel {
       if (typeof result === "string") return { kind: "not-incremented", reason: result, revision };
       this.#change(index, key, { value: encodeUtf8(`${result}`), lease: held?.lease ?? 0 });
       return { kind: "incremented", revision: next, value: Number(result) };
+    }
+    if (operation.kind === "update") {
+      const { expiry } = operation;
+      if (expiry?.kind === "lease" && this.leases.findOpen(expiry.lease) === null)
+        return { kind: "lease-unknown", lease: expiry.lease };
+      if (held === null) return { kind: "absent" };
+      const kept = held.lease === 0 ? null : ({ kind: "lease", lease: held.lease } as const);
+      const value = operation.value ?? held.value;
+      return this.#write(at, {
+        ...operation,
+        kind: "put",
+        value,
+        expiry: expiry?.kind === "keep" ? kept : expiry,
+      });
     }
     const { value } = operation;
     if (operation.kind === "cas") {
@@ -632,6 +671,16 @@ class TransactionModel {
         const lease = operation.expiry?.kind === "lease" ? operation.expiry.lease : 0;
         if (lease !== 0 && !this.#store.hasLease(lease)) return "no-such-lease";
         this.writes.set(key, { value: operation.value, lease });
+        return { kind: "written", revision, lease };
+      }
+      case "update": {
+        const { value, expiry } = operation;
+        const isUnknown =
+          expiry?.kind === "lease" && expiry.lease !== 0 && !this.#store.hasLease(expiry.lease);
+        if (isUnknown) return "no-such-lease";
+        if (held === null) return "no-such-key";
+        const lease = expiry === null ? 0 : expiry.kind === "lease" ? expiry.lease : held.lease;
+        this.writes.set(key, { value: value ?? held.value, lease });
         return { kind: "written", revision, lease };
       }
       case "incr": {

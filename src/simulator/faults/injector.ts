@@ -19,6 +19,7 @@ import {
 } from "../plan.ts";
 import type { SimServer } from "../server.ts";
 import { MembershipChanger } from "../workload/membership.ts";
+import { Upgrader } from "../workload/upgrades.ts";
 import type { Workload } from "../workload/workload.ts";
 import type { World } from "../world.ts";
 import { DiskFaultInjector } from "./disk-faults.ts";
@@ -42,6 +43,7 @@ const filterableKinds: readonly DatagramKind[] = [
 export class FaultInjector {
   readonly disks: DiskFaultInjector;
   readonly #membership: MembershipChanger;
+  readonly #upgrader: Upgrader;
   readonly #world: World;
   readonly #workload: Workload;
   /** All durations are multiples of the election timeout. */
@@ -58,6 +60,7 @@ export class FaultInjector {
     this.#replacementRandom = world.randomStream("replacement");
     this.disks = new DiskFaultInjector(world);
     this.#membership = new MembershipChanger(world, this.disks);
+    this.#upgrader = new Upgrader(world, (server) => this.#restartLater(server));
   }
 
   start(): void {
@@ -203,6 +206,8 @@ export class FaultInjector {
         return this.#workload.restartClient(random);
       case "membership":
         return this.#membership.inject(random);
+      case "upgrade":
+        return this.#upgrader.inject(random);
       default:
         return this.disks.inject(kind, server, random);
     }

@@ -13,6 +13,7 @@ import {
   noLease,
   type Operation,
   type PutCondition,
+  type PutOperation,
   putOperation,
   type TxnOperation,
 } from "../../store/command.ts";
@@ -55,10 +56,13 @@ export class RequestGenerator {
   /** Leases that the clients know, newest last. */
   readonly #leases: LeaseId[] = [];
   #valueCount = 0;
+  /** Decides which puts become updates. */
+  readonly #updateRandom: Random;
 
   constructor(world: World, random: Random) {
     this.#world = world;
     this.#random = random;
+    this.#updateRandom = world.randomStream("updates");
   }
 
   learn(client: ClientKnowledge, { operation, consistency, reply }: RequestRecord): void {
@@ -183,7 +187,9 @@ export class RequestGenerator {
       case 4:
         return this.#incr();
       case 5:
-        return putOperation(this.#incrKey(), encodeUtf8(pick(random, edgeCaseIntegers)));
+        return this.#putOrUpdate(
+          putOperation(this.#incrKey(), encodeUtf8(pick(random, edgeCaseIntegers))),
+        );
       case 6:
         return { ...listAllKeys, prefix: "key-", limit: 1 + random.below(4), includeValues: true };
       case 7:
@@ -191,7 +197,7 @@ export class RequestGenerator {
         return { kind: "delete-range", prefix: incrKeyPrefix, from: this.#incrKey(), to: "" };
       case 8: {
         const expiry = { kind: "lease", lease: this.#lease() } as const;
-        return putOperation(this.#leasedKey(), this.#value(), { expiry });
+        return this.#putOrUpdate(putOperation(this.#leasedKey(), this.#value(), { expiry }));
       }
       case 9:
         return this.#transaction(client);
@@ -250,7 +256,7 @@ export class RequestGenerator {
       case 6:
         return { kind: "leases", after: random.below(2) * lease, limit: 1 + random.below(20) };
       case 7:
-        return putOperation(key, this.#value());
+        return this.#putOrUpdate(putOperation(key, this.#value()));
       case 8:
         return getOperation(key);
       default: {
@@ -259,9 +265,17 @@ export class RequestGenerator {
           { kind: "lease", lease },
         ] as const);
         const condition = { kind: pick(random, ["always", "always", "absent"] as const) };
-        return putOperation(key, this.#value(), { condition, expiry });
+        return this.#putOrUpdate(putOperation(key, this.#value(), { condition, expiry }));
       }
     }
+  }
+
+  /** Clients send updates at every feature level; at the first one, they must be rejected. */
+  #putOrUpdate(put: PutOperation): TxnOperation {
+    const drawn = this.#updateRandom.below(8);
+    if (drawn > 2) return put;
+    const value = drawn === 0 ? put.value : null;
+    return { ...put, kind: "update", value, expiry: drawn === 1 ? put.expiry : { kind: "keep" } };
   }
 
   #key(): string {

@@ -1,7 +1,8 @@
 /**
  * Snapshot files: the state after one log entry (dissertation 5.1).
  *
- * SNAPSHOT FILE, version 2. All integers are little-endian; u48 is an integer below 2^48. A file is a sequence of blocks.
+ * SNAPSHOT FILE, version 2 at feature level 1, version 3 from level 2 on.
+ * All integers are little-endian; u48 is an integer below 2^48. A file is a sequence of blocks.
  * Each block begins at a multiple of 8 and has the same frame as a journal record (record.ts):
  *    0  u32  CRC-32 of the rest of the block with its padding, continued from the checksum of the previous block; the
  *            first one continues from 0
@@ -14,7 +15,8 @@
  *   10  u48  cluster
  *   16  u48  index of the last included entry     22  u48  term of that entry
  *   28  u48  cluster time of that entry
- *   34       configuration at that entry (protocol/entry.ts)
+ *   34       only in version 3: u16 feature level at that entry, from 2
+ *   34 (36)  configuration at that entry (protocol/entry.ts)
  *
  * SECTIONS (kinds from 16 on): the store (store-serializer.ts).
  *
@@ -25,13 +27,15 @@
  * follow it. The checksum of the end covers the complete file and is a part of the SnapshotId. A snapshot does not
  * contain a node id: servers with equal state write equal bytes.
  */
+
 import { assert } from "../../base/assert.ts";
 import { concat, emptyBytes, fromBinaryString } from "../../base/bytes.ts";
-import { logIndex, millis, term } from "../../base/ids.ts";
+import { type FeatureLevel, featureLevel, logIndex, millis, term } from "../../base/ids.ts";
 import { readU16, readU48, writeU16, writeU48 } from "../../base/little-endian.ts";
+import { firstLevel, latestLevel } from "../../machine/feature-level.ts";
 import { configurationBytes, readConfiguration, writeConfiguration } from "../../protocol/entry.ts";
 import type { SnapshotId, SnapshotMetadata } from "../../raft/types.ts";
-import type { Store } from "../../store/store.ts";
+import { type Store, setLevel } from "../../store/store.ts";
 import {
   computeChecksum,
   frameBytes,
@@ -49,13 +53,19 @@ import {
   sectionKindMin,
 } from "./store-serializer.ts";
 
-const snapshotVersion = 2;
+/** A file has the lowest version that can express it, so that older releases can read it. */
+export const snapshotVersions = { firstLevel: 2, withLevel: 3 } as const;
 
-type SnapshotHeader = SnapshotMetadata & { readonly cluster: number };
+type SnapshotHeader = SnapshotMetadata & {
+  readonly cluster: number;
+  /** Absent at level 1. */
+  readonly level?: FeatureLevel;
+};
 
 const blockKinds = { header: 1, end: 2 } as const;
 const magic = fromBinaryString("RUSTSNAP");
-const configurationAt = 34;
+const levelAt = 34;
+const configurationOffset = (hasLevel: boolean): number => (hasLevel ? levelAt + 2 : levelAt);
 const endPayloadBytes = 6;
 
 /**
@@ -74,13 +84,17 @@ export class SnapshotEncoder {
   /** Encodes the header. */
   constructor(header: SnapshotHeader) {
     this.#last = header.last;
+    const { level = firstLevel } = header;
+    const hasLevel = level > firstLevel;
+    const configurationAt = configurationOffset(hasLevel);
     const payload = new Uint8Array(configurationAt + configurationBytes(header.configuration));
     payload.set(magic);
-    writeU16(payload, 8, snapshotVersion);
+    writeU16(payload, 8, hasLevel ? snapshotVersions.withLevel : snapshotVersions.firstLevel);
     writeU48(payload, 10, header.cluster);
     writeU48(payload, 16, header.last.index);
     writeU48(payload, 22, header.last.term);
     writeU48(payload, 28, header.time);
+    if (hasLevel) writeU16(payload, levelAt, level);
     writeConfiguration(header.configuration, payload, configurationAt);
     this.#writeBlock(blockKinds.header, payload);
   }
@@ -142,7 +156,7 @@ export function encodeSnapshot(
   header: SnapshotHeader,
   store: Store,
 ): { readonly id: SnapshotId; readonly bytes: Uint8Array } {
-  const encoder = new SnapshotEncoder(header);
+  const encoder = new SnapshotEncoder({ ...header, level: store.level });
   const serializer = new StoreSerializer(store);
   for (let block = serializer.next(); block !== null; block = serializer.next())
     encoder.section(block);
@@ -244,13 +258,21 @@ export class SnapshotDecoder {
 
 function readHeader(payload: Uint8Array): SnapshotHeader | "unknown-version" | null {
   if (!magic.every((byte, at) => payload[at] === byte)) return null;
-  if (readU16(payload, 8) !== snapshotVersion) return "unknown-version";
+  const version = readU16(payload, 8);
+  const hasLevel = version === snapshotVersions.withLevel;
+  if (!hasLevel && version !== snapshotVersions.firstLevel) return "unknown-version";
+  const configurationAt = configurationOffset(hasLevel);
   if (payload.length < configurationAt) return null;
+  const level = hasLevel ? readU16(payload, levelAt) : firstLevel;
+  if (hasLevel && level <= firstLevel) return null;
+  // The sections of a later level may have other layouts.
+  if (level > latestLevel) return "unknown-version";
   const configuration = readConfiguration(payload, configurationAt, payload.length);
   const last = { index: logIndex(readU48(payload, 16)), term: term(readU48(payload, 22)) };
   if (configuration === null || last.index === 0 || last.term === 0) return null;
   const time = millis(readU48(payload, 28));
-  return { cluster: readU48(payload, 10), last, time, configuration };
+  const header = { cluster: readU48(payload, 10), last, time, configuration };
+  return hasLevel ? { ...header, level: featureLevel(level) } : header;
 }
 
 export const snapshotIdsEqual = (a: SnapshotId, b: SnapshotId): boolean =>
@@ -293,6 +315,11 @@ export class SnapshotLoader {
   #id: SnapshotId | null = null;
   #failure: SnapshotLoadFailure | null = null;
 
+  /** Whether the file has a valid header, but of a later release. */
+  get isOfLaterRelease(): boolean {
+    return this.#failure?.reason === "unknown-version";
+  }
+
   /** Adds the next chunk. Returns false if the snapshot is invalid. Does not keep `bytes`. */
   push(bytes: Uint8Array): boolean {
     for (const part of this.#decoder.push(bytes)) {
@@ -318,8 +345,10 @@ export class SnapshotLoader {
   }
 
   #addPart(part: SnapshotPart): void {
-    if (part.kind === "header") this.#header = part.header;
-    else if (part.kind === "end") this.#id = part.id;
+    if (part.kind === "header") {
+      this.#header = part.header;
+      setLevel(this.#deserializer.store, part.header.level ?? firstLevel);
+    } else if (part.kind === "end") this.#id = part.id;
     else {
       const reason = this.#deserializer.addBlock(part.block);
       if (reason !== "added") this.#failure = { kind: "invalid", offset: part.offset, reason };

@@ -57,6 +57,40 @@ describe("put with a lease", () => {
   });
 });
 
+describe("put that keeps", () => {
+  const leased = () => clusterAfter(["lease", "grant", "30s"], ["put", "k", "v", "--lease", "2"]);
+
+  test("the lease changes only the value", async () => {
+    const cluster = await leased();
+    const { stdout } = await client(["put", "k", "w", "--keep-lease"], { cluster });
+    expect(stdout).toBe("ok  k = w, with lease 2  (revision 3, 1.9 ms)\n");
+    expect(cluster.store.keys.get("k")).toMatchObject({ lease: 2, value: Uint8Array.of(119) });
+  });
+
+  test("the value removes the lease, unless another one is given", async () => {
+    const cluster = await leased();
+    const { stdout } = await client(["put", "k", "--keep-value"], { cluster });
+    expect(stdout).toBe("ok  k keeps its value  (revision 3, 1.9 ms)\n");
+    expect(cluster.store.keys.get("k")).toMatchObject({ lease: 0, value: Uint8Array.of(118) });
+    await client(["put", "k", "--keep-value", "--ttl", "5s"], { cluster });
+    expect(cluster.store.leases.byId.get(cluster.store.keys.leaseOf("k"))?.ttlMs).toBe(5000);
+  });
+
+  test.each([
+    [["other", "w", "--keep-lease"], "no-such-key"],
+    [["k", "w", "--keep-lease", "--if-revision", "9"], "condition-failed"],
+    [["k", "--keep-value", "--lease", "9"], "no-such-lease"],
+    [["k", "w", "--keep-value"], "conflicting-flags"],
+    [["k", "w", "--keep-lease", "--ttl", "5s"], "conflicting-flags"],
+    [["k", "w", "--keep-lease", "--if-absent"], "conflicting-flags"],
+  ])("fails for %j with %s, and writes nothing", async (words, code) => {
+    const cluster = await leased();
+    const { error } = await client(["put", ...words, "--json"], { cluster });
+    expect(error).toMatchObject({ code, applied: "no" });
+    expect<number>(cluster.store.keys.revision).toBe(2);
+  });
+});
+
 describe("lease", () => {
   test("grant prints the lease id", async () => {
     const text = await client(["lease", "grant", "30s"]);

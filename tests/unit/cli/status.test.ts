@@ -63,6 +63,9 @@ describe("a node's description", () => {
       isDiskStalled: false,
       unconfirmedBy: [],
       rejectedBy: [],
+      release: "0.1.0",
+      level: 1,
+      supportedLevel: 1,
     });
   });
 
@@ -149,6 +152,9 @@ test("the JSON has the documented fields", () => {
     term: 7,
     quorum: true,
     members: { voters: [1, 2, 3], outgoing: [], learners: [], changing: false },
+    level: 1,
+    possibleLevel: 1,
+    heldBackBy: [1, 2, 3],
     nodes: [
       {
         id: nodeId(1),
@@ -164,6 +170,9 @@ test("the JSON has the documented fields", () => {
         revision: 38,
         snapshot: 0,
         secrets: [],
+        release: "0.1.0",
+        level: 1,
+        supportedLevel: 1,
         error: null,
       },
       {
@@ -180,6 +189,9 @@ test("the JSON has the documented fields", () => {
         revision: 38,
         snapshot: 0,
         secrets: [],
+        release: "0.1.0",
+        level: 1,
+        supportedLevel: 1,
         error: null,
       },
       {
@@ -196,6 +208,9 @@ test("the JSON has the documented fields", () => {
         revision: null,
         snapshot: null,
         secrets: null,
+        release: null,
+        level: null,
+        supportedLevel: null,
         error: "connection refused",
       },
     ],
@@ -205,10 +220,11 @@ test("the JSON has the documented fields", () => {
 test("the text is a table", () => {
   expect(result(leader(1), follower(2, 1), silent).text()).toBe(
     `cluster 000000000abc: leader node1, term 7, quorum, 2 of 3 nodes reachable
-node   address         pid   role      term  commit  applied  last  revision
-node1  127.0.0.1:7101  4711  leader    7     42      41       45    38
-node2  127.0.0.1:7102  4712  follower  7     42      41       45    38
-node3  127.0.0.1:7103  4713  silent for 500 ms`,
+node   address         pid   role      term  commit  applied  last  revision  release  level
+node1  127.0.0.1:7101  4711  leader    7     42      41       45    38        0.1.0    1
+node2  127.0.0.1:7102  4712  follower  7     42      41       45    38        0.1.0    1
+node3  127.0.0.1:7103  4713  silent for 500 ms
+The feature level is 1. Level 2 is held back: nodes 1 and 2 run release 0.1.0; node 3 does not respond.`,
   );
 });
 

@@ -70,3 +70,18 @@ test("many large writes are sent a few at a time, and each of them once", () => 
   for (const handle of handles) expect(outcome(cluster, handle)).toBe("committed written");
   expect(cluster.client.counters().retries).toBe(0);
 });
+
+test("a large write that needs a higher level is rejected only after a no-op has used up its id", () => {
+  const cluster = new FakeCluster({ size: 1, datagramBytesMax: 1_200 });
+  cluster.elect(1);
+  cluster.node(1).behavior = { kind: "does-not-know", operation: "update" };
+  const operation = { ...putOperation("k", new Uint8Array(5000)), kind: "update" } as const;
+  const write = cluster.submit({ operation });
+  cluster.advance(1000);
+  expect(outcome(cluster, write)).toBe("rejected level-too-low");
+  // A second copy arrives after the upgrade.
+  cluster.node(1).behavior = { kind: "normal" };
+  const copy = cluster.submit({ operation, retryOf: { session: 1, sequence: 1 } });
+  cluster.advance(1000);
+  expect(outcome(cluster, copy)).toBe("committed done");
+});

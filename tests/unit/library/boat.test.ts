@@ -518,3 +518,16 @@ test("a negative time limit has passed", async () => {
   expect(await errorOf(boat.get("k", { timeoutMs: -1 }))).toMatchObject({ name: "TimeoutError" });
   expect(await boat.lock("free", { waitMs: -1 }, () => "held")).toBe("held");
 });
+
+test("a put with keepLease changes the value of a key that exists, which expires when it would have", async () => {
+  const cluster = await testCluster({ nodes: 1 });
+  const boat = await cluster.connect();
+  await expect(boat.put("k", "v", { keepLease: true })).rejects.toThrow('"k" does not exist');
+  await boat.put("k", "v", { ttlMs: 10_000 });
+  await cluster.advance("6s");
+  await boat.put("k", "w", { keepLease: true });
+  expect((await boat.get("k"))?.text()).toBe("w");
+  await cluster.advance("5s");
+  expect(await boat.get("k")).toBeNull();
+  await expect(boat.put("k", "v", { keepLease: true, ttlMs: 500 })).rejects.toThrow("excludes");
+});

@@ -37,7 +37,7 @@ test("every node has the same committed entries and all keys", () => {
   expect(first?.entries).toHaveLength(1234);
   expect(first?.commitIndex as number).toBe(1234);
   for (const other of others) expect(other.entries).toEqual(first?.entries ?? []);
-  const machine = new StateMachine(null, storeLimits, new DivergenceCheck(new Counters()));
+  const machine = new StateMachine(null, () => storeLimits, new DivergenceCheck(new Counters()));
   for (const entry of first?.entries ?? []) {
     const reply = machine.apply(entry, null);
     expect(reply?.kind).toBe(entry.index === 1 ? "registered" : "written");

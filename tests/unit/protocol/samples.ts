@@ -1,6 +1,7 @@
 /** One message of every kind. Every field has a different value, so that its position in the bytes is visible. */
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import {
+  featureLevel,
   type LogIndex,
   logIndex,
   millis,
@@ -33,6 +34,7 @@ import {
   clientAddressSchema,
   encodeMessage,
   identityMessageSchema,
+  levelMessageSchema,
   linkProbeSchema,
   type RepairRequest,
   repairRequestSchema,
@@ -225,6 +227,10 @@ export const samples: readonly Sample[] = [
   {
     kind: "client-address",
     body: clientAddressSchema.encode({ address: "example.org:7101" }),
+  },
+  {
+    kind: "level-exchange",
+    body: levelMessageSchema.encode({ kind: "request", level: featureLevel(2), askedAt: 1000 }),
   },
   {
     kind: "identity-exchange",

@@ -54,7 +54,7 @@ const requestCosts: readonly Cost[] = [
 /** With these seeds, the client asks the leader first. */
 const clusters = [
   { name: "a new cluster", rounds: 0, seed: 2 },
-  { name: "a cluster after faults", rounds: 3, seed: 5 },
+  { name: "a cluster after faults", rounds: 3, seed: 11 },
 ];
 
 describe.each(clusters)("in $name", ({ rounds, seed }) => {
@@ -203,6 +203,16 @@ describe.each(clusters)("in $name", ({ rounds, seed }) => {
       return ms;
     };
     const member = { id: added.id, address: cluster.addressOf(added.id), incarnation: null };
+    // The leader asks a new node for its feature level first.
+    const { adminHandler } = must(steady.leader.replica, "the leader runs");
+    const request = {
+      kind: "change",
+      changes: [{ kind: "add", member }],
+      expectedVersion: null,
+    } as const;
+    steady.until(
+      () => adminHandler.handle(cluster.clock.now(), request).kind === "version-conflict",
+    );
     expect(msOf({ kind: "add", member })).toBe(commitMs);
     steady.until(() => steady.hasCaughtUp(added));
     cluster.clock.advance(1000);

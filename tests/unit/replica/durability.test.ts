@@ -230,7 +230,7 @@ describe("a server that stops", () => {
     replica.finishSyncs();
     const operation = { kind: "lease-grant", ttlMs: 60_000, lease: 0 } as const;
     replica.request(
-      writeRequest(2, { kind: "request", session: 2, sequence: 1, acknowledged: 1, operation }),
+      writeRequest(2, { kind: "request", session: 3, sequence: 1, acknowledged: 1, operation }),
     );
     replica.finishSyncs();
     replica.handle({ kind: "prepare-stop" });

@@ -1,8 +1,10 @@
 /** Servers that return at other addresses, as containers do. Only their flags and their names say where they are. */
+
 import { describe, expect, test } from "bun:test";
 import type { Address } from "../../../src/base/address.ts";
 import { must } from "../../../src/base/assert.ts";
 import { type NodeId, nodeId } from "../../../src/base/ids.ts";
+import { firstLevel } from "../../../src/machine/feature-level.ts";
 import { adminRequestSchema } from "../../../src/protocol/client-messages.ts";
 import type { ConfigurationChange } from "../../../src/raft/configuration-change.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
@@ -58,6 +60,9 @@ function changeMembers(cluster: SimCluster, change: ConfigurationChange): void {
   expectAllToFollow(cluster);
 }
 
+/** The learners of these tests do not run. Only a cluster of the first level adds them without an answer. */
+const settings = { supportedLevel: firstLevel };
+
 const learner = (id: number): ConfigurationChange => ({
   kind: "add",
   member: { id: nodeId(id), incarnation: 5, address: addressAt(0, nodeId(id)) },
@@ -70,14 +75,14 @@ function restartAt(server: SimServer, flags: Parameters<SimServer["changeAddress
 }
 
 function startedAt(generation: number): SimCluster {
-  const cluster = new SimCluster({ seed: 1, servers: 3, host: "10.0.0.1" });
+  const cluster = new SimCluster({ seed: 1, servers: 3, host: "10.0.0.1", settings });
   for (const server of cluster.servers.values()) server.changeAddresses(flagsAt(generation));
   cluster.start();
   return cluster;
 }
 
 test("servers with names move one after the other and then all at once: only their names change", () => {
-  const cluster = new SimCluster({ seed: 2, servers: 3 });
+  const cluster = new SimCluster({ seed: 2, servers: 3, settings });
   const names = new Map<string, string>();
   const move = (id: NodeId, generation: number): unknown =>
     names.set(`db-${id}`, addressAt(generation, id).host);
@@ -143,7 +148,7 @@ describe("if the log contains older addresses than the flags,", () => {
 });
 
 test("a server that moved is found by its datagrams", () => {
-  const cluster = new SimCluster({ seed: 3, servers: 3, host: "10.0.0.1" });
+  const cluster = new SimCluster({ seed: 3, servers: 3, host: "10.0.0.1", settings });
   for (const server of cluster.servers.values()) server.changeAddresses(flagsAt(0));
   cluster.start();
   const leader = workingLeader(cluster);
@@ -156,7 +161,7 @@ test("a server that moved is found by its datagrams", () => {
 });
 
 test("a server tells its address for clients to the others, which pass it on as long as it is in use", () => {
-  const cluster = new SimCluster({ seed: 7, servers: 3 });
+  const cluster = new SimCluster({ seed: 7, servers: 3, settings });
   const clientAddress = { host: "db.example.org", port: 17_101 };
   cluster.server(1).changeAddresses({ ...flagsAt(0), clientAddress });
   for (const id of [2, 3]) cluster.server(id).changeAddresses(flagsAt(0));

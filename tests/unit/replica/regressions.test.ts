@@ -76,8 +76,9 @@ function leaderWithMegabyte(): LoneReplica {
   replica.finishSyncs();
   replica.request(writeRequest(1, { kind: "register", nonce: 1 }));
   replica.finishSyncs();
+  // The session is entry 3, after the no-op and the feature level.
   for (let key = 1; key <= 20; key++) {
-    replica.request(writeRequest(key, put(2, key, new Uint8Array(50_000))));
+    replica.request(writeRequest(key, put(3, key, new Uint8Array(50_000))));
     replica.finishSyncs();
   }
   return replica;

@@ -1,7 +1,9 @@
 /** The snapshot manager, turn by turn: when it takes, installs, sends and removes snapshots. */
+
 import { describe, expect, spyOn, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
 import { addMs, logIndex, millis, noDeadline, nodeId, revision } from "../../../src/base/ids.ts";
+import { latestLevel } from "../../../src/machine/feature-level.ts";
 import type { Message } from "../../../src/raft/message.ts";
 import { step } from "../../../src/raft/raft.ts";
 import { followerProgress } from "../../../src/raft/replication.ts";
@@ -47,7 +49,7 @@ function snapshotOf(index: number) {
 /** A server with 40 entries that takes a snapshot after every 10. The test plays the journal and completes the fsyncs. */
 class Server {
   readonly solo = new Solo({ log: new Array(40).fill(1) });
-  readonly stateMachine = new StateMachine(null, storeLimits, {} as DivergenceCheck);
+  readonly stateMachine = new StateMachine(null, () => storeLimits, {} as DivergenceCheck);
   readonly disk = new SimDisk({ folder: "n1", onSyncStarted: () => {} });
   readonly manager: SnapshotManager;
   readonly installed: number[] = [];
@@ -74,6 +76,8 @@ class Server {
       recovered: null,
       bytesAfterSnapshot,
       onInstalled: (upTo) => this.installed.push(upTo),
+      supportedLevel: latestLevel,
+      onTooNew: () => {},
       pinnedUntil: (file) => millis(this.pinnedUntil.get(file) ?? 0),
     });
   }

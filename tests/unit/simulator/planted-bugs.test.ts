@@ -2,9 +2,11 @@
  * Tests of the checkers: each test adds a bug to a server, disk or network of the simulated cluster
  * and expects a certain invariant to fail.
  */
-import { describe, expect, test } from "bun:test";
+
+import { describe, expect, spyOn, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
 import { type LogIndex, millis } from "../../../src/base/ids.ts";
+import { LevelKeeper } from "../../../src/replica/level-keeper.ts";
 import { fetchTiming } from "../../../src/replica/repair/server.ts";
 import type { Replica } from "../../../src/replica/replica.ts";
 import { drawPlan, faultKinds } from "../../../src/simulator/plan.ts";
@@ -47,6 +49,15 @@ const invariantsOf = (found: readonly SimulationFailure[]): readonly string[] =>
   found.map(({ invariant }) => invariant);
 
 describe("the checkers detect", () => {
+  test("a leader that proposes a command of level 2 at level 1 (I28)", () => {
+    const admitsAll = spyOn(LevelKeeper.prototype, "admitsCommand").mockReturnValue("yes");
+    try {
+      expect(invariantsOf(failures(() => {}, "I28", 40))).toContain("I28");
+    } finally {
+      admitsAll.mockRestore();
+    }
+  });
+
   test("a disk that acknowledges syncs and loses them (I12)", () => {
     const found = failures((world) => {
       for (const { disk } of world.servers) {
@@ -145,8 +156,9 @@ describe("the checkers detect", () => {
           // Returns the reply that will be right once the entries are committed.
           if (state.role.kind === "leader")
             Object.assign(state, { commitIndex: state.log.lastIndex });
-          applyCommitted();
+          const isApplied = applyCommitted();
           Object.assign(state, { commitIndex: commit });
+          return isApplied;
         };
       }),
       "I21",

@@ -43,6 +43,8 @@ export function operationsWith(parts: {
     withLease,
     fc.record({ kind: kind("ttl"), ttlMs }),
   );
+  const keep = fc.constant({ kind: "keep" } as const);
+  const update = { kind: kind("update"), key, value: fc.option(value, { freq: 2 }) };
   const get = { kind: kind("get"), key };
   const list = { kind: kind("list"), ...range, after: bound, limit, includeValues: fc.boolean() };
   const incr = fc.record({ kind: kind("incr"), key, by });
@@ -77,6 +79,11 @@ export function operationsWith(parts: {
           condition: fc.constant({ kind: "always" } as const),
           expiry: fc.option(withLease),
         }),
+        fc.record({
+          ...update,
+          condition: fc.constant({ kind: "always" } as const),
+          expiry: fc.option(fc.oneof(withLease, keep)),
+        }),
         remove,
         removeRange,
         fc.record({ ...get, revision: current }),
@@ -94,6 +101,7 @@ export function operationsWith(parts: {
 
   return fc.oneof(
     fc.record({ kind: kind("put"), key, value, condition, expiry: fc.option(expiry) }),
+    fc.record({ ...update, condition, expiry: fc.option(fc.oneof(expiry, keep)) }),
     remove,
     removeRange,
     fc.record({ kind: kind("cas"), key, expected: value, value }),

@@ -94,15 +94,17 @@ function effectOf(operation: Operation, reply: Reply, colors: Colors): Effect | 
   const key = "key" in operation ? keyJson(operation.key) : "";
   switch (operation.kind) {
     case "put":
+    case "update":
     case "cas": {
       if (reply.kind !== "written") return null;
-      const text = `${name} = ${formatValue(operation.value)}`;
+      const { value } = operation;
+      const text = value === null ? `${name} keeps its value` : `${name} = ${formatValue(value)}`;
       if (operation.kind === "cas")
         return { lines: [`${text}, was ${formatValue(operation.expected)}`], data: { key } };
       const { expiry } = operation;
       const { lease } = reply;
       if (expiry === null || lease === noLease) return { lines: [text], data: { key } };
-      if (expiry.kind === "lease")
+      if (expiry.kind !== "ttl")
         return { lines: [`${text}, with lease ${lease}`], data: { key, lease } };
       const { ttlMs } = expiry;
       const lines = [`${text}, expires in ${formatDuration(ttlMs)}`];

@@ -67,6 +67,14 @@ export function rejectedError(request: FailedRequest, { reason, nodes }: Rejecte
         reason: `the leader is overloaded: ${formatNodeReports(nodes)}`,
         suggestions: [waitLonger, "send fewer requests at a time"],
       });
+    case "level-too-low":
+      return notAcceptedError(request, {
+        code: reason.kind,
+        reason: `it needs feature level ${reason.level}, and the cluster has a lower one`,
+        suggestions: [
+          { purpose: "when all nodes run the new release", command: "cluster upgrade" },
+        ],
+      });
     case "refused":
       if (reason.refusal === "not-permitted") {
         return notAcceptedError(request, {
@@ -250,7 +258,7 @@ function explainNegativeReply(request: FailedRequest, reply: Reply): Explanation
       : { purpose: "see the current values", command: "client ls --values" };
   switch (reply.kind) {
     case "absent":
-      if (operation.kind !== "get" && operation.kind !== "delete") return null;
+      if (!["get", "delete", "update"].includes(operation.kind)) return null;
       if (operation.kind === "get" && operation.revision !== noRevision) {
         return {
           code: "no-such-key",
@@ -338,7 +346,7 @@ function explainFailedCondition(
       revision === 0 ? state : `the value at revision ${revision} is not the expected one`;
     return { code: "compare-failed", reason, suggestions };
   }
-  if (operation.kind !== "put") return null;
+  if (operation.kind !== "put" && operation.kind !== "update") return null;
   const reason = `${state}${formatCondition(operation.condition)}`;
   return { code: "condition-failed", reason, suggestions };
 }
@@ -361,6 +369,7 @@ const operationProblems: Readonly<Record<TxnRefusal, string>> = {
   "out-of-range": `the result would be outside -${Number.MAX_SAFE_INTEGER} to ${Number.MAX_SAFE_INTEGER}`,
   "reply-too-large": `a transaction can read at most ${storeLimits.txnReplyBytesMax} bytes`,
   "no-such-lease": "the lease does not exist; it may have expired or been revoked",
+  "no-such-key": "the key does not exist",
 };
 
 /** Whether the comparison of a transaction without an else branch was false. */

@@ -1,7 +1,7 @@
 /** `client put`, `del`, `cas`, `incr`, `mput`, `txn` and `compact`, and `client outcome` for a write without a response. */
 
 import { createReadStream } from "node:fs";
-import { concat } from "../../../base/bytes.ts";
+import { concat, emptyBytes } from "../../../base/bytes.ts";
 import { errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
 import { formatSexp, parseSexp, SexpError } from "../../../base/sexpr.ts";
 import { formatRequestId, isAppliedReply } from "../../../client/request.ts";
@@ -46,6 +46,8 @@ export const putCommand = command({
     ),
     ttl: option("Delete the key after this time, like 30s", duration),
     lease: option("Delete the key when this lease expires", leaseId),
+    "keep-value": flag("Change only the TTL or lease of a key that exists"),
+    "keep-lease": flag("Change only the value of a key that exists"),
     ...writeArgs,
   },
   examples: {
@@ -53,31 +55,45 @@ export const putCommand = command({
     "rusty-boat client put color red --if-revision 42":
       "fail if the key has changed since revision 42",
     "rusty-boat client put color blue --ttl 30s": "delete the key after 30 s",
+    "rusty-boat client put color red --keep-lease": "the key expires when it would have",
     "rusty-boat client put photo --file boat.jpg": "write a file's content",
     "rusty-boat client put -- -k -v": "a key and value that begin with -",
   },
   async run(call) {
     const { key, value, file, "if-revision": revision, ttl, lease } = call.args;
     const condition = pickExclusive(call, ["--if-absent", "--if-revision"]);
-    const expiry = pickExclusive(call, ["--ttl", "--lease"]);
-    const source = pickExclusive(call, ["VALUE", "--file", "--stdin"]);
+    const expiry = pickExclusive(call, ["--ttl", "--lease", "--keep-lease"]);
+    const source = pickExclusive(call, ["VALUE", "--file", "--stdin", "--keep-value"]);
+    for (const name of ["--keep-value", "--keep-lease"]) pickExclusive(call, ["--if-absent", name]);
     if (source === null) throw missingValueError();
     const content =
-      source === "VALUE"
-        ? value!
-        : source === "--file"
-          ? await readValue(createReadStream(file!), file!)
-          : await readValue(stdinOf(call, "--stdin"), "standard input");
-    const operation = putOperation(key, content, {
+      source === "--file"
+        ? await readValue(createReadStream(file!), file!)
+        : source === "--stdin"
+          ? await readValue(stdinOf(call, "--stdin"), "standard input")
+          : (value ?? null);
+    const put = putOperation(key, content ?? emptyBytes, {
       condition:
         condition === "--if-revision"
           ? { kind: "revision", revision: revision! }
           : { kind: condition === null ? "always" : "absent" },
       expiry:
-        expiry === "--ttl"
-          ? { kind: "ttl", ttlMs: ttl! }
-          : expiry && { kind: "lease", lease: lease! },
+        ttl !== undefined
+          ? { kind: "ttl", ttlMs: ttl }
+          : lease === undefined
+            ? null
+            : { kind: "lease", lease },
     });
+    const keepsLease = expiry === "--keep-lease";
+    const operation: Operation =
+      content !== null && !keepsLease
+        ? put
+        : {
+            ...put,
+            kind: "update",
+            value: content,
+            expiry: keepsLease ? { kind: "keep" } : put.expiry,
+          };
     return runOperation(call, { operation });
   },
 });

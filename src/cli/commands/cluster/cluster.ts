@@ -33,6 +33,7 @@ export const clusterCommand = group({
     remove: async () => (await import("./members.ts")).removeCommand,
     promote: async () => (await import("./members.ts")).promoteCommand,
     transfer: async () => (await import("./members.ts")).transferCommand,
+    upgrade: async () => (await import("./upgrade.ts")).upgradeCommand,
     down: async () => (await import("./control-commands.ts")).downCommand,
     "client-secret": async () => (await import("./secret-commands.ts")).clientSecretCommand,
     "rotate-secret": async () => (await import("./secret-commands.ts")).rotateSecretCommand,

@@ -2,11 +2,13 @@
  * `cluster doctor`: says in one sentence why there is no leader, or which node needs attention. Works without a leader. If a
  * node does not respond and its files are in the data folder, it also checks whether the node could start with them.
  */
+
 import { join, resolve } from "node:path";
 import { must } from "../../../base/assert.ts";
 import { type ExitCode, exitCodes, type OperatorError } from "../../../base/error.ts";
 import type { NodeId } from "../../../base/ids.ts";
-import type { FeedMessage } from "../../../client/cluster-activity.ts";
+import { type FeedMessage, statusOf } from "../../../client/cluster-activity.ts";
+import { clusterLevel } from "../../../client/cluster-level.ts";
 import { type Diagnosis, diagnoseCluster } from "../../../client/diagnosis.ts";
 import { nodesWithJournal } from "../../../devcluster/cluster-file.ts";
 import { ClusterObserver } from "../../../platform/cluster-observer.ts";
@@ -17,7 +19,7 @@ import { escapeControl } from "../../output/format-values.ts";
 import { openLogs } from "../inspect/log-files.ts";
 import { type LogScan, scanLog } from "../inspect/log-reader.ts";
 import { findStartError } from "../inspect/verify.ts";
-import { timeoutArg } from "./status.ts";
+import { levelJson, levelLines, timeoutArg } from "./status.ts";
 
 /** Time between two observations, which shows whether a disk is slow now. */
 const observedMs = 1000;
@@ -43,9 +45,18 @@ export const doctorCommand = command({
     observer.close();
     const diagnosis = diagnoseCluster(messages, earlier);
     const stopped = checkStoppedNodes(resolve(args.data), messages);
+    const statuses = messages.flatMap((message) => statusOf(message) ?? []);
+    const level = clusterLevel(statuses);
+    const releases = statuses.map(({ id: node, release }) => ({ node, release }));
     await context.output.print({
-      text: () => [diagnosis.text, ...stopped.map(formatStoppedNode)].join("\n"),
-      json: () => ({ ...diagnosis, stopped: stopped.map(stoppedNodeJson) }),
+      text: () =>
+        [diagnosis.text, ...stopped.map(formatStoppedNode), ...levelLines(level)].join("\n"),
+      json: () => ({
+        ...diagnosis,
+        stopped: stopped.map(stoppedNodeJson),
+        ...levelJson(level),
+        releases,
+      }),
     });
     return exitCodeOf(diagnosis, messages);
   },

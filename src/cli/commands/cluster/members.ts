@@ -26,7 +26,7 @@ const timeoutArg = option("Maximum time to wait for the change", duration, { def
 
 /** For commands that start a node. They have no `--nodes`, because the supervisor starts only nodes of its own cluster. */
 const startArgs = { timeout: timeoutArg } as const;
-const memberArgs = { ...targetArgs, ...startArgs } as const;
+export const memberArgs = { ...targetArgs, ...startArgs } as const;
 type MemberFlags = TargetFlags & { readonly timeout: number };
 type MemberCall = { readonly args: MemberFlags; readonly context: CommandContext };
 
@@ -252,7 +252,10 @@ const waitForStableMembership = (args: MemberFlags): Promise<ClusterStatus> =>
   pollStatusUntil(args, ({ members }) => members !== null && !members.isChanging);
 
 /** Sends the request and prints why it is delayed. */
-async function requestChange({ args, context }: MemberCall, action: AdminAction): Promise<void> {
+export async function requestChange(
+  { args, context }: MemberCall,
+  action: AdminAction,
+): Promise<void> {
   const { timeout: timeoutMs } = args;
   const target = resolveTarget(args);
   const { clusterId, keys } = target;
@@ -289,6 +292,7 @@ const pendingReasons: Readonly<Record<AdminPendingReason, string>> = {
   "not-caught-up": "waiting for the learner to catch up",
   "would-lose-quorum": "too few of the future voters respond",
   "address-not-confirmed": "the node does not respond at its new address yet",
+  "level-not-confirmed": "waiting for all members to confirm that they support the level",
 };
 
 const retryAdvice = "run the command again: a completed change is not repeated";

@@ -1,7 +1,14 @@
 /** `status` queries every node directly, so it works without a leader. */
+
 import { formatAddress } from "../../../base/address.ts";
 import { exitCodes, OperatorError } from "../../../base/error.ts";
 import { formatClusterId, type NodeId } from "../../../base/ids.ts";
+import {
+  type ClusterLevel,
+  clusterLevel,
+  formatLevelNote,
+  heldBackBy,
+} from "../../../client/cluster-level.ts";
 import type {
   ClusterStatus,
   NodeStatusReport,
@@ -98,6 +105,7 @@ function statusJson({ status, clusterId }: StatusView): object {
     term: status.term,
     quorum: status.quorum === "yes",
     members: membersJson(status.members),
+    ...levelJson(levelOf(status)),
     nodes: status.nodes.map((node) => ({
       id: node.id,
       address: formatAddress(node.address),
@@ -112,9 +120,27 @@ function statusJson({ status, clusterId }: StatusView): object {
       revision: node.status?.revision ?? null,
       snapshot: node.status?.snapshot ?? null,
       secrets: node.status?.secrets ?? null,
+      release: node.status?.release ?? null,
+      level: node.status?.level ?? null,
+      supportedLevel: node.status?.supportedLevel ?? null,
       error: node.error,
     })),
   };
+}
+
+export const levelOf = ({ nodes }: ClusterStatus): ClusterLevel | null =>
+  clusterLevel(nodes.flatMap(({ status }) => status ?? []));
+
+export const levelJson = (status: ClusterLevel | null): object => ({
+  level: status?.level ?? null,
+  possibleLevel: status?.possible ?? null,
+  heldBackBy: status === null ? [] : heldBackBy(status),
+});
+
+/** No line if there is nothing to do about the feature level. */
+export function levelLines(status: ClusterLevel | null): readonly string[] {
+  const note = status === null ? null : formatLevelNote(status);
+  return note === null ? [] : [escapeControl(note)];
 }
 
 function membersJson(members: ReportedMembers | null): object | null {
@@ -133,6 +159,7 @@ function memberKind(members: ReportedMembers | null, id: NodeId | null): string 
 
 const columns = [
   ...["node", "address", "pid", "role", "term", "commit", "applied", "last", "revision"],
+  ...["release", "level"],
 ] as const;
 
 function statusText({ status, clusterId, colors }: StatusView): string {
@@ -151,7 +178,12 @@ function statusText({ status, clusterId, colors }: StatusView): string {
     if (node.status === null) return colors.yellow(`${line}  ${escapeControl(node.error ?? "")}`);
     return node.id === status.leader ? colors.green(line) : line;
   });
-  return [formatHeadline(status, clusterId), colors.dim(titles), ...body].join("\n");
+  return [
+    formatHeadline(status, clusterId),
+    colors.dim(titles),
+    ...body,
+    ...levelLines(levelOf(status)),
+  ].join("\n");
 }
 
 function cellsOf(
@@ -161,9 +193,10 @@ function cellsOf(
   const name = id === null ? "?" : `node${id}`;
   const cells = [name, formatAddress(address), pid === null ? "-" : `${pid}`];
   if (status === null) return cells;
-  const { term, commit, applied, last, revision } = status;
+  const { term, commit, applied, last, revision, release, level } = status;
   const role = memberLabels[memberKind(members, id) ?? ""] ?? escapeControl(status.role);
-  return [...cells, role, ...[term, commit, applied, last, revision ?? "-"].map(String)];
+  const progress = [term, commit, applied, last, revision ?? "-"].map(String);
+  return [...cells, role, ...progress, escapeControl(release ?? "-"), `${level}`];
 }
 
 const memberLabels: Readonly<Record<string, string>> = {

@@ -51,6 +51,7 @@ function outcomeSexp(outcome: EntryOutcome): Sexp {
 
 function bodySexp(entry: Entry): Sexp {
   if (entry.kind === "noop") return tagged("noop");
+  if (entry.kind === "level") return tagged("level", entry.body);
   if (entry.kind === "configuration")
     return tagged("members", ...describeConfiguration(entry.body));
   const command = decodeAnyCommand(entry.body);
@@ -107,6 +108,7 @@ function entryJson(entry: Entry): object {
 
 function entryParameters(entry: Entry): object {
   if (entry.kind === "noop") return {};
+  if (entry.kind === "level") return { level: entry.body };
   if (entry.kind === "configuration") return { members: entry.body };
   return commandParameters(decodeAnyCommand(entry.body));
 }

@@ -53,7 +53,7 @@ export type ListOptions = {
 /** Kinds of records, kinds of entries, and operations of commands. */
 export const recordKinds: readonly string[] = [
   ...["header", "batch-header", "entry", "state", "peer", "snapshot"],
-  ...["command", "configuration", "register", "expire", "unreadable"],
+  ...["command", "configuration", "level", "register", "expire", "unreadable"],
   ...operationKinds,
 ];
 

@@ -5,6 +5,7 @@
  * and the same damage. Then `readRecords` streams the records before the damage, so that memory use does not depend on
  * the size of the log.
  */
+
 import { dirname, join } from "node:path";
 import { unreachable } from "../../../base/assert.ts";
 import type { OperatorError } from "../../../base/error.ts";
@@ -16,6 +17,7 @@ import {
   noTerm,
   type Term,
 } from "../../../base/ids.ts";
+import { latestLevel } from "../../../machine/feature-level.ts";
 import { decodeCommand } from "../../../protocol/command.ts";
 import type { Entry, EntryId, SnapshotId } from "../../../raft/types.ts";
 import {
@@ -44,7 +46,7 @@ import {
   type SnapshotLoadFailure,
 } from "../../../storage/snapshot/format.ts";
 import type { Reply, StoreCommand } from "../../../store/command.ts";
-import { applyCommand, createStore, type Store } from "../../../store/store.ts";
+import { applyCommand, createStore, type Store, setLevel } from "../../../store/store.ts";
 import { convertStore } from "../../../upgrade/convert-store.ts";
 import { type DataFormat, detectFormat, formatOfCommands } from "../../../upgrade/detect-format.ts";
 import { decodeFormat1Command } from "../../../upgrade/format1-commands.ts";
@@ -356,6 +358,10 @@ export class Replay {
             : applyFormat1Command(old, entry, command);
         return reply === null ? { kind: "unchanged" } : { kind: "replied", reply };
       }
+      case "level":
+        if (entry.body > latestLevel) return { kind: "unreadable" };
+        setLevel(this.#store, entry.body);
+        return { kind: "unchanged" };
       case "noop":
       case "configuration":
         return { kind: "unchanged" };

@@ -1,5 +1,8 @@
 /** The nodes with their logs side by side, aligned by log index, and what can be done to each node. */
+
 import { useEffect, useRef, useState } from "preact/hooks";
+import { statusOf } from "../../../client/cluster-activity.ts";
+import { clusterLevel, formatLevelNote } from "../../../client/cluster-level.ts";
 import { formatCount, formatNodes, formatNumber } from "../format.ts";
 import type { NodeView } from "../model/cluster-view.ts";
 import {
@@ -9,6 +12,7 @@ import {
   logColumns,
   type Stage,
 } from "../model/log-window.ts";
+import { messagesAt } from "../model/recording.ts";
 import { currentSource, perform, selectedIndex, view } from "../state.ts";
 
 const stageNames: Readonly<Record<Stage, string>> = {
@@ -69,8 +73,23 @@ export function Nodes() {
           </div>
         ))}
       </div>
+      <Releases />
     </section>
   );
+}
+
+/** The release of each node, and the feature level with what holds it back. Simulated nodes have no release. */
+function Releases() {
+  const messages = messagesAt(currentSource().recording, view.value.at);
+  const statuses = messages.flatMap((message) => statusOf(message) ?? []);
+  const level = clusterLevel(statuses);
+  const releases = Map.groupBy(statuses, ({ release }) => release);
+  if (level === null || releases.has(null)) return null;
+  const groups = [...releases].map(
+    ([release, nodes]) => `Release ${release}: ${formatNodes(nodes.map(({ id }) => id))}.`,
+  );
+  const note = formatLevelNote(level) ?? `The feature level is ${level.level}.`;
+  return <p class="note releases">{[...groups, note.replaceAll("`", '"')].join(" ")}</p>;
 }
 
 function stateOf({ error, isRecorded, role }: NodeView): string {

@@ -1,0 +1,60 @@
+/** The feature level of a cluster, and what keeps it from being raised. `status`, `doctor`, `upgrade` and the page show it. */
+import { type FeatureLevel, featureLevel } from "../base/ids.ts";
+import { latestLevel } from "../machine/feature-level.ts";
+import { mostUpToDate, type NodeStatus } from "./cluster-status.ts";
+import { formatNodes } from "./diagnosis.ts";
+
+export type ClusterLevel = {
+  readonly level: FeatureLevel;
+  /** The highest level that a member or this program supports. */
+  readonly latest: FeatureLevel;
+  /** The level to which the cluster can be raised now; `level` if it cannot be raised. */
+  readonly possible: FeatureLevel;
+  /** Members whose release does not support `latest`. */
+  readonly older: readonly Pick<NodeStatus, "id" | "release" | "supportedLevel">[];
+  /** Members that did not respond. Empty if the cluster has the level `latest`. */
+  readonly silent: readonly number[];
+};
+
+/** `statuses`: those of the nodes that have responded. Returns null if no member has. */
+export function clusterLevel(statuses: readonly NodeStatus[]): ClusterLevel | null {
+  const { voters = [], outgoing = [], learners = [] } = mostUpToDate(statuses)?.members ?? {};
+  const ids = [...new Set([...voters, ...outgoing, ...learners])];
+  const members = statuses.filter(({ id }) => ids.includes(id));
+  if (members.length === 0) return null;
+  const supported = members.map(({ supportedLevel }) => supportedLevel);
+  const level = featureLevel(Math.max(...members.map((member) => member.level)));
+  const latest = featureLevel(Math.max(latestLevel, ...supported));
+  const silent = ids.filter((id) => level < latest && members.every((member) => member.id !== id));
+  const possible =
+    silent.length > 0 ? level : featureLevel(Math.max(level, Math.min(...supported)));
+  const older = members.filter(({ supportedLevel }) => supportedLevel < latest);
+  return { level, latest, possible, older, silent };
+}
+
+/** The ids of the members because of which the cluster cannot have the level `latest`. */
+export const heldBackBy = ({ older, silent }: ClusterLevel): readonly number[] =>
+  [...older.map(({ id }) => id), ...silent].toSorted((a, b) => a - b);
+
+/** `nodes 1 and 3 run release 0.1.0; node 2 does not respond` */
+export function formatHeldBack({ older, silent }: Pick<ClusterLevel, "older" | "silent">): string {
+  const releases = [...new Set(older.map(({ release }) => release))].map((release) => {
+    const ids = older.filter((member) => member.release === release).map(({ id }) => id);
+    const name = release === null ? "an older release" : `release ${release}`;
+    return `${formatNodes(ids)} ${ids.length === 1 ? "runs" : "run"} ${name}`;
+  });
+  const unknown = `${formatNodes(silent)} ${silent.length === 1 ? "does" : "do"} not respond`;
+  return [...releases, ...(silent.length === 0 ? [] : [unknown])].join("; ");
+}
+
+/** One sentence, or null if the cluster and all its members have the latest level. */
+export function formatLevelNote(status: ClusterLevel): string | null {
+  const { level, latest, possible } = status;
+  const tooOld = status.older.filter(({ supportedLevel }) => supportedLevel < level);
+  if (tooOld.length > 0)
+    return `The feature level is ${level}, but ${formatHeldBack({ older: tooOld, silent: [] })}, which does not support it.`;
+  if (possible > level)
+    return `The feature level is ${level}. All members support level ${possible}: \`cluster upgrade\` raises it.`;
+  if (level === latest) return null;
+  return `The feature level is ${level}. Level ${latest} is held back: ${formatHeldBack(status)}.`;
+}

@@ -1,0 +1,81 @@
+/** Checks the feature level (I28). It has its own list of the commands of level 2, so that it shares no code with store/. */
+import type { FeatureLevel, NodeId } from "../../base/ids.ts";
+import { firstLevel } from "../../machine/feature-level.ts";
+import { memberIds } from "../../raft/membership.ts";
+import type { RaftState } from "../../raft/state.ts";
+import type { Entry } from "../../raft/types.ts";
+import type { Operation, StoreCommand } from "../../store/command.ts";
+import type { Coverage } from "../coverage.ts";
+import type { SimServer } from "../server.ts";
+import { Violation } from "./invariants.ts";
+
+const hasUpdate = (operation: Operation): boolean =>
+  operation.kind === "txn"
+    ? [...operation.success, ...operation.failure].some(hasUpdate)
+    : operation.kind === "update";
+
+export class LevelChecker {
+  /** The level at the end of the committed log. */
+  level: FeatureLevel = firstLevel;
+  #hasCommands = false;
+  #members: readonly NodeId[] = [];
+  /** The highest level that each server has ever supported. A rollback can always follow its last answer to the leader. */
+  readonly #highestSupported = new Map<NodeId, number>();
+  readonly #coverage: Coverage;
+
+  constructor(coverage: Coverage) {
+    this.#coverage = coverage;
+  }
+
+  onStarted({ id, supportedLevel }: SimServer): void {
+    this.#highestSupported.set(id, Math.max(supportedLevel, this.#highestSupported.get(id) ?? 0));
+  }
+
+  /** A running server has this entry in its log after a step. */
+  onEntryAdded({ id, supportedLevel }: SimServer, entry: Entry): void {
+    if (entry.kind === "level" && entry.body > supportedLevel)
+      throw new Violation(
+        "I28",
+        `n${id} supports level ${supportedLevel}, but has entry ${entry.index} of level ${entry.body}`,
+      );
+  }
+
+  /** `command` is null if the entry is not a command. */
+  onCommitted(leader: RaftState, entry: Entry, command: StoreCommand | null): void {
+    if (entry.kind === "level") this.#onRaised(leader, entry.index, entry.body);
+    if (entry.kind === "configuration") {
+      const members = memberIds(entry.body);
+      const isKnown = this.#members.length > 0;
+      if (isKnown)
+        this.#checkSupport(
+          members.filter((id) => !this.#members.includes(id)),
+          entry.index,
+        );
+      this.#members = members;
+    }
+    this.#hasCommands ||= command !== null;
+    if (command?.kind !== "request" || !hasUpdate(command.operation)) return;
+    this.#coverage.add("updates");
+    if (this.level === firstLevel)
+      throw new Violation("I28", `entry ${entry.index} is a command of level 2, at level 1`);
+  }
+
+  #onRaised({ membership }: RaftState, index: Entry["index"], level: FeatureLevel): void {
+    if (level <= this.level)
+      throw new Violation("I28", `entry ${index} raises level ${this.level} to ${level}`);
+    this.level = level;
+    this.#coverage.add("levels-raised");
+    if (this.#hasCommands) this.#coverage.add("levels-raised-later");
+    this.#members = memberIds(membership.configurationAt(index));
+    this.#checkSupport(this.#members, index);
+  }
+
+  #checkSupport(members: readonly NodeId[], index: number): void {
+    const old = members.find((id) => (this.#highestSupported.get(id) ?? firstLevel) < this.level);
+    if (old === undefined) return;
+    throw new Violation(
+      "I28",
+      `n${old} is a member at entry ${index}, but has never supported level ${this.level}`,
+    );
+  }
+}

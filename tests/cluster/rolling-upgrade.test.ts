@@ -1,0 +1,235 @@
+/** Nodes and clients of the released commit f6f3598a together with those of this tree (docs/compatibility.md). */
+import { afterAll, beforeAll, describe, expect, test } from "bun:test";
+import { rmSync } from "node:fs";
+import { join } from "node:path";
+import { connect } from "../../src/index.ts";
+import { ensureSecretFile } from "../../src/platform/secret-file.ts";
+import {
+  buildExecutable,
+  eventually,
+  executable,
+  RealCluster,
+  runProgram,
+  temporaryFolder,
+} from "../harness/real-cluster.ts";
+import { buildRelease, hasRelease, type Release, skippedWithout } from "../harness/releases.ts";
+
+const ids = [1, 2, 3];
+const addressOf = (id: number): string => `127.0.0.1:${21_100 + id}`;
+
+describe.skipIf(!hasRelease("f6f3598a"))(
+  `a cluster of f6f3598a${skippedWithout("f6f3598a")}`,
+  () => {
+    const folder = temporaryFolder();
+    const secretFile = join(folder, "secret");
+    const url = ids.map(addressOf).join(",");
+    const processes = new Map<number, Bun.Subprocess>();
+    let released: Release;
+    let oldLibrary: { connect: typeof connect };
+
+    const nodeWords = (id: number): string[] => [
+      ...["node", "--id", `${id}`, "--listen", addressOf(id), "--data", join(folder, `${id}`)],
+      ...["--secret-file", secretFile, "--snapshot-every", "1000"],
+      ...(ids.includes(id)
+        ? ["--peers", ids.map((one) => `${one}=${addressOf(one)}`).join(",")]
+        : ["--join", url]),
+    ];
+    const logOf = (id: number) => Bun.file(join(folder, `${id}.txt`));
+    const start = (id: number, program: string): void => {
+      rmSync(logOf(id).name!, { force: true });
+      processes.set(
+        id,
+        Bun.spawn([program, ...nodeWords(id)], { stdout: logOf(id), stderr: logOf(id) }),
+      );
+    };
+    const stop = async (id: number): Promise<void> => {
+      processes.get(id)?.kill("SIGTERM");
+      await processes.get(id)?.exited;
+    };
+    const run = (program: string, ...words: string[]) =>
+      runProgram(program, [...words, "--nodes", url, "--secret-file", secretFile]);
+    const status = async () =>
+      JSON.parse((await run(executable, "cluster", "status", "--json")).stdout);
+
+    /** Waits until the node has applied what was committed when it came back. */
+    async function caughtUp(id: number): Promise<void> {
+      let target: number | undefined;
+      await eventually(
+        `node ${id} catches up`,
+        async () => {
+          const { nodes, leader } = await status();
+          target ??= nodes.find((node) => node.id === leader)?.commit;
+          return target !== undefined && nodes.find((node) => node.id === id)?.applied >= target
+            ? true
+            : null;
+        },
+        60_000,
+      );
+    }
+
+    async function restart(id: number, program: string): Promise<void> {
+      await stop(id);
+      start(id, program);
+      await caughtUp(id);
+    }
+
+    beforeAll(async () => {
+      await buildExecutable();
+      released = await buildRelease("f6f3598a");
+      oldLibrary = await import(join(released.library!, "index.js"));
+      ensureSecretFile(secretFile);
+      for (const id of ids) start(id, released.executable);
+      for (const id of ids) await caughtUp(id);
+    });
+
+    afterAll(async () => {
+      await Promise.all([...processes.keys()].map(stop));
+      rmSync(folder, { recursive: true, force: true });
+    });
+
+    /** Calls of every kind that the released library has. */
+    async function expectAllCallsToWork(open: typeof connect, prefix: string): Promise<void> {
+      await using boat = await open({ nodes: url, secretFile, timeoutMs: 30_000 });
+      const { revision } = await boat.put(`${prefix}a`, "1");
+      const lease = await boat.lease({ ttlMs: 60_000 });
+      await boat.put(`${prefix}b`, "2", { lease });
+      await boat.txn({
+        if: [{ key: `${prefix}a`, revision }],
+        do: [{ put: `${prefix}c`, value: "3" }],
+      });
+      expect(await boat.increment(`${prefix}a`)).toBe(2);
+      await lease.revoke();
+      expect((await boat.list({ prefix })).map((entry) => entry.text())).toEqual(["2", "3"]);
+      expect((await boat.get(`${prefix}a`, { at: revision }))?.text()).toBe("1");
+      expect(await boat.lock(prefix, ({ token }) => token)).toBeGreaterThan(revision);
+      expect(await boat.delete({ prefix })).toBe(2);
+      const types: string[] = [];
+      for await (const { type } of boat.watch({ prefix, after: revision }))
+        if (types.push(type) === 6) break;
+      expect(types).toEqual(["put", "put", "put", "delete", "delete", "delete"]);
+      expect((await boat.status()).quorum).toBe("yes");
+    }
+
+    async function expectLevelTooLow(): Promise<void> {
+      await using boat = await connect({ nodes: url, secretFile, timeoutMs: 30_000 });
+      const error = await boat.put("k", "v", { keepLease: true }).catch((thrown) => thrown);
+      expect(error).toMatchObject({ code: "level-too-low", applied: "no" });
+      const { exit, stderr } = await run(executable, "client", "put", "k", "v", "--keep-lease");
+      expect([exit, stderr]).toEqual([4, expect.stringContaining("needs feature level 2")]);
+    }
+
+    test("serves the new library, which says if a call needs a higher level", async () => {
+      await expectAllCallsToWork(connect, "new/");
+      await expectLevelTooLow();
+    });
+
+    test("is upgraded node by node, with a rollback, while an old client counts without an error", async () => {
+      await using boat = await oldLibrary.connect({ nodes: url, secretFile, timeoutMs: 30_000 });
+      const counts: number[] = [];
+      let isDone = false;
+      const count = async () => {
+        while (!isDone) counts.push(await boat.increment("counter"));
+      };
+      const counting = Promise.all([count(), count(), count(), count()]);
+      /** More entries than the log keeps, so that the next node needs a snapshot or starts from one. */
+      const countOn = async (by: number) => {
+        const target = counts.length + by;
+        await Promise.race([
+          counting,
+          eventually("the counter grows", () => (counts.length >= target ? true : null), 60_000),
+        ]);
+      };
+      try {
+        await restart(1, executable);
+        await restart(2, executable);
+        const heldBack = await run(executable, "cluster", "upgrade");
+        expect([heldBack.exit, heldBack.stderr]).toEqual([
+          1,
+          expect.stringContaining("node 3 runs release 0.1.0"),
+        ]);
+        expect((await run(executable, "cluster", "doctor")).stdout).toContain("held back: node 3");
+        await restart(3, executable);
+        await run(executable, "cluster", "transfer", "1");
+        await expectLevelTooLow();
+        // The old executable reads the snapshots that the new one has written and sends.
+        await countOn(1100);
+        await stop(2);
+        await countOn(2200);
+        await restart(2, released.executable);
+        expect(await logOf(2).text()).toContain("snapshot");
+        expect(await status()).toMatchObject({ level: 1, possibleLevel: 1, heldBackBy: [2] });
+        await restart(2, executable);
+        expect((await run(executable, "cluster", "upgrade")).stdout).toBe(
+          "raised the feature level from 1 to 2\n",
+        );
+        await countOn(10);
+      } finally {
+        isDone = true;
+        await counting;
+      }
+      expect(counts.toSorted((a, b) => a - b)).toEqual(counts.map((_, at) => at + 1));
+      expect((await boat.get("counter"))?.text()).toBe(`${counts.length}`);
+    });
+
+    test("has the commands of level 2 afterwards, and still serves the old clients", async () => {
+      await using boat = await connect({ nodes: url, secretFile, timeoutMs: 30_000 });
+      await boat.put("k", "v", { ttlMs: 60_000 });
+      await boat.put("k", "w", { keepLease: true });
+      const stored = JSON.parse(
+        (await run(released.executable, "client", "get", "k", "--json")).stdout,
+      );
+      expect(stored).toMatchObject({ value: "w", lease: expect.any(Number) });
+      await expectAllCallsToWork(oldLibrary.connect, "old/");
+      expect((await run(released.executable, "cluster", "doctor")).stdout).toMatch(
+        /^Node \d leads/,
+      );
+      expect((await run(executable, "cluster", "upgrade")).stdout).toBe(
+        "the feature level is 2 already\n",
+      );
+    });
+
+    test("is not opened by the old executable afterwards, which changes nothing", async () => {
+      await using boat = await connect({ nodes: url, secretFile, timeoutMs: 30_000 });
+      for (const entries of [0, 3000]) {
+        await Promise.all(Array.from({ length: entries }, () => boat.increment("counter")));
+        await caughtUp(3);
+        await stop(3);
+        const journal = () => Bun.file(join(folder, "3", "node3.log")).bytes();
+        const before = Bun.hash(await journal());
+        expect((await runProgram(released.executable, nodeWords(3))).exit).toBe(6);
+        expect(Bun.hash(await journal())).toBe(before);
+        await restart(3, executable);
+      }
+    });
+
+    test("does not add an old node afterwards, but the same one with the new executable", async () => {
+      start(4, released.executable);
+      const leaderSays = async () =>
+        (await Promise.all(ids.map((id) => logOf(id).text()))).join("");
+      await eventually("the leader says why", async () =>
+        (await leaderSays()).includes("does not add n4") ? true : null,
+      );
+      expect((await status()).members).toMatchObject({ voters: ids, learners: [] });
+      await stop(4);
+      start(4, executable);
+      await eventually(
+        "node 4 votes",
+        async () => ((await status()).members?.voters.includes(4) ? true : null),
+        60_000,
+      );
+    });
+
+    test("that `cluster up` has started gets the new level from the new `cluster up`", async () => {
+      const old = await RealCluster.up({ size: 3, basePort: 21_111, program: released.executable });
+      await old.interrupt();
+      const cluster = await RealCluster.up({ size: 3, basePort: 21_111, folder: old.folder });
+      try {
+        await eventually("level 2", async () =>
+          (await cluster.status())["level"] === 2 ? true : null,
+        );
+      } finally {
+        await cluster.destroy();
+      }
+    });
+  },
+);

@@ -1,0 +1,288 @@
+/** The feature level: when it is raised, what it admits, and what a server does with a level that it does not support. */
+import { describe, expect, test } from "bun:test";
+import { featureLevel, logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
+import { parseNodeStatus } from "../../../src/client/cluster-status.ts";
+import { adminResponseSchema } from "../../../src/protocol/client-messages.ts";
+import { encodeCommand } from "../../../src/protocol/command.ts";
+import { packValue } from "../../../src/protocol/messagepack.ts";
+import { levelMessageSchema } from "../../../src/protocol/peer-messages.ts";
+import { defaultRaftTiming } from "../../../src/raft/state.ts";
+import { SimCluster } from "../../../src/simulator/cluster.ts";
+import { SnapshotEncoder } from "../../../src/storage/snapshot/format.ts";
+import { putOperation } from "../../../src/store/command.ts";
+import {
+  addressOf,
+  cluster,
+  fromClient,
+  fromNode,
+  incarnationOf,
+  LoneReplica,
+  writeRequest,
+} from "../../harness/lone-replica.ts";
+
+const [one, two, three] = [nodeId(1), nodeId(2), nodeId(3)];
+const { electionMsMax, heartbeatMs } = defaultRaftTiming;
+const upgrade = { kind: "upgrade", level: featureLevel(2) } as const;
+const update = { ...putOperation("k", Uint8Array.of(1)), kind: "update" } as const;
+const updateCommand = {
+  kind: "request",
+  session: 1,
+  sequence: 1,
+  acknowledged: 1,
+  operation: update,
+} as const;
+
+const levelEntries = ({ replica }: LoneReplica) =>
+  Array.from({ length: replica.state.log.lastIndex }, (_, at) =>
+    replica.state.log.entryAt(logIndex(at + 1)),
+  )
+    .filter(({ kind }) => kind === "level")
+    .map(({ body }) => body);
+
+/** Both followers acknowledge the whole log. */
+function commit(lone: LoneReplica): void {
+  lone.finishSyncs();
+  const answer = { kind: "accepted", index: lone.replica.state.log.lastIndex } as const;
+  for (const from of [two, three])
+    lone.receive({ kind: "append-response", from, to: one, term: term(1), answer });
+}
+
+/** Time passes, and the followers keep responding. */
+function lead(lone: LoneReplica, ms: number): void {
+  for (let passed = 0; passed < ms; passed += heartbeatMs) {
+    lone.wait(heartbeatMs);
+    commit(lone);
+  }
+}
+
+/** The peer answers the last question that it was asked. */
+function answer(lone: LoneReplica, from: number, level: number): void {
+  const { askedAt } = lone.levelMessages.findLast(({ to }) => to === from)!;
+  const body = levelMessageSchema.encode({ kind: "response", level: featureLevel(level), askedAt });
+  lone.handle(fromNode(nodeId(from), "level-exchange", body));
+}
+
+/** The leader of a cluster whose other initial members did not announce a level. */
+function leaderAtFirstLevel(): LoneReplica {
+  const lone = new LoneReplica();
+  lone.winElection();
+  lead(lone, 2 * electionMsMax);
+  return lone;
+}
+
+function leaderAtSecondLevel(): LoneReplica {
+  const lone = new LoneReplica();
+  lone.winElection();
+  for (const id of [2, 3]) answer(lone, id, 2);
+  commit(lone);
+  return lone;
+}
+
+const outcomeOfUpdate = (lone: LoneReplica) =>
+  lone.request(writeRequest(1, updateCommand)).responses[0]?.outcome;
+
+describe("a new cluster", () => {
+  const levelsOf = (oldServers: readonly number[]) => {
+    const simulated = new SimCluster({ seed: 1, servers: 3 });
+    for (const id of oldServers) simulated.server(id).changeRelease(featureLevel(1));
+    simulated.start();
+    simulated.clock.advance(10_000);
+    const levels = () => [...simulated.servers.values()].map(({ replica }) => replica?.store.level);
+    return { simulated, levels };
+  };
+
+  test("starts at the highest level that all its members support", () => {
+    expect(levelsOf([]).levels()).toEqual([2, 2, 2]);
+    expect(levelsOf([3]).levels()).toEqual([1, 1, 1]);
+  });
+
+  test("keeps its level when its last old member is upgraded, whichever server leads", () => {
+    const { simulated, levels } = levelsOf([3]);
+    simulated.server(3).kill();
+    simulated.server(3).changeRelease(featureLevel(2));
+    simulated.server(3).start();
+    for (const target of [one, two, three, one]) {
+      simulated.clock.advance(5000);
+      simulated.leaders()[0]!.push({ kind: "transfer-leadership", target });
+    }
+    simulated.clock.advance(5000);
+    expect(levels()).toEqual([1, 1, 1]);
+  });
+
+  test("asks a client to retry a command of level 2 until it knows its level", () => {
+    const lone = new LoneReplica();
+    lone.winElection();
+    commit(lone);
+    expect(outcomeOfUpdate(lone)).toEqual({ kind: "busy" });
+  });
+});
+
+describe("a command of level 2", () => {
+  test("is refused at level 1, and not appended", () => {
+    const lone = leaderAtFirstLevel();
+    expect(outcomeOfUpdate(lone)).toEqual({ kind: "refused", reason: "level-too-low" });
+    expect<number>(lone.replica.state.log.lastIndex).toBe(1);
+  });
+
+  test("is appended at level 2", () => {
+    const lone = leaderAtSecondLevel();
+    expect(outcomeOfUpdate(lone)).toBeUndefined();
+    expect(lone.replica.state.log.entryAt(logIndex(3)).body).toEqual(encodeCommand(updateCommand));
+  });
+});
+
+describe("an upgrade", () => {
+  const waiting = { kind: "pending", reason: "level-not-confirmed" };
+
+  test("waits for every member, appends one entry, and is done when that is applied", () => {
+    const lone = leaderAtFirstLevel();
+    expect(lone.administer(upgrade)).toEqual(waiting);
+    answer(lone, 2, 2);
+    expect(lone.administer(upgrade)).toEqual(waiting);
+    answer(lone, 3, 2);
+    for (let repeated = 0; repeated < 2; repeated++)
+      expect(lone.administer(upgrade)).toEqual({ kind: "pending", reason: "started" });
+    expect(outcomeOfUpdate(lone)).toEqual({ kind: "busy" });
+    commit(lone);
+    expect(lone.administer(upgrade)).toEqual({ kind: "done" });
+    expect(levelEntries(lone)).toEqual([2]);
+    expect(parseNodeStatus(lone.replica.describe())).toMatchObject({ level: 2, supportedLevel: 2 });
+  });
+
+  test("does not count an old answer: the member may have been rolled back since", () => {
+    const lone = leaderAtFirstLevel();
+    lone.administer(upgrade);
+    for (const id of [2, 3]) answer(lone, id, 2);
+    lead(lone, electionMsMax);
+    expect(lone.administer(upgrade)).toEqual(waiting);
+    expect(levelEntries(lone)).toEqual([]);
+  });
+
+  test("is refused if a member or the leader supports only a lower level", () => {
+    const lone = leaderAtFirstLevel();
+    const refused = { kind: "refused", reason: "release-too-old" };
+    expect(lone.administer({ kind: "upgrade", level: featureLevel(3) })).toEqual(refused);
+    lone.administer(upgrade);
+    answer(lone, 2, 1);
+    expect(lone.administer(upgrade)).toEqual(refused);
+  });
+});
+
+describe("a node that asks to join at level 2", () => {
+  const member = { id: nodeId(4), address: addressOf(4), incarnation: incarnationOf(4) };
+  const add = {
+    kind: "change",
+    changes: [{ kind: "add", member }],
+    expectedVersion: logIndex(0),
+  } as const;
+
+  test.each([
+    [2, { kind: "pending", reason: "started" }],
+    [1, { kind: "refused", reason: "release-too-old" }],
+  ])("and supports level %d gets %j", (level, outcome) => {
+    const lone = leaderAtSecondLevel();
+    lone.administer(add);
+    answer(lone, 4, level);
+    expect(lone.administer(add)).toEqual(outcome);
+  });
+
+  test("and announces no level is not added, and the leader says why once", () => {
+    const lone = leaderAtSecondLevel();
+    const reports: string[] = [];
+    for (let attempt = 0; attempt < 50; attempt++) {
+      expect(lone.administer(add)).toEqual({ kind: "pending", reason: "address-not-confirmed" });
+      reports.push(...lone.last!.events.map(({ text }) => text));
+      lead(lone, heartbeatMs);
+    }
+    expect(reports).toEqual([expect.stringContaining("n4 does not confirm feature level 2")]);
+  });
+});
+
+describe("a follower stops with exit 6", () => {
+  const append = (content: object, commitIndex = 0) =>
+    ({
+      ...{
+        kind: "append-request",
+        from: two,
+        to: one,
+        term: term(1),
+        commitIndex: logIndex(commitIndex),
+      },
+      previous: { index: logIndex(0), term: term(0) },
+      entries: [{ index: logIndex(1), term: term(1), time: millis(0), ...content }],
+    }) as never;
+  const stopOf = (lone: LoneReplica) => lone.last?.stop?.details;
+
+  test("before it stores or acknowledges a level that it does not support", () => {
+    const lone = new LoneReplica();
+    const { messages } = lone.receive(append({ kind: "level", body: 3 }));
+    expect(stopOf(lone)).toMatchObject({ code: "release-too-old", exitCode: 6 });
+    expect([messages, lone.last?.disk]).toEqual([[], []]);
+  });
+
+  test("if its own journal contains such a level", () => {
+    const lone = new LoneReplica();
+    lone.receive(append({ kind: "level", body: 2 }));
+    lone.finishSyncs();
+    const old = new LoneReplica({
+      disk: lone.disk,
+      supportedLevel: featureLevel(1),
+      unconfirmed: true,
+    });
+    old.wait(0);
+    expect(stopOf(old)).toMatchObject({ code: "release-too-old", exitCode: 6 });
+  });
+
+  test("if it is sent a snapshot of such a level", () => {
+    const lone = new LoneReplica();
+    const configuration = { voters: [one, two, three], outgoing: [], learners: [] };
+    const last = { index: logIndex(9), term: term(1) };
+    const encoder = new SnapshotEncoder({
+      cluster,
+      last,
+      time: millis(0),
+      configuration,
+      level: featureLevel(3),
+    });
+    encoder.end();
+    const transfer = { snapshot: encoder.id(), offset: 0, chunk: encoder.drain() };
+    lone.receive({ kind: "snapshot-request", from: two, to: one, term: term(1), ...transfer });
+    expect(stopOf(lone)).toMatchObject({ code: "release-too-old", exitCode: 6 });
+  });
+
+  test.each([
+    ["that it cannot decode", packValue([1, 1, 1, 1, [99]])],
+    ["of a higher level than that of its store", encodeCommand(updateCommand)],
+  ])("at a committed command %s, and applies nothing", (_, body) => {
+    const lone = new LoneReplica();
+    lone.receive(append({ kind: "command", body }));
+    const { entries } = lone.replica.activity({ id: 1, after: 0, entriesAfter: logIndex(0) });
+    expect(entries).toHaveLength(1);
+    lone.finishSyncs();
+    lone.receive(append({ kind: "command", body }, 1));
+    expect(stopOf(lone)).toMatchObject({ code: "unknown-command", exitCode: 6 });
+    expect<number>(lone.replica.applied).toBe(0);
+  });
+});
+
+describe("a request of a later release", () => {
+  test("is refused, and the others of its batch are answered", () => {
+    const staleGet = (id: number) => [id, 2, Uint8Array.of(107)];
+    const batch = packValue([staleGet(1), [2, [0, [99, "x"], 0]], [3, 7, [], null], staleGet(4)]);
+    const { responses } = new LoneReplica().handle(fromClient("request-batch", batch));
+    const kinds = responses.map(({ id, outcome }) => [id, outcome.kind]).sort();
+    expect(kinds).toEqual([
+      [1, "stale-read"],
+      [2, "refused"],
+      [3, "refused"],
+      [4, "stale-read"],
+    ]);
+  });
+
+  test("of an operator is refused", () => {
+    const lone = new LoneReplica();
+    lone.handle(fromClient("admin-request", packValue([5, [99]])));
+    const outcome = { kind: "refused", reason: "unknown-request" };
+    expect(adminResponseSchema.decode(lone.last!.datagrams[0]!.body)).toEqual({ id: 5, outcome });
+  });
+});
