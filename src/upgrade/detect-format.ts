@@ -27,7 +27,7 @@ import {
 import type { JournalEnd } from "../storage/journal.ts";
 import { type ByteSource, fileSource, RecordReader } from "../storage/record-reader.ts";
 import { decodeFormat1Command } from "./format1-commands.ts";
-import { convertedJournalName, format1Location } from "./format1-files.ts";
+import { convertedJournalName, convertedStateName, format1Location } from "./format1-files.ts";
 import { readSnapshotVersion } from "./format1-snapshot.ts";
 
 export type DataFormat = 1 | 2;
@@ -70,7 +70,11 @@ export function detectFormat(
     const { size, read } = open(segments[0]!);
     return formatOfCommands([{ size: Math.min(size, quickCheckBytesMax), read }]) ?? 2;
   }
-  const format = formatOfCommands(segments.values().map(open)) ?? formatOfLocation(old, current);
+  // The other nodes had format 1, and a converted journal has no old location file.
+  const isLeftOver = old !== null && names.includes(convertedStateName);
+  const format =
+    formatOfCommands(segments.values().map(open)) ??
+    (isLeftOver ? 1 : formatOfLocation(old, current));
   return format ?? (hasFormat1ClusterFile(files) ? 1 : null);
 }
 

@@ -37,17 +37,17 @@ export const unknownFormatAdvice = (folder: string, node: NodeId): string =>
 export const format1FilePattern =
   /^(node\d+\.(home(-\d+|\.new)|log\.(cut(-\d+)+|converting|converted)|snap\.converted)|converted\.snap(\.new)?)$/;
 
-/** Adds today's names to the fields of a `cluster.json` of format 1. It has the same version number as today's. */
+/**
+ * Gives the fields of a `cluster.json` of format 1 today's names. It has the same version number. The second release has
+ * rewritten such files with only some of the new names.
+ */
 export function upgradeClusterJson(json: Record<string, unknown>): Record<string, unknown> {
-  if (!("founders" in json)) return json;
   const { founders, highest, clientSecretFile: _, nodes, ...rest } = json;
   return {
+    ...(founders === undefined ? {} : { initialNodeCount: founders, highestNodeId: highest }),
     ...rest,
-    initialNodeCount: founders,
-    highestNodeId: highest,
-    nodes: (nodes as Record<string, unknown>[]).map(({ joined, ...node }) => ({
-      ...node,
-      joinedAs: joined,
-    })),
+    nodes: (nodes as Record<string, unknown>[]).map(({ joined, ...node }) =>
+      joined === undefined ? node : { ...node, joinedAs: joined },
+    ),
   };
 }

@@ -4,6 +4,7 @@ import { decodeUtf8 } from "../../../src/base/bytes.ts";
 import { nodeId } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import type { DiskFault, SimDisk } from "../../../src/simulator/disk.ts";
+import { recordLocation } from "../../../src/storage/copy-detection.ts";
 import type { Disk } from "../../../src/storage/disk.ts";
 import { acceptCopyOfAnyFormat, isFormat1 } from "../../../src/upgrade/detect-format.ts";
 import { describeFixture } from "../../harness/released-data.ts";
@@ -168,6 +169,16 @@ test("copied journals are converted only after they were accepted", () => {
   expect<object>(convertDisk(disk).converted).toEqual([1, 2]);
   acceptCopyOfAnyFormat(disk, nodeId(3));
   expect<object>(convertDisk(disk).converted).toEqual([3]);
+});
+
+test("a node that lags is converted although a release has started it as format 2", () => {
+  const withNoop = (node: number) => logOf(node).write([oldRequest(2, 8)]);
+  const disk = diskOf(withNoop(1), withNoop(2), logOf(3));
+  recordLocation(disk, nodeId(3), { segment: 1, bytes: disk.size("node3.log") });
+  convertDisk(disk);
+  convertDisk(disk, "node");
+  expect(keysOf(disk, 3)).toEqual(["a=1@3"]);
+  expect(disk.list()).not.toContain("converted.snap");
 });
 
 describe("nodes on several machines", () => {
