@@ -57,8 +57,8 @@ for (const { name, release, hasSnapshots, basePort } of fixtures) {
     const description = copyFixture(name, folder);
     await commandRunner(executable, folder)("cluster up --accept-copied-data");
     await expectToOpen(folder, description);
-    const output = await commandRunner(executable, folder)("cluster convert");
-    expect(output).toStartWith("nothing to convert");
+    const output = await commandRunner(executable, folder)("cluster convert --json");
+    expect(JSON.parse(output).converted).toEqual([]);
   });
 
   const title = `a folder that ${release} writes ${hasSnapshots ? "with" : "without"} snapshots opens`;

@@ -246,26 +246,33 @@ describe("a conversion that is interrupted at any operation of the disks", () =>
   function interrupt(count: number, fault: DiskFault) {
     const [disk, originals] = [start.copy(), newDisk()];
     let remaining = count;
-    disk.faults = () => (--remaining === 0 ? fault : null);
+    let operation = "";
+    disk.faults = ({ kind }) => {
+      if (--remaining !== 0) return null;
+      operation = kind;
+      return fault;
+    };
     originals.faults = disk.faults;
     try {
       convertDisk(disk, "folder", originals);
       return null;
     } catch (error) {
       if (remaining > 0) throw error;
-      return [disk, originals] as const;
+      return [disk, originals, operation] as const;
     }
   }
 
   test.each([
     ["a kill", { kind: "power-cut" }, 0],
     ["a full disk", { kind: "refused", code: "disk-full" }, 0],
-    ["a power cut", { kind: "power-cut" }, 3],
+    ["a power cut", { kind: "power-cut" }, 2],
   ] as const)("by %s is completed by the next one", (_name, fault, powerCuts) => {
     const random = seededRandom(1);
     let count = 1;
     for (let disks = interrupt(count, fault); disks !== null; disks = interrupt(++count, fault)) {
-      for (let cut = Math.min(1, powerCuts); cut <= powerCuts; cut++) {
+      // Before a sync of the folder, most names are not durable yet, and any subset of them can survive.
+      const cuts = disks[2] === "syncFolder" ? 6 * powerCuts : powerCuts;
+      for (let cut = Math.min(1, cuts); cut <= cuts; cut++) {
         const [disk, originals] = [disks[0].copy(), disks[1].copy()];
         if (cut > 0)
           for (const one of [disk, originals]) one.crash(cut === 1 ? "lose-all" : random);
