@@ -3,7 +3,7 @@
  * evidence is, in this order:
  *
  *   1. the version of its newest snapshot
- *   2. the first command that only one of the formats can decode (format1-commands.ts)
+ *   2. the first entry that only one of the formats can decode (format1-commands.ts)
  *   3. the name of its location file
  *   4. the fields of `cluster.json`
  *
@@ -13,6 +13,7 @@
 import { decodeUtf8 } from "../base/bytes.ts";
 import { isNodeId, type NodeId } from "../base/ids.ts";
 import { decodeCommand, viewPlainPut } from "../protocol/command.ts";
+import type { Entry } from "../raft/types.ts";
 import { acceptCopy, parseLocation } from "../storage/copy-detection.ts";
 import type { Disk } from "../storage/disk.ts";
 import {
@@ -81,7 +82,9 @@ export function detectFormat(
 /** Whether the journal has commands, but there is no evidence of their format. */
 export const isFormatUnknown = (files: FolderFiles, node: NodeId): boolean =>
   detectFormat(files, node, "complete") === null &&
-  commandsIn(segmentNames(node, files.names).values().map(files.open)).some(() => true);
+  entriesIn(segmentNames(node, files.names).values().map(files.open)).some(
+    ({ kind }) => kind === "command",
+  );
 
 export const clusterFileName = "cluster.json";
 
@@ -114,19 +117,22 @@ function segmentNames(node: NodeId, names: readonly string[]): readonly string[]
 }
 
 /** Reads each segment up to its first invalid record. */
-function* commandsIn(segments: Iterable<ByteSource>): Generator<Uint8Array> {
+function* entriesIn(segments: Iterable<ByteSource>): Generator<Entry> {
   for (const source of segments) {
     const reader = new RecordReader(source);
     for (let next = reader.next(); next.kind === "record"; next = reader.next()) {
       const { record } = next;
-      if (record.kind === "entry" && record.entry.kind === "command") yield record.entry.body;
+      if (record.kind === "entry") yield record.entry;
     }
   }
 }
 
 /** Returns null if all commands are the same in both formats. */
 export function formatOfCommands(segments: Iterable<ByteSource>): DataFormat | null {
-  for (const body of commandsIn(segments)) {
+  for (const entry of entriesIn(segments)) {
+    if (entry.kind === "noop" || entry.kind === "configuration") continue;
+    if (entry.kind !== "command") return 2;
+    const { body } = entry;
     if (viewPlainPut(body) !== null) continue;
     const isOld = decodeFormat1Command(body) !== null;
     if (isOld !== (decodeCommand(body) !== null)) return isOld ? 1 : 2;

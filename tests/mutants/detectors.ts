@@ -46,7 +46,7 @@ const neighbours: Readonly<Record<string, readonly string[]>> = {
 };
 
 const areas = [
-  ...["base", "raft", "store", "protocol", "storage", "replica", "client"],
+  ...["base", "raft", "store", "protocol", "storage", "replica", "upgrade", "client"],
   ...["simulator", "platform", "library", "adapters", "node", "gateway", "cli", "contract"],
 ];
 

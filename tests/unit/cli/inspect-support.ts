@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { encodeUtf8, fromBinaryString } from "../../../src/base/bytes.ts";
-import { logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
+import { featureLevel, logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
 import { Replay } from "../../../src/cli/commands/inspect/log-reader.ts";
 import { rootCommand } from "../../../src/cli/commands/root.ts";
 import { encodeCommand } from "../../../src/protocol/command.ts";
@@ -30,6 +30,7 @@ export type Body =
   /** The bytes of a command. */
   | { readonly kind: "raw"; readonly bytes: string }
   | "leader"
+  | "level-2"
   | Configuration;
 
 /** Writes a log as a node does. Each call of `write` is one batch, which is durable when the call returns. */
@@ -129,6 +130,7 @@ export class LogWriter {
   #entry(index: number, body: Body): Entry {
     const id = { index: logIndex(index), term: term(this.#term), time: millis(1000 + index) };
     if (body === "leader") return { ...id, kind: "noop", body: null };
+    if (body === "level-2") return { ...id, kind: "level", body: featureLevel(2) };
     if ("voters" in body) return { ...id, kind: "configuration", body };
     if (body.kind === "raw") return { ...id, kind: "command", body: fromBinaryString(body.bytes) };
     if (body.kind === "register") {

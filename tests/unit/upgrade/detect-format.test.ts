@@ -62,6 +62,11 @@ test("with both location files, it has format 2 once a node has written to it as
   expect(formatsOf(disk)).toEqual([2]);
 });
 
+test("a log with a feature level has format 2 without any other file", () => {
+  expect(formatsOf(sampleLog().disk)).toEqual([null]);
+  expect(formatsOf(sampleLog().write(["level-2"]).disk)).toEqual([2]);
+});
+
 test("without a location file, it has the format of cluster.json", () => {
   const disk = fixtureDisk("format-1-log", /json/);
   copyFiles(sampleLog().disk, disk);
