@@ -2,6 +2,7 @@
 /** Entry point: runs the command line with the process's arguments, environment and streams. */
 import { writeSync } from "node:fs";
 import { isatty } from "node:tty";
+import { aliasTable } from "./cli/aliases/table.ts";
 import { rootCommand } from "./cli/commands/root.ts";
 import { formatError, toOperatorError } from "./cli/output/format-error.ts";
 import { noColors } from "./cli/output/output.ts";
@@ -29,6 +30,7 @@ process.on("unhandledRejection", crash);
 const exit = await runCommandLine(rootCommand, {
   argv: process.argv.slice(2),
   environment: process.env,
+  aliases: aliasTable,
   isStdinTerminal: isatty(0),
   stdout: { sink: Bun.stdout.writer(), isTerminal: isatty(1) },
   stderr: { sink: Bun.stderr.writer(), isTerminal: isatty(stderr) },

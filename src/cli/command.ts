@@ -8,6 +8,7 @@
 import { type ArgDef, type ArgsDef, type ParsedArgs, parseArgs } from "citty";
 import packageJson from "../../package.json" with { type: "json" };
 import { type ExitCode, exitCodes } from "../base/error.ts";
+import type { Alias } from "./aliases/alias.ts";
 import { hasValueType, parseValue, type ValueType } from "./args/flag-values.ts";
 import type { CommandLine, Environment } from "./args/parse-args.ts";
 import type { ClientContext } from "./commands/client/context.ts";
@@ -152,6 +153,8 @@ export type CommandContext = {
   /** How the `client` commands reach the cluster, at the prompt and in tests. */
   readonly client: ClientContext | undefined;
   readonly environment: Environment;
+  /** The aliases of all commands. */
+  readonly aliases: readonly Alias[];
   readonly isStdinTerminal: boolean;
   /** Results, on stdout. */
   readonly output: Output;

@@ -5,6 +5,7 @@
 import { type ParsedArgs, parseArgs } from "citty";
 import { must } from "../base/assert.ts";
 import { exitCodes } from "../base/error.ts";
+import { type Alias, aliasesOf } from "./aliases/alias.ts";
 import { type CommandLine, type Environment, parseCommandLine } from "./args/parse-args.ts";
 import type { TargetFlags } from "./args/target.ts";
 import { conflictingFlags } from "./args/usage-errors.ts";
@@ -28,6 +29,8 @@ type ProcessStream = { readonly sink: OutputSink; readonly isTerminal: boolean }
 type ProcessIO = {
   readonly argv: readonly string[];
   readonly environment: Environment;
+  /** Names of earlier releases. If absent, only the current names are accepted and printed. */
+  readonly aliases?: readonly Alias[];
   readonly isStdinTerminal: boolean;
   /** Set by the prompt and by tests. If absent, each command connects to the cluster that its flags name. */
   readonly client?: ClientContext;
@@ -38,7 +41,7 @@ type ProcessIO = {
 type GlobalFlags = ParsedArgs<typeof globalArgs>;
 
 export async function runCommandLine(root: NamedCommand, io: ProcessIO): Promise<CommandExit> {
-  const line = await parseCommandLine(root, io.argv, io.environment);
+  const line = await parseCommandLine(root, io.argv, io.environment, io.aliases);
   const flags = parseArgs<typeof globalArgs>(formatArgv(line.flags, []), globalArgs);
   const context = createContext(line, flags, io);
   try {
@@ -87,6 +90,7 @@ async function reportError(
   await output.flush().catch(() => undefined);
   const error = toOperatorError(thrown);
   const text = formatError(error, {
+    withOldFields: output.withOldFields,
     format: output.format,
     colors: messages.colors,
     target,
@@ -98,7 +102,7 @@ async function reportError(
 }
 
 function createContext(line: CommandLine, flags: GlobalFlags, io: ProcessIO): CommandContext {
-  const { environment, isStdinTerminal, client } = io;
+  const { environment, isStdinTerminal, client, aliases = [] } = io;
   const stream = ({ sink, isTerminal }: ProcessStream) => {
     const colors = chooseColors({ isTerminal, isForced: flags.color, environment });
     return { sink, isTerminal, colors };
@@ -108,8 +112,13 @@ function createContext(line: CommandLine, flags: GlobalFlags, io: ProcessIO): Co
     line,
     client,
     environment,
+    aliases,
     isStdinTerminal,
-    output: new Output({ ...stream(io.stdout), format }),
+    output: new Output({
+      ...stream(io.stdout),
+      format,
+      aliases: aliasesOf(aliases, line.command.name),
+    }),
     messages: new Messages(stream(io.stderr)),
   };
 }

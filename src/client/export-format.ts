@@ -13,15 +13,23 @@ import type { KeyVersion } from "../store/command.ts";
 const formatName = "rusty-boat";
 export const exportVersion = 1;
 
-export const formatFirstLine = (prefix: string, revision: number): string =>
-  JSON.stringify({ export: formatName, version: exportVersion, prefix: keyJson(prefix), revision });
+export const firstLineJson = (prefix: string, revision: number): object => ({
+  export: formatName,
+  version: exportVersion,
+  prefix: keyJson(prefix),
+  revision,
+});
 
-export const formatKeyLine = ({ key, value, revision }: KeyVersion): string =>
-  JSON.stringify({
-    key: keyJson(key),
-    value: bytesJson(value ?? emptyBytes),
-    revision,
-  });
+export const keyLineJson = ({ key, value, revision }: KeyVersion): object => ({
+  key: keyJson(key),
+  value: bytesJson(value ?? emptyBytes),
+  revision,
+});
+
+export const formatFirstLine = (prefix: string, revision: number): string =>
+  JSON.stringify(firstLineJson(prefix, revision));
+
+export const formatKeyLine = (item: KeyVersion): string => JSON.stringify(keyLineJson(item));
 
 export const formatLastLine = (keys: number): string => JSON.stringify({ end: formatName, keys });
 

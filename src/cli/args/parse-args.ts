@@ -2,11 +2,16 @@
  * Finds the command of a command line and prepares its flags and arguments for citty, which defines and parses them.
  *
  * citty alone accepts unknown flags, drops unexpected arguments, treats `-5` as a flag, and loses flags that precede the
- * command's name. So this layer checks each word and separates the flags from the arguments.
+ * command's name. So this layer checks each word and separates the flags from the arguments. It also replaces the names of
+ * earlier releases (aliases/table.ts).
  */
-import type { ArgDef } from "citty";
+import type { ArgDef, ArgsDef } from "citty";
+import { must } from "../../base/assert.ts";
 import { OperatorError } from "../../base/error.ts";
+import { type Alias, aliasesOf } from "../aliases/alias.ts";
 import {
+  type Command,
+  type CommandLoaders,
   flagsOf,
   globalArgs,
   isRequired,
@@ -33,8 +38,11 @@ export async function parseCommandLine(
   root: NamedCommand,
   argv: readonly string[],
   environment: Environment,
+  table: readonly Alias[] = [],
 ): Promise<CommandLine> {
-  let command = root;
+  let command = await withOldNames(root, table);
+  const enter = async (word: string, load: () => Promise<Command>) =>
+    withOldNames(named(`${command.name} ${word}`, await load()), table);
   const commandLineFlags = new Map<string, string>();
   const positionals: string[] = [];
   const errors: OperatorError[] = [];
@@ -48,24 +56,95 @@ export async function parseCommandLine(
       if (flag?.usesNextWord === true) at += 1;
       if (flag !== null) commandLineFlags.set(flag.name, flag.value);
     } else if (command.commands === null) positionals.push(word);
-    else if (Object.hasOwn(command.commands, word)) command = await loadSubcommand(command, word);
-    else if (command === root && word === "help") commandLineFlags.set("help", "true");
+    else if (Object.hasOwn(command.subcommands, word))
+      command = await enter(word, command.subcommands[word]!);
+    else if (command.name === root.name && word === "help") commandLineFlags.set("help", "true");
     else errors.push(usageErrors.unknownCommand(word, command));
   }
   if (errors.length === 0 && command.commands !== null && commandLineFlags.get("help") !== "true") {
     if (command.defaultCommand !== null)
-      command = await loadSubcommand(command, command.defaultCommand);
-    else if (command === root) commandLineFlags.set("help", "true");
+      command = await enter(command.defaultCommand, command.commands[command.defaultCommand]!);
+    else if (command.name === root.name) commandLineFlags.set("help", "true");
   }
   const flags = new Map(commandLineFlags);
   for (const flag of findEnvironmentFlags(command, commandLineFlags, environment))
     collectErrors(errors, () => flags.set(flag.name, checkValue(flag, command)));
-  collectErrors(errors, () => checkArguments(command, flags, positionals));
-  return { command, flags, commandLineFlags, positionals, error: errors[0] ?? null };
+  const selected =
+    collectErrors(errors, () => selectVariant(command, flags, commandLineFlags)) ?? command;
+  collectErrors(errors, () => checkArguments(selected, flags, positionals));
+  const names = positionalNames(selected.args);
+  return {
+    command: selected,
+    flags,
+    commandLineFlags,
+    positionals: positionals.map((word, at) => command.values[names[at] ?? ""]?.(word) ?? word),
+    error: errors[0] ?? null,
+  };
 }
 
-const loadSubcommand = async ({ name, commands }: NamedCommand, word: string) =>
-  named(`${name} ${word}`, await commands![word]!());
+/** A command with the names that it accepts besides those in its help. */
+type ParsedCommand = NamedCommand & {
+  /** The current ones and the old ones. */
+  readonly subcommands: CommandLoaders;
+  readonly oldFlags: readonly OldFlag[];
+  readonly variant: Command | null;
+  readonly values: NonNullable<Alias["values"]>;
+};
+
+type OldFlag = {
+  readonly oldName: string;
+  /** The name of its successor, or the old name if it is a flag of the variant. */
+  readonly name: string;
+  readonly definition: ArgDef;
+  readonly hasVariable: boolean;
+};
+
+async function withOldNames(
+  command: NamedCommand,
+  table: readonly Alias[],
+): Promise<ParsedCommand> {
+  const oldFlags: OldFlag[] = [];
+  let subcommands = command.commands ?? {};
+  let variant: Command | null = null;
+  let values = {};
+  for (const alias of aliasesOf(table, command.name)) {
+    subcommands = { ...alias.subcommands, ...subcommands };
+    values = { ...values, ...alias.values };
+    for (const [oldName, name] of Object.entries(alias.flags ?? {})) {
+      const definition = must(command.args[name], "an old flag has a successor");
+      oldFlags.push({ oldName, name, definition, hasVariable: true });
+    }
+    if (alias.variant === undefined) continue;
+    variant = await alias.variant();
+    for (const [name, definition] of flagsOf(variant.args)) {
+      if (Object.hasOwn(command.args, name)) continue;
+      oldFlags.push({
+        oldName: name,
+        name,
+        definition,
+        hasVariable: alias.ignoresVariables !== true,
+      });
+    }
+  }
+  return { ...command, subcommands, oldFlags, variant, values };
+}
+
+/** Returns the variant of the command if a flag is given that only the variant has. */
+function selectVariant(
+  command: ParsedCommand,
+  flags: CommandLine["flags"],
+  commandLineFlags: CommandLine["flags"],
+): NamedCommand {
+  const { variant } = command;
+  const has = (args: ArgsDef, name: string) => Object.hasOwn({ ...globalArgs, ...args }, name);
+  const old = [...flags.keys()].find((name) => !has(command.args, name));
+  if (variant === null || old === undefined || flags.get("help") === "true") return command;
+  const other = [...commandLineFlags.keys()].find((name) => !has(variant.args, name));
+  if (other === undefined) return named(command.name, variant);
+  // The command line takes precedence over the environment.
+  if (!commandLineFlags.has(old)) return command;
+  throw usageErrors.conflictingFlags([`--${old}`, `--${other}`]);
+}
 
 /** Parsing continues after an error, because `--help` and the output format may follow. */
 function collectErrors<T>(errors: OperatorError[], work: () => T): T | null {
@@ -96,26 +175,29 @@ type GivenFlag = {
 function parseFlag(
   word: string,
   nextWord: string | undefined,
-  command: NamedCommand,
+  command: ParsedCommand,
 ): { readonly name: string; readonly value: string; readonly usesNextWord: boolean } {
   const args = { ...globalArgs, ...command.args };
   const equals = word.indexOf("=");
   const typed = equals < 0 ? word : word.slice(0, equals);
-  const found = flagsOf(args).find((entry) => spellings(...entry).includes(typed));
+  const found = [
+    ...flagsOf(args).map(([name, definition]) => ({ oldName: name, name, definition })),
+    ...command.oldFlags,
+  ].find(({ oldName, definition }) => spellings(oldName, definition).includes(typed));
   if (found === undefined) throw usageErrors.unknownFlag(typed, args, command);
-  const [name, definition] = found;
+  const { oldName: givenName, name, definition } = found;
   const joined = equals < 0 ? undefined : word.slice(equals + 1);
   if (definition.type === "boolean") {
-    const isNegated = typed === `--no-${name}`;
+    const isNegated = typed === `--no-${givenName}`;
     if (isNegated && joined !== undefined) throw usageErrors.invalidBoolean(typed, joined, command);
     const flag = { name, definition, value: joined ?? String(!isNegated), source: typed };
     return { name, value: checkValue(flag, command), usesNextWord: false };
   }
   const value = joined ?? nextWord;
   if (value === undefined || (joined === undefined && isFlag(value))) {
-    throw usageErrors.missingValue(name, definition, command);
+    throw usageErrors.missingValue(givenName, definition, command);
   }
-  const flag = { name, definition, value, source: `--${name}` };
+  const flag = { name, definition, value, source: `--${givenName}` };
   return { name, value: checkValue(flag, command), usesNextWord: joined === undefined };
 }
 
@@ -131,8 +213,9 @@ export function aliases(definition: ArgDef): readonly string[] {
 }
 
 /** Returns the value of a flag, for a boolean one `true` or `false`. Throws if it is invalid. */
-function checkValue(flag: GivenFlag, command: NamedCommand): string {
-  const { definition, value, source } = flag;
+function checkValue(flag: GivenFlag, command: ParsedCommand): string {
+  const { name, definition, source } = flag;
+  const value = command.values[name]?.(flag.value) ?? flag.value;
   if (definition.type === "boolean") {
     const isOn = /^(1|true|yes|on)$/i.test(value);
     if (isOn || /^(0|false|no|off)$/i.test(value)) return String(isOn);
@@ -157,20 +240,33 @@ const formats = ["json", "sexpr"];
 /**
  * Flags that are set by environment variables and not on the command line. An empty variable counts as not set. A format
  * flag on the command line overrides the variables of both formats.
+ *
+ * Variables of old flags come first, so that the current ones override them. They are ignored if their value is invalid,
+ * because it is meant for another command then: RUSTY_BOAT_NODES has addresses, and `cluster recover --nodes` a number.
  */
 function findEnvironmentFlags(
-  command: NamedCommand,
+  command: ParsedCommand,
   commandLineFlags: CommandLine["flags"],
   environment: Environment,
 ): readonly GivenFlag[] {
-  return flagsOf({ ...globalArgs, ...command.args }).flatMap(([name, definition]) => {
-    const source = environmentVariable(name);
+  const find = (name: string, definition: ArgDef, source: string): readonly GivenFlag[] => {
     const value = hasEnvironmentVariable(name) ? (environment[source] ?? "") : "";
     const isOverridden = (formats.includes(name) ? formats : [name]).some((flag) =>
       commandLineFlags.has(flag),
     );
     return value === "" || isOverridden ? [] : [{ name, definition, value, source }];
-  });
+  };
+  return [
+    ...command.oldFlags
+      .filter(({ hasVariable }) => hasVariable)
+      .flatMap(({ oldName, name, definition }) =>
+        find(name, definition, environmentVariable(oldName)),
+      )
+      .filter((flag) => collectErrors([], () => checkValue(flag, command)) !== null),
+    ...flagsOf({ ...globalArgs, ...command.args }).flatMap(([name, definition]) =>
+      find(name, definition, environmentVariable(name)),
+    ),
+  ];
 }
 
 /** Throws if an argument or a required flag is missing, or if there are too many arguments. */

@@ -46,13 +46,14 @@ export function formatError(
     readonly colors: Colors;
     /** The cluster that the failed command was for; suggested commands get the same flags. */
     readonly target?: TargetFlags;
+    readonly withOldFields?: (result: unknown) => unknown;
   },
 ): string {
-  const { format, colors, target = defaultTarget } = options;
+  const { format, colors, target = defaultTarget, withOldFields = (result) => result } = options;
   const suggestions = details.suggestions.map((item) => formatSuggestion(item, target));
   const result = {
     text: () => formatText(details, suggestions, colors),
-    json: () => ({ error: errorJson(details, suggestions) }),
+    json: () => withOldFields({ error: errorJson(details, suggestions) }),
   };
   return formatResult(result, format);
 }

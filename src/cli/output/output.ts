@@ -8,6 +8,7 @@ import { styleText } from "node:util";
 import { concat, encodeUtf8 } from "../../base/bytes.ts";
 import { errorCode, errorMessage, exitCodes, OperatorError } from "../../base/error.ts";
 import { formatSexp } from "../../base/sexpr.ts";
+import { type Alias, createFieldAdder, isJsonObject, type JsonObject } from "../aliases/alias.ts";
 import { jsonToSexp } from "./format-values.ts";
 
 export type Format = "text" | "json" | "sexpr";
@@ -27,12 +28,15 @@ export type OutputSink = {
 export type CommandResult = {
   readonly text: () => string;
   readonly json: () => unknown;
+  /** Values that only the fields of earlier releases show (aliases/table.ts). */
+  readonly unprinted?: JsonObject;
 };
 
-export function formatResult(result: CommandResult, format: Format): string {
-  if (format === "text") return result.text();
-  return format === "json" ? JSON.stringify(result.json()) : formatSexp(jsonToSexp(result.json()));
-}
+export const formatResult = (result: CommandResult, format: Format): string =>
+  format === "text" ? result.text() : formatData(result.json(), format);
+
+const formatData = (data: unknown, format: "json" | "sexpr"): string =>
+  format === "json" ? JSON.stringify(data) : formatSexp(jsonToSexp(data));
 
 /**
  * Sends the bytes at once and reports every error. Both calls are made in the same turn of the event
@@ -50,11 +54,30 @@ export class Output {
   readonly format: Format;
   readonly isTerminal: boolean;
   readonly colors: Colors;
+  /** Whether results have the fields of earlier releases too. */
+  readonly hasOldFields: boolean;
+  readonly withOldFields: (result: unknown, unprinted?: JsonObject) => unknown;
+  readonly #oldEvents: ReadonlyMap<unknown, string>;
   readonly #sink: OutputSink;
   #buffer: Uint8Array[] = [];
   #bufferedBytes = 0;
 
-  constructor(options: { sink: OutputSink; format: Format; isTerminal: boolean; colors: Colors }) {
+  constructor(options: {
+    sink: OutputSink;
+    format: Format;
+    isTerminal: boolean;
+    colors: Colors;
+    /** Those of the command. */
+    aliases?: readonly Alias[];
+  }) {
+    const { format, aliases = [] } = options;
+    this.hasOldFields = format !== "text" && aliases.length > 0;
+    this.withOldFields = createFieldAdder(
+      aliases.flatMap(({ fields = {}, sexprFields = {} }) =>
+        format === "sexpr" ? [fields, sexprFields] : [fields],
+      ),
+    );
+    this.#oldEvents = new Map(aliases.flatMap(({ events = {} }) => Object.entries(events)));
     this.#sink = options.sink;
     this.format = options.format;
     this.isTerminal = options.isTerminal;
@@ -63,8 +86,20 @@ export class Output {
 
   /** Prints a result, or one item of a stream, as one line. An empty text prints nothing. */
   async print(result: CommandResult): Promise<void> {
-    const line = formatResult(result, this.format);
-    if (line !== "") await this.printLine(line);
+    if (this.format === "text") {
+      const line = result.text();
+      return line === "" ? undefined : this.printLine(line);
+    }
+    const data = this.withOldFields(result.json(), result.unprinted);
+    await this.printLine(formatData(data, this.format));
+    if (!isJsonObject(data)) return;
+    const event = this.#oldEvents.get(data["event"]);
+    if (event !== undefined) await this.printLine(formatData({ ...data, event }, this.format));
+  }
+
+  /** Prints one line of JSON, whatever the format is. */
+  printJson(data: object): Promise<void> {
+    return this.printLine(JSON.stringify(this.withOldFields(data)));
   }
 
   printLine(text: string): Promise<void> {

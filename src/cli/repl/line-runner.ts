@@ -82,7 +82,7 @@ export class LineRunner {
   }
 
   #runCommand(root: NamedCommand, words: readonly string[]): Promise<CommandExit> {
-    const { output, messages, isStdinTerminal } = this.#context;
+    const { output, messages, isStdinTerminal, aliases } = this.#context;
     const stdout: OutputSink = {
       write: (bytes) => this.#trackClosedPipe(() => output.write(bytes)),
       flush: () => this.#trackClosedPipe(() => output.flush()),
@@ -94,6 +94,7 @@ export class LineRunner {
     return runCommandLine(root, {
       argv: words,
       environment: this.#environment,
+      aliases,
       client: this.#client,
       isStdinTerminal,
       stdout: { sink: stdout, isTerminal: output.isTerminal },

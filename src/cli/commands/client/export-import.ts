@@ -3,9 +3,9 @@ import { statSync } from "node:fs";
 import { appliedState, errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
 import {
   exportVersion,
-  formatFirstLine,
-  formatKeyLine,
+  firstLineJson,
   formatLastLine,
+  keyLineJson,
   parseExportLine,
 } from "../../../client/export-format.ts";
 import { validateOperation } from "../../../protocol/command.ts";
@@ -25,7 +25,7 @@ import {
   rangeEndType,
 } from "../../args/flag-values.ts";
 import { usageError } from "../../args/usage-errors.ts";
-import { type CommandContext, command } from "../../command.ts";
+import { type CommandContext, type CommandInput, command } from "../../command.ts";
 import { pluralize, roundMs } from "../../output/format-values.ts";
 import { splitLines } from "../../repl/parse-line.ts";
 import { Interrupted } from "../../signals.ts";
@@ -76,9 +76,9 @@ async function exportAll(scope: OperationScope, listing: ListRequest): Promise<v
   try {
     for await (const page of readPages(scope, listing)) {
       exported = page.revision ?? exported;
-      if (!isStarted) await output.printLine(formatFirstLine(prefix, exported));
+      if (!isStarted) await output.printJson(firstLineJson(prefix, exported));
       isStarted = true;
-      for (const item of page.items) await output.printLine(formatKeyLine(item));
+      for (const item of page.items) await output.printJson(keyLineJson(item));
       keys += page.items.length;
       leasedKeys += page.items.filter(({ lease }) => lease !== noLease).length;
     }
@@ -121,25 +121,45 @@ const incompleteExportError = ({ details }: OperatorError, keys: number): Operat
     effect: "the output is incomplete: its last line is missing",
   });
 
+export const importArgs = {
+  file: argument("File that `export` printed; - for standard input"),
+  ...clientArgs,
+} as const;
+
 /**
  * Writes batches of one log entry each. If an import fails, it can be run again: writing a key again changes only its
  * revision.
  */
 export const importCommand = command({
   description: "Write the keys of an export. Other keys are not changed.",
-  args: { file: argument("File that `export` printed; - for standard input"), ...clientArgs },
+  args: importArgs,
   examples: {
     "rusty-boat client import backup.jsonl": "",
     "rusty-boat client import - < backup.jsonl": "read standard input",
   },
-  async run(call) {
-    const { file } = call.args;
-    const readInput = () => readBatches(readLines(call.context, file));
-    // A file can be read twice, so it is checked completely before anything is written.
-    if (isRegularFile(file)) for await (const _ of readInput());
-    return withConnection(call, (scope) => importAll(scope, readInput(), file));
-  },
+  run: (call) => runImport(call, 0),
 });
+
+type ImportCall = CommandInput<typeof importArgs>;
+
+/** The keys in the first `skippedLines` are not written. */
+export async function runImport(call: ImportCall, skippedLines: number): Promise<void> {
+  const { file } = call.args;
+  // A file can be read twice, so it is checked completely before anything is written.
+  if (isRegularFile(file)) await checkImport(call, skippedLines);
+  const batches = readBatches(readLines(call.context, file), skippedLines);
+  return withConnection(call, (scope) => importAll(scope, batches, file));
+}
+
+/** Reads the whole input. Returns the number of its lines, and of the keys that an import would write. */
+export async function checkImport({ args, context }: ImportCall, skippedLines: number) {
+  let [keys, lines] = [0, 0];
+  for await (const { puts, line } of readBatches(readLines(context, args.file), skippedLines)) {
+    keys += puts.length;
+    lines = line;
+  }
+  return { keys, lines };
+}
 
 /** Other inputs, for example `/dev/stdin` or `<(zcat backup.gz)`, can be read only once. */
 function isRegularFile(path: string): boolean {
@@ -247,7 +267,10 @@ type ImportBatch = {
 /**
  * Parses an export into batches. Throws at the first invalid line, and if the last line is missing.
  */
-async function* readBatches(lines: AsyncIterable<string>): AsyncGenerator<ImportBatch> {
+async function* readBatches(
+  lines: AsyncIterable<string>,
+  skippedLines: number,
+): AsyncGenerator<ImportBatch> {
   let puts: TxnOperation[] = [];
   let [line, keys, bytes] = [0, 0, 0];
   let lastLine: "optional" | "expected" | "seen" = "optional";
@@ -273,6 +296,7 @@ async function* readBatches(lines: AsyncIterable<string>): AsyncGenerator<Import
         break;
       case "key": {
         keys += 1;
+        if (line <= skippedLines) break;
         const put = createPut(parsed, line);
         const putBytes = parsed.key.length + parsed.value.length;
         if (

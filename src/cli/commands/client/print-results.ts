@@ -31,7 +31,9 @@ import type { Committed, OperationRequest } from "./run-operation.ts";
 export async function printReply(
   scope: OperationScope,
   { operation, retryOf = null }: OperationRequest,
-  { reply, ms, ageMs }: Committed,
+  { reply, term, ms, ageMs }: Committed,
+  /** For writes whose reply has no revision. */
+  readRevision: () => Promise<Revision | undefined>,
 ): Promise<boolean> {
   const { output } = scope.context;
   if (operation.kind === "get" && reply.kind === "found") {
@@ -66,7 +68,10 @@ export async function printReply(
       : `${effect.isKnownFromReply ? `${change}, ` : ""}request ${formatRequestId(retryOf)} was applied`;
   const { green, dim } = output.colors;
   const details = `${revision === undefined ? "" : `revision ${revision}, `}${roundMs(ms).toFixed(1)} ms`;
+  const storeRevision =
+    "revision" in reply ? reply.revision : output.hasOldFields ? await readRevision() : undefined;
   await output.print({
+    unprinted: { storeRevision, entryTerm: term },
     text: () =>
       [`${green("ok")}  ${text}  ${dim(`(${details})`)}`, ...results.map(indent)].join("\n"),
     json: () => ({ ok: true, ...effect.data, revision, ms: roundMs(ms) }),

@@ -4,9 +4,9 @@
  */
 
 import { unreachable } from "../../../base/assert.ts";
-import { addMs } from "../../../base/ids.ts";
+import { addMs, type Revision } from "../../../base/ids.ts";
 import type { ReadConsistency, RequestId, RequestResult } from "../../../client/request.ts";
-import type { Operation, Reply } from "../../../store/command.ts";
+import { listAllKeys, type Operation, type Reply } from "../../../store/command.ts";
 import { option, requestIdType } from "../../args/flag-values.ts";
 import type { CommandContext } from "../../command.ts";
 import { Interrupted } from "../../signals.ts";
@@ -61,9 +61,21 @@ export function runOperation(
   return withConnection({ args, context }, async (scope) => {
     const request = { ...options, retryOf };
     const result = await execute(scope, request);
-    if (!(await printReply(scope, request, result)))
+    if (!(await printReply(scope, request, result, () => readRevision(scope))))
       throw replyError({ ...request, ...scope }, result.requestId ?? retryOf, result.reply);
   });
+}
+
+/** The current revision; undefined if it cannot be read. That is no error, because the write has succeeded. */
+async function readRevision({
+  connection,
+  timeoutMs,
+}: OperationScope): Promise<Revision | undefined> {
+  if (connection.interruptedBy() !== null) return undefined;
+  const operation = { ...listAllKeys, limit: 1 };
+  const result = await sendRequest(connection.client, { operation }, timeoutMs);
+  const isListed = result.kind === "committed" && result.reply.kind === "listed";
+  return isListed ? result.reply.revision : undefined;
 }
 
 /**

@@ -134,7 +134,7 @@ class RecordPrinter {
     const { record } = selected.located;
     if (!isSelected(this.#options, record)) return;
     if (this.#output.format === "json") {
-      return this.#output.printLine(JSON.stringify(recordJson(selected)));
+      return this.#output.printJson(recordJson(selected));
     }
     await this.#printFileName(selected.path);
     await this.#printSexp(recordSexp(selected), record.kind !== "entry" && record.kind !== "state");
@@ -144,7 +144,7 @@ class RecordPrinter {
     if (this.#output.format === "json") {
       const noEntry = { index: null, term: null, command: null };
       const line = { file, offset, length: bytes, kind: "unfinished", ...noEntry, reason };
-      return this.#output.printLine(JSON.stringify(line));
+      return this.#output.printJson(line);
     }
     await this.#printFileName(file);
     const fields = [tagged("offset", offset), tagged("bytes", bytes)];

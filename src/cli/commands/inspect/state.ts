@@ -65,8 +65,10 @@ export async function printState(
   key: string | null,
 ): Promise<CommandExit> {
   const isJson = output.format === "json";
-  const format = (value: object): string =>
-    isJson ? JSON.stringify(value) : formatSexp(jsonToSexp(value));
+  const format = (value: object): string => {
+    const data = output.hasOldFields ? output.withOldFields(value) : value;
+    return isJson ? JSON.stringify(data) : formatSexp(jsonToSexp(data));
+  };
   const [sectionIndent, itemIndent] = output.format === "text" ? ["\n  ", "\n    "] : [" ", " "];
   const { revision, contentHash } = store.keys;
   const head = { index: applied, revision, term, time, hash: formatHash(contentHash) };

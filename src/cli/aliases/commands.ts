@@ -1,0 +1,99 @@
+/** Commands of earlier releases, and variants of commands with the flags that these had (table.ts). */
+import { exitCodes, OperatorError } from "../../base/error.ts";
+import { queryCluster } from "../../platform/node-client.ts";
+import { countIn, duration, flag, option } from "../args/flag-values.ts";
+import { resolveTarget, type TargetFlags, targetArgs } from "../args/target.ts";
+import { type Command, command } from "../command.ts";
+import { checkImport, importArgs, runImport } from "../commands/client/export-import.ts";
+import { addCommand, replaceCommand } from "../commands/cluster/members.ts";
+import { statusResult, timeoutArg } from "../commands/cluster/status.ts";
+import { pluralize } from "../output/format-values.ts";
+import { formatResult } from "../output/output.ts";
+import { pollUntilSignal } from "../signals.ts";
+
+export const partialImportCommand = command({
+  description: "Check an export, or import a part of it.",
+  args: {
+    ...importArgs,
+    skip: option("Continue after this line", countIn({ min: 0, max: 2 ** 40 })),
+    check: flag("Read the whole file, and write nothing"),
+  },
+  examples: {},
+  async run(call) {
+    const { file, skip = 0, check } = call.args;
+    if (check !== true) return runImport(call, skip);
+    const { keys, lines } = await checkImport(call, skip);
+    const name = file === "-" ? "standard input" : file;
+    await call.context.output.print({
+      text: () => `valid  ${name}: ${pluralize(keys, "key")} in ${pluralize(lines, "line")}`,
+      json: () => ({ ok: true, keys, lines }),
+    });
+  },
+});
+
+export const watchStatusCommand = command({
+  description: "Print the status whenever it changes, until Ctrl-C.",
+  args: {
+    ...targetArgs,
+    timeout: timeoutArg,
+    every: option("Pause between two queries", duration, { default: "1s" }),
+  },
+  examples: {},
+  async run({ args, context: { output } }) {
+    const isRedrawn = output.isTerminal && output.format === "text";
+    let printed = "";
+    await pollUntilSignal(args.every, async () => {
+      // The supervisor changes cluster.json when members change.
+      const target = resolveTarget(args);
+      const status = await queryCluster(target, args.timeout);
+      const result = statusResult({ status, clusterId: target.clusterId, colors: output.colors });
+      const text = formatResult(result, output.format);
+      if (text === printed) return;
+      if (isRedrawn && printed !== "")
+        await output.write(`\u001b[${printed.split("\n").length}A\u001b[J`);
+      printed = text;
+      await output.print(result);
+      await output.flush();
+    });
+  },
+});
+
+/** The supervisor starts only nodes of its own cluster, so the flags that select a cluster can only confirm that one. */
+const withTargetFlags = (original: Command): Command =>
+  command({
+    description: original.description,
+    examples: original.examples,
+    args: { ...original.args, ...targetArgs },
+    async run({ args, context }) {
+      await checkIsLocalCluster(args);
+      return original.start!(context);
+    },
+  });
+
+export const targetedAddCommand = withTargetFlags(addCommand);
+export const targetedReplaceCommand = withTargetFlags(replaceCommand);
+
+const responseMs = 2000;
+
+async function checkIsLocalCluster(flags: TargetFlags): Promise<void> {
+  const local = resolveTarget({ data: flags.data });
+  // The command reports that there is no supervisor.
+  if (!local.isLocalCluster) return;
+  const target = resolveTarget(flags);
+  const { clusterId } = local;
+  if (target.clusterId === 0 || target.clusterId === clusterId) {
+    const { nodes } = await queryCluster({ ...target, clusterId }, responseMs);
+    if (nodes.some(({ status }) => status !== null)) return;
+  }
+  throw new OperatorError({
+    code: "no-cluster",
+    message: `no node of the cluster in ${flags.data} responds with these flags`,
+    reason: "a node can be started only for the cluster of the data folder",
+    suggestions: [
+      "leave out --nodes, --cluster-id and --secret-file",
+      "for another cluster, run on the new machine: rusty-boat node --join HOST:PORT",
+    ],
+    exitCode: exitCodes.unreachable,
+    effect: "nothing was done",
+  });
+}

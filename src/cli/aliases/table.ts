@@ -1,0 +1,288 @@
+/**
+ * The commands, flags, words and fields of earlier releases that have another name today, or none. docs/compatibility.md
+ * describes them. No entry may be removed.
+ *
+ * In results of `client`, `index` was a log index, which served as revision, fencing token and position of a watch. The
+ * flags that took it take revisions today, so `index` is the revision. In results of `inspect` it is still a log index.
+ */
+import {
+  formatSexp,
+  headSymbol,
+  listFrom,
+  parseSexp,
+  type Sexp,
+  SexpError,
+  symbol,
+} from "../../base/sexpr.ts";
+import { emptyRevision } from "../../store/key-table.ts";
+import {
+  type Alias,
+  everyCommand,
+  type FieldAliases,
+  isJsonObject,
+  type JsonObject,
+} from "./alias.ts";
+
+/** The command that runs an s-expression at the prompt. */
+const expression = "expression";
+
+const objectOf = (value: unknown): JsonObject => (isJsonObject(value) ? value : {});
+const mapObjects = (value: unknown, convert: (item: JsonObject) => unknown) =>
+  Array.isArray(value) ? value.map((item) => convert(objectOf(item))) : undefined;
+
+/** The same fields in the object at `path`. */
+const below = (path: string, fields: FieldAliases): FieldAliases =>
+  Object.fromEntries(Object.entries(fields).map(([name, source]) => [`${path}.${name}`, source]));
+
+// Operations as s-expressions
+
+const operationWords = new Map([
+  ["rev", "revision"],
+  ["if-rev", "if-revision"],
+]);
+
+function renameWords(value: Sexp): Sexp {
+  if (value.kind !== "list") return value;
+  // Every list is read at one revision, which `(hold)` asked for.
+  const isHold = (item: Sexp): boolean => formatSexp(item) === "(hold)";
+  const isList = /^[lL](ist|s)$/.test(headSymbol(value) ?? "");
+  const items = value.items.filter((item) => !(isList && isHold(item))).map(renameWords);
+  const name = operationWords.get(headSymbol(value) ?? "");
+  return listFrom(name === undefined ? items : [symbol(name), ...items.slice(1)]);
+}
+
+function renameOperationWords(text: string): string {
+  if (!/rev\b|hold\b/.test(text)) return text;
+  try {
+    return formatSexp(renameWords(parseSexp(text)));
+  } catch (error) {
+    // The command reports the error.
+    if (error instanceof SexpError) return text;
+    throw error;
+  }
+}
+
+// Records of `inspect`
+
+const memberFields: FieldAliases = {
+  "members.places": ({ memberInfo }) =>
+    mapObjects(memberInfo, ({ incarnation: id, ...member }) => ({
+      ...member,
+      incarnation: typeof id === "string" ? Number.parseInt(id, 16) : id,
+    })),
+};
+
+const because = ({ reason }: JsonObject) => (reason === "truncated" ? "cut-short" : reason);
+
+/** The comparison of the transaction in `(request … (if COMPARISON …))`. */
+function formatGuard({ op, command }: JsonObject): string | undefined {
+  if (op !== "txn") return undefined;
+  const request = parseSexp(String(command));
+  const txn = request.kind === "list" ? request.items.at(-1) : undefined;
+  return txn?.kind === "list" && headSymbol(txn) === "if" ? formatSexp(txn.items[1]!) : "(and)";
+}
+
+const stepOf = ({ kind, ...parameters }: JsonObject) => ({ op: kind, ...parameters });
+
+const recordFields: FieldAliases = {
+  node: ({ identity }) => objectOf(identity)["node"],
+  cluster: ({ identity }) => objectOf(identity)["cluster"],
+  incarnation: ({ identity }) => objectOf(identity)["incarnation"],
+  first: ({ kind, previous }) =>
+    kind === "header" ? Number(objectOf(previous)["index"]) + 1 : undefined,
+  commit: "commitIndex",
+  run: "openCount",
+  durable: "durableOffset",
+  replacements: "overwrittenCount",
+  snapshot: ({ kind, id }) => {
+    if (kind !== "snapshot" || !isJsonObject(id)) return undefined;
+    const checksum = Number(id["checksum"]).toString(16).padStart(8, "0");
+    return { ...objectOf(id["last"]), bytes: id["bytes"], checksum };
+  },
+  "snapshot.index": ({ last }) => objectOf(last)["index"],
+  "snapshot.term": ({ last }) => objectOf(last)["term"],
+  carries: "entryKind",
+  revision: ({ condition }) => objectOf(condition)["revision"],
+  ttlMs: ({ expiry }) => objectOf(expiry)["ttlMs"],
+  lease: ({ expiry }) => objectOf(expiry)["lease"],
+  show: ({ op, includeValues }) =>
+    op === "list" ? (includeValues === true ? "values" : "keys") : undefined,
+  guard: formatGuard,
+  steps: ({ success }) => mapObjects(success, stepOf),
+  otherwise: ({ failure }) => mapObjects(failure, stepOf),
+  fate: ({ outcome }) => (outcome === "unknown" ? "open" : outcome),
+  because,
+  ...memberFields,
+};
+
+export const aliasTable: readonly Alias[] = [
+  {
+    commands: [everyCommand],
+    fields: { "error.why": "reason", "error.fix": "suggestions", "error.exit": "exitCode" },
+    sexprFields: { "error.request": "requestId" },
+  },
+
+  // client
+  { commands: ["client put"], flags: { "if-rev": "if-revision" } },
+  { commands: ["client get"], flags: { rev: "revision" }, fields: { rev: "revision" } },
+  { commands: ["client txn"], values: { expression: renameOperationWords } },
+  {
+    commands: [expression],
+    values: { line: renameOperationWords },
+    fields: { rev: ({ created, revision }) => (created === undefined ? undefined : revision) },
+  },
+  {
+    commands: [
+      ...["put", "del", "cas", "incr", "mput", "txn"].map((name) => `client ${name}`),
+      ...["grant", "keep-alive", "revoke"].map((name) => `client lease ${name}`),
+      expression,
+    ],
+    fields: {
+      index: (_, { storeRevision }) => storeRevision,
+      term: (_, { entryTerm }) => entryTerm,
+      answers: ({ results, revision: index }) =>
+        mapObjects(results, (result) => {
+          if (result["value"] === null) return result;
+          return {
+            ...result,
+            ...(result["op"] === "get" ? { rev: result["revision"] } : { index }),
+          };
+        }),
+    },
+    sexprFields: { ttl: "ttlMs" },
+  },
+  {
+    commands: ["client ls", expression],
+    fields: {
+      index: ({ items, revision }) => (items === undefined ? undefined : revision),
+      "items[].rev": "revision",
+    },
+  },
+  {
+    commands: ["client lease ls", expression],
+    fields: { "items[].leftMs": "remainingMs" },
+    sexprFields: {
+      "items[].id": ({ origin, lease }) => (origin === undefined ? undefined : lease),
+      "items[].ttl": "ttlMs",
+      "items[].left": "remainingMs",
+    },
+  },
+  {
+    commands: ["client history"],
+    fields: {
+      // The first revision that `watch --from` accepts.
+      first: ({ compacted }) =>
+        typeof compacted === "number" && compacted > emptyRevision ? compacted + 1 : compacted,
+      index: "revision",
+      changes: ({ versions }) =>
+        mapObjects(versions, ({ revision, value }) => ({ index: revision, value })),
+    },
+  },
+  { commands: ["client watch", "client lock", "client elect"], fields: { index: "revision" } },
+  {
+    commands: ["client export"],
+    fields: {
+      index: ({ key, revision }) => (key === undefined ? revision : undefined),
+      rev: ({ key, revision }) => (key === undefined ? undefined : revision),
+    },
+  },
+  {
+    commands: ["client import"],
+    variant: async () => (await import("./commands.ts")).partialImportCommand,
+    fields: { index: "revision" },
+  },
+  {
+    commands: ["client outcome"],
+    fields: {
+      index: ({ outcome, revision }) => (outcome === "applied" ? revision : undefined),
+      rev: ({ outcome, revision }) => (outcome === "condition-failed" ? revision : undefined),
+      because: "reason",
+    },
+    sexprFields: { request: "requestId" },
+  },
+
+  // cluster and node
+  {
+    commands: ["cluster"],
+    subcommands: { watch: async () => (await import("./commands.ts")).watchStatusCommand },
+  },
+  {
+    commands: ["cluster status", "client status", "cluster watch"],
+    sexprFields: { id: "cluster" },
+  },
+  // RUSTY_BOAT_NODES and RUSTY_BOAT_SECRET_FILE can be set for another cluster, and these commands work nevertheless.
+  {
+    commands: ["cluster add"],
+    variant: async () => (await import("./commands.ts")).targetedAddCommand,
+    ignoresVariables: true,
+  },
+  {
+    commands: ["cluster replace"],
+    variant: async () => (await import("./commands.ts")).targetedReplaceCommand,
+    ignoresVariables: true,
+  },
+  {
+    commands: ["cluster recover"],
+    flags: { nodes: "size" },
+    fields: {
+      survivors: ({ candidates }) =>
+        mapObjects(candidates, ({ node, kind, last, commit, reason }) =>
+          kind === "readable"
+            ? { node, kind, last, commit }
+            : { node, kind: "damaged", why: reason },
+        ),
+      majority: ({ hasMajority }) =>
+        hasMajority === undefined ? undefined : hasMajority === true ? "here" : "missing",
+      undecided: "uncertain",
+    },
+  },
+  {
+    commands: ["cluster up", "node"],
+    flags: { moved: "accept-copied-data" },
+    fields: { moved: "accepted" },
+  },
+  {
+    commands: ["cluster up"],
+    fields: {
+      condition: "state",
+      end: "exit",
+      "failed[].exit": "exitCode",
+      "failed[].why": "reason",
+    },
+    events: { "leader-lost": "leaderless", removed: "forgotten" },
+  },
+  {
+    commands: ["node"],
+    fields: {
+      exposure: ({ secretFile }) =>
+        secretFile === undefined ? undefined : secretFile === null ? "insecure" : "secret-required",
+      damage: ({ repair }) =>
+        repair === undefined ? undefined : repair === true ? "repair" : "refuse",
+      "join.via": "addresses",
+    },
+    sexprFields: {
+      electionMs: ({ electionMsMin: min, electionMsMax: max }) =>
+        min === undefined ? undefined : [min, max],
+      segmentBytes: "segmentBytesMax",
+      datagramBytes: "datagramBytesMax",
+    },
+  },
+
+  // inspect
+  {
+    commands: ["inspect"],
+    variant: async () => (await import("./repair-copy.ts")).repairCopyCommand,
+    values: { kind: (kinds) => kinds.replace(/(?<=^|,)\s*mark\s*(?=,|$)/g, "batch-header") },
+    fields: {
+      ...recordFields,
+      ...below("difference.a", recordFields),
+      ...below("difference.b", recordFields),
+      "records.mark": "batch-header",
+      "problem.because": because,
+      "problem.why": "description",
+      // The keys of `--at` are printed one by one.
+      rev: ({ kind, key, revision }) =>
+        kind === undefined && key !== undefined ? revision : undefined,
+    },
+  },
+];
