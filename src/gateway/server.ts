@@ -266,7 +266,7 @@ export class Gateway {
   }
 }
 
-const neededRoles: ReadonlyMap<string, "none" | "none-on-loopback" | "reader" | "operator"> =
+export const neededRoles: ReadonlyMap<string, "none" | "none-on-loopback" | "reader" | "operator"> =
   new Map([
     ["GET /", "none"],
     ["GET /livez", "none"],

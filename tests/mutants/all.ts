@@ -2,6 +2,7 @@
 
 import { adapterMutants } from "./adapters.ts";
 import { addressMutants } from "./addresses.ts";
+import { aliasMutants } from "./aliases.ts";
 import { channelMutants } from "./channels.ts";
 import { clientMutants } from "./client.ts";
 import { commandLineMutants } from "./command-line.ts";
@@ -56,5 +57,6 @@ export const mutants: readonly Mutant[] = [
   ...lockedCommandMutants,
   ...clientMutants,
   ...commandLineMutants,
+  ...aliasMutants,
   ...simulatorMutants,
 ];

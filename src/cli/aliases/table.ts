@@ -180,6 +180,10 @@ export const aliasTable: readonly Alias[] = [
   },
   { commands: ["client watch", "client lock", "client elect"], fields: { index: "revision" } },
   {
+    commands: ["client lock", "client elect"],
+    fields: { "holder.by": "owner", "waiting[].by": "owner", "leader.by": "owner" },
+  },
+  {
     commands: ["client export"],
     fields: {
       index: ({ key, revision }) => (key === undefined ? revision : undefined),
