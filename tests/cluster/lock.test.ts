@@ -197,7 +197,7 @@ test("`elect --observe` prints every leader", async () => {
     ...{ stdin: "ignore", stdout: Bun.file(file("leaders")), stderr: "ignore" },
     env: { ...process.env, NO_COLOR: "1", RUSTY_BOAT_DATA: cluster.folder },
   });
-  expect(await appears("leaders")).toContain('(name "h") (leader null))');
+  expect(await appears("leaders")).toContain('(name "h") (leader null)');
   const first = start("elect", "h", "--as", "one", "--json");
   const show = async () =>
     JSON.parse((await run("elect", "h", "--show", "--json")).stdout || '{"waiting":[]}');

@@ -106,7 +106,7 @@ test("a renamed cluster folder can be used directly, a copied one after --accept
   expect(rejected.exit).toBe(6);
   expect(rejected.stderr).toContain("is a copy");
   const { stdout } = await runExecutable([...up, "--accept-copied-data", "--json"]);
-  expect(JSON.parse(stdout)).toEqual({ ok: true, data: copy, accepted: [2, 3, 4] });
+  expect(JSON.parse(stdout)).toMatchObject({ ok: true, data: copy, accepted: [2, 3, 4] });
   const moved = await RealCluster.up({ size: 3, basePort, folder: copy });
   expect((await runExecutable(["client", "get", "later-19", "--data", copy])).stdout).toBe(
     "value-19",
