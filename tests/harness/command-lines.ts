@@ -129,10 +129,10 @@ const clientSteps: readonly Step[] = [
   "client import export.jsonl",
   "client import export.jsonl --sexpr",
   "client get j",
-  // The first request of the first session.
-  "client outcome 2-1",
-  "client outcome 2-1 --sexpr",
-  fails(1, "client outcome 2-2"),
+  "inspect data/node1.log --key v",
+  "client outcome {session}-1",
+  "client outcome {session}-1 --sexpr",
+  fails(1, "client outcome {session}-2"),
   fails(5, "client outcome 99999-1"),
   fails(1, "client get z"),
   fails(1, "client get z --sexpr"),
@@ -185,6 +185,8 @@ const clusterSteps: readonly Step[] = [
   ),
   ...only(
     "unreleased",
+    "cluster upgrade",
+    "client put b other --keep-lease",
     fails(3, "cluster add --cluster-id 000000000001"),
     fails(3, "cluster replace 2 --secret-file secret"),
   ),
