@@ -1,7 +1,7 @@
 #!/usr/bin/env node
 /**
  * The command `rusty-boat` of a release. It runs the executable for this platform, which is in a package of its own
- * (scripts/release.ts).
+ * (scripts/build/release.ts).
  */
 import { createRequire } from "node:module";
 import { dirname, join } from "node:path";

@@ -132,7 +132,7 @@ test("each rule reports a violation", () => {
   expect("const now = Date.now();").toMatch(ambient);
 });
 
-/** A limit in a test is shorter than that of scripts/test.ts, and a busy machine exceeds it. */
+/** A limit in a test is shorter than that of scripts/verify/tests.ts, and a busy machine exceeds it. */
 test("no test or hook sets a time limit", async () => {
   const limit =
     /^\s*\}, ?[\d_]+\);|^(before|after)(All|Each)\(.*, ?[\d_]+\);|^setDefaultTimeout\(/m;

@@ -1,9 +1,9 @@
 /**
- * Sends requests with the npm package, for `bun run bench`. It runs on Node.js, so it imports nothing else:
+ * Sends requests with the npm package, for `bun run measure bench`. It runs on Node.js, so it imports nothing else:
  * `node library-load.js PACKAGE OPTIONS LOAD SPAN`. Prints the figures of `client bench --json`.
  */
 import type { Boat, connect } from "../../src/index.ts";
-import type { Load, Span } from "./cluster.ts";
+import type { Load, Span } from "../shared/cluster.ts";
 
 const [path = "", options = "", load = "", span = ""] = process.argv.slice(2);
 const { clients, valueBytes, keys, mix }: Load = JSON.parse(load);

@@ -1,212 +1,87 @@
-/**
- * Runs a client and three replicas in one process. Datagrams are passed directly, without encryption, and the disk
- * stores nothing and completes immediately. This measures the cost of the program itself.
- */
-import { must } from "../../src/base/assert.ts";
-import { encodeUtf8, toBinaryString } from "../../src/base/bytes.ts";
-import { addMs, type Millis, millis, type NodeId, nodeId } from "../../src/base/ids.ts";
-import { type Random, seededRandom } from "../../src/base/random.ts";
-import { ClientCore } from "../../src/client/client-core.ts";
-import type { DatagramToSend, Endpoint, ReceivedDatagram } from "../../src/protocol/datagram.ts";
-import { defaultRaftTiming } from "../../src/raft/state.ts";
-import { Replica, type ReplicaEffects, type ReplicaInput } from "../../src/replica/replica.ts";
-import { SimDisk } from "../../src/simulator/disk.ts";
-import { openJournal } from "../../src/storage/open-journal.ts";
-import { type Operation, putOperation } from "../../src/store/command.ts";
+/** `bun run measure pipeline`: each turn has its own process, because memory left by an earlier one would distort it. */
 
-const cluster = 5;
-const datagramBytesMax = 60_000;
-const deadlineMs = 5000;
-/** Time that passes per round. */
-const roundMs = { electing: 5, serving: 0.3 } as const;
-const firstPort = 7101;
-const ids = [1, 2, 3].map(nodeId);
-const addressOf = (id: NodeId) => ({ host: "127.0.0.1", port: firstPort + id - 1 });
-const clientAddress = { host: "127.0.0.1", port: 30_000 };
+import { heapStats } from "bun:jsc";
+import { writeFileSync } from "node:fs";
+import { integer, parseCommandLine, text, toggle } from "../shared/command-line.ts";
+import { machine, output, watchLoad } from "../shared/programs.ts";
+import { runPipeline, type Shares } from "./pipeline-run.ts";
+import { median } from "./statistics.ts";
+import { bytes, counted, markdownTable, number } from "./table.ts";
 
-export type PipelineLoad = {
-  readonly clients: number;
-  readonly puts: number;
-  readonly keys: number;
-  readonly valueBytes: number;
-};
-
-/** Microseconds per put; `follower` is the mean of both. */
-export type Shares = Readonly<Record<"all" | "client" | "leader" | "follower", number>>;
-
-/**
- * Runs the whole load. Run it once per process: memory left by one run slows down the next.
- * `observe` is called after each tenth of the puts.
- */
-export function runPipeline(load: PipelineLoad, observe: (done: number) => void): Shares {
-  const pipeline = new Pipeline(load);
-  while (pipeline.leader === null) pipeline.round(roundMs.electing);
-  pipeline.forgetTimes();
-  for (let client = 0; client < load.clients; client++) pipeline.submit();
-  let tenth = 1;
-  while (pipeline.done < load.puts) {
-    pipeline.clientTurn();
-    pipeline.round(roundMs.serving);
-    if (pipeline.done < (tenth * load.puts) / 10) continue;
-    tenth += 1;
-    observe(pipeline.done);
-  }
-  return pipeline.shares();
-}
-
-type Spent = { us: number };
-
-class Pipeline {
-  done = 0;
-  #now: Millis = millis(0);
-  #asked = 0;
-  readonly #load: PipelineLoad;
-  readonly #spentByNode = new Map<NodeId, Spent>(ids.map((id) => [id, { us: 0 }]));
-  readonly #spentByClient: Spent = { us: 0 };
-  readonly #replicas = new Map(ids.map((id) => [id, newReplica(id, this.#now)]));
-  readonly #inboxes = new Map<NodeId, ReplicaInput[]>(ids.map((id) => [id, [{ kind: "tick" }]]));
-  #answers: ReceivedDatagram[] = [];
-  readonly #client: ClientCore;
-  readonly #random: Random = seededRandom(8);
-  readonly #value: Uint8Array;
-  /** The next requests are prepared ahead, because that is not part of the client's work. */
-  readonly #nextOperations: Operation[] = [];
-
-  constructor(load: PipelineLoad) {
-    this.#load = load;
-    this.#value = new Uint8Array(load.valueBytes).fill(0x76);
-    const nodes = ids.map((id) => ({ id, address: addressOf(id) }));
-    const random = seededRandom(3);
-    const options = { nodes, cluster, random, datagramBytesMax };
-    this.#client = new ClientCore(options, this.#now);
-  }
-
-  get leader(): NodeId | null {
-    const leads = (id: NodeId): boolean => {
-      const { role, commitIndex: commit } = this.#replica(id).state;
-      return role.kind === "leader" && commit > 0;
-    };
-    return ids.find(leads) ?? null;
-  }
-
-  #replica(id: NodeId): Replica {
-    return must(this.#replicas.get(id), "a replica for each id");
-  }
-
-  #inbox(id: NodeId): ReplicaInput[] {
-    return must(this.#inboxes.get(id), "an inbox for each id");
-  }
-
-  forgetTimes(): void {
-    for (const spent of [...this.#spentByNode.values(), this.#spentByClient]) spent.us = 0;
-  }
-
-  shares(): Shares {
-    const { puts } = this.#load;
-    const of = (id: NodeId): number => must(this.#spentByNode.get(id), "each id").us / puts;
-    const leading = must(this.leader, "the leader stays");
-    const client = this.#spentByClient.us / puts;
-    const nodes = ids.reduce((sum, id) => sum + of(id), 0);
-    const leader = of(leading);
-    return { all: client + nodes, client, leader, follower: (nodes - leader) / 2 };
-  }
-
-  /** Advances the time and lets all parties process their inputs. */
-  round(ms: number): void {
-    this.#now = addMs(this.#now, ms);
-    for (const id of ids) this.#inbox(id).push({ kind: "tick" });
-    while (ids.some((id) => this.#inbox(id).length > 0)) for (const id of ids) this.#nodeTurn(id);
-  }
-
-  #nodeTurn(id: NodeId): void {
-    const inputs = this.#inbox(id).splice(0);
-    if (inputs.length === 0) return;
-    const spent = must(this.#spentByNode.get(id), "each id");
-    const effects = timed(spent, () => this.#replica(id).handle(this.#now, inputs));
-    this.#deliver(id, effects);
-  }
-
-  #deliver(id: NodeId, effects: ReplicaEffects): void {
-    const me = { cluster, node: id, incarnation: 70 + id };
-    for (const sent of effects.datagrams) {
-      const datagram = received(me, sent);
-      if (sent.receiver === 0) this.#answers.push(datagram);
-      else this.#pushInput(sent.to.port, { kind: "datagram", datagram });
-    }
-    for (const effect of effects.disk) {
-      if (effect.kind !== "sync") continue;
-      const { operationId } = effect;
-      this.#inbox(id).push({ kind: "synced", operationId, outcome: { kind: "durable" } });
-    }
-  }
-
-  #pushInput(port: number, input: ReplicaInput): void {
-    this.#inbox(nodeId(port - firstPort + 1)).push(input);
-  }
-
-  #newPut(): Operation {
-    const key = toBinaryString(encodeUtf8(`bench-${this.#random.below(this.#load.keys)}`));
-    return putOperation(key, this.#value);
-  }
-
-  submit(): void {
-    this.#asked += 1;
-    const operation = this.#nextOperations.pop() ?? this.#newPut();
-    const deadline = addMs(this.#now, deadlineMs);
-    const request = { operation, consistency: "linearizable", deadline, retryOf: null } as const;
-    this.#client.submit(request, this.#now);
-  }
-
-  /** Delivers responses. For each completed put, the caller sends the next one. */
-  clientTurn(): void {
-    const answers = this.#answers;
-    this.#answers = [];
-    while (this.#nextOperations.length < this.#load.clients)
-      this.#nextOperations.push(this.#newPut());
-    const sent = timed(this.#spentByClient, () => {
-      for (const answer of answers) this.#client.receive(answer, this.#now);
-      const { datagrams, completed } = this.#client.drainOutput();
-      for (const { result } of completed) {
-        if (result.kind !== "committed") throw new Error(`a put is ${result.kind}`);
-        this.done += 1;
-        if (this.#asked < this.#load.puts) this.submit();
-      }
-      return completed.length === 0
-        ? datagrams
-        : [...datagrams, ...this.#client.drainOutput().datagrams];
-    });
-    const me = { cluster, node: 0, incarnation: 9 } as const;
-    for (const datagram of sent) {
-      this.#pushInput(datagram.to.port, { kind: "datagram", datagram: received(me, datagram) });
-    }
-  }
-}
-
-/** The datagram as the receiver gets it. */
-const received = (me: Endpoint, { kind, body }: DatagramToSend): ReceivedDatagram => ({
-  from: me.node === 0 ? clientAddress : addressOf(me.node),
-  sender: { ...me, role: me.node === 0 ? "client" : "peer" },
-  ...{ kind, body: body.slice() },
+const { flags } = parseCommandLine({
+  name: "measure pipeline",
+  description: `Measures the cost of a put without the operating system: one client and three replicas run in one process.
+Prints the microseconds per put: the minimum of all turns, because other load only adds time, and the median.`,
+  flags: {
+    clients: integer("concurrent clients", { default: 64 }),
+    puts: integer("puts in a turn (default: 200000; 2000000 with --memory)"),
+    keys: integer("distinct keys", { default: 10_000 }),
+    "value-size": integer("bytes of a value", { default: 64, min: 0 }),
+    turns: integer("turns (default: 5)"),
+    quick: toggle("one turn of 50000 puts"),
+    memory: toggle("measure the memory in use instead, after each tenth of the puts"),
+    json: text("FILE", "also write the figures to this file"),
+    /** Runs one turn and prints JSON. */
+    one: toggle(null),
+  },
 });
 
-function timed<T>(spent: Spent, work: () => T): T {
-  const began = performance.now();
-  const result = work();
-  spent.us += (performance.now() - began) * 1000;
-  return result;
+const usualPuts = flags.quick ? 50_000 : flags.memory ? 2_000_000 : 200_000;
+const load = {
+  clients: flags.clients,
+  puts: flags.puts ?? usualPuts,
+  keys: flags.keys,
+  valueBytes: flags["value-size"],
+};
+
+async function measuredTurns(turns: number): Promise<readonly Shares[]> {
+  const words = [process.execPath, import.meta.path, ...process.argv.slice(2), "--one"];
+  const measured: Shares[] = [];
+  while (measured.length < turns) measured.push(JSON.parse(await output(words)));
+  return measured;
 }
 
-function newReplica(me: NodeId, now: Millis): Replica {
-  const incarnation = 70 + me;
-  const configuration = { voters: ids, outgoing: [], learners: [] };
-  const disk = new SimDisk({ folder: `n${me}`, onSyncStarted: () => {} });
-  const opened = openJournal({ disk, node: me, cluster, create: { incarnation, configuration } });
-  return new Replica({
-    settings: {
-      ...{ me, cluster, incarnation, datagramBytesMax },
-      ...{ timing: defaultRaftTiming, preVote: true },
-      addresses: new Map(ids.map((id) => [id, addressOf(id)])),
-    },
-    ...{ ...opened, random: seededRandom(me), now },
+function table(turns: readonly Shares[]): string {
+  const part = (name: keyof Shares, shown: string): readonly string[] => {
+    const us = turns.map((turn) => turn[name]);
+    return [shown, Math.min(...us).toFixed(2), median(us).toFixed(2)];
+  };
+  return markdownTable(
+    ["µs a put:", "minimum", "median"],
+    [
+      part("client", "client"),
+      part("leader", "leader"),
+      part("follower", "each of two followers"),
+      part("all", "all"),
+    ],
+  );
+}
+
+/** All three replicas and the client together. */
+function memoryTable(): string {
+  const rows: string[][] = [];
+  runPipeline(load, (done) => {
+    Bun.gc(true);
+    const { heapSize, extraMemorySize, objectCount } = heapStats();
+    rows.push([number(done), bytes(heapSize + extraMemorySize), number(objectCount)]);
   });
+  return markdownTable(["puts", "in use", "objects"], rows);
+}
+
+if (flags.memory) process.stdout.write(`${memoryTable()}\n`);
+else if (flags.one) process.stdout.write(`${JSON.stringify(runPipeline(load, () => {}))}\n`);
+else {
+  const loadSince = watchLoad();
+  const turns = await measuredTurns(flags.turns ?? (flags.quick ? 1 : 5));
+  const { clients, puts, keys, valueBytes } = load;
+  const what = `${clients} clients, ${puts} puts of ${valueBytes} bytes, ${keys} keys`;
+  process.stdout.write(
+    `${table(turns)}\n\n${machine()}; ${what}, ${counted(turns.length, "turn")}; ${loadSince()}.\n`,
+  );
+  if (flags.json !== undefined) {
+    writeFileSync(
+      flags.json,
+      `${JSON.stringify({ machine: machine(), elsewhere: loadSince(), load, turns }, null, 2)}\n`,
+    );
+  }
 }

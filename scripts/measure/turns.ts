@@ -5,7 +5,7 @@
  * The servers are not stopped. The requests that are in flight at the end of a turn complete in the next one, so the highest
  * latencies have no meaning.
  */
-import { outputOf, start, stopAtExit } from "./programs.ts";
+import { outputOf, start, stopAtExit } from "../shared/programs.ts";
 
 const turnMs = 1000;
 

@@ -306,7 +306,7 @@ function statusJson(messages: readonly FeedMessage[]): object {
 }
 
 /**
- * The page that the gateway serves. scripts/page.ts builds it from the folder page/, and the executable contains it. A gateway that runs
+ * The page that the gateway serves. scripts/build/pages.ts builds it from the folder page/, and the executable contains it. A gateway that runs
  * from source reads it from dist/.
  */
 const pageFile = join(

@@ -1,6 +1,6 @@
 /**
  * The UDP socket of the library on Node.js and Deno, with as much of udp-socket.ts as a client uses. The build of the library replaces
- * that file by this one (scripts/build-library.ts).
+ * that file by this one (scripts/build/library.ts).
  */
 import { createSocket, type Socket, type SocketOptions } from "node:dgram";
 import { lookup } from "node:dns";

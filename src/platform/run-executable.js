@@ -1,5 +1,5 @@
 /**
- * Runs the executable from Node.js, for the command `rusty-boat` of an npm package. It is JavaScript because scripts/command.js
+ * Runs the executable from Node.js, for the command `rusty-boat` of an npm package. It is JavaScript because scripts/build/command.js
  * imports it in packages where nothing is built yet.
  */
 import { spawn } from "node:child_process";
@@ -8,7 +8,7 @@ import { constants } from "node:os";
 
 export const executableName = process.platform === "win32" ? "rusty-boat.exe" : "rusty-boat";
 
-/** @returns {string} The platform of this machine, as in scripts/executable.ts. */
+/** @returns {string} The platform of this machine, as in scripts/build/compile.ts. */
 export function currentPlatform() {
   const { platform, arch } = process;
   return `${platform}-${arch}${platform === "linux" && usesMusl() ? "-musl" : ""}`;

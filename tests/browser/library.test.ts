@@ -23,7 +23,7 @@ const application = `
   Object.assign(globalThis, { library, boatDriver });`;
 
 async function bundleApplication(folder: string): Promise<string> {
-  await Bun.$`${process.execPath} ${join(home, "scripts", "build-library.ts")}`.quiet();
+  await Bun.$`${process.execPath} ${join(home, "scripts", "build", "library.ts")}`.quiet();
   mkdirSync(join(folder, "node_modules"));
   symlinkSync(join(home, "dist", "library"), join(folder, "node_modules", "rusty-boat"));
   await Bun.write(join(folder, "application.js"), application);

@@ -4,7 +4,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
-import { buildPage } from "../../scripts/page.ts";
+import { buildPage } from "../../scripts/build/pages.ts";
 import { button, hasChromium, headline, skipped, TestBrowser } from "./browser.ts";
 
 describe.skipIf(!hasChromium)(`the page on the simulator${skipped}`, () => {

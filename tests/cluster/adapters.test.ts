@@ -156,7 +156,7 @@ test.skipIf(!isInstalled)(`the examples of docs/adapters.md run${skipped}`, asyn
     return output;
   };
   const root = join(import.meta.dir, "../..");
-  await run(join(root, "scripts", "build-library.ts"));
+  await run(join(root, "scripts", "build", "library.ts"));
   symlinkSync(join(root, "dist", "library"), join(folder, "node_modules", "rusty-boat"));
   const examples = await examplesIn("adapters.md");
   const files = examples.map((_, at) => `example${at}.ts`);

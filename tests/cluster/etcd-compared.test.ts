@@ -1,12 +1,12 @@
 /** The server for etcd clients responds as etcd does: to random requests, and to the command lines of `etcdctl`. */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { dirname, join } from "node:path";
-import { EtcdClient } from "../../scripts/etcd/client.ts";
-import { isEtcdBuilt, prepareEtcd } from "../../scripts/etcd/go-programs.ts";
-import { hashResponse, readRecording, recordedSeed } from "../../scripts/etcd/recording.ts";
-import { withEtcd } from "../../scripts/etcd/servers.ts";
-import { EtcdSession } from "../../scripts/etcd/session.ts";
-import { output } from "../../scripts/measure/programs.ts";
+import { withEtcd } from "../../scripts/shared/etcd-servers.ts";
+import { isEtcdBuilt, prepareEtcd } from "../../scripts/shared/go-programs.ts";
+import { output } from "../../scripts/shared/programs.ts";
+import { EtcdClient } from "../../scripts/verify/etcd/client.ts";
+import { hashResponse, readRecording, recordedSeed } from "../../scripts/verify/etcd/recording.ts";
+import { EtcdSession } from "../../scripts/verify/etcd/session.ts";
 import {
   buildExecutable,
   eventually,
@@ -26,7 +26,7 @@ beforeAll(async () => {
 });
 afterAll(() => cluster.destroy());
 
-test("random requests get the responses that etcd has given (bun run etcd:random shows a difference)", async () => {
+test("random requests get the responses that etcd has given (bun run verify etcd-random shows a difference)", async () => {
   const client = new EtcdClient(etcd);
   const session = new EtcdSession(client, recordedSeed);
   await session.restart();
@@ -37,9 +37,11 @@ test("random requests get the responses that etcd has given (bun run etcd:random
   client.close();
 });
 
-const script = join(import.meta.dir, "../../scripts/etcd-commands.ts");
+const script = join(import.meta.dir, "../../scripts/verify/etcd-commands.ts");
 if (!isEtcdBuilt())
-  process.stdout.write("  skipped: etcdctl, because etcd is not built (bun run etcd:commands)\n");
+  process.stdout.write(
+    "  skipped: etcdctl, because etcd is not built (bun run verify etcd-commands)\n",
+  );
 test.skipIf(!isEtcdBuilt())("etcdctl prints the same as with etcd", async () => {
   const child = Bun.spawn([process.execPath, script, "--format", "json"], { stdout: "pipe" });
   const output = await child.stdout.text();

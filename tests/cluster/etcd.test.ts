@@ -1,9 +1,9 @@
-/** The server for etcd clients: its JSON API and gRPC, in front of a real cluster. scripts/etcd compares it with etcd. */
+/** The server for etcd clients: its JSON API and gRPC, in front of a real cluster. scripts/verify/etcd compares it with etcd. */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { readFileSync, writeFileSync } from "node:fs";
 import { connect } from "node:http2";
 import { join } from "node:path";
-import { EtcdClient } from "../../scripts/etcd/client.ts";
+import { EtcdClient } from "../../scripts/verify/etcd/client.ts";
 import { decodeUtf8, encodeUtf8 } from "../../src/base/bytes.ts";
 import * as m from "../../src/gateway/etcd/messages.ts";
 import type { Message } from "../../src/gateway/etcd/protobuf.ts";

@@ -7,7 +7,7 @@ import { cpSync, existsSync, readdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import manifest from "../../package.json";
 import lockfile from "../../package-lock.json";
-import { entryPoints } from "../../scripts/declarations.ts";
+import { entryPoints } from "../../scripts/build/declarations.ts";
 import { UserFolder } from "../harness/installation.ts";
 import { temporaryFolder } from "../harness/real-cluster.ts";
 

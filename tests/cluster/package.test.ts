@@ -5,7 +5,7 @@
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { entryPoints } from "../../scripts/declarations.ts";
+import { entryPoints } from "../../scripts/build/declarations.ts";
 import { examplesIn, libraryProgram } from "../harness/examples.ts";
 import { buildExecutable, RealCluster, temporaryFolder } from "../harness/real-cluster.ts";
 
@@ -53,7 +53,7 @@ async function writeProgram(file: string, typescript: string): Promise<void> {
 }
 
 beforeAll(async () => {
-  await run([process.execPath, join(root, "scripts", "build-library.ts")]);
+  await run([process.execPath, join(root, "scripts", "build", "library.ts")]);
   await run([
     process.execPath,
     "pm",
@@ -70,7 +70,7 @@ beforeAll(async () => {
 afterAll(() => rmSync(folder, { recursive: true, force: true }));
 
 test("docs/reference.md has all exports of the package with their comments", async () => {
-  await run([process.execPath, join(root, "scripts", "reference.ts"), "--check"]);
+  await run([process.execPath, join(root, "scripts", "build", "reference.ts"), "--check"]);
 });
 
 const runtimes = [

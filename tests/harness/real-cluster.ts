@@ -14,7 +14,7 @@ import { getOperation, type Operation, putOperation } from "../../src/store/comm
 const root = dirname(dirname(import.meta.dir));
 
 /**
- * `RUSTY_BOAT_MTU=1200 bun scripts/test.ts cluster` runs the tests with the datagrams of a real network. The nodes
+ * `RUSTY_BOAT_MTU=1200 bun run test cluster` runs the tests with the datagrams of a real network. The nodes
  * read the variable too.
  */
 export const datagramBytesMax = Number(process.env["RUSTY_BOAT_MTU"] ?? 60_000);
@@ -23,10 +23,13 @@ export const executable = join(root, "dist", "rusty-boat");
 
 /** Builds the executable if a source file is newer. Call it once per test file. */
 export async function buildExecutable(): Promise<void> {
-  const build = Bun.spawn([process.execPath, join(root, "scripts", "build.ts"), "--if-stale"], {
-    stdout: "inherit",
-    stderr: "inherit",
-  });
+  const build = Bun.spawn(
+    [process.execPath, join(root, "scripts", "build", "executable.ts"), "--if-stale"],
+    {
+      stdout: "inherit",
+      stderr: "inherit",
+    },
+  );
   if ((await build.exited) !== 0) throw new Error("the executable cannot be built");
 }
 

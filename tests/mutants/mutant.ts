@@ -1,5 +1,5 @@
 /**
- * A seeded bug: a small patch of the source, kept as data. `bun run mutants` (scripts/mutants.ts)
+ * A seeded bug: a small patch of the source, kept as data. `bun run verify mutants` (tests/mutants/run.ts)
  * applies each one to a copy of the tree and expects a test to fail.
  */
 

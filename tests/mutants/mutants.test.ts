@@ -1,4 +1,4 @@
-/** The quick part of `bun run mutants`: every seeded bug applies to the current source. */
+/** The quick part of `bun run verify mutants`: every seeded bug applies to the current source. */
 import { expect, test } from "bun:test";
 import { mutants } from "./all.ts";
 import { areaOf, patch } from "./mutant.ts";

@@ -3,9 +3,9 @@
  * the simulator fails, and reports the first one that is no behaviour of docs/spec/raft.tla. Detects nothing without Java.
  */
 
-import { RaftRecorder } from "../../scripts/spec/raft-recorder.ts";
-import { prepareTlc } from "../../scripts/spec/tlc.ts";
-import { checkTraces } from "../../scripts/spec/traces.ts";
+import { RaftRecorder } from "../../scripts/verify/spec/raft-recorder.ts";
+import { prepareTlc } from "../../scripts/verify/spec/tlc.ts";
+import { checkTraces } from "../../scripts/verify/spec/traces.ts";
 import { runSeed } from "../../src/simulator/run.ts";
 
 const tlc = await prepareTlc();

@@ -1,8 +1,8 @@
-/** Figure 16 of the paper, with fewer trials than `bun scripts/figure-16.ts`. */
+/** Figure 16 of the paper, with fewer trials than `bun run measure figure-16`. */
 import { describe, expect, test } from "bun:test";
-import { downtimeMs, type Range, syncMs } from "./figure-16.ts";
-import type { DiskDiscipline } from "./figure-16-disk.ts";
-import { quantile, rangeName, wideLines } from "./figure-16-paper.ts";
+import type { DiskDiscipline } from "../../scripts/measure/figure-16/disk.ts";
+import { downtimeMs, type Range, syncMs } from "../../scripts/measure/figure-16/election.ts";
+import { quantile, rangeName, wideLines } from "../../scripts/measure/figure-16/paper.ts";
 
 /**
  * With this many trials, the median differs by at most 5 % from that of many more, in nearly all

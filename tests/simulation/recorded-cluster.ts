@@ -7,7 +7,7 @@ import {
   type RaftTrace,
   type RecordedServer,
   type RecordedWorld,
-} from "../../scripts/spec/raft-recorder.ts";
+} from "../../scripts/verify/spec/raft-recorder.ts";
 import { must } from "../../src/base/assert.ts";
 import { addMs, millis, nodeId, noIndex, term } from "../../src/base/ids.ts";
 import { seededRandom } from "../../src/base/random.ts";

@@ -3,10 +3,10 @@
  * Java, or if TLC cannot be downloaded.
  */
 import { expect, test } from "bun:test";
-import { runOfModel, smallestModel } from "../../scripts/spec/models.ts";
-import { RaftRecorder, type RaftTrace } from "../../scripts/spec/raft-recorder.ts";
-import { prepareTlc, runTlc } from "../../scripts/spec/tlc.ts";
-import { checkTraces } from "../../scripts/spec/traces.ts";
+import { runOfModel, smallestModel } from "../../scripts/verify/spec/models.ts";
+import { RaftRecorder, type RaftTrace } from "../../scripts/verify/spec/raft-recorder.ts";
+import { prepareTlc, runTlc } from "../../scripts/verify/spec/tlc.ts";
+import { checkTraces } from "../../scripts/verify/spec/traces.ts";
 import { must } from "../../src/base/assert.ts";
 import { logIndex, nodeId, term } from "../../src/base/ids.ts";
 import { zeroEntryId } from "../../src/raft/log.ts";

@@ -4,7 +4,7 @@
  */
 import { describe, expect, test } from "bun:test";
 import { existsSync, readdirSync, readFileSync } from "node:fs";
-import { initialValues, parseHistory } from "../../../scripts/parse-history.ts";
+import { initialValues, parseHistory } from "../../../scripts/verify/parse-history.ts";
 import { isLinearizable } from "../../../src/simulator/linearizability/check.ts";
 
 function verdictOn(text: string): string {

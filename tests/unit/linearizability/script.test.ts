@@ -4,7 +4,12 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 
-const script = join(dirname(dirname(dirname(import.meta.dir))), "scripts", "linearizable.ts");
+const script = join(
+  dirname(dirname(dirname(import.meta.dir))),
+  "scripts",
+  "verify",
+  "linearizable.ts",
+);
 let folder: string;
 
 const good = "INFO  jepsen.util - 0\t:invoke\t:read\tnil\nINFO  jepsen.util - 0\t:ok\t:read\tnil\n";
@@ -57,6 +62,6 @@ test.each([[[]], [["--model"]], [["--model", "set", "good"]], [["--what", "good"
   (words) => {
     const { exit, out, err } = run(...words);
     expect({ exit, out }).toEqual({ exit: 2, out: "" });
-    expect(err).toContain("usage: bun run linearizable");
+    expect(err).toContain("usage: bun run verify linearizable");
   },
 );

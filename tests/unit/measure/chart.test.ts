@@ -1,6 +1,6 @@
 /** A chart is one standalone SVG file. The same points give the same file. */
 import { expect, test } from "bun:test";
-import { type Chart, drawChart } from "../../../scripts/measure/chart.ts";
+import { type Chart, drawChart } from "../../../scripts/measure/sweep/chart.ts";
 
 const chart: Chart = {
   title: "Puts & gets",

@@ -1,8 +1,8 @@
 /** Footprint measurements: memory figures of the system, growth, and verdicts. */
 import { describe, expect, test } from "bun:test";
-import { growth } from "../../../scripts/footprint/growth.ts";
-import { memoryOf, parseRollup } from "../../../scripts/footprint/memory.ts";
-import { bounded, informational, rowsTable } from "../../../scripts/footprint/row.ts";
+import { growth } from "../../../scripts/measure/footprint/growth.ts";
+import { memoryOf, parseRollup } from "../../../scripts/measure/footprint/memory.ts";
+import { bounded, informational, rowsTable } from "../../../scripts/measure/footprint/row.ts";
 
 const rollup = [
   "00200000-7fff01234000 ---p 00000000 00:00 0                              [rollup]",

@@ -1,9 +1,9 @@
-/** The cases of `bun run micro` do what their names say, as often as they are asked to. */
+/** The cases of `bun run measure micro` do what their names say, as often as they are asked to. */
 import { describe, expect, test } from "bun:test";
-import { codecCases } from "../../../scripts/micro/codec.ts";
-import { journalCases } from "../../../scripts/micro/journal.ts";
-import { raftCases } from "../../../scripts/micro/raft.ts";
-import { storeCases } from "../../../scripts/micro/store.ts";
+import { codecCases } from "../../../scripts/measure/micro/codec.ts";
+import { journalCases } from "../../../scripts/measure/micro/journal.ts";
+import { raftCases } from "../../../scripts/measure/micro/raft.ts";
+import { storeCases } from "../../../scripts/measure/micro/store.ts";
 
 const cases = [...raftCases(), ...codecCases(), ...journalCases(), ...storeCases()];
 

@@ -2,9 +2,9 @@
 import { afterAll, expect, test } from "bun:test";
 import { rmSync } from "node:fs";
 import { join } from "node:path";
-import { temporaryFolder } from "../../../scripts/measure/cluster.ts";
 import { copyLogs, preparedCluster, prepareLogs } from "../../../scripts/measure/prepared.ts";
 import { Puts } from "../../../scripts/measure/puts.ts";
+import { temporaryFolder } from "../../../scripts/shared/cluster.ts";
 import { nodeId } from "../../../src/base/ids.ts";
 import { FileDisk } from "../../../src/platform/disk.ts";
 import { Counters } from "../../../src/replica/counters.ts";

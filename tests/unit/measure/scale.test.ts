@@ -1,6 +1,6 @@
 /** Axes: where a value stands, and which marks there are. */
 import { describe, expect, test } from "bun:test";
-import { type ScaleKind, scaleOf } from "../../../scripts/measure/scale.ts";
+import { type ScaleKind, scaleOf } from "../../../scripts/measure/sweep/scale.ts";
 
 const marks = (kind: ScaleKind, values: readonly number[]): readonly number[] =>
   scaleOf(kind, values).ticks.map(({ value }) => value);

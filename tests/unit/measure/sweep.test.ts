@@ -1,8 +1,8 @@
 /** Sweeps: what is varied, what a quick one leaves out, and what is made of the figures. */
 import { describe, expect, test } from "bun:test";
-import { usualLoad } from "../../../scripts/measure/cluster.ts";
-import { sweepChart, sweepPage, sweepTable } from "../../../scripts/sweep/report.ts";
-import { sweeps, thinned } from "../../../scripts/sweep/sweeps.ts";
+import { sweepChart, sweepPage, sweepTable } from "../../../scripts/measure/sweep/report.ts";
+import { sweeps, thinned } from "../../../scripts/measure/sweep/sweeps.ts";
+import { usualLoad } from "../../../scripts/shared/cluster.ts";
 
 const all = sweeps(1_000_000);
 

@@ -1,0 +1,38 @@
+/** The plugin that bundles the pages and the library for browsers. It replaces Bun and Node.js by src/platform/browser/. */
+
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
+import type { BunPlugin } from "bun";
+import { root } from "../shared/programs.ts";
+
+const src = join(root, "src");
+
+/** For an import as it is written, the file below src that replaces it. */
+type Replacements = Readonly<Record<string, string>>;
+
+const defaults: Replacements = {
+  bun: "platform/browser/bun.ts",
+  "node:crypto": "platform/browser/node-crypto.ts",
+  "node:diagnostics_channel": "platform/browser/unavailable.ts",
+  "node:dns/promises": "platform/browser/unavailable.ts",
+  "node:events": "platform/browser/unavailable.ts",
+  "./udp-socket.ts": "platform/browser/unavailable.ts",
+};
+
+const usersOfGlobals =
+  /[\\/]src[\\/](base.bytes|platform.system|simulator.checkers.store-model)\.ts$/;
+
+export const browserRuntime = (overrides: Replacements): BunPlugin => ({
+  name: "browser-runtime",
+  setup(build) {
+    for (const [name, file] of Object.entries({ ...defaults, ...overrides })) {
+      const filter = new RegExp(`^${name.replaceAll(".", "\\.")}$`);
+      build.onResolve({ filter }, () => ({ path: join(src, file) }));
+    }
+    const globals = JSON.stringify(join(src, "platform/browser/globals.ts"));
+    build.onLoad({ filter: usersOfGlobals }, ({ path }) => ({
+      contents: `import { Buffer, setImmediate } from ${globals};\n${readFileSync(path, "utf8")}`,
+      loader: "ts",
+    }));
+  },
+});

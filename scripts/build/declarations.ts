@@ -1,0 +1,36 @@
+/** The type declarations of the npm package. */
+
+import { existsSync, globSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { root } from "../shared/programs.ts";
+
+/** What programs can import, and the file below src that exports it. src/library/tsconfig.json lists the same files. */
+export const entryPoints: Readonly<Record<string, string>> = {
+  ".": "index",
+  "./testing": "testing",
+  "./keyv": "adapters/keyv",
+  "./node-cron": "adapters/node-cron",
+  "./unstorage": "adapters/unstorage",
+};
+
+const tsc = join(root, "node_modules", "typescript", "bin", "tsc");
+
+/** False in an installation from git that got no development dependencies. */
+export const hasCompiler = existsSync(tsc);
+
+/** Writes the declarations of the entry points and of src/library. They refer to no other file. */
+export function writeDeclarations(folder: string): void {
+  const compiler = [process.execPath, tsc];
+  const { exitCode, stdout } = Bun.spawnSync(
+    [...compiler, "-p", "src/library", "--outDir", folder],
+    { cwd: root },
+  );
+  if (exitCode !== 0) throw new Error(`tsc failed: ${stdout}`);
+  const typed = new Set(Object.values(entryPoints).map((path) => `${path}.d.ts`));
+  for (const path of globSync("**/*.d.ts", { cwd: folder })) {
+    const file = join(folder, path);
+    if (typed.has(path.replaceAll("\\", "/")) || /^library[\\/]/.test(path)) {
+      writeFileSync(file, readFileSync(file, "utf8").replaceAll(/(from "\.[^"]*)\.ts"/g, '$1.js"'));
+    } else rmSync(file);
+  }
+}

@@ -1,0 +1,207 @@
+/**
+ * `bun run build library`: the npm package. Code with classes exists once, as CommonJS, and the ES modules export it again. So
+ * `import` and `require` give the same classes, and the same types.
+ */
+
+import {
+  copyFileSync,
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  writeFileSync,
+} from "node:fs";
+import { createRequire } from "node:module";
+import { dirname, join, posix, relative } from "node:path";
+import type { BuildConfig, BunPlugin } from "bun";
+import project from "../../package.json";
+import { parseCommandLine } from "../shared/command-line.ts";
+import { root } from "../shared/programs.ts";
+import { browserRuntime } from "./browser-runtime.ts";
+import { entryPoints, hasCompiler, writeDeclarations } from "./declarations.ts";
+
+parseCommandLine({
+  name: "build library",
+  description: `Builds the npm package of the library into dist/library. It has no dependencies, and runs on Node.js, Deno, Bun
+and in browsers.`,
+});
+
+const load = createRequire(import.meta.url);
+
+/** The packages for which there are adapters, and the versions that these support. */
+const adapted: Readonly<Record<string, string>> = {
+  keyv: ">=5",
+  "node-cron": ">=4.4.1",
+  unstorage: ">=1.10",
+};
+
+/** The packages whose code is part of the modules. */
+const bundled = ["@noble/ciphers", "@noble/hashes", "msgpackr"];
+
+/** Files that use functions of Bun, and what replaces them. */
+const replacements: Readonly<Record<string, string>> = {
+  "platform/udp-socket.ts": `export * from ${JSON.stringify(join(root, "src/platform/dgram-socket.ts"))};`,
+  "base/checksum.ts": `
+    import { crc32 as crc } from "node:zlib";
+    export const crc32 = (bytes, seed = 0) => crc(bytes, seed);
+    export const crc32OfRange = ({ bytes, from, to }, seed) => crc(bytes.subarray(from, to), seed);
+    export const crc32OfText = crc32;`,
+};
+
+const portable: BunPlugin = {
+  name: "portable",
+  setup(build) {
+    build.onLoad({ filter: /\.ts$/ }, ({ path }) => {
+      const contents = replacements[relative(join(root, "src"), path).replaceAll("\\", "/")];
+      return contents === undefined ? undefined : { contents, loader: "ts" };
+    });
+  },
+};
+
+/**
+ * The other entry points import the classes of the library by the name of the package, so that `instanceof` works. Chunks that Bun creates for
+ * shared modules would change the names of the classes.
+ */
+const sharesIndex: BunPlugin = {
+  name: "shares-index",
+  setup(build) {
+    build.onResolve({ filter: /\/(index|library\/[\w-]+)\.ts$/ }, () => ({
+      path: "rusty-boat",
+      external: true,
+    }));
+  },
+};
+
+mkdirSync(join(root, "dist"), { recursive: true });
+// Built aside and renamed, because the first commands of an installation from git may build at the same time.
+const aside = mkdtempSync(join(root, "dist", ".build-"));
+const folder = join(aside, "library");
+try {
+  mkdirSync(folder);
+  writeManifest();
+  writeDocuments();
+  for (const path of Object.values(entryPoints)) await writeEntryPoint(path);
+  write("launcher.js", await bundle("launcher", { target: "node" }));
+  const plugins = [browserRuntime({ "./environment.ts": "library/browser-environment.ts" })];
+  write("browser.js", await bundle("index", { target: "browser", minify: true, plugins }));
+  if (hasCompiler) writeTypes();
+  replaceLibrary();
+} finally {
+  rmSync(aside, { recursive: true });
+}
+process.stderr.write("built dist/library\n");
+
+function write(file: string, text: string): void {
+  mkdirSync(dirname(join(folder, file)), { recursive: true });
+  writeFileSync(join(folder, file), text);
+}
+
+/** Bundles a file below src, and returns the code. */
+async function bundle(path: string, options: Partial<BuildConfig>): Promise<string> {
+  const { outputs } = await Bun.build({
+    entrypoints: [join(root, "src", `${path}.ts`)],
+    ...options,
+  });
+  return outputs[0]!.text();
+}
+
+async function writeEntryPoint(path: string): Promise<void> {
+  const options: Partial<BuildConfig> = {
+    target: "node",
+    // Line breaks remain: Node.js prints the line of an uncaught error. The largest file gets short names.
+    minify: { syntax: true, identifiers: path === "testing" },
+    plugins: path === "index" ? [portable] : [portable, sharesIndex],
+  };
+  const code = await bundle(path, { ...options, format: "cjs", banner: '"use strict";' });
+  // An application that esbuild bundles as an ES module has no `require` for the modules of Node.js.
+  const commonJs = code.replaceAll(
+    /\brequire\(("node:[\w/]+")\)/g,
+    "(process.getBuiltinModule?.($1) ?? $&)",
+  );
+  write(`${path}.cjs`, commonJs);
+  if (path.startsWith("adapters/")) {
+    // Adapters are small and also run in browsers, so they are ES modules of their own.
+    write(`${path}.js`, await bundle(path, options));
+    return;
+  }
+  const names = Object.keys(load(join(folder, `${path}.cjs`))).join(", ");
+  // Node.js finds the names that an ES module may import by this pattern.
+  write(`${path}.cjs`, `${commonJs}0 && (module.exports = { ${names} });\n`);
+  write(`${path}.js`, `export { ${names} } from "./${posix.basename(path)}.cjs";\n`);
+}
+
+/** The declarations are in types/, as CommonJS. Beside each module is a file that exports them again. */
+function writeTypes(): void {
+  writeDeclarations(join(folder, "types"));
+  write("types/package.json", '{ "type": "commonjs" }\n');
+  for (const path of Object.values(entryPoints)) {
+    const from = `from "./${posix.relative(posix.dirname(path), `types/${path}.js`)}";\n`;
+    const declarations = readFileSync(join(folder, "types", `${path}.d.ts`), "utf8");
+    const defaultExport = /^export \{ \w+ as default \}/m.exec(declarations)?.[0];
+    const text = `export * ${from}${defaultExport === undefined ? "" : `${defaultExport} ${from}`}`;
+    for (const extension of ["d.ts", "d.cts"]) write(`${path}.${extension}`, text);
+  }
+}
+
+function writeManifest(): void {
+  const { name, version, description, license, engines } = project;
+  const entries = Object.entries(entryPoints);
+  // Jest with jsdom has the condition `browser` and cannot load an ES module; it has neither `module` nor `import`.
+  const browser = { types: "./index.d.ts", default: "./browser.js" };
+  const conditionsOf = (path: string): object => ({
+    ...(path === "index" ? { browser: { module: browser.default, import: browser } } : {}),
+    require: { types: `./${path}.d.cts`, default: `./${path}.cjs` },
+    default: { types: `./${path}.d.ts`, default: `./${path}.js` },
+  });
+  const manifest = {
+    ...{ name, version, description, license, type: "module", sideEffects: false },
+    exports: {
+      ...Object.fromEntries(entries.map(([entry, path]) => [entry, conditionsOf(path)])),
+      "./package.json": "./package.json",
+    },
+    // For TypeScript's resolution `node10`, which does not read `exports`.
+    ...{ main: "./index.cjs", types: "./index.d.cts" },
+    typesVersions: {
+      "*": Object.fromEntries(
+        entries
+          .filter(([entry]) => entry !== ".")
+          .map(([entry, path]) => [entry.slice(2), [`./${path}.d.cts`]]),
+      ),
+    },
+    bin: { [name]: "launcher.js" },
+    engines: { node: engines.node },
+    peerDependencies: adapted,
+    peerDependenciesMeta: Object.fromEntries(
+      Object.keys(adapted).map((adaptedName) => [adaptedName, { optional: true }]),
+    ),
+  };
+  write("package.json", `${JSON.stringify(manifest, null, 2)}\n`);
+}
+
+function writeDocuments(): void {
+  const readme = readFileSync(join(root, "docs", "library.md"), "utf8");
+  write("README.md", readme);
+  for (const [, page = ""] of readme.matchAll(/\]\(([\w-]+\.md)\)/g))
+    copyFileSync(join(root, "docs", page), join(folder, page));
+  for (const file of ["LICENSE", "CHANGELOG.md"])
+    copyFileSync(join(root, file), join(folder, file));
+  const licenses = bundled.map((dependency) => {
+    const files = load.resolve.paths(dependency)!.map((path) => join(path, dependency, "LICENSE"));
+    return `${dependency}\n\n${readFileSync(files.find(existsSync)!, "utf8")}`;
+  });
+  write("THIRD-PARTY-LICENSES", licenses.join("\n\n"));
+}
+
+function replaceLibrary(): void {
+  const library = join(root, "dist", "library");
+  try {
+    if (existsSync(library)) renameSync(library, join(aside, "previous"));
+    renameSync(folder, library);
+  } catch (error) {
+    // Another build was faster, and its result is the same.
+    const { code } = error as NodeJS.ErrnoException;
+    if (code !== "ENOENT" && code !== "ENOTEMPTY") throw error;
+  }
+}

@@ -1,0 +1,39 @@
+/**
+ * Builds the web pages, each as one file of HTML without requests to other files.
+ *
+ * simulator.html runs the replicas and the simulator in the browser. The few functions of Bun and Node.js that they use are
+ * replaced by those in src/platform/browser/.
+ */
+
+import { mkdirSync } from "node:fs";
+import { dirname, join } from "node:path";
+import { root } from "../shared/programs.ts";
+import { browserRuntime } from "./browser-runtime.ts";
+
+const page = join(root, "src", "gateway", "page");
+
+export const simulatorPage = join(root, "dist", "simulator.html");
+/** The page that the gateway serves (src/gateway/server.ts). */
+export const livePage = join(root, "dist", "page.html");
+
+const withoutEncryption = { "node:crypto": "gateway/page/simulation/checksum-crypto.ts" };
+
+/** Returns the HTML, or throws an error with the messages of the bundler. */
+export async function buildPage(name: "simulator" | "index"): Promise<string> {
+  const built = await Bun.build({
+    entrypoints: [join(page, `${name}.html`)],
+    ...{ compile: true, target: "browser", minify: true, throw: false },
+    plugins: [browserRuntime(name === "simulator" ? withoutEncryption : {})],
+  });
+  const [output] = built.outputs;
+  if (!built.success || output === undefined) throw new Error(built.logs.join("\n"));
+  return output.text();
+}
+
+const writePage = async (file: string, name: "simulator" | "index"): Promise<void> => {
+  mkdirSync(dirname(file), { recursive: true });
+  await Bun.write(file, await buildPage(name));
+};
+
+export const buildSimulatorPage = (): Promise<void> => writePage(simulatorPage, "simulator");
+export const buildLivePage = (): Promise<void> => writePage(livePage, "index");

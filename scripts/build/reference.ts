@@ -1,0 +1,114 @@
+/** `bun run build reference`: turns the declarations of the library into docs/reference.md. */
+
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { isClassDeclaration, isTypeAliasDeclaration, type Node } from "typescript/unstable/ast";
+import { API, type Project, SymbolFlags } from "typescript/unstable/async";
+import { parseCommandLine, toggle } from "../shared/command-line.ts";
+import { root } from "../shared/programs.ts";
+import { entryPoints, writeDeclarations } from "./declarations.ts";
+
+const { flags } = parseCommandLine({
+  name: "build reference",
+  description:
+    "Writes docs/reference.md from the comments of the library. An export without a comment is an error.",
+  flags: {
+    check: toggle("write nothing; exit code 1 if the page is outdated"),
+  },
+});
+
+type Export = { readonly name: string; readonly node: Node };
+
+async function exportsOf(project: Project, file: string): Promise<readonly Export[]> {
+  const { checker, program } = project;
+  const source = await program.getSourceFile(file);
+  const module = await checker.getSymbolAtLocation(source!);
+  const exports: Export[] = [];
+  for (const symbol of await checker.getExportsOfModule(module!)) {
+    const isAlias = (symbol.flags & SymbolFlags.Alias) !== 0;
+    const target = isAlias ? await checker.getAliasedSymbol(symbol) : symbol;
+    const node = await target?.declarations[0]?.resolve();
+    if (node !== undefined && symbol.name !== "default") exports.push({ name: symbol.name, node });
+  }
+  return exports;
+}
+
+/** The declaration without its comment. TypeScript indents it by four spaces a level. */
+function codeOf(node: Node): string {
+  const text = node.getText(node.getSourceFile()).replace(/^export (declare )?/, "");
+  const [, indent = ""] = /\n( *).*$/.exec(text) ?? [];
+  return text.replaceAll(`\n${indent}`, "\n").replaceAll(/^( +)\1/gm, "$1");
+}
+
+/** Null if there is no comment. */
+function commentOf(node: Node): string | null {
+  const comment = node.jsDoc?.at(-1)?.getText(node.getSourceFile());
+  return comment?.replaceAll(/^\/\*\* ?|\s*\*\/$|^ *\*(?!\/) ?/gm, "").trim() ?? null;
+}
+
+const codeBlock = (code: string): string => `\`\`\`ts\n${code}\n\`\`\``;
+
+/** What a program calls first comes first. */
+function rankOf({ node }: Export): number {
+  if (isTypeAliasDeclaration(node)) return 3;
+  if (!isClassDeclaration(node)) return 0;
+  return codeOf(node).includes(" extends ") ? 2 : 1;
+}
+
+/** A class is described by its members, a type and a function by their code. */
+function describeExport({ name, node }: Export): readonly string[] {
+  const comment = commentOf(node);
+  if (comment === null) missing.push(name);
+  const code = codeOf(node);
+  const heading = [`### ${name}`, comment ?? ""];
+  if (!isClassDeclaration(node)) return [...heading, codeBlock(code)];
+  const members = node.members.filter(
+    (member) => !/^(#|private |\[|readonly name\b)/.test(codeOf(member)),
+  );
+  const first = codeBlock(code.slice(0, code.indexOf(" {")));
+  return [...heading, first, ...describeMembers(name, members)];
+}
+
+/** Signatures of one method without a comment follow the one that has it. */
+function describeMembers(className: string, members: readonly Node[]): readonly string[] {
+  const parts: string[] = [];
+  let lastName = "";
+  for (const member of members) {
+    const code = codeOf(member);
+    const [name = ""] = /\w+(?=[?(<:])/.exec(code) ?? [];
+    const comment = commentOf(member);
+    if (name !== lastName) parts.push(`#### ${className}.${name}`);
+    if (comment !== null) parts.push(comment, codeBlock(code));
+    else if (name === lastName) parts.push(parts.pop()!.replace(/\n```$/, `\n${code}\n\`\`\``));
+    else missing.push(`${className}.${name}`);
+    lastName = name;
+  }
+  return parts;
+}
+
+const page = join(root, "docs", "reference.md");
+const folder = mkdtempSync(join(tmpdir(), "rusty-boat-types-"));
+const missing: string[] = [];
+const parts = [
+  "# Reference of the library",
+  "All exports, from the comments of the code (`bun run build reference`). The manual of the library has an example of each call.",
+];
+writeDeclarations(folder);
+const api = new API({ cwd: folder });
+for (const [entryPoint, path] of Object.entries(entryPoints)) {
+  const file = join(folder, `${path}.d.ts`);
+  const snapshot = await api.updateSnapshot({ openFiles: [file] });
+  const project = await snapshot.getDefaultProjectForFile(file);
+  const exports = await exportsOf(project!, file);
+  parts.push(`## rusty-boat${entryPoint.slice(1)}`);
+  parts.push(...exports.toSorted((a, b) => rankOf(a) - rankOf(b)).flatMap(describeExport));
+}
+await api.close();
+rmSync(folder, { recursive: true });
+
+const text = `${parts.join("\n\n")}\n`;
+if (missing.length > 0) throw new Error(`these exports have no comment: ${missing.join(", ")}`);
+if (!flags.check) writeFileSync(page, text);
+else if (readFileSync(page, "utf8") !== text)
+  throw new Error("docs/reference.md is outdated: bun run build reference");

@@ -1,0 +1,75 @@
+/**
+ * Builds the root of the repository as an npm package, which is what an installation from git or from `npm pack` gets. It is
+ * JavaScript because it runs on Node.js, before anything is built.
+ */
+import { spawnSync } from "node:child_process";
+import { accessSync, constants, existsSync, readFileSync, writeFileSync } from "node:fs";
+import { createRequire } from "node:module";
+import { dirname, join } from "node:path";
+import { fileURLToPath } from "node:url";
+import { currentPlatform, executableName, fail } from "../../src/platform/run-executable.js";
+
+export const root = dirname(dirname(dirname(fileURLToPath(import.meta.url))));
+export const executable = join(root, "dist", executableName);
+
+/** Names the platform of the executable, because a packed tarball may be installed on another machine. */
+const platformFile = join(root, "dist", "platform");
+
+const manifest = JSON.parse(readFileSync(join(root, "package.json"), "utf8"));
+/** @type {string} */
+const bunVersion = manifest.devDependencies.bun;
+
+export const isBuilt = () =>
+  existsSync(executable) &&
+  existsSync(platformFile) &&
+  readFileSync(platformFile, "utf8") === currentPlatform();
+
+/** The executable in the npm package `bun`, which is there even if the install script of that package has not run. */
+function packagedBun() {
+  const name = currentPlatform().replace("win32", "windows").replace("arm64", "aarch64");
+  try {
+    const bun = createRequire(import.meta.url).resolve("bun/package.json");
+    const moved = join(dirname(bun), "bin", "bun.exe");
+    const file = process.platform === "win32" ? "bun.exe" : "bun";
+    const places = createRequire(bun).resolve.paths("@oven") ?? [];
+    return [moved, ...places.map((place) => join(place, "@oven", `bun-${name}`, "bin", file))];
+  } catch {
+    return [];
+  }
+}
+
+/** @param {string} bun */
+function isUsableBun(bun) {
+  const { status, stdout } = spawnSync(bun, ["--version"], { encoding: "utf8" });
+  return status === 0 && stdout.trim().localeCompare(bunVersion, "en", { numeric: true }) >= 0;
+}
+
+function findBun() {
+  const running = "bun" in process.versions ? [process.execPath] : [];
+  return (
+    [...packagedBun(), ...running, "bun"].find(isUsableBun) ??
+    fail(`rusty-boat is not built for this machine, and the build needs Bun ${bunVersion} or later
+  Install it, then repeat the command: npm install --no-save bun@${bunVersion}
+  If rusty-boat is installed globally, add --global.`)
+  );
+}
+
+/** Builds the library and the executable. Prints only to stderr. */
+export function build() {
+  try {
+    accessSync(root, constants.W_OK);
+  } catch {
+    fail(`rusty-boat is not built for this machine, and ${root} is not writable
+  Run this once as the owner of that folder: rusty-boat --version`);
+  }
+  const bun = findBun();
+  for (const part of ["library", "executable"]) {
+    const { status } = spawnSync(bun, [join(root, "scripts", "build", "main.ts"), part], {
+      cwd: root,
+      stdio: ["ignore", 2, 2],
+    });
+    if (status !== 0)
+      fail(`rusty-boat cannot be built: the build of the ${part} failed in ${root}`);
+  }
+  writeFileSync(platformFile, currentPlatform());
+}

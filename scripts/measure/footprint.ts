@@ -1,0 +1,83 @@
+/** `bun run measure footprint`: runs the parts in footprint/. */
+
+import { writeFileSync } from "node:fs";
+import { integer, parseCommandLine, text, toggle } from "../shared/command-line.ts";
+import { buildExecutable, machine, say, watchLoad } from "../shared/programs.ts";
+import { failoverRow } from "./footprint/failover.ts";
+import { type Row, rowsTable } from "./footprint/row.ts";
+import { measureSeries, type Sample, samplesTable } from "./footprint/series.ts";
+import { sessionsRow } from "./footprint/sessions.ts";
+import { snapshotRows } from "./footprint/snapshot.ts";
+import { startRows, versionRow } from "./footprint/start.ts";
+import { testClusterRows } from "./footprint/test-cluster.ts";
+
+const { flags } = parseCommandLine({
+  name: "measure footprint",
+  description: `Measures the resources of a node: memory, files, start times, and the gap after a leader fails. The parts are
+version, start, failover, memory, snapshot, sessions and test-cluster. The files have just been written, so they
+are read from the page cache. Exit code 1: a goal is missed.`,
+  flags: {
+    only: text("PART", "only the parts whose names contain this", ""),
+    puts: integer("writes of the part memory (default: 10000000)"),
+    steps: integer("samples during those writes (default: 20)"),
+    entries: integer("length of the log of the part start (default: 1000000)"),
+    turns: integer("turns of the parts start and failover (default: 5)"),
+    clients: integer("clients of the part sessions (default: 10000)"),
+    quick: toggle("200000 puts in 8 steps, 100000 entries, 500 clients, one turn"),
+    json: text("FILE", "also write the figures to this file"),
+  },
+});
+
+const usual = flags.quick
+  ? { puts: 200_000, steps: 8, entries: 100_000, turns: 1, clients: 500 }
+  : { puts: 10_000_000, steps: 20, entries: 1_000_000, turns: 5, clients: 10_000 };
+const plan = {
+  puts: flags.puts ?? usual.puts,
+  steps: flags.steps ?? usual.steps,
+  loadSeconds: flags.quick ? 2 : 10,
+};
+const entries = flags.entries ?? usual.entries;
+const turns = flags.turns ?? usual.turns;
+const clients = flags.clients ?? usual.clients;
+const snapshotKeys = flags.quick ? 500_000 : 1_000_000;
+const versionTimes = 20;
+const testClusterTimes = 9;
+
+type Part = { readonly name: string; readonly measure: () => Promise<readonly Row[]> };
+
+let samples: readonly Sample[] = [];
+
+const parts: readonly Part[] = [
+  { name: "version", measure: async () => [await versionRow(versionTimes)] },
+  { name: "start", measure: () => startRows(entries, turns) },
+  { name: "failover", measure: async () => [await failoverRow(turns)] },
+  {
+    name: "memory",
+    measure: async () => {
+      const series = await measureSeries(plan);
+      samples = series.samples;
+      return series.rows;
+    },
+  },
+  { name: "snapshot", measure: () => snapshotRows(snapshotKeys) },
+  { name: "sessions", measure: async () => [await sessionsRow(clients)] },
+  { name: "test-cluster", measure: () => testClusterRows(testClusterTimes) },
+];
+
+await buildExecutable();
+const loadSince = watchLoad();
+const rows: Row[] = [];
+const chosen = parts.filter(({ name }) => name.includes(flags.only));
+if (chosen.length === 0) {
+  say(`no part is called "${flags.only}"`);
+  process.exit(2);
+}
+for (const { measure } of chosen) rows.push(...(await measure()));
+process.stdout.write(`${rowsTable(rows)}\n\n`);
+if (samples.length > 0) process.stdout.write(`${samplesTable(samples)}\n\n`);
+process.stdout.write(`${machine()}; ${loadSince()}.\n`);
+if (flags.json !== undefined) {
+  const figures = { machine: machine(), elsewhere: loadSince(), rows, samples };
+  writeFileSync(flags.json, `${JSON.stringify(figures, null, 2)}\n`);
+}
+if (rows.some(({ verdict }) => verdict === "missed")) process.exitCode = 1;

@@ -1,0 +1,139 @@
+/**
+ * Measures how long a node with many keys pauses during its snapshots, and between them. For every second snapshot, the load generator
+ * is stopped, which shows what the snapshot itself causes. Pauses of the machine and of this process count too;
+ * the delays of this process's own timer show how long they are.
+ */
+import { readdirSync } from "node:fs";
+import { addMs } from "../../../src/base/ids.ts";
+import { Client } from "../../../src/platform/client.ts";
+import { getOperation } from "../../../src/store/command.ts";
+import {
+  benchOps,
+  benchWords,
+  type Cluster,
+  targetOf,
+  temporaryFolder,
+  usualLoad,
+  withCluster,
+} from "../../shared/cluster.ts";
+import { outputOf, say, start, stopAtExit } from "../../shared/programs.ts";
+import { copyLogs, preparedCluster, prepareLogs } from "../prepared.ts";
+import { number } from "../table.ts";
+import { bounded, informational, notMeasured, type Row } from "./row.ts";
+
+const goalMs = 10;
+const warmupPuts = 200_000;
+/** The removal of the old files belongs to a snapshot. */
+const cleanupMs = 500;
+/** A snapshot takes seconds, so its file need not be looked for more often. */
+const readsPerListing = 10;
+const requestTimeoutMs = 10_000;
+/** A node takes a snapshot after a little more than one put per key. */
+const putsPerKey = 7;
+
+/** Response times in milliseconds. `timer`: durations of a sleep of 1 ms, during the same time as `alone`. */
+type Latencies = Readonly<Record<"alone" | "underLoad" | "between" | "timer", number[]>>;
+
+export async function snapshotRows(keys: number): Promise<readonly Row[]> {
+  const { alone, underLoad, between, timer } = await measurePauses(keys);
+  const what = `slowest response during snapshots of ${number(keys)} keys`;
+  if (underLoad.length === 0) return [notMeasured(what, "the node took too few snapshots")];
+  const goal = { value: goalMs, shown: `${number(goalMs)} ms` };
+  return [
+    bounded(`${what}, without other load`, slowest(alone), goal),
+    informational(
+      "longest sleep of 1 ms in the measuring process, meanwhile",
+      slowest(timer).shown,
+    ),
+    bounded(`${what}, under full load`, slowest(underLoad), goal),
+    informational("slowest response under full load, between snapshots", slowest(between).shown),
+  ];
+}
+
+function slowest(latencies: readonly number[]) {
+  const value = latencies.reduce((max, ms) => Math.max(max, ms), 0);
+  const slow = latencies.filter((ms) => ms > goalMs).length;
+  const shown = `${number(value)} ms; ${slow} of ${number(latencies.length)} above ${goalMs} ms`;
+  return { value, shown };
+}
+
+function measurePauses(keys: number): Promise<Latencies> {
+  say(`${number(putsPerKey * keys)} puts over ${number(keys)} keys`);
+  const load = { ...usualLoad, keys };
+  const prepared = temporaryFolder();
+  prepareLogs(prepared, 1, { ...load, entries: keys });
+  const prepare = (folder: string) => copyLogs(prepared, folder, 1);
+  return withCluster({ nodes: 1, flags: [preparedCluster.flag], prepare }, async (cluster) => {
+    await benchOps(cluster, load, warmupPuts);
+    const words = [
+      ...benchWords(cluster, load),
+      "--ops",
+      `${putsPerKey * keys}`,
+      "--timeout",
+      "60s",
+    ];
+    const generator = start(words);
+    // A stopped process does not end on Ctrl-C.
+    const cancel = stopAtExit(() => generator.kill("SIGKILL"));
+    const [latencies] = await Promise.all([
+      measureReads(cluster, generator),
+      outputOf(generator, words),
+    ]);
+    cancel();
+    return latencies;
+  });
+}
+
+/**
+ * Sends a stale read every millisecond, which waits for no disk. A request for the status would create so much garbage
+ * that it causes pauses itself. The temporary file of a snapshot shows that the node takes one.
+ */
+async function measureReads(cluster: Cluster, generator: Bun.Subprocess): Promise<Latencies> {
+  const client = await Client.open(targetOf(cluster));
+  const latencies: Latencies = { alone: [], underLoad: [], between: [], timer: [] };
+  const operation = getOperation("absent");
+  /** Returns the response time. */
+  const read = async (): Promise<number> => {
+    const sentAt = performance.now();
+    const deadline = addMs(client.now, requestTimeoutMs);
+    const result = await client.request({
+      operation,
+      consistency: "stale",
+      deadline,
+      retryOf: null,
+    });
+    if (result.kind !== "committed") throw new Error("the node does not respond");
+    return performance.now() - sentAt;
+  };
+  const isTakingSnapshot = () =>
+    readdirSync(cluster.folder).some((name) => name.endsWith(".snap.new"));
+  try {
+    // The first request includes the handshake.
+    await read();
+    let period: Exclude<keyof Latencies, "timer"> = "between";
+    let snapshots = 0;
+    let snapshotUntil = 0;
+    while (generator.exitCode === null) {
+      const times: number[] = [];
+      while (times.length < readsPerListing) {
+        times.push(await read());
+        const sleptAt = performance.now();
+        await Bun.sleep(1);
+        if (period === "alone") latencies.timer.push(performance.now() - sleptAt);
+      }
+      const isTaking = isTakingSnapshot();
+      if (isTaking) snapshotUntil = client.now + cleanupMs;
+      if (isTaking && period === "between") {
+        period = snapshots++ % 2 === 0 ? "alone" : "underLoad";
+        if (period === "alone") generator.kill("SIGSTOP");
+      }
+      latencies[period].push(...times);
+      if (period === "between" || client.now < snapshotUntil) continue;
+      period = "between";
+      generator.kill("SIGCONT");
+    }
+    return latencies;
+  } finally {
+    client.close();
+  }
+}

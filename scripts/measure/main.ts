@@ -1,0 +1,18 @@
+/** `bun run measure`: the measurements behind the figures in the documents. */
+import { runSubcommand } from "../shared/command-line.ts";
+
+await runSubcommand({
+  name: "measure",
+  folder: import.meta.dir,
+  subcommands: {
+    bench: "throughput and latency, in turns with etcd or another build",
+    pipeline: "CPU time of a put without the operating system",
+    micro: "single steps of Raft, protocol, storage and store",
+    sweep: "throughput by value size, nodes, clients, keys and log length",
+    footprint: "memory, files, start time, and the gap after a leader fails",
+    watchers: "what watchers that are far behind cost the writers",
+    "page-cost": "what the live page and /metrics cost the writers",
+    "etcd-perf": "`etcdctl check perf` against etcd and against rusty-boat",
+    "figure-16": "time without a leader, as in figure 16 of the Raft paper",
+  },
+});

@@ -1,0 +1,97 @@
+/** Starts etcd, or a cluster of rusty-boat that speaks etcd's protocol, on loopback. */
+import { join } from "node:path";
+import { type Cluster, nodesOf, temporaryFolder, withCluster } from "./cluster.ts";
+import { output, say, stopAtExit } from "./programs.ts";
+
+/** Calls `use` with the address for clients, and always stops the server. */
+export type WithServer = <T>(use: (address: string) => Promise<T>) => Promise<T>;
+
+/** Throws if `port` is in use. Default: any port. */
+export function freePort(port = 0): number {
+  const listener = Bun.listen({ hostname: "127.0.0.1", port, socket: { data: () => {} } });
+  listener.stop();
+  return listener.port;
+}
+
+const freeAddress = (port?: number): string => `127.0.0.1:${freePort(port)}`;
+
+/** Paths of a self-signed certificate and its private key. */
+export type TlsFiles = { readonly certificate: string; readonly key: string };
+
+export async function waitUntilHealthy(address: string, tls?: TlsFiles): Promise<void> {
+  const url = `${tls === undefined ? "http" : "https"}://${address}/health`;
+  const options = tls === undefined ? {} : { tls: { ca: Bun.file(tls.certificate) } };
+  const deadline = performance.now() + 30_000;
+  for (;;) {
+    const health = await fetch(url, options).then(
+      (response) => response.text(),
+      () => "",
+    );
+    if (health.includes("true")) return;
+    if (performance.now() > deadline) throw new Error(`${address} is not healthy: ${health}`);
+    await Bun.sleep(50);
+  }
+}
+
+/** Calls `use` with the addresses of the nodes, separated by commas. Default: one node that does not wait for its disk. */
+export const withEtcd =
+  (programs: string, { nodes = 1, shouldSync = false } = {}): WithServer =>
+  async (use) => {
+    const members = Array.from({ length: nodes }, (_, at) => ({
+      name: `node${at + 1}`,
+      address: freeAddress(),
+      peerUrl: `http://${freeAddress()}`,
+    }));
+    const initial = members.map(({ name, peerUrl }) => `${name}=${peerUrl}`).join();
+    const children = members.map(({ name, address, peerUrl }) =>
+      Bun.spawn(
+        [
+          ...[join(programs, "etcd"), "--data-dir", temporaryFolder(), "--log-level", "fatal"],
+          ...[
+            `--listen-client-urls=http://${address}`,
+            `--advertise-client-urls=http://${address}`,
+          ],
+          ...["--listen-peer-urls", peerUrl, "--initial-advertise-peer-urls", peerUrl],
+          ...["--name", name, "--initial-cluster", initial, `--unsafe-no-fsync=${!shouldSync}`],
+        ],
+        { stdin: "ignore", stdout: "inherit", stderr: "inherit" },
+      ),
+    );
+    const kill = (): void => {
+      for (const child of children) child.kill("SIGKILL");
+    };
+    const cancel = stopAtExit(kill);
+    try {
+      for (const { address } of members) await waitUntilHealthy(address);
+      return await use(members.map(({ address }) => address).join());
+    } finally {
+      cancel();
+      kill();
+      await Promise.all(children.map(({ exited }) => exited));
+    }
+  };
+
+export const withRustyBoat =
+  (nodes: number, { port, tls }: { readonly port?: number; readonly tls?: TlsFiles } = {}) =>
+  <T>(use: (address: string, cluster: Cluster) => Promise<T>): Promise<T> => {
+    const address = freeAddress(port);
+    const flags = ["--etcd", address];
+    if (tls !== undefined) flags.push("--etcd-cert", tls.certificate, "--etcd-key", tls.key);
+    // Several comparisons can run at the same time.
+    const basePort = 18_000 + (process.pid % 1000) * 10;
+    return withCluster({ nodes, basePort, flags }, async (cluster) => {
+      await waitUntilHealthy(address, tls);
+      return use(address, cluster);
+    });
+  };
+
+/** Kills the process of the leader, and starts the node again. */
+export async function killLeader(cluster: Cluster): Promise<void> {
+  const leader = (await nodesOf(cluster)).find(({ role }) => role === "leader");
+  if (leader === undefined) return;
+  say(`killing the leader, node ${leader.id}`);
+  const control = (action: string): Promise<string> =>
+    output([cluster.program, "cluster", action, `${leader.id}`, "--data", cluster.folder]);
+  await control("kill");
+  await control("restart");
+}

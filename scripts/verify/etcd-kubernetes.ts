@@ -1,0 +1,253 @@
+/** `bun run verify etcd-kubernetes`: a real API server as the client. */
+
+import { generateKeyPairSync } from "node:crypto";
+import { existsSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { type Cluster, temporaryFolder } from "../shared/cluster.ts";
+import { integer, parseCommandLine } from "../shared/command-line.ts";
+import { freePort, killLeader, withRustyBoat } from "../shared/etcd-servers.ts";
+import { cache } from "../shared/go-programs.ts";
+import { buildExecutable, output, say } from "../shared/programs.ts";
+
+const version = "1.34.3";
+/** Processes of kubectl at the same time. */
+const concurrency = 8;
+const attemptsMax = 5;
+const pageSize = 500;
+const watchDelayMsMax = 30_000;
+const startMs = 120_000;
+
+const { flags } = parseCommandLine({
+  name: "verify etcd-kubernetes",
+  description: `Runs the API server of Kubernetes on a cluster of three nodes, whose leader is killed three times. kubectl creates
+objects, lists them in pages, deletes them, and watches all changes. Needs micromamba, which installs both programs
+from conda-forge. Exit code 1: an object is missing, or the watch has a gap.`,
+  flags: {
+    objects: integer("number of objects", { default: 5000 }),
+  },
+});
+const objectCount = flags.objects;
+const names = Array.from({ length: objectCount }, (_, at) => `object-${at}`);
+const objectsPath = "/api/v1/namespaces/default/configmaps";
+
+type ConfigMap = { readonly metadata: { readonly name: string; readonly resourceVersion: string } };
+
+/** Returns the folder of the programs, or null if they cannot be installed. */
+async function preparePrograms(): Promise<string | null> {
+  const folder = join(cache, `kubernetes-${version}`);
+  const programs = join(folder, "bin");
+  if (existsSync(join(programs, "kube-apiserver"))) return programs;
+  if (Bun.which("micromamba") === null) return null;
+  say(`installing Kubernetes ${version} in ${folder}`);
+  const packages = [`kubernetes-server=${version}`, `kubernetes-client=${version}`];
+  await output(["micromamba", "create", "-y", "-p", folder, "-c", "conda-forge", ...packages]);
+  return programs;
+}
+
+class ApiServer {
+  readonly #url: string;
+  readonly #folder = temporaryFolder();
+  readonly #programs: string;
+  readonly #process: Bun.Subprocess;
+
+  constructor(programs: string, etcd: string) {
+    const folder = this.#folder;
+    const keyFile = join(folder, "key.pem");
+    const { privateKey } = generateKeyPairSync("rsa", { modulusLength: 2048 });
+    writeFileSync(keyFile, privateKey.export({ type: "pkcs8", format: "pem" }));
+    const tokens = join(folder, "tokens.csv");
+    writeFileSync(tokens, 'secret,admin,1,"system:masters"\n');
+    const port = freePort();
+    this.#url = `https://127.0.0.1:${port}`;
+    this.#programs = programs;
+    this.#process = Bun.spawn(
+      [
+        join(programs, "kube-apiserver"),
+        `--etcd-servers=http://${etcd}`,
+        "--service-account-issuer=https://rusty-boat.test",
+        `--service-account-key-file=${keyFile}`,
+        `--service-account-signing-key-file=${keyFile}`,
+        `--cert-dir=${folder}`,
+        "--bind-address=127.0.0.1",
+        `--secure-port=${port}`,
+        `--token-auth-file=${tokens}`,
+        "--authorization-mode=RBAC",
+        "--service-cluster-ip-range=10.0.0.0/24",
+        "--disable-admission-plugins=ServiceAccount",
+      ],
+      { stdin: "ignore", stdout: "ignore", stderr: Bun.file(join(folder, "log")) },
+    );
+  }
+
+  kubectlCommand(...words: readonly string[]): string[] {
+    const access = [`--server=${this.#url}`, "--insecure-skip-tls-verify", "--token=secret"];
+    return [join(this.#programs, "kubectl"), ...access, `--cache-dir=${this.#folder}`, ...words];
+  }
+
+  kubectl(...words: readonly string[]): Promise<string> {
+    return output(this.kubectlCommand(...words));
+  }
+
+  async waitUntilReady(): Promise<void> {
+    const deadline = performance.now() + startMs;
+    while ((await this.kubectl("get", "--raw=/readyz").catch(() => null)) === null) {
+      if (performance.now() > deadline) throw new Error("the API server does not become ready");
+      await Bun.sleep(1000);
+    }
+  }
+
+  async stop(): Promise<void> {
+    this.#process.kill();
+    await this.#process.exited;
+  }
+}
+
+/** Records the changes of all objects. If the connection ends, continues after the last change, as a controller does. */
+class ObjectWatch {
+  readonly changes = new Map<string, string[]>();
+  changeCount = 0;
+  readonly #server: ApiServer;
+  #version: string;
+  readonly #closing = new AbortController();
+
+  constructor(server: ApiServer, from: string) {
+    this.#server = server;
+    this.#version = from;
+    void this.#run();
+  }
+
+  async #run(): Promise<void> {
+    while (!this.#closing.signal.aborted) await this.#read().catch(() => Bun.sleep(100));
+  }
+
+  async #read(): Promise<void> {
+    const path = `${objectsPath}?watch=1&allowWatchBookmarks=1&resourceVersion=${this.#version}`;
+    // Unlike `get --watch`, this can start at a version.
+    const command = this.#server.kubectlCommand("get", `--raw=${path}`);
+    const { stdout } = Bun.spawn(command, { signal: this.#closing.signal });
+    let text = "";
+    for await (const chunk of stdout.pipeThrough(new TextDecoderStream())) {
+      text += chunk;
+      const lines = text.split("\n");
+      text = lines.pop()!;
+      for (const line of lines) this.#onEvent(JSON.parse(line));
+    }
+  }
+
+  #onEvent({ type, object }: { readonly type: string; readonly object: ConfigMap }): void {
+    if (type === "ERROR") throw new Error(`the watch has a gap: ${JSON.stringify(object)}`);
+    this.#version = object.metadata.resourceVersion;
+    if (type === "BOOKMARK") return;
+    const { name } = object.metadata;
+    this.changeCount += 1;
+    this.changes.set(name, [...(this.changes.get(name) ?? []), type]);
+  }
+
+  /** Waits until every object has these changes, and returns the names of those that have others. */
+  async findOthers(expected: string): Promise<readonly string[]> {
+    const deadline = performance.now() + watchDelayMsMax;
+    for (;;) {
+      const others = names.filter((name) => this.changes.get(name)?.join(" ") !== expected);
+      if (others.length === 0 || performance.now() > deadline) return others;
+      await Bun.sleep(100);
+    }
+  }
+
+  [Symbol.dispose](): void {
+    this.#closing.abort();
+  }
+}
+
+/** Runs kubectl on all objects. After a failure it runs again; `repeated` matches the errors that an earlier attempt causes. */
+async function forAllObjects(
+  server: ApiServer,
+  words: readonly string[],
+  repeated: RegExp,
+): Promise<void> {
+  const startedAt = performance.now();
+  const work = async (part: number): Promise<void> => {
+    const items = names
+      .filter((_, at) => at % concurrency === part)
+      .map((name) => ({
+        apiVersion: "v1",
+        kind: "ConfigMap",
+        metadata: { name },
+        data: { text: name.repeat(20) },
+      }));
+    const stdin = new Blob(items.map((item) => JSON.stringify(item)));
+    for (let attempt = 1; items.length > 0; attempt++) {
+      const command = server.kubectlCommand(...words, "--filename=-");
+      const child = Bun.spawn(command, { stdin, stdout: "ignore", stderr: "pipe" });
+      const errors = (await child.stderr.text()).trim().split("\n");
+      const error = errors.find((line) => attempt === 1 || !repeated.test(line));
+      if ((await child.exited) === 0 || error === undefined) return;
+      if (attempt === attemptsMax) throw new Error(error);
+      say(`kubectl runs again after: ${error}`);
+    }
+  };
+  await Promise.all(Array.from({ length: concurrency }, (_, part) => work(part)));
+  const seconds = (performance.now() - startedAt) / 1000;
+  say(`kubectl ${words[0]}: ${names.length} objects in ${seconds.toFixed(1)} s`);
+}
+
+/** Lists the objects in pages. */
+async function listNames(server: ApiServer): Promise<readonly string[]> {
+  const listed = await server.kubectl("get", "configmaps", "-o=name", `--chunk-size=${pageSize}`);
+  return listed.match(/object-\d+/g) ?? [];
+}
+
+async function verify(server: ApiServer, cluster: Cluster): Promise<readonly string[]> {
+  const problems: string[] = [];
+  const expect = (isTrue: boolean, problem: string): void => {
+    if (!isTrue) problems.push(problem);
+  };
+  const { metadata } = JSON.parse(await server.kubectl("get", `--raw=${objectsPath}?limit=1`));
+  using watch = new ObjectWatch(server, metadata.resourceVersion);
+  /** Kills the leader whenever the watch has seen that many changes per object. */
+  const killDuring = async (work: Promise<void>, shares: readonly number[]): Promise<void> => {
+    const ended = work.then(
+      () => true,
+      () => true,
+    );
+    for (const share of shares) {
+      while (watch.changeCount < share * objectCount)
+        if (await Promise.race([ended, Bun.sleep(20)])) break;
+      await killLeader(cluster);
+    }
+    await work;
+  };
+  await killDuring(
+    forAllObjects(server, ["create", "--validate=false"], /AlreadyExists/),
+    [0.25, 0.6],
+  );
+  const missing = await watch.findOthers("ADDED");
+  expect(missing.length === 0, `the watch has not seen ${missing.length} objects once`);
+  const listed = await listNames(server);
+  expect(Bun.deepEquals(listed, names.toSorted()), `the list of ${listed.length} objects is wrong`);
+  await killDuring(forAllObjects(server, ["delete", "--wait=false"], /NotFound/), [1.25]);
+  const left = await watch.findOthers("ADDED DELETED");
+  expect(left.length === 0, `the watch has not seen the deletion of ${left.length} objects`);
+  expect((await listNames(server)).length === 0, "deleted objects are listed");
+  return problems;
+}
+
+async function main(): Promise<void> {
+  const programs = await preparePrograms();
+  if (programs === null) return say("skipped: micromamba is not installed");
+  await buildExecutable();
+  const problems = await withRustyBoat(3)(async (address, cluster) => {
+    const server = new ApiServer(programs, address);
+    try {
+      await server.waitUntilReady();
+      say("the API server is ready");
+      return await verify(server, cluster);
+    } finally {
+      await server.stop();
+    }
+  });
+  for (const problem of problems) say(problem);
+  say(problems.length === 0 ? "nothing was lost, and the watch has no gap" : "failed");
+  process.exit(problems.length === 0 ? 0 : 1);
+}
+
+await main();

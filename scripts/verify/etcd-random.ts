@@ -1,0 +1,130 @@
+/** `bun run verify etcd-random`: finds and shortens sequences of requests whose responses differ. */
+import { choice, integer, parseCommandLine, toggle } from "../shared/command-line.ts";
+import { withEtcd, withRustyBoat } from "../shared/etcd-servers.ts";
+import { prepareEtcd } from "../shared/go-programs.ts";
+import { buildExecutable } from "../shared/programs.ts";
+import { EtcdClient } from "./etcd/client.ts";
+import { describeDifference } from "./etcd/describe-difference.ts";
+import { record, recordedSeed } from "./etcd/recording.ts";
+import { EtcdSession, type Step } from "./etcd/session.ts";
+
+const { flags } = parseCommandLine({
+  name: "verify etcd-random",
+  description: `Sends the same random requests to etcd and to rusty-boat, some as JSON and some with gRPC, and compares the
+responses field by field. Ids of the cluster, terms and remaining times may differ. After each difference, the
+sequence is shortened to the requests that it needs. Needs Go. Exit code 1: a response differs.`,
+  flags: {
+    seed: integer("seed of the requests", { default: 1 }),
+    requests: integer("number of requests", { default: 100_000 }),
+    nodes: integer("nodes of rusty-boat", { default: 3 }),
+    against: choice(["rusty-boat", "etcd"], "what etcd is compared with", "rusty-boat"),
+    differences: integer("stop after so many differences", { default: 5 }),
+    record: toggle("only record the responses of etcd, for tests/cluster/etcd-compared.test.ts"),
+  },
+});
+
+const print = (text: string): void => {
+  process.stdout.write(`${text}\n`);
+};
+
+type Difference = { readonly index: number; readonly steps: readonly Step[] };
+
+/** Sends the requests with these numbers to empty servers. Returns the first response that differs. */
+async function firstDifference(
+  sessions: readonly EtcdSession[],
+  indexes: readonly number[],
+  onSteps: (steps: readonly Step[]) => void = () => {},
+): Promise<Difference | null> {
+  await Promise.all(sessions.map((session) => session.restart()));
+  for (const index of indexes) {
+    const steps = await Promise.all(sessions.map((session) => session.step(index)));
+    onSteps(steps);
+    if (steps[0]!.response !== steps[1]!.response) return { index, steps };
+    if (index % 10_000 === 0 && index > 0) print(`${index} requests`);
+  }
+  return null;
+}
+
+/** Removes requests while the rest still leads to a difference. */
+async function shorten(
+  sessions: readonly EtcdSession[],
+  all: readonly number[],
+): Promise<readonly number[]> {
+  const differs = async (indexes: readonly number[]): Promise<boolean> =>
+    (await firstDifference(sessions, indexes)) !== null;
+  let needed = all;
+  for (let length = 1; length < all.length; length *= 8) {
+    if (!(await differs(all.slice(-length)))) continue;
+    needed = all.slice(-length);
+    break;
+  }
+  for (let size = needed.length >> 1; size >= 1; size >>= 1) {
+    for (let end = needed.length - 1; end > 0; end -= size) {
+      const without = [...needed.slice(0, Math.max(0, end - size)), ...needed.slice(end)];
+      if (await differs(without)) needed = without;
+    }
+  }
+  return needed;
+}
+
+const range = (first: number, last: number): readonly number[] =>
+  Array.from({ length: last - first + 1 }, (_, place) => first + place);
+
+const printResponses = (steps: readonly Step[]): void =>
+  print(describeDifference(steps[0]!.response, steps[1]!.response));
+
+async function printSequence(
+  sessions: readonly EtcdSession[],
+  indexes: readonly number[],
+): Promise<void> {
+  const requests: string[] = [];
+  const difference = await firstDifference(sessions, indexes, ([step]) => {
+    requests.push(`  ${step!.request}`);
+  });
+  print(requests.join("\n"));
+  if (difference !== null) printResponses(difference.steps);
+}
+
+/** Returns the number of differences. */
+async function compare(addresses: readonly string[], seed: number): Promise<number> {
+  const clients = addresses.map((address) => new EtcdClient(address));
+  const sessions = clients.map((client) => new EtcdSession(client, seed));
+  const last = flags.requests;
+  const differencesMax = flags.differences;
+  let differences = 0;
+  for (let first = 1; first <= last && differences < differencesMax; ) {
+    const difference = await firstDifference(sessions, range(first, last));
+    if (difference === null) break;
+    differences += 1;
+    print(`seed ${seed}: the response to request ${difference.index} differs`);
+    printResponses(difference.steps);
+    print("  these requests are enough:");
+    await printSequence(sessions, await shorten(sessions, range(first, difference.index)));
+    first = difference.index + 1;
+  }
+  for (const client of clients) client.close();
+  return differences;
+}
+
+async function recordResponses(address: string): Promise<void> {
+  const client = new EtcdClient(address);
+  const session = new EtcdSession(client, recordedSeed);
+  await session.restart();
+  await record(async (request) => (await session.step(request)).response);
+  client.close();
+}
+
+async function main(): Promise<void> {
+  const programs = await prepareEtcd();
+  if (programs.kind === "unavailable") return print(`skipped: ${programs.reason}`);
+  if (flags.against !== "etcd") await buildExecutable();
+  const etcd = withEtcd(programs.folder);
+  if (flags.record) return etcd(recordResponses);
+  const other = flags.against === "etcd" ? etcd : withRustyBoat(flags.nodes);
+  const seed = flags.seed;
+  const differences = await etcd((first) => other((second) => compare([first, second], seed)));
+  print(`${flags.requests} requests of seed ${seed}: ${differences} differences`);
+  process.exitCode = differences === 0 ? 0 : 1;
+}
+
+await main();

@@ -1,0 +1,20 @@
+/** `bun run verify`: the tests, and the checks that take too long for them or need other programs. */
+import { runSubcommand } from "../shared/command-line.ts";
+
+await runSubcommand({
+  name: "verify",
+  folder: import.meta.dir,
+  subcommands: {
+    tests: "all tests, or some suites (also `bun run test`)",
+    simulate: "simulated clusters with faults (also `bun run simulate`)",
+    spec: "the TLA+ specification, with TLC (also `bun run spec`)",
+    mutants: "whether the tests detect seeded bugs",
+    linearizable: "recorded histories (also `bun run linearizable`)",
+    "etcd-commands": "the outputs of etcdctl, compared with etcd",
+    "etcd-kubernetes": "the API server of Kubernetes, while leaders fail",
+    "etcd-node-client": "the tests of the npm package etcd3",
+    "etcd-patroni": "the tests of Patroni",
+    "etcd-random": "the responses to random requests, compared with etcd",
+    "etcd-robustness": "etcd's robustness tests",
+  },
+});

@@ -1,0 +1,97 @@
+/** `bun run verify tests`: runs `bun test` once for each suite, and adds up the results. */
+
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { parseCommandLine } from "../shared/command-line.ts";
+import { root } from "../shared/programs.ts";
+
+/** Ends a test that hangs. No test depends on the speed of the machine. */
+const testMsMax = 600_000;
+
+type Suite = { readonly name: string; readonly words: readonly string[] };
+
+/** Unit tests that simulate thousands of runs. They stay in their folders, where `bun run verify mutants` finds them. */
+const longUnitTests = [
+  "tests/unit/storage/crash.test.ts",
+  "tests/unit/simulator/planted-bugs.test.ts",
+  "tests/unit/linearizability/large.test.ts",
+];
+
+const suites: readonly Suite[] = [
+  {
+    name: "quick",
+    words: [
+      "--parallel=2",
+      ...longUnitTests.map((file) => `--path-ignore-patterns=${file}`),
+      "tests/tidy.test.ts",
+      "tests/unit/",
+      "tests/contract/",
+      "tests/scenarios/",
+      "tests/mutants/",
+    ],
+  },
+  { name: "browser", words: ["tests/browser/"] },
+  { name: "simulation", words: ["--parallel=2", "tests/simulation/", ...longUnitTests] },
+  { name: "cluster", words: ["tests/cluster/"] },
+];
+
+type Counts = { passed: number; failed: number; skipped: number };
+
+/** Returns the counts of a JUnit report, or null if it is invalid. */
+function countsIn(report: string): Counts | null {
+  const attribute = (name: string): number =>
+    Number(new RegExp(`<testsuites[^>]*\\b${name}="(\\d+)"`).exec(report)?.[1] ?? Number.NaN);
+  const [tests, failures, skipped] = [
+    attribute("tests"),
+    attribute("failures"),
+    attribute("skipped"),
+  ];
+  if ([tests, failures, skipped].some(Number.isNaN)) return null;
+  return { passed: tests - failures - skipped, failed: failures, skipped };
+}
+
+async function runSuite(suite: Suite, folder: string): Promise<Counts> {
+  const outfile = join(folder, `${suite.name}.xml`);
+  const child = Bun.spawn(
+    [
+      ...[process.execPath, "test", "--only-failures"],
+      ...["--reporter=junit", `--reporter-outfile=${outfile}`, `--timeout=${testMsMax}`],
+      ...suite.words,
+    ],
+    { cwd: root, stdin: "ignore", stdout: "inherit", stderr: "inherit" },
+  );
+  const code = await child.exited;
+  const counts = await Bun.file(outfile)
+    .text()
+    .then(countsIn, () => null);
+  if (counts === null) return { passed: 0, failed: 1, skipped: 0 };
+  // A file that cannot be loaded fails the run without a failed test.
+  if (code !== 0 && counts.failed === 0) counts.failed = 1;
+  return counts;
+}
+
+const { operands: wanted } = parseCommandLine({
+  name: "verify tests",
+  description: `Runs the tests (default: all suites). Tests in one process run in parallel. Tests with real processes follow, one
+file at a time, because they measure times. The last line is the total.`,
+  operands: { placeholder: "[SUITE…]", choices: suites.map(({ name }) => name) },
+});
+
+const folder = mkdtempSync(join(tmpdir(), "rusty-boat-tests-"));
+const total: Counts = { passed: 0, failed: 0, skipped: 0 };
+try {
+  for (const suite of suites.filter(({ name }) => wanted.length === 0 || wanted.includes(name))) {
+    const began = performance.now();
+    const counts = await runSuite(suite, folder);
+    total.passed += counts.passed;
+    total.failed += counts.failed;
+    total.skipped += counts.skipped;
+    const seconds = ((performance.now() - began) / 1000).toFixed(1);
+    process.stdout.write(`${suite.name} tests took ${seconds} s\n`);
+  }
+} finally {
+  rmSync(folder, { recursive: true, force: true });
+}
+process.stdout.write(`${total.passed} passed, ${total.failed} failed, ${total.skipped} skipped\n`);
+process.exitCode = total.failed === 0 ? 0 : 1;

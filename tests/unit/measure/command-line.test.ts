@@ -1,0 +1,42 @@
+/** The command lines of the programs in scripts/, run as a user runs them. */
+import { describe, expect, test } from "bun:test";
+import { join } from "node:path";
+import { root } from "../../../scripts/shared/programs.ts";
+
+function run(program: string, ...words: string[]): { exit: number; out: string; err: string } {
+  const main = join(root, "scripts", program, "main.ts");
+  const { exitCode, stdout, stderr } = Bun.spawnSync([process.execPath, main, ...words]);
+  return { exit: exitCode, out: stdout.toString(), err: stderr.toString() };
+}
+
+describe.each(["build", "measure", "verify"])("%s", (program) => {
+  test("each subcommand that the help lists has a help of its own", () => {
+    const names = [...run(program, "--help").out.matchAll(/^ {2}(\S+)/gm)].map(([, name]) => name!);
+    expect(names.length).toBeGreaterThan(5);
+    for (const name of names) {
+      const out = expect.stringContaining(`\n\nusage: bun run ${program} ${name} `);
+      expect(run(program, name, "--help")).toEqual({ exit: 0, out, err: "" });
+    }
+  });
+});
+
+test.each([
+  ["measure", "no subcommand given"],
+  ["measure main", 'unknown subcommand "main"'],
+  ["measure constructor", 'unknown subcommand "constructor"'],
+  ["build --if-stal", "unknown flag --if-stal"],
+  ["build --if-stale=no", "--if-stale takes no value"],
+  ["build library extra", 'unknown argument "extra"'],
+  ["build release linux", 'unknown argument "linux"'],
+  ["verify tests quik", 'unknown argument "quik"'],
+  ["verify spec --only", "--only needs a value"],
+  ["verify spec --only --list", "--only needs a value"],
+  ["measure etcd-perf --turns 0", '--turns must be an integer from 1, not "0"'],
+  ["measure etcd-perf --turns 1.5", '--turns must be an integer from 1, not "1.5"'],
+  ["measure etcd-perf --load xs", '--load must be one of s, m, l, xl, not "xs"'],
+])("`%s` is refused with the usage: %s", (line, reason) => {
+  const [program = "", ...words] = line.split(" ");
+  const { exit, out, err } = run(program, ...words);
+  expect({ exit, out }).toEqual({ exit: 2, out: "" });
+  expect(err).toStartWith(`${reason}\n\nusage: bun run ${program} `);
+});
