@@ -287,7 +287,7 @@ export type LinkProbe = ValueOf<typeof linkProbeSchema>;
 /** Where clients reach the sender, if that is not where the other servers reach it. */
 export const clientAddressSchema = struct({ address: addressText });
 
-// Repair: a server that lost part of its log asks its peers for the missing entries (docs/recovery.md).
+// Repair: a server that lost part of its log asks its peers for the missing entries (docs/file-format.md, "Repair").
 
 const termRange: Schema<TermRange> = struct({ from: index, to: index, term: startedTerm }).where(
   (range) => range.from > 0 && range.from <= range.to,

@@ -77,7 +77,7 @@ function tryAppend(state: RaftState, m: AppendRequest): AppendAnswer {
 
 /**
  * Removes entries that conflict with the leader's log. Only a different term at the same index is a conflict. An append
- * that ends before our last entry may be an old one that arrives late (P7 in docs/pitfalls.md).
+ * that ends before our last entry may be an old one that arrives late (P7 in tests/pitfalls.md).
  */
 function truncateConflict(state: RaftState, from: LogIndex, m: AppendRequest): void {
   const to = state.log.lastIndex;

@@ -186,8 +186,7 @@ const runners = [
 
 for (const { name, module, command } of runners) {
   test.skipIf(command === null)(`testCluster works under ${name}${skipped(command)}`, async () => {
-    const documents = ["test-cluster.md", "coming-from-redlock.md"];
-    const examples = (await Promise.all(documents.map(examplesIn))).flat();
+    const examples = await examplesIn("test-cluster.md");
     const files = examples.map((_, at) => `./${module.replace(":", "-")}-${at}.test.js`);
     for (const [at, code] of examples.entries())
       await writeProgram(files[at]!, code.replace("node:test", module));

@@ -3,18 +3,26 @@ import { join } from "node:path";
 
 const docs = join(import.meta.dir, "../../docs");
 
+const blocksOf = (text: string): readonly string[] =>
+  [...text.matchAll(/```ts\n([\s\S]*?)```/g)].map(([, code = ""]) => code);
+
 /** The blocks of TypeScript in a document. */
 export const examplesIn = async (document: string): Promise<readonly string[]> =>
-  [...(await Bun.file(join(docs, document)).text()).matchAll(/```ts\n([\s\S]*?)```/g)].map(
-    ([, code = ""]) => code,
-  );
+  blocksOf(await Bun.file(join(docs, document)).text());
+
+/** The blocks of docs/library.md before its section on adapters, and from there on. The latter need other packages. */
+export async function libraryExamples(): Promise<Record<"calls" | "adapters", readonly string[]>> {
+  const text = await Bun.file(join(docs, "library.md")).text();
+  const [calls = "", adapters = ""] = text.split("\n## Adapters\n");
+  return { calls: blocksOf(calls), adapters: blocksOf(adapters) };
+}
 
 /**
  * The examples of docs/library.md, in order, as one program. On a simulated cluster, because it needs none that runs. Another client
  * writes the key that the example of `watch` waits for.
  */
 export async function libraryProgram(): Promise<string> {
-  const [first = "", ...others] = await examplesIn("library.md");
+  const [first = "", ...others] = (await libraryExamples()).calls;
   const isImport = (line: string): boolean => line.startsWith("import ");
   const lines = others.flatMap((code) => ["{", ...code.split("\n"), "}"]);
   const setup = `

@@ -1,6 +1,6 @@
 /**
  * Tests of etcd's raft, with their original names and node ids: those that are not covered by the
- * tests of src/raft. docs/known-tests.md lists all of them.
+ * tests of src/raft. tests/known-tests.md lists all of them.
  */
 import { expect, test } from "bun:test";
 import { nodeId } from "../../src/base/ids.ts";

@@ -1,6 +1,6 @@
 /**
  * Membership scenarios of etcd's raft and of CCF, with their original names: those that are not
- * covered by the tests of src/raft and the text scenarios (docs/known-tests.md lists all of them).
+ * covered by the tests of src/raft and the text scenarios (tests/known-tests.md lists all of them).
  * A server is added as a learner first, and is promoted when it has caught up.
  */
 import { describe, expect, test } from "bun:test";

@@ -228,7 +228,7 @@ export class DiskFaultInjector {
     if (pending.corruption !== null || pending.isTailLost) return;
     const tolerableLosses = this.#tolerableLosses();
     // A server that lost its peer incarnations would accept wiped servers as its old peers
-    // (docs/recovery.md).
+    // (docs/file-format.md, "Repair").
     if (tolerableLosses < 0) return;
     if (tolerableLosses <= 0 && kind === "lost-tail") return;
     world.crash(server, random);
@@ -238,7 +238,7 @@ export class DiskFaultInjector {
       return;
     }
     // After the repair, a server without these records waits until every member has confirmed its identity
-    // (docs/recovery.md). A member that is lost permanently never does.
+    // (docs/file-format.md, "Repair"). A member that is lost permanently never does.
     const isMemberLost = world.servers.some(
       (one) => world.isLostPermanently(one.id) || this.isCorruptedPermanently(one),
     );
