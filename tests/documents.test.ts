@@ -50,8 +50,8 @@ test("every document that the code names exists", () => {
 });
 
 test("only docs/compatibility.md names commits", () => {
-  // Abbreviated or complete, with a digit and a letter. Hexadecimal bytes in tables are in backticks.
-  const commit = /(?<![\w`])(?=[a-f]*\d)(?=\d*[a-f])[0-9a-f]{7,40}\b|\bc388a25|\bf6f3598a/g;
+  // Hex digits with a digit and a letter among them, unless they fill the cell of a table: those are bytes of a format.
+  const commit = /(?<!\| `)\b(?=[a-f]*\d)(?=\d*[a-f])[0-9a-f]{7,40}\b/g;
   const found = documents
     .filter((document) => document !== "docs/compatibility.md")
     .flatMap((document) =>

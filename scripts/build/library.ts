@@ -181,12 +181,12 @@ function writeManifest(): void {
 }
 
 function writeDocuments(): void {
-  const readme = readFileSync(join(root, "docs", "library.md"), "utf8");
-  write("README.md", readme);
-  for (const [, page = ""] of readme.matchAll(/\]\(([\w-]+\.md)\)/g))
+  write("README.md", readFileSync(join(root, "docs", "library.md"), "utf8"));
+  // The pages link to each other.
+  for (const page of new Bun.Glob("*.md").scanSync(join(root, "docs")))
     copyFileSync(join(root, "docs", page), join(folder, page));
-  for (const file of ["LICENSE", "CHANGELOG.md"])
-    copyFileSync(join(root, file), join(folder, file));
+  write("CHANGELOG.md", readFileSync(join(root, "CHANGELOG.md"), "utf8").replaceAll("docs/", ""));
+  copyFileSync(join(root, "LICENSE"), join(folder, "LICENSE"));
   const licenses = bundled.map((dependency) => {
     const files = load.resolve.paths(dependency)!.map((path) => join(path, dependency, "LICENSE"));
     return `${dependency}\n\n${readFileSync(files.find(existsSync)!, "utf8")}`;

@@ -25,6 +25,7 @@ const suites: readonly Suite[] = [
       "--parallel=2",
       ...longUnitTests.map((file) => `--path-ignore-patterns=${file}`),
       "tests/tidy.test.ts",
+      "tests/documents.test.ts",
       "tests/unit/",
       "tests/contract/",
       "tests/scenarios/",
