@@ -54,6 +54,6 @@ test("the document explains every byte of the encrypted heartbeat", () => {
   expect(explained.join("")).toBe(goldenHex.get("encrypted-heartbeat")!);
 });
 
-test("the history in the document has a line for this version", () => {
-  expect(protocol).toMatch(new RegExp(`^- \\*\\*${datagramVersion}\\*\\*`, "m"));
+test("the document names this version", () => {
+  expect(protocol).toContain(`read and write version ${datagramVersion}.`);
 });
