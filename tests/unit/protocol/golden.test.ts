@@ -1,6 +1,6 @@
 /**
  * golden.txt contains one message of every kind, and the datagrams of a handshake; docs/protocol.md quotes them. If they
- * change, the protocol changes: that requires a new version and a line in the history of the document.
+ * change, the protocol changes: that requires a new version, also in the document.
  */
 import { expect, test } from "bun:test";
 import { toHex } from "../../../src/base/bytes.ts";
