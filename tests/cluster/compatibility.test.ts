@@ -183,7 +183,7 @@ describe("the listing of the public surface", () => {
   let surface: ReadonlySet<string>;
 
   beforeAll(async () => {
-    const built = await runProgram(process.execPath, [join(root, "scripts/build-library.ts")]);
+    const built = await runProgram(process.execPath, ["run", `--cwd=${root}`, "build:library"]);
     if (built.exit !== 0) throw new Error(`the library cannot be built: ${built.stderr}`);
     const commandLines = [...(await listHelp(executable)), ...(await listAliases())];
     const commands = commandLines.flatMap((line) => /^command (.*)/.exec(line)?.[1] ?? []);
