@@ -6,31 +6,28 @@ import { buildExecutable, machine, say, watchLoad } from "../shared/programs.ts"
 import { failoverRow } from "./footprint/failover.ts";
 import { type Row, rowsTable } from "./footprint/row.ts";
 import { measureSeries, type Sample, samplesTable } from "./footprint/series.ts";
-import { sessionsRow } from "./footprint/sessions.ts";
 import { snapshotRows } from "./footprint/snapshot.ts";
-import { startRows, versionRow } from "./footprint/start.ts";
-import { testClusterRows } from "./footprint/test-cluster.ts";
+import { startRows } from "./footprint/start.ts";
 
 const { flags } = parseCommandLine({
   name: "measure footprint",
   description: `Measures the resources of a node: memory, files, start times, and the gap after a leader fails. The parts are
-version, start, failover, memory, snapshot, sessions and test-cluster. The files have just been written, so they
-are read from the page cache. Exit code 1: a goal is missed.`,
+start, failover, memory and snapshot. The files have just been written, so they are read from the page cache.
+Exit code 1: a goal is missed.`,
   flags: {
     only: text("PART", "only the parts whose names contain this", ""),
     puts: integer("writes of the part memory (default: 10000000)"),
     steps: integer("samples during those writes (default: 20)"),
     entries: integer("length of the log of the part start (default: 1000000)"),
     turns: integer("turns of the parts start and failover (default: 5)"),
-    clients: integer("clients of the part sessions (default: 10000)"),
-    quick: toggle("200000 puts in 8 steps, 100000 entries, 500 clients, one turn"),
+    quick: toggle("200000 puts in 8 steps, 100000 entries, one turn"),
     json: text("FILE", "also write the figures to this file"),
   },
 });
 
 const usual = flags.quick
-  ? { puts: 200_000, steps: 8, entries: 100_000, turns: 1, clients: 500 }
-  : { puts: 10_000_000, steps: 20, entries: 1_000_000, turns: 5, clients: 10_000 };
+  ? { puts: 200_000, steps: 8, entries: 100_000, turns: 1 }
+  : { puts: 10_000_000, steps: 20, entries: 1_000_000, turns: 5 };
 const plan = {
   puts: flags.puts ?? usual.puts,
   steps: flags.steps ?? usual.steps,
@@ -38,17 +35,13 @@ const plan = {
 };
 const entries = flags.entries ?? usual.entries;
 const turns = flags.turns ?? usual.turns;
-const clients = flags.clients ?? usual.clients;
 const snapshotKeys = flags.quick ? 500_000 : 1_000_000;
-const versionTimes = 20;
-const testClusterTimes = 9;
 
 type Part = { readonly name: string; readonly measure: () => Promise<readonly Row[]> };
 
 let samples: readonly Sample[] = [];
 
 const parts: readonly Part[] = [
-  { name: "version", measure: async () => [await versionRow(versionTimes)] },
   { name: "start", measure: () => startRows(entries, turns) },
   { name: "failover", measure: async () => [await failoverRow(turns)] },
   {
@@ -60,8 +53,6 @@ const parts: readonly Part[] = [
     },
   },
   { name: "snapshot", measure: () => snapshotRows(snapshotKeys) },
-  { name: "sessions", measure: async () => [await sessionsRow(clients)] },
-  { name: "test-cluster", measure: () => testClusterRows(testClusterTimes) },
 ];
 
 await buildExecutable();

@@ -7,8 +7,6 @@ await runSubcommand({
   subcommands: {
     bench: "throughput and latency, in turns with etcd or another build",
     pipeline: "CPU time of a put without the operating system",
-    micro: "single steps of Raft, protocol, storage and store",
-    sweep: "throughput by value size, nodes, clients, keys and log length",
     footprint: "memory, files, start time, and the gap after a leader fails",
     watchers: "what watchers that are far behind cost the writers",
     "page-cost": "what the live page and /metrics cost the writers",

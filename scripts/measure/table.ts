@@ -36,13 +36,6 @@ export function bytes(value: number): string {
   return `${rest.toFixed(digits)} ${units[unit]}`;
 }
 
-/** Examples: 10, 1k, 1024, 100k, 1M. */
-export function short(value: number): string {
-  if (value % 100 !== 0) return `${value}`;
-  if (value >= 1_000_000) return `${value / 1_000_000}M`;
-  return value >= 1000 ? `${value / 1000}k` : `${value}`;
-}
-
 /** Examples: 1 turn, 3 turns. */
 export const counted = (count: number, what: string): string =>
   `${count.toLocaleString("en")} ${what}${count === 1 ? "" : "s"}`;

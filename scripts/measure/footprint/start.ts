@@ -1,8 +1,4 @@
-/**
- * Measures the start time of the program: for `--version`, and until a node with a long log serves
- * requests.
- */
-
+/** Measures the time until a node with a long log serves requests. */
 import { rmSync } from "node:fs";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
 import { millis, nodeId } from "../../../src/base/ids.ts";
@@ -10,30 +6,16 @@ import { Client } from "../../../src/platform/client.ts";
 import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
 import { putOperation } from "../../../src/store/command.ts";
 import { temporaryFolder } from "../../shared/cluster.ts";
-import { executable, output, say } from "../../shared/programs.ts";
+import { executable, say } from "../../shared/programs.ts";
 import { copyLogs, preparedCluster, prepareLogs } from "../prepared.ts";
-import { median, summary } from "../statistics.ts";
+import { median } from "../statistics.ts";
 import { counted, number } from "../table.ts";
 import { bounded, informational, type Row } from "./row.ts";
 
-export const goals = { versionMs: 60, startMs: 3000 } as const;
+export const goals = { startMs: 3000 } as const;
 
 const address = { host: "127.0.0.1", port: 17_790 };
 const waitMsMax = 120_000;
-
-export async function versionRow(times: number): Promise<Row> {
-  const took: number[] = [];
-  await output([executable, "--version"]);
-  for (let time = 0; time < times; time++) {
-    const began = performance.now();
-    await output([executable, "--version"]);
-    took.push(performance.now() - began);
-  }
-  const { median: middle, min, max } = summary(took);
-  const range = `${number(min)} to ${number(max)}, ${counted(times, "time")}`;
-  const figure = { value: middle, shown: `median ${number(middle)} ms (${range})` };
-  return bounded("--version", figure, { value: goals.versionMs, shown: `${goals.versionMs} ms` });
-}
 
 /**
  * Milliseconds since the process was started. `journalMs` is the time that the node reports for

@@ -1,6 +1,6 @@
 /** Tables as Markdown, and numbers as people read them. */
 import { expect, test } from "bun:test";
-import { bytes, counted, markdownTable, number, short } from "../../../scripts/measure/table.ts";
+import { bytes, counted, markdownTable, number } from "../../../scripts/measure/table.ts";
 
 test("number columns are right-aligned, text columns left-aligned, and | is escaped", () => {
   expect(markdownTable(["what:", "ms"], [["a | b", "1.5"]])).toBe(
@@ -31,17 +31,6 @@ test.each([
   [-2048, "-2 KiB"],
 ])("%p bytes are %p", (value, shown) => {
   expect(bytes(value)).toBe(shown);
-});
-
-test("counts on an axis are short", () => {
-  expect([10, 1000, 1024, 1500, 100_000, 1_000_000].map(short)).toEqual([
-    "10",
-    "1k",
-    "1024",
-    "1.5k",
-    "100k",
-    "1M",
-  ]);
 });
 
 test("counted() uses singular and plural", () => {
