@@ -2,6 +2,7 @@
  * The package `rusty-boat/testing`: a cluster for tests, in the process of the test (docs/test-cluster.md). The nodes and the
  * clients are the real ones. Their clock, network and disks are simulated.
  */
+
 import { type Address, formatAddress } from "./base/address.ts";
 import { must } from "./base/assert.ts";
 import type { Clock } from "./base/clock.ts";
@@ -18,6 +19,7 @@ import { defaultRaftTiming, type RaftTiming } from "./raft/state.ts";
 import { SimCluster } from "./simulator/cluster.ts";
 import { randomDelays, type SimNetwork } from "./simulator/network.ts";
 import { PlainChannels } from "./simulator/plain-channels.ts";
+import { storeOf } from "./simulator/server.ts";
 
 /** Options of `testCluster`. */
 export type TestClusterOptions = {
@@ -262,7 +264,7 @@ class SimulatedTime implements Clock {
     for (let count = 0; count < eventsPerTurnMax && !this.#hasClientTurn; count++) clock.runNext();
     for (const { replica } of servers.values()) {
       if (replica !== null)
-        this.#lastChange = maxRevision(this.#lastChange, replica.store.keys.revision);
+        this.#lastChange = maxRevision(this.#lastChange, storeOf(replica).keys.revision);
     }
     nextTurn(this.#run);
   };

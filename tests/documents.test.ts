@@ -1,7 +1,7 @@
 /** Rules for the Markdown documents: their links resolve, and they describe the product without its history. */
 import { expect, test } from "bun:test";
-import { readFileSync } from "node:fs";
-import { join } from "node:path";
+import { existsSync, readFileSync } from "node:fs";
+import { dirname, join } from "node:path";
 import { Glob } from "bun";
 
 const root = join(import.meta.dir, "..");
@@ -12,6 +12,33 @@ const read = (path: string): string => readFileSync(join(root, path), "utf8");
 
 /** The text without code blocks, fenced or indented. They contain transcripts and hexadecimal bytes. */
 const proseOf = (path: string): string => read(path).replace(/^```[\s\S]*?^```|^ {4}.*/gm, "");
+
+/** The anchors that GitHub gives to the headings. */
+const anchorsOf = (path: string): readonly string[] =>
+  [...proseOf(path).matchAll(/^#+ (.*)/gm)].map(([, heading = ""]) =>
+    heading
+      .toLowerCase()
+      .replace(/[^\w -]/g, "")
+      .replaceAll(" ", "-"),
+  );
+
+function resolves(document: string, link: string): boolean {
+  const [file = "", anchor] = link.split("#");
+  const target = file === "" ? document : join(dirname(document), file);
+  if (!existsSync(join(root, target))) return false;
+  return anchor === undefined || anchorsOf(target).includes(anchor);
+}
+
+test("every link in a document leads to a file and a heading", () => {
+  expect(documents).toContain("README.md");
+  const broken = documents.flatMap((document) =>
+    [...proseOf(document).matchAll(/(?:\]\(|src(?:set)?=")([^)"\s]+)/g)]
+      .map(([, link = ""]) => link)
+      .filter((link) => !/^https?:/.test(link) && !resolves(document, link))
+      .map((link) => `${document}: ${link}`),
+  );
+  expect(broken).toEqual([]);
+});
 
 test("every document that the code names exists", () => {
   const missing = filesOf("{src,scripts,tests}/**/*.{ts,tsx,js}").flatMap((file) =>

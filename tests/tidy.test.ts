@@ -1,5 +1,7 @@
 /** Rules that the type checker cannot check: layers, purity, where a package may be imported. */
 import { describe, expect, test } from "bun:test";
+import { readFileSync } from "node:fs";
+import { dirname, join } from "node:path";
 import { Glob } from "bun";
 
 /** A folder imports itself and the folders before it. */
@@ -7,10 +9,10 @@ const layers = [
   "base",
   "raft",
   "machine",
-  "store",
   "protocol",
   "storage",
   "replica",
+  "store",
   "upgrade",
   "client",
   "simulator",
@@ -48,6 +50,13 @@ const packages: Record<string, readonly string[]> = {
 const pureModules: Record<string, string> = {
   "base/checksum.ts": "bun",
   "protocol/encryption.ts": "node:crypto",
+};
+
+/** The modules that have a variable, and why it cannot connect two nodes of one process. */
+const modulesWithVariables: Record<string, string> = {
+  "protocol/messagepack.ts": "the position in the body that one synchronous call writes or reads",
+  "platform/libc.ts": "the C library, which is loaded once",
+  "simulator/disk.ts": "inode numbers, which are only compared for equality",
 };
 
 const ambient =
@@ -109,6 +118,16 @@ describe.each(files.sort())("src/%s", (file) => {
     });
   }
 
+  if (
+    !(file in modulesWithVariables) &&
+    layerOf(file) !== "page" &&
+    !file.startsWith("gateway/page/")
+  ) {
+    test("has no variable at its top level", async () => {
+      expect(/^(export )?(let|var) .*/m.exec(await read())?.[0]).toBeUndefined();
+    });
+  }
+
   test("starts with a comment that states its purpose", async () => {
     expect((await read()).replace(/^#!.*\n/, "")).toStartWith("/**");
   });
@@ -122,7 +141,63 @@ describe.each(files.sort())("src/%s", (file) => {
   });
 });
 
+/** Returns the files of one circle of imports, or null. Imports of types and dynamic imports count. */
+function findCircle(
+  importsByFile: ReadonlyMap<string, readonly string[]>,
+): readonly string[] | null {
+  const finished = new Set<string>();
+  const visit = (file: string, path: readonly string[]): readonly string[] | null => {
+    if (path.includes(file)) return path.slice(path.indexOf(file));
+    if (finished.has(file)) return null;
+    for (const imported of importsByFile.get(file) ?? []) {
+      const circle = visit(imported, [...path, file]);
+      if (circle !== null) return circle;
+    }
+    finished.add(file);
+    return null;
+  };
+  return [...importsByFile.keys()].reduce<readonly string[] | null>(
+    (found, file) => found ?? visit(file, []),
+    null,
+  );
+}
+
+test("every file belongs to a layer", () => {
+  expect(files.filter((file) => !layers.includes(layerOf(file)))).toEqual([]);
+});
+
+test("no files import each other in a circle", () => {
+  const importedBy = (file: string) =>
+    importsOf(readFileSync(join(root, file), "utf8")).map(({ path }) => join(dirname(file), path));
+  expect(
+    findCircle(
+      new Map(
+        files.filter((file) => layerOf(file) !== "cli").map((file) => [file, importedBy(file)]),
+      ),
+    ),
+  ).toBeNull();
+});
+
+test("a node has no signals, exit codes or child processes", () => {
+  for (const file of files.filter((one) => layerOf(one) === "node")) {
+    const text = withoutComments(readFileSync(join(root, file), "utf8"));
+    expect(text, file).not.toMatch(/process\.(on|exit|kill)|spawn|child-process/);
+  }
+});
+
 test("each rule reports a violation", () => {
+  expect(
+    findCircle(
+      new Map([
+        ["a", ["b"]],
+        ["b", ["c"]],
+        ["c", ["b"]],
+      ]),
+    ),
+  ).toEqual(["b", "c"]);
+  expect(
+    importErrors("replica/replica.ts", 'import type { x } from "../store/store.ts";'),
+  ).toHaveLength(1);
   expect(importErrors("raft/log.ts", 'import { x } from "../store/store.ts";')).toHaveLength(1);
   expect(importErrors("store/store.ts", 'import { x } from "node:fs";')).toHaveLength(1);
   expect(importErrors("cli/run.ts", 'import { x } from "../simulator/clock.ts";')).toHaveLength(1);

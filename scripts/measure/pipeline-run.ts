@@ -2,6 +2,7 @@
  * Runs a client and three replicas in one process. Datagrams are passed directly, without encryption, and the disk
  * stores nothing and completes immediately. This measures the cost of the program itself.
  */
+
 import { must } from "../../src/base/assert.ts";
 import { encodeUtf8, toBinaryString } from "../../src/base/bytes.ts";
 import { addMs, type Millis, millis, type NodeId, nodeId } from "../../src/base/ids.ts";
@@ -13,6 +14,7 @@ import { Replica, type ReplicaEffects, type ReplicaInput } from "../../src/repli
 import { SimDisk } from "../../src/simulator/disk.ts";
 import { openJournal } from "../../src/storage/open-journal.ts";
 import { type Operation, putOperation } from "../../src/store/command.ts";
+import { storeDefinition } from "../../src/store/machine.ts";
 
 const cluster = 5;
 const datagramBytesMax = 60_000;
@@ -200,13 +202,20 @@ function newReplica(me: NodeId, now: Millis): Replica {
   const incarnation = 70 + me;
   const configuration = { voters: ids, outgoing: [], learners: [] };
   const disk = new SimDisk({ folder: `n${me}`, onSyncStarted: () => {} });
-  const opened = openJournal({ disk, node: me, cluster, create: { incarnation, configuration } });
+  const definition = storeDefinition();
+  const opened = openJournal({
+    restore: definition.restore,
+    disk,
+    node: me,
+    cluster,
+    create: { incarnation, configuration },
+  });
   return new Replica({
     settings: {
       ...{ me, cluster, incarnation, datagramBytesMax },
       ...{ timing: defaultRaftTiming, preVote: true },
       addresses: new Map(ids.map((id) => [id, addressOf(id)])),
     },
-    ...{ ...opened, random: seededRandom(me), now },
+    ...{ ...opened, definition, random: seededRandom(me), now },
   });
 }

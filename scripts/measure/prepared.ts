@@ -2,6 +2,7 @@
  * Creates data directories of nodes with the same log of a given number of puts. They are written
  * by the journal itself, which is much faster than a cluster and always gives the same result.
  */
+
 import { cpSync } from "node:fs";
 import { must } from "../../src/base/assert.ts";
 import { formatClusterId, logIndex, type NodeId, nodeId } from "../../src/base/ids.ts";
@@ -11,6 +12,7 @@ import type { DiskEffect } from "../../src/storage/disk.ts";
 import { performDiskEffect } from "../../src/storage/disk.ts";
 import type { Journal } from "../../src/storage/journal.ts";
 import { openJournal } from "../../src/storage/open-journal.ts";
+import { restoreStore } from "../../src/store/snapshot-sections.ts";
 import { firstTerm, Puts } from "./puts.ts";
 
 /** Cluster id of the directories. */
@@ -60,6 +62,7 @@ export function copyLogs(from: string, to: string, nodes: number): void {
 function newWriter(folder: string, node: NodeId, voters: readonly NodeId[]): Writer {
   const disk = new FileDisk(folder, () => {});
   const { journal } = openJournal({
+    restore: restoreStore,
     ...{ disk, node, cluster: preparedCluster.id },
     create: {
       incarnation: 1000 + node,

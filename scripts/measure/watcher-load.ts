@@ -8,10 +8,10 @@ import type { Address } from "../../src/base/address.ts";
 import { type LogIndex, logIndex, revision } from "../../src/base/ids.ts";
 import { openSecureSocket, thisMachine } from "../../src/platform/secure-socket.ts";
 import { randomId } from "../../src/platform/system.ts";
-import { watchCancelSchema, watchRequestSchema } from "../../src/protocol/client-messages.ts";
 import type { DatagramKind, DatagramToSend } from "../../src/protocol/datagram.ts";
 import type { RoleKeys } from "../../src/protocol/encryption.ts";
 import { unpacker } from "../../src/protocol/messagepack.ts";
+import { watchCancelSchema, watchRequestSchema } from "../../src/store/watch-messages.ts";
 
 export type WatcherLoad = {
   /** Sum over all watchers of the log entries that they have received. */

@@ -14,16 +14,12 @@ import { must, unreachable } from "../base/assert.ts";
 import { addMs, type Millis, millis, minTime, noDeadline } from "../base/ids.ts";
 import type { Random } from "../base/random.ts";
 import { firstLevel } from "../machine/feature-level.ts";
-import type {
-  ClientResponse,
-  OutgoingRequest,
-  RequestOutcome,
-  RequestRefusalReason,
-} from "../protocol/client-messages.ts";
-import { validateOperation } from "../protocol/command.ts";
 import type { DatagramToSend, ReceivedDatagram } from "../protocol/datagram.ts";
+import type { RequestRefusalReason } from "../protocol/requests.ts";
 import { isReadOperation, storeLimits } from "../store/command.ts";
 import { levelOfOperation } from "../store/levels.ts";
+import type { ClientResponse, OutgoingRequest, RequestOutcome } from "../store/messages.ts";
+import { validateOperation } from "../store/validation.ts";
 import {
   isSuspect,
   LeaderFinder,

@@ -8,8 +8,6 @@ import { assert, must, unreachable } from "../base/assert.ts";
 import { type Millis, millis, noDeadline } from "../base/ids.ts";
 import type { Random } from "../base/random.ts";
 import { SequentialMap } from "../base/sequential-map.ts";
-import type { OutgoingRequest } from "../protocol/client-messages.ts";
-import { encodeCommand, isPlainPut } from "../protocol/command.ts";
 import {
   canChangeStore,
   getOperation,
@@ -17,6 +15,9 @@ import {
   type ReadOperation,
   type StoreCommand,
 } from "../store/command.ts";
+import { encodeCommand } from "../store/encoding.ts";
+import type { OutgoingRequest } from "../store/messages.ts";
+import { isPlainPut } from "../store/plain-put.ts";
 import type { Node } from "./nodes.ts";
 import type {
   CompletedRequest,

@@ -14,13 +14,10 @@ import {
   type Term,
 } from "../base/ids.ts";
 import type { ActivityRequest, NodeActivity } from "../protocol/activity.ts";
-import type {
-  AdminCommand,
-  AdminOutcome,
-  RequestRefusalReason,
-} from "../protocol/client-messages.ts";
-import type { InvalidOperationReason } from "../protocol/command.ts";
+import type { AdminCommand, AdminOutcome } from "../protocol/admin-messages.ts";
+import type { RequestRefusalReason } from "../protocol/requests.ts";
 import type { Operation, Reply } from "../store/command.ts";
+import type { InvalidOperationReason } from "../store/validation.ts";
 
 /** Identifies a submitted request within this client. */
 export type RequestHandle = number;
@@ -96,7 +93,7 @@ export type UnknownReason =
   | "session-expired"
   /**
    * The cluster has deleted the reply: the client has acknowledged it, or the replies of all clients
-   * took too much memory (store/sessions.ts).
+   * took too much memory (machine/sessions.ts).
    */
   | "reply-deleted";
 

@@ -10,23 +10,7 @@ import { must, unreachable } from "../base/assert.ts";
 import { addMs, type Millis, type NodeId } from "../base/ids.ts";
 import type { Random } from "../base/random.ts";
 import { activityRequestSchema, activitySchema } from "../protocol/activity.ts";
-import {
-  adminRequestSchema,
-  adminResponseSchema,
-  type ClientResponse,
-  decodeResponseBatch,
-  type OutgoingRequest,
-  packRequests,
-  statusRequestSchema,
-  statusResponseSchema,
-  type WatchEnd,
-  type WatchEvents,
-  type WatchRequest,
-  watchCancelSchema,
-  watchEndSchema,
-  watchEventsSchema,
-  watchRequestSchema,
-} from "../protocol/client-messages.ts";
+import { adminRequestSchema, adminResponseSchema } from "../protocol/admin-messages.ts";
 import {
   bodyBytesMax,
   type DatagramKind,
@@ -34,6 +18,22 @@ import {
   type ReceivedDatagram,
 } from "../protocol/datagram.ts";
 import { ReliableTransfer, type TransferMessage } from "../protocol/reliable-transfer.ts";
+import { statusRequestSchema, statusResponseSchema } from "../protocol/status-messages.ts";
+import {
+  type ClientResponse,
+  type OutgoingRequest,
+  packRequests,
+  storeCodec,
+} from "../store/messages.ts";
+import {
+  type WatchEnd,
+  type WatchEvents,
+  type WatchRequest,
+  watchCancelSchema,
+  watchEndSchema,
+  watchEventsSchema,
+  watchRequestSchema,
+} from "../store/watch-messages.ts";
 import { memberAddressesIn } from "./cluster-status.ts";
 import type { Node, Nodes } from "./nodes.ts";
 import type { NodeQuery, NodeResponse } from "./request.ts";
@@ -243,7 +243,7 @@ function decodeServerMessage({ kind, body }: TransferMessage, cluster: number): 
   switch (kind) {
     case "response-batch": {
       // A response of a later release is ignored like a lost one. The others of its batch count.
-      const responses = decodeResponseBatch(body, () => undefined);
+      const responses = storeCodec.decodeResponses(body, () => undefined);
       return responses === null ? dropped : { kind: "responses", responses };
     }
     case "watch-events": {

@@ -24,9 +24,9 @@ import {
   previousRevision,
   type Revision,
 } from "../base/ids.ts";
-import type { WatchEnd, WatchEvents } from "../protocol/client-messages.ts";
 import type { DatagramToSend, ReceivedDatagram } from "../protocol/datagram.ts";
 import type { KeyVersion } from "../store/command.ts";
+import type { WatchEnd, WatchEvents } from "../store/watch-messages.ts";
 import { type Node, type NodeAddress, Nodes } from "./nodes.ts";
 import type { NodeReport } from "./request.ts";
 import { ClientTransport, type ClientTransportOptions } from "./transport.ts";

@@ -1,8 +1,8 @@
 /** Errors of the library. Each one says whether the request took effect. */
 import { isUint48, type Revision } from "../base/ids.ts";
 import { formatNodeReports, type RequestResult } from "../client/request.ts";
-import { type InvalidOperationReason, invalidOperationReasons } from "../protocol/command.ts";
 import type { Reply } from "../store/command.ts";
+import { type InvalidOperationReason, invalidOperationReasons } from "../store/validation.ts";
 
 /** Whether the failed request took effect. "unknown": it may have, or may still. */
 export type Applied = "no" | "unknown";

@@ -2,8 +2,10 @@
  * Opens the journal of a node. If it is damaged, fetches the lost entries from other nodes first
  * (docs/file-format.md, "Repair").
  */
+
 import type { Address } from "../base/address.ts";
 import type { OperatorError } from "../base/error.ts";
+import type { StateMachine } from "../machine/state-machine.ts";
 import type { FileDisk } from "../platform/disk.ts";
 import { interruptibleBy } from "../platform/interruptible.ts";
 import { ReplicaDriver } from "../platform/replica-driver.ts";
@@ -11,6 +13,7 @@ import { openSecureSocket, thisMachine } from "../platform/secure-socket.ts";
 import { systemClock, systemRandom } from "../platform/system.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
 import { formatDamage, formatMissingEntries } from "../replica/describe.ts";
+import type { MachineDefinition } from "../replica/machine-definition.ts";
 import { RepairingReplica } from "../replica/repair/repairing-replica.ts";
 import type { ReplicaTransportSettings } from "../replica/transport.ts";
 import { withOpenErrors } from "../storage/errors.ts";
@@ -23,8 +26,9 @@ import {
 import { openOrSalvage, type SalvagedJournal } from "../storage/salvage.ts";
 import type { Logger } from "./logger.ts";
 
-export type RepairOptions = {
-  readonly journal: JournalOpenOptions;
+export type RepairOptions<Machine extends StateMachine = StateMachine> = {
+  readonly definition: MachineDefinition<Machine>;
+  readonly journal: JournalOpenOptions<Machine>;
   readonly disk: FileDisk;
   readonly listen: Address;
   /** Transport settings without cluster id and incarnation: these are read from the damaged journal. */
@@ -40,7 +44,9 @@ export type RepairOptions = {
 /**
  * Returns "stopped" if the node was stopped before the repair was complete; the journal is unchanged then.
  */
-export async function openOrRepair(options: RepairOptions): Promise<OpenedJournal | "stopped"> {
+export async function openOrRepair<Machine extends StateMachine>(
+  options: RepairOptions<Machine>,
+): Promise<OpenedJournal<Machine> | "stopped"> {
   const opened = openOrSalvage(options.journal);
   if (opened.kind === "opened") return opened;
   const { salvage, error } = opened;
@@ -68,6 +74,7 @@ async function runRepair(
   const finished = Promise.withResolvers<RepairOutcome>();
   const repairing = new RepairingReplica({
     ...damaged,
+    definition: options.definition,
     settings: { ...transport, cluster, incarnation },
     random: systemRandom(),
     now: systemClock.now(),

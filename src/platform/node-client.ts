@@ -17,7 +17,7 @@ import type {
   AdminOutcome,
   AdminPendingReason,
   AdminRefusalReason,
-} from "../protocol/client-messages.ts";
+} from "../protocol/admin-messages.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
 import type { ConfigurationChange } from "../raft/configuration-change.ts";
 import { Client, type ClientTarget } from "./client.ts";
@@ -139,7 +139,7 @@ const adminTiming = { responseMs: 300, retryMs: 50 } as const;
 
 /**
  * Sends a membership change, a leadership transfer or an upgrade, and retries it until it is done, is refused, or times out. Follows
- * redirects to the leader, and updates the expected version after a conflict (see protocol/client-messages.ts).
+ * redirects to the leader, and updates the expected version after a conflict (see protocol/admin-messages.ts).
  */
 export async function runAdminRequest(options: AdminRequestOptions): Promise<AdminResult> {
   const deadline = performance.now() + options.timeoutMs;

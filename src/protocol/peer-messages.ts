@@ -15,11 +15,11 @@ import { type TermRange, termRangesMax } from "../raft/log.ts";
 import { configurationProblem } from "../raft/membership.ts";
 import type { Message, MessageKind } from "../raft/message.ts";
 import type { Entry, EntryId, SnapshotId } from "../raft/types.ts";
-import { addressText } from "./client-messages.ts";
 import type { DatagramKind } from "./datagram.ts";
 import { entryBytes, entryEnd, readEntry, writeEntry } from "./entry.ts";
 import { headerBytesMax, packer, unpacker } from "./messagepack.ts";
 import {
+  addressText,
   array,
   bytes,
   index,
@@ -94,13 +94,13 @@ const declared: { readonly [Kind in DeclaredKind]: Schema<BodyOf<Kind>> } = {
 const isDeclared = (kind: DatagramKind): kind is DeclaredKind => kind in declared;
 
 /** The result may be overwritten when the next message is encoded. */
-export function encodeMessage(message: Message): Uint8Array {
+export function encodeMessage(message: Message, cache?: EntriesCache): Uint8Array {
   packer.begin();
   switch (message.kind) {
     case "append-request": {
       const { term, previous, commitIndex, entries } = message;
       packer.array(5, [term, previous.index, previous.term, commitIndex]);
-      packer.binary(encodeEntries(entries));
+      packer.binary(cache?.encode(entries) ?? encodeEntries(entries));
       break;
     }
     case "append-response": {
@@ -204,24 +204,31 @@ export const entriesBytesMax = (bodyBytes: number): number => bodyBytes - append
  * Cache of the last encoded entries: the leader sends the same entries to every follower. By Log Matching, equal first
  * and last entries mean that everything in between is equal too.
  */
-let lastEncoded: { first: Entry; last: Entry; bytes: Uint8Array } | null = null;
-/** Reused for every append that is not larger than this. */
-const entriesBuffer = new Uint8Array(1 << 16);
+export class EntriesCache {
+  #last: { first: Entry | undefined; last: Entry | undefined; bytes: Uint8Array } | null = null;
+  /** Reused for every append that is not larger than this. */
+  readonly #buffer = new Uint8Array(1 << 16);
 
-/** Encodes the entries one after the other. The result is overwritten by the next call. */
-function encodeEntries(entries: readonly Entry[]): Uint8Array {
-  const first = entries[0];
-  const last = entries[entries.length - 1];
-  if (first === undefined || last === undefined) return emptyBytes;
-  if (lastEncoded?.first === first && lastEncoded.last === last) return lastEncoded.bytes;
+  /** The result is overwritten by the next call. */
+  encode(entries: readonly Entry[]): Uint8Array {
+    const first = entries[0];
+    const last = entries[entries.length - 1];
+    const cached = this.#last;
+    if (cached !== null && cached.first === first && cached.last === last) return cached.bytes;
+    const bytes = encodeEntries(entries, this.#buffer);
+    this.#last = { first, last, bytes };
+    return bytes;
+  }
+}
+
+/** Encodes the entries one after the other, into `buffer` if they fit. */
+function encodeEntries(entries: readonly Entry[], buffer = emptyBytes): Uint8Array {
   let length = 0;
   for (const entry of entries) length += entryBytes(entry);
-  const encoded =
-    length > entriesBuffer.length ? new Uint8Array(length) : entriesBuffer.subarray(0, length);
+  const encoded = length > buffer.length ? new Uint8Array(length) : buffer.subarray(0, length);
   let at = 0;
   for (const entry of entries) at = writeEntry(entry, encoded, at);
   assert(at === length, "entryBytes counts exactly the bytes that are written");
-  lastEncoded = { first, last, bytes: encoded };
   return encoded;
 }
 
@@ -321,7 +328,7 @@ type WithoutRound<Request> = Request extends unknown ? Omit<Request, "round"> : 
 export type RepairQuery = WithoutRound<RepairRequest>;
 
 const entries = bytes(Number.POSITIVE_INFINITY).convert<readonly Entry[]>(
-  encodeEntries,
+  (toEncode) => encodeEntries(toEncode),
   (encoded) => decodeEntries(encoded, 0, null) ?? undefined,
 );
 

@@ -8,6 +8,7 @@
  *
  * Codes are part of the protocol and of the files. A code is never changed or reused.
  */
+import { parseAddress } from "../base/address.ts";
 import { assert } from "../base/assert.ts";
 import { fromBinaryString, toBinaryString } from "../base/bytes.ts";
 import {
@@ -228,3 +229,8 @@ function readFields(
   }
   return value;
 }
+
+/** `host:port` of a server. */
+export const addressText = text.where(
+  (address) => address.length <= 300 && parseAddress(address) !== null,
+);

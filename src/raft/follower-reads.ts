@@ -7,38 +7,11 @@
  * the next request was sent still completes the reads that its own request covers. Otherwise no read would succeed if the
  * leader's response takes longer than the retry interval.
  */
-import { addMs, type Millis, type NodeId, noDeadline, type Term } from "../base/ids.ts";
+
+import { addMs, type Millis, type NodeId, noDeadline } from "../base/ids.ts";
 import type { ReadIndexResponse } from "./message.ts";
-import type { RaftState, ReadId } from "./state.ts";
+import type { FollowerReads, InflightRequests, RaftState, ReadId } from "./state.ts";
 import { replicationLimits, send } from "./state.ts";
-
-/** The requests in flight, and the reads that they cover. */
-type InflightRequests = {
-  /** Id of the last request. A retry has a new id, because it also covers the reads that arrived in the meantime. */
-  lastId: number;
-  readonly leader: NodeId;
-  readonly term: Term;
-  /** When the first request was sent, or the leader last responded. */
-  waitsSince: Millis;
-  /** In the order of `requestId`, the first request that covers the read. */
-  reads: { readonly readId: ReadId; readonly requestId: number }[];
-  retryAt: Millis;
-  retryMs: number;
-};
-
-export type FollowerReads = {
-  /** Reads that no request covers yet. */
-  pending: ReadId[];
-  inflight: InflightRequests | null;
-  /** 0 before the first request. */
-  lastRequestId: number;
-};
-
-export const createFollowerReads = (): FollowerReads => ({
-  pending: [],
-  inflight: null,
-  lastRequestId: 0,
-});
 
 /**
  * Request ids start at a random number, so that a response to a request from before a restart matches no new request.

@@ -17,7 +17,6 @@ import {
 } from "../base/ids.ts";
 import type { NodeEvent, NodeEventCode, NodeEventDetails } from "../base/node-event.ts";
 import { between, type Random } from "../base/random.ts";
-import { createFollowerReads, type FollowerReads } from "./follower-reads.ts";
 import { Log, type PackingOptions } from "./log.ts";
 import { Membership } from "./membership.ts";
 import type { Message, SnapshotRequest, SnapshotResponse } from "./message.ts";
@@ -180,6 +179,35 @@ export const createRaftEffects = (): RaftEffects => ({
   needsSnapshot: [],
   snapshotMessages: [],
   events: [],
+});
+
+/** The read index requests of a follower that are in flight, and the reads that they cover. */
+export type InflightRequests = {
+  /** Id of the last request. A retry has a new id, because it also covers the reads that arrived in the meantime. */
+  lastId: number;
+  readonly leader: NodeId;
+  readonly term: Term;
+  /** When the first request was sent, or the leader last responded. */
+  waitsSince: Millis;
+  /** In the order of `requestId`, the first request that covers the read. */
+  reads: { readonly readId: ReadId; readonly requestId: number }[];
+  retryAt: Millis;
+  retryMs: number;
+};
+
+/** Reads at a follower that wait for a read index (follower-reads.ts). */
+export type FollowerReads = {
+  /** Reads that no request covers yet. */
+  pending: ReadId[];
+  inflight: InflightRequests | null;
+  /** 0 before the first request. */
+  lastRequestId: number;
+};
+
+const createFollowerReads = (): FollowerReads => ({
+  pending: [],
+  inflight: null,
+  lastRequestId: 0,
 });
 
 export type RaftState = {

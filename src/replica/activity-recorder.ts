@@ -4,14 +4,14 @@
  *
  * The recorder compares the state after each turn with what it recorded last, so no handler has to report a change.
  */
+
 import { distantPast, indexBefore, type LogIndex, type Millis, noIndex } from "../base/ids.ts";
 import { isActivityCode, type NodeEvent } from "../base/node-event.ts";
+import type { StateMachine } from "../machine/state-machine.ts";
 import { type ActivityEvent, activityLimits, type RecentEntry } from "../protocol/activity.ts";
-import { decodeCommand, viewPlainPut } from "../protocol/command.ts";
 import { estimatedEntryBytes } from "../raft/log.ts";
 import { knownLeader, type Progress, type RaftState } from "../raft/state.ts";
 import type { Entry } from "../raft/types.ts";
-import { decodePutKey } from "../store/command.ts";
 import { type Counters, DurationCounter } from "./counters.ts";
 
 type StateEvent = Extract<ActivityEvent, { kind: "state" }>;
@@ -235,7 +235,11 @@ function sentIndex({ inflight, matchIndex }: Progress): LogIndex {
 }
 
 /** The newest entries after `after`, in order. Decoding large entries takes long, so their total size is limited. */
-export function recentEntries({ log }: RaftState, after: LogIndex): readonly RecentEntry[] {
+export function recentEntries(
+  { log }: RaftState,
+  machine: StateMachine,
+  after: LogIndex,
+): readonly RecentEntry[] {
   const { entriesMax, entryBytesMax } = activityLimits;
   const entries: RecentEntry[] = [];
   const from = Math.max(after, log.base.index, log.lastIndex - entriesMax);
@@ -243,20 +247,14 @@ export function recentEntries({ log }: RaftState, after: LogIndex): readonly Rec
   for (let at = log.lastIndex; at > from && bytes < entryBytesMax; at = indexBefore(at)) {
     const entry = log.entryAt(at);
     bytes += estimatedEntryBytes(entry);
-    entries.push(summarizeEntry(entry));
+    entries.push(summarizeEntry(machine, entry));
   }
   return entries.reverse();
 }
 
-function summarizeEntry(entry: Entry): RecentEntry {
+function summarizeEntry(machine: StateMachine, entry: Entry): RecentEntry {
   const { index, term, kind } = entry;
-  if (kind !== "command") return { index, term, operation: kind, key: null };
-  const put = viewPlainPut(entry.body);
-  if (put !== null) return { index, term, operation: "put", key: decodePutKey(put) };
-  const command = decodeCommand(entry.body);
-  if (command === null) return { index, term, operation: "unknown", key: null };
-  if (command.kind !== "request") return { index, term, operation: command.kind, key: null };
-  const { operation } = command;
-  const key = "key" in operation ? operation.key : null;
-  return { index, term, operation: operation.kind, key };
+  if (kind !== "command" || machine.summarize === undefined)
+    return { index, term, operation: kind, key: null };
+  return { index, term, ...(machine.summarize(entry.body) ?? { operation: "unknown", key: null }) };
 }

@@ -9,7 +9,7 @@
 
 import { unreachable } from "../base/assert.ts";
 import type { Millis, NodeId } from "../base/ids.ts";
-import type { AdminCommand, AdminOutcome } from "../protocol/client-messages.ts";
+import type { AdminCommand, AdminOutcome } from "../protocol/admin-messages.ts";
 import { applyConfigurationChanges, withMemberInfo } from "../raft/configuration-change.ts";
 import { bestTransferTarget, transferRefusal } from "../raft/leadership-transfer.ts";
 import { membershipChangeRefusal } from "../raft/membership-change.ts";

@@ -5,36 +5,30 @@
  */
 
 import type { Address } from "../base/address.ts";
-import { must } from "../base/assert.ts";
+import { assert } from "../base/assert.ts";
 import type { LogIndex, Millis } from "../base/ids.ts";
-import { addToIndex, entryCount } from "../base/ids.ts";
-import type { ClientRequest, RequestBody, RequestOutcome } from "../protocol/client-messages.ts";
-import { decodeCommand, viewPlainPut } from "../protocol/command.ts";
+import { addToIndex } from "../base/ids.ts";
+import type { OutcomeOf, RequestBodyOf, RequestOf } from "../protocol/requests.ts";
 import { proposalRefusal, type step } from "../raft/raft.ts";
 import { knownLeader, type RaftState, type ReadId } from "../raft/state.ts";
-import type { Entry } from "../raft/types.ts";
-import type { ReadOperation, Reply, StoreCommand } from "../store/command.ts";
-import { prefetchCount } from "../store/key-table.ts";
-import { levelOfCommand } from "../store/levels.ts";
+import type { EntryId } from "../raft/types.ts";
+import type { Applier, ApplyListener } from "./applier.ts";
 import type { Counters } from "./counters.ts";
-import { clusterTime } from "./lease-expirer.ts";
 import type { LevelKeeper } from "./level-keeper.ts";
-import {
-  PendingWrites,
-  type RequestOrigin,
-  requestLimits,
-  type WriteId,
-} from "./pending-writes.ts";
-import type { StateMachine } from "./state-machine.ts";
+import type { MachineDefinition } from "./machine-definition.ts";
+import { PendingWrites, type RequestOrigin, requestLimits } from "./pending-writes.ts";
+import { clusterTime } from "./timer-proposer.ts";
 import type { ReplicaTransport } from "./transport.ts";
 
-type BoundedRead = Extract<RequestBody, { kind: "bounded-staleness-read" }>;
+type ClientRequest = RequestOf<unknown>;
+type RequestOutcome = OutcomeOf<unknown>;
+type BoundedRead = Extract<RequestBodyOf<unknown>, { kind: "bounded-staleness-read" }>;
 type ConfirmedRead = { readonly readId: ReadId; readonly index: LogIndex };
 
 /** `withAge`: the response reports the age (staleness) of the store, see `ageMs`. */
 type PendingRead = {
   readonly origin: RequestOrigin;
-  readonly operation: ReadOperation;
+  readonly operation: unknown;
   readonly withAge: boolean;
 };
 
@@ -48,11 +42,12 @@ type ReadBatch = {
 
 type ResponseTransport = Pick<ReplicaTransport, "addressText" | "respond">;
 
-export class ClientService {
+export class ClientService implements ApplyListener {
   readonly pendingWrites = new PendingWrites();
   readonly #state: RaftState;
   readonly #step: typeof step;
-  readonly #stateMachine: StateMachine;
+  readonly #applier: Applier;
+  readonly #definition: Pick<MachineDefinition, "payloadBytes">;
   readonly #transport: ResponseTransport;
   readonly #levels: Pick<LevelKeeper, "admitsCommand">;
   /** Reads that wait for the next read index request. */
@@ -78,7 +73,8 @@ export class ClientService {
 
   constructor(options: {
     state: RaftState;
-    stateMachine: StateMachine;
+    applier: Applier;
+    definition: Pick<MachineDefinition, "payloadBytes">;
     transport: ResponseTransport;
     levels: Pick<LevelKeeper, "admitsCommand">;
     counters: Counters;
@@ -86,7 +82,8 @@ export class ClientService {
   }) {
     this.#step = options.step;
     this.#state = options.state;
-    this.#stateMachine = options.stateMachine;
+    this.#applier = options.applier;
+    this.#definition = options.definition;
     this.#transport = options.transport;
     this.#levels = options.levels;
     this.#counters = options.counters;
@@ -141,18 +138,16 @@ export class ClientService {
   #proposeWrite(origin: RequestOrigin, bytes: Uint8Array): void {
     const { pendingWrites } = this;
     const state = this.#state;
-    const put = viewPlainPut(bytes);
-    const command = put === null ? decodeCommand(bytes) : null;
-    const id = put ?? writeIdOf(command);
+    const id = this.#applier.machine.validate(bytes);
     if (id === null) return this.answer(origin, malformed);
-    const admitted = command === null ? "yes" : this.#levels.admitsCommand(levelOfCommand(command));
+    const admitted = this.#levels.admitsCommand(id.level);
     if (admitted !== "yes") return this.answer(origin, admitted === "no" ? levelTooLow : busy);
     if (pendingWrites.attachRetry(origin, id, state.term)) return;
     if (proposalRefusal(state) !== null) return this.#failWrite(origin, busy);
     if (!pendingWrites.hasRoomForWrite()) return this.#failWrite(origin, busy);
     this.#commands.push(bytes);
     const index = addToIndex(state.log.lastIndex, this.#commands.length);
-    const { session, sequence } = id;
+    const { session, sequence, decoded: command } = id;
     const { term } = state;
     pendingWrites.addWrite({
       origin,
@@ -227,24 +222,10 @@ export class ClientService {
     }
   }
 
-  /** Applies committed entries and answers the writes that wait for them. Stops at an unknown command, and returns false then. */
-  applyCommitted(): boolean {
-    const { log, commitIndex } = this.#state;
-    while (this.#stateMachine.applied < commitIndex) {
-      const { applied } = this.#stateMachine;
-      const count = Math.min(entryCount(applied, commitIndex), prefetchCount);
-      const entries: Entry[] = [];
-      for (let at = 1; at <= count; at++) entries.push(log.entryAt(addToIndex(applied, at)));
-      this.#stateMachine.prefetch(entries);
-      for (const entry of entries) if (!this.#applyNext(entry)) return false;
-    }
-    return true;
-  }
-
   /** Answers the reads whose read index is applied. */
   answerConfirmedReads(now: Millis): void {
     for (const [readId, { reads, startedAt, index }] of this.#readBatches) {
-      if (index === null || index > this.#stateMachine.applied) continue;
+      if (index === null || index > this.#applier.applied) continue;
       this.#readBatches.delete(readId);
       this.#readCount -= reads.length;
       if (this.#upToDateAt === null || startedAt > this.#upToDateAt) this.#upToDateAt = startedAt;
@@ -252,20 +233,18 @@ export class ClientService {
     }
   }
 
-  #applyNext(entry: Entry): boolean {
-    const { pendingWrites } = this;
-    const { index, term } = entry;
-    const write = pendingWrites.removeWrite(index);
-    const isSameEntry = write !== null && write.term === term;
-    const result = this.#stateMachine.apply(entry, isSameEntry ? write.command : null);
-    if (result === "unknown-command") return false;
-    if (write === null) return true;
-    if (!isSameEntry) this.#failWrite(write.origin, replaced);
-    else {
-      const reply = must(result, "the entry of a pending write is a command");
-      this.answer(write.origin, { kind: "replied", reply, index, term });
-    }
-    return true;
+  decodedCommand({ index, term }: EntryId): unknown {
+    const write = this.pendingWrites.writeAt(index);
+    return write?.term === term ? write.command : null;
+  }
+
+  /** Answers the write that waits for the entry. */
+  onApplied({ index, term }: EntryId, reply: unknown): void {
+    const write = this.pendingWrites.removeWrite(index);
+    if (write === null) return;
+    if (write.term !== term) return this.#failWrite(write.origin, replaced);
+    assert(reply !== null, "the entry of a pending write is a command");
+    this.answer(write.origin, { kind: "replied", reply, index, term });
   }
 
   /** Called at the start of each turn: `readBytesMax` applies to one turn. */
@@ -275,10 +254,10 @@ export class ClientService {
 
   answerRead(now: Millis, { origin, operation, withAge }: PendingRead): void {
     if (this.#readBytes >= requestLimits.readBytesMax) return this.answer(origin, busy);
-    const { applied } = this.#stateMachine;
+    const { applied } = this.#applier;
     const term = this.#state.log.termAt(applied) ?? this.#state.term;
     const reply = this.#read(operation);
-    this.#readBytes += payloadBytes(reply);
+    this.#readBytes += this.#definition.payloadBytes?.(reply) ?? 0;
     if (!withAge) {
       return this.answer(origin, { kind: "replied", reply, index: applied, term });
     }
@@ -286,42 +265,13 @@ export class ClientService {
     this.answer(origin, { kind: "stale-read", reply, index: applied, term, ageMs });
   }
 
-  /**
-   * The leader lists leases with its current cluster time, because the time of the last applied entry would overstate
-   * their remaining TTL.
-   */
-  #read(operation: ReadOperation): Reply {
+  #read(operation: unknown): unknown {
     const { role } = this.#state;
-    const isTimed = operation.kind === "leases" && role.kind === "leader";
-    return this.#stateMachine.read(
+    return this.#applier.machine.query(
       operation,
-      isTimed ? clusterTime(role) : this.#stateMachine.time,
+      role.kind === "leader" ? clusterTime(role) : null,
     );
   }
-}
-
-/**
- * Returns null if the command is malformed or is an "expire". Clients may not send that command: only the leader
- * decides when leases expire (lease-expirer.ts).
- */
-function writeIdOf(command: StoreCommand | null): WriteId | null {
-  if (command?.kind === "register") return noSession;
-  return command?.kind === "request" ? command : null;
-}
-
-const noSession: WriteId = { session: null, sequence: 0 };
-
-/** Approximate size of one lease in a response. */
-const leaseItemBytes = 32;
-
-/** Number of key and value bytes in the reply to a read. */
-function payloadBytes(reply: Reply): number {
-  if (reply.kind === "found") return reply.value.length;
-  if (reply.kind === "leases-listed") return reply.items.length * leaseItemBytes;
-  if (reply.kind !== "listed") return 0;
-  let bytes = 0;
-  for (const { key, value } of reply.items) bytes += key.length + (value?.length ?? 0);
-  return bytes;
 }
 
 const busy: RequestOutcome = { kind: "busy" };

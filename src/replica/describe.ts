@@ -1,6 +1,7 @@
 /** `(node 1 (role leader) (term 3) … (applied 42) … (journal …) (waiting …) (counters …))` */
 
 import { indexAfter, type NodeId } from "../base/ids.ts";
+import type { Sexp } from "../base/sexpr.ts";
 import { formatSexp, list, type SexpList, symbol, symbolOrString, tagged } from "../base/sexpr.ts";
 import { latestLevel } from "../machine/feature-level.ts";
 import { describeState } from "../raft/describe.ts";
@@ -9,19 +10,19 @@ import type { Journal } from "../storage/journal.ts";
 import { listGaps } from "../storage/partial-log.ts";
 import type { FetchedSnapshot, SalvagedJournal } from "../storage/salvage.ts";
 import type { DamagedRange } from "../storage/scan.ts";
-import { formatHash } from "../store/content-hash.ts";
+import type { Applier } from "./applier.ts";
 import type { Counters } from "./counters.ts";
 import type { SnapshotManager } from "./snapshots/manager.ts";
-import type { StateMachine } from "./state-machine.ts";
 import type { ReplicaTransportSettings } from "./transport.ts";
 
 export function describeReplica(options: {
   state: RaftState;
-  stateMachine: StateMachine;
+  applier: Applier;
   journal: Journal;
   snapshots: SnapshotManager;
   waiting: { writes: number; reads: number; messages: number };
-  watchers: number;
+  /** The fields of the machine's service. */
+  service: readonly Sexp[];
   counters: Counters;
   /** Peers that have not confirmed this server's incarnation yet. */
   unconfirmed: readonly NodeId[];
@@ -33,7 +34,7 @@ export function describeReplica(options: {
   secrets: readonly string[];
   software: Software;
 }): string {
-  const { state, stateMachine, journal, snapshots, waiting, watchers } = options;
+  const { state, applier, journal, snapshots, waiting, service } = options;
   const { counters, unconfirmed, rejecting } = options;
   const counts = counters.sorted().map(([name, count]) => list(symbolOrString(name), count));
   return formatSexp(
@@ -44,16 +45,9 @@ export function describeReplica(options: {
       describeAddresses(options.addresses),
       tagged("secrets", ...options.secrets),
       ...describeSoftware(options.software),
-      tagged("level", stateMachine.level),
-      tagged("applied", stateMachine.applied),
-      tagged(
-        "store",
-        tagged("revision", stateMachine.store.keys.revision),
-        tagged("keys", stateMachine.keyCount),
-        tagged("sessions", stateMachine.sessionCount),
-        tagged("hash", formatHash(stateMachine.store.keys.contentHash)),
-        tagged("leases", stateMachine.leases.byId.size),
-      ),
+      tagged("level", applier.level),
+      tagged("applied", applier.applied),
+      ...(applier.machine.describe?.() ?? []),
       tagged("journal", tagged("position", journal.position), tagged("durable", journal.durable)),
       ...describeSnapshots(snapshots),
       tagged(
@@ -62,11 +56,7 @@ export function describeReplica(options: {
         tagged("reads", waiting.reads),
         tagged("messages", waiting.messages),
       ),
-      tagged(
-        "watches",
-        tagged("watchers", watchers),
-        tagged("first", stateMachine.store.keys.firstKnownRevision),
-      ),
+      ...service,
       tagged("counters", ...counts),
       ...(options.isDiskStalled ? [tagged("disk", symbol("stalled"))] : []),
       ...(unconfirmed.length === 0 ? [] : [tagged("unconfirmed-by", ...unconfirmed)]),

@@ -1,4 +1,6 @@
 /** Errors that stop a server. A failed write or fsync is never retried (docs/file-format.md). */
+
+import { formatHash } from "../base/checksum.ts";
 import { OperatorError } from "../base/error.ts";
 import type { FeatureLevel, LogIndex, NodeId } from "../base/ids.ts";
 import type { RepairUnavailableReason } from "../protocol/peer-messages.ts";
@@ -6,7 +8,6 @@ import type { DiskError } from "../storage/disk.ts";
 import { diskSuggestions } from "../storage/errors.ts";
 import { activeSegmentName } from "../storage/file-names.ts";
 import type { SalvagedJournal } from "../storage/salvage.ts";
-import { formatHash } from "../store/content-hash.ts";
 import { formatMissingEntries } from "./describe.ts";
 import type { Divergence } from "./divergence-check.ts";
 

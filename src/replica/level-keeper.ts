@@ -8,6 +8,7 @@
  * Later, an operator requests a level, and every member must have confirmed it within the last election timeout: an older
  * answer may be from a process that was replaced by an earlier release since.
  */
+
 import type { Address } from "../base/address.ts";
 import {
   addMs,
@@ -20,12 +21,12 @@ import {
   type Term,
 } from "../base/ids.ts";
 import { firstLevel } from "../machine/feature-level.ts";
-import type { AdminOutcome } from "../protocol/client-messages.ts";
+import type { AdminOutcome } from "../protocol/admin-messages.ts";
 import type { LevelMessage } from "../protocol/peer-messages.ts";
 import { memberIds } from "../raft/membership.ts";
 import { proposalRefusal, type step } from "../raft/raft.ts";
 import { type RaftState, reportEvent } from "../raft/state.ts";
-import type { StateMachine } from "./state-machine.ts";
+import type { Applier } from "./applier.ts";
 import type { ReplicaTransport } from "./transport.ts";
 
 type PeerLevel = {
@@ -47,7 +48,7 @@ const peersMax = 128;
 type LevelKeeperOptions = {
   readonly state: RaftState;
   readonly step: typeof step;
-  readonly stateMachine: Pick<StateMachine, "applied" | "level">;
+  readonly applier: Pick<Applier, "applied" | "level">;
   readonly transport: ReplicaTransport;
   readonly supportedLevel: FeatureLevel;
 };
@@ -108,16 +109,16 @@ export class LevelKeeper {
 
   /** Searches the log, which is short while the cluster starts. */
   #hasLevelEntry(): boolean {
-    const { state, stateMachine } = this.#options;
-    if (stateMachine.level > firstLevel) return true;
-    for (let at = state.log.lastIndex; at > stateMachine.applied; at = indexBefore(at))
+    const { state, applier } = this.#options;
+    if (applier.level > firstLevel) return true;
+    for (let at = state.log.lastIndex; at > applier.applied; at = indexBefore(at))
       if (state.log.entryAt(at).kind === "level") return true;
     return false;
   }
 
   /** On the leader: whether it may propose a command of this level. "undecided": it will know in a moment. */
   admitsCommand(level: FeatureLevel): "yes" | "no" | "undecided" {
-    if (level <= this.#options.stateMachine.level) return "yes";
+    if (level <= this.#options.applier.level) return "yes";
     const coming = this.#levelAtEndOfLog();
     return this.#isFounding || coming === null || level <= coming ? "undecided" : "no";
   }
@@ -144,8 +145,8 @@ export class LevelKeeper {
 
   /** On the leader, while no membership change is in progress: handles the request of an operator. */
   raise(now: Millis, level: FeatureLevel): AdminOutcome {
-    const { stateMachine, supportedLevel } = this.#options;
-    if (level <= stateMachine.level) return { kind: "done" };
+    const { applier, supportedLevel } = this.#options;
+    if (level <= applier.level) return { kind: "done" };
     if (level > supportedLevel) return releaseTooOld;
     const coming = this.#levelAtEndOfLog();
     if (coming === null) return { kind: "pending", reason: "no-commit-in-term" };
@@ -159,11 +160,11 @@ export class LevelKeeper {
 
   /** null until the leader has applied the entries of earlier terms. */
   #levelAtEndOfLog(): FeatureLevel | null {
-    const { state, stateMachine } = this.#options;
+    const { state, applier } = this.#options;
     const { role } = state;
     if (role.kind !== "leader") return null;
     if (this.#proposed?.term === state.term) return this.#proposed.level;
-    return stateMachine.applied < role.firstIndexOfTerm ? null : stateMachine.level;
+    return applier.applied < role.firstIndexOfTerm ? null : applier.level;
   }
 
   #propose(now: Millis, level: FeatureLevel): void {

@@ -1,9 +1,11 @@
 /** Writes of clients that wait for their log entries. */
+
 import type { Address } from "../base/address.ts";
 import { assert } from "../base/assert.ts";
 import type { LogIndex, Term } from "../base/ids.ts";
 import { SequentialMap } from "../base/sequential-map.ts";
-import type { SessionId, StoreCommand } from "../store/command.ts";
+import type { SessionId } from "../machine/sessions.ts";
+import type { WriteId } from "../machine/state-machine.ts";
 
 export const requestLimits = {
   /** Maximum number of pending writes, and of the bytes of their commands. Further writes are answered with "busy". */
@@ -21,19 +23,13 @@ export const requestLimits = {
 /** Where to send the response: the client's address and the id of the attempt. */
 export type RequestOrigin = { readonly from: Address; readonly id: number };
 
-/** The request id of a write. `session` is null for a request that registers a session. */
-export type WriteId = { readonly session: SessionId | null; readonly sequence: number };
-
 /** A write that waits for the entry at `index`, proposed in `term`. */
 export type PendingWrite = WriteId & {
   origin: RequestOrigin;
   readonly index: LogIndex;
   readonly term: Term;
-  /**
-   * The decoded command, kept so that it is not decoded again. Null for a plain put, which is applied directly from the
-   * entry.
-   */
-  readonly command: StoreCommand | null;
+  /** The decoded command, kept so that it is not decoded again; null if the state machine has kept none. */
+  readonly command: unknown;
   /** Size of the command. */
   readonly bytes: number;
 };
@@ -48,6 +44,10 @@ export class PendingWrites {
 
   get count(): number {
     return this.#writeCount;
+  }
+
+  writeAt(index: LogIndex): PendingWrite | null {
+    return this.#writes.get(index);
   }
 
   hasRoomForWrite(): boolean {

@@ -7,7 +7,7 @@
  *   propose  the turn's writes become one proposal, and its reads one read index request; timeouts are checked
  *   record   changes of term, vote and log are added to the journal's next write
  *   send     Raft messages are sent, unless they depend on state that is not durable yet
- *   apply    committed entries change the store; clients and watchers get their responses
+ *   apply    committed entries change the state machine; clients get their responses
  * All datagrams go through ReplicaTransport. The driver (platform/replica-driver.ts) performs the effects.
  */
 
@@ -28,9 +28,11 @@ import {
 import type { NodeEvent } from "../base/node-event.ts";
 import type { Random } from "../base/random.ts";
 import { latestLevel } from "../machine/feature-level.ts";
+import type { Restore, StateMachine } from "../machine/state-machine.ts";
 import type { ActivityRequest, NodeActivity } from "../protocol/activity.ts";
 import type { DatagramToSend, ReceivedDatagram } from "../protocol/datagram.ts";
 import type { LinkProbe } from "../protocol/peer-messages.ts";
+import type { TransferMessage } from "../protocol/reliable-transfer.ts";
 import { bestTransferTarget } from "../raft/leadership-transfer.ts";
 import { estimatedEntryBytes, type PackingOptions } from "../raft/log.ts";
 import { memberIds } from "../raft/membership.ts";
@@ -46,10 +48,9 @@ import type { Configuration, Entry, MemberInfo } from "../raft/types.ts";
 import type { DiskEffect, DiskError, ReadCompleted, SyncCompleted } from "../storage/disk.ts";
 import type { Journal } from "../storage/journal.ts";
 import type { RecoveredJournal } from "../storage/open-journal.ts";
-import { limitsAt } from "../store/levels.ts";
-import type { Store, StoreLimits } from "../store/store.ts";
 import { ActivityRecorder, recentEntries } from "./activity-recorder.ts";
 import { AdminHandler } from "./admin-handler.ts";
+import { Applier, recoveredState } from "./applier.ts";
 import { ClientService } from "./client-service.ts";
 import { Counters } from "./counters.ts";
 import { describeReplica } from "./describe.ts";
@@ -61,9 +62,9 @@ import {
   unknownCommandError,
 } from "./errors.ts";
 import { IdentityHandshake } from "./identity-handshake.ts";
-import { LeaseExpirer } from "./lease-expirer.ts";
 import { LevelKeeper } from "./level-keeper.ts";
 import { LinkMonitor } from "./link-monitor.ts";
+import type { MachineDefinition, MachineService } from "./machine-definition.ts";
 import { Persister } from "./persister.ts";
 import { PlausibilityCheck } from "./plausibility.ts";
 import { RepairServer, repairSourceOf } from "./repair/server.ts";
@@ -73,14 +74,13 @@ import {
   type SnapshotSettings,
   snapshotFile,
 } from "./snapshots/snapshot-file.ts";
-import { recoveredState, StateMachine } from "./state-machine.ts";
+import { TimerProposer } from "./timer-proposer.ts";
 import {
   type IncomingMessage,
   largeAppends,
   ReplicaTransport,
   type ReplicaTransportSettings,
 } from "./transport.ts";
-import { WatcherGroup, watcherLimits } from "./watchers.ts";
 
 /** Inputs and effects are plain data: the simulator and the real platform use the same ones. */
 export type ReplicaInput =
@@ -136,15 +136,13 @@ const deferredTurnsMax = 2;
 export type ReplicaSettings = ReplicaTransportSettings & {
   readonly timing: RaftTiming;
   readonly preVote: boolean;
-  /** Default: `limitsAt` of store/levels.ts. Limits are part of a feature level, so only the simulator changes them. */
-  readonly limitsAt?: (level: FeatureLevel) => StoreLimits;
   /** Default: `defaultSnapshotSettings`. */
   readonly snapshots?: Partial<SnapshotSettings>;
   /** How old log entries are packed in memory. Only tests change it. */
   readonly packing?: PackingOptions;
 };
 
-export class Replica {
+export class Replica<Machine extends StateMachine = StateMachine> {
   readonly state: RaftState;
   readonly #step: typeof step;
   readonly counters = new Counters();
@@ -154,10 +152,10 @@ export class Replica {
   readonly persister: Persister;
   readonly #divergenceCheck: DivergenceCheck;
   readonly #plausibilityCheck: PlausibilityCheck;
-  readonly stateMachine: StateMachine;
+  readonly applier: Applier<Machine>;
   readonly clientService: ClientService;
-  readonly #watcherGroup: WatcherGroup;
-  readonly #leaseExpirer: LeaseExpirer;
+  readonly #service: MachineService | null;
+  readonly #timerProposer: TimerProposer;
   readonly #levels: LevelKeeper;
   readonly #supportedLevel: FeatureLevel;
   readonly #identityHandshake: IdentityHandshake;
@@ -179,13 +177,14 @@ export class Replica {
   constructor(options: {
     settings: ReplicaSettings;
     journal: Journal;
-    recovered: RecoveredJournal;
+    definition: MachineDefinition<Machine>;
+    recovered: RecoveredJournal<Machine>;
     random: Random;
     now: Millis;
     /** Runs a step of Raft. The simulator passes a function that also records the step. */
     step?: typeof step;
   }) {
-    const { settings, recovered, random, now } = options;
+    const { settings, definition, recovered, random, now } = options;
     this.#step = options.step ?? step;
     const { me, timing, preVote } = settings;
     this.#settings = settings;
@@ -195,6 +194,7 @@ export class Replica {
     const report = (event: NodeEvent) => this.#events.push(event);
     this.#transport = new ReplicaTransport({
       settings,
+      codec: definition.codec,
       incarnations: recovered.peers,
       configuration: recovered.configuration,
       random,
@@ -215,8 +215,7 @@ export class Replica {
     this.#plausibilityCheck = new PlausibilityCheck((text) =>
       report({ code: "message-refused", text }),
     );
-    const limits = settings.limitsAt ?? limitsAt;
-    this.stateMachine = new StateMachine(recoveredState(recovered), limits, this.#divergenceCheck);
+    this.applier = new Applier(recoveredState(recovered, definition.create), this.#divergenceCheck);
     const { appendBytesMax } = this.#transport;
     const packing = settings.packing === undefined ? {} : { packing: settings.packing };
     this.state = createRaftState(
@@ -224,27 +223,28 @@ export class Replica {
       { ...recovered, baseTime: recovered.snapshot?.metadata.time ?? millis(0) },
       random,
     );
-    const { state, stateMachine, counters } = this;
+    const { state, applier, counters } = this;
     const transport = this.#transport;
     const supportedLevel = this.#supportedLevel;
     const levels = new LevelKeeper({
       state,
       step: this.#step,
-      stateMachine,
+      applier,
       transport,
       supportedLevel,
     });
     this.#levels = levels;
     this.clientService = new ClientService({
       levels,
+      definition,
       state,
       step: this.#step,
-      stateMachine,
+      applier,
       transport,
       counters,
     });
     this.adminHandler = new AdminHandler({ state, transport, levels, step: this.#step });
-    this.snapshots = this.#createSnapshotManager(recovered);
+    this.snapshots = this.#createSnapshotManager(recovered, definition.restore);
     const { snapshots } = this;
     const recorded = recovered.hardState;
     const journal = this.#journal;
@@ -260,11 +260,17 @@ export class Replica {
     });
     this.#transportConfiguration = recovered.configuration;
     this.#applyConfiguration();
-    const ageMs = (at: Millis) => this.clientService.ageMs(at);
-    this.#watcherGroup = new WatcherGroup({ state, stateMachine, ageMs, transport, counters });
-    this.#leaseExpirer = new LeaseExpirer({ state, stateMachine, step: this.#step });
+    this.#service =
+      definition.createService?.({
+        machine: () => applier.machine,
+        now: () => state.now,
+        ageMs: (at) => this.clientService.ageMs(at),
+        transport,
+        counters,
+      }) ?? null;
+    this.#timerProposer = new TimerProposer({ state, applier, step: this.#step });
     this.#step(this.state, now, { kind: "start" });
-    if (stateMachine.level > supportedLevel) this.#stopAsTooOld(stateMachine.level);
+    if (applier.level > supportedLevel) this.#stopAsTooOld(applier.level);
     this.#checkLevelsOf(recovered.entries);
   }
 
@@ -281,18 +287,22 @@ export class Replica {
     this.#failure = releaseTooOldError(this.#settings.me, { level, supportedLevel });
   }
 
-  #createSnapshotManager({ snapshot, identity, entries }: RecoveredJournal): SnapshotManager {
+  #createSnapshotManager(
+    { snapshot, identity, entries }: RecoveredJournal,
+    restore: Restore<Machine>,
+  ): SnapshotManager {
     const last = snapshot?.metadata.last.index ?? 0;
     let bytesAfterSnapshot = 0;
     for (const entry of entries)
       if (entry.index > last) bytesAfterSnapshot += estimatedEntryBytes(entry);
-    const { state, stateMachine, counters, clientService } = this;
+    const { state, applier, counters, clientService } = this;
     return new SnapshotManager({
       settings: { ...defaultSnapshotSettings, ...this.#settings.snapshots },
       cluster: identity.cluster,
       state,
       step: this.#step,
-      stateMachine,
+      applier,
+      restore,
       journal: this.#journal,
       counters,
       recovered: snapshot && snapshotFile(identity.node, snapshot.id, snapshot.metadata),
@@ -305,7 +315,7 @@ export class Replica {
   }
 
   get applied(): LogIndex {
-    return this.stateMachine.applied;
+    return this.applier.applied;
   }
 
   /** Id of the cluster. */
@@ -313,9 +323,9 @@ export class Replica {
     return this.#settings.cluster;
   }
 
-  /** The store after the last applied entry. Callers must not change it. */
-  get store(): Store {
-    return this.stateMachine.store;
+  /** The state machine after the last applied entry. Callers must not change it. */
+  get machine(): Machine {
+    return this.applier.machine;
   }
 
   /** Address and incarnation of a member, this server included. */
@@ -329,7 +339,7 @@ export class Replica {
 
   /** The node's status as an s-expression, for status requests and SIGUSR1. Equal states give equal text. */
   describe(): string {
-    const { state, stateMachine, counters } = this;
+    const { state, applier, counters } = this;
     const { pendingWrites, pendingReadCount } = this.clientService;
     const waiting = {
       writes: pendingWrites.count,
@@ -338,12 +348,12 @@ export class Replica {
     };
     return describeReplica({
       state,
-      stateMachine,
+      applier,
       journal: this.#journal,
       counters,
       waiting,
       snapshots: this.snapshots,
-      watchers: this.#watcherGroup.count,
+      service: this.#service?.describe() ?? [],
       isDiskStalled: this.persister.isStalled(this.#now),
       unconfirmed: this.#identityHandshake.unconfirmed,
       rejecting: this.#identityHandshake.rejectingPeers,
@@ -368,7 +378,7 @@ export class Replica {
         const silentMs = heardAt === null ? null : this.#now - heardAt;
         return { from, silentMs, ...this.#linkMonitor.measurementOf(from) };
       }),
-      entries: recentEntries(this.state, entriesAfter),
+      entries: recentEntries(this.state, this.machine, entriesAfter),
       durations: { sync: sync.total, commit: commit.total },
     };
   }
@@ -431,7 +441,7 @@ export class Replica {
         return this.#transferLeadership(input.target);
       case "prepare-stop":
         this.#isStopping = true;
-        this.#leaseExpirer.recordTime(this.#now);
+        this.#timerProposer.recordTime(this.#now);
         return this.persister.prepareStop(this.#now);
       default:
         return unreachable(input);
@@ -456,15 +466,13 @@ export class Replica {
         return this.#identityHandshake.onIdentityMessage(this.#now, message.from, message.identity);
       case "requests":
         return this.clientService.receive(from, message.requests);
-      case "watch-request":
-        return this.#watcherGroup.onRequest(this.#now, from, message.request);
-      case "watch-cancel":
-        return this.#watcherGroup.onCancel(from, message.id);
+      case "service":
+        return this.#onServiceMessage(from, message.message);
       case "store-hash": {
-        const { applied, store } = this.stateMachine;
+        const { applied, machine } = this.applier;
         return this.#divergenceCheck.onPeerHash(message.from, message.hash, {
           applied,
-          ours: store.keys.contentHash,
+          ours: machine.hash,
         });
       }
       case "status-request":
@@ -497,6 +505,13 @@ export class Replica {
     // The server must not store or acknowledge a level that it cannot apply. Raft rejects an append of an earlier term.
     const isAppend = message.kind === "append-request" && message.term >= this.state.term;
     if (!isAppend || this.#checkLevelsOf(message.entries)) this.#step(this.state, this.#now, input);
+  }
+
+  #onServiceMessage(from: Address, message: TransferMessage): void {
+    const service = this.#service;
+    const problem =
+      service === null ? "not-for-servers" : service.onMessage(this.#now, from, message);
+    if (problem !== null) this.counters.add(`dropped-${problem}`);
   }
 
   #onLinkProbe(from: NodeId, { kind, sequence }: LinkProbe): void {
@@ -536,10 +551,10 @@ export class Replica {
     const isStalled = this.persister.isStalled(now);
     this.#step(this.state, now, { kind: isStalled ? "disk-stalled" : "tick" });
     this.snapshots.activateCompleted(now);
-    // The server reports the staleness of its store to watchers. It needs a recent read index to compute that.
-    if (this.#watcherGroup.count > 0)
-      this.clientService.requestReadIndexIfOlder(now, watcherLimits.ageRefreshMs);
-    this.#leaseExpirer.propose(now);
+    // The staleness of the state machine is computed from a recent read index.
+    const ageMsMax = this.#service?.ageMsMax ?? null;
+    if (ageMsMax !== null) this.clientService.requestReadIndexIfOlder(now, ageMsMax);
+    this.#timerProposer.propose(now);
     this.clientService.startReads(now);
     this.#step(this.state, now, { kind: "flush" });
     this.#applyConfiguration();
@@ -574,32 +589,32 @@ export class Replica {
   }
 
   #apply({ readsFailed, readsReady }: RaftEffects, isDeferred: boolean): void {
-    const { clientService, stateMachine, state } = this;
+    const { clientService, applier, state } = this;
     clientService.failReads(readsFailed);
     clientService.onReadsConfirmed(readsReady);
-    if (!isDeferred && !clientService.applyCommitted()) {
-      const at = { index: indexAfter(stateMachine.applied), level: stateMachine.level };
+    if (!isDeferred && !applier.applyCommitted(state, clientService)) {
+      const at = { index: indexAfter(applier.applied), level: applier.level };
       this.#failure = unknownCommandError(this.#settings.me, at);
     }
-    this.#deferredTurns = stateMachine.applied < state.commitIndex ? this.#deferredTurns + 1 : 0;
+    this.#deferredTurns = applier.applied < state.commitIndex ? this.#deferredTurns + 1 : 0;
     clientService.answerConfirmedReads(this.#now);
     this.#broadcastHash();
-    state.log.packApplied(stateMachine.applied);
-    this.#watcherGroup.serve(this.#now);
+    state.log.packApplied(applier.applied);
+    this.#service?.serve(this.#now);
   }
 
   /** The leader periodically sends the hash of its store, so that a follower detects if its own store differs. */
   #broadcastHash(): void {
     const { role } = this.state;
     if (role.kind !== "leader") return;
-    const { applied, store } = this.stateMachine;
-    const hash = this.#divergenceCheck.nextHash(this.#now, applied, store.keys.contentHash);
+    const { applied, machine } = this.applier;
+    const hash = this.#divergenceCheck.nextHash(this.#now, applied, machine.hash);
     if (hash === null) return;
     for (const to of role.followers.keys()) this.#transport.sendStoreHash(to, hash);
   }
 
   #wakeAt(): Millis {
-    if (this.stateMachine.applied < this.state.commitIndex) return this.#now;
+    if (this.applier.applied < this.state.commitIndex) return this.#now;
     // While the disk stalls, Raft gets no ticks, so its deadline may be in the past. The server then wakes once per
     // heartbeat interval, and when the fsync completes.
     const raft = this.persister.isStalled(this.#now)
@@ -610,8 +625,11 @@ export class Replica {
       this.#linkMonitor.nextDeadline(),
     );
     const network = minTime(this.#transport.nextDeadline(), probes);
-    const store = minTime(this.#watcherGroup.nextDeadline(), this.#leaseExpirer.nextDeadline());
+    const machine = minTime(
+      this.#service?.nextDeadline() ?? noDeadline,
+      this.#timerProposer.nextDeadline(),
+    );
     const disk = minTime(this.persister.nextDeadline(), this.snapshots.nextDeadline(this.#now));
-    return minTime(minTime(raft, network), minTime(disk, store));
+    return minTime(minTime(raft, network), minTime(disk, machine));
   }
 }

@@ -3,6 +3,7 @@
  * from a peer with a changed incarnation (it has lost its data), and refuses requests that the role of a client does
  * not permit. Messages larger than a datagram are sent in chunks.
  */
+
 import type { Address } from "../base/address.ts";
 import { must } from "../base/assert.ts";
 import {
@@ -22,22 +23,12 @@ import {
   activitySchema,
   type NodeActivity,
 } from "../protocol/activity.ts";
+import type { AdminRequest, AdminResponse } from "../protocol/admin-messages.ts";
 import {
-  type AdminRequest,
-  type AdminResponse,
   adminRequestSchema,
   adminResponseSchema,
-  type ClientRequest,
-  type ClientResponse,
   decodeAdminRequestId,
-  decodeRequestBatch,
-  packResponses,
-  statusRequestSchema,
-  statusResponseSchema,
-  type WatchRequest,
-  watchCancelSchema,
-  watchRequestSchema,
-} from "../protocol/client-messages.ts";
+} from "../protocol/admin-messages.ts";
 import {
   bodyBytesMax,
   type DatagramKind,
@@ -50,6 +41,7 @@ import type { Role } from "../protocol/encryption.ts";
 import {
   clientAddressSchema,
   decodeMessage,
+  EntriesCache,
   encodeMessage,
   entriesBytesMax,
   type IdentityMessage,
@@ -66,9 +58,12 @@ import {
   storeHashSchema,
 } from "../protocol/peer-messages.ts";
 import { ReliableTransfer, type TransferMessage } from "../protocol/reliable-transfer.ts";
+import type { RequestOf, ResponseOf } from "../protocol/requests.ts";
+import { statusRequestSchema, statusResponseSchema } from "../protocol/status-messages.ts";
 import type { Message } from "../raft/message.ts";
 import type { Configuration, MemberInfo } from "../raft/types.ts";
 import type { Counters } from "./counters.ts";
+import type { ServerCodec } from "./machine-definition.ts";
 import { type AddressSettings, clientAddressIntervalMs } from "./peer-addresses.ts";
 import { Peers } from "./peers.ts";
 
@@ -92,12 +87,12 @@ export type IncomingMessage =
   | { readonly kind: "message"; readonly message: Message }
   /** Not sent by the peer: its first datagram has revealed its incarnation, which the journal must record. */
   | { readonly kind: "new-peer"; readonly peer: NodeId; readonly incarnation: number }
-  | { readonly kind: "requests"; readonly requests: readonly ClientRequest[] }
+  | { readonly kind: "requests"; readonly requests: readonly RequestOf<unknown>[] }
   | { readonly kind: "status-request"; readonly id: number }
   | { readonly kind: "activity-request"; readonly request: ActivityRequest }
   | { readonly kind: "admin-request"; readonly request: AdminRequest }
-  | { readonly kind: "watch-request"; readonly request: WatchRequest }
-  | { readonly kind: "watch-cancel"; readonly id: number }
+  /** Any other message of a client. It is for the state machine's service. */
+  | { readonly kind: "service"; readonly message: TransferMessage }
   | { readonly kind: "identity"; readonly from: NodeId; readonly identity: IdentityMessage }
   | { readonly kind: "level-exchange"; readonly from: NodeId; readonly message: LevelMessage }
   | { readonly kind: "store-hash"; readonly from: NodeId; readonly hash: StoreHash }
@@ -130,6 +125,8 @@ export class ReplicaTransport {
   /** Maximum size of the entries in an append that fits one datagram. */
   readonly appendBytesMax: number;
   readonly #settings: ReplicaTransportSettings;
+  readonly #codec: ServerCodec;
+  readonly #entriesCache = new EntriesCache();
   readonly #counters: Counters;
   readonly #report: (event: NodeEvent) => void;
   readonly #servesClients: boolean;
@@ -139,7 +136,7 @@ export class ReplicaTransport {
   readonly #peerTransfers: ReliableTransfer<NodeId>;
   readonly #clientTransfers: ReliableTransfer<string>;
   /** The responses of this turn, by client. `Address` works as a key, because a socket reuses one object per sender. */
-  #responses = new Map<Address, ClientResponse[]>();
+  #responses = new Map<Address, ResponseOf<unknown>[]>();
   /** When this server next tells the other members the address at which clients reach it. `noDeadline` if `clientAddress` is not set. */
   #clientAddressDueAt: Millis;
   #outgoing: DatagramToSend[] = [];
@@ -147,6 +144,7 @@ export class ReplicaTransport {
 
   constructor(options: {
     settings: ReplicaTransportSettings;
+    codec: ServerCodec;
     /** Incarnations of peers from the journal. */
     incarnations: ReadonlyMap<NodeId, number>;
     configuration: Configuration;
@@ -162,6 +160,7 @@ export class ReplicaTransport {
   }) {
     const { settings, incarnations, configuration, random, counters, report } = options;
     this.#settings = settings;
+    this.#codec = options.codec;
     this.#counters = counters;
     this.#report = report;
     this.#servesClients = options.servesClients;
@@ -291,7 +290,7 @@ export class ReplicaTransport {
       return { kind: "requests", requests: [] };
     }
     if (message.kind !== "requests" || role !== "reader") return message;
-    const isWrite = ({ body }: ClientRequest): boolean => body.kind === "write";
+    const isWrite = ({ body }: RequestOf<unknown>): boolean => body.kind === "write";
     for (const { id } of message.requests.filter(isWrite)) this.respond(from, { id, outcome });
     return { ...message, requests: message.requests.filter((request) => !isWrite(request)) };
   }
@@ -299,7 +298,7 @@ export class ReplicaTransport {
   /** A request of a later release is refused, so that its client does not wait for a timeout. */
   #decodeClientMessage({ kind, body }: TransferMessage, from: Address): readonly IncomingMessage[] {
     if (kind === "request-batch") {
-      const requests = decodeRequestBatch(body, (id) => {
+      const requests = this.#codec.decodeRequests(body, (id) => {
         this.#counters.add("requests-unknown");
         this.respond(from, { id, outcome: { kind: "refused", reason: "malformed" } });
       });
@@ -313,17 +312,12 @@ export class ReplicaTransport {
       if (id !== null) this.sendAdminResponse(from, { id, outcome });
       return this.#drop("malformed");
     }
-    if (kind === "watch-request") {
-      const request = watchRequestSchema.decode(body);
-      return request === null ? this.#drop("malformed") : [{ kind, request }];
-    }
     if (kind === "activity-request") {
       const request = activityRequestSchema.decode(body);
       return request === null ? this.#drop("malformed") : [{ kind, request }];
     }
-    if (kind !== "status-request" && kind !== "watch-cancel") return this.#drop("not-for-servers");
-    const request =
-      kind === "watch-cancel" ? watchCancelSchema.decode(body) : statusRequestSchema.decode(body);
+    if (kind !== "status-request") return [{ kind: "service", message: { kind, body } }];
+    const request = statusRequestSchema.decode(body);
     return request === null ? this.#drop("malformed") : [{ kind, id: request.id }];
   }
 
@@ -335,7 +329,7 @@ export class ReplicaTransport {
   // Sending.
 
   sendMessage(message: Message): void {
-    this.#sendToPeer(message.to, message.kind, encodeMessage(message));
+    this.#sendToPeer(message.to, message.kind, encodeMessage(message, this.#entriesCache));
   }
 
   sendRepairRequest(to: NodeId, request: RepairRequest): void {
@@ -386,7 +380,7 @@ export class ReplicaTransport {
   }
 
   /** Responses to one client share datagrams, which are sent at the end of the turn. */
-  respond(to: Address, response: ClientResponse): void {
+  respond(to: Address, response: ResponseOf<unknown>): void {
     const responses = this.#responses.get(to);
     if (responses === undefined) this.#responses.set(to, [response]);
     else responses.push(response);
@@ -395,7 +389,7 @@ export class ReplicaTransport {
   #sendResponses(): void {
     if (this.#responses.size === 0) return;
     for (const [to, responses] of this.#responses) {
-      for (const body of packResponses(responses, this.bodyBytesMax))
+      for (const body of this.#codec.packResponses(responses, this.bodyBytesMax))
         this.sendToClient(to, "response-batch", body);
     }
     // A new Map, not `clear()`: after `clear()`, the runtime links the Map's old hash table to the new one. Once one of

@@ -14,8 +14,7 @@ import { WatchClient, type WatchEnded } from "../client/watch-client.ts";
 import type { DatagramToSend, ReceivedDatagram } from "../protocol/datagram.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
 import { SecureChannels } from "../protocol/secure-channels.ts";
-import type { KeyVersion, Operation } from "../store/command.ts";
-import type { StoreLimits } from "../store/store.ts";
+import type { KeyVersion, Operation, StoreLimits } from "../store/command.ts";
 import type { SimClock } from "./clock.ts";
 import type { SimNetwork } from "./network.ts";
 

@@ -11,7 +11,7 @@ import { emptyConfiguration, memberIds } from "../raft/membership.ts";
 import { defaultRaftTiming } from "../raft/state.ts";
 import type { EntryId } from "../raft/types.ts";
 import { installRepairedJournal } from "../storage/install-repaired.ts";
-import { SnapshotEncoder } from "../storage/snapshot/format.ts";
+import { SnapshotEncoder } from "../storage/snapshot.ts";
 import { storeLimits } from "../store/command.ts";
 import { SimClient, type SimClientOptions, SimWatcher, type SimWatchOptions } from "./client.ts";
 import { SimClock } from "./clock.ts";

@@ -3,6 +3,7 @@
  * that a run is reproducible; for some, the client history is also checked for linearizability
  * without looking at the log.
  */
+
 import { AssertionError } from "../base/assert.ts";
 import { errorMessage } from "../base/error.ts";
 import type { Millis } from "../base/ids.ts";
@@ -20,8 +21,10 @@ import {
   type PlanOptions,
   type SimulationPlan,
 } from "./plan.ts";
+import { StoreWorld } from "./store-world.ts";
+import type { SimulatedClients } from "./workload/clients.ts";
 import { Workload } from "./workload/workload.ts";
-import { World } from "./world.ts";
+import type { World } from "./world.ts";
 
 export type SimulationPhase = "safety" | "liveness";
 
@@ -54,7 +57,7 @@ export type RunOptions = PlanOptions & {
   /** Whether the run ends after the phase with faults. */
   readonly skipsLiveness?: boolean;
   /** Called before the servers start. Tests of the checkers introduce a bug with it. */
-  readonly observe?: (world: World) => void;
+  readonly observe?: (world: StoreWorld) => void;
 };
 
 /** Ends the fault phase even if the servers make hardly any steps. */
@@ -62,10 +65,31 @@ const simulatedMsMax = 600_000;
 
 export function runSeed(seed: number, options: RunOptions = {}): SimulationResult {
   const plan = drawPlan(seed, options);
-  const world = new World(plan);
+  const world = new StoreWorld(plan);
   world.trace.onLine = options.onLine ?? null;
   options.observe?.(world);
   const workload = new Workload(world);
+  const { failure, exemptions } = runPhases(world, workload, options);
+  collectCoverage(world, workload);
+  return {
+    plan,
+    failure,
+    hash: world.trace.hash,
+    coverage: world.coverage,
+    steps: world.steps,
+    simulatedMs: world.now,
+    exemptions,
+    requests: world.oracle.requests,
+  };
+}
+
+/** Runs a world of any state machine: the phase with faults, then the liveness phase. */
+export function runPhases(
+  world: World,
+  workload: SimulatedClients,
+  options: Pick<RunOptions, "skipsLiveness"> = {},
+): Pick<SimulationResult, "failure" | "exemptions"> {
+  const { plan } = world;
   const faults = new FaultInjector(world, workload);
   const liveness = new LivenessChecker(world, faults, workload);
   let phase: SimulationPhase = "safety";
@@ -83,17 +107,8 @@ export function runSeed(seed: number, options: RunOptions = {}): SimulationResul
     const { steps: step, now: at, trace } = world;
     failure = toFailure(error, { phase, step, at, lastEvents: trace.lines() });
   }
-  collectCoverage(world, workload);
-  return {
-    plan,
-    failure,
-    hash: world.trace.hash,
-    coverage: world.coverage,
-    steps: world.steps,
-    simulatedMs: world.now,
-    exemptions: liveness.exemptions,
-    requests: world.oracle.requests,
-  };
+  for (const server of world.servers) world.collectCounters(server);
+  return { failure, exemptions: liveness.exemptions };
 }
 
 function toFailure(
@@ -114,10 +129,7 @@ function toFailure(
 /** Adds the counters that are only known at the end. The checkers count the others themselves. */
 function collectCoverage(world: World, { watches }: Workload): void {
   const { coverage } = world;
-  for (const server of world.servers) {
-    world.collectCounters(server);
-    coverage.add("overflowed", server.overflowed);
-  }
+  for (const server of world.servers) coverage.add("overflowed", server.overflowed);
   for (const { rotations } of world.durableStates.values())
     coverage.add("rotations", Math.max(0, rotations));
   const counts = { ...world.cluster.network.counts, ...world.delivery.counts };

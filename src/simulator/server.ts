@@ -12,6 +12,7 @@ import type { Network } from "../base/network.ts";
 import type { NodeEvent } from "../base/node-event.ts";
 import { type Random, seededRandom } from "../base/random.ts";
 import { firstLevel, latestLevel } from "../machine/feature-level.ts";
+import type { StateMachine } from "../machine/state-machine.ts";
 import type { DatagramToSend } from "../protocol/datagram.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
 import {
@@ -22,6 +23,7 @@ import {
 } from "../protocol/secure-channels.ts";
 import { step } from "../raft/raft.ts";
 import type { Configuration } from "../raft/types.ts";
+import type { MachineDefinition } from "../replica/machine-definition.ts";
 import type { AddressSettings } from "../replica/peer-addresses.ts";
 import { RepairingReplica } from "../replica/repair/repairing-replica.ts";
 import { Replica, type ReplicaInput, type ReplicaSettings } from "../replica/replica.ts";
@@ -31,7 +33,9 @@ import { installRepairedJournal, type RepairedJournal } from "../storage/install
 import type { Journal } from "../storage/journal.ts";
 import { openJournal, type RecoveredJournal } from "../storage/open-journal.ts";
 import { type OpenOrSalvageResult, openOrSalvage } from "../storage/salvage.ts";
-import type { StoreLimits } from "../store/store.ts";
+import type { StoreLimits } from "../store/command.ts";
+import { StoreMachine, storeDefinition } from "../store/machine.ts";
+import type { Store } from "../store/store.ts";
 import { LocalClock, type SimClock } from "./clock.ts";
 import { PowerCut, SimDisk } from "./disk.ts";
 import type { SimNetwork } from "./network.ts";
@@ -60,6 +64,8 @@ export type SimServerSettings = Pick<
   readonly openChannels?: (options: SecureChannelsOptions) => Channels;
   /** What the server does if its journal is damaged. Default: refuse to start. */
   readonly damagedJournalPolicy?: "repair" | "refuse";
+  /** Default: the store, with the following limits. */
+  readonly definition?: MachineDefinition;
   readonly storeLimits: StoreLimits;
   /** The limits that differ from feature level 2 on. */
   readonly raisedLimits?: Partial<StoreLimits>;
@@ -69,6 +75,12 @@ export const limitsOf =
   ({ storeLimits, raisedLimits }: Pick<SimServerSettings, "storeLimits" | "raisedLimits">) =>
   (level: FeatureLevel): StoreLimits =>
     level === firstLevel ? storeLimits : { ...storeLimits, ...raisedLimits };
+
+/** The store of a replica that runs the store. Callers must not change it. */
+export function storeOf({ machine }: Replica): Store {
+  assert(machine instanceof StoreMachine, "the replica runs the store");
+  return machine.store;
+}
 
 const shutdownTiming = { transferMs: 1500, lastSyncMs: 1000, pollMs: 10 } as const;
 
@@ -112,6 +124,7 @@ type RunningProcess = { readonly network: Network; readonly channels: Channels }
 );
 
 export class SimServer {
+  readonly definition: MachineDefinition;
   readonly disk: SimDisk;
   readonly localClock: LocalClock;
   readonly events: NodeEvent[] = [];
@@ -144,6 +157,8 @@ export class SimServer {
     random: Random;
   }) {
     this.#settings = parts.settings;
+    this.definition =
+      parts.settings.definition ?? storeDefinition({ limitsAt: limitsOf(parts.settings) });
     this.#clock = parts.clock;
     this.#network = parts.network;
     this.#random = parts.random;
@@ -217,7 +232,7 @@ export class SimServer {
     counters?.add(`dropped-${reason}`);
   }
 
-  #open(): OpenOrSalvageResult {
+  #open(): OpenOrSalvageResult<StateMachine> {
     const { disk } = this;
     const settings = this.#settings;
     const options = {
@@ -229,25 +244,34 @@ export class SimServer {
         configuration: settings.configuration,
       },
       segmentBytesMax: settings.segmentBytesMax,
+      restore: this.definition.restore,
     };
     if (settings.damagedJournalPolicy === "repair") return openOrSalvage(options);
     return { kind: "opened", ...openJournal(options) };
   }
 
-  createProcess(opening: OpenOrSalvageResult) {
+  createProcess(opening: OpenOrSalvageResult<StateMachine>) {
     const now = this.localClock.now();
     const random = this.#random;
-    const own = { ...this.#settings, me: this.id, limitsAt: limitsOf(this.#settings) };
+    const own = { ...this.#settings, me: this.id };
+    const { definition } = this;
     if (opening.kind === "damaged") {
       const { salvage, error: openError } = opening;
       const settings = { ...own, ...salvage.identity };
-      const repairer = new RepairingReplica({ settings, salvage, openError, random, now });
+      const repairer = new RepairingReplica({
+        settings,
+        definition,
+        salvage,
+        openError,
+        random,
+        now,
+      });
       return { kind: "repairer", repairer } as const;
     }
     const { journal, recovered } = opening;
     const settings = { ...own, ...recovered.identity };
     const step = this.runRaftStep;
-    const replica = new Replica({ settings, journal, recovered, random, now, step });
+    const replica = new Replica({ settings, definition, journal, recovered, random, now, step });
     return { kind: "replica", replica, journal } as const;
   }
 
@@ -264,7 +288,7 @@ export class SimServer {
     this.disk.onProcessExit();
   }
 
-  /** Stops the process as SIGTERM does (node/run-node.ts): a leader transfers its leadership, then the journal gets its trailer. */
+  /** Stops the process as SIGTERM does (node/start-node.ts): a leader transfers its leadership, then the journal gets its trailer. */
   shutDown(): void {
     const running = this.#running;
     if (running?.kind !== "replica") return this.kill();

@@ -15,16 +15,17 @@ import { symbolOrString, tagged } from "../base/sexpr.ts";
 import { firstLevel } from "../machine/feature-level.ts";
 import { keysOf, type RoleKeys, wellKnownKeys } from "../protocol/encryption.ts";
 import type { RaftState } from "../raft/state.ts";
+import type { MachineDefinition } from "../replica/machine-definition.ts";
+import type { MachineModel } from "./checkers/committed-log.ts";
 import { DurableState } from "./checkers/durable-state.ts";
 import { Violation } from "./checkers/invariants.ts";
 import { MessageChecker } from "./checkers/messages.ts";
-import { Oracle } from "./checkers/oracle.ts";
 import { SafetyChecker } from "./checkers/safety.ts";
 import { SimCluster } from "./cluster.ts";
 import { Coverage, type CoverageName } from "./coverage.ts";
 import { PowerCut } from "./disk.ts";
 import { FaultyDelivery } from "./faults/network-faults.ts";
-import { maxClockSlowdown, type SimulationPlan } from "./plan.ts";
+import type { SimulationPlan } from "./plan.ts";
 import type { SimServer } from "./server.ts";
 import { receivedToSexp, sentToSexp, Trace } from "./trace.ts";
 
@@ -51,7 +52,14 @@ const countedEvents: { readonly [Code in NodeEventCode]?: CoverageName } = {
   "transfer-campaign-started": "transfers-completed",
 };
 
-export class World {
+/** The state machine that the servers run, and its reference model. */
+export type Subject<Model extends MachineModel> = {
+  /** Default: the store. */
+  readonly definition?: MachineDefinition;
+  readonly createModel: (coverage: Coverage) => Model;
+};
+
+export class World<Model extends MachineModel = MachineModel> {
   readonly plan: SimulationPlan;
   readonly cluster: SimCluster;
   readonly delivery: FaultyDelivery;
@@ -59,7 +67,7 @@ export class World {
   readonly coverage = new Coverage();
   readonly durableStates = new Map<NodeId, DurableState>();
   readonly safety: SafetyChecker;
-  readonly oracle: Oracle;
+  readonly model: Model;
   readonly messages: MessageChecker;
   readonly downReasons = new Map<NodeId, DownReason>();
   /** Number of server steps so far. */
@@ -71,20 +79,20 @@ export class World {
   readonly keys: RoleKeys;
   readonly servers: readonly SimServer[];
 
-  constructor(plan: SimulationPlan) {
+  constructor(plan: SimulationPlan, { createModel, ...machine }: Subject<Model>) {
     this.plan = plan;
     const bytes = encodeUtf8("a secret of the seed");
     this.keys = plan.hasSecret ? keysOf({ kind: "peer", bytes }) : wellKnownKeys;
     // The plan contains the settings of the servers.
-    const settings = { ...plan, keys: this.keys };
+    const settings = { ...plan, ...machine, keys: this.keys };
     this.cluster = new SimCluster({ ...plan, seed: plan.seed * 2 + 1, host: "10.0.0.1", settings });
     this.servers = [...this.cluster.servers.values()];
     for (const server of this.servers)
       if (plan.oldServers.includes(server.id)) server.changeRelease(firstLevel);
     this.delivery = new FaultyDelivery(plan.networkFaults, this.randomStream("network"));
     this.cluster.network.deliveryModel = this.delivery;
+    this.model = createModel(this.coverage);
     this.safety = new SafetyChecker(this);
-    this.oracle = new Oracle(this.safety, maxClockSlowdown(plan), this.coverage);
     this.messages = new MessageChecker(plan.datagramBytesMax, this.safety, this.coverage);
     for (const server of this.servers) this.#installHooks(server);
   }

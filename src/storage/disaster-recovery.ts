@@ -5,6 +5,7 @@
  * other node would vote for it (paper 5.4.1). If a majority of the journals is complete, it contains all acknowledged
  * writes. Of a damaged journal, only the entries before the first missing one are used.
  */
+
 import {
   indexAfter,
   type LogIndex,
@@ -14,19 +15,16 @@ import {
   noTerm,
   type Term,
 } from "../base/ids.ts";
+import type { Restore, SectionReader } from "../machine/state-machine.ts";
 import { isLessUpToDate } from "../raft/log.ts";
 import type { Configuration, Entry, EntryId } from "../raft/types.ts";
 import { hasLostEnd } from "./copy-detection.ts";
 import type { Disk } from "./disk.ts";
+import type { UnrecoverableReason } from "./errors.ts";
 import type { RepairedJournal } from "./install-repaired.ts";
 import type { RecoveredSnapshot } from "./open-journal.ts";
-import {
-  needsSnapshot,
-  type SalvagedJournal,
-  salvageJournal,
-  type UnrecoverableReason,
-} from "./salvage.ts";
-import { encodeSnapshot } from "./snapshot/format.ts";
+import { needsSnapshot, type SalvagedJournal, salvageJournal } from "./salvage.ts";
+import { encodeSnapshot } from "./snapshot.ts";
 
 type IndexRange = { readonly from: number; readonly to: number };
 
@@ -55,8 +53,12 @@ export type JournalCandidate =
 
 export type ReadableCandidate = Extract<JournalCandidate, { kind: "readable" }>;
 
-export function readCandidate(disk: Disk, node: NodeId): JournalCandidate {
-  const result = salvageJournal(disk, { node, cluster: 0 });
+export function readCandidate(
+  disk: Disk,
+  node: NodeId,
+  restore: Restore<unknown>,
+): JournalCandidate {
+  const result = salvageJournal(disk, { node, cluster: 0 }, restore);
   if (result.kind === "unrecoverable") return { kind: "unreadable", node, reason: result.reason };
   return toCandidate(result.salvage, hasLostEnd(disk, node));
 }
@@ -147,11 +149,12 @@ export function estimateLoss(
  * Returns the journal of every node of the new cluster: the same snapshot and entries. The new nodes have not voted and
  * know no peers. The last entry is a configuration with the new members, so earlier membership changes have no effect.
  */
-export function planRecoveredJournal(
+export function planRecoveredJournal<Content>(
   salvage: Pick<SalvagedJournal, "log" | "state" | "configuration"> & {
-    readonly snapshot: Pick<RecoveredSnapshot, "metadata" | "store"> | null;
+    readonly snapshot: Pick<RecoveredSnapshot<Content>, "metadata" | "content"> | null;
   },
   { cluster, configuration }: { readonly cluster: number; readonly configuration: Configuration },
+  sectionsOf: (content: Content) => SectionReader,
 ): Omit<RepairedJournal, "identity"> {
   const { log, state, snapshot } = salvage;
   const entries = log.entriesBeforeGap;
@@ -166,7 +169,9 @@ export function planRecoveredJournal(
     body: configuration,
   };
   const encoded =
-    snapshot === null ? null : encodeSnapshot({ ...snapshot.metadata, cluster }, snapshot.store);
+    snapshot === null
+      ? null
+      : encodeSnapshot({ ...snapshot.metadata, cluster }, sectionsOf(snapshot.content));
   return {
     segment: 0,
     openCount: 0,

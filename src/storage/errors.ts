@@ -8,9 +8,8 @@ import type { JournalEnd } from "./journal.ts";
 import type { Inconsistency } from "./journal-state.ts";
 import type { JournalIdentity } from "./record.ts";
 import type { BadRecordReason } from "./record-reader.ts";
-import type { UnrecoverableReason } from "./salvage.ts";
 import type { JournalProblem, ScanResult, SegmentOrderProblem } from "./scan.ts";
-import type { SnapshotLoadFailure, SnapshotProblem } from "./snapshot/format.ts";
+import type { SnapshotLoadFailure, SnapshotProblem } from "./snapshot.ts";
 
 type JournalLocation = { readonly folder: string; readonly node: NodeId };
 
@@ -55,6 +54,14 @@ export const unrecoverableJournalError = (
       { purpose: "replace the node with a new one", command: `cluster replace ${node}` },
     ],
   });
+
+/** Why a damaged journal cannot be repaired from other nodes. */
+export type UnrecoverableReason =
+  | "identity-lost"
+  | "end-lost"
+  | "inconsistent"
+  | "incompatible"
+  | "other-identity";
 
 /** Why nothing can be recovered from a damaged journal. */
 export const unrecoverableReasons: Readonly<Record<UnrecoverableReason, string>> = {

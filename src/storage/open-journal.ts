@@ -3,9 +3,11 @@
  * a torn write. Fails if the journal is damaged or belongs to another node or cluster. Nothing is changed before all
  * files have been verified.
  */
+
 import { assert, must } from "../base/assert.ts";
 import { bytesEqual } from "../base/bytes.ts";
 import { logIndex, type NodeId, noIndex, noTerm } from "../base/ids.ts";
+import type { Restore } from "../machine/state-machine.ts";
 import type {
   Configuration,
   Entry,
@@ -14,7 +16,6 @@ import type {
   SnapshotId,
   SnapshotMetadata,
 } from "../raft/types.ts";
-import type { Store } from "../store/store.ts";
 import { createTemporaryFile, type Disk } from "./disk.ts";
 import {
   describeReadablePart,
@@ -48,16 +49,12 @@ import {
   writeChecksums,
 } from "./record.ts";
 import { fileSource } from "./record-reader.ts";
-import {
-  findSegmentFiles,
-  type ScanResult,
-  type SegmentFile,
-  type SegmentFiles,
-  scanJournal,
-} from "./scan.ts";
-import { loadSnapshot } from "./snapshot/format.ts";
+import { type ScanResult, type SegmentFile, scanJournal } from "./scan.ts";
+import { findSegmentFiles, type SegmentFiles } from "./segment-files.ts";
+import type { SnapshotHeader } from "./snapshot.ts";
+import { loadSnapshot } from "./snapshot.ts";
 
-export type JournalOpenOptions = {
+export type JournalOpenOptions<Content = unknown> = {
   readonly disk: Disk;
   readonly node: NodeId;
   /** Expected cluster id; 0 if unknown. */
@@ -65,6 +62,8 @@ export type JournalOpenOptions = {
   /** Values for a new journal. An existing journal keeps its own. */
   readonly create: { readonly incarnation: number; readonly configuration: Configuration };
   readonly segmentBytesMax?: number;
+  /** Loads the active snapshot. */
+  readonly restore: Restore<Content>;
 };
 
 /** A torn write that was truncated, and the backup of its bytes. */
@@ -76,14 +75,14 @@ type TruncatedTail = {
 };
 
 /** Contents of a journal after opening. All of it is durable. */
-export type RecoveredJournal = {
+export type RecoveredJournal<Content = unknown> = {
   readonly origin: "created" | "opened";
   readonly identity: JournalIdentity;
   /** How often the journal has been opened, including this time. */
   readonly openCount: number;
   readonly hardState: HardState;
   /** The active snapshot. It ends at or after `base`. Null if the log is complete. */
-  readonly snapshot: RecoveredSnapshot | null;
+  readonly snapshot: RecoveredSnapshot<Content> | null;
   /** The entry before the first one in `entries`. */
   readonly base: EntryId;
   readonly entries: readonly Entry[];
@@ -96,20 +95,24 @@ export type RecoveredJournal = {
   readonly segmentCount: number;
 };
 
-export type RecoveredSnapshot = {
+export type RecoveredSnapshot<Content = unknown> = {
   readonly id: SnapshotId;
-  readonly metadata: SnapshotMetadata;
+  readonly metadata: SnapshotMetadata & Pick<SnapshotHeader, "level">;
   /** The state in the snapshot. */
-  readonly store: Store;
+  readonly content: Content;
 };
 
-export type OpenedJournal = { readonly journal: Journal; readonly recovered: RecoveredJournal };
+export type OpenedJournal<Content = unknown> = {
+  readonly journal: Journal;
+  readonly recovered: RecoveredJournal<Content>;
+};
 
 /** Throws an OperatorError if the journal cannot be opened. */
-export const openJournal = (options: JournalOpenOptions): OpenedJournal =>
-  withOpenErrors(options.disk, () => openOrCreate(options));
+export const openJournal = <Content>(
+  options: JournalOpenOptions<Content>,
+): OpenedJournal<Content> => withOpenErrors(options.disk, () => openOrCreate(options));
 
-function openOrCreate(options: JournalOpenOptions): OpenedJournal {
+function openOrCreate<Content>(options: JournalOpenOptions<Content>): OpenedJournal<Content> {
   const { disk, node } = options;
   finishInterruptedInstall(disk, node);
   const found = findSegmentFiles(disk, node);
@@ -142,11 +145,11 @@ function createJournal(options: JournalOpenOptions): void {
   disk.syncFolder();
 }
 
-function openExisting(
-  options: JournalOpenOptions,
+function openExisting<Content>(
+  options: JournalOpenOptions<Content>,
   origin: RecoveredJournal["origin"],
   found: SegmentFiles,
-): OpenedJournal {
+): OpenedJournal<Content> {
   const { disk, node } = options;
   const scan = scanJournal(found.files, { from: "first-segment", keep: "entries" });
   const first = validateFiles(options, scan);
@@ -160,7 +163,7 @@ function openExisting(
   const openCount = scan.openCount + 1;
   const activeSegment = confirmDurable(disk, { node, scan, openCount, files: found.files });
   removeUnusedSnapshots(disk, node, state.snapshot);
-  const recovered: RecoveredJournal = {
+  const recovered: RecoveredJournal<Content> = {
     origin,
     identity: first.identity,
     openCount,
@@ -203,14 +206,14 @@ function findLogStart(scan: ScanResult, snapshot: RecoveredSnapshot | null): Log
 }
 
 /** Throws if the snapshot file is missing or differs from its record. */
-function loadRequiredSnapshot(
-  { disk, node }: JournalOpenOptions,
+function loadRequiredSnapshot<Content>(
+  { disk, node, restore }: JournalOpenOptions<Content>,
   id: SnapshotId,
-): RecoveredSnapshot {
+): RecoveredSnapshot<Content> {
   const name = snapshotName(node, id.last.index);
   const isThere = disk.list().includes(name);
-  const loaded = isThere ? loadSnapshot(fileSource(disk, name), id) : missingSnapshot;
-  if (loaded.kind === "loaded") return { id, metadata: loaded.header, store: loaded.store };
+  const loaded = isThere ? loadSnapshot(fileSource(disk, name), id, restore) : missingSnapshot;
+  if (loaded.kind === "loaded") return { id, metadata: loaded.header, content: loaded.content };
   throw unreadableSnapshotError({ folder: disk.folder, node }, name, loaded);
 }
 

@@ -58,7 +58,7 @@
  *    0  u16  node     2  u48  incarnation
  *
  * SNAPSHOT (kind 6): the snapshot file node<n>.<index>.snap, which is durable, replaces the log up to its last
- * entry (snapshot/format.ts).
+ * entry (snapshot.ts).
  *    0  u48  index of the last included entry     6  u48  term of that entry
  *   12  u48  length of the file     18  u32  checksum of its last block
  *   22  u8   log: 0 kept, the log contains that entry; 1 discarded, it does not, and restarts after the snapshot

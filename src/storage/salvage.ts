@@ -2,12 +2,15 @@
  * Opens a journal. If it is damaged, finds out which entries are missing, so that the node can fetch them from other nodes
  * (docs/file-format.md, "Repair"). Does not change a damaged journal.
  */
+
 import { assert } from "../base/assert.ts";
 import { OperatorError } from "../base/error.ts";
 import { maxIndex, type NodeId } from "../base/ids.ts";
+import type { Restore } from "../machine/state-machine.ts";
 import { memberIds } from "../raft/membership.ts";
 import type { Configuration, SnapshotId } from "../raft/types.ts";
 import type { Disk } from "./disk.ts";
+import type { UnrecoverableReason } from "./errors.ts";
 import { unrecoverableJournalError, withOpenErrors } from "./errors.ts";
 import { parseSnapshotName, snapshotNames } from "./file-names.ts";
 import type { RepairedJournal } from "./install-repaired.ts";
@@ -21,22 +24,19 @@ import {
 import type { PartialLog } from "./partial-log.ts";
 import type { JournalIdentity } from "./record.ts";
 import { fileSource } from "./record-reader.ts";
-import {
-  type DamagedRange,
-  findSegmentFiles,
-  type ScanResult,
-  type SegmentFile,
-  scanJournal,
-} from "./scan.ts";
-import { loadSnapshot } from "./snapshot/format.ts";
+import { type DamagedRange, type ScanResult, type SegmentFile, scanJournal } from "./scan.ts";
+import { findSegmentFiles } from "./segment-files.ts";
+import { loadSnapshot } from "./snapshot.ts";
 
-export type OpenOrSalvageResult =
-  | ({ readonly kind: "opened" } & OpenedJournal)
+export type OpenOrSalvageResult<Content = unknown> =
+  | ({ readonly kind: "opened" } & OpenedJournal<Content>)
   /** `error` is the error of openJournal. */
   | { readonly kind: "damaged"; readonly salvage: SalvagedJournal; readonly error: OperatorError };
 
 /** Throws an OperatorError if the journal can be neither opened nor repaired. */
-export function openOrSalvage(options: JournalOpenOptions): OpenOrSalvageResult {
+export function openOrSalvage<Content>(
+  options: JournalOpenOptions<Content>,
+): OpenOrSalvageResult<Content> {
   try {
     return { kind: "opened", ...openJournal(options) };
   } catch (error) {
@@ -48,22 +48,22 @@ export function openOrSalvage(options: JournalOpenOptions): OpenOrSalvageResult 
 }
 
 function salvageOrThrow(
-  { disk, node, cluster }: JournalOpenOptions,
+  { disk, node, cluster, restore }: JournalOpenOptions,
   openError: OperatorError,
 ): SalvagedJournal {
-  const result = withOpenErrors(disk, () => salvageJournal(disk, { node, cluster }));
+  const result = withOpenErrors(disk, () => salvageJournal(disk, { node, cluster }, restore));
   if (result.kind === "salvaged") return result.salvage;
   throw unrecoverableJournalError(openError, { node, reason: result.reason });
 }
 
-export type SalvagedJournal = {
+export type SalvagedJournal<Content = unknown> = {
   readonly identity: JournalIdentity;
   readonly segment: number;
   readonly openCount: number;
   readonly state: JournalState;
   readonly log: PartialLog;
   /** The newest valid snapshot; null if there is none. */
-  readonly snapshot: RecoveredSnapshot | null;
+  readonly snapshot: RecoveredSnapshot<Content> | null;
   /** The configuration at the base of the log. */
   readonly configuration: Configuration;
   /** All other nodes that occur in any configuration. */
@@ -72,27 +72,20 @@ export type SalvagedJournal = {
   readonly damagedSnapshots: readonly string[];
 };
 
-/** Why a damaged journal cannot be repaired from other nodes. */
-export type UnrecoverableReason =
-  | "identity-lost"
-  | "end-lost"
-  | "inconsistent"
-  | "incompatible"
-  | "other-identity";
-
-type SalvageResult =
-  | { readonly kind: "salvaged"; readonly salvage: SalvagedJournal }
+type SalvageResult<Content> =
+  | { readonly kind: "salvaged"; readonly salvage: SalvagedJournal<Content> }
   | { readonly kind: "unrecoverable"; readonly reason: UnrecoverableReason };
 
 /** Reads all usable records of a damaged journal. */
-export function salvageJournal(
+export function salvageJournal<Content>(
   disk: Disk,
   owner: { readonly node: NodeId; readonly cluster: number },
-): SalvageResult {
+  restore: Restore<Content>,
+): SalvageResult<Content> {
   const result = salvageSegments(findSegmentFiles(disk, owner.node).files, owner);
   if (result.kind === "unrecoverable") return result;
   const { identity, state, log } = result.salvage;
-  const { snapshot, damagedSnapshots } = findNewestSnapshot(disk, identity);
+  const { snapshot, damagedSnapshots } = findNewestSnapshot(disk, identity, restore);
   if (snapshot !== null) {
     state.setSnapshotConfiguration(snapshot.metadata);
     log.rebaseOnSnapshot(snapshot.metadata.last);
@@ -110,7 +103,7 @@ export function salvageJournal(
 export function salvageSegments(
   files: readonly SegmentFile[],
   { node, cluster }: { readonly node: NodeId; readonly cluster: number },
-): SalvageResult {
+): SalvageResult<never> {
   const scan = scanJournal(files, { from: "any-segment", keep: "entries", policy: "salvage" });
   const reason = unrecoverableReason(scan);
   if (reason !== null) return { kind: "unrecoverable", reason };
@@ -162,17 +155,21 @@ const allMembers = (configurations: readonly Configuration[]): readonly NodeId[]
  * Finds the newest valid snapshot, even if no readable record refers to it. A snapshot contains only committed entries and
  * is complete before it gets this name.
  */
-function findNewestSnapshot(
+function findNewestSnapshot<Content>(
   disk: Disk,
   { node, cluster }: JournalIdentity,
-): { readonly snapshot: RecoveredSnapshot | null; readonly damagedSnapshots: readonly string[] } {
+  restore: Restore<Content>,
+): {
+  readonly snapshot: RecoveredSnapshot<Content> | null;
+  readonly damagedSnapshots: readonly string[];
+} {
   const names = snapshotNames(node, disk.list()).filter((name) => parseSnapshotName(name) !== null);
   const damagedSnapshots: string[] = [];
   for (const name of [...names].sort().reverse()) {
-    const loaded = loadSnapshot(fileSource(disk, name), null);
+    const loaded = loadSnapshot(fileSource(disk, name), null, restore);
     if (loaded.kind === "loaded" && loaded.header.cluster === cluster) {
-      const { header: metadata, store, id } = loaded;
-      return { snapshot: { id, metadata, store }, damagedSnapshots };
+      const { header: metadata, content, id } = loaded;
+      return { snapshot: { id, metadata, content }, damagedSnapshots };
     }
     damagedSnapshots.push(name);
   }

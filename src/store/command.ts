@@ -4,9 +4,10 @@
  * Keys are binary strings (base/bytes.ts), values are bytes. The revision of the store is 1 while it is empty, and
  * increases by 1 with each log entry that changes a key. The revision of a key is that of its last write.
  */
+
 import { unreachable } from "../base/assert.ts";
-import { toBinaryString } from "../base/bytes.ts";
 import { type Millis, noRevision, type Revision } from "../base/ids.ts";
+import type { SessionId, SessionReply } from "../machine/sessions.ts";
 import type { IncrementError } from "./increment.ts";
 
 /** The limits of the latest feature level. `apply` uses those of the level of its store (levels.ts). */
@@ -71,9 +72,6 @@ export const storeLimits = {
 } as const;
 
 export type StoreLimits = { readonly [Name in keyof typeof storeLimits]: number };
-
-/** Log index of the entry that registered the session (dissertation 6.3). */
-export type SessionId = number;
 
 /** Chosen by the client, or the log index of the entry that created the lease. */
 export type LeaseId = number;
@@ -436,15 +434,7 @@ export type Reply =
   | { readonly kind: "expired"; readonly leases: readonly LeaseId[]; readonly keys: number }
   /** Nothing was written. `revision` is the current revision of the key, 0 if it does not exist. */
   | { readonly kind: "condition-failed"; readonly revision: Revision }
-  /** The session has expired. It is unknown whether an earlier attempt of this request took effect. */
-  | { readonly kind: "session-unknown" }
-  /** The client has acknowledged the reply to this request before, so the store has dropped it. */
-  | { readonly kind: "already-acknowledged" }
-  /**
-   * `sequence` is too far ahead of `acknowledged` (see `sessionWindow`). Nothing was changed; a later retry can
-   * succeed.
-   */
-  | { readonly kind: "window-exceeded" };
+  | SessionReply;
 
 export const txnRefusals = [
   "not-an-integer",
@@ -469,25 +459,3 @@ export type TxnOperationReply = Extract<
       | "transacted";
   }
 >;
-
-/**
- * A put without a condition, as offsets into its encoded command. Nearly all writes are such puts, and this form avoids
- * creating an object for each part.
- */
-export type EncodedPut = {
-  session: SessionId;
-  sequence: number;
-  acknowledged: number;
-  bytes: Uint8Array;
-  keyFrom: number;
-  keyTo: number;
-  valueFrom: number;
-  valueTo: number;
-};
-
-export const decodePutKey = ({ bytes, keyFrom, keyTo }: EncodedPut): string =>
-  toBinaryString(bytes, keyFrom, keyTo);
-
-/** Returns a copy. */
-export const decodePutValue = ({ bytes, valueFrom, valueTo }: EncodedPut): Uint8Array =>
-  bytes.slice(valueFrom, valueTo);

@@ -28,8 +28,6 @@ function finalizeHash(bits: number): number {
 export const addToHash = (sum: number, item: number): number => (sum + item) >>> 0;
 export const removeFromHash = (sum: number, item: number): number => (sum - item) >>> 0;
 
-export const formatHash = (sum: number): string => sum.toString(16).padStart(8, "0");
-
 type Contents = {
   readonly keys: Iterable<
     readonly [string, { readonly value: Uint8Array; readonly revision: Revision }]

@@ -21,13 +21,27 @@ export class HashIndex {
   readonly #shards = new Array<Int32Array>(1 << shardBits).fill(emptyShard);
   readonly #shardSizes = new Int32Array(1 << shardBits);
   readonly #hasKey: HasKey;
+  readonly #seed: number;
 
-  constructor(hasKey: HasKey) {
+  /** With a known seed, a client could choose keys that all collide. The replicated state does not depend on it. */
+  constructor(hasKey: HasKey, seed = 0x811c9dc5) {
     this.#hasKey = hasKey;
+    this.#seed = seed | 0;
+  }
+
+  /**
+   * FNV-1a, and then all bits are mixed. Without that, keys that are binary counters would fill all shards evenly, and all shards
+   * would grow in the same turn.
+   */
+  bucketHash({ bytes, from, to }: ByteRange): number {
+    let hash = this.#seed;
+    for (let at = from; at < to; at++) hash = Math.imul(hash ^ bytes[at]!, 0x01000193);
+    hash = Math.imul(hash ^ (hash >>> 15), 0x85ebca6b);
+    return hash ^ (hash >>> 13);
   }
 
   /** Returns `noRecord` if the index does not have the key. */
-  find(key: ByteRange, hash = bucketHash(key)): SlabPointer {
+  find(key: ByteRange, hash = this.bucketHash(key)): SlabPointer {
     const buckets = this.#shards[shardOf(hash)]!;
     for (let bucket = firstBucket(buckets, hash); ; bucket = nextBucket(buckets, bucket)) {
       const record = recordIn(buckets, bucket);
@@ -101,25 +115,4 @@ function doubled(old: Int32Array): Int32Array {
     buckets[to + 1] = old[from + 1]!;
   }
   return buckets;
-}
-
-let bucketHashSeed = 0x811c9dc5;
-
-/**
- * Sets a random hash seed. Called once at startup, before the first table is created. Without it, a client could choose
- * keys that all collide. The replicated state does not depend on the seed.
- */
-export function seedBucketHash(seed: number): void {
-  bucketHashSeed = seed | 0;
-}
-
-/**
- * FNV-1a, and then all bits are mixed. Without that, keys that are binary counters would fill all shards evenly, and all shards
- * would grow in the same turn.
- */
-export function bucketHash({ bytes, from, to }: ByteRange): number {
-  let hash = bucketHashSeed;
-  for (let at = from; at < to; at++) hash = Math.imul(hash ^ bytes[at]!, 0x01000193);
-  hash = Math.imul(hash ^ (hash >>> 15), 0x85ebca6b);
-  return hash ^ (hash >>> 13);
 }

@@ -54,7 +54,7 @@ import {
   storeLimits,
 } from "./command.ts";
 import { addToHash, hashItem, hashKey, removeFromHash } from "./content-hash.ts";
-import { bucketHash, HashIndex } from "./hash-index.ts";
+import { HashIndex } from "./hash-index.ts";
 import { mergeKeys, OrderedKeys } from "./ordered-keys.ts";
 import { RowQueue } from "./row-queue.ts";
 import {
@@ -162,7 +162,7 @@ export class KeyTable {
   limits: StoreLimits;
   readonly #slabs = new SlabAllocator();
   /** The newest version of each key. */
-  readonly #newest = new HashIndex((record, key) => this.#hasKey(record, key));
+  readonly #newest: HashIndex;
   readonly #liveKeys = new OrderedKeys();
   /** Keys that do not exist now, but at an earlier revision that can be read. */
   readonly #deletedKeys = new OrderedKeys();
@@ -179,7 +179,8 @@ export class KeyTable {
   /** Compacted versions that are freed after a scan, because the scan needs them. */
   readonly #held = new RowQueue(1);
 
-  constructor(limits: HistoryLimits = storeLimits) {
+  constructor(limits: HistoryLimits = storeLimits, hashSeed?: number) {
+    this.#newest = new HashIndex((record, key) => this.#hasKey(record, key), hashSeed);
     this.limits = { ...storeLimits, ...limits };
   }
 
@@ -292,7 +293,7 @@ export class KeyTable {
   }
 
   putBytes(key: ByteRange, value: ByteRange, { revision, lease }: WriteOptions): LeaseId {
-    const hash = bucketHash(key);
+    const hash = this.#newest.bucketHash(key);
     const newest = this.#newest.find(key, hash);
     const isNew = newest === noRecord || this.#isTombstone(newest);
     const previousLease = isNew ? noLease : this.#numberOf(newest, atLease);
@@ -322,7 +323,7 @@ export class KeyTable {
   /** Returns the lease that the key had, or 0. Returns null if the key does not exist. */
   delete(key: string, revision: Revision): LeaseId | null {
     const range = toScratchKey(key);
-    const hash = bucketHash(range);
+    const hash = this.#newest.bucketHash(range);
     const newest = this.#newest.find(range, hash);
     if (newest === noRecord || this.#isTombstone(newest)) return null;
     const previousLease = this.#numberOf(newest, atLease);
@@ -353,6 +354,10 @@ export class KeyTable {
     this.#changes.push([revision, revision / uint32Range, record, replaced, bytes, isDeletion]);
     this.historyBytes += bytes;
     for (let count = 0; count < releasesPerWrite; count++) this.#releaseNext();
+  }
+
+  bucketHash(key: ByteRange): number {
+    return this.#newest.bucketHash(key);
   }
 
   /**
@@ -479,7 +484,7 @@ export class KeyTable {
     if (newest === noRecord || !this.#isTombstone(newest)) return;
     if (this.#isAfterCompaction(newest) && this.#previousOf(newest) !== noRecord) return;
     this.#deletedKeys.remove(toBinaryString(key.bytes, key.from, key.to));
-    this.#newest.remove(bucketHash(key), newest);
+    this.#newest.remove(this.#newest.bucketHash(key), newest);
     this.#slabs.free(newest);
   }
 
@@ -587,7 +592,7 @@ export class KeyTable {
     const record = this.#createRecord(range, value.length);
     this.#writeMetadata(record, version);
     this.#writeValue(record, { bytes: value, from: 0, to: value.length });
-    this.#newest.set(bucketHash(range), { previous: noRecord, record });
+    this.#newest.set(this.#newest.bucketHash(range), { previous: noRecord, record });
     this.#liveKeys.add(key);
     this.#size += 1;
     return true;

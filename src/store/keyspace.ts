@@ -17,8 +17,8 @@ import { attachKey, createLeases, detachKey, type Leases } from "./leases.ts";
 
 export type Keyspace = { readonly keys: KeyTable; readonly leases: Leases };
 
-export const createKeyspace = (limits: StoreLimits): Keyspace => ({
-  keys: new KeyTable(limits),
+export const createKeyspace = (limits: StoreLimits, hashSeed?: number): Keyspace => ({
+  keys: new KeyTable(limits, hashSeed),
   leases: createLeases(limits),
 });
 

@@ -7,7 +7,6 @@ import { assert, unreachable } from "../base/assert.ts";
 import { bytesEqual } from "../base/bytes.ts";
 import {
   type FeatureLevel,
-  type LogIndex,
   type Millis,
   millis,
   nextRevision,
@@ -16,9 +15,15 @@ import {
 } from "../base/ids.ts";
 import { firstLevel } from "../machine/feature-level.ts";
 import {
+  cacheReply,
+  createSessions,
+  lookupRequest,
+  registerSession,
+  type Sessions,
+} from "../machine/sessions.ts";
+import type { EntryPosition } from "../machine/state-machine.ts";
+import {
   canChangeStore,
-  decodePutKey,
-  type EncodedPut,
   isConditionMet,
   isReadOperation,
   type KeyVersion,
@@ -49,31 +54,24 @@ import {
   expireLeases,
   leaseForPut,
 } from "./lease-commands.ts";
-import { detachKey, listLeases } from "./leases.ts";
+import { listLeases } from "./leases.ts";
 import { limitsAt } from "./levels.ts";
-import {
-  cacheReply,
-  createSessions,
-  lookupRequest,
-  registerSession,
-  type Sessions,
-} from "./sessions.ts";
+import { replyBytes } from "./reply-bytes.ts";
 import { applyTransaction } from "./transaction.ts";
 
 export type Store = Keyspace & {
-  readonly sessions: Sessions;
+  readonly sessions: Sessions<Reply>;
   /** Cluster time of the last applied command. */
   time: Millis;
   /** The feature level at which the next command is applied. */
   level: FeatureLevel;
 };
 
-export type { StoreLimits };
-
-export function createStore(changedLimits: Partial<StoreLimits> = {}): Store {
+/** `hashSeed`: see `HashIndex`. */
+export function createStore(changedLimits: Partial<StoreLimits> = {}, hashSeed?: number): Store {
   const limits = { ...limitsAt(firstLevel), ...changedLimits };
-  const sessions = createSessions(limits);
-  return { ...createKeyspace(limits), sessions, time: millis(0), level: firstLevel };
+  const sessions = createSessions<Reply>(limits, replyBytes);
+  return { ...createKeyspace(limits, hashSeed), sessions, time: millis(0), level: firstLevel };
 }
 
 /** From now on, the store has this level and its limits. Only the simulator and tests pass other limits. */
@@ -88,9 +86,6 @@ export function setLevel(
   store.leases.limits = limits;
   store.sessions.limits = limits;
 }
-
-/** Log index and cluster time of the entry that is applied. */
-export type EntryPosition = { readonly index: LogIndex; readonly time: Millis };
 
 export function applyCommand(
   store: Store,
@@ -111,26 +106,6 @@ export function applyCommand(
     default:
       return unreachable(command);
   }
-}
-
-/** Fast path of `applyCommand` for a plain put (no condition, TTL or lease). The result is the same. */
-export function applyPlainPut(store: Store, time: Millis, put: EncodedPut): Reply {
-  store.time = time;
-  store.keys.limitHistory();
-  const lookup = lookupRequest(store.sessions, put, time);
-  if (lookup.kind === "reply") return lookup.reply;
-  const { bytes, keyFrom, keyTo, valueFrom, valueTo } = put;
-  const revision = nextRevision(store.keys.revision);
-  const previousLease = store.keys.putBytes(
-    { bytes, from: keyFrom, to: keyTo },
-    { bytes, from: valueFrom, to: valueTo },
-    { revision, lease: noLease },
-  );
-  // A put without a lease removes the key from the lease that it had.
-  if (previousLease !== noLease) detachKey(store.leases, previousLease, decodePutKey(put));
-  const reply: Reply = { kind: "written", revision, lease: noLease };
-  cacheReply(store.sessions, lookup, put.sequence, reply);
-  return reply;
 }
 
 function applyRequest(

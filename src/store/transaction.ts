@@ -34,7 +34,7 @@ import {
 } from "./keyspace.ts";
 import { attachKey, hasRoomForKeys, type Leases } from "./leases.ts";
 import { mergeKeys, OrderedKeys } from "./ordered-keys.ts";
-import { replyBytes } from "./sessions.ts";
+import { replyBytes } from "./reply-bytes.ts";
 
 type Transaction = Extract<Operation, { kind: "txn" }>;
 type Refused = Extract<Reply, { kind: "txn-refused" }>;

@@ -5,9 +5,9 @@
  */
 import { assert, must } from "../base/assert.ts";
 import { type LogIndex, type Millis, revision } from "../base/ids.ts";
+import { addReply, createSession } from "../machine/sessions.ts";
 import { noLease, type Reply } from "../store/command.ts";
 import { attachKey, restoreLease } from "../store/leases.ts";
-import { addReply, createSession } from "../store/sessions.ts";
 import { createStore, type Store } from "../store/store.ts";
 import type { Format1Store } from "./format1-store.ts";
 
@@ -40,7 +40,7 @@ export function convertStore(
       ? { ...reply, lease: leaseByRevision.get(reply.revision) ?? reply.lease }
       : reply;
   for (const [id, { lastUsed, acknowledged, replies }] of old.sessions) {
-    const session = createSession({ id, lastUsed, acknowledged });
+    const session = createSession<Reply>({ id, lastUsed, acknowledged });
     sessions.byId.set(id, session);
     sessions.lastUsedId = id;
     for (const [sequence, reply] of [...replies].sort(([a], [b]) => a - b))

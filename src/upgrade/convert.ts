@@ -10,6 +10,7 @@
  * never drops an acknowledged write. And incarnations change as a function of the last entry, so nodes that were
  * converted with different states reject each other.
  */
+
 import { must } from "../base/assert.ts";
 import { OperatorError } from "../base/error.ts";
 import type { NodeId } from "../base/ids.ts";
@@ -25,8 +26,9 @@ import {
 import type { Disk } from "../storage/disk.ts";
 import { unrecoverableReasons } from "../storage/errors.ts";
 import { fileSource } from "../storage/record-reader.ts";
-import { encodeSnapshot, loadSnapshot } from "../storage/snapshot/format.ts";
+import { encodeSnapshot, loadSnapshot } from "../storage/snapshot.ts";
 import { storeLimits } from "../store/command.ts";
+import { restoreStore, storeSections } from "../store/snapshot-sections.ts";
 import type { Store } from "../store/store.ts";
 import { detectFormat, filesOf, nodesInFolder } from "./detect-format.ts";
 import {
@@ -143,9 +145,9 @@ export const isCopy = ({ problem }: Pick<NodeJournal, "problem">): boolean =>
 
 function loadState(disk: Disk): ClusterState {
   const source = fileSource(disk, convertedStateName);
-  const loaded = loadSnapshot(source, null);
+  const loaded = loadSnapshot(source, null, restoreStore);
   if (loaded.kind === "invalid") throw damagedStateError(disk.folder, loaded);
-  const { id, header, store } = loaded;
+  const { id, header, content: store } = loaded;
   return { id, header, bytes: source.read(0, source.size), ...countsOf(store) };
 }
 
@@ -168,7 +170,7 @@ function computeState(options: ConversionOptions, journals: readonly NodeJournal
   }));
   const configuration = changed === undefined ? members : { ...members, memberInfo: changed };
   const header = { ...metadata, configuration, cluster: salvage.identity.cluster };
-  return { header, ...encodeSnapshot(header, store), ...countsOf(store) };
+  return { header, ...encodeSnapshot(header, storeSections(store)), ...countsOf(store) };
 }
 
 /** Returns the most up-to-date complete log. Throws unless a majority of its voters would vote for it. */

@@ -12,7 +12,6 @@
  */
 import { decodeUtf8 } from "../base/bytes.ts";
 import { isNodeId, type NodeId } from "../base/ids.ts";
-import { decodeCommand, viewPlainPut } from "../protocol/command.ts";
 import type { Entry } from "../raft/types.ts";
 import { acceptCopy, parseLocation } from "../storage/copy-detection.ts";
 import type { Disk } from "../storage/disk.ts";
@@ -27,6 +26,8 @@ import {
 } from "../storage/file-names.ts";
 import type { JournalEnd } from "../storage/journal.ts";
 import { type ByteSource, fileSource, RecordReader } from "../storage/record-reader.ts";
+import { decodeCommand } from "../store/encoding.ts";
+import { viewPlainPut } from "../store/plain-put.ts";
 import { decodeFormat1Command } from "./format1-commands.ts";
 import { convertedJournalName, convertedStateName, format1Location } from "./format1-files.ts";
 import { readSnapshotVersion } from "./format1-snapshot.ts";

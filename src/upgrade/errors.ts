@@ -5,7 +5,7 @@ import type { Configuration, EntryId } from "../raft/types.ts";
 import { DiskError } from "../storage/disk.ts";
 import { describeSnapshotProblem, diskSuggestions, joinPath } from "../storage/errors.ts";
 import { activeSegmentName } from "../storage/file-names.ts";
-import type { SnapshotLoadFailure } from "../storage/snapshot/format.ts";
+import type { SnapshotLoadFailure } from "../storage/snapshot.ts";
 import { convertedStateName } from "./format1-files.ts";
 
 const conversionError = (details: Omit<OperatorErrorDetails, "exitCode">): OperatorError =>

@@ -1,4 +1,5 @@
 /** Reads a journal of format 1 and computes the state after its last entry. Changes nothing. */
+
 import { must } from "../base/assert.ts";
 import { logIndex, maxIndex, millis, type NodeId, term } from "../base/ids.ts";
 import type { SnapshotMetadata } from "../raft/types.ts";
@@ -19,7 +20,9 @@ import {
 import { PartialLog } from "../storage/partial-log.ts";
 import { fileSource } from "../storage/record-reader.ts";
 import { type SalvagedJournal, salvageSegments } from "../storage/salvage.ts";
-import { findSegmentFiles, type SegmentFile } from "../storage/scan.ts";
+import type { SegmentFile } from "../storage/scan.ts";
+import { findSegmentFiles } from "../storage/segment-files.ts";
+import { storeSections } from "../store/snapshot-sections.ts";
 import type { Store } from "../store/store.ts";
 import { convertStore } from "./convert-store.ts";
 import { interruptedConversionError, undecodableCommandError } from "./errors.ts";
@@ -134,7 +137,8 @@ export function planRecoveredFormat1Journal(
   const { last, configuration } = metadata;
   const log = new PartialLog(last, last.index);
   return planRecoveredJournal(
-    { state: old.state, log, configuration, snapshot: { metadata, store } },
+    { state: old.state, log, configuration, snapshot: { metadata, content: store } },
     cluster,
+    storeSections,
   );
 }

@@ -1,5 +1,5 @@
 /**
- * Reads snapshots of format 1. Frame, header and end are those of storage/snapshot/format.ts, with version 1. The sections
+ * Reads snapshots of format 1. Frame, header and end are those of storage/snapshot.ts, with version 1. The sections
  * are, in this order:
  *
  * KEYS (kind 16)       u16 length of the key, u32 length of the value, u48 revision, key, value
@@ -27,7 +27,7 @@ import {
   type SnapshotPart,
   type SnapshotProblem,
   snapshotIdsEqual,
-} from "../storage/snapshot/format.ts";
+} from "../storage/snapshot.ts";
 import { noLease } from "../store/command.ts";
 import { decodeFormat1Reply, format1Limits } from "./format1-commands.ts";
 import { createFormat1Store, type Format1Session, type Format1Store } from "./format1-store.ts";

@@ -7,6 +7,7 @@
 import { assert, must, unreachable } from "../base/assert.ts";
 import { bytesEqual, encodeUtf8, toBinaryString } from "../base/bytes.ts";
 import { addMs, type Millis, noRevision, type Revision, revision } from "../base/ids.ts";
+import type { SessionId } from "../machine/sessions.ts";
 import type { Entry } from "../raft/types.ts";
 import {
   type Compare,
@@ -16,7 +17,6 @@ import {
   type Operation,
   type PutOperation,
   type Reply,
-  type SessionId,
   type StoreCommand,
   type TxnOperation,
   type TxnOperationReply,

@@ -8,8 +8,8 @@ import { encodeUtf8 } from "../../src/base/bytes.ts";
 import { type Random, seededRandom } from "../../src/base/random.ts";
 import { systemClock, systemRandom } from "../../src/platform/system.ts";
 import { openUdpSocket } from "../../src/platform/udp-socket.ts";
-import { statusRequestSchema } from "../../src/protocol/client-messages.ts";
 import { SecureChannels } from "../../src/protocol/secure-channels.ts";
+import { statusRequestSchema } from "../../src/protocol/status-messages.ts";
 import { getOperation, putOperation } from "../../src/store/command.ts";
 import {
   buildExecutable,

@@ -4,11 +4,11 @@ import {
   type ClientRequest,
   type ClientResponse,
   packRequests,
-  packResponses,
-} from "../../src/protocol/client-messages.ts";
+  storeCodec,
+} from "../../src/store/messages.ts";
 
 export const encodeRequestBatch = (requests: readonly ClientRequest[]): Uint8Array =>
   must(packRequests(requests, Number.POSITIVE_INFINITY)[0], "a batch is not empty");
 
 export const encodeResponseBatch = (responses: readonly ClientResponse[]): Uint8Array =>
-  must(packResponses(responses, Number.POSITIVE_INFINITY)[0], "a batch is not empty");
+  must(storeCodec.packResponses(responses, Number.POSITIVE_INFINITY)[0], "a batch is not empty");

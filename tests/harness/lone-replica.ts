@@ -13,17 +13,7 @@ import {
   type AdminOutcome,
   adminRequestSchema,
   adminResponseSchema,
-  type ClientRequest,
-  type ClientResponse,
-  decodeResponseBatch,
-  type WatchEnd,
-  type WatchEvents,
-  type WatchRequest,
-  watchEndSchema,
-  watchEventsSchema,
-  watchRequestSchema,
-} from "../../src/protocol/client-messages.ts";
-import { encodeCommand } from "../../src/protocol/command.ts";
+} from "../../src/protocol/admin-messages.ts";
 import type { DatagramKind } from "../../src/protocol/datagram.ts";
 import type { Role } from "../../src/protocol/encryption.ts";
 import {
@@ -45,6 +35,17 @@ import { SimDisk } from "../../src/simulator/disk.ts";
 import { type DiskError, performDiskEffect } from "../../src/storage/disk.ts";
 import { openJournal } from "../../src/storage/open-journal.ts";
 import type { StoreCommand } from "../../src/store/command.ts";
+import { encodeCommand } from "../../src/store/encoding.ts";
+import { storeDefinition } from "../../src/store/machine.ts";
+import { type ClientRequest, type ClientResponse, storeCodec } from "../../src/store/messages.ts";
+import {
+  type WatchEnd,
+  type WatchEvents,
+  type WatchRequest,
+  watchEndSchema,
+  watchEventsSchema,
+  watchRequestSchema,
+} from "../../src/store/watch-messages.ts";
 import { encodeRequestBatch } from "./batches.ts";
 
 export const cluster = 0xc1;
@@ -95,6 +96,7 @@ export class LoneReplica {
       new SimDisk({ folder: "n1", onSyncStarted: (operationId) => this.#syncs.push(operationId) });
     const ids = Array.from({ length: peers }, (_, at) => nodeId(at + 1));
     const { journal, recovered } = openJournal({
+      restore: storeDefinition().restore,
       disk: this.disk,
       node: this.me,
       cluster,
@@ -108,6 +110,7 @@ export class LoneReplica {
       },
     });
     this.replica = new Replica({
+      definition: storeDefinition(),
       settings: {
         ...{ me: this.me, cluster, incarnation: 77, datagramBytesMax: 60_000 },
         addresses: new Map(
@@ -275,7 +278,7 @@ export class LoneReplica {
         const message = decodeMessage(kind, body, { from: this.me, to: me });
         messages.push(must(message, "a datagram to a peer contains a Raft message"));
       } else if (kind === "response-batch") {
-        responses.push(...must(decodeResponseBatch(body), "the responses can be decoded"));
+        responses.push(...must(storeCodec.decodeResponses(body), "the responses can be decoded"));
       } else if (kind === "admin-response") {
         outcomes.push(
           must(adminResponseSchema.decode(body), "the admin response can be decoded").outcome,

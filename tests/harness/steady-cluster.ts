@@ -88,7 +88,7 @@ export class SteadyCluster {
 
   /** Watches all keys from now on. */
   watch(): { readonly events: number; readonly close: () => void } {
-    const from = must(this.leader.replica, "the leader runs").store.keys.revision;
+    const from = must(this.leader.replica, "the leader runs").machine.store.keys.revision;
     const watcher = this.cluster.watcher({ prefix: "", from, readDelayMs: 0 });
     let events = 0;
     watcher.onEvents = (added) => {

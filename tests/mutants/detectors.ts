@@ -40,13 +40,15 @@ const scenarios = "unit/raft/scenarios.test.ts";
 
 /** Areas whose tests run as early as those of the mutant's own area. */
 const neighbours: Readonly<Record<string, readonly string[]>> = {
+  machine: ["store"],
+  store: ["protocol", "replica", "storage"],
   simulator: ["contract", "storage"],
   platform: ["contract"],
   node: ["platform"],
 };
 
 const areas = [
-  ...["base", "raft", "store", "protocol", "storage", "replica", "upgrade", "client"],
+  ...["base", "raft", "machine", "store", "protocol", "storage", "replica", "upgrade", "client"],
   ...["simulator", "platform", "library", "adapters", "node", "gateway", "cli", "contract"],
 ];
 

@@ -40,8 +40,8 @@ export const divergenceCheckMutants: readonly Mutant[] = [
   {
     name: "awaited-hash-is-never-reached",
     why: "A hash that arrives before its entry is applied is never compared.",
-    file: "replica/state-machine.ts",
-    before: "if (this.#divergenceCheck.awaitedIndex === this.#lastApplied)",
+    file: "replica/applier.ts",
+    before: "if (this.#divergenceCheck.awaitedIndex === entry.index)",
     after: "if (this.#divergenceCheck.awaitedIndex < 0)",
   },
   {

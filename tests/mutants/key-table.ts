@@ -105,7 +105,7 @@ export const keyTableMutants: readonly Mutant[] = [
   {
     name: "snapshot-contains-later-replies",
     why: "A session is saved with replies to later requests, which are then applied twice or not at all (I17).",
-    file: "storage/snapshot/store-serializer.ts",
+    file: "machine/session-blocks.ts",
     before: "replies: replies.entries(),",
     after: "get replies() { return replies.entries(); },",
   },
@@ -240,7 +240,7 @@ export const keyTableMutants: readonly Mutant[] = [
   {
     name: "idle-sessions-keep-their-slots",
     why: "Each client that had many writes in flight leaves 16 KiB on every node (I24).",
-    file: "store/sessions.ts",
+    file: "machine/sessions.ts",
     before: "for (const { replies } of sessions.byId.values()) replies.shrink();",
     after: "sessions.registrations = 0;",
   },

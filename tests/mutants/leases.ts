@@ -85,7 +85,7 @@ export const leaseMutants: readonly Mutant[] = [
   {
     name: "snapshot-without-keys-of-leases",
     why: "After a restart, a lease ends but its keys remain (I17).",
-    file: "storage/snapshot/store-serializer.ts",
+    file: "store/snapshot-sections.ts",
     before: "if (lease !== undefined) attachKey(lease, key);",
     after: "if (lease !== undefined) continue;",
   },
@@ -120,45 +120,45 @@ export const leaseMutants: readonly Mutant[] = [
   {
     name: "expiry-from-a-client-accepted",
     why: "An expiry from a client is appended to the log, although only the leader may propose it (P30).",
-    file: "replica/client-service.ts",
-    before: `if (command?.kind === "register") return noSession;`,
-    after: `if (command !== null && command.kind !== "request") return noSession;`,
+    file: "store/machine.ts",
+    before: 'if (decoded === null || decoded.kind === "expire") return null;',
+    after:
+      'if (decoded === null) return null; if (decoded.kind === "expire") return { session: null, sequence: 0, level: firstLevel, decoded };',
   },
   {
     name: "expiry-proposed-repeatedly",
     why: "Until an expiry is applied, every batch of inputs proposes another one (I24).",
-    file: "replica/lease-expirer.ts",
+    file: "replica/timer-proposer.ts",
     before: "return isInFlight ? null : state.role;",
     after: "return isInFlight && state.now < 0 ? null : state.role;",
   },
   {
     name: "new-leader-proposes-expiries-too-early",
     why: "A leader that has not applied its predecessor's renewals proposes to end leases.",
-    file: "replica/lease-expirer.ts",
-    before: `    if (this.#stateMachine.applied < state.role.firstIndexOfTerm) return null;
+    file: "replica/timer-proposer.ts",
+    before: `    if (this.#applier.applied < state.role.firstIndexOfTerm) return null;
 `,
     after: "",
   },
   {
     name: "cluster-time-not-recorded-without-writes",
     why: "Without writes, an election restarts the TTL of every lease.",
-    file: "replica/lease-expirer.ts",
-    before:
-      "return minTime(this.#stateMachine.leases.expiryHeap.firstDeadline, addMs(this.#stateMachine.time, clockEntryIntervalMs));",
-    after: "return minTime(this.#stateMachine.leases.expiryHeap.firstDeadline, noDeadline);",
+    file: "store/machine.ts",
+    before: "addMs(time, clockEntryIntervalMs)",
+    after: "noDeadline",
   },
   {
     name: "lease-deadline-does-not-wake-the-leader",
     why: "A lease expires only when another event wakes its leader.",
-    file: "replica/lease-expirer.ts",
+    file: "replica/timer-proposer.ts",
     before:
-      "return addMs(this.#state.now, Math.max(1, Math.ceil(this.#dueAt() - leader.clusterTime)));",
-    after: "return leader.clusterTime < 0 ? this.#dueAt() : noDeadline;",
+      "return addMs(this.#state.now, Math.max(1, Math.ceil(timer.dueAt() - leader.clusterTime)));",
+    after: "return noDeadline;",
   },
   {
     name: "expiry-proposed-before-its-deadline",
     why: "The leader rounds the time up and proposes expiries that are still too early, again and again.",
-    file: "replica/lease-expirer.ts",
+    file: "replica/timer-proposer.ts",
     before: "Math.floor(leader.clusterTime) as Millis;",
     after: "Math.ceil(leader.clusterTime + 1) as Millis;",
   },
@@ -230,9 +230,9 @@ export const leaseMutants: readonly Mutant[] = [
   {
     name: "leases-wait-for-the-second-entry-of-a-term",
     why: "After an election without further writes, no lease ends.",
-    file: "replica/lease-expirer.ts",
-    before: "this.#stateMachine.applied < state.role.firstIndexOfTerm",
-    after: "this.#stateMachine.applied <= state.role.firstIndexOfTerm",
+    file: "replica/timer-proposer.ts",
+    before: "this.#applier.applied < state.role.firstIndexOfTerm",
+    after: "this.#applier.applied <= state.role.firstIndexOfTerm",
   },
   {
     name: "lapsed-lease-cannot-be-renewed",

@@ -62,21 +62,21 @@ export const protocolMutants: readonly Mutant[] = [
   {
     name: "put-with-trailing-bytes-accepted",
     why: "A put with trailing bytes is accepted (I22).",
-    file: "protocol/command.ts",
+    file: "store/plain-put.ts",
     before: "valueFrom === null || !unpacker.isAtEnd()",
     after: "valueFrom === null",
   },
   {
     name: "batch-with-trailing-bytes-accepted",
     why: "A batch with trailing bytes is accepted (I22).",
-    file: "protocol/client-messages.ts",
+    file: "protocol/batch.ts",
     before: "if (!unpacker.isAtEnd()) return null;",
     after: "",
   },
   {
     name: "every-short-reply-is-written",
     why: "A client takes the reply to a delete, or a failed condition, for a successful put (I21).",
-    file: "protocol/client-messages.ts",
+    file: "store/messages.ts",
     before: `reply?.kind === "written" && reply.lease === noLease) {`,
     after: `reply !== null && "revision" in reply && reply.kind !== "found") {`,
   },
@@ -84,8 +84,8 @@ export const protocolMutants: readonly Mutant[] = [
     name: "encoded-entries-reused-for-another-range",
     why: "A follower receives the entries that were sent to another follower before (I3).",
     file: "protocol/peer-messages.ts",
-    before: "lastEncoded?.first === first && lastEncoded.last === last",
-    after: "lastEncoded?.first === first",
+    before: "cached.first === first && cached.last === last",
+    after: "cached.first === first",
   },
   {
     name: "inconsistent-chunks-combined",
@@ -135,7 +135,7 @@ export const protocolMutants: readonly Mutant[] = [
   {
     name: "sequence-zero-accepted",
     why: "A request with sequence 0 reaches the log, and the server asserts when it is applied (I22).",
-    file: "protocol/command.ts",
+    file: "store/encoding.ts",
     before: "sequence: positive, acknowledged: uint",
     after: "sequence: uint, acknowledged: uint",
   },
@@ -149,7 +149,7 @@ export const protocolMutants: readonly Mutant[] = [
   {
     name: "comparison-depth-not-limited",
     why: "A deeply nested comparison overflows the stack, or one server accepts what others reject (I22, I24).",
-    file: "protocol/command.ts",
+    file: "store/validation.ts",
     before: `  if (compares.some((compare) => isDeeperThan(storeLimits.compareDepthMax, compare)))
     return "transaction-too-large";
 `,
@@ -236,7 +236,7 @@ export const protocolMutants: readonly Mutant[] = [
   {
     name: "operations-of-nested-transactions-not-counted",
     why: "A transaction can contain thousands of operations, and blocks all servers while it is applied.",
-    file: "protocol/command.ts",
+    file: "store/validation.ts",
     before: "if (operations.length > txnOperationsMax) return",
     after: "if (operationsOf(transaction).length > txnOperationsMax) return",
   },
@@ -253,7 +253,7 @@ export const protocolMutants: readonly Mutant[] = [
   {
     name: "batch-with-too-many-responses",
     why: "If thousands of small responses share a datagram, the client drops all of them.",
-    file: "protocol/client-messages.ts",
+    file: "protocol/batch.ts",
     before:
       "packer.offset() > (isLarge ? largeBodyBytes : bodyBytes) || count === batchLimits.elementsMax;",
     after: "packer.offset() > (isLarge ? largeBodyBytes : bodyBytes);",

@@ -65,8 +65,8 @@ export const readMutants: readonly Mutant[] = [
     name: "read-answered-before-its-index-is-applied",
     why: "A follower answers from a store that is older than the read index (I19).",
     file: "replica/client-service.ts",
-    before: `index > this.#stateMachine.applied) continue;`,
-    after: `(this.#state.role.kind === "leader" && index > this.#stateMachine.applied)) continue;`,
+    before: `index > this.#applier.applied) continue;`,
+    after: `(this.#state.role.kind === "leader" && index > this.#applier.applied)) continue;`,
   },
   {
     name: "staleness-is-always-zero",

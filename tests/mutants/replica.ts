@@ -6,7 +6,7 @@ export const replicaMutants: readonly Mutant[] = [
     name: "postponed-apply-is-never-resumed",
     why: "A follower applies committed entries only when another input arrives, so reads and watches there stall.",
     file: "replica/replica.ts",
-    before: "    if (this.stateMachine.applied < this.state.commitIndex) return this.#now;\n",
+    before: "    if (this.applier.applied < this.state.commitIndex) return this.#now;\n",
     after: "",
   },
   {
@@ -111,16 +111,17 @@ export const replicaMutants: readonly Mutant[] = [
   {
     name: "write-acknowledged-when-appended",
     why: "A client gets a reply for a write that no quorum has stored (I21, I5).",
-    file: "replica/client-service.ts",
-    before: "const { log, commitIndex } = this.#state;",
-    after: "const { log } = this.#state; const commitIndex = log.lastIndex;",
+    file: "replica/replica.ts",
+    before: "applier.applyCommitted(state, clientService)",
+    after:
+      "applier.applyCommitted({ log: state.log, commitIndex: state.log.lastIndex }, clientService)",
   },
   {
     name: "reply-for-another-entry",
     why: "A client gets the reply of the entry that replaced its write (I21, I5).",
     file: "replica/client-service.ts",
-    before: "const isSameEntry = write !== null && write.term === term;",
-    after: "const isSameEntry = write !== null && write.term > 0;",
+    before: "if (write.term !== term) return this.#failWrite(write.origin, replaced);",
+    after: "",
   },
   {
     name: "replaced-write-stays-pending",
@@ -389,9 +390,9 @@ export const replicaMutants: readonly Mutant[] = [
   {
     name: "few-entries-applied-per-turn",
     why: "After a restart, a server needs one turn for every 64 entries of its log.",
-    file: "replica/client-service.ts",
-    before: "    while (this.#stateMachine.applied < commitIndex)",
-    after: "    if (this.#stateMachine.applied < commitIndex)",
+    file: "replica/applier.ts",
+    before: "while (this.#applied < commitIndex)",
+    after: "if (this.#applied < commitIndex)",
   },
   {
     name: "snapshot-record-has-previous-members",
@@ -438,7 +439,7 @@ export const replicaMutants: readonly Mutant[] = [
   {
     name: "stopping-leader-waits-one-poll",
     why: "A leader that stops does not wait for its transfer.",
-    file: "node/run-node.ts",
+    file: "node/start-node.ts",
     before: "systemClock.now() + transferTiming.waitMs",
     after: "systemClock.now() + transferTiming.pollMs",
   },

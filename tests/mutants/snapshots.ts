@@ -92,9 +92,9 @@ export const snapshotMutants: readonly Mutant[] = [
   {
     name: "store-not-replaced-by-a-snapshot",
     why: "A snapshot is installed into the log, but the store is not replaced (I5).",
-    file: "replica/state-machine.ts",
-    before: "    this.#currentStore = this.#withLimits(store);\n    this.#lastApplied = applied;\n",
-    after: "    this.#lastApplied = applied;\n",
+    file: "replica/applier.ts",
+    before: 'newer than the state"); this.#machine = machine;',
+    after: 'newer than the state");',
   },
   {
     name: "duplicate-snapshot-chunk-accepted",
@@ -231,7 +231,7 @@ export const snapshotMutants: readonly Mutant[] = [
     name: "snapshot-without-members",
     why: "A new server takes a snapshot before it has read the configuration. A server that installs it has no voters.",
     file: "replica/snapshots/manager.ts",
-    before: "return memberIds(state.membership.configurationAt(stateMachine.applied)).length > 0;",
+    before: "return memberIds(state.membership.configurationAt(applier.applied)).length > 0;",
     after: "return true;",
   },
   {

@@ -93,14 +93,14 @@ export const storageSnapshotMutants: readonly Mutant[] = [
   {
     name: "snapshot-id-not-verified",
     why: "Another snapshot file with the expected name is accepted (I22).",
-    file: "storage/snapshot/format.ts",
+    file: "storage/snapshot.ts",
     before: "if (id !== null && !snapshotIdsEqual(id, this.#id)) {",
     after: "if (id !== null && id.last.index !== this.#id.last.index) {",
   },
   {
     name: "snapshot-checksum-not-verified",
     why: "A flipped bit in a snapshot becomes a part of the state (I22, I17).",
-    file: "storage/snapshot/format.ts",
+    file: "storage/snapshot.ts",
     before: 'return this.#fail("checksum");',
     after: 'checksum < 0 ? this.#fail("checksum") : null;',
   },
@@ -114,16 +114,16 @@ export const storageSnapshotMutants: readonly Mutant[] = [
   {
     name: "replies-missing-in-snapshot",
     why: "After a restart from a snapshot, a retried request is applied twice (I18).",
-    file: "storage/snapshot/store-serializer.ts",
+    file: "machine/session-blocks.ts",
     before: "[sequence, reply] of replies)",
     after: "[sequence, reply] of replies.slice(1))",
   },
   {
     name: "sessions-sorted-by-id",
     why: "After a restart from a snapshot, a server removes sessions in a different order than others (I18).",
-    file: "storage/snapshot/store-serializer.ts",
-    before: "  return joinItems(sessionItems(copies), blockBytes);",
-    after: "  return joinItems(sessionItems(copies.sort((a, b) => a.id - b.id)), blockBytes);",
+    file: "machine/session-blocks.ts",
+    before: "sessionItems(copies, encoding)",
+    after: "sessionItems(copies.sort((a, b) => a.id - b.id), encoding)",
   },
   {
     name: "members-of-the-first-segment-after-a-snapshot",
@@ -142,7 +142,7 @@ export const storageSnapshotMutants: readonly Mutant[] = [
   {
     name: "incomplete-block-not-copied",
     why: "If the buffer of a chunk is reused, the block that continues in the next chunk is corrupted.",
-    file: "storage/snapshot/format.ts",
+    file: "storage/snapshot.ts",
     before: "this.#remainder = data.slice(at);",
     after: "this.#remainder = data.subarray(at);",
   },
@@ -164,14 +164,14 @@ export const storageSnapshotMutants: readonly Mutant[] = [
   {
     name: "grown-buffer-loses-its-beginning",
     why: "If a block of a snapshot is larger than expected, its first keys are zeros (I17).",
-    file: "storage/snapshot/store-serializer.ts",
+    file: "store/snapshot-sections.ts",
     before: "concat([buffer, new Uint8Array(end)])",
     after: "new Uint8Array(2 * end)",
   },
   {
     name: "encoded-snapshot-loses-its-beginning",
     why: "A snapshot with a value of more than 128 KiB cannot be loaded, and the server does not start (I17).",
-    file: "storage/snapshot/format.ts",
+    file: "storage/snapshot.ts",
     before: `      larger.set(this.#buffer.subarray(0, at));
 `,
     after: "",

@@ -5,7 +5,7 @@ export const storeMutants: readonly Mutant[] = [
   {
     name: "retry-applied-twice",
     why: "A request that is sent twice takes effect twice (I18).",
-    file: "store/sessions.ts",
+    file: "machine/sessions.ts",
     before: `return reply === null ? session : { kind: "reply", reply };`,
     after: `return reply !== undefined ? session : { kind: "reply", reply };`,
   },
@@ -19,14 +19,14 @@ export const storeMutants: readonly Mutant[] = [
   {
     name: "unacknowledged-reply-dropped",
     why: "The first unacknowledged reply is dropped, so its retry takes effect again (I18).",
-    file: "store/sessions.ts",
+    file: "machine/sessions.ts",
     before: "sequence < end; sequence++) {",
     after: "sequence <= end; sequence++) {",
   },
   {
     name: "acknowledged-request-takes-effect-again",
     why: "A delayed duplicate takes effect after its reply was acknowledged (I18).",
-    file: "store/sessions.ts",
+    file: "machine/sessions.ts",
     before: `  if (request.sequence < session.acknowledged) return alreadyAcknowledged;
 `,
     after: "",
@@ -34,21 +34,21 @@ export const storeMutants: readonly Mutant[] = [
   {
     name: "acknowledgement-goes-back",
     why: "A delayed request moves the window back to sequences whose replies were dropped (I18).",
-    file: "store/sessions.ts",
+    file: "machine/sessions.ts",
     before: "if (acknowledged <= session.acknowledged) return;",
     after: "if (acknowledged === session.acknowledged) return;",
   },
   {
     name: "session-window-not-limited",
     why: "If a client acknowledges nothing, its session grows without limit (I24).",
-    file: "store/sessions.ts",
+    file: "machine/sessions.ts",
     before: "if (request.sequence >= session.acknowledged + sessions.limits.sessionWindow) return",
     after: "if (request.sequence >= session.acknowledged + storeLimits.listBytesMax) return",
   },
   {
     name: "active-session-removed",
     why: "The oldest session is removed, although it was used last (I18).",
-    file: "store/sessions.ts",
+    file: "machine/sessions.ts",
     before: `  sessions.byId.delete(session.id);
   sessions.byId.set(session.id, session);`,
     after: "  sessions.byId.set(session.id, session);",
@@ -56,14 +56,14 @@ export const storeMutants: readonly Mutant[] = [
   {
     name: "expired-session-not-removed",
     why: "The removal of a session depends on the registrations of other clients (I18).",
-    file: "store/sessions.ts",
+    file: "machine/sessions.ts",
     before: "if (isExpired(sessions, session, time)) {",
     after: "if (time < session.lastUsed) {",
   },
   {
     name: "number-of-sessions-not-limited",
     why: "The number of sessions is not limited (I24).",
-    file: "store/sessions.ts",
+    file: "machine/sessions.ts",
     before: `  while (sessions.byId.size >= sessions.limits.sessionsMax) evictLeastRecentlyUsed(sessions);
 `,
     after: "",
@@ -204,7 +204,7 @@ export const storeMutants: readonly Mutant[] = [
   {
     name: "expired-session-treated-as-new",
     why: "A request of an expired session is applied, perhaps for the second time (I18).",
-    file: "store/sessions.ts",
+    file: "machine/sessions.ts",
     before: `    removeSession(sessions, session);
     return sessionUnknown;`,
     after: `    const fresh = createSession({ id: session.id, lastUsed: time, acknowledged: 1 });
@@ -214,28 +214,28 @@ export const storeMutants: readonly Mutant[] = [
   {
     name: "replies-without-a-limit",
     why: "Clients that end after a transaction leave the values that it read on every node (I24).",
-    file: "store/sessions.ts",
+    file: "machine/sessions.ts",
     before: "if (sessions.replyBytes > sessions.limits.replyBytesMax) deleteOldReplies(sessions);",
     after: "",
   },
   {
     name: "session-replies-without-a-limit",
     why: "One client that acknowledges nothing takes the space of the replies to all others (I24).",
-    file: "store/sessions.ts",
+    file: "machine/sessions.ts",
     before: "sequence, isTooLarge ? deletedReply : reply);",
     after: "sequence, reply);",
   },
   {
     name: "too-large-reply-forgets-its-request",
     why: "A transaction whose reply is too large to be cached is applied again by a retry (I18).",
-    file: "store/sessions.ts",
+    file: "machine/sessions.ts",
     before: "  addReply(sessions, session, sequence, isTooLarge ? deletedReply : reply);",
     after: "  if (!isTooLarge) addReply(sessions, session, sequence, reply);",
   },
   {
     name: "deleted-replies-forget-their-requests",
     why: "Replies are deleted to save memory, and a retry is applied again (I18).",
-    file: "store/sessions.ts",
+    file: "machine/sessions.ts",
     before: "    acknowledge(sessions, session, lastSequence + 1);",
     after:
       "    sessions.replyBytes -= session.replyBytes;\n    session.replyBytes = 0;\n    for (const [at] of session.replies.entries()) session.replies.remove(at);",
@@ -243,14 +243,14 @@ export const storeMutants: readonly Mutant[] = [
   {
     name: "replies-of-a-snapshot-have-no-size",
     why: "A server that starts from a snapshot deletes replies later than the others (I17).",
-    file: "storage/snapshot/store-serializer.ts",
+    file: "machine/session-blocks.ts",
     before: "  addReply(sessions, session, sequence, reply);",
     after: "  session.replies.add(sequence, reply);",
   },
   {
     name: "size-of-removed-sessions-remains",
     why: "After many sessions have expired, no replies are cached any more (I18).",
-    file: "store/sessions.ts",
+    file: "machine/sessions.ts",
     before: "  sessions.replyBytes -= session.replyBytes;\n  if (sessions.last",
     after: "  if (sessions.last",
   },
@@ -264,7 +264,7 @@ export const storeMutants: readonly Mutant[] = [
   {
     name: "session-expires-although-used",
     why: "A session that is used constantly expires (I18).",
-    file: "store/sessions.ts",
+    file: "machine/sessions.ts",
     before: `  session.lastUsed = time;
 `,
     after: "",
@@ -272,7 +272,7 @@ export const storeMutants: readonly Mutant[] = [
   {
     name: "newest-session-removed",
     why: "The most recently registered session is removed instead of the least recently used one (I18).",
-    file: "store/sessions.ts",
+    file: "machine/sessions.ts",
     before: "  for (const session of sessions.byId.values()) {\n    removeSession(",
     after: "  for (const session of [...sessions.byId.values()].reverse()) {\n    removeSession(",
   },
@@ -348,7 +348,7 @@ export const storeMutants: readonly Mutant[] = [
   {
     name: "puts-do-not-limit-the-history",
     why: "While clients only put values, old versions fill the memory.",
-    file: "store/store.ts",
+    file: "store/plain-put.ts",
     before: `  store.keys.limitHistory();
   const lookup = lookupRequest(store.sessions, put, time);`,
     after: "  const lookup = lookupRequest(store.sessions, put, time);",
@@ -363,7 +363,7 @@ export const storeMutants: readonly Mutant[] = [
   {
     name: "small-reply-deleted-after-large-ones",
     why: "A retried put does not get its reply, because an earlier transaction has read much.",
-    file: "store/sessions.ts",
+    file: "machine/sessions.ts",
     before:
       "bytes > replyBytesMin && session.replyBytes + bytes > sessions.limits.sessionReplyBytesMax",
     after: "session.replyBytes + bytes > sessions.limits.sessionReplyBytesMax",
@@ -371,7 +371,7 @@ export const storeMutants: readonly Mutant[] = [
   {
     name: "replies-of-transactions-count-as-small",
     why: "Values that transactions have read fill the memory of the sessions.",
-    file: "store/sessions.ts",
+    file: "store/reply-bytes.ts",
     before: `  else if (reply.kind === "transacted") for (const one of reply.replies) bytes += replyBytes(one);
 `,
     after: "",
@@ -379,7 +379,7 @@ export const storeMutants: readonly Mutant[] = [
   {
     name: "size-of-acknowledged-replies-remains",
     why: "After replies of 8 MiB in total, the store deletes replies that clients still need, and their retries have an unknown outcome.",
-    file: "store/sessions.ts",
+    file: "machine/sessions.ts",
     before: `    session.replyBytes -= bytes;
     sessions.replyBytes -= bytes;
 `,
@@ -389,7 +389,7 @@ export const storeMutants: readonly Mutant[] = [
   {
     name: "expired-session-used",
     why: "Whether a session has expired depends on when another one is registered.",
-    file: "store/sessions.ts",
+    file: "machine/sessions.ts",
     before: `  if (isExpired(sessions, session, time)) {
     removeSession(sessions, session);
     return sessionUnknown;

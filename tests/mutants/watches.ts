@@ -33,7 +33,7 @@ export const watchMutants: readonly Mutant[] = [
   {
     name: "watch-skips-compacted-entries",
     why: "A watcher that asks for compacted entries silently gets only the later ones (I25).",
-    file: "replica/watchers.ts",
+    file: "store/watchers.ts",
     before: "if (watcher.nextToRead < first) {",
     after:
       "if (watcher.nextToRead < first) watcher.nextToRead = first;\n    if (watcher.nextToRead < first) {",
@@ -41,14 +41,14 @@ export const watchMutants: readonly Mutant[] = [
   {
     name: "watch-batch-is-never-sent-again",
     why: "A lost batch is never sent again (L5).",
-    file: "replica/watchers.ts",
+    file: "store/watchers.ts",
     before: "if (oldest === undefined || now < oldest.dueAt) return",
     after: "if (oldest === undefined || now >= 0) return",
   },
   {
     name: "lost-progress-message-is-never-sent-again",
     why: "A watcher that missed a progress message waits indefinitely (L5).",
-    file: "replica/watchers.ts",
+    file: "store/watchers.ts",
     before: `    this.nextToSend = this.#firstUnacked;
     this.nextToRead = this.#firstUnacked;
   }
@@ -61,14 +61,14 @@ export const watchMutants: readonly Mutant[] = [
   {
     name: "batch-starts-at-the-read-position",
     why: "Entries without matching events belong to no batch, so the next batch does not follow the previous one (I25, L5).",
-    file: "replica/watchers.ts",
+    file: "store/watchers.ts",
     before: "      from: nextToSend,\n",
     after: "      from: events[0]?.revision ?? nextToSend,\n",
   },
   {
     name: "watch-window-ignores-acknowledgements",
     why: "A slow watcher is sent everything at once (I24).",
-    file: "replica/watchers.ts",
+    file: "store/watchers.ts",
     before:
       "return Math.min(watcherLimits.windowBytesMax, this.#receiveWindow) - this.#inflightBytes;",
     after: "return watcherLimits.windowBytesMax;",
@@ -76,7 +76,7 @@ export const watchMutants: readonly Mutant[] = [
   {
     name: "silent-watcher-is-never-removed",
     why: "The server keeps sending to a watcher whose process has ended (I24).",
-    file: "replica/watchers.ts",
+    file: "store/watchers.ts",
     before: `return now >= addMs(this.#lastRequestAt, watcherLimits.expiryMs);`,
     after: "return now < 0;",
   },
@@ -126,7 +126,7 @@ export const watchMutants: readonly Mutant[] = [
   {
     name: "work-for-watchers-has-no-total-limit",
     why: "Watchers that are far behind keep a leader so busy that it loses its leadership.",
-    file: "replica/watchers.ts",
+    file: "store/watchers.ts",
     before:
       "return changes >= changesPerTurn || bytes >= bytesPerTurn || batches >= batchesPerTurn;",
     after:
@@ -135,7 +135,7 @@ export const watchMutants: readonly Mutant[] = [
   {
     name: "first-watchers-are-always-served-first",
     why: "While some watchers are far behind, others get nothing.",
-    file: "replica/watchers.ts",
+    file: "store/watchers.ts",
     before: `      this.#watchers.delete(key);
       this.#watchers.set(key, watcher);`,
     after: "      this.#watchers.set(key, watcher);",
@@ -143,7 +143,7 @@ export const watchMutants: readonly Mutant[] = [
   {
     name: "watchers-never-wait",
     why: "Watchers that are far behind get half of each turn, and on a slow machine nearly all of it.",
-    file: "replica/watchers.ts",
+    file: "store/watchers.ts",
     before: "    if (now < this.#resumeAt) return;\n",
     after: "",
   },
@@ -158,22 +158,21 @@ export const watchMutants: readonly Mutant[] = [
   {
     name: "watcher-without-events-keeps-its-turn",
     why: "A watcher that is far behind and finds no events uses the changes of every turn.",
-    file: "replica/watchers.ts",
+    file: "store/watchers.ts",
     before: "if (isDue || isFull) {",
     after: "if (isDue) {",
   },
   {
     name: "watchers-continue-only-with-the-next-input",
     why: "Watchers that are far behind receive one batch per heartbeat interval.",
-    file: "replica/watchers.ts",
-    before: `    if (this.#limitReachedAt !== null) return this.#state.now;
-`,
+    file: "store/watchers.ts",
+    before: "if (this.#limitReachedAt !== null) return this.#now();",
     after: "",
   },
   {
     name: "refused-batch-skipped",
     why: "If too many large messages are in flight, a watcher misses events.",
-    file: "replica/watchers.ts",
+    file: "store/watchers.ts",
     before: `      watcher.nextToRead = nextToSend;
 `,
     after: "",
@@ -181,14 +180,14 @@ export const watchMutants: readonly Mutant[] = [
   {
     name: "watch-with-another-prefix-continues-the-old-one",
     why: "A client that reuses the id of a watch gets the events of the earlier prefix.",
-    file: "replica/watchers.ts",
+    file: "store/watchers.ts",
     before: "existing !== undefined && existing.prefix === request.prefix",
     after: "existing !== undefined",
   },
   {
     name: "overdue-events-skipped",
     why: "After a lost batch, a watcher never gets its events (I25).",
-    file: "replica/watchers.ts",
+    file: "store/watchers.ts",
     before: `    this.#inflightBytes = 0;
     this.nextToSend = this.#firstUnacked;
     this.nextToRead = this.#firstUnacked;`,

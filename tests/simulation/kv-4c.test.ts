@@ -46,7 +46,9 @@ test("SnapshotRPC4C: a server that missed compacted entries receives a snapshot,
   lab.connect(1);
   lab.sleep(2000);
   expect(lab.eventCount("snapshot-installed")).toBeGreaterThan(0);
-  const stores = lab.all.map((at) => JSON.stringify([...lab.server(at).replica!.store.keys]));
+  const stores = lab.all.map((at) =>
+    JSON.stringify([...lab.server(at).replica!.machine.store.keys]),
+  );
   expect(new Set(stores).size).toBe(1);
 });
 

@@ -17,7 +17,7 @@ import { bytesEqual, encodeUtf8, toBinaryString } from "../../src/base/bytes.ts"
 import { logIndex } from "../../src/base/ids.ts";
 import type { NodeEventCode } from "../../src/base/node-event.ts";
 import { type Random, seededRandom } from "../../src/base/random.ts";
-import { encodeCommand } from "../../src/protocol/command.ts";
+import { firstLevel } from "../../src/machine/feature-level.ts";
 import { proposalRefusal } from "../../src/raft/raft.ts";
 import type { RaftTiming } from "../../src/raft/state.ts";
 import type { Entry } from "../../src/raft/types.ts";
@@ -27,6 +27,7 @@ import type { SimClient, SimRequest } from "../../src/simulator/client.ts";
 import { SimCluster } from "../../src/simulator/cluster.ts";
 import type { SimServer } from "../../src/simulator/server.ts";
 import { putOperation } from "../../src/store/command.ts";
+import { encodeCommand } from "../../src/store/encoding.ts";
 import { encodeRequestBatch } from "../harness/batches.ts";
 import { fromClient } from "../harness/lone-replica.ts";
 import { Effort } from "./effort.ts";
@@ -58,7 +59,12 @@ export class Lab {
   #commands = 0;
 
   constructor({ servers, seed = 1, timing, snapshots = {} }: LabOptions) {
-    const settings = { snapshots, ...(timing === undefined ? {} : { timing }) };
+    // The labs count entries and messages, so their clusters stay at the first level, which needs neither.
+    const settings = {
+      snapshots,
+      supportedLevel: firstLevel,
+      ...(timing === undefined ? {} : { timing }),
+    };
     this.cluster = new SimCluster({ seed, servers, settings });
     this.random = seededRandom(seed * 31 + 7);
     this.count = servers;

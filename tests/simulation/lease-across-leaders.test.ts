@@ -21,7 +21,9 @@ function lifetimeMs(lab: Lab, changeLeader: (leader: number) => void): number {
   // A server that has just started has an empty store until it has applied its log.
   const isGone = (at: number): boolean => {
     const { replica } = lab.server(at);
-    return replica?.applied === replica?.state.log.lastIndex && !replica?.store.keys.has("k");
+    return (
+      replica?.applied === replica?.state.log.lastIndex && !replica?.machine.store.keys.has("k")
+    );
   };
   while (!lab.all.every(isGone)) {
     const now = lab.cluster.clock.now();

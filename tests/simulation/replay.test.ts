@@ -65,12 +65,13 @@ class RecordedCluster {
   /** Everything that a datagram could change. */
   get state() {
     return this.servers.map(({ replica, disk }) => {
-      const { state, store, stateMachine } = must(replica, "the server runs");
+      const { state, machine } = must(replica, "the server runs");
+      const { store } = machine;
       const files = disk.list().map((name) => crc32(disk.read(name, 0, disk.size(name))));
       return {
         ...{ term: state.term, role: state.role.kind, votedFor: state.votedFor },
         ...{ log: state.log.last, commit: state.commitIndex, files },
-        ...{ store: store.keys.contentHash, sessions: stateMachine.sessionCount },
+        ...{ store: store.keys.contentHash, sessions: store.sessions.byId.size },
       };
     });
   }

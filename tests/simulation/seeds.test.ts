@@ -142,7 +142,7 @@ test("a leader outside the healed majority that commits nothing is cut off, and 
   const { failure, exemptions } = runSeed(48, {
     steps: 300,
     observe: dropAppendsOfSecondServer,
-    without: new Set(["disk-cut", "disk-full", "membership"]),
+    without: new Set(["disk-cut", "disk-full", "membership", "upgrade"]),
     onLine: (line) => events.push(line),
   });
   expect(failure).toBeNull();

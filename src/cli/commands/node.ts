@@ -197,7 +197,7 @@ export const nodeCommand = command({
     if (args["accept-copied-data"] === true) {
       return acceptCopiedFiles(context, { dataFolder: config.dataFolder, nodes: [config.id] });
     }
-    const { runNode } = await import("../../node/run-node.ts");
+    const { runNode } = await import("./run-node.ts");
     return runNode(config);
   },
 });

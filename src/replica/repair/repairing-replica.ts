@@ -22,6 +22,7 @@ import {
 import type { NodeEvent } from "../../base/node-event.ts";
 import type { Random } from "../../base/random.ts";
 import { latestLevel } from "../../machine/feature-level.ts";
+import type { Restore } from "../../machine/state-machine.ts";
 import type {
   RepairAnswer,
   RepairQuery,
@@ -36,10 +37,11 @@ import {
   planRepairedJournal,
   type SalvagedJournal,
 } from "../../storage/salvage.ts";
-import { snapshotIdsEqual } from "../../storage/snapshot/format.ts";
+import { snapshotIdsEqual } from "../../storage/snapshot.ts";
 import { Counters, noDurations } from "../counters.ts";
 import { describeRepair, formatRepairSummary } from "../describe.ts";
 import { diskFailedError, releaseTooOldError, repairFailedError } from "../errors.ts";
+import type { MachineDefinition } from "../machine-definition.ts";
 import { type ReplicaEffects, type ReplicaInput, stopEffects } from "../replica.ts";
 import { SnapshotReceiver } from "../snapshots/receiver.ts";
 import { ChunkReader, defaultSnapshotSettings, snapshotFile } from "../snapshots/snapshot-file.ts";
@@ -76,6 +78,7 @@ type SnapshotFetch = {
 export class RepairingReplica {
   readonly counters = new Counters();
   readonly #settings: ReplicaTransportSettings;
+  readonly #restore: Restore<unknown>;
   readonly #salvage: SalvagedJournal;
   readonly #openError: OperatorError;
   readonly #transport: ReplicaTransport;
@@ -105,6 +108,7 @@ export class RepairingReplica {
 
   constructor(options: {
     readonly settings: ReplicaTransportSettings;
+    readonly definition: Pick<MachineDefinition, "codec" | "restore">;
     readonly salvage: SalvagedJournal;
     readonly openError: OperatorError;
     readonly random: Random;
@@ -112,6 +116,7 @@ export class RepairingReplica {
   }) {
     const { settings, salvage, openError, random, now } = options;
     this.#settings = settings;
+    this.#restore = options.definition.restore;
     this.#salvage = salvage;
     this.#openError = openError;
     this.#startedAt = now;
@@ -121,6 +126,7 @@ export class RepairingReplica {
     this.#peers = new Map(salvage.state.peers);
     this.#transport = new ReplicaTransport({
       settings,
+      codec: options.definition.codec,
       incarnations: this.#peers,
       configuration: salvage.state.configuration,
       servesClients: false,
@@ -273,7 +279,7 @@ export class RepairingReplica {
     const { cluster } = this.#salvage.identity;
     const chunks: Uint8Array[] = [];
     const append = (chunk: Uint8Array) => chunks.push(chunk);
-    const receiver = new SnapshotReceiver({ id, cluster, append });
+    const receiver = new SnapshotReceiver({ id, cluster, restore: this.#restore, append });
     return { from, round: this.#nextOperationId(), receiver, chunks, retries: 0 };
   }
 

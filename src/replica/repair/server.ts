@@ -18,7 +18,7 @@ import { entryBytes } from "../../protocol/entry.ts";
 import type { RepairAnswer, RepairQuery, RepairRequest } from "../../protocol/peer-messages.ts";
 import type { Log, TermRange } from "../../raft/log.ts";
 import type { Entry, SnapshotId } from "../../raft/types.ts";
-import { snapshotIdsEqual } from "../../storage/snapshot/format.ts";
+import { snapshotIdsEqual } from "../../storage/snapshot.ts";
 import type { Counters } from "../counters.ts";
 import type { ChunkReader, SnapshotFile } from "../snapshots/snapshot-file.ts";
 import type { ReplicaTransport } from "../transport.ts";

@@ -18,6 +18,7 @@ import {
   noIndex,
 } from "../../base/ids.ts";
 import { firstLevel } from "../../machine/feature-level.ts";
+import type { Restore, StateMachine } from "../../machine/state-machine.ts";
 import { memberIds } from "../../raft/membership.ts";
 import type { Message, SnapshotRequest } from "../../raft/message.ts";
 import type { step } from "../../raft/raft.ts";
@@ -28,9 +29,9 @@ import type { DiskEffect } from "../../storage/disk.ts";
 import { snapshotName, temporarySnapshotName } from "../../storage/file-names.ts";
 import type { Journal, JournalPosition } from "../../storage/journal.ts";
 import type { SnapshotRecord } from "../../storage/record.ts";
-import { snapshotIdsEqual } from "../../storage/snapshot/format.ts";
+import { snapshotIdsEqual } from "../../storage/snapshot.ts";
+import type { Applier } from "../applier.ts";
 import type { Counters } from "../counters.ts";
-import type { StateMachine } from "../state-machine.ts";
 import { SnapshotReceiver } from "./receiver.ts";
 import { SnapshotSenderPool } from "./sender.ts";
 import {
@@ -55,14 +56,15 @@ type SnapshotManagerOptions = {
   readonly cluster: number;
   readonly state: RaftState;
   readonly step: typeof step;
-  readonly stateMachine: StateMachine;
+  readonly applier: Applier;
+  readonly restore: Restore<StateMachine>;
   readonly journal: Journal;
   readonly counters: Counters;
-  /** Without its store, which must be freed when a received snapshot replaces it. */
+  /** Without its state machine, which must be freed when a received snapshot replaces it. */
   readonly recovered: SnapshotFile | null;
   /** Size of the log entries after the snapshot. */
   readonly bytesAfterSnapshot: number;
-  /** The store was replaced by that of a received snapshot. */
+  /** The state machine was replaced by that of a received snapshot. */
   readonly onInstalled: (upTo: LogIndex) => void;
   readonly supportedLevel: FeatureLevel;
   /** The leader has sent a snapshot of a higher feature level. */
@@ -72,7 +74,10 @@ type SnapshotManagerOptions = {
 };
 
 /** A snapshot that the leader sends. */
-type IncomingSnapshot = { readonly receiver: SnapshotReceiver; readonly file: TemporaryFile };
+type IncomingSnapshot = {
+  readonly receiver: SnapshotReceiver<StateMachine>;
+  readonly file: TemporaryFile;
+};
 
 export class SnapshotManager {
   readonly chunkReader: ChunkReader;
@@ -184,7 +189,7 @@ export class SnapshotManager {
     }
     const { receiver, file } = this.#incoming;
     const result = receiver.addChunk(m);
-    const level = receiver.content?.store.level ?? firstLevel;
+    const level = receiver.content?.level ?? firstLevel;
     if (result === "too-new" || level > this.#options.supportedLevel) {
       this.#cancelReceiver();
       this.#options.onTooNew();
@@ -198,13 +203,13 @@ export class SnapshotManager {
   }
 
   #startReceiver(id: SnapshotId): IncomingSnapshot {
-    const { cluster, counters } = this.#options;
+    const { cluster, counters, restore } = this.#options;
     counters.add("snapshot-receives");
     const temporary = temporarySnapshotName(this.#me, id.last.index, "received");
     const final = snapshotName(this.#me, id.last.index);
     const file = new TemporaryFile({ temporary, final }, this.#nextOperationId);
     const append = (chunk: Uint8Array) => file.append(chunk);
-    return { file, receiver: new SnapshotReceiver({ id, cluster, append }) };
+    return { file, receiver: new SnapshotReceiver({ id, cluster, restore, append }) };
   }
 
   #responseTo({ from, snapshot }: SnapshotRequest, receivedBytes: number): Message {
@@ -252,9 +257,9 @@ export class SnapshotManager {
     if (last !== undefined && last.index <= this.#options.state.commitIndex) this.#cancelReceiver();
   }
 
-  #install(now: Millis, receiver: SnapshotReceiver): void {
-    const { state, stateMachine, counters } = this.#options;
-    const { metadata, store } = must(receiver.content, "a durable snapshot is complete");
+  #install(now: Millis, receiver: SnapshotReceiver<StateMachine>): void {
+    const { state, applier, counters } = this.#options;
+    const { metadata, machine, level } = must(receiver.content, "a durable snapshot is complete");
     const decision = decideSnapshotInstall(state, metadata);
     if (decision === "ignore") return this.#cancelReceiver();
     const snapshot = snapshotFile(this.#me, receiver.id, metadata);
@@ -264,7 +269,7 @@ export class SnapshotManager {
     this.#cancelWriter();
     counters.add(decision === "keep-log" ? "snapshots-log-kept" : "snapshots-log-discarded");
     const upTo = metadata.last.index;
-    stateMachine.restore(store, upTo);
+    applier.restore({ machine, applied: upTo, level });
     this.#options.step(state, now, { kind: "install-snapshot", metadata });
     this.#options.onInstalled(upTo);
   }
@@ -306,27 +311,28 @@ export class SnapshotManager {
   }
 
   isSnapshotDue(): boolean {
-    const { settings, stateMachine, journal, state } = this.#options;
+    const { settings, applier, journal, state } = this.#options;
     const last = this.#currentFile?.id.last.index ?? noIndex;
-    const entries = entryCount(last, stateMachine.applied);
+    const entries = entryCount(last, applier.applied);
     const bytes = journal.bytesWritten - this.#journalBytesAtSnapshot;
     if (entries < settings.everyEntries && bytes < settings.everyBytes) return false;
     if (entries <= 0 || this.#activation !== null || this.#incoming !== null) return false;
     // Do not rewrite a large store after few changes (dissertation 5.1.2).
     const before = this.#currentFile?.id.bytes ?? 0;
     if (before > settings.everyBytes && bytes < before) return false;
-    return memberIds(state.membership.configurationAt(stateMachine.applied)).length > 0;
+    return memberIds(state.membership.configurationAt(applier.applied)).length > 0;
   }
 
   #startWriter(now: Millis): void {
-    const { settings, cluster, state, stateMachine, journal } = this.#options;
-    const { index, term, time } = state.log.entryAt(stateMachine.applied);
+    const { settings, cluster, state, applier, journal } = this.#options;
+    const { index, term, time } = state.log.entryAt(applier.applied);
     const configuration = state.membership.configurationAt(index);
     this.#journalBytesAtSnapshot = journal.bytesWritten;
     this.#writer = new SnapshotWriter({
       me: this.#me,
       cluster,
-      store: stateMachine.store,
+      machine: applier.machine,
+      level: applier.level,
       now,
       metadata: { last: { index, term }, time, configuration },
       settings,

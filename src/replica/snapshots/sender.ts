@@ -17,7 +17,7 @@ import {
 import type { Message, SnapshotRequest, SnapshotResponse } from "../../raft/message.ts";
 import { followerProgress } from "../../raft/replication.ts";
 import type { RaftState } from "../../raft/state.ts";
-import { snapshotIdsEqual } from "../../storage/snapshot/format.ts";
+import { snapshotIdsEqual } from "../../storage/snapshot.ts";
 import type { Counters } from "../counters.ts";
 import {
   type ChunkReader,

@@ -1,14 +1,15 @@
 /**
- * Takes a snapshot of the store as it is at the start. Each turn writes only a slice, so that no turn takes long.
+ * Takes a snapshot of the state machine as it is at the start. Each turn writes only a slice, so that no turn takes long.
  * The file has a temporary name until it is complete and durable.
  */
+
+import type { FeatureLevel } from "../../base/ids.ts";
 import { addMs, type Millis, type NodeId, noDeadline } from "../../base/ids.ts";
+import type { SectionReader, StateMachine } from "../../machine/state-machine.ts";
 import type { SnapshotMetadata } from "../../raft/types.ts";
 import type { DiskEffect } from "../../storage/disk.ts";
 import { snapshotName, temporarySnapshotName } from "../../storage/file-names.ts";
-import { SnapshotEncoder } from "../../storage/snapshot/format.ts";
-import { StoreSerializer } from "../../storage/snapshot/store-serializer.ts";
-import type { Store } from "../../store/store.ts";
+import { SnapshotEncoder } from "../../storage/snapshot.ts";
 import {
   type SnapshotFile,
   type SnapshotSettings,
@@ -22,7 +23,7 @@ export class SnapshotWriter {
   readonly file: TemporaryFile;
   readonly #me: NodeId;
   readonly #encoder: SnapshotEncoder;
-  readonly #serializer: StoreSerializer;
+  readonly #sections: SectionReader;
   readonly #sliceBytes: number;
   #nextSliceAt: Millis;
   #slices = 0;
@@ -30,17 +31,18 @@ export class SnapshotWriter {
   constructor(options: {
     me: NodeId;
     cluster: number;
-    store: Store;
+    machine: StateMachine;
+    level: FeatureLevel;
     metadata: SnapshotMetadata;
     settings: Pick<SnapshotSettings, "blockBytes" | "sliceBytes">;
     nextOperationId: () => number;
     now: Millis;
   }) {
-    const { me, cluster, store, metadata, settings, nextOperationId, now } = options;
+    const { me, cluster, machine, level, metadata, settings, nextOperationId, now } = options;
     this.#me = me;
     this.metadata = metadata;
-    this.#encoder = new SnapshotEncoder({ ...metadata, cluster, level: store.level });
-    this.#serializer = new StoreSerializer(store, settings.blockBytes);
+    this.#encoder = new SnapshotEncoder({ ...metadata, cluster, level });
+    this.#sections = machine.snapshot(settings.blockBytes);
     this.#sliceBytes = settings.sliceBytes;
     const { index } = metadata.last;
     const temporary = temporarySnapshotName(me, index, "made");
@@ -72,7 +74,7 @@ export class SnapshotWriter {
 
   /** Discards the file. */
   cancel(): void {
-    this.#serializer.end();
+    this.#sections.end?.();
     this.file.discard();
   }
 
@@ -82,7 +84,7 @@ export class SnapshotWriter {
     this.#slices += 1;
     let bytes = 0;
     while (bytes < this.#sliceBytes) {
-      const block = this.#serializer.next();
+      const block = this.#sections.next();
       bytes += (block === null ? encoder.end() : encoder.section(block)).length;
       if (block?.bytes.length === 0) break;
       if (block !== null) continue;

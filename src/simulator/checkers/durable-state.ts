@@ -2,6 +2,7 @@
  * Term, vote and log that would survive a power cut now. Read from the synced bytes with the
  * journal reader, not from the server's memory.
  */
+
 import { must } from "../../base/assert.ts";
 import { bytesEqual } from "../../base/bytes.ts";
 import { type NodeId, noTerm, type Term } from "../../base/ids.ts";
@@ -20,8 +21,11 @@ import {
 } from "../../storage/record-reader.ts";
 import type { SimDisk, SimFile } from "../disk.ts";
 import type { SimServer } from "../server.ts";
+import type { CommittedLog } from "./committed-log.ts";
 import { Violation } from "./invariants.ts";
-import type { SafetyChecker } from "./safety.ts";
+import type { LogMatchingChecker } from "./log-matching.ts";
+import type { SnapshotChecker } from "./snapshots.ts";
+import { TermList } from "./term-list.ts";
 
 /** The active segment when the server stopped. */
 type SegmentAtStop = {
@@ -29,6 +33,11 @@ type SegmentAtStop = {
   /** The durable size, and the bytes after it. */
   readonly durableEnd: number;
   readonly tail: Uint8Array;
+};
+
+type Checkers = CommittedLog & {
+  readonly snapshots: SnapshotChecker;
+  readonly entries: LogMatchingChecker;
 };
 
 export class DurableState {
@@ -43,7 +52,7 @@ export class DurableState {
   rotations = -1;
   readonly #disk: SimDisk;
   readonly #node: NodeId;
-  readonly #safety: SafetyChecker;
+  readonly #safety: Checkers;
   #lastTime = 0;
   #seenDurableVersion = -1;
   #file: SimFile | null = null;
@@ -53,7 +62,7 @@ export class DurableState {
   #atStop: SegmentAtStop | null = null;
 
   /** Reads the files of a server that has just started. */
-  constructor({ disk, id }: SimServer, incarnation: number, safety: SafetyChecker) {
+  constructor({ disk, id }: SimServer, incarnation: number, safety: Checkers) {
     this.#disk = disk;
     this.#node = id;
     this.#safety = safety;
@@ -229,39 +238,5 @@ export class DurableState {
     this.#lastTime = entry.time;
     terms.truncate(entry.index - 1);
     terms.push(entry.term);
-  }
-}
-
-/** The terms of consecutive log entries. Unlike an array, the list can begin at any index, also above 2^32. */
-export class TermList {
-  #first: number;
-  #terms: Term[];
-
-  constructor(index: number, term: Term) {
-    this.#first = index;
-    this.#terms = [term];
-  }
-
-  get lastIndex(): number {
-    return this.#first + this.#terms.length - 1;
-  }
-
-  at(index: number): Term | undefined {
-    return this.#terms[index - this.#first];
-  }
-
-  push(term: Term): void {
-    this.#terms.push(term);
-  }
-
-  /** Removes all entries after `last`. */
-  truncate(last: number): void {
-    this.#terms.length = Math.min(this.#terms.length, Math.max(0, last + 1 - this.#first));
-  }
-
-  /** Replaces the list by one that begins with this entry. */
-  restart(index: number, term: Term): void {
-    this.#first = index;
-    this.#terms = [term];
   }
 }

@@ -1,18 +1,12 @@
-/** Checks the feature level (I28). It has its own list of the commands of level 2, so that it shares no code with store/. */
+/** Checks the feature level (I28). The model of the state machine checks the levels of commands. */
 import type { FeatureLevel, NodeId } from "../../base/ids.ts";
 import { firstLevel } from "../../machine/feature-level.ts";
 import { memberIds } from "../../raft/membership.ts";
 import type { RaftState } from "../../raft/state.ts";
 import type { Entry } from "../../raft/types.ts";
-import type { Operation, StoreCommand } from "../../store/command.ts";
 import type { Coverage } from "../coverage.ts";
 import type { SimServer } from "../server.ts";
 import { Violation } from "./invariants.ts";
-
-const hasUpdate = (operation: Operation): boolean =>
-  operation.kind === "txn"
-    ? [...operation.success, ...operation.failure].some(hasUpdate)
-    : operation.kind === "update";
 
 export class LevelChecker {
   /** The level at the end of the committed log. */
@@ -40,8 +34,7 @@ export class LevelChecker {
       );
   }
 
-  /** `command` is null if the entry is not a command. */
-  onCommitted(leader: RaftState, entry: Entry, command: StoreCommand | null): void {
+  onCommitted(leader: RaftState, entry: Entry): void {
     if (entry.kind === "level") this.#onRaised(leader, entry.index, entry.body);
     if (entry.kind === "configuration") {
       const members = memberIds(entry.body);
@@ -53,11 +46,7 @@ export class LevelChecker {
         );
       this.#members = members;
     }
-    this.#hasCommands ||= command !== null;
-    if (command?.kind !== "request" || !hasUpdate(command.operation)) return;
-    this.#coverage.add("updates");
-    if (this.level === firstLevel)
-      throw new Violation("I28", `entry ${entry.index} is a command of level 2, at level 1`);
+    this.#hasCommands ||= entry.kind === "command";
   }
 
   #onRaised({ membership }: RaftState, index: Entry["index"], level: FeatureLevel): void {

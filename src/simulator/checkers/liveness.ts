@@ -14,17 +14,15 @@ import { majority } from "../../raft/quorum.ts";
 import { replicationLimits } from "../../raft/state.ts";
 import { fetchTiming } from "../../replica/repair/server.ts";
 import { snapshotNames } from "../../storage/file-names.ts";
-import { computeContentHash } from "../../store/content-hash.ts";
 import type { SimClock } from "../clock.ts";
 import { pick, sample } from "../distributions.ts";
 import type { FaultInjector } from "../faults/injector.ts";
 import { dropOneWay } from "../network.ts";
 import { frozenClockRate } from "../plan.ts";
 import type { SimServer } from "../server.ts";
-import type { Workload } from "../workload/workload.ts";
+import type { SimulatedClients } from "../workload/clients.ts";
 import type { World } from "../world.ts";
 import { type Invariant, Violation } from "./invariants.ts";
-import { storeDifference } from "./snapshots.ts";
 
 /** Time limits, in election timeouts (upper end of their range). */
 const timeLimits = {
@@ -78,12 +76,12 @@ export class LivenessChecker {
   readonly exemptions: LivenessExemption[] = [];
   readonly #world: World;
   readonly #faults: FaultInjector;
-  readonly #workload: Workload;
+  readonly #workload: SimulatedClients;
   readonly #electionTimeoutMs: number;
   #core: readonly SimServer[] = [];
   #healedAt = 0;
 
-  constructor(world: World, faults: FaultInjector, workload: Workload) {
+  constructor(world: World, faults: FaultInjector, workload: SimulatedClients) {
     this.#world = world;
     this.#faults = faults;
     this.#workload = workload;
@@ -93,7 +91,7 @@ export class LivenessChecker {
   run(): void {
     this.#heal(this.#world.randomStream("liveness"));
     this.#workload.finish(this.#responseMs() / 2);
-    if (this.exemptions.includes("client-without-nodes")) return this.#world.oracle.checkEnd();
+    if (this.exemptions.includes("client-without-nodes")) return this.#workload.checkEnd();
     if (this.exemptions.includes("voters-lost")) this.#runWithoutQuorum();
     else {
       this.#waitForProgress();
@@ -101,7 +99,7 @@ export class LivenessChecker {
       this.#world.coverage.add("converged");
       if (this.exemptions.length === 0) this.#checkIdle();
     }
-    this.#world.oracle.checkEnd();
+    this.#workload.checkEnd();
   }
 
   /** Wiped servers must not start a second history; World.checkWiped verifies that. */
@@ -122,7 +120,7 @@ export class LivenessChecker {
     this.#requestFromAll(answersMs);
     const watchedMs =
       answersMs + timeLimits.watchRounds * this.#world.servers.length * watchTiming.laggingMs;
-    this.#waitFor("L5", watchedMs, () => this.#workload.watches.progressProblem());
+    this.#waitFor("L5", watchedMs, () => this.#workload.progressProblem());
     const agreement = () => this.#agreementProblem();
     this.#waitFor("L3", agreementMs, agreement);
     this.#waitFor("L2", answersMs, () => this.#readIndexProblem());
@@ -142,17 +140,12 @@ export class LivenessChecker {
     return timeLimits.leaderTimeouts * this.#electionTimeoutMs;
   }
 
-  /** Every client writes once more and reads every key. */
   #requestFromAll(answersMs: number): void {
-    const { keys } = this.#world.safety.model;
-    const requests = [...this.#workload.requestFromAll(), ...this.#workload.readAll(keys)];
+    const findFailure = this.#workload.requestFromAll();
     this.#waitFor("L2", answersMs, () => this.#responseProblem());
-    // An expired session is an answer too; the oracle verifies that it is true.
-    const failed = requests.find(
-      ({ outcome }) => outcome !== "committed" && outcome !== "outcome-expired",
-    );
-    if (failed === undefined) return;
-    this.#cutOffOutsiders("L2", `client ${failed.client} got "${failed.outcome}"`);
+    const failure = findFailure();
+    if (failure === null) return;
+    this.#cutOffOutsiders("L2", failure);
     this.#requestFromAll(answersMs);
   }
 
@@ -416,11 +409,8 @@ export class LivenessChecker {
 
   /** The store must contain exactly what the model contains. */
   #checkStore({ id, replica }: SimServer): void {
-    const { store, applied } = must(replica, "a healed server runs");
-    if (store.keys.contentHash !== computeContentHash(store)) {
-      throw new Violation("L3", `the store hash of n${id} does not match its content`);
-    }
-    const difference = storeDifference(store, this.#world.safety.model.asOf(applied));
+    const { machine, applied } = must(replica, "a healed server runs");
+    const difference = this.#world.model.differenceOf(machine, applied);
     if (difference !== null) throw new Violation("L3", `the store of n${id} ${difference}`);
   }
 

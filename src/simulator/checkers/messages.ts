@@ -4,7 +4,6 @@
  */
 import { must } from "../../base/assert.ts";
 import { logIndex, type NodeId, type Term } from "../../base/ids.ts";
-import { decodeResponseBatch } from "../../protocol/client-messages.ts";
 import {
   bodyBytesMax,
   type DatagramKind,
@@ -13,6 +12,7 @@ import {
 } from "../../protocol/datagram.ts";
 import { decodeMessage, identityMessageSchema } from "../../protocol/peer-messages.ts";
 import type { AppendResponse, Message } from "../../raft/message.ts";
+import { storeCodec } from "../../store/messages.ts";
 import type { Coverage } from "../coverage.ts";
 import type { SimServer } from "../server.ts";
 import type { DurableState } from "./durable-state.ts";
@@ -101,7 +101,7 @@ export class MessageChecker {
   }
 
   #countClientOutcomes(body: Uint8Array): void {
-    for (const { outcome } of decodeResponseBatch(body) ?? []) {
+    for (const { outcome } of storeCodec.decodeResponses(body) ?? []) {
       if (outcome.kind === "not-leader" || outcome.kind === "replaced") {
         this.#coverage.add(outcome.kind);
       }

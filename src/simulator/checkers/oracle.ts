@@ -6,6 +6,7 @@
  * answered. Together this is linearizability. A request that is retried with the same id is one
  * request, which starts with its first attempt.
  */
+
 import { must, unreachable } from "../../base/assert.ts";
 import { type Millis, noRevision } from "../../base/ids.ts";
 import {
@@ -16,8 +17,9 @@ import {
 } from "../../client/request.ts";
 import { isReadOperation, type Operation, type Reply } from "../../store/command.ts";
 import type { Coverage } from "../coverage.ts";
+import type { CommittedLog } from "./committed-log.ts";
 import { type Invariant, Violation } from "./invariants.ts";
-import type { SafetyChecker } from "./safety.ts";
+import type { StoreModel } from "./store-model.ts";
 import { repliesEqual } from "./store-model.ts";
 
 /** A client request, including its retries. */
@@ -42,11 +44,18 @@ type Committed = Extract<RequestResult, { kind: "committed" }>;
 export class Oracle {
   readonly requests: RequestRecord[] = [];
   readonly #coverage: Coverage;
-  readonly #safety: SafetyChecker;
+  readonly #safety: CommittedLog;
+  readonly #model: StoreModel;
   /** Upper limit of the simulated time that passes while a server's clock advances by one unit. */
   readonly #maxClockSlowdown: number;
 
-  constructor(safety: SafetyChecker, maxClockSlowdown: number, coverage: Coverage) {
+  constructor({
+    safety,
+    model,
+    maxClockSlowdown,
+    coverage,
+  }: { safety: CommittedLog; model: StoreModel; maxClockSlowdown: number; coverage: Coverage }) {
+    this.#model = model;
     this.#coverage = coverage;
     this.#safety = safety;
     this.#maxClockSlowdown = maxClockSlowdown;
@@ -95,7 +104,7 @@ export class Oracle {
 
   #checkForgotten(request: RequestRecord, reason: "session-expired" | "reply-deleted"): void {
     const id = must(request.requestId, "a request with this error has an id");
-    if (this.#safety.model.hadLostReply(id, reason)) return;
+    if (this.#model.hadLostReply(id, reason)) return;
     throw violation("I18", request, `got the error "${reason}", which is not true`);
   }
 
@@ -118,11 +127,11 @@ export class Oracle {
         `was answered as of entry ${index}, but ${request.committedAtStart} was committed before it started`,
       );
     }
-    const correct = this.#safety.model.read(operation, index);
+    const correct = this.#model.read(operation, index);
     this.#checkReply(request, result, correct);
     if (!("revision" in operation) || operation.revision === noRevision) return;
     if (correct.kind === "revision-unavailable") this.#coverage.add("revisions-unavailable");
-    const now = this.#safety.model.read({ ...operation, revision: noRevision }, index);
+    const now = this.#model.read({ ...operation, revision: noRevision }, index);
     if (correct.kind !== now.kind || !repliesEqual(now, correct)) {
       this.#coverage.add("reads-at-earlier-revisions");
     }
@@ -157,7 +166,7 @@ export class Oracle {
   /** A write must be in the log at the index of its reply, with the same operation. */
   #checkLogged(request: RequestRecord, result: Committed): void {
     this.#checkPosition(request, result);
-    const { model } = this.#safety;
+    const model = this.#model;
     const outcome = model.outcomeAt(result.index);
     const id = must(request.requestId, "a request in the log has an id");
     if (outcome === null || outcome.command.kind !== "request") {
@@ -205,17 +214,17 @@ export class Oracle {
     for (const request of this.requests) {
       if (request.requestId === null) continue;
       const name = formatRequestId(request.requestId);
-      const effect = this.#safety.model.effectIndexOf(request.requestId);
+      const effect = this.#model.effectIndexOf(request.requestId);
       asked.set(name, request);
       if (request.outcome !== "rejected" || effect === null) continue;
       // A client cancels a refused write by a no-op with the same id.
-      const { command } = must(this.#safety.model.outcomeAt(effect), "an effect has a command");
+      const { command } = must(this.#model.outcomeAt(effect), "an effect has a command");
       const isNoop = command.kind === "request" && command.operation.kind === "noop";
       if (isNoop && request.operation.kind !== "noop") continue;
       throw violation("I21", request, `was rejected, but took effect at ${effect}`);
     }
     if (this.requests.some(({ outcome }) => outcome === "open")) return;
-    for (const [name, index] of this.#safety.model.allEffects) {
+    for (const [name, index] of this.#model.allEffects) {
       if (asked.has(name)) continue;
       throw new Violation("I19", `no client sent request ${name}, which is entry ${index}`);
     }

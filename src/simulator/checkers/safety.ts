@@ -9,21 +9,22 @@
 
 import { must } from "../../base/assert.ts";
 import { type LogIndex, logIndex, type NodeId, noTerm, type Term } from "../../base/ids.ts";
-import { decodeCommand } from "../../protocol/command.ts";
 import { majority } from "../../raft/quorum.ts";
 import { type Leader, type RaftState, replicationLimits } from "../../raft/state.ts";
 import type { Configuration, EntryId } from "../../raft/types.ts";
 import type { Replica } from "../../replica/replica.ts";
+import type { SimCluster } from "../cluster.ts";
 import type { Coverage } from "../coverage.ts";
-import { limitsOf, type SimServer } from "../server.ts";
-import type { World } from "../world.ts";
-import { type DurableState, TermList } from "./durable-state.ts";
+import type { SimulationPlan } from "../plan.ts";
+import type { SimServer } from "../server.ts";
+import type { CommittedLog, MachineModel } from "./committed-log.ts";
+import type { DurableState } from "./durable-state.ts";
 import { Violation } from "./invariants.ts";
 import { LevelChecker } from "./levels.ts";
 import { LogMatchingChecker } from "./log-matching.ts";
 import { MembershipChecker } from "./membership.ts";
 import { SnapshotChecker } from "./snapshots.ts";
-import { StoreModel } from "./store-model.ts";
+import { TermList } from "./term-list.ts";
 
 type ObservedServer = {
   readonly id: NodeId;
@@ -43,13 +44,12 @@ type ObservedServer = {
   readonly matchIndexes: Map<NodeId, number>;
 };
 
-export class SafetyChecker {
+export class SafetyChecker implements CommittedLog {
   readonly entries: LogMatchingChecker;
-  readonly model: StoreModel;
+  readonly model: MachineModel;
   readonly members: MembershipChecker;
   readonly snapshots: SnapshotChecker;
   readonly levels: LevelChecker;
-  readonly #limitsAt: ReturnType<typeof limitsOf>;
   /** The last log entry of each candidate, by term and id. */
   readonly #candidates = new Map<Term, Map<NodeId, EntryId>>();
   /** Servers that lost the end of their log to an injected fault. */
@@ -70,17 +70,23 @@ export class SafetyChecker {
   /** Servers whose store hash was corrupted by the fault injector, until they restart. */
   readonly corruptedStores = new Set<NodeId>();
 
-  constructor({ plan, cluster, coverage, durableStates }: World) {
+  constructor(parts: {
+    plan: SimulationPlan;
+    cluster: SimCluster;
+    coverage: Coverage;
+    durableStates: ReadonlyMap<NodeId, DurableState>;
+    model: MachineModel;
+  }) {
+    const { plan, cluster, coverage, durableStates } = parts;
     const { index, term } = plan.start;
     this.#committedTerms = new TermList(index, term);
     this.#committedIn = new TermList(index, term);
     this.#durableStates = durableStates;
     this.#coverage = coverage;
     this.members = new MembershipChecker(coverage);
-    this.snapshots = new SnapshotChecker(this, coverage);
+    this.snapshots = new SnapshotChecker(this, cluster.server(1).definition.restore, coverage);
     this.levels = new LevelChecker(coverage);
-    this.#limitsAt = limitsOf(plan);
-    this.model = new StoreModel(plan.storeLimits, coverage);
+    this.model = parts.model;
     this.entries = new LogMatchingChecker(plan, cluster.clock.now);
   }
 
@@ -248,11 +254,11 @@ export class SafetyChecker {
   }
 
   /** Servers that applied the same entries must have the same store hash. */
-  #checkHash(id: NodeId, { applied, store }: Replica): void {
+  #checkHash(id: NodeId, { applied, machine }: Replica): void {
     if (this.corruptedStores.has(id)) return;
     const known = this.#hashes.get(applied);
-    if (known === undefined) this.#hashes.set(applied, store.keys.contentHash);
-    else if (known !== store.keys.contentHash) {
+    if (known === undefined) this.#hashes.set(applied, machine.hash);
+    else if (known !== machine.hash) {
       throw new Violation(
         "I5",
         `n${id} has another store hash than other servers at entry ${applied}`,
@@ -367,14 +373,8 @@ export class SafetyChecker {
     this.#committedIn.push(inTerm);
     this.#coverage.add("commits");
     this.members.onCommitted(state, entry);
-    const command =
-      entry.kind === "command"
-        ? must(decodeCommand(entry.body), "a committed command can be decoded")
-        : null;
-    this.levels.onCommitted(state, entry, command);
-    if (entry.kind === "level")
-      this.model.raiseLevel(index, entry.body, this.#limitsAt(entry.body));
-    if (command !== null) this.model.apply(entry, command);
+    this.levels.onCommitted(state, entry);
+    this.model.onCommitted(entry);
   }
 
   #checkApplied(observed: ObservedServer, applied: number): void {

@@ -18,6 +18,7 @@ import {
   revision as toRevision,
 } from "../../base/ids.ts";
 import { formatRequestId, type RequestId } from "../../client/request.ts";
+import type { StoreLimits } from "../../store/command.ts";
 import {
   type Compare,
   isReadOperation,
@@ -36,7 +37,6 @@ import {
   type TxnOperationReply,
   type WriteOperation,
 } from "../../store/command.ts";
-import type { StoreLimits } from "../../store/store.ts";
 import { Coverage } from "../coverage.ts";
 
 type Request = Extract<StoreCommand, { kind: "request" }>;

@@ -249,7 +249,11 @@ export class DiskFaultInjector {
     const isRepaired =
       random.below(2) === 0 || tolerableLosses <= 0 || !world.haveAllPeersConfirmed();
     pending.corruption = { undo: isRepaired ? restore : null };
-    const salvaged = salvageJournal(server.disk, { node: server.id, cluster: 0 });
+    const salvaged = salvageJournal(
+      server.disk,
+      { node: server.id, cluster: 0 },
+      server.definition.restore,
+    );
     if (salvaged.kind === "salvaged")
       world.durableStates.get(server.id)?.keepPeers(salvaged.salvage.state.peers);
   }

@@ -8,6 +8,7 @@
 
 import { type Random, seededRandom } from "../../base/random.ts";
 import type { DatagramKind } from "../../protocol/datagram.ts";
+import { StoreMachine } from "../../store/machine.ts";
 import { exponential, pick, randomFraction, sample } from "../distributions.ts";
 import { type DropRule, dropOneWay } from "../network.ts";
 import {
@@ -18,9 +19,9 @@ import {
   scheduledFaultKinds,
 } from "../plan.ts";
 import type { SimServer } from "../server.ts";
+import type { SimulatedClients } from "../workload/clients.ts";
 import { MembershipChanger } from "../workload/membership.ts";
 import { Upgrader } from "../workload/upgrades.ts";
-import type { Workload } from "../workload/workload.ts";
 import type { World } from "../world.ts";
 import { DiskFaultInjector } from "./disk-faults.ts";
 import { createPartition, partitionKinds } from "./network-faults.ts";
@@ -45,14 +46,14 @@ export class FaultInjector {
   readonly #membership: MembershipChanger;
   readonly #upgrader: Upgrader;
   readonly #world: World;
-  readonly #workload: Workload;
+  readonly #workload: SimulatedClients;
   /** All durations are multiples of the election timeout. */
   readonly #electionTimeoutMs: number;
   readonly #restartRandom: Random;
   readonly #replacementRandom: Random;
   #running = true;
 
-  constructor(world: World, workload: Workload) {
+  constructor(world: World, workload: SimulatedClients) {
     this.#world = world;
     this.#workload = workload;
     this.#electionTimeoutMs = world.plan.timing.electionMsMax;
@@ -261,14 +262,14 @@ export class FaultInjector {
    */
   #corruptStoreHash({ id, replica }: SimServer, random: Random): void {
     const world = this.#world;
-    if (replica === null || world.downReasons.has(id)) return;
+    if (!(replica?.machine instanceof StoreMachine) || world.downReasons.has(id)) return;
     // Followers that differ from their leader stop. A corrupted leader would stop all of them; that
     // case occurs later, when this server is elected.
     if (replica.state.role.kind === "leader") return;
     world.safety.corruptedStores.add(id);
     world.coverage.add("corrupted-stores");
     world.recordEvent("store-is-corrupted", `n${id}`);
-    const { keys } = replica.store;
+    const { keys } = replica.machine.store;
     keys.contentHash = (keys.contentHash ^ (1 << random.below(32))) >>> 0;
   }
 }

@@ -3,6 +3,7 @@
  * from time to time, then releases the lock. A client may sleep while it holds the lock and
  * continue afterwards without checking the clock: fencing tokens must catch that.
  */
+
 import { must } from "../../base/assert.ts";
 import { bytesEqual, encodeUtf8 } from "../../base/bytes.ts";
 import { addMs, type Millis, millis, noDeadline } from "../../base/ids.ts";
@@ -16,7 +17,7 @@ import type { SimClient } from "../client.ts";
 import type { Coverage } from "../coverage.ts";
 import { exponential } from "../distributions.ts";
 import { hasClockFaults } from "../plan.ts";
-import type { World } from "../world.ts";
+import type { StoreWorld } from "../store-world.ts";
 
 const useIntervalMs = 20;
 
@@ -37,12 +38,12 @@ type LockUser = {
 };
 
 export class LockWorkload {
-  readonly #world: World;
+  readonly #world: StoreWorld;
   readonly #random: Random;
   readonly #users: LockUser[] = [];
   #running = true;
 
-  constructor(world: World) {
+  constructor(world: StoreWorld) {
     this.#world = world;
     this.#random = world.randomStream("contenders");
     const { locks, lockClients } = world.plan.leases;
@@ -185,7 +186,7 @@ export class LockWorkload {
 
   /** The change at the revision of the token must be the queue entry of this client. */
   #checkToken({ owner, resource }: LockUser, token: number): void {
-    const [entry] = this.#world.safety.model.changesIn("", { from: token, to: token });
+    const [entry] = this.#world.storeModel.changesIn("", { from: token, to: token });
     if (entry?.value != null && bytesEqual(entry.value, encodeUtf8(owner))) return;
     const what = `${owner} holds ${resource.lock} with ${token}`;
     throw new Violation("I27", `${what}, which is not its own queue entry`);
@@ -243,7 +244,7 @@ class ProtectedResource {
   #highestToken = 0;
   #lastUser = "";
 
-  constructor(lock: string, { plan, coverage }: World) {
+  constructor(lock: string, { plan, coverage }: StoreWorld) {
     this.lock = lock;
     this.#clocksAreExact = !hasClockFaults(plan);
     this.#coverage = coverage;

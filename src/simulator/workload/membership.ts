@@ -9,7 +9,7 @@ import type { Address } from "../../base/address.ts";
 import { must } from "../../base/assert.ts";
 import type { LogIndex, NodeId } from "../../base/ids.ts";
 import { type Random, seededRandom } from "../../base/random.ts";
-import { adminRequestSchema, adminResponseSchema } from "../../protocol/client-messages.ts";
+import { adminRequestSchema, adminResponseSchema } from "../../protocol/admin-messages.ts";
 import type { ReceivedDatagram } from "../../protocol/datagram.ts";
 import type { ConfigurationChange } from "../../raft/configuration-change.ts";
 import { memberIds } from "../../raft/membership.ts";

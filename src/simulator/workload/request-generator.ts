@@ -1,4 +1,5 @@
 /** Draws the requests of clients. It learns from replies, so that conditions and leases often match. */
+
 import { encodeUtf8 } from "../../base/bytes.ts";
 import { noRevision, type Revision, revision as toRevision } from "../../base/ids.ts";
 import { between, type Random } from "../../base/random.ts";
@@ -19,7 +20,7 @@ import {
 } from "../../store/command.ts";
 import type { RequestRecord } from "../checkers/oracle.ts";
 import { bernoulli, pick, pickWeighted, randomFraction } from "../distributions.ts";
-import type { World } from "../world.ts";
+import type { StoreWorld } from "../store-world.ts";
 
 export type DrawnRequest = {
   readonly operation: Operation;
@@ -51,7 +52,7 @@ const knownLeasesMax = 12;
 const compareDepthMax = 3;
 
 export class RequestGenerator {
-  readonly #world: World;
+  readonly #world: StoreWorld;
   readonly #random: Random;
   /** Leases that the clients know, newest last. */
   readonly #leases: LeaseId[] = [];
@@ -59,7 +60,7 @@ export class RequestGenerator {
   /** Decides which puts become updates. */
   readonly #updateRandom: Random;
 
-  constructor(world: World, random: Random) {
+  constructor(world: StoreWorld, random: Random) {
     this.#world = world;
     this.#random = random;
     this.#updateRandom = world.randomStream("updates");
@@ -296,7 +297,7 @@ export class RequestGenerator {
 
   /** Mostly one of the last revisions; it can be in the future for the node that answers. */
   #revision(): Revision {
-    const { revision } = this.#world.safety.model;
+    const { revision } = this.#world.storeModel;
     return toRevision(Math.max(1, revision + 1 - this.#random.below(20)));
   }
 

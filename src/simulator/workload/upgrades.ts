@@ -6,7 +6,7 @@ import type { Address } from "../../base/address.ts";
 import type { FeatureLevel } from "../../base/ids.ts";
 import type { Random } from "../../base/random.ts";
 import { firstLevel, latestLevel } from "../../machine/feature-level.ts";
-import { adminRequestSchema } from "../../protocol/client-messages.ts";
+import { adminRequestSchema } from "../../protocol/admin-messages.ts";
 import { openSocket } from "../client.ts";
 import { pick } from "../distributions.ts";
 import type { SimServer } from "../server.ts";

@@ -3,6 +3,7 @@
  * each change once, in order, and nothing else. A watcher that stops is continued by another
  * process.
  */
+
 import { type Revision, revision as toRevision } from "../../base/ids.ts";
 import { between, type Random } from "../../base/random.ts";
 import type { WatchEnded } from "../../client/watch-client.ts";
@@ -11,7 +12,7 @@ import { Violation } from "../checkers/invariants.ts";
 import { valuesEqual } from "../checkers/store-model.ts";
 import type { SimWatcher } from "../client.ts";
 import { pick } from "../distributions.ts";
-import type { World } from "../world.ts";
+import type { StoreWorld } from "../store-world.ts";
 
 type WatchState = {
   readonly number: number;
@@ -27,10 +28,10 @@ type WatchState = {
 const prefixes = ["", "key-", "key-0", "count-", "nothing"];
 
 export class WatchWorkload {
-  readonly #world: World;
+  readonly #world: StoreWorld;
   readonly #watches: WatchState[] = [];
 
-  constructor(world: World) {
+  constructor(world: StoreWorld) {
     this.#world = world;
     const random = world.randomStream("watchers");
     const count = random.below(4);
@@ -79,7 +80,7 @@ export class WatchWorkload {
   }
 
   #isLater(next: Revision): boolean {
-    return next - 1 > this.#world.safety.model.revision;
+    return next - 1 > this.#world.storeModel.revision;
   }
 
   clients(): readonly SimWatcher[] {
@@ -96,7 +97,7 @@ export class WatchWorkload {
 
   /** Describes a watcher that has not received all committed changes, or null. */
   progressProblem(): string | null {
-    const { revision } = this.#world.safety.model;
+    const { revision } = this.#world.storeModel;
     const behind = this.#watches.find(({ next }) => next <= revision);
     if (behind === undefined) return null;
     return `watcher ${behind.number} has received the changes up to revision ${behind.next - 1} of ${revision}`;
@@ -115,16 +116,16 @@ export class WatchWorkload {
   }
 
   #onEvents(watch: WatchState, events: readonly KeyVersion[], next: Revision): void {
-    const { safety } = this.#world;
+    const { storeModel } = this.#world;
     const from = watch.next;
     // An empty batch without progress.
     if (next === from && events.length === 0) return;
-    const { revision } = safety.model;
+    const { revision } = storeModel;
     if (next - 1 > revision) {
       const what = `watcher ${watch.number} received revision ${next - 1}`;
       throw new Violation("I25", `${what}, but the last committed one is ${revision}`);
     }
-    const expected = safety.model.changesIn(watch.prefix, { from, to: next - 1 });
+    const expected = storeModel.changesIn(watch.prefix, { from, to: next - 1 });
     const actual = events.toSorted(byRevisionAndKey);
     for (let at = 0; at < Math.max(expected.length, actual.length); at++) {
       const [is, should] = [actual[at], expected[at]];

@@ -5,6 +5,7 @@
  * Each client also increments a counter in a key of its own by compare-and-set. If a step fails, an
  * earlier one was applied twice or lost. This check does not need the log.
  */
+
 import { formatAddress } from "../../base/address.ts";
 import { must } from "../../base/assert.ts";
 import { encodeUtf8 } from "../../base/bytes.ts";
@@ -16,7 +17,8 @@ import type { RequestRecord } from "../checkers/oracle.ts";
 import type { SimClient, SimWatcher } from "../client.ts";
 import { exponential, pick } from "../distributions.ts";
 import type { SimulationPlan } from "../plan.ts";
-import type { World } from "../world.ts";
+import type { StoreWorld } from "../store-world.ts";
+import type { SimulatedClients } from "./clients.ts";
 import { LockWorkload } from "./locks.ts";
 import { type ClientKnowledge, type DrawnRequest, RequestGenerator } from "./request-generator.ts";
 import { WatchWorkload } from "./watches.ts";
@@ -45,8 +47,8 @@ function addSlot(owner: WorkloadClient, incrementsCounter: boolean): RequestSlot
   return slot;
 }
 
-export class Workload {
-  readonly #world: World;
+export class Workload implements SimulatedClients {
+  readonly #world: StoreWorld;
   readonly #plan: SimulationPlan;
   readonly #random: Random;
   readonly #clients: WorkloadClient[] = [];
@@ -57,7 +59,7 @@ export class Workload {
   /** Longer in the liveness phase. */
   #requestTimeoutMs: number;
 
-  constructor(world: World) {
+  constructor(world: StoreWorld) {
     this.#world = world;
     this.#plan = world.plan;
     this.#requestTimeoutMs = world.plan.requestTimeoutMs;
@@ -73,7 +75,6 @@ export class Workload {
     this.#locks.start();
   }
 
-  /** Starts no new requests. Requests with an unknown outcome are retried until it is known. */
   finish(timeoutMs: number): void {
     this.#running = false;
     this.#requestTimeoutMs = timeoutMs;
@@ -83,7 +84,6 @@ export class Workload {
     }
   }
 
-  /** Number of requests whose outcome is not known yet. */
   get unansweredCount(): number {
     const requests = this.#clients.flatMap(({ slots }) =>
       slots.flatMap(({ request }) => request ?? []),
@@ -95,7 +95,6 @@ export class Workload {
     return this.#allClients().map(({ address }) => formatAddress(address));
   }
 
-  /** Whether every client knows one of these nodes. */
   canReach(nodes: readonly string[]): boolean {
     return this.#allClients().every((client) =>
       client.nodes().some((address) => nodes.includes(formatAddress(address))),
@@ -119,15 +118,31 @@ export class Workload {
     old.close();
   }
 
-  /** Sends one request per client, which must succeed. */
-  requestFromAll(): readonly RequestRecord[] {
-    return this.#clients.map(({ slots }) =>
+  requestFromAll(): () => string | null {
+    const { keys } = this.#world.storeModel;
+    const writes = this.#clients.map(({ slots }) =>
       this.#incrementCounter(must(slots[0], "a client has a slot")),
     );
+    const requests = [...writes, ...this.#readAll(keys)];
+    return () => {
+      // An expired session is an answer too; the oracle verifies that it is true.
+      const failed = requests.find(
+        ({ outcome }) => outcome !== "committed" && outcome !== "outcome-expired",
+      );
+      return failed === undefined ? null : `client ${failed.client} got "${failed.outcome}"`;
+    };
+  }
+
+  progressProblem(): string | null {
+    return this.watches.progressProblem();
+  }
+
+  checkEnd(): void {
+    this.#world.oracle.checkEnd();
   }
 
   /** Every client reads every key that was ever written. */
-  readAll(keys: readonly string[]): readonly RequestRecord[] {
+  #readAll(keys: readonly string[]): readonly RequestRecord[] {
     return this.#clients.flatMap((client) =>
       keys.map((key) => {
         const slot = addSlot(client, false);
@@ -213,7 +228,7 @@ export class Workload {
     if (operation.key !== counterKey(client)) return;
     if (outcome === "outcome-expired") {
       // The client cannot learn whether its increment was applied, so the committed log decides.
-      const { model } = this.#world.safety;
+      const model = this.#world.storeModel;
       const index = requestId === null ? null : model.effectIndexOf(requestId);
       if (index !== null && model.outcomeAt(index)?.execute.kind === "written") client.counter += 1;
     }

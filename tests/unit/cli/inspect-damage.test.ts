@@ -1,4 +1,5 @@
 /** `inspect` on damaged logs: it reports the same errors as a starting node, and prints the readable part. */
+
 import { describe, expect, test } from "bun:test";
 import { mkdirSync, renameSync, rmSync, truncateSync, writeFileSync } from "node:fs";
 import { OperatorError } from "../../../src/base/error.ts";
@@ -13,12 +14,14 @@ import {
   writeChecksums,
   writeHardStateRecord,
 } from "../../../src/storage/record.ts";
+import { restoreStore } from "../../../src/store/snapshot-sections.ts";
 import { Folder, inspect, LogWriter, put, register, sampleLogWithTail } from "./inspect-support.ts";
 
 /** Opens the journal as a node does. Returns the error, or the offset at which the node truncated the log. */
 function startOn(disk: SimDisk): { error: string } | { truncatedAt: number | null } {
   try {
     const { recovered } = openJournal({
+      restore: restoreStore,
       disk,
       node: nodeId(1),
       cluster: 0x4d2,

@@ -1,4 +1,5 @@
 /** Creates logs for the tests of `inspect`, with the code in src/storage that a node uses. */
+
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -6,7 +7,6 @@ import { encodeUtf8, fromBinaryString } from "../../../src/base/bytes.ts";
 import { featureLevel, logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
 import { Replay } from "../../../src/cli/commands/inspect/log-reader.ts";
 import { rootCommand } from "../../../src/cli/commands/root.ts";
-import { encodeCommand } from "../../../src/protocol/command.ts";
 import type { Configuration, Entry } from "../../../src/raft/types.ts";
 import { SimDisk } from "../../../src/simulator/disk.ts";
 import type { DiskEffect } from "../../../src/storage/disk.ts";
@@ -14,8 +14,10 @@ import { type Disk, performDiskEffect } from "../../../src/storage/disk.ts";
 import { snapshotName, temporarySnapshotName } from "../../../src/storage/file-names.ts";
 import type { Journal } from "../../../src/storage/journal.ts";
 import { openJournal } from "../../../src/storage/open-journal.ts";
-import { encodeSnapshot } from "../../../src/storage/snapshot/format.ts";
+import { encodeSnapshot } from "../../../src/storage/snapshot.ts";
 import { type Operation, putOperation } from "../../../src/store/command.ts";
+import { encodeCommand } from "../../../src/store/encoding.ts";
+import { restoreStore, storeSections } from "../../../src/store/snapshot-sections.ts";
 import { type RunResult, runArgv, type TestOptions } from "./support.ts";
 
 const members: Configuration = {
@@ -99,7 +101,7 @@ export class LogWriter {
     const { term: lastTerm, time } = replay;
     const last = { index, term: lastTerm };
     const header = { last, time, configuration: members, cluster: this.#options.cluster };
-    const { id, bytes } = encodeSnapshot(header, replay.store);
+    const { id, bytes } = encodeSnapshot(header, storeSections(replay.store));
     const file = snapshotName(node, index);
     const temporary = temporarySnapshotName(node, index, "made");
     this.disk.create(temporary, bytes);
@@ -167,6 +169,7 @@ export class LogWriter {
   #open(): Journal {
     const { cluster, segmentBytesMax } = this.#options;
     const { journal } = openJournal({
+      restore: restoreStore,
       disk: this.disk,
       node: nodeId(this.node),
       cluster,

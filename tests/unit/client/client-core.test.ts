@@ -5,8 +5,8 @@ import { expect, test } from "bun:test";
 import { addMs, logIndex, term } from "../../../src/base/ids.ts";
 import { ClientCore } from "../../../src/client/client-core.ts";
 import type { RequestHandle } from "../../../src/client/request.ts";
-import { decodeRequestBatch } from "../../../src/protocol/client-messages.ts";
 import type { Reply } from "../../../src/store/command.ts";
+import { storeCodec } from "../../../src/store/messages.ts";
 import { encodeResponseBatch } from "../../harness/batches.ts";
 import { FakeCluster } from "./fake-cluster.ts";
 import { get, outcome, put, summary } from "./support.ts";
@@ -257,7 +257,7 @@ test("a late reply to the old request id of a read does not complete it", () => 
   let { now } = cluster;
   const send = (): number => {
     const batch = client.drainOutput().datagrams.find(({ kind }) => kind === "request-batch");
-    return decodeRequestBatch(batch!.body)![0]!.id;
+    return storeCodec.decodeRequests(batch!.body)![0]!.id;
   };
   const respond = (id: number, reply: Reply): void => {
     const outcome = { kind: "replied", reply, index: logIndex(3), term: term(1) } as const;

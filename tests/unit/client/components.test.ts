@@ -14,7 +14,7 @@ import {
 import { ClientSession } from "../../../src/client/session.ts";
 import { clientLimits, clientTiming, RttEstimator } from "../../../src/client/timing.ts";
 import { ClientTransport } from "../../../src/client/transport.ts";
-import { statusResponseSchema } from "../../../src/protocol/client-messages.ts";
+import { statusResponseSchema } from "../../../src/protocol/status-messages.ts";
 
 const at = (ms: number): Millis => millis(ms);
 

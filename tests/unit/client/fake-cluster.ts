@@ -23,24 +23,25 @@ import type {
   RequestId,
   RequestResult,
 } from "../../../src/client/request.ts";
-import {
-  type ClientRequest,
-  type ClientResponse,
-  decodeRequestBatch,
-  packResponses,
-  type RequestOutcome,
-  statusRequestSchema,
-  statusResponseSchema,
-} from "../../../src/protocol/client-messages.ts";
-import { decodeCommand } from "../../../src/protocol/command.ts";
+import type { SessionLimits } from "../../../src/machine/sessions.ts";
 import {
   bodyBytesMax,
   type DatagramKind,
   type DatagramToSend,
 } from "../../../src/protocol/datagram.ts";
 import { ReliableTransfer } from "../../../src/protocol/reliable-transfer.ts";
+import {
+  statusRequestSchema,
+  statusResponseSchema,
+} from "../../../src/protocol/status-messages.ts";
 import type { Operation, StoreCommand } from "../../../src/store/command.ts";
-import type { SessionLimits } from "../../../src/store/sessions.ts";
+import { decodeCommand } from "../../../src/store/encoding.ts";
+import {
+  type ClientRequest,
+  type ClientResponse,
+  type RequestOutcome,
+  storeCodec,
+} from "../../../src/store/messages.ts";
 import { applyCommand, createStore, readStore, type Store } from "../../../src/store/store.ts";
 
 export type NetworkFaults = {
@@ -266,7 +267,7 @@ export class FakeCluster {
       this.#reply(node, "status-response", statusResponseSchema.encode({ id, text }));
     } else {
       const responses: ClientResponse[] = [];
-      for (const request of must(decodeRequestBatch(body), "a batch")) {
+      for (const request of must(storeCodec.decodeRequests(body), "a batch")) {
         this.requestCounts.set(node.id, (this.requestCounts.get(node.id) ?? 0) + 1);
         const outcome = this.#outcomeOf(node, request);
         if (outcome !== null) responses.push({ id: request.id, outcome });
@@ -343,7 +344,7 @@ export class FakeCluster {
 
   #respond(node: Node, responses: readonly ClientResponse[]): void {
     const room = bodyBytesMax(this.datagramBytesMax);
-    for (const body of packResponses(responses, room)) {
+    for (const body of storeCodec.packResponses(responses, room)) {
       if (body.length <= room) this.#reply(node, "response-batch", body);
       else {
         const to = formatAddress(clientAddress);

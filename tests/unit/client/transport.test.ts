@@ -4,8 +4,8 @@ import { millis, noDeadline, nodeId } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import { Nodes } from "../../../src/client/nodes.ts";
 import { ClientTransport } from "../../../src/client/transport.ts";
-import { statusResponseSchema } from "../../../src/protocol/client-messages.ts";
 import { ReliableTransfer, type TransferMessage } from "../../../src/protocol/reliable-transfer.ts";
+import { statusResponseSchema } from "../../../src/protocol/status-messages.ts";
 
 const now = millis(0);
 

@@ -15,16 +15,16 @@ import {
   WatchClient,
   watchClientLimits,
 } from "../../../src/client/watch-client.ts";
+import type { DatagramKind } from "../../../src/protocol/datagram.ts";
+import { ReliableTransfer } from "../../../src/protocol/reliable-transfer.ts";
+import { statusResponseSchema } from "../../../src/protocol/status-messages.ts";
 import {
-  statusResponseSchema,
   type WatchEvents,
   type WatchRequest,
   watchEndSchema,
   watchEventsSchema,
   watchRequestSchema,
-} from "../../../src/protocol/client-messages.ts";
-import type { DatagramKind } from "../../../src/protocol/datagram.ts";
-import { ReliableTransfer } from "../../../src/protocol/reliable-transfer.ts";
+} from "../../../src/store/watch-messages.ts";
 import { keyVersion } from "../../harness/key-versions.ts";
 
 const cluster = 9;

@@ -1,4 +1,5 @@
 /** A prepared log is one that the journal reads back: the same on every node, committed to its end, every key there. */
+
 import { afterAll, expect, test } from "bun:test";
 import { rmSync } from "node:fs";
 import { join } from "node:path";
@@ -7,12 +8,10 @@ import { Puts } from "../../../scripts/measure/puts.ts";
 import { temporaryFolder } from "../../../scripts/shared/cluster.ts";
 import { nodeId } from "../../../src/base/ids.ts";
 import { FileDisk } from "../../../src/platform/disk.ts";
-import { Counters } from "../../../src/replica/counters.ts";
-import { DivergenceCheck } from "../../../src/replica/divergence-check.ts";
-import { StateMachine } from "../../../src/replica/state-machine.ts";
 import { checkNotCopied } from "../../../src/storage/copy-detection.ts";
 import { openJournal } from "../../../src/storage/open-journal.ts";
-import { storeLimits } from "../../../src/store/command.ts";
+import { storeDefinition } from "../../../src/store/machine.ts";
+import { restoreStore } from "../../../src/store/snapshot-sections.ts";
 
 const folder = temporaryFolder();
 afterAll(() => rmSync(folder, { recursive: true, force: true }));
@@ -21,6 +20,7 @@ function readBack(id: number) {
   const disk = new FileDisk(folder, () => {});
   const create = { incarnation: 1, configuration: { voters: [], outgoing: [], learners: [] } };
   const { recovered } = openJournal({
+    restore: restoreStore,
     disk,
     node: nodeId(id),
     cluster: preparedCluster.id,
@@ -37,12 +37,12 @@ test("every node has the same committed entries and all keys", () => {
   expect(first?.entries).toHaveLength(1234);
   expect(first?.commitIndex as number).toBe(1234);
   for (const other of others) expect(other.entries).toEqual(first?.entries ?? []);
-  const machine = new StateMachine(null, () => storeLimits, new DivergenceCheck(new Counters()));
+  const machine = storeDefinition().create();
   for (const entry of first?.entries ?? []) {
-    const reply = machine.apply(entry, null);
+    const reply = machine.apply(entry.body, entry, null);
     expect(reply?.kind).toBe(entry.index === 1 ? "registered" : "written");
   }
-  expect(machine.keyCount).toBe(300);
+  expect(machine.store.keys.size).toBe(300);
 });
 
 test("nodes start from a copy of prepared logs", () => {

@@ -1,4 +1,5 @@
 /** Detection of copied and restored journals on the real file system. */
+
 import { afterEach, beforeEach, expect, test } from "bun:test";
 import {
   cpSync,
@@ -18,6 +19,7 @@ import { FileDisk } from "../../../src/platform/disk.ts";
 import { lockJournal } from "../../../src/platform/file-lock.ts";
 import { checkNotCopied, recordLocation } from "../../../src/storage/copy-detection.ts";
 import { openJournal } from "../../../src/storage/open-journal.ts";
+import { restoreStore } from "../../../src/store/snapshot-sections.ts";
 
 const me = nodeId(1);
 let folder: string;
@@ -35,7 +37,7 @@ function run(where: string): void {
     checkNotCopied(disk, me);
     const configuration = { voters: [me], outgoing: [], learners: [] };
     const create = { incarnation: 7, configuration };
-    const { journal } = openJournal({ disk, node: me, cluster: 1, create });
+    const { journal } = openJournal({ restore: restoreStore, disk, node: me, cluster: 1, create });
     recordLocation(disk, me, journal.end);
   } finally {
     disk.close();

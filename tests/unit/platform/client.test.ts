@@ -18,10 +18,10 @@ import {
   type SecureSocket,
   thisMachine,
 } from "../../../src/platform/secure-socket.ts";
-import { decodeRequestBatch, type RequestBody } from "../../../src/protocol/client-messages.ts";
-import { decodeCommand } from "../../../src/protocol/command.ts";
 import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
 import { putOperation, type Reply } from "../../../src/store/command.ts";
+import { decodeCommand } from "../../../src/store/encoding.ts";
+import { type RequestBody, storeCodec } from "../../../src/store/messages.ts";
 import { encodeResponseBatch } from "../../harness/batches.ts";
 
 const cluster = 9;
@@ -53,7 +53,7 @@ async function startNode(): Promise<{ address: Address; batches: number[] }> {
       ...{ me: { cluster, node: sender, incarnation: 3 }, keys: wellKnownKeys },
       onDatagram(datagram) {
         if (datagram.kind !== "request-batch") return;
-        const requests = must(decodeRequestBatch(datagram.body), "a batch");
+        const requests = must(storeCodec.decodeRequests(datagram.body), "a batch");
         batches.push(requests.length);
         const responses = requests.map(({ id, body }) => {
           const reply = replyTo(body);

@@ -2,6 +2,7 @@
  * FileDisk: file modes, system error codes, and files that are read while they grow. The common
  * contract is tested in tests/contract.
  */
+
 import { afterEach, beforeEach, describe, expect, test } from "bun:test";
 import { mkdtempSync, readdirSync, rmSync, statSync, symlinkSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -22,6 +23,7 @@ import {
 } from "../../../src/storage/disk.ts";
 import { openJournal } from "../../../src/storage/open-journal.ts";
 import { scanJournal } from "../../../src/storage/scan.ts";
+import { restoreStore } from "../../../src/store/snapshot-sections.ts";
 
 let folder: string;
 beforeEach(() => {
@@ -176,7 +178,7 @@ describe("a journal on the real disk", () => {
   test("rotates, is synced, and is complete when it is opened again", async () => {
     let synced: (input: SyncCompleted) => void = () => {};
     const disk = new FileDisk(folder, (input) => synced(input));
-    const { journal } = openJournal({ ...options, disk });
+    const { journal } = openJournal({ restore: restoreStore, ...options, disk });
     journal.recordState({ term: term(1), votedFor: nodeId(1) });
     for (let index = 1; index <= 20; index++) {
       const id = { index: logIndex(index), term: term(1), time: millis(index) };
@@ -191,7 +193,7 @@ describe("a journal on the real disk", () => {
     }
     disk.close();
     const reopened = new FileDisk(folder, () => {});
-    const { recovered } = openJournal({ ...options, disk: reopened });
+    const { recovered } = openJournal({ restore: restoreStore, ...options, disk: reopened });
     reopened.close();
     expect(recovered.segmentCount).toBeGreaterThan(3);
     expect(recovered.entries.map(({ body }) => (body instanceof Uint8Array ? body[0] : 0))).toEqual(
@@ -201,7 +203,7 @@ describe("a journal on the real disk", () => {
 
   test("can be read while it grows, and through the same descriptor after a rename", () => {
     const disk = new FileDisk(folder, () => {});
-    const { journal } = openJournal({ ...options, disk });
+    const { journal } = openJournal({ restore: restoreStore, ...options, disk });
     const file = openFile(join(folder, "node1.log"));
     const sourceBefore = file.source();
     journal.recordState({ term: term(1), votedFor: null });

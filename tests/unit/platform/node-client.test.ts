@@ -1,4 +1,5 @@
 /** Status requests over a real socket. */
+
 import { afterEach, expect, test } from "bun:test";
 import type { Address } from "../../../src/base/address.ts";
 import { millis, nodeId } from "../../../src/base/ids.ts";
@@ -13,6 +14,7 @@ import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
 import { emptyConfiguration } from "../../../src/raft/membership.ts";
 import { Counters } from "../../../src/replica/counters.ts";
 import { ReplicaTransport } from "../../../src/replica/transport.ts";
+import { storeCodec } from "../../../src/store/messages.ts";
 
 const sockets: SecureSocket[] = [];
 afterEach(() => {
@@ -23,6 +25,7 @@ afterEach(() => {
 async function startNode(text: string): Promise<Address> {
   const me = { cluster: 7, node: nodeId(1), incarnation: 1 };
   const transport = new ReplicaTransport({
+    codec: storeCodec,
     settings: { ...me, me: me.node, addresses: new Map(), datagramBytesMax: 1200 },
     ...{ incarnations: new Map(), configuration: emptyConfiguration },
     ...{ random: seededRandom(1), counters: new Counters(), servesClients: true, report: () => {} },

@@ -10,13 +10,7 @@ import {
   term,
   revision as toRevision,
 } from "../../../src/base/ids.ts";
-import type {
-  AdminCommand,
-  AdminOutcome,
-  ClientRequest,
-  ClientResponse,
-  RequestOutcome,
-} from "../../../src/protocol/client-messages.ts";
+import type { AdminCommand, AdminOutcome } from "../../../src/protocol/admin-messages.ts";
 import type { Message } from "../../../src/raft/message.ts";
 import type { Configuration, Entry, EntryId } from "../../../src/raft/types.ts";
 import {
@@ -30,6 +24,7 @@ import {
   txnRefusals,
 } from "../../../src/store/command.ts";
 import { incrementErrors } from "../../../src/store/increment.ts";
+import type { ClientRequest, ClientResponse, RequestOutcome } from "../../../src/store/messages.ts";
 import { operationsWith } from "../store/arbitrary.ts";
 
 export const count = fc.oneof(

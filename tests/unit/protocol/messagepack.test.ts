@@ -2,8 +2,8 @@
 import { expect, test } from "bun:test";
 import fc from "fast-check";
 import { fromHex, toBinaryString } from "../../../src/base/bytes.ts";
-import { encodeCommand } from "../../../src/protocol/command.ts";
 import { packer, packValue, unpacker, unpackValue } from "../../../src/protocol/messagepack.ts";
+import { encodeCommand } from "../../../src/store/encoding.ts";
 import { put } from "./samples.ts";
 
 const bytes = (hex: string): Uint8Array => fromHex(hex.replaceAll(" ", ""))!;

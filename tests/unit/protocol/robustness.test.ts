@@ -1,20 +1,9 @@
 /** Random and corrupted bodies: decoders never throw. secure-channels.test.ts tests corrupted datagrams. */
+
 import { expect, test } from "bun:test";
 import { between, type Random, seededRandom } from "../../../src/base/random.ts";
 import { activityRequestSchema, activitySchema } from "../../../src/protocol/activity.ts";
-import {
-  adminRequestSchema,
-  adminResponseSchema,
-  decodeRequestBatch,
-  decodeResponseBatch,
-  statusRequestSchema,
-  statusResponseSchema,
-  watchCancelSchema,
-  watchEndSchema,
-  watchEventsSchema,
-  watchRequestSchema,
-} from "../../../src/protocol/client-messages.ts";
-import { decodeCommand, encodeCommand, replySchema } from "../../../src/protocol/command.ts";
+import { adminRequestSchema, adminResponseSchema } from "../../../src/protocol/admin-messages.ts";
 import { type DatagramKind, datagramKinds } from "../../../src/protocol/datagram.ts";
 import {
   clientAddressSchema,
@@ -28,6 +17,18 @@ import {
 } from "../../../src/protocol/peer-messages.ts";
 import { chunkAckSchema, chunkSchema } from "../../../src/protocol/reliable-transfer.ts";
 import type { Schema } from "../../../src/protocol/schema.ts";
+import {
+  statusRequestSchema,
+  statusResponseSchema,
+} from "../../../src/protocol/status-messages.ts";
+import { decodeCommand, encodeCommand, replySchema } from "../../../src/store/encoding.ts";
+import { storeCodec } from "../../../src/store/messages.ts";
+import {
+  watchCancelSchema,
+  watchEndSchema,
+  watchEventsSchema,
+  watchRequestSchema,
+} from "../../../src/store/watch-messages.ts";
 import { endpoints, put, samples } from "./samples.ts";
 
 const rounds = 100_000;
@@ -47,8 +48,8 @@ const schemas: Partial<Record<DatagramKind, Pick<Schema<unknown>, "decode">>> = 
   "repair-response": repairResponseSchema,
   "link-probe": linkProbeSchema,
   "level-exchange": levelMessageSchema,
-  "request-batch": { decode: decodeRequestBatch },
-  "response-batch": { decode: decodeResponseBatch },
+  "request-batch": { decode: (body) => storeCodec.decodeRequests(body) },
+  "response-batch": { decode: (body) => storeCodec.decodeResponses(body) },
   "status-request": statusRequestSchema,
   "status-response": statusResponseSchema,
   "watch-request": watchRequestSchema,

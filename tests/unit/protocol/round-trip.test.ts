@@ -7,19 +7,7 @@ import {
   type AdminRequest,
   adminRequestSchema,
   adminResponseSchema,
-  decodeRequestBatch,
-  decodeResponseBatch,
-  packRequests,
-  packResponses,
-  statusRequestSchema,
-  statusResponseSchema,
-} from "../../../src/protocol/client-messages.ts";
-import {
-  decodeCommand,
-  encodeCommand,
-  isPlainPut,
-  replySchema,
-} from "../../../src/protocol/command.ts";
+} from "../../../src/protocol/admin-messages.ts";
 import { entryBytes } from "../../../src/protocol/entry.ts";
 import {
   decodeMessage,
@@ -27,8 +15,15 @@ import {
   entriesBytesMax,
 } from "../../../src/protocol/peer-messages.ts";
 import type { Schema } from "../../../src/protocol/schema.ts";
+import {
+  statusRequestSchema,
+  statusResponseSchema,
+} from "../../../src/protocol/status-messages.ts";
 import type { MemberInfo } from "../../../src/raft/types.ts";
 import { listAllKeys, putOperation, storeLimits } from "../../../src/store/command.ts";
+import { decodeCommand, encodeCommand, replySchema } from "../../../src/store/encoding.ts";
+import { packRequests, storeCodec } from "../../../src/store/messages.ts";
+import { isPlainPut } from "../../../src/store/plain-put.ts";
 import { encodeRequestBatch, encodeResponseBatch } from "../../harness/batches.ts";
 import {
   anyAdminCommand,
@@ -40,6 +35,9 @@ import {
   anyResponse,
   count,
 } from "./arbitrary.ts";
+
+const decodeRequestBatch = (body: Uint8Array) => storeCodec.decodeRequests(body);
+const decodeResponseBatch = (body: Uint8Array) => storeCodec.decodeResponses(body);
 
 /** Decodes from a Uint8Array and from a Buffer, and then overwrites the bytes, as a socket does. */
 function decodedAndOverwritten<Value>(
@@ -160,7 +158,7 @@ test("requests and responses are packed into bodies within the limit", () => {
         expectPacked(requestBatch, packRequests(requestBatch, bytes), bytes, decodeRequestBatch);
         expectPacked(
           responseBatch,
-          packResponses(responseBatch, bytes),
+          storeCodec.packResponses(responseBatch, bytes),
           bytes,
           decodeResponseBatch,
         );
@@ -174,7 +172,7 @@ test("thousands of small responses are packed into bodies that can be decoded", 
   const responses = Array.from({ length: 10_000 }, (_, id) => ({
     ...{ id: 1 + id, outcome: { kind: "busy" } as const },
   }));
-  const packed = packResponses(responses, 60_000);
+  const packed = storeCodec.packResponses(responses, 60_000);
   expectPacked(responses, packed, 60_000, decodeResponseBatch);
 });
 
@@ -233,9 +231,9 @@ test("the short form of a list keeps its fields and limits, and other lists do n
   ) => [{ id: 1, body: { kind: "read", operation: { ...page, ...fields }, consistency } }] as const;
   const variants = [{}, { after: "pb" }, { includeValues: false }, { revision: revision(3) }];
   for (const requests of [...variants.map((fields) => batch(fields)), batch({}, "stale")])
-    expect(decodeRequestBatch(encodeRequestBatch(requests))).toEqual(requests);
+    expect(storeCodec.decodeRequests(encodeRequestBatch(requests))).toEqual(requests);
   for (const fields of [{ limit: storeLimits.listKeysMax + 1 }, { to: tooLong }])
-    expect(decodeRequestBatch(encodeRequestBatch(batch(fields)))).toBeNull();
+    expect(storeCodec.decodeRequests(encodeRequestBatch(batch(fields)))).toBeNull();
 });
 
 test("the short form of a page keeps its fields and limits, and other pages do not use it", () => {
@@ -260,7 +258,9 @@ test("the short form of a page keeps its fields and limits, and other pages do n
     batch([item], "k"),
     batch([{ ...item, value: null }]),
   ])
-    expect(decodeResponseBatch(encodeResponseBatch(responses))).toEqual(responses);
+    expect(storeCodec.decodeResponses(encodeResponseBatch(responses))).toEqual(responses);
   for (const fields of [{ key: "" }, { key: tooLong }, { version: 2 ** 32 }])
-    expect(decodeResponseBatch(encodeResponseBatch(batch([{ ...item, ...fields }])))).toBeNull();
+    expect(
+      storeCodec.decodeResponses(encodeResponseBatch(batch([{ ...item, ...fields }]))),
+    ).toBeNull();
 });

@@ -19,16 +19,7 @@ import {
   type AdminRequest,
   adminRequestSchema,
   adminResponseSchema,
-  type ClientRequest,
-  type ClientResponse,
-  statusRequestSchema,
-  statusResponseSchema,
-  watchCancelSchema,
-  watchEndSchema,
-  watchEventsSchema,
-  watchRequestSchema,
-} from "../../../src/protocol/client-messages.ts";
-import { encodeCommand } from "../../../src/protocol/command.ts";
+} from "../../../src/protocol/admin-messages.ts";
 import type { DatagramKind } from "../../../src/protocol/datagram.ts";
 import {
   clientAddressSchema,
@@ -42,9 +33,21 @@ import {
   storeHashSchema,
 } from "../../../src/protocol/peer-messages.ts";
 import { chunkAckSchema, chunkSchema } from "../../../src/protocol/reliable-transfer.ts";
+import {
+  statusRequestSchema,
+  statusResponseSchema,
+} from "../../../src/protocol/status-messages.ts";
 import type { Message } from "../../../src/raft/message.ts";
 import type { EntryId } from "../../../src/raft/types.ts";
 import { getOperation, putOperation, type StoreCommand } from "../../../src/store/command.ts";
+import { encodeCommand } from "../../../src/store/encoding.ts";
+import type { ClientRequest, ClientResponse } from "../../../src/store/messages.ts";
+import {
+  watchCancelSchema,
+  watchEndSchema,
+  watchEventsSchema,
+  watchRequestSchema,
+} from "../../../src/store/watch-messages.ts";
 import { encodeRequestBatch, encodeResponseBatch } from "../../harness/batches.ts";
 import { keyVersion } from "../../harness/key-versions.ts";
 

@@ -4,6 +4,10 @@ import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
 import { revision } from "../../../src/base/ids.ts";
+import { packValue } from "../../../src/protocol/messagepack.ts";
+import { storeHashSchema } from "../../../src/protocol/peer-messages.ts";
+import type { Schema } from "../../../src/protocol/schema.ts";
+import { storeLimits } from "../../../src/store/command.ts";
 import {
   type WatchEvents,
   watchCancelSchema,
@@ -12,11 +16,7 @@ import {
   watchEventsSchema,
   watchHeaderBytesMax,
   watchRequestSchema,
-} from "../../../src/protocol/client-messages.ts";
-import { packValue } from "../../../src/protocol/messagepack.ts";
-import { storeHashSchema } from "../../../src/protocol/peer-messages.ts";
-import type { Schema } from "../../../src/protocol/schema.ts";
-import { storeLimits } from "../../../src/store/command.ts";
+} from "../../../src/store/watch-messages.ts";
 import { keyVersion } from "../../harness/key-versions.ts";
 
 const key = fc.uint8Array({ minLength: 1, maxLength: 20 }).map(toBinaryString);

@@ -1,11 +1,13 @@
 /** What a server answers about its recent activity. */
+
 import { expect, test } from "bun:test";
 import { logIndex, millis, noIndex, term } from "../../../src/base/ids.ts";
-import { encodeCommand } from "../../../src/protocol/command.ts";
 import { Log } from "../../../src/raft/log.ts";
 import type { RaftState } from "../../../src/raft/state.ts";
 import { recentEntries } from "../../../src/replica/activity-recorder.ts";
 import { putOperation } from "../../../src/store/command.ts";
+import { encodeCommand } from "../../../src/store/encoding.ts";
+import { storeDefinition } from "../../../src/store/machine.ts";
 
 test("the newest entries are returned in order, and few if they are large", () => {
   const stateWith = (valueBytes: number): RaftState => {
@@ -19,7 +21,7 @@ test("the newest entries are returned in order, and few if they are large", () =
     return { log: new Log({ index: noIndex, term: term(0) }, entries) } as unknown as RaftState;
   };
   const keysOf = (valueBytes: number) =>
-    recentEntries(stateWith(valueBytes), noIndex).map(({ key }) => key);
+    recentEntries(stateWith(valueBytes), storeDefinition().create(), noIndex).map(({ key }) => key);
   expect(keysOf(10)).toEqual(Array.from({ length: 64 }, (_, at) => `k${at + 37}`));
   expect(keysOf(200_000)).toEqual(["k99", "k100"]);
 });

@@ -4,7 +4,7 @@ import { describe, expect, test } from "bun:test";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
 import { logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
-import { adminRequestSchema, type ClientRequest } from "../../../src/protocol/client-messages.ts";
+import { adminRequestSchema } from "../../../src/protocol/admin-messages.ts";
 import type { Role } from "../../../src/protocol/encryption.ts";
 import type { Message } from "../../../src/raft/message.ts";
 import { requestLimits } from "../../../src/replica/pending-writes.ts";
@@ -16,6 +16,7 @@ import {
   putOperation,
   type ReadOperation,
 } from "../../../src/store/command.ts";
+import type { ClientRequest } from "../../../src/store/messages.ts";
 import { encodeRequestBatch } from "../../harness/batches.ts";
 import {
   fromClient,

@@ -6,8 +6,8 @@ import { describe, expect, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
 import { lockTiming } from "../../../src/client/lock-client.ts";
 import type { ConfigurationChange } from "../../../src/raft/configuration-change.ts";
-import { watcherLimits } from "../../../src/replica/watchers.ts";
 import { putOperation } from "../../../src/store/command.ts";
+import { watcherLimits } from "../../../src/store/watchers.ts";
 import {
   chunkBytes,
   commit,
@@ -149,7 +149,7 @@ describe.each(clusters)("in $name", ({ rounds, seed }) => {
     const { leader, follower } = steady;
     steady.until(() => steady.hasCaughtUp(follower));
     leader.push({ kind: "transfer-leadership", target: null });
-    const { keys } = must(follower.replica, "the server runs").store;
+    const { keys } = must(follower.replica, "the server runs").machine.store;
     const { ms } = steady.costOf(() => () => !keys.has("lease"));
     // The new leader continues with the time of the last heartbeat that it has received.
     expect(ms).toBeLessThanOrEqual(expiry.ttlMs + 2 * heartbeatMs + commitMs);
@@ -177,7 +177,7 @@ describe.each(clusters)("in $name", ({ rounds, seed }) => {
 
   test("a key disappears when its lease ends, one commit after its TTL", () => {
     const expiry = { kind: "ttl", ttlMs: 1000 } as const;
-    const { keys } = must(steady.leader.replica, "the leader runs").store;
+    const { keys } = must(steady.leader.replica, "the leader runs").machine.store;
     const { ms } = steady.costOf(() => {
       const isWritten = steady.request(putOperation("lease", new Uint8Array(1), { expiry }));
       return () => isWritten() && !keys.has("lease");

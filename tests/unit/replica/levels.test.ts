@@ -2,14 +2,14 @@
 import { describe, expect, test } from "bun:test";
 import { featureLevel, logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
 import { parseNodeStatus } from "../../../src/client/cluster-status.ts";
-import { adminResponseSchema } from "../../../src/protocol/client-messages.ts";
-import { encodeCommand } from "../../../src/protocol/command.ts";
+import { adminResponseSchema } from "../../../src/protocol/admin-messages.ts";
 import { packValue } from "../../../src/protocol/messagepack.ts";
 import { levelMessageSchema } from "../../../src/protocol/peer-messages.ts";
 import { defaultRaftTiming } from "../../../src/raft/state.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
-import { SnapshotEncoder } from "../../../src/storage/snapshot/format.ts";
+import { SnapshotEncoder } from "../../../src/storage/snapshot.ts";
 import { putOperation } from "../../../src/store/command.ts";
+import { encodeCommand } from "../../../src/store/encoding.ts";
 import {
   addressOf,
   cluster,
@@ -87,7 +87,8 @@ describe("a new cluster", () => {
     for (const id of oldServers) simulated.server(id).changeRelease(featureLevel(1));
     simulated.start();
     simulated.clock.advance(10_000);
-    const levels = () => [...simulated.servers.values()].map(({ replica }) => replica?.store.level);
+    const levels = () =>
+      [...simulated.servers.values()].map(({ replica }) => replica?.machine.store.level);
     return { simulated, levels };
   };
 

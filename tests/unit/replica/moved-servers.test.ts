@@ -5,7 +5,7 @@ import type { Address } from "../../../src/base/address.ts";
 import { must } from "../../../src/base/assert.ts";
 import { type NodeId, nodeId } from "../../../src/base/ids.ts";
 import { firstLevel } from "../../../src/machine/feature-level.ts";
-import { adminRequestSchema } from "../../../src/protocol/client-messages.ts";
+import { adminRequestSchema } from "../../../src/protocol/admin-messages.ts";
 import type { ConfigurationChange } from "../../../src/raft/configuration-change.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
 import type { SimServer } from "../../../src/simulator/server.ts";

@@ -2,6 +2,7 @@
  * Damaged logs fetch missing entries from logs that differ from them, have gaps or begin later. The committed log has even
  * terms. A leader of an odd term has appended entries that were never committed.
  */
+
 import { expect, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
 import { OperatorError } from "../../../src/base/error.ts";
@@ -13,6 +14,7 @@ import { RepairingReplica, repairTiming } from "../../../src/replica/repair/repa
 import { repairAnswer } from "../../../src/replica/repair/server.ts";
 import { JournalState } from "../../../src/storage/journal-state.ts";
 import { PartialLog } from "../../../src/storage/partial-log.ts";
+import { storeDefinition } from "../../../src/store/machine.ts";
 
 const entry = (index: number, inTerm: number): Entry => ({
   ...{ index: logIndex(index), term: term(inTerm), time: millis(0), kind: "command" },
@@ -76,6 +78,7 @@ function repair(log: PartialLog, sources: readonly PartialLog[], random: Random)
     snapshot: null,
   };
   const repairer = new RepairingReplica({
+    definition: storeDefinition(),
     settings: { ...{ me, cluster: 1, incarnation: 1, addresses }, datagramBytesMax: 1200 },
     salvage: {
       ...{

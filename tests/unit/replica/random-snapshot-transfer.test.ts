@@ -1,4 +1,5 @@
 /** A snapshot is sent over a network that loses, repeats and delays messages, to a follower that restarts. */
+
 import { expect, test } from "bun:test";
 import { concat } from "../../../src/base/bytes.ts";
 import { addMs, logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
@@ -7,8 +8,9 @@ import type { SnapshotRequest, SnapshotResponse } from "../../../src/raft/messag
 import { SnapshotReceiver } from "../../../src/replica/snapshots/receiver.ts";
 import { SnapshotSender } from "../../../src/replica/snapshots/sender.ts";
 import { ChunkReader, snapshotFile } from "../../../src/replica/snapshots/snapshot-file.ts";
-import { encodeSnapshot } from "../../../src/storage/snapshot/format.ts";
+import { encodeSnapshot } from "../../../src/storage/snapshot.ts";
 import { putOperation } from "../../../src/store/command.ts";
+import { restoreStore, storeSections } from "../../../src/store/snapshot-sections.ts";
 import { applyCommand, createStore } from "../../../src/store/store.ts";
 
 const [leader, follower] = [nodeId(1), nodeId(2)];
@@ -26,7 +28,7 @@ function snapshotWith(keys: number) {
   const last = { index: logIndex(keys + 1), term: term(1) };
   const configuration = { voters: [leader, follower], outgoing: [], learners: [] };
   const metadata = { last, time: millis(0), configuration };
-  return { ...encodeSnapshot({ ...metadata, cluster }, store), metadata };
+  return { ...encodeSnapshot({ ...metadata, cluster }, storeSections(store)), metadata };
 }
 
 test("a snapshot arrives complete and unchanged", () => {
@@ -45,7 +47,12 @@ test("a snapshot arrives complete and unchanged", () => {
     let received: Uint8Array[] = [];
     const startReceiver = (): SnapshotReceiver => {
       received = [];
-      return new SnapshotReceiver({ id, cluster, append: (chunk) => received.push(chunk) });
+      return new SnapshotReceiver({
+        restore: restoreStore,
+        id,
+        cluster,
+        append: (chunk) => received.push(chunk),
+      });
     };
     let receiver = startReceiver();
     const requests: SnapshotRequest[] = [];

@@ -2,16 +2,18 @@
  * A follower that takes snapshots, receives others and appends entries, in any order, while its fsyncs complete in any
  * order. Afterwards it has the store of its leader and one snapshot, and nothing else.
  */
+
 import { expect, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
 import { type LogIndex, logIndex, millis, nodeId, noTerm, term } from "../../../src/base/ids.ts";
 import { type Random, seededRandom } from "../../../src/base/random.ts";
-import { encodeCommand } from "../../../src/protocol/command.ts";
 import type { SnapshotId } from "../../../src/raft/types.ts";
 import { snapshotNames } from "../../../src/storage/file-names.ts";
 import { openJournal } from "../../../src/storage/open-journal.ts";
-import { encodeSnapshot } from "../../../src/storage/snapshot/format.ts";
+import { encodeSnapshot } from "../../../src/storage/snapshot.ts";
 import { putOperation, type StoreCommand } from "../../../src/store/command.ts";
+import { encodeCommand } from "../../../src/store/encoding.ts";
+import { restoreStore, storeSections } from "../../../src/store/snapshot-sections.ts";
 import { applyCommand, createStore } from "../../../src/store/store.ts";
 import { cluster, LoneReplica } from "../../harness/lone-replica.ts";
 
@@ -67,7 +69,7 @@ class Leader {
     // Each snapshot has other members.
     const members = { ...configuration, learners: [nodeId(10 + last.index)] };
     const header = { last, time, configuration: members, cluster };
-    this.#transfer = { ...encodeSnapshot(header, storeAt(last.index)), offset: 0 };
+    this.#transfer = { ...encodeSnapshot(header, storeSections(storeAt(last.index))), offset: 0 };
   }
 
   get isTransferring(): boolean {
@@ -132,14 +134,20 @@ test("a follower has the store of its leader and one snapshot, in whatever order
     const last = replica.state.log.lastIndex;
     expect(replica.applied, `seed ${seed}`).toBe(last);
     const expected = storeAt(last).keys.contentHash;
-    expect(replica.store.keys.contentHash, `seed ${seed}`).toBe(expected);
+    expect(replica.machine.store.keys.contentHash, `seed ${seed}`).toBe(expected);
     const current = must(replica.snapshots.current, "it has taken or received one");
     expect(last - current.id.last.index, `seed ${seed}`).toBeLessThan(everyEntries);
     expect(snapshotNames(me, disk.list()), `seed ${seed}`).toEqual([current.file]);
     const create = { incarnation: 0, configuration };
     const left = disk.copy();
     left.crash("lose-all");
-    const { recovered } = openJournal({ disk: left, node: me, cluster, create });
+    const { recovered } = openJournal({
+      restore: restoreStore,
+      disk: left,
+      node: me,
+      cluster,
+      create,
+    });
     expect(recovered.snapshot?.id, `seed ${seed}`).toEqual(current.id);
     expect(recovered.configuration, `seed ${seed}`).toEqual(current.metadata.configuration);
   }

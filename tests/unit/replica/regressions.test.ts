@@ -4,7 +4,6 @@ import { expect, test } from "bun:test";
 import type { Address } from "../../../src/base/address.ts";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
 import { logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
-import type { ClientRequest } from "../../../src/protocol/client-messages.ts";
 import { senderTiming } from "../../../src/protocol/reliable-transfer.ts";
 import type { Message } from "../../../src/raft/message.ts";
 import type { Entry } from "../../../src/raft/types.ts";
@@ -16,6 +15,7 @@ import {
   putOperation,
   type StoreCommand,
 } from "../../../src/store/command.ts";
+import type { ClientRequest } from "../../../src/store/messages.ts";
 import { encodeRequestBatch } from "../../harness/batches.ts";
 import { fromClient, LoneReplica, writeRequest } from "../../harness/lone-replica.ts";
 

@@ -1,4 +1,5 @@
 /** How a repairing server handles single answers, also in an unusual order. */
+
 import { beforeEach, expect, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
@@ -15,7 +16,9 @@ import { RepairingReplica, repairTiming } from "../../../src/replica/repair/repa
 import { DiskError } from "../../../src/storage/disk.ts";
 import type { PartialLog } from "../../../src/storage/partial-log.ts";
 import { salvageJournal } from "../../../src/storage/salvage.ts";
-import { encodeSnapshot } from "../../../src/storage/snapshot/format.ts";
+import { encodeSnapshot } from "../../../src/storage/snapshot.ts";
+import { storeDefinition } from "../../../src/store/machine.ts";
+import { restoreStore, storeSections } from "../../../src/store/snapshot-sections.ts";
 import { createStore } from "../../../src/store/store.ts";
 import { cluster, me, three, Workbench } from "../storage/workbench.ts";
 
@@ -53,10 +56,11 @@ beforeEach(() => {
   const { disk } = bench;
   const bytes = Buffer.from(disk.read("node1.log", 0, disk.size("node1.log")));
   for (const text of ["entry 2", "entry 4"]) disk.flipBit("node1.log", bytes.indexOf(text) * 8);
-  const result = salvageJournal(disk, { node: me, cluster });
+  const result = salvageJournal(disk, { node: me, cluster }, restoreStore);
   if (result.kind === "unrecoverable") throw new Error(result.reason);
   log = result.salvage.log;
   replica = new RepairingReplica({
+    definition: storeDefinition(),
     settings: {
       ...{ me, cluster, incarnation: 0xabc, addresses },
       datagramBytesMax: 1200,
@@ -223,7 +227,7 @@ function requestsAfter(ms: number): string[] {
 function offerSnapshot(index: number): (offset: number, end?: number) => void {
   const snapshot = encodeSnapshot(
     { last: id(index), time: millis(0), configuration: three, cluster },
-    createStore(),
+    storeSections(createStore()),
   );
   advance(0);
   respond(n2, 1, compacted, snapshot.id);

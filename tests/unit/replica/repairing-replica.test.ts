@@ -99,7 +99,7 @@ class Stage {
   waitUntilEqual(): void {
     this.until("all servers have equal stores", () => {
       const hashes = [...this.cluster.servers.values()].map(({ replica }) =>
-        replica === null ? "down" : `${replica.applied} ${replica.store.keys.contentHash}`,
+        replica === null ? "down" : `${replica.applied} ${replica.machine.store.keys.contentHash}`,
       );
       return new Set(hashes).size === 1;
     });

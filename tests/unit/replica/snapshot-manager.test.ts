@@ -3,11 +3,12 @@
 import { describe, expect, spyOn, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
 import { addMs, logIndex, millis, noDeadline, nodeId, revision } from "../../../src/base/ids.ts";
-import { latestLevel } from "../../../src/machine/feature-level.ts";
+import { firstLevel, latestLevel } from "../../../src/machine/feature-level.ts";
 import type { Message } from "../../../src/raft/message.ts";
 import { step } from "../../../src/raft/raft.ts";
 import { followerProgress } from "../../../src/raft/replication.ts";
 import { defaultRaftTiming } from "../../../src/raft/state.ts";
+import { Applier } from "../../../src/replica/applier.ts";
 import { Counters } from "../../../src/replica/counters.ts";
 import type { DivergenceCheck } from "../../../src/replica/divergence-check.ts";
 import { SnapshotManager } from "../../../src/replica/snapshots/manager.ts";
@@ -16,14 +17,14 @@ import {
   type SnapshotSettings,
   snapshotLimits,
 } from "../../../src/replica/snapshots/snapshot-file.ts";
-import { StateMachine } from "../../../src/replica/state-machine.ts";
 import { SimDisk } from "../../../src/simulator/disk.ts";
 import { performDiskEffect } from "../../../src/storage/disk.ts";
 import { snapshotName } from "../../../src/storage/file-names.ts";
 import type { Journal, JournalPosition } from "../../../src/storage/journal.ts";
-import { encodeSnapshot } from "../../../src/storage/snapshot/format.ts";
-import { storeLimits } from "../../../src/store/command.ts";
+import { encodeSnapshot } from "../../../src/storage/snapshot.ts";
 import { putValue } from "../../../src/store/keyspace.ts";
+import { storeDefinition } from "../../../src/store/machine.ts";
+import { storeSections } from "../../../src/store/snapshot-sections.ts";
 import { createStore } from "../../../src/store/store.ts";
 import {
   appendAccepted,
@@ -42,14 +43,17 @@ function snapshotOf(index: number) {
   const configuration = { voters: [1, 2, 3].map(nodeId), outgoing: [], learners: [] };
   return encodeSnapshot(
     { last: entryId(index, 1), time: millis(0), configuration, cluster },
-    createStore(),
+    storeSections(createStore()),
   );
 }
 
 /** A server with 40 entries that takes a snapshot after every 10. The test plays the journal and completes the fsyncs. */
 class Server {
   readonly solo = new Solo({ log: new Array(40).fill(1) });
-  readonly stateMachine = new StateMachine(null, () => storeLimits, {} as DivergenceCheck);
+  readonly applier = new Applier(
+    { machine: storeDefinition().create(), applied: logIndex(0), level: firstLevel },
+    {} as DivergenceCheck,
+  );
   readonly disk = new SimDisk({ folder: "n1", onSyncStarted: () => {} });
   readonly manager: SnapshotManager;
   readonly installed: number[] = [];
@@ -70,7 +74,8 @@ class Server {
       cluster,
       state: this.solo.state,
       step,
-      stateMachine: this.stateMachine,
+      applier: this.applier,
+      restore: storeDefinition().restore,
       journal: this.journal as unknown as Journal,
       counters: new Counters(),
       recovered: null,
@@ -99,7 +104,11 @@ class Server {
   applyUpTo(index: number): this {
     if (this.solo.state.commitIndex < index)
       this.solo.receive(appendRequest(2, 1, { previous: entryId(40, 1), commitIndex: index }));
-    this.stateMachine.restore(this.stateMachine.store, logIndex(index));
+    this.applier.restore({
+      machine: this.applier.machine,
+      applied: logIndex(index),
+      level: firstLevel,
+    });
     return this;
   }
 
@@ -227,7 +236,7 @@ describe("taking a snapshot", () => {
   function writingSlices(bytes: number): Server {
     const server = new Server({ blockBytes: bytes, sliceBytes: bytes });
     for (const at of [2, 3, 4, 5])
-      putValue(server.stateMachine.store, `k${at}`, new Uint8Array(bytes), {
+      putValue(server.applier.machine.store, `k${at}`, new Uint8Array(bytes), {
         revision: revision(at),
         lease: 0,
       });
@@ -247,7 +256,7 @@ describe("taking a snapshot", () => {
   test("ends a slice when the scan of the store has found no versions in its time", () => {
     const server = new Server().applyUpTo(10);
     let scans = 0;
-    server.stateMachine.store.keys.isScanComplete = () => ++scans > 5;
+    server.applier.machine.store.keys.isScanComplete = () => ++scans > 5;
     server.turn();
     expect(scans).toBe(1);
   });
@@ -262,7 +271,7 @@ describe("taking a snapshot", () => {
 
   test("is cancelled by an installed one", () => {
     const server = writingSlices(1000);
-    const { keys } = server.stateMachine.store;
+    const { keys } = server.applier.machine.store;
     server.receive(snapshotOf(50));
     server.finishSyncs();
     expect([server.files, server.manager.inProgress.taking]).toEqual([["50.snap"], null]);
@@ -280,12 +289,8 @@ describe("a received snapshot", () => {
     server.receive(snapshotOf(index), { offset: 20 });
     expect(server.installed).toEqual([]);
     server.finishSyncs();
-    const { manager, installed, stateMachine, solo } = server;
-    expect([...installed, stateMachine.applied, solo.state.commitIndex]).toEqual([
-      index,
-      index,
-      index,
-    ]);
+    const { manager, installed, applier, solo } = server;
+    expect([...installed, applier.applied, solo.state.commitIndex]).toEqual([index, index, index]);
     expect([manager.unrecordedActivation?.log, manager.inProgress.receiving]).toEqual([log, null]);
   });
 

@@ -4,8 +4,9 @@ import { expect, test } from "bun:test";
 import { logIndex, millis, nodeId, noIndex, revision, term } from "../../../src/base/ids.ts";
 import type { SnapshotId } from "../../../src/raft/types.ts";
 import { SnapshotReceiver } from "../../../src/replica/snapshots/receiver.ts";
-import { encodeSnapshot } from "../../../src/storage/snapshot/format.ts";
+import { encodeSnapshot } from "../../../src/storage/snapshot.ts";
 import { putValue } from "../../../src/store/keyspace.ts";
+import { restoreStore, storeSections } from "../../../src/store/snapshot-sections.ts";
 import { createStore } from "../../../src/store/store.ts";
 import { LoneReplica } from "../../harness/lone-replica.ts";
 import { entryId, heartbeat } from "../../harness/solo.ts";
@@ -21,12 +22,17 @@ function snapshot(
   putValue(store, "k", new Uint8Array(500).fill(value), { revision: revision(3), lease: 0 });
   const configuration = { voters: [two], outgoing: [], learners: [] };
   const last = { index: logIndex(index), term: term(1) };
-  return encodeSnapshot({ last, time: millis(5), configuration, cluster }, store);
+  return encodeSnapshot({ last, time: millis(5), configuration, cluster }, storeSections(store));
 }
 
 /** Passes the snapshot in chunks and returns the result of the last one. */
 function receive(id: SnapshotId, bytes: Uint8Array, expectedCluster = cluster): string {
-  const receiver = new SnapshotReceiver({ id, cluster: expectedCluster, append: () => {} });
+  const receiver = new SnapshotReceiver({
+    restore: restoreStore,
+    id,
+    cluster: expectedCluster,
+    append: () => {},
+  });
   let result = "";
   for (let offset = 0; offset < bytes.length && result !== "invalid"; offset += 100) {
     result = receiver.addChunk({ offset, chunk: bytes.slice(offset, offset + 100) });
@@ -58,7 +64,7 @@ test("a duplicate chunk changes nothing", () => {
   const { id, bytes } = snapshot(1);
   const appended: Uint8Array[] = [];
   const append = (chunk: Uint8Array) => appended.push(chunk);
-  const receiver = new SnapshotReceiver({ id, cluster, append });
+  const receiver = new SnapshotReceiver({ restore: restoreStore, id, cluster, append });
   const chunk = { offset: 0, chunk: bytes.slice(0, 100) };
   expect(receiver.addChunk(chunk)).toBe("accepted");
   expect(receiver.addChunk(chunk)).toBe("unexpected-offset");
@@ -68,7 +74,7 @@ test("a duplicate chunk changes nothing", () => {
 
 test("a chunk after the end does not invalidate a complete snapshot", () => {
   const { id, bytes } = snapshot(1);
-  const receiver = new SnapshotReceiver({ id, cluster, append: () => {} });
+  const receiver = new SnapshotReceiver({ restore: restoreStore, id, cluster, append: () => {} });
   receiver.addChunk({ offset: 0, chunk: bytes });
   expect(receiver.addChunk({ offset: bytes.length, chunk: bytes })).toBe("unexpected-offset");
 });
@@ -91,7 +97,7 @@ test("another snapshot of the same index is received when the file of the first 
   replica.finishSyncs();
   expect(offer(second)).toMatchObject([{ receivedBytes: second.bytes.length }]);
   replica.finishSyncs();
-  expect(replica.replica.store.keys.get("k")?.value[0]).toBe(2);
+  expect(replica.replica.machine.store.keys.get("k")?.value[0]).toBe(2);
 });
 
 test("a snapshot is installed in the turn in which its last entries arrive", () => {

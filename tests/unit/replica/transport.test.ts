@@ -1,18 +1,20 @@
 /** Messages of a server that are larger than a datagram. */
+
 import { edenGC, fullGC } from "bun:jsc";
 import { expect, test } from "bun:test";
 import { logIndex, millis, noDeadline, nodeId, term } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
-import { statusRequestSchema } from "../../../src/protocol/client-messages.ts";
 import {
   ReliableTransfer,
   senderLimits,
   senderTiming,
   type TransferMessage,
 } from "../../../src/protocol/reliable-transfer.ts";
+import { statusRequestSchema } from "../../../src/protocol/status-messages.ts";
 import type { Message } from "../../../src/raft/message.ts";
 import { Counters } from "../../../src/replica/counters.ts";
 import { type IncomingMessage, ReplicaTransport } from "../../../src/replica/transport.ts";
+import { storeCodec } from "../../../src/store/messages.ts";
 
 const [one, two] = [nodeId(1), nodeId(2)];
 const addresses = new Map([one, two].map((id) => [id, { host: "10.0.0.1", port: 7100 + id }]));
@@ -22,6 +24,7 @@ const transportOf = (
   { servesClients = true, counters = new Counters() } = {},
 ): ReplicaTransport =>
   new ReplicaTransport({
+    codec: storeCodec,
     settings: {
       ...{ me, cluster: 7, incarnation: me, addresses },
       datagramBytesMax: 1200,

@@ -131,12 +131,12 @@ describe("the checkers detect", () => {
       withEveryReplica((replica) => {
         // Otherwise the snapshots of such sessions would fail first (I17).
         replica.snapshots.isSnapshotDue = () => false;
-        const machine = replica.stateMachine;
+        const machine = replica.applier;
         const apply = machine.apply.bind(machine);
-        machine.apply = (entry, decoded) => {
-          for (const { replies } of replica.store.sessions.byId.values())
+        machine.apply = (entry, listener) => {
+          for (const { replies } of replica.machine.store.sessions.byId.values())
             for (const [sequence] of replies.entries()) replies.remove(sequence);
-          return apply(entry, decoded);
+          return apply(entry, listener);
         };
       }),
       "I18",
@@ -149,14 +149,14 @@ describe("the checkers detect", () => {
     const found = failures(
       withEveryReplica((replica) => {
         const { state } = replica;
-        const service = replica.clientService;
+        const service = replica.applier;
         const applyCommitted = service.applyCommitted.bind(service);
-        service.applyCommitted = () => {
+        service.applyCommitted = (...parts) => {
           const { commitIndex: commit } = state;
           // Returns the reply that will be right once the entries are committed.
           if (state.role.kind === "leader")
             Object.assign(state, { commitIndex: state.log.lastIndex });
-          const isApplied = applyCommitted();
+          const isApplied = applyCommitted(...parts);
           Object.assign(state, { commitIndex: commit });
           return isApplied;
         };

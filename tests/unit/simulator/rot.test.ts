@@ -3,6 +3,7 @@
  * and other corruption must be truncated. A fault that does more than intended would report bugs
  * that do not exist.
  */
+
 import { describe, expect, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
 import { OperatorError } from "../../../src/base/error.ts";
@@ -17,9 +18,11 @@ import {
   unprovenRecords,
 } from "../../../src/simulator/faults/disk-faults.ts";
 import { drawPlan, faultKinds } from "../../../src/simulator/plan.ts";
-import { World } from "../../../src/simulator/world.ts";
+import { StoreWorld } from "../../../src/simulator/store-world.ts";
+import type { World } from "../../../src/simulator/world.ts";
 import { batchHeaderRecordBytes } from "../../../src/storage/record.ts";
 import { salvageJournal } from "../../../src/storage/salvage.ts";
+import { restoreStore } from "../../../src/store/snapshot-sections.ts";
 import { me, open, performRandomStep, Workbench } from "../storage/workbench.ts";
 
 const active = "node1.log";
@@ -156,7 +159,7 @@ describe("the records of identities are never damaged while a member is lost", (
 
   function runningWorld(): { readonly world: World; readonly disks: DiskFaultInjector } {
     const plan = drawPlan(1, { without: new Set(faultKinds) });
-    const world = new World({ ...plan, servers: members, damagedJournalPolicy: "repair" });
+    const world = new StoreWorld({ ...plan, servers: members, damagedJournalPolicy: "repair" });
     const disks = new DiskFaultInjector(world);
     for (const server of world.servers) world.start(server);
     world.cluster.clock.advance(3 * plan.timing.electionMsMax);
@@ -168,7 +171,7 @@ describe("the records of identities are never damaged while a member is lost", (
   function damage({ world, disks }: ReturnType<typeof runningWorld>, random: Random): boolean {
     const server = must(world.servers[0], "the world has servers");
     disks.inject("bit-rot", server, random);
-    const result = salvageJournal(server.disk, { node: server.id, cluster: 0 });
+    const result = salvageJournal(server.disk, { node: server.id, cluster: 0 }, restoreStore);
     return result.kind === "salvaged" && result.salvage.state.peers.size < members;
   }
 

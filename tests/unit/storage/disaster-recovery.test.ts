@@ -1,4 +1,5 @@
 /** Disaster recovery: selecting the most up-to-date journal, estimating data loss, and creating new journals. */
+
 import { describe, expect, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
 import { logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
@@ -16,7 +17,8 @@ import { snapshotName } from "../../../src/storage/file-names.ts";
 import { installRepairedJournal } from "../../../src/storage/install-repaired.ts";
 import { openJournal } from "../../../src/storage/open-journal.ts";
 import { salvageJournal } from "../../../src/storage/salvage.ts";
-import { encodeSnapshot } from "../../../src/storage/snapshot/format.ts";
+import { encodeSnapshot } from "../../../src/storage/snapshot.ts";
+import { restoreStore, storeSections } from "../../../src/store/snapshot-sections.ts";
 import { createStore } from "../../../src/store/store.ts";
 import { LogWriter, put, register } from "../cli/inspect-support.ts";
 import { cluster, entryPicture, newDisk, segmentBytesMax, Workbench } from "./workbench.ts";
@@ -50,7 +52,7 @@ function damagedJournal(): SimDisk {
 }
 
 const candidate = (node: number, terms: readonly number[], known = 0): JournalCandidate =>
-  readCandidate(journalOf(node, terms, known), nodeId(node));
+  readCandidate(journalOf(node, terms, known), nodeId(node), restoreStore);
 
 describe("the most up-to-date journal", () => {
   test("has the highest last term, and among those the highest last index", () => {
@@ -62,7 +64,7 @@ describe("the most up-to-date journal", () => {
   });
 
   test("can be damaged: only the entries before the first missing one count", () => {
-    const damaged = readCandidate(damagedJournal(), nodeId(1));
+    const damaged = readCandidate(damagedJournal(), nodeId(1), restoreStore);
     const { damaged: range, last, commitIndex } = must(mostUpToDate([damaged]), "it is readable");
     expect(range).toEqual({ from: last.index + 1, to: 40 });
     expect(last.index).toBeGreaterThan(0);
@@ -74,7 +76,7 @@ describe("the most up-to-date journal", () => {
   test("has a readable header", () => {
     const disk = journalOf(1, [5]);
     disk.flipBit("node1.log", 8 * 20);
-    const unreadable = readCandidate(disk, nodeId(1));
+    const unreadable = readCandidate(disk, nodeId(1), restoreStore);
     expect(unreadable).toMatchObject({ kind: "unreadable", reason: "identity-lost" });
     expect(mostUpToDate([unreadable])).toBeNull();
   });
@@ -97,7 +99,7 @@ describe("the estimated data loss", () => {
     const disk = journalOf(2, [8]);
     const bytes = disk.size("node2.log");
     recordLocation(disk, nodeId(2), { segment: 1, bytes });
-    const loss = () => lossAmong(candidate(1, [3]), readCandidate(disk, nodeId(2)));
+    const loss = () => lossAmong(candidate(1, [3]), readCandidate(disk, nodeId(2), restoreStore));
     expect(loss().hasMajority).toBe(true);
     disk.truncate("node2.log", bytes - 400);
     expect(loss().hasMajority).toBe(false);
@@ -110,7 +112,7 @@ describe("the estimated data loss", () => {
     const hasMajority = (recorded: number): boolean => {
       const disk = newDisk();
       new LogWriter(1, { disk }).recordPeer(2, recorded).enterTerm(1).write(["leader"]);
-      return lossAmong(readCandidate(disk, nodeId(1)), empty).hasMajority;
+      return lossAmong(readCandidate(disk, nodeId(1), restoreStore), empty).hasMajority;
     };
     expect(hasMajority(empty.incarnation)).toBe(true);
     expect(hasMajority(empty.incarnation + 1)).toBe(false);
@@ -127,7 +129,7 @@ describe("the estimated data loss", () => {
   test("contains committed entries that only a damaged log shows", () => {
     const disk = journalOf(2, [30], 30);
     disk.flipBit("node2.log", 8 * 400);
-    const damaged = readCandidate(disk, nodeId(2));
+    const damaged = readCandidate(disk, nodeId(2), restoreStore);
     const loss = lossAmong(candidate(1, [25], 10), damaged);
     expect(loss).toMatchObject({ hasMajority: false, committed: logIndex(30) });
     expect(loss.lost).toEqual({ from: 26, to: 30 });
@@ -148,7 +150,7 @@ test("the estimate does not use members that were replaced after a segment bound
   bench.syncAll();
   bench.removeObsoleteFiles();
   expect(bench.removed).toBe(1);
-  const found = readCandidate(bench.disk, nodeId(1));
+  const found = readCandidate(bench.disk, nodeId(1), restoreStore);
   // One of the three voters is readable. In the replaced configuration it was the only one.
   expect(estimateLoss(must(mostUpToDate([found]), "it is readable"), [found]).hasMajority).toBe(
     false,
@@ -159,19 +161,24 @@ describe("a journal for a new cluster", () => {
   const identity = { node: nodeId(4), cluster: 0x777, incarnation: 0x99 };
 
   function rewritten(oldDisk: SimDisk) {
-    const old = salvageJournal(oldDisk, { node: nodeId(1), cluster: 0 });
+    const old = salvageJournal(oldDisk, { node: nodeId(1), cluster: 0 }, restoreStore);
     if (old.kind !== "salvaged") throw new Error(old.reason);
     const { node } = identity;
-    const plan = planRecoveredJournal(old.salvage, {
-      cluster: identity.cluster,
-      configuration: five,
-    });
+    const plan = planRecoveredJournal(
+      old.salvage,
+      {
+        cluster: identity.cluster,
+        configuration: five,
+      },
+      storeSections,
+    );
     const disk = newDisk();
     installRepairedJournal(disk, { ...plan, identity });
     // The new journal must already be durable.
     disk.crash("lose-all");
     const create = { incarnation: 1, configuration: five };
-    const open = (expected: number) => openJournal({ disk, node, cluster: expected, create });
+    const open = (expected: number) =>
+      openJournal({ restore: restoreStore, disk, node, cluster: expected, create });
     const entries = old.salvage.log.entriesBeforeGap;
     return { open, recovered: open(identity.cluster).recovered, old: { ...old.salvage, entries } };
   }
@@ -182,7 +189,10 @@ describe("a journal for a new cluster", () => {
     bench.syncAll();
     const last = { index: logIndex(9), term: term(3) };
     const header = { last, time: millis(9), configuration: five, cluster };
-    bench.disk.create(snapshotName(nodeId(1), 9), encodeSnapshot(header, createStore()).bytes);
+    bench.disk.create(
+      snapshotName(nodeId(1), 9),
+      encodeSnapshot(header, storeSections(createStore())).bytes,
+    );
     const { recovered } = rewritten(bench.disk);
     expect(recovered.entries).toMatchObject([{ index: 10, term: 3 }]);
     expect(recovered.hardState.term).toBe(last.term);
@@ -235,7 +245,7 @@ describe("a journal for a new cluster", () => {
     const before = must(bench.recovered.snapshot, "so has the old one");
     const snapshot = must(recovered.snapshot, "it has a snapshot");
     expect(snapshot.id.last).toEqual(before.id.last);
-    expect([...snapshot.store.keys]).toEqual([...before.store.keys]);
+    expect([...snapshot.content.keys]).toEqual([...before.content.keys]);
     expect(old.snapshot).not.toBeNull();
     expect(recovered.base.index).toBe(logIndex(12));
     expect(recovered.entries.map(({ index }) => index)).toEqual([13, 14, 15, 16].map(logIndex));

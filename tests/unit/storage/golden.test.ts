@@ -10,7 +10,6 @@ import { encodeUtf8, toHex } from "../../../src/base/bytes.ts";
 import { logIndex, millis, nodeId, noIndex, noTerm, term } from "../../../src/base/ids.ts";
 import { formatSexp, parseSexp } from "../../../src/base/sexpr.ts";
 import { recordToSexp } from "../../../src/cli/commands/inspect/format-record.ts";
-import { operationSchema } from "../../../src/protocol/command.ts";
 import type { Configuration, SnapshotId } from "../../../src/raft/types.ts";
 import { WriteBatch } from "../../../src/storage/journal.ts";
 import {
@@ -21,10 +20,11 @@ import {
   writeChecksums,
 } from "../../../src/storage/record.ts";
 import { type JournalRecord, RecordReader } from "../../../src/storage/record-reader.ts";
-import { SnapshotEncoder } from "../../../src/storage/snapshot/format.ts";
-import { StoreSerializer } from "../../../src/storage/snapshot/store-serializer.ts";
+import { SnapshotEncoder } from "../../../src/storage/snapshot.ts";
 import { putOperation } from "../../../src/store/command.ts";
+import { operationSchema } from "../../../src/store/encoding.ts";
 import { parseOperation } from "../../../src/store/sexpr.ts";
+import { StoreSerializer } from "../../../src/store/snapshot-sections.ts";
 import { applyCommand, createStore } from "../../../src/store/store.ts";
 
 const three: Configuration = {

@@ -1,4 +1,5 @@
 /** The layout and the durability of a repaired journal. */
+
 import { expect, test } from "bun:test";
 import { logIndex, millis, term } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
@@ -7,15 +8,17 @@ import {
   installRepairedJournal,
   type RepairedJournal,
 } from "../../../src/storage/install-repaired.ts";
-import { findSegmentFiles, readSegment } from "../../../src/storage/scan.ts";
-import { encodeSnapshot } from "../../../src/storage/snapshot/format.ts";
+import { readSegment } from "../../../src/storage/scan.ts";
+import { findSegmentFiles } from "../../../src/storage/segment-files.ts";
+import { encodeSnapshot } from "../../../src/storage/snapshot.ts";
+import { storeSections } from "../../../src/store/snapshot-sections.ts";
 import { createStore } from "../../../src/store/store.ts";
 import { cluster, me, newDisk, open, three } from "./workbench.ts";
 
 const base = { index: logIndex(2), term: term(1) };
 const { id, bytes } = encodeSnapshot(
   { last: base, time: millis(0), configuration: three, cluster },
-  createStore(),
+  storeSections(createStore()),
 );
 
 const repaired = (bodyBytes: number): RepairedJournal => ({

@@ -1,4 +1,5 @@
 /** Opening a journal: identity, missing files, interrupted rotations, and disk errors. */
+
 import { describe, expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { OperatorError, type OperatorErrorDetails } from "../../../src/base/error.ts";
@@ -13,6 +14,7 @@ import {
   segmentVersions,
   writeChecksums,
 } from "../../../src/storage/record.ts";
+import { restoreStore } from "../../../src/store/snapshot-sections.ts";
 import { cluster, contents, me, newDisk, open, scan, three, Workbench } from "./workbench.ts";
 
 const active = "node1.log";
@@ -37,6 +39,7 @@ function openError(
   const before = disk.operationCount;
   try {
     openJournal({
+      restore: restoreStore,
       disk,
       node: nodeId(expected.node ?? 1),
       cluster: expected.cluster ?? cluster,
@@ -83,6 +86,7 @@ describe("opening", () => {
     const disk = newDisk();
     for (const openCount of [1, 2, 3]) expect(open(disk).recovered.openCount).toBe(openCount);
     const again = openJournal({
+      restore: restoreStore,
       disk,
       node: me,
       cluster,
@@ -106,7 +110,13 @@ describe("opening", () => {
     const { disk } = severalSegments();
     for (const node of [11, 2]) {
       const create = { incarnation: node, configuration: three };
-      const { recovered } = openJournal({ disk, node: nodeId(node), cluster, create });
+      const { recovered } = openJournal({
+        restore: restoreStore,
+        disk,
+        node: nodeId(node),
+        cluster,
+        create,
+      });
       expect(recovered).toMatchObject({ origin: "created", entries: [] });
     }
     expect(open(disk).recovered.entries.length).toBe(20);
@@ -134,7 +144,13 @@ describe("a journal is rejected without changes", () => {
       reason: "it belongs to cluster 000000001234, not to 000000000999",
     });
     const create = { incarnation: 1, configuration: three };
-    const { recovered } = openJournal({ disk, node: me, cluster: 0, create });
+    const { recovered } = openJournal({
+      restore: restoreStore,
+      disk,
+      node: me,
+      cluster: 0,
+      create,
+    });
     expect(recovered.identity.cluster).toBe(cluster);
   });
 

@@ -2,6 +2,7 @@
  * Salvage and repair: a damaged journal is read, filled with entries of an intact copy, and written again. Then it has the same
  * contents as before the damage. If the end of the journal is unknown, the repair is refused.
  */
+
 import { describe, expect, test } from "bun:test";
 import { assert, must } from "../../../src/base/assert.ts";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
@@ -23,6 +24,7 @@ import {
   type SalvagedJournal,
   salvageJournal,
 } from "../../../src/storage/salvage.ts";
+import { restoreStore } from "../../../src/store/snapshot-sections.ts";
 import {
   cluster,
   contents,
@@ -42,7 +44,7 @@ const options = (disk: SimDisk) => ({
 });
 
 function salvaged(disk: SimDisk): SalvagedJournal {
-  const result = salvageJournal(disk, { node: me, cluster });
+  const result = salvageJournal(disk, { node: me, cluster }, restoreStore);
   if (result.kind === "unrecoverable") throw new Error(result.reason);
   return result.salvage;
 }
@@ -235,7 +237,7 @@ describe("a salvaged journal", () => {
   test("does not exist if the end of the journal or the only header is damaged", () => {
     const { disk } = fiveEntries();
     disk.flipBit(active, 20 * 8);
-    expect(salvageJournal(disk, { node: me, cluster })).toEqual({
+    expect(salvageJournal(disk, { node: me, cluster }, restoreStore)).toEqual({
       kind: "unrecoverable",
       reason: "identity-lost",
     });
@@ -246,11 +248,13 @@ describe("a salvaged journal", () => {
     }
     const length = bench.disk.size(active);
     bench.disk.overwrite(active, 0, new Uint8Array(length));
-    expect(salvageJournal(bench.disk, { node: me, cluster })).toEqual({
+    expect(salvageJournal(bench.disk, { node: me, cluster }, restoreStore)).toEqual({
       kind: "unrecoverable",
       reason: "end-lost",
     });
-    expect(() => openOrSalvage(options(bench.disk))).toThrow(OperatorError);
+    expect(() => openOrSalvage({ ...options(bench.disk), restore: restoreStore })).toThrow(
+      OperatorError,
+    );
   });
 });
 
@@ -341,7 +345,7 @@ test("random damage is repaired to the original contents or refused", () => {
     }
     let opening: ReturnType<typeof openOrSalvage>;
     try {
-      opening = openOrSalvage(options(disk.copy()));
+      opening = openOrSalvage({ ...options(disk.copy()), restore: restoreStore });
     } catch (error) {
       if (!(error instanceof OperatorError)) throw error;
       unrecoverable += 1;
@@ -442,7 +446,7 @@ test.each([
         }
         disk.faults = () => null;
         disk.crash(seededRandom(seed));
-        const opening = openOrSalvage(options(disk));
+        const opening = openOrSalvage({ ...options(disk), restore: restoreStore });
         outcomes.set(opening.kind, (outcomes.get(opening.kind) ?? 0) + 1);
         const { recovered } =
           opening.kind === "opened"
@@ -483,11 +487,16 @@ test("after a process exit during the replacement and a power cut during the nex
     if (!runUntilPowerCut(exited, exitAt, () => repair(exited))) break;
     for (let cutAt = 1; ; cutAt++) {
       const restarted = exited.copy();
-      if (!runUntilPowerCut(restarted, cutAt, () => openOrSalvage(options(restarted)))) break;
+      if (
+        !runUntilPowerCut(restarted, cutAt, () =>
+          openOrSalvage({ ...options(restarted), restore: restoreStore }),
+        )
+      )
+        break;
       for (let image = 0; image < 10; image++) {
         const disk = restarted.copy();
         disk.crash(seededRandom(1000 * exitAt + 10 * cutAt + image));
-        const opening = openOrSalvage(options(disk));
+        const opening = openOrSalvage({ ...options(disk), restore: restoreStore });
         const { recovered } = opening.kind === "opened" ? opening : repair(disk);
         expect(contents(recovered), `exit ${exitAt}, cut ${cutAt}`).toBe(contents(was.recovered));
       }

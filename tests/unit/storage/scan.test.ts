@@ -1,4 +1,5 @@
 /** What the scanner and the salvage report for files that are built record by record, also ones that no node writes. */
+
 import { describe, expect, test } from "bun:test";
 import { concat } from "../../../src/base/bytes.ts";
 import { logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
@@ -24,8 +25,10 @@ import {
   planRepairedJournal,
   salvageJournal,
 } from "../../../src/storage/salvage.ts";
-import { findSegmentFiles, scanJournal } from "../../../src/storage/scan.ts";
-import { encodeSnapshot } from "../../../src/storage/snapshot/format.ts";
+import { scanJournal } from "../../../src/storage/scan.ts";
+import { findSegmentFiles } from "../../../src/storage/segment-files.ts";
+import { encodeSnapshot } from "../../../src/storage/snapshot.ts";
+import { restoreStore, storeSections } from "../../../src/store/snapshot-sections.ts";
 import { createStore } from "../../../src/store/store.ts";
 import { cluster, me, newDisk, three } from "./workbench.ts";
 
@@ -116,7 +119,7 @@ const scan = (...segments: Segment[]) =>
   });
 
 function salvaged(disk: ReturnType<typeof newDisk>) {
-  const result = salvageJournal(disk, identity);
+  const result = salvageJournal(disk, identity, restoreStore);
   if (result.kind === "unrecoverable") throw new Error(result.reason);
   return result.salvage;
 }
@@ -301,7 +304,10 @@ describe("a salvage", () => {
       configuration: withLearner(4),
       cluster: snapshotCluster,
     };
-    disk.create(snapshotName(me, logIndex(index)), encodeSnapshot(header, createStore()).bytes);
+    disk.create(
+      snapshotName(me, logIndex(index)),
+      encodeSnapshot(header, storeSections(createStore())).bytes,
+    );
     return disk;
   }
 
@@ -310,7 +316,9 @@ describe("a salvage", () => {
       const disk = diskWith(new Segment({ identity: { ...identity, ...other } }));
       expect(() => salvaged(disk)).toThrow("other-identity");
     }
-    expect(salvageJournal(diskWith(new Segment()), { node: me, cluster: 0 }).kind).toBe("salvaged");
+    expect(
+      salvageJournal(diskWith(new Segment()), { node: me, cluster: 0 }, restoreStore).kind,
+    ).toBe("salvaged");
   });
 
   test("refuses an empty folder", () => {
@@ -321,7 +329,9 @@ describe("a salvage", () => {
     const disk = diskWith(new Segment({ segment: 1, snapshot: null }));
     disk.faults = () => ({ kind: "refused", code: "disk-full" });
     const create = { incarnation: 1, configuration: three };
-    expect(() => openOrSalvage({ disk, node: me, cluster, create })).toThrow("cannot open");
+    expect(() => openOrSalvage({ restore: restoreStore, disk, node: me, cluster, create })).toThrow(
+      "cannot open",
+    );
   });
 
   test("does not use a snapshot of another cluster", () => {

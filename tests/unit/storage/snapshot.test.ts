@@ -1,15 +1,13 @@
 /** Snapshot files: activation, removal of old files, and rejection of invalid ones. */
+
 import { describe, expect, test } from "bun:test";
 import { OperatorError } from "../../../src/base/error.ts";
 import { logIndex, millis, revision, term } from "../../../src/base/ids.ts";
 import type { SimDisk } from "../../../src/simulator/disk.ts";
 import { fileSource, RecordReader } from "../../../src/storage/record-reader.ts";
-import {
-  encodeSnapshot,
-  loadSnapshot,
-  SnapshotDecoder,
-} from "../../../src/storage/snapshot/format.ts";
+import { encodeSnapshot, loadSnapshot, SnapshotDecoder } from "../../../src/storage/snapshot.ts";
 import { putValue } from "../../../src/store/keyspace.ts";
+import { restoreStore, storeSections } from "../../../src/store/snapshot-sections.ts";
 import { createStore } from "../../../src/store/store.ts";
 import { contents, open, three, Workbench } from "./workbench.ts";
 
@@ -57,7 +55,7 @@ describe("a snapshot of the own log", () => {
     expect(names(bench.disk, ".log").length).toBeLessThan(before);
     expect(names(bench.disk, ".snap")).toEqual([snapName(12)]);
     const { snapshot, base, entries, commitIndex } = bench.recovered;
-    expect([...(snapshot?.store.keys.keysFrom("") ?? [])]).toEqual(["a", "b"]);
+    expect([...(snapshot?.content.keys.keysFrom("") ?? [])]).toEqual(["a", "b"]);
     expect(snapshot?.metadata).toMatchObject({
       last: { index: 12, term: 1 },
       configuration: three,
@@ -264,13 +262,13 @@ describe("a snapshot file", () => {
     const last = { index: logIndex(9), term: term(1) };
     const { id, bytes } = encodeSnapshot(
       { last, time: millis(0), configuration: three, cluster: 1 },
-      store,
+      storeSections(store),
     );
     const source = { size: bytes.length, read: (at: number, n: number) => bytes.slice(at, at + n) };
-    const loaded = loadSnapshot(source, id);
+    const loaded = loadSnapshot(source, id, restoreStore);
     if (loaded.kind === "invalid") throw new Error(loaded.reason);
     for (const [at, size] of sizes.entries())
-      expect(loaded.store.keys.get(`k${at}`)?.value).toEqual(new Uint8Array(size).fill(at));
+      expect(loaded.content.keys.get(`k${at}`)?.value).toEqual(new Uint8Array(size).fill(at));
   });
 
   test("is accepted only with the expected id", () => {
@@ -279,7 +277,7 @@ describe("a snapshot file", () => {
     bench.reopen();
     const { id } = bench.recovered.snapshot!;
     const source = fileSource(bench.disk, snapName(2));
-    expect(loadSnapshot(source, id).kind).toBe("loaded");
+    expect(loadSnapshot(source, id, restoreStore).kind).toBe("loaded");
     const others = [
       { ...id, checksum: id.checksum ^ 1 },
       { ...id, bytes: id.bytes + 8 },
@@ -287,7 +285,10 @@ describe("a snapshot file", () => {
       { ...id, last: { ...id.last, index: logIndex(3) } },
     ];
     for (const other of others) {
-      expect(loadSnapshot(source, other)).toMatchObject({ kind: "invalid", reason: "id-mismatch" });
+      expect(loadSnapshot(source, other, restoreStore)).toMatchObject({
+        kind: "invalid",
+        reason: "id-mismatch",
+      });
     }
   });
 
@@ -295,10 +296,15 @@ describe("a snapshot file", () => {
     const bytes = bytesOf();
     for (let size = 0; size < bytes.length; size++) {
       const source = { size, read: (at: number, count: number) => bytes.slice(at, at + count) };
-      expect(loadSnapshot(source, null)).toMatchObject({ kind: "invalid", reason: "truncated" });
+      expect(loadSnapshot(source, null, restoreStore)).toMatchObject({
+        kind: "invalid",
+        reason: "truncated",
+      });
     }
     const bench = filled(2);
     takeSnapshot(bench);
-    expect(loadSnapshot(fileSource(bench.disk, snapName(2)), null).kind).toBe("loaded");
+    expect(loadSnapshot(fileSource(bench.disk, snapName(2)), null, restoreStore).kind).toBe(
+      "loaded",
+    );
   });
 });

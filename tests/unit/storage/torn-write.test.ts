@@ -1,4 +1,5 @@
 /** Records and batch headers in files that are larger than the chunks in which they are read. */
+
 import { describe, expect, test } from "bun:test";
 import { logIndex, millis, term } from "../../../src/base/ids.ts";
 import { performDiskEffect } from "../../../src/storage/disk.ts";
@@ -13,6 +14,7 @@ import {
   findNextBatchHeader,
 } from "../../../src/storage/record-reader.ts";
 import { salvageJournal } from "../../../src/storage/salvage.ts";
+import { restoreStore } from "../../../src/store/snapshot-sections.ts";
 import { cluster, me, newDisk, open, Workbench } from "./workbench.ts";
 
 const headerChecksum = 77;
@@ -84,7 +86,7 @@ test("the vote in the last batch is salvaged, wherever damage ends in the traile
   for (let end = trailerAt; end <= lastBatchAt; end++) {
     const disk = bench.disk.copy();
     disk.overwrite("node1.log", from, new Uint8Array(end - from).fill(0xee));
-    const result = salvageJournal(disk, { node: me, cluster });
+    const result = salvageJournal(disk, { node: me, cluster }, restoreStore);
     const hardState = result.kind === "salvaged" ? result.salvage.state.hardState : null;
     expect(hardState, `damage up to byte ${end}`).toEqual({ term: term(2), votedFor: me });
   }

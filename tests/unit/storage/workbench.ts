@@ -28,9 +28,11 @@ import { performDiskEffect } from "../../../src/storage/disk.ts";
 import { snapshotName, temporarySnapshotName } from "../../../src/storage/file-names.ts";
 import type { Journal } from "../../../src/storage/journal.ts";
 import { openJournal, type RecoveredJournal } from "../../../src/storage/open-journal.ts";
-import { findSegmentFiles, type ScanResult, scanJournal } from "../../../src/storage/scan.ts";
-import { encodeSnapshot } from "../../../src/storage/snapshot/format.ts";
+import { type ScanResult, scanJournal } from "../../../src/storage/scan.ts";
+import { findSegmentFiles } from "../../../src/storage/segment-files.ts";
+import { encodeSnapshot } from "../../../src/storage/snapshot.ts";
 import { putValue } from "../../../src/store/keyspace.ts";
+import { restoreStore, storeSections } from "../../../src/store/snapshot-sections.ts";
 import { createStore } from "../../../src/store/store.ts";
 
 export const me = nodeId(1);
@@ -57,6 +59,7 @@ export const open = (disk: SimDisk): { journal: Journal; recovered: RecoveredJou
     cluster,
     create: { incarnation: 0xabc, configuration: three },
     segmentBytesMax,
+    restore: restoreStore,
   });
 
 /** Contents of a recovered journal for comparisons, without the entries that its snapshot covers. */
@@ -198,7 +201,7 @@ export class Workbench {
         lease: 0,
       });
     }
-    const { id, bytes } = encodeSnapshot({ ...end, cluster }, store);
+    const { id, bytes } = encodeSnapshot({ ...end, cluster }, storeSections(store));
     performDiskEffect(this.disk, { kind: "create", file, bytes });
     return id;
   }

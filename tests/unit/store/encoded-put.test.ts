@@ -4,10 +4,11 @@ import { expect, test } from "bun:test";
 import fc from "fast-check";
 import { must } from "../../../src/base/assert.ts";
 import { logIndex, millis } from "../../../src/base/ids.ts";
-import { decodeCommand, encodeCommand, viewPlainPut } from "../../../src/protocol/command.ts";
 import type { Operation, StoreCommand } from "../../../src/store/command.ts";
 import { putOperation } from "../../../src/store/command.ts";
-import { applyCommand, applyPlainPut, createStore } from "../../../src/store/store.ts";
+import { decodeCommand, encodeCommand } from "../../../src/store/encoding.ts";
+import { applyPlainPut, viewPlainPut } from "../../../src/store/plain-put.ts";
+import { applyCommand, createStore } from "../../../src/store/store.ts";
 import { anyOperation } from "./arbitrary.ts";
 import { readVersions } from "./scan.ts";
 

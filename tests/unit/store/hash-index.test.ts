@@ -1,7 +1,7 @@
 import { expect, test } from "bun:test";
 import { type ByteRange, emptyBytes } from "../../../src/base/bytes.ts";
 import { seededRandom } from "../../../src/base/random.ts";
-import { bucketHash, HashIndex } from "../../../src/store/hash-index.ts";
+import { HashIndex } from "../../../src/store/hash-index.ts";
 import { noRecord } from "../../../src/store/slab-allocator.ts";
 
 /** In these tests, a key is a number below 256, and so is the low byte of its records. */
@@ -32,11 +32,12 @@ test.each<[string, (key: number) => number]>([
 });
 
 test("keys that are binary counters fill the shards unevenly, so that the shards do not all grow in the same turn", () => {
+  const index = new HashIndex(() => false);
   const sizes = new Array<number>(256).fill(0);
   const bytes = new Uint8Array(8);
   for (let counter = 0; counter < 256 * 256; counter++) {
     new DataView(bytes.buffer).setUint32(4, counter);
-    sizes[bucketHash({ bytes, from: 0, to: bytes.length }) >>> 24]! += 1;
+    sizes[index.bucketHash({ bytes, from: 0, to: bytes.length }) >>> 24]! += 1;
   }
   // For random hashes, the standard deviation of a size is 16.
   expect(Math.max(...sizes) - Math.min(...sizes)).toBeGreaterThan(3 * 16);

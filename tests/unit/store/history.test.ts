@@ -4,6 +4,7 @@ import fc from "fast-check";
 import { must } from "../../../src/base/assert.ts";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { logIndex, millis, nextRevision, revision as toRevision } from "../../../src/base/ids.ts";
+import type { StoreLimits } from "../../../src/store/command.ts";
 import {
   type KeyVersion,
   type ListOperation,
@@ -13,12 +14,7 @@ import {
   type Reply,
   storeLimits,
 } from "../../../src/store/command.ts";
-import {
-  applyCommand,
-  createStore,
-  readStore,
-  type StoreLimits,
-} from "../../../src/store/store.ts";
+import { applyCommand, createStore, readStore } from "../../../src/store/store.ts";
 
 const put = (key: string, text: string): Operation => ({
   ...putOperation(key, encodeUtf8(text)),

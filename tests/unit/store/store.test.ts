@@ -3,7 +3,7 @@ import fc from "fast-check";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { logIndex, millis, revision, term } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
-import { storeDifference } from "../../../src/simulator/checkers/snapshots.ts";
+import { storeDifference } from "../../../src/simulator/checkers/store-checker.ts";
 import { StoreModel } from "../../../src/simulator/checkers/store-model.ts";
 import {
   getOperation,

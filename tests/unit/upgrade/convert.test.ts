@@ -23,7 +23,7 @@ import {
 } from "./support.ts";
 
 function stateOf(disk: Disk, node: number) {
-  const { store, metadata } = startNode(disk, node).snapshot!;
+  const { content: store, metadata } = startNode(disk, node).snapshot!;
   return {
     revision: store.keys.revision as number,
     keys: [...store.keys].map(([key, { value, revision }]) => ({
@@ -149,7 +149,7 @@ test("a condition compares the log index, and the revision of the store is the l
 test("a lease keeps its remaining time", () => {
   const disk = diskOf(logOf(1).write([oldRequest(2, 15, 5000), "leader", "leader"]), logOf(2));
   convertDisk(disk);
-  const { store, metadata } = startNode(disk, 1).snapshot!;
+  const { content: store, metadata } = startNode(disk, 1).snapshot!;
   expect(store.leases.byId.get(4)!.deadline - metadata.time).toBe(4998);
 });
 

@@ -1,4 +1,5 @@
 /** Journals of format 1 on the simulated disk. */
+
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
@@ -10,6 +11,7 @@ import { SimDisk } from "../../../src/simulator/disk.ts";
 import { acceptCopy, checkNotCopied } from "../../../src/storage/copy-detection.ts";
 import type { Disk } from "../../../src/storage/disk.ts";
 import { openJournal } from "../../../src/storage/open-journal.ts";
+import { restoreStore } from "../../../src/store/snapshot-sections.ts";
 import { type ConversionOptions, convert, planConversion } from "../../../src/upgrade/convert.ts";
 import { isFormat1, nodesInFolder } from "../../../src/upgrade/detect-format.ts";
 import { format1Location } from "../../../src/upgrade/format1-files.ts";
@@ -78,7 +80,7 @@ export function startNode(disk: Disk, id: number) {
   if (isFormat1(disk, node)) throw new Error(`node ${id} has format 1`);
   checkNotCopied(disk, node);
   const create = { incarnation: 1, configuration: emptyConfiguration };
-  return openJournal({ disk, node, cluster: 0, create }).recovered;
+  return openJournal({ restore: restoreStore, disk, node, cluster: 0, create }).recovered;
 }
 
 /** The code of the OperatorError that `act` throws. Also checks that no file has changed. */

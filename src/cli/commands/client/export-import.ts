@@ -8,7 +8,6 @@ import {
   keyLineJson,
   parseExportLine,
 } from "../../../client/export-format.ts";
-import { validateOperation } from "../../../protocol/command.ts";
 import {
   noLease,
   type Operation,
@@ -16,6 +15,7 @@ import {
   storeLimits,
   type TxnOperation,
 } from "../../../store/command.ts";
+import { validateOperation } from "../../../store/validation.ts";
 import {
   argument,
   flag,

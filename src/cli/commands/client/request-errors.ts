@@ -18,7 +18,6 @@ import {
   type RequestId,
   type RequestResult,
 } from "../../../client/request.ts";
-import { type InvalidOperationReason, invalidOperationReasons } from "../../../protocol/command.ts";
 import {
   isReadOperation,
   type Operation,
@@ -27,6 +26,7 @@ import {
   storeLimits,
   type TxnRefusal,
 } from "../../../store/command.ts";
+import { type InvalidOperationReason, invalidOperationReasons } from "../../../store/validation.ts";
 import { usageError } from "../../args/usage-errors.ts";
 import { describeOperation, formatKey, shellQuote } from "../../output/format-values.ts";
 import type { Connection, OperationScope } from "./context.ts";

@@ -7,7 +7,7 @@ import { type Address, formatAddress } from "../../../base/address.ts";
 import { errorCode, errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
 import { readClusterFile } from "../../../devcluster/cluster-file.ts";
 import type { ControlAction } from "../../../gateway/control-action.ts";
-import type { GatewayMessage } from "../../../node/gateway-process.ts";
+import type { GatewayMessage } from "../../../gateway/gateway-process.ts";
 import { ClusterObserver } from "../../../platform/cluster-observer.ts";
 import { runAdminRequest } from "../../../platform/node-client.ts";
 import { address, flag, option } from "../../args/flag-values.ts";

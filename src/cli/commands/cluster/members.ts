@@ -12,7 +12,7 @@ import { readClusterFile } from "../../../devcluster/cluster-file.ts";
 import { callControl } from "../../../devcluster/control.ts";
 import { refusalMessages } from "../../../node/join.ts";
 import { type AdminAction, queryCluster, runAdminRequest } from "../../../platform/node-client.ts";
-import type { AdminPendingReason } from "../../../protocol/client-messages.ts";
+import type { AdminPendingReason } from "../../../protocol/admin-messages.ts";
 import { majority } from "../../../raft/quorum.ts";
 import { duration, flag, option } from "../../args/flag-values.ts";
 import { resolveTarget, type TargetFlags, targetArgs } from "../../args/target.ts";

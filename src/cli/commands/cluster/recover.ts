@@ -3,6 +3,7 @@
  * The new cluster has another id, so nodes of the old cluster cannot interfere with it. Writes that only the
  * lost nodes had acknowledged are lost; `--dry-run` reports which entries are affected.
  */
+
 import { exitCodes, OperatorError } from "../../../base/error.ts";
 import { formatClusterId, type NodeId } from "../../../base/ids.ts";
 import { readClusterFile, writeClusterFile } from "../../../devcluster/cluster-file.ts";
@@ -25,6 +26,7 @@ import {
 import { unrecoverableReasons } from "../../../storage/errors.ts";
 import { installRepairedJournal } from "../../../storage/install-repaired.ts";
 import { salvageJournal } from "../../../storage/salvage.ts";
+import { restoreStore, storeSections } from "../../../store/snapshot-sections.ts";
 import { isFormat1, nodesInFolder } from "../../../upgrade/detect-format.ts";
 import {
   planRecoveredFormat1Journal,
@@ -83,7 +85,9 @@ function readCandidates(folder: string): readonly JournalCandidate[] {
   flockJournals(folder, nodes).release();
   return withLockedJournals(folder, nodes, (disk) =>
     nodes.map((node) =>
-      isFormat1(disk, node) ? readFormat1Journal(disk, node).candidate : readCandidate(disk, node),
+      isFormat1(disk, node)
+        ? readFormat1Journal(disk, node).candidate
+        : readCandidate(disk, node, restoreStore),
     ),
   );
 }
@@ -138,9 +142,9 @@ function writeRecoveredCluster(folder: string, from: NodeId, plan: ClusterPlan):
   const journal = withLockedJournals(folder, [from], (disk) => {
     if (isFormat1(disk, from))
       return planRecoveredFormat1Journal(disk, from, { cluster, configuration });
-    const result = salvageJournal(disk, { node: from, cluster: 0 });
+    const result = salvageJournal(disk, { node: from, cluster: 0 }, restoreStore);
     if (result.kind !== "salvaged") throw new TypeError("the journal has become unreadable");
-    return planRecoveredJournal(result.salvage, { cluster, configuration });
+    return planRecoveredJournal(result.salvage, { cluster, configuration }, storeSections);
   });
   withLockedJournals(dataFolder, nodes, (disk) => {
     for (const node of nodes) {

@@ -2,7 +2,7 @@
 import { exitCodes, OperatorError, type OperatorErrorDetails } from "../../../base/error.ts";
 import type { DiskError } from "../../../storage/disk.ts";
 import { describeSnapshotProblem, diskSuggestions } from "../../../storage/errors.ts";
-import type { SnapshotLoadFailure } from "../../../storage/snapshot/format.ts";
+import type { SnapshotLoadFailure } from "../../../storage/snapshot.ts";
 
 const inspectError = (details: OperatorErrorDetails): OperatorError =>
   new OperatorError({ effect: "nothing was changed", ...details });

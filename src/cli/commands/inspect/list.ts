@@ -1,7 +1,6 @@
 /** Prints the records of files or logs, or the history of a key, one record per line. `--follow` also prints new records. */
 import { formatSexp, type Sexp, symbolOrString, tagged } from "../../../base/sexpr.ts";
 import type { OpenFile } from "../../../platform/disk.ts";
-import { operationKinds } from "../../../protocol/command.ts";
 import type { Entry } from "../../../raft/types.ts";
 import { unreadableJournalError } from "../../../storage/errors.ts";
 import {
@@ -10,6 +9,7 @@ import {
   startOfFile,
 } from "../../../storage/record-reader.ts";
 import type { Operation } from "../../../store/command.ts";
+import { operationKinds } from "../../../store/encoding.ts";
 import { isInRange } from "../../../store/keyspace.ts";
 import type { CommandContext, CommandExit } from "../../command.ts";
 import { escapeControl } from "../../output/format-values.ts";

@@ -18,7 +18,6 @@ import {
   type Term,
 } from "../../../base/ids.ts";
 import { latestLevel } from "../../../machine/feature-level.ts";
-import { decodeCommand } from "../../../protocol/command.ts";
 import type { Entry, EntryId, SnapshotId } from "../../../raft/types.ts";
 import {
   describeProblem,
@@ -44,8 +43,10 @@ import {
   type LoadedSnapshot,
   loadSnapshot,
   type SnapshotLoadFailure,
-} from "../../../storage/snapshot/format.ts";
+} from "../../../storage/snapshot.ts";
 import type { Reply, StoreCommand } from "../../../store/command.ts";
+import { decodeCommand } from "../../../store/encoding.ts";
+import { restoreStore } from "../../../store/snapshot-sections.ts";
 import { applyCommand, createStore, type Store, setLevel } from "../../../store/store.ts";
 import { convertStore } from "../../../upgrade/convert-store.ts";
 import { type DataFormat, detectFormat, formatOfCommands } from "../../../upgrade/detect-format.ts";
@@ -306,14 +307,16 @@ type ReplayResult =
   /** The command cannot be decoded, so the state of the store is unknown from here. */
   | { readonly kind: "unreadable" };
 
-export type StartSnapshot = Extract<LoadedSnapshot, { kind: "loaded" }> | Format1Snapshot;
+export type StartSnapshot = Extract<LoadedSnapshot<Store>, { kind: "loaded" }> | Format1Snapshot;
 
 /** `id` null accepts any snapshot. */
 export const loadAnySnapshot = (
   source: ByteSource,
   id: SnapshotId | null,
 ): StartSnapshot | SnapshotLoadFailure =>
-  isFormat1Snapshot(source) ? loadFormat1Snapshot(source, id) : loadSnapshot(source, id);
+  isFormat1Snapshot(source)
+    ? loadFormat1Snapshot(source, id)
+    : loadSnapshot(source, id, restoreStore);
 
 /** Applies the entries of a log to a store, with the same code as a node. */
 export class Replay {
@@ -326,7 +329,7 @@ export class Replay {
 
   /** null: start with an empty store of `format`. */
   constructor(snapshot: StartSnapshot | null = null, format: DataFormat = 2) {
-    this.#store = snapshot !== null && "store" in snapshot ? snapshot.store : createStore();
+    this.#store = snapshot !== null && "content" in snapshot ? snapshot.content : createStore();
     if (snapshot === null) this.#format1Store = format === 1 ? createFormat1Store() : null;
     else this.#format1Store = "format1Store" in snapshot ? snapshot.format1Store : null;
     if (snapshot === null) return;

@@ -5,11 +5,12 @@
  */
 
 import { bytesJson, keyJson } from "../../../base/bytes.ts";
+import { formatHash } from "../../../base/checksum.ts";
 import { exitCodes } from "../../../base/error.ts";
 import { formatSexp } from "../../../base/sexpr.ts";
-import { formatHash } from "../../../store/content-hash.ts";
+import type { Session } from "../../../machine/sessions.ts";
+import type { Reply } from "../../../store/command.ts";
 import type { Lease } from "../../../store/leases.ts";
-import type { Session } from "../../../store/sessions.ts";
 import { replyToSexp } from "../../../store/sexpr.ts";
 import type { Store } from "../../../store/store.ts";
 import type { CommandContext, CommandExit } from "../../command.ts";
@@ -111,7 +112,7 @@ const leaseJson = ({ id, origin, ttlMs, deadline, keys }: Lease): object => ({
   keys: [...keys].sort().map(keyJson),
 });
 
-const sessionJson = ({ id, lastUsed, acknowledged, replies }: Session): object => ({
+const sessionJson = ({ id, lastUsed, acknowledged, replies }: Session<Reply>): object => ({
   id,
   lastUsed,
   acknowledged,

@@ -1,11 +1,12 @@
 /** A real cluster, through the HTTP server of a node (gateway/server.ts). */
-import { operationSchema, replySchema } from "../../../protocol/command.ts";
+
 import {
   type Operation,
   putOperation,
   type ReadOperation,
   type Reply,
 } from "../../../store/command.ts";
+import { operationSchema, replySchema } from "../../../store/encoding.ts";
 import type { PageSession } from "../../access.ts";
 import { toKey } from "../format.ts";
 import { Recording } from "../model/recording.ts";

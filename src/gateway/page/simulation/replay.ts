@@ -1,7 +1,9 @@
 /** A run of the simulator's tests (`bun run simulate`), recorded in the browser. */
+
 import type { Millis } from "../../../base/ids.ts";
 import type { FaultKind } from "../../../simulator/plan.ts";
 import { runSeed, type SimulationFailure } from "../../../simulator/run.ts";
+import { storeOf } from "../../../simulator/server.ts";
 import type { World } from "../../../simulator/world.ts";
 import type { ReadOperation, Reply } from "../../../store/command.ts";
 import { readStore } from "../../../store/store.ts";
@@ -70,7 +72,7 @@ export class Replay implements ClusterSource {
   readonly read = async (operation: ReadOperation): Promise<Reply | null> => {
     const replicas = this.#world?.servers.flatMap(({ replica }) => replica ?? []) ?? [];
     const [newest] = replicas.toSorted((a, b) => b.applied - a.applied);
-    return newest === undefined ? null : readStore(newest.store, operation, newest.store.time);
+    return newest === undefined ? null : readStore(storeOf(newest), operation);
   };
 
   readonly linkTo = (at: number): string => {

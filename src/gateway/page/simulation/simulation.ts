@@ -2,6 +2,7 @@
  * A cluster in the browser: the production replicas on the simulated network. A run depends only on its scenario, so the address
  * of the page contains the whole run.
  */
+
 import { encodeUtf8 } from "../../../base/bytes.ts";
 import { millis } from "../../../base/ids.ts";
 import { between, type Random, seededRandom } from "../../../base/random.ts";
@@ -10,6 +11,7 @@ import type { SimClient } from "../../../simulator/client.ts";
 import { SimCluster } from "../../../simulator/cluster.ts";
 import { dropOneWay, randomDelays } from "../../../simulator/network.ts";
 import type { SimServer } from "../../../simulator/server.ts";
+import { storeOf } from "../../../simulator/server.ts";
 import {
   type Operation,
   putOperation,
@@ -234,8 +236,8 @@ export class Simulation implements ClusterSource {
     const replica = this.#leader()?.replica ?? running.toSorted((a, b) => b.applied - a.applied)[0];
     if (replica === undefined) return null;
     const { role } = replica.state;
-    const time = role.kind === "leader" ? role.clusterTime : replica.store.time;
-    return readStore(replica.store, operation, time);
+    const time = role.kind === "leader" ? role.clusterTime : storeOf(replica).time;
+    return readStore(storeOf(replica), operation, time);
   };
 
   readonly linkTo = (at: number): string => {

@@ -10,9 +10,26 @@
 import { assert } from "../base/assert.ts";
 import { idLimits, type LogIndex, type Millis } from "../base/ids.ts";
 import { SequentialMap } from "../base/sequential-map.ts";
-import { type Reply, type SessionId, storeLimits } from "./command.ts";
 
-export type Session = {
+/** Log index of the entry that registered the session. */
+export type SessionId = number;
+
+/** The replies that the sessions give in place of the state machine. */
+export type SessionReply =
+  /** The session has expired. It is unknown whether an earlier attempt of this request took effect. */
+  | { readonly kind: "session-unknown" }
+  /** The client has acknowledged the reply to this request before, so the store has dropped it. */
+  | { readonly kind: "already-acknowledged" }
+  /**
+   * `sequence` is too far ahead of `acknowledged` (see `sessionWindow`). Nothing was changed; a later retry can
+   * succeed.
+   */
+  | { readonly kind: "window-exceeded" };
+
+/** What a reply without content counts. Such a reply is always cached. */
+export const replyBytesMin = 64;
+
+export type Session<Reply extends object> = {
   readonly kind: "session";
   readonly id: SessionId;
   /** Cluster time of the last request or of the registration. */
@@ -20,8 +37,8 @@ export type Session = {
   /** Replies below this sequence are no longer cached: the client has acknowledged them, or `deleteOldReplies` has deleted them. */
   acknowledged: number;
   /** Cached replies to writes, by sequence. */
-  readonly replies: SequentialMap<Reply>;
-  /** Approximate size of `replies`, see replyBytes(). */
+  readonly replies: SequentialMap<Reply | SessionReply>;
+  /** Approximate size of `replies`, see `sizeOf`. */
   replyBytes: number;
 };
 
@@ -33,10 +50,12 @@ export type SessionLimits = {
   readonly replyBytesMax: number;
 };
 
-export type Sessions = {
+export type Sessions<Reply extends object> = {
   limits: SessionLimits;
+  /** Approximate size of a reply, at least `replyBytesMin`. */
+  readonly sizeOf: (reply: Reply | SessionReply) => number;
   /** Ordered by last use, the least recently used session first. */
-  readonly byId: Map<SessionId, Session>;
+  readonly byId: Map<SessionId, Session<Reply>>;
   /** The last session in `byId`, which need not be moved to the end when it is used again; 0: none. */
   lastUsedId: SessionId;
   /** Approximate size of the cached replies of all sessions. */
@@ -51,8 +70,12 @@ export type Sessions = {
  */
 const shrinkInterval = 256;
 
-export const createSessions = (sessionLimits: SessionLimits = storeLimits): Sessions => ({
-  limits: sessionLimits,
+export const createSessions = <Reply extends object>(
+  limits: SessionLimits,
+  sizeOf: (reply: Reply | SessionReply) => number = () => replyBytesMin,
+): Sessions<Reply> => ({
+  limits,
+  sizeOf,
   byId: new Map(),
   lastUsedId: 0,
   replyBytes: 0,
@@ -60,7 +83,11 @@ export const createSessions = (sessionLimits: SessionLimits = storeLimits): Sess
 });
 
 /** The index of the registering entry becomes the session id, so ids are unique. */
-export function registerSession(sessions: Sessions, index: LogIndex, time: Millis): SessionId {
+export function registerSession<Reply extends object>(
+  sessions: Sessions<Reply>,
+  index: LogIndex,
+  time: Millis,
+): SessionId {
   assert(!sessions.byId.has(index), "each log index registers at most one session");
   removeExpired(sessions, time);
   sessions.registrations += 1;
@@ -72,9 +99,9 @@ export function registerSession(sessions: Sessions, index: LogIndex, time: Milli
   return index;
 }
 
-export const createSession = (
-  parts: Pick<Session, "id" | "lastUsed" | "acknowledged">,
-): Session => ({
+export const createSession = <Reply extends object>(
+  parts: Pick<Session<Reply>, "id" | "lastUsed" | "acknowledged">,
+): Session<Reply> => ({
   kind: "session",
   ...parts,
   replies: new SequentialMap(),
@@ -87,18 +114,18 @@ export type SessionRequest = {
   readonly acknowledged: number;
 };
 
-export type RequestLookup =
+export type RequestLookup<Reply extends object> =
   /** No reply is cached, so the request must be executed: it is new, or it is a retry of a read that goes through the log. */
-  | Session
+  | Session<Reply>
   /** The request must not be executed; this is the reply. */
-  | { readonly kind: "reply"; readonly reply: Reply };
+  | { readonly kind: "reply"; readonly reply: Reply | SessionReply };
 
 /** Decides whether a request must be executed. Updates the session's last use and drops acknowledged replies. */
-export function lookupRequest(
-  sessions: Sessions,
+export function lookupRequest<Reply extends object>(
+  sessions: Sessions<Reply>,
   request: SessionRequest,
   time: Millis,
-): RequestLookup {
+): RequestLookup<Reply> {
   const session = sessions.byId.get(request.session);
   if (session === undefined) return sessionUnknown;
   if (isExpired(sessions, session, time)) {
@@ -118,44 +145,30 @@ export function lookupRequest(
 }
 
 /** Caches the reply to a write for retries. */
-export function cacheReply(
-  sessions: Sessions,
-  session: Session,
+export function cacheReply<Reply extends object>(
+  sessions: Sessions<Reply>,
+  session: Session<Reply>,
   sequence: number,
   reply: Reply,
 ): void {
   assert(sequence >= session.acknowledged, "an acknowledged reply is not cached");
-  const bytes = replyBytes(reply);
+  const bytes = sessions.sizeOf(reply);
   const isTooLarge =
     bytes > replyBytesMin && session.replyBytes + bytes > sessions.limits.sessionReplyBytesMax;
   addReply(sessions, session, sequence, isTooLarge ? deletedReply : reply);
   if (sessions.replyBytes > sessions.limits.replyBytesMax) deleteOldReplies(sessions);
 }
 
-export function addReply(
-  sessions: Sessions,
-  session: Session,
+export function addReply<Reply extends object>(
+  sessions: Sessions<Reply>,
+  session: Session<Reply>,
   sequence: number,
-  reply: Reply,
+  reply: Reply | SessionReply,
 ): void {
-  const bytes = replyBytes(reply);
+  const bytes = sessions.sizeOf(reply);
   session.replies.add(sequence, reply);
   session.replyBytes += bytes;
   sessions.replyBytes += bytes;
-}
-
-const replyBytesMin = 64;
-
-/** Approximate size of a reply. */
-export function replyBytes(reply: Reply): number {
-  let bytes = replyBytesMin;
-  if (reply.kind === "found") bytes += reply.value.length;
-  else if (reply.kind === "transacted") for (const one of reply.replies) bytes += replyBytes(one);
-  else if (reply.kind === "listed") {
-    for (const { key, value } of reply.items)
-      bytes += replyBytesMin + key.length + (value?.length ?? 0);
-  }
-  return bytes;
 }
 
 /**
@@ -163,7 +176,7 @@ export function replyBytes(reply: Reply): number {
  * of the limit, so that the search for these sessions is rare. If an earlier request of such a session is still in
  * flight, it is not applied, and its client reports the outcome as unknown.
  */
-function deleteOldReplies(sessions: Sessions): void {
+function deleteOldReplies<Reply extends object>(sessions: Sessions<Reply>): void {
   for (const session of sessions.byId.values()) {
     if (sessions.replyBytes <= sessions.limits.replyBytesMax / 2) return;
     if (session.replies.size === 0 || session.id === sessions.lastUsedId) continue;
@@ -172,12 +185,16 @@ function deleteOldReplies(sessions: Sessions): void {
   }
 }
 
-const sessionUnknown: RequestLookup = { kind: "reply", reply: { kind: "session-unknown" } };
-const deletedReply: Reply = { kind: "already-acknowledged" };
-const alreadyAcknowledged: RequestLookup = { kind: "reply", reply: deletedReply };
-const windowExceeded: RequestLookup = { kind: "reply", reply: { kind: "window-exceeded" } };
+const sessionUnknown: RequestLookup<never> = { kind: "reply", reply: { kind: "session-unknown" } };
+const deletedReply: SessionReply = { kind: "already-acknowledged" };
+const alreadyAcknowledged: RequestLookup<never> = { kind: "reply", reply: deletedReply };
+const windowExceeded: RequestLookup<never> = { kind: "reply", reply: { kind: "window-exceeded" } };
 
-function touchSession(sessions: Sessions, session: Session, time: Millis): void {
+function touchSession<Reply extends object>(
+  sessions: Sessions<Reply>,
+  session: Session<Reply>,
+  time: Millis,
+): void {
   session.lastUsed = time;
   if (sessions.lastUsedId === session.id) return;
   sessions.byId.delete(session.id);
@@ -186,41 +203,51 @@ function touchSession(sessions: Sessions, session: Session, time: Millis): void 
 }
 
 /** The loop is bounded by the window, even if a client acknowledges an arbitrary sequence. */
-function acknowledge(sessions: Sessions, session: Session, acknowledged: number): void {
+function acknowledge<Reply extends object>(
+  sessions: Sessions<Reply>,
+  session: Session<Reply>,
+  acknowledged: number,
+): void {
   if (acknowledged <= session.acknowledged) return;
   const end = Math.min(acknowledged, session.acknowledged + sessions.limits.sessionWindow);
   for (let sequence = session.acknowledged; sequence < end; sequence++) {
     const reply = session.replies.remove(sequence);
     if (reply === null) continue;
-    const bytes = replyBytes(reply);
+    const bytes = sessions.sizeOf(reply);
     session.replyBytes -= bytes;
     sessions.replyBytes -= bytes;
   }
   session.acknowledged = acknowledged;
 }
 
-const isExpired = (sessions: Sessions, session: Session, time: Millis): boolean =>
-  time - session.lastUsed >= sessions.limits.sessionIdleMs;
+const isExpired = <Reply extends object>(
+  sessions: Sessions<Reply>,
+  session: Session<Reply>,
+  time: Millis,
+): boolean => time - session.lastUsed >= sessions.limits.sessionIdleMs;
 
 /**
  * Expired sessions are removed when they are used, and all of them before a new one is registered. For clients, this is
  * the same as removing each one when it expires.
  */
-function removeExpired(sessions: Sessions, time: Millis): void {
+function removeExpired<Reply extends object>(sessions: Sessions<Reply>, time: Millis): void {
   for (const session of sessions.byId.values()) {
     if (!isExpired(sessions, session, time)) return;
     removeSession(sessions, session);
   }
 }
 
-function evictLeastRecentlyUsed(sessions: Sessions): void {
+function evictLeastRecentlyUsed<Reply extends object>(sessions: Sessions<Reply>): void {
   for (const session of sessions.byId.values()) {
     removeSession(sessions, session);
     return;
   }
 }
 
-function removeSession(sessions: Sessions, session: Session): void {
+function removeSession<Reply extends object>(
+  sessions: Sessions<Reply>,
+  session: Session<Reply>,
+): void {
   sessions.byId.delete(session.id);
   sessions.replyBytes -= session.replyBytes;
   if (sessions.lastUsedId === session.id) sessions.lastUsedId = 0;

@@ -4,18 +4,18 @@ import { expect, test } from "bun:test";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
 import { logIndex, millis, nodeId, term, revision as toRevision } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
-import type { WatchRequest } from "../../../src/protocol/client-messages.ts";
-import { encodeCommand } from "../../../src/protocol/command.ts";
 import { senderLimits } from "../../../src/protocol/reliable-transfer.ts";
 import type { Message } from "../../../src/raft/message.ts";
 import type { Entry } from "../../../src/raft/types.ts";
-import { watcherLimits } from "../../../src/replica/watchers.ts";
 import {
   type Operation,
   putOperation,
   storeLimits,
   type TxnOperation,
 } from "../../../src/store/command.ts";
+import { encodeCommand } from "../../../src/store/encoding.ts";
+import type { WatchRequest } from "../../../src/store/watch-messages.ts";
+import { watcherLimits } from "../../../src/store/watchers.ts";
 import { LoneReplica, type ReplicaOutput } from "../../harness/lone-replica.ts";
 
 const [one, two] = [nodeId(1), nodeId(2)];
@@ -270,7 +270,7 @@ test("the end of a lease is sent in one message, however large its keys are", ()
   }
   follower.addRequest({ kind: "lease-revoke", lease: 2 });
   follower.append();
-  follower.watch(watch(follower.replica.store.keys.revision));
+  follower.watch(watch(follower.replica.machine.store.keys.revision));
   expect(follower.replica.counters.get("watch-batches-chunked")).toBe(1);
 });
 
@@ -286,7 +286,7 @@ test("a silent watcher is removed, and can continue later at its own position", 
 test("a watcher of compacted entries gets the first available revision", () => {
   const follower = withPuts(6);
   follower.append();
-  follower.replica.store.keys.compact(toRevision(3));
+  follower.replica.machine.store.keys.compact(toRevision(3));
   expect(follower.watch(watch(3)).ends).toEqual([
     { id: 5, reason: "compacted", firstAvailable: toRevision(4) },
   ]);

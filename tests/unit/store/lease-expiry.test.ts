@@ -2,11 +2,11 @@
 import { describe, expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
-import type { ClientRequest } from "../../../src/protocol/client-messages.ts";
-import { decodeCommand } from "../../../src/protocol/command.ts";
 import type { Message } from "../../../src/raft/message.ts";
-import { clockEntryIntervalMs } from "../../../src/replica/lease-expirer.ts";
 import type { Operation, StoreCommand } from "../../../src/store/command.ts";
+import { decodeCommand } from "../../../src/store/encoding.ts";
+import { clockEntryIntervalMs } from "../../../src/store/machine.ts";
+import type { ClientRequest } from "../../../src/store/messages.ts";
 import { LoneReplica, type ReplicaOutput, writeRequest } from "../../harness/lone-replica.ts";
 
 const [one, two] = [nodeId(1), nodeId(2)];
@@ -57,7 +57,7 @@ function leaderWithLease(): LoneReplica {
   replica.request(writeRequest(1, { kind: "register", nonce: 1 }));
   replica.request(putFor(1, 500));
   commitAll(replica);
-  expect([...replica.replica.store.leases.byId.keys()]).toEqual([3]);
+  expect([...replica.replica.machine.store.leases.byId.keys()]).toEqual([3]);
   return replica;
 }
 
@@ -76,9 +76,9 @@ describe("a leader", () => {
     expect(Number(replica.last?.wakeAt)).toBeLessThanOrEqual(1200 + 500);
     pass(replica, 40);
     expect(commandAt(replica, 4)).toEqual({ kind: "expire", leases: [3] });
-    expect(replica.replica.store.keys.has("k")).toBe(true);
+    expect(replica.replica.machine.store.keys.has("k")).toBe(true);
     commitAll(replica);
-    expect(replica.replica.store.keys.has("k")).toBe(false);
+    expect(replica.replica.machine.store.keys.has("k")).toBe(false);
   });
 
   test("requests a turn at the deadline if that is before the next heartbeat", () => {
@@ -108,7 +108,7 @@ describe("a leader", () => {
     expect(commandAt(replica, 5)).toEqual({ kind: "expire", leases: [3] });
     commitAll(replica);
     expect(replica.replica.applied).toBe(logIndex(5));
-    expect(replica.replica.store.keys.has("k")).toBe(true);
+    expect(replica.replica.machine.store.keys.has("k")).toBe(true);
   });
 
   test("that was suspended has no quorum afterwards and expires nothing", () => {
@@ -147,7 +147,7 @@ describe("a leader", () => {
     const last = commandAt(replica, log.lastIndex);
     // Any expiry that was proposed before the leader stepped down follows the keep-alive in the log.
     expect(last?.kind === "expire" || last?.kind === "request").toBe(true);
-    expect(replica.replica.store.leases.byId.size).toBe(1);
+    expect(replica.replica.machine.store.leases.byId.size).toBe(1);
   });
 
   test("that is new expires nothing before it has applied the entries of earlier terms", () => {
@@ -164,7 +164,7 @@ describe("a leader", () => {
     commitAll(replica);
     pass(replica, 50);
     expect(replica.replica.state.log.lastIndex).toBe(logIndex(5));
-    expect(replica.replica.store.leases.byId.size).toBe(1);
+    expect(replica.replica.machine.store.leases.byId.size).toBe(1);
   });
 
   test("appends empty expiry entries while leases exist and no client writes", () => {
@@ -208,7 +208,7 @@ test("a follower never expires leases", () => {
     replica.finishSyncs();
   }
   expect(replica.replica.state.log.lastIndex).toBe(logIndex(3));
-  expect(replica.replica.store.keys.has("k")).toBe(true);
+  expect(replica.replica.machine.store.keys.has("k")).toBe(true);
 });
 
 test("a list of leases contains the current cluster time of the leader", () => {

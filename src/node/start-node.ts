@@ -1,13 +1,14 @@
 /**
- * Runs one node in this process. `serve` has the steps in order: open the journal, run the replica on a socket, join
- * the cluster, and stop.
+ * Starts one node in this process; several can run side by side. `serve` has the steps in order: open the journal, run
+ * the replica on a socket, join the cluster, and stop. Signals, exit codes and gateways belong to the `node` command.
  */
 
 import { existsSync } from "node:fs";
 import { join as joinPath } from "node:path";
-import { formatAddress, isWildcard } from "../base/address.ts";
-import { formatDuration } from "../base/duration.ts";
-import { type ExitCode, exitCodes, OperatorError } from "../base/error.ts";
+import type { Address } from "../base/address.ts";
+import { formatAddress } from "../base/address.ts";
+import { exitCodes, OperatorError } from "../base/error.ts";
+import type { StateMachine } from "../machine/state-machine.ts";
 import { createDataFolder, FileDisk } from "../platform/disk.ts";
 import { lockJournal } from "../platform/file-lock.ts";
 import { ReplicaDriver } from "../platform/replica-driver.ts";
@@ -25,14 +26,14 @@ import { checkNotCopied, recordLocation } from "../storage/copy-detection.ts";
 import { activeSegmentName } from "../storage/file-names.ts";
 import type { Journal } from "../storage/journal.ts";
 import { type OpenedJournal, openJournal, type RecoveredJournal } from "../storage/open-journal.ts";
-import { seedBucketHash } from "../store/hash-index.ts";
-import { electionMsMaxFor, formatFlags, type NodeConfig } from "./config.ts";
+import { storeDefinition } from "../store/machine.ts";
+import { electionMsMaxFor, type NodeConfig } from "./config.ts";
 import { convertNodeFiles } from "./convert-files.ts";
-import { GatewayProcess } from "./gateway-process.ts";
 import { discoverClusterId, type StartState, updateMembership } from "./join.ts";
-import { isBlockedLinks, LinkFilter } from "./link-filter.ts";
+import type { BlockedLinks } from "./link-filter.ts";
+import { LinkFilter } from "./link-filter.ts";
 import { startLocationRecorder } from "./location-recorder.ts";
-import { createLogger, type Logger } from "./logger.ts";
+import type { Logger } from "./logger.ts";
 import { release } from "./release.ts";
 import { openOrRepair, type RepairOptions } from "./repair.ts";
 
@@ -41,53 +42,84 @@ const transferTiming = { waitMs: 1500, pollMs: 10 } as const;
 /** A node that stops waits up to `waitMs` for its last fsync. */
 const lastSyncTiming = { waitMs: 1000, pollMs: 5 } as const;
 
-export async function runNode(config: NodeConfig): Promise<ExitCode> {
-  const log = createLogger(config.logLevel);
-  createDataFolder(config.dataFolder);
-  // With a known seed, a client could choose keys that all collide in the store's hash table.
-  seedBucketHash(randomId());
-  convertNodeFiles(config.dataFolder, config.id, (text) => log.info(text));
-  const lock = lockJournal(config.dataFolder, config.id);
-  try {
-    return await serve(config, log);
-  } finally {
-    lock.release();
-  }
+export type NodeHandle = {
+  /** Resolves when the node listens: with its address, or with null if it has ended before. */
+  readonly listening: Promise<Address | null>;
+  /** Resolves when the node has stopped and released its files and its socket. Rejects if it has failed. */
+  readonly stopped: Promise<void>;
+  /** Stops the node in order. By default, a leader first transfers its leadership. Returns `stopped`. */
+  stop(options?: { readonly transfersLeadership: boolean }): Promise<void>;
+  /** The state of the node as an s-expression. */
+  describe(): string;
+  /** Simulates a network partition. */
+  blockLinks(blocked: BlockedLinks): void;
+};
+
+/** What `serve` shares with the handle of its node. */
+type NodeControl = {
+  /** What describes the node's state: a placeholder, then the repair if the journal is damaged, then the replica. */
+  running: Pick<Replica, "describe" | "isAddressOf">;
+  readonly links: LinkFilter;
+  readonly stopRequested: Promise<"transfer" | "no-transfer">;
+  readonly onListening: (address: Address) => void;
+};
+
+export function startNode(config: NodeConfig, log: Logger): NodeHandle {
+  const stopRequest = Promise.withResolvers<"transfer" | "no-transfer">();
+  const listening = Promise.withResolvers<Address | null>();
+  const control: NodeControl = {
+    running: { describe: () => "(starting)", isAddressOf: () => false },
+    links: new LinkFilter((id, address) => control.running.isAddressOf(id, address)),
+    stopRequested: stopRequest.promise,
+    onListening: listening.resolve,
+  };
+  const stopped = serveLocked(config, log, control).finally(() => listening.resolve(null));
+  return {
+    listening: listening.promise,
+    stopped,
+    stop: ({ transfersLeadership } = { transfersLeadership: true }) => {
+      stopRequest.resolve(transfersLeadership ? "transfer" : "no-transfer");
+      return stopped;
+    },
+    describe: () => control.running.describe(),
+    blockLinks: (blocked) => control.links.apply(blocked),
+  };
 }
 
-async function serve(config: NodeConfig, log: Logger): Promise<ExitCode> {
-  /**
-   * What currently describes the node's state: a placeholder, then the repair if the journal is damaged, then the
-   * replica.
-   */
-  let running: Pick<Replica, "describe" | "isAddressOf"> = {
-    describe: () => "(starting)",
-    isAddressOf: () => false,
-  };
-  // Drops datagrams when `cluster partition` simulates a network partition.
-  const links = new LinkFilter((id, address) => running.isAddressOf(id, address));
-  const stopRequested = waitForStop({
-    onShowState: () => log.print(running.describe()),
-    onMessage: (message) => isBlockedLinks(message) && links.apply(message),
-  });
+async function serveLocked(config: NodeConfig, log: Logger, control: NodeControl): Promise<void> {
+  createDataFolder(config.dataFolder);
+  convertNodeFiles(config.dataFolder, config.id, (text) => log.info(text));
+  using resources = new DisposableStack();
+  resources.adopt(lockJournal(config.dataFolder, config.id), (lock) => lock.release());
+  await serve(config, log, { control, resources });
+}
 
+/** Adds everything that it opens to `resources`. */
+async function serve(
+  config: NodeConfig,
+  log: Logger,
+  { control, resources }: { readonly control: NodeControl; readonly resources: DisposableStack },
+): Promise<void> {
+  const { links, stopRequested } = control;
   const addresses = addressSettings(config, log);
   const keys = keysOf(config, log);
   const disk = new FileDisk(config.dataFolder, (synced) => driver.push(synced));
+  resources.defer(() => disk.close());
   const opened = await openReplica(config, {
+    definition: storeDefinition({ hashSeed: randomId() }),
     disk,
     addresses,
     keys,
     log,
     stopRequested,
     onRepairStarted: (describe) => {
-      running = { ...running, describe };
+      control.running = { ...control.running, describe };
     },
   });
-  if (opened === "stopped") return exitCodes.ok;
+  if (opened === "stopped") return;
   const { journal, replica, start } = opened;
   const { identity } = journal;
-  running = replica;
+  control.running = replica;
   const failed = Promise.withResolvers<never>();
   const socket = await openSecureSocket(thisMachine, config.listen, {
     me: identity,
@@ -96,6 +128,7 @@ async function serve(config: NodeConfig, log: Logger): Promise<ExitCode> {
     onDatagram: (datagram) => driver.onDatagram(datagram),
     onDropped: (reason) => replica.counters.add(`dropped-${reason}`),
   });
+  resources.defer(() => socket.close());
   const driver = new ReplicaDriver({
     replica,
     clock: systemClock,
@@ -104,8 +137,9 @@ async function serve(config: NodeConfig, log: Logger): Promise<ExitCode> {
     log: ({ text }) => log.info(text),
     onStopped: (error) => failed.reject(error),
   });
+  resources.defer(() => driver.stop());
   logListening(config, socket, log);
-  const gateways = startGateways(config, log);
+  control.onListening(socket.address);
 
   const aborter = new AbortController();
   const { signal } = aborter;
@@ -115,77 +149,23 @@ async function serve(config: NodeConfig, log: Logger): Promise<ExitCode> {
   const locationRecorder = startLocationRecorder({ disk, node: config.id, journal, warn });
   try {
     const reason = await Promise.race([stopRequested, failed.promise]);
-    if (reason === "signal")
+    if (reason === "transfer")
       await Promise.race([transferLeadership(driver, replica), failed.promise]);
     await Promise.race([completeWrites(driver, journal), failed.promise]);
     locationRecorder.record();
-    return exitCodes.ok;
   } finally {
-    for (const gateway of gateways) void gateway.stop();
     locationRecorder.stop();
     aborter.abort();
-    driver.stop();
-    socket.close();
-    disk.close();
     log.info(`n${config.id} has stopped`);
   }
 }
 
-/**
- * Installs the signal handlers. Resolves when the node must stop: on SIGTERM, on SIGINT, or when its supervisor (the
- * `cluster up` process that started it) has ended.
- */
-function waitForStop(handlers: {
-  /** SIGUSR1: print the state of the node. */
-  readonly onShowState: () => void;
-  /** A message from the supervisor. */
-  readonly onMessage: (message: unknown) => void;
-}): Promise<"signal" | "supervisor-gone"> {
-  const { promise, resolve } = Promise.withResolvers<"signal" | "supervisor-gone">();
-  process.on("SIGTERM", () => resolve("signal"));
-  process.on("SIGINT", () => resolve("signal"));
-  process.on("SIGUSR1", handlers.onShowState);
-  if (process.send !== undefined) {
-    process.on("message", handlers.onMessage);
-    process.on("disconnect", () => resolve("supervisor-gone"));
-  }
-  return promise;
-}
-
 type OpenOptions = Pick<
   RepairOptions,
-  "disk" | "keys" | "log" | "stopRequested" | "onRepairStarted"
+  "definition" | "disk" | "keys" | "log" | "stopRequested" | "onRepairStarted"
 > & {
   readonly addresses: AddressSettings;
 };
-
-/**
- * Starts the gateways, for HTTP and for etcd's API, as separate processes, so that neither their load nor a crash
- * disturbs the node.
- */
-function startGateways(config: NodeConfig, log: Logger): readonly GatewayProcess[] {
-  const { http, etcd, id, listen, dataFolder: data, secretFile } = config;
-  const host = isWildcard(listen.host) ? "127.0.0.1" : listen.host;
-  const nodes = `${id}=${formatAddress({ ...listen, host })}`;
-  const servers = [
-    { server: http, what: "HTTP", command: "gateway", extra: { local: true } },
-    { server: etcd, what: "etcd's API", command: "etcd", extra: {} },
-  ] as const;
-  return servers.flatMap(({ server, what, command, extra }) => {
-    if (server === null) return [];
-    return new GatewayProcess({
-      command,
-      flags: formatFlags({ ...server.flags, ...extra, nodes, data, "secret-file": secretFile }),
-      logPath: null,
-      onListening: (port) =>
-        log.info(`n${id} serves ${what} on ${formatAddress({ ...server.listen, port })}`),
-      onFailed: (reason, restartMs) =>
-        log.warn(
-          `n${id} does not serve ${what}: ${reason}; trying again in ${formatDuration(restartMs)}`,
-        ),
-    });
-  });
-}
 
 /**
  * Creates the replica from the journal. The result does not contain the recovered entries and store: `serve` would keep
@@ -195,7 +175,7 @@ async function openReplica(
   config: NodeConfig,
   options: OpenOptions,
 ): Promise<{ journal: Journal; replica: Replica; start: StartState } | "stopped"> {
-  const { addresses, keys, log } = options;
+  const { definition, addresses, keys, log } = options;
   const startedAt = systemClock.now();
   const opened = await openNodeJournal(config, options);
   if (opened === "stopped") return opened;
@@ -206,7 +186,14 @@ async function openReplica(
   const secretIds = () => keys.of("peer").map(formatKeyId);
   const settings = { ...replicaSettings(config, addresses, recovered), secretIds };
   const random = systemRandom();
-  const replica = new Replica({ settings, journal, recovered, random, now: systemClock.now() });
+  const replica = new Replica({
+    settings,
+    definition,
+    journal,
+    recovered,
+    random,
+    now: systemClock.now(),
+  });
   const { origin, entries, base } = recovered;
   const start = {
     isFirstStart: origin === "created",
@@ -219,11 +206,18 @@ async function openReplica(
 async function openNodeJournal(
   config: NodeConfig,
   { addresses, ...options }: OpenOptions,
-): Promise<OpenedJournal | "stopped"> {
+): Promise<OpenedJournal<StateMachine> | "stopped"> {
   const { id: node, listen, datagramBytesMax, segmentBytesMax } = config;
   const { disk, keys } = options;
   const create = { incarnation: randomId(), configuration: initialConfiguration(config) };
-  const journal = { disk, node, cluster: await clusterIdOf(config, keys), create, segmentBytesMax };
+  const journal = {
+    disk,
+    node,
+    cluster: await clusterIdOf(config, keys),
+    create,
+    segmentBytesMax,
+    restore: options.definition.restore,
+  };
   checkNotCopied(disk, node);
   const transport = { ...addresses, datagramBytesMax, release };
   const opened = config.repair

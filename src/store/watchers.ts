@@ -4,6 +4,7 @@
  * Unacknowledged events are sent again. A watcher that moves to another server tells it the next revision, so servers
  * exchange no state about watchers.
  */
+
 import { type Address, formatAddress } from "../base/address.ts";
 import {
   addMs,
@@ -17,18 +18,22 @@ import {
   previousRevision,
   type Revision,
 } from "../base/ids.ts";
+import type { Sexp } from "../base/sexpr.ts";
+import { tagged } from "../base/sexpr.ts";
+import type { TransferMessage } from "../protocol/reliable-transfer.ts";
+import type { Counters } from "../replica/counters.ts";
+import type { MachineService, ServiceHost } from "../replica/machine-definition.ts";
+import type { KeyVersion } from "./command.ts";
+import type { Store } from "./store.ts";
 import {
   type WatchRequest,
+  watchCancelSchema,
   watchEndSchema,
   watchEventBytesMax,
   watchEventsSchema,
   watchHeaderBytesMax,
-} from "../protocol/client-messages.ts";
-import type { RaftState } from "../raft/state.ts";
-import type { KeyVersion } from "../store/command.ts";
-import type { Counters } from "./counters.ts";
-import type { StateMachine } from "./state-machine.ts";
-import type { ReplicaTransport } from "./transport.ts";
+  watchRequestSchema,
+} from "./watch-messages.ts";
 
 export const watcherLimits = {
   /** Maximum number of watchers per server. Further ones are rejected as "busy". */
@@ -62,15 +67,15 @@ export const watcherLimits = {
   progressMs: 500,
 } as const;
 
-type WatchTransport = Pick<ReplicaTransport, "bodyBytesMax" | "sendToClient">;
-
 type Batch = { readonly events: readonly KeyVersion[]; readonly bytes: number };
 
-export class WatcherGroup {
-  readonly #state: RaftState;
-  readonly #stateMachine: StateMachine;
+type Host = ServiceHost<{ readonly store: Store }>;
+
+export class WatcherGroup implements MachineService {
+  readonly #now: () => Millis;
+  readonly #machine: Host["machine"];
   readonly #ageMs: (now: Millis) => number | null;
-  readonly #transport: WatchTransport;
+  readonly #transport: Host["transport"];
   readonly #counters: Counters;
   /** The watcher that is served next comes first. */
   readonly #watchers = new Map<string, Watcher>();
@@ -81,26 +86,43 @@ export class WatcherGroup {
   /** Watchers are not served before this time. */
   #resumeAt: Millis = millis(0);
 
-  constructor(options: {
-    state: RaftState;
-    stateMachine: StateMachine;
-    /** Upper bound of the staleness of the store; null if unknown. */
-    ageMs: (now: Millis) => number | null;
-    transport: WatchTransport;
-    counters: Counters;
-  }) {
-    this.#state = options.state;
-    this.#stateMachine = options.stateMachine;
+  constructor(options: Host) {
+    this.#now = options.now;
+    this.#machine = options.machine;
     this.#ageMs = options.ageMs;
     this.#transport = options.transport;
     this.#counters = options.counters;
   }
 
-  get count(): number {
-    return this.#watchers.size;
+  /** Watchers are told the staleness of the store. */
+  get ageMsMax(): number | null {
+    return this.#watchers.size === 0 ? null : watcherLimits.ageRefreshMs;
   }
 
-  onRequest(now: Millis, from: Address, request: WatchRequest): void {
+  describe(): readonly Sexp[] {
+    const first = this.#machine().store.keys.firstKnownRevision;
+    return [tagged("watches", tagged("watchers", this.#watchers.size), tagged("first", first))];
+  }
+
+  onMessage(
+    now: Millis,
+    from: Address,
+    { kind, body }: TransferMessage,
+  ): "malformed" | "not-for-servers" | null {
+    if (kind === "watch-request") {
+      const request = watchRequestSchema.decode(body);
+      if (request === null) return "malformed";
+      this.#onRequest(now, from, request);
+      return null;
+    }
+    if (kind !== "watch-cancel") return "not-for-servers";
+    const cancel = watchCancelSchema.decode(body);
+    if (cancel === null) return "malformed";
+    this.#watchers.delete(watcherKey(from, cancel.id));
+    return null;
+  }
+
+  #onRequest(now: Millis, from: Address, request: WatchRequest): void {
     const key = watcherKey(from, request.id);
     const existing = this.#watchers.get(key);
     if (existing !== undefined && existing.prefix === request.prefix)
@@ -111,10 +133,6 @@ export class WatcherGroup {
     }
     this.#counters.add("watchers");
     this.#watchers.set(key, new Watcher(from, request, now));
-  }
-
-  onCancel(from: Address, id: number): void {
-    this.#watchers.delete(watcherKey(from, id));
   }
 
   /**
@@ -148,8 +166,8 @@ export class WatcherGroup {
   nextDeadline(): Millis {
     if (this.#watchers.size === 0) return noDeadline;
     // The next turn begins at once, which shows how long this one took.
-    if (this.#limitReachedAt !== null) return this.#state.now;
-    if (this.#resumeAt > this.#state.now) return this.#resumeAt;
+    if (this.#limitReachedAt !== null) return this.#now();
+    if (this.#resumeAt > this.#now()) return this.#resumeAt;
     let next = noDeadline;
     for (const watcher of this.#watchers.values()) next = minTime(next, watcher.nextDeadline());
     return next;
@@ -163,7 +181,7 @@ export class WatcherGroup {
       return false;
     }
     if (watcher.resendOverdue(now)) this.#counters.add("watch-resends");
-    const first = this.#stateMachine.store.keys.firstKnownRevision;
+    const first = this.#machine().store.keys.firstKnownRevision;
     if (watcher.nextToRead < first) {
       this.#counters.add("watches-compacted");
       this.#end(watcher.address, watcher.id, { reason: "compacted", firstAvailable: first });
@@ -182,7 +200,7 @@ export class WatcherGroup {
 
   /** Reads the changes from the watcher's position. `isFull`: the batch ended at its own limit, not at that of the watcher. */
   #readBatch(watcher: Watcher): { readonly batch: Batch; readonly isFull: boolean } {
-    const { keys } = this.#stateMachine.store;
+    const { keys } = this.#machine().store;
     const { batchBytesMax, batchChangesMax } = watcherLimits;
     const datagramBytesMax = this.#transport.bodyBytesMax - watchHeaderBytesMax;
     const bytesMax = Math.min(batchBytesMax, datagramBytesMax);
@@ -226,7 +244,7 @@ export class WatcherGroup {
       from: nextToSend,
       to: upTo,
       events,
-      current: this.#stateMachine.store.keys.revision,
+      current: this.#machine().store.keys.revision,
       ageMs: this.#ageMs(now),
     });
     const result = this.#transport.sendToClient(address, "watch-events", body);

@@ -1,12 +1,5 @@
 /** Limits of operations, and malformed commands and replies. */
 import { expect, test } from "bun:test";
-import {
-  decodeCommand,
-  encodeCommand,
-  type InvalidOperationReason,
-  replySchema,
-  validateOperation,
-} from "../../../src/protocol/command.ts";
 import { entryLimits } from "../../../src/protocol/entry.ts";
 import { packValue } from "../../../src/protocol/messagepack.ts";
 import {
@@ -18,6 +11,8 @@ import {
   storeLimits,
   type TxnOperation,
 } from "../../../src/store/command.ts";
+import { decodeCommand, encodeCommand, replySchema } from "../../../src/store/encoding.ts";
+import { type InvalidOperationReason, validateOperation } from "../../../src/store/validation.ts";
 
 const longKey = "k".repeat(storeLimits.keyBytesMax);
 const longValue = new Uint8Array(storeLimits.valueBytesMax);

@@ -18,7 +18,7 @@
  *   34       only in version 3: u16 feature level at that entry, from 2
  *   34 (36)  configuration at that entry (protocol/entry.ts)
  *
- * SECTIONS (kinds from 16 on): the store (store-serializer.ts).
+ * SECTIONS (kinds from 16 on): the blocks of the state machine (for the store: store/snapshot-sections.ts).
  *
  * END (kind 2), the last block
  *    0  u48  number of blocks before it
@@ -28,14 +28,15 @@
  * contain a node id: servers with equal state write equal bytes.
  */
 
-import { assert } from "../../base/assert.ts";
-import { concat, emptyBytes, fromBinaryString } from "../../base/bytes.ts";
-import { type FeatureLevel, featureLevel, logIndex, millis, term } from "../../base/ids.ts";
-import { readU16, readU48, writeU16, writeU48 } from "../../base/little-endian.ts";
-import { firstLevel, latestLevel } from "../../machine/feature-level.ts";
-import { configurationBytes, readConfiguration, writeConfiguration } from "../../protocol/entry.ts";
-import type { SnapshotId, SnapshotMetadata } from "../../raft/types.ts";
-import { type Store, setLevel } from "../../store/store.ts";
+import { assert, must } from "../base/assert.ts";
+import { concat, emptyBytes, fromBinaryString } from "../base/bytes.ts";
+import { type FeatureLevel, featureLevel, logIndex, millis, term } from "../base/ids.ts";
+import { readU16, readU48, writeU16, writeU48 } from "../base/little-endian.ts";
+import { firstLevel, latestLevel } from "../machine/feature-level.ts";
+import type { Restore, SectionLoader, SectionReader } from "../machine/state-machine.ts";
+import { type SectionBlock, sectionKindMin } from "../machine/state-machine.ts";
+import { configurationBytes, readConfiguration, writeConfiguration } from "../protocol/entry.ts";
+import type { SnapshotId, SnapshotMetadata } from "../raft/types.ts";
 import {
   computeChecksum,
   frameBytes,
@@ -44,19 +45,13 @@ import {
   recordBytes,
   writeChecksums,
   writeFrame,
-} from "../record.ts";
-import type { ByteSource } from "../record-reader.ts";
-import {
-  type SectionBlock,
-  StoreDeserializer,
-  StoreSerializer,
-  sectionKindMin,
-} from "./store-serializer.ts";
+} from "./record.ts";
+import type { ByteSource } from "./record-reader.ts";
 
 /** A file has the lowest version that can express it, so that older releases can read it. */
 export const snapshotVersions = { firstLevel: 2, withLevel: 3 } as const;
 
-type SnapshotHeader = SnapshotMetadata & {
+export type SnapshotHeader = SnapshotMetadata & {
   readonly cluster: number;
   /** Absent at level 1. */
   readonly level?: FeatureLevel;
@@ -154,12 +149,10 @@ export class SnapshotEncoder {
 /** Encodes a complete snapshot at once. A running server writes it in slices (replica/snapshots/writer.ts). */
 export function encodeSnapshot(
   header: SnapshotHeader,
-  store: Store,
+  sections: SectionReader,
 ): { readonly id: SnapshotId; readonly bytes: Uint8Array } {
-  const encoder = new SnapshotEncoder({ ...header, level: store.level });
-  const serializer = new StoreSerializer(store);
-  for (let block = serializer.next(); block !== null; block = serializer.next())
-    encoder.section(block);
+  const encoder = new SnapshotEncoder(header);
+  for (let block = sections.next(); block !== null; block = sections.next()) encoder.section(block);
   encoder.end();
   return { id: encoder.id(), bytes: encoder.drain() };
 }
@@ -290,12 +283,12 @@ export type SnapshotProblem =
   /** The snapshot is valid, but it is not the expected one. */
   | "id-mismatch";
 
-export type LoadedSnapshot =
+export type LoadedSnapshot<Content> =
   | {
       readonly kind: "loaded";
       readonly header: SnapshotHeader;
       readonly id: SnapshotId;
-      readonly store: Store;
+      readonly content: Content;
     }
   | SnapshotLoadFailure;
 
@@ -307,13 +300,18 @@ export type SnapshotLoadFailure = {
 
 const chunkBytes = 1 << 22;
 
-/** Restores the store from the chunks of a snapshot file. It is returned only if the complete file is valid. */
-export class SnapshotLoader {
+/** Restores the state from the chunks of a snapshot file. It is returned only if the complete file is valid. */
+export class SnapshotLoader<Content> {
   readonly #decoder = new SnapshotDecoder();
-  readonly #deserializer = new StoreDeserializer();
+  readonly #restore: Restore<Content>;
+  #sections: SectionLoader<Content> | null = null;
   #header: SnapshotHeader | null = null;
   #id: SnapshotId | null = null;
   #failure: SnapshotLoadFailure | null = null;
+
+  constructor(restore: Restore<Content>) {
+    this.#restore = restore;
+  }
 
   /** Whether the file has a valid header, but of a later release. */
   get isOfLaterRelease(): boolean {
@@ -331,7 +329,7 @@ export class SnapshotLoader {
   }
 
   /** Call this after the last chunk. `id` is the expected snapshot; null accepts any. */
-  finish(id: SnapshotId | null): LoadedSnapshot {
+  finish(id: SnapshotId | null): LoadedSnapshot<Content> {
     const header = this.#header;
     const { offset } = this.#decoder;
     if (this.#failure !== null) return this.#failure;
@@ -340,24 +338,29 @@ export class SnapshotLoader {
     if (id !== null && !snapshotIdsEqual(id, this.#id)) {
       return { kind: "invalid", offset: 0, reason: "id-mismatch" };
     }
-    if (!this.#deserializer.finish()) return { kind: "invalid", offset, reason: "malformed" };
-    return { kind: "loaded", header, id: this.#id, store: this.#deserializer.store };
+    const content = this.#sections?.finish() ?? null;
+    if (content === null) return { kind: "invalid", offset, reason: "malformed" };
+    return { kind: "loaded", header, id: this.#id, content };
   }
 
   #addPart(part: SnapshotPart): void {
     if (part.kind === "header") {
       this.#header = part.header;
-      setLevel(this.#deserializer.store, part.header.level ?? firstLevel);
+      this.#sections = this.#restore(part.header.level ?? firstLevel);
     } else if (part.kind === "end") this.#id = part.id;
     else {
-      const reason = this.#deserializer.addBlock(part.block);
+      const reason = must(this.#sections, "the header is the first block").add(part.block);
       if (reason !== "added") this.#failure = { kind: "invalid", offset: part.offset, reason };
     }
   }
 }
 
-export function loadSnapshot(source: ByteSource, id: SnapshotId | null): LoadedSnapshot {
-  const loader = new SnapshotLoader();
+export function loadSnapshot<Content>(
+  source: ByteSource,
+  id: SnapshotId | null,
+  restore: Restore<Content>,
+): LoadedSnapshot<Content> {
+  const loader = new SnapshotLoader(restore);
   for (let at = 0; at < source.size; at += chunkBytes) {
     const bytes = source.read(at, Math.min(chunkBytes, source.size - at));
     if (!loader.push(bytes)) break;

@@ -1,5 +1,5 @@
 /**
- * Serializes a store for a snapshot (format.ts) and restores it.
+ * Serializes a store for a snapshot (storage/snapshot.ts) and restores it.
  *
  * The store is written in sections, in the order of the list `sections`. A section consists of any number of non-empty
  * blocks of its kind. Equal stores produce equal bytes on every server, because block boundaries depend only on the
@@ -14,7 +14,7 @@
  *    The deadline is at most one TTL after the time of the store.
  *
  * KEYS BLOCK (kind 16): versions of keys, in the order of `KeyTable.readScan`. Lengths are within the limits of
- * store/command.ts.
+ * command.ts.
  *    0  u16  length of the key, at least 1
  *    2  u32  length of the value; 2^32 - 1: the key was deleted
  *    6  u48  revision, at least 1
@@ -23,39 +23,32 @@
  *   22  u48  lease of the key, which must exist if this is the newest version; 0: none
  *   28       key, value
  *
- * SESSIONS BLOCK (kind 17): sessions sorted by last use, the least recently used first. Session ids are unique.
- *    u8 1  session: u48 id, u48 cluster time of its last use, u48 acknowledged
- *    u8 2  reply of the previous session, which can be in an earlier block:
- *          u48 sequence, u32 length, reply (protocol/command.ts); sorted by sequence. The sequence is unique and inside the
- *          window that begins with `acknowledged`.
+ * SESSIONS BLOCK (kind 17): see machine/session-blocks.ts. The replies are encoded as in encoding.ts.
  *
  * To add a part to the store's state, append a section to the list, with a kind that was never used. `serialize` runs
  * between two log entries and must not copy large data. A reader rejects unknown kinds.
  */
-import { concat, copyRange, emptyBytes, toBinaryString } from "../../base/bytes.ts";
-import { millis, revision as toRevision } from "../../base/ids.ts";
-import {
-  readU16,
-  readU32,
-  readU48,
-  writeU16,
-  writeU32,
-  writeU48,
-} from "../../base/little-endian.ts";
-import { isValidTtl, replySchema } from "../../protocol/command.ts";
-import { type Reply, storeLimits } from "../../store/command.ts";
-import { emptyRevision, type VersionView } from "../../store/key-table.ts";
-import { attachKey, restoreLease } from "../../store/leases.ts";
-import { addReply, createSession, type Session, type Sessions } from "../../store/sessions.ts";
-import { createStore, type Store } from "../../store/store.ts";
 
-export type SectionBlock = { readonly kind: number; readonly bytes: Uint8Array };
+import { concat, copyRange, emptyBytes, toBinaryString } from "../base/bytes.ts";
+import { millis, revision as toRevision } from "../base/ids.ts";
+import { readU16, readU32, readU48, writeU16, writeU32, writeU48 } from "../base/little-endian.ts";
+import { readItems } from "../machine/blocks.ts";
+import { deserializeSessions, serializeSessions } from "../machine/session-blocks.ts";
+import type {
+  Restore,
+  SectionBlock,
+  SectionLoader,
+  SectionReader,
+} from "../machine/state-machine.ts";
+import { storeLimits } from "./command.ts";
+import { replySchema } from "./encoding.ts";
+import { emptyRevision, type VersionView } from "./key-table.ts";
+import { attachKey, restoreLease } from "./leases.ts";
+import { createStore, type Store, setLevel } from "./store.ts";
+import { isValidTtl } from "./validation.ts";
 
 /** Approximate length of a block. One block is encoded at a time. */
 const blockBytesDefault = 1 << 15;
-
-/** Lower kinds are reserved for the header and the end of the file. */
-export const sectionKindMin = 16;
 
 type SnapshotSection = {
   readonly kind: number;
@@ -69,30 +62,6 @@ type SnapshotSection = {
   /** Adds the items of a block to a new store. Returns false if the block is malformed. */
   readonly deserialize: (store: Store, block: Uint8Array) => boolean;
 };
-
-/** Joins items to blocks of at least `bytesMin`. */
-function* joinItems(items: Iterable<Uint8Array>, bytesMin: number): Generator<Uint8Array> {
-  let parts: Uint8Array[] = [];
-  let length = 0;
-  for (const item of items) {
-    parts.push(item);
-    length += item.length;
-    if (length < bytesMin) continue;
-    yield concat(parts);
-    [parts, length] = [[], 0];
-  }
-  if (length > 0) yield concat(parts);
-}
-
-/**
- * Reads all items of a block. `readItem` returns the end of the item at an offset, or null if it is malformed. Returns
- * false if an item is malformed.
- */
-function readItems(block: Uint8Array, readItem: (at: number) => number | null): boolean {
-  let at: number | null = 0;
-  while (at !== null && at < block.length) at = readItem(at);
-  return at !== null;
-}
 
 // Store.
 
@@ -225,94 +194,6 @@ const deserializeKeys = ({ keys }: Store, block: Uint8Array): boolean =>
     return isAdded ? end : null;
   });
 
-// Sessions.
-
-const sessionItemKinds = { session: 1, reply: 2 } as const;
-const sessionItemBytes = 19;
-const replyHeaderBytes = 11;
-
-type SessionCopy = Pick<Session, "id" | "lastUsed" | "acknowledged"> & {
-  readonly replies: readonly (readonly [sequence: number, reply: Reply])[];
-};
-
-/** Copies all sessions at once, because they can change before their block is written. Replies never change. */
-function serializeSessions({ sessions }: Store, blockBytes: number): Iterator<Uint8Array> {
-  const copies = Array.from(
-    sessions.byId.values(),
-    ({ id, lastUsed, acknowledged, replies }): SessionCopy => ({
-      id,
-      lastUsed,
-      acknowledged,
-      replies: replies.entries(),
-    }),
-  );
-  return joinItems(sessionItems(copies), blockBytes);
-}
-
-function* sessionItems(sessions: readonly SessionCopy[]): Generator<Uint8Array> {
-  for (const { id, lastUsed, acknowledged, replies } of sessions) {
-    const item = new Uint8Array(sessionItemBytes);
-    item[0] = sessionItemKinds.session;
-    writeU48(item, 1, id);
-    writeU48(item, 7, lastUsed);
-    writeU48(item, 13, acknowledged);
-    yield item;
-    for (const [sequence, reply] of replies) {
-      yield replyItem(sequence, reply);
-    }
-  }
-}
-
-function replyItem(sequence: number, reply: Reply): Uint8Array {
-  const bytes = replySchema.encode(reply);
-  const item = new Uint8Array(replyHeaderBytes + bytes.length);
-  item[0] = sessionItemKinds.reply;
-  writeU48(item, 1, sequence);
-  writeU32(item, 7, bytes.length);
-  item.set(bytes, replyHeaderBytes);
-  return item;
-}
-
-const deserializeSessions = ({ sessions }: Store, block: Uint8Array): boolean =>
-  readItems(block, (at) =>
-    block[at] === sessionItemKinds.session
-      ? readSession(sessions, block, at)
-      : readReply(sessions, block, at),
-  );
-
-function readSession(sessions: Sessions, block: Uint8Array, at: number): number | null {
-  const end = at + sessionItemBytes;
-  if (end > block.length) return null;
-  const id = readU48(block, at + 1);
-  const lastUsed = millis(readU48(block, at + 7));
-  const acknowledged = readU48(block, at + 13);
-  const before = sessions.byId.get(sessions.lastUsedId);
-  if (id === 0 || acknowledged === 0 || sessions.byId.has(id)) return null;
-  if (before !== undefined && before.lastUsed > lastUsed) return null;
-  sessions.byId.set(id, createSession({ id, lastUsed, acknowledged }));
-  sessions.lastUsedId = id;
-  return end;
-}
-
-function readReply(sessions: Sessions, block: Uint8Array, at: number): number | null {
-  const session = sessions.byId.get(sessions.lastUsedId);
-  const bytesAt = at + replyHeaderBytes;
-  if (block[at] !== sessionItemKinds.reply || bytesAt > block.length || session === undefined)
-    return null;
-  const sequence = readU48(block, at + 1);
-  const end = bytesAt + readU32(block, at + 7);
-  if (end > block.length || !isInWindow(sessions, session, sequence)) return null;
-  const reply = replySchema.decode(block.subarray(bytesAt, end));
-  if (reply === null) return null;
-  addReply(sessions, session, sequence, reply);
-  return end;
-}
-
-const isInWindow = ({ limits }: Sessions, session: Session, sequence: number): boolean =>
-  sequence >= session.acknowledged &&
-  sequence < session.acknowledged + limits.sessionWindow &&
-  session.replies.get(sequence) === null;
-
 // The complete store.
 
 /** In the order in which they are written. */
@@ -320,11 +201,16 @@ const sections: readonly SnapshotSection[] = [
   { kind: 19, name: "store", serialize: serializeHead, deserialize: deserializeHead },
   { kind: 18, name: "leases", serialize: serializeLeases, deserialize: deserializeLeases },
   { kind: 16, name: "keys", serialize: serializeKeys, deserialize: deserializeKeys },
-  { kind: 17, name: "sessions", serialize: serializeSessions, deserialize: deserializeSessions },
+  {
+    kind: 17,
+    name: "sessions",
+    serialize: ({ sessions }, blockBytes) => serializeSessions(sessions, replySchema, blockBytes),
+    deserialize: ({ sessions }, block) => deserializeSessions(sessions, replySchema, block),
+  },
 ];
 
 /** Serializes the state that the store has now, while the store continues to change. */
-export class StoreSerializer {
+export class StoreSerializer implements SectionReader {
   readonly #remaining: { readonly kind: number; readonly blocks: Iterator<Uint8Array, unknown> }[];
 
   constructor(store: Store, blockBytes: number = blockBytesDefault) {
@@ -351,13 +237,18 @@ export class StoreSerializer {
   }
 }
 
-export class StoreDeserializer {
-  readonly store: Store = createStore();
+export class StoreDeserializer implements SectionLoader<Store> {
+  readonly store: Store;
   /** Position in `sections` of the last block; -1 before the first one. */
   #at = -1;
 
+  /** `store` is empty. */
+  constructor(store: Store) {
+    this.store = store;
+  }
+
   /** Copies the data from `bytes`. If the result is not "added", the store is incomplete and must be discarded. */
-  addBlock({ kind, bytes }: SectionBlock): "added" | "unknown-section" | "malformed" {
+  add({ kind, bytes }: SectionBlock): "added" | "unknown-section" | "malformed" {
     const at = sections.findIndex((section) => section.kind === kind);
     if (at < 0) return "unknown-section";
     // The store section has exactly one block, the first one.
@@ -367,19 +258,28 @@ export class StoreDeserializer {
     return sections[at]?.deserialize(this.store, bytes) === true ? "added" : "malformed";
   }
 
-  /** Attaches the keys to their leases, after the last block. Returns false if a lease does not exist. */
-  finish(): boolean {
+  /** Attaches the keys to their leases, after the last block. Returns null if a lease does not exist. */
+  finish(): Store | null {
     const { keys, leases } = this.store;
-    if (leases.byId.size === 0) return true;
+    if (leases.byId.size === 0) return this.store;
     for (const key of keys.keysFrom("")) {
       const id = keys.leaseOf(key);
       const lease = leases.byId.get(id);
       if (lease !== undefined) attachKey(lease, key);
-      else if (id !== 0) return false;
+      else if (id !== 0) return null;
     }
-    return true;
+    return this.store;
   }
 }
+
+export const storeSections = (store: Store): SectionReader => new StoreSerializer(store);
+
+/** For the tools that read snapshots. A server loads them with `storeDefinition` (machine.ts). */
+export const restoreStore: Restore<Store> = (level) => {
+  const store = createStore();
+  setLevel(store, level);
+  return new StoreDeserializer(store);
+};
 
 export const sectionName = (kind: number): string =>
   sections.find((section) => section.kind === kind)?.name ?? `section-${kind}`;

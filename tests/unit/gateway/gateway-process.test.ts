@@ -1,6 +1,6 @@
 /** The HTTP server as a child process. */
 import { expect, test } from "bun:test";
-import { GatewayProcess } from "../../../src/node/gateway-process.ts";
+import { GatewayProcess } from "../../../src/gateway/gateway-process.ts";
 
 test("a process that cannot be started is reported, and its parent continues", async () => {
   const reasons: string[] = [];

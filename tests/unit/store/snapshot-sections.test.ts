@@ -4,19 +4,12 @@ import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
 import { concat, encodeUtf8, toHex } from "../../../src/base/bytes.ts";
 import { idLimits, logIndex, millis } from "../../../src/base/ids.ts";
-import { replySchema } from "../../../src/protocol/command.ts";
-import {
-  type SectionBlock,
-  StoreDeserializer,
-  StoreSerializer,
-} from "../../../src/storage/snapshot/store-serializer.ts";
+import type { SectionBlock } from "../../../src/machine/state-machine.ts";
+import type { StoreLimits } from "../../../src/store/command.ts";
 import { putOperation, type StoreCommand, storeLimits } from "../../../src/store/command.ts";
-import {
-  applyCommand,
-  createStore,
-  type Store,
-  type StoreLimits,
-} from "../../../src/store/store.ts";
+import { replySchema } from "../../../src/store/encoding.ts";
+import { StoreDeserializer, StoreSerializer } from "../../../src/store/snapshot-sections.ts";
+import { applyCommand, createStore, type Store } from "../../../src/store/store.ts";
 import { anyOperation } from "../store/arbitrary.ts";
 import { readVersions } from "../store/scan.ts";
 
@@ -82,9 +75,9 @@ function addBlock(blocks: SectionBlock[], block: SectionBlock | null): void {
 }
 
 function deserialize(blocks: readonly SectionBlock[]): Store {
-  const builder = new StoreDeserializer();
-  for (const block of blocks) expect(builder.addBlock(block)).toBe("added");
-  expect(builder.finish()).toBe(true);
+  const builder = new StoreDeserializer(createStore());
+  for (const block of blocks) expect(builder.add(block)).toBe("added");
+  expect(builder.finish()).toBe(builder.store);
   return builder.store;
 }
 
@@ -303,8 +296,8 @@ function leasedStore(): SectionBlock[] {
 
 /** Returns the result of the last block. */
 function addBlocks(blocks: readonly SectionBlock[]): string {
-  const builder = new StoreDeserializer();
-  const results = blocks.map((block) => builder.addBlock(block));
+  const builder = new StoreDeserializer(createStore());
+  const results = blocks.map((block) => builder.add(block));
   return results.at(-1) === "added" && !builder.finish() ? "unfinished" : (results.at(-1) ?? "");
 }
 

@@ -1,0 +1,64 @@
+/** Runs a node as a process: adds signals, the messages of a supervisor, and the gateways to node/start-node.ts. */
+
+import { formatAddress, isWildcard } from "../../base/address.ts";
+import { formatDuration } from "../../base/duration.ts";
+import type { ExitCode } from "../../base/error.ts";
+import { exitCodes } from "../../base/error.ts";
+import { GatewayProcess } from "../../gateway/gateway-process.ts";
+import type { NodeConfig } from "../../node/config.ts";
+import { formatFlags } from "../../node/config.ts";
+import { isBlockedLinks } from "../../node/link-filter.ts";
+import type { Logger } from "../../node/logger.ts";
+import { createLogger } from "../../node/logger.ts";
+import { startNode } from "../../node/start-node.ts";
+
+/** Returns when the node has stopped: after SIGTERM or SIGINT, or because its supervisor (`cluster up`) has ended. */
+export async function runNode(config: NodeConfig): Promise<ExitCode> {
+  const log = createLogger(config.logLevel);
+  const stop = (transfersLeadership: boolean): void => void node.stop({ transfersLeadership });
+  process.on("SIGTERM", () => stop(true));
+  process.on("SIGINT", () => stop(true));
+  process.on("SIGUSR1", () => log.print(node.describe()));
+  if (process.send !== undefined) {
+    process.on("message", (message) => isBlockedLinks(message) && node.blockLinks(message));
+    process.on("disconnect", () => stop(false));
+  }
+  // After the handlers: a signal that arrives while the journal is read must not end the process at once.
+  const node = startNode(config, log);
+  const address = await Promise.race([node.listening, node.stopped]);
+  const gateways = address ? startGateways(config, log) : [];
+  try {
+    await node.stopped;
+    return exitCodes.ok;
+  } finally {
+    for (const gateway of gateways) void gateway.stop();
+  }
+}
+
+/**
+ * Starts the gateways, for HTTP and for etcd's API, as separate processes, so that neither their load nor a crash
+ * disturbs the node.
+ */
+function startGateways(config: NodeConfig, log: Logger): readonly GatewayProcess[] {
+  const { http, etcd, id, listen, dataFolder: data, secretFile } = config;
+  const host = isWildcard(listen.host) ? "127.0.0.1" : listen.host;
+  const nodes = `${id}=${formatAddress({ ...listen, host })}`;
+  const servers = [
+    { server: http, what: "HTTP", command: "gateway", extra: { local: true } },
+    { server: etcd, what: "etcd's API", command: "etcd", extra: {} },
+  ] as const;
+  return servers.flatMap(({ server, what, command, extra }) => {
+    if (server === null) return [];
+    return new GatewayProcess({
+      command,
+      flags: formatFlags({ ...server.flags, ...extra, nodes, data, "secret-file": secretFile }),
+      logPath: null,
+      onListening: (port) =>
+        log.info(`n${id} serves ${what} on ${formatAddress({ ...server.listen, port })}`),
+      onFailed: (reason, restartMs) =>
+        log.warn(
+          `n${id} does not serve ${what}: ${reason}; trying again in ${formatDuration(restartMs)}`,
+        ),
+    });
+  });
+}

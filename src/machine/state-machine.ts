@@ -1,0 +1,86 @@
+/**
+ * What a replica knows of the state that it replicates. Commands are bytes in the log; queries and replies are objects.
+ * Every method is synchronous, and its result depends only on the commands applied so far.
+ *
+ * The key-value store is one state machine (store/machine.ts), the counter in docs/architecture.md another.
+ */
+import type { FeatureLevel, LogIndex, Millis } from "../base/ids.ts";
+import type { Sexp } from "../base/sexpr.ts";
+import type { Entry } from "../raft/types.ts";
+import type { SessionId } from "./sessions.ts";
+
+export interface StateMachine<Command = unknown, Query = unknown, Reply = unknown> {
+  /** On the leader, before it proposes a client's command. null refuses it. */
+  validate(command: Uint8Array): Proposal<Command> | null;
+  /**
+   * Applies a committed command. `decoded` is from `validate`, if this server has proposed it. Returns null, and changes
+   * nothing, if the command is unknown: that stops the server.
+   */
+  apply(command: Uint8Array, at: EntryPosition, decoded: Command | null): Reply | null;
+  /** `leaderTime` is the current cluster time; null on a follower, which knows only the times of entries. */
+  query(query: Query, leaderTime: Millis | null): Reply;
+  /** The state as it is now. It is read in blocks of about `blockBytes`, while further commands are applied. */
+  snapshot(blockBytes: number): SectionReader;
+  /** A 32-bit hash of the state. Servers compare theirs. */
+  readonly hash: number;
+
+  /** Called at the start and after each "level" entry (feature-level.ts). */
+  setLevel?(level: FeatureLevel): void;
+  /** For commands that the passing of time causes. */
+  readonly timer?: MachineTimer;
+  /** These entries are applied next. The machine may load its data for them into the processor's cache. */
+  prefetch?(entries: readonly Entry[]): void;
+  /** For the recent entries in the activity of a node. Returns null if the command is unknown. */
+  summarize?(command: Uint8Array): CommandSummary | null;
+  /** Fields for the status of a node. */
+  describe?(): readonly Sexp[];
+}
+
+/** Log index and cluster time of the entry that is applied. */
+export type EntryPosition = { readonly index: LogIndex; readonly time: Millis };
+
+/** The request id of a write. `session` is null for a request that registers a session. */
+export type WriteId = { readonly session: SessionId | null; readonly sequence: number };
+
+export type Proposal<Command> = WriteId & {
+  /** The lowest feature level that has the command. */
+  readonly level: FeatureLevel;
+  /** null: `apply` decodes it again. */
+  readonly decoded: Command | null;
+};
+
+/** The leader proposes these commands. All times are cluster time. */
+export type MachineTimer = {
+  /** `noDeadline` if nothing waits. */
+  dueAt(): Millis;
+  command(now: Millis): Uint8Array;
+  /** Proposed when the leader stops while something waits, so that the log contains the time that has passed. */
+  commandAtStop(): Uint8Array;
+};
+
+/** `key` is null if the command has no key, or several. */
+export type CommandSummary = { readonly operation: string; readonly key: string | null };
+
+/** A part of a snapshot. The machine chooses the kinds, from `sectionKindMin` on. */
+export type SectionBlock = { readonly kind: number; readonly bytes: Uint8Array };
+
+/** Lower kinds are reserved for the header and the end of the file. */
+export const sectionKindMin = 16;
+
+export type SectionReader = {
+  /** Returns the next block, or null after the last one. It is valid until the next call. An empty block ends a turn's slice. */
+  next(): SectionBlock | null;
+  /** Called if the snapshot is given up before its last block. */
+  end?(): void;
+};
+
+/** Builds the content of a snapshot from its blocks. */
+export type SectionLoader<Content> = {
+  /** Must copy what it keeps of the block. After any result but "added", the loader is discarded. */
+  add(block: SectionBlock): "added" | "unknown-section" | "malformed";
+  /** Returns null if the blocks do not fit together. */
+  finish(): Content | null;
+};
+
+/** Starts to load a snapshot of this feature level. */
+export type Restore<Content> = (level: FeatureLevel) => SectionLoader<Content>;

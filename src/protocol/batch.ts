@@ -1,0 +1,73 @@
+// A batch: the requests or replies that share one message, each of which is encoded by itself.
+
+import { headerBytesMax, packer, unpacker } from "./messagepack.ts";
+import { uint } from "./schema.ts";
+
+const batchLimits = { elementsMax: 4096 } as const;
+
+/**
+ * Packs the elements, in order, into as few bodies of up to `bodyBytes` as possible. Elements that are larger than
+ * `bodyBytes` are packed into bodies of up to `largeBodyBytes`, or into one of their own if they are larger still. The
+ * caller sends such bodies through ReliableTransfer.
+ */
+export function packBatch<Element>(
+  elements: readonly Element[],
+  write: (element: Element) => void,
+  bodyBytes: number,
+  largeBodyBytes = bodyBytes,
+): readonly Uint8Array[] {
+  const bodies: Uint8Array[] = [];
+  let count = 0;
+  let hasLargeElements = false;
+  packer.beginBatch();
+  for (const element of elements) {
+    const from = packer.offset();
+    write(element);
+    const isLarge = headerBytesMax.array + packer.offset() - from > bodyBytes;
+    const isFull =
+      packer.offset() > (isLarge ? largeBodyBytes : bodyBytes) || count === batchLimits.elementsMax;
+    if (count > 0 && (isFull || isLarge !== hasLargeElements)) {
+      bodies.push(packer.endBatch(count, from));
+      count = 0;
+    }
+    count += 1;
+    hasLargeElements = isLarge;
+  }
+  if (count > 0) bodies.push(packer.endBatch(count, packer.offset()));
+  return bodies;
+}
+
+/**
+ * Called with the id of each element that is well-formed, but that this release cannot decode. Such an element is left out
+ * of the batch. Without this function, it makes the batch malformed.
+ */
+export type OnUnknown = (id: number) => void;
+
+export function decodeBatch<Element>(
+  body: Uint8Array,
+  read: () => Element | null,
+  onUnknown: OnUnknown | undefined,
+): readonly Element[] | null {
+  const count = unpacker.begin(body);
+  if (count === null || count === 0 || count > batchLimits.elementsMax) return null;
+  const elements: Element[] = [];
+  const unknownIds: number[] = [];
+  for (let at = 0; at < count; at++) {
+    const from = unpacker.offset();
+    const element = read();
+    const id = element === null && onUnknown !== undefined ? skipElement(from) : null;
+    if (element !== null) elements.push(element);
+    else if (id !== null) unknownIds.push(id);
+    else return null;
+  }
+  if (!unpacker.isAtEnd()) return null;
+  for (const id of unknownIds) onUnknown?.(id);
+  return elements;
+}
+
+/** Moves to the end of the element that begins at `from`. Returns its id, or null if it is not well-formed. */
+function skipElement(from: number): number | null {
+  unpacker.seek(from);
+  const element = unpacker.value();
+  return Array.isArray(element) ? (uint.fromField(element[0]) ?? null) : null;
+}

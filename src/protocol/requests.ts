@@ -1,0 +1,174 @@
+/**
+ * Requests of clients and their responses, for any state machine.
+ *
+ * A request-batch is a MessagePack array of requests, a response-batch an array of responses (batch.ts). Each is an array
+ * of these fields, or has a short form that the state machine defines (store/messages.ts).
+ *
+ *    request    id, 0, command      a write; the command goes unchanged into the log
+ *               id, body            a read
+ *    response   id, outcome
+ *
+ * `index` and `term` in an outcome identify the write's log entry, or for a read the last applied entry.
+ *
+ * A batch may be lost, delayed or reordered. The channel drops duplicate datagrams, but a batch that is sent in chunks
+ * can arrive twice. The responses to a batch may come in several batches and in any
+ * order. A response repeats the `id` of the attempt that it answers. Only a session (machine/sessions.ts) prevents a repeated write
+ * from being applied twice.
+ */
+
+import type { OnUnknown } from "./batch.ts";
+import { decodeBatch, packBatch } from "./batch.ts";
+import { entryLimits } from "./entry.ts";
+import { packer, unpacker } from "./messagepack.ts";
+import {
+  addressText,
+  index,
+  node,
+  nullable,
+  oneOf,
+  type Schema,
+  term,
+  uint,
+  union,
+  type ValueOf,
+} from "./schema.ts";
+
+const readSchema = <Query>({
+  query,
+  needsLeader,
+}: Pick<RequestEncoding<Query, never>, "query" | "needsLeader">) =>
+  union({
+    /** A stale read returns what the node has applied; the response waits for no other node. */
+    read: [0, { operation: query, consistency: oneOf({ linearizable: 0, stale: 1 }) }],
+    /**
+     * Any node answers at once if its state is stale by at most `ageMsMax`. Otherwise the node first asks the leader for
+     * a read index (dissertation 6.4). With 0, the read is linearizable.
+     */
+    "bounded-staleness-read": [
+      1,
+      { operation: query.where((read) => needsLeader?.(read) !== true), ageMsMax: uint },
+    ],
+  });
+
+type ReadBody<Query> = ValueOf<ReturnType<typeof readSchema<Query>>>;
+
+export type RequestBodyOf<Query> =
+  | { readonly kind: "write"; readonly command: Uint8Array }
+  | ReadBody<Query>;
+
+/** `id` identifies the attempt, so a retry has a new one. The client chooses it: an integer below 2^48. */
+export type RequestOf<Query> = { readonly id: number; readonly body: RequestBodyOf<Query> };
+
+/** The outcome of one attempt. */
+const outcomeSchema = <Reply>(reply: Schema<Reply>) =>
+  union({
+    /** The entry of a write was committed, or a read was answered, at this log position. `reply` says whether the write had an effect. */
+    replied: [0, { reply, index, term }],
+    /** Nothing was appended. `address` is that of the leader, if known. */
+    "not-leader": [1, { leader: nullable(node), address: nullable(addressText) }],
+    /** The node is overloaded, or is transferring leadership. Nothing was appended; the client can retry later. */
+    busy: [2, {}],
+    /**
+     * The node refuses this request: it cannot decode the request, the role of the client does not permit it, or
+     * it needs a higher feature level than the cluster has. A node that runs another release may accept it.
+     */
+    refused: [3, { reason: oneOf({ malformed: 0, "not-permitted": 1, "level-too-low": 2 }) }],
+    /** A later leader replaced the entry of this attempt, which therefore never commits. */
+    replaced: [4, {}],
+    /**
+     * Reply to a stale or bounded-staleness read. It reflects everything that was committed at least `ageMs` before the
+     * response. `ageMs` is null if the node has not completed a read index request since it started.
+     */
+    "stale-read": [5, { reply, index, term, ageMs: nullable(uint) }],
+  });
+
+export type OutcomeOf<Reply> = ValueOf<ReturnType<typeof outcomeSchema<Reply>>>;
+export type RequestRefusalReason = Extract<OutcomeOf<null>, { kind: "refused" }>["reason"];
+
+export type ResponseOf<Reply> = { readonly id: number; readonly outcome: OutcomeOf<Reply> };
+
+type RequestEncoding<Query, Reply> = {
+  readonly query: Schema<Query>;
+  readonly reply: Schema<Reply>;
+  /** Whether the query cannot be a bounded-staleness read. */
+  readonly needsLeader?: (query: Query) => boolean;
+  /** They use `packer` and `unpacker` (messagepack.ts). The fields that are passed to them have been read. */
+  readonly shortForms?: {
+    readRequest(id: number, code: number, fieldCount: number | null): RequestOf<Query> | null;
+    /** Returns false, and writes nothing, if the response has no short form. */
+    writeResponse(response: ResponseOf<Reply>): boolean;
+    readResponse(id: number, fieldCount: number | null): ResponseOf<Reply> | null;
+  };
+};
+
+export const writeRequestCode = 0;
+
+export class RequestCodec<Query, Reply> {
+  readonly #read: Schema<ReadBody<Query>>;
+  readonly #outcome: Schema<OutcomeOf<Reply>>;
+  readonly #shortForms: RequestEncoding<Query, Reply>["shortForms"];
+
+  constructor(encoding: RequestEncoding<Query, Reply>) {
+    this.#read = readSchema(encoding);
+    this.#outcome = outcomeSchema(encoding.reply);
+    this.#shortForms = encoding.shortForms;
+  }
+
+  /** For `packBatch`. */
+  readonly writeRequest = ({ id, body }: RequestOf<Query>): void => {
+    if (body.kind === "write") {
+      packer.array(3, [id, writeRequestCode]);
+      packer.binary(body.command);
+    } else {
+      packer.array(2, [id]);
+      packer.value(this.#read.toField(body));
+    }
+  };
+
+  /** Returns null if the body is malformed. Never throws. The result does not refer to `body`. */
+  decodeRequests(body: Uint8Array, onUnknown?: OnUnknown): readonly RequestOf<Query>[] | null {
+    return decodeBatch(body, this.#readRequest, onUnknown);
+  }
+
+  readonly #readRequest = (): RequestOf<Query> | null => {
+    const fieldCount = unpacker.arrayLength();
+    const id = unpacker.uint48();
+    if (id === null) return null;
+    if (fieldCount === 2) {
+      const body = this.#read.fromField(unpacker.value());
+      return body === undefined ? null : { id, body };
+    }
+    const code = unpacker.uint48();
+    if (code === null) return null;
+    if (fieldCount !== 3 || code !== writeRequestCode)
+      return this.#shortForms?.readRequest(id, code, fieldCount) ?? null;
+    const command = unpacker.binary();
+    if (command === null || command.length > entryLimits.bodyBytesMax) return null;
+    return { id, body: { kind: "write", command } };
+  };
+
+  /** Packs the responses into as few bodies as possible (packBatch). */
+  packResponses(responses: readonly ResponseOf<Reply>[], bodyBytes: number): readonly Uint8Array[] {
+    return packBatch(responses, this.#writeResponse, bodyBytes);
+  }
+
+  readonly #writeResponse = (response: ResponseOf<Reply>): void => {
+    if (this.#shortForms?.writeResponse(response) === true) return;
+    packer.array(2, [response.id]);
+    packer.value(this.#outcome.toField(response.outcome));
+  };
+
+  /** Returns null if the body is malformed. Never throws. The result does not refer to `body`. */
+  decodeResponses(body: Uint8Array, onUnknown?: OnUnknown): readonly ResponseOf<Reply>[] | null {
+    return decodeBatch(body, this.#readResponse, onUnknown);
+  }
+
+  readonly #readResponse = (): ResponseOf<Reply> | null => {
+    const fieldCount = unpacker.arrayLength();
+    const id = unpacker.uint48();
+    if (id === null) return null;
+    if (fieldCount !== 2) return this.#shortForms?.readResponse(id, fieldCount) ?? null;
+    const outcome = this.#outcome.fromField(unpacker.value());
+    return outcome === undefined ? null : { id, outcome };
+  };
+}

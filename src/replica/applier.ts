@@ -1,0 +1,115 @@
+/** Applies each committed entry to the state machine once, in log order (§5.3). Leaders and followers do the same. */
+
+import { assert } from "../base/assert.ts";
+import type { FeatureLevel, LogIndex } from "../base/ids.ts";
+import { addToIndex, entryCount, indexAfter, noIndex } from "../base/ids.ts";
+import { firstLevel } from "../machine/feature-level.ts";
+import type { StateMachine } from "../machine/state-machine.ts";
+import type { RaftState } from "../raft/state.ts";
+import type { Entry, EntryId } from "../raft/types.ts";
+import type { RecoveredJournal } from "../storage/open-journal.ts";
+import type { DivergenceCheck } from "./divergence-check.ts";
+
+/** Number of entries that the machine can prefetch together. */
+const entriesPerBatch = 64;
+
+/** The writes of clients that wait for entries. */
+export type ApplyListener = {
+  /** The command of the entry, if this server has decoded it when it proposed the entry; otherwise null. */
+  decodedCommand(entry: EntryId): unknown;
+  /** `reply` is null if the entry is not a command. */
+  onApplied(entry: EntryId, reply: unknown): void;
+};
+
+export type AppliedState<Machine> = {
+  readonly machine: Machine;
+  readonly applied: LogIndex;
+  readonly level: FeatureLevel;
+};
+
+export class Applier<Machine extends StateMachine = StateMachine> {
+  readonly #divergenceCheck: DivergenceCheck;
+  #machine: Machine;
+  #applied: LogIndex;
+  #level: FeatureLevel;
+
+  constructor(
+    { machine, applied, level }: AppliedState<Machine>,
+    divergenceCheck: DivergenceCheck,
+  ) {
+    this.#machine = machine;
+    this.#applied = applied;
+    this.#level = level;
+    this.#divergenceCheck = divergenceCheck;
+    machine.setLevel?.(level);
+  }
+
+  get machine(): Machine {
+    return this.#machine;
+  }
+
+  get applied(): LogIndex {
+    return this.#applied;
+  }
+
+  /** The feature level after the last applied entry. */
+  get level(): FeatureLevel {
+    return this.#level;
+  }
+
+  /** Replaces the machine by that of an installed snapshot. */
+  restore({ machine, applied, level }: AppliedState<Machine>): void {
+    assert(applied > this.#applied, "an installed snapshot is newer than the state");
+    this.#machine = machine;
+    this.#applied = applied;
+    this.#setLevel(level);
+  }
+
+  /** Stops before a command that the machine does not know, and returns false then. */
+  applyCommitted(
+    { log, commitIndex }: Pick<RaftState, "log" | "commitIndex">,
+    listener: ApplyListener,
+  ): boolean {
+    while (this.#applied < commitIndex) {
+      const applied = this.#applied;
+      const count = Math.min(entryCount(applied, commitIndex), entriesPerBatch);
+      const entries: Entry[] = [];
+      for (let at = 1; at <= count; at++) entries.push(log.entryAt(addToIndex(applied, at)));
+      this.#machine.prefetch?.(entries);
+      for (const entry of entries) if (!this.apply(entry, listener)) return false;
+    }
+    return true;
+  }
+
+  apply(entry: Entry, listener: ApplyListener): boolean {
+    assert(entry.index === indexAfter(this.#applied), "each entry is applied once, in order");
+    let reply: unknown = null;
+    if (entry.kind === "command") {
+      reply = this.#machine.apply(entry.body, entry, listener.decodedCommand(entry));
+      if (reply === null) return false;
+    } else if (entry.kind === "level") this.#setLevel(entry.body);
+    this.#applied = entry.index;
+    // If the leader has sent its hash at this index, compare it with ours.
+    if (this.#divergenceCheck.awaitedIndex === entry.index)
+      this.#divergenceCheck.onApplied(this.#machine.hash);
+    listener.onApplied(entry, reply);
+    return true;
+  }
+
+  #setLevel(level: FeatureLevel): void {
+    assert(level >= this.#level, "the feature level never decreases");
+    this.#level = level;
+    this.#machine.setLevel?.(level);
+  }
+}
+
+/** The state of the snapshot, or a new machine if the log starts at the first entry. */
+export function recoveredState<Machine>(
+  { snapshot, base }: RecoveredJournal<Machine>,
+  create: () => Machine,
+): AppliedState<Machine> {
+  assert(snapshot !== null || base.index === 0, "a compacted log has a snapshot");
+  if (snapshot === null) return { machine: create(), applied: noIndex, level: firstLevel };
+  const { last, level = firstLevel } = snapshot.metadata;
+  return { machine: snapshot.content, applied: last.index, level };
+}

@@ -1,0 +1,66 @@
+/** Everything that a replica needs in order to run one kind of state machine. */
+
+import type { Address } from "../base/address.ts";
+import type { Millis } from "../base/ids.ts";
+import type { Sexp } from "../base/sexpr.ts";
+import type { Restore, StateMachine } from "../machine/state-machine.ts";
+import type { OnUnknown } from "../protocol/batch.ts";
+import type { DatagramKind } from "../protocol/datagram.ts";
+import type { TransferMessage } from "../protocol/reliable-transfer.ts";
+import type { RequestOf, ResponseOf } from "../protocol/requests.ts";
+import type { Counters } from "./counters.ts";
+
+export type MachineDefinition<Machine extends StateMachine = StateMachine> = {
+  /** The state before the first entry. */
+  readonly create: () => Machine;
+  readonly restore: Restore<Machine>;
+  /** For the machine's queries and replies: a `RequestCodec` (protocol/requests.ts). */
+  readonly codec: ServerCodec;
+  /** Size of the data in the reply to a query. The reads of one turn have a limit for it. Default: 0. */
+  payloadBytes?(reply: unknown): number;
+  createService?(host: ServiceHost<Machine>): MachineService;
+};
+
+export type ServerCodec = {
+  decodeRequests(body: Uint8Array, onUnknown?: OnUnknown): readonly RequestOf<unknown>[] | null;
+  packResponses(
+    responses: readonly ResponseOf<unknown>[],
+    bodyBytes: number,
+  ): readonly Uint8Array[];
+};
+
+/** Serves clients in other ways than by one response to one request, as watches do. Its state is not replicated. */
+export type MachineService = {
+  /** Gets the messages of clients whose kind the replica does not know. Returns why it drops one, or null. */
+  onMessage(
+    now: Millis,
+    from: Address,
+    message: TransferMessage,
+  ): "malformed" | "not-for-servers" | null;
+  /** Called in every turn, after the committed entries are applied. */
+  serve(now: Millis): void;
+  nextDeadline(): Millis;
+  /** The replica refreshes `ServiceHost.ageMs` when it is higher than this. null: the service does not need it now. */
+  readonly ageMsMax: number | null;
+  /** Fields for the status of a node. */
+  describe(): readonly Sexp[];
+};
+
+export type ServiceHost<Machine> = {
+  /** A received snapshot replaces the machine. */
+  readonly machine: () => Machine;
+  /** The time of the current turn. */
+  readonly now: () => Millis;
+  /** Upper bound of the staleness of the machine; null if unknown. */
+  readonly ageMs: (now: Millis) => number | null;
+  readonly transport: {
+    /** Maximum size of a message that fits one datagram. */
+    readonly bodyBytesMax: number;
+    sendToClient(
+      to: Address,
+      kind: DatagramKind,
+      body: Uint8Array,
+    ): "datagram" | "chunks" | "refused";
+  };
+  readonly counters: Counters;
+};

@@ -1,0 +1,96 @@
+/** Feeds the committed log to the model of the store (store-model.ts), and compares stores with it. */
+
+import { assert, must } from "../../base/assert.ts";
+import type { StateMachine } from "../../machine/state-machine.ts";
+import type { Entry } from "../../raft/types.ts";
+import type { Operation } from "../../store/command.ts";
+import { computeContentHash } from "../../store/content-hash.ts";
+import { decodeCommand } from "../../store/encoding.ts";
+import { StoreMachine } from "../../store/machine.ts";
+import type { Store } from "../../store/store.ts";
+import type { Coverage } from "../coverage.ts";
+import type { SimulationPlan } from "../plan.ts";
+import { limitsOf } from "../server.ts";
+import type { MachineModel } from "./committed-log.ts";
+import { Violation } from "./invariants.ts";
+import { repliesEqual, StoreModel, valuesEqual } from "./store-model.ts";
+
+/** Its own list of the commands of level 2, so that it shares no code with store/. */
+const hasUpdate = (operation: Operation): boolean =>
+  operation.kind === "txn"
+    ? [...operation.success, ...operation.failure].some(hasUpdate)
+    : operation.kind === "update";
+
+export class StoreChecker implements MachineModel {
+  readonly reference: StoreModel;
+  readonly #limitsAt: ReturnType<typeof limitsOf>;
+  readonly #coverage: Coverage;
+
+  constructor(plan: SimulationPlan, coverage: Coverage) {
+    this.reference = new StoreModel(plan.storeLimits, coverage);
+    this.#limitsAt = limitsOf(plan);
+    this.#coverage = coverage;
+  }
+
+  onCommitted(entry: Entry): void {
+    const { reference } = this;
+    if (entry.kind === "level")
+      reference.raiseLevel(entry.index, entry.body, this.#limitsAt(entry.body));
+    if (entry.kind !== "command") return;
+    const command = must(decodeCommand(entry.body), "a committed command can be decoded");
+    if (command.kind === "request" && hasUpdate(command.operation)) {
+      this.#coverage.add("updates");
+      if (reference.level === 1)
+        throw new Violation("I28", `entry ${entry.index} is a command of level 2, at level 1`);
+    }
+    reference.apply(entry, command);
+  }
+
+  differenceOf(machine: StateMachine, index: number): string | null {
+    assert(machine instanceof StoreMachine, "the server runs the store");
+    const { store } = machine;
+    if (store.keys.contentHash !== computeContentHash(store))
+      return "has a hash that does not match its content";
+    return storeDifference(store, this.reference.asOf(index));
+  }
+}
+
+/** Returns how the store differs from the newest state of the model, or null. */
+export function storeDifference(store: Store, model: StoreModel): string | null {
+  const { keys, leases, sessions } = store;
+  if (store.level !== model.level) return `has level ${store.level} instead of ${model.level}`;
+  const versions = model.keys.flatMap((key) => {
+    const version = model.versionAt(key, Number.POSITIVE_INFINITY);
+    return version?.value == null ? [] : [version];
+  });
+  if (keys.size !== versions.length) return `has ${keys.size} keys instead of ${versions.length}`;
+  if (keys.revision !== model.revision)
+    return `has revision ${keys.revision} instead of ${model.revision}`;
+  for (const { index: _, key, ...expected } of versions) {
+    if (!valuesEqual(keys.get(key), expected))
+      return `does not have the value of key "${key}" written at revision ${expected.revision}`;
+  }
+  const leasesHere = [...leases.byId]
+    .map(([id, { deadline }]) => `${id} until ${deadline}`)
+    .join(", ");
+  const openLeases = model.leases.openIds
+    .map((id) => `${id} until ${model.leases.deadlineOf(id)}`)
+    .join(", ");
+  if (leasesHere !== openLeases) return `has the leases ${leasesHere} instead of ${openLeases}`;
+  // The order matters: it determines which session is evicted next.
+  const [ids, expectedIds] = [[...sessions.byId.keys()].join(", "), model.sessionIds.join(", ")];
+  if (ids !== expectedIds) return `has the sessions ${ids} instead of ${expectedIds}`;
+  for (const [id, session] of sessions.byId) {
+    const { acknowledged, replies } = must(model.sessionOf(id), "the ids are the same");
+    if (session.acknowledged !== acknowledged)
+      return `has another acknowledgement of session ${id}`;
+    if (session.replies.size !== replies.size)
+      return `has ${session.replies.size} replies to session ${id} instead of ${replies.size}`;
+    for (const [sequence, reply] of replies) {
+      const cached = session.replies.get(sequence);
+      if (cached === null || !repliesEqual(cached, reply))
+        return `has another reply to request ${sequence} of session ${id}`;
+    }
+  }
+  return null;
+}

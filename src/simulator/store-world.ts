@@ -1,0 +1,21 @@
+/** A simulated world whose servers run the store. The oracle checks the responses that its clients get. */
+
+import { Oracle } from "./checkers/oracle.ts";
+import { StoreChecker } from "./checkers/store-checker.ts";
+import type { StoreModel } from "./checkers/store-model.ts";
+import type { SimulationPlan } from "./plan.ts";
+import { maxClockSlowdown } from "./plan.ts";
+import { World } from "./world.ts";
+
+export class StoreWorld extends World<StoreChecker> {
+  readonly storeModel: StoreModel;
+  readonly oracle: Oracle;
+
+  constructor(plan: SimulationPlan) {
+    super(plan, { createModel: (coverage) => new StoreChecker(plan, coverage) });
+    const { safety, coverage } = this;
+    const model = this.model.reference;
+    this.storeModel = model;
+    this.oracle = new Oracle({ safety, model, maxClockSlowdown: maxClockSlowdown(plan), coverage });
+  }
+}

@@ -1,0 +1,168 @@
+/** The key-value store as the state machine of a replica. */
+
+import { formatHash } from "../base/checksum.ts";
+import type { FeatureLevel, Millis } from "../base/ids.ts";
+import { addMs, minTime, noDeadline } from "../base/ids.ts";
+import type { Sexp } from "../base/sexpr.ts";
+import { tagged } from "../base/sexpr.ts";
+import { firstLevel } from "../machine/feature-level.ts";
+import type {
+  CommandSummary,
+  EntryPosition,
+  MachineTimer,
+  Proposal,
+  Restore,
+  SectionReader,
+  StateMachine,
+} from "../machine/state-machine.ts";
+import type { Entry } from "../raft/types.ts";
+import type { MachineDefinition } from "../replica/machine-definition.ts";
+import type { ReadOperation, Reply, StoreCommand, StoreLimits } from "./command.ts";
+import { decodeCommand, encodeCommand } from "./encoding.ts";
+import { expiredLeases } from "./leases.ts";
+import { levelOfCommand, limitsAt } from "./levels.ts";
+import { storeCodec } from "./messages.ts";
+import { applyPlainPut, decodePutKey, viewPlainPut } from "./plain-put.ts";
+import { StoreDeserializer, StoreSerializer } from "./snapshot-sections.ts";
+import type { Store } from "./store.ts";
+import { applyCommand, createStore, readStore, setLevel } from "./store.ts";
+import { WatcherGroup } from "./watchers.ts";
+
+/**
+ * Heartbeats tell followers the cluster time, but only log entries survive a restart. While leases exist and no client
+ * writes, the leader appends an empty expiry entry at this interval, and when it stops. So a crash of all servers extends
+ * leases by at most this time.
+ */
+export const clockEntryIntervalMs = 10_000;
+
+type StoreOptions = {
+  /** See `HashIndex`. */
+  readonly hashSeed?: number;
+  /** Default: `limitsAt` of levels.ts. Limits are part of a feature level, so only the simulator changes them. */
+  readonly limitsAt?: (level: FeatureLevel) => StoreLimits;
+};
+
+export function storeDefinition(options: StoreOptions = {}): MachineDefinition<StoreMachine> {
+  const create = (): StoreMachine =>
+    new StoreMachine(createStore({}, options.hashSeed), options.limitsAt);
+  const restore: Restore<StoreMachine> = (level) => {
+    const machine = create();
+    setLevel(machine.store, level);
+    const loader = new StoreDeserializer(machine.store);
+    return { add: (block) => loader.add(block), finish: () => loader.finish() && machine };
+  };
+  return {
+    create,
+    restore,
+    codec: storeCodec,
+    payloadBytes,
+    createService: (host) => new WatcherGroup(host),
+  };
+}
+
+export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, Reply> {
+  readonly store: Store;
+  readonly #limitsAt: (level: FeatureLevel) => StoreLimits;
+
+  constructor(store: Store, limits = limitsAt) {
+    this.store = store;
+    this.#limitsAt = limits;
+  }
+
+  /** Clients may not send an "expire": only the leader decides when leases expire. */
+  validate(bytes: Uint8Array): Proposal<StoreCommand> | null {
+    const put = viewPlainPut(bytes);
+    if (put !== null)
+      return { session: put.session, sequence: put.sequence, level: firstLevel, decoded: null };
+    const decoded = decodeCommand(bytes);
+    if (decoded === null || decoded.kind === "expire") return null;
+    const level = levelOfCommand(decoded);
+    if (decoded.kind === "register") return { session: null, sequence: 0, level, decoded };
+    return { session: decoded.session, sequence: decoded.sequence, level, decoded };
+  }
+
+  apply(bytes: Uint8Array, position: EntryPosition, decoded: StoreCommand | null): Reply | null {
+    const put = decoded === null ? viewPlainPut(bytes) : null;
+    if (put !== null) return applyPlainPut(this.store, position.time, put);
+    const command = decoded ?? decodeCommand(bytes);
+    if (command === null || levelOfCommand(command) > this.store.level) return null;
+    return applyCommand(this.store, position, command);
+  }
+
+  /** The leader lists leases with its current cluster time: the time of the last applied entry would overstate their remaining TTL. */
+  query(operation: ReadOperation, leaderTime: Millis | null): Reply {
+    return readStore(this.store, operation, leaderTime ?? this.store.time);
+  }
+
+  snapshot(blockBytes: number): SectionReader {
+    return new StoreSerializer(this.store, blockBytes);
+  }
+
+  get hash(): number {
+    return this.store.keys.contentHash;
+  }
+
+  setLevel(level: FeatureLevel): void {
+    setLevel(this.store, level, this.#limitsAt(level));
+  }
+
+  /** Expires leases. The store checks each deadline again when it applies the entry (leases.ts). */
+  readonly timer: MachineTimer = {
+    dueAt: () => {
+      const { leases, time } = this.store;
+      if (leases.byId.size === 0) return noDeadline;
+      return minTime(leases.expiryHeap.firstDeadline, addMs(time, clockEntryIntervalMs));
+    },
+    command: (now) =>
+      encodeCommand({ kind: "expire", leases: expiredLeases(this.store.leases, now) }),
+    commandAtStop: () => encodeCommand({ kind: "expire", leases: [] }),
+  };
+
+  prefetch(entries: readonly Entry[]): void {
+    const { keys } = this.store;
+    const hashes: number[] = [];
+    for (const entry of entries) {
+      const put = entry.kind === "command" ? viewPlainPut(entry.body) : null;
+      if (put !== null)
+        hashes.push(keys.bucketHash({ bytes: put.bytes, from: put.keyFrom, to: put.keyTo }));
+    }
+    keys.prefetchKeys(hashes);
+  }
+
+  summarize(bytes: Uint8Array): CommandSummary | null {
+    const put = viewPlainPut(bytes);
+    if (put !== null) return { operation: "put", key: decodePutKey(put) };
+    const command = decodeCommand(bytes);
+    if (command === null) return null;
+    if (command.kind !== "request") return { operation: command.kind, key: null };
+    const { operation } = command;
+    return { operation: operation.kind, key: "key" in operation ? operation.key : null };
+  }
+
+  describe(): readonly Sexp[] {
+    const { keys, sessions, leases } = this.store;
+    return [
+      tagged(
+        "store",
+        tagged("revision", keys.revision),
+        tagged("keys", keys.size),
+        tagged("sessions", sessions.byId.size),
+        tagged("hash", formatHash(keys.contentHash)),
+        tagged("leases", leases.byId.size),
+      ),
+    ];
+  }
+}
+
+/** Approximate size of one lease in a response. */
+const leaseItemBytes = 32;
+
+/** Number of key and value bytes in the reply to a read. */
+function payloadBytes(reply: Reply): number {
+  if (reply.kind === "found") return reply.value.length;
+  if (reply.kind === "leases-listed") return reply.items.length * leaseItemBytes;
+  if (reply.kind !== "listed") return 0;
+  let bytes = 0;
+  for (const { key, value } of reply.items) bytes += key.length + (value?.length ?? 0);
+  return bytes;
+}

@@ -1,0 +1,15 @@
+/** Approximate size of a reply. It decides which replies the sessions keep, so it must not change. */
+
+import { replyBytesMin } from "../machine/sessions.ts";
+import type { Reply } from "./command.ts";
+
+export function replyBytes(reply: Reply): number {
+  let bytes = replyBytesMin;
+  if (reply.kind === "found") bytes += reply.value.length;
+  else if (reply.kind === "transacted") for (const one of reply.replies) bytes += replyBytes(one);
+  else if (reply.kind === "listed") {
+    for (const { key, value } of reply.items)
+      bytes += replyBytesMin + key.length + (value?.length ?? 0);
+  }
+  return bytes;
+}
