@@ -8,6 +8,7 @@
  *
  *   {"type": "datagram", "from": 2, "to": 1001, "bytes": "<base64>"}
  */
+
 import type { Address } from "../../src/base/address.ts";
 import { must } from "../../src/base/assert.ts";
 import { encodeUtf8 } from "../../src/base/bytes.ts";
@@ -26,6 +27,7 @@ import type { RaftTiming } from "../../src/raft/state.ts";
 import { Replica } from "../../src/replica/replica.ts";
 import { openJournal } from "../../src/storage/open-journal.ts";
 import type { Operation } from "../../src/store/command.ts";
+import { storeDefinition } from "../../src/store/machine.ts";
 import type { JsonObject } from "./protocol.ts";
 import { parseRequest, responseTo } from "./workload.ts";
 
@@ -118,6 +120,7 @@ export class MaelstromNode {
     const me = nodeId(this.#number);
     const disk = new FileDisk(folder, (synced) => driver.push(synced));
     const { journal, recovered } = openJournal({
+      restore: storeDefinition().restore,
       disk,
       node: me,
       cluster,
@@ -133,7 +136,14 @@ export class MaelstromNode {
       preVote: true,
     };
     const [random, now] = [systemRandom(), systemClock.now()];
-    const replica = new Replica({ settings, journal, recovered, random, now });
+    const replica = new Replica({
+      definition: storeDefinition(),
+      settings,
+      journal,
+      recovered,
+      random,
+      now,
+    });
     const driver = new ReplicaDriver({
       replica,
       clock: systemClock,

@@ -1,0 +1,43 @@
+/** The replica knows no keys: a counter runs on it. `COUNTER_SEEDS=1..500 bun test --timeout 0 tests/simulation/counter.test.ts` runs more seeds. */
+import { expect, spyOn, test } from "bun:test";
+import { Counter } from "../harness/counter.ts";
+import { runCounter } from "./counter-world.ts";
+
+const [first, last] = (process.env["COUNTER_SEEDS"] ?? "1..25").split("..").map(Number);
+
+test(`the counter passes the seeds ${first} to ${last}, with snapshots and membership changes`, () => {
+  const counts = {
+    committed: 0,
+    "snapshots-compared": 0,
+    "snapshots-log-discarded": 0,
+    "changes-committed": 0,
+  };
+  for (let seed = first; seed <= last; seed++) {
+    const { failure, coverage } = runCounter(seed);
+    expect(failure?.description, `seed ${seed}`).toBeUndefined();
+    for (const name of Object.keys(counts)) counts[name] += coverage.get(name);
+  }
+  for (const [name, count] of Object.entries(counts)) expect(count, name).toBeGreaterThan(0);
+});
+
+test("a counter whose snapshots lack the sessions is detected", () => {
+  const { snapshot } = Counter.prototype;
+  const withoutSessions = spyOn(Counter.prototype, "snapshot").mockImplementation(
+    function (blockBytes) {
+      const blocks = [snapshot.call(this, blockBytes).next()];
+      return { next: () => blocks.shift() ?? null };
+    },
+  );
+  try {
+    const seeds = Array.from({ length: 25 }, (_, at) => at + 1);
+    expect(seeds.some((seed) => runCounter(seed).failure !== null)).toBe(true);
+  } finally {
+    withoutSessions.mockRestore();
+  }
+});
+
+test("the architecture shows the counter as it is", async () => {
+  const source = await Bun.file(`${import.meta.dir}/../harness/counter.ts`).text();
+  const document = await Bun.file(`${import.meta.dir}/../../docs/architecture.md`).text();
+  expect(document).toContain(source.slice(source.indexOf("export const command")));
+});
