@@ -1,4 +1,4 @@
-// A batch: the requests or replies that share one message, each of which is encoded by itself.
+/** A batch: the requests or replies that share one message, each of which is encoded by itself. */
 
 import { headerBytesMax, packer, unpacker } from "./messagepack.ts";
 import { uint } from "./schema.ts";

@@ -1,4 +1,4 @@
-// The messages with which a client asks one node for its state.
+/** The messages with which a client asks one node for its state. */
 
 import { struct, text, uint, type ValueOf } from "./schema.ts";
 

@@ -1,4 +1,4 @@
-// The messages of a watch: the subscription of a client, and the events that a node sends to it.
+/** The messages of a watch: the subscription of a client, and the events that a node sends to it. */
 
 import { assert } from "../base/assert.ts";
 import { idLimits, type Revision } from "../base/ids.ts";
