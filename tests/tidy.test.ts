@@ -24,6 +24,7 @@ const layers = [
   "launcher.ts",
   "node",
   "gateway",
+  "page",
   "devcluster",
   "cli",
   "main.ts",
@@ -31,12 +32,9 @@ const layers = [
 /** The folders that may use real time, randomness, files, sockets and promises. */
 const impure = layers.slice(layers.indexOf("platform"));
 /** Production code does not import the simulator. */
-const simulatorUsers = [
-  ...["simulator/", "testing.ts"],
-  ...["gateway/page/simulation/", "gateway/page/simulator.tsx"],
-];
+const simulatorUsers = ["simulator/", "testing.ts", "page/simulation/", "page/simulator.tsx"];
 
-/** The folders that may import a package. `page`: only the code for the browser, src/gateway/page. */
+/** The folders that may import a package. */
 const packages: Record<string, readonly string[]> = {
   preact: ["page"],
   "@preact": ["page"],
@@ -97,8 +95,7 @@ function importErrors(file: string, text: string): string[] {
     }
     const importers = packages[path.split("/")[0]!];
     if (!isSystem && importers === undefined) errors.push(`${path} is not a dependency`);
-    const isPage = file.startsWith("gateway/page/");
-    if (importers !== undefined && !importers.includes(isPage ? "page" : layer)) {
+    if (importers !== undefined && !importers.includes(layer)) {
       errors.push(`${path} may be imported in ${importers.join(", ")}`);
     }
   }
@@ -118,11 +115,7 @@ describe.each(files.sort())("src/%s", (file) => {
     });
   }
 
-  if (
-    !(file in modulesWithVariables) &&
-    layerOf(file) !== "page" &&
-    !file.startsWith("gateway/page/")
-  ) {
+  if (!(file in modulesWithVariables) && layerOf(file) !== "page") {
     test("has no variable at its top level", async () => {
       expect(/^(export )?(let|var) .*/m.exec(await read())?.[0]).toBeUndefined();
     });

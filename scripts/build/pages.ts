@@ -10,13 +10,13 @@ import { dirname, join } from "node:path";
 import { root } from "../shared/programs.ts";
 import { browserRuntime } from "./browser-runtime.ts";
 
-const page = join(root, "src", "gateway", "page");
+const page = join(root, "src", "page");
 
 export const simulatorPage = join(root, "dist", "simulator.html");
 /** The page that the gateway serves (src/gateway/server.ts). */
 export const livePage = join(root, "dist", "page.html");
 
-const withoutEncryption = { "node:crypto": "gateway/page/simulation/checksum-crypto.ts" };
+const withoutEncryption = { "node:crypto": "page/simulation/checksum-crypto.ts" };
 
 /** Returns the HTML, or throws an error with the messages of the bundler. */
 export async function buildPage(name: "simulator" | "index"): Promise<string> {

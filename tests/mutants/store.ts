@@ -430,7 +430,7 @@ export const storeMutants: readonly Mutant[] = [
   {
     name: "etcd-compaction-overtakes-previous-values",
     why: "A write of an etcd client fails because its previous value was compacted.",
-    file: "gateway/etcd/keys.ts",
+    file: "gateway/etcd/writes.ts",
     before: "await store.waitForWrites();",
     after: "",
   },

@@ -5,7 +5,6 @@
 import { maxRevision, nextRevision, revision as toRevision } from "../../base/ids.ts";
 import type { ChangeFeed } from "./change-feed.ts";
 import { EtcdError, etcdError } from "./errors.ts";
-import { range, transact } from "./keys.ts";
 import { grantLease } from "./leases.ts";
 import {
   compare,
@@ -20,7 +19,9 @@ import {
   type TxnResponse,
   txnRequest,
 } from "./messages.ts";
+import { range } from "./ranges.ts";
 import type { EtcdStore } from "./store.ts";
+import { transact } from "./transactions.ts";
 import type { ResponseWriter } from "./watches.ts";
 
 /** TTL of the lease for a request without one, in seconds. */

@@ -6,7 +6,6 @@ import type { FeedMessage } from "../../client/cluster-activity.ts";
 import type { NodeStatus } from "../../client/cluster-status.ts";
 import type { ControlAction } from "../control-action.ts";
 import { EtcdError, type EtcdErrorName, etcdError } from "./errors.ts";
-import { compact, deleteRange, put, range, rangeStream, transact } from "./keys.ts";
 import { allLeases, grantLease, keepAlive, revokeLease, timeToLive } from "./leases.ts";
 import { acquire, findLeader, observeLeader, proclaim, resign } from "./locks.ts";
 import {
@@ -18,7 +17,10 @@ import {
 } from "./maintenance.ts";
 import * as m from "./messages.ts";
 import type { Message } from "./protobuf.ts";
+import { range, rangeStream } from "./ranges.ts";
+import { transact } from "./transactions.ts";
 import { type ResponseWriter, WatchSession, type WatchSource } from "./watches.ts";
+import { compact, deleteRange, put } from "./writes.ts";
 
 /** What the methods use. */
 export type EtcdServices = WatchSource & {

@@ -1,8 +1,9 @@
 /** Writes of etcd clients that ask for the previous values, on a simulated cluster. */
 import { expect, test } from "bun:test";
 import type { ChangeFeed } from "../../../src/gateway/etcd/change-feed.ts";
-import { compact, put, transact } from "../../../src/gateway/etcd/keys.ts";
 import { putRequest, requestOp, txnRequest } from "../../../src/gateway/etcd/messages.ts";
+import { transact } from "../../../src/gateway/etcd/transactions.ts";
+import { compact, put } from "../../../src/gateway/etcd/writes.ts";
 import { storeLimits } from "../../../src/store/command.ts";
 import { simulatedEtcd } from "./simulated-etcd.ts";
 

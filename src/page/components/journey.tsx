@@ -1,5 +1,5 @@
 /** One write on its way: request, append, each disk, commit, answer, with times. */
-import { progressLimits } from "../../../replica/activity-recorder.ts";
+import { progressLimits } from "../../replica/activity-recorder.ts";
 import { formatKey, formatMs, formatNodes, upperFirst } from "../format.ts";
 import { majorityOf } from "../model/cluster-view.ts";
 import { type Journey, journeyOf } from "../model/journey.ts";

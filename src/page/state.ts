@@ -1,7 +1,7 @@
 /** What the page shows now: the cluster, the time, and what is selected. */
 import { computed, effect, signal } from "@preact/signals";
 import { useEffect, useState } from "preact/hooks";
-import type { ReadOperation, Reply } from "../../store/command.ts";
+import type { ReadOperation, Reply } from "../store/command.ts";
 import { toKey } from "./format.ts";
 import { type ClusterView, clusterAt } from "./model/cluster-view.ts";
 import { type Leadership, leaderships } from "./model/leaderships.ts";

@@ -1,5 +1,5 @@
 /** The links between the nodes, one cell for each direction. A click cuts the link or restores it. */
-import { diagnosisLimits } from "../../../client/diagnosis.ts";
+import { diagnosisLimits } from "../../client/diagnosis.ts";
 import { lastAt } from "../model/recording.ts";
 import { linkName } from "../model/source.ts";
 import { currentSource, perform, view } from "../state.ts";

@@ -1,5 +1,5 @@
 /** Locks and elections of clients: who holds them, who waits, and how long the lease of the holder lasts. */
-import { type KeyVersion, listAllKeys } from "../../../store/command.ts";
+import { type KeyVersion, listAllKeys } from "../../store/command.ts";
 import { formatCount, formatKey, formatMs, formatValue } from "../format.ts";
 import { useReply } from "../state.ts";
 

@@ -3,8 +3,8 @@
  * The simulated network has no attackers, only damaged and misdirected
  * datagrams, so checksums of the same size take the place of the cipher and of the hash functions.
  */
-import { writeU32 } from "../../../base/little-endian.ts";
-import { hash } from "../../../platform/browser/bun.ts";
+import { writeU32 } from "../../base/little-endian.ts";
+import { hash } from "../../platform/browser/bun.ts";
 
 const tagBytes = 16;
 

@@ -1,12 +1,12 @@
 /** A run of the simulator's tests (`bun run simulate`), recorded in the browser. */
 
-import type { Millis } from "../../../base/ids.ts";
-import type { FaultKind } from "../../../simulator/plan.ts";
-import { runSeed, type SimulationFailure } from "../../../simulator/run.ts";
-import { storeOf } from "../../../simulator/server.ts";
-import type { World } from "../../../simulator/world.ts";
-import type { ReadOperation, Reply } from "../../../store/command.ts";
-import { readStore } from "../../../store/store.ts";
+import type { Millis } from "../../base/ids.ts";
+import type { FaultKind } from "../../simulator/plan.ts";
+import { runSeed, type SimulationFailure } from "../../simulator/run.ts";
+import { storeOf } from "../../simulator/server.ts";
+import type { World } from "../../simulator/world.ts";
+import type { ReadOperation, Reply } from "../../store/command.ts";
+import { readStore } from "../../store/store.ts";
 import { Recording } from "../model/recording.ts";
 import type { ClusterSource, Note } from "../model/source.ts";
 import { ClusterObserver } from "./observer.ts";

@@ -1,13 +1,8 @@
-/** etcd's KV service. */
+/** Txn of etcd's KV service: translates a request to one transaction of the store, and its reply back. */
+
 import { assert, must, unreachable } from "../../base/assert.ts";
 import { emptyBytes } from "../../base/bytes.ts";
-import {
-  idLimits,
-  isUint48,
-  previousRevision,
-  type Revision,
-  revision as toRevision,
-} from "../../base/ids.ts";
+import { idLimits, isUint48, type Revision } from "../../base/ids.ts";
 import {
   type Compare as Condition,
   type KeyRange,
@@ -17,255 +12,31 @@ import {
   noLease,
   putOperation,
   type Reply,
-  storeLimits,
   type TxnOperation,
   type TxnOperationReply,
   type TxnRefusal,
 } from "../../store/command.ts";
 import { encodeInteger } from "../../store/increment.ts";
 import { isInRange } from "../../store/keyspace.ts";
-import type { ChangeFeed } from "./change-feed.ts";
+import { checkTxn, checkWrites, operationsMax } from "./checks.ts";
 import { EtcdError, etcdError, LevelTooLowError } from "./errors.ts";
 import {
   type Compare,
-  type DeleteRangeRequest,
-  type DeleteRangeResponse,
   type Header,
-  type KeyValue,
-  type PutRequest,
-  type PutResponse,
   type RangeRequest,
   type RangeResponse,
   type RequestOp,
   type ResponseOp,
-  requestOp,
   responseOp,
   type TxnRequest,
   type TxnResponse,
-  txnRequest,
 } from "./messages.ts";
-import { type EtcdStore, type Keys, noKeys, toKeyRange, toKeyValue, unexpected } from "./store.ts";
+import { deleteResponse, readAfterWrite, readPrevious } from "./previous-values.ts";
+import { needsValues, range, rangeResponse } from "./ranges.ts";
+import { type EtcdStore, noKeys, toKeyRange, unexpected } from "./store.ts";
 
-/** Comparisons or operations in a branch of a transaction, together with those around it. */
-const operationsMax = 128;
-/** Also if they have the maximum length, one log entry can delete so many keys. */
-const deletedPartKeys = 500;
-
-// Ranges
-
-export async function range(store: EtcdStore, request: RangeRequest): Promise<RangeResponse> {
-  checkRange(request);
-  const keys = toKeyRange(request);
-  const { revision, serializable: isStale, countOnly } = request;
-  const listed = await store.list(keys, {
-    revision: toReadRevision(revision),
-    isStale,
-    limit: countOnly ? undefined : readLimit(request),
-    includeValues: needsValues(request),
-  });
-  const count = listed.hasMore
-    ? (await store.list(keys, { isStale, revision: listed.revision, includeValues: false })).items
-        .length
-    : listed.items.length;
-  const header = store.header(revision === 0 ? listed.revision : undefined);
-  return rangeResponse(request, header, { items: listed.items, count });
-}
-
-/** For large ranges. etcd supports only the order of the keys there. */
-export async function rangeStream(store: EtcdStore, request: RangeRequest) {
-  checkRange(request);
-  if (!isInKeyOrder(request))
-    throw new EtcdError("unimplemented", "RangeStream does not support custom sort orders");
-  if (hasRevisionFilters(request))
-    throw new EtcdError("unimplemented", "RangeStream does not support revision filters");
-  return { rangeResponse: await range(store, request) };
-}
-
-const toReadRevision = (revision: number): number =>
-  Math.min(Math.max(0, revision), idLimits.uint48Max);
-
-/** If the order of the keys decides which ones are returned, etcd reads one more than the limit before it sorts them. */
-function readLimit(request: RangeRequest): number {
-  const { limit } = request;
-  return limit > 0 && isInKeyOrder(request) && !hasRevisionFilters(request)
-    ? limit + 1
-    : Number.POSITIVE_INFINITY;
-}
-
-const isInKeyOrder = ({ sortTarget, sortOrder }: RangeRequest): boolean =>
-  sortOrder === "NONE" || (sortTarget === "KEY" && sortOrder === "ASCEND");
-
-const hasRevisionFilters = (request: RangeRequest): boolean =>
-  request.minModRevision !== 0 ||
-  request.maxModRevision !== 0 ||
-  request.minCreateRevision !== 0 ||
-  request.maxCreateRevision !== 0;
-
-const needsValues = ({ keysOnly, countOnly, sortTarget }: RangeRequest): boolean =>
-  !countOnly && (!keysOnly || sortTarget === "VALUE");
-
-/** `items` are in the order of their keys, `count` is the number of keys in the range. */
-function rangeResponse(
-  request: RangeRequest,
-  header: Header,
-  { items, count }: { readonly items: readonly KeyVersion[]; readonly count: number },
-): RangeResponse {
-  if (request.countOnly) return { header, kvs: [], more: false, count };
-  const { limit, keysOnly } = request;
-  const read = items.slice(0, readLimit(request)).filter((item) => isSelected(request, item));
-  const selected = sortItems(request, read);
-  const kvs = (limit > 0 ? selected.slice(0, limit) : selected).map(toKeyValue);
-  return {
-    header,
-    kvs: keysOnly ? kvs.map((kv) => withoutValue(kv, request)) : kvs,
-    more: limit > 0 && selected.length > limit,
-    count,
-  };
-}
-
-/** etcd reads the lease together with the value. */
-const withoutValue = (kv: KeyValue, { sortTarget }: RangeRequest): KeyValue => ({
-  ...kv,
-  value: emptyBytes,
-  lease: sortTarget === "VALUE" ? kv.lease : 0,
-});
-
-const isSelected = (request: RangeRequest, { revision, created }: KeyVersion): boolean =>
-  revision >= request.minModRevision &&
-  created >= request.minCreateRevision &&
-  (request.maxModRevision === 0 || revision <= request.maxModRevision) &&
-  (request.maxCreateRevision === 0 || created <= request.maxCreateRevision);
-
-const orders: Readonly<
-  Record<Exclude<RangeRequest["sortTarget"], null>, (a: KeyVersion, b: KeyVersion) => number>
-> = {
-  KEY: (a, b) => (a.key < b.key ? -1 : 1),
-  VERSION: (a, b) => a.version - b.version,
-  CREATE: (a, b) => a.created - b.created,
-  MOD: (a, b) => a.revision - b.revision,
-  VALUE: (a, b) => Buffer.compare(a.value ?? emptyBytes, b.value ?? emptyBytes),
-};
-
-function sortItems(
-  { sortTarget, sortOrder }: RangeRequest,
-  items: readonly KeyVersion[],
-): readonly KeyVersion[] {
-  if (sortTarget === null || (sortTarget === "KEY" && sortOrder !== "DESCEND")) return items;
-  const order = orders[sortTarget];
-  return items.toSorted(sortOrder === "DESCEND" ? (a, b) => order(b, a) : order);
-}
-
-// Writes
-
-export const put = (store: EtcdStore, request: PutRequest): Promise<PutResponse> =>
-  request.prevKv ? store.delayCompaction(applyPut(store, request)) : applyPut(store, request);
-
-export const deleteRange = (
-  store: EtcdStore,
-  request: DeleteRangeRequest,
-): Promise<DeleteRangeResponse> => store.delayCompaction(applyDeleteRange(store, request));
-
-const putWithLease = (key: string, value: Uint8Array, lease: LeaseId) =>
+export const putWithLease = (key: string, value: Uint8Array, lease: LeaseId) =>
   putOperation(key, value, { expiry: lease === noLease ? null : { kind: "lease", lease } });
-
-async function applyPut(store: EtcdStore, request: PutRequest): Promise<PutResponse> {
-  checkPut(request);
-  const { key, value, lease, prevKv, ignoreValue, ignoreLease } = request;
-  if (ignoreValue || ignoreLease) {
-    const success = [requestOp.create({ requestPut: request })];
-    const { responses } = await transact(store, txnRequest.create({ success }));
-    return responses[0]!.responsePut!;
-  }
-  const reply = await store.request(putWithLease(key, value, lease));
-  if (reply.kind === "lease-unknown") throw etcdError("leaseNotFound");
-  if (reply.kind === "lease-limit") throw etcdError("requestTooLarge");
-  if (reply.kind !== "written") throw unexpected(reply);
-  const previous = prevKv ? await readPrevious(store, { key, rangeEnd: "" }, reply.revision) : [];
-  return { header: store.header(reply.revision), prevKv: previous[0] ?? null };
-}
-
-/**
- * Returns the keys as they were before the write at `revision`. The write does not read them itself, because a session caches
- * replies only up to a limited size, and all clients of the gateway share one session.
- */
-async function readPrevious(
-  store: EtcdStore,
-  keys: Keys,
-  revision: Revision,
-): Promise<readonly KeyValue[]> {
-  return (await readAfterWrite(store, keys, previousRevision(revision))).map(toKeyValue);
-}
-
-async function readAfterWrite(
-  store: EtcdStore,
-  keys: Keys,
-  revision: Revision,
-): Promise<readonly KeyVersion[]> {
-  const listed = await store.list(toKeyRange(keys), { revision }).catch(() => {
-    // The write was applied, so the error must not say that it was not.
-    throw etcdError("timeout");
-  });
-  return listed.items;
-}
-
-async function applyDeleteRange(
-  store: EtcdStore,
-  request: DeleteRangeRequest,
-): Promise<DeleteRangeResponse> {
-  checkKey(request.key);
-  const reply = await store.request({ kind: "delete-range", ...toKeyRange(request) });
-  if (reply.kind === "range-too-large") return deleteInParts(store, request);
-  if (reply.kind !== "range-deleted") throw unexpected(reply);
-  return deleteResponse(store, request, reply);
-}
-
-async function deleteResponse(
-  store: EtcdStore,
-  request: DeleteRangeRequest,
-  { revision, keys: deleted }: Extract<Reply, { kind: "range-deleted" }>,
-): Promise<DeleteRangeResponse> {
-  const prevKvs = request.prevKv && deleted > 0 ? await readPrevious(store, request, revision) : [];
-  return { header: store.header(revision), deleted, prevKvs };
-}
-
-/** Deletes a range in parts, because one log entry deletes a limited number of keys. Each part gets its own revision. */
-async function deleteInParts(
-  store: EtcdStore,
-  request: DeleteRangeRequest,
-): Promise<DeleteRangeResponse> {
-  let deleted = 0;
-  const prevKvs: KeyValue[] = [];
-  for (let { key } = request; ; ) {
-    const rest = toKeyRange({ key, rangeEnd: request.rangeEnd });
-    const part = await store.list(rest, { limit: deletedPartKeys, includeValues: false });
-    const next = part.hasMore ? `${part.items.at(-1)!.key}\0` : null;
-    const rangeEnd = next ?? request.rangeEnd;
-    const response = await deleteRange(store, { ...request, key, rangeEnd });
-    deleted += response.deleted;
-    prevKvs.push(...response.prevKvs);
-    if (next === null) return { header: response.header, deleted, prevKvs };
-    key = next;
-  }
-}
-
-export async function compact(
-  store: EtcdStore,
-  feed: ChangeFeed,
-  revision: number,
-): Promise<Header> {
-  const { compacted, current } = await store.revisions();
-  // Nothing is compacted at the revision of the empty store.
-  const isRepeated = revision <= compacted && compacted > 1;
-  if (revision < 0 || isRepeated) throw etcdError("compacted");
-  if (!isUint48(revision)) throw etcdError("futureRevision");
-  await store.waitForWrites();
-  if (revision <= current) await feed.reaches(toRevision(revision));
-  const reply = await store.request({ kind: "compact", revision: toRevision(revision) });
-  if (reply.kind === "revision-unavailable") throw await store.revisionError(revision);
-  return store.header();
-}
-
-// Transactions
 
 export const transact = (store: EtcdStore, request: TxnRequest): Promise<TxnResponse> =>
   store.delayCompaction(applyTransaction(store, request));
@@ -541,76 +312,4 @@ async function toResponse(
     return responseOp.create({ responseTxn: { ...response, header: noHeader } });
   }
   throw unexpected(reply);
-}
-
-// Checks, in the order of etcd
-
-function checkKey(key: string): void {
-  if (key === "") throw etcdError("keyEmpty");
-}
-
-function checkRange({ key, sortOrder, sortTarget }: RangeRequest): void {
-  checkKey(key);
-  if (sortOrder === null || sortTarget === null) throw etcdError("invalidSortOption");
-}
-
-function checkPut({ key, value, lease, ignoreValue, ignoreLease }: PutRequest): void {
-  checkKey(key);
-  if (ignoreValue && value.length > 0) throw etcdError("valueProvided");
-  if (ignoreLease && lease !== 0) throw etcdError("leaseProvided");
-  if (key.length > storeLimits.keyBytesMax) throw etcdError("requestTooLarge");
-  if (!isUint48(lease)) throw etcdError("leaseNotFound");
-}
-
-function checkTxn({ compare, success, failure }: TxnRequest, max: number): void {
-  const operations = Math.max(compare.length, success.length, failure.length);
-  if (operations > max) throw etcdError("tooManyOperations");
-  for (const { key } of compare) checkKey(key);
-  for (const { requestRange, requestPut, requestDeleteRange, requestTxn } of [
-    ...success,
-    ...failure,
-  ]) {
-    if (requestRange !== null) checkRange(requestRange);
-    else if (requestPut !== null) checkPut(requestPut);
-    else if (requestDeleteRange !== null) checkKey(requestDeleteRange.key);
-    else if (requestTxn !== null) checkTxn(requestTxn, max - operations);
-    else throw etcdError("keyNotFound");
-  }
-}
-
-type Writes = { readonly puts: readonly string[]; readonly deletes: readonly KeyRange[] };
-
-/** Returns the keys that the operations write. Throws if one of them is written twice, or written and deleted. */
-function checkWrites(operations: readonly RequestOp[]): Writes {
-  const puts = new Set<string>();
-  const deletes: KeyRange[] = [];
-  for (const operation of operations) {
-    const added = writesOf(operation);
-    if (
-      added.puts.some((key) => puts.has(key) || isInSome(deletes, key)) ||
-      [...puts].some((key) => isInSome(added.deletes, key))
-    )
-      throw etcdError("duplicateKey");
-    for (const key of added.puts) puts.add(key);
-    deletes.push(...added.deletes);
-  }
-  return { puts: [...puts], deletes };
-}
-
-const isInSome = (ranges: readonly KeyRange[], key: string): boolean =>
-  ranges.some((range) => isInRange(range, key));
-
-function writesOf({ requestPut, requestDeleteRange, requestTxn }: RequestOp): Writes {
-  if (requestTxn !== null) {
-    // Only one branch is executed, so both may write the same key.
-    const branches = [checkWrites(requestTxn.success), checkWrites(requestTxn.failure)];
-    return {
-      puts: branches.flatMap(({ puts }) => puts),
-      deletes: branches.flatMap(({ deletes }) => deletes),
-    };
-  }
-  return {
-    puts: requestPut === null ? [] : [requestPut.key],
-    deletes: requestDeleteRange === null ? [] : [toKeyRange(requestDeleteRange)],
-  };
 }

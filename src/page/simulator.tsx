@@ -1,7 +1,7 @@
 /** simulator.html: the page on the simulator. The part of the address after # contains the scenario. */
 import { signal } from "@preact/signals";
 import { render } from "preact";
-import { faultKinds, stepsDefault } from "../../simulator/plan.ts";
+import { faultKinds, stepsDefault } from "../simulator/plan.ts";
 import { App } from "./components/app.tsx";
 import { isRunning, startFrames } from "./playback.ts";
 import { Replay } from "./simulation/replay.ts";

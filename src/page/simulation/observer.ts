@@ -1,7 +1,7 @@
 /** Records the activity of a simulated cluster, as the feed of a real cluster does. */
-import { NodeActivityReader } from "../../../client/cluster-activity.ts";
-import type { SimCluster } from "../../../simulator/cluster.ts";
-import type { SimServer } from "../../../simulator/server.ts";
+import { NodeActivityReader } from "../../client/cluster-activity.ts";
+import type { SimCluster } from "../../simulator/cluster.ts";
+import type { SimServer } from "../../simulator/server.ts";
 import type { Recording } from "../model/recording.ts";
 
 type ObservedServer = {

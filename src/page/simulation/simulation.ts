@@ -3,22 +3,22 @@
  * of the page contains the whole run.
  */
 
-import { encodeUtf8 } from "../../../base/bytes.ts";
-import { millis } from "../../../base/ids.ts";
-import { between, type Random, seededRandom } from "../../../base/random.ts";
-import { defaultRaftTiming } from "../../../raft/state.ts";
-import type { SimClient } from "../../../simulator/client.ts";
-import { SimCluster } from "../../../simulator/cluster.ts";
-import { dropOneWay, randomDelays } from "../../../simulator/network.ts";
-import type { SimServer } from "../../../simulator/server.ts";
-import { storeOf } from "../../../simulator/server.ts";
+import { encodeUtf8 } from "../../base/bytes.ts";
+import { millis } from "../../base/ids.ts";
+import { between, type Random, seededRandom } from "../../base/random.ts";
+import { defaultRaftTiming } from "../../raft/state.ts";
+import type { SimClient } from "../../simulator/client.ts";
+import { SimCluster } from "../../simulator/cluster.ts";
+import { dropOneWay, randomDelays } from "../../simulator/network.ts";
+import type { SimServer } from "../../simulator/server.ts";
+import { storeOf } from "../../simulator/server.ts";
 import {
   type Operation,
   putOperation,
   type ReadOperation,
   type Reply,
-} from "../../../store/command.ts";
-import { readStore } from "../../../store/store.ts";
+} from "../../store/command.ts";
+import { readStore } from "../../store/store.ts";
 import { toKey } from "../format.ts";
 import { Recording } from "../model/recording.ts";
 import {

@@ -1,13 +1,13 @@
 /** A real cluster, through the HTTP server of a node (gateway/server.ts). */
 
+import type { PageSession } from "../../gateway/access.ts";
 import {
   type Operation,
   putOperation,
   type ReadOperation,
   type Reply,
-} from "../../../store/command.ts";
-import { operationSchema, replySchema } from "../../../store/encoding.ts";
-import type { PageSession } from "../../access.ts";
+} from "../../store/command.ts";
+import { operationSchema, replySchema } from "../../store/encoding.ts";
 import { toKey } from "../format.ts";
 import { Recording } from "../model/recording.ts";
 import {

@@ -1,6 +1,6 @@
 /** The page without its source: the same for a real cluster and for the simulator. */
 import type { ComponentChildren } from "preact";
-import { type Diagnosis, diagnoseCluster } from "../../../client/diagnosis.ts";
+import { type Diagnosis, diagnoseCluster } from "../../client/diagnosis.ts";
 import type { ClusterView } from "../model/cluster-view.ts";
 import { messagesAt, type Recording } from "../model/recording.ts";
 import { currentSource, lastCommand, perform, view } from "../state.ts";

@@ -2,10 +2,10 @@
  * Everything that the page knows about a cluster: the events of all nodes in order of time. Every view is computed from the
  * recording and a time, so the present and the past are shown by the same code.
  */
-import { type Revision, revision } from "../../../base/ids.ts";
-import type { FeedMessage } from "../../../client/cluster-activity.ts";
-import { parseNodeStatus } from "../../../client/cluster-status.ts";
-import type { ActivityEvent, RecentEntry } from "../../../protocol/activity.ts";
+import { type Revision, revision } from "../../base/ids.ts";
+import type { FeedMessage } from "../../client/cluster-activity.ts";
+import { parseNodeStatus } from "../../client/cluster-status.ts";
+import type { ActivityEvent, RecentEntry } from "../../protocol/activity.ts";
 
 export type StateEvent = Extract<ActivityEvent, { kind: "state" }>;
 export type ProgressEvent = Extract<ActivityEvent, { kind: "progress" }>;

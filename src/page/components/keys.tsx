@@ -1,7 +1,7 @@
 /** The keys at the chosen time, with search, history and changes. */
 import { useState } from "preact/hooks";
-import { noRevision } from "../../../base/ids.ts";
-import { listAllKeys } from "../../../store/command.ts";
+import { noRevision } from "../../base/ids.ts";
+import { listAllKeys } from "../../store/command.ts";
 import { formatCount, formatKey, formatNumber, formatValue, toKey } from "../format.ts";
 import { revisionAt } from "../model/recording.ts";
 import { chosenTime, currentSource, perform, selectedIndex, useReply, viewTime } from "../state.ts";

@@ -1,15 +1,15 @@
 /** What the page computes from a recording, on a simulated cluster. */
 import { describe, expect, test } from "bun:test";
-import { clusterAt, nodeAt } from "../../../src/gateway/page/model/cluster-view.ts";
-import { journeyOf } from "../../../src/gateway/page/model/journey.ts";
-import { explainElection, leaderships } from "../../../src/gateway/page/model/leaderships.ts";
-import { logCell } from "../../../src/gateway/page/model/log-window.ts";
+import { clusterAt, nodeAt } from "../../../src/page/model/cluster-view.ts";
+import { journeyOf } from "../../../src/page/model/journey.ts";
+import { explainElection, leaderships } from "../../../src/page/model/leaderships.ts";
+import { logCell } from "../../../src/page/model/log-window.ts";
 import {
   type Action,
   defaultScenario,
   parseAction,
   Simulation,
-} from "../../../src/gateway/page/simulation/simulation.ts";
+} from "../../../src/page/simulation/simulation.ts";
 
 function run(ms: number, ...actions: readonly (readonly [number, Action])[]): Simulation {
   const timed = actions.map(([at, action]) => ({ at, action }));

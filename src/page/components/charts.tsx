@@ -1,7 +1,7 @@
 /** Writes per second and latency over time. Vertical lines are new leaders. A click shows that moment. */
 import { useEffect, useRef } from "preact/hooks";
 import uPlot from "uplot";
-import { type Durations, durationBucketsMs } from "../../../protocol/activity.ts";
+import { type Durations, durationBucketsMs } from "../../protocol/activity.ts";
 import { formatCount, formatMs, formatTime } from "../format.ts";
 import { lastAt, type Recording } from "../model/recording.ts";
 import { allLeaderships, chosenTime, currentSource, shownStart } from "../state.ts";

@@ -1,12 +1,12 @@
 /** Clients that compete for a lock through the real LockClient, so that the page has locks and leases to show. */
-import { encodeUtf8 } from "../../../base/bytes.ts";
-import type { Millis } from "../../../base/ids.ts";
-import { between, type Random } from "../../../base/random.ts";
-import { LockClient } from "../../../client/lock-client.ts";
-import { nonceMax, queuePrefix } from "../../../client/lock-queue.ts";
-import type { RequestResult } from "../../../client/request.ts";
-import type { SimClient } from "../../../simulator/client.ts";
-import type { SimCluster } from "../../../simulator/cluster.ts";
+import { encodeUtf8 } from "../../base/bytes.ts";
+import type { Millis } from "../../base/ids.ts";
+import { between, type Random } from "../../base/random.ts";
+import { LockClient } from "../../client/lock-client.ts";
+import { nonceMax, queuePrefix } from "../../client/lock-queue.ts";
+import type { RequestResult } from "../../client/request.ts";
+import type { SimClient } from "../../simulator/client.ts";
+import type { SimCluster } from "../../simulator/cluster.ts";
 
 const ttlMs = 10_000;
 const holdMs = { min: 4000, max: 9000 } as const;
