@@ -11,7 +11,7 @@ import { type ExitCode, exitCodes } from "../base/error.ts";
 import type { Alias } from "./aliases/alias.ts";
 import { hasValueType, parseValue, type ValueType } from "./args/flag-values.ts";
 import type { CommandLine, Environment } from "./args/parse-args.ts";
-import type { ClientContext } from "./commands/client/context.ts";
+import type { ClientContext } from "./commands/client/connection.ts";
 import type { Messages, Output } from "./output/output.ts";
 
 /** Any number of arguments after the named ones: `inspect FILE…`, `lock NAME -- COMMAND…`. */

@@ -17,7 +17,7 @@ import {
   type NamedCommand,
   version,
 } from "./command.ts";
-import type { ClientContext } from "./commands/client/context.ts";
+import type { ClientContext } from "./commands/client/connection.ts";
 import { completionScript } from "./output/completion-script.ts";
 import { formatError, toOperatorError } from "./output/format-error.ts";
 import { formatHelp } from "./output/help.ts";

@@ -20,7 +20,8 @@ import {
   named,
 } from "../command.ts";
 import { clientCommands } from "../commands/client/client.ts";
-import { type ClientContext, clientArgs } from "../commands/client/context.ts";
+import type { ClientContext } from "../commands/client/connection.ts";
+import { clientArgs } from "../commands/client/context.ts";
 import { runOperation } from "../commands/client/run-operation.ts";
 import { BrokenPipe, type OutputSink } from "../output/output.ts";
 import { runCommandLine } from "../run.ts";

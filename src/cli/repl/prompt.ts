@@ -9,8 +9,8 @@ import { exitCodes } from "../../base/error.ts";
 import { type TargetFlags, targetFlagNames } from "../args/target.ts";
 import { usageError } from "../args/usage-errors.ts";
 import { type CommandContext, type CommandExit, command } from "../command.ts";
+import type { ClientContext } from "../commands/client/connection.ts";
 import {
-  type ClientContext,
   clientArgs,
   clientOf,
   stdinOf,

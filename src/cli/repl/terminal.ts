@@ -20,7 +20,7 @@ import { listAllKeys } from "../../store/command.ts";
 import type { TargetFlags } from "../args/target.ts";
 import { type CommandContext, type CommandExit, version } from "../command.ts";
 import { clientCommands } from "../commands/client/client.ts";
-import type { ClientContext, ClusterClient, Connection } from "../commands/client/context.ts";
+import type { ClientContext, ClusterClient, Connection } from "../commands/client/connection.ts";
 import { sendRequest } from "../commands/client/run-operation.ts";
 import type { Messages } from "../output/output.ts";
 import { createInterruption, type SignalName, Signals, signalExitCode } from "../signals.ts";

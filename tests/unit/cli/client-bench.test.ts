@@ -5,7 +5,7 @@ import { must } from "../../../src/base/assert.ts";
 import { type Millis, millis } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import { checkThresholds } from "../../../src/cli/commands/client/bench.ts";
-import type { ClusterClient } from "../../../src/cli/commands/client/context.ts";
+import type { ClusterClient } from "../../../src/cli/commands/client/connection.ts";
 import {
   BenchWorkload,
   LoadGenerator,

@@ -6,7 +6,7 @@ import type {
   ClientContext,
   ClusterClient,
   Connection,
-} from "../../../src/cli/commands/client/context.ts";
+} from "../../../src/cli/commands/client/connection.ts";
 import { rootCommand } from "../../../src/cli/commands/root.ts";
 import { runCommandLine } from "../../../src/cli/run.ts";
 import type { SignalName } from "../../../src/cli/signals.ts";

@@ -15,7 +15,8 @@ import {
 import { pickExclusive } from "../../args/parse-args.ts";
 import { type CommandContext, type CommandInput, command } from "../../command.ts";
 import type { Colors } from "../../output/output.ts";
-import { type Connection, clientArgs, clientOf, throwIfInterrupted } from "./context.ts";
+import type { Connection } from "./connection.ts";
+import { clientArgs, clientOf, throwIfInterrupted } from "./context.ts";
 import {
   BenchWorkload,
   hasWrites,

@@ -8,42 +8,19 @@ import { formatAddress } from "../../../base/address.ts";
 import { exitCodes, OperatorError } from "../../../base/error.ts";
 import { defaultDatagramBytes } from "../../../base/network.ts";
 import type { NodeTarget } from "../../../client/cluster-status.ts";
+import type { ReadConsistency, RequestId, RequestResult } from "../../../client/request.ts";
 import { Client } from "../../../platform/client.ts";
 import { interruptibleBy } from "../../../platform/interruptible.ts";
-import { type QueryStatus, queryStatus } from "../../../platform/node-client.ts";
+import { queryStatus } from "../../../platform/node-client.ts";
 import { resolveAddress } from "../../../platform/resolve-host.ts";
-import { type WatchOptions, WatchStream } from "../../../platform/watch-stream.ts";
-import { durationIn, option } from "../../args/flag-values.ts";
+import { WatchStream } from "../../../platform/watch-stream.ts";
+import type { Operation, Reply } from "../../../store/command.ts";
+import { durationIn, option, requestIdType } from "../../args/flag-values.ts";
 import { resolveTarget, type Target, type TargetFlags, targetArgs } from "../../args/target.ts";
 import { usageError } from "../../args/usage-errors.ts";
 import type { CommandContext } from "../../command.ts";
-import { createInterruption, Interrupted, type SignalName, Signals } from "../../signals.ts";
-
-/** The part of `Client` that the commands use. */
-export type ClusterClient = Pick<Client, "now" | "submit" | "timeOutAll" | "close">;
-
-export type Connection = {
-  readonly client: ClusterClient;
-  /** Where the list of nodes comes from, for error messages. */
-  readonly source: string;
-  /** Whether the cluster was started on this machine with `cluster up`. */
-  readonly isLocalCluster: boolean;
-  readonly openWatch: (watch: WatchOptions) => Promise<Pick<WatchStream, "next" | "close">>;
-  readonly interruptedBy: () => SignalName | null;
-  readonly interrupted: Promise<SignalName>;
-  readonly close: () => void;
-};
-
-export type ClientContext = {
-  readonly connect: (flags: TargetFlags) => Promise<Connection>;
-  readonly queryStatus: QueryStatus;
-  /** null if commands are read from standard input. */
-  readonly stdin: (() => AsyncIterable<Uint8Array>) | null;
-  /** Runs `work` while a child process may read the keyboard and receives Ctrl-C. */
-  readonly releaseTerminal: <T>(work: () => Promise<T>) => Promise<T>;
-  /** Whether `get` prints a newline after the value even if stdout is not a terminal. */
-  readonly alwaysEndsWithNewline: boolean;
-};
+import { createInterruption, Interrupted, Signals } from "../../signals.ts";
+import type { ClientContext, Connection } from "./connection.ts";
 
 const commandLineContext: ClientContext = {
   connect: openConnection,
@@ -71,6 +48,36 @@ export type OperationScope = {
 
 /** The values of `clientArgs`. */
 export type ClientFlags = TargetFlags & { readonly timeout: number };
+
+export type OperationRequest = {
+  readonly operation: Operation;
+  /** Names the request in messages. Default: its operation, like `put "color"`. */
+  readonly name?: string;
+  /** Default: linearizable. */
+  readonly consistency?: ReadConsistency;
+  /** Maximum staleness of a stale read. */
+  readonly ageMsMax?: number | undefined;
+  /** Request id of the write that this request retries. */
+  readonly retryOf?: RequestId | null;
+};
+
+export type Committed<R extends Reply = Reply> = Omit<
+  Extract<RequestResult, { kind: "committed" }>,
+  "reply"
+> & {
+  readonly reply: R;
+  /** Time from submitting the request to its result. */
+  readonly ms: number;
+};
+
+/** The flags of every command that writes. */
+export const writeArgs = {
+  "request-id": option(
+    "Request id of an earlier write to retry; the write is applied at most once",
+    requestIdType,
+  ),
+  ...clientArgs,
+} as const;
 
 export const clientOf = ({ context }: { readonly context: CommandContext }): ClientContext =>
   context.client ?? commandLineContext;

@@ -3,9 +3,9 @@ import { must } from "../../../base/assert.ts";
 import { type LeaseId, type ListedLease, noLease, storeLimits } from "../../../store/command.ts";
 import { argument, duration, leaseId, option } from "../../args/flag-values.ts";
 import { command, group } from "../../command.ts";
-import { clientArgs, withConnection } from "./context.ts";
+import { clientArgs, withConnection, writeArgs } from "./context.ts";
 import { printLeases } from "./print-results.ts";
-import { executeExpecting, runOperation, writeArgs } from "./run-operation.ts";
+import { executeExpecting, runOperation } from "./run-operation.ts";
 
 const grantCommand = command({
   description: "Create a lease that expires after TTL unless it is renewed.",

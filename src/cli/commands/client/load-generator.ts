@@ -15,7 +15,7 @@ import type { Random } from "../../../base/random.ts";
 import type { ReadConsistency, RequestResult } from "../../../client/request.ts";
 import { getOperation, type Operation, putOperation } from "../../../store/command.ts";
 import { parseCount, type ValueType } from "../../args/flag-values.ts";
-import type { ClusterClient } from "./context.ts";
+import type { ClusterClient } from "./connection.ts";
 
 export type LoadPlan = {
   readonly workload: BenchWorkload;

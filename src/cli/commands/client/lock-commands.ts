@@ -59,8 +59,8 @@ import {
 } from "../../command.ts";
 import { formatValue } from "../../output/format-values.ts";
 import type { Output } from "../../output/output.ts";
+import type { ClusterClient } from "./connection.ts";
 import {
-  type ClusterClient,
   clientArgs,
   clientOf,
   type OperationScope,

@@ -23,9 +23,9 @@ import {
   roundMs,
 } from "../../output/format-values.ts";
 import type { Colors, Messages } from "../../output/output.ts";
+import type { Committed, OperationRequest } from "./context.ts";
 import { clientOf, type OperationScope } from "./context.ts";
 import { failedWithoutElse } from "./request-errors.ts";
-import type { Committed, OperationRequest } from "./run-operation.ts";
 
 /** Returns false, and prints nothing, if the reply is not a success of this operation. */
 export async function printReply(

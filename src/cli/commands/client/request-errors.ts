@@ -29,8 +29,9 @@ import {
 import { type InvalidOperationReason, invalidOperationReasons } from "../../../store/validation.ts";
 import { usageError } from "../../args/usage-errors.ts";
 import { describeOperation, formatKey, shellQuote } from "../../output/format-values.ts";
-import type { Connection, OperationScope } from "./context.ts";
-import { type OperationRequest, writeArgs } from "./run-operation.ts";
+import type { Connection } from "./connection.ts";
+import type { OperationScope } from "./context.ts";
+import { type OperationRequest, writeArgs } from "./context.ts";
 
 type FailedRequest = OperationRequest & OperationScope;
 

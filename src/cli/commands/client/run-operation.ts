@@ -5,50 +5,15 @@
 
 import { unreachable } from "../../../base/assert.ts";
 import { addMs, type Revision } from "../../../base/ids.ts";
-import type { ReadConsistency, RequestId, RequestResult } from "../../../client/request.ts";
-import { listAllKeys, type Operation, type Reply } from "../../../store/command.ts";
-import { option, requestIdType } from "../../args/flag-values.ts";
+import type { RequestId, RequestResult } from "../../../client/request.ts";
+import { listAllKeys, type Reply } from "../../../store/command.ts";
 import type { CommandContext } from "../../command.ts";
 import { Interrupted } from "../../signals.ts";
-import {
-  type ClientFlags,
-  type ClusterClient,
-  clientArgs,
-  type OperationScope,
-  withConnection,
-} from "./context.ts";
+import type { ClusterClient } from "./connection.ts";
+import type { Committed, OperationRequest } from "./context.ts";
+import { type ClientFlags, type OperationScope, withConnection } from "./context.ts";
 import { printReply } from "./print-results.ts";
 import { nameOf, rejectedError, replyError, unknownOutcomeError } from "./request-errors.ts";
-
-export type OperationRequest = {
-  readonly operation: Operation;
-  /** Names the request in messages. Default: its operation, like `put "color"`. */
-  readonly name?: string;
-  /** Default: linearizable. */
-  readonly consistency?: ReadConsistency;
-  /** Maximum staleness of a stale read. */
-  readonly ageMsMax?: number | undefined;
-  /** Request id of the write that this request retries. */
-  readonly retryOf?: RequestId | null;
-};
-
-export type Committed<R extends Reply = Reply> = Omit<
-  Extract<RequestResult, { kind: "committed" }>,
-  "reply"
-> & {
-  readonly reply: R;
-  /** Time from submitting the request to its result. */
-  readonly ms: number;
-};
-
-/** The flags of every command that writes. */
-export const writeArgs = {
-  "request-id": option(
-    "Request id of an earlier write to retry; the write is applied at most once",
-    requestIdType,
-  ),
-  ...clientArgs,
-} as const;
 
 type RequestFlags = ClientFlags & { readonly "request-id"?: RequestId | undefined };
 

@@ -26,9 +26,9 @@ import {
 import { pickExclusive } from "../../args/parse-args.ts";
 import { usageError } from "../../args/usage-errors.ts";
 import { command } from "../../command.ts";
-import { clientArgs, stdinOf, withConnection } from "./context.ts";
+import { clientArgs, stdinOf, withConnection, writeArgs } from "./context.ts";
 import { replyError } from "./request-errors.ts";
-import { execute, runOperation, writeArgs } from "./run-operation.ts";
+import { execute, runOperation } from "./run-operation.ts";
 
 const keyDescription = "Key of 1 to 1024 bytes";
 

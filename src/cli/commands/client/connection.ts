@@ -1,0 +1,32 @@
+/** What the `client` commands need to reach a cluster. The command line, the prompt and the tests each provide it. */
+import type { Client } from "../../../platform/client.ts";
+import type { QueryStatus } from "../../../platform/node-client.ts";
+import type { WatchOptions, WatchStream } from "../../../platform/watch-stream.ts";
+import type { TargetFlags } from "../../args/target.ts";
+import type { SignalName } from "../../signals.ts";
+
+/** The part of `Client` that the commands use. */
+export type ClusterClient = Pick<Client, "now" | "submit" | "timeOutAll" | "close">;
+
+export type Connection = {
+  readonly client: ClusterClient;
+  /** Where the list of nodes comes from, for error messages. */
+  readonly source: string;
+  /** Whether the cluster was started on this machine with `cluster up`. */
+  readonly isLocalCluster: boolean;
+  readonly openWatch: (watch: WatchOptions) => Promise<Pick<WatchStream, "next" | "close">>;
+  readonly interruptedBy: () => SignalName | null;
+  readonly interrupted: Promise<SignalName>;
+  readonly close: () => void;
+};
+
+export type ClientContext = {
+  readonly connect: (flags: TargetFlags) => Promise<Connection>;
+  readonly queryStatus: QueryStatus;
+  /** null if commands are read from standard input. */
+  readonly stdin: (() => AsyncIterable<Uint8Array>) | null;
+  /** Runs `work` while a child process may read the keyboard and receives Ctrl-C. */
+  readonly releaseTerminal: <T>(work: () => Promise<T>) => Promise<T>;
+  /** Whether `get` prints a newline after the value even if stdout is not a terminal. */
+  readonly alwaysEndsWithNewline: boolean;
+};
