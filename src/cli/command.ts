@@ -5,12 +5,10 @@
  * To add a command, export `command({...})` from a file and list it in its group's `commands`.
  */
 
-import { type ArgDef, type ArgsDef, type ParsedArgs, parseArgs } from "citty";
-import packageJson from "../../package.json" with { type: "json" };
-import { type ExitCode, exitCodes } from "../base/error.ts";
-import type { Alias } from "./aliases/alias.ts";
+import type { ArgDef, ArgsDef, ParsedArgs } from "citty";
+import { type ExitCode, exitCodes, type OperatorError } from "../base/error.ts";
+import type { OutputAlias } from "./aliases/alias.ts";
 import { hasValueType, parseValue, type ValueType } from "./args/flag-values.ts";
-import type { CommandLine, Environment } from "./args/parse-args.ts";
 import type { ClientContext } from "./commands/client/connection.ts";
 import type { Messages, Output } from "./output/output.ts";
 
@@ -80,12 +78,6 @@ export const globalArgs = {
   },
 } as const satisfies ArgsDef;
 
-/** Writes flags and arguments in a form that citty cannot misunderstand. */
-export const formatArgv = (
-  flags: CommandLine["flags"],
-  positionals: readonly string[],
-): string[] => [...[...flags].map(([name, value]) => `--${name}=${value}`), "--", ...positionals];
-
 export const flagsOf = (args: ArgsDef): readonly (readonly [name: string, definition: ArgDef])[] =>
   Object.entries(args).filter(([, { type }]) => type !== "positional");
 
@@ -104,7 +96,10 @@ export type ArgValues<T extends ArgsDef> = {
   readonly [K in keyof T]: ArgValue<T[K], ParsedArgs<T>[K]>;
 };
 
-function parseValues<T extends ArgsDef>(definitions: T, parsed: ParsedArgs<T>): ArgValues<T> {
+function parseValues<T extends ArgsDef>(
+  definitions: T,
+  parsed: Readonly<Record<string, unknown>>,
+): ArgValues<T> {
   const entries = Object.entries(definitions).map(([name, definition]) => {
     const text = parsed[name];
     if (!hasValueType(definition) || typeof text !== "string") return [name, text];
@@ -130,8 +125,7 @@ export function command<const T extends ArgsDef>(
 ): Command {
   const definitions = { ...globalArgs, ...options.args };
   const start = async (context: CommandContext): Promise<CommandExit> => {
-    const { flags, positionals } = context.line;
-    const parsed = parseArgs<typeof definitions>(formatArgv(flags, positionals), definitions);
+    const { parsed, positionals } = context.line;
     const rest = positionals.slice(positionalNames(options.args).length);
     const exit = await options.run({ args: parseValues(definitions, parsed), rest, context });
     return exit ?? exitCodes.ok;
@@ -148,6 +142,34 @@ export const group = (
   },
 ): Command => ({ defaultCommand: null, args: {}, ...options, rest: null, start: null });
 
+/** Keeps names of an earlier release working (aliases/table.ts). */
+export type Alias = OutputAlias & {
+  /** Old subcommands. */
+  readonly subcommands?: CommandLoaders;
+  /** The current name of each old flag. The old environment variable works too. */
+  readonly flags?: Readonly<Record<string, string>>;
+  /** For flags without a successor: a command that has them. It runs instead if one of them is given. */
+  readonly variant?: () => Promise<Command>;
+  /** The flags of the variant are not read from the environment. */
+  readonly ignoresVariables?: true;
+  /** Replaces old words in the value of a flag or argument. */
+  readonly values?: Readonly<Record<string, (text: string) => string>>;
+};
+
+export type Environment = Readonly<Record<string, string | undefined>>;
+
+export type CommandLine = {
+  readonly command: NamedCommand;
+  /** The value of each flag that the command line or the environment sets. Booleans are `true` or `false`. */
+  readonly flags: ReadonlyMap<string, string>;
+  /** Those that are on the command line. */
+  readonly commandLineFlags: ReadonlyMap<string, string>;
+  readonly positionals: readonly string[];
+  /** What citty makes of the flags and arguments, with defaults. If the line has an error, only the global flags are valid. */
+  readonly parsed: ParsedArgs<typeof globalArgs>;
+  readonly error: OperatorError | null;
+};
+
 export type CommandContext = {
   readonly line: CommandLine;
   /** How the `client` commands reach the cluster, at the prompt and in tests. */
@@ -161,5 +183,3 @@ export type CommandContext = {
   /** Hints and progress, on stderr. */
   readonly messages: Messages;
 };
-
-export const version: string = packageJson.version;

@@ -2,20 +2,19 @@
  * Runs one command line: parses it, runs the command, prints an error on stderr, and returns the
  * exit code. Reads no global state, so tests can run it in their own process.
  */
-import { type ParsedArgs, parseArgs } from "citty";
 import { must } from "../base/assert.ts";
 import { exitCodes } from "../base/error.ts";
-import { type Alias, aliasesOf } from "./aliases/alias.ts";
-import { type CommandLine, type Environment, parseCommandLine } from "./args/parse-args.ts";
-import type { TargetFlags } from "./args/target.ts";
+import { release } from "../node/release.ts";
+import { aliasesOf } from "./aliases/alias.ts";
+import { parseCommandLine } from "./args/parse-args.ts";
 import { conflictingFlags } from "./args/usage-errors.ts";
-import {
-  type CommandContext,
-  type CommandExit,
-  formatArgv,
-  globalArgs,
-  type NamedCommand,
-  version,
+import type {
+  Alias,
+  CommandContext,
+  CommandExit,
+  CommandLine,
+  Environment,
+  NamedCommand,
 } from "./command.ts";
 import type { ClientContext } from "./commands/client/connection.ts";
 import { completionScript } from "./output/completion-script.ts";
@@ -38,14 +37,11 @@ type ProcessIO = {
   readonly stderr: ProcessStream;
 };
 
-type GlobalFlags = ParsedArgs<typeof globalArgs>;
-
 export async function runCommandLine(root: NamedCommand, io: ProcessIO): Promise<CommandExit> {
   const line = await parseCommandLine(root, io.argv, io.environment, io.aliases);
-  const flags = parseArgs<typeof globalArgs>(formatArgv(line.flags, []), globalArgs);
-  const context = createContext(line, flags, io);
+  const context = createContext(line, io);
   try {
-    const exit = await runParsed(root, flags, context);
+    const exit = await runParsed(root, context);
     await context.output.flush();
     return exit;
   } catch (error) {
@@ -54,19 +50,16 @@ export async function runCommandLine(root: NamedCommand, io: ProcessIO): Promise
       await context.output.flush().catch(() => undefined);
       return signalExitCode(error.signal);
     }
-    return reportError(error, context, flags);
+    return reportError(error, context);
   }
 }
 
-async function runParsed(
-  root: NamedCommand,
-  { version: isVersion, help, completion, json, sexpr }: GlobalFlags,
-  context: CommandContext,
-): Promise<CommandExit> {
+async function runParsed(root: NamedCommand, context: CommandContext): Promise<CommandExit> {
   const { output, line } = context;
   const { command, error } = line;
-  if (isVersion === true) {
-    await output.print({ text: () => `rusty-boat ${version}`, json: () => ({ version }) });
+  const { version, help, completion, json, sexpr } = line.parsed;
+  if (version === true) {
+    await output.print({ text: () => `rusty-boat ${release}`, json: () => ({ version: release }) });
     return exitCodes.ok;
   }
   if (completion !== undefined) {
@@ -84,8 +77,7 @@ async function runParsed(
 
 async function reportError(
   thrown: unknown,
-  { messages, output }: CommandContext,
-  target: TargetFlags,
+  { messages, output, line }: CommandContext,
 ): Promise<CommandExit> {
   await output.flush().catch(() => undefined);
   const error = toOperatorError(thrown);
@@ -93,7 +85,7 @@ async function reportError(
     withOldFields: output.withOldFields,
     format: output.format,
     colors: messages.colors,
-    target,
+    target: line.parsed,
   });
   await messages.printLine(text);
   const isBug = error !== thrown && thrown instanceof Error;
@@ -101,7 +93,8 @@ async function reportError(
   return error.details.exitCode;
 }
 
-function createContext(line: CommandLine, flags: GlobalFlags, io: ProcessIO): CommandContext {
+function createContext(line: CommandLine, io: ProcessIO): CommandContext {
+  const flags = line.parsed;
   const { environment, isStdinTerminal, client, aliases = [] } = io;
   const stream = ({ sink, isTerminal }: ProcessStream) => {
     const colors = chooseColors({ isTerminal, isForced: flags.color, environment });

@@ -2,7 +2,6 @@
  * An alias keeps a name of an earlier release working. The parser and `Output` apply the aliases; commands, help and
  * completion know only the current names. `table.ts` lists them.
  */
-import type { Command, CommandLoaders } from "../command.ts";
 
 export type JsonObject = Readonly<Record<string, unknown>>;
 
@@ -15,19 +14,10 @@ type FieldSource = string | ((object: JsonObject, result: JsonObject) => unknown
 /** By the path of the old field: `rev`, `error.why`, `items[].rev`. */
 export type FieldAliases = Readonly<Record<string, FieldSource>>;
 
-export type Alias = {
+/** The part of an alias that `Output` applies. `Alias` (command.ts) adds the old words of a command line. */
+export type OutputAlias = {
   /** Names without the program's: `client put`. */
   readonly commands: readonly string[];
-  /** Old subcommands. */
-  readonly subcommands?: CommandLoaders;
-  /** The current name of each old flag. The old environment variable works too. */
-  readonly flags?: Readonly<Record<string, string>>;
-  /** For flags without a successor: a command that has them. It runs instead if one of them is given. */
-  readonly variant?: () => Promise<Command>;
-  /** The flags of the variant are not read from the environment. */
-  readonly ignoresVariables?: true;
-  /** Replaces old words in the value of a flag or argument. */
-  readonly values?: Readonly<Record<string, (text: string) => string>>;
   readonly fields?: FieldAliases;
   /** Fields that had another name in s-expressions than in JSON. */
   readonly sexprFields?: FieldAliases;
@@ -39,7 +29,10 @@ export type Alias = {
 export const everyCommand = "*";
 
 /** The aliases of one command, which has its full name or, at the prompt, that without the program's. */
-export function aliasesOf(table: readonly Alias[], command: string): readonly Alias[] {
+export function aliasesOf<A extends OutputAlias>(
+  table: readonly A[],
+  command: string,
+): readonly A[] {
   const name = command.replace(/^rusty-boat /, "");
   return table.filter(({ commands }) => commands.includes(name) || commands.includes(everyCommand));
 }

@@ -15,13 +15,8 @@ import {
   symbol,
 } from "../../base/sexpr.ts";
 import { emptyRevision } from "../../store/key-table.ts";
-import {
-  type Alias,
-  everyCommand,
-  type FieldAliases,
-  isJsonObject,
-  type JsonObject,
-} from "./alias.ts";
+import type { Alias } from "../command.ts";
+import { everyCommand, type FieldAliases, isJsonObject, type JsonObject } from "./alias.ts";
 
 /** The command that runs an s-expression at the prompt. */
 const expression = "expression";

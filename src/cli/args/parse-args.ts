@@ -1,17 +1,20 @@
 /**
- * Finds the command of a command line and prepares its flags and arguments for citty, which defines and parses them.
+ * Finds the command of a command line, checks its flags and arguments, and has citty parse them.
  *
  * citty alone accepts unknown flags, drops unexpected arguments, treats `-5` as a flag, and loses flags that precede the
  * command's name. So this layer checks each word and separates the flags from the arguments. It also replaces the names of
  * earlier releases (aliases/table.ts).
  */
-import type { ArgDef, ArgsDef } from "citty";
+import { type ArgDef, type ArgsDef, parseArgs } from "citty";
 import { must } from "../../base/assert.ts";
 import { OperatorError } from "../../base/error.ts";
-import { type Alias, aliasesOf } from "../aliases/alias.ts";
+import { aliasesOf } from "../aliases/alias.ts";
+import type { Alias } from "../command.ts";
 import {
   type Command,
+  type CommandLine,
   type CommandLoaders,
+  type Environment,
   flagsOf,
   globalArgs,
   isRequired,
@@ -20,19 +23,8 @@ import {
   positionalNames,
 } from "../command.ts";
 import { hasValueType, parseValue } from "./flag-values.ts";
-import * as usageErrors from "./usage-errors.ts";
-
-export type Environment = Readonly<Record<string, string | undefined>>;
-
-export type CommandLine = {
-  readonly command: NamedCommand;
-  /** The value of each flag that the command line or the environment sets. Booleans are `true` or `false`. */
-  readonly flags: ReadonlyMap<string, string>;
-  /** Those that are on the command line. */
-  readonly commandLineFlags: ReadonlyMap<string, string>;
-  readonly positionals: readonly string[];
-  readonly error: OperatorError | null;
-};
+import * as syntaxErrors from "./syntax-errors.ts";
+import { conflictingFlags } from "./usage-errors.ts";
 
 export async function parseCommandLine(
   root: NamedCommand,
@@ -59,7 +51,7 @@ export async function parseCommandLine(
     else if (Object.hasOwn(command.subcommands, word))
       command = await enter(word, command.subcommands[word]!);
     else if (command.name === root.name && word === "help") commandLineFlags.set("help", "true");
-    else errors.push(usageErrors.unknownCommand(word, command));
+    else errors.push(syntaxErrors.unknownCommand(word, command));
   }
   if (errors.length === 0 && command.commands !== null && commandLineFlags.get("help") !== "true") {
     if (command.defaultCommand !== null)
@@ -73,14 +65,19 @@ export async function parseCommandLine(
     collectErrors(errors, () => selectVariant(command, flags, commandLineFlags)) ?? command;
   collectErrors(errors, () => checkArguments(selected, flags, positionals));
   const names = positionalNames(selected.args);
-  return {
-    command: selected,
-    flags,
-    commandLineFlags,
-    positionals: positionals.map((word, at) => command.values[names[at] ?? ""]?.(word) ?? word),
-    error: errors[0] ?? null,
-  };
+  const words = positionals.map((word, at) => command.values[names[at] ?? ""]?.(word) ?? word);
+  const error = errors[0] ?? null;
+  // citty throws if an argument is missing. The global flags still say how to print the error.
+  const definitions = error === null ? { ...globalArgs, ...selected.args } : globalArgs;
+  const parsed = parseArgs<typeof globalArgs>(formatArgv(flags, words), definitions);
+  return { command: selected, flags, commandLineFlags, positionals: words, parsed, error };
 }
+
+/** Writes flags and arguments in a form that citty cannot misunderstand. */
+export const formatArgv = (
+  flags: CommandLine["flags"],
+  positionals: readonly string[],
+): string[] => [...[...flags].map(([name, value]) => `--${name}=${value}`), "--", ...positionals];
 
 /** A command with the names that it accepts besides those in its help. */
 type ParsedCommand = NamedCommand & {
@@ -143,7 +140,7 @@ function selectVariant(
   if (other === undefined) return named(command.name, variant);
   // The command line takes precedence over the environment.
   if (!commandLineFlags.has(old)) return command;
-  throw usageErrors.conflictingFlags([`--${old}`, `--${other}`]);
+  throw conflictingFlags([`--${old}`, `--${other}`]);
 }
 
 /** Parsing continues after an error, because `--help` and the output format may follow. */
@@ -184,18 +181,19 @@ function parseFlag(
     ...flagsOf(args).map(([name, definition]) => ({ oldName: name, name, definition })),
     ...command.oldFlags,
   ].find(({ oldName, definition }) => spellings(oldName, definition).includes(typed));
-  if (found === undefined) throw usageErrors.unknownFlag(typed, args, command);
+  if (found === undefined) throw syntaxErrors.unknownFlag(typed, args, command);
   const { oldName: givenName, name, definition } = found;
   const joined = equals < 0 ? undefined : word.slice(equals + 1);
   if (definition.type === "boolean") {
     const isNegated = typed === `--no-${givenName}`;
-    if (isNegated && joined !== undefined) throw usageErrors.invalidBoolean(typed, joined, command);
+    if (isNegated && joined !== undefined)
+      throw syntaxErrors.invalidBoolean(typed, joined, command);
     const flag = { name, definition, value: joined ?? String(!isNegated), source: typed };
     return { name, value: checkValue(flag, command), usesNextWord: false };
   }
   const value = joined ?? nextWord;
   if (value === undefined || (joined === undefined && isFlag(value))) {
-    throw usageErrors.missingValue(givenName, definition, command);
+    throw syntaxErrors.missingValue(givenName, definition, command);
   }
   const flag = { name, definition, value, source: `--${givenName}` };
   return { name, value: checkValue(flag, command), usesNextWord: joined === undefined };
@@ -219,10 +217,10 @@ function checkValue(flag: GivenFlag, command: ParsedCommand): string {
   if (definition.type === "boolean") {
     const isOn = /^(1|true|yes|on)$/i.test(value);
     if (isOn || /^(0|false|no|off)$/i.test(value)) return String(isOn);
-    throw usageErrors.invalidBoolean(source, value, command);
+    throw syntaxErrors.invalidBoolean(source, value, command);
   }
   if (definition.type === "enum" && definition.options?.includes(value) === false) {
-    throw usageErrors.invalidChoice(source, value, definition.options, command);
+    throw syntaxErrors.invalidChoice(source, value, definition.options, command);
   }
   if (hasValueType(definition)) parseValue(definition, { source, value });
   return value;
@@ -276,20 +274,20 @@ function checkArguments(
   positionals: readonly string[],
 ): void {
   const { args, rest, commands } = command;
-  if (commands !== null) throw usageErrors.missingCommand(command);
+  if (commands !== null) throw syntaxErrors.missingCommand(command);
   const names = positionalNames(args);
   const missing = names.slice(positionals.length).find((name) => isRequired(args[name]!));
-  if (missing !== undefined) throw usageErrors.missingArgument(missing, command);
+  if (missing !== undefined) throw syntaxErrors.missingArgument(missing, command);
   const variadic = positionals.slice(names.length);
   if (rest === null && variadic[0] !== undefined) {
-    throw usageErrors.unexpectedArgument(variadic[0], command);
+    throw syntaxErrors.unexpectedArgument(variadic[0], command);
   }
   if (rest !== null && variadic.length < rest.min) {
-    throw usageErrors.missingArgument(rest.name, command);
+    throw syntaxErrors.missingArgument(rest.name, command);
   }
   for (const [name, definition] of flagsOf(args)) {
     if (isRequired(definition) && !flags.has(name))
-      throw usageErrors.missingFlag(name, definition, command);
+      throw syntaxErrors.missingFlag(name, definition, command);
   }
 }
 
@@ -311,6 +309,6 @@ export function pickExclusive<const Name extends string>(
     (name) => !name.startsWith("--") || commandLineFlags.has(name.slice(2)),
   );
   const effective = typed.length > 0 ? typed : given;
-  if (effective.length > 1) throw usageErrors.conflictingFlags(effective);
+  if (effective.length > 1) throw conflictingFlags(effective);
   return effective[0] ?? null;
 }

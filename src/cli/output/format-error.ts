@@ -12,8 +12,8 @@ import {
   type OperatorErrorDetails,
   type Suggestion,
 } from "../../base/error.ts";
+import { release } from "../../node/release.ts";
 import { type TargetFlags, targetFlagNames } from "../args/target.ts";
-import { version } from "../command.ts";
 import { escapeControl, shellQuote } from "./format-values.ts";
 import { type Colors, type Format, formatResult } from "./output.ts";
 
@@ -28,7 +28,7 @@ export function toOperatorError(error: unknown): OperatorError {
   const message = errorMessage(error);
   return new OperatorError({
     code: "bug",
-    message: `rusty-boat ${version} stopped because of a bug`,
+    message: `rusty-boat ${release} stopped because of a bug`,
     reason: isAssertion ? `assertion failed: ${message}` : message,
     suggestions: ["report the bug with the command line, this message and the stack trace below"],
     exitCode: exitCodes.bug,

@@ -1,7 +1,7 @@
 /** Formats the help of a command from the same definitions that the parser uses. */
 import type { ArgDef, ArgsDef } from "citty";
 import { aliases, environmentVariable, hasEnvironmentVariable } from "../args/parse-args.ts";
-import { placeholder, usageLine } from "../args/usage-errors.ts";
+import { placeholder, usageLine } from "../args/syntax-errors.ts";
 import { type Command, flagsOf, globalArgs, type NamedCommand } from "../command.ts";
 import type { Colors } from "./output.ts";
 

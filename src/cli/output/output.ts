@@ -8,7 +8,12 @@ import { styleText } from "node:util";
 import { concat, encodeUtf8 } from "../../base/bytes.ts";
 import { errorCode, errorMessage, exitCodes, OperatorError } from "../../base/error.ts";
 import { formatSexp } from "../../base/sexpr.ts";
-import { type Alias, createFieldAdder, isJsonObject, type JsonObject } from "../aliases/alias.ts";
+import {
+  createFieldAdder,
+  isJsonObject,
+  type JsonObject,
+  type OutputAlias,
+} from "../aliases/alias.ts";
 import { jsonToSexp } from "./format-values.ts";
 
 export type Format = "text" | "json" | "sexpr";
@@ -68,7 +73,7 @@ export class Output {
     isTerminal: boolean;
     colors: Colors;
     /** Those of the command. */
-    aliases?: readonly Alias[];
+    aliases?: readonly OutputAlias[];
   }) {
     const { format, aliases = [] } = options;
     this.hasOldFields = format !== "text" && aliases.length > 0;

@@ -9,8 +9,9 @@ import { formatSexp, type Sexp } from "../../base/sexpr.ts";
 import type { Operation } from "../../store/command.ts";
 import { parseOperation } from "../../store/sexpr.ts";
 import { argument } from "../args/flag-values.ts";
-import { type Environment, environmentVariable } from "../args/parse-args.ts";
+import { environmentVariable } from "../args/parse-args.ts";
 import { usageError } from "../args/usage-errors.ts";
+import type { Environment } from "../command.ts";
 import {
   type CommandContext,
   type CommandExit,
@@ -19,7 +20,7 @@ import {
   type NamedCommand,
   named,
 } from "../command.ts";
-import { clientCommands } from "../commands/client/client.ts";
+import { clientCommands } from "../commands/client/client-commands.ts";
 import type { ClientContext } from "../commands/client/connection.ts";
 import { clientArgs } from "../commands/client/context.ts";
 import { runOperation } from "../commands/client/run-operation.ts";

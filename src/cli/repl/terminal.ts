@@ -16,10 +16,11 @@ import { join, resolve } from "node:path";
 import { createInterface, type Interface } from "node:readline";
 import { decodeUtf8, encodeUtf8, fromBinaryString, toBinaryString } from "../../base/bytes.ts";
 import { errorMessage, exitCodes } from "../../base/error.ts";
+import { release } from "../../node/release.ts";
 import { listAllKeys } from "../../store/command.ts";
 import type { TargetFlags } from "../args/target.ts";
-import { type CommandContext, type CommandExit, version } from "../command.ts";
-import { clientCommands } from "../commands/client/client.ts";
+import type { CommandContext, CommandExit } from "../command.ts";
+import { clientCommands } from "../commands/client/client-commands.ts";
 import type { ClientContext, ClusterClient, Connection } from "../commands/client/connection.ts";
 import { sendRequest } from "../commands/client/run-operation.ts";
 import type { Messages } from "../output/output.ts";
@@ -41,7 +42,7 @@ export async function runTerminal(options: TerminalOptions): Promise<CommandExit
     await context.messages.printLine(`the history is disabled: ${history.problem}`);
   }
   await context.messages.printLine(
-    `rusty-boat ${version}, nodes from ${connection.source}. Type .help for help, Ctrl-D to exit.`,
+    `rusty-boat ${release}, nodes from ${connection.source}. Type .help for help, Ctrl-D to exit.`,
   );
   const prompt = new Prompt(options, history);
   const signals = new Signals();

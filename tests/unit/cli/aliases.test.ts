@@ -2,7 +2,8 @@
 import { describe, expect, test } from "bun:test";
 import { aliasesOf } from "../../../src/cli/aliases/alias.ts";
 import { aliasTable } from "../../../src/cli/aliases/table.ts";
-import { type Environment, parseCommandLine } from "../../../src/cli/args/parse-args.ts";
+import { parseCommandLine } from "../../../src/cli/args/parse-args.ts";
+import type { Environment } from "../../../src/cli/command.ts";
 import { rootCommand } from "../../../src/cli/commands/root.ts";
 import { type Format, noColors, Output } from "../../../src/cli/output/output.ts";
 import { runArgv, TextSink } from "./support.ts";

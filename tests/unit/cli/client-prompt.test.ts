@@ -5,7 +5,7 @@ import { mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from "node
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { revision as toRevision } from "../../../src/base/ids.ts";
-import { clientCommands } from "../../../src/cli/commands/client/client.ts";
+import { clientCommands } from "../../../src/cli/commands/client/client-commands.ts";
 import { parseLine, toOneLine } from "../../../src/cli/repl/parse-line.ts";
 import {
   completeLine,

@@ -1,8 +1,7 @@
 /** Runs a command line in this process and captures its output. */
 
-import type { Alias } from "../../../src/cli/aliases/alias.ts";
 import { argument, flag, option, text } from "../../../src/cli/args/flag-values.ts";
-import type { NamedCommand } from "../../../src/cli/command.ts";
+import type { Alias, NamedCommand } from "../../../src/cli/command.ts";
 import { command, group, named } from "../../../src/cli/command.ts";
 import { runCommandLine } from "../../../src/cli/run.ts";
 

@@ -1,28 +1,7 @@
 /** `rusty-boat client`: reads and writes the store. Without a command, it starts a prompt. */
-import { type CommandLoaders, group } from "../../command.ts";
+import { group } from "../../command.ts";
+import { clientCommands } from "./client-commands.ts";
 import { clientArgs } from "./context.ts";
-
-/** The commands that exist both on the command line and at the prompt. */
-export const clientCommands = {
-  put: async () => (await import("./write-commands.ts")).putCommand,
-  get: async () => (await import("./read-commands.ts")).getCommand,
-  del: async () => (await import("./write-commands.ts")).deleteCommand,
-  cas: async () => (await import("./write-commands.ts")).casCommand,
-  incr: async () => (await import("./write-commands.ts")).incrCommand,
-  mput: async () => (await import("./write-commands.ts")).mputCommand,
-  txn: async () => (await import("./write-commands.ts")).txnCommand,
-  ls: async () => (await import("./read-commands.ts")).listCommand,
-  export: async () => (await import("./export-import.ts")).exportCommand,
-  import: async () => (await import("./export-import.ts")).importCommand,
-  history: async () => (await import("./read-commands.ts")).historyCommand,
-  compact: async () => (await import("./write-commands.ts")).compactCommand,
-  lease: async () => (await import("./lease-commands.ts")).leaseGroup,
-  outcome: async () => (await import("./write-commands.ts")).outcomeCommand,
-  status: async () => (await import("../cluster/status.ts")).statusCommand,
-  watch: async () => (await import("./watch.ts")).watchCommand,
-  lock: async () => (await import("./lock-commands.ts")).lockCommand,
-  elect: async () => (await import("./lock-commands.ts")).electCommand,
-} satisfies CommandLoaders;
 
 /** The group's flags may precede the command. Without a command, they apply to the prompt. */
 export const clientCommand = group({

@@ -39,13 +39,13 @@ import {
   optionalArgument,
   type ValueType,
 } from "../../args/flag-values.ts";
+import { formatArgv } from "../../args/parse-args.ts";
 import { clusterSecretArg } from "../../args/target.ts";
 import {
   type CommandContext,
   type CommandExit,
   type CommandInput,
   command,
-  formatArgv,
 } from "../../command.ts";
 import { type SignalName, Signals, signalExitCode } from "../../signals.ts";
 import { acceptCopiedFiles, acceptCopyFlag, parseTuning, tuningArgs } from "../node.ts";

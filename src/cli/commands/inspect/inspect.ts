@@ -2,6 +2,7 @@
  * `rusty-boat inspect FILE…`: reads the log and snapshot files of a node. The node may be running or
  * stopped, and no file is changed.
  */
+
 import { must, unreachable } from "../../../base/assert.ts";
 import { exitCodes } from "../../../base/error.ts";
 import { idLimits } from "../../../base/ids.ts";
@@ -17,10 +18,11 @@ import {
 } from "../../command.ts";
 import { diffLogs } from "./diff.ts";
 import { mixedFileKindsError, oneFileOnlyError, readFailedError } from "./errors.ts";
-import { followLog, type ListOptions, listLogs, recordKinds } from "./list.ts";
+import { followLog, listLogs, recordKinds } from "./list.ts";
 import { type LogFiles, openLogs, type SearchScope } from "./log-files.ts";
+import type { InspectPlan } from "./plan.ts";
 import { inspectSnapshots, isSnapshotPath } from "./snapshot.ts";
-import { type StateOptions, showState } from "./state.ts";
+import { showState } from "./state.ts";
 import { summarizeLogs } from "./summary.ts";
 import { verifyLogs } from "./verify.ts";
 
@@ -138,13 +140,6 @@ async function runPlan(
       return unreachable(plan);
   }
 }
-
-export type InspectPlan =
-  | { readonly kind: "verify" | "summary" }
-  | { readonly kind: "diff"; readonly other: string }
-  | ({ readonly kind: "state" } & StateOptions)
-  | { readonly kind: "list"; readonly options: ListOptions }
-  | { readonly kind: "follow"; readonly options: ListOptions };
 
 const listFlags = ["follow", "from", "to", "term", "kind", "key"] as const;
 

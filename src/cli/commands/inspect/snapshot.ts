@@ -14,9 +14,9 @@ import { isFormat1Snapshot, readFormat1Blocks } from "../../../upgrade/format1-s
 import type { CommandContext, CommandExit } from "../../command.ts";
 import { escapeControl, jsonToSexpFields, pluralize } from "../../output/format-values.ts";
 import { damagedSnapshotError, logOnlyFlagError, otherSnapshotIndexError } from "./errors.ts";
-import type { InspectPlan } from "./inspect.ts";
 import { closedLogFile, type LogFile } from "./log-files.ts";
 import { loadAnySnapshot, Replay, type StartSnapshot } from "./log-reader.ts";
+import type { InspectPlan } from "./plan.ts";
 import { printState } from "./state.ts";
 import { countsOf, formatRows } from "./summary.ts";
 

@@ -1,0 +1,140 @@
+/** Errors for words that do not fit the definition of a command, and the usage line that they suggest. */
+import type { ArgDef, ArgsDef } from "citty";
+import type { OperatorError } from "../../base/error.ts";
+import { flagsOf, isRequired, type NamedCommand } from "../command.ts";
+import { closestMatch, invalidValue, usageError } from "./usage-errors.ts";
+
+const helpCommand = ({ name }: NamedCommand): string => `${name} --help`;
+
+/** Returns the placeholder for the value of a flag in usage texts, such as `DURATION`. */
+export const placeholder = (name: string, { valueHint }: ArgDef): string =>
+  (valueHint ?? name).toUpperCase();
+
+export function unknownFlag(typed: string, args: ArgsDef, command: NamedCommand): OperatorError {
+  const names = flagsOf(args).map(([name]) => `--${name}`);
+  const closest = closestMatch(typed, names);
+  const longFlagWithOneDash = /^-[a-zA-Z]{2,}$/.test(typed)
+    ? closestMatch(`-${typed}`, names)
+    : null;
+  const suggestion = closest ?? longFlagWithOneDash;
+  return usageError({
+    code: "unknown-flag",
+    message: `${command.name}: unknown flag ${typed}`,
+    reason:
+      suggestion === null
+        ? `valid flags are ${names.join(" ")}`
+        : `the most similar flag is ${suggestion}`,
+    suggestions: [
+      suggestion ?? helpCommand(command),
+      `to pass it as a value, put it after --: -- ${typed}`,
+    ],
+  });
+}
+
+export function unknownCommand(typed: string, command: NamedCommand): OperatorError {
+  const known = Object.keys(command.commands ?? {});
+  const closest = closestMatch(typed, known);
+  return usageError({
+    code: "unknown-command",
+    message: `${command.name}: unknown command "${typed}"`,
+    reason: `valid commands are ${known.join(", ")}`,
+    suggestions:
+      closest === null
+        ? [helpCommand(command)]
+        : [`${command.name} ${closest}`, helpCommand(command)],
+  });
+}
+
+export function missingCommand(command: NamedCommand): OperatorError {
+  return usageError({
+    code: "missing-command",
+    message: `${command.name} needs a subcommand`,
+    reason: `valid subcommands are ${Object.keys(command.commands ?? {}).join(", ")}`,
+    suggestions: [helpCommand(command)],
+  });
+}
+
+export function missingValue(
+  name: string,
+  definition: ArgDef,
+  command: NamedCommand,
+): OperatorError {
+  return usageError({
+    code: "missing-value",
+    message: `--${name} needs a value`,
+    reason: "no value follows it; a value that begins with a dash must be joined with =",
+    suggestions: [`--${name}=${placeholder(name, definition)}`, helpCommand(command)],
+  });
+}
+
+export const invalidBoolean = (
+  source: string,
+  value: string,
+  command: NamedCommand,
+): OperatorError =>
+  invalidValue({
+    source,
+    value,
+    expected: "on or off, yes or no, true or false, 1 or 0",
+    example: helpCommand(command),
+  });
+
+export function invalidChoice(
+  source: string,
+  value: string,
+  options: readonly string[],
+  command: NamedCommand,
+): OperatorError {
+  const closest = closestMatch(value, options);
+  const example = closest === null ? helpCommand(command) : `${source}=${closest}`;
+  return invalidValue({ source, value, expected: `one of ${options.join(", ")}`, example });
+}
+
+export function missingArgument(name: string, command: NamedCommand): OperatorError {
+  return usageError({
+    code: "missing-argument",
+    message: `${command.name} needs ${name.toUpperCase()}`,
+    reason: "a required argument is missing",
+    suggestions: [usageLine(command), helpCommand(command)],
+  });
+}
+
+export function unexpectedArgument(word: string, command: NamedCommand): OperatorError {
+  return usageError({
+    code: "unexpected-argument",
+    message: `${command.name}: unexpected argument "${word}"`,
+    reason: "the command takes fewer arguments",
+    suggestions: [usageLine(command), "put quotes around a value that contains spaces"],
+  });
+}
+
+export function missingFlag(
+  name: string,
+  definition: ArgDef,
+  command: NamedCommand,
+): OperatorError {
+  return usageError({
+    code: "missing-flag",
+    message: `${command.name} needs --${name}`,
+    reason: definition.description ?? "it has no default",
+    suggestions: [`--${name}=${placeholder(name, definition)}`, helpCommand(command)],
+  });
+}
+
+/** `rusty-boat client put KEY VALUE`, with optional arguments in brackets, and `flags` where they belong. */
+export function usageLine(command: NamedCommand, flags: readonly string[] = []): string {
+  const words = [command.name];
+  if (command.commands !== null) words.push("COMMAND");
+  for (const [name, definition] of Object.entries(command.args)) {
+    if (definition.type === "positional") {
+      words.push(isRequired(definition) ? name.toUpperCase() : `[${name.toUpperCase()}]`);
+    } else if (isRequired(definition)) {
+      words.push(`--${name} ${placeholder(name, definition)}`);
+    }
+  }
+  if (command.rest === null) return [...words, ...flags].join(" ");
+  const { name, min, isCommandLine = false } = command.rest;
+  const rest = `${isCommandLine ? "-- " : ""}${name.toUpperCase()}…`;
+  const last = min === 0 ? `[${rest}]` : rest;
+  return [...words, ...(isCommandLine ? [...flags, last] : [last, ...flags])].join(" ");
+}
