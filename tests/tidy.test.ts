@@ -162,13 +162,7 @@ test("every file belongs to a layer", () => {
 test("no files import each other in a circle", () => {
   const importedBy = (file: string) =>
     importsOf(readFileSync(join(root, file), "utf8")).map(({ path }) => join(dirname(file), path));
-  expect(
-    findCircle(
-      new Map(
-        files.filter((file) => layerOf(file) !== "cli").map((file) => [file, importedBy(file)]),
-      ),
-    ),
-  ).toBeNull();
+  expect(findCircle(new Map(files.map((file) => [file, importedBy(file)])))).toBeNull();
 });
 
 test("a node has no signals, exit codes or child processes", () => {
