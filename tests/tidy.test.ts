@@ -42,6 +42,7 @@ const packages: Record<string, readonly string[]> = {
   consola: ["node", "devcluster", "cli"],
   citty: ["cli", "main.ts"],
   "@noble": ["platform"],
+  protobufjs: ["gateway"],
   msgpackr: ["protocol"],
 };
 /** Pure functions of the runtime's library, and the one file that may import each. */

@@ -1,33 +1,28 @@
 /**
- * Protocol Buffers: messages are declared as values, from which their types, the binary encoding and the JSON mapping follow.
+ * Protocol Buffers: messages are declared as values, from which their types and the JSON mapping follow. `protobufjs` compiles the
+ * binary encoding of a message at its first use.
  *
  *     const point = message({ x: field(1, int64), label: field(2, text) });
  *     type Point = MessageOf<typeof point>;    // { x: number; label: string }
  *
  * Differences to generated code: 64-bit integers are numbers, so those beyond 2^53 are rounded, and unknown fields are dropped.
- * The writer fills its buffer from the end, so the length of a message is known before its prefix is written.
  * https://protobuf.dev/programming-guides/encoding, https://protobuf.dev/programming-guides/json
  */
-import {
-  decodeUtf8,
-  emptyBytes,
-  encodeUtf8,
-  fromBinaryString,
-  toBinaryString,
-} from "../../base/bytes.ts";
+import protobuf from "protobufjs/light.js";
+import { emptyBytes, fromBinaryString, toBinaryString } from "../../base/bytes.ts";
 
 export class DecodeError extends Error {}
 
-/** How a value is written after its tag: as a varint, or as a length and bytes. */
-type WireType = 0 | 2;
-
+/** "Wire" is the form in which `protobufjs` takes and returns a value. */
 type FieldType<Value> = {
-  readonly wireType: WireType;
+  /** The type in a .proto file. */
+  readonly protoType: string;
   /** The value of a field that is not sent. */
   readonly missing: Value;
   isMissing(value: Value): boolean;
-  read(reader: Reader): Value;
-  write(writer: Writer, value: Value): void;
+  fromWire(wire: unknown): Value;
+  /** Null if `protobufjs` takes the value as it is. */
+  toWire: ((value: never) => unknown) | null;
   toJson(value: Value): unknown;
   /** Throws a DecodeError. */
   fromJson(json: unknown): Value;
@@ -79,126 +74,37 @@ export const recursiveField = <Value>(
   },
 });
 
-// Binary encoding
+// The default is 100. A transaction of 128 nested ones is valid, and each takes two levels.
+protobuf.Reader.recursionLimit = protobuf.util.recursionLimit = 1000;
 
-class Reader {
-  at = 0;
-  constructor(
-    readonly bytes: Uint8Array,
-    readonly end: number,
-  ) {}
+/** All messages. `protobufjs` finds the type of a field by its name in here. */
+const schema = new protobuf.Root();
+/** One for each message. They are added to `schema` at the first use, because a message can contain itself. */
+const declarations: (() => protobuf.Type)[] = [];
 
-  byte(): number {
-    if (this.at >= this.end) throw new DecodeError("the message is truncated");
-    return this.bytes[this.at++]!;
-  }
+/** Returns copies of bytes: a value may live longer than the buffer of the connection, and a view of a small array is slow to create. */
+class Reader extends protobuf.Reader {
+  override discardUnknown = false;
 
-  /** Reads a signed 64-bit integer. */
-  varint(): number {
-    let value = 0;
-    let factor = 1;
-    for (let count = 0; count < 7; count++) {
-      const byte = this.byte();
-      value += (byte & 0x7f) * factor;
-      if (byte < 0x80) return value;
-      factor *= 0x80;
-    }
-    let high = 0n;
-    for (let count = 0; count < 3; count++) {
-      const byte = this.byte();
-      high |= BigInt(byte & 0x7f) << BigInt(7 * count);
-      if (byte < 0x80) return Number(BigInt.asIntN(64, BigInt(value) | (high << 49n)));
-    }
-    throw new DecodeError("an integer is too long");
-  }
-
-  /** Returns the position after a value whose length comes first. */
-  skipLength(): number {
-    const end = this.varint() + this.at;
-    if (end < this.at || end > this.end) throw new DecodeError("the message is truncated");
-    return end;
-  }
-
-  skip(wireType: number): void {
-    if (wireType === 0) this.varint();
-    else if (wireType === 1) this.at += 8;
-    else if (wireType === 2) this.at = this.skipLength();
-    else if (wireType === 5) this.at += 4;
-    else throw new DecodeError("a field has an unknown type");
-    if (this.at > this.end) throw new DecodeError("the message is truncated");
+  override raw(start: number, end: number): Uint8Array {
+    return this.buf.slice(start, end);
   }
 }
 
-const initialBytes = 1 << 14;
 /** A larger buffer is not kept. */
 const keptBytesMax = 1 << 20;
 
-class Writer {
-  #bytes = new Uint8Array(initialBytes);
-  /** Position of the first byte that was written. */
-  #at = this.#bytes.length;
-
-  get length(): number {
-    return this.#bytes.length - this.#at;
+class Writer extends protobuf.Writer {
+  /** Also after an error in the middle of a message. */
+  clear(): void {
+    if (this.buf.length > keptBytesMax) this.buf = new Uint8Array(Writer.initialBufferSize);
+    while (this.pos > 0) this.reset();
   }
 
-  /** Writes before what was written last. */
-  bytes(bytes: Uint8Array): void {
-    this.#reserve(bytes.length);
-    this.#at -= bytes.length;
-    this.#bytes.set(bytes, this.#at);
-  }
-
-  binaryString(text: string): void {
-    this.#reserve(text.length);
-    this.#at -= text.length;
-    for (let index = 0; index < text.length; index++) {
-      this.#bytes[this.#at + index] = text.charCodeAt(index);
-    }
-  }
-
-  varint(value: number): void {
-    this.#reserve(10);
-    if (value >= 0 && value < 0x80) {
-      this.#bytes[--this.#at] = value;
-      return;
-    }
-    if (value >= 0 && value <= Number.MAX_SAFE_INTEGER) {
-      const last = --this.#at;
-      for (let limit = 0x80; value >= limit; limit *= 0x80) this.#at -= 1;
-      let rest = value;
-      for (let at = this.#at; at < last; at++) {
-        this.#bytes[at] = rest | 0x80;
-        rest = Math.floor(rest / 0x80);
-      }
-      this.#bytes[last] = rest;
-      return;
-    }
-    const encoded: number[] = [];
-    const unsigned = BigInt.asUintN(64, BigInt(value));
-    for (let rest = unsigned; rest > 0n; rest >>= 7n) encoded.push(Number(rest & 0x7fn));
-    for (let index = encoded.length - 1; index >= 0; index--) {
-      const isLast = index === encoded.length - 1;
-      this.#bytes[--this.#at] = encoded[index]! | (isLast ? 0 : 0x80);
-    }
-  }
-
-  /** Returns what `write` writes, after `prefixBytes` bytes with any content. */
-  record(write: () => void, prefixBytes: number): Uint8Array {
-    if (this.#bytes.length > keptBytesMax) this.#bytes = new Uint8Array(initialBytes);
-    this.#at = this.#bytes.length;
-    write();
-    this.#reserve(prefixBytes);
-    return this.#bytes.slice(this.#at - prefixBytes);
-  }
-
-  #reserve(length: number): void {
-    if (length <= this.#at) return;
-    const larger = new Uint8Array(2 * (this.#bytes.length + length));
-    const at = larger.length - this.length;
-    larger.set(this.#bytes.subarray(this.#at), at);
-    this.#bytes = larger;
-    this.#at = at;
+  /** Also takes a binary string, so that the keys of a large response need not be converted first. */
+  override bytes(value: Uint8Array | string): protobuf.Writer {
+    if (typeof value !== "string") return super.bytes(value);
+    return /[\x80-\xff]/.test(value) ? super.bytes(fromBinaryString(value)) : super.string(value);
   }
 }
 
@@ -207,11 +113,11 @@ const writer = new Writer();
 // Types of fields
 
 export const int64: FieldType<number> = {
-  wireType: 0,
+  protoType: "int64",
   missing: 0,
   isMissing: (value) => value === 0,
-  read: (reader) => reader.varint(),
-  write: (target, value) => target.varint(value),
+  fromWire: (wire) => protobuf.util.LongBits.from(wire as protobuf.Long).toNumber(),
+  toWire: null,
   toJson: String,
   fromJson: (json) => {
     const value = typeof json === "string" && json !== "" ? Number(json) : json;
@@ -224,11 +130,11 @@ export const uint64 = int64;
 export const uint32: FieldType<number> = { ...int64, toJson: (value) => value };
 
 export const bool: FieldType<boolean> = {
-  wireType: 0,
+  protoType: "bool",
   missing: false,
   isMissing: (value) => !value,
-  read: (reader) => reader.varint() !== 0,
-  write: (target, value) => target.varint(Number(value)),
+  fromWire: (wire) => wire as boolean,
+  toWire: null,
   toJson: (value) => value,
   fromJson: (json) => {
     if (typeof json !== "boolean") throw new DecodeError(`${JSON.stringify(json)} is no boolean`);
@@ -250,50 +156,30 @@ const toBase64 = (bytes: Uint8Array): string =>
   Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString("base64");
 
 export const bytes: FieldType<Uint8Array> = {
-  wireType: 2,
+  protoType: "bytes",
   missing: emptyBytes,
   isMissing: (value) => value.length === 0,
-  read: (reader) => {
-    const end = reader.skipLength();
-    const value = reader.bytes.slice(reader.at, end);
-    reader.at = end;
-    return value;
-  },
-  write: (target, value) => {
-    target.bytes(value);
-    target.varint(value.length);
-  },
+  fromWire: (wire) => wire as Uint8Array,
+  toWire: null,
   toJson: toBase64,
   fromJson: fromBase64,
 };
 
 /** Bytes as a binary string (base/bytes.ts). */
 export const binaryString: FieldType<string> = {
-  wireType: 2,
+  protoType: "bytes",
   missing: "",
   isMissing: (value) => value === "",
-  read: (reader) => {
-    const end = reader.skipLength();
-    const value = toBinaryString(reader.bytes, reader.at, end);
-    reader.at = end;
-    return value;
-  },
-  write: (target, value) => {
-    target.binaryString(value);
-    target.varint(value.length);
-  },
+  fromWire: (wire) => toBinaryString(wire as Uint8Array),
+  toWire: null,
   toJson: (value) => toBase64(fromBinaryString(value)),
   fromJson: (json) => toBinaryString(fromBase64(json)),
 };
 
 export const text: FieldType<string> = {
   ...binaryString,
-  read: (reader) => {
-    const value = decodeUtf8(bytes.read(reader));
-    if (value === null) throw new DecodeError("a text is not in UTF-8");
-    return value;
-  },
-  write: (target, value) => bytes.write(target, encodeUtf8(value)),
+  protoType: "string",
+  fromWire: (wire) => wire as string,
   toJson: (value) => value,
   fromJson: (json) => {
     if (typeof json !== "string") throw new DecodeError(`${JSON.stringify(json)} is no text`);
@@ -305,11 +191,11 @@ export const text: FieldType<string> = {
 export const enumeration = <Name extends string>(
   ...names: readonly Name[]
 ): FieldType<Name | null> => ({
-  wireType: 0,
+  protoType: "int32",
   missing: names[0]!,
   isMissing: (value) => value === names[0],
-  read: (reader) => names[reader.varint()] ?? null,
-  write: (target, value) => target.varint(names.indexOf(value!)),
+  fromWire: (wire) => names[wire as number] ?? null,
+  toWire: (value: Name) => names.indexOf(value),
   toJson: (value) => value,
   fromJson: (json) => {
     if (typeof json === "number") return names[json] ?? null;
@@ -329,8 +215,6 @@ export function message<F extends Fields>(
   type Value = Record<string, unknown>;
   const protoName = names === "snake_case" ? toSnakeCase : (name: string) => name;
   const entries = Object.entries<Field>(fields);
-  const byNumber: (readonly [string, Field] | undefined)[] = [];
-  for (const entry of entries) byNumber[entry[1].number] = entry;
   const jsonNames = new Map(
     entries.flatMap(([name]) => [
       [name, name],
@@ -346,58 +230,37 @@ export function message<F extends Fields>(
     return emptyMessage;
   };
 
-  const readFields = (reader: Reader): Value => {
-    const value = { ...empty() };
-    while (reader.at < reader.end) {
-      const tag = reader.varint();
-      const entry = byNumber[Math.floor(tag / 8)];
-      if (entry === undefined) {
-        reader.skip(tag % 8);
-        continue;
-      }
-      const [name, declared] = entry;
-      if (!declared.isRepeated && declared.type.wireType === tag % 8)
-        value[name] = declared.type.read(reader);
-      else {
-        if (value[name] === empty()[name]) value[name] = [];
-        readRepeated(reader, declared, { wireType: tag % 8, values: value[name] as unknown[] });
-      }
-    }
-    return value;
+  const protoType = `Message${declarations.length}`;
+  let compiled: Compiled | undefined;
+  const compile = (): Compiled => {
+    compiled ??= compileMessage(protoType, entries, empty());
+    return compiled;
   };
-
-  const writeFields = (target: Writer, value: Value): void => {
-    for (let index = entries.length - 1; index >= 0; index--) {
-      const { 0: name, 1: declared } = entries[index]!;
-      const fieldValue = value[name];
-      if (declared.isRepeated) {
-        const values = fieldValue as readonly unknown[];
-        for (let at = values.length - 1; at >= 0; at--) writeField(target, declared, values[at]);
-      } else if (!declared.type.isMissing(fieldValue)) writeField(target, declared, fieldValue);
-    }
-  };
+  declarations.push(() => declareMessage(protoType, entries));
 
   const codec: Message<Value> = {
-    wireType: 2,
+    protoType,
     missing: null,
     isMissing: (value) => value === null,
-    read: (reader) => {
-      const end = reader.skipLength();
-      const inner = new Reader(reader.bytes, end);
-      inner.at = reader.at;
-      reader.at = end;
-      return readFields(inner);
-    },
-    write: (target, value) => {
-      const before = target.length;
-      writeFields(target, value!);
-      target.varint(target.length - before);
-    },
+    fromWire: (wire) => compile().fromWire(wire as Value),
+    toWire: (value: Value) => compile().toWire(value),
     toJson: (value) => codec.messageToJson(value!),
     fromJson: (json) => codec.messageFromJson(json),
-    decode: (encoded) => readFields(new Reader(encoded, encoded.length)),
-    encode: (value, prefixBytes = 0) =>
-      writer.record(() => writeFields(writer, value), prefixBytes),
+    decode: (encoded) => {
+      const { type, fromWire } = compile();
+      try {
+        return fromWire(type.decode(new Reader(encoded)) as unknown as Value);
+      } catch (error) {
+        throw new DecodeError((error as Error).message);
+      }
+    },
+    encode: (value, prefixBytes = 0) => {
+      const { type, toWire } = compile();
+      writer.clear();
+      for (let at = 0; at < prefixBytes; at++) writer.uint32(0);
+      type.encode(toWire(value), writer);
+      return writer.buf.slice(0, writer.pos);
+    },
     create: (some) => ({ ...empty(), ...some }),
     messageToJson: (value) => {
       const json: Record<string, unknown> = {};
@@ -428,26 +291,59 @@ export function message<F extends Fields>(
   return codec as never;
 }
 
-function writeField(target: Writer, { number, type }: Field, value: unknown): void {
-  type.write(target, value);
-  target.varint(number * 8 + type.wireType);
+type Entries = readonly (readonly [string, Field])[];
+type Values = Record<string, unknown>;
+
+function declareMessage(name: string, entries: Entries): protobuf.Type {
+  const fields = entries.map(([fieldName, { number, type, isRepeated }]) => [
+    fieldName,
+    { id: number, type: type.protoType, rule: isRepeated ? "repeated" : undefined },
+  ]);
+  return protobuf.Type.fromJSON(name, { edition: "proto3", fields: Object.fromEntries(fields) });
 }
 
-/** Adds to `values`. Numbers can be packed into one value: https://protobuf.dev/programming-guides/encoding/#packed */
-function readRepeated(
-  reader: Reader,
-  { type, isRepeated }: Field,
-  { wireType, values }: { readonly wireType: number; readonly values: unknown[] },
-): void {
-  if (!isRepeated) throw new DecodeError("a field has another type");
-  if (wireType === type.wireType) {
-    values.push(type.read(reader));
-    return;
-  }
-  if (wireType !== 2) throw new DecodeError("a field has another type");
-  const end = reader.skipLength();
-  while (reader.at < end) values.push(type.read(reader));
+type Compiled = {
+  readonly type: protobuf.Type;
+  fromWire(wire: Values): Values;
+  toWire(value: Values): Values;
+};
+
+function compileMessage(name: string, entries: Entries, empty: Values): Compiled {
+  for (const declare of declarations.slice(schema.nestedArray.length)) schema.add(declare());
+  const type = schema.lookupType(name);
+  const fields = Object.fromEntries(entries);
+  const converted = entries.filter(([, declared]) => declared.type.toWire !== null);
+  return {
+    type,
+    fromWire(wire) {
+      // `protobufjs` takes a field that was sent with another type for an unknown one.
+      for (const unknown of (wire["$unknowns"] ?? []) as Uint8Array[]) {
+        if (new protobuf.Reader(unknown).uint32() >>> 3 in type.fieldsById)
+          throw new DecodeError("a field has another type");
+      }
+      const value = { ...empty };
+      for (const fieldName of Object.keys(wire)) {
+        const declared = fields[fieldName]!;
+        value[fieldName] = convert(declared, wire[fieldName], declared.type.fromWire);
+      }
+      return value;
+    },
+    toWire(value) {
+      let wire = value;
+      for (const [fieldName, declared] of converted) {
+        const own = value[fieldName];
+        const other = own === null ? null : convert(declared, own, declared.type.toWire!);
+        if (other === own) continue;
+        if (wire === value) wire = { ...value };
+        wire[fieldName] = other;
+      }
+      return wire;
+    },
+  };
 }
+
+const convert = ({ isRepeated }: Field, value: unknown, one: (value: never) => unknown): unknown =>
+  isRepeated ? (value as never[]).map(one) : one(value as never);
 
 const toSnakeCase = (name: string): string =>
   name.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`);

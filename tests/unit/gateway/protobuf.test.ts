@@ -2,7 +2,7 @@
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
 import { fromHex, toHex } from "../../../src/base/bytes.ts";
-import { rangeRequest, txnRequest } from "../../../src/gateway/etcd/messages.ts";
+import { rangeRequest, requestOp, txnRequest } from "../../../src/gateway/etcd/messages.ts";
 import {
   binaryString,
   bool,
@@ -66,6 +66,30 @@ describe("a message", () => {
     expect(decode("a0060108020803")).toEqual(sample.create({ amount: 3 }));
   });
 
+  test.each([
+    ["an integer as bytes", "0a0101"],
+    ["a message as an integer", "1801"],
+    ["an integer as bytes, in an inner message", "1a030a0101"],
+    ["a text that is not in UTF-8", "1201ff"],
+    ["an inner message that ends in a field", "1a010801"],
+  ])("is refused with %s", (_, hex) => {
+    expect(() => decode(hex)).toThrow(DecodeError);
+  });
+
+  test("shares no bytes with its encoding, or with the next one", () => {
+    const encoded = sample.encode(sample.create({ blob: Uint8Array.of(1) }), 2);
+    sample.encode(sample.create({ blob: Uint8Array.of(2) }), 2);
+    const { blob } = sample.decode(encoded.subarray(2));
+    encoded.fill(0);
+    expect(blob).toEqual(Uint8Array.of(1));
+  });
+
+  test("is encoded correctly after an error in the middle of another one", () => {
+    const broken = sample.create({ amount: 1, inner: { id: "" as never } });
+    expect(() => sample.encode(broken)).toThrow();
+    expect(toHex(sample.encode(sample.create({ amount: 150 })))).toBe("089601");
+  });
+
   test("is refused if it is malformed, whatever its bytes are", () => {
     fc.assert(
       fc.property(fc.uint8Array(), (random) => {
@@ -93,6 +117,13 @@ test("JSON has the names of the .proto file, 64-bit integers as strings, and byt
 test("a message can be larger than the buffer", () => {
   const blob = new Uint8Array(100_000).fill(7);
   expect(sample.decode(sample.encode(sample.create({ blob }))).blob).toEqual(blob);
+});
+
+test("transactions can be nested as deep as etcd allows", () => {
+  let request = txnRequest.create({});
+  for (let depth = 0; depth < 128; depth++)
+    request = txnRequest.create({ success: [requestOp.create({ requestTxn: request })] });
+  expect(txnRequest.decode(txnRequest.encode(request))).toEqual(request);
 });
 
 test("the encoding has no missing fields", () => {
