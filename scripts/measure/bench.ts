@@ -220,9 +220,10 @@ function programs(): readonly [Program, ...Program[]] {
   const node = Bun.which("node");
   if (node === null) say("skipped: the library on Node.js (node is not installed)");
   else if (!flags["no-library"]) found.push(library(node));
-  const limitFile = flags.limit ?? join(root, "..", "shared", "bench", "limit.ts");
-  if (existsSync(limitFile)) found.push(limit(limitFile));
-  else say(`skipped: limit (no such file: ${limitFile})`);
+  if (flags.limit !== undefined) {
+    if (existsSync(flags.limit)) found.push(limit(flags.limit));
+    else say(`skipped: limit (no such file: ${flags.limit})`);
+  }
   if (flags.etcd !== undefined && existsSync(flags.etcd)) found.push(etcd(flags.etcd));
   else say("skipped: etcd (--etcd must be a built etcdbench)");
   return found;

@@ -1,5 +1,6 @@
 /** The command lines of the programs in scripts/, run as a user runs them. */
 import { describe, expect, test } from "bun:test";
+import { globSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { root } from "../../../scripts/shared/programs.ts";
 
@@ -39,4 +40,10 @@ test.each([
   const { exit, out, err } = run(program, ...words);
   expect({ exit, out }).toEqual({ exit: 2, out: "" });
   expect(err).toStartWith(`${reason}\n\nusage: bun run ${program} `);
+});
+
+test("tests import scripts, so no script imports a test", () => {
+  const files = globSync(join(root, "scripts", "**", "*.{ts,js}"));
+  expect(files).not.toBeEmpty();
+  expect(files.filter((file) => /\.\.\/tests\//.test(readFileSync(file, "utf8")))).toEqual([]);
 });
