@@ -2,16 +2,8 @@
 import { Boat } from "./library/boat.ts";
 import { type ConnectOptions, findTarget } from "./library/target.ts";
 
-export {
-  Boat,
-  type CallOptions,
-  type ClusterStatus,
-  type NodeStatus,
-  type PutOptions,
-  type Range,
-  type ReadOptions,
-  type WatchOptions,
-} from "./library/boat.ts";
+export { Boat, type PutOptions, type Range } from "./library/boat.ts";
+export type { CallOptions, ReadOptions } from "./library/calls.ts";
 export type { Change, Entry, Value } from "./library/entry.ts";
 export {
   AbortError,
@@ -24,9 +16,11 @@ export {
 } from "./library/errors.ts";
 export type { Lease } from "./library/lease.ts";
 export type { Held, Lock, LockOptions } from "./library/lock.ts";
+export type { ClusterStatus, NodeStatus } from "./library/status.ts";
 export type { ConnectOptions } from "./library/target.ts";
 export type { CallMessage } from "./library/tracing.ts";
 export type { Transaction, TxnCondition, TxnResult, TxnStep } from "./library/transaction.ts";
+export type { Watch, WatchOptions } from "./library/watch.ts";
 
 /**
  * Opens a client. It does not wait for the cluster: a call fails if no node answers within its timeout. A string is short for

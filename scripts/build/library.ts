@@ -47,8 +47,7 @@ const replacements: Readonly<Record<string, string>> = {
     import { crc32 as crc } from "node:zlib";
     export const crc32 = (bytes, seed = 0) => crc(bytes, seed);
     export const crc32OfRange = ({ bytes, from, to }, seed) => crc(bytes.subarray(from, to), seed);
-    export const crc32OfText = crc32;
-    export const formatHash = (sum) => sum.toString(16).padStart(8, "0");`,
+    export const crc32OfText = crc32;`,
 };
 
 const portable: BunPlugin = {

@@ -26,5 +26,3 @@ export function crc32OfRange(range: ByteRange, seed: number): number {
 
 /** The checksum of the text in UTF-8. */
 export const crc32OfText = (text: string, seed = 0): number => hash.crc32(text, seed);
-
-export const formatHash = (sum: number): string => sum.toString(16).padStart(8, "0");

@@ -42,6 +42,9 @@ export const isNodeId = (n: unknown): n is NodeId =>
 /** Formats a cluster id as twelve hex digits. */
 export const formatClusterId = (cluster: number): string => cluster.toString(16).padStart(12, "0");
 
+/** Formats the hash of a state machine as eight hex digits. */
+export const formatHash = (sum: number): string => sum.toString(16).padStart(8, "0");
+
 export function term(n: number): Term {
   assert(fitsUint48(n), "a term is an integer from 0 to 2^48 - 1");
   return n as Term;

@@ -1,8 +1,8 @@
 /** Errors that stop a server. A failed write or fsync is never retried (docs/file-format.md). */
 
-import { formatHash } from "../base/checksum.ts";
 import { OperatorError } from "../base/error.ts";
 import type { FeatureLevel, LogIndex, NodeId } from "../base/ids.ts";
+import { formatHash } from "../base/ids.ts";
 import type { RepairUnavailableReason } from "../protocol/peer-messages.ts";
 import type { DiskError } from "../storage/disk.ts";
 import { diskSuggestions } from "../storage/errors.ts";

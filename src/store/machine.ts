@@ -1,8 +1,7 @@
 /** The key-value store as the state machine of a replica. */
 
-import { formatHash } from "../base/checksum.ts";
 import type { FeatureLevel, Millis } from "../base/ids.ts";
-import { addMs, minTime, noDeadline } from "../base/ids.ts";
+import { addMs, formatHash, minTime, noDeadline } from "../base/ids.ts";
 import type { Sexp } from "../base/sexpr.ts";
 import { tagged } from "../base/sexpr.ts";
 import { firstLevel } from "../machine/feature-level.ts";

@@ -33,14 +33,14 @@ export const libraryMutants: readonly Mutant[] = [
   {
     name: "watch-misses-own-writes",
     why: "A write that is sent after the call of watch() is not reported, because the first revision is read after it.",
-    file: "library/boat.ts",
+    file: "library/calls.ts",
     before: "if (this.#startingWatch === null || isRead) submit();",
     after: "if (this.#startingWatch !== undefined) submit();",
   },
   {
     name: "aborted-write-reported-as-not-applied",
     why: "A write that was sent and then aborted is reported as having no effect.",
-    file: "library/boat.ts",
+    file: "library/calls.ts",
     before: "canHaveEffect = !isRead;",
     after: "",
   },
@@ -61,7 +61,7 @@ export const libraryMutants: readonly Mutant[] = [
   {
     name: "failed-settle-reports-no-effect",
     why: "A write that was applied is reported as not applied, and a retry applies it again.",
-    file: "library/boat.ts",
+    file: "library/calls.ts",
     before: `if (!(error instanceof BoatError) || error.applied === "unknown") throw error;`,
     after: "if (!(error instanceof BoatError) || error.code !== '') throw error;",
   },

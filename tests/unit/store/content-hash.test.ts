@@ -2,8 +2,7 @@
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
-import { formatHash } from "../../../src/base/checksum.ts";
-import { revision as toRevision } from "../../../src/base/ids.ts";
+import { formatHash, revision as toRevision } from "../../../src/base/ids.ts";
 import { storeLimits } from "../../../src/store/command.ts";
 import { computeContentHash } from "../../../src/store/content-hash.ts";
 import { createKeyspace, deleteKey, type Keyspace, putValue } from "../../../src/store/keyspace.ts";

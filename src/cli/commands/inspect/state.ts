@@ -5,8 +5,8 @@
  */
 
 import { bytesJson, keyJson } from "../../../base/bytes.ts";
-import { formatHash } from "../../../base/checksum.ts";
 import { exitCodes } from "../../../base/error.ts";
+import { formatHash } from "../../../base/ids.ts";
 import { formatSexp } from "../../../base/sexpr.ts";
 import type { Session } from "../../../machine/sessions.ts";
 import type { Reply } from "../../../store/command.ts";

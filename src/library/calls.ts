@@ -1,0 +1,230 @@
+/** What all calls of a client have in common: time limits, signals, tracing, and an error for each failure. */
+
+import { assert } from "../base/assert.ts";
+import { addMs, type Millis } from "../base/ids.ts";
+import {
+  formatNodeReports,
+  isAppliedReply,
+  type ReadConsistency,
+  type RequestId,
+  type RequestResult,
+} from "../client/request.ts";
+import {
+  type Client,
+  type ClientMachine,
+  type ClientTarget,
+  machineOf,
+} from "../platform/client.ts";
+import { isReadOperation, type Operation } from "../store/command.ts";
+import { untilAborted } from "./abort.ts";
+import {
+  AbortError,
+  BoatError,
+  checkLimits,
+  closedError,
+  rejectionError,
+  type SettledOutcome,
+  TimeoutError,
+} from "./errors.ts";
+import { describeOperation, isTraced, traced } from "./tracing.ts";
+
+/** Options of every call. */
+export type CallOptions = {
+  /** Ends the call. A write that was sent before may still take effect. */
+  readonly signal?: AbortSignal;
+  /** Time after which a call without a conclusive response fails. Default: that of `connect`. */
+  readonly timeoutMs?: number;
+};
+
+/** Options of `get`, `list` and `leader`. */
+export type ReadOptions = CallOptions & {
+  /** Read the store as it was at this revision. Default: the current one. */
+  readonly at?: number;
+  /**
+   * `false`: the first node that responds answers from its own copy. This is faster and works without a leader, but the answer can be outdated.
+   * Default: the result contains every write that was acknowledged before the call.
+   */
+  readonly linearizable?: boolean;
+};
+
+type SendOptions = {
+  readonly consistency?: ReadConsistency;
+  readonly retryOf?: RequestId | null;
+};
+
+type Committed = Extract<RequestResult, { kind: "committed" }>;
+
+export const callOptions: readonly (keyof CallOptions)[] = ["signal", "timeoutMs"];
+export const readOptions: readonly (keyof ReadOptions)[] = ["at", "linearizable", ...callOptions];
+
+/** @internal */
+export class Calls {
+  readonly client: Client;
+  readonly machine: ClientMachine;
+  readonly timeoutMs: number;
+  /** Added to the error if no node answers. */
+  readonly hint: string;
+  readonly #target: ClientTarget;
+  readonly #closed = new AbortController();
+  /** The last watch that has asked for its first revision. Later writes wait for the answer, because it must report them. */
+  #startingWatch: Promise<unknown> | null = null;
+
+  constructor(client: Client, target: ClientTarget, timeoutMs: number, hint: string) {
+    this.client = client;
+    this.#target = target;
+    this.machine = machineOf(target);
+    this.timeoutMs = timeoutMs;
+    this.hint = hint;
+  }
+
+  /** Aborted when the client is closed. */
+  get closed(): AbortSignal {
+    return this.#closed.signal;
+  }
+
+  close(): void {
+    if (this.#closed.signal.aborted) return;
+    this.#closed.abort();
+    this.client.timeOutAll();
+    this.client.close();
+  }
+
+  /** Writes are not sent before `start` has settled. */
+  holdWritesUntil(start: Promise<unknown>): void {
+    const onStarted = (): void => {
+      if (this.#startingWatch === starting) this.#startingWatch = null;
+    };
+    const starting = start.then(onStarted, onStarted);
+    this.#startingWatch = starting;
+  }
+
+  /** The nodes that the client knows now. Those that it was given may have left the cluster. */
+  currentTarget(): ClientTarget {
+    return { ...this.#target, nodes: this.client.report() };
+  }
+
+  read(operation: Operation, options: ReadOptions): Promise<Committed> {
+    const consistency = options.linearizable === false ? "stale" : "linearizable";
+    return this.send(operation, options, { consistency });
+  }
+
+  /** Throws if the call must not begin. */
+  checkCall(options: CallOptions): void {
+    checkLimits(options);
+    if (this.#closed.signal.aborted) throw closedError();
+    if (options.signal?.aborted === true) throw abortError(options.signal);
+  }
+
+  async send(
+    operation: Operation,
+    options: CallOptions,
+    how: SendOptions = {},
+  ): Promise<Committed> {
+    this.checkCall(options);
+    try {
+      if (!isTraced()) return await this.#request(operation, options, how);
+      const { name, subject } = describeOperation(operation);
+      return await traced(name, subject, () => this.#request(operation, options, how));
+    } catch (error) {
+      throw withStackOfCall(error);
+    }
+  }
+
+  #request(
+    operation: Operation,
+    { signal, timeoutMs = this.timeoutMs }: CallOptions,
+    { consistency = "linearizable", retryOf = null }: SendOptions,
+  ): Promise<Committed> {
+    const isRead = isReadOperation(operation);
+    const deadline = addMs(this.client.now, timeoutMs);
+    let canHaveEffect = false;
+    const response = new Promise<Committed>((resolve, reject) => {
+      const submit = (): void => {
+        if (this.#closed.signal.aborted) return reject(closedError());
+        if (signal?.aborted === true) return reject(abortError(signal));
+        canHaveEffect = !isRead;
+        this.client.submit({ operation, consistency, deadline, retryOf }, (result) => {
+          if (result.kind === "committed") resolve(result);
+          else reject(this.#toError(result, isRead));
+        });
+      };
+      if (this.#startingWatch === null || isRead) submit();
+      else void this.#endOf(this.#startingWatch, deadline).then(submit);
+    });
+    if (signal === undefined) return this.machine.wait(response);
+    const toError = (): AbortError =>
+      abortError(signal, canHaveEffect ? () => this.#outcomeOf(response) : undefined);
+    return this.machine.wait(untilAborted(response, signal, toError));
+  }
+
+  /** What happened to a write whose call was aborted. The client still waits for the response. */
+  async #outcomeOf(response: Promise<Committed>): Promise<SettledOutcome> {
+    try {
+      const { reply } = await this.machine.wait(response);
+      return { applied: isAppliedReply(reply) };
+    } catch (error) {
+      if (error instanceof BoatError) return error.settle();
+      throw error;
+    }
+  }
+
+  /** Resolves when the promise does, or at the deadline. */
+  async #endOf(promise: Promise<unknown>, deadline: Millis): Promise<void> {
+    let cancel = (): void => undefined;
+    const timeout = new Promise<void>((resolve) => {
+      cancel = this.client.clock.scheduleAt(deadline, resolve);
+    });
+    await Promise.race([promise, timeout]);
+    cancel();
+  }
+
+  #toError(result: Exclude<RequestResult, Committed>, isRead: boolean): BoatError {
+    if (result.kind === "rejected")
+      return this.#closed.signal.aborted ? closedError() : rejectionError(result, this.hint);
+    assert(result.kind === "unknown", "only a request to a node has another result");
+    const { requestId, nodes } = result;
+    return new TimeoutError(
+      `no response; the request may have been applied: ${formatNodeReports(nodes)}`,
+      {
+        code: "outcome-unknown",
+        applied: isRead ? "no" : "unknown",
+        settle: requestId === null ? undefined : () => this.#settle(requestId),
+      },
+    );
+  }
+
+  /** A no-op with the same id returns the reply of the request, or takes its place. */
+  async #settle(retryOf: RequestId): Promise<SettledOutcome> {
+    try {
+      const { reply } = await this.send({ kind: "noop" }, {}, { retryOf });
+      return { applied: isAppliedReply(reply) };
+    } catch (error) {
+      if (!(error instanceof BoatError) || error.applied === "unknown") throw error;
+      // The no-op had no effect. That says nothing about the request.
+      const { message, code } = error;
+      throw new BoatError(message, {
+        code,
+        applied: "unknown",
+        settle: () => this.#settle(retryOf),
+      });
+    }
+  }
+}
+
+/** An error is created where its response arrives. This replaces its stack, so that it names the line that made the call. */
+export function withStackOfCall(error: unknown): unknown {
+  if (error instanceof Error) Error.captureStackTrace(error, withStackOfCall);
+  return error;
+}
+
+/** `settle`: finds out whether the request took effect, if it was sent. */
+export const abortError = (
+  signal: AbortSignal,
+  settle?: () => Promise<SettledOutcome>,
+): AbortError =>
+  new AbortError("the call was aborted", {
+    code: "aborted",
+    applied: settle === undefined ? "no" : "unknown",
+    cause: signal.reason,
+    settle,
+  });
