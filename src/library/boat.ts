@@ -13,6 +13,7 @@ import {
   putOperation,
 } from "../store/command.ts";
 import { untilAborted } from "./abort.ts";
+import { checkArgument, checkFields, checkLimits } from "./arguments.ts";
 import {
   abortError,
   type CallOptions,
@@ -22,15 +23,7 @@ import {
   readOptions,
 } from "./calls.ts";
 import { decodeKey, type Entry, encodeKey, encodeValue, entryOf, type Value } from "./entry.ts";
-import {
-  BoatError,
-  checkArgument,
-  checkFields,
-  checkLimits,
-  conditionFailedError,
-  replyError,
-  toRevision,
-} from "./errors.ts";
+import { BoatError, conditionFailedError, replyError, toRevision } from "./errors.ts";
 import { Holdings } from "./holdings.ts";
 import type { Lease } from "./lease.ts";
 import type { Held, Lock, LockOptions } from "./lock.ts";

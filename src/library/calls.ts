@@ -17,10 +17,10 @@ import {
 } from "../platform/client.ts";
 import { isReadOperation, type Operation } from "../store/command.ts";
 import { untilAborted } from "./abort.ts";
+import { checkLimits } from "./arguments.ts";
 import {
   AbortError,
   BoatError,
-  checkLimits,
   closedError,
   rejectionError,
   type SettledOutcome,

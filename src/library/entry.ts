@@ -1,7 +1,8 @@
 /** Keys and values as the library's users see them. Keys are text; values are bytes, text or JSON. */
 
 import { encodeUtf8, fromBinaryString, toBinaryString } from "../base/bytes.ts";
-import { BoatError, checkArgument } from "./errors.ts";
+import { checkArgument } from "./arguments.ts";
+import { BoatError } from "./errors.ts";
 
 /** Bytes (also those of an ArrayBuffer) are stored as they are, text as UTF-8, and other objects and arrays as JSON. */
 export type Value = string | Uint8Array | object;

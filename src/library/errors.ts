@@ -93,38 +93,6 @@ export const conditionFailedError = (key: string, revision: number): ConditionFa
 export const invalidOperationError = (code: InvalidOperationReason): BoatError =>
   new BoatError(invalidOperationReasons[code], { code, applied: "no" });
 
-/** @internal For mistakes that the types do not prevent, or not in JavaScript. */
-export function checkArgument(isValid: boolean, rule: string): asserts isValid {
-  if (!isValid) throw new BoatError(rule, { code: "invalid-argument", applied: "no" });
-}
-
-/** @internal Throws a BoatError unless the value is an object with no other fields than these. Such a field would be ignored. */
-export function checkFields(value: object, fields: readonly string[]): void {
-  const isObject = typeof value === "object" && value !== null && !Array.isArray(value);
-  checkArgument(
-    isObject && Object.keys(value).every((field) => fields.includes(field)),
-    `the argument must be an object with no other fields than: ${fields.join(", ")}`,
-  );
-}
-
-/** A negative time has passed, as in `deadline - Date.now()`. */
-const isTime = (ms: number): boolean => typeof ms === "number" && !Number.isNaN(ms);
-
-/** @internal Throws a BoatError if a time limit or the signal cannot be used. A limit of NaN would never end. */
-export function checkLimits(options: {
-  readonly timeoutMs?: number;
-  readonly waitMs?: number;
-  readonly signal?: AbortSignal;
-}): void {
-  const { timeoutMs = 0, waitMs = 0, signal } = options;
-  checkArgument(isTime(timeoutMs), "`timeoutMs` must be a number");
-  checkArgument(isTime(waitMs), "`waitMs` must be a number");
-  checkArgument(
-    signal === undefined || typeof signal?.aborted === "boolean",
-    "`signal` must be an AbortSignal",
-  );
-}
-
 /** @internal Throws a BoatError if the number cannot be a revision. */
 export function toRevision(number: number): Revision {
   if (!isUint48(number)) throw invalidOperationError("number-out-of-range");

@@ -2,9 +2,10 @@
 
 import type { LockName } from "../client/lock-queue.ts";
 import { noLease } from "../store/command.ts";
+import { checkFields } from "./arguments.ts";
 import { type CallOptions, type Calls, callOptions, withStackOfCall } from "./calls.ts";
 import { encodeKey, encodeValue } from "./entry.ts";
-import { BoatError, checkFields, replyError } from "./errors.ts";
+import { BoatError, replyError } from "./errors.ts";
 import { Lease } from "./lease.ts";
 import { type Held, Lock, type LockOptions, lockLostError } from "./lock.ts";
 import { isTraced, traced } from "./tracing.ts";

@@ -8,6 +8,7 @@ import { parseSecrets } from "../platform/secret-text.ts";
 import type { SocketEvents } from "../platform/udp-socket.ts";
 import { clientUrl, readGreeting, WebSocketNetwork } from "../platform/websocket-network.ts";
 import { keysOf, type RoleKeys, wellKnownKeys } from "../protocol/encryption.ts";
+import { checkFields } from "./arguments.ts";
 import {
   type ClusterFile,
   hasUdp,
@@ -17,7 +18,7 @@ import {
   readKeys,
   readNodesVariable,
 } from "./environment.ts";
-import { BoatError, checkFields } from "./errors.ts";
+import { BoatError } from "./errors.ts";
 
 /** Options of `connect`. */
 export type ConnectOptions = {

@@ -7,8 +7,8 @@ import {
   type Reply,
   type TxnOperation,
 } from "../store/command.ts";
+import { checkArgument, checkFields } from "./arguments.ts";
 import { type Entry, encodeKey, encodeValue, entryOf, type Value } from "./entry.ts";
-import { checkArgument, checkFields } from "./errors.ts";
 
 /** A condition of a transaction: on the value or the revision of a key, or whether it exists. */
 export type TxnCondition = { readonly key: string } & (

@@ -4,16 +4,10 @@ import { nextRevision, previousRevision, type Revision } from "../base/ids.ts";
 import { WatchStream } from "../platform/watch-stream.ts";
 import { listAllKeys, storeLimits } from "../store/command.ts";
 import { addAbortListener } from "./abort.ts";
+import { checkFields, checkLimits } from "./arguments.ts";
 import type { Calls } from "./calls.ts";
 import { type Change, decodeKey, encodeKey, entryOf } from "./entry.ts";
-import {
-  BoatError,
-  checkFields,
-  checkLimits,
-  invalidOperationError,
-  replyError,
-  toRevision,
-} from "./errors.ts";
+import { BoatError, invalidOperationError, replyError, toRevision } from "./errors.ts";
 
 /** Options of `watch`. */
 export type WatchOptions = {
