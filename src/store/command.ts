@@ -63,6 +63,8 @@ export const storeLimits = {
   leasesMax: 100_000,
   /** Keys attached to one lease. */
   leaseKeysMax: 10_000,
+  /** Leases that one `leases-keep-alive` renews. */
+  renewedLeasesMax: 1000,
   /** Range of the TTL of a lease. */
   leaseMsMin: 100,
   leaseMsMax: 365 * 24 * 60 * 60 * 1000,
@@ -178,6 +180,8 @@ export type Operation =
   | { readonly kind: "lease-revoke"; readonly lease: LeaseId }
   /** Restarts the TTL of the lease. */
   | { readonly kind: "lease-keep-alive"; readonly lease: LeaseId }
+  /** Restarts the TTLs of those of the leases that exist. The ids can have any order. */
+  | { readonly kind: "leases-keep-alive"; readonly leases: readonly LeaseId[] }
   /** Lists the leases with ids greater than `after`. */
   | { readonly kind: "leases"; readonly after: LeaseId; readonly limit: number };
 
@@ -413,6 +417,8 @@ export type Reply =
   /** A lease with the requested id exists. Nothing was changed. */
   | { readonly kind: "lease-exists"; readonly lease: LeaseId }
   | { readonly kind: "lease-renewed"; readonly lease: LeaseId; readonly ttlMs: number }
+  /** All leases were renewed, except those in `unknown`, which do not exist or have ended. */
+  | { readonly kind: "leases-renewed"; readonly unknown: readonly LeaseId[] }
   | {
       readonly kind: "lease-revoked";
       readonly revision: Revision;

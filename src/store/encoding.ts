@@ -60,6 +60,7 @@ assert(
 export const key = byteString(keyBytesMax);
 export const value = bytes(valueBytesMax);
 const lease = uint;
+const renewedLeases = array(lease, storeLimits.renewedLeasesMax);
 const ttlMs = uint;
 const time = integer<Millis>(0, idLimits.uint48Max);
 
@@ -127,6 +128,7 @@ const operationFields = {
   leases: [14, { after: lease, limit: uint }],
   // From feature level 2 on (store/levels.ts).
   update: [15, { key, value: nullable(value), condition, expiry: nullable(updateExpiry) }],
+  "leases-keep-alive": [16, { leases: renewedLeases }],
 } as const;
 
 export const operationKinds: readonly string[] = Object.keys(operationFields);
@@ -231,6 +233,7 @@ export const replySchema: Schema<Reply> = union({
     },
   ],
   expired: [27, { leases: leaseIds(storeLimits.expiryLeasesMax), keys: uint }],
+  "leases-renewed": [28, { unknown: renewedLeases }],
 });
 
 /** Asserts that the operation is valid (validateOperation). */

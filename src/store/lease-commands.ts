@@ -50,6 +50,20 @@ export function applyLeaseCommand(
   return { kind: "lease-renewed", lease: lease.id, ttlMs: lease.ttlMs };
 }
 
+export function renewLeases(
+  { leases }: Keyspace,
+  { time }: EntryContext,
+  ids: readonly LeaseId[],
+): Reply {
+  const unknown: LeaseId[] = [];
+  for (const id of ids) {
+    const lease = leases.byId.get(id);
+    if (lease === undefined) unknown.push(id);
+    else keepAlive(leases, lease, time);
+  }
+  return { kind: "leases-renewed", unknown };
+}
+
 /** Returns the lease for a put. A TTL creates a new lease. If that is not possible, returns the reply to the put. */
 export function leaseForPut(
   { leases }: Keyspace,

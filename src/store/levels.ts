@@ -2,7 +2,7 @@
  * What each feature level (machine/feature-level.ts) means for the store.
  *
  *    1  the store of the first releases
- *    2  adds "update"
+ *    2  adds "update" and "leases-keep-alive"
  */
 import { must } from "../base/assert.ts";
 import { type FeatureLevel, featureLevel } from "../base/ids.ts";
@@ -26,6 +26,7 @@ const operationLevels: Readonly<Record<Operation["kind"], number>> = {
   "lease-keep-alive": 1,
   leases: 1,
   update: 2,
+  "leases-keep-alive": 2,
 };
 
 /** The lowest level that has the operation, and for a transaction all operations of both branches. */

@@ -48,6 +48,8 @@ import {
 type Field<Value = unknown> = {
   /** The option has no value: `(values)`. */
   readonly isFlag?: true;
+  /** The field is an array of all remaining values: `(leases-keep-alive 12 15)`. */
+  readonly isRepeated?: true;
   /** `where` names the option that contains the value, for errors. */
   parse(value: Sexp | undefined, where: string): Value;
   /** null: the option is left out, because the field has a value of another kind. */
@@ -80,6 +82,12 @@ const flagField: Field<boolean> = {
   parse: () => true,
   format: (isSet) => (isSet ? [] : null),
 };
+
+const repeatedField = (field: Field): Field => ({
+  isRepeated: true,
+  parse: field.parse,
+  format: (values) => (values as readonly unknown[]).flatMap((value) => field.format(value) ?? []),
+});
 
 /** A field that is a union. The option selects the kind, and contains its only field. */
 const variantField = (kind: string, name: string, field: Field): Field => ({
@@ -213,6 +221,12 @@ const syntaxes: Readonly<
     options: {},
     defaults: {},
   },
+  "leases-keep-alive": {
+    usage: "(leases-keep-alive 12 15)",
+    values: { leases: repeatedField(lease) },
+    options: {},
+    defaults: {},
+  },
   leases: {
     usage: "(leases)  (leases (after 12) (limit 10))",
     values: {},
@@ -291,6 +305,11 @@ function parseFields(parts: readonly Sexp[], { values, options, defaults }: Synt
   const fields: Record<string, unknown> = {};
   let at = 0;
   for (const [name, field] of Object.entries(values)) {
+    if (field.isRepeated === true) {
+      fields[name] = parts.slice(at).map((part) => field.parse(part, ""));
+      at = parts.length;
+      continue;
+    }
     const value = parts[at];
     if (name in defaults && (value === undefined || value.kind === "list")) continue;
     fields[name] = field.parse(value, "");
@@ -543,6 +562,8 @@ export function replyToSexp(reply: Reply): Sexp {
       return tagged(kind, symbol(reply.reason), tagged("operation", reply.operationIndex));
     case "lease-limit":
       return tagged(kind, symbol(reply.of));
+    case "leases-renewed":
+      return tagged(kind, tagged("unknown", ...reply.unknown));
     case "expired":
       return tagged(kind, tagged("leases", ...reply.leases), tagged("keys", reply.keys));
     default: {

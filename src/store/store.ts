@@ -53,6 +53,7 @@ import {
   type EntryContext,
   expireLeases,
   leaseForPut,
+  renewLeases,
 } from "./lease-commands.ts";
 import { listLeases } from "./leases.ts";
 import { limitsAt } from "./levels.ts";
@@ -179,6 +180,8 @@ function applyWrite(store: Store, context: EntryContext, operation: WriteOperati
     case "lease-revoke":
     case "lease-keep-alive":
       return applyLeaseCommand(store, context, operation);
+    case "leases-keep-alive":
+      return renewLeases(store, context, operation.leases);
     default:
       return unreachable(operation);
   }

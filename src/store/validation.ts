@@ -28,6 +28,7 @@ export const invalidOperationReasons = {
   "transaction-too-large":
     `a transaction can have at most ${txnOperationsMax} operations, ${storeLimits.compareNodesMax} comparisons ` +
     `nested ${storeLimits.compareDepthMax} deep, and ${valueBytesMax} bytes of keys and values`,
+  "too-many-leases": `one request can renew at most ${storeLimits.renewedLeasesMax} leases`,
   "ttl-out-of-range": `the TTL of a lease must be between ${formatDuration(storeLimits.leaseMsMin)} and ${formatDuration(storeLimits.leaseMsMax)}`,
 } as const;
 
@@ -90,6 +91,9 @@ export function validateOperation(operation: Operation): InvalidOperationReason 
     case "lease-revoke":
     case "lease-keep-alive":
       return validateNumber(operation.lease);
+    case "leases-keep-alive":
+      if (operation.leases.length > storeLimits.renewedLeasesMax) return "too-many-leases";
+      return operation.leases.every(isUint48) ? null : "number-out-of-range";
     default:
       return unreachable(operation);
   }

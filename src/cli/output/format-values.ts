@@ -130,6 +130,8 @@ export function describeOperation(operation: Operation): string {
       return `lease revoke ${operation.lease}`;
     case "lease-keep-alive":
       return `lease keep-alive ${operation.lease}`;
+    case "leases-keep-alive":
+      return `the renewal of ${pluralize(operation.leases.length, "lease")}`;
     case "leases":
       return "lease ls";
     default:

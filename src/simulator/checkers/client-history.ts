@@ -64,6 +64,7 @@ function toRegisterOperations(request: RequestRecord): readonly RegisterOperatio
     case "lease-grant":
     case "lease-revoke":
     case "lease-keep-alive":
+    case "leases-keep-alive":
     case "leases":
       return [];
     case "txn": {

@@ -16,10 +16,10 @@ import { Violation } from "./invariants.ts";
 import { repliesEqual, StoreModel, valuesEqual } from "./store-model.ts";
 
 /** Its own list of the commands of level 2, so that it shares no code with store/. */
-const hasUpdate = (operation: Operation): boolean =>
+const needsLevel2 = (operation: Operation): boolean =>
   operation.kind === "txn"
-    ? [...operation.success, ...operation.failure].some(hasUpdate)
-    : operation.kind === "update";
+    ? [...operation.success, ...operation.failure].some(needsLevel2)
+    : ["update", "leases-keep-alive"].includes(operation.kind);
 
 export class StoreChecker implements MachineModel {
   readonly reference: StoreModel;
@@ -38,7 +38,7 @@ export class StoreChecker implements MachineModel {
       reference.raiseLevel(entry.index, entry.body, this.#limitsAt(entry.body));
     if (entry.kind !== "command") return;
     const command = must(decodeCommand(entry.body), "a committed command can be decoded");
-    if (command.kind === "request" && hasUpdate(command.operation)) {
+    if (command.kind === "request" && needsLevel2(command.operation)) {
       this.#coverage.add("updates");
       if (reference.level === 1)
         throw new Violation("I28", `entry ${entry.index} is a command of level 2, at level 1`);

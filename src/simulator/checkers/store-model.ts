@@ -66,6 +66,7 @@ const deletedReply: Reply = { kind: "already-acknowledged" };
 
 function replySize(reply: Reply): number {
   if (reply.kind === "found") return 64 + reply.value.length;
+  if (reply.kind === "leases-renewed") return 64 + 8 * reply.unknown.length;
   if (reply.kind === "transacted") return sum([64, ...reply.replies.map(replySize)]);
   if (reply.kind !== "listed") return 64;
   return sum([64, ...reply.items.map(({ key, value }) => 64 + key.length + (value?.length ?? 0))]);
@@ -402,6 +403,11 @@ export class StoreModel {
       case "lease-revoke":
       case "lease-keep-alive":
         return this.#writeLease(at, operation);
+      case "leases-keep-alive": {
+        const unknown = operation.leases.filter((id) => this.leases.findOpen(id) === null);
+        for (const id of operation.leases) if (!unknown.includes(id)) this.leases.renew(id, at);
+        return { kind: "leases-renewed", unknown };
+      }
       default:
     }
     const { key } = operation;

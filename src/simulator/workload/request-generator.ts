@@ -57,7 +57,7 @@ export class RequestGenerator {
   /** Leases that the clients know, newest last. */
   readonly #leases: LeaseId[] = [];
   #valueCount = 0;
-  /** Decides which puts become updates. */
+  /** Decides which requests need feature level 2. */
   readonly #updateRandom: Random;
 
   constructor(world: StoreWorld, random: Random) {
@@ -252,8 +252,11 @@ export class RequestGenerator {
         return { kind: "delete-range", prefix: leasedKeyPrefix, from: key, to: "" };
       case 3:
       case 4:
-      case 5:
-        return { kind: "lease-keep-alive", lease };
+      case 5: {
+        if (this.#updateRandom.below(4) > 0) return { kind: "lease-keep-alive", lease };
+        const leases = this.#leases.filter(() => this.#updateRandom.below(3) === 0);
+        return { kind: "leases-keep-alive", leases };
+      }
       case 6:
         return { kind: "leases", after: random.below(2) * lease, limit: 1 + random.below(20) };
       case 7:

@@ -131,6 +131,7 @@ export const anyReply: fc.Arbitrary<Reply> = fc.oneof(
   }),
   fc.record({ kind: kind("lease-granted"), revision, lease: count }),
   fc.record({ kind: kind("lease-renewed"), lease: count, ttlMs: count }),
+  fc.record({ kind: kind("leases-renewed"), unknown: fc.array(count, { maxLength: 4 }) }),
   fc.record({ kind: kind("lease-revoked"), revision, lease: count, keys: count }),
   fc.record({ kind: kind("lease-limit"), of: fc.constantFrom("leases" as const, "keys" as const) }),
   fc.record({

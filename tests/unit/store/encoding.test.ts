@@ -184,6 +184,12 @@ const table: readonly (readonly [string, Operation, InvalidOperationReason | nul
     { kind: "leases", after: 0, limit: storeLimits.listKeysMax },
     null,
   ],
+  ["a renewal of 1,000 leases", { kind: "leases-keep-alive", leases: Array(1000).fill(7) }, null],
+  [
+    "a renewal of 1,001 leases",
+    { kind: "leases-keep-alive", leases: Array(1001).fill(7) },
+    "too-many-leases",
+  ],
   ["a list of leases with limit 0", { kind: "leases", after: 0, limit: 0 }, "limit-out-of-range"],
 ];
 
@@ -352,6 +358,15 @@ const item = [key, 3, 2, 1, 0, null];
 test("replies in their encoded form are accepted", () => {
   const valid = [reply("listed", 3, [item], key), reply("transacted", 1, 0, [reply("absent")])];
   for (const fields of valid) expect(replySchema.decode(packValue(fields))).not.toBeNull();
+});
+
+test("the renewal of many leases and its reply have fixed codes", () => {
+  expect(decodeCommand(packValue([1, 1, 1, 0, [16, [15, 12]]]))).toMatchObject({
+    operation: { kind: "leases-keep-alive", leases: [15, 12] },
+  });
+  expect(replySchema.decode(packValue([28, [12]]))).toEqual({
+    ...{ kind: "leases-renewed", unknown: [12] },
+  });
 });
 
 const malformedReplies: readonly (readonly [string, readonly unknown[]])[] = [

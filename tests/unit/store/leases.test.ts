@@ -90,6 +90,16 @@ describe("a lease", () => {
     expect(bench.keys).toEqual(["a"]);
   });
 
+  test("is renewed together with others, also if some of them are unknown", () => {
+    const bench = new Bench();
+    const [a, b, c] = [bench.grant(100, 500), bench.grant(100, 500), bench.grant(100, 500)];
+    expect(bench.at(400, { kind: "leases-keep-alive", leases: [c, 99, a] })).toEqual({
+      ...{ kind: "leases-renewed", unknown: [99] },
+    });
+    expect(bench.expire(899, a, b, c)).toMatchObject({ leases: [b] });
+    expect(bench.expire(900, a, c)).toMatchObject({ leases: [a, c] });
+  });
+
   test("that has ended is unknown, and a duplicated expiry has no effect", () => {
     const bench = new Bench();
     const lease = bench.grant(100, 500);

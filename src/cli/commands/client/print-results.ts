@@ -154,6 +154,13 @@ function effectOf(operation: Operation, reply: Reply, colors: Colors): Effect | 
       const lines = [`lease ${lease} renewed, expires in ${formatDuration(ttlMs)}`];
       return { lines, data: { lease, ttlMs } };
     }
+    case "leases-keep-alive": {
+      if (reply.kind !== "leases-renewed") return null;
+      const { unknown } = reply;
+      const renewed = `${pluralize(operation.leases.length - unknown.length, "lease")} renewed`;
+      const rest = unknown.length === 0 ? "" : `, unknown: ${unknown.join(" ")}`;
+      return { lines: [`${renewed}${rest}`], data: { unknown } };
+    }
     case "lease-revoke": {
       if (reply.kind !== "lease-revoked") return null;
       const { lease, keys } = reply;

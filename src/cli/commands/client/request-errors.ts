@@ -421,6 +421,7 @@ const suggestions: Readonly<Record<InvalidOperationReason, string>> = {
   "transaction-too-large":
     "split it into several transactions, if they need not be atomic together",
   "limit-out-of-range": "continue the list after its last key",
+  "too-many-leases": "renew the leases in several requests",
   "ttl-out-of-range": "use another TTL, like 30s",
 };
 
