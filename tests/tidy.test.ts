@@ -173,6 +173,15 @@ test("a node has no signals, exit codes or child processes", () => {
   }
 });
 
+test("the library and the client know no processes or signals of the system", () => {
+  for (const file of files.filter((one) => ["library", "client"].includes(layerOf(one)))) {
+    const text = withoutComments(readFileSync(join(root, file), "utf8"));
+    expect(text, file).not.toMatch(
+      /\bSIG[A-Z]|process\.(on|exit|kill|pid)|spawn|child.process|onExit/,
+    );
+  }
+});
+
 test("each rule reports a violation", () => {
   expect(
     findCircle(

@@ -3,7 +3,12 @@
  * not end the process.
  */
 
-import { duplicateSignalMs } from "../client/locked-command.ts";
+/**
+ * One Ctrl-C can arrive twice (from the terminal, and forwarded by a parent process such as npm),
+ * or after it has already ended the command. A second Ctrl-C of the user comes later than this.
+ */
+export const duplicateSignalMs = 300;
+
 import { interruptibleBy } from "../platform/interruptible.ts";
 
 const signalNames = ["SIGINT", "SIGTERM", "SIGHUP"] as const;

@@ -6,9 +6,9 @@
 import { must } from "../base/assert.ts";
 import { exitCodes, OperatorError } from "../base/error.ts";
 import type { NodeId } from "../base/ids.ts";
-import type { ProcessExit } from "../client/locked-command.ts";
 import type { Partition } from "../gateway/control-action.ts";
 import { type BlockedLinks, noBlockedLinks } from "../node/link-filter.ts";
+import type { ProcessExit } from "../platform/child-process.ts";
 import type { NodeProcess } from "./node-process.ts";
 
 type ProcessState = "running" | "paused" | "stopped" | "killed" | "failed" | "not-started";

@@ -1,7 +1,7 @@
-/** Locks and elections: a function, or the time until `release`, takes the place of the command in `client lock`. */
+/** Locks, semaphores and elections (client/lock-holder.ts), as promises and abort signals. */
 import { must } from "../base/assert.ts";
+import { LockHolder, type LockListener, type LockOutcome } from "../client/lock-holder.ts";
 import { formatLockName, type LockName, queuePrefix } from "../client/lock-queue.ts";
-import type { LockedCommandResult } from "../client/locked-command.ts";
 import { formatNodeReports } from "../client/request.ts";
 import type { Client, ClientMachine } from "../platform/client.ts";
 import { LockRunner } from "../platform/lock-runner.ts";
@@ -58,7 +58,7 @@ const defaultTtlMs = 10_000;
 /** A lock that is held until it is released, or until its signal is aborted. */
 export class Lock implements Held {
   readonly #request: LockRequest;
-  readonly #runner: LockRunner;
+  readonly #runner: LockRunner<LockHolder>;
   readonly #lost = new AbortController();
   readonly #acquired = deferred<Lock>();
   readonly #ended = deferred<boolean>();
@@ -71,15 +71,24 @@ export class Lock implements Held {
     const { ttlMs = defaultTtlMs } = request;
     const waitMs = Math.max(0, request.waitMs ?? Number.POSITIVE_INFINITY);
     this.#request = request;
+    const options = {
+      prefix,
+      value,
+      limit,
+      ttlMs,
+      waitMs,
+      requestTimeoutMs,
+      random: machine.random(),
+    };
+    const listener: LockListener = {
+      onWaiting: () => undefined,
+      onHeld: ({ token }) => this.#onAcquired(token),
+      onLost: () => this.#onLost(),
+      onEnd: (outcome) => this.#onEnd(outcome),
+    };
     this.#runner = new LockRunner(
       client,
-      { prefix, value, limit, ttlMs, waitMs, requestTimeoutMs, random: machine.random() },
-      {
-        start: ({ token }) => this.#onAcquired(token),
-        signal: () => this.#onLost(),
-        onWaiting: () => undefined,
-        onEnd: (result) => this.#onEnd(result),
-      },
+      (connection) => new LockHolder(options, { ...connection, ...listener }, client.clock.now()),
     );
     addAbortListener(request.signal, this.#onAborted);
     addAbortListener(request.closed, this.#onClosed);
@@ -113,7 +122,7 @@ export class Lock implements Held {
   end(): Promise<boolean> {
     if (!this.#isReleasing) {
       this.#isReleasing = true;
-      this.#runner.command.onExit({ code: 0, signal: null }, this.#request.client.clock.now());
+      this.#runner.holder.release(this.#request.client.clock.now());
       this.#runner.step();
     }
     return this.#request.machine.wait(this.#ended.promise);
@@ -133,11 +142,12 @@ export class Lock implements Held {
     this.#lost.abort(lockLostError(this.#request.name));
   }
 
-  #onEnd(result: LockedCommandResult): void {
+  #onEnd(result: LockOutcome): void {
     this.#request.signal?.removeEventListener("abort", this.#onAborted);
     this.#request.closed.removeEventListener("abort", this.#onClosed);
     this.#runner.stop();
-    this.#ended.resolve(result.kind === "ran");
+    this.#ended.resolve(result.kind === "released");
+    if (result.kind === "lost") this.#onLost();
     this.#acquired.reject(notAcquiredError(this.#request, result));
   }
 
@@ -151,7 +161,7 @@ export class Lock implements Held {
         cause: signal?.reason,
       }),
     );
-    this.#runner.command.onSignal("SIGTERM", client.clock.now());
+    this.#runner.holder.release(client.clock.now());
     this.#runner.step();
   };
 
@@ -171,10 +181,7 @@ export const lockLostError = (name: LockName): LockLostError =>
     applied: "unknown",
   });
 
-function notAcquiredError(
-  { name, client, hint }: LockRequest,
-  result: LockedCommandResult,
-): BoatError {
+function notAcquiredError({ name, client, hint }: LockRequest, result: LockOutcome): BoatError {
   const failed = "result" in result ? result.result : null;
   if (failed?.kind === "committed") return replyError(failed.reply);
   if (failed?.kind === "rejected") return rejectionError(failed, hint);

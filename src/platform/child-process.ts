@@ -15,8 +15,16 @@
 import { closeSync, openSync, readdirSync, readFileSync } from "node:fs";
 import { constants } from "node:os";
 import { errorCode, errorMessage, exitCodes, OperatorError } from "../base/error.ts";
-import type { ForwardedSignal, ProcessExit } from "../client/locked-command.ts";
 import { type OrphanReaper, startOrphanReaper } from "./orphan-reaper.ts";
+
+/** These signals ask a process to end. */
+export const terminationSignals = ["SIGINT", "SIGTERM", "SIGHUP", "SIGQUIT"] as const;
+/** The signals that a supervisor passes on to its command. */
+export const forwardedSignals = [...terminationSignals, "SIGUSR1", "SIGUSR2"] as const;
+export type ForwardedSignal = (typeof forwardedSignals)[number];
+
+/** How a process ended. Exactly one field is not null. */
+export type ProcessExit = { readonly code: number | null; readonly signal: string | null };
 
 export type ChildProcessSignal = ForwardedSignal | "SIGKILL" | "SIGCONT" | "SIGSTOP";
 

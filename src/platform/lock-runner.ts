@@ -1,41 +1,29 @@
-/**
- * Runs a `LockedCommand` (client/locked-command.ts) on a client: sends its requests, and calls it when something is due.
- */
-import {
-  LockedCommand,
-  type LockedCommandEffects,
-  type LockedCommandOptions,
-} from "../client/locked-command.ts";
+/** Runs a `LockHolder` (client/lock-holder.ts), or what wraps one, on a client: sends its requests, and calls it when something is due. */
+import type { LockConnection, LockHolder } from "../client/lock-holder.ts";
 import type { Client } from "./client.ts";
 import { EventLoop } from "./event-loop.ts";
 
-export class LockRunner {
+export class LockRunner<Holder extends Pick<LockHolder, "step" | "wakeAt">> {
   /** Call `step` after each of its events. */
-  readonly command: LockedCommand;
+  readonly holder: Holder;
   readonly #loop: EventLoop;
 
   constructor(
     client: Pick<Client, "clock" | "submit">,
-    options: LockedCommandOptions,
-    effects: Omit<LockedCommandEffects, "submit">,
+    create: (connection: LockConnection) => Holder,
   ) {
     const { clock } = client;
     this.#loop = new EventLoop(clock, (now) => {
-      this.command.step(now);
-      return this.command.wakeAt(now);
+      this.holder.step(now);
+      return this.holder.wakeAt(now);
     });
-    this.command = new LockedCommand(
-      options,
-      {
-        ...effects,
-        submit: (request, onResult) =>
-          client.submit(request, (result) => {
-            onResult(result, clock.now());
-            this.step();
-          }),
-      },
-      clock.now(),
-    );
+    this.holder = create({
+      submit: (request, onResult) =>
+        client.submit(request, (result) => {
+          onResult(result, clock.now());
+          this.step();
+        }),
+    });
   }
 
   readonly step = (): void => this.#loop.run();

@@ -6,14 +6,14 @@ export const libraryMutants: readonly Mutant[] = [
     name: "lost-lock-not-signalled",
     why: "The holder of a lost lock continues while another client holds the lock.",
     file: "library/lock.ts",
-    before: "signal: () => this.#onLost(),",
-    after: "signal: () => undefined,",
+    before: "onLost: () => this.#onLost(),",
+    after: "onLost: () => undefined,",
   },
   {
     name: "work-under-lost-lock-succeeds",
     why: "The lock was lost while the function ran, and the caller is not told.",
     file: "library/lock.ts",
-    before: `this.#ended.resolve(result.kind === "ran");`,
+    before: `this.#ended.resolve(result.kind === "released");`,
     after: "this.#ended.resolve(true);",
   },
   {

@@ -1,7 +1,6 @@
 /** `Signals`. */
 import { expect, test } from "bun:test";
-import { Signals } from "../../../src/cli/signals.ts";
-import { duplicateSignalMs } from "../../../src/client/locked-command.ts";
+import { duplicateSignalMs, Signals } from "../../../src/cli/signals.ts";
 
 test("a signal that arrives twice at once is delivered once; a later one is delivered again", async () => {
   let now = 0;

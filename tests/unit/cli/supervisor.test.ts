@@ -2,10 +2,10 @@
 import { describe, expect, test } from "bun:test";
 import { OperatorError } from "../../../src/base/error.ts";
 import { type NodeId, nodeId } from "../../../src/base/ids.ts";
-import type { ProcessExit } from "../../../src/client/locked-command.ts";
 import type { NodeProcess, NodeSignal } from "../../../src/devcluster/node-process.ts";
 import { Supervisor, type SupervisorEvent } from "../../../src/devcluster/supervisor.ts";
 import type { BlockedLinks } from "../../../src/node/link-filter.ts";
+import type { ProcessExit } from "../../../src/platform/child-process.ts";
 
 /** Exits on SIGKILL, and on SIGTERM unless it is paused or hangs. */
 class FakeNode implements NodeProcess {

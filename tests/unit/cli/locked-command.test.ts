@@ -13,15 +13,14 @@ import {
   term,
   revision as toRevision,
 } from "../../../src/base/ids.ts";
-import type { LockRequest } from "../../../src/client/lock-client.ts";
-import { queuePrefix, waiterKey } from "../../../src/client/lock-queue.ts";
 import {
-  type ForwardedSignal,
   LockedCommand,
   type LockedCommandResult,
-  type ProcessExit,
-} from "../../../src/client/locked-command.ts";
+} from "../../../src/cli/commands/client/locked-command.ts";
+import type { LockRequest } from "../../../src/client/lock-client.ts";
+import { queuePrefix, waiterKey } from "../../../src/client/lock-queue.ts";
 import type { RequestResult } from "../../../src/client/request.ts";
+import type { ForwardedSignal, ProcessExit } from "../../../src/platform/child-process.ts";
 import type { KeyVersion, Reply } from "../../../src/store/command.ts";
 import { foundReply, keyVersion, listedReply } from "../../harness/key-versions.ts";
 

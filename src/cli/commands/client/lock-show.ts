@@ -1,0 +1,104 @@
+/** `--show` of `client lock` and `client elect`: prints the holders and the processes that wait. */
+import { bytesJson, emptyBytes, keyJson } from "../../../base/bytes.ts";
+import { exitCodes, OperatorError } from "../../../base/error.ts";
+import { noRevision, type Revision } from "../../../base/ids.ts";
+import {
+  formatLockName,
+  inQueueOrder,
+  isWaiterKey,
+  type LockName,
+  queuePrefix,
+} from "../../../client/lock-queue.ts";
+import { type KeyVersion, listAllKeys } from "../../../store/command.ts";
+import { formatValue } from "../../output/format-values.ts";
+import type { OperationScope } from "./context.ts";
+import { readPages } from "./read-commands.ts";
+
+type ShownLock = { readonly lock: LockName; readonly limit: number };
+
+export const formatHolder = ({ value, revision }: Pick<KeyVersion, "value" | "revision">): string =>
+  `${formatOwner(value)} (token ${revision})`;
+
+/** The text that the owner passed with `--as`. */
+export const formatOwner = (value: Uint8Array | null): string =>
+  value === null || value.length === 0 ? "unnamed" : formatValue(value);
+
+type LockQueueState = {
+  /** In queue order: the first entry holds the lock. */
+  readonly entries: readonly KeyVersion[];
+  /** Revision at which the queue was read. */
+  readonly revision: Revision;
+};
+
+export async function readLockQueue(
+  scope: OperationScope,
+  lock: LockName,
+): Promise<LockQueueState> {
+  const prefix = queuePrefix(lock);
+  const operation = { ...listAllKeys, prefix, includeValues: true };
+  const entries: KeyVersion[] = [];
+  let revision = noRevision;
+  for await (const page of readPages(scope, { operation })) {
+    for (const item of page.items) if (isWaiterKey(prefix, item.key)) entries.push(item);
+    revision = page.revision ?? revision;
+  }
+  return { entries: inQueueOrder(entries), revision };
+}
+
+/** Fails with exit code 1 if the lock is not held. */
+export async function printLockQueue(scope: OperationScope, options: ShownLock): Promise<void> {
+  const { lock, limit } = options;
+  const queue = await readLockQueue(scope, lock);
+  const holders = queue.entries.slice(0, limit);
+  const waiting = queue.entries.slice(limit);
+  const [holder] = holders;
+  if (holder === undefined) throw notHeldError(options);
+  const role = lock.kind === "elect" ? "leads" : "holds";
+  const format = ({ revision, value }: KeyVersion, state: string): string =>
+    `${revision}  ${state}  ${formatOwner(value)}`;
+  await scope.context.output.print({
+    text: () =>
+      [
+        ...holders.map((entry) => format(entry, role)),
+        ...waiting.map((entry) => format(entry, "waits")),
+      ].join("\n"),
+    json: () => ({
+      ok: true,
+      name: lock.name,
+      ...(lock.kind === "semaphore"
+        ? { holders: holders.map(queueEntryJson) }
+        : { holder: queueEntryJson(holder) }),
+      waiting: waiting.map(queueEntryJson),
+      revision: queue.revision,
+    }),
+  });
+}
+
+export const queueEntryJson = ({ key, revision, lease, value }: KeyVersion) => ({
+  token: revision,
+  lease,
+  owner: bytesJson(value ?? emptyBytes),
+  key: keyJson(key),
+});
+
+/** `client lock build --limit 3 --show`. */
+export const suggestLockCommand = ({ lock, limit }: ShownLock, ...flags: readonly string[]) => ({
+  command: `client ${lock.kind === "elect" ? "elect" : "lock"}`,
+  args: [lock.name],
+  flags: [...(lock.kind === "semaphore" ? ["--limit", `${limit}`] : []), ...flags],
+});
+
+const notHeldError = (options: ShownLock): OperatorError => {
+  const { lock } = options;
+  return new OperatorError({
+    code: "not-held",
+    message:
+      lock.kind === "elect"
+        ? `election ${JSON.stringify(lock.name)} has no leader`
+        : `${formatLockName(lock)} is not held`,
+    reason: "no process holds it or waits for it",
+    suggestions: [suggestLockCommand(options, ...(lock.kind === "elect" ? [] : ["--", "COMMAND"]))],
+    exitCode: exitCodes.negative,
+    effect: "nothing to show",
+  });
+};
