@@ -2,16 +2,17 @@
  * `client get`, `client ls` and `client history`. All pages of a long list are read at the revision of
  * the first page. If that revision is compacted meanwhile, the list fails.
  */
-import { must } from "../../../base/assert.ts";
+
 import { keyJson } from "../../../base/bytes.ts";
 import { noRevision, type Revision } from "../../../base/ids.ts";
 import type { ReadConsistency } from "../../../client/request.ts";
+import * as pages from "../../../platform/pages.ts";
 import {
   getOperation,
   type KeyVersion,
   type ListOperation,
   listAllKeys,
-  storeLimits,
+  type Operation,
 } from "../../../store/command.ts";
 import {
   argument,
@@ -111,6 +112,7 @@ export const listCommand = command({
     to: option("End of the range (exclusive)", rangeEndType),
     values: flag("Print the values too"),
     limit: option("Maximum number of keys (default: all)", countIn({ min: 1, max: limitMax })),
+    reverse: flag("Begin with the last key"),
     at: option("List the keys at this revision (default: the current one)", atRevision),
     latest: flag("Read each page of a long list in its latest state, not all at one revision"),
     ...consistencyArgs,
@@ -120,6 +122,7 @@ export const listCommand = command({
     "rusty-boat client ls": "list all keys, one per line",
     "rusty-boat client ls user/ --values --limit 20": "list 20 keys with their values",
     "rusty-boat client ls --from user/b --to user/d": "list a range",
+    "rusty-boat client ls log/ --reverse --limit 5": "list the last 5 keys",
     "rusty-boat client ls --json | jq -r '.items[].key'": "for scripts",
   },
   run(call) {
@@ -127,7 +130,13 @@ export const listCommand = command({
     const isLatest = pickExclusive(call, ["--at", "--latest"]) === "--latest";
     const keysMax = args.limit ?? Number.POSITIVE_INFINITY;
     const operation = listOperation(isLatest ? { ...args, at: undefined } : args);
-    const listing = { operation, isLatest, keysMax, ...parseConsistency(call) };
+    const listing = {
+      operation,
+      isLatest,
+      isReversed: args.reverse,
+      keysMax,
+      ...parseConsistency(call),
+    };
     return withConnection(call, (scope) => listAll(scope, listing));
   },
 });
@@ -148,12 +157,7 @@ export const listOperation = (args: {
   includeValues: args.values === true,
 });
 
-export type ListRequest = ReadOptions & {
-  readonly operation: ListOperation;
-  /** Read each page in its latest state. Default: all pages show the revision of the first one. */
-  readonly isLatest?: boolean;
-  readonly keysMax?: number;
-};
+export type ListRequest = ReadOptions & pages.PageOptions & { readonly operation: ListOperation };
 
 /**
  * `revision`: that of all pages; null if each page has its own. `ageMs`: staleness of a stale read.
@@ -166,23 +170,14 @@ type ListPage = Pick<ListResult, "items" | "hasMore" | "revision" | "ageMs">;
  */
 export async function* readPages(
   scope: OperationScope,
-  { operation: firstPage, isLatest, keysMax = Number.POSITIVE_INFINITY, ...options }: ListRequest,
+  { operation: first, isLatest, isReversed, keysMax, ...options }: ListRequest,
 ): AsyncGenerator<ListPage> {
-  let { revision } = firstPage;
-  let after = "";
-  let keysRead = 0;
-  for (;;) {
-    const limit = Math.min(storeLimits.listKeysMax, keysMax - keysRead);
-    const operation: ListOperation = { ...firstPage, after, limit, revision };
-    const result = await executeExpecting(scope, { ...options, operation }, "listed");
-    const { items, continueAfter } = result.reply;
-    const hasMore = continueAfter !== null;
-    if (isLatest !== true) revision = result.reply.revision;
-    keysRead += items.length;
-    yield { items, hasMore, revision: isLatest === true ? null : revision, ageMs: result.ageMs };
-    if (continueAfter === null || keysRead >= keysMax) return;
-    after = continueAfter;
-  }
+  const read = async (operation: ListOperation) => {
+    const { reply, ageMs } = await executeExpecting(scope, { ...options, operation }, "listed");
+    return { ...reply, ageMs };
+  };
+  for await (const page of pages.readPages(read, first, { isLatest, isReversed, keysMax }))
+    yield { ...page, revision: isLatest === true ? null : page.revision };
 }
 
 /** Number of attempts to read a complete list at one revision for JSON. */
@@ -241,17 +236,9 @@ export const historyCommand = command({
     const { key, limit } = call.args;
     const readOptions = parseConsistency(call);
     return withConnection(call, async (scope) => {
-      const items: KeyVersion[] = [];
-      for (let before = noRevision; ; ) {
-        const pageLimit = Math.min(limit - items.length, storeLimits.listKeysMax);
-        const operation = { kind: "history", key, before, limit: pageLimit } as const;
-        const request = { operation, ...readOptions };
-        const { reply } = await executeExpecting(scope, request, "history");
-        for (const item of reply.items) items.push(item);
-        if (!reply.hasMore || items.length >= limit)
-          return printHistory(scope, key, { ...reply, items });
-        before = must(items.at(-1), "a page that is not the last one has a version").revision;
-      }
+      const read = async (operation: Operation) =>
+        (await executeExpecting(scope, { operation, ...readOptions }, "history")).reply;
+      return printHistory(scope, key, await pages.readHistory(read, key, limit));
     });
   },
 });

@@ -1,0 +1,101 @@
+/**
+ * Reads that take several requests: a node returns at most one page of keys or versions at a time. The caller
+ * passes a function that sends one request, and throws its own error if there is no reply of the expected kind.
+ */
+import { must } from "../base/assert.ts";
+import { noRevision } from "../base/ids.ts";
+import { type ListedReply, nextPage } from "../client/pages.ts";
+import {
+  type KeyVersion,
+  type ListOperation,
+  type Operation,
+  type Reply,
+  storeLimits,
+} from "../store/command.ts";
+
+type HistoryReply = Extract<Reply, { kind: "history" }>;
+
+/** A reply, with the fields that the caller has added to it. `hasMore`: the range has further keys. It can be empty. */
+export type Page<Listed extends ListedReply = ListedReply> = Listed & { readonly hasMore: boolean };
+
+type ReadPage<Listed> = (operation: ListOperation) => Promise<Listed>;
+
+export type PageOptions = {
+  /** Keys in all pages together. Default: all keys. */
+  readonly keysMax?: number | undefined;
+  /** Read each page in its latest state. Default: all pages show the revision of the first one. */
+  readonly isLatest?: boolean | undefined;
+  /** Begin with the last key of the range. */
+  readonly isReversed?: boolean | undefined;
+};
+
+/** Yields at least one page. `first.limit` is the size of a page. */
+export function readPages<Listed extends ListedReply>(
+  read: ReadPage<Listed>,
+  first: ListOperation,
+  options: PageOptions = {},
+): AsyncGenerator<Page<Listed>, void> {
+  return (options.isReversed === true ? readBackwards : readForwards)(read, first, options);
+}
+
+async function* readForwards<Listed extends ListedReply>(
+  read: ReadPage<Listed>,
+  first: ListOperation,
+  { keysMax = Number.POSITIVE_INFINITY, isLatest = false }: PageOptions,
+): AsyncGenerator<Page<Listed>, void> {
+  let remaining = keysMax;
+  for (let next: ListOperation | null = first; next !== null && remaining > 0; ) {
+    const page: Listed = await read({ ...next, limit: Math.min(first.limit, remaining) });
+    remaining -= page.items.length;
+    next = nextPage(first, isLatest ? { ...page, revision: noRevision } : page);
+    yield { ...page, hasMore: next !== null };
+  }
+}
+
+/** The store lists keys only in ascending order. So this reads all keys, and then the values of the last ones. */
+async function* readBackwards<Listed extends ListedReply>(
+  read: ReadPage<Listed>,
+  first: ListOperation,
+  { keysMax = Number.POSITIVE_INFINITY, isLatest }: PageOptions,
+): AsyncGenerator<Page<Listed>, void> {
+  const all = await joinPages(readForwards(read, { ...first, includeValues: false }, { isLatest }));
+  const start = Math.max(0, all.items.length - keysMax);
+  let end = all.items.length;
+  do {
+    const from = Math.max(start, end - first.limit);
+    let page = { ...all, items: all.items.slice(from, end) as readonly KeyVersion[] };
+    if (first.includeValues && end > from) {
+      const range = { from: all.items[from]!.key, to: all.items[end]?.key ?? first.to };
+      const revision = isLatest === true ? noRevision : all.revision;
+      page = await joinPages(readForwards(read, { ...first, ...range, revision }, { isLatest }));
+    }
+    yield { ...page, items: page.items.toReversed().slice(0, end - start), hasMore: from > 0 };
+    end = from;
+  } while (end > start);
+}
+
+/** The last page, with the items of all pages. */
+export async function joinPages<Joined extends { readonly items: readonly KeyVersion[] }>(
+  pages: AsyncIterable<Joined>,
+): Promise<Joined> {
+  const items: KeyVersion[] = [];
+  let last: Joined | undefined;
+  for await (last of pages) items.push(...last.items);
+  return { ...must(last, "a list has a page"), items };
+}
+
+/** The versions of a key, the newest first. */
+export async function readHistory(
+  read: (operation: Extract<Operation, { kind: "history" }>) => Promise<HistoryReply>,
+  key: string,
+  versionsMax: number,
+): Promise<HistoryReply> {
+  const items: KeyVersion[] = [];
+  for (let before = noRevision; ; ) {
+    const limit = Math.min(versionsMax - items.length, storeLimits.listKeysMax);
+    const reply = await read({ kind: "history", key, before, limit });
+    items.push(...reply.items);
+    if (!reply.hasMore || items.length >= versionsMax) return { ...reply, items };
+    before = must(items.at(-1), "a page that is not the last one has a version").revision;
+  }
+}
