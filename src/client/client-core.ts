@@ -47,9 +47,11 @@ import type {
   Rejection,
   Request,
   RequestHandle,
+  RequestStage,
   UnknownReason,
 } from "./request.ts";
 import { ClientSession, type ClientSessionLimits } from "./session.ts";
+import { timeoutReason } from "./timeout-reason.ts";
 import { clientLimits, clientTiming, exponentialBackoff, RttEstimator } from "./timing.ts";
 import { ClientTransport, type ClientTransportOptions, type ServerMessage } from "./transport.ts";
 
@@ -657,10 +659,26 @@ export class ClientCore {
     else pending.deadline = waiting.deadline;
   }
 
-  #timeoutReason({ spec, submittedAt, wasBusy }: PendingRequest): Rejection {
-    const nodes = spec.kind === "node-query" ? [spec.node] : this.#nodes.all;
-    if (nodes.every((node) => node.lastResponseAt < submittedAt)) return { kind: "unreachable" };
-    return { kind: wasBusy ? "busy" : "no-leader" };
+  #timeoutReason(pending: PendingRequest): Rejection {
+    const { spec, submittedAt, wasBusy, requestId, attemptCount } = pending;
+    const { target, isConfirmed } = this.#leaderFinder;
+    const node = pending.lastAttempt?.node ?? target;
+    const stageOf = (): RequestStage => {
+      if (spec.kind === "command" && requestId === null) {
+        if (this.#session === null || this.#internal.register !== null) return "session";
+        if (this.#session.state(this.#now) !== "open") return "window";
+      }
+      if (node.lastChunkAt >= submittedAt || this.#transport.pendingTransfers(node) > 0)
+        return "transfer";
+      return attemptCount === 0 ? "unsent" : "sent";
+    };
+    return timeoutReason({
+      nodes: spec.kind === "node-query" ? [spec.node] : this.#nodes.all,
+      wasDenied: spec.kind === "read" && !requiresLeader(spec) && pending.pauses > 0 && !wasBusy,
+      confirmedLeader: isConfirmed ? target : null,
+      needsLeader: spec.kind !== "read" || spec.consistency !== "stale" || spec.ageMsMax !== null,
+      ...{ stage: stageOf(), wasBusy, submittedAt, now: this.#now },
+    });
   }
 }
 

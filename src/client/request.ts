@@ -81,10 +81,23 @@ export type Rejection =
   | { readonly kind: "level-too-low"; readonly level: FeatureLevel }
   /** No node has responded since the request was submitted. */
   | { readonly kind: "unreachable" }
-  /** Nodes respond, but none is a leader with a quorum. */
+  /** The nodes that respond deny that they lead, or a majority does not respond. */
   | { readonly kind: "no-leader" }
   /** Nodes are overloaded. */
-  | { readonly kind: "busy" };
+  | { readonly kind: "busy" }
+  /** The deadline has passed although the cluster responds. `leader` is null if no node is known to lead. */
+  | { readonly kind: "no-answer"; readonly stage: RequestStage; readonly leader: NodeId | null };
+
+/** What a request waits for. */
+export type RequestStage =
+  | "unsent"
+  /** The registration of a session. */
+  | "session"
+  /** Room in the window of the session. */
+  | "window"
+  /** The chunks of a large request or response. */
+  | "transfer"
+  | "sent";
 
 export type UnknownReason =
   /** The request was sent, and the deadline passed without a conclusive response. */

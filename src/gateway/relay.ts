@@ -10,8 +10,6 @@
  */
 import type { Server, ServerWebSocket, WebSocketHandler } from "bun";
 import { type Address, formatAddress } from "../base/address.ts";
-import type { FeedMessage } from "../client/cluster-activity.ts";
-import { memberAddressesIn } from "../client/cluster-status.ts";
 import type { NodeAddress } from "../client/nodes.ts";
 import { localAddressFor } from "../platform/client.ts";
 import { resolveAddress } from "../platform/resolve-host.ts";
@@ -38,8 +36,8 @@ export type RelayedClient = {
 type RelayOptions = {
   readonly nodes: readonly NodeAddress[];
   readonly datagramBytesMax: number;
-  /** Returns the newest messages of nodes, which name all members. */
-  readonly observe: () => Promise<readonly FeedMessage[]>;
+  /** Asks the cluster for its members. */
+  readonly findMembers: () => Promise<readonly NodeAddress[]>;
 };
 
 export class Relay {
@@ -66,10 +64,7 @@ export class Relay {
   async #refreshMembers(): Promise<void> {
     if (performance.now() - this.#refreshedAt < limits.membersMs) return;
     this.#refreshedAt = performance.now();
-    const messages = await this.#options.observe();
-    for (const { address } of messages.flatMap(({ activity }) =>
-      memberAddressesIn(activity?.status ?? ""),
-    )) {
+    for (const { address } of await this.#options.findMembers()) {
       const numeric = await resolveAddress(address);
       if (numeric !== null) this.#addresses.set(formatAddress(address), numeric);
     }

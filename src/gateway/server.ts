@@ -23,13 +23,12 @@ import type { Server } from "bun";
 import { type Address, isLoopback } from "../base/address.ts";
 import { encodeUtf8 } from "../base/bytes.ts";
 import { errorMessage, OperatorError } from "../base/error.ts";
-import { addMs } from "../base/ids.ts";
 import { type FeedMessage, statusOf } from "../client/cluster-activity.ts";
 import { diagnoseCluster } from "../client/diagnosis.ts";
 import type { NodeAddress } from "../client/nodes.ts";
-import { formatNodeReports } from "../client/request.ts";
 import { Client } from "../platform/client.ts";
 import { ClusterObserver } from "../platform/cluster-observer.ts";
+import { Members, sendRequest } from "../platform/connection.ts";
 import { activityLimits } from "../protocol/activity.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
 import { isReadOperation, storeLimits } from "../store/command.ts";
@@ -66,7 +65,7 @@ export type GatewayOptions = {
   readonly token: string | null;
   readonly datagramBytesMax: number;
   /** Executes an action of the operator. Throws an OperatorError if it is not possible. */
-  readonly control: (action: ControlAction) => Promise<void>;
+  readonly control: (action: ControlAction, members: readonly NodeAddress[]) => Promise<void>;
   /** Whether `control` can start and stop nodes. */
   readonly controlsProcesses: boolean;
 };
@@ -91,7 +90,8 @@ export class Gateway {
   readonly #relay: Relay;
   readonly #page = readPage();
   readonly #server: Server<RelayedClient>;
-  #client: Promise<Client> | null = null;
+  /** Its client also finds the members for all other parts of the server. */
+  readonly #connection: Promise<{ readonly client: Client; readonly members: Members }>;
   #feedCount = 0;
 
   constructor(options: GatewayOptions) {
@@ -106,7 +106,7 @@ export class Gateway {
     this.#relay = new Relay({
       nodes,
       datagramBytesMax: options.datagramBytesMax,
-      observe: () => this.#observer.observe(),
+      findMembers: async () => (await this.#connection).members.refresh(),
     });
     this.#server = Bun.serve({
       hostname: listen.host,
@@ -119,6 +119,20 @@ export class Gateway {
       websocket: this.#relay.handler,
       error: (error) => errorResponse(500, errorMessage(error)),
     });
+    const { clusterId: cluster, keys, datagramBytesMax } = options;
+    // With `namedNodes`, the client resolves the host names of the members that it learns.
+    const namedNodes = nodes.map(({ address }) => address);
+    this.#connection = Client.open({ nodes, namedNodes, cluster, keys, datagramBytesMax }).then(
+      (client) => ({ client, members: new Members(client) }),
+    );
+  }
+
+  async #knownMembers(): Promise<readonly NodeAddress[]> {
+    return (await this.#connection).members.known;
+  }
+
+  async #observeMembers(): Promise<readonly FeedMessage[]> {
+    return this.#observer.observe(await this.#knownMembers());
   }
 
   get port(): number {
@@ -128,7 +142,9 @@ export class Gateway {
   async stop(): Promise<void> {
     this.#observer.close();
     await this.#server.stop(true);
-    (await this.#client)?.close();
+    const { client, members } = await this.#connection;
+    members.close();
+    client.close();
   }
 
   #observe(
@@ -166,15 +182,15 @@ export class Gateway {
         return new Response(this.#page, { headers: pageHeaders });
       case "GET /livez":
       case "GET /readyz": {
-        const messages = await this.#observer.observe();
+        const messages = await this.#observeMembers();
         return healthResponse(pathname as "/livez", messages, searchParams.has("verbose"));
       }
       case "GET /metrics":
-        return new Response(formatMetrics(await this.#observer.observe()), {
+        return new Response(formatMetrics(await this.#observeMembers()), {
           headers: { "content-type": "text/plain; version=0.0.4; charset=utf-8" },
         });
       case "GET /status":
-        return Response.json(statusJson(await this.#observer.observe()));
+        return Response.json(statusJson(await this.#observeMembers()));
       case "GET /session": {
         const { controlsProcesses, token } = this.#options;
         const linkKey = token === null ? null : readerTokenOf(token);
@@ -183,7 +199,7 @@ export class Gateway {
       case "GET /client":
         return this.#relay.accept(request, server);
       case "GET /feed":
-        return this.#feed(request.signal);
+        return this.#feed(request.signal, await this.#knownMembers());
       case "POST /request":
         return this.#execute(request, role, searchParams.has("stale"));
       default:
@@ -192,7 +208,7 @@ export class Gateway {
   }
 
   /** Feeds do not share an observer, because each one begins with the oldest events that the nodes still have. */
-  #feed(closed: AbortSignal): Response {
+  #feed(closed: AbortSignal, nodes: readonly NodeAddress[]): Response {
     if (this.#feedCount >= limits.feedsMax) return errorResponse(503, "too many pages are open");
     this.#feedCount += 1;
     let timer: ReturnType<typeof setInterval> | undefined;
@@ -214,7 +230,6 @@ export class Gateway {
             if (observer !== undefined)
               controller.enqueue(encodeUtf8(`${JSON.stringify(message)}\n`));
           };
-          const { nodes } = this.#options;
           observer = this.#observe(nodes, { followsMembers: true, wantsEvents: true, onMessage });
           const ask = (): void => {
             if ((controller.desiredSize ?? 0) > 0) void observer?.observe();
@@ -234,30 +249,21 @@ export class Gateway {
     if (operation === null) return errorResponse(400, "the body is not an operation");
     if (!isReadOperation(operation) && !includesRole(role, "client"))
       return errorResponse(403, "a reader cannot write");
-    const { nodes, clusterId: cluster, keys, datagramBytesMax } = this.#options;
-    this.#client ??= Client.open({ nodes, cluster, keys, datagramBytesMax }).catch((error) => {
-      this.#client = null;
-      throw error;
-    });
-    const client = await this.#client;
-    const result = await client.request({
-      operation,
-      consistency: isStale ? "stale" : "linearizable",
-      deadline: addMs(client.now, limits.requestMs),
-      retryOf: null,
-    });
-    if (result.kind === "committed")
-      return new Response(replySchema.encode(result.reply), { headers: binary });
-    if (result.kind === "node-response") return errorResponse(500, "unexpected response");
-    const effect = result.kind === "rejected" ? "nothing was changed" : "the outcome is unknown";
-    return errorResponse(503, `${effect}: ${formatNodeReports(result.nodes)}`);
+    const { client } = await this.#connection;
+    const consistency = isStale ? "stale" : "linearizable";
+    const outcome = await sendRequest(client, { operation, consistency }, limits.requestMs);
+    if (outcome.kind === "committed")
+      return new Response(replySchema.encode(outcome.reply), { headers: binary });
+    const { applied, reason } = outcome.failure;
+    const effect = applied === "no" ? "nothing was changed" : "the outcome is unknown";
+    return errorResponse(503, `${effect}: ${reason}`);
   }
 
   async #control(request: Request): Promise<Response> {
     const action = parseControlAction(await request.json().catch(() => null));
     if (action === null) return errorResponse(400, "the body is not an action");
     try {
-      await this.#options.control(action);
+      await this.#options.control(action, await this.#knownMembers());
       return Response.json({ ok: true });
     } catch (error) {
       if (!(error instanceof OperatorError)) throw error;

@@ -2,6 +2,7 @@
  * Checks of arguments, for mistakes that the types do not prevent, or not in JavaScript. They run before anything is sent.
  * `call` is the name of the function that the user called: "put: `ttlMs` must be a number".
  */
+import { isSignal } from "./abort.ts";
 import { BoatError } from "./errors.ts";
 
 /** @internal */
@@ -37,9 +38,5 @@ export function checkLimits(
   const { timeoutMs = 0, waitMs = 0, signal } = options;
   checkArgument(isTime(timeoutMs), "`timeoutMs` must be a number", call);
   checkArgument(isTime(waitMs), "`waitMs` must be a number", call);
-  checkArgument(
-    signal === undefined || typeof signal?.aborted === "boolean",
-    "`signal` must be an AbortSignal",
-    call,
-  );
+  checkArgument(signal === undefined || isSignal(signal), "`signal` must be an AbortSignal", call);
 }

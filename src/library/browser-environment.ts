@@ -10,12 +10,13 @@ export const noConnectionHint =
 export const noSecretHint = `. Nodes with a secret do not answer a client without one.
 Pass the text that \`rusty-boat cluster client-secret\` prints as the option secret`;
 
-export const readNodesVariable = (): undefined => undefined;
+export const readVariables = (): Record<string, string> => ({});
 
 export const readClusterFile = (): null => null;
 
-export function readKeys(secretFile: string | undefined): null {
-  if (secretFile === undefined) return null;
+export const findSecretFile = (): null => null;
+
+export function followSecretFile(): never {
   throw new BoatError("a browser cannot read secretFile: pass its content as the option secret", {
     code: "secret-unreadable",
     applied: "no",

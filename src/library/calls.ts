@@ -1,31 +1,18 @@
 /** What all calls of a client have in common: time limits, signals, tracing, and an error for each failure. */
 
-import { assert } from "../base/assert.ts";
 import { addMs, type Millis } from "../base/ids.ts";
-import {
-  formatNodeReports,
-  isAppliedReply,
-  type ReadConsistency,
-  type RequestId,
-  type RequestResult,
-} from "../client/request.ts";
+import { isAppliedReply, type ReadConsistency, type RequestId } from "../client/request.ts";
 import {
   type Client,
   type ClientMachine,
   type ClientTarget,
   machineOf,
 } from "../platform/client.ts";
+import { type Committed, type Failed, toFailed } from "../platform/connection.ts";
 import { isReadOperation, type Operation } from "../store/command.ts";
 import { untilAborted } from "./abort.ts";
 import { checkLimits } from "./arguments.ts";
-import {
-  AbortError,
-  BoatError,
-  closedError,
-  rejectionError,
-  type SettledOutcome,
-  TimeoutError,
-} from "./errors.ts";
+import { AbortError, BoatError, closedError, requestError, type SettledOutcome } from "./errors.ts";
 import { describeOperation, isTraced, traced } from "./tracing.ts";
 
 /** Options of every call. */
@@ -51,8 +38,6 @@ type SendOptions = {
   readonly consistency?: ReadConsistency;
   readonly retryOf?: RequestId | null;
 };
-
-type Committed = Extract<RequestResult, { kind: "committed" }>;
 
 export const callOptions: readonly (keyof CallOptions)[] = ["signal", "timeoutMs"];
 export const readOptions: readonly (keyof ReadOptions)[] = ["at", "linearizable", ...callOptions];
@@ -145,7 +130,7 @@ export class Calls {
         canHaveEffect = !isRead;
         this.client.submit({ operation, consistency, deadline, retryOf }, (result) => {
           if (result.kind === "committed") resolve(result);
-          else reject(this.#toError(result, isRead));
+          else reject(this.#toError(toFailed(result, operation)));
         });
       };
       if (this.#startingWatch === null || isRead) submit();
@@ -178,19 +163,12 @@ export class Calls {
     cancel();
   }
 
-  #toError(result: Exclude<RequestResult, Committed>, isRead: boolean): BoatError {
-    if (result.kind === "rejected")
-      return this.#closed.signal.aborted ? closedError() : rejectionError(result, this.hint);
-    assert(result.kind === "unknown", "only a request to a node has another result");
-    const { requestId, nodes } = result;
-    return new TimeoutError(
-      `no response; the request may have been applied: ${formatNodeReports(nodes)}`,
-      {
-        code: "outcome-unknown",
-        applied: isRead ? "no" : "unknown",
-        settle: requestId === null ? undefined : () => this.#settle(requestId),
-      },
-    );
+  #toError({ failure, requestId }: Failed): BoatError {
+    const { hint } = this;
+    if (failure.applied === "no")
+      return this.#closed.signal.aborted ? closedError() : requestError(failure, { hint });
+    const settle = requestId === null ? undefined : () => this.#settle(requestId);
+    return requestError(failure, { hint, settle });
   }
 
   /** A no-op with the same id returns the reply of the request, or takes its place. */

@@ -1,10 +1,13 @@
 /** What `connect` reads from files and environment variables. In the build for browsers, browser-environment.ts replaces this file. */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import { errorCode } from "../base/error.ts";
-import { findSecretFile, followSecretFile } from "../platform/secret-file.ts";
-import type { RoleKeys } from "../protocol/encryption.ts";
+import { parseAddress } from "../base/address.ts";
+import { errorCode, errorMessage } from "../base/error.ts";
+import type { LocalCluster } from "../platform/cluster-search.ts";
 import { BoatError } from "./errors.ts";
+
+/** @internal */
+export { findSecretFile, followSecretFile } from "../platform/secret-file.ts";
 
 export const hasUdp: boolean = true;
 
@@ -13,37 +16,30 @@ export const noConnectionHint = "";
 export const noSecretHint = `. Nodes with a secret do not answer a client without one.
 Pass the file that \`rusty-boat cluster client-secret\` prints as secretFile, or in RUSTY_BOAT_SECRET_FILE`;
 
-export const readNodesVariable = (): string | undefined => process.env["RUSTY_BOAT_URL"];
+export const readVariables = (): Readonly<Record<string, string | undefined>> => process.env;
 
-export type ClusterFile = {
+/** The fields of `cluster.json` that every release writes. */
+type SavedCluster = {
   readonly cluster: string;
   readonly nodes: readonly { readonly address: string }[];
-  readonly secretFile: string | null;
+  readonly secretFile?: string | null;
 };
 
-/** The file that `cluster up` writes; null: there is none. */
-export function readClusterFile(): ClusterFile | null {
+/** @internal The file that `cluster up` writes; null: there is none. */
+export function readClusterFile(dataFolder: string): LocalCluster | null {
+  const path = join(dataFolder, "cluster.json");
   try {
-    return JSON.parse(readFileSync(join("data", "cluster.json"), "utf8")) as ClusterFile;
-  } catch (error) {
-    if (errorCode(error) === "ENOENT") return null;
-    throw new BoatError("cannot read data/cluster.json", {
-      code: "bad-cluster-file",
-      applied: "no",
-      cause: error,
+    const saved = JSON.parse(readFileSync(path, "utf8")) as SavedCluster;
+    const nodes = saved.nodes.map(({ address: text }) => {
+      const address = parseAddress(text);
+      if (address === null) throw new Error(`"${text}" is not an address`);
+      return { id: null, address, pid: null };
     });
+    const clusterId = Number.parseInt(saved.cluster, 16);
+    return { nodes, clusterId, secretFile: saved.secretFile ?? null };
+  } catch (cause) {
+    if (errorCode(cause) === "ENOENT") return null;
+    const message = `cannot read ${path}: ${errorMessage(cause)}`;
+    throw new BoatError(message, { code: "bad-cluster-file", applied: "no", cause });
   }
-}
-
-/** @internal Returns null if there is no secret file. */
-export function readKeys(
-  secretFile: string | undefined,
-  file: ClusterFile | null,
-): RoleKeys | null {
-  const path =
-    secretFile ??
-    process.env["RUSTY_BOAT_SECRET_FILE"] ??
-    file?.secretFile ??
-    findSecretFile("data");
-  return path === null ? null : followSecretFile(path);
 }

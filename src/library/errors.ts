@@ -1,7 +1,13 @@
 /** Errors of the library. Each one says whether the request took effect. */
 import { isUint48, type Revision } from "../base/ids.ts";
-import { formatNodeReports, type RequestResult } from "../client/request.ts";
-import type { Reply } from "../store/command.ts";
+import {
+  classifyReply,
+  classifyResult,
+  type Failure,
+  type RequestFailure,
+} from "../client/failure.ts";
+import type { RequestResult } from "../client/request.ts";
+import type { Operation, Reply } from "../store/command.ts";
 import { type InvalidOperationReason, invalidOperationReasons } from "../store/validation.ts";
 
 /** Whether the failed request took effect. "unknown": it may have, or may still. */
@@ -99,36 +105,36 @@ export function toRevision(number: number): Revision {
   return number;
 }
 
+const withAdvice = ({ reason, advice }: Failure): string =>
+  advice === undefined ? reason : `${reason}: ${advice}`;
+
 /** @internal The cluster has answered, and nothing was changed. */
-export const replyError = (reply: Reply): BoatError => {
-  const code = "reason" in reply ? reply.reason : reply.kind;
-  return new BoatError(`the cluster answered: ${code}`, { code, applied: "no" });
-};
+export function replyError(reply: Reply, operation?: Operation): BoatError {
+  const failure = classifyReply(reply, operation);
+  return new BoatError(withAdvice(failure), { code: failure.library, applied: "no" });
+}
 
-const rejectionTexts = {
-  refused: "a node rejected the request; the versions of client and nodes probably differ",
-  unreachable: "no node answered",
-  "no-leader": "the cluster has no leader",
-  busy: "the leader is overloaded",
-} as const;
-
-/** @internal */
-export function rejectionError(
+/** @internal `hint` is added if no node answers. */
+export const rejectionError = (
   { reason, nodes }: Pick<Extract<RequestResult, { kind: "rejected" }>, "reason" | "nodes">,
   hint = "",
+): BoatError => requestError(classifyResult({ kind: "rejected", reason, nodes }), { hint });
+
+/** The words before the reason. */
+const headings: Partial<Record<RequestFailure["kind"], string>> = {
+  unreachable: "no node answered: ",
+  "no-quorum": "too few nodes answered: ",
+  "outcome-unknown": "no response; the request may have been applied: ",
+};
+
+/** @internal */
+export function requestError(
+  failure: RequestFailure,
+  { hint, settle }: { readonly hint: string } & Pick<BoatErrorDetails, "settle">,
 ): BoatError {
-  const applied = "no";
-  if (reason.kind === "invalid") {
-    return invalidOperationError(reason.problem);
-  }
-  if (reason.kind === "level-too-low") {
-    const text = `the call needs feature level ${reason.level}, and the cluster has a lower one: when all nodes run the new release, run \`rusty-boat cluster upgrade\``;
-    return new BoatError(text, { code: reason.kind, applied });
-  }
-  if (reason.kind === "refused" && reason.refusal === "not-permitted") {
-    const text = "the key of this client permits only reads";
-    return new BoatError(text, { code: reason.refusal, applied });
-  }
-  const message = `${rejectionTexts[reason.kind]}: ${formatNodeReports(nodes)}${reason.kind === "unreachable" ? hint : ""}`;
-  return new TimeoutError(message, { code: reason.kind, applied });
+  const { kind, library: code, applied } = failure;
+  const message = `${headings[kind] ?? ""}${withAdvice(failure)}${kind === "unreachable" ? hint : ""}`;
+  // "refused" is no timeout, but programs may catch it as one.
+  const ErrorClass = failure.isTimeout || kind === "refused" ? TimeoutError : BoatError;
+  return new ErrorClass(message, { code, applied, settle });
 }

@@ -2,13 +2,16 @@
  * Observes the recent activity of all members of a cluster, also without a leader. Finds the members through the nodes that
  * respond.
  */
+
 import { formatAddress } from "../base/address.ts";
 import { idLimits, logIndex, type Millis, millis } from "../base/ids.ts";
-import { type FeedMessage, NodeActivityReader } from "../client/cluster-activity.ts";
-import { memberAddressesIn, parseNodeStatus } from "../client/cluster-status.ts";
+import { type FeedMessage, NodeActivityReader, statusOf } from "../client/cluster-activity.ts";
+import { combineStatuses, memberAddressesIn, parseNodeStatus } from "../client/cluster-status.ts";
 import type { NodeAddress } from "../client/nodes.ts";
 import { formatReachability } from "../client/request.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
+import type { ClientMachine } from "./client.ts";
+import { askGateways } from "./cluster-search.ts";
 import { NodeClient } from "./node-client.ts";
 
 const nodesMax = 64;
@@ -16,6 +19,9 @@ const nodesMax = 64;
 type ClusterObserverOptions = {
   /** Some nodes of the cluster. */
   readonly nodes: readonly NodeAddress[];
+  /** If there are no nodes, these gateways name them, and `machine` reaches them. */
+  readonly gateways?: readonly string[];
+  readonly machine?: ClientMachine;
   /** 0: the cluster is not checked. */
   readonly clusterId: number;
   readonly keys: RoleKeys;
@@ -61,19 +67,41 @@ export class ClusterObserver {
       .sort((a, b) => (a.node ?? nodesMax) - (b.node ?? nodesMax));
   }
 
-  /** Asks all nodes, and those that they name. */
-  async observe(): Promise<readonly FeedMessage[]> {
+  /** Asks all nodes, and those that they name. `learned`: the members that the process knows from elsewhere. */
+  async observe(learned: readonly NodeAddress[] = []): Promise<readonly FeedMessage[]> {
+    const { followsMembers = true, gateways = [] } = this.#options;
+    const needsGateways = this.#nodes.size === 0 && gateways.length > 0;
+    const named = needsGateways ? (await askGateways(gateways)).nodes : learned;
+    if (followsMembers) for (const node of named) this.#add(node);
     const asked = new Set<ObservedNode>();
     for (;;) {
       const nodes = [...this.#nodes.values()].filter((node) => !asked.has(node));
-      if (nodes.length === 0) return this.messages;
+      if (nodes.length === 0) break;
       for (const node of nodes) asked.add(node);
       const messages = await Promise.all(nodes.map((node) => node.ask()));
-      if (this.#options.followsMembers === false) return this.messages;
+      if (!followsMembers) return this.messages;
       for (const message of messages) {
         const members = memberAddressesIn(message.activity?.status ?? "");
         for (const member of members) this.#add(member);
       }
+    }
+    this.#forgetRemoved();
+    return this.messages;
+  }
+
+  /** A node that was removed and stopped is no fault of the cluster. */
+  #forgetRemoved(): void {
+    const statuses = this.messages.flatMap((message) => statusOf(message) ?? []);
+    const { leader } = combineStatuses(statuses);
+    const members = statuses.find(({ id }) => id === leader)?.members;
+    if (members === undefined) return;
+    const ids: readonly number[] = [...members.voters, ...members.outgoing, ...members.learners];
+    for (const [name, node] of this.#nodes) {
+      const { last } = node;
+      if (last === null || last.activity !== null || last.node === null || ids.includes(last.node))
+        continue;
+      this.#nodes.delete(name);
+      node.close();
     }
   }
 
@@ -126,8 +154,8 @@ class ObservedNode {
   }
 
   async #request(): Promise<Partial<FeedMessage>> {
-    const { clusterId: cluster, keys, timeoutMs, wantsEvents = false } = this.#options;
-    this.#client ??= await NodeClient.open(this.#node.address, { cluster, keys });
+    const { clusterId: cluster, keys, machine, timeoutMs, wantsEvents = false } = this.#options;
+    this.#client ??= await NodeClient.open(this.#node.address, { cluster, keys, machine });
     if (this.#client === null) return { error: "the host name has no address" };
     const isProbe = wantsEvents && this.#probesLeft > 0;
     const wanted = wantsEvents && !isProbe ? this.#reader.request : nothingOlder;

@@ -1,4 +1,5 @@
 /** Requests to single nodes: their status, which every node answers in every state, and membership changes. */
+
 import { type Address, formatAddress, parseAddress } from "../base/address.ts";
 import { addMs, type FeatureLevel, type LogIndex, type NodeId, type Term } from "../base/ids.ts";
 import { datagramBytesDefault } from "../base/network.ts";
@@ -20,7 +21,8 @@ import type {
 } from "../protocol/admin-messages.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
 import type { ConfigurationChange } from "../raft/configuration-change.ts";
-import { Client, type ClientTarget } from "./client.ts";
+import { Client, type ClientTarget, realMachine } from "./client.ts";
+import { askGateways } from "./cluster-search.ts";
 import { resolveAddress } from "./resolve-host.ts";
 
 type NodeAccess = Pick<ClientTarget, "cluster" | "keys" | "machine">;
@@ -40,7 +42,9 @@ export class NodeClient {
 
   /** Returns null if the host name has no address. */
   static async open(node: Address, access: NodeAccess): Promise<NodeClient | null> {
-    const address = await resolveAddress(node);
+    // A gateway resolves the names of the members for its clients.
+    const isRelayed = access.machine !== undefined && access.machine !== realMachine;
+    const address = isRelayed ? node : await resolveAddress(node);
     if (address === null) return null;
     const nodes = [{ id: null, address }];
     return new NodeClient(await Client.open({ ...access, nodes, datagramBytesMax }), address);
@@ -57,7 +61,9 @@ export class NodeClient {
     return this.#client.report()[0]?.reachability ?? { kind: "not-asked" };
   }
 
+  /** A pending `ask` returns null. */
   close(): void {
+    this.#client.timeOutAll();
     this.#client.close();
   }
 }
@@ -86,16 +92,21 @@ export const queryStatus: QueryStatus = ({ nodes, keys, machine, timeoutMs }) =>
 
 type ClusterQuery = Omit<NodeAccess, "cluster"> & {
   readonly nodes: readonly NodeTarget[];
+  /** If there are no nodes, these gateways name them. */
+  readonly gateways?: readonly string[];
   /** 0: the cluster is not checked. */
   readonly clusterId: number;
 };
 
 /** Asks the nodes and all members that they name. */
 export async function queryCluster(
-  { nodes, clusterId, keys, machine }: ClusterQuery,
+  cluster: ClusterQuery,
   timeoutMs: number,
   query: QueryStatus = queryStatus,
 ): Promise<ClusterStatus> {
+  const { clusterId, keys, gateways = [] } = cluster;
+  const isNamed = cluster.nodes.length > 0 || gateways.length === 0;
+  const { nodes, machine } = isNamed ? cluster : await askGateways(gateways);
   let reports: readonly NodeStatusReport[] = [];
   for (let targets = nodes; targets.length > 0; targets = unaskedMembers(reports)) {
     const addresses = targets.map((node) => node.address);
@@ -131,6 +142,7 @@ type AdminRequestOptions = {
   readonly nodes: () => readonly Address[];
   readonly clusterId: number;
   readonly keys: RoleKeys;
+  readonly machine?: ClientTarget["machine"];
   readonly timeoutMs: number;
   readonly onWaiting?: (reason: AdminPendingReason) => void;
 };
@@ -195,11 +207,11 @@ function withExpectedVersion(action: AdminAction, expected: ExpectedVersion): Ad
 
 async function sendOnce(
   to: Address,
-  { action, clusterId, keys }: AdminRequestOptions,
+  { action, clusterId, keys, machine }: AdminRequestOptions,
   expected: ExpectedVersion,
 ): Promise<AdminOutcome | null> {
   const command = withExpectedVersion(action, expected);
-  const node = await NodeClient.open(to, { cluster: clusterId, keys });
+  const node = await NodeClient.open(to, { cluster: clusterId, keys, machine });
   const response = await node?.ask({ kind: "admin", command }, adminTiming.responseMs);
   node?.close();
   return response?.kind === "admin" ? response.outcome : null;

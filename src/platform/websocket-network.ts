@@ -1,11 +1,17 @@
 /**
  * Datagrams through a WebSocket, for clients that cannot use UDP. The gateway of a cluster relays them (gateway/relay.ts describes
- * the frames). If a connection is lost, the client connects to the next gateway. Until then, datagrams are
- * lost, as on any network.
+ * the frames). If a connection fails, does not open or becomes silent, the client connects to the next gateway. Until then,
+ * datagrams are lost, as on any network.
  */
+
 import { type Address, formatAddress, parseAddress } from "../base/address.ts";
 import { concat, decodeUtf8, encodeUtf8 } from "../base/bytes.ts";
+import type { Clock } from "../base/clock.ts";
+import { errorMessage } from "../base/error.ts";
+import { addMs, type Millis } from "../base/ids.ts";
 import type { Network, OutgoingDatagram } from "../base/network.ts";
+import { exponentialBackoff } from "../client/timing.ts";
+import { systemClock } from "./system.ts";
 import type { SocketEvents } from "./udp-socket.ts";
 
 const limits = {
@@ -14,10 +20,13 @@ const limits = {
   reconnectMsMax: 2000,
   /** Bytes that wait for a slow connection. Further datagrams are dropped. */
   waitingBytesMax: 1 << 20,
-  /** Datagrams that wait until the connection is open. Further ones are dropped. */
+  /** Datagrams that wait until a connection is open. Older ones are dropped. */
   earlyFramesMax: 32,
   /** Time for the connection and the greeting. */
   greetingMs: 5000,
+  /** A connection fails if it does not open in this time, or if its datagrams get no response. Doubles up to the maximum. */
+  silentMsMin: 1500,
+  silentMsMax: 6000,
 } as const;
 
 /** The first message of the gateway. */
@@ -40,7 +49,7 @@ export function decodeFrame(
 }
 
 /** The address of a gateway, `wss://boat.example`, as the URL of its WebSocket. */
-export function clientUrl(gateway: string): string {
+function clientUrl(gateway: string): string {
   const url = new URL(gateway);
   if (url.pathname === "/") url.pathname = "/client";
   return url.href;
@@ -52,7 +61,8 @@ function parseGreeting(text: string): Greeting | null {
     const { nodes, datagramBytesMax } = JSON.parse(text) as Partial<Greeting>;
     const isValid =
       Array.isArray(nodes) &&
-      nodes.every((node) => parseAddress(String(node)) !== null) &&
+      nodes.length > 0 &&
+      nodes.every((node) => typeof node === "string" && parseAddress(node) !== null) &&
       Number.isSafeInteger(datagramBytesMax);
     return isValid ? { nodes, datagramBytesMax: datagramBytesMax as number } : null;
   } catch {
@@ -60,94 +70,194 @@ function parseGreeting(text: string): Greeting | null {
   }
 }
 
-/** Connects to one of the gateways and returns its greeting. Otherwise throws an AggregateError with the reasons. */
-export async function readGreeting(urls: readonly string[]): Promise<Greeting> {
-  const connections = urls.map(openWebSocket);
-  const closeAll = (): void => {
-    for (const connection of connections) connection.close();
-  };
-  const timer = setTimeout(closeAll, limits.greetingMs);
-  const greetings = connections.map(
-    (connection) =>
-      new Promise<Greeting>((resolve, reject) => {
-        connection.addEventListener("message", ({ data }) => {
+/** What this file uses of the runtime. */
+export type WebSocketRuntime = {
+  readonly clock: Clock;
+  readonly open: (url: string) => WebSocket;
+};
+
+const thisRuntime: WebSocketRuntime = { clock: systemClock, open: (url) => new WebSocket(url) };
+
+type LinkEvents = {
+  readonly onOpen?: () => void;
+  readonly onMessage: (data: unknown) => void;
+  /** Called at most once, never synchronously, and not after `close`. */
+  readonly onFailed: (reason: string) => void;
+};
+
+/**
+ * One WebSocket. Runtimes report a failure in different ways: by an exception, by `error`, by `close`, or by both events.
+ * Node.js 22 sends no `close` if the connection is refused.
+ */
+class Link {
+  readonly #socket: WebSocket | null = null;
+  readonly #events: LinkEvents;
+  #isEnded = false;
+
+  constructor(gateway: string, { clock, open }: WebSocketRuntime, events: LinkEvents) {
+    this.#events = events;
+    try {
+      this.#socket = open(clientUrl(gateway));
+    } catch (error) {
+      clock.defer(() => this.fail(errorMessage(error)));
+      return;
+    }
+    this.#socket.binaryType = "arraybuffer";
+    this.#socket.addEventListener("open", () => this.#isEnded || events.onOpen?.());
+    this.#socket.addEventListener("message", ({ data }) => this.#isEnded || events.onMessage(data));
+    for (const name of ["error", "close"])
+      this.#socket.addEventListener(name, () => this.fail("no connection"));
+  }
+
+  /** Returns false if the connection is not open. */
+  send(frame: Uint8Array<ArrayBuffer>): boolean {
+    const socket = this.#socket;
+    if (socket === null || this.#isEnded || socket.readyState !== socket.OPEN) return false;
+    if (socket.bufferedAmount <= limits.waitingBytesMax) socket.send(frame);
+    return true;
+  }
+
+  fail(reason: string): void {
+    if (this.#isEnded) return;
+    this.close();
+    this.#events.onFailed(reason);
+  }
+
+  close(): void {
+    if (this.#isEnded) return;
+    // First, because Node.js sends `error` from within `close` if the connection is not open yet.
+    this.#isEnded = true;
+    this.#socket?.close();
+  }
+}
+
+/** Returns the first gateway that greets. If none does, throws an AggregateError with the reasons. */
+export async function readGreeting(
+  gateways: readonly string[],
+  runtime: WebSocketRuntime = thisRuntime,
+): Promise<{ readonly gateway: string; readonly greeting: Greeting }> {
+  const links: Link[] = [];
+  const greetings = gateways.map(
+    (gateway) =>
+      new Promise<{ gateway: string; greeting: Greeting }>((resolve, reject) => {
+        const onFailed = (reason: string): void => reject(new Error(reason));
+        const onMessage = (data: unknown): void => {
           const greeting = parseGreeting(String(data));
-          if (greeting === null) reject(new Error("the server is not a gateway of a cluster"));
-          else resolve(greeting);
-        });
-        connection.addEventListener("close", () => reject(new Error("no connection")));
+          if (greeting === null) onFailed("the server is not a gateway of a cluster");
+          else resolve({ gateway, greeting });
+        };
+        links.push(new Link(gateway, runtime, { onMessage, onFailed }));
       }),
   );
+  const { clock } = runtime;
+  const cancel = clock.scheduleAt(addMs(clock.now(), limits.greetingMs), () => {
+    for (const link of links) link.fail(`no greeting within ${limits.greetingMs / 1000} s`);
+  });
   try {
     return await Promise.any(greetings);
   } finally {
-    clearTimeout(timer);
-    closeAll();
+    cancel();
+    for (const link of links) link.close();
   }
 }
 
 export class WebSocketNetwork implements Network {
   readonly address: Address = { host: "websocket", port: 0 };
-  readonly #urls: readonly string[];
+  readonly #gateways: readonly string[];
   readonly #events: SocketEvents;
-  #connection: WebSocket;
+  readonly #runtime: WebSocketRuntime;
+  #link: Link;
   /** Number of connections so far. Each goes to the next gateway. */
-  #connectionCount = 0;
-  #pauseMs: number = limits.reconnectMsMin;
-  #reconnect: ReturnType<typeof setTimeout> | undefined;
-  /** Without them, the first request of each client, watch and lock would wait for its retry. */
+  #linkCount = 0;
+  /** Connections that have failed since the last datagram arrived. */
+  #failures = 0;
+  /** Calls of `send` since the last datagram arrived. One proves nothing, because some datagrams have no response. */
+  #unansweredSends = 0;
+  /** When the connection fails unless it opens, or a datagram arrives. null: nothing is expected. */
+  #failsAt: Millis | null = null;
+  /** Cancels the one timer: that for `#failsAt`, or the pause before the next connection. */
+  #cancelTimer: (() => void) | null = null;
+  /** Without them, the first request on each connection would wait for its retry. */
   #earlyFrames: Uint8Array<ArrayBuffer>[] = [];
-  #isClosed = false;
 
-  constructor(urls: readonly string[], events: SocketEvents) {
-    this.#urls = urls;
+  constructor(gateways: readonly string[], events: SocketEvents, runtime = thisRuntime) {
+    this.#gateways = gateways;
     this.#events = events;
-    this.#connection = this.#connect();
+    this.#runtime = runtime;
+    this.#link = this.#connect();
   }
 
-  #connect(): WebSocket {
-    const connection = openWebSocket(this.#urls[this.#connectionCount % this.#urls.length]!);
-    this.#connectionCount += 1;
-    this.#earlyFrames = [];
-    connection.addEventListener("open", () => {
-      for (const frame of this.#earlyFrames.splice(0)) connection.send(frame);
+  #connect(): Link {
+    const gateway = this.#gateways[this.#linkCount % this.#gateways.length]!;
+    this.#linkCount += 1;
+    this.#expectInput();
+    return new Link(gateway, this.#runtime, {
+      onOpen: () => {
+        this.#failsAt = null;
+        this.#unansweredSends = Math.min(1, this.#earlyFrames.length);
+        for (const frame of this.#earlyFrames.splice(0)) this.#link.send(frame);
+      },
+      onMessage: (data) => this.#onMessage(data),
+      onFailed: () => this.#reconnectLater(),
     });
-    connection.addEventListener("message", ({ data }) => {
-      this.#pauseMs = limits.reconnectMsMin;
-      const frame = data instanceof ArrayBuffer ? decodeFrame(new Uint8Array(data)) : null;
-      const from = frame === null ? null : parseAddress(frame.node);
-      if (frame !== null && from !== null) this.#events.onDatagram(from, frame.datagram);
+  }
+
+  #onMessage(data: unknown): void {
+    // In a test with jsdom, the buffer is no instance of the global `ArrayBuffer`.
+    const frame =
+      typeof data === "string" ? null : decodeFrame(new Uint8Array(data as ArrayBuffer));
+    const from = frame === null ? null : parseAddress(frame.node);
+    if (frame === null || from === null) return;
+    this.#failures = 0;
+    this.#unansweredSends = 0;
+    this.#failsAt = null;
+    this.#events.onDatagram(from, frame.datagram);
+  }
+
+  /** Each gateway is tried once before the times grow. */
+  #backoffMs(min: number, max: number): number {
+    return exponentialBackoff({ min, max }, Math.floor(this.#failures / this.#gateways.length));
+  }
+
+  #expectInput(): void {
+    const { clock } = this.#runtime;
+    this.#failsAt = addMs(clock.now(), this.#backoffMs(limits.silentMsMin, limits.silentMsMax));
+    // A running timer is not moved, so that a busy connection needs few timers.
+    this.#cancelTimer ??= clock.scheduleAt(this.#failsAt, this.#checkSilence);
+  }
+
+  readonly #checkSilence = (): void => {
+    const { clock } = this.#runtime;
+    this.#cancelTimer = null;
+    if (this.#failsAt === null) return;
+    if (this.#failsAt <= clock.now()) this.#link.fail("silence");
+    else this.#cancelTimer = clock.scheduleAt(this.#failsAt, this.#checkSilence);
+  };
+
+  #reconnectLater(): void {
+    const { clock } = this.#runtime;
+    const pauseMs = this.#backoffMs(limits.reconnectMsMin, limits.reconnectMsMax);
+    this.#failures += 1;
+    this.#cancelTimer?.();
+    this.#cancelTimer = clock.scheduleAt(addMs(clock.now(), pauseMs), () => {
+      this.#cancelTimer = null;
+      this.#link = this.#connect();
     });
-    connection.addEventListener("close", () => {
-      if (this.#isClosed) return;
-      this.#reconnect = setTimeout(() => {
-        this.#connection = this.#connect();
-      }, this.#pauseMs);
-      this.#pauseMs = Math.min(2 * this.#pauseMs, limits.reconnectMsMax);
-    });
-    return connection;
   }
 
   readonly send = (datagrams: readonly OutgoingDatagram[]): void => {
+    let isSent = false;
     for (const { to, bytes } of datagrams) {
-      const { readyState, bufferedAmount } = this.#connection;
       const frame = encodeFrame(formatAddress(to), bytes);
-      if (readyState === WebSocket.OPEN && bufferedAmount <= limits.waitingBytesMax)
-        this.#connection.send(frame);
-      if (readyState === WebSocket.CONNECTING && this.#earlyFrames.length < limits.earlyFramesMax)
-        this.#earlyFrames.push(frame);
+      isSent = this.#link.send(frame);
+      if (!isSent && this.#earlyFrames.push(frame) > limits.earlyFramesMax)
+        this.#earlyFrames.shift();
     }
+    if (isSent && ++this.#unansweredSends === 2) this.#expectInput();
   };
 
   readonly close = (): void => {
-    this.#isClosed = true;
-    clearTimeout(this.#reconnect);
-    this.#connection.close();
+    this.#cancelTimer?.();
+    this.#link.close();
   };
-}
-
-function openWebSocket(url: string): WebSocket {
-  const connection = new WebSocket(url);
-  connection.binaryType = "arraybuffer";
-  return connection;
 }

@@ -74,6 +74,7 @@ function codeOf(reason: Rejection): ErrorCode {
   switch (reason.kind) {
     case "unreachable":
     case "no-leader":
+    case "no-answer":
     case "busy":
       return errorCodes.temporarilyUnavailable;
     case "invalid":

@@ -1,5 +1,6 @@
 /** The errors of etcd's API. Clients recognise them by their code and text. */
 
+import type { RequestFailure } from "../../client/failure.ts";
 import { DecodeError } from "./protobuf.ts";
 
 /** https://grpc.github.io/grpc/core/md_doc_statuscodes.html, and the HTTP status of the JSON API. */
@@ -8,6 +9,7 @@ export const grpcCodes = {
   unknown: { code: 2, http: 500 },
   invalidArgument: { code: 3, http: 400 },
   notFound: { code: 5, http: 404 },
+  permissionDenied: { code: 7, http: 403 },
   resourceExhausted: { code: 8, http: 429 },
   failedPrecondition: { code: 9, http: 400 },
   outOfRange: { code: 11, http: 400 },
@@ -39,6 +41,7 @@ const texts = {
   userNotFound: ["failedPrecondition", "user name not found"],
   roleNotFound: ["failedPrecondition", "role name not found"],
   authNotEnabled: ["failedPrecondition", "authentication is not enabled"],
+  permissionDenied: ["permissionDenied", "permission denied"],
   tooManyRequests: ["resourceExhausted", "too many requests"],
   noLeader: ["unavailable", "no leader"],
   timeout: ["unavailable", "request timed out"],
@@ -67,4 +70,23 @@ export const toEtcdError = (error: Error): EtcdError => {
 export function etcdError(name: EtcdErrorName): EtcdError {
   const [code, text] = texts[name];
   return new EtcdError(code, `etcdserver: ${text}`);
+}
+
+/** The errors that etcd has for the failures of requests. */
+const failureNames: Readonly<Partial<Record<RequestFailure["kind"], EtcdErrorName>>> = {
+  invalid: "requestTooLarge",
+  "not-permitted": "permissionDenied",
+  unreachable: "noLeader",
+  "no-leader": "noLeader",
+  "no-quorum": "noLeader",
+  busy: "tooManyRequests",
+  "no-answer": "timeout",
+  "outcome-unknown": "timeout",
+  "outcome-expired": "timeout",
+};
+
+export function requestError({ kind, reason }: RequestFailure): EtcdError {
+  if (kind === "level-too-low") return new LevelTooLowError("unimplemented", reason);
+  const name = failureNames[kind];
+  return name === undefined ? new EtcdError("unavailable", reason) : etcdError(name);
 }

@@ -1,10 +1,13 @@
 /** Serves etcd's API on one port: gRPC over HTTP/2, and JSON over HTTP/1.1. */
+
 import http from "node:http";
 import net from "node:net";
 import tls from "node:tls";
 import { type Address, isLoopback } from "../../base/address.ts";
 import type { FeedMessage } from "../../client/cluster-activity.ts";
+import type { NodeAddress } from "../../client/nodes.ts";
 import { Client, type ClientTarget } from "../../platform/client.ts";
+import { Members } from "../../platform/connection.ts";
 import type { ControlAction } from "../control-action.ts";
 import { ChangeFeed } from "./change-feed.ts";
 import { serveGrpc } from "./grpc.ts";
@@ -21,8 +24,9 @@ export type EtcdServerOptions = {
     readonly clientCa: string | null;
   } | null;
   readonly target: ClientTarget;
-  readonly observe: () => Promise<readonly FeedMessage[]>;
-  readonly control: (action: ControlAction) => Promise<void>;
+  /** `members`: those that the server has learned. */
+  readonly observe: (members: readonly NodeAddress[]) => Promise<readonly FeedMessage[]>;
+  readonly control: (action: ControlAction, members: readonly NodeAddress[]) => Promise<void>;
 };
 
 /** After this time without data, the kernel checks whether the machine of a client still responds. */
@@ -76,11 +80,15 @@ export class EtcdServer {
 
   /** Rejects if the address is in use. */
   static async listen(options: EtcdServerOptions): Promise<EtcdServer> {
-    const { target, observe, control, listen } = options;
+    const { target, listen } = options;
     const client = await Client.open(target);
+    const members = new Members(client);
+    const observe = () => options.observe(members.known);
+    const control = (action: ControlAction) => options.control(action, members.known);
     const store = new EtcdStore(client, target.cluster);
     const services = { store, target, observe, control, feed: new ChangeFeed(target) };
     const server = new EtcdServer(services, client, options);
+    server.#server.once("close", () => members.close());
     await new Promise<void>((resolve, reject) => {
       server.#server.once("error", reject);
       server.#server.listen(listen.port, listen.host, resolve);

@@ -1,9 +1,9 @@
 /** The cluster as the store of etcd's API. Every request is that of a normal client with a session, so a retry is applied once. */
-import { unreachable } from "../../base/assert.ts";
+
 import { emptyBytes } from "../../base/bytes.ts";
 import { addMs, maxRevision, noRevision, type Revision } from "../../base/ids.ts";
-import type { Rejection } from "../../client/request.ts";
 import type { Client } from "../../platform/client.ts";
+import { toOutcome } from "../../platform/connection.ts";
 import {
   isReadOperation,
   type KeyRange,
@@ -12,7 +12,7 @@ import {
   type Reply,
   storeLimits,
 } from "../../store/command.ts";
-import { type EtcdError, etcdError, LevelTooLowError } from "./errors.ts";
+import { type EtcdError, etcdError, requestError } from "./errors.ts";
 import type { Header, KeyValue } from "./messages.ts";
 import { RequestBatches } from "./request-batches.ts";
 
@@ -68,18 +68,14 @@ export class EtcdStore {
   /** Throws an EtcdError if the request has no reply. */
   async request(operation: Operation, isStale = false): Promise<Reply> {
     const isRead = isReadOperation(operation);
+    const consistency = isStale && isRead ? "stale" : "linearizable";
     const deadline = addMs(this.#client.now, requestMs);
     // Separate, because a read does not wait for a disk.
-    const result = await (isRead ? this.#reads : this.#writes).send(() =>
-      this.#client.request({
-        operation,
-        deadline,
-        retryOf: null,
-        consistency: isStale && isRead ? "stale" : "linearizable",
-      }),
+    const sent = await (isRead ? this.#reads : this.#writes).send(() =>
+      this.#client.request({ operation, deadline, retryOf: null, consistency }),
     );
-    if (result.kind === "rejected") throw rejectionError(result.reason);
-    if (result.kind !== "committed") throw etcdError("timeout");
+    const result = toOutcome(sent, operation);
+    if (result.kind === "failed") throw requestError(result.failure);
     const { reply, term } = result;
     this.#term = Math.max(this.#term, term);
     if (reply.kind === "compacted") this.#compacted = maxRevision(this.#compacted, reply.revision);
@@ -160,26 +156,6 @@ export class EtcdStore {
 
 /** No key is less than the first one. */
 export const noKeys: KeyRange = { prefix: "", from: "", to: "\0" };
-
-function rejectionError(reason: Rejection): EtcdError {
-  switch (reason.kind) {
-    case "invalid":
-      return etcdError("requestTooLarge");
-    case "level-too-low":
-      return new LevelTooLowError(
-        "unimplemented",
-        `the request needs feature level ${reason.level}`,
-      );
-    case "refused":
-    case "unreachable":
-    case "no-leader":
-      return etcdError("noLeader");
-    case "busy":
-      return etcdError("tooManyRequests");
-    default:
-      return unreachable(reason);
-  }
-}
 
 export const unexpected = (reply: Reply): Error => new Error(`unexpected reply: ${reply.kind}`);
 

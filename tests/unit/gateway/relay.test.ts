@@ -18,7 +18,7 @@ test("of 40 MB for a client that does not read, the relay keeps less than 300 KB
   const bytes = new Uint8Array(8000);
   const relay = new Relay({
     nodes: [{ id: null, address: node.address }],
-    ...{ datagramBytesMax: bytes.length, observe: async () => [] },
+    ...{ datagramBytesMax: bytes.length, findMembers: async () => [] },
   });
   const opened = Promise.withResolvers<ServerWebSocket<RelayedClient>>();
   using server = Bun.serve<RelayedClient>({

@@ -4,15 +4,12 @@
  * fake cluster.
  */
 
-import { formatAddress } from "../../../base/address.ts";
-import { exitCodes, OperatorError } from "../../../base/error.ts";
-import { defaultDatagramBytes } from "../../../base/network.ts";
-import type { NodeTarget } from "../../../client/cluster-status.ts";
 import type { ReadConsistency, RequestId, RequestResult } from "../../../client/request.ts";
-import { Client } from "../../../platform/client.ts";
+import { Client, type ClientTarget } from "../../../platform/client.ts";
+import { resolveCluster } from "../../../platform/cluster-search.ts";
+import { Members } from "../../../platform/connection.ts";
 import { interruptibleBy } from "../../../platform/interruptible.ts";
 import { queryStatus } from "../../../platform/node-client.ts";
-import { resolveAddress } from "../../../platform/resolve-host.ts";
 import { WatchStream } from "../../../platform/watch-stream.ts";
 import type { Operation, Reply } from "../../../store/command.ts";
 import { durationIn, option, requestIdType } from "../../args/flag-values.ts";
@@ -134,9 +131,10 @@ export async function withConnection<T>(
 /** Opens a socket for the cluster. A signal ends all pending requests. */
 async function openConnection(flags: TargetFlags): Promise<Connection> {
   const target = resolveTarget(flags);
-  const namedNodes = target.nodes.map(({ address }) => address);
-  const endpoint = { ...(await resolveEndpoint(target)), namedNodes };
+  const endpoint = await resolveCluster(target);
   const client = await Client.open(endpoint);
+  // cluster.json names all members, so a short command need not ask for them.
+  const members = new Members(client, { asksAtOnce: !target.isLocalCluster });
   const signals = new Signals();
   const { interrupt, interrupted, interruptedBy } = createInterruption();
   void signals.next().then((signal) => {
@@ -152,26 +150,19 @@ async function openConnection(flags: TargetFlags): Promise<Connection> {
     interrupted,
     close: () => {
       signals.close();
+      members.close();
       client.close();
     },
   };
 }
 
-/** What a client needs to reach the cluster. Skips nodes whose host name cannot be resolved; fails if no node is left. */
-export async function resolveEndpoint({ nodes, clusterId, keys }: Target) {
-  const resolved: NodeTarget[] = [];
-  for (const node of nodes) {
-    const address = await resolveAddress(node.address);
-    if (address !== null) resolved.push({ ...node, address });
-  }
-  const datagramBytesMax = defaultDatagramBytes(resolved.map(({ address }) => address));
-  if (resolved.length > 0) return { nodes: resolved, cluster: clusterId, keys, datagramBytesMax };
-  throw new OperatorError({
-    code: "unknown-host",
-    message: "cannot connect to the cluster",
-    reason: `cannot resolve the host names ${nodes.map(({ address }) => formatAddress(address)).join(", ")}`,
-    suggestions: ["check the host names in --nodes", "use IP addresses: --nodes 10.0.0.1:7101"],
-    exitCode: exitCodes.unreachable,
-    effect: "nothing was sent",
+/** The nodes of a server for other clients, which reaches them by UDP. */
+export function resolveEndpoint(target: Target): Promise<ClientTarget> {
+  if (target.gateways.length === 0) return resolveCluster(target);
+  throw usageError({
+    code: "bad-value",
+    message: `this command cannot use the URL in ${target.source}`,
+    reason: "a gateway sends datagrams to the nodes, not to another gateway",
+    suggestions: ["pass the addresses of the nodes: --nodes HOST:PORT,…"],
   });
 }

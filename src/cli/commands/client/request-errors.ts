@@ -2,6 +2,7 @@
  * Errors of requests: the request was rejected, its outcome is unknown, or its reply is a negative
  * result or belongs to another request with the same request id.
  */
+
 import { unreachable } from "../../../base/assert.ts";
 import { formatDuration } from "../../../base/duration.ts";
 import {
@@ -12,21 +13,27 @@ import {
 } from "../../../base/error.ts";
 import { noRevision } from "../../../base/ids.ts";
 import {
-  formatNodeReports,
+  classifyReply,
+  classifyResult,
+  errorTable,
+  explainInvalid,
+  type Failure,
+  hasFailedNode,
+} from "../../../client/failure.ts";
+import {
   formatRequestId,
   type NodeReport,
   type RequestId,
   type RequestResult,
 } from "../../../client/request.ts";
+import { type Failed, toFailed } from "../../../platform/connection.ts";
 import {
   isReadOperation,
   type Operation,
   type PutCondition,
   type Reply,
-  storeLimits,
-  type TxnRefusal,
 } from "../../../store/command.ts";
-import { type InvalidOperationReason, invalidOperationReasons } from "../../../store/validation.ts";
+import type { InvalidOperationReason } from "../../../store/validation.ts";
 import { usageError } from "../../args/usage-errors.ts";
 import { describeOperation, formatKey, shellQuote } from "../../output/format-values.ts";
 import type { Connection } from "./connection.ts";
@@ -36,7 +43,6 @@ import { type OperationRequest, writeArgs } from "./context.ts";
 type FailedRequest = OperationRequest & OperationScope;
 
 type Rejected = Extract<RequestResult, { kind: "rejected" }>;
-type Unknown = Extract<RequestResult, { kind: "unknown" }>;
 
 type Explanation = {
   readonly code: string;
@@ -47,78 +53,91 @@ type Explanation = {
 export const nameOf = ({ name, operation }: OperationRequest): string =>
   name ?? describeOperation(operation);
 
-export function rejectedError(request: FailedRequest, { reason, nodes }: Rejected): OperatorError {
-  const waitLonger = `wait longer: --timeout ${formatDuration(request.timeoutMs * 2)}`;
-  switch (reason.kind) {
+export const rejectedError = (request: FailedRequest, result: Rejected): OperatorError =>
+  requestError(request, toFailed(result, request.operation));
+
+/** The error of a request that the store has not replied to. */
+export function requestError(request: FailedRequest, failed: Failed): OperatorError {
+  const { failure, nodes, requestId } = failed;
+  const waitLonger = suggestWaiting(request);
+  const notAccepted = (...suggestions: readonly Suggestion[]): OperatorError =>
+    notAcceptedError(request, failure, suggestions);
+  const { kind, advice = "" } = failure;
+  switch (kind) {
     case "invalid":
-      return invalidOperationError(reason.problem, request.operation);
+      return invalidOperationError(
+        failure.commandLine as InvalidOperationReason,
+        request.operation,
+      );
     case "unreachable":
       return noNodeAnswersError(request, nodes);
-    case "no-leader": {
-      const answered = nodes.filter((node) => node.reachability.kind === "answered").length;
-      return notAcceptedError(request, {
-        code: answered * 2 > nodes.length ? "no-leader" : "no-quorum",
-        reason: formatNodeReports(nodes),
-        suggestions: [suggestRestart(request.connection, nodes), waitLonger],
-      });
-    }
+    case "no-leader":
+    case "no-quorum":
+      return notAccepted(suggestRestart(request.connection, nodes), waitLonger);
+    case "no-answer":
+      return notAccepted(waitLonger, { command: "cluster doctor" });
     case "busy":
-      return notAcceptedError(request, {
-        code: "busy",
-        reason: `the leader is overloaded: ${formatNodeReports(nodes)}`,
-        suggestions: [waitLonger, "send fewer requests at a time"],
-      });
+      return notAccepted(waitLonger, advice);
     case "level-too-low":
-      return notAcceptedError(request, {
-        code: reason.kind,
-        reason: `it needs feature level ${reason.level}, and the cluster has a lower one`,
-        suggestions: [
-          { purpose: "when all nodes run the new release", command: "cluster upgrade" },
-        ],
+      return notAccepted({
+        purpose: "when all nodes run the new release",
+        command: "cluster upgrade",
       });
+    case "not-permitted":
+      return notAccepted(`${advice}: --secret-file FILE`);
     case "refused":
-      if (reason.refusal === "not-permitted") {
-        return notAcceptedError(request, {
-          code: "not-permitted",
-          reason: "the key of this client permits only reads",
-          suggestions: ["use a key that permits writes: --secret-file FILE"],
-        });
-      }
-      return notAcceptedError(request, {
-        code: "refused",
-        reason: `a node rejected the request (${reason.refusal}); client and node versions probably differ`,
-        suggestions: ["compare the output of rusty-boat --version here and on the nodes"],
-      });
+      return notAccepted(advice);
+    case "outcome-unknown":
+      return noResponseError(request, failure, requestId);
+    case "outcome-expired":
+      return outcomeExpiredError(request, failure, requestId);
     default:
-      return unreachable(reason);
+      return unreachable(kind);
   }
 }
 
+const suggestWaiting = ({ timeoutMs }: OperationScope): string =>
+  `wait longer: --timeout ${formatDuration(Math.max(1000, timeoutMs * 2))}`;
+
+/** The fields of an error that the table of errors determines. */
+const detailsOf = ({ commandLine, exitCode, reason }: Failure) => ({
+  code: commandLine,
+  exitCode,
+  reason,
+});
+
 export function noNodeAnswersError(
-  { connection, timeoutMs }: OperationScope,
+  scope: OperationScope,
   nodes: readonly NodeReport[],
 ): OperatorError {
+  const { connection, timeoutMs } = scope;
+  const failure = classifyResult({ kind: "rejected", reason: { kind: "unreachable" }, nodes });
   const needsSecret = nodes.some((node) => node.reachability.kind === "other-secret");
   return new OperatorError({
-    code: "no-cluster",
+    ...detailsOf(failure),
     message: "no node answered",
-    reason: `${formatNodeReports(nodes)}; timeout ${formatDuration(timeoutMs)}, nodes from ${connection.source}`,
-    suggestions: [
-      ...(connection.isLocalCluster ? [{ command: "cluster up" }] : []),
-      ...(needsSecret ? ["pass the secret of the cluster: --secret-file FILE"] : []),
-      "specify the nodes: --nodes HOST:PORT,…",
-    ],
-    exitCode: exitCodes.unreachable,
+    reason: `${failure.reason}; timeout ${formatDuration(timeoutMs)}, nodes from ${connection.source}`,
+    suggestions: hasFailedNode(nodes)
+      ? [
+          ...(connection.isLocalCluster ? [{ command: "cluster up" }] : []),
+          ...(needsSecret ? ["pass the secret of the cluster: --secret-file FILE"] : []),
+          "specify the nodes: --nodes HOST:PORT,…",
+        ]
+      : [suggestWaiting(scope)],
     effect: "nothing was done, a retry is safe",
   });
 }
 
-function notAcceptedError(request: FailedRequest, explanation: Explanation): OperatorError {
+function notAcceptedError(
+  request: FailedRequest,
+  failure: Failure,
+  suggestions: readonly Suggestion[],
+): OperatorError {
   const isRead = isReadOperation(request.operation);
   return new OperatorError({
-    ...explanation,
+    ...detailsOf(failure),
+    suggestions,
     message: `${nameOf(request)} was not ${isRead ? "answered" : "accepted"}`,
-    exitCode: exitCodes.notApplied,
     effect: `nothing was ${isRead ? "read" : "written"}, a retry is safe`,
   });
 }
@@ -133,41 +152,19 @@ function suggestRestart(connection: Connection, nodes: readonly NodeReport[]): S
 }
 
 /** The error of a write that may or may not have been applied. */
-export function unknownOutcomeError(
-  request: FailedRequest,
-  { reason, requestId, nodes }: Unknown,
-): OperatorError {
-  const id = requestId === null ? "?" : formatRequestId(requestId);
-  switch (reason) {
-    case "deadline":
-      return noResponseError(request, nodes, requestId);
-    case "session-expired":
-      return outcomeExpiredError(
-        request,
-        id,
-        `the session of request ${id} does not exist or has expired; an earlier attempt may have been applied`,
-      );
-    case "reply-deleted":
-      return outcomeExpiredError(request, id, deletedReplyReason(id));
-    default:
-      return unreachable(reason);
-  }
-}
-
 function noResponseError(
   request: FailedRequest,
-  nodes: readonly NodeReport[],
+  failure: Failure,
   requestId: RequestId | null,
 ): OperatorError {
   const { timeoutMs, connection } = request;
   const signal = connection.interruptedBy();
   const time = signal === null ? `within ${formatDuration(timeoutMs)}` : `before ${signal}`;
   const common = {
-    code: "outcome-unknown",
+    ...detailsOf(failure),
     message: `${nameOf(request)} may or may not have been applied`,
-    reason: `it was sent, but no response arrived ${time}: ${formatNodeReports(nodes)}`,
-    exitCode: exitCodes.outcomeUnknown,
-  } as const;
+    reason: `it was sent, but no response arrived ${time}: ${failure.reason}`,
+  };
   if (requestId === null) {
     const suggestions = [suggestRead(request)];
     return new OperatorError({ ...common, suggestions, effect: "the outcome is unknown" });
@@ -196,19 +193,18 @@ function suggestRetry({ context }: FailedRequest, id: string): readonly Suggesti
 }
 
 /** The cluster no longer has the reply of the request. */
-const outcomeExpiredError = (request: FailedRequest, id: string, reason: string): OperatorError =>
+const outcomeExpiredError = (
+  request: FailedRequest,
+  failure: Failure,
+  id: RequestId | null,
+): OperatorError =>
   new OperatorError({
-    code: "outcome-expired",
+    ...detailsOf(failure),
     message: `${nameOf(request)} may or may not have been applied`,
-    reason,
     suggestions: [suggestRead(request)],
-    exitCode: exitCodes.outcomeUnknown,
-    ...(id === "?" ? {} : { requestId: id }),
+    ...(id === null ? {} : { requestId: formatRequestId(id) }),
     effect: "the outcome cannot be determined any more; a retry with this request id has no effect",
   });
-
-const deletedReplyReason = (id: string): string =>
-  `the cluster no longer has the reply to request ${id}: the client has received it, or newer replies needed the space`;
 
 /** A command that shows the current state of the key. */
 const suggestRead = ({ operation }: FailedRequest): SuggestedCommand =>
@@ -234,10 +230,10 @@ export function replyError(
     });
   }
   const id = requestId === null ? "?" : formatRequestId(requestId);
-  if (reply.kind === "revision-unavailable") return revisionError(request, reply.revision);
+  if (reply.kind === "revision-unavailable") return revisionError(request, classifyReply(reply));
   const isCancelled = reply.kind === "done";
   return new OperatorError({
-    code: isCancelled ? "cancelled" : "request-id-reused",
+    code: isCancelled ? errorTable.done.commandLine : "request-id-reused",
     message: `${nameOf(request)} was not applied`,
     reason: isCancelled
       ? `\`client outcome\` was called for request ${id} before it was applied, which cancelled it`
@@ -257,31 +253,27 @@ function explainNegativeReply(request: FailedRequest, reply: Reply): Explanation
     "key" in operation
       ? { purpose: "see the current value", ...suggestRead(request) }
       : { purpose: "see the current values", command: "client ls --values" };
+  const { commandLine: code, reason, advice } = classifyReply(reply, operation);
+  const suggest = (...suggestions: readonly Suggestion[]): Explanation => ({
+    code,
+    reason,
+    suggestions,
+  });
   switch (reply.kind) {
     case "absent":
       if (!["get", "delete", "update"].includes(operation.kind)) return null;
       if (operation.kind === "get" && operation.revision !== noRevision) {
         return {
-          code: "no-such-key",
+          ...suggest({ command: "client history", args: [formatKey(operation.key)] }),
           reason: `the key did not exist at revision ${operation.revision}`,
-          suggestions: [{ command: "client history", args: [formatKey(operation.key)] }],
         };
       }
-      return {
-        code: "no-such-key",
-        reason: "the key does not exist",
-        suggestions: [{ command: "client ls" }],
-      };
+      return suggest({ command: "client ls" });
     case "condition-failed":
-      return explainFailedCondition(operation, reply.revision, showValue);
+      return explainFailedCondition(operation, reply.revision, suggest(showValue));
     case "not-incremented":
-    case "txn-refused": {
-      if (operation.kind !== "incr" && operation.kind !== "txn") return null;
-      const position =
-        reply.kind === "txn-refused" ? `operation ${reply.operationIndex + 1}: ` : "";
-      const reason = `${position}${operationProblems[reply.reason]}`;
-      return { code: reply.reason, reason, suggestions: [showValue] };
-    }
+    case "txn-refused":
+      return operation.kind === "incr" || operation.kind === "txn" ? suggest(showValue) : null;
     case "transacted":
       if (operation.kind !== "txn" || !failedWithoutElse(operation, reply)) return null;
       return {
@@ -293,63 +285,32 @@ function explainNegativeReply(request: FailedRequest, reply: Reply): Explanation
       };
     case "range-too-large":
       if (operation.kind !== "delete-range" && operation.kind !== "txn") return null;
-      return {
-        code: "too-many-keys",
-        reason: explainRangeLimit(operation),
-        suggestions: ["use smaller ranges: a longer prefix, --from or --to"],
-      };
+      return suggest(`${advice}: a longer prefix, --from or --to`);
     case "lease-exists":
-      return {
-        code: "lease-exists",
-        reason: `lease ${reply.lease} exists already`,
-        suggestions: ["choose another id, or leave out --lease"],
-      };
+      return suggest("choose another id, or leave out --lease");
     case "lease-unknown":
-      return {
-        code: "no-such-lease",
-        reason: `lease ${reply.lease} does not exist; it may have expired or been revoked`,
-        suggestions: [{ command: "client lease ls" }, { command: "client lease grant 30s" }],
-      };
+      return suggest({ command: "client lease ls" }, { command: "client lease grant 30s" });
     case "lease-limit":
-      return reply.of === "leases"
-        ? {
-            code: "lease-limit",
-            reason: `the cluster has the maximum of ${storeLimits.leasesMax} leases`,
-            suggestions: ["revoke leases that are not needed"],
-          }
-        : {
-            code: "lease-limit",
-            reason: `the lease has the maximum of ${storeLimits.leaseKeysMax} keys, or of ${storeLimits.deletedKeyBytesMax >> 10} KiB of keys`,
-            suggestions: ["use another lease"],
-          };
+      return suggest(
+        reply.of === "leases" ? "revoke leases that are not needed" : "use another lease",
+      );
     default:
       return null;
   }
 }
 
-function explainRangeLimit({ kind }: Operation): string {
-  const { rangeKeysMax, deletedKeyBytesMax, txnRangeKeysMax } = storeLimits;
-  const deletion = `delete at most ${rangeKeysMax} keys with ${deletedKeyBytesMax >> 10} KiB (without values)`;
-  return kind === "txn"
-    ? `the ranges of one transaction can contain at most ${txnRangeKeysMax} keys, and one delete-range can ${deletion}`
-    : `one request can ${deletion}`;
-}
-
 function explainFailedCondition(
   operation: Operation,
   revision: number,
-  showValue: Suggestion,
+  state: Explanation,
 ): Explanation | null {
-  const state = revision === 0 ? "the key does not exist" : `the key has revision ${revision}`;
-  const suggestions = [showValue];
   if (operation.kind === "cas") {
     const reason =
-      revision === 0 ? state : `the value at revision ${revision} is not the expected one`;
-    return { code: "compare-failed", reason, suggestions };
+      revision === 0 ? state.reason : `the value at revision ${revision} is not the expected one`;
+    return { ...state, code: "compare-failed", reason };
   }
   if (operation.kind !== "put" && operation.kind !== "update") return null;
-  const reason = `${state}${formatCondition(operation.condition)}`;
-  return { code: "condition-failed", reason, suggestions };
+  return { ...state, reason: `${state.reason}${formatCondition(operation.condition)}` };
 }
 
 function formatCondition(condition: PutCondition): string {
@@ -365,14 +326,6 @@ function formatCondition(condition: PutCondition): string {
   }
 }
 
-const operationProblems: Readonly<Record<TxnRefusal, string>> = {
-  "not-an-integer": "the value is not a decimal integer",
-  "out-of-range": `the result would be outside -${Number.MAX_SAFE_INTEGER} to ${Number.MAX_SAFE_INTEGER}`,
-  "reply-too-large": `a transaction can read at most ${storeLimits.txnReplyBytesMax} bytes`,
-  "no-such-lease": "the lease does not exist; it may have expired or been revoked",
-  "no-such-key": "the key does not exist",
-};
-
 /** Whether the comparison of a transaction without an else branch was false. */
 export const failedWithoutElse = (
   { failure }: Extract<Operation, { kind: "txn" }>,
@@ -384,13 +337,12 @@ export const failedWithoutElse = (
   reply.replies.length === 0;
 
 /** The revision cannot be read, or the next page of a list cannot be read any more. */
-function revisionError(request: FailedRequest, revision: number): OperatorError {
+function revisionError(request: FailedRequest, failure: Failure): OperatorError {
   const { operation } = request;
   const isNextPage = operation.kind === "list" && operation.after !== "";
   return new OperatorError({
-    code: "revision-unavailable",
+    ...detailsOf(failure),
     message: isNextPage ? `${nameOf(request)} is incomplete` : `${nameOf(request)} failed`,
-    reason: `revision ${revision} is compacted, or the node has not applied it yet`,
     suggestions: isNextPage
       ? [
           "try again, or list fewer keys: use a longer prefix, --from or --to",
@@ -401,7 +353,6 @@ function revisionError(request: FailedRequest, revision: number): OperatorError 
             ? "use a revision between the last compacted one and the current one"
             : "use another revision, or read the current one: leave out --at",
         ],
-    exitCode: exitCodes.negative,
     effect: isNextPage
       ? "the keys that were printed are the start of the list at that revision"
       : "nothing was done",
@@ -430,19 +381,10 @@ export function invalidOperationError(
   problem: InvalidOperationReason,
   operation: Operation,
 ): OperatorError {
-  const reason = invalidOperationReasons[problem];
-  const size = actualSize(problem, operation);
   return usageError({
     code: problem,
     message: `${describeOperation(operation)} is invalid`,
-    reason: size === null ? reason : `${reason}; this one has ${size}`,
+    reason: explainInvalid(problem, operation).reason,
     suggestions: [suggestions[problem]],
   });
-}
-
-function actualSize(problem: InvalidOperationReason, operation: Operation): number | null {
-  if (problem === "key-too-long" && "key" in operation) return operation.key.length;
-  if (problem !== "value-too-long") return null;
-  if (operation.kind === "put") return operation.value.length;
-  return operation.kind === "cas" ? operation.expected.length + operation.value.length : null;
 }

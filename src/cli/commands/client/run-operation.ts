@@ -3,17 +3,16 @@
  * interactive prompt (cli/repl/).
  */
 
-import { unreachable } from "../../../base/assert.ts";
-import { addMs, type Revision } from "../../../base/ids.ts";
-import type { RequestId, RequestResult } from "../../../client/request.ts";
+import type { Revision } from "../../../base/ids.ts";
+import type { RequestId } from "../../../client/request.ts";
+import { sendRequest } from "../../../platform/connection.ts";
 import { listAllKeys, type Reply } from "../../../store/command.ts";
 import type { CommandContext } from "../../command.ts";
 import { Interrupted } from "../../signals.ts";
-import type { ClusterClient } from "./connection.ts";
 import type { Committed, OperationRequest } from "./context.ts";
 import { type ClientFlags, type OperationScope, withConnection } from "./context.ts";
 import { printReply } from "./print-results.ts";
-import { nameOf, rejectedError, replyError, unknownOutcomeError } from "./request-errors.ts";
+import { nameOf, replyError, requestError } from "./request-errors.ts";
 
 type RequestFlags = ClientFlags & { readonly "request-id"?: RequestId | undefined };
 
@@ -62,20 +61,10 @@ export async function execute(
   };
   // A signal ends only the requests that are already pending, so an earlier signal must be checked here.
   await throwIfInterrupted();
-  const result = await sendRequest(client, request, timeoutMs);
-  switch (result.kind) {
-    case "committed":
-      return { ...result, ms: client.now - startedAt };
-    case "rejected":
-      await throwIfInterrupted();
-      throw rejectedError({ ...request, ...scope }, result);
-    case "unknown":
-      throw unknownOutcomeError({ ...request, ...scope }, result);
-    case "node-response":
-      throw new TypeError("an operation never returns a status");
-    default:
-      return unreachable(result);
-  }
+  const outcome = await sendRequest(client, request, timeoutMs);
+  if (outcome.kind === "committed") return { ...outcome, ms: client.now - startedAt };
+  if (outcome.failure.applied === "no") await throwIfInterrupted();
+  throw requestError({ ...request, ...scope }, outcome);
 }
 
 /** Like execute(). Throws an OperatorError if the reply is not of this kind. */
@@ -91,14 +80,4 @@ export async function executeExpecting<Kind extends Reply["kind"]>(
   throw replyError({ ...request, ...scope }, result.requestId, reply);
 }
 
-export function sendRequest(
-  client: ClusterClient,
-  request: OperationRequest,
-  timeoutMs: number,
-): Promise<RequestResult> {
-  const { operation, consistency = "linearizable", retryOf = null, ageMsMax } = request;
-  const deadline = addMs(client.now, timeoutMs);
-  return new Promise((resolve) =>
-    client.submit({ operation, consistency, retryOf, deadline, ageMsMax }, resolve),
-  );
-}
+export { sendRequest };

@@ -1,0 +1,289 @@
+/**
+ * Why a request has failed: the one classification of results, and the one table of errors. The library, the command
+ * line and the gateways turn a `Failure` into an error of their own kind.
+ */
+import { formatAddress } from "../base/address.ts";
+import { unreachable } from "../base/assert.ts";
+import { type ExitCode, exitCodes } from "../base/error.ts";
+import { type Operation, type Reply, storeLimits, type TxnRefusal } from "../store/command.ts";
+import { type InvalidOperationReason, invalidOperationReasons } from "../store/validation.ts";
+import {
+  formatNodeReports,
+  formatRequestId,
+  type NodeReport,
+  type Rejection,
+  type RequestId,
+  type RequestResult,
+  type RequestStage,
+} from "./request.ts";
+
+type ErrorRow = {
+  /** `BoatError.code`. */
+  readonly library: string;
+  /** The code that the command line prints. */
+  readonly commandLine: string;
+  readonly exitCode: ExitCode;
+  /** What the user can do, in words that fit every front end. */
+  readonly advice?: string;
+};
+
+const { negative, notApplied, outcomeUnknown } = exitCodes;
+
+/** The codes of each front end. Programs compare them, so none may change. A code that is not listed is the same in both. */
+export const errorTable = {
+  unreachable: {
+    library: "unreachable",
+    commandLine: "no-cluster",
+    exitCode: exitCodes.unreachable,
+  },
+  "no-leader": { library: "no-leader", commandLine: "no-leader", exitCode: notApplied },
+  "no-quorum": { library: "no-leader", commandLine: "no-quorum", exitCode: notApplied },
+  "no-answer": { library: "no-answer", commandLine: "no-answer", exitCode: notApplied },
+  busy: {
+    library: "busy",
+    commandLine: "busy",
+    exitCode: notApplied,
+    advice: "send fewer requests at a time",
+  },
+  refused: {
+    library: "refused",
+    commandLine: "refused",
+    exitCode: notApplied,
+    advice: "compare the output of rusty-boat --version here and on the nodes",
+  },
+  "not-permitted": {
+    library: "not-permitted",
+    commandLine: "not-permitted",
+    exitCode: notApplied,
+    advice: "use a key that permits writes",
+  },
+  "level-too-low": {
+    library: "level-too-low",
+    commandLine: "level-too-low",
+    exitCode: notApplied,
+    advice: "when all nodes run the new release, run `rusty-boat cluster upgrade`",
+  },
+  "outcome-unknown": {
+    library: "outcome-unknown",
+    commandLine: "outcome-unknown",
+    exitCode: outcomeUnknown,
+  },
+  "outcome-expired": {
+    library: "outcome-unknown",
+    commandLine: "outcome-expired",
+    exitCode: outcomeUnknown,
+  },
+  absent: { library: "absent", commandLine: "no-such-key", exitCode: negative },
+  "range-too-large": {
+    library: "range-too-large",
+    commandLine: "too-many-keys",
+    exitCode: negative,
+    advice: "use smaller ranges",
+  },
+  "lease-unknown": { library: "lease-unknown", commandLine: "no-such-lease", exitCode: negative },
+  done: { library: "done", commandLine: "cancelled", exitCode: negative },
+} as const satisfies Record<string, ErrorRow>;
+
+export type Failure = ErrorRow & {
+  /** What was observed, with the value of the limit if there is one. */
+  readonly reason: string;
+};
+
+/** The failure of a request that the store has not replied to. */
+export type RequestFailure = Failure & {
+  readonly kind: Rejection["kind"] | UnansweredKind | "not-permitted" | "no-quorum";
+  readonly applied: "no" | "unknown";
+  /** Whether the client has stopped waiting. Otherwise the request was refused. */
+  readonly isTimeout: boolean;
+};
+
+type UnansweredKind = "outcome-unknown" | "outcome-expired";
+
+export type FailedResult =
+  | Pick<Extract<RequestResult, { kind: "rejected" }>, "kind" | "reason" | "nodes">
+  | Extract<RequestResult, { kind: "unknown" }>;
+
+/** `operation` adds its size to the reason, if that exceeds a limit. */
+export function classifyResult(result: FailedResult, operation?: Operation): RequestFailure {
+  if (result.kind === "unknown") return classifyUnknown(result);
+  const { reason, nodes } = result;
+  switch (reason.kind) {
+    case "invalid":
+      return {
+        ...explainInvalid(reason.problem, operation),
+        kind: "invalid",
+        applied: "no",
+        isTimeout: false,
+      };
+    case "level-too-low":
+      return refusal(
+        reason.kind,
+        `the request needs feature level ${reason.level}, and the cluster has a lower one`,
+      );
+    case "refused":
+      return reason.refusal === "not-permitted"
+        ? refusal(reason.refusal, "the key of this client permits only reads")
+        : refusal(
+            "refused",
+            `a node rejected the request (${reason.refusal}); client and node versions probably differ`,
+          );
+    case "unreachable":
+      return timeout(reason.kind, explainSilence(nodes));
+    case "no-leader": {
+      const hasMajority = 2 * nodes.filter(hasAnswered).length > nodes.length;
+      const report = formatNodeReports(nodes);
+      return hasMajority
+        ? timeout("no-leader", `${explainMissingLeader(nodes)}: ${report}`)
+        : timeout("no-quorum", report);
+    }
+    case "busy":
+      return timeout(reason.kind, `the leader is overloaded: ${formatNodeReports(nodes)}`);
+    case "no-answer": {
+      const who = reason.leader === null ? "the cluster responds" : `node ${reason.leader} leads`;
+      return timeout(reason.kind, `${who}, but the time ran out ${stages[reason.stage]}`);
+    }
+    default:
+      return unreachable(reason);
+  }
+}
+
+type ListedKind = RequestFailure["kind"] & keyof typeof errorTable;
+
+const refusal = (kind: ListedKind, reason: string): RequestFailure => ({
+  ...errorTable[kind],
+  ...{ kind, reason, applied: "no", isTimeout: false },
+});
+
+const timeout = (kind: ListedKind, reason: string): RequestFailure => ({
+  ...refusal(kind, reason),
+  isTimeout: true,
+});
+
+const stages: Readonly<Record<RequestStage, string>> = {
+  unsent: "before the request was sent",
+  session: "while the client waited for its session, which the nodes must write to their disks",
+  window: `while the request waited for earlier writes: a client has at most ${storeLimits.sessionWindow} in flight`,
+  transfer: "while a large request or response was in transfer",
+  sent: "before the response arrived",
+};
+
+const hasAnswered = ({ reachability }: NodeReport): boolean => reachability.kind === "answered";
+
+/** Whether the client has seen one of the nodes fail. If not, the timeout was too short for that. */
+export const hasFailedNode = (nodes: readonly NodeReport[]): boolean =>
+  nodes.some(({ reachability: { kind } }) => kind !== "answered" && kind !== "not-asked");
+
+/** What a node has answered before the request does not count. */
+function explainSilence(nodes: readonly NodeReport[]): string {
+  if (!hasFailedNode(nodes)) {
+    const addresses = nodes.map(({ address }) => formatAddress(address)).join(", ");
+    return `the time was too short for a response (${addresses} may be running)`;
+  }
+  const reachability = { kind: "not-asked" } as const;
+  return formatNodeReports(
+    nodes.map((node) => (hasAnswered(node) ? { ...node, reachability } : node)),
+  );
+}
+
+function explainMissingLeader(nodes: readonly NodeReport[]): string {
+  const roles = nodes.flatMap(({ reachability }) =>
+    reachability.kind === "answered" ? [reachability.role.kind] : [],
+  );
+  if (roles.includes("leads")) return "the request was not answered";
+  const isLeaderUnknown = roles.every((role) => role === "knows-no-leader");
+  return isLeaderUnknown ? "the nodes that answered know no leader" : "no leader answered";
+}
+
+function classifyUnknown({
+  reason,
+  requestId,
+  nodes,
+}: Extract<RequestResult, { kind: "unknown" }>): RequestFailure {
+  const failure =
+    reason === "deadline"
+      ? timeout("outcome-unknown", formatNodeReports(nodes))
+      : timeout("outcome-expired", explainLostReply(reason, requestId));
+  return { ...failure, applied: "unknown" };
+}
+
+function explainLostReply(
+  reason: "session-expired" | "reply-deleted",
+  requestId: RequestId | null,
+): string {
+  const id = requestId === null ? "?" : formatRequestId(requestId);
+  return reason === "session-expired"
+    ? `the session of request ${id} does not exist or has expired; an earlier attempt may have been applied`
+    : `the cluster no longer has the reply to request ${id}: the client has received it, or newer replies needed the space`;
+}
+
+/** The failure of an operation that every node would reject. */
+export function explainInvalid(problem: InvalidOperationReason, operation?: Operation): Failure {
+  const limit = invalidOperationReasons[problem];
+  const size = operation === undefined ? null : actualSize(problem, operation);
+  const reason = size === null ? limit : `${limit}; this one has ${size}`;
+  return { library: problem, commandLine: problem, exitCode: exitCodes.usage, reason };
+}
+
+function actualSize(problem: InvalidOperationReason, operation: Operation): number | null {
+  if (problem === "key-too-long" && "key" in operation) return operation.key.length;
+  if (problem !== "value-too-long") return null;
+  if (operation.kind === "put") return operation.value.length;
+  return operation.kind === "cas" ? operation.expected.length + operation.value.length : null;
+}
+
+/** The failure of a request to which the store has given this reply, and not the one that was expected. */
+export function classifyReply(reply: Reply, operation?: Operation): Failure {
+  const code = "reason" in reply ? reply.reason : reply.kind;
+  const rows: Readonly<Record<string, ErrorRow>> = errorTable;
+  const row = rows[code] ?? { library: code, commandLine: code, exitCode: negative };
+  return { ...row, reason: explainReply(reply, operation) };
+}
+
+function explainReply(reply: Reply, operation: Operation | undefined): string {
+  switch (reply.kind) {
+    case "absent":
+      return "the key does not exist";
+    case "condition-failed":
+      return reply.revision === 0
+        ? "the key does not exist"
+        : `the key has revision ${reply.revision}`;
+    case "not-incremented":
+      return operationProblems[reply.reason];
+    case "txn-refused":
+      return `operation ${reply.operationIndex + 1}: ${operationProblems[reply.reason]}`;
+    case "range-too-large":
+      return explainRangeLimit(operation);
+    case "revision-unavailable":
+      return `revision ${reply.revision} is compacted, or the node has not applied it yet`;
+    case "lease-exists":
+      return `lease ${reply.lease} exists already`;
+    case "lease-unknown":
+      return `lease ${reply.lease} does not exist; it may have expired or been revoked`;
+    case "lease-limit":
+      return reply.of === "leases"
+        ? `the cluster has the maximum of ${storeLimits.leasesMax} leases`
+        : `the lease has the maximum of ${storeLimits.leaseKeysMax} keys, or of ${storeLimits.deletedKeyBytesMax >> 10} KiB of keys`;
+    case "done":
+      return "the request was cancelled before it was applied";
+    default:
+      return `the reply "${reply.kind}" does not belong to this request`;
+  }
+}
+
+function explainRangeLimit(operation: Operation | undefined): string {
+  const { rangeKeysMax, deletedKeyBytesMax, txnRangeKeysMax } = storeLimits;
+  const deletion = `delete at most ${rangeKeysMax} keys with ${deletedKeyBytesMax >> 10} KiB (without values)`;
+  const ranges = `the ranges of one transaction can contain at most ${txnRangeKeysMax} keys`;
+  if (operation === undefined) return `one request can ${deletion}, and ${ranges}`;
+  return operation.kind === "txn"
+    ? `${ranges}, and one delete-range can ${deletion}`
+    : `one request can ${deletion}`;
+}
+
+const operationProblems: Readonly<Record<TxnRefusal, string>> = {
+  "not-an-integer": "the value is not a decimal integer",
+  "out-of-range": `the result would be outside -${Number.MAX_SAFE_INTEGER} to ${Number.MAX_SAFE_INTEGER}`,
+  "reply-too-large": `a transaction can read at most ${storeLimits.txnReplyBytesMax} bytes`,
+  "no-such-lease": "the lease does not exist; it may have expired or been revoked",
+  "no-such-key": "the key does not exist",
+};

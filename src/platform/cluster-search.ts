@@ -1,0 +1,171 @@
+/**
+ * The one search for the cluster that a client talks to: the nodes that the user has named, or else those of an
+ * environment variable, or else `cluster.json` in the data folder, or else the default address of a first node.
+ * The caller provides files and variables, because a browser has none.
+ */
+import { type Address, formatAddress, parseAddress } from "../base/address.ts";
+import { errorMessage, exitCodes, OperatorError } from "../base/error.ts";
+import { isNodeId } from "../base/ids.ts";
+import { defaultDatagramBytes } from "../base/network.ts";
+import type { NodeTarget } from "../client/cluster-status.ts";
+import { errorTable } from "../client/failure.ts";
+import type { RoleKeys } from "../protocol/encryption.ts";
+import { type ClientMachine, type ClientTarget, realMachine } from "./client.ts";
+import { resolveAddress } from "./resolve-host.ts";
+import { readGreeting, WebSocketNetwork } from "./websocket-network.ts";
+
+/** One of the two lists is empty. */
+type NodeList = {
+  readonly nodes: readonly NodeTarget[];
+  /** URLs of HTTP servers that name the nodes, and carry the datagrams between them and the client. */
+  readonly gateways: readonly string[];
+};
+
+/** What a client needs of `cluster.json`. */
+export type LocalCluster = {
+  readonly nodes: readonly NodeTarget[];
+  readonly clusterId: number;
+  readonly secretFile: string | null;
+};
+
+export type ClusterSearch = {
+  /** Lists of addresses in the order of their precedence. Each `source` is a flag, an option or a variable. */
+  readonly lists: readonly {
+    readonly source: string;
+    readonly list: string | readonly string[] | undefined;
+  }[];
+  readonly dataFolder: string;
+  readonly secretFile: string | undefined;
+  readonly clusterId: number | undefined;
+  readonly readClusterFile: (dataFolder: string) => LocalCluster | null;
+  readonly findSecretFile: (dataFolder: string) => string | null;
+  /** The error for a text that is not what `addressForms` describes. */
+  readonly invalidAddress: (text: string, source: string) => Error;
+};
+
+export type FoundCluster = NodeList & {
+  /** 0: the cluster is not checked. */
+  readonly clusterId: number;
+  /** null: there is no secret. */
+  readonly secretFile: string | null;
+  /** Where the list of nodes comes from, for error messages. */
+  readonly source: string;
+  /** Whether the cluster was started on this machine with `cluster up`. */
+  readonly isLocalCluster: boolean;
+  readonly isDefaultAddress: boolean;
+};
+
+export const addressForms =
+  "host:port or ID=host:port, or only URLs that begin with ws:// or wss://";
+
+const defaultAddress: Address = { host: "127.0.0.1", port: 7101 };
+
+/** An empty variable counts as not set. */
+export function readVariable(
+  variables: Readonly<Record<string, string | undefined>>,
+  name: string,
+): string | undefined {
+  return variables[name]?.trim() === "" ? undefined : variables[name];
+}
+
+export function findCluster(search: ClusterSearch): FoundCluster {
+  const { dataFolder } = search;
+  const given = search.lists.find(({ list }) => list !== undefined);
+  // Nodes that are named may belong to another cluster than that of the file.
+  const file = given === undefined ? search.readClusterFile(dataFolder) : null;
+  const found = {
+    clusterId: search.clusterId ?? file?.clusterId ?? 0,
+    secretFile: search.secretFile ?? file?.secretFile ?? search.findSecretFile(dataFolder),
+    isLocalCluster: file !== null,
+    isDefaultAddress: given === undefined && file === null,
+  };
+  if (given?.list !== undefined) {
+    const { source, list } = given;
+    return { ...found, source, ...parseNodes(list, (text) => search.invalidAddress(text, source)) };
+  }
+  if (file !== null)
+    return { ...found, nodes: file.nodes, gateways: [], source: `${dataFolder}/cluster.json` };
+  const source = `the default ${formatAddress(defaultAddress)}, because ${dataFolder} has no cluster.json`;
+  return {
+    ...found,
+    nodes: [{ id: null, address: defaultAddress, pid: null }],
+    gateways: [],
+    source,
+  };
+}
+
+/** Commas, spaces or both separate the items. */
+function parseNodes(list: string | readonly string[], invalid: (text: string) => Error): NodeList {
+  const text = [list].flat().join(",");
+  const items = text.replaceAll(/\s*=\s*/g, "=").match(/[^\s,]+/g) ?? [];
+  if (items.length === 0) throw invalid(text);
+  const gateways = items.filter((item) => /^wss?:\/\//i.test(item) && URL.canParse(item));
+  if (gateways.length === items.length) return { nodes: [], gateways };
+  const nodes = items.map((item) => {
+    const [, name, location = ""] =
+      /^(?:(?:node)?(\d+)=)?(?:udp:\/\/)?([^/=]+)\/?$/i.exec(item) ?? [];
+    const id = name === undefined ? null : Number(name);
+    const address = parseAddress(location);
+    if (address === null || (id !== null && !isNodeId(id))) throw invalid(item);
+    return { id, address, pid: null };
+  });
+  return { nodes, gateways: [] };
+}
+
+/** What a client needs to reach the cluster. Skips nodes whose host name cannot be resolved; fails if no node is left. */
+export async function resolveCluster(
+  found: NodeList & { readonly clusterId: number; readonly keys: RoleKeys },
+): Promise<ClientTarget> {
+  const { nodes, gateways, clusterId: cluster, keys } = found;
+  if (gateways.length > 0) return { ...(await askGateways(gateways)), cluster, keys };
+  const namedNodes = nodes.map(({ address }) => address);
+  const addresses = await Promise.all(namedNodes.map(resolveAddress));
+  const resolved = addresses.flatMap((address, at) =>
+    address === null ? [] : [{ id: nodes[at]!.id, address }],
+  );
+  const datagramBytesMax = defaultDatagramBytes(resolved.map(({ address }) => address));
+  if (resolved.length > 0) return { nodes: resolved, namedNodes, cluster, keys, datagramBytesMax };
+  throw new OperatorError({
+    code: "unknown-host",
+    message: "cannot connect to the cluster",
+    reason: `cannot resolve the host names ${namedNodes.map(formatAddress).join(", ")}`,
+    suggestions: ["check the host names in --nodes", "use IP addresses: --nodes 10.0.0.1:7101"],
+    exitCode: exitCodes.unreachable,
+    effect: "nothing was sent",
+  });
+}
+
+/** A machine whose datagrams go through these gateways. */
+export const relayedMachine = (gateways: readonly string[]): ClientMachine => ({
+  ...realMachine,
+  openSocket: async (_, events) => new WebSocketNetwork(gateways, events),
+});
+
+/** Returns the nodes that a gateway names, and the way to them. */
+export async function askGateways(gateways: readonly string[]): Promise<{
+  readonly nodes: readonly NodeTarget[];
+  readonly datagramBytesMax: number;
+  readonly machine: ClientMachine;
+}> {
+  const failure = { exitCode: exitCodes.unreachable, effect: "nothing was sent" };
+  const message = `cannot connect to ${gateways.join(", ")}`;
+  if (typeof WebSocket === "undefined") {
+    const reason = "this runtime has no WebSocket: use Node.js 22 or later, Bun or Deno";
+    const suggestions = ["pass the addresses of the nodes"];
+    throw new OperatorError({ ...failure, code: "no-websocket", message, reason, suggestions });
+  }
+  const { gateway, greeting } = await readGreeting(gateways).catch((cause: AggregateError) => {
+    const error = new OperatorError({
+      ...{ ...failure, code: errorTable.unreachable.commandLine, message },
+      reason: [...new Set(cause.errors.map(errorMessage))].join("; "),
+      suggestions: ["check that a node serves HTTP at this address: node --http HOST:PORT"],
+    });
+    throw Object.assign(error, { cause });
+  });
+  return {
+    nodes: greeting.nodes.map((text) => ({ id: null, address: parseAddress(text)!, pid: null })),
+    datagramBytesMax: greeting.datagramBytesMax,
+    // The client begins with the gateway that works.
+    machine: relayedMachine([...new Set([gateway, ...gateways])]),
+  };
+}
