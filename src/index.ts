@@ -4,6 +4,7 @@ import { type ConnectOptions, findTarget } from "./library/target.ts";
 
 export { Boat, type PutOptions, type Range } from "./library/boat.ts";
 export type { CallOptions, ReadOptions } from "./library/calls.ts";
+export type { ObserveOptions } from "./library/election.ts";
 export type { Change, Entry, Value } from "./library/entry.ts";
 export {
   AbortError,

@@ -9,7 +9,14 @@
  * its key exists, and fencing tokens grow from holder to holder.
  */
 import { encodeUtf8, toBinaryString } from "../base/bytes.ts";
-import { type KeyVersion, type Operation, putOperation } from "../store/command.ts";
+import type { Revision } from "../base/ids.ts";
+import {
+  type KeyVersion,
+  type ListOperation,
+  listAllKeys,
+  type Operation,
+  putOperation,
+} from "../store/command.ts";
 
 /** Locks, elections and semaphores work the same way, below different prefixes. */
 export type LockName = {
@@ -27,6 +34,8 @@ export const queuePrefix = ({ kind, name }: LockName): string =>
 
 const nonceDigits = 12;
 
+const noncePattern = new RegExp(`^[0-9a-f]{${nonceDigits}}$`);
+
 export const nonceMax = 16 ** nonceDigits;
 
 /** `nonce` is a new random number for each queue entry. */
@@ -35,7 +44,7 @@ export const waiterKey = (prefix: string, nonce: number): string =>
 
 /** A lock name can be a prefix of another one: `lock/a/` and `lock/a/b/`. */
 export const isWaiterKey = (prefix: string, key: string): boolean =>
-  key.startsWith(prefix) && new RegExp(`^[0-9a-f]{${nonceDigits}}$`).test(key.slice(prefix.length));
+  key.startsWith(prefix) && noncePattern.test(key.slice(prefix.length));
 
 export const enqueueOperation = (options: {
   readonly key: string;
@@ -55,3 +64,61 @@ export const waitersBefore = (
   revision: number,
   waiters: readonly KeyVersion[],
 ): readonly KeyVersion[] => inQueueOrder(waiters.filter((waiter) => waiter.revision < revision));
+
+/** The first page of a queue. The values name the owners. */
+export const listQueueOperation = (prefix: string): ListOperation => ({
+  ...listAllKeys,
+  prefix,
+  includeValues: true,
+});
+
+/** From this revision on, another entry is the first of the queue; undefined: the queue is empty. */
+export type LeaderChange = { readonly leader: KeyVersion | undefined; readonly revision: Revision };
+
+/** A copy of a queue, from a list. The events of a watch keep it current. */
+export class LockQueue {
+  readonly prefix: string;
+  /** By key, in queue order. */
+  readonly #entries = new Map<string, KeyVersion>();
+  #revision: Revision;
+
+  constructor(prefix: string, listed: { items: readonly KeyVersion[]; revision: Revision }) {
+    this.prefix = prefix;
+    this.#revision = listed.revision;
+    for (const item of inQueueOrder(listed.items)) this.#set(item);
+  }
+
+  /** The copy shows the queue at this revision. */
+  get revision(): Revision {
+    return this.#revision;
+  }
+
+  get first(): KeyVersion | undefined {
+    return this.#entries.values().next().value;
+  }
+
+  /** In queue order. */
+  entries(): KeyVersion[] {
+    return [...this.#entries.values()];
+  }
+
+  /** Applies the events of whole revisions. An entry that is first only within a revision never leads. */
+  apply(events: readonly KeyVersion[]): readonly LeaderChange[] {
+    const changes: LeaderChange[] = [];
+    let leader = this.first;
+    for (const [at, event] of events.entries()) {
+      const { key, value, revision } = event;
+      this.#entries.delete(key);
+      if (value !== null) this.#set(event);
+      this.#revision = revision;
+      if (events[at + 1]?.revision === revision || this.first === leader) continue;
+      leader = this.first;
+      changes.push({ leader, revision });
+    }
+    return changes;
+  }
+
+  #set(entry: KeyVersion): void {
+    if (isWaiterKey(this.prefix, entry.key)) this.#entries.set(entry.key, entry);
+  }
+}

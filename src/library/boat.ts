@@ -2,7 +2,6 @@
 
 import { assert } from "../base/assert.ts";
 import { addMs, type Revision } from "../base/ids.ts";
-import { inQueueOrder, isWaiterKey, queuePrefix } from "../client/lock-queue.ts";
 import { Client, type ClientTarget } from "../platform/client.ts";
 import {
   getOperation,
@@ -22,9 +21,10 @@ import {
   type ReadOptions,
   readOptions,
 } from "./calls.ts";
-import { decodeKey, type Entry, encodeKey, encodeValue, entryOf, type Value } from "./entry.ts";
+import { leader, type ObserveOptions, observe } from "./election.ts";
+import { type Entry, encodeKey, encodeValue, entryOf, type Value } from "./entry.ts";
 import { BoatError, conditionFailedError, replyError, toRevision } from "./errors.ts";
-import { Holdings } from "./holdings.ts";
+import { type HoldArguments, Holdings } from "./holdings.ts";
 import type { Lease } from "./lease.ts";
 import type { Held, Lock, LockOptions } from "./lock.ts";
 import { type ClusterStatus, queryStatus } from "./status.ts";
@@ -215,13 +215,9 @@ export class Boat {
    */
   lock<T>(name: string, work: (held: Held) => T | Promise<T>): Promise<T>;
   lock<T>(name: string, options: LockOptions, work: (held: Held) => T | Promise<T>): Promise<T>;
-  lock<T>(
-    name: string,
-    second: LockOptions | ((held: Held) => T | Promise<T>) = {},
-    third?: (held: Held) => T | Promise<T>,
-  ): Promise<T | Lock> {
-    const [options, work] = typeof second === "function" ? [{}, second] : [second, third];
-    return this.#holdings.hold({ kind: "lock", name }, options, work);
+  lock<T>(name: string, work: (held: Held) => T | Promise<T>, options: LockOptions): Promise<T>;
+  lock<T>(name: string, ...rest: HoldArguments<T>): Promise<T | Lock> {
+    return this.#holdings.lock(name, rest);
   }
 
   /**
@@ -239,11 +235,11 @@ export class Boat {
   semaphore<T>(
     name: string,
     limit: number,
-    third: LockOptions | ((held: Held) => T | Promise<T>) = {},
-    fourth?: (held: Held) => T | Promise<T>,
-  ): Promise<T | Lock> {
-    const [options, work] = typeof third === "function" ? [{}, third] : [third, fourth];
-    return this.#holdings.hold({ kind: "semaphore", name, limit }, options, work);
+    work: (held: Held) => T | Promise<T>,
+    options: LockOptions,
+  ): Promise<T>;
+  semaphore<T>(name: string, limit: number, ...rest: HoldArguments<T>): Promise<T | Lock> {
+    return this.#holdings.semaphore(name, limit, rest);
   }
 
   /** Like `lock`, for a job that one process does as long as it lives. `leader` returns the `candidate` that does it. */
@@ -251,17 +247,26 @@ export class Boat {
     name: string,
     candidate: string,
     work: (held: Held) => T | Promise<T>,
-    options: LockOptions = {},
-  ): Promise<T> {
-    return this.#holdings.hold({ kind: "elect", name, candidate }, options, work) as Promise<T>;
+    options?: LockOptions,
+  ): Promise<T>;
+  elect<T>(
+    name: string,
+    candidate: string,
+    options: LockOptions,
+    work: (held: Held) => T | Promise<T>,
+  ): Promise<T>;
+  elect<T>(name: string, candidate: string, ...rest: HoldArguments<T>): Promise<T> {
+    return this.#holdings.elect(name, candidate, rest);
   }
 
   /** Returns the candidate that leads an election, or null. */
-  async leader(name: string, options: ReadOptions = {}): Promise<string | null> {
-    const prefix = decodeKey(queuePrefix({ kind: "elect", name }));
-    const entries = await this.list({ prefix }, options);
-    const candidates = entries.filter(({ key }) => isWaiterKey(prefix, key));
-    return inQueueOrder(candidates)[0]?.text() ?? null;
+  leader(name: string, options: ReadOptions = {}): Promise<string | null> {
+    return leader(this.#calls, name, options);
+  }
+
+  /** Yields the candidate that leads an election, or null: first the current one, then each change. */
+  observe(name: string, options: ObserveOptions = {}): AsyncGenerator<string | null, void> {
+    return observe(this.#calls, name, options);
   }
 
   /**
@@ -301,8 +306,20 @@ export class Boat {
     this.#calls.close();
   }
 
-  async [Symbol.asyncDispose](): Promise<void> {
-    this.close();
+  /**
+   * The orderly end, as with `await using`: aborts the work under the locks of this client and waits for it, releases its locks and
+   * leases, and closes it. Keys with `ttlMs` stay.
+   */
+  async dispose(): Promise<void> {
+    try {
+      await this.#holdings.releaseAll();
+    } finally {
+      this.close();
+    }
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.dispose();
   }
 }
 

@@ -1,81 +1,218 @@
-/** The locks and the leases of one client. */
+/** The locks and the leases of one client, and their orderly end. */
 
-import type { LockName } from "../client/lock-queue.ts";
-import { noLease } from "../store/command.ts";
-import { checkFields } from "./arguments.ts";
+import { addMs } from "../base/ids.ts";
+import { type LockName, queuePrefix, waiterKey } from "../client/lock-queue.ts";
+import { noLease, storeLimits } from "../store/command.ts";
+import { invalidOperationReasons, isValidTtl } from "../store/validation.ts";
+import { addAbortListener } from "./abort.ts";
+import { argumentError, checkArgument, checkFields, checkLimits } from "./arguments.ts";
 import { type CallOptions, type Calls, callOptions, withStackOfCall } from "./calls.ts";
 import { encodeKey, encodeValue } from "./entry.ts";
-import { BoatError, replyError } from "./errors.ts";
+import { closedError, replyError } from "./errors.ts";
 import { Lease } from "./lease.ts";
 import { type Held, Lock, type LockOptions, lockLostError } from "./lock.ts";
 import { isTraced, traced } from "./tracing.ts";
 
+type Work<T> = (held: Held) => T | Promise<T>;
+
+/** The options and the function, in any order. */
+export type HoldArguments<T> = readonly (LockOptions | Work<T> | undefined)[];
+
 const lockOptions: readonly (keyof LockOptions)[] = ["ttlMs", "waitMs", "signal"];
+
+/** Time for which disposal waits for aborted work, unless the timeout of the client is longer. */
+const windDownMs = 10_000;
 
 /** @internal */
 export class Holdings {
   readonly #calls: Calls;
+  /** The locks that have a queue entry. */
+  readonly #locks = new Set<Lock>();
+  /** The functions that run now. */
+  readonly #works = new Map<Lock, Promise<unknown>>();
+  readonly #leases = new Set<Lease>();
+  /** The leases that are being requested. */
+  readonly #grants = new Set<Promise<unknown>>();
+  #isDisposing = false;
+  #disposal: Promise<void> | null = null;
 
   constructor(calls: Calls) {
     this.#calls = calls;
   }
 
-  async hold<T>(
-    { limit = 1, candidate = "", ...name }: LockName & { limit?: number; candidate?: string },
-    options: LockOptions,
-    work: ((held: Held) => T | Promise<T>) | undefined,
-  ): Promise<T | Lock> {
-    checkFields(options, lockOptions);
-    if (encodeKey(name.name) === "")
-      throw new BoatError("the name of a lock is empty", { code: "name-empty", applied: "no" });
-    if (!Number.isSafeInteger(limit) || limit < 1) {
-      const text = `the limit of a semaphore is a number from 1, not ${limit}`;
-      throw new BoatError(text, { code: "invalid-limit", applied: "no" });
+  lock<T>(name: string, rest: HoldArguments<T>): Promise<T | Lock> {
+    return this.#hold({ kind: "lock", name, limit: 1, candidate: "" }, rest);
+  }
+
+  semaphore<T>(name: string, limit: number, rest: HoldArguments<T>): Promise<T | Lock> {
+    return this.#hold({ kind: "semaphore", name, limit, candidate: "" }, rest);
+  }
+
+  elect<T>(name: string, candidate: string, rest: HoldArguments<T>): Promise<T> {
+    return this.#hold({ kind: "elect", name, limit: 1, candidate }, rest) as Promise<T>;
+  }
+
+  async lease(options: CallOptions & { readonly ttlMs: number }): Promise<Lease> {
+    checkFields(options, ["ttlMs", ...callOptions], "lease");
+    checkTtl(options.ttlMs, "lease");
+    checkLimits(options, "lease");
+    if (this.#isDisposing) throw closedError();
+    const grant = this.#grant(options);
+    this.#grants.add(grant);
+    try {
+      const lease = await grant;
+      if (this.#isDisposing) throw closedError();
+      return lease;
+    } finally {
+      this.#grants.delete(grant);
     }
+  }
+
+  /** Does not fail: what cannot be released ends with its TTL. */
+  releaseAll(): Promise<void> {
+    this.#isDisposing = true;
+    // The listeners of the aborted signals can call this again, before `#disposal` is set.
+    for (const lock of this.#locks) lock.abort();
+    this.#disposal ??= this.#releaseAll();
+    return this.#disposal;
+  }
+
+  async #hold<T>(
+    { limit = 1, candidate = "", ...name }: LockName & { limit: number; candidate: string },
+    rest: HoldArguments<T>,
+  ): Promise<T | Lock> {
+    const { options, work } = parseHoldArguments(rest, name.kind);
+    checkLockName(name, name.kind);
+    if (!Number.isSafeInteger(limit) || limit < 1) {
+      const rule = `\`limit\` must be a whole number from 1, not ${String(limit)}`;
+      throw argumentError(rule, name.kind, "invalid-limit");
+    }
+    checkArgument(typeof candidate !== "function", "`candidate` must be a string", name.kind);
+    const value = encodeValue(candidate);
     this.#calls.checkCall(options);
-    const acquire = (): Promise<Lock> =>
-      Lock.acquire({
+    if (this.#isDisposing) throw closedError();
+    const acquire = (): Promise<Lock> => {
+      const lock: Lock = new Lock({
         ...options,
         client: this.#calls.client,
         machine: this.#calls.machine,
         name,
         limit,
-        value: encodeValue(candidate),
+        value,
         timeoutMs: this.#calls.timeoutMs,
         closed: this.#calls.closed,
         hint: this.#calls.hint,
+        onEnd: () => this.#locks.delete(lock),
       });
+      this.#locks.add(lock);
+      return lock.acquire();
+    };
     let lock: Lock;
     try {
       lock = await (isTraced() ? traced(name.kind, name.name, acquire) : acquire());
     } catch (error) {
       throw withStackOfCall(error);
     }
+    if (this.#isDisposing) throw closedError();
     if (work === undefined) return lock;
+    // It starts in a later microtask, so that a function that disposes of the client is already registered.
+    const running = Promise.resolve(lock).then(work);
+    this.#works.set(lock, running);
     let wasHeld = false;
     let result: T;
     try {
-      result = await work(lock);
+      result = await running;
     } finally {
+      this.#works.delete(lock);
       wasHeld = await lock.end();
     }
     if (!wasHeld) throw lockLostError(name);
     return result;
   }
 
-  async lease(options: CallOptions & { readonly ttlMs: number }): Promise<Lease> {
-    checkFields(options, ["ttlMs", ...callOptions]);
-    const { ttlMs } = options;
-    const requestedAt = this.#calls.client.now;
-    const { reply } = await this.#calls.send(
-      { kind: "lease-grant", ttlMs, lease: noLease },
-      options,
-    );
+  async #grant({ ttlMs, ...options }: CallOptions & { readonly ttlMs: number }): Promise<Lease> {
+    const { client, closed } = this.#calls;
+    const requestedAt = client.now;
+    const grant = { kind: "lease-grant", ttlMs, lease: noLease } as const;
+    const { reply } = await this.#calls.send(grant, options);
     if (reply.kind !== "lease-granted") throw replyError(reply);
     const { lease: id } = reply;
     const revoke = (): Promise<unknown> =>
       this.#calls.send({ kind: "lease-revoke", lease: id }, {});
-    const closed = this.#calls.closed;
-    return new Lease({ client: this.#calls.client, id, ttlMs, requestedAt, revoke, closed });
+    const onEnd = (): void => void this.#leases.delete(lease);
+    const lease: Lease = new Lease({ client, id, ttlMs, requestedAt, revoke, closed, onEnd });
+    this.#leases.add(lease);
+    return lease;
   }
+
+  /** Work that winds down can rely on the leases, and on locks without a function. So they are released last. */
+  async #releaseAll(): Promise<void> {
+    if (this.#calls.closed.aborted) return;
+    await Promise.all([this.#waitForWork(), Promise.allSettled(this.#grants)]);
+    if (this.#calls.closed.aborted) return;
+    // A lock whose work still runs is not released. It ends with its TTL, as if the process had died.
+    const locks = [...this.#locks].filter((lock) => !this.#works.has(lock));
+    await Promise.allSettled([
+      ...locks.map((lock) => lock.release()),
+      ...[...this.#leases].map((lease) => lease.abortAndRevoke()),
+    ]);
+  }
+
+  async #waitForWork(): Promise<void> {
+    if (this.#works.size === 0) return;
+    const { client, machine, closed, timeoutMs } = this.#calls;
+    let cancel = (): void => undefined;
+    const ended = new Promise<unknown>((resolve) => {
+      const deadline = addMs(client.now, Math.max(windDownMs, timeoutMs));
+      cancel = client.clock.scheduleAt(deadline, () => resolve(undefined));
+      addAbortListener(closed, () => resolve(undefined));
+      void Promise.allSettled(this.#works.values()).then(resolve);
+    });
+    await machine.wait(ended);
+    cancel();
+  }
+}
+
+function parseHoldArguments<T>(
+  rest: HoldArguments<T>,
+  call: string,
+): { readonly options: LockOptions; readonly work: Work<T> | undefined } {
+  const [work, ...moreWork] = rest.filter((one) => typeof one === "function");
+  const [options = {}, ...more] = rest.filter(
+    (one): one is LockOptions => one !== undefined && typeof one !== "function",
+  );
+  checkArgument(moreWork.length === 0, "`work` must be one function", call);
+  checkArgument(more.length === 0, "`work` must be a function, and `options` one object", call);
+  // A promise has no fields, so it would pass as options: `lock(name, work())`.
+  const isPromise = typeof (options as Partial<Promise<T>> | null)?.then === "function";
+  checkArgument(!isPromise, "`work` must be a function, not the promise that it returns", call);
+  checkFields(options, lockOptions, call);
+  checkLimits(options, call);
+  if (options.ttlMs !== undefined) checkTtl(options.ttlMs, call);
+  return { options, work };
+}
+
+function checkTtl(ttlMs: number, call: string): void {
+  const code = "ttl-out-of-range";
+  if (!isValidTtl(ttlMs))
+    throw argumentError(
+      `\`ttlMs\`: ${invalidOperationReasons[code]}, in whole milliseconds`,
+      call,
+      code,
+    );
+}
+
+function checkLockName(lock: LockName, call: string): void {
+  checkNameType(lock.name, call);
+  if (lock.name === "") throw argumentError("`name` is empty", call, "name-empty");
+  const excess = waiterKey(queuePrefix(lock), 0).length - storeLimits.keyBytesMax;
+  if (excess <= 0) return;
+  const bytesMax = encodeKey(lock.name).length - excess;
+  throw argumentError(`\`name\` is longer than ${bytesMax} bytes`, call, "key-too-long");
+}
+
+/** @internal */
+export function checkNameType(name: string, call: string): void {
+  const isValid = typeof name === "string" && name.isWellFormed();
+  checkArgument(isValid, "`name` must be a string without lone surrogates", call);
 }

@@ -15,7 +15,9 @@ export class Lease {
   readonly #lost = new AbortController();
   readonly #revoke: () => Promise<unknown>;
   readonly #closed: AbortSignal;
+  readonly #onEnd: () => void;
   readonly #loop: EventLoop;
+  #isStopped = false;
 
   /** @internal */
   constructor(options: {
@@ -27,12 +29,15 @@ export class Lease {
     readonly revoke: () => Promise<unknown>;
     /** Aborted when the client is closed. */
     readonly closed: AbortSignal;
+    /** Called when the lease is revoked or lost. */
+    readonly onEnd: () => void;
   }) {
     this.id = options.id;
     this.#client = options.client;
     this.#renewer = new LeaseRenewer({ ...options, lease: options.id });
     this.#revoke = options.revoke;
     this.#closed = options.closed;
+    this.#onEnd = options.onEnd;
     addAbortListener(this.#closed, this.#onLost);
     this.#loop = new EventLoop(options.client.clock, (now) => this.#turn(now));
     this.#loop.run();
@@ -47,6 +52,13 @@ export class Lease {
   async revoke(): Promise<void> {
     this.#stop();
     await this.#revoke();
+    this.#onEnd();
+  }
+
+  /** @internal The client is disposed of. */
+  abortAndRevoke(): Promise<void> {
+    if (!this.#isStopped) this.#onLost();
+    return this.revoke();
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -54,12 +66,14 @@ export class Lease {
   }
 
   #stop(): void {
+    this.#isStopped = true;
     this.#loop.stop();
     this.#closed.removeEventListener("abort", this.#onLost);
   }
 
   readonly #onLost = (): void => {
     this.#stop();
+    this.#onEnd();
     this.#lost.abort(
       new BoatError(`lease ${this.id} may have ended`, { code: "lease-lost", applied: "unknown" }),
     );

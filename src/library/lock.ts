@@ -1,11 +1,17 @@
 /** Locks, semaphores and elections (client/lock-holder.ts), as promises and abort signals. */
 import { must } from "../base/assert.ts";
-import { LockHolder, type LockListener, type LockOutcome } from "../client/lock-holder.ts";
+import {
+  type HeldLock,
+  LockHolder,
+  type LockListener,
+  type LockOutcome,
+} from "../client/lock-holder.ts";
 import { formatLockName, type LockName, queuePrefix } from "../client/lock-queue.ts";
 import { formatNodeReports } from "../client/request.ts";
 import type { Client, ClientMachine } from "../platform/client.ts";
 import { LockRunner } from "../platform/lock-runner.ts";
 import { addAbortListener } from "./abort.ts";
+import { decodeKey } from "./entry.ts";
 import {
   AbortError,
   type BoatError,
@@ -15,6 +21,7 @@ import {
   replyError,
   TimeoutError,
 } from "./errors.ts";
+import type { TxnCondition } from "./transaction.ts";
 
 /** What the holder of a lock gets. */
 export type Held = {
@@ -25,6 +32,8 @@ export type Held = {
    * it has seen, a holder that was paused for too long can do no harm.
    */
   readonly token: number;
+  /** A condition for `txn` that is true while the cluster knows this holder: `txn({ if: [isHeld], do: … })` fences writes to this store. */
+  readonly isHeld: TxnCondition;
 };
 
 /** Options of `lock`, `semaphore` and `elect`. */
@@ -51,6 +60,8 @@ export type LockRequest = LockOptions & {
   readonly closed: AbortSignal;
   /** Added to the error if no node answers. */
   readonly hint: string;
+  /** Called when the lock has left its queue, or has given that up. */
+  readonly onEnd: () => void;
 };
 
 const defaultTtlMs = 10_000;
@@ -62,10 +73,12 @@ export class Lock implements Held {
   readonly #lost = new AbortController();
   readonly #acquired = deferred<Lock>();
   readonly #ended = deferred<boolean>();
-  #token = 0;
+  /** null: not acquired yet. */
+  #held: HeldLock | null = null;
   #isReleasing = false;
 
-  private constructor(request: LockRequest) {
+  /** @internal */
+  constructor(request: LockRequest) {
     const { client, machine, name, limit, value, timeoutMs: requestTimeoutMs } = request;
     const prefix = queuePrefix(name);
     const { ttlMs = defaultTtlMs } = request;
@@ -82,7 +95,7 @@ export class Lock implements Held {
     };
     const listener: LockListener = {
       onWaiting: () => undefined,
-      onHeld: ({ token }) => this.#onAcquired(token),
+      onHeld: (held) => this.#onAcquired(held),
       onLost: () => this.#onLost(),
       onEnd: (outcome) => this.#onEnd(outcome),
     };
@@ -90,19 +103,26 @@ export class Lock implements Held {
       client,
       (connection) => new LockHolder(options, { ...connection, ...listener }, client.clock.now()),
     );
-    addAbortListener(request.signal, this.#onAborted);
-    addAbortListener(request.closed, this.#onClosed);
-    this.#runner.step();
   }
 
   /** @internal Resolves when the lock is held. */
-  static acquire(request: LockRequest): Promise<Lock> {
-    return request.machine.wait(new Lock(request).#acquired.promise);
+  acquire(): Promise<Lock> {
+    const { signal, closed, machine } = this.#request;
+    addAbortListener(signal, this.#onAborted);
+    addAbortListener(closed, this.#onClosed);
+    this.#runner.step();
+    return machine.wait(this.#acquired.promise);
   }
 
   /** The fencing token. */
   get token(): number {
-    return this.#token;
+    return must(this.#held, "the lock was acquired").token;
+  }
+
+  /** A condition for `txn` that is true while the cluster knows this holder. */
+  get isHeld(): TxnCondition {
+    const { key, token } = must(this.#held, "the lock was acquired");
+    return { key: decodeKey(key), revision: token };
   }
 
   /** Aborted when the lock may be lost. */
@@ -132,8 +152,16 @@ export class Lock implements Held {
     return this.release();
   }
 
-  #onAcquired(token: number): void {
-    this.#token = token;
+  /** @internal The client is disposed of: ends the wait, or asks the holder to stop. A lock that is held is still renewed. */
+  abort(): void {
+    if (this.#held === null) return this.#cancel(closedError());
+    if (this.#isReleasing) return;
+    const text = `the ${formatLockName(this.#request.name)} is given up, because its client is disposed of`;
+    this.#lost.abort(new LockLostError(text, { code: "lock-lost", applied: "unknown" }));
+  }
+
+  #onAcquired(held: HeldLock): void {
+    this.#held = held;
     this.#request.signal?.removeEventListener("abort", this.#onAborted);
     this.#acquired.resolve(this);
   }
@@ -146,23 +174,28 @@ export class Lock implements Held {
     this.#request.signal?.removeEventListener("abort", this.#onAborted);
     this.#request.closed.removeEventListener("abort", this.#onClosed);
     this.#runner.stop();
+    this.#request.onEnd();
     this.#ended.resolve(result.kind === "released");
     if (result.kind === "lost") this.#onLost();
-    this.#acquired.reject(notAcquiredError(this.#request, result));
+    if (this.#held === null) this.#acquired.reject(notAcquiredError(this.#request, result));
   }
 
-  /** The queue entry is deleted in the background. */
+  /** Ends the wait. The queue entry is deleted in the background. */
+  #cancel(error: BoatError): void {
+    this.#acquired.reject(error);
+    this.#runner.holder.release(this.#request.client.clock.now());
+    this.#runner.step();
+  }
+
   readonly #onAborted = (): void => {
-    const { client, name, signal } = this.#request;
-    this.#acquired.reject(
+    const { name, signal } = this.#request;
+    this.#cancel(
       new AbortError(`waiting for the ${formatLockName(name)} was aborted`, {
         code: "aborted",
         applied: "no",
         cause: signal?.reason,
       }),
     );
-    this.#runner.holder.release(client.clock.now());
-    this.#runner.step();
   };
 
   readonly #onClosed = (): void => {

@@ -1,14 +1,7 @@
 /** `client elect --observe`: prints the leader and every change of it. */
 import { exitCodes, OperatorError } from "../../../base/error.ts";
-import { nextRevision, type Revision } from "../../../base/ids.ts";
-import {
-  formatLockName,
-  inQueueOrder,
-  isWaiterKey,
-  type LockName,
-  queuePrefix,
-} from "../../../client/lock-queue.ts";
-import type { KeyVersion } from "../../../store/command.ts";
+import { nextRevision } from "../../../base/ids.ts";
+import { formatLockName, type LeaderChange, type LockName } from "../../../client/lock-queue.ts";
 import type { Output } from "../../output/output.ts";
 import { type OperationScope, throwIfInterrupted } from "./context.ts";
 import { formatOwner, queueEntryJson, readLockQueue } from "./lock-show.ts";
@@ -18,29 +11,17 @@ import { readChanges } from "./watch.ts";
 export async function watchLeader(scope: OperationScope, lock: LockName): Promise<void> {
   const queue = await readLockQueue(scope, lock);
   const { connection, context } = scope;
-  const prefix = queuePrefix(lock);
-  const entries = new Map(queue.entries.map((item) => [item.key, item]));
-  let leader = queue.entries[0];
-  await printLeader(context.output, lock, { leader, revision: queue.revision });
-  const watch = { prefix, from: nextRevision(queue.revision) };
-  for await (const update of readChanges(scope, watch)) {
+  const { prefix, first: leader, revision } = queue;
+  await printLeader(context.output, lock, { leader, revision });
+  for await (const update of readChanges(scope, { prefix, from: nextRevision(revision) })) {
     if (update.kind === "compacted") throw compactedError(lock);
-    for (const event of update.events) {
-      if (!isWaiterKey(prefix, event.key)) continue;
-      if (event.value === null) entries.delete(event.key);
-      else entries.set(event.key, event);
-      const [first] = inQueueOrder(entries.values());
-      if (first?.revision === leader?.revision) continue;
-      leader = first;
-      await printLeader(context.output, lock, { leader, revision: event.revision });
-    }
+    for (const change of queue.apply(update.events))
+      await printLeader(context.output, lock, change);
   }
   throwIfInterrupted(connection);
 }
 
-type LeaderState = { readonly leader: KeyVersion | undefined; readonly revision: Revision };
-
-async function printLeader(output: Output, { name }: LockName, { leader, revision }: LeaderState) {
+async function printLeader(output: Output, { name }: LockName, { leader, revision }: LeaderChange) {
   await output.print({
     text: () =>
       leader === undefined

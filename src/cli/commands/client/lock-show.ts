@@ -1,18 +1,19 @@
 /** `--show` of `client lock` and `client elect`: prints the holders and the processes that wait. */
 import { bytesJson, emptyBytes, keyJson } from "../../../base/bytes.ts";
 import { exitCodes, OperatorError } from "../../../base/error.ts";
-import { noRevision, type Revision } from "../../../base/ids.ts";
 import {
   formatLockName,
-  inQueueOrder,
-  isWaiterKey,
   type LockName,
+  LockQueue,
+  listQueueOperation,
   queuePrefix,
 } from "../../../client/lock-queue.ts";
-import { type KeyVersion, listAllKeys } from "../../../store/command.ts";
+import type { ListedReply } from "../../../client/pages.ts";
+import { joinPages, readPages } from "../../../platform/pages.ts";
+import type { KeyVersion, ListOperation } from "../../../store/command.ts";
 import { formatValue } from "../../output/format-values.ts";
 import type { OperationScope } from "./context.ts";
-import { readPages } from "./read-commands.ts";
+import { executeExpecting } from "./run-operation.ts";
 
 type ShownLock = { readonly lock: LockName; readonly limit: number };
 
@@ -23,34 +24,19 @@ export const formatHolder = ({ value, revision }: Pick<KeyVersion, "value" | "re
 export const formatOwner = (value: Uint8Array | null): string =>
   value === null || value.length === 0 ? "unnamed" : formatValue(value);
 
-type LockQueueState = {
-  /** In queue order: the first entry holds the lock. */
-  readonly entries: readonly KeyVersion[];
-  /** Revision at which the queue was read. */
-  readonly revision: Revision;
-};
-
-export async function readLockQueue(
-  scope: OperationScope,
-  lock: LockName,
-): Promise<LockQueueState> {
+export async function readLockQueue(scope: OperationScope, lock: LockName): Promise<LockQueue> {
   const prefix = queuePrefix(lock);
-  const operation = { ...listAllKeys, prefix, includeValues: true };
-  const entries: KeyVersion[] = [];
-  let revision = noRevision;
-  for await (const page of readPages(scope, { operation })) {
-    for (const item of page.items) if (isWaiterKey(prefix, item.key)) entries.push(item);
-    revision = page.revision ?? revision;
-  }
-  return { entries: inQueueOrder(entries), revision };
+  const read = async (operation: ListOperation): Promise<ListedReply> =>
+    (await executeExpecting(scope, { operation }, "listed")).reply;
+  return new LockQueue(prefix, await joinPages(readPages(read, listQueueOperation(prefix))));
 }
 
 /** Fails with exit code 1 if the lock is not held. */
 export async function printLockQueue(scope: OperationScope, options: ShownLock): Promise<void> {
   const { lock, limit } = options;
   const queue = await readLockQueue(scope, lock);
-  const holders = queue.entries.slice(0, limit);
-  const waiting = queue.entries.slice(limit);
+  const holders = queue.entries().slice(0, limit);
+  const waiting = queue.entries().slice(limit);
   const [holder] = holders;
   if (holder === undefined) throw notHeldError(options);
   const role = lock.kind === "elect" ? "leads" : "holds";

@@ -1,0 +1,156 @@
+/** Who leads an election: once, or with every change. */
+
+import { emptyBytes } from "../base/bytes.ts";
+import { nextRevision } from "../base/ids.ts";
+import { LockQueue, listQueueOperation, queuePrefix } from "../client/lock-queue.ts";
+import type { ListedReply } from "../client/pages.ts";
+import { joinPages, readPages } from "../platform/pages.ts";
+import { WatchStream } from "../platform/watch-stream.ts";
+import type { KeyVersion, ListOperation } from "../store/command.ts";
+import { addAbortListener } from "./abort.ts";
+import { checkFields, checkLimits } from "./arguments.ts";
+import { type Calls, type ReadOptions, readOptions } from "./calls.ts";
+import { entryOf } from "./entry.ts";
+import { BoatError, replyError, toRevision } from "./errors.ts";
+import { checkNameType } from "./holdings.ts";
+
+/** Options of `observe`. */
+export type ObserveOptions = {
+  /** Ends the loop. */
+  readonly signal?: AbortSignal;
+};
+
+/** @internal */
+export async function leader(
+  calls: Calls,
+  name: string,
+  options: ReadOptions,
+): Promise<string | null> {
+  checkNameType(name, "leader");
+  checkFields(options, readOptions, "leader");
+  checkLimits(options, "leader");
+  return candidateOf((await readQueue(calls, name, options)).first);
+}
+
+/** @internal */
+export function observe(
+  calls: Calls,
+  name: string,
+  options: ObserveOptions,
+): AsyncGenerator<string | null, void> {
+  checkNameType(name, "observe");
+  checkFields(options, ["signal"], "observe");
+  checkLimits(options, "observe");
+  const end = new AbortController();
+  const generator = untilEnded(leaders(calls, name, end.signal), end, [
+    calls.closed,
+    options.signal,
+  ]);
+  // A generator runs `return` and `throw` only after a pending `next`, which waits for a change.
+  const [finish, fail] = [generator.return.bind(generator), generator.throw.bind(generator)];
+  generator.return = (value) => {
+    end.abort();
+    return finish(value);
+  };
+  generator.throw = (error) => {
+    end.abort();
+    return fail(error);
+  };
+  return generator;
+}
+
+/** Yields the items until `end` or one of the signals is aborted. */
+async function* untilEnded<T>(
+  items: AsyncIterable<T>,
+  end: AbortController,
+  signals: readonly (AbortSignal | undefined)[],
+): AsyncGenerator<T, void> {
+  const abort = (): void => end.abort();
+  if (signals.some((signal) => signal?.aborted)) return;
+  for (const signal of signals) addAbortListener(signal, abort);
+  try {
+    for await (const item of items) {
+      if (end.signal.aborted) return;
+      yield item;
+    }
+  } catch (error) {
+    if (!end.signal.aborted) throw error;
+  } finally {
+    for (const signal of signals) signal?.removeEventListener("abort", abort);
+  }
+}
+
+async function* leaders(
+  calls: Calls,
+  name: string,
+  signal: AbortSignal,
+): AsyncGenerator<string | null, void> {
+  let queue = await readQueue(calls, name, { signal });
+  yield candidateOf(queue.first);
+  while (!signal.aborted) {
+    yield* changesOfLeader(calls, queue, signal);
+    // The changes were compacted. What can still be known is the current leader.
+    const known = queue.first;
+    queue = await readQueueAgain(calls, name, signal);
+    if (queue.first?.revision !== known?.revision) yield candidateOf(queue.first);
+  }
+}
+
+/** Ends if the next changes are compacted, or the signal is aborted. */
+async function* changesOfLeader(
+  calls: Calls,
+  queue: LockQueue,
+  signal: AbortSignal,
+): AsyncGenerator<string | null, void> {
+  const { prefix, revision } = queue;
+  const stream = await WatchStream.open(calls.currentTarget(), {
+    prefix,
+    from: nextRevision(revision),
+  });
+  const close = (): void => stream.close();
+  addAbortListener(signal, close);
+  try {
+    while (!signal.aborted) {
+      const next = stream.next(Number.POSITIVE_INFINITY);
+      const update = await calls.machine.wait(next, stream.nextRevision);
+      if (update.kind === "closed" || update.kind === "compacted") return;
+      if (update.kind === "silence") continue;
+      if (update.kind !== "events") throw cannotObserveError(update.kind);
+      for (const change of queue.apply(update.events)) yield candidateOf(change.leader);
+    }
+  } finally {
+    signal.removeEventListener("abort", close);
+    close();
+  }
+}
+
+const cannotObserveError = (code: "replaced"): BoatError =>
+  new BoatError("observe: the nodes have another store than the one that was observed", {
+    code,
+    applied: "no",
+  });
+
+async function readQueue(calls: Calls, name: string, options: ReadOptions): Promise<LockQueue> {
+  const prefix = queuePrefix({ kind: "elect", name });
+  const read = async (operation: ListOperation): Promise<ListedReply> => {
+    const { reply } = await calls.read(operation, options);
+    if (reply.kind !== "listed") throw replyError(reply);
+    return reply;
+  };
+  const first = { ...listQueueOperation(prefix), revision: toRevision(options.at ?? 0) };
+  return new LockQueue(prefix, await joinPages(readPages(read, first)));
+}
+
+/** An observer that has started waits while no node answers. */
+async function readQueueAgain(calls: Calls, name: string, signal: AbortSignal): Promise<LockQueue> {
+  for (;;) {
+    try {
+      return await readQueue(calls, name, { signal, timeoutMs: Number.POSITIVE_INFINITY });
+    } catch (error) {
+      if (!(error instanceof BoatError && error.code === "revision-unavailable")) throw error;
+    }
+  }
+}
+
+const candidateOf = (entry: KeyVersion | undefined): string | null =>
+  entry === undefined ? null : entryOf({ ...entry, value: entry.value ?? emptyBytes }).text();

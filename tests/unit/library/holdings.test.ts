@@ -1,0 +1,227 @@
+/** Locks, elections and leases of the library on a simulated cluster: disposal, fencing, arguments, observers. */
+import { describe, expect, test } from "bun:test";
+import type { Boat, BoatError, Held } from "../../../src/index.ts";
+import { testCluster } from "../../../src/testing.ts";
+
+async function start() {
+  const cluster = await testCluster();
+  return { cluster, boat: await cluster.connect(), other: await cluster.connect() };
+}
+
+const keysOf = async (boat: Boat): Promise<string[]> => (await boat.list()).map(({ key }) => key);
+
+const aborted = ({ signal }: Pick<Held, "signal">): Promise<unknown> =>
+  new Promise((resolve) => signal.addEventListener("abort", resolve));
+
+/** The result, or the code of the error. */
+const outcome = (call: Promise<unknown>): Promise<unknown> =>
+  call.catch(({ code }: BoatError) => code);
+
+describe("disposal", () => {
+  test("releases locks and leases and aborts their signals; keys with a TTL stay", async () => {
+    const { boat, other } = await start();
+    const lease = await boat.lease({ ttlMs: 60_000 });
+    await boat.put("leased", "v", { lease });
+    await boat.put("timed", "v", { ttlMs: 60_000 });
+    const locks = [await boat.lock("a"), await boat.semaphore("b", 2)];
+    await boat[Symbol.asyncDispose]();
+    expect(await keysOf(other)).toEqual(["timed"]);
+    expect([lease, ...locks].map(({ signal }) => signal.aborted)).toEqual([true, true, true]);
+    expect(await outcome(boat.get("timed"))).toBe("closed");
+    await Promise.all(locks.map((lock) => lock.release()));
+  });
+
+  test("keeps everything while aborted work winds down, also for longer than the TTL", async () => {
+    const { cluster, boat, other } = await start();
+    const lease = await boat.lease({ ttlMs: 1000 });
+    const outer = await boat.lock("outer", { ttlMs: 1000 });
+    const work = boat.elect("e", "me", { ttlMs: 1000 }, async (held) => {
+      await aborted(held);
+      await cluster.advance("3s");
+      await boat.put("last", "v", { lease });
+      const { succeeded } = await boat.txn({ if: [held.isHeld, outer.isHeld], do: [] });
+      return [succeeded, await outcome(boat.lock("x")), await outcome(boat.lease({ ttlMs: 1000 }))];
+    });
+    await cluster.advance("1s");
+    await boat.dispose();
+    expect(await keysOf(other)).toEqual([]);
+    expect(await work).toEqual([true, "closed", "closed"]);
+  });
+
+  test("removes waiters and leases that are still being requested", async () => {
+    const { cluster, boat, other } = await start();
+    await other.lock("a");
+    const calls = [outcome(boat.lock("a", () => "ran"))];
+    await cluster.advance("1s");
+    calls.push(outcome(boat.lock("b")), outcome(boat.lease({ ttlMs: 60_000 })));
+    await boat.dispose();
+    expect(await Promise.all(calls)).toEqual(["closed", "closed", "closed"]);
+    expect(await keysOf(other)).toHaveLength(1);
+  });
+
+  test("waits 10 s for work that does not end, and leaves only its lock to the TTL", async () => {
+    const { cluster, boat, other } = await start();
+    void boat.lock("stuck", { ttlMs: 60_000 }, () => new Promise(() => undefined));
+    await boat.lock("free");
+    await cluster.advance("1s");
+    const before = cluster.now;
+    await boat.dispose();
+    expect(Math.floor((cluster.now - before) / 1000)).toBe(10);
+    expect(await keysOf(other)).toEqual([expect.stringContaining("lock/stuck/")]);
+  });
+
+  test("from inside the work ends, and releases the lock if it is not awaited", async () => {
+    const { boat, other, cluster } = await start();
+    let disposal: Promise<void> | undefined;
+    await boat.lock("a", () => {
+      disposal = boat.dispose();
+    });
+    await disposal;
+    expect(await keysOf(other)).toEqual([]);
+    const third = await cluster.connect();
+    expect(await outcome(third.lock("a", () => third.dispose()))).toBe("lock-lost");
+  });
+
+  test("ends after the timeout without an error if no node answers", async () => {
+    const { cluster, boat } = await start();
+    await Promise.all([boat.lock("a"), boat.lease({ ttlMs: 60_000 })]);
+    const work = outcome(boat.lock("b", aborted));
+    await cluster.advance("1s");
+    for (const node of [1, 2, 3]) cluster.kill(node);
+    const before = cluster.now;
+    await boat.dispose();
+    expect(Math.round((cluster.now - before) / 1000)).toBe(5);
+    await work;
+  });
+
+  test("can be repeated, and close() ends it", async () => {
+    const { cluster, boat, other } = await start();
+    await other.lock("a");
+    await Promise.race([other.dispose(), other.dispose()]);
+    await other.dispose();
+    expect(await keysOf(boat)).toEqual([]);
+    void boat.lock("stuck", () => new Promise(() => undefined));
+    await cluster.advance("1s");
+    const [before, disposal] = [cluster.now, boat.dispose()];
+    boat.close();
+    await disposal;
+    expect(cluster.now).toBe(before);
+  });
+
+  test("is not what close() does: that leaves a lock to its TTL", async () => {
+    const { boat, other } = await start();
+    await boat.lock("a");
+    boat.close();
+    await boat.dispose();
+    expect(await keysOf(other)).toHaveLength(1);
+  });
+});
+
+test("isHeld fences the writes of a holder that was replaced or has released the lock", async () => {
+  const { boat, other } = await start();
+  const write = async ({ isHeld }: Held): Promise<boolean> =>
+    (await boat.txn({ if: [isHeld], do: [{ increment: "writes" }] })).succeeded;
+  const first = await boat.lock("größe");
+  expect(await write(first)).toBe(true);
+  await other.delete({ prefix: "lock/" });
+  const second = await other.lock("größe");
+  expect([await write(first), await write(second)]).toEqual([false, true]);
+  await second.release();
+  expect([await write(second), await boat.semaphore("s", 2, write)]).toEqual([false, true]);
+});
+
+test("options can stand before or after the work", async () => {
+  const { cluster, boat, other } = await start();
+  await Promise.all([other.lock("a"), other.semaphore("a", 1)]);
+  void outcome(other.elect("a", "other", aborted));
+  await cluster.advance("1s");
+  const [work, now] = [() => "ran", { waitMs: 0 }];
+  const calls = [
+    ...[boat.lock("a", work, now), boat.lock("a", now, work)],
+    ...[boat.semaphore("a", 1, work, now), boat.semaphore("a", 1, now, work)],
+    ...[boat.elect("a", "me", work, now), boat.elect("a", "me", now, work)],
+  ];
+  expect(await Promise.all(calls.map(outcome))).toEqual(calls.map(() => "not-acquired"));
+});
+
+const work = (): void => undefined;
+
+test.each<[call: string, field: string, args: unknown[]]>([
+  ["lock", "name", [7]],
+  ["lock", "name", [""]],
+  ["lock", "name", ["n".repeat(1024)]],
+  ["lock", "work", ["a", work, work]],
+  ["lock", "work", ["a", {}, "work"]],
+  ["lock", "work", ["a", Promise.resolve()]],
+  ["lock", "wait", ["a", work, { wait: 0 }]],
+  ["lock", "waitMs", ["a", work, { waitMs: "1s" }]],
+  ["lock", "ttlMs", ["a", { ttlMs: "10s" }]],
+  ["lock", "signal", ["a", { signal: {} }]],
+  ["semaphore", "limit", ["a", work]],
+  ["elect", "candidate", ["a", work]],
+  ["lease", "ttlMs", [{}]],
+  ["leader", "name", [undefined]],
+  ["observe", "after", ["a", { after: 1 }]],
+])("%s names the wrong argument %s, and sends nothing", async (call, field, args) => {
+  const { cluster, boat } = await start();
+  const before = cluster.now;
+  const run = async () => Reflect.apply(Reflect.get(boat, call), boat, args);
+  const { message, applied } = await run().catch((error) => error);
+  expect(message).toMatch(new RegExp(`^${call}: .*\`${field}\``));
+  expect([applied, cluster.now]).toEqual(["no", before]);
+});
+
+describe("observe", () => {
+  const entry = (nonce: number): string => `elect/e/${`${nonce}`.padStart(12, "0")}`;
+
+  test("yields the current leader and each later one once, also across a failover", async () => {
+    const { cluster, boat, other } = await start();
+    const leaders = boat.observe("e");
+    const seen = [(await leaders.next()).value];
+    await other.elect("e/nested", "nested", work);
+    await Promise.all(["a", "b"].map((name) => other.elect("e", name, work)));
+    await cluster.killLeader();
+    await other.elect("e", "c", work);
+    for await (const leader of leaders) if (seen.push(leader) === 6) break;
+    expect(seen).toEqual([null, "a", "b", null, "c", null]);
+  });
+
+  test("does not yield a candidate that is deleted together with the leader", async () => {
+    const { boat, other } = await start();
+    for (const [at, name] of ["a", "b", "c"].entries()) await other.put(entry(at), name);
+    const leaders = boat.observe("e");
+    expect((await leaders.next()).value).toBe("a");
+    await other.txn({ do: [{ delete: entry(0) }, { delete: entry(1) }] });
+    expect((await leaders.next()).value).toBe("c");
+  });
+
+  test.each([
+    ["a", "b"],
+    ["z", "z"],
+  ])("continues after a compaction at which %s leads, with %s", async (current, expected) => {
+    const { cluster, boat, other } = await start();
+    await other.put(entry(0), "a");
+    const leaders = boat.observe("e");
+    await leaders.next();
+    if (current !== "a") await other.put(entry(0), current);
+    await other.put("k", "1");
+    await other.compact((await other.put("k", "2")).revision);
+    const next = leaders.next();
+    await cluster.advance("1s");
+    await other.put(entry(0), "b");
+    expect((await next).value).toBe(expected);
+  });
+
+  test.each(["return", "signal", "close"])("ends by %s while nothing changes", async (how) => {
+    const { cluster, boat } = await start();
+    const stop = new AbortController();
+    const leaders = boat.observe("e", { signal: stop.signal });
+    await leaders.next();
+    const next = leaders.next();
+    await cluster.advance("1s");
+    if (how === "return") await leaders.return();
+    else if (how === "signal") stop.abort();
+    else boat.close();
+    expect((await next).done).toBe(true);
+  });
+});
