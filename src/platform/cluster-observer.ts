@@ -47,11 +47,13 @@ export class ClusterObserver {
 
   #add({ id, address }: NodeAddress): void {
     const name = formatAddress(address);
+    const known = this.#nodes.get(name);
+    if (known !== undefined) known.id ??= id;
     // A member can have another address than the one that the caller uses for it.
     const isObserved = [...this.#nodes.values()].some(
       ({ last }) => last !== null && last.activity !== null && last.node === id,
     );
-    if (isObserved || this.#nodes.has(name) || this.#nodes.size >= nodesMax) return;
+    if (isObserved || known !== undefined || this.#nodes.size >= nodesMax) return;
     this.#nodes.set(name, new ObservedNode({ id, address }, this.#options));
   }
 
@@ -70,9 +72,8 @@ export class ClusterObserver {
   /** Asks all nodes, and those that they name. `learned`: the members that the process knows from elsewhere. */
   async observe(learned: readonly NodeAddress[] = []): Promise<readonly FeedMessage[]> {
     const { followsMembers = true, gateways = [] } = this.#options;
-    const needsGateways = this.#nodes.size === 0 && gateways.length > 0;
-    const named = needsGateways ? (await askGateways(gateways)).nodes : learned;
-    if (followsMembers) for (const node of named) this.#add(node);
+    if (this.#nodes.size === 0 && gateways.length > 0)
+      for (const node of (await askGateways(gateways)).nodes) this.#add(node);
     const asked = new Set<ObservedNode>();
     for (;;) {
       const nodes = [...this.#nodes.values()].filter((node) => !asked.has(node));
@@ -80,10 +81,9 @@ export class ClusterObserver {
       for (const node of nodes) asked.add(node);
       const messages = await Promise.all(nodes.map((node) => node.ask()));
       if (!followsMembers) return this.messages;
-      for (const message of messages) {
-        const members = memberAddressesIn(message.activity?.status ?? "");
-        for (const member of members) this.#add(member);
-      }
+      // Only now, because the responses show which members are observed at other addresses.
+      const named = messages.flatMap(({ activity }) => memberAddressesIn(activity?.status ?? ""));
+      for (const member of [...named, ...learned]) this.#add(member);
     }
     this.#forgetRemoved();
     return this.messages;
@@ -123,7 +123,9 @@ const wallClock = (): Millis => millis(performance.timeOrigin + performance.now(
 
 class ObservedNode {
   last: FeedMessage | null = null;
-  readonly #node: NodeAddress;
+  /** From the configuration, or from a list of members. */
+  id: NodeAddress["id"];
+  readonly #address: NodeAddress["address"];
   readonly #options: ClusterObserverOptions;
   readonly #reader = new NodeActivityReader();
   #probesLeft = clockProbes;
@@ -132,7 +134,8 @@ class ObservedNode {
   #isClosed = false;
 
   constructor(node: NodeAddress, options: ClusterObserverOptions) {
-    this.#node = node;
+    this.#address = node.address;
+    this.id = node.id;
     this.#options = options;
   }
 
@@ -146,8 +149,8 @@ class ObservedNode {
 
   async #ask(): Promise<FeedMessage> {
     const answer = await this.#request();
-    const node = answer.node ?? this.last?.node ?? this.#node.id;
-    const address = formatAddress(this.#node.address);
+    const node = answer.node ?? this.last?.node ?? this.id;
+    const address = formatAddress(this.#address);
     this.last = { activity: null, error: null, ...answer, at: wallClock(), node, address };
     if (!this.#isClosed) this.#options.onMessage?.(this.last);
     return this.last;
@@ -155,7 +158,7 @@ class ObservedNode {
 
   async #request(): Promise<Partial<FeedMessage>> {
     const { clusterId: cluster, keys, machine, timeoutMs, wantsEvents = false } = this.#options;
-    this.#client ??= await NodeClient.open(this.#node.address, { cluster, keys, machine });
+    this.#client ??= await NodeClient.open(this.#address, { cluster, keys, machine });
     if (this.#client === null) return { error: "the host name has no address" };
     const isProbe = wantsEvents && this.#probesLeft > 0;
     const wanted = wantsEvents && !isProbe ? this.#reader.request : nothingOlder;

@@ -6,6 +6,7 @@ import { aliasMutants } from "./aliases.ts";
 import { channelMutants } from "./channels.ts";
 import { clientMutants } from "./client.ts";
 import { commandLineMutants } from "./command-line.ts";
+import { connectionMutants } from "./connection.ts";
 import { copyDetectionMutants } from "./copy-detection.ts";
 import { divergenceCheckMutants } from "./divergence-check.ts";
 import { keyTableMutants } from "./key-table.ts";
@@ -56,6 +57,7 @@ export const mutants: readonly Mutant[] = [
   ...adapterMutants,
   ...lockedCommandMutants,
   ...clientMutants,
+  ...connectionMutants,
   ...commandLineMutants,
   ...aliasMutants,
   ...simulatorMutants,

@@ -6,7 +6,9 @@ import { noRevision } from "../../base/ids.ts";
 import { type FeedMessage, statusOf } from "../../client/cluster-activity.ts";
 import type { NodeStatus } from "../../client/cluster-status.ts";
 import { formatFirstLine, formatKeyLine, formatLastLine } from "../../client/export-format.ts";
-import { listAllKeys } from "../../store/command.ts";
+import type { ListedReply } from "../../client/pages.ts";
+import { readPages } from "../../platform/pages.ts";
+import { type ListOperation, listAllKeys } from "../../store/command.ts";
 import { etcdError } from "./errors.ts";
 import type { Member, SnapshotResponse, statusResponse } from "./messages.ts";
 import type { MessageOf } from "./protobuf.ts";
@@ -98,17 +100,19 @@ export async function sendSnapshot(
     await writer.send({ header, remainingBytes, blob, version: etcdClusterVersion });
     signal.throwIfAborted();
   };
-  for (let after: string | null = ""; after !== null; ) {
-    const page = await store.request({ ...listAllKeys, includeValues: true, after, revision });
+  const read = async (operation: ListOperation): Promise<ListedReply> => {
+    const page = await store.request(operation);
     if (page.kind === "revision-unavailable") throw etcdError("compacted");
     if (page.kind !== "listed") throw unexpected(page);
+    return page;
+  };
+  for await (const page of readPages(read, { ...listAllKeys, includeValues: true })) {
     // The format has no leases. Without its lease, a restored lock would never be released.
     const lines = page.items.filter(({ lease }) => lease === 0).map(formatKeyLine);
     keys += lines.length;
     if (revision === noRevision) lines.unshift(formatFirstLine("", page.revision));
-    if (page.continueAfter === null) lines.push(formatLastLine(keys));
+    if (!page.hasMore) lines.push(formatLastLine(keys));
     revision = page.revision;
-    after = page.continueAfter;
     const bytes = encodeUtf8(lines.map((line) => `${line}\n`).join(""));
     totalBytes += bytes.length;
     for (let at = 0; at < bytes.length; at += blobBytesMax)

@@ -2,12 +2,16 @@
 
 import { emptyBytes } from "../../base/bytes.ts";
 import { addMs, maxRevision, noRevision, type Revision } from "../../base/ids.ts";
+import type { ListedReply } from "../../client/pages.ts";
 import type { Client } from "../../platform/client.ts";
 import { toOutcome } from "../../platform/connection.ts";
+import { joinPages, readPages } from "../../platform/pages.ts";
 import {
   isReadOperation,
   type KeyRange,
   type KeyVersion,
+  type ListOperation,
+  listAllKeys,
   type Operation,
   type Reply,
   storeLimits,
@@ -35,6 +39,9 @@ type ListOptions = {
   /** Also accept the state of a node that is behind, but not behind a response of this server: as a member of etcd. */
   readonly isStale?: boolean;
 };
+
+/** The list must begin again, at the leader. */
+class OutdatedList extends Error {}
 
 export class EtcdStore {
   readonly #client: Client;
@@ -108,32 +115,32 @@ export class EtcdStore {
     }: ListOptions = {},
   ): Promise<Listed> {
     const { prefix, from, to } = range;
-    const items: KeyVersion[] = [];
     const [reported, compacted] = [this.#revision, this.#compacted];
-    let at = revision as Revision;
-    for (let after = ""; ; ) {
-      const pageLimit = Math.min(limit - items.length, storeLimits.listKeysMax);
-      const reply = await this.request(
-        { kind: "list", prefix, from, to, after, limit: pageLimit, includeValues, revision: at },
-        isStale,
-      );
-      const isBehind =
-        reply.kind === "revision-unavailable" ||
-        (reply.kind === "listed" &&
-          (revision === 0 ? reply.revision < reported : revision < compacted));
-      if (isStale && isBehind)
-        return this.list(range, { revision, limit, includeValues, isStale: false });
-      // The revision of the first page was compacted before the next one.
-      if (reply.kind === "revision-unavailable" && revision === 0)
-        return this.list(range, { limit, includeValues });
-      if (reply.kind === "revision-unavailable") throw await this.revisionError(revision);
+    const read = async (operation: ListOperation): Promise<ListedReply> => {
+      const reply = await this.request(operation, isStale);
+      if (reply.kind === "revision-unavailable") {
+        // Without a revision: that of the first page was compacted before the next one.
+        throw isStale || revision === 0 ? new OutdatedList() : await this.revisionError(revision);
+      }
       if (reply.kind !== "listed") throw unexpected(reply);
-      items.push(...reply.items);
-      at = reply.revision;
-      const { continueAfter } = reply;
-      const hasMore = continueAfter !== null;
-      if (!hasMore || items.length >= limit) return { revision: at, items, hasMore };
-      after = continueAfter;
+      const isBehind = revision === 0 ? reply.revision < reported : revision < compacted;
+      if (isStale && isBehind) throw new OutdatedList();
+      return reply;
+    };
+    const first = {
+      ...listAllKeys,
+      prefix,
+      from,
+      to,
+      includeValues,
+      revision: revision as Revision,
+    };
+    try {
+      const all = await joinPages(readPages(read, first, { keysMax: limit }));
+      return { revision: all.revision, items: all.items, hasMore: all.hasMore };
+    } catch (error) {
+      if (!(error instanceof OutdatedList)) throw error;
+      return this.list(range, { revision, limit, includeValues });
     }
   }
 

@@ -62,6 +62,8 @@ export type Behavior =
    * refusal.
    */
   | { readonly kind: "responds"; readonly outcome: RequestOutcome }
+  /** As leader it accepts writes, but its disk completes none. */
+  | { readonly kind: "stalled" }
   /** An older version: as leader it refuses writes with this operation. */
   | { readonly kind: "does-not-know"; readonly operation: Operation["kind"] };
 
@@ -304,6 +306,7 @@ export class FakeCluster {
       command.kind === "request" &&
       command.operation.kind === behavior.operation;
     if (isUnknown) return { kind: "refused", reason: "malformed" };
+    if (behavior.kind === "stalled") return null;
     const entry: Entry = { node, epoch: this.#epoch, command };
     this.at(commitMs, () => this.#decide(entry, id));
     return null;

@@ -1,0 +1,115 @@
+/** The command line and the library find the same cluster. */
+import { afterAll, afterEach, expect, test } from "bun:test";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { formatAddress } from "../../../src/base/address.ts";
+import { nodeId } from "../../../src/base/ids.ts";
+import { resolveTarget } from "../../../src/cli/args/target.ts";
+import type { NodeAddress } from "../../../src/client/nodes.ts";
+import { writeClusterFile } from "../../../src/devcluster/cluster-file.ts";
+import { BoatError } from "../../../src/library/errors.ts";
+import { findTarget } from "../../../src/library/target.ts";
+import { ensureSecretFile, secretPath } from "../../../src/platform/secret-file.ts";
+
+const data = mkdtempSync(join(tmpdir(), "rusty-boat-"));
+const local = { id: nodeId(1), address: { host: "127.0.0.1", port: 9 }, pid: null, joinedAs: null };
+writeClusterFile(data, {
+  ...{ clusterId: 0xabc, basePort: 9, nodes: [local], initialNodeCount: 1, highestNodeId: 1 },
+  ...{ secretFile: null, supervisor: null },
+});
+ensureSecretFile(secretPath(data));
+afterAll(() => rmSync(data, { recursive: true }));
+
+const original = { ...process.env };
+afterEach(() => {
+  for (const name of Object.keys(process.env)) if (!(name in original)) delete process.env[name];
+  Object.assign(process.env, original);
+});
+
+const format = (nodes: readonly NodeAddress[]): string =>
+  nodes.map(({ address }) => formatAddress(address)).join(" ");
+
+type Variables = Partial<Record<"URL" | "NODES" | "SECRET_FILE" | "CLUSTER_ID", string>>;
+
+function setVariables(variables: Variables): void {
+  for (const [name, value] of Object.entries({ URL: "", NODES: "", DATA: data, ...variables }))
+    process.env[`RUSTY_BOAT_${name}`] = value;
+}
+
+/** The nodes of the command line, and those of the library. */
+async function nodesWith(variables: Variables): Promise<readonly string[]> {
+  setVariables(variables);
+  // The parser gives a flag the value of its variable.
+  const { nodes } = resolveTarget({ data, nodes: variables.NODES || undefined });
+  return [format(nodes), format((await findTarget({})).target.nodes)];
+}
+
+const [one, two] = ["127.0.0.1:1", "127.0.0.1:2"];
+
+test.each([
+  [{ URL: one }, one, one],
+  [{ NODES: one }, one, one],
+  [{ NODES: one, URL: two }, one, two],
+  [{ NODES: "", URL: two }, two, two],
+  [{ NODES: one, URL: " " }, one, one],
+  [{ NODES: " ", URL: "", SECRET_FILE: "", CLUSTER_ID: "" }, "127.0.0.1:9", "127.0.0.1:9"],
+])("with %j, the command line uses %s and the library %s", async (variables, ...expected) => {
+  expect(await nodesWith(variables)).toEqual(expected);
+});
+
+test.each([
+  `${one},${two}`,
+  ` ${one} , ${two},\n`,
+  `${one} ${two}`,
+  `udp://${one},${two}`,
+  `udp://${one}/,UDP://${two}`,
+  `1=${one},node2 = udp://${two}`,
+])("both read %j in either variable", async (list) => {
+  const both = [`${one} ${two}`, `${one} ${two}`];
+  expect(await nodesWith({ URL: list })).toEqual(both);
+  expect(await nodesWith({ NODES: list })).toEqual(both);
+});
+
+test.each([
+  "db",
+  ",",
+  `0=${one}`,
+  `x=${one}`,
+  `tcp://${one}`,
+  "ws://",
+  `ws://${one},${two}`,
+  "127.0.0.1:70000",
+])("both refuse %j, name the variable, and do not use the local cluster", async (list) => {
+  setVariables({ URL: list });
+  expect(() => resolveTarget({ data, nodes: undefined })).toThrow("RUSTY_BOAT_URL");
+  const message = expect.stringContaining("RUSTY_BOAT_URL");
+  await expect(findTarget({})).rejects.toMatchObject({ code: "invalid-address", message });
+});
+
+test("the command line accepts the URLs of gateways", () => {
+  const { gateways } = resolveTarget({ data, nodes: "wss://a.example, ws://b.example:7100/x?k=v" });
+  expect(gateways).toEqual(["wss://a.example", "ws://b.example:7100/x?k=v"]);
+});
+
+test("a command without --nodes is about the data folder, whatever the variables say", () => {
+  setVariables({ URL: one, NODES: two });
+  expect(resolveTarget({ data }).isLocalCluster).toBe(true);
+});
+
+test("the library takes the cluster and its secret from RUSTY_BOAT_DATA, and obeys RUSTY_BOAT_CLUSTER_ID", async () => {
+  setVariables({});
+  const { target, hint } = await findTarget({});
+  expect([target.cluster, hint]).toEqual([0xabc, `; nodes from ${data}/cluster.json`]);
+  setVariables({ URL: one, CLUSTER_ID: "000000000def" });
+  expect((await findTarget({})).target.cluster).toBe(0xdef);
+  expect((await findTarget({ nodes: two })).target.cluster).toBe(0);
+});
+
+test("a secret file that cannot be used is a BoatError with the code of the command line", async () => {
+  const secretFile = join(data, "wrong");
+  writeFileSync(secretFile, "text", { mode: 0o600 });
+  const error = await findTarget({ nodes: one, secretFile }).catch((thrown: unknown) => thrown);
+  expect(error).toBeInstanceOf(BoatError);
+  expect(error).toMatchObject({ code: "bad-secret" });
+});

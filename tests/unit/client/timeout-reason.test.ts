@@ -1,0 +1,115 @@
+/** A timeout is explained by what the client has observed. */
+import { expect, test } from "bun:test";
+import { classifyResult, type RequestFailure } from "../../../src/client/failure.ts";
+import type { RequestHandle } from "../../../src/client/request.ts";
+import { putOperation } from "../../../src/store/command.ts";
+import { FakeCluster } from "./fake-cluster.ts";
+import { get, put } from "./support.ts";
+
+function failureOf(cluster: FakeCluster, handle: RequestHandle): RequestFailure {
+  const result = cluster.results.get(handle);
+  if (result?.kind === "rejected" || result?.kind === "unknown") return classifyResult(result);
+  throw new Error(`the result is ${result?.kind}`);
+}
+
+/** Node 1 leads. With `first`, the client has completed this request. */
+function clusterOf(size: number, first?: typeof get, datagramBytesMax = 60_000): FakeCluster {
+  const cluster = new FakeCluster({ size, datagramBytesMax });
+  cluster.elect(1);
+  if (first !== undefined) cluster.submit({ operation: first });
+  cluster.advance(500);
+  return cluster;
+}
+
+const stalled = { kind: "stalled" } as const;
+
+test.each([1, 3, 5])("a leader of %d nodes whose disk is stalled is not missing", (size) => {
+  for (let timeoutMs = 1000; timeoutMs <= 5000; timeoutMs += 137) {
+    const cluster = clusterOf(size);
+    cluster.node(1).behavior = stalled;
+    const handle = cluster.submit({ operation: put("v") }, timeoutMs);
+    cluster.advance(timeoutMs + 10);
+    expect(failureOf(cluster, handle), `${timeoutMs} ms`).toMatchObject({
+      ...{ library: "no-answer", commandLine: "no-answer", exitCode: 4, applied: "no" },
+      reason: expect.stringContaining("waited for its session"),
+    });
+  }
+});
+
+test("a write behind a full session window names the window and its size", () => {
+  const cluster = clusterOf(1, put("first"));
+  cluster.node(1).behavior = stalled;
+  for (let count = 0; count < 1024; count++) cluster.submit({ operation: put(`${count}`) }, 1000);
+  const handle = cluster.submit({ operation: put("last") }, 1000);
+  cluster.advance(1010);
+  expect(failureOf(cluster, handle).reason).toBe(
+    "node 1 leads, but the time ran out while the request waited for earlier writes: a client has at most 1024 in flight",
+  );
+});
+
+test("a large value that is still in transfer is reported as that", () => {
+  const cluster = clusterOf(1, putOperation("k", new Uint8Array(1 << 20)), 1200);
+  cluster.advance(5000);
+  cluster.network = { lost: 0, delayMsMax: 20 };
+  const handle = cluster.submit({ operation: get }, 150);
+  cluster.advance(160);
+  expect(failureOf(cluster, handle).reason).toBe(
+    "node 1 leads, but the time ran out while a large request or response was in transfer",
+  );
+});
+
+test("after 1 ms, a client that only reads blames neither the nodes nor the leader", () => {
+  const cluster = clusterOf(3, get);
+  cluster.network = { lost: 0, delayMsMax: 50 };
+  const handle = cluster.submit({ operation: get }, 1);
+  cluster.advance(10);
+  expect(failureOf(cluster, handle)).toMatchObject({
+    library: "no-answer",
+    reason: "node 1 leads, but the time ran out before the response arrived",
+  });
+});
+
+test("after 1 ms, a new client says that the time was too short", () => {
+  const cluster = clusterOf(1);
+  cluster.network = { lost: 0, delayMsMax: 50 };
+  const handle = cluster.submit({ operation: get }, 1);
+  cluster.advance(10);
+  expect(failureOf(cluster, handle)).toMatchObject({
+    ...{ library: "unreachable", commandLine: "no-cluster", exitCode: 3 },
+    reason: "the time was too short for a response (10.0.0.1:7101 may be running)",
+  });
+});
+
+const down = { kind: "down", port: "silent" } as const;
+
+test.each([
+  ["no node leads", [], null, "no-leader", "no-leader", "know no leader: 3 of 3"],
+  [
+    "the followers name a leader that is down",
+    [1],
+    1,
+    "no-leader",
+    "no-leader",
+    "no leader answered: 2 of 3",
+  ],
+  [
+    "a majority is down",
+    [1, 2],
+    null,
+    "no-leader",
+    "no-quorum",
+    "1 of 3 nodes answered and 2 are needed",
+  ],
+  ["all nodes are down", [1, 2, 3], 1, "unreachable", "no-cluster", "0 of 3 nodes answered"],
+] as const)("if %s, the codes say so", (_, stopped, leader, library, commandLine, text) => {
+  // In this cluster, a follower serves reads as long as it names a leader.
+  for (const operation of leader === null ? [get, put("v")] : [put("v")]) {
+    const cluster = clusterOf(3, get);
+    cluster.elect(leader);
+    for (const id of stopped) cluster.node(id).behavior = down;
+    const handle = cluster.submit({ operation }, 3000);
+    cluster.advance(3010);
+    const reason = expect.stringContaining(text);
+    expect(failureOf(cluster, handle)).toMatchObject({ library, commandLine, reason });
+  }
+});

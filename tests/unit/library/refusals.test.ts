@@ -1,0 +1,53 @@
+/** The library explains a refusal with the reason and the limit, and keeps its code. */
+import { expect, test } from "bun:test";
+import { classifyReply } from "../../../src/client/failure.ts";
+import { replyError } from "../../../src/library/errors.ts";
+import type { Reply } from "../../../src/store/command.ts";
+import { testCluster } from "../../../src/testing.ts";
+
+test.each([
+  [{ kind: "range-too-large" }, "range-too-large", "too-many-keys", "at most 10000 keys"],
+  [{ kind: "lease-unknown", lease: 7 }, "lease-unknown", "no-such-lease", "lease 7 does not exist"],
+  [{ kind: "lease-exists", lease: 7 }, "lease-exists", "lease-exists", "lease 7 exists"],
+  [{ kind: "lease-limit", of: "leases" }, "lease-limit", "lease-limit", "100000 leases"],
+  [{ kind: "lease-limit", of: "keys" }, "lease-limit", "lease-limit", "10000 keys"],
+  [
+    { kind: "revision-unavailable", revision: 3 },
+    "revision-unavailable",
+    "revision-unavailable",
+    "revision 3 is compacted",
+  ],
+  [
+    { kind: "not-incremented", reason: "out-of-range", revision: 3 },
+    "out-of-range",
+    "out-of-range",
+    "9007199254740991",
+  ],
+  [
+    { kind: "txn-refused", reason: "reply-too-large", operationIndex: 1 },
+    "reply-too-large",
+    "reply-too-large",
+    "operation 2: a transaction can read at most 1114112 bytes",
+  ],
+  [
+    { kind: "txn-refused", reason: "no-such-lease", operationIndex: 0 },
+    "no-such-lease",
+    "no-such-lease",
+    "may have expired",
+  ],
+  [{ kind: "absent" }, "absent", "no-such-key", "the key does not exist"],
+])("%j is %s in the library and %s on the command line", (reply, code, commandLine, text) => {
+  const message = expect.stringContaining(text);
+  expect(replyError(reply as Reply)).toMatchObject({ code, applied: "no", message });
+  expect(classifyReply(reply as Reply).commandLine).toBe(commandLine);
+});
+
+test("a call gives the limit and the size that exceeds it", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const boat = await cluster.connect();
+  await expect(boat.put("k", new Uint8Array(2 << 20))).rejects.toThrow(
+    /at most 1048576 bytes.*this one has 2097152/,
+  );
+  await boat.put("k", "text");
+  await expect(boat.increment("k")).rejects.toThrow("the value is not a decimal integer");
+});
