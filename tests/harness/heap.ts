@@ -2,6 +2,7 @@
  * What an object holds in memory, its private fields included: the number of objects behind each of its fields, at any
  * depth. A test compares two of these lists to find collections that grow without end.
  */
+import { afterAll, beforeAll } from "bun:test";
 import { generateHeapSnapshot } from "bun";
 
 /** Number of objects by path, such as `.server.#peers.#sources.address`. Elements of collections have the path of the collection. */
@@ -30,14 +31,24 @@ const programClasses =
 
 const liveMaps = new Set<WeakRef<Map<unknown, unknown>>>();
 
-/** A heap snapshot lacks the contents of maps. So this records all maps that are created from now on. */
+/**
+ * A heap snapshot lacks the contents of maps. So this records all maps that the tests of the calling file create. Later
+ * files must get the runtime's `Map` again: a WeakRef keeps each of these maps alive until the next turn of the event loop.
+ */
 export function observeMaps(): void {
-  globalThis.Map = class<Key, Value> extends Map<Key, Value> {
-    constructor(entries?: Iterable<readonly [Key, Value]> | null) {
-      super(entries);
-      liveMaps.add(new WeakRef(this));
-    }
-  } as MapConstructor;
+  const RuntimeMap = Map;
+  beforeAll(() => {
+    globalThis.Map = class<Key, Value> extends RuntimeMap<Key, Value> {
+      constructor(entries?: Iterable<readonly [Key, Value]> | null) {
+        super(entries);
+        liveMaps.add(new WeakRef(this));
+      }
+    } as MapConstructor;
+  });
+  afterAll(() => {
+    globalThis.Map = RuntimeMap;
+    liveMaps.clear();
+  });
 }
 
 /** Makes the values of all maps visible as elements of an array while `work` runs. */
