@@ -9,6 +9,7 @@ import { commandLineMutants } from "./command-line.ts";
 import { connectionMutants } from "./connection.ts";
 import { copyDetectionMutants } from "./copy-detection.ts";
 import { divergenceCheckMutants } from "./divergence-check.ts";
+import { edgeCaseMutants } from "./edge-cases.ts";
 import { keyTableMutants } from "./key-table.ts";
 import { leaseMutants } from "./leases.ts";
 import { levelMutants } from "./levels.ts";
@@ -24,6 +25,7 @@ import { readMutants } from "./reads.ts";
 import { repairMutants } from "./repair.ts";
 import { replicaMutants } from "./replica.ts";
 import { simulatorMutants } from "./simulator.ts";
+import { slipMutants } from "./slips.ts";
 import { snapshotMutants } from "./snapshots.ts";
 import { storageMutants } from "./storage.ts";
 import { storageSnapshotMutants } from "./storage-snapshots.ts";
@@ -60,5 +62,7 @@ export const mutants: readonly Mutant[] = [
   ...connectionMutants,
   ...commandLineMutants,
   ...aliasMutants,
+  ...edgeCaseMutants,
+  ...slipMutants,
   ...simulatorMutants,
 ];

@@ -20,3 +20,13 @@ test("each step of a new node is reported, except the last one, which is the res
   // The final configuration is in use but not committed yet.
   expect(progress({ voters: [1, 2, 3, 4] }, true)).toBeNull();
 });
+
+test.each([
+  [[4], "1 voter, 0 may fail"],
+  [[1, 4], "2 voters, 0 may fail"],
+  [[1, 2, 4], "3 voters, 1 may fail"],
+  [[1, 2, 3, 4], "4 voters, 1 may fail"],
+  [[1, 2, 3, 4, 5, 6], "6 voters, 2 may fail"],
+])("the voters %j are reported as %s", (voters, text) => {
+  expect(progress({ voters }, false)).toBe(`node4 is a voter; ${text}`);
+});

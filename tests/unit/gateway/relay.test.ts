@@ -1,4 +1,4 @@
-/** The relay between WebSockets and UDP, with a client that does not read. */
+/** The limits of the relay between WebSockets and UDP. */
 import { expect, test } from "bun:test";
 import { once } from "node:events";
 import { connect } from "node:net";
@@ -48,4 +48,18 @@ test("of 40 MB for a client that does not read, the relay keeps less than 300 KB
   expect(webSocket.getBufferedAmount()).toBeWithin(1, 300_000);
   client.destroy();
   node.close();
+});
+
+test("the relay serves 4,096 clients at a time, and another one when one has left", async () => {
+  const nodes = [{ id: null, address: { host: "127.0.0.1", port: 28_500 } }];
+  const relay = new Relay({ nodes, datagramBytesMax: 1200, findMembers: async () => [] });
+  const webSocket = { send: () => {}, data: { udp: { close: () => {} } } } as never;
+  /** Without an upgrade, a client that is admitted gets 426. */
+  const status = async () =>
+    (await relay.accept(new Request("http://localhost/client"), { upgrade: () => false } as never))
+      ?.status;
+  for (let count = 0; count < 4096; count++) relay.handler.open?.(webSocket);
+  expect(await status()).toBe(503);
+  relay.handler.close?.(webSocket, 1000, "");
+  expect(await status()).toBe(426);
 });

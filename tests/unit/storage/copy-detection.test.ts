@@ -203,6 +203,19 @@ describe("a copy that an operator accepts", () => {
     expect(errorCodeOf(() => start(copied(moved)))).toBe("journal-copied");
   });
 
+  test("is still rejected if an older backup overwrites it before its first start", () => {
+    const disk = newDisk();
+    const bench = start(disk);
+    work(bench);
+    const backup = copied(disk);
+    work(bench, 1);
+    stop(bench);
+    const moved = copied(disk);
+    expect(acceptCopy(moved, me)).toBe(true);
+    overwriteWith(moved, backup);
+    expect(errorCodeOf(() => start(moved))).toBe("journal-rolled-back");
+  });
+
   test("is not changed again; an original or missing journal is not changed either", () => {
     const disk = stoppedJournal();
     const before = disk.operationCount;

@@ -71,3 +71,11 @@ test("a power cut never leaves an old segment beside the repaired active file", 
   };
   installRepairedJournal(disk, repaired(1));
 });
+
+test("each repair keeps the file that it replaces under a new name", () => {
+  const disk = newDisk();
+  installRepairedJournal(disk, repaired(1));
+  const again = { ...repaired(1), snapshot: { id, bytes: null } };
+  const renamed = [1, 2, 3].flatMap(() => installRepairedJournal(disk, again));
+  expect(renamed).toEqual([1, 2, 3].map((copy) => `node1.log.damaged-${copy}`));
+});

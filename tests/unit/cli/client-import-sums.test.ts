@@ -1,0 +1,28 @@
+/** `client import` with lines that are small, but together larger than a log entry. */
+import { expect, test } from "bun:test";
+import { writeFileSync } from "node:fs";
+import { storeLimits } from "../../../src/store/command.ts";
+import { client, FakeCluster } from "./client-support.ts";
+import { Folder } from "./inspect-support.ts";
+
+const { keyBytesMax, valueBytesMax } = storeLimits;
+
+test.each([
+  ["values", { lines: 24, keyBytes: 10, valueBytes: valueBytesMax / 16 }],
+  ["keys and values", { lines: 520, keyBytes: keyBytesMax, valueBytes: 1100 }],
+  ["keys", { lines: 520, keyBytes: keyBytesMax, valueBytes: 0 }],
+])("an import fills each entry with up to 256 KiB of %s", async (_, sizes) => {
+  const { lines, keyBytes, valueBytes } = sizes;
+  const lineOf = (at: number) =>
+    JSON.stringify({ key: `${at}`.padStart(keyBytes, "0"), value: "v".repeat(valueBytes) });
+  using folder = new Folder();
+  const file = folder.file("export.jsonl");
+  writeFileSync(file, Array.from({ length: lines }, (_, at) => lineOf(at)).join("\n"));
+  const cluster = new FakeCluster();
+  const { stdout, stderr } = await client(["import", file, "--json"], { cluster });
+  expect(stderr).toBe("");
+  const linesPerEntry = Math.floor((256 << 10) / (keyBytes + valueBytes));
+  const entries = Math.ceil(lines / linesPerEntry);
+  expect(JSON.parse(stdout)).toMatchObject({ keys: lines, entries });
+  expect(cluster.store.keys.size).toBe(lines);
+});

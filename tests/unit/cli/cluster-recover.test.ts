@@ -1,0 +1,181 @@
+/** `cluster recover`: when it reports a majority, and everything that it writes. */
+import { describe, expect, test } from "bun:test";
+import { readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { must } from "../../../src/base/assert.ts";
+import { formatClusterId, nodeId } from "../../../src/base/ids.ts";
+import { rootCommand } from "../../../src/cli/commands/root.ts";
+import { readClusterFile, writeClusterFile } from "../../../src/devcluster/cluster-file.ts";
+import { withLockedJournals } from "../../../src/platform/file-lock.ts";
+import type { Configuration } from "../../../src/raft/types.ts";
+import { checkNotCopied } from "../../../src/storage/copy-detection.ts";
+import { openJournal } from "../../../src/storage/open-journal.ts";
+import { restoreStore } from "../../../src/store/snapshot-sections.ts";
+import { Folder, LogWriter, put, register, segmentedLog } from "./inspect-support.ts";
+import { runArgv } from "./support.ts";
+
+const oldClusterId = 0x4d2;
+const upTo = (count: number) => Array.from({ length: count }, (_, at) => nodeId(at + 1));
+
+const membersOf = (
+  voters: readonly number[],
+  { outgoing = [], learners = [] }: { outgoing?: number[]; learners?: number[] } = {},
+): Configuration => ({
+  voters: voters.map(nodeId),
+  outgoing: outgoing.map(nodeId),
+  learners: learners.map(nodeId),
+});
+
+const logOf = (node: number, members: Configuration): LogWriter =>
+  new LogWriter(node).enterTerm(1, 1).write(["leader", register, members]).advanceCommit();
+
+const recover = (old: Folder, ...words: readonly string[]) =>
+  runArgv(rootCommand, ["cluster", "recover", "--data", old.path, ...words]);
+
+/** Opens a journal as its node does when it starts. */
+const openAsNode = (folder: Folder, id: number, cluster: number) =>
+  withLockedJournals(folder.path, [nodeId(id)], (disk) => {
+    const node = nodeId(id);
+    checkNotCopied(disk, node);
+    const create = { incarnation: 1, configuration: membersOf([9]) };
+    return openJournal({ restore: restoreStore, disk, node, cluster, create }).recovered;
+  });
+
+const clusterFileOf = ({ path }: Folder) => must(readClusterFile(path), "it was written");
+const contentsOf = (folder: Folder) =>
+  readdirSync(folder.path)
+    .filter((name) => /\.(log|snap|json)$/.test(name))
+    .map((name) => [name, readFileSync(folder.file(name), "latin1")]);
+
+test.each([
+  ["1 of 2 voters", false, membersOf([1, 2]), [1]],
+  ["2 of 2 voters", true, membersOf([1, 2]), [1, 2]],
+  ["2 of 4 voters", false, membersOf(upTo(4)), [1, 4]],
+  ["3 of 4 voters", true, membersOf(upTo(4)), [1, 2, 4]],
+  ["3 of 6 voters", false, membersOf(upTo(6)), [1, 2, 3]],
+  ["2 of 4 voters and a learner", false, membersOf(upTo(4), { learners: [5] }), [1, 2, 5]],
+  ["half of the old voters", false, membersOf(upTo(3), { outgoing: upTo(4) }), [1, 2]],
+  ["half of the new voters", false, membersOf(upTo(4), { outgoing: upTo(3) }), [1, 2]],
+  ["most old and new voters", true, membersOf(upTo(4), { outgoing: upTo(3) }), [1, 2, 4]],
+])("the logs of %s are a majority: %p", async (_, hasMajority, members, readable) => {
+  using old = Folder.of(...readable.map((node) => logOf(node, members)));
+  const { stdout } = await recover(old, "--dry-run");
+  expect(stdout.includes("no acknowledged write is lost")).toBe(hasMajority);
+  expect(stdout.includes("possibly lost: writes after entry 3")).toBe(!hasMajority);
+});
+
+describe("the new cluster", () => {
+  const addressOf = (id: number) => ({ host: "127.0.0.1", port: 28_599 + id });
+
+  /** A cluster of two nodes, whose second one has joined later. */
+  function writeOldClusterFile({ path }: Folder): void {
+    writeClusterFile(path, {
+      ...{ clusterId: oldClusterId, basePort: 28_600, initialNodeCount: 3, highestNodeId: 5 },
+      nodes: [
+        { id: nodeId(1), address: addressOf(1), pid: 4711, joinedAs: null },
+        { id: nodeId(5), address: addressOf(5), pid: null, joinedAs: "voter" },
+      ],
+      secretFile: "secrets/production",
+      supervisor: null,
+    });
+  }
+
+  test("has as many nodes as the old one had voters, also an even number", async () => {
+    using old = Folder.of(logOf(1, membersOf([1, 3, 4, 6], { learners: [7] })));
+    using out = new Folder();
+    await recover(old, "--from", "1", "--out", out.path);
+    expect(clusterFileOf(out).nodes.map(({ id }) => id)).toEqual(upTo(4));
+  });
+
+  test.each([
+    [2, []],
+    [4, ["--size", "4"]],
+  ])(
+    "of %d nodes keeps only the ports and the secret of the old cluster.json",
+    async (size, flags) => {
+      using old = Folder.of(logOf(1, membersOf([1, 5])));
+      using out = new Folder();
+      writeOldClusterFile(old);
+      const { stdout } = await recover(old, "--from", "1", "--out", out.path, "--json", ...flags);
+      const { clusterId, ...file } = clusterFileOf(out);
+      expect(clusterId).not.toBe(oldClusterId);
+      expect(file).toEqual({
+        ...{ basePort: 28_600, initialNodeCount: size, highestNodeId: size },
+        nodes: upTo(size).map((id) => ({ id, address: addressOf(id), pid: null, joinedAs: null })),
+        secretFile: "secrets/production",
+        supervisor: null,
+      });
+      const last = { index: 3, term: 1 };
+      expect(JSON.parse(stdout)).toEqual({
+        ...{ ok: true, dryRun: false, from: 1, best: 1, last },
+        candidates: [
+          { node: 1, kind: "readable", last, commit: 3, damaged: null, hasLostEnd: false },
+        ],
+        ...{ hasMajority: false, committed: 3, lost: null, uncertain: null },
+        ...{ cluster: formatClusterId(clusterId), out: out.path, nodes: upTo(size) },
+      });
+    },
+  );
+
+  test("has on each node the old snapshot, entries and term, and no vote, peer or old member", async () => {
+    const log = segmentedLog().snapshot().recordPeer(2, 0xa2).enterTerm(2, 3);
+    log.write(["leader", membersOf(upTo(4), { learners: [5] }), put("k", "v")]).advanceCommit();
+    log.enterTerm(7, 2);
+    using old = Folder.of(log);
+    using out = new Folder();
+    const before = contentsOf(old);
+    expect((await recover(old, "--from", "1", "--out", out.path, "--size", "2")).exit).toBe(0);
+    expect(contentsOf(old)).toEqual(before);
+
+    const { clusterId: cluster } = clusterFileOf(out);
+    const journals = [1, 2].map((node) => openAsNode(out, node, cluster));
+    const create = { incarnation: 1, configuration: membersOf([9]) };
+    const source = openJournal({
+      ...{ restore: restoreStore, disk: log.disk, node: nodeId(1), cluster: oldClusterId, create },
+    }).recovered;
+    const oldSnapshot = must(source.snapshot, "it was taken");
+    const { last: base, configuration } = oldSnapshot.metadata;
+    const entries = source.entries.filter(({ index }) => index > base.index);
+    const members = {
+      index: 46,
+      term: 2,
+      time: 1045,
+      kind: "configuration",
+      body: membersOf([1, 2]),
+    };
+    for (const [at, { snapshot, commitIndex, ...journal }] of journals.entries()) {
+      expect(journal as object).toEqual({
+        ...{ origin: "opened", openCount: 1, segmentCount: 1, truncatedTail: null },
+        identity: { node: at + 1, cluster, incarnation: expect.any(Number) },
+        hardState: { term: 7, votedFor: null },
+        peers: new Map(),
+        ...{ base, configuration, entries: [...entries, members] },
+      });
+      // The new members have not committed their configuration yet.
+      expect(commitIndex).toBeWithin(base.index, members.index);
+      expect(snapshot?.metadata).toEqual({ ...oldSnapshot.metadata, cluster } as never);
+      expect([...(snapshot?.content.keys ?? [])]).toEqual([...oldSnapshot.content.keys]);
+    }
+    const incarnations = [source, ...journals].map(({ identity }) => identity.incarnation);
+    expect(new Set(incarnations).size).toBe(3);
+  });
+
+  test("has the log of --from, also if another one is more up to date", async () => {
+    const members = membersOf(upTo(4));
+    using old = Folder.of(logOf(1, members).write([put("k", "v")]), logOf(2, members));
+    using out = new Folder();
+    const { stdout } = await recover(old, "--from", "2", "--out", out.path, "--size", "1");
+    expect(stdout).toContain("warning: the log of node1 is more up to date");
+    const { entries } = openAsNode(out, 1, clusterFileOf(out).clusterId);
+    expect(entries.slice(3)).toMatchObject([{ index: 4, kind: "configuration" }]);
+  });
+
+  test("is not written to a folder that contains a file", async () => {
+    using old = Folder.of(logOf(1, membersOf([1, 2])));
+    using out = new Folder();
+    writeFileSync(out.file("notes"), "");
+    const { exit, stderr } = await recover(old, "--from", "1", "--out", out.path);
+    expect(exit).toBe(2);
+    expect(stderr).toContain("is not empty");
+    expect(readdirSync(out.path)).toEqual(["notes"]);
+  });
+});

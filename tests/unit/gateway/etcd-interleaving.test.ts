@@ -1,0 +1,152 @@
+/** Calls of etcd's API that need several requests to the cluster, with another client's write between two of them. */
+import { describe, expect, onTestFinished, test } from "bun:test";
+import { featureLevel } from "../../../src/base/ids.ts";
+import { ChangeFeed } from "../../../src/gateway/etcd/change-feed.ts";
+import { LevelTooLowError } from "../../../src/gateway/etcd/errors.ts";
+import { acquire, proclaim, resign } from "../../../src/gateway/etcd/locks.ts";
+import {
+  deleteRangeRequest,
+  putRequest,
+  rangeRequest,
+  requestOp,
+  txnRequest,
+} from "../../../src/gateway/etcd/messages.ts";
+import { range } from "../../../src/gateway/etcd/ranges.ts";
+import { transact } from "../../../src/gateway/etcd/transactions.ts";
+import { deleteRange, put } from "../../../src/gateway/etcd/writes.ts";
+import { getOperation, type Operation, putOperation } from "../../../src/store/command.ts";
+import { levelOfOperation } from "../../../src/store/levels.ts";
+import { simulatedEtcd } from "./simulated-etcd.ts";
+
+const write = (key: string, byte: number, lease = 0) =>
+  putOperation(key, Uint8Array.of(byte), { expiry: lease === 0 ? null : { kind: "lease", lease } });
+
+/** The key "k" has the value 1 and the lease 7. The lease 8 exists too. */
+async function startGateway(level = 2) {
+  const { store, target, cluster } = await simulatedEtcd();
+  const other = store.request.bind(store);
+  for (const lease of [7, 8]) await other({ kind: "lease-grant", ttlMs: 60_000, lease });
+  await other(write("k", 1, 7));
+  const writes: Operation[] = [];
+  store.request = async (operation, isStale) => {
+    if (levelOfOperation(operation) > featureLevel(level))
+      throw new LevelTooLowError("unimplemented", "");
+    const reply = await other(operation, isStale);
+    const next = writes.shift();
+    if (next !== undefined) await other(next);
+    return reply;
+  };
+  /** After each of the gateway's next requests, another client sends one of these before the gateway gets its reply. */
+  const interleave = (...operations: readonly Operation[]) => void writes.push(...operations);
+  return { store, target, cluster, other, interleave, stored: () => other(getOperation("k")) };
+}
+
+describe("at level 1, a write between the read and the transaction", () => {
+  const keepValue = putRequest.create({ key: "k", ignoreValue: true });
+  const keepLease = putRequest.create({ key: "k", value: Uint8Array.of(5), ignoreLease: true });
+
+  test("decides which lease is kept", async () => {
+    const { store, interleave, stored } = await startGateway(1);
+    interleave(write("k", 1, 8));
+    await put(store, keepLease);
+    expect(await stored()).toMatchObject({ lease: 8, value: Uint8Array.of(5), version: 3 });
+  });
+
+  test("decides which value is kept, also if the next attempt meets another write", async () => {
+    const { store, interleave, stored } = await startGateway(1);
+    interleave(write("k", 2), write("k", 3), write("k", 4));
+    await put(store, keepValue);
+    expect(await stored()).toMatchObject({ value: Uint8Array.of(4), version: 5 });
+  });
+
+  test("that deletes the key is not undone", async () => {
+    const { store, interleave, stored } = await startGateway(1);
+    interleave({ kind: "delete", key: "k" });
+    await expect(put(store, keepValue)).rejects.toThrow("key not found");
+    expect(await stored()).toMatchObject({ kind: "absent" });
+  });
+
+  test("that creates the key lets the put succeed", async () => {
+    const { store, other, interleave, stored } = await startGateway(1);
+    await other({ kind: "delete", key: "k" });
+    interleave(write("k", 2));
+    await put(store, keepValue);
+    expect(await stored()).toMatchObject({ value: Uint8Array.of(2), version: 2 });
+  });
+
+  test("that deletes the key and creates it again is noticed, although the version is the same", async () => {
+    const { store, other, interleave, stored } = await startGateway(1);
+    const list = store.list.bind(store);
+    store.list = async (...read) => {
+      store.list = list;
+      const listed = await list(...read);
+      await other(write("k", 2));
+      return listed;
+    };
+    interleave({ kind: "delete", key: "k" });
+    await put(store, keepValue);
+    expect(await stored()).toMatchObject({ value: Uint8Array.of(2), version: 2 });
+  });
+
+  test("is noticed if it changes only one of several kept keys", async () => {
+    const { store, other, interleave, stored } = await startGateway(1);
+    await other(write("j", 1));
+    interleave(write("k", 2));
+    const success = [keepValue, { ...keepValue, key: "j" }].map((requestPut) =>
+      requestOp.create({ requestPut }),
+    );
+    await transact(store, txnRequest.create({ success }));
+    expect(await stored()).toMatchObject({ value: Uint8Array.of(2), version: 3 });
+  });
+});
+
+describe("a write between two requests of a call does not change", () => {
+  test("the previous value of a put", async () => {
+    const { store, interleave } = await startGateway();
+    interleave(write("k", 3));
+    const request = putRequest.create({ key: "k", value: Uint8Array.of(2), prevKv: true });
+    const { header, prevKv } = await put(store, request);
+    expect(prevKv).toMatchObject({ value: Uint8Array.of(1), modRevision: header!.revision - 1 });
+  });
+
+  test("the previous values of a deletion", async () => {
+    const { store, interleave } = await startGateway();
+    interleave(write("k2", 3));
+    const request = deleteRangeRequest.create({ key: "k", rangeEnd: "l", prevKv: true });
+    expect(await deleteRange(store, request)).toMatchObject({
+      deleted: 1,
+      prevKvs: [{ key: "k" }],
+    });
+  });
+
+  test("the count of a range with a limit", async () => {
+    const { store, other, interleave } = await startGateway();
+    for (const key of ["k1", "k2", "k3"]) await other(write(key, 1));
+    interleave(write("k4", 1));
+    const response = await range(store, rangeRequest.create({ key: "k", rangeEnd: "l", limit: 1 }));
+    expect(response).toMatchObject({ count: 4, more: true });
+  });
+
+  test("a past range of a transaction, whose other ranges see the write", async () => {
+    const { store, interleave } = await startGateway();
+    const success = [store.revision, 0].map((revision) =>
+      requestOp.create({ requestRange: rangeRequest.create({ key: "k", revision }) }),
+    );
+    interleave(write("k", 2));
+    const { responses } = await transact(store, txnRequest.create({ success }));
+    expect(responses.map(({ responseRange }) => responseRange?.kvs[0]?.value[0])).toEqual([1, 2]);
+  });
+});
+
+test("a leader whose key was deleted and created again can neither proclaim nor resign", async () => {
+  const { store, target, other } = await startGateway();
+  const feed = new ChangeFeed(target);
+  onTestFinished(() => feed.close());
+  const waiter = { name: "job", lease: 7, value: Uint8Array.of(1) };
+  const { leader } = await acquire({ store, feed }, waiter, new AbortController().signal);
+  await other({ kind: "delete", key: leader.key });
+  await other(write(leader.key, 2, 7));
+  await expect(proclaim(store, leader, Uint8Array.of(3))).rejects.toThrow("not leader");
+  await resign(store, leader);
+  expect(await other(getOperation(leader.key))).toMatchObject({ value: Uint8Array.of(2) });
+});

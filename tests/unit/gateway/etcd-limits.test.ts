@@ -1,0 +1,69 @@
+/** Calls of etcd's API whose items are small, but together reach a limit. */
+import { expect, test } from "bun:test";
+import { Readable } from "node:stream";
+import { checkTxn, operationsMax } from "../../../src/gateway/etcd/checks.ts";
+import { serveJson } from "../../../src/gateway/etcd/json-api.ts";
+import { allLeases, grantLease, timeToLive } from "../../../src/gateway/etcd/leases.ts";
+import {
+  deleteRangeRequest,
+  rangeRequest,
+  requestOp,
+  txnRequest,
+} from "../../../src/gateway/etcd/messages.ts";
+import { deleteRange } from "../../../src/gateway/etcd/writes.ts";
+import { putOperation, storeLimits } from "../../../src/store/command.ts";
+import { simulatedEtcd } from "./simulated-etcd.ts";
+
+const upTo = (count: number) => Array.from({ length: count }, (_, at) => at + 1);
+
+test("the operations of a nested transaction count together with those around it", () => {
+  const get = requestOp.create({ requestRange: rangeRequest.create({ key: "k" }) });
+  const gets = (count: number) => upTo(count).map(() => get);
+  const check = (inner: number) => () => {
+    const nested = requestOp.create({ requestTxn: txnRequest.create({ success: gets(inner) }) });
+    checkTxn(txnRequest.create({ success: [...gets(99), nested] }), operationsMax);
+  };
+  expect(check(28)).not.toThrow();
+  expect(check(29)).toThrow("too many operations");
+});
+
+test("a deletion of more keys than one entry deletes counts and returns all of them", async () => {
+  const { store } = await simulatedEtcd();
+  const { keyBytesMax, deletedKeyBytesMax } = storeLimits;
+  const keys = upTo(deletedKeyBytesMax / keyBytesMax + 1).map((at) =>
+    `${at}`.padStart(keyBytesMax, "0"),
+  );
+  await Promise.all(keys.map((key) => store.request(putOperation(key, new Uint8Array(0)))));
+  const request = deleteRangeRequest.create({ key: "0", rangeEnd: "1", prevKv: true });
+  const { deleted, prevKvs } = await deleteRange(store, request);
+  expect(deleted).toBe(keys.length);
+  expect(prevKvs.map(({ key }) => key)).toEqual(keys);
+});
+
+test("the list of leases is complete if it has more than one page", async () => {
+  const { store } = await simulatedEtcd();
+  const ids = upTo(storeLimits.listKeysMax + 1);
+  await Promise.all(ids.map((ID) => grantLease(store, { ID, TTL: 60 })));
+  expect(await allLeases(store)).toEqual(ids);
+});
+
+test("a lease that does not exist has no TTL, also if one with a higher id exists", async () => {
+  const { store } = await simulatedEtcd();
+  await grantLease(store, { ID: 8, TTL: 60 });
+  expect(await timeToLive(store, { ID: 7, keys: false })).toMatchObject({ TTL: -1, grantedTTL: 0 });
+  expect(await timeToLive(store, { ID: 8, keys: false })).toMatchObject({ grantedTTL: 60 });
+});
+
+test("a JSON request is refused when its chunks together exceed 3 MiB", async () => {
+  const chunks = upTo(49).map(() => Buffer.alloc(64 << 10, " "));
+  const request = { url: "/v3/kv/put", headers: { host: "localhost" } };
+  let body = "";
+  const response = {
+    ...{ writeHead: () => {}, on: () => {}, end: () => {} },
+    write: (text: string) => (body += text),
+  };
+  await serveJson(Object.assign(Readable.from(chunks), request) as never, response as never, {
+    ...{ services: {} as never, scheme: "http", isLocal: true },
+  });
+  expect(JSON.parse(body).message).toBe("etcdserver: request is too large");
+});

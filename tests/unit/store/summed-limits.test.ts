@@ -1,0 +1,169 @@
+/** Limits that no single item reaches, only the sum of several. Each is tested at the limit and one beyond it. */
+import { describe, expect, test } from "bun:test";
+import { logIndex, millis } from "../../../src/base/ids.ts";
+import {
+  type Compare,
+  getOperation,
+  listAllKeys,
+  type Operation,
+  putOperation,
+  type StoreCommand,
+  type StoreLimits,
+  storeLimits,
+  type TxnOperation,
+} from "../../../src/store/command.ts";
+import { applyCommand, createStore } from "../../../src/store/store.ts";
+import { validateOperation } from "../../../src/store/validation.ts";
+
+const always: Compare = { kind: "and", operands: [] };
+const txn = (
+  success: readonly TxnOperation[],
+  { compare = always, failure = [] }: { compare?: Compare; failure?: readonly TxnOperation[] } = {},
+) => ({ kind: "txn", compare, success, failure }) as const;
+const put = (key: string, bytes = 0) => putOperation(key, new Uint8Array(bytes));
+const putOn = (lease: number, key: string) =>
+  putOperation(key, new Uint8Array(0), { expiry: { kind: "lease", lease } });
+const times = <Item>(count: number, item: Item): Item[] => Array(count).fill(item);
+
+/** A store with one session. */
+function storeWith(limits: Partial<StoreLimits>) {
+  const store = createStore(limits);
+  let index = 0;
+  const apply = (command: StoreCommand, time = 0) =>
+    applyCommand(store, { index: logIndex(++index), time: millis(time) }, command);
+  apply({ kind: "register", nonce: 1 });
+  let sequence = 0;
+  const run = (operation: Operation) => {
+    sequence += 1;
+    return apply({ kind: "request", session: 1, sequence, acknowledged: sequence, operation });
+  };
+  const grant = (lease: number) => run({ kind: "lease-grant", lease, ttlMs: 1000 });
+  return { store, apply, run, grant };
+}
+
+describe("a transaction is too large by the sum of", () => {
+  const { valueBytesMax, txnOperationsMax, compareNodesMax } = storeLimits;
+  const exists: Compare = { kind: "exists", keys: "k" };
+  /** A condition of this many comparisons and operators. */
+  const nodes = (count: number): Compare => ({ kind: "and", operands: times(count - 1, exists) });
+  /** With a key of one byte, half of the limit. */
+  const half = valueBytesMax / 2 - 1;
+
+  const sums: Record<string, (excess: number) => Operation> = {
+    "its values": (excess) => txn([put("a", half), put("b", half + excess)]),
+    "its keys and values": (excess) => txn([put("a", half), put("b".repeat(1 + excess), half)]),
+    "the values of both branches": (excess) =>
+      txn([put("a", half)], { failure: [put("b", half + excess)] }),
+    "its own values and those of a nested one": (excess) =>
+      txn([put("a", half), txn([put("b", half + excess)])]),
+    "a compared and a written value": (excess) =>
+      txn([put("a", half + excess)], {
+        compare: { kind: "value", keys: "b", relation: "=", value: new Uint8Array(half) },
+      }),
+    "a value and the bounds of a range": (excess) =>
+      txn([
+        put("a", valueBytesMax - 4 + excess),
+        { kind: "delete-range", prefix: "p", from: "p", to: "q" },
+      ]),
+    "the operations of both branches": (excess) =>
+      txn(times(txnOperationsMax - 10, put("a")), { failure: times(10 + excess, put("a")) }),
+    "its own operations and those of a nested one": (excess) =>
+      txn([...times(txnOperationsMax - 11, put("a")), txn(times(10 + excess, put("a")))]),
+    "its own comparisons and those of a nested one": (excess) =>
+      txn([txn([], { compare: nodes(10 + excess) })], { compare: nodes(compareNodesMax - 10) }),
+  };
+
+  test.each(Object.entries(sums))("%s", (_, create) => {
+    expect(validateOperation(create(0))).toBeNull();
+    expect(validateOperation(create(1))).toBe("transaction-too-large");
+  });
+});
+
+describe("a transaction changes nothing if it exceeds a limit by the sum of", () => {
+  test("its changes", () => {
+    const { run, store } = storeWith({ changeBytesMax: 3 * (storeLimits.changeHeaderBytes + 11) });
+    const three = (excess: number) => txn([put("a", 10), put("b", 10), put("c", 10 + excess)]);
+    expect(run(three(1))).toEqual({ kind: "range-too-large" });
+    expect(store.keys.size).toBe(0);
+    expect(run(three(0)).kind).toBe("transacted");
+  });
+
+  test("the keys in its ranges", () => {
+    const { run, store } = storeWith({ txnRangeKeysMax: 6 });
+    run(txn(["a", "b", "c"].map((key) => put(key))));
+    const rest = { ...listAllKeys, from: "c" };
+    expect(run(txn([listAllKeys, txn([listAllKeys])])).kind).toBe("transacted");
+    expect(run(txn([listAllKeys, txn([listAllKeys]), rest, put("d")])).kind).toBe(
+      "range-too-large",
+    );
+    expect(store.keys.size).toBe(3);
+  });
+
+  test("its replies, also those of a nested one", () => {
+    const { run, store } = storeWith({ txnReplyBytesMax: 25_000 });
+    run(put("k", 10_000));
+    const get = getOperation("k");
+    expect(run(txn([get, txn([get])])).kind).toBe("transacted");
+    expect(run(txn([put("other"), get, txn([get]), get]))).toMatchObject({
+      reason: "reply-too-large",
+    });
+    expect(store.keys.size).toBe(1);
+  });
+});
+
+describe.each([
+  ["number", { leaseKeysMax: 3 }],
+  ["total length", { deletedKeyBytesMax: 6 }],
+])("the %s of the keys of a lease", (_, limits) => {
+  const full = { kind: "lease-limit", of: "keys" } as const;
+
+  test("counts the keys of all earlier puts, and a key that is written again once", () => {
+    const { run, grant } = storeWith(limits);
+    grant(7);
+    for (const key of ["k1", "k1", "k2", "k3", "k3"])
+      expect(run(putOn(7, key)).kind).toBe("written");
+    expect(run(putOn(7, "k"))).toEqual(full);
+  });
+
+  test("counts all puts of a transaction together with the earlier ones", () => {
+    const { run, grant, store } = storeWith(limits);
+    grant(7);
+    run(putOn(7, "k1"));
+    expect(run(txn([putOn(7, "k2"), putOn(7, "k3"), txn([putOn(7, "k")])]))).toEqual(full);
+    expect(store.keys.size).toBe(1);
+    expect(run(txn([putOn(7, "k2"), putOn(7, "k3")])).kind).toBe("transacted");
+  });
+
+  test("does not count a key that was deleted or has moved to another lease", () => {
+    const { run, grant } = storeWith(limits);
+    for (const lease of [7, 8]) grant(lease);
+    for (const key of ["k1", "k2", "k3"]) run(putOn(7, key));
+    run({ kind: "delete", key: "k1" });
+    run(putOn(8, "k2"));
+    expect(run(txn([putOn(7, "k4"), putOn(7, "k5")])).kind).toBe("transacted");
+    expect(run(putOn(7, "k"))).toEqual(full);
+  });
+});
+
+test("granted leases and those of puts with a TTL share one limit", () => {
+  const { run, grant } = storeWith({ leasesMax: 2 });
+  const withTtl = (key: string) =>
+    run(putOperation(key, new Uint8Array(0), { expiry: { kind: "ttl", ttlMs: 1000 } }));
+  expect([grant(7).kind, withTtl("a").kind]).toEqual(["lease-granted", "written"]);
+  expect([grant(8), withTtl("b")]).toEqual(times(2, { kind: "lease-limit", of: "leases" }));
+});
+
+test.each([
+  ["number", { expiryKeysMax: 4 }],
+  ["total length", { deletedKeyBytesMax: 8 }],
+])("one entry expires leases until the %s of all their keys reaches the limit", (_, limits) => {
+  const { run, grant, apply } = storeWith(limits);
+  const leases = [5, 6, 7];
+  for (const lease of leases) {
+    grant(lease);
+    run(txn([putOn(lease, `a${lease}`), putOn(lease, `b${lease}`)]));
+  }
+  const expire = () => apply({ kind: "expire", leases }, 5000);
+  expect(expire()).toEqual({ kind: "expired", leases: [5, 6], keys: 4 });
+  expect(expire()).toEqual({ kind: "expired", leases: [7], keys: 2 });
+});
