@@ -23,6 +23,8 @@ export const storeLimits = {
    * transaction deletes, so its lists are complete.
    */
   listSkippedKeysMax: 25_000,
+  /** Keys that one `count` passes, with or without a version at the requested revision. */
+  countKeysMax: 25_000,
   /** Keys that one `delete-range` deletes. */
   rangeKeysMax: 10_000,
   /** Total length of the keys that one entry deletes. */
@@ -151,6 +153,8 @@ export type Operation =
       /** 0: the current one. */
       readonly revision: Revision;
     }
+  /** Counts the keys of a range, in pages like a list. */
+  | ({ readonly kind: "count"; readonly after: string; readonly revision: Revision } & KeyRange)
   /** Lists the versions of a key before `before`, the newest first. 0: all. */
   | {
       readonly kind: "history";
@@ -158,8 +162,13 @@ export type Operation =
       readonly before: Revision;
       readonly limit: number;
     }
-  /** Adds `by` to a decimal integer. A missing key counts as 0. */
-  | { readonly kind: "incr"; readonly key: string; readonly by: number }
+  /** Adds `by` to a decimal integer. A missing key counts as 0, and gets `ttlMs`; a key that exists keeps its lease. */
+  | {
+      readonly kind: "incr";
+      readonly key: string;
+      readonly by: number;
+      readonly ttlMs?: number | undefined;
+    }
   /**
    * Executes all operations of `success` if `compare` is true, otherwise all of `failure`. If one operation fails, none
    * takes effect. All conditions, also those of nested transactions, are evaluated before the first operation. A batch is
@@ -203,13 +212,14 @@ export const getOperation = (key: string, revision: Revision = noRevision): GetO
 /** Operations that change nothing. They do not need a log entry. */
 export type ReadOperation = Extract<
   Operation,
-  { readonly kind: "get" | "list" | "history" | "leases" }
+  { readonly kind: "get" | "list" | "count" | "history" | "leases" }
 >;
 export type WriteOperation = Exclude<Operation, ReadOperation>;
 
 export const isReadOperation = (operation: Operation): operation is ReadOperation =>
   operation.kind === "get" ||
   operation.kind === "list" ||
+  operation.kind === "count" ||
   operation.kind === "history" ||
   operation.kind === "leases";
 
@@ -223,6 +233,7 @@ export type PutOperation = Extract<Operation, { readonly kind: "put" }>;
 export type UpdateOperation = Extract<Operation, { readonly kind: "update" }>;
 export type GetOperation = Extract<Operation, { readonly kind: "get" }>;
 export type ListOperation = Extract<Operation, { readonly kind: "list" }>;
+export type CountOperation = Extract<Operation, { readonly kind: "count" }>;
 
 /** The first page of all keys at the current revision. Other lists are derived from it. */
 export const listAllKeys: ListOperation = {
@@ -270,19 +281,27 @@ export type Compare =
   | { readonly kind: "or"; readonly operands: readonly Compare[] };
 
 /**
- * Operations that are allowed in a transaction. A put in a transaction has neither condition nor TTL. A read has no
- * revision: it sees the changes of the operations before it.
+ * Operations that are allowed in a transaction. A put in a transaction has no condition, and keys with the same TTL
+ * share one lease. A read has no revision: it sees the changes of the operations before it.
  */
 export type TxnOperation = Extract<
   Operation,
   { readonly kind: "put" | "update" | "delete" | "delete-range" | "incr" | "get" | "list" | "txn" }
 >;
 
+/** The TTL of the lease that a write of a key can create. */
+export function ttlOf(operation: Operation): number | undefined {
+  if (operation.kind === "incr") return operation.ttlMs;
+  return "expiry" in operation && operation.expiry?.kind === "ttl"
+    ? operation.expiry.ttlMs
+    : undefined;
+}
+
 export const isTxnOperation = (operation: Operation): operation is TxnOperation => {
   switch (operation.kind) {
     case "put":
     case "update":
-      return operation.condition.kind === "always" && operation.expiry?.kind !== "ttl";
+      return operation.condition.kind === "always";
     case "get":
     case "list":
       return operation.revision === noRevision;
@@ -375,6 +394,13 @@ export type Reply =
       readonly kind: "listed";
       readonly revision: Revision;
       readonly items: readonly KeyVersion[];
+      readonly continueAfter: string | null;
+    }
+  /** The number of keys in one page, which continues like that of a list. */
+  | {
+      readonly kind: "counted";
+      readonly revision: Revision;
+      readonly keys: number;
       readonly continueAfter: string | null;
     }
   /** `compacted` is the lowest revision that can be read, `revision` the current one. */

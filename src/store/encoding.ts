@@ -129,13 +129,25 @@ const operationFields = {
   // From feature level 2 on (store/levels.ts).
   update: [15, { key, value: nullable(value), condition, expiry: nullable(updateExpiry) }],
   "leases-keep-alive": [16, { leases: renewedLeases }],
+  count: [17, { ...range, after: key, revision }],
 } as const;
 
 export const operationKinds: readonly string[] = Object.keys(operationFields);
 
 /** Operations that are within the limits (validateOperation). */
-export const operationSchema: Schema<Operation> = union(operationFields).where(
-  (decoded) => validateOperation(decoded) === null,
+export const operationSchema: Schema<Operation> = union({
+  ...operationFields,
+  "incr-with-ttl": [18, { key, by, ttlMs }],
+}).convert<Operation>(
+  (operation) =>
+    operation.kind === "incr" && operation.ttlMs !== undefined
+      ? { ...operation, kind: "incr-with-ttl", ttlMs: operation.ttlMs }
+      : operation,
+  (decoded) => {
+    const operation: Operation =
+      decoded.kind === "incr-with-ttl" ? { ...decoded, kind: "incr" } : decoded;
+    return validateOperation(operation) === null ? operation : undefined;
+  },
 );
 
 const areAscending = (ids: readonly number[]): boolean =>
@@ -234,6 +246,7 @@ export const replySchema: Schema<Reply> = union({
   ],
   expired: [27, { leases: leaseIds(storeLimits.expiryLeasesMax), keys: uint }],
   "leases-renewed": [28, { unknown: renewedLeases }],
+  counted: [29, { revision, keys: uint, continueAfter: nullable(key) }],
 });
 
 /** Asserts that the operation is valid (validateOperation). */

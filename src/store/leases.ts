@@ -51,9 +51,9 @@ export function hasRoomForLease(leases: Leases): boolean {
  */
 const leaseIdStep = 2 ** 40 + 1;
 
-/** The log index, unless a client has chosen this id for its lease. */
-export function unusedLeaseId(leases: Leases, index: LogIndex): LeaseId {
-  let id: LeaseId = index;
+/** The log index, unless a client has chosen this id for its lease. `previous`: the last id that this entry has taken. */
+export function unusedLeaseId(leases: Leases, index: LogIndex, previous?: LeaseId): LeaseId {
+  let id: LeaseId = previous === undefined ? index : (previous + leaseIdStep) % 2 ** 48;
   while (id === 0 || leases.byId.has(id)) id = (id + leaseIdStep) % 2 ** 48;
   return id;
 }
@@ -134,7 +134,15 @@ export function listLeases(
   leases: Leases,
   { after, limit }: { readonly after: LeaseId; readonly limit: number },
 ): { readonly items: readonly ListedLease[]; readonly hasMore: boolean } {
-  const ids = Float64Array.from([...leases.byId.keys()].filter((id) => id > after)).sort();
+  const later: LeaseId[] = [];
+  // A client asks for one lease by the id before it. That needs no sorting; a second id shows that there are more.
+  const isLookup = limit === 1 && leases.byId.has(after + 1);
+  if (isLookup) later.push(after + 1);
+  for (const id of leases.byId.keys()) {
+    if (id > (isLookup ? after + 1 : after)) later.push(id);
+    if (isLookup && later.length > 1) break;
+  }
+  const ids = Float64Array.from(later).sort();
   const items = Array.from(ids.subarray(0, limit), (lease): ListedLease => {
     const { origin, ttlMs, deadline, keys } = must(leases.byId.get(lease), "the lease exists");
     return { lease, origin, ttlMs, deadline, keys: keys.size };

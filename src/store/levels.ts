@@ -2,12 +2,18 @@
  * What each feature level (machine/feature-level.ts) means for the store.
  *
  *    1  the store of the first releases
- *    2  adds "update" and "leases-keep-alive"
+ *    2  adds "update", "leases-keep-alive", "count", and a TTL in "incr" and in transactions
  */
 import { must } from "../base/assert.ts";
 import { type FeatureLevel, featureLevel } from "../base/ids.ts";
 import { firstLevel } from "../machine/feature-level.ts";
-import { type Operation, type StoreCommand, type StoreLimits, storeLimits } from "./command.ts";
+import {
+  type Operation,
+  type StoreCommand,
+  type StoreLimits,
+  storeLimits,
+  ttlOf,
+} from "./command.ts";
 
 const operationLevels: Readonly<Record<Operation["kind"], number>> = {
   noop: 1,
@@ -26,13 +32,19 @@ const operationLevels: Readonly<Record<Operation["kind"], number>> = {
   "lease-keep-alive": 1,
   leases: 1,
   update: 2,
+  count: 2,
   "leases-keep-alive": 2,
 };
 
 /** The lowest level that has the operation, and for a transaction all operations of both branches. */
 export function levelOfOperation(operation: Operation): FeatureLevel {
   const inner = operation.kind === "txn" ? [...operation.success, ...operation.failure] : [];
-  return featureLevel(Math.max(operationLevels[operation.kind], ...inner.map(levelOfOperation)));
+  const hasTtl =
+    operation.kind === "incr"
+      ? operation.ttlMs !== undefined
+      : inner.some((one) => ttlOf(one) !== undefined);
+  const level = hasTtl ? 2 : operationLevels[operation.kind];
+  return featureLevel(Math.max(level, ...inner.map(levelOfOperation)));
 }
 
 export const levelOfCommand = (command: StoreCommand): FeatureLevel =>

@@ -194,6 +194,12 @@ const syntaxes: Readonly<
     },
     defaults: listDefaults,
   },
+  count: {
+    usage: '(count)  (count "prefix" (from "a") (to "m") (after "key") (at 42))',
+    values: { prefix },
+    options: { ...range.options, after: ["after", key], at: ["revision", revision] },
+    defaults: { prefix: "", ...range.defaults, after: "", revision: noRevision },
+  },
   history: {
     usage: '(history "key")  (history "key" (before 42) (limit 10))',
     values: { key },
@@ -201,9 +207,9 @@ const syntaxes: Readonly<
     defaults: { before: noRevision, limit: listKeysMax },
   },
   incr: {
-    usage: '(incr "key")  (incr "key" -5)',
+    usage: '(incr "key")  (incr "key" -5)  (incr "key" (ttl 5000))',
     values: { key, by: integerField("whole number", Number.MIN_SAFE_INTEGER) },
-    options: {},
+    options: { ttl: ["ttlMs", ttlMs] },
     defaults: { by: 1 },
   },
   noop: { usage: "(noop)", values: {}, options: {}, defaults: {} },
@@ -412,8 +418,6 @@ function parseTxnOperation(value: Sexp): TxnOperation {
   const isPut = operation.kind === "put" || operation.kind === "update";
   if (isPut && operation.condition.kind !== "always")
     throw new CommandSyntaxError(`has a condition in ${text}: in a transaction, use (if …)`);
-  if (isPut && operation.expiry?.kind === "ttl")
-    throw new CommandSyntaxError(`has a TTL in ${text}: in a transaction, use (lease ID)`);
   if (isTxnOperation(operation)) return operation;
   throw new CommandSyntaxError(`has ${text}, which is not allowed in a transaction`);
 }
@@ -549,6 +553,10 @@ export function replyToSexp(reply: Reply): Sexp {
       const hasMore = reply.kind === "listed" ? reply.continueAfter !== null : reply.hasMore;
       const end = symbol(hasMore ? "more" : "end");
       return tagged(kind, ...numberFields(reply, ["now", "revision"]), ...items, end);
+    }
+    case "counted": {
+      const end = symbol(reply.continueAfter === null ? "end" : "more");
+      return tagged(kind, ...numberFields(reply, ["revision", "keys"]), end);
     }
     case "transacted": {
       const branch = tagged(reply.branch, ...reply.replies.map(replyToSexp));

@@ -39,6 +39,7 @@ import {
 import { encodeInteger, incrementValue } from "./increment.ts";
 import type { KeyTable } from "./key-table.ts";
 import {
+  countKeys,
   createKeyspace,
   deleteKey,
   getKey,
@@ -154,19 +155,23 @@ function applyWrite(store: Store, context: EntryContext, operation: WriteOperati
       return { kind: "written", revision, lease };
     }
     case "incr": {
-      const { key, by } = operation;
+      const { key, by, ttlMs } = operation;
       const stored = keys.peek(key);
       const result = incrementValue(stored?.value ?? null, by);
       if (result.kind === "refused") {
         const { reason } = result;
         return { kind: "not-incremented", reason, revision: stored?.revision ?? noRevision };
       }
-      const lease = stored?.lease ?? noLease;
+      const lease =
+        stored === undefined && ttlMs !== undefined
+          ? leaseForPut(store, context, { key, expiry: { kind: "ttl", ttlMs } })
+          : (stored?.lease ?? noLease);
+      if (typeof lease !== "number") return lease;
       putValue(store, key, encodeInteger(result.value), { revision, lease });
       return { ...result, revision };
     }
     case "txn":
-      return applyTransaction(store, operation);
+      return applyTransaction(store, context, operation);
     case "noop":
       return { kind: "done" };
     case "compact": {
@@ -233,6 +238,7 @@ export function readStore(
   if (operation.kind === "history") return readHistory(keys, operation);
   const view = viewAt(keys, operation.revision);
   if (view === null) return { kind: "revision-unavailable", revision: operation.revision };
+  if (operation.kind === "count") return countKeys(view, operation);
   return operation.kind === "get" ? getKey(view, operation.key) : listKeys(view, operation);
 }
 

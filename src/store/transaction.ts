@@ -9,6 +9,7 @@ import { nextRevision, type Revision } from "../base/ids.ts";
 import {
   type Compare,
   type ComparisonOperator,
+  type KeyExpiry,
   type KeyRange,
   type LeaseId,
   noLease,
@@ -32,7 +33,8 @@ import {
   listKeys,
   putValue,
 } from "./keyspace.ts";
-import { attachKey, hasRoomForKeys, type Leases } from "./leases.ts";
+import type { EntryContext } from "./lease-commands.ts";
+import { attachKey, createLease, hasRoomForKeys, type Leases, unusedLeaseId } from "./leases.ts";
 import { mergeKeys, OrderedKeys } from "./ordered-keys.ts";
 import { replyBytes } from "./reply-bytes.ts";
 
@@ -47,19 +49,66 @@ type SelectedBranch = {
   readonly operations: readonly (Exclude<TxnOperation, Transaction> | SelectedBranch)[];
 };
 
-export function applyTransaction(store: Keyspace, transaction: Transaction): Reply {
+export function applyTransaction(
+  store: Keyspace,
+  entry: EntryContext,
+  transaction: Transaction,
+): Reply {
   const view = new TransactionView(store.keys);
-  const reply = runBranch(store.leases, view, selectBranch(view, transaction));
+  const leases = new TransactionLeases(store.leases, entry);
+  const reply = runBranch(leases, view, selectBranch(view, transaction));
   if (view.isRangeTooLarge || changeBytes(view) > view.limits.changeBytesMax)
     return { kind: "range-too-large" };
   if (reply.kind === "txn-refused" || !view.hasWritten) return reply;
   const attached = attachedKeys(view.writes);
   for (const [id, keys] of attached) {
-    const lease = must(store.leases.byId.get(id), "the lease of a put was checked");
-    if (!hasRoomForKeys(store.leases, lease, keys)) return { kind: "lease-limit", of: "keys" };
+    // A new lease has room for the keys of any transaction.
+    const lease = store.leases.byId.get(id);
+    if (lease !== undefined && !hasRoomForKeys(store.leases, lease, keys))
+      return { kind: "lease-limit", of: "keys" };
   }
+  if (!leases.create(attached)) return { kind: "lease-limit", of: "leases" };
   commit(store, view, attached);
   return reply;
+}
+
+/** The leases that the writes of a transaction name. Those for TTLs get an id at once, and are created at the commit. */
+class TransactionLeases {
+  readonly #leases: Leases;
+  readonly #entry: EntryContext;
+  readonly #idsByTtl = new Map<number, LeaseId>();
+  #lastId: LeaseId | undefined;
+
+  constructor(leases: Leases, entry: EntryContext) {
+    this.#leases = leases;
+    this.#entry = entry;
+  }
+
+  /** Returns null if the lease does not exist. */
+  idFor(expiry: KeyExpiry | null): LeaseId | null {
+    if (expiry?.kind === "ttl") return this.idForTtl(expiry.ttlMs);
+    const id = expiry?.lease ?? noLease;
+    return id === noLease || this.#leases.byId.has(id) ? id : null;
+  }
+
+  idForTtl(ttlMs: number): LeaseId {
+    const known = this.#idsByTtl.get(ttlMs);
+    if (known !== undefined) return known;
+    this.#lastId = unusedLeaseId(this.#leases, this.#entry.index, this.#lastId);
+    this.#idsByTtl.set(ttlMs, this.#lastId);
+    return this.#lastId;
+  }
+
+  /** Creates the new leases that have a key. If they are too many, creates none and returns false. */
+  create(attached: ReadonlyMap<LeaseId, unknown>): boolean {
+    const leases = this.#leases;
+    const needed = [...this.#idsByTtl].filter(([, id]) => attached.has(id));
+    if (needed.length > 0 && leases.byId.size + needed.length > leases.limits.leasesMax)
+      return false;
+    for (const [ttlMs, id] of needed)
+      createLease(leases, { id, origin: "put", ttlMs, now: this.#entry.time });
+    return true;
+  }
 }
 
 /** The store with the writes of the transaction so far. */
@@ -130,7 +179,7 @@ function selectBranch(view: KeyView, { compare, success, failure }: Transaction)
 }
 
 function runBranch(
-  leases: Leases,
+  leases: TransactionLeases,
   view: TransactionView,
   { branch, operations }: SelectedBranch,
 ): Transacted | Refused {
@@ -154,7 +203,7 @@ function runBranch(
 
 /** Returns the reply, or the reason why the transaction fails. */
 function runOperation(
-  leases: Leases,
+  leases: TransactionLeases,
   view: TransactionView,
   operation: Exclude<TxnOperation, Transaction>,
 ): TxnOperationReply | Refused["reason"] {
@@ -166,15 +215,15 @@ function runOperation(
       return listKeys(view, operation);
     case "put": {
       const { key, value, expiry } = operation;
-      const lease = expiry?.kind === "lease" ? expiry.lease : noLease;
-      if (lease !== noLease && !leases.byId.has(lease)) return "no-such-lease";
+      const lease = leases.idFor(expiry);
+      if (lease === null) return "no-such-lease";
       view.put(key, value, lease);
       return { kind: "written", revision, lease };
     }
     case "update": {
       const { key, value, expiry } = operation;
-      const given = expiry?.kind === "lease" ? expiry.lease : noLease;
-      if (given !== noLease && !leases.byId.has(given)) return "no-such-lease";
+      const given = expiry?.kind === "keep" ? noLease : leases.idFor(expiry);
+      if (given === null) return "no-such-lease";
       const stored = view.peek(key);
       if (stored === undefined) return "no-such-key";
       const lease = expiry?.kind === "keep" ? stored.lease : given;
@@ -196,7 +245,9 @@ function runOperation(
       const stored = view.peek(operation.key);
       const result = incrementValue(stored?.value ?? null, operation.by);
       if (result.kind === "refused") return result.reason;
-      view.put(operation.key, encodeInteger(result.value), stored?.lease ?? noLease);
+      const { ttlMs } = operation;
+      const lease = stored?.lease ?? (ttlMs === undefined ? noLease : leases.idForTtl(ttlMs));
+      view.put(operation.key, encodeInteger(result.value), lease);
       return { kind: "incremented", revision, value: result.value };
     }
     default:

@@ -23,8 +23,7 @@ export const invalidOperationReasons = {
   "limit-out-of-range": `a list can return at most ${listKeysMax} keys at a time`,
   "count-out-of-range": `an increment is an integer of at most ${incrementMax}`,
   "number-out-of-range": "a revision or lease id is an integer from 0 to 2^48 - 1",
-  "not-in-transaction":
-    "an operation of a transaction cannot have a condition, a TTL or a revision",
+  "not-in-transaction": "an operation of a transaction cannot have a condition or a revision",
   "transaction-too-large":
     `a transaction can have at most ${txnOperationsMax} operations, ${storeLimits.compareNodesMax} comparisons ` +
     `nested ${storeLimits.compareDepthMax} deep, and ${valueBytesMax} bytes of keys and values`,
@@ -66,11 +65,16 @@ export function validateOperation(operation: Operation): InvalidOperationReason 
         validateKeyLengths([prefix, from, to, after]) ?? validateLimit(limit) ?? validateNumber(at)
       );
     }
+    case "count": {
+      const { prefix, from, to, after, revision: at } = operation;
+      return validateKeyLengths([prefix, from, to, after]) ?? validateNumber(at);
+    }
     case "delete-range":
       return validateKeyLengths([operation.prefix, operation.from, operation.to]);
     case "incr": {
-      const isInRange = Number.isInteger(operation.by) && Math.abs(operation.by) <= incrementMax;
-      return validateKey(operation.key) ?? (isInRange ? null : "count-out-of-range");
+      const { key, by, ttlMs } = operation;
+      const ttlProblem = ttlMs === undefined ? null : validateTtl(ttlMs);
+      return validateKey(key) ?? (isValidIncrement(by) ? ttlProblem : "count-out-of-range");
     }
     case "txn":
       return validateTransaction(operation);
@@ -197,6 +201,9 @@ const validateValueLength = (length: number): InvalidOperationReason | null =>
 
 const validateLimit = (limit: number): InvalidOperationReason | null =>
   Number.isInteger(limit) && limit >= 1 && limit <= listKeysMax ? null : "limit-out-of-range";
+
+export const isValidIncrement = (by: number): boolean =>
+  Number.isInteger(by) && Math.abs(by) <= incrementMax;
 
 export const isValidTtl = (ttlMs: number): boolean =>
   Number.isInteger(ttlMs) && ttlMs >= storeLimits.leaseMsMin && ttlMs <= storeLimits.leaseMsMax;

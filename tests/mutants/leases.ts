@@ -50,7 +50,7 @@ export const leaseMutants: readonly Mutant[] = [
     name: "increment-in-a-transaction-removes-the-lease",
     why: "A key that is incremented in a transaction loses its lease and is never deleted.",
     file: "store/transaction.ts",
-    before: `view.put(operation.key, encodeInteger(result.value), stored?.lease ?? noLease);`,
+    before: `view.put(operation.key, encodeInteger(result.value), lease);`,
     after: `view.put(operation.key, encodeInteger(result.value), noLease);`,
   },
   {

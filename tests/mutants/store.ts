@@ -106,8 +106,8 @@ export const storeMutants: readonly Mutant[] = [
     name: "keys-skipped-twice-in-a-list",
     why: "A page of an earlier revision that ends between two keys continues at its beginning.",
     file: "store/keyspace.ts",
-    before: "continueAfter: key };",
-    after: "continueAfter: after };",
+    before: "items, continueAfter: key };",
+    after: "items, continueAfter: after };",
   },
   {
     name: "truncated-list-reported-as-complete",

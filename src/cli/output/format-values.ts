@@ -118,6 +118,8 @@ export function describeOperation(operation: Operation): string {
       return `del --prefix ${quoteKey(operation.prefix)}`;
     case "list":
       return operation.prefix === "" ? "ls" : `ls ${quoteKey(operation.prefix)}`;
+    case "count":
+      return operation.prefix === "" ? "count" : `count ${quoteKey(operation.prefix)}`;
     case "txn":
       return "the transaction";
     case "noop":

@@ -58,6 +58,7 @@ function toRegisterOperations(request: RequestRecord): readonly RegisterOperatio
     case "compact":
     case "delete-range":
     case "list":
+    case "count":
     case "history":
     case "incr":
     case "update":

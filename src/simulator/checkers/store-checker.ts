@@ -16,10 +16,13 @@ import { Violation } from "./invariants.ts";
 import { repliesEqual, StoreModel, valuesEqual } from "./store-model.ts";
 
 /** Its own list of the commands of level 2, so that it shares no code with store/. */
-const needsLevel2 = (operation: Operation): boolean =>
-  operation.kind === "txn"
-    ? [...operation.success, ...operation.failure].some(needsLevel2)
-    : ["update", "leases-keep-alive"].includes(operation.kind);
+const needsLevel2 = (operation: Operation, isInTransaction = false): boolean => {
+  if (operation.kind === "txn")
+    return [...operation.success, ...operation.failure].some((step) => needsLevel2(step, true));
+  if (operation.kind === "put") return isInTransaction && operation.expiry?.kind === "ttl";
+  if (operation.kind === "incr") return operation.ttlMs !== undefined;
+  return ["update", "leases-keep-alive", "count"].includes(operation.kind);
+};
 
 export class StoreChecker implements MachineModel {
   readonly reference: StoreModel;

@@ -251,6 +251,12 @@ export class StoreModel {
       keys: this.keys,
       read: (key) => this.#valueAt(key, readAt),
     };
+    if (operation.kind === "count") {
+      const keys = view.keys.filter(
+        (key) => isIn(operation, key) && key > operation.after && view.read(key) !== null,
+      );
+      return { kind: "counted", revision: view.revision, keys: keys.length, continueAfter: null };
+    }
     return operation.kind === "get" ? found(view.read(operation.key)) : list(view, operation);
   }
 
@@ -422,7 +428,11 @@ export class StoreModel {
     if (operation.kind === "incr") {
       const result = addInteger(held, operation.by);
       if (typeof result === "string") return { kind: "not-incremented", reason: result, revision };
-      this.#change(index, key, { value: encodeUtf8(`${result}`), lease: held?.lease ?? 0 });
+      const { ttlMs } = operation;
+      const lease =
+        held?.lease ??
+        (ttlMs === undefined ? 0 : this.leases.grant({ id: 0, origin: "put", ttlMs }, at));
+      this.#change(index, key, { value: encodeUtf8(`${result}`), lease });
       return { kind: "incremented", revision: next, value: Number(result) };
     }
     if (operation.kind === "update") {
@@ -518,8 +528,10 @@ export class StoreModel {
   }
 
   /** A transaction that is refused changes nothing. */
-  #transact({ index }: CommitPoint, operation: Transaction): Reply {
+  #transact(at: CommitPoint, operation: Transaction): Reply {
+    const { index } = at;
     const transaction = new TransactionModel({
+      index,
       revision: this.#revisionAt(index),
       keys: this.keys,
       read: (key) => this.#valueAt(key, index),
@@ -529,6 +541,10 @@ export class StoreModel {
     if (reply.kind === "txn-refused") return reply;
     const { writes } = transaction;
     if (writes.size > 0) this.#newRevision(index);
+    for (const [ttlMs, id] of transaction.newLeases) {
+      const isUsed = [...writes.values()].some((write) => write?.lease === id);
+      if (isUsed) this.leases.grant({ id, origin: "put", ttlMs }, at);
+    }
     for (const [key, write] of writes)
       if (write !== null || this.#valueAt(key, index) !== null) this.#change(index, key, write);
     return reply;
@@ -611,14 +627,21 @@ function addInteger(
   return sum > maxInteger || sum < -maxInteger ? "out-of-range" : sum;
 }
 
+type TransactionStart = View & {
+  readonly index: LogIndex;
+  readonly hasLease: (id: LeaseId) => boolean;
+};
+
 /** Evaluates a transaction without changing the model of the store. */
 class TransactionModel {
   /** null: the key is deleted. */
   readonly writes = new Map<string, ModelWrite | null>();
-  readonly #store: View & { readonly hasLease: (id: LeaseId) => boolean };
+  /** The id of the lease for each TTL. */
+  readonly newLeases = new Map<number, LeaseId>();
+  readonly #store: TransactionStart;
   #replyBytes = 0;
 
-  constructor(store: View & { readonly hasLease: (id: LeaseId) => boolean }) {
+  constructor(store: TransactionStart) {
     this.#store = store;
   }
 
@@ -659,6 +682,14 @@ class TransactionModel {
     return { ...write, revision, created, version: (before?.version ?? 0) + 1 };
   }
 
+  #leaseFor(ttlMs: number): LeaseId {
+    let id: LeaseId = this.#store.index;
+    while (this.#store.hasLease(id) || [...this.newLeases.values()].includes(id))
+      id = (id + 2 ** 40 + 1) % 2 ** 48;
+    if (!this.newLeases.has(ttlMs)) this.newLeases.set(ttlMs, id);
+    return this.newLeases.get(ttlMs)!;
+  }
+
   #apply(operation: Exclude<TxnOperation, Transaction>): TxnOperationReply | Refused["reason"] {
     const revision = toRevision(this.#store.revision + 1);
     if (operation.kind === "list") return list(this.#view, operation);
@@ -674,8 +705,10 @@ class TransactionModel {
       case "get":
         return found(held);
       case "put": {
-        const lease = operation.expiry?.kind === "lease" ? operation.expiry.lease : 0;
-        if (lease !== 0 && !this.#store.hasLease(lease)) return "no-such-lease";
+        const { expiry } = operation;
+        const named = expiry?.kind === "lease" ? expiry.lease : 0;
+        if (named !== 0 && !this.#store.hasLease(named)) return "no-such-lease";
+        const lease = expiry?.kind === "ttl" ? this.#leaseFor(expiry.ttlMs) : named;
         this.writes.set(key, { value: operation.value, lease });
         return { kind: "written", revision, lease };
       }
@@ -685,14 +718,17 @@ class TransactionModel {
           expiry?.kind === "lease" && expiry.lease !== 0 && !this.#store.hasLease(expiry.lease);
         if (isUnknown) return "no-such-lease";
         if (held === null) return "no-such-key";
-        const lease = expiry === null ? 0 : expiry.kind === "lease" ? expiry.lease : held.lease;
+        const named = expiry === null ? 0 : expiry.kind === "lease" ? expiry.lease : held.lease;
+        const lease = expiry?.kind === "ttl" ? this.#leaseFor(expiry.ttlMs) : named;
         this.writes.set(key, { value: value ?? held.value, lease });
         return { kind: "written", revision, lease };
       }
       case "incr": {
         const result = addInteger(held, operation.by);
         if (typeof result === "string") return result;
-        this.writes.set(key, { value: encodeUtf8(`${result}`), lease: held?.lease ?? 0 });
+        const { ttlMs } = operation;
+        const lease = held?.lease ?? (ttlMs === undefined ? 0 : this.#leaseFor(ttlMs));
+        this.writes.set(key, { value: encodeUtf8(`${result}`), lease });
         return { kind: "incremented", revision, value: Number(result) };
       }
       case "delete":

@@ -9,7 +9,9 @@ import {
   comparedFields,
   comparisonOperators,
   getOperation,
+  type KeyExpiry,
   type LeaseId,
+  type ListOperation,
   listAllKeys,
   noLease,
   type Operation,
@@ -131,7 +133,7 @@ export class RequestGenerator {
       case "list": {
         if (client.nextPage !== null && random.below(3) > 0) return client.nextPage;
         const consistencies = ["linearizable", "anywhere", "stale", "logged"] as const;
-        return { operation: this.#list(), consistency: pick(random, consistencies) };
+        return { operation: this.#listOrCount(), consistency: pick(random, consistencies) };
       }
     }
   }
@@ -145,7 +147,17 @@ export class RequestGenerator {
     return { kind: "history", key, before, limit: 1 + this.#random.below(5) };
   }
 
-  #list(): Operation {
+  #listOrCount(): Operation {
+    const list = this.#list();
+    if (this.#updateRandom.below(5) > 0) return list;
+    const { prefix, from, to, after } = list;
+    const revision = toRevision(
+      this.#updateRandom.below(2) * this.#updateRandom.below(this.#world.storeModel.revision + 2),
+    );
+    return { kind: "count", prefix, from, to, after, revision };
+  }
+
+  #list(): ListOperation {
     const random = this.#random;
     return {
       ...listAllKeys,
@@ -166,7 +178,20 @@ export class RequestGenerator {
   }
 
   #incr(): TxnOperation {
-    return { kind: "incr", key: this.#incrKey(), by: between(this.#random, { min: -3, max: 5 }) };
+    const incr = {
+      kind: "incr",
+      key: this.#incrKey(),
+      by: between(this.#random, { min: -3, max: 5 }),
+    } as const;
+    const ttlMs = this.#optionalTtl(6);
+    return ttlMs === undefined ? incr : { ...incr, ttlMs };
+  }
+
+  /** One time in `odds`, if the run has leases. Few values, so that the keys of a transaction share a lease. */
+  #optionalTtl(odds: number): number | undefined {
+    if (this.#world.plan.leases.percent === 0 || this.#updateRandom.below(odds) > 0)
+      return undefined;
+    return pick(this.#updateRandom, [100, 400]);
   }
 
   #transaction(client: ClientKnowledge): TxnOperation {
@@ -197,7 +222,9 @@ export class RequestGenerator {
         // Not below "key-", because the register model does not support ranges.
         return { kind: "delete-range", prefix: incrKeyPrefix, from: this.#incrKey(), to: "" };
       case 8: {
-        const expiry = { kind: "lease", lease: this.#lease() } as const;
+        const [lease, ttlMs] = [this.#lease(), this.#optionalTtl(2)];
+        const expiry: KeyExpiry =
+          ttlMs === undefined ? { kind: "lease", lease } : { kind: "ttl", ttlMs };
         return this.#putOrUpdate(putOperation(this.#leasedKey(), this.#value(), { expiry }));
       }
       case 9:

@@ -124,6 +124,12 @@ export const anyReply: fc.Arbitrary<Reply> = fc.oneof(
     reason: fc.constantFrom(...txnRefusals),
     operationIndex: fc.nat(storeLimits.txnOperationsMax),
   }),
+  fc.record({
+    kind: kind("counted"),
+    revision,
+    keys: count,
+    continueAfter: fc.constantFrom(null, "k"),
+  }),
   fc.record({ kind: kind("registered"), session: count }),
   fc.record({
     kind: fc.constantFrom("lease-exists", "lease-unknown"),

@@ -47,7 +47,10 @@ export function operationsWith(parts: {
   const update = { kind: kind("update"), key, value: fc.option(value, { freq: 2 }) };
   const get = { kind: kind("get"), key };
   const list = { kind: kind("list"), ...range, after: bound, limit, includeValues: fc.boolean() };
-  const incr = fc.record({ kind: kind("incr"), key, by });
+  const incr = fc.oneof(
+    fc.record({ kind: kind("incr"), key, by }),
+    fc.record({ kind: kind("incr"), key, by, ttlMs }),
+  );
   const remove = fc.record({ kind: kind("delete"), key });
   const removeRange = fc.record({ kind: kind("delete-range"), ...range });
 
@@ -77,12 +80,12 @@ export function operationsWith(parts: {
         fc.record({
           ...{ kind: kind("put"), key, value },
           condition: fc.constant({ kind: "always" } as const),
-          expiry: fc.option(withLease),
+          expiry: fc.option(expiry),
         }),
         fc.record({
           ...update,
           condition: fc.constant({ kind: "always" } as const),
-          expiry: fc.option(fc.oneof(withLease, keep)),
+          expiry: fc.option(fc.oneof(expiry, keep)),
         }),
         remove,
         removeRange,
@@ -107,6 +110,7 @@ export function operationsWith(parts: {
     fc.record({ kind: kind("cas"), key, expected: value, value }),
     fc.record({ ...get, revision: atRevision }),
     fc.record({ ...list, revision: atRevision }),
+    fc.record({ kind: kind("count"), ...range, after: bound, revision: atRevision }),
     fc.record({ kind: kind("history"), key, before: atRevision, limit }),
     incr,
     txn,

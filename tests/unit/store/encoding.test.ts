@@ -288,10 +288,6 @@ const malformed: readonly (readonly [string, unknown])[] = [
     request("txn", isTrue, [operation("put", key, key, [1], null)], []),
   ],
   [
-    "a put with a TTL in a transaction",
-    request("txn", isTrue, [operation("put", key, key, unconditional, [0, 500])], []),
-  ],
-  [
     "a read at an earlier revision in a transaction",
     request("txn", isTrue, [operation("get", key, 3)], []),
   ],
@@ -360,7 +356,19 @@ test("replies in their encoded form are accepted", () => {
   for (const fields of valid) expect(replySchema.decode(packValue(fields))).not.toBeNull();
 });
 
-test("the renewal of many leases and its reply have fixed codes", () => {
+test("the operations of level 2 and their replies have fixed codes", () => {
+  expect(decodeCommand(packValue([1, 1, 1, 0, [17, key, empty, empty, empty, 3]]))).toMatchObject({
+    operation: { kind: "count", prefix: "k", revision: 3 },
+  });
+  expect(replySchema.decode(packValue([29, 3, 7, key]))).toMatchObject({
+    kind: "counted",
+    revision: 3,
+    keys: 7,
+    continueAfter: "k",
+  });
+  expect(decodeCommand(packValue([1, 1, 1, 0, [18, key, 2, 500]]))).toMatchObject({
+    operation: { kind: "incr", key: "k", by: 2, ttlMs: 500 },
+  });
   expect(decodeCommand(packValue([1, 1, 1, 0, [16, [15, 12]]]))).toMatchObject({
     operation: { kind: "leases-keep-alive", leases: [15, 12] },
   });

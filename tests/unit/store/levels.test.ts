@@ -31,3 +31,11 @@ test("a transaction needs the highest level in its branches, also in a nested on
   expect<number>(levelOfOperation(txn([put], [txn([put], [])]))).toBe(1);
   expect<number>(levelOfOperation(txn([put], [txn([], [{ ...put, kind: "update" }])]))).toBe(2);
 });
+
+test("a TTL needs level 2 in an increment and in a transaction, but not in a put", () => {
+  const put = putOperation("k", new Uint8Array(), { expiry: { kind: "ttl", ttlMs: 500 } });
+  const incr = { kind: "incr", key: "k", by: 1 } as const;
+  const txn = { kind: "txn", compare: { kind: "and", operands: [] }, success: [] } as const;
+  const operations = [put, incr, { ...incr, ttlMs: 500 }, { ...txn, failure: [put] }];
+  expect<number[]>(operations.map(levelOfOperation)).toEqual([1, 1, 2, 2]);
+});

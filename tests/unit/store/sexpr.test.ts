@@ -125,10 +125,6 @@ const refused: readonly (readonly [text: string, problem: string])[] = [
   ["(if (not) (do))", "has (not) without a condition"],
   ["(do (noop))", "has (noop), which is not allowed in a transaction"],
   ['(do (get "k" (at 3)))', 'has (get "k" (at 3)), which is not allowed in a transaction'],
-  [
-    '(do (put "k" "v" (ttl 500)))',
-    'has a TTL in (put "k" "v" (ttl 500)): in a transaction, use (lease ID)',
-  ],
   ["(do 5)", "has 5 instead of an operation"],
   [
     '(do (put "k" "v" (if-absent)))',

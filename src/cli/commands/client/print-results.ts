@@ -5,6 +5,7 @@ import { unreachable } from "../../../base/assert.ts";
 import { bytesJson, keyJson } from "../../../base/bytes.ts";
 import { formatDuration } from "../../../base/duration.ts";
 import type { Revision } from "../../../base/ids.ts";
+import { formatSexp } from "../../../base/sexpr.ts";
 import { formatRequestId } from "../../../client/request.ts";
 import {
   type KeyMetadata,
@@ -15,6 +16,7 @@ import {
   type Reply,
   storeLimits,
 } from "../../../store/command.ts";
+import { keyToSexp } from "../../../store/sexpr.ts";
 import {
   formatForTerminal,
   formatKey,
@@ -180,6 +182,14 @@ function effectOf(operation: Operation, reply: Reply, colors: Colors): Effect | 
       if (continueAfter !== null)
         lines.push(colors.dim('there are more keys; continue with (after "KEY")'));
       return { lines, data: { items: items.map(itemJson), more: continueAfter !== null } };
+    }
+    case "count": {
+      if (reply.kind !== "counted") return null;
+      const { keys: count, continueAfter: after } = reply;
+      const lines = [pluralize(count, "key")];
+      if (after !== null)
+        lines.push(colors.dim(`continue with (after ${formatSexp(keyToSexp(after))})`));
+      return { lines, data: { count, more: after !== null } };
     }
     case "history":
     case "leases":
