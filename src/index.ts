@@ -2,10 +2,10 @@
 import { Boat } from "./library/boat.ts";
 import { type ConnectOptions, findTarget } from "./library/target.ts";
 
-export { Boat, type PutOptions, type Range } from "./library/boat.ts";
+export { Boat } from "./library/boat.ts";
 export type { CallOptions, ReadOptions } from "./library/calls.ts";
 export type { ObserveOptions } from "./library/election.ts";
-export type { Change, Entry, Value } from "./library/entry.ts";
+export type { Change, Entry, Listed, ListedKey, Value } from "./library/entry.ts";
 export {
   AbortError,
   type Applied,
@@ -17,11 +17,20 @@ export {
 } from "./library/errors.ts";
 export type { Lease } from "./library/lease.ts";
 export type { Held, Lock, LockOptions } from "./library/lock.ts";
+export type { Range } from "./library/range.ts";
+export type { HistoryOptions, ListOptions, Version } from "./library/reads.ts";
 export type { ClusterStatus, NodeStatus } from "./library/status.ts";
 export type { ConnectOptions } from "./library/target.ts";
 export type { CallMessage } from "./library/tracing.ts";
-export type { Transaction, TxnCondition, TxnResult, TxnStep } from "./library/transaction.ts";
+export type {
+  Transaction,
+  TxnCondition,
+  TxnListStep,
+  TxnResult,
+  TxnStep,
+} from "./library/transaction.ts";
 export type { Watch, WatchOptions } from "./library/watch.ts";
+export type { DeleteOptions, IncrementOptions, PutOptions } from "./library/writes.ts";
 
 /**
  * Opens a client. It does not wait for the cluster: a call fails if no node answers within its timeout. A string is short for

@@ -43,7 +43,7 @@ export class KeyvBoat {
 
   /** Deletes all keys of the namespace. */
   async clear(): Promise<void> {
-    await this.#boat.delete({ prefix: this.#prefixOf(this.namespace) });
+    await this.#boat.delete({ prefix: this.#prefixOf(this.namespace) }, { inParts: true });
   }
 
   /** Returns the entries of the namespace. */

@@ -64,11 +64,14 @@ export function boatDriver(options: DriverOptions = {}): BoatDriver {
       await (await getInstance()).delete(prefix + key);
     },
     async getKeys(base = "") {
-      const entries = await (await getInstance()).list({ prefix: prefix + base });
+      const entries = await (await getInstance()).list(
+        { prefix: prefix + base },
+        { keysOnly: true },
+      );
       return entries.map(({ key }) => keyIn(prefix, key));
     },
     async clear(base = "") {
-      await (await getInstance()).delete({ prefix: prefix + base });
+      await (await getInstance()).delete({ prefix: prefix + base }, { inParts: true });
     },
     async watch(callback) {
       const stop = new AbortController();
@@ -96,7 +99,7 @@ export function boatDriver(options: DriverOptions = {}): BoatDriver {
 export { boatDriver as default };
 
 const currentRevision = async (boat: Boat): Promise<number> =>
-  (await boat.txn({ do: [] })).revision;
+  (await boat.list({}, { limit: 1, keysOnly: true })).revision;
 
 /**
  * Reports the changes after a revision. If the client was disconnected for so long that the cluster has compacted some of
@@ -112,8 +115,9 @@ async function follow(
   while (!signal.aborted) {
     try {
       if (after === null) {
-        after = await currentRevision(boat);
-        for (const { key } of await boat.list({ prefix })) callback("update", keyIn(prefix, key));
+        const keys = await boat.list({ prefix }, { keysOnly: true });
+        after = keys.revision;
+        for (const { key } of keys) callback("update", keyIn(prefix, key));
       }
       for await (const { type, key } of boat.watch({ prefix, after, signal })) {
         callback(type === "put" ? "update" : "remove", keyIn(prefix, key));

@@ -2,8 +2,16 @@
  * Checks of arguments, for mistakes that the types do not prevent, or not in JavaScript. They run before anything is sent.
  * `call` is the name of the function that the user called: "put: `ttlMs` must be a number".
  */
+
+import { formatDuration } from "../base/duration.ts";
+import { isUint48, type Revision } from "../base/ids.ts";
+import { storeLimits } from "../store/command.ts";
+import { isValidIncrement, isValidTtl } from "../store/validation.ts";
 import { isSignal } from "./abort.ts";
 import { BoatError } from "./errors.ts";
+
+/** @internal An argument or one of its fields, as errors name it. */
+export type Argument = { readonly call: string; readonly name: string };
 
 /** @internal */
 export const argumentError = (rule: string, call?: string, code = "invalid-argument"): BoatError =>
@@ -15,11 +23,16 @@ export function checkArgument(isValid: boolean, rule: string, call?: string): as
 }
 
 /** @internal Throws a BoatError unless the value is an object with no other fields than these. Such a field would be ignored. */
-export function checkFields(value: object, fields: readonly string[], call?: string): void {
+export function checkFields(
+  value: object,
+  fields: readonly string[],
+  call?: string,
+  what = "the argument",
+): void {
   const isObject = typeof value === "object" && value !== null && !Array.isArray(value);
   const unknown = isObject ? Object.keys(value).find((field) => !fields.includes(field)) : null;
   if (unknown === undefined) return;
-  const rule = `the argument must be an object with no other fields than: ${fields.join(", ")}`;
+  const rule = `${what} must be an object with no other fields than: ${fields.join(", ")}`;
   throw argumentError(unknown === null ? rule : `\`${unknown}\` is unknown; ${rule}`, call);
 }
 
@@ -39,4 +52,67 @@ export function checkLimits(
   checkArgument(isTime(timeoutMs), "`timeoutMs` must be a number", call);
   checkArgument(isTime(waitMs), "`waitMs` must be a number", call);
   checkArgument(signal === undefined || isSignal(signal), "`signal` must be an AbortSignal", call);
+}
+
+/** @internal */
+export function checkOptions(
+  options: Parameters<typeof checkLimits>[0],
+  fields: readonly string[],
+  call: string,
+): void {
+  checkFields(options, fields, call, "the options");
+  checkLimits(options, call);
+}
+
+/** @internal "put: `ttlMs` must be …, not "5s"". */
+export const fieldError = ({ call, name }: Argument, rule: string, code?: string): BoatError =>
+  argumentError(`\`${name}\` must be ${rule}`, call, code);
+
+/** @internal A short form of a wrong value. */
+export function describeValue(value: unknown): string {
+  if (typeof value === "string") return value.length > 20 ? "a string" : JSON.stringify(value);
+  if (typeof value === "object" && value !== null) return "an object";
+  return ["function", "bigint", "symbol"].includes(typeof value) ? `a ${typeof value}` : `${value}`;
+}
+
+/** @internal */
+export function checkFlag(flag: unknown, argument: Argument): boolean | undefined {
+  if (flag === undefined || typeof flag === "boolean") return flag;
+  throw fieldError(argument, `true or false, not ${describeValue(flag)}`);
+}
+
+/** @internal A limit on a number of items. Default: `max`. */
+export function checkCount(
+  count: number | undefined,
+  argument: Argument,
+  max = Number.POSITIVE_INFINITY,
+): number {
+  if (count === undefined || count === max) return max;
+  if (Number.isInteger(count) && count >= 1 && count <= max) return count;
+  const range = Number.isFinite(max) ? `from 1 to ${max}` : "from 1";
+  throw fieldError(argument, `an integer ${range}, not ${describeValue(count)}`);
+}
+
+/** @internal */
+export function checkRevision(revision: number, argument: Argument): Revision {
+  // The encoding has no -0.
+  if (isUint48(revision)) return (revision + 0) as Revision;
+  const rule = `a revision, an integer from 0 to 2^48 - 1, not ${describeValue(revision)}`;
+  throw fieldError(argument, rule, "number-out-of-range");
+}
+
+/** @internal */
+export function checkTtl(ttlMs: number | undefined, argument: Argument): number | undefined {
+  if (ttlMs === undefined || isValidTtl(ttlMs)) return ttlMs;
+  const { leaseMsMin, leaseMsMax } = storeLimits;
+  const rule = `whole milliseconds from ${formatDuration(leaseMsMin)} to ${formatDuration(leaseMsMax)}, not ${describeValue(ttlMs)}`;
+  throw fieldError(argument, rule, "ttl-out-of-range");
+}
+
+/** @internal */
+export function checkIncrement(by: number, argument: Argument): number {
+  if (isValidIncrement(by)) return by + 0;
+  const { incrementMax } = storeLimits;
+  const rule = `an integer from -${incrementMax} to ${incrementMax}, not ${describeValue(by)}`;
+  throw fieldError(argument, rule, "count-out-of-range");
 }

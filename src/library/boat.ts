@@ -1,67 +1,32 @@
 /** The client of the library: the operations of the command line as typed calls. */
 
-import { assert } from "../base/assert.ts";
-import { addMs, type Revision } from "../base/ids.ts";
+import { addMs } from "../base/ids.ts";
 import { Client, type ClientTarget } from "../platform/client.ts";
-import {
-  getOperation,
-  type KeyExpiry,
-  listAllKeys,
-  type Operation,
-  type PutCondition,
-  putOperation,
-} from "../store/command.ts";
 import { untilAborted } from "./abort.ts";
-import { checkArgument, checkFields, checkLimits } from "./arguments.ts";
-import {
-  abortError,
-  type CallOptions,
-  Calls,
-  callOptions,
-  type ReadOptions,
-  readOptions,
-} from "./calls.ts";
+import { checkFields, checkLimits, checkOptions, checkRevision } from "./arguments.ts";
+import { abortError, type CallOptions, Calls, callOptions, type ReadOptions } from "./calls.ts";
 import { leader, type ObserveOptions, observe } from "./election.ts";
-import { type Entry, encodeKey, encodeValue, entryOf, type Value } from "./entry.ts";
-import { BoatError, conditionFailedError, replyError, toRevision } from "./errors.ts";
+import type { Entry, Listed, ListedKey, Value } from "./entry.ts";
+import { replyError } from "./errors.ts";
 import { type HoldArguments, Holdings } from "./holdings.ts";
 import type { Lease } from "./lease.ts";
 import type { Held, Lock, LockOptions } from "./lock.ts";
+import type { Range } from "./range.ts";
+import type { HistoryOptions, ListOptions, Version } from "./reads.ts";
+import * as reads from "./reads.ts";
 import { type ClusterStatus, queryStatus } from "./status.ts";
 import {
-  decodeResult,
-  encodeTransaction,
   type Transaction,
+  type TxnListStep,
   type TxnResult,
+  type TxnStep,
+  transact,
 } from "./transaction.ts";
 import { type Watch, type WatchOptions, watch } from "./watch.ts";
-
-/** Options of `put`. */
-export type PutOptions = CallOptions & {
-  /** Write only if the key does not exist. */
-  readonly ifAbsent?: boolean;
-  /** Write only if this is the revision of the key; 0: if it does not exist. */
-  readonly ifRevision?: number;
-  /** Delete the key after this time. */
-  readonly ttlMs?: number;
-  /** Delete the key when this lease ends. */
-  readonly lease?: Lease;
-  /** The key must exist, and keeps its lease or TTL. Needs feature level 2. */
-  readonly keepLease?: boolean;
-};
-
-/** Keys that begin with `prefix`, are at least `from`, and less than `to`. An empty `to` is an error. */
-export type Range = { readonly prefix?: string; readonly from?: string; readonly to?: string };
+import type { DeleteOptions, IncrementOptions, PutOptions } from "./writes.ts";
+import * as writes from "./writes.ts";
 
 const defaultTimeoutMs = 5000;
-const putOptions: readonly (keyof PutOptions)[] = [
-  "ifAbsent",
-  "ifRevision",
-  "ttlMs",
-  "lease",
-  "keepLease",
-  ...callOptions,
-];
 
 /** A client of the cluster, from `connect`. One per process is enough: calls at the same time share datagrams. */
 export class Boat {
@@ -88,115 +53,74 @@ export class Boat {
   }
 
   /** Returns the key and its value, or null if the key does not exist. */
-  async get(key: string, options: ReadOptions = {}): Promise<Entry | null> {
-    checkFields(options, readOptions);
-    const { reply } = await this.#calls.read(
-      getOperation(encodeKey(key), revisionOf(options)),
-      options,
-    );
-    if (reply.kind === "absent") return null;
-    if (reply.kind !== "found") throw replyError(reply);
-    return entryOf({ ...reply, key: encodeKey(key) });
+  get(key: string, options: ReadOptions = {}): Promise<Entry | null> {
+    return reads.get(this.#calls, key, options);
   }
 
   /** Writes a key. Throws a ConditionFailedError if a condition is given and does not hold. */
-  async put(key: string, value: Value, options: PutOptions = {}): Promise<{ revision: number }> {
-    checkFields(options, putOptions);
-    const { ifAbsent = false, ifRevision, ttlMs, lease, keepLease = false } = options;
-    checkArgument(typeof keepLease === "boolean", "`keepLease` must be true or false");
-    checkArgument(
-      !keepLease || (!ifAbsent && ttlMs === undefined && lease === undefined),
-      "`keepLease` excludes `ifAbsent`, `ttlMs` and `lease`",
-    );
-    checkArgument(typeof ifAbsent === "boolean", "`ifAbsent` must be true or false");
-    checkArgument(
-      ttlMs === undefined || lease === undefined,
-      "`ttlMs` and `lease` exclude each other",
-    );
-    checkArgument(
-      !ifAbsent || ifRevision === undefined,
-      "`ifAbsent` and `ifRevision` exclude each other",
-    );
-    const revision = ifAbsent ? 0 : ifRevision;
-    const condition: PutCondition =
-      revision === undefined
-        ? { kind: "always" }
-        : revision === 0
-          ? { kind: "absent" }
-          : { kind: "revision", revision: toRevision(revision) };
-    const expiry: KeyExpiry | null =
-      lease !== undefined
-        ? { kind: "lease", lease: lease.id }
-        : ttlMs === undefined
-          ? null
-          : { kind: "ttl", ttlMs };
-    const put = putOperation(encodeKey(key), encodeValue(value), { condition, expiry });
-    const operation: Operation = keepLease
-      ? { ...put, kind: "update", expiry: { kind: "keep" } }
-      : put;
-    const { reply } = await this.#calls.send(operation, options);
-    if (reply.kind === "absent") throw conditionFailedError(key, 0);
-    if (reply.kind === "condition-failed") throw conditionFailedError(key, reply.revision);
-    if (reply.kind === "written") return { revision: reply.revision };
-    throw replyError(reply);
+  put(key: string, value: Value, options: PutOptions = {}): Promise<{ revision: number }> {
+    return writes.put(this.#calls, { key, value }, options);
   }
 
-  /** Deletes one key, or all keys in a range. Returns how many existed. The range of all keys is `{ prefix: "" }`. An undefined bound is an error. */
-  async delete(keys: string | Range, options: CallOptions = {}): Promise<number> {
-    checkFields(options, callOptions);
-    checkArgument(
-      typeof keys === "string" || isExplicitRange(keys),
-      "`delete` takes a key, or a range that has strings as `prefix`, `from` or `to`, and nothing else",
-    );
-    const operation: Operation =
-      typeof keys === "string"
-        ? { kind: "delete", key: encodeKey(keys) }
-        : { kind: "delete-range", ...encodeRange(keys) };
-    const { reply } = await this.#calls.send(operation, options);
-    if (reply.kind === "absent") return 0;
-    if (reply.kind === "deleted") return 1;
-    if (reply.kind === "range-deleted") return reply.keys;
-    throw replyError(reply);
+  /**
+   * Deletes one key, or all keys in a range. Returns how many existed. The range of all keys is `{ prefix: "" }`. An undefined bound is an error.
+   * Throws a ConditionFailedError if `ifRevision` does not hold.
+   */
+  delete(keys: string | Range, options: DeleteOptions = {}): Promise<number> {
+    return writes.deleteKeys(this.#calls, keys, options);
   }
 
-  /** Returns all entries in the range at one moment, sorted by the bytes of their keys. */
-  async list(range: Range = {}, options: ReadOptions = {}): Promise<Entry[]> {
-    checkFields(options, readOptions);
-    const entries: Entry[] = [];
-    let operation: Operation & { kind: "list" } = {
-      ...listAllKeys,
-      ...encodeRange(range),
-      includeValues: true,
-      revision: revisionOf(options),
-    };
-    for (;;) {
-      const { reply } = await this.#calls.read(operation, options);
-      if (reply.kind !== "listed") throw replyError(reply);
-      for (const item of reply.items) {
-        assert(item.value !== null, "the list includes values");
-        entries.push(entryOf({ ...item, value: item.value }));
-      }
-      const { revision, continueAfter: after } = reply;
-      if (after === null) return entries;
-      operation = { ...operation, after, revision };
-    }
+  /** Returns the entries in the range at one moment, sorted by the bytes of their keys. */
+  list(
+    range: Range,
+    options: ListOptions & { readonly keysOnly: true },
+  ): Promise<Listed<ListedKey>>;
+  list(range?: Range, options?: ListOptions): Promise<Listed>;
+  list(range: Range = {}, options: ListOptions = {}): Promise<Listed<ListedKey>> {
+    return reads.list(this.#calls, range, options);
+  }
+
+  /** Like `list`, in pages of at most 1,000 keys, which all show one revision. There is at least one page, and a page can be empty. */
+  pages(
+    range: Range,
+    options: ListOptions & { readonly keysOnly: true },
+  ): AsyncGenerator<Listed<ListedKey>, void>;
+  pages(range?: Range, options?: ListOptions): AsyncGenerator<Listed, void>;
+  pages(range: Range = {}, options: ListOptions = {}): AsyncGenerator<Listed<ListedKey>, void> {
+    return reads.pages(this.#calls, range, options);
+  }
+
+  /** Returns the number of keys in the range at one moment. */
+  count(range: Range = {}, options: ReadOptions = {}): Promise<number> {
+    return reads.count(this.#calls, range, options);
+  }
+
+  /** Returns the versions of a key that are not compacted yet, the newest first. */
+  history(key: string, options: HistoryOptions = {}): Promise<Version[]> {
+    return reads.history(this.#calls, key, options);
+  }
+
+  /** Returns the milliseconds until the key expires: Infinity if it has no TTL or lease, null if it does not exist. */
+  ttl(key: string, options: CallOptions = {}): Promise<number | null> {
+    return reads.remainingTtl(this.#calls, key, options);
   }
 
   /** Adds `by` to a number, which is stored as text. A missing key counts as 0. Returns the sum. */
-  async increment(key: string, by = 1, options: CallOptions = {}): Promise<number> {
-    checkFields(options, callOptions);
-    const { reply } = await this.#calls.send({ kind: "incr", key: encodeKey(key), by }, options);
-    if (reply.kind === "incremented") return reply.value;
-    throw replyError(reply);
+  increment(key: string, by = 1, options: IncrementOptions = {}): Promise<number> {
+    return writes.increment(this.#calls, { key, by }, options);
   }
 
   /** Executes all steps of `do` if all conditions hold, otherwise all of `else`: either all take effect, or none. */
-  async txn(transaction: Transaction, options: CallOptions = {}): Promise<TxnResult> {
-    checkFields(options, callOptions);
-    checkFields(transaction, ["if", "do", "else"]);
-    const { reply } = await this.#calls.send(encodeTransaction(transaction), options);
-    if (reply.kind !== "transacted") throw replyError(reply);
-    return decodeResult(transaction, reply);
+  txn(transaction: Transaction, options?: CallOptions): Promise<TxnResult>;
+  txn(
+    transaction: Transaction<TxnStep | TxnListStep>,
+    options?: CallOptions,
+  ): Promise<TxnResult<Listed>>;
+  txn(
+    transaction: Transaction<TxnStep | TxnListStep>,
+    options: CallOptions = {},
+  ): Promise<TxnResult<Listed<ListedKey>>> {
+    return transact(this.#calls, transaction, options);
   }
 
   /**
@@ -284,15 +208,19 @@ export class Boat {
    * cluster itself does so when there are many old versions.
    */
   async compact(revision: number, options: CallOptions = {}): Promise<void> {
-    checkFields(options, callOptions);
-    const operation = { kind: "compact", revision: toRevision(revision) } as const;
+    const call = "compact";
+    checkOptions(options, callOptions, call);
+    const operation = {
+      kind: "compact",
+      revision: checkRevision(revision, { call, name: "revision" }),
+    } as const;
     const { reply } = await this.#calls.send(operation, options);
     if (reply.kind !== "compacted") throw replyError(reply);
   }
 
   /** Asks every node for its state. Does not fail if nodes do not answer. */
   async status(options: CallOptions = {}): Promise<ClusterStatus> {
-    checkFields(options, callOptions);
+    checkOptions(options, callOptions, "status");
     const { signal, timeoutMs = this.#calls.timeoutMs } = options;
     this.#calls.checkCall(options);
     const status = queryStatus(this.#calls.currentTarget(), timeoutMs);
@@ -321,23 +249,4 @@ export class Boat {
   [Symbol.asyncDispose](): Promise<void> {
     return this.dispose();
   }
-}
-
-const revisionOf = ({ at = 0 }: ReadOptions): Revision => toRevision(at);
-
-/** Whether the range has a bound, and none that is undefined by mistake. Otherwise a deletion would select too many keys. */
-function isExplicitRange(range: Range): boolean {
-  const isComplete = Object.values(range ?? {}).every((bound) => typeof bound === "string");
-  return (
-    isComplete && (range?.prefix !== undefined || range?.to !== undefined || Boolean(range?.from))
-  );
-}
-
-function encodeRange(range: Range) {
-  checkFields(range, ["prefix", "from", "to"]);
-  const { prefix = "", from = "", to } = range;
-  // For the store, an empty end means no end.
-  if (to === "")
-    throw new BoatError("the end of a range is empty", { code: "key-empty", applied: "no" });
-  return { prefix: encodeKey(prefix), from: encodeKey(from), to: encodeKey(to ?? "") };
 }

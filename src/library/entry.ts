@@ -1,8 +1,9 @@
 /** Keys and values as the library's users see them. Keys are text; values are bytes, text or JSON. */
 
 import { encodeUtf8, fromBinaryString, toBinaryString } from "../base/bytes.ts";
-import { checkArgument } from "./arguments.ts";
-import { BoatError } from "./errors.ts";
+import { type KeyVersion, storeLimits } from "../store/command.ts";
+import { type Argument, checkArgument, describeValue, fieldError } from "./arguments.ts";
+import { tagOf, toJson } from "./json-value.ts";
 
 /** Bytes (also those of an ArrayBuffer) are stored as they are, text as UTF-8, and other objects and arrays as JSON. */
 export type Value = string | Uint8Array | object;
@@ -20,6 +21,17 @@ export type Entry = {
   json<T = unknown>(): T;
 };
 
+/** An item of a list with `keysOnly`. */
+export type ListedKey = Pick<Entry, "key" | "revision">;
+
+/** The result of `list`: an array with two more fields, which are not enumerable. */
+export type Listed<Item = Entry> = Item[] & {
+  /** The revision of the store that the list shows. Pass it to `watch` as `after` to get all later changes. */
+  readonly revision: number;
+  /** Whether the range has keys beyond the limit or the page. */
+  readonly hasMore: boolean;
+};
+
 /** A write to a key, or its deletion. */
 export type Change =
   | (Entry & { readonly type: "put" })
@@ -35,6 +47,26 @@ export function encodeKey(key: string): string {
   return toBinaryString(encodeUtf8(key));
 }
 
+/** @internal A key, or the bound of a range, which can be empty. */
+export function encodeBound(key: string, argument: Argument): string {
+  if (typeof key !== "string") throw fieldError(argument, `a string, not ${describeValue(key)}`);
+  if (!key.isWellFormed()) throw fieldError(argument, "a string without lone surrogates");
+  const encoded = toBinaryString(encodeUtf8(key));
+  const { keyBytesMax } = storeLimits;
+  if (encoded.length <= keyBytesMax) return encoded;
+  throw fieldError(
+    argument,
+    `at most ${keyBytesMax} bytes long, not ${encoded.length}`,
+    "key-too-long",
+  );
+}
+
+/** @internal Like `encodeKey`, and checks the limits of a key. */
+export function checkedKey(key: string, argument: Argument): string {
+  if (key === "") throw fieldError(argument, "at least 1 byte long", "key-empty");
+  return encodeBound(key, argument);
+}
+
 /** Keeps a byte order mark at the beginning, which belongs to the key or the value. */
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 
@@ -42,19 +74,32 @@ const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 export const decodeKey = (key: string): string => decoder.decode(fromBinaryString(key));
 
 /** @internal */
-export const encodeValue = (value: Value): Uint8Array => {
-  if (typeof value === "string") return encodeUtf8(value);
+export function encodeValue(value: Value, argument: Argument): Uint8Array {
+  const bytes = toBytes(value, argument);
+  const { valueBytesMax } = storeLimits;
+  if (bytes.length <= valueBytesMax) return bytes;
+  throw fieldError(
+    argument,
+    `at most ${valueBytesMax} bytes long, not ${bytes.length}`,
+    "value-too-long",
+  );
+}
+
+function toBytes(value: Value, argument: Argument): Uint8Array {
+  if (typeof value === "string") {
+    if (value.isWellFormed()) return encodeUtf8(value);
+    throw fieldError(
+      argument,
+      "text without lone surrogates, which UTF-8 cannot represent: pass value.toWellFormed()",
+    );
+  }
   // A copy, because the caller may change the bytes before the request is sent again. `slice` of a Buffer would not be one.
-  if (value instanceof ArrayBuffer) return new Uint8Array(value.slice(0));
   if (ArrayBuffer.isView(value))
     return new Uint8Array(value.buffer, value.byteOffset, value.byteLength).slice();
-  const json: string | undefined = JSON.stringify(value);
-  if (json === undefined) {
-    const text = `a value of type ${typeof value} cannot be stored: it has no JSON form`;
-    throw new BoatError(text, { code: "value-not-json", applied: "no" });
-  }
-  return encodeUtf8(json);
-};
+  if (tagOf(value) === "ArrayBuffer" || tagOf(value) === "SharedArrayBuffer")
+    return new Uint8Array(value as ArrayBuffer).slice();
+  return encodeUtf8(toJson(value, argument));
+}
 
 /** @internal */
 export const entryOf = (stored: {
@@ -68,3 +113,16 @@ export const entryOf = (stored: {
   text: () => decoder.decode(stored.value),
   json: <T>() => JSON.parse(decoder.decode(stored.value).replace(/^\ufeff/, "")) as T,
 });
+
+/** @internal The items are entries if the list includes values. */
+export function toListed(page: {
+  readonly items: readonly KeyVersion[];
+  readonly revision: number;
+  readonly hasMore: boolean;
+}): Listed<ListedKey> {
+  const items: ListedKey[] = page.items.map(({ key, revision, value }) =>
+    value === null ? { key: decodeKey(key), revision } : entryOf({ key, revision, value }),
+  );
+  const fields = { revision: { value: page.revision }, hasMore: { value: page.hasMore } };
+  return Object.defineProperties(items, fields) as Listed<ListedKey>;
+}

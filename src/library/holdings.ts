@@ -88,7 +88,7 @@ export class Holdings {
       throw argumentError(rule, name.kind, "invalid-limit");
     }
     checkArgument(typeof candidate !== "function", "`candidate` must be a string", name.kind);
-    const value = encodeValue(candidate);
+    const value = encodeValue(candidate, { call: "elect", name: "candidate" });
     this.#calls.checkCall(options);
     if (this.#isDisposing) throw closedError();
     const acquire = (): Promise<Lock> => {

@@ -2,105 +2,215 @@
 import {
   type Compare,
   getOperation,
+  type KeyRange,
+  listAllKeys,
   type Operation,
   putOperation,
-  type Reply,
+  storeLimits,
   type TxnOperation,
+  type TxnOperationReply,
 } from "../store/command.ts";
-import { checkArgument, checkFields } from "./arguments.ts";
-import { type Entry, encodeKey, encodeValue, entryOf, type Value } from "./entry.ts";
+import { invalidOperationReasons, validateOperation } from "../store/validation.ts";
+import {
+  type Argument,
+  argumentError,
+  checkArgument,
+  checkCount,
+  checkFields,
+  checkFlag,
+  checkIncrement,
+  checkOptions,
+  checkRevision,
+  checkTtl,
+} from "./arguments.ts";
+import { type CallOptions, type Calls, callOptions } from "./calls.ts";
+import {
+  checkedKey,
+  type Entry,
+  encodeValue,
+  entryOf,
+  type Listed,
+  type ListedKey,
+  toListed,
+  type Value,
+} from "./entry.ts";
+import { replyError } from "./errors.ts";
+import type { Lease } from "./lease.ts";
+import { encodeExplicitRange, encodeRange, type Range, rangeFields } from "./range.ts";
+import { encodeExpiry } from "./writes.ts";
 
-/** A condition of a transaction: on the value or the revision of a key, or whether it exists. */
-export type TxnCondition = { readonly key: string } & (
-  | { readonly exists: boolean }
-  | { readonly value: Value }
-  | { readonly revision: number }
-);
+/**
+ * A condition of a transaction: on the value or the revision of a key, or whether it exists. With a range, `exists` asks
+ * whether it has a key, and the other conditions must hold for all its keys.
+ */
+export type TxnCondition = ({ readonly key: string } | Range) &
+  (
+    | { readonly exists: boolean }
+    | { readonly value: Value }
+    | { readonly revision: number }
+    /** No existing key was written after this revision. */
+    | { readonly maxRevision: number }
+  );
 
-/** A step of a transaction. */
+/** A step of a transaction. `ttlMs` needs feature level 2. */
 export type TxnStep =
-  | { readonly put: string; readonly value: Value }
-  | { readonly delete: string }
+  | { readonly put: string; readonly value: Value; readonly ttlMs?: number; readonly lease?: Lease }
+  | { readonly delete: string | Range }
   | { readonly get: string }
-  | { readonly increment: string; readonly by?: number };
+  | { readonly increment: string; readonly by?: number; readonly ttlMs?: number };
+
+/** A step that reads one page of a range: at most 1,000 keys and 1 MiB. `hasMore` of its result says whether there are more. */
+export type TxnListStep = { readonly list: Range; readonly limit?: number };
 
 /** What a transaction has done. */
-export type TxnResult = {
+export type TxnResult<List = never> = {
   /** Whether all conditions held, so that the steps of `do` were executed, and not those of `else`. */
   readonly succeeded: boolean;
   readonly revision: number;
-  /** One result per step: the entry of a get, the number of an increment, whether a key was deleted, else null. */
-  readonly results: readonly (Entry | number | boolean | null)[];
+  /**
+   * One result per step: the entry of a get, the number of an increment, whether a key was deleted, how many keys of a
+   * range were deleted, the entries of a list, else null.
+   */
+  readonly results: readonly (Entry | number | boolean | List | null)[];
 };
 
 /** What `txn` executes. */
-export type Transaction = {
+export type Transaction<Step = TxnStep> = {
   /** Default: no condition, so that `do` is executed. */
   readonly if?: readonly TxnCondition[];
-  readonly do: readonly TxnStep[];
-  readonly else?: readonly TxnStep[];
+  readonly do: readonly Step[];
+  readonly else?: readonly Step[];
 };
 
-/** @internal */
-export const encodeTransaction = ({
-  if: conditions = [],
-  do: steps,
-  else: otherwise = [],
-}: Transaction): Operation => ({
-  kind: "txn",
-  compare: { kind: "and", operands: conditions.map(toCompare) },
-  success: steps.map(toOperation),
-  failure: otherwise.map(toOperation),
-});
+const call = "txn";
 
 /** @internal */
-export function decodeResult(
-  { do: steps, else: otherwise = [] }: Transaction,
-  { branch, replies, revision }: Extract<Reply, { kind: "transacted" }>,
-): TxnResult {
-  const executed = branch === "then" ? steps : otherwise;
-  const results = replies.map((reply, at) => {
-    const step = executed[at]!;
-    if (reply.kind === "found")
-      return entryOf({ ...reply, key: encodeKey("get" in step ? step.get : "") });
-    if (reply.kind === "incremented") return reply.value;
-    if (reply.kind === "deleted") return true;
-    return reply.kind === "absent" && "delete" in step ? false : null;
+export async function transact(
+  calls: Calls,
+  transaction: Transaction<TxnStep | TxnListStep>,
+  options: CallOptions,
+): Promise<TxnResult<Listed<ListedKey>>> {
+  checkOptions(options, callOptions, call);
+  checkFields(transaction, ["if", "do", "else"], call, "the transaction");
+  const { if: conditions = [], do: steps, else: otherwise = [] } = transaction;
+  const operation: Operation = {
+    kind: "txn",
+    compare: { kind: "and", operands: encodeEach(conditions, "if", toCompare) },
+    success: encodeEach(steps, "do", toOperation),
+    failure: encodeEach(otherwise, "else", toOperation),
+  };
+  const problem = validateOperation(operation);
+  if (problem !== null) throw argumentError(invalidOperationReasons[problem], call, problem);
+  const { reply } = await calls.send(operation, options);
+  if (reply.kind !== "transacted") throw replyError(reply);
+  const succeeded = reply.branch === "then";
+  const executed = succeeded ? operation.success : operation.failure;
+  const results = reply.replies.map((result, at) => toResult(executed[at]!, result));
+  return { succeeded, revision: reply.revision, results };
+}
+
+function encodeEach<Part, Encoded>(
+  parts: readonly Part[],
+  name: string,
+  encode: (part: Part, path: string) => Encoded,
+): Encoded[] {
+  checkArgument(Array.isArray(parts), `\`${name}\` must be an array`, call);
+  return Array.from(parts, (part: Part, at) => {
+    checkArgument(
+      typeof part === "object" && part !== null,
+      `\`${name}[${at}]\` must be an object`,
+      call,
+    );
+    return encode(part, `${name}[${at}]`);
   });
-  return { succeeded: branch === "then", revision, results };
 }
 
-function toCompare(condition: TxnCondition): Compare {
-  const keys = encodeKey(condition.key);
+function toResult(step: TxnOperation, reply: TxnOperationReply) {
+  if (reply.kind === "found" && step.kind === "get") return entryOf({ ...reply, key: step.key });
+  if (reply.kind === "listed") return toListed({ ...reply, hasMore: reply.continueAfter !== null });
+  if (reply.kind === "incremented") return reply.value;
+  if (reply.kind === "range-deleted") return reply.keys;
+  return step.kind === "delete" ? reply.kind === "deleted" : null;
+}
+
+const fieldOf = (path: string, name: string): Argument => ({ call, name: `${path}.${name}` });
+
+function toCompare(condition: TxnCondition, path: string): Compare {
+  const test = ["exists", "value", "revision", "maxRevision"].find((name) => name in condition);
+  checkArgument(
+    test !== undefined,
+    `\`${path}\` must have one of: exists, value, revision, maxRevision`,
+    call,
+  );
+  checkFields(
+    condition,
+    [...("key" in condition ? ["key"] : rangeFields), test],
+    call,
+    `\`${path}\``,
+  );
+  const keys = keysOf(condition, path);
+  const field = fieldOf(path, test);
   if ("exists" in condition) {
-    checkFields(condition, ["key", "exists"]);
-    checkArgument(typeof condition.exists === "boolean", "`exists` must be true or false");
     const exists = { kind: "exists", keys } as const;
-    return condition.exists ? exists : { kind: "not", operand: exists };
+    // Unlike an option, it has no default.
+    return checkFlag(condition.exists ?? null, field) === true
+      ? exists
+      : { kind: "not", operand: exists };
   }
-  if ("value" in condition) {
-    checkFields(condition, ["key", "value"]);
-    return { kind: "value", keys, relation: "=", value: encodeValue(condition.value) };
-  }
-  checkArgument("revision" in condition, "a condition must have one of: exists, value, revision");
-  checkFields(condition, ["key", "revision"]);
-  return { kind: "number", field: "revision", keys, relation: "=", operand: condition.revision };
+  if ("value" in condition)
+    return { kind: "value", keys, relation: "=", value: encodeValue(condition.value, field) };
+  const isExact = "revision" in condition;
+  const operand = checkRevision(isExact ? condition.revision : condition.maxRevision, field);
+  return { kind: "number", field: "revision", keys, relation: isExact ? "=" : "<=", operand };
 }
 
-function toOperation(step: TxnStep): TxnOperation {
+function keysOf(condition: TxnCondition, path: string): string | KeyRange {
+  if ("key" in condition) return checkedKey(condition.key, fieldOf(path, "key"));
+  const bounds = rangeFields
+    .filter((name) => name in condition)
+    .map((name) => [name, condition[name]]);
+  checkArgument(bounds.length > 0, `\`${path}\` must have one of: key, prefix, from, to`, call);
+  return encodeExplicitRange(Object.fromEntries(bounds), call, path);
+}
+
+function toOperation(step: TxnStep | TxnListStep, path: string): TxnOperation {
+  const allow = (...fields: string[]): void => checkFields(step, fields, call, `\`${path}\``);
   if ("put" in step) {
-    checkFields(step, ["put", "value"]);
-    return putOperation(encodeKey(step.put), encodeValue(step.value));
+    allow("put", "value", "ttlMs", "lease");
+    const key = checkedKey(step.put, fieldOf(path, "put"));
+    const expiry = encodeExpiry(step, call, `${path}.`);
+    return putOperation(key, encodeValue(step.value, fieldOf(path, "value")), { expiry });
   }
   if ("delete" in step) {
-    checkFields(step, ["delete"]);
-    return { kind: "delete", key: encodeKey(step.delete) };
+    allow("delete");
+    return typeof step.delete === "string"
+      ? { kind: "delete", key: checkedKey(step.delete, fieldOf(path, "delete")) }
+      : { kind: "delete-range", ...encodeExplicitRange(step.delete, call, `${path}.delete`) };
   }
   if ("get" in step) {
-    checkFields(step, ["get"]);
-    return getOperation(encodeKey(step.get));
+    allow("get");
+    return getOperation(checkedKey(step.get, fieldOf(path, "get")));
   }
-  checkArgument("increment" in step, "a step must have one of: put, delete, get, increment");
-  checkFields(step, ["increment", "by"]);
-  return { kind: "incr", key: encodeKey(step.increment), by: step.by ?? 1 };
+  if ("list" in step) {
+    allow("list", "limit");
+    const limit = checkCount(step.limit, fieldOf(path, "limit"), storeLimits.listKeysMax);
+    return {
+      ...listAllKeys,
+      ...encodeRange(step.list, call, `${path}.list`),
+      limit,
+      includeValues: true,
+    };
+  }
+  checkArgument(
+    "increment" in step,
+    `\`${path}\` must have one of: put, delete, get, list, increment`,
+    call,
+  );
+  allow("increment", "by", "ttlMs");
+  return {
+    kind: "incr",
+    key: checkedKey(step.increment, fieldOf(path, "increment")),
+    by: checkIncrement(step.by ?? 1, fieldOf(path, "by")),
+    ttlMs: checkTtl(step.ttlMs, fieldOf(path, "ttlMs")),
+  };
 }

@@ -1,13 +1,16 @@
 /**
- * Reads that take several requests: a node returns at most one page of keys or versions at a time. The caller
+ * Calls that take several requests: a node lists, counts or deletes only a limited number of keys at a time. The caller
  * passes a function that sends one request, and throws its own error if there is no reply of the expected kind.
  */
 import { must } from "../base/assert.ts";
-import { noRevision } from "../base/ids.ts";
+import { noRevision, type Revision } from "../base/ids.ts";
 import { type ListedReply, nextPage } from "../client/pages.ts";
 import {
+  type CountOperation,
+  type KeyRange,
   type KeyVersion,
   type ListOperation,
+  listAllKeys,
   type Operation,
   type Reply,
   storeLimits,
@@ -97,5 +100,63 @@ export async function readHistory(
     items.push(...reply.items);
     if (!reply.hasMore || items.length >= versionsMax) return { ...reply, items };
     before = must(items.at(-1), "a page that is not the last one has a version").revision;
+  }
+}
+
+type Count = { readonly keys: number; readonly revision: Revision };
+
+/** Counts the keys of a range at one revision; 0: the current one. Nodes that cannot count send the keys. */
+export async function countPages(
+  source: {
+    readonly count: (operation: CountOperation) => Promise<Extract<Reply, { kind: "counted" }>>;
+    readonly list: ReadPage<ListedReply>;
+    readonly isLevelTooLow: (error: unknown) => boolean;
+  },
+  { prefix, from, to }: KeyRange,
+  revision: Revision,
+): Promise<Count> {
+  let count: Count = { keys: 0, revision };
+  let next: CountOperation | null = { kind: "count", prefix, from, to, after: "", revision };
+  try {
+    while (next !== null) {
+      const page = await source.count(next);
+      count = { keys: count.keys + page.keys, revision: page.revision };
+      next = nextPage<CountOperation>(next, page);
+    }
+  } catch (error) {
+    if (next === null || !source.isLevelTooLow(error)) throw error;
+    for await (const page of readPages(source.list, { ...listAllKeys, ...next, kind: "list" }))
+      count = { keys: count.keys + page.items.length, revision: page.revision };
+  }
+  return count;
+}
+
+/** One request can delete this many keys, however long they are. */
+const partKeysMax = storeLimits.deletedKeyBytesMax / storeLimits.keyBytesMax;
+
+/**
+ * Deletes a range in one request if that is possible, otherwise part by part in the order of the keys. Yields the number of
+ * keys of each part. `remove` returns null if its range has too many keys.
+ */
+export async function* deleteInParts(
+  source: {
+    readonly remove: (
+      operation: Extract<Operation, { kind: "delete-range" }>,
+    ) => Promise<number | null>;
+    readonly list: ReadPage<ListedReply>;
+  },
+  range: KeyRange,
+): AsyncGenerator<number, void> {
+  let { from, to } = range;
+  for (;;) {
+    // A part is too large if other clients have added keys since it was listed.
+    const deleted = await source.remove({ kind: "delete-range", prefix: range.prefix, from, to });
+    if (deleted !== null) {
+      yield deleted;
+      if (to === range.to) return;
+      from = to;
+    }
+    const page = await source.list({ ...listAllKeys, ...range, from, limit: partKeysMax });
+    to = page.continueAfter ?? range.to;
   }
 }

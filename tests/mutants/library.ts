@@ -47,16 +47,16 @@ export const libraryMutants: readonly Mutant[] = [
   {
     name: "pages-of-a-list-at-different-revisions",
     why: "The pages of a list show different moments.",
-    file: "library/boat.ts",
-    before: "operation = { ...operation, after, revision };",
-    after: "operation = { ...operation, after };",
+    file: "client/pages.ts",
+    before: "after: continueAfter, revision };",
+    after: "after: continueAfter };",
   },
   {
     name: "delete-takes-anything-for-a-range",
     why: "`delete({ prefix: undefined })` deletes all keys.",
-    file: "library/boat.ts",
-    before: `typeof keys === "string" || isExplicitRange(keys),`,
-    after: `typeof keys === "string" || isExplicitRange !== undefined,`,
+    file: "library/range.ts",
+    before: "isComplete && hasBound,",
+    after: "isComplete || hasBound,",
   },
   {
     name: "failed-settle-reports-no-effect",

@@ -138,14 +138,18 @@ function dropAppendsOfSecondServer(world: World): void {
 }
 
 test("a leader outside the healed majority that commits nothing is cut off, and the majority answers", () => {
-  const events: string[] = [];
-  const { failure, exemptions } = runSeed(48, {
-    steps: 300,
-    observe: dropAppendsOfSecondServer,
-    without: new Set(["disk-cut", "disk-full", "membership", "upgrade"]),
-    onLine: (line) => events.push(line),
-  });
-  expect(failure).toBeNull();
-  expect(events.some((line) => line.includes("(cut-off n2)"))).toBe(true);
-  expect(exemptions).toEqual([]);
+  const isCutOff = (seed: number): boolean => {
+    const events: string[] = [];
+    const { failure, exemptions } = runSeed(seed, {
+      steps: 300,
+      observe: dropAppendsOfSecondServer,
+      without: new Set(["disk-cut", "disk-full", "membership", "upgrade"]),
+      onLine: (line) => events.push(line),
+    });
+    if (!events.some((line) => line.includes("(cut-off n2)"))) return false;
+    expect({ failure, exemptions }).toEqual({ failure: null, exemptions: [] });
+    return true;
+  };
+  // Whether n2 leads at the end depends on the seed, and changes with the workload.
+  expect(Array.from({ length: 100 }, (_, at) => 48 + at).some(isCutOff)).toBe(true);
 });

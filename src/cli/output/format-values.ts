@@ -119,7 +119,7 @@ export function describeOperation(operation: Operation): string {
     case "list":
       return operation.prefix === "" ? "ls" : `ls ${quoteKey(operation.prefix)}`;
     case "count":
-      return operation.prefix === "" ? "count" : `count ${quoteKey(operation.prefix)}`;
+      return `ls ${quoteKey(operation.prefix)} --count-only`;
     case "txn":
       return "the transaction";
     case "noop":

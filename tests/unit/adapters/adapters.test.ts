@@ -87,8 +87,7 @@ test("unstorage: after a compaction, a watch reports every key and continues", a
   const compacted = new BoatError("compacted", { code: "compacted", applied: "no" });
   let watches = 0;
   const boat = {
-    txn: async () => ({ revision: watches }),
-    list: async () => [{ key: "p/a" }, { key: "p/b" }],
+    list: async () => Object.assign([{ key: "p/a" }, { key: "p/b" }], { revision: watches }),
     async *watch({ after }: { after: number }) {
       watches += 1;
       yield { type: "delete", key: `p/after-${after}` };

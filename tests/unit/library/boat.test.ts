@@ -475,7 +475,7 @@ test("calls are published with the attribute names of OpenTelemetry", async () =
   channel.subscribe(subscribers);
   try {
     await boat.put("k", "1");
-    await errorOf(boat.increment("k", 0.5));
+    await errorOf(boat.increment("k"));
   } finally {
     channel.unsubscribe(subscribers);
   }

@@ -4,6 +4,7 @@
  */
 
 import { keyJson } from "../../../base/bytes.ts";
+import { OperatorError } from "../../../base/error.ts";
 import { noRevision, type Revision } from "../../../base/ids.ts";
 import type { ReadConsistency } from "../../../client/request.ts";
 import * as pages from "../../../platform/pages.ts";
@@ -112,6 +113,7 @@ export const listCommand = command({
     to: option("End of the range (exclusive)", rangeEndType),
     values: flag("Print the values too"),
     limit: option("Maximum number of keys (default: all)", countIn({ min: 1, max: limitMax })),
+    "count-only": flag("Print only the number of keys"),
     reverse: flag("Begin with the last key"),
     at: option("List the keys at this revision (default: the current one)", atRevision),
     latest: flag("Read each page of a long list in its latest state, not all at one revision"),
@@ -123,6 +125,7 @@ export const listCommand = command({
     "rusty-boat client ls user/ --values --limit 20": "list 20 keys with their values",
     "rusty-boat client ls --from user/b --to user/d": "list a range",
     "rusty-boat client ls log/ --reverse --limit 5": "list the last 5 keys",
+    "rusty-boat client ls user/ --count-only": "count the users",
     "rusty-boat client ls --json | jq -r '.items[].key'": "for scripts",
   },
   run(call) {
@@ -137,7 +140,10 @@ export const listCommand = command({
       keysMax,
       ...parseConsistency(call),
     };
-    return withConnection(call, (scope) => listAll(scope, listing));
+    const isCount = ["--values", "--limit", "--latest"]
+      .map((name) => pickExclusive(call, ["--count-only", name]))
+      .every((name) => name === "--count-only");
+    return withConnection(call, (scope) => (isCount ? printCount : listAll)(scope, listing));
   },
 });
 
@@ -214,6 +220,26 @@ async function readList(scope: OperationScope, listing: ListRequest): Promise<Li
     list = { ...page, items, ageMs: isAgeUnknown ? null : ageMs };
   }
   return list;
+}
+
+async function printCount(
+  scope: OperationScope,
+  { operation: range, consistency, ageMsMax }: ListRequest,
+): Promise<void> {
+  const options = { consistency: consistency ?? "linearizable", ageMsMax };
+  const source = {
+    count: async (operation: Operation) =>
+      (await executeExpecting(scope, { ...options, operation }, "counted")).reply,
+    list: async (operation: Operation) =>
+      (await executeExpecting(scope, { ...options, operation }, "listed")).reply,
+    isLevelTooLow: (error: unknown) =>
+      error instanceof OperatorError && error.details.code === "level-too-low",
+  };
+  const { keys: count, revision } = await pages.countPages(source, range, range.revision);
+  await scope.context.output.print({
+    text: () => `${count}`,
+    json: () => ({ ok: true, prefix: keyJson(range.prefix), revision, count }),
+  });
 }
 
 const versionsMax = 1_000_000;

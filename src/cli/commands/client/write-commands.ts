@@ -3,9 +3,17 @@
 import { createReadStream } from "node:fs";
 import { concat, emptyBytes } from "../../../base/bytes.ts";
 import { errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
+import { noRevision } from "../../../base/ids.ts";
 import { formatSexp, parseSexp, SexpError } from "../../../base/sexpr.ts";
 import { formatRequestId, isAppliedReply } from "../../../client/request.ts";
-import { type Operation, putOperation, type Reply, storeLimits } from "../../../store/command.ts";
+import { deleteInParts } from "../../../platform/pages.ts";
+import {
+  type KeyRange,
+  type Operation,
+  putOperation,
+  type Reply,
+  storeLimits,
+} from "../../../store/command.ts";
 import { operationToSexp, parseOperation } from "../../../store/sexpr.ts";
 import {
   argument,
@@ -26,9 +34,10 @@ import {
 import { pickExclusive } from "../../args/parse-args.ts";
 import { usageError } from "../../args/usage-errors.ts";
 import { command } from "../../command.ts";
-import { clientArgs, stdinOf, withConnection, writeArgs } from "./context.ts";
+import { pluralize, roundMs } from "../../output/format-values.ts";
+import { clientArgs, type OperationScope, stdinOf, withConnection, writeArgs } from "./context.ts";
 import { replyError } from "./request-errors.ts";
-import { execute, runOperation } from "./run-operation.ts";
+import { execute, executeExpecting, runOperation } from "./run-operation.ts";
 
 const keyDescription = "Key of 1 to 1024 bytes";
 
@@ -116,24 +125,67 @@ export const deleteCommand = command({
     ),
     from: option("With --prefix: first key", keyType),
     to: option("With --prefix: end (exclusive)", rangeEndType),
+    "in-parts": flag("With --prefix: delete any number of keys, in several steps if necessary"),
     ...writeArgs,
   },
   examples: {
     "rusty-boat client del color": "",
     "rusty-boat client del --prefix user/": "delete all users",
+    "rusty-boat client del --prefix cache/ --in-parts": "delete a large prefix, not atomically",
     "rusty-boat client del --prefix log/ --to log/2026": "delete all keys from log/ up to log/2026",
   },
   async run(call) {
     const { key, prefix, from = "", to = "" } = call.args;
     if (key !== undefined) {
-      for (const name of ["--prefix", "--from", "--to"]) pickExclusive(call, ["KEY", name]);
+      for (const name of ["--prefix", "--from", "--to", "--in-parts"])
+        pickExclusive(call, ["KEY", name]);
       return runOperation(call, { operation: { kind: "delete", key } });
     }
     // A range needs --prefix, so that a command without its KEY never deletes anything.
     if (prefix === undefined) throw missingKeyError();
+    if (pickExclusive(call, ["--in-parts", "--request-id"]) === "--in-parts")
+      return withConnection(call, (scope) => deleteLargeRange(scope, { prefix, from, to }));
     return runOperation(call, { operation: { kind: "delete-range", prefix, from, to } });
   },
 });
+
+const progressKeys = 50_000;
+
+async function deleteLargeRange(scope: OperationScope, range: KeyRange): Promise<void> {
+  const { output, messages } = scope.context;
+  const startedAt = scope.connection.client.now;
+  let revision = noRevision;
+  const remove = async (operation: Operation): Promise<number | null> => {
+    const { reply, requestId } = await execute(scope, { operation });
+    if (reply.kind === "range-too-large") return null;
+    if (reply.kind !== "range-deleted") throw replyError({ operation, ...scope }, requestId, reply);
+    ({ revision } = reply);
+    return reply.keys;
+  };
+  const list = async (operation: Operation) =>
+    (await executeExpecting(scope, { operation }, "listed")).reply;
+  let keys = 0;
+  try {
+    for await (const part of deleteInParts({ remove, list }, range)) {
+      keys += part;
+      if (messages.isTerminal && keys % progressKeys < part)
+        await messages.printLine(`${keys} keys deleted so far`);
+    }
+  } catch (error) {
+    if (keys === 0) throw error;
+    const effect = `${pluralize(keys, "key")} of earlier parts are deleted; the same command deletes the rest`;
+    if (error instanceof OperatorError) throw new OperatorError({ ...error.details, effect });
+    await messages.printLine(effect);
+    throw error;
+  }
+  const ms = roundMs(scope.connection.client.now - startedAt);
+  const { green, dim } = output.colors;
+  await output.print({
+    text: () =>
+      `${green("ok")}  ${pluralize(keys, "key")} deleted  ${dim(`(revision ${revision}, ${ms.toFixed(1)} ms)`)}`,
+    json: () => ({ ok: true, keys, revision, ms }),
+  });
+}
 
 const missingKeyError = (): OperatorError =>
   usageError({
@@ -173,15 +225,19 @@ export const incrCommand = command({
   args: {
     key: argument(keyDescription, keyType),
     by: optionalArgument("Increment (default: 1)", increment),
+    ttl: option("If this creates the key, delete it after this time, like 1m", duration),
     ...writeArgs,
   },
   examples: {
     "rusty-boat client incr visits": "add 1; a key that does not exist counts as 0",
     "rusty-boat client incr balance -5": "subtract 5",
+    "rusty-boat client incr calls/ann --ttl 1m": "count from 0 again a minute after the first call",
   },
   run(call) {
     const { key, by = 1 } = call.args;
-    return runOperation(call, { operation: { kind: "incr", key, by } });
+    // RUSTY_BOAT_TTL is meant for `put` or `lock`. Scripts that set it rely on counters that stay.
+    const ttlMs = call.context.line.commandLineFlags.has("ttl") ? call.args.ttl : undefined;
+    return runOperation(call, { operation: { kind: "incr", key, by, ttlMs } });
   },
 });
 

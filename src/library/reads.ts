@@ -1,0 +1,190 @@
+/** The calls that read keys. */
+import { countPages, joinPages, type Page, readHistory, readPages } from "../platform/pages.ts";
+import {
+  getOperation,
+  type KeyRange,
+  listAllKeys,
+  noLease,
+  type Operation,
+  type Reply,
+} from "../store/command.ts";
+import { checkCount, checkFlag, checkOptions, checkRevision } from "./arguments.ts";
+import {
+  type CallOptions,
+  type Calls,
+  callOptions,
+  type ReadOptions,
+  readOptions,
+} from "./calls.ts";
+import {
+  checkedKey,
+  decodeKey,
+  type Entry,
+  entryOf,
+  type Listed,
+  type ListedKey,
+  toListed,
+} from "./entry.ts";
+import { BoatError, replyError } from "./errors.ts";
+import { encodeRange, type Range } from "./range.ts";
+
+/** Options of `list` and `pages`. */
+export type ListOptions = ReadOptions & {
+  /** Return at most this many keys. Default: all. */
+  readonly limit?: number;
+  /** Begin with the last key. */
+  readonly reverse?: boolean;
+  /** Return keys and revisions, without the values. */
+  readonly keysOnly?: boolean;
+};
+
+/** Options of `history`. */
+export type HistoryOptions = Omit<ReadOptions, "at"> & {
+  /** Return at most this many versions. Default: all. */
+  readonly limit?: number;
+};
+
+/** A value that a key has had, or its deletion. */
+export type Version =
+  | (Entry & { readonly type: "put" })
+  | (ListedKey & { readonly type: "delete" });
+
+const listOptions: readonly (keyof ListOptions)[] = [
+  "limit",
+  "reverse",
+  "keysOnly",
+  ...readOptions,
+];
+
+/** Attempts to read all pages at the current revision. It can be compacted before the last page. */
+const attemptsMax = 3;
+
+/** @internal */
+export async function get(calls: Calls, key: string, options: ReadOptions): Promise<Entry | null> {
+  const revision = checkRead(options, readOptions, "get");
+  const operation = getOperation(checkedKey(key, { call: "get", name: "key" }), revision);
+  const { reply } = await calls.read(operation, options);
+  if (reply.kind === "absent") return null;
+  if (reply.kind !== "found") throw replyError(reply);
+  return entryOf({ ...reply, key: operation.key });
+}
+
+/** @internal */
+export async function list(
+  calls: Calls,
+  range: Range,
+  options: ListOptions,
+): Promise<Listed<ListedKey>> {
+  const read = prepareList(calls, range, options, "list");
+  return toListed(await atOneRevision(options, () => joinPages(read())));
+}
+
+/** @internal */
+export function pages(
+  calls: Calls,
+  range: Range,
+  options: ListOptions,
+): AsyncGenerator<Listed<ListedKey>, void> {
+  const read = prepareList(calls, range, options, "pages");
+  return (async function* () {
+    for await (const page of read()) yield toListed(page);
+  })();
+}
+
+/** Checks the arguments. The result reads the pages. */
+function prepareList(
+  calls: Calls,
+  range: Range,
+  options: ListOptions,
+  call: string,
+): () => AsyncIterable<Page> {
+  const keys = encodeRange(range, call);
+  const revision = checkRead(options, listOptions, call);
+  const keysMax = checkCount(options.limit, { call, name: "limit" });
+  const isReversed = checkFlag(options.reverse, { call, name: "reverse" });
+  const includeValues = checkFlag(options.keysOnly, { call, name: "keysOnly" }) !== true;
+  const first = { ...listAllKeys, ...keys, includeValues, revision };
+  return () => readPages(reader(calls, options, "listed"), first, { keysMax, isReversed });
+}
+
+/** @internal */
+export async function count(calls: Calls, range: Range, options: ReadOptions): Promise<number> {
+  const keys: KeyRange = encodeRange(range, "count");
+  const revision = checkRead(options, readOptions, "count");
+  const source = {
+    count: reader(calls, options, "counted"),
+    list: reader(calls, options, "listed"),
+    isLevelTooLow: (error: unknown) => hasCode(error, "level-too-low"),
+  };
+  return (await atOneRevision(options, () => countPages(source, keys, revision))).keys;
+}
+
+/** @internal */
+export async function history(
+  calls: Calls,
+  key: string,
+  options: HistoryOptions,
+): Promise<Version[]> {
+  const call = "history";
+  const encoded = checkedKey(key, { call, name: "key" });
+  checkRead(options, ["limit", "linearizable", ...callOptions], call);
+  const limit = checkCount(options.limit, { call, name: "limit" });
+  const { items } = await readHistory(reader(calls, options, "history"), encoded, limit);
+  return items.map(({ revision, value }) =>
+    value === null
+      ? { type: "delete", key: decodeKey(encoded), revision }
+      : { type: "put", ...entryOf({ key: encoded, revision, value }) },
+  );
+}
+
+/** @internal */
+export async function remainingTtl(
+  calls: Calls,
+  key: string,
+  options: CallOptions,
+): Promise<number | null> {
+  const encoded = checkedKey(key, { call: "ttl", name: "key" });
+  checkOptions(options, callOptions, "ttl");
+  // Unlike a get, a list can leave out the value.
+  const first = { ...listAllKeys, prefix: encoded, limit: 1 };
+  for (;;) {
+    const [item] = (await reader(calls, options, "listed")(first)).items;
+    if (item?.key !== encoded) return null;
+    if (item.lease === noLease) return Number.POSITIVE_INFINITY;
+    const operation = { kind: "leases", after: item.lease - 1, limit: 1 } as const;
+    const { now, items } = await reader(calls, options, "leases-listed")(operation);
+    // Otherwise the lease has ended between the two reads.
+    if (items[0]?.lease === item.lease) return Math.max(0, items[0].deadline - now);
+  }
+}
+
+/** @internal Returns a function that sends a read, and throws unless the reply is of this kind. */
+export const reader =
+  <Kind extends Reply["kind"]>(calls: Calls, options: ReadOptions, kind: Kind) =>
+  async (operation: Operation): Promise<Extract<Reply, { kind: Kind }>> => {
+    const { reply } = await calls.read(operation, options);
+    if (reply.kind !== kind) throw replyError(reply);
+    return reply as Extract<Reply, { kind: Kind }>;
+  };
+
+/** Returns the revision to read. */
+function checkRead(options: ReadOptions, fields: readonly string[], call: string) {
+  checkOptions(options, fields, call);
+  checkFlag(options.linearizable ?? undefined, { call, name: "linearizable" });
+  const { at = 0 } = options;
+  return checkRevision(at, { call, name: "at" });
+}
+
+async function atOneRevision<T>({ at = 0 }: ReadOptions, read: () => Promise<T>): Promise<T> {
+  for (let attempt = 1; ; attempt++) {
+    try {
+      return await read();
+    } catch (error) {
+      if (at !== 0 || attempt === attemptsMax || !hasCode(error, "revision-unavailable"))
+        throw error;
+    }
+  }
+}
+
+const hasCode = (error: unknown, code: string): boolean =>
+  error instanceof BoatError && error.code === code;

@@ -1,0 +1,230 @@
+/** The calls that write or delete keys. */
+import { noRevision } from "../base/ids.ts";
+import { deleteInParts } from "../platform/pages.ts";
+import {
+  type KeyExpiry,
+  type KeyRange,
+  listAllKeys,
+  type Operation,
+  type PutCondition,
+  putOperation,
+} from "../store/command.ts";
+import {
+  checkArgument,
+  checkFlag,
+  checkIncrement,
+  checkOptions,
+  checkRevision,
+  checkTtl,
+} from "./arguments.ts";
+import { type CallOptions, type Calls, callOptions } from "./calls.ts";
+import { checkedKey, encodeValue, type Value } from "./entry.ts";
+import { BoatError, conditionFailedError, replyError } from "./errors.ts";
+import type { Lease } from "./lease.ts";
+import { encodeExplicitRange, type Range } from "./range.ts";
+import { reader } from "./reads.ts";
+
+/** Options of `put`. */
+export type PutOptions = CallOptions & {
+  /** Write only if the key does not exist. */
+  readonly ifAbsent?: boolean;
+  /** Write only if this is the revision of the key; 0: if it does not exist. */
+  readonly ifRevision?: number;
+  /** Delete the key after this time. */
+  readonly ttlMs?: number;
+  /** Delete the key when this lease ends. */
+  readonly lease?: Lease;
+  /** The key must exist, and keeps its lease or TTL. Needs feature level 2. */
+  readonly keepLease?: boolean;
+};
+
+/** Options of `delete`. */
+export type DeleteOptions = CallOptions & {
+  /** For one key: delete it only if this is its revision. */
+  readonly ifRevision?: number;
+  /** For a range: if it has more keys than one request can delete, delete it in several steps, which is not atomic. */
+  readonly inParts?: boolean;
+};
+
+/** Options of `increment`. */
+export type IncrementOptions = CallOptions & {
+  /** If the increment creates the key, delete it after this time. Later increments do not extend it. Needs feature level 2. */
+  readonly ttlMs?: number;
+};
+
+const putOptions: readonly (keyof PutOptions)[] = [
+  "ifAbsent",
+  "ifRevision",
+  "ttlMs",
+  "lease",
+  "keepLease",
+  ...callOptions,
+];
+
+/** @internal */
+export async function put(
+  calls: Calls,
+  { key, value }: { readonly key: string; readonly value: Value },
+  options: PutOptions,
+): Promise<{ revision: number }> {
+  const call = "put";
+  checkOptions(options, putOptions, call);
+  const condition = encodeCondition(options);
+  const expiry = encodeExpiry(options, call);
+  const keepLease = checkFlag(options.keepLease, { call, name: "keepLease" }) === true;
+  checkArgument(
+    !keepLease || (options.ifAbsent !== true && expiry === null),
+    "`keepLease` excludes `ifAbsent`, `ttlMs` and `lease`",
+    call,
+  );
+  const write = putOperation(
+    checkedKey(key, { call, name: "key" }),
+    encodeValue(value, { call, name: "value" }),
+    { condition, expiry },
+  );
+  const operation: Operation = keepLease
+    ? { ...write, kind: "update", expiry: { kind: "keep" } }
+    : write;
+  const { reply } = await calls.send(operation, options);
+  if (reply.kind === "absent") throw conditionFailedError(key, 0);
+  if (reply.kind === "condition-failed") throw conditionFailedError(key, reply.revision);
+  if (reply.kind === "written") return { revision: reply.revision };
+  throw replyError(reply);
+}
+
+function encodeCondition({ ifAbsent, ifRevision }: PutOptions): PutCondition {
+  const call = "put";
+  if (checkFlag(ifAbsent, { call, name: "ifAbsent" }) === true) {
+    checkArgument(ifRevision === undefined, "`ifAbsent` and `ifRevision` exclude each other", call);
+    return { kind: "absent" };
+  }
+  if (ifRevision === undefined) return { kind: "always" };
+  const revision = checkRevision(ifRevision, { call, name: "ifRevision" });
+  return revision === noRevision ? { kind: "absent" } : { kind: "revision", revision };
+}
+
+/** @internal `path` comes before the names of the fields in errors. */
+export function encodeExpiry(
+  { ttlMs, lease }: Pick<PutOptions, "ttlMs" | "lease">,
+  call: string,
+  path = "",
+): KeyExpiry | null {
+  if (lease === undefined) {
+    checkTtl(ttlMs, { call, name: `${path}ttlMs` });
+    return ttlMs === undefined ? null : { kind: "ttl", ttlMs };
+  }
+  checkArgument(
+    ttlMs === undefined,
+    `\`${path}ttlMs\` and \`${path}lease\` exclude each other`,
+    call,
+  );
+  checkArgument(
+    Number.isSafeInteger(lease?.id) && lease.id > 0,
+    `\`${path}lease\` must be a lease, the result of \`await boat.lease({ ttlMs })\``,
+    call,
+  );
+  return { kind: "lease", lease: lease.id };
+}
+
+/** @internal */
+export async function deleteKeys(
+  calls: Calls,
+  keys: string | Range,
+  options: DeleteOptions,
+): Promise<number> {
+  const call = "delete";
+  checkOptions(options, ["ifRevision", "inParts", ...callOptions], call);
+  const { ifRevision } = options;
+  const inParts = checkFlag(options.inParts, { call, name: "inParts" }) === true;
+  if (typeof keys === "string") {
+    if (ifRevision !== undefined)
+      return await deleteIfRevision(calls, keys, { ...options, ifRevision });
+    const { reply } = await calls.send(
+      { kind: "delete", key: checkedKey(keys, { call, name: "key" }) },
+      options,
+    );
+    if (reply.kind !== "deleted" && reply.kind !== "absent") throw replyError(reply);
+    return reply.kind === "deleted" ? 1 : 0;
+  }
+  const range = encodeExplicitRange(keys, call);
+  checkArgument(ifRevision === undefined, "`ifRevision` needs one key, not a range", call);
+  if (inParts) return await deleteLargeRange(calls, range, options);
+  const { reply } = await calls.send({ kind: "delete-range", ...range }, options);
+  if (reply.kind !== "range-deleted") throw replyError(reply);
+  return reply.keys;
+}
+
+async function deleteIfRevision(
+  calls: Calls,
+  name: string,
+  options: CallOptions & { readonly ifRevision: number },
+): Promise<number> {
+  const key = checkedKey(name, { call: "delete", name: "key" });
+  const operand = checkRevision(options.ifRevision, { call: "delete", name: "ifRevision" });
+  const operation: Operation = {
+    kind: "txn",
+    compare: { kind: "number", field: "revision", keys: key, relation: "=", operand },
+    success: [{ kind: "delete", key }],
+    // Unlike a get, a list can leave out the value.
+    failure: [{ ...listAllKeys, prefix: key, limit: 1 }],
+  };
+  const { reply } = await calls.send(operation, options);
+  if (reply.kind !== "transacted") throw replyError(reply);
+  const [result] = reply.replies;
+  if (result?.kind !== "listed") return result?.kind === "deleted" ? 1 : 0;
+  const [item] = result.items;
+  throw conditionFailedError(name, item?.key === key ? item.revision : 0);
+}
+
+async function deleteLargeRange(
+  calls: Calls,
+  range: KeyRange,
+  options: CallOptions,
+): Promise<number> {
+  const remove = async (operation: Operation): Promise<number | null> => {
+    const { reply } = await calls.send(operation, options);
+    if (reply.kind === "range-too-large") return null;
+    if (reply.kind !== "range-deleted") throw replyError(reply);
+    return reply.keys;
+  };
+  let deleted = 0;
+  try {
+    for await (const keys of deleteInParts(
+      { remove, list: reader(calls, options, "listed") },
+      range,
+    ))
+      deleted += keys;
+    return deleted;
+  } catch (error) {
+    if (deleted === 0 || !(error instanceof BoatError)) throw error;
+    // The error of the last request would say that the call had no effect.
+    const ErrorClass = error.constructor as typeof BoatError;
+    const settle = async () => ({ ...(await error.settle()), applied: true });
+    const text = `delete: ${deleted} keys were deleted, and a new call deletes the rest: ${error.message}`;
+    throw new ErrorClass(text, {
+      code: error.code,
+      applied: "unknown",
+      cause: error.cause,
+      settle,
+    });
+  }
+}
+
+/** @internal */
+export async function increment(
+  calls: Calls,
+  { key, by }: { readonly key: string; readonly by: number },
+  options: IncrementOptions,
+): Promise<number> {
+  const call = "increment";
+  checkOptions(options, ["ttlMs", ...callOptions], call);
+  const operation = {
+    kind: "incr",
+    key: checkedKey(key, { call, name: "key" }),
+    by: checkIncrement(by, { call, name: "by" }),
+    ttlMs: checkTtl(options.ttlMs, { call, name: "ttlMs" }),
+  } as const;
+  const { reply } = await calls.send(operation, options);
+  if (reply.kind === "incremented") return reply.value;
+  throw replyError(reply);
+}
