@@ -163,7 +163,7 @@ export const reader =
   <Kind extends Reply["kind"]>(calls: Calls, options: ReadOptions, kind: Kind) =>
   async (operation: Operation): Promise<Extract<Reply, { kind: Kind }>> => {
     const { reply } = await calls.read(operation, options);
-    if (reply.kind !== kind) throw replyError(reply);
+    if (reply.kind !== kind) throw replyError(reply, operation);
     return reply as Extract<Reply, { kind: Kind }>;
   };
 

@@ -102,7 +102,7 @@ export async function transact(
   const problem = validateOperation(operation);
   if (problem !== null) throw argumentError(invalidOperationReasons[problem], call, problem);
   const { reply } = await calls.send(operation, options);
-  if (reply.kind !== "transacted") throw replyError(reply);
+  if (reply.kind !== "transacted") throw replyError(reply, operation);
   const succeeded = reply.branch === "then";
   const executed = succeeded ? operation.success : operation.failure;
   const results = reply.replies.map((result, at) => toResult(executed[at]!, result));

@@ -149,9 +149,12 @@ export async function deleteKeys(
   const range = encodeExplicitRange(keys, call);
   checkArgument(ifRevision === undefined, "`ifRevision` needs one key, not a range", call);
   if (inParts) return await deleteLargeRange(calls, range, options);
-  const { reply } = await calls.send({ kind: "delete-range", ...range }, options);
-  if (reply.kind !== "range-deleted") throw replyError(reply);
-  return reply.keys;
+  const operation = { kind: "delete-range", ...range } as const;
+  const { reply } = await calls.send(operation, options);
+  if (reply.kind === "range-deleted") return reply.keys;
+  const error = replyError(reply, operation);
+  if (reply.kind === "range-too-large") error.message += ", or pass `{ inParts: true }`";
+  throw error;
 }
 
 async function deleteIfRevision(
@@ -226,5 +229,5 @@ export async function increment(
   } as const;
   const { reply } = await calls.send(operation, options);
   if (reply.kind === "incremented") return reply.value;
-  throw replyError(reply);
+  throw replyError(reply, operation);
 }

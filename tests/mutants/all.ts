@@ -10,6 +10,7 @@ import { connectionMutants } from "./connection.ts";
 import { copyDetectionMutants } from "./copy-detection.ts";
 import { divergenceCheckMutants } from "./divergence-check.ts";
 import { edgeCaseMutants } from "./edge-cases.ts";
+import { keyCallMutants } from "./key-calls.ts";
 import { keyTableMutants } from "./key-table.ts";
 import { leaseMutants } from "./leases.ts";
 import { levelMutants } from "./levels.ts";
@@ -52,6 +53,7 @@ export const mutants: readonly Mutant[] = [
   ...channelMutants,
   ...storeMutants,
   ...keyTableMutants,
+  ...keyCallMutants,
   ...leaseMutants,
   ...levelMutants,
   ...lockMutants,

@@ -475,7 +475,7 @@ test("calls are published with the attribute names of OpenTelemetry", async () =
   channel.subscribe(subscribers);
   try {
     await boat.put("k", "1");
-    await errorOf(boat.increment("k"));
+    await errorOf(boat.increment("k", 1, { timeoutMs: 0 }));
   } finally {
     channel.unsubscribe(subscribers);
   }

@@ -1,0 +1,33 @@
+/** Seeded bugs in counts, TTLs of increments and transactions, and deletions in parts. */
+import type { Mutant } from "./mutant.ts";
+
+export const keyCallMutants: readonly Mutant[] = [
+  {
+    name: "increment-extends-the-ttl",
+    why: "A counter that is used all the time never expires, and a rate limiter blocks its user permanently.",
+    file: "store/store.ts",
+    before: "stored === undefined && ttlMs !== undefined",
+    after: "ttlMs !== undefined",
+  },
+  {
+    name: "ttl-in-a-transaction-at-level-1",
+    why: "The leader proposes a transaction that the old members cannot decode (I28).",
+    file: "store/levels.ts",
+    before: "inner.some((one) => ttlOf(one) !== undefined)",
+    after: "false",
+  },
+  {
+    name: "key-between-two-pages-counted-twice",
+    why: "A count of more than one page is too high.",
+    file: "store/keyspace.ts",
+    before: "if (key === operation.after) continue;",
+    after: "",
+  },
+  {
+    name: "last-part-deletes-beyond-the-range",
+    why: "A deletion in parts deletes the keys after the end of its range.",
+    file: "platform/pages.ts",
+    before: "to = page.continueAfter ?? range.to;",
+    after: 'to = page.continueAfter ?? "";',
+  },
+];
