@@ -73,6 +73,14 @@ describe.skipIf(!hasChromium)(`the page of a real cluster${skipped}`, () => {
 
   const openAsOperator = () => open(`#key=${readClusterFile(cluster.folder)?.supervisor?.token}`);
 
+  test("the page names the release of the nodes and the feature level", async () => {
+    const page = await openAsOperator();
+    const hasText = /^Release [\d.]+: nodes 1, 2 and 3\. The feature level is \d+\.$/;
+    await page.locator(".releases", { hasText }).waitFor();
+    expect(browser.problems).toEqual([]);
+    await page.close();
+  });
+
   test("a node is paused, isolated and elected with the keyboard, and each control shows its command", async () => {
     const page = await openAsOperator();
     const node = ((await cluster.leader()) % 3) + 1;

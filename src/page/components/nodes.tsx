@@ -89,7 +89,14 @@ function Releases() {
     ([release, nodes]) => `Release ${release}: ${formatNodes(nodes.map(({ id }) => id))}.`,
   );
   const note = formatLevelNote(level) ?? `The feature level is ${level.level}.`;
-  return <p class="note releases">{[...groups, note.replaceAll("`", '"')].join(" ")}</p>;
+  return (
+    <p class="note releases">
+      <span>{groups.join(" ")}</span>{" "}
+      <span>
+        {note.split("`").map((part, at) => (at % 2 === 0 ? part : <code key={at}>{part}</code>))}
+      </span>
+    </p>
+  );
 }
 
 function stateOf({ error, isRecorded, role }: NodeView): string {
