@@ -49,7 +49,7 @@ const neighbours: Readonly<Record<string, readonly string[]>> = {
 
 const areas = [
   ...["base", "raft", "machine", "store", "protocol", "storage", "replica", "upgrade", "client"],
-  ...["simulator", "platform", "library", "adapters", "node", "gateway", "cli", "contract"],
+  ...["simulator", "platform", "library", "adapters", "node", "gateway", "page", "cli", "contract"],
 ];
 
 /** Returns all detectors of the tree at `root`: one per test file, and the simulator. */

@@ -95,6 +95,23 @@ describe("the estimated data loss", () => {
     expect(lossAmong(candidate(1, [9], 9))).toMatchObject({ hasMajority: false, uncertain: null });
   });
 
+  test.each([
+    [[1, 2, 3, 4], [], false],
+    [[1, 2, 3], [1, 2, 4], true],
+    [[1, 2, 3], [1, 4, 5], false],
+  ])(
+    "with the voters %j, the old voters %j and two logs, has a majority: %p",
+    (voters, outgoing, expected) => {
+      const configuration = {
+        voters: voters.map(nodeId),
+        outgoing: outgoing.map(nodeId),
+        learners: [],
+      };
+      const candidates = [1, 2].map((node) => ({ ...candidate(node, [3]), configuration }));
+      expect(lossAmong(...candidates).hasMajority).toBe(expected);
+    },
+  );
+
   test("is unknown if a location file proves that a log of the majority has lost its end", () => {
     const disk = journalOf(2, [8]);
     const bytes = disk.size("node2.log");
@@ -211,8 +228,8 @@ describe("a journal for a new cluster", () => {
   });
 
   test("has the old term without a vote", () => {
-    const { recovered } = rewritten(journalOf(1, [3, 2]));
-    expect(recovered.hardState).toEqual({ term: term(2), votedFor: null });
+    const { recovered } = rewritten(journalOf(1, [3, 2, 0]));
+    expect(recovered.hardState).toEqual({ term: term(3), votedFor: null });
   });
 
   test("cannot be opened in the old cluster", () => {
