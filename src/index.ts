@@ -29,7 +29,7 @@ export type {
   TxnResult,
   TxnStep,
 } from "./library/transaction.ts";
-export type { Watch, WatchOptions } from "./library/watch.ts";
+export type { ChangeBatch, Watch, WatchedChange, WatchOptions } from "./library/watch.ts";
 export type { DeleteOptions, IncrementOptions, PutOptions } from "./library/writes.ts";
 
 /**

@@ -200,7 +200,7 @@ type Wait = {
   /** null: the test itself. */
   readonly machine: SimulatedMachine | null;
   /** See ClientMachine.wait. */
-  readonly nextChange: Revision;
+  readonly nextChange: () => Revision;
 };
 
 /** Events between two turns of the runtime's event loop, if no client gets anything. */
@@ -239,7 +239,7 @@ class SimulatedTime implements Clock {
     const promise = new Promise<void>((resolve) => {
       this.scheduleAt(addMs(this.now(), ms), resolve);
     });
-    return this.wait(promise, { machine: null, nextChange: noRevision });
+    return this.wait(promise, { machine: null, nextChange: () => noRevision });
   }
 
   wait<T>(promise: Promise<T>, wait: Wait): Promise<T> {
@@ -271,7 +271,7 @@ class SimulatedTime implements Clock {
 
   #isAwaited(): boolean {
     for (const { machine, nextChange } of this.#waits) {
-      if (machine?.isPaused !== true && nextChange <= this.#lastChange) return true;
+      if (machine?.isPaused !== true && nextChange() <= this.#lastChange) return true;
     }
     return false;
   }
@@ -326,7 +326,7 @@ class SimulatedMachine implements ClientMachine {
     };
   };
 
-  readonly wait = <T>(promise: Promise<T>, nextChange: Revision = noRevision): Promise<T> =>
+  readonly wait = <T>(promise: Promise<T>, nextChange = (): Revision => noRevision): Promise<T> =>
     this.#time.wait(promise, { machine: this, nextChange });
 
   pause(): void {

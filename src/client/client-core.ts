@@ -54,6 +54,7 @@ import { ClientSession, type ClientSessionLimits } from "./session.ts";
 import { timeoutReason } from "./timeout-reason.ts";
 import { clientLimits, clientTiming, exponentialBackoff, RttEstimator } from "./timing.ts";
 import { ClientTransport, type ClientTransportOptions, type ServerMessage } from "./transport.ts";
+import { Watches } from "./watches.ts";
 
 type ClientCoreOptions = ClientTransportOptions & {
   /** At least one. Numeric addresses, not host names: responses are matched by address. */
@@ -85,6 +86,8 @@ type SendBatch = {
 type Replied = Extract<RequestOutcome, { kind: "replied" | "stale-read" }>;
 
 export class ClientCore {
+  /** After a call of it, call drainOutput(). Its updates are ready after that. */
+  readonly watches: Watches;
   readonly #nodes: Nodes;
   readonly #leaderFinder: LeaderFinder;
   readonly #transport: ClientTransport;
@@ -109,6 +112,8 @@ export class ClientCore {
   #readNode: Node;
   /** The earliest time at which a queued request that waits for a backoff can be sent. */
   #resumeAt: Millis = noDeadline;
+  /** Reads whose last attempt was a request for the node's status. */
+  readonly #waitingForLevel = new Set<PendingRequest>();
 
   constructor(options: ClientCoreOptions, now: Millis) {
     this.#nodes = new Nodes(options.nodes);
@@ -117,6 +122,12 @@ export class ClientCore {
     this.#requests = new PendingRequests(options.random);
     this.#transport = new ClientTransport(options, this.#nodes);
     this.#random = options.random;
+    this.watches = new Watches({
+      nodes: this.#nodes,
+      leaderFinder: this.#leaderFinder,
+      transport: this.#transport,
+      random: options.random,
+    });
     this.#sessionLimits = {
       window: options.sessionWindow ?? storeLimits.sessionWindow,
       idleMsMax: options.sessionIdleMsMax ?? clientTiming.sessionIdleMsMax,
@@ -147,7 +158,9 @@ export class ClientCore {
   receive(datagram: ReceivedDatagram, now: Millis): void {
     this.#advanceTo(now);
     const received = this.#transport.receive(datagram, this.#now);
-    if (received !== null) this.#onMessage(received.node, received.message);
+    if (received !== null) return this.#onMessage(received.node, received.message);
+    const cluster = this.#nodes.findByAddress(datagram.from)?.otherCluster ?? null;
+    if (cluster !== null) this.watches.onOtherCluster(cluster, this.#now);
   }
 
   /**
@@ -162,6 +175,7 @@ export class ClientCore {
       mayHaveRefusedConnection(candidate, this.#now),
     );
     const refusing = node ?? (candidates.length === 1 ? candidates[0]! : null);
+    this.watches.onConnectionRefused(refusing, this.#now);
     if (refusing === null) {
       for (const candidate of candidates) this.#retrySoon(candidate);
       return;
@@ -210,9 +224,10 @@ export class ClientCore {
 
   drainOutput(): ClientOutput {
     this.#sendQueued();
+    const watchesAt = this.watches.step(this.#now);
     const datagrams = this.#transport.drainDatagrams(this.#now);
     const timeoutAt = minTime(this.#requests.nextTimeoutAt, this.#resumeAt);
-    const wakeAt = minTime(timeoutAt, this.#transport.nextDeadline());
+    const wakeAt = minTime(minTime(timeoutAt, watchesAt), this.#transport.nextDeadline());
     return { datagrams, completed: this.drainCompleted(), wakeAt };
   }
 
@@ -321,6 +336,11 @@ export class ClientCore {
 
   #send(node: Node, pending: PendingRequest, batch: SendBatch): void {
     const { spec } = pending;
+    // An old release drops a batch that contains a read of a later level. So the node must have reported that level.
+    const level = spec.kind === "read" ? levelOfOperation(spec.operation) : firstLevel;
+    const isKnown = level <= (node.supportedLevel ?? firstLevel);
+    if (!isKnown && node.statusAt >= pending.submittedAt)
+      return this.#reject(pending, { kind: "level-too-low", level });
     const body = spec.kind === "node-query" ? null : bodyOf(pending, this.#random);
     this.#counters.attempts++;
     if (pending.attemptCount > 0) this.#counters.retries++;
@@ -333,6 +353,10 @@ export class ClientCore {
     const { id } = this.#requests.addAttempt(pending, { node, sentAt: this.#now, epoch });
     if (spec.kind === "node-query") this.#transport.sendNodeQuery(node, id, spec.query);
     if (body === null) return;
+    if (!isKnown) {
+      this.#waitingForLevel.add(pending);
+      return this.#transport.requestMembers(node);
+    }
     const requests = batch.requests.get(node);
     if (requests === undefined) batch.requests.set(node, [{ id, body }]);
     else requests.push({ id, body });
@@ -344,13 +368,17 @@ export class ClientCore {
         for (const response of message.responses) this.#onResponse(node, response);
         return;
       case "node-response":
-        return this.#onNodeResponse(message.id, message.response);
+        this.#onNodeResponse(message.id, message.response);
+        for (const pending of this.#waitingForLevel)
+          if (pending.state === "waiting") this.#requests.enqueue(pending);
+        this.#waitingForLevel.clear();
+        return this.watches.onMessage(node, message, this.#now);
       case "chunk":
         node.lastChunkAt = this.#now;
-        return;
-      // Watches use a client of their own, see watch-client.ts.
+        return this.watches.onMessage(node, message, this.#now);
       case "watch-events":
       case "watch-end":
+        return this.watches.onMessage(node, message, this.#now);
       case "dropped":
         return;
       default:
@@ -615,6 +643,7 @@ export class ClientCore {
   }
 
   #reject(pending: PendingRequest, reason: Rejection): void {
+    this.#waitingForLevel.delete(pending);
     acknowledgeSequence(pending);
     const nodes = this.#nodes.reports(this.#now);
     const { requestId } = pending;

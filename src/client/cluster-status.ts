@@ -125,6 +125,10 @@ export function memberAddressesIn(text: string): readonly NodeAddress[] {
   return value === null ? [] : addressesOf(value);
 }
 
+/** The highest feature level that the node's release supports. */
+export const supportedLevelIn = (text: string): number =>
+  Number(/\(supported-level\s+(\d+)\)/.exec(text)?.[1] ?? firstLevel);
+
 function addressesOf(value: Sexp): readonly NodeAddress[] {
   return (getField(value, "addresses") ?? []).flatMap((member) => {
     const [id, text] = member.kind === "list" ? member.items : [];

@@ -33,6 +33,9 @@ export type Node = {
   refusedAt: Millis;
   /** When the periodic refresh of the member list last asked this node. */
   membersRequestedAt: Millis | null;
+  /** The highest feature level of its release, according to the status that arrived at `statusAt`. */
+  supportedLevel: number | null;
+  statusAt: Millis;
   /** If a node of another cluster responds at this address, the id of that cluster; otherwise null. */
   otherCluster: number | null;
   /** Whether the handshake failed because the node has a different cluster secret. */
@@ -55,6 +58,8 @@ const initialNodeState: Omit<Node, "index" | "address" | "id"> = {
   lastChunkAt: distantPast,
   refusedAt: distantPast,
   membersRequestedAt: null,
+  supportedLevel: null,
+  statusAt: distantPast,
   otherCluster: null,
   hasOtherSecret: false,
   isFormer: false,

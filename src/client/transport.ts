@@ -28,13 +28,15 @@ import {
 import {
   type WatchEnd,
   type WatchEvents,
+  type WatchFilters,
   type WatchRequest,
   watchCancelSchema,
   watchEndSchema,
   watchEventsSchema,
+  watchFiltersSchema,
   watchRequestSchema,
 } from "../store/watch-messages.ts";
-import { memberAddressesIn } from "./cluster-status.ts";
+import { memberAddressesIn, supportedLevelIn } from "./cluster-status.ts";
 import type { Node, Nodes } from "./nodes.ts";
 import type { NodeQuery, NodeResponse } from "./request.ts";
 import { clientLimits, clientTiming } from "./timing.ts";
@@ -73,6 +75,8 @@ export class ClientTransport {
   /** Transfers by `Node.index`. */
   readonly #transfers: ReliableTransfer<number>;
   #datagrams: DatagramToSend[] = [];
+  /** The nodes for which `#datagrams` contains that request. */
+  readonly #askedForMembers = new Set<Node>();
   /**
    * Only nodes of this cluster get requests: at the address of a node, another cluster may run
    * later. 0: unknown.
@@ -127,11 +131,17 @@ export class ClientTransport {
 
   /** The response updates the list of nodes. It also shows if the node belongs to another cluster. */
   requestMembers(node: Node): void {
+    if (this.#askedForMembers.has(node)) return;
+    this.#askedForMembers.add(node);
     this.sendNodeQuery(node, membersRequestId, { kind: "status" });
   }
 
   sendWatchRequest(node: Node, request: WatchRequest): void {
     this.#sendDatagram(node, "watch-request", watchRequestSchema.encode(request));
+  }
+
+  sendWatchFilters(node: Node, message: WatchFilters): void {
+    this.#send(node, "watch-filters", watchFiltersSchema.encode(message));
   }
 
   sendWatchCancel(node: Node, id: number): void {
@@ -178,7 +188,10 @@ export class ClientTransport {
     }
     this.#nodes.onDatagram(node, id, now);
     if (message.kind === "node-response" && message.response.kind === "status") {
-      this.#nodes.onMembers(memberAddressesIn(message.response.text), now);
+      const { text } = message.response;
+      node.supportedLevel = supportedLevelIn(text);
+      node.statusAt = now;
+      this.#nodes.onMembers(memberAddressesIn(text), now);
     }
     this.#requestMembersIfDue(node, now);
     return { node, message };
@@ -226,6 +239,7 @@ export class ClientTransport {
     }
     const datagrams = this.#datagrams;
     this.#datagrams = [];
+    if (this.#askedForMembers.size > 0) this.#askedForMembers.clear();
     return datagrams;
   }
 

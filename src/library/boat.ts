@@ -22,7 +22,7 @@ import {
   type TxnStep,
   transact,
 } from "./transaction.ts";
-import { type Watch, type WatchOptions, watch } from "./watch.ts";
+import { type Watch, Watches, type WatchOptions } from "./watch.ts";
 import type { DeleteOptions, IncrementOptions, PutOptions } from "./writes.ts";
 import * as writes from "./writes.ts";
 
@@ -32,10 +32,12 @@ const defaultTimeoutMs = 5000;
 export class Boat {
   readonly #calls: Calls;
   readonly #holdings: Holdings;
+  readonly #watches: Watches;
 
   private constructor(calls: Calls) {
     this.#calls = calls;
     this.#holdings = new Holdings(calls);
+    this.#watches = new Watches(calls);
   }
 
   /** @internal For testing.ts: in the package, it can import only what index.ts exports. */
@@ -128,7 +130,7 @@ export class Boat {
    * loop waits.
    */
   watch(options: WatchOptions = {}): Watch {
-    return watch(this.#calls, options);
+    return this.#watches.watch(options);
   }
 
   /** Waits for the lock. Release it, or use `await using`. */

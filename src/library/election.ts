@@ -5,7 +5,6 @@ import { nextRevision } from "../base/ids.ts";
 import { LockQueue, listQueueOperation, queuePrefix } from "../client/lock-queue.ts";
 import type { ListedReply } from "../client/pages.ts";
 import { joinPages, readPages } from "../platform/pages.ts";
-import { WatchStream } from "../platform/watch-stream.ts";
 import type { KeyVersion, ListOperation } from "../store/command.ts";
 import { addAbortListener } from "./abort.ts";
 import { checkFields, checkLimits } from "./arguments.ts";
@@ -13,6 +12,7 @@ import { type Calls, type ReadOptions, readOptions } from "./calls.ts";
 import { entryOf } from "./entry.ts";
 import { BoatError, replyError, toRevision } from "./errors.ts";
 import { checkNameType } from "./holdings.ts";
+import { endError } from "./watch.ts";
 
 /** Options of `observe`. */
 export type ObserveOptions = {
@@ -103,19 +103,16 @@ async function* changesOfLeader(
   signal: AbortSignal,
 ): AsyncGenerator<string | null, void> {
   const { prefix, revision } = queue;
-  const stream = await WatchStream.open(calls.currentTarget(), {
-    prefix,
-    from: nextRevision(revision),
-  });
+  const stream = calls.client.watch({ prefix, from: nextRevision(revision) });
   const close = (): void => stream.close();
   addAbortListener(signal, close);
   try {
     while (!signal.aborted) {
       const next = stream.next(Number.POSITIVE_INFINITY);
-      const update = await calls.machine.wait(next, stream.nextRevision);
+      const update = await calls.machine.wait(next, () => stream.nextRevision);
       if (update.kind === "closed" || update.kind === "compacted") return;
       if (update.kind === "silence") continue;
-      if (update.kind !== "events") throw cannotObserveError(update.kind);
+      if (update.kind !== "events") throw endError(update);
       for (const change of queue.apply(update.events)) yield candidateOf(change.leader);
     }
   } finally {

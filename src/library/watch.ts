@@ -1,95 +1,334 @@
 /** Watches, as the users of the library see them. */
 
 import { nextRevision, previousRevision, type Revision } from "../base/ids.ts";
-import { WatchStream } from "../platform/watch-stream.ts";
-import { listAllKeys, storeLimits } from "../store/command.ts";
+import type { NodeReport } from "../client/request.ts";
+import type { WatchEnded } from "../client/watch.ts";
+import {
+  type CursorChange,
+  parseCursor,
+  toRevisions,
+  type WatchStart,
+} from "../client/watch-cursor.ts";
+import { PreviousValues } from "../platform/previous-values.ts";
+import type { WatchStream } from "../platform/watch-stream.ts";
+import {
+  type GetOperation,
+  listAllKeys,
+  type Reply,
+  type StoredValue,
+  storeLimits,
+} from "../store/command.ts";
+import type { KeyFilter } from "../store/key-filter.ts";
+import { watcherLimits } from "../store/watcher.ts";
 import { addAbortListener } from "./abort.ts";
-import { checkFields, checkLimits } from "./arguments.ts";
+import { checkArgument, checkFields, checkLimits } from "./arguments.ts";
 import type { Calls } from "./calls.ts";
-import { type Change, decodeKey, encodeKey, entryOf } from "./entry.ts";
-import { BoatError, invalidOperationError, replyError, toRevision } from "./errors.ts";
+import { type Change, decodeKey, type Entry, encodeKey, entryOf } from "./entry.ts";
+import {
+  BoatError,
+  invalidOperationError,
+  rejectionError,
+  replyError,
+  TimeoutError,
+  toRevision,
+} from "./errors.ts";
 
 /** Options of `watch`. */
 export type WatchOptions = {
   /** Report only keys that begin with this text. */
   readonly prefix?: string;
-  /** Report the changes after this revision. Default: those after the call. */
-  readonly after?: number;
+  /** Report only this key. */
+  readonly key?: string;
+  /** Report the changes after this `cursor` of a change, or after this whole revision. Default: those after `ready`. */
+  readonly after?: number | string;
+  /** Give each change the entry that it has replaced. */
+  readonly previous?: boolean;
   /** Ends the loop. */
   readonly signal?: AbortSignal;
 };
 
-/** What `watch` returns. */
-export type Watch = AsyncGenerator<Change, void>;
+/** A change as a watch reports it. */
+export type WatchedChange = Change & {
+  /** Pass it as `after` to continue with the next change, also inside a transaction. */
+  readonly cursor: string;
+  /** With the option `previous`: the entry before the change, or null if the key did not exist. */
+  readonly previous?: Entry | null;
+};
 
-/** @internal */
-export function watch(calls: Calls, options: WatchOptions): Watch {
-  checkFields(options, ["prefix", "after", "signal"]);
-  checkLimits(options);
-  const { prefix = "", after, signal } = options;
-  if (encodeKey(prefix).length > storeLimits.keyBytesMax)
-    throw invalidOperationError("key-too-long");
-  if (after !== undefined) {
-    // The first reported revision must be valid, too.
-    toRevision(after + 1);
-    return changes(calls, Promise.resolve(toRevision(after)), options);
+/** The changes of one revision: one write, or a whole transaction. Pass `revision` as `after` to continue. */
+export type ChangeBatch = { readonly revision: number; readonly changes: readonly WatchedChange[] };
+
+/** What `watch` returns: the changes, for `for await`. */
+export type Watch = AsyncGenerator<WatchedChange, void> & {
+  /** Resolves when a node serves the watch: every later write of any client is reported. Rejects as other calls do. */
+  readonly ready: Promise<void>;
+  /** Whether a node that is up to date serves the watch now. While none does, changes are delayed, not lost. */
+  readonly connected: boolean;
+  /** The same changes by whole revisions. Use it instead of the loop over the changes. */
+  batches(): AsyncGenerator<ChangeBatch, void>;
+};
+
+/** @internal Begins the watches of one client. */
+export class Watches {
+  readonly #calls: Calls;
+  /** The read of the current revision, while it is not sent yet. Watches that begin together share it. */
+  #unsentRead: Promise<Revision> | null = null;
+
+  constructor(calls: Calls) {
+    this.#calls = calls;
   }
-  const start = currentRevision(calls, signal);
-  calls.holdWritesUntil(start);
-  return changes(calls, start, options);
+
+  watch(options: WatchOptions): Watch {
+    checkFields(options, ["prefix", "key", "after", "previous", "signal"], "watch");
+    checkLimits(options, "watch");
+    const { after, previous = false, signal } = options;
+    checkArgument(typeof previous === "boolean", "`previous` must be true or false", "watch");
+    const filter = filterOf(options);
+    const start = after === undefined ? this.#startNow() : Promise.resolve(startAfter(after));
+    const reader = new WatchReader(this.#calls, { filter, start, previous, signal });
+    return Object.defineProperties(stoppable(reader.changes(), reader), {
+      ready: { get: () => reader.ready() },
+      connected: { get: () => reader.isConnected },
+      batches: { value: () => stoppable(reader.batches(), reader) },
+    }) as Watch;
+  }
+
+  async #startNow(): Promise<WatchStart> {
+    if (this.#unsentRead === null) {
+      this.#unsentRead = this.#readRevision();
+      this.#calls.holdWritesUntil(this.#unsentRead);
+      void Promise.resolve().then(() => (this.#unsentRead = null));
+    }
+    return { from: nextRevision(await this.#unsentRead), seen: null };
+  }
+
+  async #readRevision(): Promise<Revision> {
+    const { reply } = await this.#calls.read({ ...listAllKeys, limit: 1 }, {});
+    if (reply.kind === "listed") return reply.revision;
+    throw replyError(reply);
+  }
 }
 
-async function* changes(
-  calls: Calls,
-  start: Promise<Revision>,
-  { prefix = "", signal }: WatchOptions,
-): AsyncGenerator<Change, void> {
-  const signals = [calls.closed, ...(signal === undefined ? [] : [signal])];
-  const hasEnded = (): boolean => signals.some(({ aborted }) => aborted);
-  let from: Revision;
-  try {
-    from = await start;
-  } catch (error) {
-    if (hasEnded()) return;
-    throw error;
-  }
-  const stream = await WatchStream.open(calls.currentTarget(), {
-    prefix: encodeKey(prefix),
-    from: nextRevision(from),
+function filterOf({ prefix, key }: WatchOptions): KeyFilter {
+  checkArgument(
+    prefix === undefined || key === undefined,
+    "`prefix` and `key` exclude each other",
+    "watch",
+  );
+  const text = key ?? (prefix === undefined ? "" : prefix);
+  const field = key === undefined ? "prefix" : "key";
+  checkArgument(typeof text === "string" && key !== null, `\`${field}\` must be a string`, "watch");
+  if (key === "") throw invalidOperationError("key-empty");
+  const encoded = encodeKey(text);
+  if (encoded.length > storeLimits.keyBytesMax) throw invalidOperationError("key-too-long");
+  return { prefix: encoded, isExact: key !== undefined };
+}
+
+function startAfter(after: number | string): WatchStart {
+  if (typeof after === "number") return { from: toRevision(toRevision(after) + 1), seen: null };
+  const start = typeof after === "string" ? parseCursor(after) : null;
+  checkArgument(start !== null, "`after` must be a revision, or the cursor of a change", "watch");
+  return start;
+}
+
+/** A generator finishes its pending `next` before `return` or `throw`. This one stops the reader first, so that they do not wait for a change. */
+function stoppable<T>(
+  generator: AsyncGenerator<T, void>,
+  { stop }: WatchReader,
+): AsyncGenerator<T, void> {
+  const stopping = <Argument>(end: (argument: Argument) => Promise<IteratorResult<T, void>>) => ({
+    value: (argument: Argument) => {
+      stop();
+      return end.call(generator, argument);
+    },
+    writable: true,
+    configurable: true,
   });
-  const close = () => stream.close();
-  for (const one of signals) addAbortListener(one, close);
-  try {
-    while (!hasEnded()) {
-      const update = await calls.machine.wait(
-        stream.next(Number.POSITIVE_INFINITY),
-        stream.nextRevision,
-      );
-      if (update.kind === "closed") return;
-      if (update.kind === "silence") continue;
-      if (update.kind !== "events") {
-        const last = previousRevision(update.next);
-        throw new BoatError(`the changes after revision ${last} are not available any more`, {
-          code: update.kind,
-          applied: "no",
-        });
-      }
-      for (const { value, ...event } of update.events) {
-        if (hasEnded()) return;
-        yield value === null
-          ? { type: "delete", key: decodeKey(event.key), revision: event.revision }
-          : { type: "put", ...entryOf({ ...event, value }) };
+  return Object.defineProperties(generator, {
+    return: stopping(generator.return),
+    throw: stopping(generator.throw),
+  });
+}
+
+type ReaderOptions = {
+  readonly filter: KeyFilter;
+  readonly start: Promise<WatchStart>;
+  readonly previous: boolean;
+  readonly signal: AbortSignal | undefined;
+};
+
+class WatchReader {
+  readonly #calls: Calls;
+  readonly #options: ReaderOptions;
+  readonly #previous: PreviousValues | null;
+  #opening: Promise<WatchStream | null> | null = null;
+  #stream: WatchStream | null = null;
+  #ready: Promise<void> | null = null;
+  #isStopped = false;
+  #isRead = false;
+  #onStopped = (): void => undefined;
+  readonly #stopped = new Promise<null>((resolve) => (this.#onStopped = () => resolve(null)));
+
+  constructor(calls: Calls, options: ReaderOptions) {
+    this.#calls = calls;
+    this.#options = options;
+    this.#previous = options.previous
+      ? new PreviousValues((get) => this.#readPatiently(get))
+      : null;
+    // The error is for whoever uses the watch.
+    options.start.catch(() => undefined);
+  }
+
+  get isConnected(): boolean {
+    this.#open().catch(() => undefined);
+    return this.#stream?.isConnected ?? false;
+  }
+
+  /** Resolves also if the watch was ended before. */
+  ready(): Promise<void> {
+    // After a timeout, the caller may wait again.
+    this.#ready ??= this.#waitUntilAccepted().catch((error: unknown) => {
+      this.#ready = null;
+      throw error;
+    });
+    return this.#ready;
+  }
+
+  readonly stop = (): void => {
+    this.#isStopped = true;
+    this.#options.signal?.removeEventListener("abort", this.stop);
+    this.#stream?.close();
+    this.#onStopped();
+  };
+
+  async *changes(): AsyncGenerator<WatchedChange, void> {
+    for await (const { changes } of this.batches()) {
+      for (const change of changes) {
+        if (this.#hasEnded) return;
+        yield change;
       }
     }
-  } finally {
-    for (const one of signals) one.removeEventListener("abort", close);
-    stream.close();
+  }
+
+  async *batches(): AsyncGenerator<ChangeBatch, void> {
+    checkArgument(!this.#isRead, "one watch can be read by one loop only", "watch");
+    this.#isRead = true;
+    const { machine, timeoutMs } = this.#calls;
+    try {
+      const stream = await this.#open();
+      if (stream === null) return;
+      const start = await this.#options.start;
+      let silentMs = Math.max(1, timeoutMs);
+      while (!this.#hasEnded) {
+        const update = await machine.wait(stream.next(silentMs), () => stream.nextRevision);
+        if (update.kind === "closed") return;
+        if (update.kind === "silence") {
+          if (update.hasAnswered) silentMs = Number.POSITIVE_INFINITY;
+          else if (isNeverServed(update.nodes)) throw this.#silenceError(update.nodes);
+          continue;
+        }
+        if (update.kind !== "events") throw endError(update);
+        silentMs = Number.POSITIVE_INFINITY;
+        for (const batch of await this.#toBatches(toRevisions(update.events, start))) {
+          if (this.#hasEnded) return;
+          yield batch;
+        }
+      }
+    } catch (error) {
+      if (!this.#hasEnded) throw error;
+    } finally {
+      this.stop();
+    }
+  }
+
+  get #hasEnded(): boolean {
+    return this.#isStopped || this.#calls.closed.aborted || this.#options.signal?.aborted === true;
+  }
+
+  /** A watch that is never used costs nothing. Resolves to null if it has ended before. */
+  #open(): Promise<WatchStream | null> {
+    const open = async (): Promise<WatchStream | null> => {
+      if (this.#hasEnded) return null;
+      addAbortListener(this.#options.signal, this.stop);
+      const start = await Promise.race([this.#options.start, this.#stopped]);
+      if (start === null || this.#hasEnded) return null;
+      this.#stream = this.#calls.client.watch({ ...this.#options.filter, from: start.from });
+      return this.#stream;
+    };
+    this.#opening ??= open();
+    return this.#opening;
+  }
+
+  async #waitUntilAccepted(): Promise<void> {
+    const { machine, timeoutMs } = this.#calls;
+    const stream = await this.#open();
+    if (stream === null) return;
+    const result = await machine.wait(stream.accepted(timeoutMs));
+    if (result.kind === "silence") throw this.#silenceError(result.nodes);
+    if (result.kind !== "accepted" && result.kind !== "closed") throw endError(result);
+  }
+
+  #silenceError(nodes: readonly NodeReport[]): BoatError {
+    return rejectionError({ reason: { kind: "unreachable" }, nodes }, this.#calls.hint);
+  }
+
+  async #toBatches(
+    revisions: readonly (readonly CursorChange[])[],
+  ): Promise<readonly ChangeBatch[]> {
+    const previous = await Promise.race([
+      this.#previous?.of(revisions.flat()) ?? null,
+      this.#stopped,
+    ]);
+    let at = 0;
+    return revisions.map((changes) => ({
+      revision: changes[0]!.revision,
+      changes: changes.map((change) => {
+        if (previous === null) return toChange(change);
+        const replaced = previous[at++];
+        if (replaced === undefined) throw compactedError(previousRevision(change.revision));
+        return { ...toChange(change), previous: toEntry(change.key, replaced) };
+      }),
+    }));
+  }
+
+  /** As the watch itself, this read waits while the cluster does not answer. */
+  async #readPatiently(operation: GetOperation): Promise<Reply> {
+    for (;;) {
+      try {
+        return (await this.#calls.read(operation, {})).reply;
+      } catch (error) {
+        if (!(error instanceof TimeoutError) || this.#hasEnded) throw error;
+      }
+    }
   }
 }
 
-async function currentRevision(calls: Calls, signal: AbortSignal | undefined): Promise<Revision> {
-  const options = signal === undefined ? {} : { signal };
-  const { reply } = await calls.read({ ...listAllKeys, limit: 1 }, options);
-  if (reply.kind === "listed") return reply.revision;
-  throw replyError(reply);
+/** Whether waiting cannot help: a node has rejected the key of the client, or belongs to another cluster, and none has answered. */
+const isNeverServed = (nodes: readonly NodeReport[]): boolean =>
+  nodes.some(({ reachability: { kind } }) => kind === "other-secret" || kind === "other-cluster") &&
+  nodes.every(({ reachability }) => reachability.kind !== "answered");
+
+/** The value is copied, because other watches can get the same one. */
+const toChange = ({ key, value, revision, cursor }: CursorChange): WatchedChange =>
+  value === null
+    ? { type: "delete", key: decodeKey(key), revision, cursor }
+    : { type: "put", ...entryOf({ key, revision, value: value.slice() }), cursor };
+
+const toEntry = (key: string, stored: StoredValue | null): Entry | null =>
+  stored === null ? null : entryOf({ key, revision: stored.revision, value: stored.value.slice() });
+
+const compactedError = (last: Revision, code = "compacted"): BoatError =>
+  new BoatError(`the changes after revision ${last} are not available any more`, {
+    code,
+    applied: "no",
+  });
+
+/** @internal */
+export function endError({ kind, next }: WatchEnded): BoatError {
+  if (kind !== "refused") return compactedError(previousRevision(next), kind);
+  const { watchersMax, filtersMax } = watcherLimits;
+  return new BoatError(
+    `every node that answers has reached its limit of ${filtersMax} watched keys and prefixes, or of ${watchersMax} subscriptions`,
+    { code: "too-many-watches", applied: "no" },
+  );
 }

@@ -15,20 +15,22 @@ import type {
   Request,
   RequestResult,
 } from "../client/request.ts";
+import type { Watch, WatchOptions } from "../client/watch.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
 import { EventLoop } from "./event-loop.ts";
 import { HostResolver } from "./resolve-host.ts";
 import { type Machine, openSecureSocket, type SecureSocket, thisMachine } from "./secure-socket.ts";
 import { randomId } from "./system.ts";
+import { WatchStream } from "./watch-stream.ts";
 
 /** What a client uses of the machine that it runs on. */
 export type ClientMachine = Machine & {
   /**
    * Wraps a promise that the caller awaits. The real machine returns `promise` unchanged. `testCluster` advances
-   * simulated time only while a wrapped promise is pending. A watch passes `nextChange`, the revision that it waits
-   * for; its promise advances simulated time only after the store has reached that revision.
+   * simulated time only while a wrapped promise is pending. A watch passes `nextChange`, which returns the revision that
+   * it waits for; its promise advances simulated time only after the store has reached that revision.
    */
-  readonly wait: <T>(promise: Promise<T>, nextChange?: Revision) => Promise<T>;
+  readonly wait: <T>(promise: Promise<T>, nextChange?: () => Revision) => Promise<T>;
 };
 
 export const realMachine: ClientMachine = { ...thisMachine, wait: (promise) => promise };
@@ -61,6 +63,7 @@ export class Client {
   readonly #loop: EventLoop;
   /** Callbacks by request handle. */
   readonly #waiting = new SequentialMap<OnResult>();
+  readonly #streams = new Map<Watch, WatchStream>();
   /** The value of `now` while results are delivered; otherwise null. */
   #frozenNow: Millis | null = null;
   #isClosed = false;
@@ -106,6 +109,29 @@ export class Client {
     });
   }
 
+  /** Begins a watch. Close the stream when it is no longer needed. */
+  watch(options: WatchOptions): WatchStream {
+    const { watches } = this.#core;
+    const watch = watches.add(options, this.now);
+    const stream = new WatchStream(watch, {
+      clock: this.clock,
+      report: () => this.report(),
+      drainEvents: () => {
+        this.#loop.schedule();
+        return watches.drainEvents(watch, this.now);
+      },
+      onClose: () => {
+        this.#streams.delete(watch);
+        watches.remove(watch);
+        this.#loop.schedule();
+      },
+    });
+    this.#streams.set(watch, stream);
+    if (this.#isClosed) stream.close();
+    this.#loop.schedule();
+    return stream;
+  }
+
   /** Completes all requests at once, as if their deadlines had passed. */
   timeOutAll(): void {
     this.#core.timeOutAll(this.now);
@@ -122,6 +148,11 @@ export class Client {
   }
 
   close(): void {
+    if (this.#isClosed) return;
+    for (const stream of this.#streams.values()) stream.close();
+    // Cancels the subscriptions.
+    if (this.#core.watches.subscriptionCount > 0)
+      this.#socket.send(this.#core.drainOutput().datagrams);
     this.#isClosed = true;
     this.#loop.stop();
     this.#socket.close();
@@ -135,13 +166,20 @@ export class Client {
     this.#core.tick(now);
     this.#deliverResults(this.#core.drainCompleted());
     if (this.#isClosed) return noDeadline;
+    // Before the acknowledgements are sent, so that they tell the room that is left afterwards.
+    this.#deliverUpdates();
     const { datagrams, completed, wakeAt } = this.#core.drainOutput();
     this.#socket.send(datagrams);
+    this.#deliverUpdates();
     if (completed.length > 0) {
       this.#deliverResults(completed);
       this.#loop.schedule();
     }
     return wakeAt;
+  }
+
+  #deliverUpdates(): void {
+    for (const watch of this.#core.watches.drainUpdated()) this.#streams.get(watch)?.onUpdate();
   }
 
   #deliverResults(completed: readonly CompletedRequest[]): void {
@@ -154,8 +192,7 @@ export class Client {
   }
 }
 
-/** The options that `ClientCore` and the other classes without I/O in client/ share. */
-export const coreOptions = (target: ClientTarget) => {
+const coreOptions = (target: ClientTarget) => {
   const { nodes, cluster, datagramBytesMax, namedNodes: addresses } = target;
   return {
     nodes,
@@ -169,7 +206,7 @@ export const coreOptions = (target: ClientTarget) => {
 };
 
 /** Opens a socket whose datagrams go to `core`. `onInput` is called after each of them. */
-export const openSocket = (
+const openSocket = (
   target: ClientTarget,
   core: Pick<ClientCore, "receive" | "onConnectionRefused" | "onOtherSecret">,
   onInput: () => void,

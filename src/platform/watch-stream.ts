@@ -1,23 +1,17 @@
 /**
- * WatchClient on a real socket. Events are delivered when the caller asks for them. The receive
- * window limits how many arrive before that.
+ * One watch of a `Client`, as promises. Events are delivered when the caller asks for them. The receive window limits how
+ * many arrive before that.
  */
 import type { Clock } from "../base/clock.ts";
-import { addMs, type Millis, millis, minTime, type Revision } from "../base/ids.ts";
+import { addMs, type Millis, millis, type Revision } from "../base/ids.ts";
 import type { NodeReport } from "../client/request.ts";
-import { WatchClient, type WatchClientOptions, type WatchEnded } from "../client/watch-client.ts";
+import type { Watch, WatchEnded } from "../client/watch.ts";
 import type { KeyVersion } from "../store/command.ts";
-import { type ClientTarget, coreOptions, machineOf, openSocket } from "./client.ts";
-import { EventLoop } from "./event-loop.ts";
-import type { SecureSocket } from "./secure-socket.ts";
 
-export type WatchOptions = Pick<WatchClientOptions, "prefix" | "from" | "requiresLeader">;
-
-export type WatchUpdate =
-  /** All changes before revision `next` since the last update. `events` may be empty. */
-  | { readonly kind: "events"; readonly events: readonly KeyVersion[]; readonly next: Revision }
+/** Why a watch has nothing to report. */
+export type WatchInterruption =
   | WatchEnded
-  /** No node has served the watch for the requested time. `hasAnswered`: a node has responded before. */
+  /** No node has served the watch for the requested time. `hasAnswered`: a node has accepted it before. */
   | {
       readonly kind: "silence";
       readonly nodes: readonly NodeReport[];
@@ -25,98 +19,108 @@ export type WatchUpdate =
     }
   | { readonly kind: "closed" };
 
+export type WatchUpdate =
+  /** All changes before revision `next` since the last update: whole revisions. `events` may be empty. */
+  | { readonly kind: "events"; readonly events: readonly KeyVersion[]; readonly next: Revision }
+  | WatchInterruption;
+
+/** What a stream needs of its client. */
+export type StreamHost = {
+  readonly clock: Clock;
+  readonly drainEvents: () => readonly KeyVersion[];
+  readonly report: () => readonly NodeReport[];
+  readonly onClose: () => void;
+};
+
 export class WatchStream {
-  readonly #clock: Clock;
-  readonly #core: WatchClient;
-  readonly #socket: SecureSocket;
-  readonly #loop: EventLoop;
+  readonly #watch: Watch;
+  readonly #host: StreamHost;
   /** `next` of the last update. */
   #deliveredNext: Revision;
-  /** When `next` last reported a silence. */
+  /** Each of these resolves its promise if it can. */
+  readonly #waiting = new Set<() => void>();
+  /** When a silence was last reported. */
   #reportedAt: Millis;
-  #waiting: { readonly resolve: (update: WatchUpdate) => void; silentMs: number } | null = null;
   #isClosed = false;
 
-  private constructor(core: WatchClient, socket: SecureSocket, from: Revision, clock: Clock) {
-    this.#clock = clock;
-    this.#loop = new EventLoop(clock, () => this.#turn());
-    this.#reportedAt = clock.now();
-    this.#core = core;
-    this.#socket = socket;
-    this.#deliveredNext = from;
+  constructor(watch: Watch, host: StreamHost) {
+    this.#watch = watch;
+    this.#host = host;
+    this.#reportedAt = host.clock.now();
+    this.#deliveredNext = watch.next;
   }
 
-  static async open(target: ClientTarget, watch: WatchOptions): Promise<WatchStream> {
-    const { clock } = machineOf(target);
-    const core = new WatchClient({ ...coreOptions(target), ...watch }, clock.now());
-    const socket = await openSocket(target, core, () => stream.#loop.schedule());
-    const stream = new WatchStream(core, socket, watch.from, clock);
-    stream.#loop.schedule();
-    return stream;
-  }
-
-  /** The first revision whose changes were not returned yet. */
+  /** The first revision whose changes have not arrived. */
   get nextRevision(): Revision {
-    return this.#deliveredNext;
+    return this.#watch.next;
+  }
+
+  /** Whether a node that is up to date serves the watch. */
+  get isConnected(): boolean {
+    return !this.#isClosed && this.#watch.isConnected(this.#host.clock.now());
   }
 
   /** Whether no node has served the watch for this time. */
   isSilentFor(ms: number): boolean {
-    return this.#clock.now() >= addMs(this.#core.servedAt, ms);
+    return this.#host.clock.now() >= addMs(this.#watch.servedAt, ms);
   }
 
-  /** Returns the next update as soon as there is one. Only one call at a time. */
+  /** Returns the next update as soon as there is one. */
   next(silentMs: number): Promise<WatchUpdate> {
-    return new Promise((resolve) => {
-      this.#waiting = { resolve, silentMs };
-      this.#deliver();
-      this.#loop.schedule();
+    return this.#waitFor(silentMs, () => {
+      const { next } = this.#watch;
+      if (next === this.#deliveredNext) return null;
+      this.#deliveredNext = next;
+      return { kind: "events", events: this.#host.drainEvents(), next };
     });
+  }
+
+  /** Resolves when a node has accepted the watch. Takes no events. */
+  accepted(silentMs: number): Promise<{ readonly kind: "accepted" } | WatchInterruption> {
+    return this.#waitFor(silentMs, () => (this.#watch.isAccepted ? { kind: "accepted" } : null));
   }
 
   close(): void {
     if (this.#isClosed) return;
-    this.#socket.send(this.#core.close(this.#clock.now()));
     this.#isClosed = true;
-    this.#loop.stop();
-    this.#socket.close();
-    this.#deliver();
+    this.#host.onClose();
+    this.onUpdate();
   }
 
-  #turn(): Millis {
-    this.#core.tick(this.#clock.now());
-    this.#deliver();
-    const { datagrams, wakeAt } = this.#core.drainOutput();
-    this.#socket.send(datagrams);
-    return this.#waiting === null
-      ? wakeAt
-      : minTime(wakeAt, this.#silentAt(this.#waiting.silentMs));
+  /** For the client: the watch has changed. */
+  onUpdate(): void {
+    for (const check of this.#waiting) check();
   }
 
-  #deliver(): void {
-    const waiting = this.#waiting;
-    const update = waiting === null ? null : this.#nextUpdate(waiting.silentMs);
-    if (waiting === null || update === null) return;
-    this.#waiting = null;
-    waiting.resolve(update);
+  #waitFor<T>(silentMs: number, take: () => T | null): Promise<T | WatchInterruption> {
+    return new Promise((resolve) => {
+      let cancelTimer = (): void => undefined;
+      const check = (): void => {
+        cancelTimer();
+        const result = take() ?? this.#interruption(silentMs);
+        if (result !== null) {
+          this.#waiting.delete(check);
+          resolve(result);
+        } else if (Number.isFinite(silentMs))
+          cancelTimer = this.#host.clock.scheduleAt(this.#silentAt(silentMs), check);
+      };
+      this.#waiting.add(check);
+      check();
+    });
   }
 
-  #nextUpdate(silentMs: number): WatchUpdate | null {
-    const core = this.#core;
-    if (core.next > this.#deliveredNext) {
-      this.#deliveredNext = core.next;
-      return { kind: "events", events: core.drainEvents(), next: core.next };
-    }
-    if (core.ended !== null) return core.ended;
+  #interruption(silentMs: number): WatchInterruption | null {
+    const { ended, isAccepted } = this.#watch;
+    if (ended !== null) return ended;
     if (this.#isClosed) return { kind: "closed" };
-    const now = this.#clock.now();
+    const now = this.#host.clock.now();
     if (now < this.#silentAt(silentMs)) return null;
     this.#reportedAt = now;
-    return { kind: "silence", nodes: core.reports(now), hasAnswered: core.current !== null };
+    return { kind: "silence", nodes: this.#host.report(), hasAnswered: isAccepted };
   }
 
   /** A silence is reported again only after the same time has passed once more. */
   #silentAt(silentMs: number): Millis {
-    return addMs(millis(Math.max(this.#core.servedAt, this.#reportedAt)), silentMs);
+    return addMs(millis(Math.max(this.#watch.servedAt, this.#reportedAt)), silentMs);
   }
 }

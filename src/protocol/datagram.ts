@@ -80,6 +80,7 @@ const codes = {
   "watch-cancel": 0x88,
   "activity-request": 0x8b,
   "activity-response": 0x8c,
+  "watch-filters": 0x8d,
   "client-chunk": 0x90,
   "client-chunk-ack": 0x91,
 } as const;

@@ -1,4 +1,4 @@
-/** Simulated clients: the real ClientCore and the real WatchClient on the simulated network. */
+/** A simulated client: the real ClientCore on the simulated network. */
 import type { Address } from "../base/address.ts";
 import { addMs, type Millis, type NodeId, type Revision } from "../base/ids.ts";
 import { type Random, seededRandom } from "../base/random.ts";
@@ -10,7 +10,13 @@ import type {
   RequestId,
   RequestResult,
 } from "../client/request.ts";
-import { WatchClient, type WatchEnded } from "../client/watch-client.ts";
+import {
+  type Watch,
+  type WatchEnded,
+  type WatchOptions,
+  watchWindowBytes,
+} from "../client/watch.ts";
+import type { Watches } from "../client/watches.ts";
 import type { DatagramToSend, ReceivedDatagram } from "../protocol/datagram.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
 import { SecureChannels } from "../protocol/secure-channels.ts";
@@ -72,13 +78,25 @@ export type SimRequestOptions = {
   readonly onResult?: SimRequest["onResult"];
 };
 
+export type SimWatchConsumer = {
+  /** Delay until the application reads events that have arrived. Default: it reads them at once. */
+  readonly readDelayMs?: number;
+  /** Called with all events since the last call, up to the revision before `next`. */
+  readonly onEvents: (events: readonly KeyVersion[], next: Revision) => void;
+  readonly onEnded: (ended: WatchEnded) => void;
+};
+
+export type SimWatch = { readonly close: () => void };
+
 export class SimClient {
   readonly address: Address;
   readonly #clock: SimClock;
   readonly #core: ClientCore;
   readonly #socket: SimSocket;
   readonly #pending = new Map<RequestHandle, SimRequest>();
+  readonly #consumers = new Map<Watch, SimWatchConsumer & { isReadScheduled: boolean }>();
   #cancelAlarm: () => void = () => {};
+  #isClosed = false;
 
   constructor(options: SimClientOptions) {
     const { clock, address, storeLimits } = options;
@@ -110,6 +128,24 @@ export class SimClient {
     return request;
   }
 
+  /** The callbacks are never called before this returns, or after `close`. */
+  watch(options: WatchOptions, consumer: SimWatchConsumer): SimWatch {
+    const { watches } = this.#core;
+    const watch = watches.add(options, this.#clock.now());
+    this.#consumers.set(watch, { ...consumer, isReadScheduled: false });
+    this.#flushSoon();
+    const close = (): void => {
+      this.#consumers.delete(watch);
+      watches.remove(watch);
+      this.#flushSoon();
+    };
+    return { close };
+  }
+
+  get watchCounters(): Watches["counters"] {
+    return this.#core.watches.counters;
+  }
+
   nodes(): readonly Address[] {
     return this.#core.report(this.#clock.now()).map(({ address }) => address);
   }
@@ -119,22 +155,58 @@ export class SimClient {
    * cannot be used afterwards.
    */
   close(): void {
+    this.#isClosed = true;
+    this.#consumers.clear();
     this.#core.timeOutAll(this.#clock.now());
     this.#complete(this.#core.drainOutput().completed);
     this.#cancelAlarm();
     this.#socket.close();
   }
 
-  #flush(): void {
-    const { datagrams, completed, wakeAt } = this.#core.drainOutput();
-    this.#socket.send(datagrams);
+  /** So the watches that begin in one event share a subscription, as those of a real client do. */
+  #flushSoon(): void {
+    if (!this.#isClosed) this.#wakeAt(this.#clock.now());
+  }
+
+  #wakeAt(time: Millis): void {
     this.#cancelAlarm();
-    this.#cancelAlarm = this.#clock.scheduleAt(wakeAt, () => {
+    this.#cancelAlarm = this.#clock.scheduleAt(time, () => {
       this.#core.tick(this.#clock.now());
       this.#flush();
     });
+  }
+
+  #flush(): void {
+    const { datagrams, completed, wakeAt } = this.#core.drainOutput();
+    this.#socket.send(datagrams);
+    this.#wakeAt(wakeAt);
     // Must come last: a callback may submit the next request.
     this.#complete(completed);
+    for (const watch of this.#core.watches.drainUpdated()) this.#onWatchUpdate(watch);
+  }
+
+  #onWatchUpdate(watch: Watch): void {
+    const consumer = this.#consumers.get(watch);
+    if (consumer === undefined) return;
+    const { readDelayMs = 0 } = consumer;
+    if (readDelayMs === 0 || watch.ended !== null) return this.#read(watch);
+    if (consumer.isReadScheduled) return;
+    consumer.isReadScheduled = true;
+    this.#clock.after(readDelayMs, () => {
+      consumer.isReadScheduled = false;
+      this.#read(watch);
+    });
+  }
+
+  #read(watch: Watch): void {
+    const hadLittleRoom = watch.room < watchWindowBytes / 2;
+    const events = this.#core.watches.drainEvents(watch, this.#clock.now());
+    if (hadLittleRoom) this.#flushSoon();
+    this.#consumers.get(watch)?.onEvents(events, watch.next);
+    const consumer = this.#consumers.get(watch);
+    if (watch.ended === null || consumer === undefined) return;
+    this.#consumers.delete(watch);
+    consumer.onEnded(watch.ended);
   }
 
   #complete(completed: readonly CompletedRequest[]): void {
@@ -146,82 +218,5 @@ export class SimClient {
       this.#pending.delete(handle);
       request.onResult(result);
     }
-  }
-}
-
-export type SimWatchOptions = {
-  readonly prefix: string;
-  readonly from: Revision;
-  /** Delay until the application reads events that have arrived; 0: it reads them at once. */
-  readonly readDelayMs: number;
-};
-
-export class SimWatcher {
-  /** Called with all events since the last call, up to the entry before `next`. */
-  onEvents: (events: readonly KeyVersion[], next: Revision) => void = () => {};
-  onEnded: (ended: WatchEnded) => void = () => {};
-  readonly address: Address;
-  readonly core: WatchClient;
-  readonly #clock: SimClock;
-  readonly #socket: SimSocket;
-  readonly #readDelayMs: number;
-  #isReadScheduled = false;
-  #cancelAlarm: () => void = () => {};
-  #isClosed = false;
-
-  constructor(options: SimClientOptions, { readDelayMs, ...watch }: SimWatchOptions) {
-    const { clock, address } = options;
-    this.#clock = clock;
-    this.address = address;
-    this.#readDelayMs = readDelayMs;
-    this.core = new WatchClient({ ...options, ...watch }, clock.now());
-    this.#socket = openSocket(options, address, (datagram) => {
-      this.core.receive(datagram, clock.now());
-      this.#scheduleRead();
-      this.#flush();
-    });
-    this.#flush();
-  }
-
-  nodes(): readonly Address[] {
-    return this.core.reports(this.#clock.now()).map(({ address }) => address);
-  }
-
-  /** Ends the process without notifying the server. */
-  close(): void {
-    this.#isClosed = true;
-    this.#cancelAlarm();
-    this.#socket.close();
-  }
-
-  #scheduleRead(): void {
-    if (this.#readDelayMs === 0) return this.#readEvents();
-    if (this.#isReadScheduled) return;
-    this.#isReadScheduled = true;
-    this.#clock.after(this.#readDelayMs, () => {
-      this.#isReadScheduled = false;
-      if (this.#isClosed) return;
-      this.#readEvents();
-      this.#flush();
-    });
-  }
-
-  #readEvents(): void {
-    this.onEvents(this.core.drainEvents(), this.core.next);
-  }
-
-  #flush(): void {
-    const { datagrams, wakeAt } = this.core.drainOutput();
-    this.#socket.send(datagrams);
-    this.#cancelAlarm();
-    const { ended } = this.core;
-    if (ended !== null) {
-      this.#readEvents();
-      return this.onEnded(ended);
-    }
-    this.#cancelAlarm = this.#clock.scheduleAt(wakeAt, () => {
-      this.core.tick(this.#clock.now());
-      this.#flush();
-    });
   }
 }

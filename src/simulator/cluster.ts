@@ -13,7 +13,7 @@ import type { EntryId } from "../raft/types.ts";
 import { installRepairedJournal } from "../storage/install-repaired.ts";
 import { SnapshotEncoder } from "../storage/snapshot.ts";
 import { storeLimits } from "../store/command.ts";
-import { SimClient, type SimClientOptions, SimWatcher, type SimWatchOptions } from "./client.ts";
+import { SimClient, type SimClientOptions } from "./client.ts";
 import { SimClock } from "./clock.ts";
 import { dropOneWay, SimNetwork } from "./network.ts";
 import { SimServer, type SimServerSettings } from "./server.ts";
@@ -168,10 +168,6 @@ export class SimCluster {
     return new SimClient(this.#newClientOptions());
   }
 
-  watcher(options: SimWatchOptions): SimWatcher {
-    return new SimWatcher(this.#newClientOptions(), options);
-  }
-
   /**
    * The nodes that a new client is given: the initial members and the present ones. With the initial ones alone, a client
    * that starts after all of them have left would find no node.
@@ -185,7 +181,7 @@ export class SimCluster {
     return ids;
   }
 
-  /** Options for a new client or watcher. It learns the addresses of later members. */
+  /** Options for a new client. It learns the addresses of later members. */
   #newClientOptions(): SimClientOptions {
     const address = { host: this.#host, port: firstClientPort + this.#clientCount };
     this.#clientCount += 1;

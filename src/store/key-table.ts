@@ -160,6 +160,8 @@ export class KeyTable {
   /** Approximate size of the history: the changes after `compactRevision`, with the versions that they replaced. */
   historyBytes = 0;
   limits: StoreLimits;
+  /** Called while the changes up to the revision can still be read. It must not change the table. */
+  beforeCompaction: ((revision: Revision) => void) | null = null;
   readonly #slabs = new SlabAllocator();
   /** The newest version of each key. */
   readonly #newest: HashIndex;
@@ -387,6 +389,7 @@ export class KeyTable {
   compact(revision: Revision): void {
     assert(revision <= this.#revision, "only revisions of the past are compacted");
     if (revision <= this.#compactRevision) return;
+    this.beforeCompaction?.(revision);
     this.#compactRevision = revision;
     for (; this.#firstChange < this.#changes.end; this.#firstChange++) {
       if (this.revisionAt(this.#firstChange) > revision) return;
@@ -434,15 +437,14 @@ export class KeyTable {
     return joinWords(low, this.#changes.get(position, columns.revisionHigh)) as Revision;
   }
 
-  /** Returns a view of the change, or null if its key has another prefix. */
-  changeAt(position: number, prefix: string): KeyVersion | null {
-    const record = this.#changes.get(position, columns.written);
-    const { bytes, from, to } = this.#keyRange(record);
-    if (to - from < prefix.length) return null;
-    for (let at = 0; at < prefix.length; at++) {
-      if (bytes[from + at] !== prefix.charCodeAt(at)) return null;
-    }
-    return this.#versionOf(record);
+  keyAt(position: number): string {
+    const { bytes, from, to } = this.#keyRange(this.#changes.get(position, columns.written));
+    return toBinaryString(bytes, from, to);
+  }
+
+  /** Returns a view of the change. */
+  changeAt(position: number): KeyVersion {
+    return this.#versionOf(this.#changes.get(position, columns.written));
   }
 
   #historyBytesOf(record: SlabPointer): number {

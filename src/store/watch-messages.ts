@@ -6,6 +6,7 @@ import { headerBytesMax } from "../protocol/messagepack.ts";
 import { transferLimits } from "../protocol/reliable-transfer.ts";
 import {
   array,
+  boolean,
   integer,
   nullable,
   oneOf,
@@ -29,6 +30,13 @@ export const watchRequestSchema = struct({
   prefix: key,
 });
 export type WatchRequest = ValueOf<typeof watchRequestSchema>;
+
+/** A request that also says which of the keys with its prefix the client needs. For one id, the client only removes filters. */
+export const watchFiltersSchema = struct({
+  request: watchRequestSchema,
+  filters: array(struct({ prefix: key, isExact: boolean }), Number.POSITIVE_INFINITY),
+});
+export type WatchFilters = ValueOf<typeof watchFiltersSchema>;
 
 export const watchCancelSchema = struct({ id: uint });
 

@@ -1,97 +1,63 @@
 /**
- * Sends every change below a prefix to each watcher, once and in order, starting at a given revision. Only changes of
- * committed and applied entries are sent. They are read from the store when the watcher's window allows it.
- * Unacknowledged events are sent again. A watcher that moves to another server tells it the next revision, so servers
- * exchange no state about watchers.
+ * Sends the changes of its keys to each watcher, once and in order, starting at a given revision. Only changes of
+ * committed and applied entries are sent. Unacknowledged events are sent again. A watcher that moves to another server
+ * tells it the next revision, so servers exchange no state about watchers.
  */
 
 import { type Address, formatAddress } from "../base/address.ts";
 import {
   addMs,
   type Millis,
-  maxRevision,
   millis,
   minTime,
-  nextRevision,
   noDeadline,
   noRevision,
   previousRevision,
-  type Revision,
 } from "../base/ids.ts";
-import type { Sexp } from "../base/sexpr.ts";
-import { tagged } from "../base/sexpr.ts";
+import { type Sexp, tagged } from "../base/sexpr.ts";
 import type { TransferMessage } from "../protocol/reliable-transfer.ts";
-import type { Counters } from "../replica/counters.ts";
 import type { MachineService, ServiceHost } from "../replica/machine-definition.ts";
 import type { KeyVersion } from "./command.ts";
+import type { KeyFilter } from "./key-filter.ts";
+import type { KeyTable } from "./key-table.ts";
 import type { Store } from "./store.ts";
 import {
+  type WatchEnd,
   type WatchRequest,
   watchCancelSchema,
   watchEndSchema,
   watchEventBytesMax,
   watchEventsSchema,
+  watchFiltersSchema,
   watchHeaderBytesMax,
   watchRequestSchema,
 } from "./watch-messages.ts";
+import { Watcher, watcherLimits } from "./watcher.ts";
+import { WatcherScans } from "./watcher-scans.ts";
 
-export const watcherLimits = {
-  /** Maximum number of watchers per server. Further ones are rejected as "busy". */
-  watchersMax: 1024,
-  /** Maximum size and number of unacknowledged batches per watcher. */
-  windowBytesMax: 256 << 10,
-  windowBatchesMax: 64,
-  /** Maximum size of a batch, except for a single event, and maximum number of changes that are read for it. */
-  batchBytesMax: 8 << 10,
-  batchChangesMax: 128,
-  /** Limits per turn for all watchers together: changes read, bytes sent and batches. */
-  changesPerTurn: 512,
-  bytesPerTurn: 64 << 10,
-  batchesPerTurn: 32,
-  /**
-   * After a turn that reached a limit, watchers wait for this many times its duration. So watchers that are far behind
-   * leave three quarters of the time to requests and heartbeats, on a slow machine too.
-   */
-  pauseTurns: 3,
-  pauseMsMax: 50,
-  /** A watcher that sends nothing for this long is removed. */
-  expiryMs: 15_000,
-  /** Initial and maximum timeout for a batch without an acknowledgement. Doubles with each retry. */
-  resendMsMin: 200,
-  resendMsMax: 2_000,
-  /** Timeout for a batch that is sent in chunks: slightly longer than that of the transfer. */
-  chunkedResendMs: 12_000,
-  /** While there are watchers, the staleness of the store is updated at this interval. */
-  ageRefreshMs: 400,
-  /** Interval of progress messages while there are no events. */
-  progressMs: 500,
-} as const;
-
-type Batch = { readonly events: readonly KeyVersion[]; readonly bytes: number };
+/** `count`: revisions of the watcher's queue. `isFull`: the batch ended at its own limit, not at that of the watcher. */
+type Batch = { events: KeyVersion[]; bytes: number; count: number; isFull: boolean };
 
 type Host = ServiceHost<{ readonly store: Store }>;
 
 export class WatcherGroup implements MachineService {
-  readonly #now: () => Millis;
-  readonly #machine: Host["machine"];
-  readonly #ageMs: (now: Millis) => number | null;
-  readonly #transport: Host["transport"];
-  readonly #counters: Counters;
-  /** The watcher that is served next comes first. */
+  readonly #host: Host;
   readonly #watchers = new Map<string, Watcher>();
-  /** What all watchers together have cost in this turn. */
+  /** null while there is no watcher. */
+  #scans: WatcherScans | null = null;
+  /** The watchers that may have something to send. The one that waits longest comes first: a client changes to another server if it hears nothing. */
+  readonly #due = new Set<Watcher>();
+  /** What the batches have cost in this turn. */
   #used = { changes: 0, bytes: 0, batches: 0 };
-  /** Start of the last turn, if it reached a limit. */
+  /** Start of the last turn, if it left work undone. */
   #limitReachedAt: Millis | null = null;
   /** Watchers are not served before this time. */
   #resumeAt: Millis = millis(0);
+  #checkedAt: Millis = millis(0);
+  #checkAt: Millis = millis(0);
 
-  constructor(options: Host) {
-    this.#now = options.now;
-    this.#machine = options.machine;
-    this.#ageMs = options.ageMs;
-    this.#transport = options.transport;
-    this.#counters = options.counters;
+  constructor(host: Host) {
+    this.#host = host;
   }
 
   /** Watchers are told the staleness of the store. */
@@ -100,8 +66,15 @@ export class WatcherGroup implements MachineService {
   }
 
   describe(): readonly Sexp[] {
-    const first = this.#machine().store.keys.firstKnownRevision;
-    return [tagged("watches", tagged("watchers", this.#watchers.size), tagged("first", first))];
+    return [
+      tagged(
+        "watches",
+        tagged("watchers", this.#watchers.size),
+        tagged("first", this.#table.firstKnownRevision),
+        tagged("filters", this.#scans?.filterCount ?? 0),
+        tagged("kept-bytes", this.#scans?.keptBytes ?? 0),
+      ),
+    ];
   }
 
   onMessage(
@@ -112,49 +85,108 @@ export class WatcherGroup implements MachineService {
     if (kind === "watch-request") {
       const request = watchRequestSchema.decode(body);
       if (request === null) return "malformed";
-      this.#onRequest(now, from, request);
-      return null;
-    }
-    if (kind !== "watch-cancel") return "not-for-servers";
-    const cancel = watchCancelSchema.decode(body);
-    if (cancel === null) return "malformed";
-    this.#watchers.delete(watcherKey(from, cancel.id));
+      this.#onRequest(now, from, request, null);
+    } else if (kind === "watch-filters") {
+      const message = watchFiltersSchema.decode(body);
+      if (message === null) return "malformed";
+      this.#onRequest(now, from, message.request, message.filters);
+    } else if (kind === "watch-cancel") {
+      const cancel = watchCancelSchema.decode(body);
+      if (cancel === null) return "malformed";
+      const watcher = this.#watchers.get(watcherKey(from, cancel.id));
+      if (watcher !== undefined) this.#remove(watcher);
+    } else return "not-for-servers";
     return null;
   }
 
-  #onRequest(now: Millis, from: Address, request: WatchRequest): void {
-    const key = watcherKey(from, request.id);
-    const existing = this.#watchers.get(key);
-    if (existing !== undefined && existing.prefix === request.prefix)
-      return existing.onRequest(request, now);
-    if (existing === undefined && this.#watchers.size >= watcherLimits.watchersMax) {
-      this.#counters.add("watchers-refused");
-      return this.#end(from, request.id, { reason: "busy", firstAvailable: noRevision });
-    }
-    this.#counters.add("watchers");
-    this.#watchers.set(key, new Watcher(from, request, now));
-  }
-
-  /**
-   * Sends the due events, as far as the windows of the watchers and the limits of this turn allow. Each watcher gets one
-   * batch at a time, and the one that waits longest comes first: a client changes to another server if it hears nothing.
-   */
+  /** Sends the due events, as far as the windows of the watchers and the limits of this turn allow. */
   serve(now: Millis): void {
-    if (this.#watchers.size === 0) return;
+    const scans = this.#scans;
+    if (scans === null) return;
+    scans.follow(this.#table);
     if (this.#limitReachedAt !== null) {
       const pauseMs = watcherLimits.pauseTurns * (now - this.#limitReachedAt);
       this.#resumeAt = addMs(now, Math.min(pauseMs, watcherLimits.pauseMsMax));
       this.#limitReachedAt = null;
     }
     if (now < this.#resumeAt) return;
+    if (now >= this.#checkAt) this.#checkAll(now, scans);
+    const hasScanLeft = scans.advance();
     this.#used = { changes: 0, bytes: 0, batches: 0 };
-    let waiting = [...this.#watchers];
-    while (waiting.length > 0 && !this.#isLimitReached()) {
-      waiting = waiting.filter(
-        ([key, watcher]) => !this.#isLimitReached() && this.#serveWatcher(now, key, watcher),
-      );
+    // A watcher that is added again is visited again, after the others.
+    for (const watcher of this.#due) {
+      if (this.#isLimitReached()) break;
+      this.#due.delete(watcher);
+      if (this.#serveWatcher(now, scans, watcher)) this.#due.add(watcher);
     }
-    if (this.#isLimitReached()) this.#limitReachedAt = now;
+    if (hasScanLeft || this.#due.size > 0) this.#limitReachedAt = now;
+  }
+
+  nextDeadline(): Millis {
+    if (this.#scans === null) return noDeadline;
+    const now = this.#host.now();
+    // The next turn begins at once, which shows how long this one took.
+    if (this.#limitReachedAt !== null) return now;
+    return this.#resumeAt > now ? this.#resumeAt : this.#checkAt;
+  }
+
+  get #table(): KeyTable {
+    return this.#host.machine().store.keys;
+  }
+
+  /** `filters` null: a new watcher gets all keys with the prefix, and an existing one keeps its filters. */
+  #onRequest(
+    now: Millis,
+    from: Address,
+    request: WatchRequest,
+    filters: readonly KeyFilter[] | null,
+  ): void {
+    const { id, prefix } = request;
+    const existing = this.#watchers.get(watcherKey(from, id));
+    if (existing !== undefined && existing.prefix !== prefix) this.#remove(existing);
+    const isNew = existing?.prefix !== prefix;
+    const watcher = isNew ? new Watcher(from, request, now) : existing;
+    const wanted = filters ?? (isNew ? [{ prefix, isExact: false }] : watcher.filters);
+    const filterCount = (this.#scans?.filterCount ?? 0) - watcher.filters.length + wanted.length;
+    const isFull = isNew && this.#watchers.size >= watcherLimits.watchersMax;
+    if (isFull || filterCount > watcherLimits.filtersMax) return this.#end(watcher, "busy");
+    if (isNew && request.next < this.#table.firstKnownRevision)
+      return this.#end(watcher, "compacted");
+    this.#scans ??= new WatcherScans(this.#table, (due) => this.#due.add(due));
+    const scans = this.#scans;
+    scans.follow(this.#table);
+    if (wanted !== watcher.filters) scans.setFilters(watcher, wanted);
+    if (isNew) {
+      this.#host.counters.add("watchers");
+      this.#watchers.set(watcherKey(from, id), watcher);
+      scans.add(watcher);
+    } else {
+      watcher.onRequest(request, now);
+      scans.onAcknowledged(watcher);
+      this.#checkBy(watcher.resendAt);
+    }
+    this.#due.add(watcher);
+  }
+
+  #checkAll(now: Millis, scans: WatcherScans): void {
+    const { counters } = this.#host;
+    this.#checkedAt = now;
+    this.#checkAt = addMs(now, watcherLimits.checkMsMax);
+    for (const watcher of this.#watchers.values()) {
+      if (watcher.isExpired(now)) {
+        counters.add("watchers-expired");
+        this.#remove(watcher);
+      } else if (watcher.resendOverdue(now)) {
+        counters.add("watch-resends");
+        this.#due.add(watcher);
+      } else this.#checkBy(watcher.resendAt);
+    }
+    scans.release(this.#watchers.values());
+  }
+
+  #checkBy(time: Millis): void {
+    const earliest = addMs(this.#checkedAt, watcherLimits.checkMsMin);
+    this.#checkAt = minTime(this.#checkAt, millis(Math.max(time, earliest)));
   }
 
   #isLimitReached(): boolean {
@@ -163,244 +195,73 @@ export class WatcherGroup implements MachineService {
     return changes >= changesPerTurn || bytes >= bytesPerTurn || batches >= batchesPerTurn;
   }
 
-  nextDeadline(): Millis {
-    if (this.#watchers.size === 0) return noDeadline;
-    // The next turn begins at once, which shows how long this one took.
-    if (this.#limitReachedAt !== null) return this.#now();
-    if (this.#resumeAt > this.#now()) return this.#resumeAt;
-    let next = noDeadline;
-    for (const watcher of this.#watchers.values()) next = minTime(next, watcher.nextDeadline());
-    return next;
-  }
-
   /** Sends at most one batch. Returns whether more can be sent now. */
-  #serveWatcher(now: Millis, key: string, watcher: Watcher): boolean {
-    if (watcher.isExpired(now)) {
-      this.#counters.add("watchers-expired");
-      this.#watchers.delete(key);
+  #serveWatcher(now: Millis, scans: WatcherScans, watcher: Watcher): boolean {
+    if (scans.hasLostChanges(watcher)) {
+      this.#end(watcher, "compacted");
       return false;
     }
-    if (watcher.resendOverdue(now)) this.#counters.add("watch-resends");
-    const first = this.#machine().store.keys.firstKnownRevision;
-    if (watcher.nextToRead < first) {
-      this.#counters.add("watches-compacted");
-      this.#end(watcher.address, watcher.id, { reason: "compacted", firstAvailable: first });
-      this.#watchers.delete(key);
-      return false;
-    }
-    const { batch, isFull } = this.#readBatch(watcher);
-    const isDue = batch.events.length > 0 || watcher.isProgressDue(now);
-    if (isDue && !this.#sendBatch(now, watcher, batch)) return false;
-    if (isDue || isFull) {
-      this.#watchers.delete(key);
-      this.#watchers.set(key, watcher);
-    }
+    const { events, bytes, count, isFull } = this.#readBatch(scans, watcher);
+    if (count === 0 && !watcher.isResponseDue) return false;
+    const { transport, counters, ageMs } = this.#host;
+    const lastRevision = previousRevision(watcher.unsent(count) ?? scans.nextToScan(watcher));
+    const body = watchEventsSchema.encode({
+      id: watcher.id,
+      from: watcher.nextToSend,
+      to: lastRevision,
+      events,
+      current: this.#table.revision,
+      ageMs: ageMs(now),
+    });
+    const sentAs = transport.sendToClient(watcher.address, "watch-events", body);
+    this.#used.batches += 1;
+    this.#used.bytes += body.length;
+    // Too many chunked transfers are in flight. The watcher's next request is the occasion for another attempt.
+    if (sentAs === "refused") return false;
+    if (sentAs === "chunks") counters.add("watch-batches-chunked");
+    watcher.onSent({ lastRevision, bytes, sentAs }, count, now);
+    this.#checkBy(watcher.resendAt);
     return isFull;
   }
 
-  /** Reads the changes from the watcher's position. `isFull`: the batch ended at its own limit, not at that of the watcher. */
-  #readBatch(watcher: Watcher): { readonly batch: Batch; readonly isFull: boolean } {
-    const { keys } = this.#machine().store;
-    const { batchBytesMax, batchChangesMax } = watcherLimits;
-    const datagramBytesMax = this.#transport.bodyBytesMax - watchHeaderBytesMax;
-    const bytesMax = Math.min(batchBytesMax, datagramBytesMax);
-    const first = keys.findChange(previousRevision(watcher.nextToRead));
-    let position = first;
-    const events: KeyVersion[] = [];
-    let bytes = 0;
-    while (watcher.nextToRead <= keys.revision && watcher.sendWindowBytes() - bytes > 0) {
-      if (position === keys.changesEnd) {
-        watcher.nextToRead = nextRevision(keys.revision);
-        break;
-      }
-      if (position >= first + batchChangesMax || this.#isLimitReached())
-        return { batch: { events, bytes }, isFull: true };
-      const revision = keys.revisionAt(position);
-      const found: KeyVersion[] = [];
-      let next = position;
-      for (; next < keys.changesEnd && keys.revisionAt(next) === revision; next++) {
-        const change = keys.changeAt(next, watcher.prefix);
-        if (change !== null) found.push(change);
-      }
-      const foundBytes = found.reduce((sum, event) => sum + watchEventBytesMax(event), 0);
-      if (events.length > 0 && bytes + foundBytes > bytesMax)
-        return { batch: { events, bytes }, isFull: true };
+  #readBatch(scans: WatcherScans, watcher: Watcher): Batch {
+    const datagramBytesMax = this.#host.transport.bodyBytesMax - watchHeaderBytesMax;
+    const bytesMax = Math.min(watcherLimits.batchBytesMax, datagramBytesMax);
+    const batch: Batch = { events: [], bytes: 0, count: 0, isFull: false };
+    const onRead = (): void => void this.#used.changes++;
+    for (; batch.bytes < watcher.sendWindowBytes(); batch.count++) {
+      const revision = watcher.unsent(batch.count);
+      if (revision === undefined) break;
+      if (this.#isLimitReached()) return { ...batch, isFull: true };
+      const changes = scans.changesFor(watcher, revision, onRead);
+      const bytes = changes.reduce((sum, change) => sum + watchEventBytesMax(change), 0);
+      if (batch.count > 0 && batch.bytes + bytes > bytesMax) return { ...batch, isFull: true };
       // Events that do not fit a datagram are sent in chunks, alone.
-      if (foundBytes > datagramBytesMax && !watcher.isWindowEmpty) break;
-      events.push(...found);
-      bytes += foundBytes;
-      this.#used.changes += next - position;
-      position = next;
-      watcher.nextToRead = nextRevision(revision);
+      if (bytes > datagramBytesMax && !watcher.isWindowEmpty) break;
+      batch.events.push(...changes);
+      batch.bytes += bytes;
     }
-    return { batch: { events, bytes }, isFull: false };
+    return batch;
   }
 
-  #sendBatch(now: Millis, watcher: Watcher, { events, bytes }: Batch): boolean {
-    const { address, id, nextToSend, nextToRead } = watcher;
-    const upTo = previousRevision(nextToRead);
-    const body = watchEventsSchema.encode({
-      id,
-      from: nextToSend,
-      to: upTo,
-      events,
-      current: this.#machine().store.keys.revision,
-      ageMs: this.#ageMs(now),
-    });
-    const result = this.#transport.sendToClient(address, "watch-events", body);
-    this.#used.batches += 1;
-    this.#used.bytes += body.length;
-    if (result === "refused") {
-      // Too many chunked transfers are in flight. Read the changes again later.
-      watcher.nextToRead = nextToSend;
-      return false;
-    }
-    if (result === "chunks") this.#counters.add("watch-batches-chunked");
-    watcher.onSent(upTo, bytes, result, now);
-    return true;
+  #end(watcher: Watcher, reason: WatchEnd["reason"]): void {
+    const { counters, transport } = this.#host;
+    counters.add(reason === "busy" ? "watchers-refused" : "watches-compacted");
+    const firstAvailable = reason === "busy" ? noRevision : this.#table.firstKnownRevision;
+    const body = watchEndSchema.encode({ id: watcher.id, reason, firstAvailable });
+    transport.sendToClient(watcher.address, "watch-end", body);
+    this.#remove(watcher);
   }
 
-  #end(
-    to: Address,
-    id: number,
-    reason: { readonly reason: "compacted" | "busy"; readonly firstAvailable: Revision },
-  ): void {
-    this.#transport.sendToClient(to, "watch-end", watchEndSchema.encode({ id, ...reason }));
+  #remove(watcher: Watcher): void {
+    this.#watchers.delete(watcherKey(watcher.address, watcher.id));
+    this.#due.delete(watcher);
+    this.#scans?.remove(watcher);
+    if (this.#watchers.size > 0) return;
+    this.#scans?.release([]);
+    this.#scans = null;
+    this.#limitReachedAt = null;
   }
 }
 
 const watcherKey = (from: Address, id: number): string => `${formatAddress(from)} ${id}`;
-
-/** An unacknowledged batch. */
-type InflightBatch = {
-  readonly lastRevision: Revision;
-  readonly bytes: number;
-  readonly sentAs: "datagram" | "chunks";
-  readonly dueAt: Millis;
-};
-
-/**
- * The state of one client that watches a prefix: which revisions were sent to it, and which it has acknowledged. Events
- * are not buffered but read from the store each time, so a slow watcher costs no memory.
- *
- *     firstUnacked   nextToSend             nextToRead        current
- *     | in flight    | no matching events   | not read yet    |
- */
-class Watcher {
-  readonly address: Address;
-  readonly id: number;
-  readonly prefix: string;
-  /** First revision of the next batch. */
-  nextToSend: Revision;
-  /** The changes at this revision and later ones were not read yet. */
-  nextToRead: Revision;
-  /** Whether the watcher waits for a response, even without events. */
-  isResponseDue = true;
-  #firstUnacked: Revision;
-  #receiveWindow: number;
-  #inflight: InflightBatch[] = [];
-  #inflightBytes = 0;
-  #resendMs: number = watcherLimits.resendMsMin;
-  #lastRequestAt: Millis;
-  #lastSentAt: Millis;
-
-  constructor(address: Address, request: WatchRequest, now: Millis) {
-    this.address = address;
-    this.id = request.id;
-    this.prefix = request.prefix;
-    this.#firstUnacked = request.next;
-    this.nextToSend = request.next;
-    this.nextToRead = request.next;
-    this.#receiveWindow = request.receiveWindow;
-    this.#lastRequestAt = now;
-    this.#lastSentAt = now;
-  }
-
-  /** The watcher has received everything before `next`, from this server or another one. */
-  onRequest(request: WatchRequest, now: Millis): void {
-    const { next, receiveWindow } = request;
-    this.#lastRequestAt = now;
-    if (next < this.#firstUnacked) return;
-    this.#receiveWindow = receiveWindow;
-    if (next === this.#firstUnacked) this.#onNoProgress();
-    else this.#resendMs = watcherLimits.resendMsMin;
-    this.#firstUnacked = next;
-    while (this.#inflight.length > 0 && this.#inflight[0]!.lastRevision < next) {
-      this.#inflightBytes -= this.#inflight.shift()!.bytes;
-    }
-    this.nextToSend = maxRevision(this.nextToSend, next);
-    this.nextToRead = maxRevision(this.nextToRead, next);
-  }
-
-  /**
-   * The watcher sent the same position again. If no batch is in flight, the last response was lost: send again from
-   * the acknowledged position.
-   */
-  #onNoProgress(): void {
-    this.isResponseDue = true;
-    if (this.#inflight.length > 0) return;
-    this.nextToSend = this.#firstUnacked;
-    this.nextToRead = this.#firstUnacked;
-  }
-
-  isExpired(now: Millis): boolean {
-    return now >= addMs(this.#lastRequestAt, watcherLimits.expiryMs);
-  }
-
-  /** If the oldest batch has timed out, resets the position to the first unacknowledged revision and returns true. */
-  resendOverdue(now: Millis): boolean {
-    const oldest = this.#inflight[0];
-    if (oldest === undefined || now < oldest.dueAt) return false;
-    this.#inflight = [];
-    this.#inflightBytes = 0;
-    this.nextToSend = this.#firstUnacked;
-    this.nextToRead = this.#firstUnacked;
-    this.#resendMs = Math.min(2 * this.#resendMs, watcherLimits.resendMsMax);
-    return true;
-  }
-
-  /** Number of event bytes that may be sent now. One batch may exceed it if nothing else is in flight. */
-  sendWindowBytes(): number {
-    if (this.#inflight.length >= watcherLimits.windowBatchesMax) return 0;
-    // A datagram would overtake the chunks, and the client would see a gap.
-    if (this.#inflight.at(-1)?.sentAs === "chunks") return 0;
-    return Math.min(watcherLimits.windowBytesMax, this.#receiveWindow) - this.#inflightBytes;
-  }
-
-  get isWindowEmpty(): boolean {
-    return this.#inflight.length === 0;
-  }
-
-  /** A batch up to `lastRevision` was sent. Without events (`bytes` is 0), it only reports progress. */
-  onSent(lastRevision: Revision, bytes: number, sentAs: "datagram" | "chunks", now: Millis): void {
-    const resendMs = sentAs === "chunks" ? watcherLimits.chunkedResendMs : this.#resendMs;
-    if (bytes > 0) {
-      this.#inflight.push({ lastRevision, bytes, sentAs, dueAt: addMs(now, resendMs) });
-      this.#inflightBytes += bytes;
-    }
-    this.nextToSend = nextRevision(lastRevision);
-    this.#lastSentAt = now;
-    this.isResponseDue = false;
-  }
-
-  /** Whether to send a batch even if it has no events. */
-  isProgressDue(now: Millis): boolean {
-    if (this.isResponseDue) return true;
-    const hasProgress = this.nextToRead > this.nextToSend;
-    return hasProgress && now >= addMs(this.#lastSentAt, watcherLimits.progressMs);
-  }
-
-  /** Time of the next action if no input arrives before. */
-  nextDeadline(): Millis {
-    const resendAt = this.#inflight[0]?.dueAt ?? noDeadline;
-    const progressAt =
-      this.nextToRead > this.nextToSend
-        ? addMs(this.#lastSentAt, watcherLimits.progressMs)
-        : noDeadline;
-    return Math.min(
-      resendAt,
-      progressAt,
-      addMs(this.#lastRequestAt, watcherLimits.expiryMs),
-    ) as Millis;
-  }
-}

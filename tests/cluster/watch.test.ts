@@ -8,8 +8,8 @@ import { afterAll, beforeAll, expect, test } from "bun:test";
 import { decodeUtf8, encodeUtf8 } from "../../src/base/bytes.ts";
 import { nodeId, type Revision, revision as toRevision } from "../../src/base/ids.ts";
 import type { RequestId } from "../../src/client/request.ts";
-import type { Client } from "../../src/platform/client.ts";
-import { WatchStream } from "../../src/platform/watch-stream.ts";
+import { Client } from "../../src/platform/client.ts";
+import type { WatchStream } from "../../src/platform/watch-stream.ts";
 import { putOperation } from "../../src/store/command.ts";
 import {
   buildExecutable,
@@ -87,7 +87,12 @@ test(`watches get each of ${writes} writes once and in order, while the leader i
     keys: cluster.keys,
     datagramBytesMax,
   };
-  const stream = await WatchStream.open(target, { prefix: keyOf("w-"), from: toRevision(1) });
+  const watching = await Client.open(target);
+  const stream = watching.watch({
+    reportsProgress: true,
+    prefix: keyOf("w-"),
+    from: toRevision(1),
+  });
   const changes: Change[] = [];
   const collecting = collect(stream, changes);
   const args = ["client", "watch", "w-", "--from", "1", "--json", "--count", `${writes}`];
@@ -116,7 +121,7 @@ test(`watches get each of ${writes} writes once and in order, while the leader i
     () => (changes.length >= writes ? "yes" : null),
     30_000,
   );
-  stream.close();
+  watching.close();
   await collecting;
   client.close();
 

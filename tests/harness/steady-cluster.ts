@@ -89,11 +89,12 @@ export class SteadyCluster {
   /** Watches all keys from now on. */
   watch(): { readonly events: number; readonly close: () => void } {
     const from = must(this.leader.replica, "the leader runs").machine.store.keys.revision;
-    const watcher = this.cluster.watcher({ prefix: "", from, readDelayMs: 0 });
+    const watcher = this.cluster.client();
     let events = 0;
-    watcher.onEvents = (added) => {
+    const onEvents = (added: readonly unknown[]) => {
       events += added.length;
     };
+    watcher.watch({ prefix: "", from }, { onEvents, onEnded: () => {} });
     this.cluster.clock.advance(200);
     return {
       get events() {

@@ -3,8 +3,8 @@
  * little earlier and for clients that are slow for a moment.
  */
 import { nextRevision, type Revision } from "../../base/ids.ts";
-import type { ClientTarget } from "../../platform/client.ts";
-import { WatchStream } from "../../platform/watch-stream.ts";
+import type { Client } from "../../platform/client.ts";
+import type { WatchStream } from "../../platform/watch-stream.ts";
 import type { KeyVersion } from "../../store/command.ts";
 
 const limits = {
@@ -31,7 +31,7 @@ export type Change = {
 export type Changes = { readonly changes: readonly Change[]; readonly next: Revision };
 
 export class ChangeFeed {
-  readonly #target: ClientTarget;
+  readonly #client: Pick<Client, "watch">;
   #stream: WatchStream | null = null;
   /** null: the feed does not run. */
   #known: { readonly first: Revision; readonly next: Revision } | null = null;
@@ -44,8 +44,8 @@ export class ChangeFeed {
   #users = 0;
   #stopTimer: ReturnType<typeof setTimeout> | undefined;
 
-  constructor(target: ClientTarget) {
-    this.#target = target;
+  constructor(client: Pick<Client, "watch">) {
+    this.#client = client;
   }
 
   /** Whether no node with a recent state has responded for some time. */
@@ -105,10 +105,7 @@ export class ChangeFeed {
     while (next !== null) {
       this.#known = { first: next, next };
       this.wake();
-      const watch = { prefix: "", from: next, requiresLeader: true };
-      // Without a socket, the watches try it themselves, and report the error.
-      const stream = await WatchStream.open(this.#target, watch).catch(() => null);
-      if (stream === null) break;
+      const stream = this.#client.watch({ prefix: "", from: next, requiresLeader: true });
       this.#stream = stream;
       next = await this.#read(stream);
       stream.close();

@@ -86,7 +86,7 @@ export class EtcdServer {
     const observe = () => options.observe(members.known);
     const control = (action: ControlAction) => options.control(action, members.known);
     const store = new EtcdStore(client, target.cluster);
-    const services = { store, target, observe, control, feed: new ChangeFeed(target) };
+    const services = { store, client, target, observe, control, feed: new ChangeFeed(client) };
     const server = new EtcdServer(services, client, options);
     server.#server.once("close", () => members.close());
     await new Promise<void>((resolve, reject) => {

@@ -7,8 +7,8 @@ import {
   type Revision,
   revision as toRevision,
 } from "../../base/ids.ts";
-import type { ClientTarget } from "../../platform/client.ts";
-import { WatchStream } from "../../platform/watch-stream.ts";
+import type { Client } from "../../platform/client.ts";
+import type { WatchStream } from "../../platform/watch-stream.ts";
 import type { KeyRange, KeyVersion } from "../../store/command.ts";
 import { isInRange } from "../../store/keyspace.ts";
 import { type Change, type ChangeFeed, type Changes, silentMs } from "./change-feed.ts";
@@ -46,7 +46,7 @@ export type ResponseWriter<Response> = {
 
 export type WatchSource = {
   readonly store: EtcdStore;
-  readonly target: ClientTarget;
+  readonly client: Pick<Client, "watch">;
   readonly feed: ChangeFeed;
 };
 
@@ -285,9 +285,14 @@ class Watch {
   /** Reads older changes from a node, until the feed has the following ones. */
   async #readOlder(): Promise<void> {
     const prefix = commonPrefix(this.#range);
-    const { target, feed } = this.#source;
+    const { client, feed } = this.#source;
     const { requiresLeader } = this.#options;
-    const stream = await WatchStream.open(target, { prefix, from: this.#next, requiresLeader });
+    const stream = client.watch({
+      prefix,
+      from: this.#next,
+      requiresLeader,
+      reportsProgress: true,
+    });
     this.#stream = stream;
     try {
       while (!this.#isClosed && feed.since(this.#next) === null) {
@@ -297,6 +302,7 @@ class Watch {
         if (update.kind === "compacted")
           return await this.#endAsCompacted(previousRevision(update.first));
         if (update.kind === "replaced") throw etcdError("noLeader");
+        if (update.kind === "refused") throw etcdError("tooManyRequests");
         if (update.kind !== "events") continue;
         const changes = update.events.map((version) => ({ version, previous: undefined }));
         await this.#send({ changes, next: update.next });

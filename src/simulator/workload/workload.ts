@@ -14,7 +14,7 @@ import type { RequestResult } from "../../client/request.ts";
 import { getOperation, type Operation, putOperation } from "../../store/command.ts";
 import { Violation } from "../checkers/invariants.ts";
 import type { RequestRecord } from "../checkers/oracle.ts";
-import type { SimClient, SimWatcher } from "../client.ts";
+import type { SimClient } from "../client.ts";
 import { exponential, pick } from "../distributions.ts";
 import type { SimulationPlan } from "../plan.ts";
 import type { StoreWorld } from "../store-world.ts";
@@ -101,7 +101,7 @@ export class Workload implements SimulatedClients {
     );
   }
 
-  #allClients(): readonly (SimClient | SimWatcher)[] {
+  #allClients(): readonly SimClient[] {
     const clients = this.#clients.map(({ simClient }) => simClient);
     return [...clients, ...this.watches.clients(), ...this.#locks.clients()];
   }

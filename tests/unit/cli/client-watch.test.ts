@@ -2,7 +2,8 @@
 
 import { expect, test } from "bun:test";
 import { revision as toRevision } from "../../../src/base/ids.ts";
-import type { WatchOptions, WatchUpdate } from "../../../src/platform/watch-stream.ts";
+import type { WatchOptions } from "../../../src/client/watch.ts";
+import type { WatchUpdate } from "../../../src/platform/watch-stream.ts";
 import { keyVersion } from "../../harness/key-versions.ts";
 import { client, FakeCluster, watchOf } from "./client-support.ts";
 
@@ -30,7 +31,7 @@ test("prints one change per line, and how to continue", async () => {
   const result = await client(["watch", "x", "--from", "2"], setting);
   expect(result.stdout).toBe("3  put a = 1\n5  put b = 2\n9  del a\n");
   expect(result.stderr).toContain("to continue: --from 10");
-  expect(opened).toEqual([{ prefix: "x", from: toRevision(2) }]);
+  expect(opened).toMatchObject([{ prefix: "x", from: toRevision(2) }]);
   expect(result.exit).toBe(0);
 });
 
@@ -42,16 +43,16 @@ test("prints one JSON object per line, and the revision to continue from at the 
       .split("\n")
       .map((line) => JSON.parse(line)),
   ).toEqual([
-    { revision: 3, kind: "put", key: "a", value: "1" },
-    { revision: 5, kind: "put", key: "b", value: "2" },
-    { revision: 9, kind: "del", key: "a" },
-    { kind: "progress", next: 10 },
+    { revision: 3, kind: "put", key: "a", value: "1", cursor: "3" },
+    { revision: 5, kind: "put", key: "b", value: "2", cursor: "5" },
+    { revision: 9, kind: "del", key: "a", cursor: "9" },
+    { kind: "progress", next: 10, cursor: "9" },
   ]);
   const sexpr = await client(["watch", "--from", "1", "--sexpr"], watching().setting);
   expect(sexpr.stdout.split("\n").slice(1)).toEqual([
-    '((revision 5) (kind "put") (key "b") (value "2"))',
-    '((revision 9) (kind "del") (key "a"))',
-    '((kind "progress") (next 10))',
+    '((revision 5) (kind "put") (key "b") (value "2") (cursor "5"))',
+    '((revision 9) (kind "del") (key "a") (cursor "9"))',
+    '((kind "progress") (next 10) (cursor "9"))',
     "",
   ]);
 });
@@ -62,19 +63,43 @@ test("without --from, starts after the last committed entry", async () => {
   const { opened, setting } = watching();
   await client(["watch"], { cluster, ...setting });
   // The log contains the registration of a session and two puts.
-  expect(opened).toEqual([{ prefix: "", from: toRevision(4) }]);
+  expect(opened).toMatchObject([{ prefix: "", from: toRevision(4) }]);
 });
 
 test("--count stops the watch; if the last entry has more changes, the next watch continues at the same revision", async () => {
   const one = await client(["watch", "--from", "1", "--count", "1", "--json"], watching().setting);
-  expect(one.stdout.trim().split("\n").at(-1)).toBe('{"kind":"progress","next":4}');
+  expect(one.stdout.trim().split("\n").at(-1)).toBe('{"kind":"progress","next":4,"cursor":"3"}');
   const both = [keyVersion("a", 7, "1"), keyVersion("b", 7, "1")];
   const transaction = watching([{ kind: "events", events: both, next: toRevision(8) }]);
   const stopped = await client(
     ["watch", "--from", "1", "--count", "1", "--json"],
     transaction.setting,
   );
-  expect(stopped.stdout.trim().split("\n").at(-1)).toBe('{"kind":"progress","next":7}');
+  const { next, cursor } = JSON.parse(stopped.stdout.trim().split("\n").at(-1)!);
+  expect(next).toBe(7);
+  const resumed = await client(["watch", "--after", cursor], transaction.setting);
+  expect(resumed.stdout).toBe("7  put b = 1\n");
+  expect(transaction.opened.at(-1)).toMatchObject({ from: 7 });
+  const text = await client(["watch", "--from", "1", "--count", "1"], transaction.setting);
+  expect(text.stderr).toContain(`to continue: --after ${cursor}`);
+});
+
+test("--batches prints a transaction as one object, and --count does not end inside it", async () => {
+  const events = [keyVersion("a", 7, "1"), keyVersion("b", 7, null), keyVersion("c", 8, "1")];
+  const { setting } = watching([{ kind: "events", events, next: toRevision(9) }]);
+  const args = ["watch", "--from", "1", "--batches", "--count", "1", "--json"];
+  const lines = (await client(args, setting)).stdout.trim().split("\n");
+  expect(lines.map((line) => JSON.parse(line))).toMatchObject([
+    { kind: "batch", revision: 7, cursor: "7", changes: [{ key: "a" }, { key: "b", kind: "del" }] },
+    { kind: "progress", next: 8 },
+  ]);
+});
+
+test("a watch that all nodes refuse names the limit", async () => {
+  const { setting } = watching([{ kind: "refused", next: toRevision(3) }]);
+  const { exit, stderr } = await client(["watch", "--from", "3"], setting);
+  expect(exit).toBe(1);
+  expect(stderr).toContain("limit of 200000");
 });
 
 test("exits 1 if the entries were compacted, and names the first available revision", async () => {
@@ -118,14 +143,23 @@ test("prints a warning while no node answers, and continues", async () => {
 
 test("an invalid revision or count is a usage error", async () => {
   expect((await client(["watch", "--from", "x"], watching().setting)).exit).toBe(2);
-  expect((await client(["watch", "--count", "0"], watching().setting)).exit).toBe(2);
+  for (const args of [
+    ["--count", "0"],
+    ["--after", "7.x"],
+    ["--after", "7", "--from", "7"],
+  ])
+    expect((await client(["watch", ...args], watching().setting)).exit).toBe(2);
 });
 
 test("--prev prints the value before a change, as get --at does, until it is compacted", async () => {
   const cluster = new FakeCluster();
   for (const value of ["0", "1"]) await client(["put", "a", value], { cluster });
   const { setting } = watching([
-    { kind: "events", events: [keyVersion("a", 3, "1")], next: toRevision(4) },
+    {
+      kind: "events",
+      events: [{ ...keyVersion("a", 3, "1"), created: toRevision(2) }],
+      next: toRevision(4),
+    },
   ]);
   const watch = () => client(["watch", "--from", "3", "--prev"], { ...setting, cluster });
   const get = () => client(["get", "a", "--at", "2"], { cluster });

@@ -3,7 +3,6 @@ import { expect, test } from "bun:test";
 import { addMs, type Millis, millis, revision as toRevision } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import { ClientCore } from "../../../src/client/client-core.ts";
-import { WatchClient } from "../../../src/client/watch-client.ts";
 import type { DatagramToSend } from "../../../src/protocol/datagram.ts";
 import { get } from "./support.ts";
 
@@ -45,8 +44,10 @@ test("for requests", () => {
 });
 
 test("for watches", () => {
-  const hosts = hostsAsked(
-    (options) => new WatchClient({ ...options, prefix: "", from: toRevision(1) }, millis(0)),
-  );
+  const hosts = hostsAsked((options) => {
+    const core = new ClientCore(options, millis(0));
+    core.watches.add({ prefix: "", from: toRevision(1) }, millis(0));
+    return core;
+  });
   expect([...hosts]).toEqual(["10.0.0.1", "10.0.0.2"]);
 });

@@ -1,9 +1,9 @@
 /** Progress notifications and errors of watches. tests/cluster/etcd.test.ts has tests with a real cluster. */
-import { afterEach, beforeEach, expect, jest, spyOn, test } from "bun:test";
+import { afterEach, beforeEach, expect, jest, test } from "bun:test";
 import { revision } from "../../../src/base/ids.ts";
 import { watchCreateRequest, watchRequest } from "../../../src/gateway/etcd/messages.ts";
 import { WatchSession, type WatchSource } from "../../../src/gateway/etcd/watches.ts";
-import { WatchStream } from "../../../src/platform/watch-stream.ts";
+import type { WatchStream } from "../../../src/platform/watch-stream.ts";
 
 beforeEach(() => void jest.useFakeTimers());
 afterEach(() => void jest.useRealTimers());
@@ -49,9 +49,9 @@ test("a watch without changes reports its revision, unless it starts in the futu
 test("a watch with RequireLeader ends if the nodes are silent while it reads older changes", async () => {
   const next = jest.fn().mockResolvedValueOnce({ kind: "silence" });
   const stream = { next, close: () => {} } as unknown as WatchStream;
-  using _ = spyOn(WatchStream, "open").mockResolvedValue(stream);
   const behind = {
     ...source,
+    client: { watch: () => stream },
     feed: { ...source.feed, since: () => null },
   } as unknown as WatchSource;
   const createRequest = watchCreateRequest.create({ key: "a", startRevision: 2 });

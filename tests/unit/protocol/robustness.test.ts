@@ -27,6 +27,7 @@ import {
   watchCancelSchema,
   watchEndSchema,
   watchEventsSchema,
+  watchFiltersSchema,
   watchRequestSchema,
 } from "../../../src/store/watch-messages.ts";
 import { endpoints, put, samples } from "./samples.ts";
@@ -56,6 +57,7 @@ const schemas: Partial<Record<DatagramKind, Pick<Schema<unknown>, "decode">>> = 
   "watch-events": watchEventsSchema,
   "watch-end": watchEndSchema,
   "watch-cancel": watchCancelSchema,
+  "watch-filters": watchFiltersSchema,
   "admin-request": adminRequestSchema,
   "admin-response": adminResponseSchema,
   "activity-request": activityRequestSchema,

@@ -1,4 +1,5 @@
 /** One message of every kind. Every field has a different value, so that its position in the bytes is visible. */
+
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import {
   featureLevel,
@@ -46,6 +47,7 @@ import {
   watchCancelSchema,
   watchEndSchema,
   watchEventsSchema,
+  watchFiltersSchema,
   watchRequestSchema,
 } from "../../../src/store/watch-messages.ts";
 import { encodeRequestBatch, encodeResponseBatch } from "../../harness/batches.ts";
@@ -286,6 +288,16 @@ export const samples: readonly Sample[] = [
     body: watchEndSchema.encode({ id: 5, reason: "compacted", firstAvailable: toRevision(40) }),
   },
   { kind: "watch-cancel", body: watchCancelSchema.encode({ id: 5 }) },
+  {
+    kind: "watch-filters",
+    body: watchFiltersSchema.encode({
+      request: { id: 5, next: toRevision(7), receiveWindow: 1000, prefix: "a" },
+      filters: [
+        { prefix: "a/", isExact: false },
+        { prefix: "ab", isExact: true },
+      ],
+    }),
+  },
   {
     kind: "activity-request",
     body: activityRequestSchema.encode({ id: 5, after: 42, entriesAfter: logIndex(40) }),

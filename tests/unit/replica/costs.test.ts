@@ -7,7 +7,7 @@ import { must } from "../../../src/base/assert.ts";
 import { lockTiming } from "../../../src/client/lock-client.ts";
 import type { ConfigurationChange } from "../../../src/raft/configuration-change.ts";
 import { putOperation } from "../../../src/store/command.ts";
-import { watcherLimits } from "../../../src/store/watchers.ts";
+import { watcherLimits } from "../../../src/store/watcher.ts";
 import {
   chunkBytes,
   commit,

@@ -15,7 +15,7 @@ import {
 } from "../../../src/store/command.ts";
 import { encodeCommand } from "../../../src/store/encoding.ts";
 import type { WatchRequest } from "../../../src/store/watch-messages.ts";
-import { watcherLimits } from "../../../src/store/watchers.ts";
+import { watcherLimits } from "../../../src/store/watcher.ts";
 import { LoneReplica, type ReplicaOutput } from "../../harness/lone-replica.ts";
 
 const [one, two] = [nodeId(1), nodeId(2)];
@@ -101,14 +101,14 @@ test("committed changes are sent as they arrive, with the range of entries that 
   expect(eventRevisions(second)).toEqual([3, 4]);
 });
 
-test("only keys with the prefix are sent, and after some time the progress without events", () => {
+test("only keys with the prefix are sent, and on request the progress without events", () => {
   const follower = withPuts(3);
   follower.append();
   expect(eventRevisions(follower.watch(watch(1, { prefix: "key-1" })))).toEqual([3]);
   follower.watch(watch(5, { prefix: "key-1" }));
   follower.put("other", new Uint8Array(1));
   expect(follower.append().batches).toEqual([]);
-  expect(follower.wait(watcherLimits.progressMs).batches).toMatchObject([
+  expect(follower.watch(watch(5, { prefix: "key-1" })).batches).toMatchObject([
     { from: 5, to: 5, events: [] },
   ]);
 });
@@ -151,7 +151,8 @@ test("the server sends at most one window, and not more than the watcher can rec
 });
 
 test("the events of one turn are limited for all watchers together, and the watchers take turns", () => {
-  const { changesPerTurn, batchChangesMax } = watcherLimits;
+  const { changesPerTurn } = watcherLimits;
+  const batchChangesMax = 128;
   const follower = withPuts(2 * changesPerTurn);
   follower.append();
   const watchers = 20;
@@ -176,7 +177,8 @@ test("the events of one turn are limited for all watchers together, and the watc
 });
 
 test("watchers that find no events take turns with the others", () => {
-  const { changesPerTurn, batchChangesMax } = watcherLimits;
+  const { changesPerTurn } = watcherLimits;
+  const batchChangesMax = 128;
   const follower = withPuts(2 * changesPerTurn);
   follower.append();
   const others = 20;
@@ -201,7 +203,7 @@ test("a watcher whose large event cannot be sent yet does not miss it", () => {
   const requests = Array.from({ length: watchers }, (_, at) => watch(1, { id: at + 1 }));
   const outputs = [follower.watch(...requests)];
   for (let turn = 1; turn < watchers; turn++) outputs.push(follower.wait(0));
-  outputs.push(follower.wait(watcherLimits.progressMs));
+  outputs.push(follower.watch(requests.at(-1)!));
   expect(follower.replica.counters.get("watch-batches-chunked")).toBe(watchers - 1);
   // A batch without events would say that nothing has changed.
   expect(outputs.flatMap(({ batches }) => batches)).toEqual([]);

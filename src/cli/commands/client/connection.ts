@@ -1,7 +1,9 @@
 /** What the `client` commands need to reach a cluster. The command line, the prompt and the tests each provide it. */
+
+import type { WatchOptions } from "../../../client/watch.ts";
 import type { Client } from "../../../platform/client.ts";
 import type { QueryStatus } from "../../../platform/node-client.ts";
-import type { WatchOptions, WatchStream } from "../../../platform/watch-stream.ts";
+import type { WatchStream } from "../../../platform/watch-stream.ts";
 import type { TargetFlags } from "../../args/target.ts";
 import type { SignalName } from "../../signals.ts";
 

@@ -10,7 +10,6 @@ import { resolveCluster } from "../../../platform/cluster-search.ts";
 import { Members } from "../../../platform/connection.ts";
 import { interruptibleBy } from "../../../platform/interruptible.ts";
 import { queryStatus } from "../../../platform/node-client.ts";
-import { WatchStream } from "../../../platform/watch-stream.ts";
 import type { Operation, Reply } from "../../../store/command.ts";
 import { durationIn, option, requestIdType } from "../../args/flag-values.ts";
 import { resolveTarget, type Target, type TargetFlags, targetArgs } from "../../args/target.ts";
@@ -145,7 +144,7 @@ async function openConnection(flags: TargetFlags): Promise<Connection> {
     client,
     source: target.source,
     isLocalCluster: target.isLocalCluster,
-    openWatch: (watch) => WatchStream.open(endpoint, watch),
+    openWatch: async (watch) => client.watch(watch),
     interruptedBy,
     interrupted,
     close: () => {

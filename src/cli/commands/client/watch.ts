@@ -1,18 +1,23 @@
 /** `client watch`: prints every change below a prefix once and in order, from a revision on. */
+
 import { unreachable } from "../../../base/assert.ts";
 import { bytesJson, keyJson } from "../../../base/bytes.ts";
 import { exitCodes, OperatorError } from "../../../base/error.ts";
-import {
-  formatClusterId,
-  nextRevision,
-  noRevision,
-  previousRevision,
-  type Revision,
-} from "../../../base/ids.ts";
+import { formatClusterId, nextRevision, noRevision, type Revision } from "../../../base/ids.ts";
 import { formatNodeReports } from "../../../client/request.ts";
-import type { WatchOptions, WatchUpdate } from "../../../platform/watch-stream.ts";
-import { getOperation, type KeyVersion, listAllKeys, storeLimits } from "../../../store/command.ts";
+import type { WatchOptions } from "../../../client/watch.ts";
+import {
+  type CursorChange,
+  parseCursor,
+  toRevisions,
+  type WatchStart,
+} from "../../../client/watch-cursor.ts";
+import { type PreviousValue, PreviousValues } from "../../../platform/previous-values.ts";
+import type { WatchUpdate } from "../../../platform/watch-stream.ts";
+import { getOperation, listAllKeys, storeLimits } from "../../../store/command.ts";
 import { emptyRevision } from "../../../store/key-table.ts";
+import { watcherLimits } from "../../../store/watcher.ts";
+import type { ValueType } from "../../args/flag-values.ts";
 import {
   countIn,
   flag,
@@ -21,6 +26,7 @@ import {
   optionalArgument,
   revisionType,
 } from "../../args/flag-values.ts";
+import { pickExclusive } from "../../args/parse-args.ts";
 import { type CommandInput, command } from "../../command.ts";
 import { formatKey, formatValue } from "../../output/format-values.ts";
 import type { Output } from "../../output/output.ts";
@@ -36,9 +42,22 @@ const watchCommandLimits = {
   silentMs: 5_000,
 } as const;
 
+const cursorType: ValueType<WatchStart> = {
+  valueHint: "cursor",
+  parse: parseCursor,
+  expected: "the cursor of a change, as `client watch` prints it",
+  example: "42",
+};
+
 const watchArgs = {
   prefix: optionalArgument("Watch only keys with this prefix", keyType),
   from: option("First revision to print changes of (default: new changes only)", revisionType),
+  after: option(
+    "Continue after the change with this cursor, also inside a transaction",
+    cursorType,
+  ),
+  exact: flag("Watch only the key that equals the prefix"),
+  batches: flag("Print the changes of a revision together; --count then counts revisions"),
   prev: flag("Print the value before each change, too"),
   count: option(
     "Exit after this number of changes",
@@ -55,48 +74,61 @@ export const watchCommand = command({
     "rusty-boat client watch --from 1 --json":
       "print all changes since the store was empty, one JSON object per line",
     "rusty-boat client watch --from 42": "continue a watch that ended before revision 42",
+    "rusty-boat client watch --batches --json": "print each transaction as one line",
   },
   run(call) {
     const { args } = call;
     const { prefix = "" } = args;
     if (prefix.length > storeLimits.keyBytesMax)
       throw invalidOperationError("key-too-long", { ...listAllKeys, prefix });
-    return withConnection(call, (scope) => printEvents(scope, args));
+    if (args.exact === true && prefix === "")
+      throw invalidOperationError("key-empty", getOperation(prefix));
+    const isAfter = pickExclusive(call, ["--from", "--after"]) === "--after";
+    const after = isAfter ? args.after : undefined;
+    return withConnection(call, (scope) => printEvents(scope, { ...args, after }));
   },
 });
 
 async function printEvents(
   scope: OperationScope,
-  {
-    prefix = "",
-    from,
-    prev,
-    count = Number.POSITIVE_INFINITY,
-  }: CommandInput<typeof watchArgs>["args"],
+  args: CommandInput<typeof watchArgs>["args"],
 ): Promise<void> {
+  const { prefix = "", exact: isExact = false, count = Number.POSITIVE_INFINITY } = args;
   const { connection, context } = scope;
   const { output, messages } = context;
-  let next =
-    from === noRevision ? emptyRevision : (from ?? nextRevision(await readRevision(scope)));
-  let printedEvents = 0;
+  const start = args.after ?? { from: await firstRevision(scope, args.from), seen: null };
+  const previous = new PreviousValues(
+    async (operation) => (await execute(scope, { operation })).reply,
+  );
+  /** Where another watch must continue. */
+  let next = start;
+  let printed = 0;
   let progressAt = performance.now();
-  if (output.format === "text") await messages.printLine(`watching from revision ${next}`);
+  if (output.format === "text") await messages.printLine(`watching from revision ${start.from}`);
   const finish = async (): Promise<void> => {
     await printProgress(output, next);
     await output.flush();
-    if (output.format === "text") await messages.printLine(`to continue: --from ${next}`);
+    const flag = next.seen === null ? `--from ${next.from}` : `--after ${next.seen}`;
+    if (output.format === "text") await messages.printLine(`to continue: ${flag}`);
   };
-  for await (const update of readChanges(scope, { prefix, from: next })) {
+  for await (const update of readChanges(scope, { prefix, isExact, from: start.from })) {
     if (update.kind === "compacted") throw compactedError(prefix, update);
-    const previous = prev === true ? await readPrevious(scope, update.events) : [];
-    for (const [at, event] of update.events.entries()) {
-      await printEvent(output, event, previous[at]);
-      printedEvents += 1;
-      if (printedEvents < count) continue;
-      next = resumeAfter(update.events, event, update.next);
+    const revisions = toRevisions(update.events, start);
+    const changes = revisions.flat();
+    const replaced = args.prev === true ? await previous.of(changes) : [];
+    const before = new Map(replaced.map((value, at) => [changes[at]!, value]));
+    const parts = args.batches === true ? revisions : changes.map((change) => [change]);
+    for (const part of parts) {
+      const shown = part.map((change) => showChange(output, change, before.get(change)));
+      await output.print(args.batches === true ? showBatch(part[0]!.revision, shown) : shown[0]!);
+      printed += 1;
+      if (printed < count) continue;
+      const last = part.at(-1)!;
+      next =
+        last === changes.at(-1) ? { from: update.next, seen: null } : parseCursor(last.cursor)!;
       return finish();
     }
-    next = update.next;
+    next = { from: update.next, seen: null };
     if (performance.now() >= progressAt + watchCommandLimits.progressMs) {
       progressAt = performance.now();
       await printProgress(output, next);
@@ -107,27 +139,17 @@ async function printEvents(
   throwIfInterrupted(connection);
 }
 
+const firstRevision = async (
+  scope: OperationScope,
+  from: Revision | undefined,
+): Promise<Revision> =>
+  from === noRevision ? emptyRevision : (from ?? nextRevision(await readRevision(scope)));
+
 /** Returns the current revision of the store. */
 async function readRevision(scope: OperationScope): Promise<Revision> {
   const request = { name: "watch", operation: { ...listAllKeys, limit: 1 } };
   return (await executeExpecting(scope, request, "listed")).reply.revision;
 }
-
-/** The value before a change; null: the key did not exist; undefined: the revision is compacted. */
-type PreviousValue = Uint8Array | null | undefined;
-
-const readPrevious = (
-  scope: OperationScope,
-  events: readonly KeyVersion[],
-): Promise<readonly PreviousValue[]> =>
-  Promise.all(
-    events.map(async ({ key, revision }) => {
-      const operation = getOperation(key, previousRevision(revision));
-      const { reply } = await execute(scope, { operation });
-      if (reply.kind === "found") return reply.value;
-      return reply.kind === "absent" ? null : undefined;
-    }),
-  );
 
 /** Yields all changes below a prefix in log order, until a signal arrives. The timeout applies only to the first response. */
 export async function* readChanges(
@@ -135,7 +157,7 @@ export async function* readChanges(
   watch: WatchOptions,
 ): AsyncGenerator<Extract<WatchUpdate, { kind: "events" | "compacted" }>> {
   const { connection, context, timeoutMs } = scope;
-  const stream = await connection.openWatch(watch);
+  const stream = await connection.openWatch({ ...watch, reportsProgress: true });
   void connection.interrupted.then(() => stream.close());
   let remainingMs: number | null = timeoutMs;
   try {
@@ -151,6 +173,8 @@ export async function* readChanges(
           break;
         case "replaced":
           throw storeReplacedError(update);
+        case "refused":
+          throw tooManyWatchesError();
         case "silence":
           if (remainingMs !== null && remainingMs <= 0)
             throw noNodeAnswersError(scope, update.nodes);
@@ -169,46 +193,58 @@ export async function* readChanges(
   }
 }
 
-/**
- * The revision from which another watch must continue after the last printed event. If the same revision
- * has further events, that is the revision itself.
- */
-function resumeAfter(events: readonly KeyVersion[], last: KeyVersion, next: Revision): Revision {
-  const following = events[events.indexOf(last) + 1];
-  if (following === undefined) return next;
-  return following.revision === last.revision ? last.revision : nextRevision(last.revision);
-}
-
-/** Prints the revision to continue from, in JSON and s-expressions only. */
-const printProgress = (output: Output, next: Revision): Promise<void> =>
+/** Prints where to continue, in JSON and s-expressions only. */
+const printProgress = (output: Output, { from, seen }: WatchStart): Promise<void> =>
   output.print({
     text: () => "",
-    json: () => ({ kind: "progress", next }),
+    json: () => ({ kind: "progress", next: from, cursor: seen ?? `${from - 1}` }),
   });
 
-const printEvent = (
+const showChange = (
   output: Output,
-  { revision, key, value }: KeyVersion,
+  { revision, key, value, cursor }: CursorChange,
   previous: PreviousValue,
-): Promise<void> =>
-  output.print({
-    text: () => {
-      const { dim } = output.colors;
-      const change =
-        value === null
-          ? `del ${formatKey(key)}`
-          : `put ${formatKey(key)} ${dim("=")} ${formatValue(value)}`;
-      const before = previous == null ? "" : dim(`  (was ${formatValue(previous)})`);
-      return `${dim(String(revision))}  ${change}${before}`;
-    },
-    json: () => ({
-      revision,
-      kind: value === null ? "del" : "put",
-      key: keyJson(key),
-      value: value === null ? undefined : bytesJson(value),
-      previous: previous == null ? previous : bytesJson(previous),
-    }),
+) => ({
+  text: () => {
+    const { dim } = output.colors;
+    const change =
+      value === null
+        ? `del ${formatKey(key)}`
+        : `put ${formatKey(key)} ${dim("=")} ${formatValue(value)}`;
+    const before = previous == null ? "" : dim(`  (was ${formatValue(previous.value)})`);
+    return `${dim(String(revision))}  ${change}${before}`;
+  },
+  json: () => ({
+    revision,
+    kind: value === null ? "del" : "put",
+    key: keyJson(key),
+    value: value === null ? undefined : bytesJson(value),
+    previous: previous == null ? previous : bytesJson(previous.value),
+    cursor,
+  }),
+});
+
+const showBatch = (revision: Revision, changes: readonly ReturnType<typeof showChange>[]) => ({
+  text: () => changes.map(({ text }) => text()).join("\n"),
+  json: () => ({
+    revision,
+    kind: "batch",
+    changes: changes.map(({ json }) => json()),
+    cursor: `${revision}`,
+  }),
+});
+
+function tooManyWatchesError(): OperatorError {
+  const { watchersMax, filtersMax } = watcherLimits;
+  return new OperatorError({
+    code: "too-many-watches",
+    message: "the nodes accept no further watch",
+    reason: `every node that answers has reached its limit of ${filtersMax} watched keys and prefixes, or of ${watchersMax} subscriptions`,
+    suggestions: ["end watches that are not needed, or add a node"],
+    exitCode: exitCodes.negative,
+    effect: "no further changes can be read",
   });
+}
 
 function storeReplacedError({
   next,

@@ -1,4 +1,4 @@
-/** WatchClient: which events it accepts, what it requests, and when it switches nodes. */
+/** A client with one watch: which events it accepts, what it requests, and when it switches nodes. */
 
 import { expect, test } from "bun:test";
 import { type Address, formatAddress } from "../../../src/base/address.ts";
@@ -10,11 +10,8 @@ import {
   revision as toRevision,
 } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
-import {
-  watchTiming as timing,
-  WatchClient,
-  watchClientLimits,
-} from "../../../src/client/watch-client.ts";
+import { ClientCore } from "../../../src/client/client-core.ts";
+import { watchTiming as timing, type Watch, watchWindowBytes } from "../../../src/client/watch.ts";
 import type { DatagramKind } from "../../../src/protocol/datagram.ts";
 import { ReliableTransfer } from "../../../src/protocol/reliable-transfer.ts";
 import { statusResponseSchema } from "../../../src/protocol/status-messages.ts";
@@ -22,6 +19,7 @@ import {
   type WatchEvents,
   type WatchRequest,
   watchEndSchema,
+  watchEventBytesMax,
   watchEventsSchema,
   watchRequestSchema,
 } from "../../../src/store/watch-messages.ts";
@@ -34,7 +32,8 @@ type SentRequest = { readonly node: number; readonly request: WatchRequest };
 
 class Harness {
   now: Millis = millis(0);
-  readonly client: WatchClient;
+  readonly client: ClientCore;
+  readonly watch: Watch;
   /** Requests that were sent, oldest first. */
   readonly requests: SentRequest[] = [];
   cancelled = 0;
@@ -54,8 +53,8 @@ class Harness {
       cluster,
       datagramBytesMax: 60_000,
     };
-    const watchOptions = { prefix: "", from: toRevision(from), random: seededRandom(3) };
-    this.client = new WatchClient({ ...options, ...watchOptions }, this.now);
+    this.client = new ClientCore({ ...options, random: seededRandom(3) }, this.now);
+    this.watch = this.client.watches.add({ prefix: "", from: toRevision(from) }, this.now);
     this.flush();
   }
 
@@ -132,7 +131,7 @@ class Harness {
   }
 
   get revisions(): readonly number[] {
-    return this.client.drainEvents().map(({ revision }) => revision);
+    return this.client.watches.drainEvents(this.watch, this.now).map(({ revision }) => revision);
   }
 }
 
@@ -142,19 +141,19 @@ test("contiguous batches are accepted and acknowledged, batches after a gap are 
   harness.batch(node, 5, 7);
   expect(harness.last.request.next).toBe(toRevision(8));
   harness.batch(node, 10, 12);
-  expect(harness.client.counters.gaps).toBe(1);
+  expect(harness.client.watches.counters.gaps).toBe(1);
   harness.batch(node, 6, 9);
   harness.batch(node, 5, 7);
-  expect(harness.client.counters.duplicates).toBe(1);
+  expect(harness.client.watches.counters.duplicates).toBe(1);
   harness.batch(node, 10, 12);
   expect(harness.revisions).toEqual([5, 6, 7, 8, 9, 10, 11, 12]);
-  expect(Number(harness.client.next)).toBe(13);
+  expect(Number(harness.watch.next)).toBe(13);
 });
 
 test("a range of log entries without events also advances the watch", () => {
   const harness = new Harness();
   harness.batch(harness.last.node, 5, 40, { events: [] });
-  expect(Number(harness.client.next)).toBe(41);
+  expect(Number(harness.watch.next)).toBe(41);
   expect(harness.revisions).toEqual([]);
 });
 
@@ -210,7 +209,7 @@ test("the watch leaves a lagging node, unless it is the only one", () => {
       if (harness.last.node === node) harness.batch(node, 5, 4, { ageMs: null });
       harness.advance(100);
     }
-    expect(harness.client.counters.nodeSwitches > 0 ? "left" : "kept").toBe(outcome);
+    expect(harness.client.watches.counters.nodeSwitches > 0 ? "left" : "kept").toBe(outcome);
   }
 });
 
@@ -223,10 +222,10 @@ test("a lagging node gets less time if another one has compacted the next entry"
     harness.status = { cluster, members: [1, 2, 3] };
     if (isCompacted) harness.end(harness.last.node, "compacted", 30);
     const { node } = harness.last;
-    const switches = harness.client.counters.nodeSwitches;
+    const switches = harness.client.watches.counters.nodeSwitches;
     harness.batch(node, 5, 4, { ageMs: null });
     let passed = 0;
-    for (; harness.client.counters.nodeSwitches === switches; passed += 10) {
+    for (; harness.client.watches.counters.nodeSwitches === switches; passed += 10) {
       harness.batch(node, 4, 3, { ageMs: null });
       harness.advance(10);
     }
@@ -248,9 +247,9 @@ test("after a long time without events the watch tries another node, if there is
       }
     };
     sendKeepAlives(timing.idleMs - 200);
-    expect(harness.client.counters.nodeSwitches).toBe(0);
+    expect(harness.client.watches.counters.nodeSwitches).toBe(0);
     sendKeepAlives(400);
-    expect(harness.client.counters.nodeSwitches > 0 ? "left" : "kept").toBe(outcome);
+    expect(harness.client.watches.counters.nodeSwitches > 0 ? "left" : "kept").toBe(outcome);
   }
 });
 
@@ -277,7 +276,7 @@ test("if some node refuses a datagram, the watch soon checks whether its own one
   harness.client.onConnectionRefused(null, harness.now);
   harness.advance(timing.retryMs);
   expect(harness.requests).toHaveLength(count + 1);
-  expect(harness.client.counters.nodeSwitches).toBe(0);
+  expect(harness.client.watches.counters.nodeSwitches).toBe(0);
 });
 
 test("the watch continues at a member that it did not know", () => {
@@ -296,7 +295,7 @@ test("the watch does not end with `compacted` if a member that it did not know h
   const harness = new Harness(1);
   harness.status = { cluster, members: [1, 2] };
   harness.end(1, "compacted", 30);
-  expect(harness.client.ended).toBeNull();
+  expect(harness.watch.ended).toBeNull();
   harness.advance(200);
   if (harness.last.node === 1) harness.end(1, "compacted", 30);
   harness.batch(2, 5, 6);
@@ -309,7 +308,7 @@ test("the watch ends if another cluster answers at the addresses of its nodes", 
   harness.status = { cluster: 99, members: [1] };
   harness.advance(timing.silentMs + timing.replacedMs + 1_000);
   const by = { kind: "other-cluster", cluster: 99 } as const;
-  expect(harness.client.ended).toEqual({ kind: "replaced", next: toRevision(8), by });
+  expect(harness.watch.ended).toEqual({ kind: "replaced", next: toRevision(8), by });
 });
 
 test("the watch ends if the log of an up-to-date node has an earlier revision than the changes that have arrived", () => {
@@ -324,10 +323,10 @@ test("the watch ends if the log of an up-to-date node has an earlier revision th
   };
   // A follower that lags is no proof.
   receiveFor(timing.replacedMs + 1_000, null);
-  expect(harness.client.ended).toBeNull();
+  expect(harness.watch.ended).toBeNull();
   receiveFor(timing.replacedMs + 1_000, 60);
   const by = { kind: "older-store", last: toRevision(20) } as const;
-  expect(harness.client.ended).toEqual({ kind: "replaced", next: toRevision(71), by });
+  expect(harness.watch.ended).toEqual({ kind: "replaced", next: toRevision(71), by });
 });
 
 test.each([
@@ -346,7 +345,7 @@ test.each([
     previous = node;
     harness.advance(100);
   }
-  expect(harness.client.ended !== null).toBe(isEverywhere);
+  expect(harness.watch.ended !== null).toBe(isEverywhere);
 });
 
 test("batches that arrive late do not show an older store", () => {
@@ -356,14 +355,14 @@ test("batches that arrive late do not show an older store", () => {
     harness.batch(1, late + 1, late, { current: toRevision(late), events: [], ageMs: 60 });
     harness.advance(500);
   }
-  expect(harness.client.ended).toBeNull();
+  expect(harness.watch.ended).toBeNull();
 });
 
 test("the watch ends only if all nodes have compacted the next entry, and reports the first one available", () => {
   const harness = new Harness();
   harness.status = { cluster, members: [1, 2, 3] };
   harness.end(harness.last.node, "compacted", 30);
-  expect(harness.client.ended).toBeNull();
+  expect(harness.watch.ended).toBeNull();
   harness.end(harness.last.node, "compacted", 20);
   harness.batch(harness.last.node, 5, 6);
   expect(harness.revisions).toEqual([5, 6]);
@@ -371,7 +370,7 @@ test("the watch ends only if all nodes have compacted the next entry, and report
     harness.end(harness.last.node, "compacted", first);
     harness.advance(200);
   }
-  expect(harness.client.ended).toEqual({
+  expect(harness.watch.ended).toEqual({
     kind: "compacted",
     next: toRevision(7),
     first: toRevision(20),
@@ -384,19 +383,25 @@ test("a node that had compacted an earlier entry does not count when the others 
   harness.end(harness.last.node, "compacted", 30);
   harness.batch(harness.last.node, 5, 40);
   harness.advance(4 * timing.silentMs);
-  expect(harness.client.ended).toBeNull();
+  expect(harness.watch.ended).toBeNull();
   harness.batch(harness.last.node, 41, 42);
   expect(harness.revisions.at(-1)).toBe(42);
 });
 
-test("the watch leaves a busy node and does not end", () => {
+test("the watch leaves a busy node, and ends when all are busy", () => {
   const harness = new Harness();
-  for (let turn = 0; turn < 5; turn++) {
+  harness.status = { cluster, members: [1, 2, 3] };
+  harness.end(harness.last.node, "busy", 0);
+  harness.end(harness.last.node, "busy", 0);
+  harness.batch(harness.last.node, 5, 4);
+  const asked = new Set<number>();
+  for (let turn = 0; turn < 3; turn++) {
+    expect(harness.watch.ended).toBeNull();
+    asked.add(harness.last.node);
     harness.end(harness.last.node, "busy", 0);
-    harness.advance(200);
   }
-  expect(harness.client.ended).toBeNull();
-  expect(harness.client.counters.nodeSwitches).toBe(5);
+  expect(asked.size).toBe(3);
+  expect(harness.watch.ended).toEqual({ kind: "refused", next: toRevision(5) });
 });
 
 test("unread events reduce the receive window, and the client announces at once when it grows again", () => {
@@ -404,10 +409,12 @@ test("unread events reduce the receive window, and the client announces at once 
   const { node } = harness.last;
   const value = new Uint8Array(700_000);
   harness.batch(node, 5, 5, { events: [{ ...keyVersion("k", 5, ""), value }] });
-  expect(harness.last.request.receiveWindow).toBe(watchClientLimits.windowBytes - 700_001);
+  expect(harness.last.request.receiveWindow).toBe(
+    watchWindowBytes - watchEventBytesMax({ key: "k", value }),
+  );
   expect(harness.revisions).toEqual([5]);
   harness.flush();
-  expect(harness.last.request.receiveWindow).toBe(watchClientLimits.windowBytes);
+  expect(harness.last.request.receiveWindow).toBe(watchWindowBytes);
   const count = harness.requests.length;
   expect(harness.revisions).toEqual([]);
   harness.flush();
@@ -434,7 +441,7 @@ test("the watch stays at its node while the chunks of a large event arrive", () 
     harness.receive(node, chunk.kind, chunk.body);
   }
   expect(harness.revisions).toEqual([5]);
-  expect(harness.client.counters.nodeSwitches).toBe(0);
+  expect(harness.client.watches.counters.nodeSwitches).toBe(0);
 });
 
 test("invalid datagrams and batches of other watches are ignored", () => {
@@ -442,6 +449,6 @@ test("invalid datagrams and batches of other watches are ignored", () => {
   const { node } = harness.last;
   harness.batch(node, 5, 9, { id: 1 });
   harness.receive(node, "watch-events", new Uint8Array([1, 2, 3]));
-  expect(Number(harness.client.next)).toBe(5);
+  expect(Number(harness.watch.next)).toBe(5);
   expect(harness.revisions).toEqual([]);
 });

@@ -1,0 +1,230 @@
+/**
+ * All watches of one client. They share its channel, and a few subscriptions: the watches that begin together get a new
+ * one, and subscriptions that are current are merged. So a thousand idle watches cost the node as much as one.
+ */
+import { addMs, distantPast, type Millis, minTime, noDeadline } from "../base/ids.ts";
+import type { Random } from "../base/random.ts";
+import type { KeyVersion } from "../store/command.ts";
+import type { LeaderFinder, Node, Nodes } from "./nodes.ts";
+import { Subscription, type SubscriptionHost } from "./subscription.ts";
+import type { ClientTransport, ServerMessage } from "./transport.ts";
+import { Watch, type WatchOptions, watchTiming } from "./watch.ts";
+
+export const subscriptionLimits = {
+  /** Approximate size of the filters of one subscription. They are sent in one message. */
+  filterBytesMax: 512 << 10,
+  /** With more subscriptions, they are merged at once, and each further one waits a millisecond longer, so that more watches share it. */
+  usualCount: 8,
+  /** A subscription with larger filters is merged only with half as many again. So a filter is sent a logarithmic number of times. */
+  smallBytes: 4 << 10,
+  /** New watches that are further behind than this get a subscription of their own, so that they do not delay the others. */
+  revisionsApartMax: 1_000,
+} as const;
+
+type WatchesOptions = {
+  readonly nodes: Nodes;
+  readonly leaderFinder: LeaderFinder;
+  readonly transport: ClientTransport;
+  readonly random: Random;
+};
+
+export class Watches {
+  readonly counters = { duplicates: 0, gaps: 0, nodeSwitches: 0, merges: 0 };
+  readonly #options: WatchesOptions;
+  readonly #host: SubscriptionHost;
+  readonly #subscriptions = new Map<number, Subscription>();
+  /** The watches without a subscription. */
+  readonly #waiting = new Set<Watch>();
+  #updated = new Set<Watch>();
+  /** The parts continue until the merged subscription is current, because the node may refuse it. */
+  #merge: { readonly merged: Subscription; readonly parts: readonly Subscription[] } | null = null;
+  #mergeAt: Millis = distantPast;
+  #urgentMergeAt: Millis = distantPast;
+  #subscribeAt: Millis = distantPast;
+  /** The node that sent the last batch. */
+  #lastNode: Node | null = null;
+
+  constructor(options: WatchesOptions) {
+    this.#options = options;
+    this.#host = {
+      ...options,
+      counters: this.counters,
+      onUpdate: (watch) => this.#updated.add(watch),
+      onEvicted: (watch) => {
+        if (watch.sources.size === 0) this.#waiting.add(watch);
+      },
+    };
+  }
+
+  get subscriptionCount(): number {
+    return this.#subscriptions.size;
+  }
+
+  add(options: WatchOptions, now: Millis): Watch {
+    const watch = new Watch(options, now);
+    this.#waiting.add(watch);
+    return watch;
+  }
+
+  remove(watch: Watch): void {
+    this.#waiting.delete(watch);
+    this.#updated.delete(watch);
+    for (const subscription of this.#subscriptionsOf(watch)) subscription.remove(watch);
+  }
+
+  /** Returns the events that have arrived, in order, and frees the receive window. */
+  drainEvents(watch: Watch, now: Millis): readonly KeyVersion[] {
+    const events = watch.takeEvents();
+    if (events.length > 0)
+      for (const subscription of this.#subscriptionsOf(watch)) subscription.onRoom(now);
+    return events;
+  }
+
+  /** Returns the watches that have new events, were accepted, or have ended. */
+  drainUpdated(): Iterable<Watch> {
+    if (this.#updated.size === 0) return [];
+    const updated = this.#updated;
+    this.#updated = new Set();
+    return updated;
+  }
+
+  onMessage(node: Node, message: ServerMessage, now: Millis): void {
+    if (message.kind === "watch-events") {
+      this.#lastNode = node;
+      this.#running(message.batch.id)?.onEvents(node, message.batch, now);
+    } else if (message.kind === "watch-end")
+      this.#running(message.end.id)?.onEnd(node, message.end, now);
+    else if (message.kind === "chunk")
+      for (const subscription of this.#subscriptions.values()) subscription.onChunk(node, now);
+    else if (message.kind === "node-response")
+      for (const subscription of this.#subscriptions.values()) subscription.onStatus(node, now);
+  }
+
+  onOtherCluster(cluster: number, now: Millis): void {
+    for (const subscription of this.#subscriptions.values())
+      subscription.onOtherStore({ kind: "other-cluster", cluster }, now);
+  }
+
+  onConnectionRefused(node: Node | null, now: Millis): void {
+    for (const subscription of this.#subscriptions.values())
+      subscription.onConnectionRefused(node, now);
+  }
+
+  /** Handles timeouts, and passes the due requests to the transport. Returns when to call it again. */
+  step(now: Millis): Millis {
+    if (this.#subscriptions.size === 0 && this.#waiting.size === 0) return noDeadline;
+    this.#finishMerge();
+    for (const subscription of this.#subscriptions.values()) {
+      if (subscription.ended === null && subscription.watches.size > 0) subscription.tick(now);
+      if (subscription.ended !== null || subscription.watches.size === 0)
+        this.#end(subscription, now);
+    }
+    if (this.#waiting.size > 0 && now >= this.#subscribeAt) this.#subscribeWaiting(now);
+    if (this.#merge === null) this.#beginMerge(now);
+    let wakeAt = this.#waiting.size > 0 ? this.#subscribeAt : noDeadline;
+    for (const subscription of this.#subscriptions.values()) {
+      subscription.sendIfDue(now);
+      wakeAt = minTime(wakeAt, subscription.wakeAt);
+    }
+    return wakeAt;
+  }
+
+  #running(id: number): Subscription | null {
+    const subscription = this.#subscriptions.get(id);
+    return subscription?.ended === null ? subscription : null;
+  }
+
+  #subscriptionsOf(watch: Watch): readonly Subscription[] {
+    return [...watch.sources].filter((source) => source instanceof Subscription);
+  }
+
+  #subscribe(watches: readonly Watch[], now: Millis): Subscription {
+    const { nodes, leaderFinder, random } = this.#options;
+    const atLeader = leaderFinder.isConfirmed && watches.some(({ options }) => options.atLeader);
+    const node = atLeader
+      ? leaderFinder.target
+      : (this.#lastNode ?? nodes.all[random.below(nodes.all.length)]!);
+    const id = random.below(2 ** 48);
+    const subscription = new Subscription(this.#host, { id, node, watches }, now);
+    this.#subscriptions.set(id, subscription);
+    return subscription;
+  }
+
+  #subscribeWaiting(now: Millis): void {
+    const { filterBytesMax, revisionsApartMax, usualCount } = subscriptionLimits;
+    const watches = [...this.#waiting].sort((a, b) => b.next - a.next);
+    this.#waiting.clear();
+    const isRecent = ({ next }: Watch): boolean => watches[0]!.next - next <= revisionsApartMax;
+    let group: Watch[] = [];
+    let bytes = 0;
+    for (const watch of watches) {
+      const isApart = group.length > 0 && isRecent(group[0]!) && !isRecent(watch);
+      if (isApart || bytes + watch.filterBytes > filterBytesMax) {
+        this.#subscribe(group, now);
+        [group, bytes] = [[], 0];
+      }
+      group.push(watch);
+      bytes += watch.filterBytes;
+    }
+    this.#subscribe(group, now);
+    this.#subscribeAt = addMs(now, Math.max(0, this.#subscriptions.size - usualCount));
+  }
+
+  #beginMerge(now: Millis): void {
+    const { size } = this.#subscriptions;
+    const isUrgent = size > subscriptionLimits.usualCount;
+    if (size < 2 || now < (isUrgent ? this.#urgentMergeAt : this.#mergeAt)) return;
+    const parts = partsToMerge([...this.#subscriptions.values()]);
+    this.#mergeAt = addMs(now, watchTiming.mergeMs);
+    if (parts.length < 2) {
+      this.#urgentMergeAt = addMs(now, size);
+      return;
+    }
+    const watches = parts.flatMap((part) => [...part.watches]);
+    this.#merge = { merged: this.#subscribe(watches, now), parts };
+  }
+
+  #finishMerge(): void {
+    if (this.#merge?.merged.isCurrent !== true || this.#merge.merged.ended !== null) return;
+    const { merged, parts } = this.#merge;
+    this.#merge = null;
+    this.counters.merges += 1;
+    for (const part of parts)
+      for (const watch of part.watches) if (merged.watches.has(watch)) part.remove(watch);
+  }
+
+  /** A watch ends with its last subscription, unless that one was compacted before the position of the watch. */
+  #end(subscription: Subscription, now: Millis): void {
+    const { ended } = subscription;
+    this.#subscriptions.delete(subscription.id);
+    subscription.cancel();
+    if (this.#merge?.merged === subscription) {
+      this.#merge = null;
+      if (ended !== null) this.#urgentMergeAt = this.#mergeAt = addMs(now, watchTiming.mergeMs);
+    }
+    for (const watch of subscription.watches) {
+      subscription.remove(watch);
+      if (ended === null || watch.sources.size > 0) continue;
+      if (ended.kind === "compacted" && watch.next >= ended.first) this.#waiting.add(watch);
+      else {
+        watch.ended = { ...ended, next: watch.next };
+        this.#updated.add(watch);
+      }
+    }
+  }
+}
+
+/** The smallest current ones, up to the last one that is not much larger than those before it together. */
+function partsToMerge(all: readonly Subscription[]): readonly Subscription[] {
+  const { smallBytes, filterBytesMax } = subscriptionLimits;
+  const current = all
+    .filter(({ isCurrent, isStalled }) => isCurrent && !isStalled)
+    .sort((a, b) => a.filterBytes - b.filterBytes);
+  let [bytes, count] = [0, 0];
+  for (const [at, { filterBytes }] of current.entries()) {
+    if (bytes + filterBytes > filterBytesMax) break;
+    if (filterBytes <= Math.max(smallBytes, 2 * bytes)) count = at + 1;
+    bytes += filterBytes;
+  }
+  return current.slice(0, count);
+}
