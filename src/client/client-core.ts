@@ -689,17 +689,17 @@ export class ClientCore {
   }
 
   #timeoutReason(pending: PendingRequest): Rejection {
-    const { spec, submittedAt, wasBusy, requestId, attemptCount } = pending;
+    const { spec, submittedAt, wasBusy, requestId, lastAttempt } = pending;
     const { target, isConfirmed } = this.#leaderFinder;
-    const node = pending.lastAttempt?.node ?? target;
     const stageOf = (): RequestStage => {
       if (spec.kind === "command" && requestId === null) {
-        if (this.#session === null || this.#internal.register !== null) return "session";
-        if (this.#session.state(this.#now) !== "open") return "window";
+        if ((this.#internal.register?.attemptCount ?? 0) > 0) return "session";
+        if ((this.#session?.state(this.#now) ?? "open") !== "open") return "window";
       }
-      if (node.lastChunkAt >= submittedAt || this.#transport.pendingTransfers(node) > 0)
-        return "transfer";
-      return attemptCount === 0 ? "unsent" : "sent";
+      const isLarge = this.#transport.needsChunks(commandBytes(pending));
+      if (isLarge && this.#transport.pendingTransfers(target) > 0) return "transfer";
+      if (lastAttempt === null) return "unsent";
+      return this.#isReceivingChunks(lastAttempt) ? "transfer" : "sent";
     };
     return timeoutReason({
       nodes: spec.kind === "node-query" ? [spec.node] : this.#nodes.all,

@@ -120,6 +120,8 @@ class Link {
   fail(reason: string): void {
     if (this.#isEnded) return;
     this.close();
+    // `close` waits for a response of the peer. Only Bun can end a connection without it.
+    (this.#socket as { terminate?: () => void } | null)?.terminate?.();
     this.#events.onFailed(reason);
   }
 
