@@ -121,12 +121,6 @@ async function* changesOfLeader(
   }
 }
 
-const cannotObserveError = (code: "replaced"): BoatError =>
-  new BoatError("observe: the nodes have another store than the one that was observed", {
-    code,
-    applied: "no",
-  });
-
 async function readQueue(calls: Calls, name: string, options: ReadOptions): Promise<LockQueue> {
   const prefix = queuePrefix({ kind: "elect", name });
   const read = async (operation: ListOperation): Promise<ListedReply> => {
