@@ -45,6 +45,7 @@ const post = (path: string, request: object) =>
 
 let prompt: ReturnType<typeof start>;
 let promptOutput: ReturnType<typeof reader>;
+let etcdWatch: ReturnType<typeof reader>;
 
 beforeAll(async () => {
   await buildExecutable();
@@ -61,6 +62,8 @@ beforeAll(async () => {
   await boat.put("started", "yes, it has");
   prompt.stdin.write("get started\n");
   await promptOutput("yes, it has");
+  etcdWatch = reader((await post("watch", { create_request: { key: btoa("etcd") } })).body!);
+  await etcdWatch('"created":true');
   await cluster.runClusterCommand("kill", "1");
   await cluster.leader(1);
 });
@@ -94,8 +97,10 @@ test("the relay, for the library and for the command line", async () => {
   expect(rolesOf(JSON.parse(stdout))).toEqual(["follower", "leader"]);
 });
 
-test("the requests of etcd's API", async () => {
-  expect((await post("kv/put", { key: btoa("etcd"), value: btoa("1") })).status).toBe(200);
+test("the requests of etcd's API, and a watch that began before", async () => {
+  const value = btoa("after the death");
+  expect((await post("kv/put", { key: btoa("etcd"), value })).status).toBe(200);
+  expect(await etcdWatch(value)).not.toContain("canceled");
 });
 
 test("the requests of the prompt", async () => {
