@@ -1,17 +1,48 @@
-/** Durations as text with a unit. */
+/** Durations as text with units, as Go, systemd and ISO 8601 write them. */
 
-const msPerUnit = { ms: 1, s: 1000, m: 60_000, h: 3_600_000 } as const;
+const msPerUnit = { ms: 1, s: 1000, m: 60_000, h: 3_600_000, d: 86_400_000 } as const;
+const nsPerMs = 1_000_000;
 
-/** `250ms`, `2s`, `1.5s`, `1m`, `1h`. A number without a unit is invalid, except 0. */
+/** Months and years are missing, because their length varies. */
+const units: readonly (readonly [names: RegExp, ns: number])[] = [
+  [/^ns$/, 1],
+  [/^[uµμ]s(ec)?$/, 1000],
+  [/^(ms|msecs?|millis|milliseconds?)$/, nsPerMs],
+  [/^(s|secs?|seconds?)$/, msPerUnit.s * nsPerMs],
+  [/^(m|mins?|minutes?)$/, msPerUnit.m * nsPerMs],
+  [/^(h|hrs?|hours?)$/, msPerUnit.h * nsPerMs],
+  [/^(d|days?)$/, msPerUnit.d * nsPerMs],
+  [/^(w|weeks?)$/, 7 * msPerUnit.d * nsPerMs],
+];
+
+/** Decimal places of a number. The sum is calculated in integers, because `1.1 * 1000` is not 1100. */
+const placesMax = 12;
+const part = /(?=\.?\d)(\d*)(?:\.(\d{1,12}))?\s*([a-zµμ]+)\s*/gy;
+const isoDuration = /^P((?:[\d.]+[WD])*)(?:T((?:[\d.]+[HMS])+))?$/i;
+
+/**
+ * Returns the milliseconds of `250ms`, `1.5s`, `30 s`, `1h30m`, `7d`, `2 hours` or `PT30S`. Returns null for a fraction of a
+ * millisecond, for a number without a unit, except 0, and for `1M`, which is a month in systemd.
+ */
 export function parseDuration(text: string): number | null {
-  if (text === "0") return 0;
-  const match = /^(\d+(?:\.\d+)?)(ms|s|m|h)$/.exec(text);
-  if (match === null) return null;
-  const ms = Number(match[1]) * msPerUnit[match[2] as keyof typeof msPerUnit];
+  const trimmed = text.trim();
+  if (trimmed === "0") return 0;
+  if (/^[\d.]+\s*M$/.test(trimmed)) return null;
+  const parts = (isoDuration.exec(trimmed)?.slice(1).join("") ?? trimmed).toLowerCase();
+  let [sum, parsedLength] = [0n, 0];
+  for (const [all, whole, fraction = "", name = ""] of parts.matchAll(part)) {
+    const unit = units.find(([names]) => names.test(name));
+    if (unit === undefined) return null;
+    sum += BigInt(whole + fraction.padEnd(placesMax, "0")) * BigInt(unit[1]);
+    parsedLength += all.length;
+  }
+  const scale = BigInt(nsPerMs) * 10n ** BigInt(placesMax);
+  if (parts === "" || parsedLength < parts.length || sum % scale !== 0n) return null;
+  const ms = Number(sum / scale);
   return Number.isSafeInteger(ms) ? ms : null;
 }
 
-/** Formats in the largest unit that is exact. */
+/** Formats in the largest unit up to hours that is exact. */
 export function formatDuration(ms: number): string {
   for (const unit of ["h", "m", "s"] as const) {
     if (ms >= msPerUnit[unit] && ms % msPerUnit[unit] === 0)

@@ -17,6 +17,7 @@
  */
 import { assert, must, unreachable } from "./assert.ts";
 import { decodeUtf8, fromHex, toHex } from "./bytes.ts";
+import { replaceInvisible } from "./printable.ts";
 
 // Values
 
@@ -138,33 +139,10 @@ export const sexpLimits = {
 const integerPattern = /^[+-]?[0-9]+$/;
 const reservedPattern = /['`,|[\]{}\\]/;
 
-/**
- * Characters that a terminal would execute, hide or reorder: control characters, unusual spaces, zero-width and
- * bidirectional marks, surrogates, tags. A fixed list, because the Unicode tables of the runtime change between
- * versions.
- */
-const nonPrintableRanges: readonly (readonly [first: number, last: number])[] = [
-  [0x00, 0x1f],
-  [0x7f, 0xa0],
-  [0xad, 0xad],
-  [0x61c, 0x61c],
-  [0x180e, 0x180e],
-  [0x2000, 0x200f],
-  [0x2028, 0x202f],
-  [0x205f, 0x206f],
-  [0x3000, 0x3000],
-  [0xd800, 0xdfff],
-  [0xfeff, 0xfeff],
-  [0xfff9, 0xffff],
-  [0xe0000, 0xe0fff],
-];
+/** Spaces that do not end a token. */
+const unusualSpace = /[\xa0\u2000-\u200a\u202f\u205f\u3000]/;
 
 const isIntegerToken = (token: string): boolean => integerPattern.test(token);
-
-function isNonPrintable(character: string): boolean {
-  const code = character.codePointAt(0) ?? 0;
-  return nonPrintableRanges.some(([first, last]) => code >= first && code <= last);
-}
 
 const isWhitespace = (character: string): boolean =>
   character === " " || character === "\n" || character === "\t" || character === "\r";
@@ -181,7 +159,8 @@ function symbolProblem(token: string): string | null {
   const reserved = reservedPattern.exec(token)?.[0];
   if (reserved === "'" || reserved === "`") return 'strings need double quotes: "text"';
   if (reserved !== undefined) return `"${reserved}" is allowed only in a string`;
-  return [...token].some(isNonPrintable) ? "it contains an invisible character" : null;
+  const isVisible = isPrintableText(token) && !unusualSpace.test(token);
+  return isVisible ? null : "it contains an invisible character";
 }
 
 /** Fast check that accepts nearly all symbols. */
@@ -199,10 +178,7 @@ const printableAsciiPattern = /^[ -~\n\t\r]*$/;
 /** Whether a text contains only printable characters, spaces, tabs and line ends. */
 function isPrintableText(text: string): boolean {
   if (printableAsciiPattern.test(text)) return true;
-  for (const character of text) {
-    if (isNonPrintable(character) && !isWhitespace(character)) return false;
-  }
-  return true;
+  return replaceInvisible(text, (character) => (isWhitespace(character) ? character : "")) === text;
 }
 
 // Formatting
@@ -244,15 +220,12 @@ const shortEscapes: ReadonlyMap<string, string> = new Map([
 
 function formatString(text: string): string {
   if (!escapedPattern.test(text)) return `"${text}"`;
-  let out = '"';
-  for (const character of text) out += shortEscapes.get(character) ?? escapeCharacter(character);
-  return `${out}"`;
+  return `"${replaceInvisible(text.replace(/["\\]/g, escapeCharacter), escapeCharacter)}"`;
 }
 
 const escapeCharacter = (character: string): string =>
-  isNonPrintable(character)
-    ? `\\u{${must(character.codePointAt(0), "a character").toString(16)}}`
-    : character;
+  shortEscapes.get(character) ??
+  `\\u{${must(character.codePointAt(0), "a character").toString(16)}}`;
 
 // Parsing
 

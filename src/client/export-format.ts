@@ -6,8 +6,10 @@
  *   {"end":"rusty-boat","keys":1}                                  last line; shows that the export is complete
  *
  * A file without the first and last line is valid too. The order of keys, empty lines and unknown fields are ignored.
+ * A value may also be a number, a boolean, an array or an object; it stands for its JSON text.
  */
 import { bytesJson, emptyBytes, encodeUtf8, keyJson, toBinaryString } from "../base/bytes.ts";
+import { fieldText, parseJson } from "../base/json-text.ts";
 import type { KeyVersion } from "../store/command.ts";
 
 const formatName = "rusty-boat";
@@ -33,15 +35,15 @@ export const formatKeyLine = (item: KeyVersion): string => JSON.stringify(keyLin
 
 export const formatLastLine = (keys: number): string => JSON.stringify({ end: formatName, keys });
 
-type ExportLine =
+export type ExportLine =
   | { readonly kind: "first"; readonly version: number }
   | { readonly kind: "key"; readonly key: string; readonly value: Uint8Array }
   | { readonly kind: "last"; readonly keys: number }
   /** `reason` is the predicate of a sentence whose subject is the line. */
   | { readonly kind: "malformed"; readonly reason: string };
 
-export function parseExportLine(text: string): ExportLine {
-  const value = parseObject(text);
+/** `value` is the parsed text, if the caller has it already. */
+export function parseExportLine(text: string, value = parseObject(text)): ExportLine {
   if (value === null) return malformed("is not a JSON object");
   if (value["export"] === formatName) {
     const version = value["version"];
@@ -52,32 +54,42 @@ export function parseExportLine(text: string): ExportLine {
     return typeof keys === "number" ? { kind: "last", keys } : malformed("has no number of keys");
   }
   const key = bytesFromJson(value["key"]);
-  const bytes = bytesFromJson(value["value"]);
+  const bytes = isJsonValue(value["value"])
+    ? encodeUtf8(fieldText(text, "value"))
+    : bytesFromJson(value["value"]);
   if (key === null) return malformed('has no "key" that is a string or {"b64":"…"}');
-  if (bytes === null) return malformed('has no "value" that is a string or {"b64":"…"}');
+  if (bytes === null)
+    return malformed(
+      'has no "value" that is a string, a number, a boolean, an array, an object or {"b64":"…"}',
+    );
   return { kind: "key", key: toBinaryString(key), value: bytes };
 }
 
-const malformed = (reason: string): ExportLine => ({ kind: "malformed", reason });
+export const malformed = (reason: string): ExportLine => ({ kind: "malformed", reason });
 
-function parseObject(text: string): Record<string, unknown> | null {
-  try {
-    const value: unknown = JSON.parse(text);
-    return isRecord(value) ? value : null;
-  } catch {
-    return null;
-  }
+export type JsonFields = Readonly<Record<string, unknown>>;
+
+export function parseObject(text: string): JsonFields | null {
+  const value = parseJson(text);
+  return isRecord(value) ? value : null;
 }
 
-const isRecord = (value: unknown): value is Record<string, unknown> =>
+export const isRecord = (value: unknown): value is JsonFields =>
   typeof value === "object" && value !== null && !Array.isArray(value);
+
+/** Whether the value stands for its JSON text. `null` does not: it could also mean an empty value or a deleted key. */
+const isJsonValue = (value: unknown): boolean =>
+  isRecord(value) ? !("b64" in value) : typeof (value ?? "") !== "string";
 
 const base64 = /^(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$/;
 
+export const decodeBase64 = (text: unknown): Uint8Array | null =>
+  typeof text === "string" && base64.test(text)
+    ? new Uint8Array(Buffer.from(text, "base64"))
+    : null;
+
 /** Rejects strings with unpaired surrogates: UTF-8 cannot represent them. */
-function bytesFromJson(value: unknown): Uint8Array | null {
+export function bytesFromJson(value: unknown): Uint8Array | null {
   if (typeof value === "string") return value.isWellFormed() ? encodeUtf8(value) : null;
-  const text = isRecord(value) ? value["b64"] : null;
-  if (typeof text !== "string" || !base64.test(text)) return null;
-  return new Uint8Array(Buffer.from(text, "base64"));
+  return isRecord(value) ? decodeBase64(value["b64"]) : null;
 }

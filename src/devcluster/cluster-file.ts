@@ -8,6 +8,7 @@ import { join } from "node:path";
 import { type Address, formatAddress, parseAddress } from "../base/address.ts";
 import { type ExitCode, errorCode, errorMessage, exitCodes, OperatorError } from "../base/error.ts";
 import { formatClusterId, isNodeId, type NodeId, nodeId } from "../base/ids.ts";
+import { decodeTextFile, EncodingError } from "../base/text-file.ts";
 import { parseClusterId } from "../node/config.ts";
 import { listFolder } from "../platform/disk.ts";
 import { format1FilePattern, upgradeClusterJson } from "../upgrade/format1-files.ts";
@@ -78,10 +79,11 @@ export function readClusterFile(dataFolder: string): ClusterFile | null {
   const path = clusterFilePath(dataFolder);
   let text: string;
   try {
-    text = readFileSync(path, "utf8");
+    text = decodeTextFile(readFileSync(path));
   } catch (error) {
     if (errorCode(error) === "ENOENT") return null;
-    throw unreadableError(path, errorMessage(error), exitCodes.environment);
+    const exitCode = error instanceof EncodingError ? exitCodes.dataDamaged : exitCodes.environment;
+    throw unreadableError(path, errorMessage(error), exitCode);
   }
   const file = parseClusterFile(text);
   if (file !== null) return file;

@@ -3,6 +3,7 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { parseAddress } from "../base/address.ts";
 import { errorCode, errorMessage } from "../base/error.ts";
+import { decodeTextFile } from "../base/text-file.ts";
 import type { LocalCluster } from "../platform/cluster-search.ts";
 import { BoatError } from "./errors.ts";
 
@@ -29,7 +30,7 @@ type SavedCluster = {
 export function readClusterFile(dataFolder: string): LocalCluster | null {
   const path = join(dataFolder, "cluster.json");
   try {
-    const saved = JSON.parse(readFileSync(path, "utf8")) as SavedCluster;
+    const saved = JSON.parse(decodeTextFile(readFileSync(path))) as SavedCluster;
     const nodes = saved.nodes.map(({ address: text }) => {
       const address = parseAddress(text);
       if (address === null) throw new Error(`"${text}" is not an address`);

@@ -8,6 +8,7 @@ import { randomBytes } from "node:crypto";
 import { existsSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { errorMessage, exitCodes, OperatorError } from "../base/error.ts";
+import { decodeTextFile, EncodingError } from "../base/text-file.ts";
 import {
   deriveRoleKey,
   keysOf,
@@ -16,7 +17,7 @@ import {
   roles,
   type Secret,
 } from "../protocol/encryption.ts";
-import { formatSecret, parseSecrets } from "./secret-text.ts";
+import { formatSecret, parseSecret, parseSecrets } from "./secret-text.ts";
 
 const fileBytesMax = 4096;
 const secretBytes = 32;
@@ -90,16 +91,25 @@ export const createSecretAdvice =
   "create a secret: (umask 077; set -C; echo \"peer:$(od -An -tx1 -N32 /dev/urandom | tr -d ' \\n')\" > secret)";
 
 export function readSecrets(path: string): readonly Secret[] {
-  const secrets = parseSecrets(readSmallFile(path));
+  const text = readSmallFile(path);
+  const secrets = parseSecrets(text);
   if (secrets !== null) return secrets;
-  throw new OperatorError({
+  const invalid = text
+    .split(/\r\n?|\n/)
+    .findIndex((line) => line.trim() !== "" && parseSecret(line) === null);
+  const rule = `the file must contain one line: ${roles.join(":, ")}: and 64 hex digits`;
+  const reason = invalid < 0 ? rule : `line ${invalid + 1} is invalid; ${rule}`;
+  throw badSecretError(path, reason, createSecretAdvice);
+}
+
+const badSecretError = (path: string, reason: string, suggestion: string): OperatorError =>
+  new OperatorError({
     code: "bad-secret",
     message: `${path} is not a secret file`,
-    reason: `the file must contain one line: ${roles.join(":, ")}: and 64 hex digits`,
-    suggestions: [createSecretAdvice],
+    reason,
+    suggestions: [suggestion],
     exitCode: exitCodes.usage,
   });
-}
 
 /**
  * The keys that the file gives to its holder. When the file changes, they change. If the new file is not valid, the old keys
@@ -146,9 +156,10 @@ function readSmallFile(path: string): string {
   try {
     const { size, mode } = statSync(path);
     if (process.platform !== "win32" && (mode & 0o007) !== 0) throw exposedError(path);
-    return size > fileBytesMax ? "" : readFileSync(path, "utf8");
+    return size > fileBytesMax ? "" : decodeTextFile(readFileSync(path));
   } catch (error) {
     if (error instanceof OperatorError) throw error;
+    if (error instanceof EncodingError) throw badSecretError(path, error.message, error.suggestion);
     throw new OperatorError({
       code: "secret-unreadable",
       message: `the secret file ${path} cannot be read`,

@@ -13,7 +13,7 @@ export function parseSecret(text: string): Secret | null {
 
 /** Parses the content of a secret file, one secret per line. Returns null if it is not valid. */
 export function parseSecrets(text: string): readonly Secret[] | null {
-  const lines = text.trim().split("\n");
+  const lines = text.trim().split(/[\r\n]\s*/);
   const secrets = lines.map(parseSecret).filter((secret) => secret !== null);
   return secrets.length === lines.length && lines.length <= acceptedSecretsMax ? secrets : null;
 }

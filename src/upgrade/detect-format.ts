@@ -10,8 +10,10 @@
  * A journal without any of these contains only registrations and plain puts. Both formats give it the same keys and
  * values, but format 2 gives them lower revisions.
  */
+
 import { decodeUtf8 } from "../base/bytes.ts";
 import { isNodeId, type NodeId } from "../base/ids.ts";
+import { decodeTextFile } from "../base/text-file.ts";
 import type { Entry } from "../raft/types.ts";
 import { acceptCopy, parseLocation } from "../storage/copy-detection.ts";
 import type { Disk } from "../storage/disk.ts";
@@ -92,7 +94,13 @@ export const clusterFileName = "cluster.json";
 export function hasFormat1ClusterFile({ names, open }: FolderFiles): boolean {
   if (!names.includes(clusterFileName)) return false;
   const { size, read } = open(clusterFileName);
-  return decodeUtf8(read(0, size))?.includes('"founders":') === true;
+  const bytes = read(0, size);
+  try {
+    return /"founders"\s*:/.test(decodeTextFile(bytes));
+  } catch {
+    // A damaged file is no evidence.
+    return false;
+  }
 }
 
 export const isFormat1 = (disk: Disk, node: NodeId): boolean =>

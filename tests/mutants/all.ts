@@ -31,6 +31,7 @@ import { snapshotMutants } from "./snapshots.ts";
 import { storageMutants } from "./storage.ts";
 import { storageSnapshotMutants } from "./storage-snapshots.ts";
 import { storeMutants } from "./store.ts";
+import { textInputMutants } from "./text-input.ts";
 import { upgradeMutants } from "./upgrade.ts";
 import { watchMutants } from "./watches.ts";
 
@@ -63,6 +64,7 @@ export const mutants: readonly Mutant[] = [
   ...clientMutants,
   ...connectionMutants,
   ...commandLineMutants,
+  ...textInputMutants,
   ...aliasMutants,
   ...edgeCaseMutants,
   ...slipMutants,

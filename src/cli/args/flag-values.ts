@@ -76,7 +76,7 @@ export function parseValue<Value>(
 export const duration: ValueType<number> = {
   valueHint: "duration",
   parse: parseDuration,
-  expected: "a duration with a unit, like 250ms, 2s or 1m",
+  expected: "a duration with a unit, like 250ms, 2s, 1h30m or 7d",
   example: "2s",
 };
 
@@ -172,7 +172,7 @@ const bytesPerUnit = { "": 1, b: 1, kib: 1024, mib: 1024 ** 2, gib: 1024 ** 3 } 
  * ambiguous.
  */
 export function parseSize(text: string): number | null {
-  const match = /^(\d+(?:\.\d+)?)(|b|kib|mib|gib)$/i.exec(text);
+  const match = /^(\d+(?:\.\d+)?) ?(|b|kib|mib|gib)$/i.exec(text);
   if (match === null) return null;
   const unit = (match[2] ?? "").toLowerCase() as keyof typeof bytesPerUnit;
   const bytes = Number(match[1]) * bytesPerUnit[unit];

@@ -1,6 +1,7 @@
 /** Formats keys, values and operations as text and JSON. */
 import { unreachable } from "../../base/assert.ts";
 import { decodeUtf8, fromBinaryString } from "../../base/bytes.ts";
+import { replaceInvisible } from "../../base/printable.ts";
 import {
   bytes,
   formatSexp,
@@ -79,19 +80,26 @@ export function formatValue(value: Uint8Array): string {
     return `${formatSexp(stringOrBytes(value.subarray(0, shownBytesMax)))}… (${value.length} bytes)`;
   }
   const formatted = needsNoQuotes(text) ? text : formatSexp(stringOrBytes(value));
-  if (formatted.length <= shownCharactersMax) return formatted;
-  const start = [...formatted].slice(0, shownCharactersMax).join("");
-  return `${start}… (${value.length} bytes)`;
+  const shown = shorten(formatted, shownCharactersMax);
+  return shown === formatted ? formatted : `${shown} (${value.length} bytes)`;
+}
+
+/** Cuts a long text after `charactersMax` code points, but not between a letter and its accents, and appends `…`. */
+export function shorten(text: string, charactersMax: number): string {
+  if (text.length <= charactersMax) return text;
+  const start = [...text.slice(0, 2 * charactersMax)].slice(0, charactersMax).join("");
+  if (start === text) return text;
+  if (/^[ -~]{2}/.test(text.slice(start.length - 1, start.length + 1))) return `${start}…`;
+  const graphemes = new Intl.Segmenter().segment(text.slice(0, start.length + 2));
+  const boundary = graphemes.containing(start.length);
+  return `${text.slice(0, boundary?.index || start.length)}…`;
 }
 
 /** A value with all control characters escaped except newlines and tabs. */
 export function formatForTerminal(value: Uint8Array): string {
   const text = decodeUtf8(value);
   if (text === null) return formatSexp(stringOrBytes(value));
-  return text
-    .split(/([\n\t])/)
-    .map((part) => (part === "\n" || part === "\t" ? part : escapeControl(part)))
-    .join("");
+  return replaceInvisible(text, (one) => (one === "\n" || one === "\t" ? one : escapeControl(one)));
 }
 
 /** Rounds to one decimal. */
@@ -142,8 +150,13 @@ export function describeOperation(operation: Operation): string {
 }
 
 function quoteKey(key: string): string {
+  const whole = keyToSexp(key);
+  if (whole.kind === "string") {
+    const shown = shorten(whole.text, shownCharactersMax);
+    return shown === whole.text ? formatSexp(whole) : `${formatSexp(string(shown.slice(0, -1)))}…`;
+  }
   return key.length <= shownCharactersMax
-    ? formatSexp(keyToSexp(key))
+    ? formatSexp(whole)
     : `${formatSexp(keyToSexp(key.slice(0, shownCharactersMax)))}…`;
 }
 
@@ -154,7 +167,7 @@ export const shellQuote = (text: string): string =>
 
 /** Escapes control characters, so that untrusted text cannot control the terminal. */
 export const escapeControl = (text: string): string =>
-  text.replace(/[\p{Cc}\p{Cf}\u2028\u2029]/gu, (character) => {
+  replaceInvisible(text, (character) => {
     const code = character.codePointAt(0) ?? 0;
     return code < 0x100 ? `\\x${code.toString(16).padStart(2, "0")}` : `\\u{${code.toString(16)}}`;
   });

@@ -24,14 +24,17 @@ import { clientCommands } from "../commands/client/client-commands.ts";
 import type { ClientContext } from "../commands/client/connection.ts";
 import { clientArgs } from "../commands/client/context.ts";
 import { runOperation } from "../commands/client/run-operation.ts";
+import { shorten } from "../output/format-values.ts";
 import { BrokenPipe, type OutputSink } from "../output/output.ts";
 import { runCommandLine } from "../run.ts";
-import { invalidLineError, parseLine } from "./parse-line.ts";
+import { endsWithBracket, invalidLineError, parseLine } from "./parse-line.ts";
 
 type LineResult =
   | { readonly kind: "completed"; readonly exit: CommandExit }
   /** The command or s-expression continues on the next line. */
   | { readonly kind: "unfinished" }
+  /** Only in a script, which knows the number of the line. */
+  | { readonly kind: "malformed"; readonly reason: string }
   /** The line was `.exit`, or stdout is closed. */
   | { readonly kind: "exit" };
 
@@ -61,19 +64,20 @@ export class LineRunner {
 
   async #execute(text: string): Promise<LineResult> {
     const line = parseLine(text);
+    const { isStdinTerminal } = this.#context;
+    if (isStdinTerminal && endsWithBracket(text)) return { kind: "unfinished" };
+    if (!isStdinTerminal && "reason" in line) return { kind: "malformed", reason: line.reason };
     switch (line.kind) {
       case "empty":
         return { kind: "completed", exit: exitCodes.ok };
       case "unfinished":
-        return line;
+      case "open-quote":
+        return { kind: "unfinished" };
       case "words":
         return { kind: "completed", exit: await this.#runCommand(promptCommands, line.words) };
       case "builtin":
         if (line.builtin === "exit") return { kind: "exit" };
         return { kind: "completed", exit: await this.#runCommand(promptCommands, ["--help"]) };
-      case "open-quote":
-        if (this.#context.isStdinTerminal) return { kind: "unfinished" };
-        break;
       case "expression":
       case "malformed":
         break;
@@ -121,6 +125,7 @@ const promptCommands = named(
       "Each line is a command, or an operation as an s-expression, which can continue on the next line.",
     examples: {
       "put color blue": "write a key",
+      'put config {"port": 80}': "write JSON as it is typed",
       '(put "color" "blue" (if-revision 3))': "write it if its revision is 3",
       '(put "color" #x"00ff")': "write bytes",
       '(if (= (revision "k") 3) (put "k" "v") (get "k"))':
@@ -154,12 +159,10 @@ function parseExpression(value: Sexp): Operation {
   if (parsed.kind === "parsed") return parsed.operation;
   throw usageError({
     code: "bad-expression",
-    message: `${truncate(formatSexp(value))} ${parsed.problem}`,
+    message: `${shorten(formatSexp(value), shownCharactersMax)} ${parsed.problem}`,
     reason: "the expression is not a valid operation; .help lists the valid ones",
     suggestions: [parsed.usage],
   });
 }
 
 const shownCharactersMax = 80;
-const truncate = (text: string): string =>
-  text.length <= shownCharactersMax ? text : `${text.slice(0, shownCharactersMax)}…`;

@@ -4,9 +4,10 @@
  *
  * Words are separated by spaces. "…" supports the escapes of s-expressions, '…' is literal, and both
  * may be part of a word and contain line breaks. A line that begins with # or ; is a comment. A command whose line ends with a
- * backslash continues on the next line, as in a shell.
+ * backslash continues on the next line, as in a shell. Unlike in a shell, a JSON object or array keeps its quotes and spaces.
  */
 import type { OperatorError } from "../../base/error.ts";
+import { jsonAt, parseJson } from "../../base/json-text.ts";
 import { parseSexp, type Sexp, SexpError } from "../../base/sexpr.ts";
 import { usageError } from "../args/usage-errors.ts";
 
@@ -34,7 +35,8 @@ const builtins: Readonly<Record<string, "help" | "exit">> = {
 export function parseLine(text: string): PromptLine {
   const line = text.trim();
   if (line === "" || /^[#;]/.test(line)) return { kind: "empty" };
-  if (line.startsWith("(")) return parseExpressionLine(text);
+  if (line.startsWith("("))
+    return parseExpressionLine(text.replace(/^\s+/, (spaces) => " ".repeat(spaces.length)));
   const builtin = Object.hasOwn(builtins, line) ? builtins[line] : undefined;
   if (builtin !== undefined) return { kind: "builtin", builtin };
   return splitWords(text.trimStart());
@@ -62,19 +64,35 @@ function parseExpressionLine(text: string): PromptLine {
   }
 }
 
-/** A part of a word: a key in hex, which the command parses; in double quotes, in single quotes, or unquoted. */
-const wordPart = /#x"[\da-fA-F]*"|"(?:[^"\\]|\\.)*"|'[^']*'|(?:[^\s"'\\]|\\(?![ \t]*(?:\n|$)))+/y;
+/** Whether the line ends with a word `{` or `[`, which may be a value or the start of JSON on several lines. */
+export const endsWithBracket = (line: string): boolean =>
+  /\s[{[]$/.test(line.trimEnd().slice(-2)) && parseLine(line).kind === "words";
 
 function splitWords(line: string): PromptLine {
   const words: string[] = [];
-  let word: string | null = null;
   for (let at = 0; at < line.length; ) {
     if (/\s/.test(line.charAt(at))) {
-      if (word !== null) words.push(word);
-      word = null;
       at++;
       continue;
     }
+    // `lock NAME [ "text" ]` runs the program `[`.
+    const [name] = withoutProgramName(words.slice(0, 3));
+    const isProgram = (name === "lock" || name === "elect") && line.startsWith("[ ", at);
+    const word = isProgram ? { text: "[", end: at + 1 } : readWord(line, at);
+    if ("kind" in word) return word;
+    if (word.text !== null) words.push(word.text);
+    at = word.end;
+  }
+  return { kind: "words", words: withoutProgramName(words) };
+}
+
+/** `text` is null if there was only a backslash at the end of a line. */
+type Word = { readonly text: string | null; readonly end: number };
+
+function readWord(line: string, from: number): Word | PromptLine {
+  let text: string | null = null;
+  let [at, depth, wasQuoted, losesQuotes] = [from, 0, false, false];
+  while (at < line.length && !/\s/.test(line.charAt(at))) {
     continuation.lastIndex = at;
     const lineEnd = continuation.exec(line)?.[0];
     if (lineEnd !== undefined) {
@@ -82,18 +100,64 @@ function splitWords(line: string): PromptLine {
       if (!lineEnd.endsWith("\n")) return { kind: "unfinished" };
       continue;
     }
-    wordPart.lastIndex = at;
-    const part = wordPart.exec(line)?.[0];
-    if (part === undefined)
-      return { ...malformed(at, "the closing quote is missing"), kind: "open-quote" };
-    const unquoted = unquote(part);
-    if (unquoted === null)
-      return malformed(at, 'invalid escape; valid are \\" \\\\ \\n \\t \\r \\xNN \\u{NNNN}');
-    word = (word ?? "") + unquoted;
-    at += part.length;
+    const json: Part | PromptLine | null = depth === 0 ? readJson(line, at, text === null) : null;
+    const part: Part | PromptLine = json ?? readPart(line, at);
+    if ("kind" in part) return part;
+    losesQuotes ||= depth > 0 && part.isQuoted !== wasQuoted;
+    for (const [bracket] of json === null ? part.text.matchAll(/[{}[\]]/g) : [])
+      depth = "{[".includes(bracket) ? depth + 1 : Math.max(0, depth - 1);
+    text = (text ?? "") + part.text;
+    [at, wasQuoted] = [part.end, part.isQuoted];
   }
-  if (word !== null) words.push(word);
-  return { kind: "words", words: withoutProgramName(words) };
+  // In `{'"port"':80}`, the quotes are meant to be removed.
+  if (losesQuotes && !(text?.includes('"') && parseJson(text) !== undefined)) return notJson(from);
+  return { text, end: at };
+}
+
+type Part = { readonly text: string; readonly end: number; readonly isQuoted: boolean };
+
+const notJson = (at: number): PromptLine =>
+  malformed(
+    at,
+    "the text in brackets is not valid JSON, and would lose its quotes; correct it, or put the whole word in quotes: '…'",
+  );
+
+/** Returns null if no JSON object or array begins here. Without a string in it, only a whole word counts: not `a[1, 2]`. */
+function readJson(line: string, at: number, isWordStart: boolean): Part | PromptLine | null {
+  if (!"{[".includes(line.charAt(at))) return null;
+  const found = jsonAt(line, at);
+  if (typeof found === "object") {
+    const end = at + found.json.length;
+    const isWord = isWordStart && line.charAt(end).trim() === "";
+    return isWord || found.json.includes('"') ? { text: found.json, end, isQuoted: false } : null;
+  }
+  const isMeantAsJson = isWordStart && jsonStart.test(line.slice(at));
+  if (!isMeantAsJson) return null;
+  return found === "open" ? { kind: "unfinished" } : notJson(at);
+}
+
+/** The name of a field, a string in an array, or a bracket at the end of a line that is continued. */
+const jsonStart = /^(?:[{[\s]*\{\s*"[^"\\]*"\s*:|\[[[\s]*"[^"\\]*"\s*,|[{[][ \t]*\n)/;
+
+/** A key in hex, which the command parses; text in single quotes; or unquoted text up to the next bracket or backslash. */
+const plainPart = /#x"[\da-fA-F]*"|'[^']*'|[^\s"'][^\s"'\\{[]*/y;
+
+function readPart(line: string, at: number): Part | PromptLine {
+  plainPart.lastIndex = at;
+  const source = line.charAt(at) === '"' ? doubleQuoted(line, at) : plainPart.exec(line)?.[0];
+  if (source === undefined)
+    return { ...malformed(at, "the closing quote is missing"), kind: "open-quote" };
+  const text = unquote(source);
+  if (text === null)
+    return malformed(at, 'invalid escape; valid are \\" \\\\ \\n \\t \\r \\xNN \\u{NNNN}');
+  return { text, end: at + source.length, isQuoted: text !== source };
+}
+
+/** A regular expression would fail on a long text with many escapes. */
+function doubleQuoted(line: string, from: number): string | undefined {
+  for (let at = from + 1; at < line.length; at += line.charAt(at) === "\\" ? 2 : 1)
+    if (line.charAt(at) === '"') return line.slice(from, at + 1);
+  return undefined;
 }
 
 const malformed = (at: number, reason: string) => ({
@@ -120,38 +184,11 @@ function withoutProgramName(words: readonly string[]): readonly string[] {
   return rest[0] === "client" ? rest.slice(1) : rest;
 }
 
-const scriptLimits = {
-  /** Enough for a value of 1 MiB whose bytes are all escaped: `\u0001` in JSON, `\u{1}` in an s-expression. */
-  lineCharactersMax: 8 << 20,
-} as const;
-
-/**
- * Splits UTF-8 text into lines. Throws for invalid UTF-8, which would otherwise be changed
- * silently.
- */
-export async function* splitLines(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<string> {
-  const decoder = new TextDecoder("utf-8", { fatal: true });
-  let pending = "";
-  for await (const chunk of chunks) {
-    pending += decodeOrThrow(() => decoder.decode(chunk, { stream: true }));
-    const lines = pending.split("\n");
-    pending = lines.pop() ?? "";
-    for (const line of lines) yield line.replace(/\r$/, "");
-    if (pending.length > scriptLimits.lineCharactersMax) {
-      throw invalidLineError(`the line has more than ${scriptLimits.lineCharactersMax} characters`);
-    }
-  }
-  pending += decodeOrThrow(() => decoder.decode());
-  if (pending !== "") yield pending;
-}
-
-function decodeOrThrow(decode: () => string): string {
-  try {
-    return decode();
-  } catch {
-    throw invalidLineError('the input is not valid UTF-8; write bytes in hex: (put "k" #x"00ff")');
-  }
-}
-
-export const invalidLineError = (reason: string): OperatorError =>
-  usageError({ code: "bad-line", message: "invalid line", reason, suggestions: [".help"] });
+/** `lineNumber` is the position in a script. */
+export const invalidLineError = (reason: string, lineNumber?: number): OperatorError =>
+  usageError({
+    code: "bad-line",
+    message: lineNumber === undefined ? "invalid line" : `invalid line ${lineNumber}`,
+    reason,
+    suggestions: [".help"],
+  });

@@ -5,10 +5,9 @@
  */
 
 import { resolve } from "node:path";
-import { exitCodes } from "../../base/error.ts";
 import { type TargetFlags, targetFlagNames } from "../args/target.ts";
 import { usageError } from "../args/usage-errors.ts";
-import { type CommandContext, type CommandExit, command } from "../command.ts";
+import { command } from "../command.ts";
 import type { ClientContext } from "../commands/client/connection.ts";
 import {
   clientArgs,
@@ -17,8 +16,9 @@ import {
   untilInterrupted,
   withConnection,
 } from "../commands/client/context.ts";
+import { readText } from "../text-input.ts";
 import { LineRunner } from "./line-runner.ts";
-import { invalidLineError, splitLines } from "./parse-line.ts";
+import { runScript, splitLines } from "./script.ts";
 
 export const promptCommand = command({
   description: "Run commands line by line. This is the default command of client.",
@@ -45,7 +45,7 @@ export const promptCommand = command({
         const { runTerminal } = await import("./terminal.ts");
         return runTerminal({ connection, context, client: shared, dataFolder: call.args.data });
       }
-      const lines = untilInterrupted(connection, splitLines(stdinOf(call, "the prompt")));
+      const lines = untilInterrupted(connection, splitLines(readText(stdinOf(call, "the prompt"))));
       return runScript(new LineRunner(context, shared), lines, context);
     }),
 });
@@ -62,25 +62,4 @@ function checkSameCluster(prompt: TargetFlags, line: TargetFlags): void {
     reason: `the prompt is connected to the cluster in ${prompt.data}`,
     suggestions: [{ purpose: "start another prompt", command: "client" }],
   });
-}
-
-/** Runs the lines of a pipe. Stops at the first error and returns its exit code. */
-async function runScript(
-  commands: LineRunner,
-  lines: AsyncIterable<string>,
-  { output }: CommandContext,
-): Promise<CommandExit> {
-  let unfinished = "";
-  for await (const line of lines) {
-    const text = unfinished + line;
-    const result = await commands.run(text);
-    // The writer of the pipe may wait for this output before it sends the next line.
-    await output.flush();
-    if (result.kind === "exit") return exitCodes.ok;
-    if (result.kind === "unfinished") unfinished = `${text}\n`;
-    else if (result.exit !== exitCodes.ok) return result.exit;
-    else unfinished = "";
-  }
-  if (unfinished === "") return exitCodes.ok;
-  throw invalidLineError("the input ends within a command");
 }

@@ -19,21 +19,58 @@ test.each([
   ["2h", 7_200_000],
   ["0", 0],
   ["0.001s", 1],
+  ["1.1s", 1100],
+  ["4.35m", 261_000],
+  [".5s", 500],
+  ["1h30m", 5_400_000],
+  ["1h 30min", 5_400_000],
+  ["1H30M", 5_400_000],
+  ["1h0m0s", 3_600_000],
+  ["1m30.5s", 90_500],
+  ["1s500ms", 1500],
+  ["2000µs", 2],
+  ["7d", 604_800_000],
+  ["1w", 604_800_000],
+  ["30 s", 30_000],
+  ["30\u00a0s", 30_000],
+  ["30S", 30_000],
+  [" 5sec\r", 5000],
+  ["2 hours", 7_200_000],
+  ["1 day 1 minute", 86_460_000],
+  ["PT1M30S", 90_000],
+  ["P1DT2H", 93_600_000],
 ] as const)("the duration %s is %d ms", (text, ms) => {
   expect(parseDuration(text)).toBe(ms);
 });
 
-test.each(["", "5", "-5s", "5 s", "5sec", "1e3ms", "s", "0.5ms", ".5s", "9e99s", "Infinitys"])(
-  "%p is not a duration",
-  (text) => {
-    expect(parseDuration(text)).toBeNull();
-  },
-);
+test.each([
+  "",
+  "5",
+  "-5s",
+  "1h30",
+  "1 2s",
+  "1,5s",
+  "1e3ms",
+  "s",
+  "0.5ms",
+  "1µs",
+  "1M",
+  "P1M",
+  "P",
+  "1y",
+  "1h-5m",
+  "999999999999w",
+  "9e99s",
+  "Infinitys",
+])("%p is not a duration", (text) => {
+  expect(parseDuration(text)).toBeNull();
+});
 
 test.each([
   ["64KiB", 65_536],
   ["1MiB", 1_048_576],
   ["1.5kib", 1536],
+  ["1 MiB", 1_048_576],
   ["512", 512],
   ["512B", 512],
   ["4GiB", 4_294_967_296],
@@ -41,7 +78,7 @@ test.each([
   expect(parseSize(text)).toBe(bytes);
 });
 
-test.each(["", "1KB", "1M", "-1", "1 MiB", "0.5", "0.3KiB"])("%p is not a size", (text) => {
+test.each(["", "1KB", "1M", "-1", "0.5", "0.3KiB"])("%p is not a size", (text) => {
   expect(parseSize(text)).toBeNull();
 });
 

@@ -6,8 +6,9 @@ import {
   firstLineJson,
   formatLastLine,
   keyLineJson,
-  parseExportLine,
 } from "../../../client/export-format.ts";
+import { ImportParser, type ImportRemarks, importFormats } from "../../../client/import-parser.ts";
+import { type JsonRecord, JsonRecords } from "../../../client/json-records.ts";
 import {
   noLease,
   type Operation,
@@ -27,8 +28,8 @@ import {
 import { usageError } from "../../args/usage-errors.ts";
 import { type CommandContext, type CommandInput, command } from "../../command.ts";
 import { pluralize, roundMs } from "../../output/format-values.ts";
-import { splitLines } from "../../repl/parse-line.ts";
 import { Interrupted } from "../../signals.ts";
+import { readText } from "../../text-input.ts";
 import {
   clientArgs,
   type OperationScope,
@@ -122,7 +123,19 @@ const incompleteExportError = ({ details }: OperatorError, keys: number): Operat
   });
 
 export const importArgs = {
-  file: argument("File that `export` printed; - for standard input"),
+  file: argument(
+    "Output of `export`, `etcdctl get -w json` or `consul kv export`; - for standard input",
+  ),
+  format: option(
+    `Format of the records: ${importFormats.join(", ")} (default: recognised by their fields)`,
+    {
+      valueHint: "name",
+      parse: (word) => importFormats.find((name) => name === word) ?? null,
+      expected: `one of ${importFormats.join(", ")}`,
+      example: "etcd",
+      words: importFormats,
+    },
+  ),
   ...clientArgs,
 } as const;
 
@@ -136,6 +149,7 @@ export const importCommand = command({
   examples: {
     "rusty-boat client import backup.jsonl": "",
     "rusty-boat client import - < backup.jsonl": "read standard input",
+    "consul kv export | rusty-boat client import -": "copy the keys of Consul",
   },
   run: (call) => runImport(call, 0),
 });
@@ -147,14 +161,54 @@ export async function runImport(call: ImportCall, skippedLines: number): Promise
   const { file } = call.args;
   // A file can be read twice, so it is checked completely before anything is written.
   if (isRegularFile(file)) await checkImport(call, skippedLines);
-  const batches = readBatches(readLines(call.context, file), skippedLines);
-  return withConnection(call, (scope) => importAll(scope, batches, file));
+  const parser = new ImportParser(call.args.format);
+  const batches = readBatches(readInput(call.context, file), parser, skippedLines);
+  await withConnection(call, (scope) => importAll(scope, batches, file));
+  await call.context.output.flush();
+  for (const warning of formatRemarks(parser.remarks))
+    await call.context.messages.printLine(`warning: ${warning}`);
+}
+
+function formatRemarks(remarks: ImportRemarks): readonly string[] {
+  const keys = (count: number) => pluralize(count, "key");
+  const { etcd, leases, withoutValue, partialResponses, flags, sessions, namespaces } = remarks;
+  const texts: readonly (readonly [count: number, text: string])[] = [
+    [etcd, "the revisions and versions of etcd are not imported; the keys have new ones"],
+    [
+      leases,
+      `leases are not imported: ${keys(leases)} with a lease will not expire, and locks among them stay held`,
+    ],
+    [
+      withoutValue,
+      `${keys(withoutValue)} of etcd had no value, as after --keys-only; the value is now empty`,
+    ],
+    [
+      partialResponses,
+      "etcd has more keys than the input, as after --limit or --count-only; they are not imported",
+    ],
+    [flags, `the flags of Consul are not imported: ${keys(flags)} had flags`],
+    [sessions, `the sessions of Consul are not imported: ${keys(sessions)} had a lock`],
+    [
+      namespaces,
+      `the namespaces and partitions of Consul are not imported: ${keys(namespaces)} had one`,
+    ],
+    [
+      remarks.readAsText,
+      "the lines have the fields of etcd or Consul, but the first is not base64; all are imported as text",
+    ],
+  ];
+  return texts.filter(([count]) => count > 0).map(([, text]) => text);
 }
 
 /** Reads the whole input. Returns the number of its lines, and of the keys that an import would write. */
 export async function checkImport({ args, context }: ImportCall, skippedLines: number) {
   let [keys, lines] = [0, 0];
-  for await (const { puts, line } of readBatches(readLines(context, args.file), skippedLines)) {
+  const batches = readBatches(
+    readInput(context, args.file),
+    new ImportParser(args.format),
+    skippedLines,
+  );
+  for await (const { puts, line } of batches) {
     keys += puts.length;
     lines = line;
   }
@@ -170,10 +224,10 @@ function isRegularFile(path: string): boolean {
   }
 }
 
-async function* readLines(context: CommandContext, file: string): AsyncGenerator<string> {
-  if (file === "-") return yield* splitLines(stdinOf({ context }, "import -"));
+async function* readInput(context: CommandContext, file: string): AsyncGenerator<string> {
+  if (file === "-") return yield* readText(stdinOf({ context }, "import -"));
   try {
-    yield* splitLines(Bun.file(file).stream());
+    yield* readText(Bun.file(file).stream());
   } catch (error) {
     throw error instanceof OperatorError ? error : unreadableFileError(file, error);
   }
@@ -264,64 +318,78 @@ type ImportBatch = {
   readonly line: number;
 };
 
-/**
- * Parses an export into batches. Throws at the first invalid line, and if the last line is missing.
- */
+async function* readRecords(
+  pieces: AsyncIterable<string>,
+  records: JsonRecords,
+): AsyncGenerator<JsonRecord> {
+  for await (const piece of pieces) yield* records.push(piece);
+  yield* records.end();
+}
+
+/** Parses the input into batches. Throws at the first invalid record, and if the end is missing. */
 async function* readBatches(
-  lines: AsyncIterable<string>,
+  pieces: AsyncIterable<string>,
+  parser: ImportParser,
   skippedLines: number,
 ): AsyncGenerator<ImportBatch> {
+  const records = new JsonRecords();
   let puts: TxnOperation[] = [];
-  let [line, keys, bytes] = [0, 0, 0];
+  let [keys, bytes] = [0, 0];
   let lastLine: "optional" | "expected" | "seen" = "optional";
-  for await (const text of lines) {
-    line += 1;
-    if (text === "") continue;
-    const parsed = parseExportLine(text);
+  let isEmpty = true;
+  for await (const record of readRecords(pieces, records)) {
+    const parsed = parser.parse(record);
     if (lastLine === "seen")
-      throw invalidImportLineError(line, "follows the last line of the export");
+      throw invalidRecordError(record, "follows the last line of the export");
     switch (parsed.kind) {
       case "malformed":
-        throw invalidImportLineError(line, parsed.reason);
+        throw invalidRecordError(record, parsed.reason);
+      case "response":
+        break;
       case "first":
-        if (line !== 1) throw invalidImportLineError(line, "is the first line of another export");
+        if (!isEmpty) throw invalidRecordError(record, "is the first line of another export");
         if (parsed.version !== exportVersion)
-          throw invalidImportLineError(line, `has the unsupported version ${parsed.version}`);
+          throw invalidRecordError(record, `has the unsupported version ${parsed.version}`);
         lastLine = "expected";
         break;
       case "last":
         lastLine = "seen";
         if (parsed.keys !== keys)
-          throw invalidImportLineError(line, `counts ${parsed.keys} keys, but there are ${keys}`);
+          throw invalidRecordError(record, `counts ${parsed.keys} keys, but there are ${keys}`);
         break;
       case "key": {
         keys += 1;
-        if (line <= skippedLines) break;
-        const put = createPut(parsed, line);
+        if (record.line <= skippedLines) break;
+        const put = createPut(parsed, record);
         const putBytes = parsed.key.length + parsed.value.length;
         if (
           puts.length === storeLimits.txnOperationsMax ||
           (puts.length > 0 && bytes + putBytes > batchBytesMax)
         ) {
-          yield { puts, line: line - 1 };
+          yield { puts, line: record.line - 1 };
           [puts, bytes] = [[], 0];
         }
         puts.push(put);
         bytes += putBytes;
       }
     }
+    isEmpty = false;
   }
-  yield { puts, line };
+  if (records.isInList) throw truncatedListError(keys);
+  yield { puts, line: records.lines };
   if (lastLine === "expected") throw truncatedImportError(keys);
-  if (lastLine === "optional" && keys === 0) throw emptyImportError();
+  if (isEmpty && !records.hasList) throw emptyImportError();
 }
 
-function createPut({ key, value }: { key: string; value: Uint8Array }, line: number): TxnOperation {
+function createPut(
+  { key, value }: { key: string; value: Uint8Array },
+  record: JsonRecord,
+): TxnOperation {
   const put = putOperation(key, value);
   const problem = validateOperation(put);
   if (problem === null) return put;
   const { details } = invalidOperationError(problem, put);
-  throw invalidImportLineError(line, `is invalid: ${details.reason}`);
+  throw invalidRecordError(record, `is invalid: ${details.reason}`);
 }
 
 const invalidFileError = (details: {
@@ -336,12 +404,26 @@ const invalidFileError = (details: {
     effect: "nothing after this line was written",
   });
 
-const invalidImportLineError = (line: number, problem: string): OperatorError =>
+const invalidRecordError = ({ line, list }: JsonRecord, problem: string): OperatorError =>
   invalidFileError({
     code: "bad-import",
-    message: `line ${line} ${problem}`,
-    reason: "each line must have the format that `export` prints",
-    suggestions: ['write {"key":"color","value":"blue"}, and for bytes {"b64":"…"}'],
+    message: `line ${line}${list === null ? "" : ` (item ${list.item})`} ${problem}`,
+    reason:
+      "each record must have the format of `export`, `etcdctl get -w json` or `consul kv export`",
+    suggestions: [
+      'write {"key":"color","value":"blue"}, and for bytes {"b64":"…"}',
+      ...(problem.includes("base64")
+        ? ["if keys and values are plain text: --format rusty-boat"]
+        : []),
+    ],
+  });
+
+const truncatedListError = (keys: number): OperatorError =>
+  invalidFileError({
+    code: "import-truncated",
+    message: "the end of the JSON array is missing",
+    reason: `the file ends after ${pluralize(keys, "key")}, without the closing ]`,
+    suggestions: ["export again"],
   });
 
 const truncatedImportError = (keys: number): OperatorError =>

@@ -2,6 +2,7 @@
 import { readFileSync } from "node:fs";
 import { type Address, formatAddress, isLoopback } from "../../../base/address.ts";
 import { errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
+import { decodeTextFile } from "../../../base/text-file.ts";
 import type { GatewayConfig } from "../../../node/config.ts";
 import { address, option, text, type ValueType } from "../../args/flag-values.ts";
 import type { ArgValues } from "../../command.ts";
@@ -105,7 +106,7 @@ function readCertificate(
 function readPem(name: string, path: string | undefined): string {
   try {
     if (path === undefined) throw new Error("the flag is missing");
-    return readFileSync(path, "utf8");
+    return decodeTextFile(readFileSync(path));
   } catch (error) {
     throw new OperatorError({
       code: "certificate-unreadable",

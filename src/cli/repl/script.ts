@@ -1,0 +1,59 @@
+/** Runs the commands of a file or pipe, one per line. */
+import { exitCodes } from "../../base/error.ts";
+import type { CommandContext, CommandExit } from "../command.ts";
+import type { LineRunner } from "./line-runner.ts";
+import { endsWithBracket, invalidLineError } from "./parse-line.ts";
+
+/** Enough for a value of 1 MiB whose bytes are all escaped: `\u{1}`. */
+const lineCharactersMax = 8 << 20;
+
+/** Stops at the first error and returns its exit code. */
+export async function runScript(
+  commands: LineRunner,
+  lines: AsyncIterable<string>,
+  { output }: CommandContext,
+): Promise<CommandExit> {
+  let unfinished = "";
+  let lineNumber = 1;
+  for await (const line of joinBrackets(lines)) {
+    const text = unfinished + line;
+    const result = await commands.run(text);
+    // The writer of the pipe may wait for this output before it sends the next line.
+    await output.flush();
+    if (result.kind === "exit") return exitCodes.ok;
+    if (result.kind === "malformed") throw invalidLineError(result.reason, lineNumber);
+    if (result.kind === "completed" && result.exit !== exitCodes.ok) return result.exit;
+    unfinished = result.kind === "unfinished" ? `${text}\n` : "";
+    if (unfinished === "") lineNumber += text.split("\n").length;
+  }
+  if (unfinished === "") return exitCodes.ok;
+  throw invalidLineError("the input ends within a command", lineNumber);
+}
+
+/** `put k {` writes a bracket, unless the next line continues it as JSON. No command begins like such a line. */
+async function* joinBrackets(lines: AsyncIterable<string>): AsyncGenerator<string> {
+  let held: string | null = null;
+  for await (const next of lines) {
+    const isJson: boolean = held !== null && /^\s*(["{}[\]\d-]|true|false|null)/.test(next);
+    if (held !== null && !isJson) yield held;
+    const line: string = isJson ? `${held}\n${next}` : next;
+    held = endsWithBracket(line) ? line : null;
+    if (held === null) yield line;
+  }
+  if (held !== null) yield held;
+}
+
+/** Takes the pieces of `readText`. A line ends with LF or CRLF. CR alone ends lines only in a text without LF. */
+export async function* splitLines(pieces: AsyncIterable<string>): AsyncGenerator<string> {
+  let [pending, lines] = ["", 0];
+  for await (const piece of pieces) {
+    pending += piece;
+    if (piece.endsWith("\n")) {
+      yield pending.slice(0, pending.endsWith("\r\n") ? -2 : -1);
+      [pending, lines] = ["", lines + 1];
+    } else if (pending.length > lineCharactersMax) {
+      throw invalidLineError(`it has more than ${lineCharactersMax} characters`, lines + 1);
+    }
+  }
+  if (pending !== "") yield* lines === 0 ? pending.replace(/\r$/, "").split("\r") : [pending];
+}

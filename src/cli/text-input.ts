@@ -1,0 +1,23 @@
+/** Reads a script or an import as text, from a file or a pipe. */
+
+import { exitCodes, OperatorError } from "../base/error.ts";
+import { EncodingError, TextFileDecoder } from "../base/text-file.ts";
+
+/** Yields the text in pieces; a line feed is the last character of its piece. Throws at the first line that cannot be decoded. */
+export async function* readText(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<string> {
+  const decoder = new TextFileDecoder();
+  try {
+    for await (const chunk of chunks) yield* decoder.push(chunk);
+    yield* decoder.end();
+  } catch (error) {
+    if (!(error instanceof EncodingError)) throw error;
+    throw new OperatorError({
+      code: "bad-line",
+      message: "cannot read the input as text",
+      reason: error.message,
+      suggestions: [error.suggestion],
+      exitCode: exitCodes.usage,
+      effect: "nothing from this line on was done",
+    });
+  }
+}

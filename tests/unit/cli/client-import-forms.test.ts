@@ -1,0 +1,178 @@
+/** `client import` of JSON as people and other stores write it. */
+import { describe, expect, test } from "bun:test";
+import { toBinaryString } from "../../../src/base/bytes.ts";
+import { JsonRecords, recordCharactersMax } from "../../../src/client/json-records.ts";
+import { client, FakeCluster } from "./client-support.ts";
+
+async function importText(stdin: string, flags: readonly string[] = []) {
+  const cluster = new FakeCluster();
+  const { exit, stderr } = await client(["import", "-", ...flags], { cluster, stdin });
+  const entries = [...cluster.store.keys].map(([key, { value }]) => [key, toBinaryString(value)]);
+  return { exit, stderr, keys: Object.fromEntries(entries) };
+}
+
+const byLines = (records: readonly object[]): string =>
+  records.map((record) => `${JSON.stringify(record)}\n`).join("");
+
+const layoutsOf = (records: readonly object[]): readonly string[] => [
+  byLines(records),
+  JSON.stringify(records),
+  JSON.stringify(records, null, "\t"),
+  records.map((record) => JSON.stringify(record, null, 2)).join("\n"),
+  ` \n${records.map((record) => JSON.stringify(record)).join(",\n \t\n\ufeff")}\n\n`,
+];
+
+test("records stand in lines, over several lines or in an array", async () => {
+  const records = [
+    { key: "a", value: '}]\\"[{' },
+    { key: "b", value: "2", kvs: [{ key: "c" }] },
+  ];
+  for (const text of layoutsOf(records))
+    expect(await importText(text)).toEqual({ exit: 0, stderr: "", keys: { a: '}]\\"[{', b: "2" } });
+});
+
+test.each([
+  ["8080", "8080"],
+  ["12345678901234567890", "12345678901234567890"],
+  ["1.10", "1.10"],
+  ["false", "false"],
+  ["[ ]", "[]"],
+  [
+    '{ "port": 80,\n "2": [1e400, null, "a, \\u0062\\""], "value": 1 }',
+    '{"port":80,"2":[1e400,null,"a, b\\""],"value":1}',
+  ],
+  ['{"b64":"/wA="}', "\xff\0"],
+])("the value %s is stored as %j", async (json, k) => {
+  expect((await importText(`{"x":{"value":0}, "value" : ${json} ,"key":"k"}`)).keys).toEqual({ k });
+});
+
+describe("etcd", () => {
+  const revisions = { create_revision: 2, mod_revision: 2, version: 1 };
+  const header = { cluster_id: 1, member_id: 2, revision: 5, raft_term: 2 };
+  const kvs = [
+    { key: "Y29sb3I=", ...revisions, value: "Ymx1ZQ==" },
+    { key: "ZW1wdHk=", ...revisions },
+    { key: "/wD+", ...revisions, value: "/wD+", lease: 7 },
+  ];
+
+  test("its records are decoded, whole or by lines, and the lease is reported", async () => {
+    const whole = [
+      JSON.stringify({ header, kvs, count: 3 }),
+      JSON.stringify({ count: 3, header, kvs }, null, 2),
+      JSON.stringify([{ header, kvs }]),
+    ];
+    for (const text of [...whole, ...layoutsOf(kvs)]) {
+      const { exit, keys, stderr } = await importText(text);
+      expect({ exit, keys }).toEqual({
+        exit: 0,
+        keys: { color: "blue", empty: "", "\xff\0\xfe": "\xff\0\xfe" },
+      });
+      expect(stderr).toContain("leases are not imported: 1 key with a lease will not expire");
+      expect(stderr).toContain("1 key of etcd had no value");
+      expect(stderr).not.toContain("more keys");
+    }
+  });
+
+  test("a response that is not complete is reported", async () => {
+    for (const response of [
+      { header, kvs, more: true, count: 9 },
+      { header, count: 9 },
+    ])
+      expect((await importText(JSON.stringify(response))).stderr).toContain("etcd has more keys");
+  });
+
+  test("a response without keys is valid", async () => {
+    expect(await importText(JSON.stringify({ header }))).toEqual({ exit: 0, stderr: "", keys: {} });
+  });
+
+  test("a line may be longer than the limit of a record", () => {
+    const records = new JsonRecords();
+    const piece = `{"key":"${"a".repeat(recordCharactersMax / 4)}"},`;
+    const pieces = ['{"header":{},"kvs":[', ...Array<string>(5).fill(piece), "{}]}"];
+    const items = pieces.flatMap((text) => [...records.push(text)].map(({ list }) => list?.item));
+    expect(items).toEqual([1, 2, 3, 4, 5, 6, undefined]);
+  });
+});
+
+describe("Consul", () => {
+  test("its values are decoded, whole or by lines, and flags are reported", async () => {
+    const records = [
+      { key: "app/", flags: 0, value: "" },
+      { key: "app/name", flags: 42, value: "Ymx1ZQ==" },
+      { key: "word", flags: 0, value: "Zm9v" },
+    ];
+    for (const text of layoutsOf(records)) {
+      expect(await importText(text)).toEqual({
+        exit: 0,
+        stderr: "warning: the flags of Consul are not imported: 1 key had flags\n",
+        keys: { "app/": "", "app/name": "blue", word: "foo" },
+      });
+    }
+  });
+
+  test("the response of its HTTP API is decoded, and sessions are reported", async () => {
+    const text =
+      '[{"Key":"a","Flags":0,"Value":null},{"Key":"b","Flags":0,"Value":"Zm9v","Session":"adf4"}]';
+    const { keys, stderr } = await importText(text);
+    expect(keys).toEqual({ a: "", b: "foo" });
+    expect(stderr).toContain("the sessions of Consul are not imported: 1 key");
+  });
+
+  test("an export without keys is valid", async () => {
+    expect(await importText("[]\n")).toEqual({ exit: 0, stderr: "", keys: {} });
+  });
+});
+
+test.each([
+  [{ key: "k", value: "Ymx1ZQ==", version: 1, revision: 2 }, "Ymx1ZQ=="],
+  [{ key: "k", value: "Ymx1ZQ==", flags: 0, owner: "me" }, "Ymx1ZQ=="],
+  [{ key: { b64: "aw==" }, value: { b64: "Ymx1ZQ==" }, create_revision: 2 }, "blue"],
+  [{ key: "k", value: "two words", flags: 0 }, "two words"],
+  [{ key: "k", value: "blue", flags: 0 }, "blue"],
+])("%j is a line of our own format", async (record, k) => {
+  expect((await importText(byLines([record]))).keys).toEqual({ k });
+});
+
+test("lines of etcd that are decoded already stay text, with a warning", async () => {
+  const { keys, stderr } = await importText(
+    byLines([
+      { key: "port", mod_revision: 2, value: "8080" },
+      { key: "Zm9v", mod_revision: 3, value: "Zm9v" },
+    ]),
+  );
+  expect(keys).toEqual({ port: "8080", Zm9v: "Zm9v" });
+  expect(stderr).toContain("all are imported as text");
+});
+
+test("--format overrides the fields", async () => {
+  const keysOf = async (text: string, format: string) =>
+    (await importText(text, ["--format", format])).keys;
+  expect(await keysOf('{"key":"Zm9v","value":"YmFy"}', "etcd")).toEqual({ foo: "bar" });
+  expect(await keysOf('{"key":"Zm9v","value":"YmFy"}', "consul")).toEqual({ Zm9v: "bar" });
+  expect(await keysOf('{"key":"k","flags":0,"value":"YmFy"}', "rusty-boat")).toEqual({ k: "YmFy" });
+});
+
+test.each([
+  ['{"key":"a","value":null}', 'line 1 has no "value"'],
+  ['{"key":"a","value":1 2}', "line 1 is not a JSON object"],
+  ['{"key":"a","value":"1\n{"key":"b","value":"2"}', "line 1 is not a JSON object"],
+  ['\n{"key":"a","value":"1"', "line 2 is not a JSON object"],
+  ['[{"key":"a","value":"1"},7]', "line 1 (item 2) is not a JSON object"],
+  ['[{"key":"a","value":"1"},', "the end of the JSON array is missing"],
+  ['{"header":{},"kvs":[{"key":"Zm9v"}', "the end of the JSON array is missing"],
+  ['{"header":{},"kvs":[{"key":"Zm9v"}],"cou', "line 1 is not a JSON object"],
+  ['{"header":{},"deleted":1}', 'line 1 has no "key"'],
+  ['{"key":"Zm9v","mod_revision":2,"value":"!"}', 'its "value" is not base64'],
+  ['[{"key":"k","flags":0,"value":"two words"}]', 'its "value" is not base64'],
+  [
+    '{"key":"a","flags":0,"value":"Zm9v"}\n{"key":"b","flags":0,"value":"!"}',
+    "line 2 is a record of Consul",
+  ],
+  [" \n\t\n", "the input is empty"],
+])("%j is refused", async (text, message) => {
+  expect(await importText(text)).toEqual({
+    exit: 2,
+    stderr: expect.stringContaining(message),
+    keys: {},
+  });
+});
