@@ -128,7 +128,7 @@ function detectFormat(fields: JsonFields): ImportFormat {
   if (typeof key !== "string" || typeof (value ?? "") !== "string") return "rusty-boat";
   if (etcdRevisions.some((name) => name in fields)) return "etcd";
   const isConsul = hasOnly(fields, ["key", "flags", "value", "namespace", "partition"]);
-  return isConsul && typeof flags === "number" ? "consul" : "rusty-boat";
+  return isConsul && /^(\d+|null)$/.test(String(flags)) ? "consul" : "rusty-boat";
 }
 
 /** Whether a field that should be base64 is plain text, and no other one is base64. */

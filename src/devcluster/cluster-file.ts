@@ -8,6 +8,7 @@ import { join } from "node:path";
 import { type Address, formatAddress, parseAddress } from "../base/address.ts";
 import { type ExitCode, errorCode, errorMessage, exitCodes, OperatorError } from "../base/error.ts";
 import { formatClusterId, isNodeId, type NodeId, nodeId } from "../base/ids.ts";
+import { parseJson } from "../base/json-text.ts";
 import { decodeTextFile, EncodingError } from "../base/text-file.ts";
 import { parseClusterId } from "../node/config.ts";
 import { listFolder } from "../platform/disk.ts";
@@ -87,7 +88,10 @@ export function readClusterFile(dataFolder: string): ClusterFile | null {
   }
   const file = parseClusterFile(text);
   if (file !== null) return file;
-  const reason = "the file is damaged or was written by another version";
+  const reason =
+    parseJson(text) === undefined
+      ? "the file is damaged: it is not valid JSON"
+      : "the file is damaged or was written by another version";
   throw unreadableError(path, reason, exitCodes.dataDamaged);
 }
 

@@ -75,15 +75,20 @@ function splitWords(line: string): PromptLine {
       at++;
       continue;
     }
-    // `lock NAME [ "text" ]` runs the program `[`.
-    const [name] = withoutProgramName(words.slice(0, 3));
-    const isProgram = (name === "lock" || name === "elect") && line.startsWith("[ ", at);
-    const word = isProgram ? { text: "[", end: at + 1 } : readWord(line, at);
+    const isAlone = isSingleBracket(line, at, withoutProgramName(words.slice(0, 4)));
+    const word = isAlone ? { text: line.charAt(at), end: at + 1 } : readWord(line, at);
     if ("kind" in word) return word;
     if (word.text !== null) words.push(word.text);
     at = word.end;
   }
   return { kind: "words", words: withoutProgramName(words) };
+}
+
+/** Where a bracket and a space do not begin JSON: `put { }` has a key and a value, and `lock NAME [ "text" ]` runs the program `[`. */
+function isSingleBracket(line: string, at: number, before: readonly string[]): boolean {
+  if (!/^[{[] /.test(line.slice(at, at + 2))) return false;
+  const runsProgram = before[0] === "lock" || before[0] === "elect";
+  return before.length === 1 || (runsProgram && line.charAt(at) === "[");
 }
 
 /** `text` is null if there was only a backslash at the end of a line. */

@@ -99,7 +99,7 @@ describe("Consul", () => {
     const records = [
       { key: "app/", flags: 0, value: "" },
       { key: "app/name", flags: 42, value: "Ymx1ZQ==" },
-      { key: "word", flags: 0, value: "Zm9v" },
+      { key: "word", flags: "0", value: "Zm9v" },
     ];
     for (const text of layoutsOf(records)) {
       expect(await importText(text)).toEqual({

@@ -54,7 +54,8 @@ test.each([
   expect(wordsOf(`mput k ${typed}`)).toBe("malformed");
 });
 
-test("the program [ keeps its arguments", () => {
+test("a bracket can be a key or a program", () => {
+  expect(wordsOf("put { }")).toEqual(["put", "{", "}"]);
   expect(wordsOf('lock n [ "a" ]')).toEqual(["lock", "n", "[", "a", "]"]);
 });
 
