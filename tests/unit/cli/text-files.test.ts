@@ -20,6 +20,7 @@ import {
   readClusterFile,
   writeClusterFile,
 } from "../../../src/devcluster/cluster-file.ts";
+import { readClusterFile as readInLibrary } from "../../../src/library/environment.ts";
 import { readSecrets } from "../../../src/platform/secret-file.ts";
 import { formatSecret } from "../../../src/platform/secret-text.ts";
 import { savedForms } from "../../harness/encodings.ts";
@@ -81,6 +82,7 @@ describe.each([...savedForms])("saved as %s", (_, save) => {
     writeClusterFile(folder, cluster);
     fileOf("cluster.json", save(readFileSync(clusterFilePath(folder), "utf8")));
     expect(readClusterFile(folder)).toEqual(cluster);
+    expect(readInLibrary(folder)).toMatchObject({ clusterId: 7, secretFile: cluster.secretFile });
   });
 
   test("the text is the same if it arrives byte by byte", () => {
