@@ -54,9 +54,9 @@ export const slipMutants: readonly Mutant[] = [
   {
     name: "script-keeps-carriage-return",
     why: "The lines of a script with CRLF keep the carriage return.",
-    file: "cli/repl/parse-line.ts",
-    before: 'yield line.replace(/\\r$/, "");',
-    after: "yield line;",
+    file: "cli/repl/script.ts",
+    before: "? -2 : -1",
+    after: "? -1 : -1",
   },
   {
     name: "shell-quote-first-only",
