@@ -45,7 +45,7 @@ export class Boat {
 
   /** @internal */
   static async open(target: ClientTarget, timeoutMs = defaultTimeoutMs, hint = ""): Promise<Boat> {
-    checkLimits({ timeoutMs });
+    checkLimits({ timeoutMs }, "connect");
     const client = await Client.open(target);
     const deadline = addMs(client.now, timeoutMs);
     // A node names all members. So the client can continue if the nodes that it was given fail.

@@ -56,7 +56,7 @@ export const libraryMutants: readonly Mutant[] = [
     why: "`delete({ prefix: undefined })` deletes all keys.",
     file: "library/range.ts",
     before: "isComplete && hasBound,",
-    after: "isComplete || hasBound,",
+    after: "true,",
   },
   {
     name: "failed-settle-reports-no-effect",
