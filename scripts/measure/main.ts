@@ -9,6 +9,7 @@ await runSubcommand({
     pipeline: "CPU time of a put without the operating system",
     footprint: "memory, files, start time, and the gap after a leader fails",
     watchers: "what watchers that are far behind cost the writers",
+    locks: "how fast a contended lock changes hands",
     "page-cost": "what the live page and /metrics cost the writers",
     "etcd-perf": "`etcdctl check perf` against etcd and against rusty-boat",
     "figure-16": "time without a leader, as in figure 16 of the Raft paper",

@@ -1,6 +1,6 @@
 /**
- * Keeps one lease alive and tracks how long its holder may rely on it. Deterministic: the caller
- * passes in the time and the results, and sends the requests.
+ * When one lease must be renewed, and how long its holder may rely on it. lease-scheduler.ts sends the
+ * requests.
  *
  * The cluster counts the TTL from the log entry that granted or renewed the lease. That entry is
  * never older than the request. So the lease lives at least its TTL from the time when the request
@@ -9,12 +9,14 @@
  * process (P30).
  */
 import { assert } from "../base/assert.ts";
-import { addMs, type Millis, millis, minTime, noDeadline } from "../base/ids.ts";
+import { addMs, type Millis, millis, noDeadline } from "../base/ids.ts";
 import type { LeaseId } from "../store/command.ts";
 import type { RequestResult } from "./request.ts";
 
 /** Fractions of the TTL, counted from when the last successful renewal request was sent. */
 export const leaseFractions = {
+  /** From this time on, the lease is renewed together with others. */
+  renewEarly: 1 / 6,
   /** The lease is renewed at this time. */
   renew: 1 / 3,
   /** The holder relies on the lease until this time. */
@@ -32,13 +34,8 @@ assert(
 assert(leaseFractions.valid < leaseFractions.stop, "there is time to stop the work under a lease");
 assert(leaseFractions.stop < 1, "the work under a lease stops before the lease can expire");
 
-type RenewAction =
-  /** Nothing to do before `until`. */
-  | { readonly kind: "wait"; readonly until: Millis }
-  /** Send a keep-alive request with this deadline. */
-  | { readonly kind: "renew"; readonly deadline: Millis }
-  /** The lease has expired or was revoked. */
-  | { readonly kind: "lost" };
+/** `unknown-lease`: the lease has expired or was revoked. */
+export type RenewalResult = "renewed" | "unknown-lease" | { readonly failure: RequestResult };
 
 export class LeaseRenewer {
   readonly lease: LeaseId;
@@ -48,6 +45,7 @@ export class LeaseRenewer {
   #requestedAt: Millis | null = null;
   #retryAt: Millis = millis(0);
   #isLost = false;
+  #lastFailure: RequestResult | null = null;
 
   constructor(options: { lease: LeaseId; ttlMs: number; requestedAt: Millis }) {
     this.lease = options.lease;
@@ -68,14 +66,29 @@ export class LeaseRenewer {
     return this.#atFraction(leaseFractions.stop);
   }
 
-  /** What to do now. After "lost" the result stays "lost". */
-  nextAction(now: Millis): RenewAction {
-    if (this.#isLost) return { kind: "lost" };
-    const nextExpiryAt = now < this.validUntil ? this.validUntil : noDeadline;
-    if (this.#requestedAt !== null) return { kind: "wait", until: nextExpiryAt };
-    const renewAt = millis(Math.max(this.#atFraction(leaseFractions.renew), this.#retryAt));
-    if (now < renewAt) return { kind: "wait", until: minTime(renewAt, nextExpiryAt) };
-    return { kind: "renew", deadline: addMs(now, this.#ttlMs * leaseFractions.renew) };
+  /** Whether the cluster has reported that the lease does not exist. */
+  get isLost(): boolean {
+    return this.#isLost;
+  }
+
+  /** The last request, if it failed. */
+  get lastFailure(): RequestResult | null {
+    return this.#lastFailure;
+  }
+
+  /** When the next request is due. */
+  get renewAt(): Millis {
+    if (this.#isLost || this.#requestedAt !== null) return noDeadline;
+    return millis(Math.max(this.#atFraction(leaseFractions.renew), this.#retryAt));
+  }
+
+  /** Whether the lease is due, or near enough to be renewed together with one that is. */
+  canRenew(now: Millis): boolean {
+    return this.renewAt !== noDeadline && now >= this.#atFraction(leaseFractions.renewEarly);
+  }
+
+  requestDeadline(now: Millis): Millis {
+    return addMs(now, this.#ttlMs * leaseFractions.renew);
   }
 
   onRequestSent(now: Millis): void {
@@ -83,13 +96,14 @@ export class LeaseRenewer {
     this.#requestedAt = now;
   }
 
-  onResult(result: RequestResult, now: Millis): void {
+  onResult(result: RenewalResult, now: Millis): void {
     const requestedAt = this.#requestedAt;
     assert(requestedAt !== null, "a result belongs to a request in flight");
     this.#requestedAt = null;
-    if (result.kind === "committed" && result.reply.kind === "lease-renewed") {
+    this.#lastFailure = typeof result === "string" ? null : result.failure;
+    if (result === "renewed") {
       this.#renewedAt = millis(Math.max(this.#renewedAt, requestedAt));
-    } else if (result.kind === "committed" && result.reply.kind === "lease-unknown") {
+    } else if (result === "unknown-lease") {
       this.#isLost = true;
     } else this.#retryAt = addMs(now, this.#ttlMs * leaseFractions.retry);
   }

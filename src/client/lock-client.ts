@@ -1,39 +1,31 @@
 /**
- * One client of a lock or an election: enters the queue, keeps its lease alive, acquires the lock
- * and releases it. Deterministic and without I/O: drainRequests() returns the requests to send,
- * onResult() takes their results, `wakeAt` tells when to call drainRequests() again.
+ * One entry in the queue of a lock or an election: enters the queue, acquires the lock and releases it.
+ * Deterministic and without I/O: drainRequests() returns the requests to send, onResult() takes their
+ * results, `wakeAt` tells when to call drainRequests() again.
  *
- * While it waits for a lock, it polls only the key of its predecessor, which costs the same for any
- * queue length. It lists the queue again only when that key is gone. A semaphore becomes free when
- * any of its holders leaves, so its waiters list the queue, the last ones rarely.
+ * All entries of a client share the renewal of their leases and the watching of their queues.
  */
 import { assert, unreachable } from "../base/assert.ts";
-import { addMs, type Millis, minTime, noDeadline } from "../base/ids.ts";
-import { getOperation, type KeyVersion, listAllKeys, type Operation } from "../store/command.ts";
+import { addMs, type Millis, noDeadline } from "../base/ids.ts";
+import type { KeyVersion, Operation } from "../store/command.ts";
 import { LeaseRenewer } from "./lease-renewer.ts";
-import { enqueueOperation, isWaiterKey, waiterKey, waitersBefore } from "./lock-queue.ts";
-import type { ReadConsistency, RequestId, RequestResult } from "./request.ts";
+import { LeaseScheduler } from "./lease-scheduler.ts";
+import { enqueueOperation, lockTiming, waiterKey } from "./lock-queue.ts";
+import { type ClusterAccess, QueueFollowers, type QueuePosition } from "./queue-follower.ts";
+import type { Request, RequestId, RequestResult } from "./request.ts";
 
-export const lockTiming = {
-  /** Interval at which a waiter polls. */
-  pollMs: 200,
-  /** Deadline of a queue request. It is sent again after that. */
-  requestTimeoutMs: 5_000,
-} as const;
-
-/**
- * `queue`: enters, reads or leaves the queue. `lease`: renews the lease. At most one request of
- * each kind is in flight.
- */
-type LockRequestKind = "queue" | "lease";
-
-export type LockRequest = {
-  readonly kind: LockRequestKind;
-  readonly operation: Operation;
-  readonly consistency: ReadConsistency;
-  readonly retryOf: RequestId | null;
-  readonly deadline: Millis;
+/** What the locks and leases of one client share. */
+export type LockServices = {
+  readonly access: ClusterAccess;
+  readonly leases: LeaseScheduler;
+  readonly queues: QueueFollowers;
 };
+
+export const createLockServices = (access: ClusterAccess): LockServices => ({
+  access,
+  leases: new LeaseScheduler(access),
+  queues: new QueueFollowers(access),
+});
 
 export type LockState =
   | { readonly kind: "enqueuing" }
@@ -51,46 +43,37 @@ export type LockState =
       readonly result: RequestResult | null;
     };
 
+export type LockClientOptions = {
+  readonly prefix: string;
+  readonly nonce: number;
+  readonly value: Uint8Array;
+  readonly ttlMs: number;
+  readonly shouldWait: boolean;
+  /** Number of holders at the same time. Default: 1. */
+  readonly limit?: number;
+  readonly services: LockServices;
+  /** Called when a renewal or a change of the queue may have changed the state. Call drainRequests() then. */
+  readonly onChange: () => void;
+};
+
 export class LockClient {
-  readonly #prefix: string;
+  readonly #options: LockClientOptions;
   readonly #key: string;
-  readonly #value: Uint8Array;
-  readonly #ttlMs: number;
-  readonly #shouldWait: boolean;
-  readonly #limit: number;
   #state: LockState = { kind: "enqueuing" };
   #renewer: LeaseRenewer | null = null;
   /** When the enqueue request was first sent, and its request id while its result is unknown. */
   #enqueuedAt: Millis | null = null;
   #retryOf: RequestId | null = null;
-  /**
-   * The waiters in the pages that were read, and the last key of these pages. The pages show different
-   * revisions. That does no harm: no waiter can get ahead of an existing one, so a predecessor that is
-   * in no page does not exist.
-   */
-  #waiters: KeyVersion[] = [];
-  #lastListedKey = "";
-  #nextQueueRequestAt: Millis = noDeadline;
+  #nextRequestAt: Millis = 0 as Millis;
+  #isInflight = false;
   #releaseReason: "released" | "busy" = "released";
-  readonly #inflight = new Set<LockRequestKind>();
+  /** Whether its turn has come. */
+  #isFirst = false;
+  #stopFollowing: (() => void) | null = null;
 
-  constructor(options: {
-    prefix: string;
-    nonce: number;
-    value: Uint8Array;
-    ttlMs: number;
-    shouldWait: boolean;
-    /** Number of holders at the same time. Default: 1. */
-    limit?: number;
-    now: Millis;
-  }) {
-    this.#prefix = options.prefix;
+  constructor(options: LockClientOptions) {
+    this.#options = options;
     this.#key = waiterKey(options.prefix, options.nonce);
-    this.#value = options.value;
-    this.#ttlMs = options.ttlMs;
-    this.#shouldWait = options.shouldWait;
-    this.#limit = options.limit ?? 1;
-    this.#nextQueueRequestAt = options.now;
   }
 
   get state(): LockState {
@@ -118,117 +101,86 @@ export class LockClient {
     return this.#renewer?.stopBy ?? (0 as Millis);
   }
 
+  /** The last renewal request, if it failed. */
+  get renewalFailure(): RequestResult | null {
+    return this.#renewer?.lastFailure ?? null;
+  }
+
   /** Leaves the queue or releases the lock. */
   release(now: Millis): void {
     if (this.#state.kind === "ended" || this.#state.kind === "releasing") return;
-    this.#state =
+    this.#leave(
       this.#enqueuedAt === null
         ? { kind: "ended", reason: "released", result: null }
-        : { kind: "releasing" };
-    this.#nextQueueRequestAt = now;
+        : { kind: "releasing" },
+    );
+    this.#nextRequestAt = now;
   }
 
-  drainRequests(now: Millis): readonly LockRequest[] {
+  /** Ends without a request. The queue entry expires with its lease. */
+  abandon(): void {
+    if (this.#state.kind !== "ended") this.#leave(lost);
+  }
+
+  /** At most one request is in flight. */
+  drainRequests(now: Millis): readonly Request[] {
     this.#checkLease(now);
-    const requests: LockRequest[] = [];
-    const queueOperation = this.#nextQueueOperation(now);
-    if (queueOperation !== null) requests.push(this.#queueRequest(queueOperation, now));
-    const renewal = this.#nextRenewal(now);
-    if (renewal !== null) requests.push(renewal);
-    return requests;
-  }
-
-  wakeAt(now: Millis): Millis {
-    if (this.#state.kind === "ended") return noDeadline;
-    const needsQueueRequest = this.#state.kind !== "held" && !this.#inflight.has("queue");
-    const queueRequestAt = needsQueueRequest ? this.#nextQueueRequestAt : noDeadline;
-    const renewal = this.#isInQueue() ? this.#renewer?.nextAction(now) : undefined;
-    return minTime(queueRequestAt, renewal?.kind === "wait" ? renewal.until : noDeadline);
-  }
-
-  onResult(request: LockRequest, result: RequestResult, now: Millis): void {
-    assert(this.#inflight.delete(request.kind), "a result belongs to a request in flight");
-    switch (request.operation.kind) {
-      case "lease-keep-alive":
-        this.#renewer?.onResult(result, now);
-        return this.#checkLease(now);
-      case "put":
-        return this.#onEnqueued(result, now);
-      case "list":
-        return this.#onWaitersListed(result, now);
-      case "get":
-        return this.#onPredecessorRead(result, now);
-      case "lease-revoke":
-        return this.#onDequeued(result, now);
-      default:
-        return assert(false, "a lock client sends only these operations");
-    }
-  }
-
-  #isInQueue(): boolean {
-    return this.#state.kind === "waiting" || this.#state.kind === "held";
-  }
-
-  #checkLease(now: Millis): void {
-    if (!this.#isInQueue()) return;
-    // A waiter does not rely on its lease. It stays in the queue until the cluster reports that the
-    // lease is gone.
-    const hasExpired = this.#state.kind === "held" && now >= this.validUntil;
-    if (!hasExpired && this.#renewer?.nextAction(now).kind !== "lost") return;
-    this.#state = { kind: "ended", reason: "lost", result: null };
-  }
-
-  #nextRenewal(now: Millis): LockRequest | null {
-    const renewer = this.#renewer;
-    if (renewer === null || !this.#isInQueue()) return null;
-    const action = renewer.nextAction(now);
-    if (action.kind !== "renew") return null;
-    renewer.onRequestSent(now);
-    this.#inflight.add("lease");
-    const operation = { kind: "lease-keep-alive", lease: renewer.lease } as const;
-    const { deadline } = action;
-    return { kind: "lease", operation, consistency: "linearizable", retryOf: null, deadline };
-  }
-
-  #queueRequest(operation: Operation, now: Millis): LockRequest {
-    this.#inflight.add("queue");
-    const retryOf = this.#retryOf;
+    const operation = this.#nextOperation(now);
+    if (operation === null) return [];
+    this.#isInflight = true;
     const deadline = addMs(now, lockTiming.requestTimeoutMs);
-    return { kind: "queue", operation, consistency: "linearizable", retryOf, deadline };
+    return [{ operation, consistency: "linearizable", retryOf: this.#retryOf, deadline }];
   }
 
-  #nextQueueOperation(now: Millis): Operation | null {
-    if (this.#inflight.has("queue") || now < this.#nextQueueRequestAt) return null;
+  get wakeAt(): Millis {
     switch (this.#state.kind) {
       case "enqueuing":
-        return this.#enqueue(now);
       case "releasing":
-        // The enqueue request has no conclusive result yet. Retry it to learn whether there is a
-        // queue entry to delete.
-        if (this.#renewer === null) return this.#enqueue(now);
-        return { kind: "lease-revoke", lease: this.#renewer.lease };
-      case "waiting": {
-        const { predecessor } = this.#state;
-        if (predecessor !== null && this.#limit === 1) return getOperation(predecessor.key);
-        const [prefix, after] = [this.#prefix, this.#lastListedKey];
-        return { ...listAllKeys, prefix, after, includeValues: true };
-      }
+        return this.#isInflight ? noDeadline : this.#nextRequestAt;
       case "held":
+        return this.validUntil;
+      case "waiting":
       case "ended":
-        return null;
+        return noDeadline;
       default:
         return unreachable(this.#state);
     }
   }
 
-  #enqueue(now: Millis): Operation {
+  onResult(request: Request, result: RequestResult, now: Millis): void {
+    assert(this.#isInflight, "a result belongs to a request in flight");
+    this.#isInflight = false;
+    this.#nextRequestAt = addMs(now, lockTiming.retryMs);
+    if (this.#state.kind === "ended") return;
+    if (request.operation.kind === "put") return this.#onEnqueued(result, now);
+    if (result.kind !== "committed") return;
+    this.#state = { kind: "ended", reason: this.#releaseReason, result: null };
+  }
+
+  #leave(state: LockState): void {
+    this.#state = state;
+    if (this.#renewer !== null) this.#options.services.leases.remove(this.#renewer);
+    this.#stopFollowing?.();
+    this.#stopFollowing = null;
+  }
+
+  /** A waiter does not rely on its lease. It stays in the queue until the cluster reports that the lease is gone. */
+  #checkLease(now: Millis): void {
+    if (this.#state.kind === "held" && now >= this.validUntil) this.#leave(lost);
+  }
+
+  #nextOperation(now: Millis): Operation | null {
+    if (now < this.wakeAt) return null;
+    // Also while releasing: if the enqueue request has no conclusive result yet, a retry tells whether
+    // there is a queue entry to delete.
+    if (this.#renewer !== null) return { kind: "lease-revoke", lease: this.#renewer.lease };
     this.#enqueuedAt ??= now;
-    return enqueueOperation({ key: this.#key, value: this.#value, ttlMs: this.#ttlMs });
+    const { value, ttlMs } = this.#options;
+    return enqueueOperation({ key: this.#key, value, ttlMs });
   }
 
   #onEnqueued(result: RequestResult, now: Millis): void {
     this.#retryOf = result.kind === "unknown" ? result.requestId : null;
-    this.#nextQueueRequestAt = addMs(now, lockTiming.pollMs);
     if (result.kind === "unknown" && result.reason === "deadline") return;
     if (result.kind === "rejected") return this.#onRejected(result);
     if (result.kind !== "committed" || result.reply.kind !== "written") {
@@ -237,12 +189,16 @@ export class LockClient {
       this.#state = { kind: "ended", reason: isFull ? "refused" : "lost", result };
       return;
     }
-    const { revision, lease } = result.reply;
-    const requestedAt = this.#enqueuedAt ?? now;
-    this.#renewer = new LeaseRenewer({ lease, ttlMs: this.#ttlMs, requestedAt });
-    this.#nextQueueRequestAt = now;
+    const { revision: token, lease } = result.reply;
+    const { prefix, limit = 1, ttlMs, services } = this.#options;
+    const renewer = new LeaseRenewer({ lease, ttlMs, requestedAt: this.#enqueuedAt ?? now });
+    this.#renewer = renewer;
+    this.#nextRequestAt = now;
     if (this.#state.kind === "releasing") return;
-    this.#state = { kind: "waiting", token: revision, predecessor: null };
+    this.#state = { kind: "waiting", token, predecessor: null };
+    services.leases.add(renewer, () => this.#onRenewalResult(renewer));
+    const onPosition = (position: QueuePosition): void => this.#onPosition(position);
+    this.#stopFollowing = services.queues.add(prefix, limit, { token, onPosition });
   }
 
   /** The enqueue request had no effect and never will. The next attempt is a new request. */
@@ -255,64 +211,35 @@ export class LockClient {
     }
   }
 
-  #onWaitersListed(result: RequestResult, now: Millis): void {
-    this.#nextQueueRequestAt = addMs(now, lockTiming.pollMs);
-    if (this.#state.kind !== "waiting") return this.#continueNow(now);
-    if (result.kind !== "committed" || result.reply.kind !== "listed") return;
-    const { items, continueAfter } = result.reply;
-    for (const item of items) if (isWaiterKey(this.#prefix, item.key)) this.#waiters.push(item);
-    if (continueAfter !== null) {
-      this.#lastListedKey = continueAfter;
-      return this.#continueNow(now);
-    }
-    const waiters = this.#waiters;
-    this.#waiters = [];
-    this.#lastListedKey = "";
-    const { token } = this.#state;
-    if (!waiters.some(({ revision }) => revision === token)) {
-      this.#state = { kind: "ended", reason: "lost", result: null };
-      return;
-    }
-    const before = waitersBefore(token, waiters);
-    const isHolder = before.length < this.#limit;
-    this.#state = { ...this.#state, predecessor: isHolder ? null : before.at(-1)! };
-    if (isHolder) return this.#acquire(token, now);
-    if (this.#shouldWait) {
-      // All holders may leave at once, but those after them hold the semaphore for a while, too.
-      const rounds = Math.floor(before.length / this.#limit);
-      if (this.#limit > 1) this.#nextQueueRequestAt = addMs(now, rounds * lockTiming.pollMs);
-      return;
-    }
-    this.#releaseReason = "busy";
-    this.release(now);
+  #onRenewalResult(renewer: LeaseRenewer): void {
+    if (renewer.isLost) this.#leave(lost);
+    else this.#tryAcquire();
+    this.#options.onChange();
   }
 
-  /**
-   * The client is first in the queue. If its lease may have expired meanwhile, it renews the lease
-   * first.
-   */
-  #acquire(token: number, now: Millis): void {
+  #onPosition(position: QueuePosition): void {
+    const { shouldWait, services, onChange } = this.#options;
+    if (position.kind === "gone") this.#leave(lost);
+    else if (this.#state.kind === "waiting") {
+      this.#isFirst = position.kind === "holder";
+      const predecessor = position.kind === "behind" ? position.predecessor : null;
+      this.#state = { ...this.#state, predecessor };
+      this.#tryAcquire();
+      if (!this.#isFirst && !shouldWait) {
+        this.#releaseReason = "busy";
+        this.release(services.access.clock.now());
+      }
+    }
+    onChange();
+  }
+
+  /** If its lease may have expired meanwhile, the client waits for a renewal first. */
+  #tryAcquire(): void {
+    if (this.#state.kind !== "waiting" || !this.#isFirst) return;
+    const { token } = this.#state;
+    const now = this.#options.services.access.clock.now();
     if (now < this.validUntil) this.#state = { kind: "held", token };
   }
-
-  #onPredecessorRead(result: RequestResult, now: Millis): void {
-    this.#nextQueueRequestAt = addMs(now, lockTiming.pollMs);
-    if (this.#state.kind !== "waiting") return this.#continueNow(now);
-    if (result.kind !== "committed") return;
-    const { reply } = result;
-    const { predecessor } = this.#state;
-    if (reply.kind === "found" && reply.revision === predecessor?.revision) return;
-    this.#state = { ...this.#state, predecessor: null };
-    this.#continueNow(now);
-  }
-
-  #onDequeued(result: RequestResult, now: Millis): void {
-    this.#nextQueueRequestAt = addMs(now, lockTiming.pollMs);
-    if (result.kind !== "committed") return;
-    this.#state = { kind: "ended", reason: this.#releaseReason, result: null };
-  }
-
-  #continueNow(now: Millis): void {
-    this.#nextQueueRequestAt = now;
-  }
 }
+
+const lost: LockState = { kind: "ended", reason: "lost", result: null };

@@ -8,7 +8,7 @@ import { unreachable } from "../base/assert.ts";
 import { addMs, type Millis, minTime, noDeadline } from "../base/ids.ts";
 import type { Random } from "../base/random.ts";
 import type { KeyVersion } from "../store/command.ts";
-import { LockClient, type LockRequest, type LockState } from "./lock-client.ts";
+import { LockClient, type LockServices, type LockState } from "./lock-client.ts";
 import { nonceMax } from "./lock-queue.ts";
 import type { RequestResult } from "./request.ts";
 
@@ -33,10 +33,9 @@ export type NotAcquired =
 
 /** How a holder reaches the cluster. */
 export type LockConnection = {
-  readonly submit: (
-    request: LockRequest,
-    onResult: (result: RequestResult, now: Millis) => void,
-  ) => void;
+  readonly services: LockServices;
+  /** Called when something has arrived from the cluster. Call `step` then. */
+  readonly onInput: () => void;
 };
 
 export type LockListener = {
@@ -90,7 +89,7 @@ export class LockHolder {
     this.#options = options;
     this.#effects = effects;
     this.#waitUntil = options.waitMs === 0 ? noDeadline : addMs(now, options.waitMs);
-    this.#lockClient = this.#createLockClient(now);
+    this.#lockClient = this.#createLockClient();
     this.#phase = { kind: "acquiring", responseDeadline: addMs(now, options.requestTimeoutMs) };
   }
 
@@ -107,7 +106,7 @@ export class LockHolder {
   }
 
   wakeAt(now: Millis): Millis {
-    const lockWakeAt = this.#lockClient.wakeAt(now);
+    const lockWakeAt = this.#lockClient.wakeAt;
     switch (this.#phase.kind) {
       case "acquiring": {
         const responseDeadline = this.#needsResponse() ? this.#phase.responseDeadline : noDeadline;
@@ -134,7 +133,7 @@ export class LockHolder {
     // The lock can be lost before a step has noticed it, for example after a long pause of this process.
     const reason = phase.kind === "lost" ? phase.reason : this.#lossReason(now);
     if (reason === null) return this.#leaveQueue({ kind: "released" }, now);
-    const outcome = { kind: "lost", reason, result: this.#lastFailure } as const;
+    const outcome = { kind: "lost", reason, result: this.#lockClient.renewalFailure } as const;
     this.#phase = { kind: "releasing", outcome, deadline: now };
   }
 
@@ -143,20 +142,30 @@ export class LockHolder {
     if (this.#phase.kind === "releasing") this.#phase = { ...this.#phase, deadline: now };
   }
 
+  /** Ends at once, without a request and without a call of the listener. The queue entry expires with its lease. */
+  stop(): void {
+    this.#lockClient.abandon();
+    this.#phase = { kind: "ended" };
+  }
+
   /** Each lock client has a new queue entry. If the entry is lost before the lock is acquired, another client takes its place. */
-  #createLockClient(now: Millis): LockClient {
+  #createLockClient(): LockClient {
     const { prefix, value, limit, ttlMs, waitMs, random } = this.#options;
     const nonce = random.below(nonceMax);
-    return new LockClient({ prefix, nonce, value, ttlMs, limit, now, shouldWait: waitMs > 0 });
+    const { services, onInput: onChange } = this.#effects;
+    const shouldWait = waitMs > 0;
+    return new LockClient({ prefix, nonce, value, ttlMs, limit, shouldWait, services, onChange });
   }
 
   #submitRequests(now: Millis): void {
     const client = this.#lockClient;
+    const { services, onInput } = this.#effects;
+    const { submit, clock } = services.access;
     for (const request of client.drainRequests(now)) {
-      this.#effects.submit(request, (result, now) => {
-        if (client !== this.#lockClient) return;
+      submit(request, (result) => {
         this.#lastFailure = result.kind === "committed" ? null : result;
-        client.onResult(request, result, now);
+        client.onResult(request, result, clock.now());
+        onInput();
       });
     }
   }
@@ -226,7 +235,7 @@ export class LockHolder {
     switch (state.reason) {
       case "lost":
         this.#hasSeenPredecessor = false;
-        this.#lockClient = this.#createLockClient(now);
+        this.#lockClient = this.#createLockClient();
         this.#phase = {
           kind: "acquiring",
           responseDeadline: addMs(now, this.#options.requestTimeoutMs),
@@ -250,7 +259,7 @@ export class LockHolder {
 
   #finish(outcome: LockOutcome): void {
     const isReleased = this.#lockClient.state.kind === "ended";
-    this.#phase = { kind: "ended" };
+    this.stop();
     // It is unknown whether another client holds the lock.
     const isUnanswered = outcome.kind === "busy" && !this.#hasSeenPredecessor;
     const known = isUnanswered

@@ -18,6 +18,15 @@ import {
   putOperation,
 } from "../store/command.ts";
 
+export const lockTiming = {
+  /** Pause before a failed request is sent again, and before the queue is read if it cannot be watched. */
+  retryMs: 200,
+  /** If its watch has reported nothing for this time, the next waiter reads the queue. */
+  recheckMs: 5_000,
+  /** Deadline of a queue request. It is sent again after that. */
+  requestTimeoutMs: 5_000,
+} as const;
+
 /** Locks, elections and semaphores work the same way, below different prefixes. */
 export type LockName = {
   readonly kind: "lock" | "elect" | "semaphore";
@@ -56,14 +65,9 @@ export const enqueueOperation = (options: {
     expiry: { kind: "ttl", ttlMs: options.ttlMs },
   });
 
-export const inQueueOrder = <Waiter extends { readonly revision: number }>(
+const inQueueOrder = <Waiter extends { readonly revision: number }>(
   waiters: Iterable<Waiter>,
 ): readonly Waiter[] => [...waiters].sort((a, b) => a.revision - b.revision);
-
-export const waitersBefore = (
-  revision: number,
-  waiters: readonly KeyVersion[],
-): readonly KeyVersion[] => inQueueOrder(waiters.filter((waiter) => waiter.revision < revision));
 
 /** The first page of a queue. The values name the owners. */
 export const listQueueOperation = (prefix: string): ListOperation => ({

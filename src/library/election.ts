@@ -7,7 +7,7 @@ import type { ListedReply } from "../client/pages.ts";
 import { joinPages, readPages } from "../platform/pages.ts";
 import type { KeyVersion, ListOperation } from "../store/command.ts";
 import { addAbortListener } from "./abort.ts";
-import { checkFields, checkLimits } from "./arguments.ts";
+import { checkFlag, checkOptions, checkRevision } from "./arguments.ts";
 import { type Calls, type ReadOptions, readOptions } from "./calls.ts";
 import { entryOf } from "./entry.ts";
 import { BoatError, replyError, toRevision } from "./errors.ts";
@@ -27,8 +27,9 @@ export async function leader(
   options: ReadOptions,
 ): Promise<string | null> {
   checkNameType(name, "leader");
-  checkFields(options, readOptions, "leader");
-  checkLimits(options, "leader");
+  checkOptions(options, readOptions, "leader");
+  checkFlag(options.linearizable ?? undefined, { call: "leader", name: "linearizable" });
+  checkRevision(options.at ?? 0, { call: "leader", name: "at" });
   return candidateOf((await readQueue(calls, name, options)).first);
 }
 
@@ -39,8 +40,7 @@ export function observe(
   options: ObserveOptions,
 ): AsyncGenerator<string | null, void> {
   checkNameType(name, "observe");
-  checkFields(options, ["signal"], "observe");
-  checkLimits(options, "observe");
+  checkOptions(options, ["signal"], "observe");
   const end = new AbortController();
   const generator = untilEnded(leaders(calls, name, end.signal), end, [
     calls.closed,

@@ -1,11 +1,19 @@
 /** The locks and the leases of one client, and their orderly end. */
 
 import { addMs } from "../base/ids.ts";
+import type { LockServices } from "../client/lock-client.ts";
 import { type LockName, queuePrefix, waiterKey } from "../client/lock-queue.ts";
+import { lockServicesOf } from "../platform/lock-runner.ts";
 import { noLease, storeLimits } from "../store/command.ts";
-import { invalidOperationReasons, isValidTtl } from "../store/validation.ts";
 import { addAbortListener } from "./abort.ts";
-import { argumentError, checkArgument, checkFields, checkLimits } from "./arguments.ts";
+import {
+  argumentError,
+  checkArgument,
+  checkOptions,
+  checkTtl,
+  describeValue,
+  fieldError,
+} from "./arguments.ts";
 import { type CallOptions, type Calls, callOptions, withStackOfCall } from "./calls.ts";
 import { encodeKey, encodeValue } from "./entry.ts";
 import { closedError, replyError } from "./errors.ts";
@@ -26,6 +34,7 @@ const windDownMs = 10_000;
 /** @internal */
 export class Holdings {
   readonly #calls: Calls;
+  readonly #services: LockServices;
   /** The locks that have a queue entry. */
   readonly #locks = new Set<Lock>();
   /** The functions that run now. */
@@ -38,6 +47,7 @@ export class Holdings {
 
   constructor(calls: Calls) {
     this.#calls = calls;
+    this.#services = lockServicesOf(calls.client);
   }
 
   lock<T>(name: string, rest: HoldArguments<T>): Promise<T | Lock> {
@@ -53,9 +63,10 @@ export class Holdings {
   }
 
   async lease(options: CallOptions & { readonly ttlMs: number }): Promise<Lease> {
-    checkFields(options, ["ttlMs", ...callOptions], "lease");
-    checkTtl(options.ttlMs, "lease");
-    checkLimits(options, "lease");
+    checkOptions(options, ["ttlMs", ...callOptions], "lease");
+    const ttl = { call: "lease", name: "ttlMs" };
+    if (checkTtl(options.ttlMs, ttl) === undefined)
+      throw fieldError(ttl, "given", "ttl-out-of-range");
     if (this.#isDisposing) throw closedError();
     const grant = this.#grant(options);
     this.#grants.add(grant);
@@ -84,8 +95,8 @@ export class Holdings {
     const { options, work } = parseHoldArguments(rest, name.kind);
     checkLockName(name, name.kind);
     if (!Number.isSafeInteger(limit) || limit < 1) {
-      const rule = `\`limit\` must be a whole number from 1, not ${String(limit)}`;
-      throw argumentError(rule, name.kind, "invalid-limit");
+      const rule = `an integer from 1, not ${describeValue(limit)}`;
+      throw fieldError({ call: name.kind, name: "limit" }, rule, "invalid-limit");
     }
     checkArgument(typeof candidate !== "function", "`candidate` must be a string", name.kind);
     const value = encodeValue(candidate, { call: "elect", name: "candidate" });
@@ -95,6 +106,7 @@ export class Holdings {
       const lock: Lock = new Lock({
         ...options,
         client: this.#calls.client,
+        services: this.#services,
         machine: this.#calls.machine,
         name,
         limit,
@@ -140,7 +152,8 @@ export class Holdings {
     const revoke = (): Promise<unknown> =>
       this.#calls.send({ kind: "lease-revoke", lease: id }, {});
     const onEnd = (): void => void this.#leases.delete(lease);
-    const lease: Lease = new Lease({ client, id, ttlMs, requestedAt, revoke, closed, onEnd });
+    const services = this.#services;
+    const lease: Lease = new Lease({ services, id, ttlMs, requestedAt, revoke, closed, onEnd });
     this.#leases.add(lease);
     return lease;
   }
@@ -186,20 +199,9 @@ function parseHoldArguments<T>(
   // A promise has no fields, so it would pass as options: `lock(name, work())`.
   const isPromise = typeof (options as Partial<Promise<T>> | null)?.then === "function";
   checkArgument(!isPromise, "`work` must be a function, not the promise that it returns", call);
-  checkFields(options, lockOptions, call);
-  checkLimits(options, call);
-  if (options.ttlMs !== undefined) checkTtl(options.ttlMs, call);
+  checkOptions(options, lockOptions, call);
+  checkTtl(options.ttlMs, { call, name: "ttlMs" });
   return { options, work };
-}
-
-function checkTtl(ttlMs: number, call: string): void {
-  const code = "ttl-out-of-range";
-  if (!isValidTtl(ttlMs))
-    throw argumentError(
-      `\`ttlMs\`: ${invalidOperationReasons[code]}, in whole milliseconds`,
-      call,
-      code,
-    );
 }
 
 function checkLockName(lock: LockName, call: string): void {

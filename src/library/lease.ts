@@ -1,7 +1,7 @@
-/** A lease of this process: renews it (client/lease-renewer.ts) until it is revoked or lost. */
-import { type Millis, minTime, noDeadline } from "../base/ids.ts";
+/** A lease of this process: has it renewed (client/lease-scheduler.ts) until it is revoked or lost. */
+import { type Millis, noDeadline } from "../base/ids.ts";
 import { LeaseRenewer } from "../client/lease-renewer.ts";
-import type { Client } from "../platform/client.ts";
+import type { LockServices } from "../client/lock-client.ts";
 import { EventLoop } from "../platform/event-loop.ts";
 import { addAbortListener } from "./abort.ts";
 import { BoatError } from "./errors.ts";
@@ -10,7 +10,7 @@ import { BoatError } from "./errors.ts";
 export class Lease {
   /** Shown by `client lease ls`. */
   readonly id: number;
-  readonly #client: Client;
+  readonly #services: LockServices;
   readonly #renewer: LeaseRenewer;
   readonly #lost = new AbortController();
   readonly #revoke: () => Promise<unknown>;
@@ -21,7 +21,7 @@ export class Lease {
 
   /** @internal */
   constructor(options: {
-    readonly client: Client;
+    readonly services: LockServices;
     readonly id: number;
     readonly ttlMs: number;
     /** When the lease was requested. */
@@ -33,13 +33,14 @@ export class Lease {
     readonly onEnd: () => void;
   }) {
     this.id = options.id;
-    this.#client = options.client;
+    this.#services = options.services;
     this.#renewer = new LeaseRenewer({ ...options, lease: options.id });
     this.#revoke = options.revoke;
     this.#closed = options.closed;
     this.#onEnd = options.onEnd;
     addAbortListener(this.#closed, this.#onLost);
-    this.#loop = new EventLoop(options.client.clock, (now) => this.#turn(now));
+    this.#loop = new EventLoop(options.services.access.clock, (now) => this.#turn(now));
+    options.services.leases.add(this.#renewer, () => this.#loop.run());
     this.#loop.run();
   }
 
@@ -68,6 +69,7 @@ export class Lease {
   #stop(): void {
     this.#isStopped = true;
     this.#loop.stop();
+    this.#services.leases.remove(this.#renewer);
     this.#closed.removeEventListener("abort", this.#onLost);
   }
 
@@ -81,25 +83,8 @@ export class Lease {
 
   #turn(now: Millis): Millis {
     const renewer = this.#renewer;
-    const action = renewer.nextAction(now);
-    if (action.kind === "lost" || now >= renewer.validUntil) {
-      this.#onLost();
-      return noDeadline;
-    }
-    if (action.kind === "wait") return action.until;
-    renewer.onRequestSent(now);
-    this.#client.submit(
-      {
-        operation: { kind: "lease-keep-alive", lease: renewer.lease },
-        consistency: "linearizable",
-        deadline: action.deadline,
-        retryOf: null,
-      },
-      (result) => {
-        renewer.onResult(result, this.#client.clock.now());
-        this.#loop.run();
-      },
-    );
-    return minTime(renewer.validUntil, action.deadline);
+    if (!renewer.isLost && now < renewer.validUntil) return renewer.validUntil;
+    this.#onLost();
+    return noDeadline;
   }
 }

@@ -1,5 +1,6 @@
 /** Locks, semaphores and elections (client/lock-holder.ts), as promises and abort signals. */
 import { must } from "../base/assert.ts";
+import type { LockServices } from "../client/lock-client.ts";
 import {
   type HeldLock,
   LockHolder,
@@ -49,6 +50,7 @@ export type LockOptions = {
 /** @internal */
 export type LockRequest = LockOptions & {
   readonly client: Client;
+  readonly services: LockServices;
   readonly machine: ClientMachine;
   readonly name: LockName;
   /** Number of holders at the same time. */
@@ -100,7 +102,7 @@ export class Lock implements Held {
       onEnd: (outcome) => this.#onEnd(outcome),
     };
     this.#runner = new LockRunner(
-      client,
+      request.services,
       (connection) => new LockHolder(options, { ...connection, ...listener }, client.clock.now()),
     );
   }
@@ -200,6 +202,7 @@ export class Lock implements Held {
 
   readonly #onClosed = (): void => {
     this.#request.signal?.removeEventListener("abort", this.#onAborted);
+    this.#runner.holder.stop();
     this.#runner.stop();
     this.#onLost();
     this.#ended.resolve(false);

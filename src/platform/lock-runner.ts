@@ -1,29 +1,61 @@
-/** Runs a `LockHolder` (client/lock-holder.ts), or what wraps one, on a client: sends its requests, and calls it when something is due. */
+/** Connects the locks and leases of client/ to a client and its clock. */
+import type { Clock } from "../base/clock.ts";
+import { createLockServices, type LockServices } from "../client/lock-client.ts";
 import type { LockConnection, LockHolder } from "../client/lock-holder.ts";
+import type { QueueWatchListener } from "../client/queue-follower.ts";
+import type { WatchOptions } from "../client/watch.ts";
 import type { Client } from "./client.ts";
 import { EventLoop } from "./event-loop.ts";
+import type { WatchStream } from "./watch-stream.ts";
 
+type Stream = Pick<WatchStream, "next" | "close">;
+
+type LockHost = Pick<Client, "submit"> & {
+  readonly clock: Clock;
+  readonly watch: (options: WatchOptions) => Stream | Promise<Stream>;
+};
+
+/** Call it once for a client, so that its locks and leases share requests. */
+export const lockServicesOf = (client: LockHost): LockServices =>
+  createLockServices({
+    clock: client.clock,
+    submit: (request, onResult) => client.submit(request, onResult),
+    watch(options, listener) {
+      const opened = Promise.resolve(client.watch(options));
+      let isClosed = false;
+      void opened.then((stream) => readUpdates(stream, listener, () => isClosed));
+      return () => {
+        isClosed = true;
+        void opened.then((stream) => stream.close());
+      };
+    },
+  });
+
+async function readUpdates(
+  stream: Stream,
+  { onEvents, onEnded }: QueueWatchListener,
+  isClosed: () => boolean,
+): Promise<void> {
+  while (!isClosed()) {
+    const update = await stream.next(Number.POSITIVE_INFINITY);
+    if (isClosed()) return;
+    if (update.kind !== "events") return onEnded();
+    onEvents(update.events);
+  }
+}
+
+/** Runs a `LockHolder` (client/lock-holder.ts), or what wraps one: calls it after each input, and when something is due. */
 export class LockRunner<Holder extends Pick<LockHolder, "step" | "wakeAt">> {
   /** Call `step` after each of its events. */
   readonly holder: Holder;
   readonly #loop: EventLoop;
 
-  constructor(
-    client: Pick<Client, "clock" | "submit">,
-    create: (connection: LockConnection) => Holder,
-  ) {
-    const { clock } = client;
-    this.#loop = new EventLoop(clock, (now) => {
+  constructor(services: LockServices, create: (connection: LockConnection) => Holder) {
+    this.#loop = new EventLoop(services.access.clock, (now) => {
       this.holder.step(now);
       return this.holder.wakeAt(now);
     });
-    this.holder = create({
-      submit: (request, onResult) =>
-        client.submit(request, (result) => {
-          onResult(result, clock.now());
-          this.step();
-        }),
-    });
+    this.holder = create({ services, onInput: this.step });
   }
 
   readonly step = (): void => this.#loop.run();

@@ -5,10 +5,11 @@
 import { expect } from "bun:test";
 import { must } from "../../src/base/assert.ts";
 import { addMs } from "../../src/base/ids.ts";
-import { LockClient } from "../../src/client/lock-client.ts";
+import { seededRandom } from "../../src/base/random.ts";
 import type { RequestResult } from "../../src/client/request.ts";
 import type { SimClient, SimRequestOptions } from "../../src/simulator/client.ts";
 import { SimCluster } from "../../src/simulator/cluster.ts";
+import { accessOf, holdLock } from "../../src/simulator/lock-access.ts";
 import { deliverReliably } from "../../src/simulator/network.ts";
 import type { SimServer } from "../../src/simulator/server.ts";
 import {
@@ -123,31 +124,14 @@ export class SteadyCluster {
     nonce: number,
   ): { readonly isHeld: () => boolean; readonly release: () => void } {
     const { clock } = this.cluster;
-    const value = new Uint8Array(1);
-    const lockClient = new LockClient({
-      ...{ prefix: "lock/a/", nonce, value, ttlMs: 3000, shouldWait: true, now: clock.now() },
-    });
-    const run = (): void => {
-      const now = clock.now();
-      for (const request of lockClient.drainRequests(now)) {
-        const { operation, consistency, retryOf, deadline } = request;
-        const onResult = (result: RequestResult): void => {
-          lockClient.onResult(request, result, clock.now());
-          run();
-        };
-        client.submit(operation, { consistency, retryOf, timeoutMs: deadline - now, onResult });
-      }
-      const wakeAt = lockClient.wakeAt(now);
-      clock.scheduleAt(wakeAt > now ? wakeAt : addMs(now, 1), run);
+    const options = { prefix: "lock/a/", value: new Uint8Array(1), ttlMs: 3000 };
+    let isHeld = false;
+    const onHeld = (): void => {
+      isHeld = true;
     };
-    run();
-    return {
-      isHeld: () => lockClient.state.kind === "held",
-      release: () => {
-        lockClient.release(clock.now());
-        run();
-      },
-    };
+    const random = seededRandom(nonce);
+    const release = holdLock(accessOf(client, clock), { ...options, random }, { onHeld });
+    return { isHeld: () => isHeld, release };
   }
 
   /** Clients come and leave, a follower gets a snapshot, another one restarts, and the leader changes. */

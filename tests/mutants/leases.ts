@@ -238,8 +238,8 @@ export const leaseMutants: readonly Mutant[] = [
     name: "lapsed-lease-cannot-be-renewed",
     why: "After an outage, all renewal requests of a waiter have a deadline in the past.",
     file: "client/lease-renewer.ts",
-    before: "deadline: addMs(now, this.#ttlMs * leaseFractions.renew)",
-    after: "deadline: this.validUntil",
+    before: "return addMs(now, this.#ttlMs * leaseFractions.renew);",
+    after: "return this.validUntil;",
   },
   {
     name: "automatic-lease-id-reused",

@@ -27,8 +27,8 @@ export const libraryMutants: readonly Mutant[] = [
     name: "lease-used-after-its-validity",
     why: "A lease that cannot be renewed is reported as lost only when the cluster has ended it.",
     file: "library/lease.ts",
-    before: `if (action.kind === "lost" || now >= renewer.validUntil) {`,
-    after: `if (action.kind === "lost") {`,
+    before: "!renewer.isLost && now < renewer.validUntil",
+    after: "!renewer.isLost",
   },
   {
     name: "watch-misses-own-writes",

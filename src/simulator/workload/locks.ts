@@ -1,5 +1,5 @@
 /**
- * Clients that compete for locks through the real LockClient. A holder uses the protected resource
+ * Clients that compete for locks through the real LockClient, woken by watches. A holder uses the protected resource
  * from time to time, then releases the lock. A client may sleep while it holds the lock and
  * continue afterwards without checking the clock: fencing tokens must catch that.
  */
@@ -8,14 +8,16 @@ import { must } from "../../base/assert.ts";
 import { bytesEqual, encodeUtf8 } from "../../base/bytes.ts";
 import { addMs, type Millis, millis, noDeadline } from "../../base/ids.ts";
 import type { Random } from "../../base/random.ts";
-import { LockClient, type LockRequest } from "../../client/lock-client.ts";
+import { createLockServices, LockClient, type LockServices } from "../../client/lock-client.ts";
 import { nonceMax, queuePrefix } from "../../client/lock-queue.ts";
-import type { RequestResult } from "../../client/request.ts";
+import type { ClusterAccess } from "../../client/queue-follower.ts";
+import type { Request, RequestResult } from "../../client/request.ts";
 import { Violation } from "../checkers/invariants.ts";
 import type { RequestRecord } from "../checkers/oracle.ts";
 import type { SimClient } from "../client.ts";
 import type { Coverage } from "../coverage.ts";
 import { exponential } from "../distributions.ts";
+import { accessOf } from "../lock-access.ts";
 import { hasClockFaults } from "../plan.ts";
 import type { StoreWorld } from "../store-world.ts";
 
@@ -26,6 +28,7 @@ type LockUser = {
   readonly owner: string;
   readonly resource: ProtectedResource;
   readonly client: SimClient;
+  readonly services: LockServices;
   /** The request that created its queue entry. */
   queueRequest: RequestRecord | null;
   lockClient: LockClient;
@@ -35,6 +38,9 @@ type LockUser = {
   /** The client releases the lock at this time, or earlier if it loses it. */
   releaseAt: Millis;
   isAwake: boolean;
+  /** What has arrived or become due while it sleeps. */
+  readonly delayed: (() => void)[];
+  cancelTimer: () => void;
 };
 
 export class LockWorkload {
@@ -71,68 +77,111 @@ export class LockWorkload {
 
   #addUser(number: number, resource: ProtectedResource): void {
     const owner = `lock client ${number}`;
-    this.#users.push({
+    const client = this.#world.cluster.client();
+    const services = createLockServices(this.#accessFor(client, () => user));
+    const user: LockUser = {
       number,
       owner,
       resource,
-      client: this.#world.cluster.client(),
-      lockClient: this.#createLockClient(resource, owner),
+      client,
+      services,
+      lockClient: this.#createLockClient({ resource, owner, services }, () => user),
       queueRequest: null,
       token: null,
       hasWaited: false,
       releaseAt: millis(0),
       isAwake: true,
-    });
+      delayed: [],
+      cancelTimer: () => {},
+    };
+    this.#users.push(user);
   }
 
-  #createLockClient({ lock }: ProtectedResource, owner: string): LockClient {
+  #createLockClient(
+    { resource, owner, services }: Pick<LockUser, "resource" | "owner" | "services">,
+    userOf: () => LockUser,
+  ): LockClient {
     return new LockClient({
-      prefix: queuePrefix({ kind: "lock", name: lock }),
+      prefix: queuePrefix({ kind: "lock", name: resource.lock }),
       nonce: this.#random.below(nonceMax),
       value: encodeUtf8(owner),
       ttlMs: this.#world.plan.leases.lockTtlMs,
       shouldWait: this.#random.below(8) !== 0,
-      now: this.#world.now,
+      services,
+      onChange: () => this.#step(userOf()),
     });
+  }
+
+  /** The oracle sees each request. A user that sleeps gets no timers, results or events until it wakes. */
+  #accessFor(client: SimClient, userOf: () => LockUser): ClusterAccess {
+    const world = this.#world;
+    const { clock, submit, watch } = accessOf(client, world.cluster.clock);
+    const whenAwake = (callback: () => void): void => {
+      if (userOf().isAwake) callback();
+      else userOf().delayed.push(callback);
+    };
+    /** Starts a source of callbacks. None of them runs after the returned function was called. */
+    const cancellable = (start: (run: typeof whenAwake) => () => void): (() => void) => {
+      let isCancelled = false;
+      const cancel = start((callback) => whenAwake(() => isCancelled || callback()));
+      return () => {
+        isCancelled = true;
+        cancel();
+      };
+    };
+    return {
+      clock: {
+        now: clock.now,
+        defer: (callback) => clock.defer(() => whenAwake(callback)),
+        scheduleAt: (time, callback) =>
+          cancellable((run) => clock.scheduleAt(time, () => run(callback))),
+      },
+      submit: (request, onResult) => {
+        const user = userOf();
+        const record = this.#requestFor(user, request);
+        world.recordEvent("requests", user.owner, request.operation.kind);
+        submit(request, (result: RequestResult) => {
+          world.oracle.onResult(record, result, world.now);
+          world.recordEvent("receives", user.owner, request.operation.kind, result.kind);
+          whenAwake(() => onResult(result));
+        });
+      },
+      watch: (options, { onEvents, onEnded }) =>
+        cancellable((run) =>
+          watch(options, {
+            onEvents: (events) => run(() => onEvents(events)),
+            onEnded: () => run(onEnded),
+          }),
+        ),
+    };
   }
 
   /** Sends the requests of the lock client, applies its state and schedules the next step. */
   #step(user: LockUser): void {
     if (!user.isAwake) return;
-    const { now } = this.#world;
-    for (const lockRequest of user.lockClient.drainRequests(now))
-      this.#sendRequest(user, lockRequest);
-    this.#updateState(user);
+    const { now, cluster } = this.#world;
+    for (const request of user.lockClient.drainRequests(now)) this.#sendRequest(user, request);
     const { lockClient } = user;
+    this.#updateState(user);
+    user.cancelTimer();
     const nextUseAt = user.token === null ? noDeadline : now + useIntervalMs;
-    const wake = Math.min(lockClient.wakeAt(now), nextUseAt);
-    if (!Number.isFinite(wake)) return;
-    this.#world.after(Math.max(1, wake - now), () => {
-      if (user.lockClient !== lockClient) return;
+    const wake = Math.max(now + 1, Math.min(lockClient.wakeAt, nextUseAt));
+    user.cancelTimer = cluster.clock.scheduleAt(millis(wake), () => {
       this.#step(user);
       this.#useLock(user);
     });
   }
 
-  #sendRequest(user: LockUser, lockRequest: LockRequest): void {
-    const world = this.#world;
-    const { lockClient } = user;
-    const { operation, consistency, retryOf, deadline } = lockRequest;
-    const request = this.#requestFor(user, lockRequest);
-    world.recordEvent("requests", user.owner, operation.kind);
-    const timeoutMs = Math.max(1, Math.floor(deadline - world.now));
-    const onResult = (result: RequestResult): void => {
-      world.oracle.onResult(request, result, world.now);
-      world.recordEvent("receives", user.owner, operation.kind, result.kind);
-      if (lockClient !== user.lockClient) return;
-      lockClient.onResult(lockRequest, result, world.now);
-      this.#step(user);
-    };
-    user.client.submit(operation, { consistency, timeoutMs, retryOf, onResult });
+  #sendRequest(user: LockUser, request: Request): void {
+    const { lockClient, services } = user;
+    services.access.submit(request, (result) => {
+      lockClient.onResult(request, result, this.#world.now);
+      if (lockClient === user.lockClient) this.#step(user);
+    });
   }
 
   /** A retry with the same request id is the same request. */
-  #requestFor(user: LockUser, { operation, consistency, retryOf }: LockRequest): RequestRecord {
+  #requestFor(user: LockUser, { operation, consistency, retryOf }: Request): RequestRecord {
     if (retryOf !== null && user.queueRequest !== null) {
       user.queueRequest.outcome = "open";
       return user.queueRequest;
@@ -168,7 +217,7 @@ export class LockWorkload {
     if (state.reason === "lost") world.coverage.add("locks-lost");
     if (!this.#running) return;
     user.hasWaited = false;
-    user.lockClient = this.#createLockClient(user.resource, user.owner);
+    user.lockClient = this.#createLockClient(user, () => user);
     const { lockClient } = user;
     world.after(exponential(this.#random, 300), () => {
       if (this.#running && user.lockClient === lockClient) this.#step(user);
@@ -213,6 +262,7 @@ export class LockWorkload {
       user.isAwake = true;
       user.resource.onWake(user.owner, token);
       this.#giveUp(user);
+      for (const callback of user.delayed.splice(0)) callback();
     });
   }
 

@@ -4,34 +4,21 @@
  */
 
 import { describe, expect, test } from "bun:test";
-import { must } from "../../../src/base/assert.ts";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
-import {
-  logIndex,
-  type Millis,
-  millis,
-  term,
-  revision as toRevision,
-} from "../../../src/base/ids.ts";
+import { millis, revision as toRevision } from "../../../src/base/ids.ts";
 import {
   LockedCommand,
   type LockedCommandResult,
 } from "../../../src/cli/commands/client/locked-command.ts";
-import type { LockRequest } from "../../../src/client/lock-client.ts";
 import { queuePrefix, waiterKey } from "../../../src/client/lock-queue.ts";
 import type { RequestResult } from "../../../src/client/request.ts";
 import type { ForwardedSignal, ProcessExit } from "../../../src/platform/child-process.ts";
-import type { KeyVersion, Reply } from "../../../src/store/command.ts";
-import { foundReply, keyVersion, listedReply } from "../../harness/key-versions.ts";
+import type { KeyVersion, Operation } from "../../../src/store/command.ts";
+import { keyVersion } from "../../harness/key-versions.ts";
+import { committed, listed, PlayedCluster, rejected } from "../../harness/played-cluster.ts";
 
 const prefix = queuePrefix({ kind: "lock", name: "a" });
 
-const committed = (reply: Reply): RequestResult => ({
-  ...{ kind: "committed", reply, index: logIndex(9), term: term(1), requestId: null },
-});
-const rejected: RequestResult = {
-  ...{ kind: "rejected", reason: { kind: "no-leader" }, requestId: null, nodes: [] },
-};
 const success: ProcessExit = { code: 0, signal: null };
 
 type Step =
@@ -39,11 +26,6 @@ type Step =
   | { readonly kind: "signal"; readonly signal: string }
   | { readonly kind: "waiting"; readonly predecessor: KeyVersion }
   | { readonly kind: "end"; readonly result: LockedCommandResult; readonly isReleased: boolean };
-
-type Pending = {
-  readonly request: LockRequest;
-  readonly onResult: (result: RequestResult, now: Millis) => void;
-};
 
 /**
  * A locked command with a TTL of 1200 ms, started at 100: the lease is valid until 900, and the
@@ -55,7 +37,7 @@ class Harness {
   lockClientCount = 0;
   /** All effects except requests. */
   readonly steps: Step[] = [];
-  #requests: Pending[] = [];
+  readonly cluster = new PlayedCluster().at(100);
 
   constructor({ waitMs = Number.POSITIVE_INFINITY } = {}) {
     // Each lock client draws one number, its nonce.
@@ -64,7 +46,8 @@ class Harness {
     this.command = new LockedCommand(
       { prefix, value, limit: 1, random, ttlMs: 1200, waitMs, requestTimeoutMs: 5000 },
       {
-        submit: (request, onResult) => this.#requests.push({ request, onResult }),
+        services: this.cluster.services,
+        onInput: () => this.command.step(this.now),
         start: (held) => this.steps.push({ kind: "start", ...held }),
         signal: (signal) => this.steps.push({ kind: "signal", signal }),
         onWaiting: (predecessor) => this.steps.push({ kind: "waiting", predecessor }),
@@ -76,44 +59,26 @@ class Harness {
 
   at(ms: number): this {
     this.now = millis(ms);
+    this.cluster.at(ms);
     this.command.step(this.now);
     return this;
   }
 
-  /** The pending request of this kind. */
-  pendingRequest(kind: "queue" | "lease"): Pending {
-    this.at(this.now);
-    return must(
-      this.#requests.find(({ request }) => request.kind === kind),
-      `there is a ${kind} request`,
-    );
-  }
-
-  /** The latest pending request of this kind. */
-  latestRequest(kind: "queue" | "lease"): Pending {
-    return must(
-      this.#requests.findLast(({ request }) => request.kind === kind),
-      `there is another ${kind} request`,
-    );
-  }
-
-  respond(kind: "queue" | "lease", result: RequestResult): this {
-    const step = this.pendingRequest(kind);
-    this.#requests = this.#requests.filter((request) => request !== step);
-    step.onResult(result, this.now);
-    return this.at(this.now);
+  respond(kind: Operation["kind"], result: RequestResult): this {
+    this.at(this.now).cluster.respond(kind, result);
+    return this;
   }
 
   enqueue(index: number): this {
     return this.respond(
-      "queue",
+      "put",
       committed({ kind: "written", revision: toRevision(index), lease: index }),
     );
   }
 
   listWaiters(...waiters: readonly (readonly [nonce: number, index: number])[]): this {
     const items = waiters.map(([nonce, index]) => keyVersion(waiterKey(prefix, nonce), index, "x"));
-    return this.respond("queue", committed(listedReply(items)));
+    return this.respond("list", listed(items, 20));
   }
 
   /** Acquires the lock with token 7, which starts the command. */
@@ -133,7 +98,7 @@ class Harness {
 
   confirmRelease(): this {
     return this.respond(
-      "queue",
+      "lease-revoke",
       committed({ kind: "lease-revoked", revision: toRevision(9), lease: 7, keys: 1 }),
     );
   }
@@ -148,7 +113,7 @@ class Harness {
 
   /** Operations of the pending requests. */
   get pendingOperations(): readonly string[] {
-    return this.#requests.map(({ request }) => request.operation.kind);
+    return this.cluster.pendingKinds;
   }
 
   get lastStep() {
@@ -162,7 +127,7 @@ describe("a locked command", () => {
     const harness = new Harness().acquire();
     expect(harness.steps).toEqual([{ kind: "start", token: 7, key: waiterKey(prefix, 1) }]);
     harness.at(200).exit({ code: 3, signal: null });
-    expect(harness.pendingRequest("queue").request.operation).toEqual({
+    expect(harness.cluster.request("lease-revoke").operation).toEqual({
       kind: "lease-revoke",
       lease: 7,
     });
@@ -182,10 +147,7 @@ describe("a locked command", () => {
   test("reports once whom it waits for, and does not start before it is first", () => {
     const harness = new Harness().enqueue(7).listWaiters([5, 3], [1, 7]);
     expect(harness.steps).toMatchObject([{ kind: "waiting", predecessor: { revision: 3 } }]);
-    harness
-      .at(300)
-      .respond("queue", committed({ kind: "absent" }))
-      .listWaiters([1, 7]);
+    harness.at(300).cluster.change(keyVersion(waiterKey(prefix, 5), 21, null));
     expect(harness.kinds).toEqual(["waiting", "start"]);
   });
 
@@ -220,7 +182,7 @@ describe("a locked command", () => {
 
   test("gives the command only the grace period if the lease was revoked", () => {
     const harness = new Harness().acquire().at(500);
-    harness.respond("lease", committed({ kind: "lease-unknown", lease: 7 }));
+    harness.respond("lease-keep-alive", committed({ kind: "lease-unknown", lease: 7 }));
     expect(harness.signals).toEqual(["SIGTERM"]);
     harness.at(699).at(700);
     expect(harness.signals).toEqual(["SIGTERM", "SIGKILL"]);
@@ -230,7 +192,9 @@ describe("a locked command", () => {
 
   test("lets the command run as long as the lease is renewed", () => {
     const harness = new Harness().acquire().at(500);
-    harness.respond("lease", committed({ kind: "lease-renewed", lease: 7, ttlMs: 1200 })).at(1299);
+    harness
+      .respond("lease-keep-alive", committed({ kind: "lease-renewed", lease: 7, ttlMs: 1200 }))
+      .at(1299);
     expect(harness.signals).toEqual([]);
     harness.at(1300);
     expect(harness.signals).toEqual(["SIGTERM"]);
@@ -279,18 +243,14 @@ describe("a locked command", () => {
 
   test("leaves the queue and starts nothing if it is interrupted while waiting, even if it would be first then", () => {
     const harness = new Harness().enqueue(7);
-    const list = harness.pendingRequest("queue");
-    harness.sendSignal("SIGTERM");
-    const items = [keyVersion(waiterKey(prefix, 1), 7, "x")];
-    list.onResult(committed(listedReply(items)), harness.now);
-    const dequeue = harness.at(150).latestRequest("queue");
-    expect(dequeue.request.operation).toEqual({ kind: "lease-revoke", lease: 7 });
+    harness.sendSignal("SIGTERM").listWaiters([1, 7]);
+    expect(harness.pendingOperations).toEqual(["lease-revoke"]);
     expect(harness.kinds).toEqual([]);
   });
 
   test("deletes its queue entry if it is interrupted before the enqueue request returns", () => {
     const harness = new Harness().at(100).sendSignal("SIGINT").enqueue(7);
-    expect(harness.pendingRequest("queue").request.operation).toEqual({
+    expect(harness.cluster.request("lease-revoke").operation).toEqual({
       kind: "lease-revoke",
       lease: 7,
     });
@@ -334,8 +294,7 @@ describe("a locked command", () => {
 
   test("leaves the queue after the maximum wait time", () => {
     const harness = new Harness({ waitMs: 300 }).enqueue(7).listWaiters([5, 3], [1, 7]);
-    expect(Number(harness.command.wakeAt(harness.now))).toBe(300);
-    harness.at(300).respond("queue", committed(foundReply(3, "x")));
+    expect(Number(harness.command.wakeAt(harness.now))).toBe(400);
     harness.at(400);
     harness.confirmRelease();
     expect(harness.lastStep).toMatchObject({
@@ -356,7 +315,7 @@ describe("a locked command", () => {
   });
 
   test("reports in time if it could not enter the queue", () => {
-    const harness = new Harness().respond("queue", rejected);
+    const harness = new Harness().respond("put", rejected);
     expect(harness.at(5099).lastStep).toBeNull();
     harness.at(5100);
     expect(harness.lastStep?.result).toEqual({ kind: "unanswered", result: rejected });
@@ -364,7 +323,7 @@ describe("a locked command", () => {
 
   test("reports a refusal if the cluster has reached its lease limit", () => {
     const reply = committed({ kind: "lease-limit", of: "leases" });
-    const harness = new Harness().respond("queue", reply);
+    const harness = new Harness().respond("put", reply);
     expect(harness.lastStep?.result).toEqual({ kind: "refused", result: reply });
   });
 });

@@ -1,19 +1,27 @@
-/** Lock clients on a store, with a network that delays and loses requests and results. */
+/** Lock clients on a store, with a network that delays and loses requests, results and watches. */
 import { expect, test } from "bun:test";
-import { addMs, logIndex, millis, term } from "../../../src/base/ids.ts";
+import { logIndex, type Millis, term } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
-import { LockClient, type LockRequest } from "../../../src/client/lock-client.ts";
-import type { RequestId, RequestResult } from "../../../src/client/request.ts";
-import { isReadOperation, type Reply } from "../../../src/store/command.ts";
+import {
+  createLockServices,
+  LockClient,
+  type LockServices,
+} from "../../../src/client/lock-client.ts";
+import type { QueueWatchListener } from "../../../src/client/queue-follower.ts";
+import type { Request, RequestId, RequestResult } from "../../../src/client/request.ts";
+import type { WatchOptions } from "../../../src/client/watch.ts";
+import { SimClock } from "../../../src/simulator/clock.ts";
+import { isReadOperation, type KeyVersion, type Reply } from "../../../src/store/command.ts";
 import { expiredLeases } from "../../../src/store/leases.ts";
 import { applyCommand, createStore } from "../../../src/store/store.ts";
+import { keyVersion } from "../../harness/key-versions.ts";
 
 const ttlMs = 3000;
 const prefix = "lock/a/";
 
 type Inflight = {
-  readonly client: LockClient;
-  readonly request: LockRequest;
+  readonly request: Request;
+  readonly onResult: (result: RequestResult) => void;
   readonly requestId: RequestId | null;
   reply: Reply | null;
 };
@@ -24,7 +32,12 @@ class LockRun {
   readonly limit: number;
   readonly tokens: number[] = [];
   lossPercent = 20;
-  now = millis(1000);
+  readonly #clock = new SimClock();
+  /** Each lock client belongs to one of these processes. */
+  readonly #processes: readonly LockServices[];
+  /** `next`: the first revision that was not reported. */
+  readonly #watches = new Set<WatchOptions & QueueWatchListener & { next: number }>();
+  readonly #events: KeyVersion[] = [];
   readonly #store = createStore();
   readonly #heldSince = new Map<LockClient, number>();
   #index = 0;
@@ -37,11 +50,61 @@ class LockRun {
     this.random = seededRandom(seed);
     this.limit = 1 + (seed % 2) * this.random.below(3);
     this.#apply({ kind: "register", nonce: 1 });
+    this.#processes = Array.from({ length: 1 + this.random.below(8) }, () =>
+      createLockServices({
+        clock: this.#clock,
+        submit: (request, onResult) => this.#submit(request, onResult),
+        watch: (options, listener) => {
+          const watch = { ...options, ...listener, next: options.from };
+          this.#watches.add(watch);
+          return () => this.#watches.delete(watch);
+        },
+      }),
+    );
+  }
+
+  get now(): Millis {
+    return this.#clock.now();
+  }
+
+  #submit(request: Request, onResult: Inflight["onResult"]): void {
+    expect(request.deadline).toBeGreaterThan(this.now);
+    const requestId = isReadOperation(request.operation)
+      ? null
+      : (request.retryOf ?? { session: 1, sequence: ++this.#sequence });
+    this.#inflight.push({ request, onResult, requestId, reply: null });
+  }
+
+  #serveWatches(): void {
+    for (const watch of [...this.#watches]) {
+      if (!this.#watches.has(watch) || this.random.below(2) === 0) continue;
+      if (this.random.below(400) < this.lossPercent) {
+        this.#watches.delete(watch);
+        watch.onEnded();
+        continue;
+      }
+      const { next, prefix } = watch;
+      watch.next = this.#store.keys.revision + 1;
+      watch.onEvents(
+        this.#events.filter((one) => one.revision >= next && one.key.startsWith(prefix)),
+      );
+    }
   }
 
   #apply(command: Parameters<typeof applyCommand>[2]): Reply {
     this.#index += 1;
-    return applyCommand(this.#store, { index: logIndex(this.#index), time: this.now }, command);
+    const before = this.queue;
+    const reply = applyCommand(
+      this.#store,
+      { index: logIndex(this.#index), time: this.now },
+      command,
+    );
+    const [after, { revision }] = [this.queue, this.#store.keys];
+    for (const key of before)
+      if (!after.includes(key)) this.#events.push(keyVersion(key, revision, null));
+    for (const key of after)
+      if (!before.includes(key)) this.#events.push(keyVersion(key, revision, "x"));
+    return reply;
   }
 
   get queue(): readonly string[] {
@@ -55,11 +118,21 @@ class LockRun {
   }
 
   addClient(): void {
-    const [nonce, now] = [this.random.below(2 ** 40), this.now];
+    const nonce = this.random.below(2 ** 40);
+    const services = this.#processes[this.random.below(this.#processes.length)]!;
     const shouldWait = this.random.below(5) > 0;
     const value = new Uint8Array(1);
     this.clients.push(
-      new LockClient({ prefix, nonce, value, ttlMs, shouldWait, limit: this.limit, now }),
+      new LockClient({
+        prefix,
+        nonce,
+        value,
+        ttlMs,
+        shouldWait,
+        limit: this.limit,
+        services,
+        onChange: () => undefined,
+      }),
     );
   }
 
@@ -70,7 +143,7 @@ class LockRun {
   }
 
   #finish(sent: Inflight): void {
-    const { client, request, requestId, reply } = sent;
+    const { request, onResult, requestId, reply } = sent;
     const isLost = this.random.below(100) < this.lossPercent;
     const nodes = { requestId, nodes: [] };
     let result: RequestResult;
@@ -83,22 +156,17 @@ class LockRun {
       result = { kind: "unknown", reason: "deadline", ...nodes };
       if (reply === null) this.#late.push(sent);
     }
-    client.onResult(request, result, this.now);
+    onResult(result);
   }
 
   step(): void {
     const { random } = this;
-    this.now = addMs(this.now, random.below(100));
+    this.#clock.advance(random.below(100));
     const leases = expiredLeases(this.#store.leases, this.now);
     if (leases.length > 0) this.#apply({ kind: "expire", leases });
     for (const client of this.clients) {
-      for (const request of client.drainRequests(this.now)) {
-        expect(request.deadline).toBeGreaterThan(this.now);
-        const requestId = isReadOperation(request.operation)
-          ? null
-          : (request.retryOf ?? { session: 1, sequence: ++this.#sequence });
-        this.#inflight.push({ client, request, requestId, reply: null });
-      }
+      for (const request of client.drainRequests(this.now))
+        this.#submit(request, (result) => client.onResult(request, result, this.now));
     }
     for (const sent of this.#inflight)
       if (sent.reply === null && random.below(100) >= 2 * this.lossPercent) this.#execute(sent);
@@ -108,6 +176,7 @@ class LockRun {
     const finished = this.#inflight.filter(() => random.below(2) === 0);
     this.#inflight = this.#inflight.filter((sent) => !finished.includes(sent));
     for (const sent of finished) this.#finish(sent);
+    this.#serveWatches();
     this.#checkHolders();
   }
 

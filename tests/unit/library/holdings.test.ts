@@ -1,7 +1,7 @@
 /** Locks, elections and leases of the library on a simulated cluster: disposal, fencing, arguments, observers. */
 import { describe, expect, test } from "bun:test";
 import type { Boat, BoatError, Held } from "../../../src/index.ts";
-import { testCluster } from "../../../src/testing.ts";
+import { type TestCluster, testCluster } from "../../../src/testing.ts";
 
 async function start() {
   const cluster = await testCluster();
@@ -223,5 +223,49 @@ describe("observe", () => {
     else if (how === "signal") stop.abort();
     else boat.close();
     expect((await next).done).toBe(true);
+  });
+});
+
+describe("a contended lock", () => {
+  /** Simulated milliseconds for which the calls take. */
+  async function timeOf(cluster: TestCluster, calls: () => Promise<unknown>): Promise<number> {
+    const before = cluster.now;
+    await calls();
+    return cluster.now - before;
+  }
+
+  test.each([
+    [1, 1],
+    [30, 1],
+    [30, 3],
+    [30, 10],
+  ])("of %d clients with %d holders changes hands without a pause", async (count, limit) => {
+    const cluster = await testCluster();
+    const clients = await Promise.all(Array.from({ length: count }, () => cluster.connect()));
+    let [holders, holdersMax] = [0, 0];
+    const turn = (at: number): Promise<void> =>
+      clients[at % count]!.semaphore("s", limit, async () => {
+        holdersMax = Math.max(holdersMax, ++holders);
+        await cluster.advance(20);
+        holders -= 1;
+      });
+    const serialMs = await timeOf(cluster, async () => {
+      for (let at = 0; at < 30; at++) await turn(at);
+    });
+    const ms = await timeOf(cluster, () =>
+      Promise.all(Array.from({ length: 30 }, (_, at) => turn(at))),
+    );
+    expect(holdersMax).toBe(limit);
+    expect(ms).toBeLessThan(1.5 * serialMs);
+  });
+
+  test("changes hands after the node that serves the watch has failed", async () => {
+    const { cluster, boat, other } = await start();
+    const lock = await other.lock("a", { ttlMs: 60_000 });
+    const next = boat.lock("a", { ttlMs: 60_000 });
+    await cluster.advance("1s");
+    await cluster.killLeader();
+    await lock.release();
+    expect((await next).token).toBeGreaterThan(lock.token);
   });
 });

@@ -4,7 +4,6 @@
  */
 import { describe, expect, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
-import { lockTiming } from "../../../src/client/lock-client.ts";
 import type { ConfigurationChange } from "../../../src/raft/configuration-change.ts";
 import { putOperation } from "../../../src/store/command.ts";
 import { watcherLimits } from "../../../src/store/watcher.ts";
@@ -157,10 +156,12 @@ describe.each(clusters)("in $name", ({ rounds, seed }) => {
     steady.write(1);
   });
 
-  test("a lock is free at once, and passes to the next client after a poll", () => {
+  test("a lock is free at once, and passes to the next client with the commit of its release", () => {
     const { cluster } = steady;
     const clients = [cluster.client(), cluster.client()];
     for (const client of clients) steady.until(steady.request(put(10), {}, client));
+    // A write must not meet the sync of a trailer.
+    cluster.clock.advance(1000);
     const first = steady.lock(clients[0]!, 1);
     const writeMs = 2 * networkMs + commitMs;
     const readMs = 4 * networkMs;
@@ -171,7 +172,7 @@ describe.each(clusters)("in $name", ({ rounds, seed }) => {
       first.release();
       return second.isHeld;
     });
-    expect(ms).toBeLessThanOrEqual(lockTiming.pollMs + writeMs + 2 * readMs);
+    expect(ms).toBe(writeMs);
     second.release();
   });
 

@@ -3,10 +3,10 @@ import type { HeldLock, LockConnection, LockHolderOptions } from "../../../clien
 import type { RequestResult } from "../../../client/request.ts";
 import type { ChildProcess, ProcessGroup } from "../../../platform/child-process.ts";
 import { forwardedSignals } from "../../../platform/child-process.ts";
-import { LockRunner } from "../../../platform/lock-runner.ts";
+import { LockRunner, lockServicesOf } from "../../../platform/lock-runner.ts";
 import { systemClock } from "../../../platform/system.ts";
 import type { KeyVersion } from "../../../store/command.ts";
-import type { ClusterClient } from "./connection.ts";
+import type { ClusterClient, Connection } from "./connection.ts";
 
 import type { LockedCommandEffects } from "./locked-command.ts";
 import { LockedCommand, type LockedCommandResult } from "./locked-command.ts";
@@ -31,7 +31,7 @@ export type LockRunResult = {
  * together with it.
  */
 export function runWithLock(
-  cluster: ClusterClient,
+  { client: cluster, openWatch }: Connection,
   { lock, group, start, onWaiting }: LockRunOptions,
 ): Promise<LockRunResult> {
   const { promise, resolve } = Promise.withResolvers<LockRunResult>();
@@ -71,7 +71,7 @@ export function runWithLock(
     },
   };
   const runner = new LockRunner(
-    { clock: systemClock, submit },
+    lockServicesOf({ clock: systemClock, submit, watch: openWatch }),
     (connection) => new LockedCommand(lock, { ...effects, ...connection }, systemClock.now()),
   );
   const { holder: command, step } = runner;

@@ -90,7 +90,7 @@ export async function runUnderLock(
       );
     },
   };
-  const result = await client.releaseTerminal(() => runWithLock(connection.client, runOptions));
+  const result = await client.releaseTerminal(() => runWithLock(connection, runOptions));
   const exit = await reportResult(scope, options, result);
   if (printError !== null) throw printError;
   return exit;

@@ -1,0 +1,262 @@
+/**
+ * Tells the waiters of one client where they are in the queue of a lock. They share one list of the
+ * queue, and the watches that follow it.
+ *
+ * If the turn of one of them is near, a watch of the whole queue keeps the copy current, and a hand-over
+ * needs no request. Otherwise only `limit` entries before the first of them are watched: while those
+ * exist, it cannot hold the lock. So a hand-over wakes the next client, and not all that wait.
+ *
+ * Positions come only from a copy of the queue at one revision. A watch that fails delays a waiter, but
+ * cannot make it a holder too early.
+ */
+import type { Clock } from "../base/clock.ts";
+import { addMs, type Millis, nextRevision, noDeadline } from "../base/ids.ts";
+import type { KeyVersion, ListOperation } from "../store/command.ts";
+import type { Submit } from "./lease-scheduler.ts";
+import { LockQueue, listQueueOperation, lockTiming } from "./lock-queue.ts";
+import { nextPage } from "./pages.ts";
+import type { WatchOptions } from "./watch.ts";
+
+export type QueuePosition =
+  | { readonly kind: "holder" }
+  | { readonly kind: "behind"; readonly predecessor: KeyVersion }
+  /** The entry was deleted or overwritten. */
+  | { readonly kind: "gone" };
+
+export type Waiter = {
+  /** The revision of its entry. */
+  readonly token: number;
+  /** Called when the position is known, and when it has changed. Never within `add`. */
+  readonly onPosition: (position: QueuePosition) => void;
+};
+
+export type QueueWatchListener = {
+  /** The events of whole revisions. */
+  readonly onEvents: (events: readonly KeyVersion[]) => void;
+  /** The watch cannot continue, for example because it was refused or its revision is compacted. */
+  readonly onEnded: () => void;
+};
+
+/** How the locks and leases of a client reach the cluster. */
+export type ClusterAccess = {
+  readonly clock: Clock;
+  readonly submit: Submit;
+  /** Returns a function that closes the watch. The listener is not called within `watch`, or after that function. */
+  readonly watch: (options: WatchOptions, listener: QueueWatchListener) => () => void;
+};
+
+/** The waiters of a semaphore with a higher limit always watch the whole queue. */
+const watchedKeysMax = 8;
+/** Without watches, the queue is read at least after this many pauses of `retryMs`. */
+const pollRoundsMax = 10;
+
+/** The queues in which a client has entries. */
+export class QueueFollowers {
+  readonly #access: ClusterAccess;
+  readonly #followers = new Map<string, QueueFollower>();
+
+  constructor(access: ClusterAccess) {
+    this.#access = access;
+  }
+
+  /** Returns a function that removes the waiter. Call it once. */
+  add(prefix: string, limit: number, waiter: Waiter): () => void {
+    const name = `${limit} ${prefix}`;
+    const follower = this.#followers.get(name) ?? new QueueFollower(this.#access, prefix, limit);
+    this.#followers.set(name, follower);
+    follower.add(waiter);
+    return () => {
+      follower.remove(waiter);
+      if (follower.isEmpty) this.#followers.delete(name);
+    };
+  }
+}
+
+class QueueFollower {
+  readonly #access: ClusterAccess;
+  readonly #prefix: string;
+  readonly #limit: number;
+  /** The last position that each waiter was told. null: its entry is newer than the copy of the queue. */
+  readonly #positions = new Map<Waiter, QueuePosition | null>();
+  /** The waiters whose position can still improve. */
+  readonly #waiting = new Set<Waiter>();
+  /** The copy that a watch keeps current. */
+  #followed: LockQueue | null = null;
+  #closeWatches: (() => void)[] = [];
+  #isListing = false;
+  #listAt: Millis = noDeadline;
+  #cancelTimer: () => void = () => {};
+
+  constructor(access: ClusterAccess, prefix: string, limit: number) {
+    this.#access = access;
+    this.#prefix = prefix;
+    this.#limit = limit;
+  }
+
+  get isEmpty(): boolean {
+    return this.#positions.size === 0;
+  }
+
+  add(waiter: Waiter): void {
+    this.#positions.set(waiter, null);
+    this.#waiting.add(waiter);
+    if (this.#isListing) return;
+    const queue = this.#followed;
+    // The watch reports the new entry, unless it is slow.
+    this.#listWithin(queue === null ? 0 : lockTiming.retryMs);
+    if (queue === null || waiter.token > queue.revision) return;
+    this.#access.clock.defer(() => {
+      if (this.#followed === queue && this.#positions.get(waiter) === null) this.#onChanged(queue);
+    });
+  }
+
+  remove(waiter: Waiter): void {
+    this.#positions.delete(waiter);
+    this.#waiting.delete(waiter);
+    if (this.#waiting.size === 0) this.#stop();
+  }
+
+  /** Closes the watches, and cancels the next list. */
+  #stop(): void {
+    this.#followed = null;
+    for (const close of this.#closeWatches.splice(0)) close();
+    this.#cancelList();
+  }
+
+  #cancelList(): void {
+    this.#cancelTimer();
+    this.#listAt = noDeadline;
+  }
+
+  #listWithin(ms: number): void {
+    const { clock } = this.#access;
+    const time = addMs(clock.now(), ms);
+    if (time >= this.#listAt) return;
+    this.#cancelTimer();
+    this.#listAt = time;
+    let isCancelled = false;
+    const list = (): void => {
+      if (isCancelled) return;
+      this.#stop();
+      this.#isListing = true;
+      this.#readPage(listQueueOperation(this.#prefix), []);
+    };
+    // A timer can take a millisecond, which is longer than the request.
+    const cancel = ms === 0 ? clock.defer(list) : clock.scheduleAt(time, list);
+    this.#cancelTimer = () => {
+      isCancelled = true;
+      cancel?.();
+    };
+  }
+
+  #readPage(operation: ListOperation, before: readonly KeyVersion[]): void {
+    const { clock, submit } = this.#access;
+    const deadline = addMs(clock.now(), lockTiming.requestTimeoutMs);
+    submit({ operation, consistency: "linearizable", retryOf: null, deadline }, (result) => {
+      const reply = result.kind === "committed" ? result.reply : null;
+      if (reply?.kind !== "listed" || this.#waiting.size === 0) {
+        this.#isListing = false;
+        if (this.#waiting.size > 0) this.#listWithin(lockTiming.retryMs);
+        return;
+      }
+      const items = [...before, ...reply.items];
+      const next = nextPage(operation, reply);
+      if (next !== null) return this.#readPage(next, items);
+      this.#onListed(new LockQueue(this.#prefix, { items, revision: reply.revision }));
+    });
+  }
+
+  #onListed(queue: LockQueue): void {
+    const ahead = this.#report(queue);
+    this.#isListing = false;
+    if (this.#waiting.size === 0) return;
+    if (ahead === null) return this.#listWithin(0);
+    const limit = this.#limit;
+    // Each waiter of this client saves a list by the watch of the whole queue.
+    const isNear = ahead.length < limit + this.#waiting.size;
+    if (isNear || limit > watchedKeysMax) return this.#follow(queue, ahead.length);
+    if (this.#hasUnplacedWaiter()) return this.#listWithin(0);
+    for (const { key } of ahead.slice(-limit)) {
+      const watch = { prefix: key, isExact: true, from: nextRevision(queue.revision) };
+      this.#watch(watch, ahead.length, () => this.#listWithin(0));
+    }
+    this.#listWithin(this.#rounds(ahead.length) * lockTiming.recheckMs);
+  }
+
+  #follow(queue: LockQueue, ahead: number): void {
+    this.#followed = queue;
+    const watch = { prefix: this.#prefix, isExact: false, from: nextRevision(queue.revision) };
+    this.#watch(watch, ahead, (events) => {
+      queue.apply(events);
+      this.#onChanged(queue);
+    });
+    this.#recheckLater();
+  }
+
+  #onChanged(queue: LockQueue): void {
+    this.#report(queue);
+    if (this.#followed !== queue) return;
+    if (this.#waiting.size === 0) return this.#stop();
+    this.#cancelList();
+    this.#recheckLater();
+  }
+
+  #recheckLater(): void {
+    this.#listWithin(this.#hasUnplacedWaiter() ? lockTiming.retryMs : lockTiming.recheckMs);
+  }
+
+  #watch(watch: WatchOptions, ahead: number, onEvents: QueueWatchListener["onEvents"]): void {
+    const close = this.#access.watch(
+      { ...watch, atLeader: true, requiresLeader: true },
+      {
+        onEvents: (events) => {
+          if (events.length > 0) onEvents(events);
+        },
+        onEnded: () => {
+          this.#followed = null;
+          this.#listWithin(Math.min(this.#rounds(ahead), pollRoundsMax) * lockTiming.retryMs);
+        },
+      },
+    );
+    this.#closeWatches.push(close);
+  }
+
+  /** How often the lock must change hands before the turn of a waiter. */
+  #rounds(ahead: number): number {
+    return Math.floor(ahead / this.#limit);
+  }
+
+  #hasUnplacedWaiter(): boolean {
+    for (const waiter of this.#waiting) if (this.#positions.get(waiter) === null) return true;
+    return false;
+  }
+
+  /** Tells the waiters their new positions. Returns the entries before the first one that still waits, or null. */
+  #report(queue: LockQueue): readonly KeyVersion[] | null {
+    const entries = queue.entries();
+    const placeOf = new Map(entries.map(({ revision }, place) => [revision as number, place]));
+    let firstPlace = Number.POSITIVE_INFINITY;
+    for (const [waiter, known] of this.#positions) {
+      if (waiter.token > queue.revision) continue;
+      const place = placeOf.get(waiter.token);
+      const position: QueuePosition =
+        place === undefined
+          ? { kind: "gone" }
+          : place < this.#limit
+            ? { kind: "holder" }
+            : { kind: "behind", predecessor: entries[place - 1]! };
+      if (position.kind !== "behind") this.#waiting.delete(waiter);
+      if (!isSamePosition(known, position)) {
+        this.#positions.set(waiter, position);
+        waiter.onPosition(position);
+      }
+      if (this.#waiting.has(waiter)) firstPlace = Math.min(firstPlace, place!);
+    }
+    return Number.isFinite(firstPlace) ? entries.slice(0, firstPlace) : null;
+  }
+}
+
+const isSamePosition = (known: QueuePosition | null, position: QueuePosition): boolean =>
+  known?.kind === "behind" && position.kind === "behind"
+    ? known.predecessor.revision === position.predecessor.revision
+    : known?.kind === position.kind;

@@ -1,0 +1,46 @@
+/** Connects the locks of client/ to a simulated client. */
+import type { Clock } from "../base/clock.ts";
+import { createLockServices } from "../client/lock-client.ts";
+import { LockHolder, type LockHolderOptions, type LockListener } from "../client/lock-holder.ts";
+import type { ClusterAccess } from "../client/queue-follower.ts";
+import type { SimClient } from "./client.ts";
+
+export const accessOf = (client: SimClient, clock: Clock): ClusterAccess => ({
+  clock,
+  submit({ operation, consistency, retryOf, deadline }, onResult) {
+    const timeoutMs = Math.max(1, Math.floor(deadline - clock.now()));
+    client.submit(operation, { consistency, retryOf, timeoutMs, onResult });
+  },
+  watch: (options, listener) => client.watch(options, listener).close,
+});
+
+/** Acquires a lock, and waits for it without a limit. Returns a function that releases it. */
+export function holdLock(
+  access: ClusterAccess,
+  options: Pick<LockHolderOptions, "prefix" | "value" | "ttlMs" | "random">,
+  listener: Partial<LockListener>,
+): () => void {
+  const { clock } = access;
+  const ignore = (): void => {};
+  let cancelTimer = ignore;
+  const step = (): void => {
+    holder.step(clock.now());
+    cancelTimer();
+    cancelTimer = clock.scheduleAt(holder.wakeAt(clock.now()), step);
+  };
+  const noLimit = Number.POSITIVE_INFINITY;
+  const holder = new LockHolder(
+    { ...options, limit: 1, waitMs: noLimit, requestTimeoutMs: noLimit },
+    {
+      ...{ onWaiting: ignore, onHeld: ignore, onLost: ignore, onEnd: ignore, ...listener },
+      services: createLockServices(access),
+      onInput: step,
+    },
+    clock.now(),
+  );
+  step();
+  return () => {
+    holder.release(clock.now());
+    step();
+  };
+}

@@ -1,0 +1,116 @@
+/** When leases are renewed, which of them share a request, and how long a holder may rely on one. */
+import { describe, expect, test } from "bun:test";
+import { featureLevel } from "../../../src/base/ids.ts";
+import { LeaseRenewer } from "../../../src/client/lease-renewer.ts";
+import { levelRetryMs } from "../../../src/client/lease-scheduler.ts";
+import type { Rejection } from "../../../src/client/request.ts";
+import { committed, PlayedCluster, rejected, unknown } from "../../harness/played-cluster.ts";
+
+const renewed = committed({ kind: "lease-renewed", lease: 7, ttlMs: 1200 });
+const allRenewed = (...lost: number[]) => committed({ kind: "leases-renewed", unknown: lost });
+
+class Harness extends PlayedCluster {
+  add(lease: number, ttlMs = 1200): LeaseRenewer {
+    const renewer = new LeaseRenewer({ lease, ttlMs, requestedAt: this.clock.now() });
+    this.services.leases.add(renewer, () => undefined);
+    return renewer;
+  }
+
+  get operations(): readonly unknown[] {
+    return this.pending.map(({ operation }) => operation);
+  }
+}
+
+describe("a lease with a TTL of 1200 ms, requested at 100", () => {
+  const start = () => {
+    const harness = new Harness().at(100);
+    return { harness, renewer: harness.add(7) };
+  };
+
+  test("is renewed after a third of its TTL, valid for two thirds, and unused after five sixths", () => {
+    const { harness, renewer } = start();
+    expect(harness.at(499).pending).toEqual([]);
+    expect(harness.at(5000).pending).toMatchObject([
+      { operation: { kind: "lease-keep-alive", lease: 7 }, deadline: 900 },
+    ]);
+    expect([Number(renewer.validUntil), Number(renewer.stopBy)]).toEqual([900, 1100]);
+  });
+
+  test("starts again when the renewal request is sent, not when its response arrives", () => {
+    const { harness, renewer } = start();
+    harness.at(880).respond("lease-keep-alive", renewed);
+    expect(Number(renewer.validUntil)).toBe(1300);
+  });
+
+  test.each([unknown, rejected])("is not extended by a failure, and retried soon", (result) => {
+    const { harness, renewer } = start();
+    harness.at(880).respond("lease-keep-alive", result);
+    expect([Number(renewer.validUntil), renewer.lastFailure]).toEqual([900, result]);
+    expect(harness.at(929).pending).toEqual([]);
+    expect(harness.at(930).pending).toMatchObject([{ deadline: 1330 }]);
+  });
+
+  test("is lost as soon as the cluster does not know it", () => {
+    const { harness, renewer } = start();
+    harness.at(500).respond("lease-keep-alive", committed({ kind: "lease-unknown", lease: 7 }));
+    expect([renewer.isLost, harness.at(5000).pending]).toEqual([true, []]);
+  });
+
+  test("is not renewed after its removal", () => {
+    const { harness, renewer } = start();
+    harness.services.leases.remove(renewer);
+    expect(harness.at(5000).pending).toEqual([]);
+  });
+});
+
+describe("the leases of a client", () => {
+  test("fall in step, whenever they were created", () => {
+    const harness = new Harness();
+    const leases = [0, 100, 200, 300, 399];
+    for (const at of leases) harness.at(at).add(at);
+    expect(harness.at(400).operations).toEqual([
+      { kind: "leases-keep-alive", leases: [0, 100, 200] },
+    ]);
+    harness.respond("leases-keep-alive", allRenewed());
+    expect(harness.at(700).operations).toEqual([{ kind: "leases-keep-alive", leases }]);
+  });
+
+  test("are renewed by the thousand, and a long one not with each short one", () => {
+    const harness = new Harness();
+    const long = harness.add(5000, 60_000);
+    for (let lease = 1; lease <= 2500; lease++) harness.add(lease);
+    const sizes = harness
+      .at(400)
+      .pending.map(({ operation }) => ("leases" in operation ? operation.leases.length : 1));
+    expect([sizes, Number(long.renewAt)]).toEqual([[1000, 1000, 500], 20_000]);
+  });
+
+  test("are lost one by one", () => {
+    const harness = new Harness();
+    const renewers = [harness.add(1), harness.add(2)];
+    harness.at(400).respond("leases-keep-alive", allRenewed(1));
+    expect(renewers).toMatchObject([{ isLost: true }, { isLost: false, validUntil: 1200 }]);
+  });
+
+  test("share the deadline of the longest one", () => {
+    const harness = new Harness();
+    harness.add(1);
+    harness.add(2, 2400);
+    expect(harness.at(400).pending).toMatchObject([{ deadline: 1200 }]);
+  });
+
+  test.each<Rejection>([
+    { kind: "level-too-low", level: featureLevel(2) },
+    { kind: "refused", refusal: "malformed" },
+  ])("are renewed singly at once after $kind, and together again later", (reason) => {
+    const harness = new Harness();
+    const renewers = [harness.add(1), harness.add(2)];
+    harness.at(400).respond("leases-keep-alive", { ...rejected, reason });
+    for (let at = 400; at < 400 + levelRetryMs; at += 400) {
+      expect(harness.at(at).pendingKinds).toEqual(["lease-keep-alive", "lease-keep-alive"]);
+      harness.respond("lease-keep-alive", renewed).respond("lease-keep-alive", renewed);
+      expect(renewers).toMatchObject([{ validUntil: at + 800 }, { validUntil: at + 800 }]);
+    }
+    expect(harness.at(400 + levelRetryMs).pendingKinds).toEqual(["leases-keep-alive"]);
+  });
+});
