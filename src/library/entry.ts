@@ -56,7 +56,7 @@ export function encodeBound(key: string, argument: Argument): string {
   if (encoded.length <= keyBytesMax) return encoded;
   throw fieldError(
     argument,
-    `at most ${keyBytesMax} bytes long, not ${encoded.length}`,
+    `at most ${keyBytesMax} bytes long; this one has ${encoded.length}`,
     "key-too-long",
   );
 }
@@ -80,7 +80,7 @@ export function encodeValue(value: Value, argument: Argument): Uint8Array {
   if (bytes.length <= valueBytesMax) return bytes;
   throw fieldError(
     argument,
-    `at most ${valueBytesMax} bytes long, not ${bytes.length}`,
+    `at most ${valueBytesMax} bytes long; this one has ${bytes.length}`,
     "value-too-long",
   );
 }
