@@ -10,6 +10,7 @@ await runSubcommand({
     footprint: "memory, files, start time, and the gap after a leader fails",
     watchers: "what watchers that are far behind cost the writers",
     locks: "how fast a contended lock changes hands",
+    watches: "what idle watches cost a node, and how fast many watches resume",
     "page-cost": "what the live page and /metrics cost the writers",
     "etcd-perf": "`etcdctl check perf` against etcd and against rusty-boat",
     "figure-16": "time without a leader, as in figure 16 of the Raft paper",
