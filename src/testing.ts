@@ -32,8 +32,8 @@ export type TestClusterOptions = {
 /** A node by its id, or a client. */
 export type Participant = number | Boat;
 
-/** `"10s"`, `"250ms"`, or a number of milliseconds. */
-export type Duration = number | `${number}${"ms" | "s" | "m" | "h"}`;
+/** `"10s"`, `"250ms"`, `"1h30m"`, or a number of milliseconds. */
+export type Duration = number | `${number}${string}`;
 
 /** Starts a cluster and waits until it has a leader. */
 export async function testCluster(options: TestClusterOptions = {}): Promise<TestCluster> {

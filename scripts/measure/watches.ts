@@ -1,6 +1,7 @@
 /** `bun run measure watches`: what idle watches cost a node, and how fast many watches resume. */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
+import { datagramBytesDefault } from "../../src/base/network.ts";
 import { Boat } from "../../src/library/boat.ts";
 import { type Cluster, nodesOf, targetOf } from "../shared/cluster.ts";
 import { integer, parseCommandLine, text } from "../shared/command-line.ts";
@@ -21,13 +22,15 @@ of one key each, before other changes, in turns: with the library, and with etcd
     resumed: integer("resumed watches", { default: 1500 }),
     behind: integer("other changes before theirs", { default: 10_000 }),
     turns: integer("turns", { default: 5 }),
-    etcd: text("folder with the programs etcd and etcdctl (default: build them with Go)"),
+    etcd: text("folder with the programs etcd and etcdctl (default: build them with Go)", "FOLDER"),
   },
 });
 
 const keyOf = (at: number): string => `w/${`${at}`.padStart(6, "0")}/`;
 const range = (length: number): number[] => Array.from({ length }, (_, at) => at);
-const timeoutMs = 60_000;
+const datagramBytesMax = datagramBytesDefault.network;
+const connect = (cluster: Cluster): Promise<Boat> =>
+  Boat.open({ ...targetOf(cluster), datagramBytesMax }, 60_000);
 
 /** Percent of one core. */
 async function cpuOf(pid: number): Promise<number> {
@@ -46,9 +49,7 @@ async function cpuOf(pid: number): Promise<number> {
 async function measureIdle(cluster: Cluster): Promise<readonly string[][]> {
   const { pid } = (await nodesOf(cluster))[0]!;
   const without = await cpuOf(pid);
-  const boats = await Promise.all(
-    range(flags.clients).map(() => Boat.open(targetOf(cluster), timeoutMs)),
-  );
+  const boats = await Promise.all(range(flags.clients).map(() => connect(cluster)));
   const watches = range(flags.idle).map((at) =>
     boats[at % boats.length]!.watch({ prefix: keyOf(at) }),
   );
@@ -80,7 +81,7 @@ async function fill(address: string): Promise<number> {
 }
 
 async function resumeWithLibrary(cluster: Cluster, after: number): Promise<void> {
-  const boat = await Boat.open(targetOf(cluster), timeoutMs);
+  const boat = await connect(cluster);
   await Promise.all(range(flags.resumed).map((at) => boat.watch({ key: keyOf(at), after }).next()));
   boat.close();
 }
@@ -144,16 +145,18 @@ async function findEtcd(): Promise<string> {
 const programs = await findEtcd();
 await buildExecutable();
 const loadAverage = watchLoad();
-const tables = await withRustyBoat(1)(async (gateway, cluster) => {
-  say("measuring the idle node");
-  const idle = process.platform === "linux" ? await measureIdle(cluster) : [];
-  const resume = await measureResume(programs, gateway, cluster);
-  return [
-    markdownTable(["one idle node", "% of a core"], idle),
-    markdownTable(
-      [`${flags.resumed} watches, ${flags.behind} changes back`, "median ms", "× etcd"],
-      resume,
-    ),
-  ];
-});
+const tables = await withRustyBoat(1, { nodeFlags: ["--mtu", `${datagramBytesMax}`] })(
+  async (gateway, cluster) => {
+    say("measuring the idle node");
+    const idle = process.platform === "linux" ? await measureIdle(cluster) : [];
+    const resume = await measureResume(programs, gateway, cluster);
+    return [
+      markdownTable(["one idle node", "% of a core"], idle),
+      markdownTable(
+        [`${flags.resumed} watches, ${flags.behind} changes back`, "median ms", "× etcd"],
+        resume,
+      ),
+    ];
+  },
+);
 process.stdout.write(`${tables.join("\n\n")}\n\n${machine()}, ${loadAverage()}\n`);

@@ -71,11 +71,17 @@ export const withEtcd =
     }
   };
 
+type ClusterOptions = {
+  readonly port?: number;
+  readonly tls?: TlsFiles;
+  readonly nodeFlags?: readonly string[];
+};
+
 export const withRustyBoat =
-  (nodes: number, { port, tls }: { readonly port?: number; readonly tls?: TlsFiles } = {}) =>
+  (nodes: number, { port, tls, nodeFlags = [] }: ClusterOptions = {}) =>
   <T>(use: (address: string, cluster: Cluster) => Promise<T>): Promise<T> => {
     const address = freeAddress(port);
-    const flags = ["--etcd", address];
+    const flags = ["--etcd", address, ...nodeFlags];
     if (tls !== undefined) flags.push("--etcd-cert", tls.certificate, "--etcd-key", tls.key);
     // Several comparisons can run at the same time.
     const basePort = 18_000 + (process.pid % 1000) * 10;

@@ -211,6 +211,7 @@ class WatchReader {
   }
 
   async *batches(): AsyncGenerator<ChangeBatch, void> {
+    if (this.#isStopped) return;
     checkArgument(!this.#isRead, "one watch can be read by one loop only", "watch");
     this.#isRead = true;
     const { machine, timeoutMs } = this.#calls;

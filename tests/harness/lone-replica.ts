@@ -38,12 +38,14 @@ import type { StoreCommand } from "../../src/store/command.ts";
 import { encodeCommand } from "../../src/store/encoding.ts";
 import { storeDefinition } from "../../src/store/machine.ts";
 import { type ClientRequest, type ClientResponse, storeCodec } from "../../src/store/messages.ts";
+import type { WatchFilters } from "../../src/store/watch-messages.ts";
 import {
   type WatchEnd,
   type WatchEvents,
   type WatchRequest,
   watchEndSchema,
   watchEventsSchema,
+  watchFiltersSchema,
   watchRequestSchema,
 } from "../../src/store/watch-messages.ts";
 import { encodeRequestBatch } from "./batches.ts";
@@ -210,6 +212,10 @@ export class LoneReplica {
       fromClient("watch-request", watchRequestSchema.encode(request)),
     );
     return this.handle(...inputs);
+  }
+
+  watchFilters(message: WatchFilters): ReplicaOutput {
+    return this.handle(fromClient("watch-filters", watchFiltersSchema.encode(message)));
   }
 
   wait(ms: number): ReplicaOutput {

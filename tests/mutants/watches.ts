@@ -287,4 +287,11 @@ export const watchMutants: readonly Mutant[] = [
     before: "      stop();\n      return end",
     after: "      return end",
   },
+  {
+    name: "later-read-sent-to-an-old-release",
+    why: "An old node drops a batch, with the other requests in it.",
+    file: "client/client-core.ts",
+    before: "level <= (node.supportedLevel ?? firstLevel);",
+    after: "level <= (node.supportedLevel ?? level);",
+  },
 ];

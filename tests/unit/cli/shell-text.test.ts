@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { shellQuote } from "../../../src/cli/output/format-values.ts";
-import { splitLines } from "../../../src/cli/repl/parse-line.ts";
+import { splitLines } from "../../../src/cli/repl/script.ts";
 
 test("lines end with LF or CRLF, also if a chunk ends between CR and LF", async () => {
   async function* chunks() {

@@ -1,6 +1,6 @@
 /** Events and other messages to watchers. */
 
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
 import { logIndex, millis, nodeId, term, revision as toRevision } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
@@ -300,6 +300,103 @@ test("a watcher beyond the limit is rejected as busy", () => {
   follower.append();
   for (let id = 1; id <= watcherLimits.watchersMax; id++) follower.watch(watch(2, { id }));
   expect(follower.watch(watch(2, { id: 9999 })).ends).toMatchObject([{ id: 9999, reason: "busy" }]);
+});
+
+const exactly = (...keys: string[]) => keys.map((prefix) => ({ prefix, isExact: true }));
+
+test("filters narrow a watcher to some keys and prefixes, and later requests keep them", () => {
+  const follower = withPuts(12);
+  follower.append();
+  const filters = [...exactly("key-1", "key-"), { prefix: "key-11", isExact: false }];
+  expect(eventRevisions(follower.watchFilters({ request: watch(1), filters }))).toEqual([3, 13]);
+  follower.watch(watch(14));
+  for (const key of ["key-2", "key-110"]) follower.put(key, new Uint8Array(1));
+  expect(eventRevisions(follower.append())).toEqual([15]);
+});
+
+test("filters beyond the limit of all watchers together are refused, until some have ended", () => {
+  const follower = withPuts(0);
+  follower.append();
+  const filters = exactly(
+    ...Array.from({ length: watcherLimits.filtersMax / 20 }, (_, at) => `${at % 10}`),
+  );
+  for (let id = 1; id <= 20; id++)
+    expect(follower.watchFilters({ request: watch(2, { id }), filters }).ends).toEqual([]);
+  expect(follower.watch(watch(2, { id: 21 })).ends).toMatchObject([{ reason: "busy" }]);
+  follower.wait(watcherLimits.expiryMs);
+  expect(follower.watch(watch(2, { id: 21 })).ends).toEqual([]);
+});
+
+test("a watcher whose queue was full gets every revision", () => {
+  const count = 2 * watcherLimits.queueMax + 5;
+  const follower = withPuts(0);
+  follower.append();
+  follower.watch(watch(2, { receiveWindow: 0 }));
+  for (let at = 0; at < count; at++) follower.put("k", new Uint8Array(1));
+  follower.append();
+  const seen: number[] = [];
+  for (let turn = 0; turn < 20; turn++)
+    seen.push(...nextTurns(follower, follower.watch(watch(seen.length + 2))));
+  expect(seen).toEqual(Array.from({ length: count }, (_, at) => at + 2));
+});
+
+test("lagging watchers share a scan, of which one turn does a bounded part", () => {
+  const changes = 10 * watcherLimits.scanStepsPerTurn;
+  const follower = new Follower();
+  const compare = { kind: "and", operands: [] } as const;
+  const success = Array.from({ length: 512 }, (_, at) => putOperation(`${at}`, new Uint8Array(0)));
+  for (let at = 0; at < changes; at += 512)
+    follower.addRequest({ kind: "txn", compare, success, failure: [] });
+  follower.append();
+  const reads = spyOn(follower.replica.machine.store.keys, "keyAt");
+  const requests = Array.from({ length: 20 }, (_, at) =>
+    watch(1, { id: at, prefix: `none-${at}` }),
+  );
+  const outputs = [follower.watch(...requests)];
+  expect(reads.mock.calls.length).toBeLessThan(changes / 2);
+  for (let turn = 0; turn < 10; turn++) outputs.push(follower.wait(0));
+  expect(reads.mock.calls.length).toBeLessThan(1.2 * changes);
+  const current = outputs.flatMap(({ batches }) =>
+    batches.filter(({ to, current }) => to === current),
+  );
+  expect(current).toHaveLength(20);
+});
+
+test("the changes of a watcher outlast their compaction, unchanged, and are freed when it has them", () => {
+  const follower = withPuts(0);
+  follower.append();
+  follower.watch(watch(2, { prefix: "k", receiveWindow: 0 }));
+  for (let at = 0; at < 8; at++) {
+    follower.put(at % 2 === 0 ? "k" : "other", new Uint8Array(3000).fill(at));
+    follower.addRequest({ kind: "compact", revision: toRevision(at + 2) });
+  }
+  follower.append();
+  const { batches } = follower.watch(watch(2, { prefix: "k" }));
+  const values = batches.flatMap(({ events }) => events.map(({ value }) => value![0]));
+  expect(values).toEqual([0, 2, 4, 6]);
+  follower.watch(watch(10, { prefix: "k" }));
+  follower.wait(watcherLimits.checkMsMax);
+  expect(follower.replica.describe()).toMatch(/kept-bytes 0/);
+});
+
+test("a watcher that needs more than the limit of compacted changes ends, and the others continue", () => {
+  const follower = withPuts(0);
+  follower.append();
+  const [stalled, other] = [
+    watch(2, { prefix: "k", receiveWindow: 0 }),
+    watch(2, { id: 6, prefix: "o" }),
+  ];
+  follower.watch(stalled, other);
+  const { keys } = follower.replica.machine.store;
+  const value = new Uint8Array(1 << 20);
+  for (let bytes = 0; bytes <= watcherLimits.keptBytesMax; bytes += value.length) {
+    keys.put("k", value, { revision: toRevision(keys.revision + 1), lease: 0 });
+    follower.wait(0);
+    keys.compact(keys.revision);
+  }
+  expect(follower.watch(stalled).ends).toMatchObject([{ id: 5, reason: "compacted" }]);
+  follower.put("o", new Uint8Array(1));
+  expect(eventRevisions(follower.append())).toEqual([keys.revision]);
 });
 
 test("batches contain their staleness, which is unknown before the first read index", () => {

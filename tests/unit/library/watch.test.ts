@@ -1,0 +1,209 @@
+/** Watches of the library, on a simulated cluster: where they begin, how they end, and many at once. */
+import { afterEach, beforeEach, expect, test } from "bun:test";
+import type { Boat, Watch, WatchedChange } from "../../../src/index.ts";
+import { type TestCluster, testCluster } from "../../../src/testing.ts";
+
+let cluster: TestCluster;
+let boat: Boat;
+let other: Boat;
+
+beforeEach(async () => {
+  cluster = await testCluster();
+  [boat, other] = [await cluster.connect(), await cluster.connect()];
+});
+
+afterEach(() => cluster.close());
+
+async function take(watch: Watch, count: number): Promise<WatchedChange[]> {
+  const changes: WatchedChange[] = [];
+  while (changes.length < count) changes.push((await watch.next()).value!);
+  return changes;
+}
+
+const keysOf = (changes: readonly WatchedChange[]) => changes.map(({ key }) => key);
+const putAll = (...keys: string[]) => other.txn({ do: keys.map((put) => ({ put, value: "1" })) });
+
+test("a watch continues after the cursor of any change, also several times in one transaction", async () => {
+  const keys = ["t/c", "t/a", "t/b", "t/z"];
+  let after: number | string = (await putAll("t/c", "x", "t/a", "t/b")).revision - 1;
+  await putAll("t/z");
+  for (const key of keys) {
+    const watch = boat.watch({ prefix: "t/", after });
+    const [change] = await take(watch, 1);
+    expect(change!.key).toBe(key);
+    after = change!.cursor;
+    await watch.return();
+  }
+});
+
+test("the cursor of a watch of other keys repeats its transaction, and skips nothing", async () => {
+  const { revision } = await putAll("a/1", "b/1", "a/2", "b/2");
+  const [change] = await take(boat.watch({ prefix: "a/", after: revision - 1 }), 1);
+  const changes = await take(boat.watch({ prefix: "b/", after: change!.cursor }), 1);
+  expect(keysOf(changes)).toEqual(["b/1"]);
+});
+
+test("the cursor of the last change of a revision survives its compaction", async () => {
+  const { revision } = await putAll("a", "b");
+  const [, last] = await take(boat.watch({ after: revision - 1 }), 2);
+  await other.compact(revision);
+  await putAll("c");
+  expect(keysOf(await take(boat.watch({ after: last!.cursor }), 1))).toEqual(["c"]);
+});
+
+test("batches are whole revisions", async () => {
+  const watch = boat.watch({ prefix: "t/" });
+  await watch.ready;
+  const many = Array.from({ length: 500 }, (_, at) => `t/${"k".repeat(200)}${at}`);
+  const revisions = [(await putAll(...many)).revision, (await putAll("t/a", "x")).revision];
+  const seen = [];
+  for await (const { revision, changes } of watch.batches())
+    if (seen.push({ revision, keys: keysOf(changes) }) === 2) break;
+  expect(seen).toEqual([
+    { revision: revisions[0]!, keys: many },
+    { revision: revisions[1]!, keys: ["t/a"] },
+  ]);
+  expect(await watch.next()).toEqual({ done: true, value: undefined });
+});
+
+test("after `ready`, no write of another client is missed, also if the first datagrams are lost", async () => {
+  await putAll("x");
+  for (let round = 0; round < 10; round++) {
+    cluster.partition([boat], [1, 2, 3]);
+    const watch = boat.watch({ prefix: `${round}/` });
+    await cluster.advance(round);
+    cluster.heal();
+    await watch.ready;
+    await putAll(`${round}/a`);
+    await putAll(`${round}/b`);
+    expect(keysOf(await take(watch, 1))).toEqual([`${round}/a`]);
+  }
+});
+
+test("`ready` fails while no node answers; the watch waits, and says whether it is connected", async () => {
+  const { revision: after } = await putAll("x");
+  cluster.partition([boat], [1, 2, 3]);
+  const watch = boat.watch({ after });
+  const first = take(watch, 1);
+  await expect(watch.ready).rejects.toMatchObject({ name: "TimeoutError", code: "unreachable" });
+  expect(watch.connected).toBe(false);
+  cluster.heal();
+  await cluster.advance("1s");
+  await watch.ready;
+  for (let second = 0; second < 25; second++) {
+    expect(watch.connected).toBe(true);
+    await cluster.advance("1s");
+  }
+  await putAll("y");
+  expect(keysOf(await first)).toEqual(["y"]);
+  // One node is left, and cannot know whether it has all changes.
+  for (const node of [1, 2]) cluster.kill(node);
+  await cluster.advance("4s");
+  expect(watch.connected).toBe(false);
+});
+
+test.each([
+  ["return", (watch: Watch) => watch.return()],
+  ["throw", (watch: Watch) => watch.throw(new Error("mine")).catch(() => undefined)],
+  ["disposal", (watch: Watch) => watch[Symbol.asyncDispose]()],
+])("%s ends a watch that waits, also before the cluster has answered", async (_, end) => {
+  const quiet = boat.watch();
+  await quiet.ready;
+  for (const node of [1, 2, 3]) cluster.kill(node);
+  const began = cluster.now;
+  for (const watch of [quiet, boat.watch()]) {
+    const pending = watch.next();
+    await end(watch);
+    expect(await pending).toEqual({ done: true, value: undefined });
+    expect(watch.connected).toBe(false);
+  }
+  expect(cluster.now).toBe(began);
+});
+
+test("`return` ends batches that wait", async () => {
+  const watch = boat.watch();
+  await watch.ready;
+  const batches = watch.batches();
+  const pending = batches.next();
+  await batches.return();
+  expect((await pending).done).toBe(true);
+});
+
+test("a watch of one key reports only this key, with the entries that it replaces", async () => {
+  const { revision: after } = await other.put("k", "0");
+  const watch = boat.watch({ key: "k", after, previous: true });
+  await other.put("k", "1");
+  await other.put("k2", "other");
+  await other.delete("k");
+  await other.put("k", "2");
+  const changes = await take(watch, 3);
+  expect(changes.map(({ type, previous }) => [type, previous && previous.text()])).toEqual([
+    ["put", "0"],
+    ["delete", "1"],
+    ["put", null],
+  ]);
+  expect(changes[0]!.previous!.revision).toBe(after);
+});
+
+test("a watch that is up to date survives the compaction of changes that it was not sent yet", async () => {
+  const [mine, unrelated] = [boat.watch({ prefix: "big/" }), boat.watch({ prefix: "other/" })];
+  await Promise.all([mine.ready, unrelated.ready]);
+  const values = Array.from({ length: 4 }, (_, at) => new Uint8Array(900_000).fill(at));
+  for (const value of values) await other.compact((await other.put("big/k", value)).revision);
+  await Promise.all([
+    other.delete({ prefix: "big/" }),
+    other.compact((await putAll("x")).revision),
+  ]);
+  await putAll("other/a");
+  const changes = await take(mine, 5);
+  expect(changes.map((change) => change.type === "put" && change.bytes.at(-1))).toEqual([
+    0,
+    1,
+    2,
+    3,
+    false,
+  ]);
+  expect(keysOf(await take(unrelated, 1))).toEqual(["other/a"]);
+});
+
+test("of watches that begin together, only those fail that are compacted or beyond the store", async () => {
+  await putAll("a");
+  const { revision } = await putAll("b");
+  await other.compact(revision);
+  await cluster.advance("1s");
+  const watches = [1, revision, revision + 50].map((after) => boat.watch({ after }));
+  const firsts = watches.map((watch) =>
+    watch.next().then(
+      ({ value }) => value!.key,
+      ({ code }) => code,
+    ),
+  );
+  await putAll("c");
+  await cluster.advance("10s");
+  expect(await Promise.all(firsts)).toEqual(["compacted", "c", "replaced"]);
+});
+
+test("3,000 watches each get their change, across the death of every node", async () => {
+  const keys = Array.from({ length: 3000 }, (_, at) => `w/${at}`);
+  const watches = keys.map((key) => boat.watch({ key }));
+  await Promise.all(watches.map(({ ready }) => ready));
+  for (const node of [1, 2, 3]) {
+    cluster.restart(node);
+    for (let at = (node - 1) * 1000; at < node * 1000; at += 500)
+      await putAll(...keys.slice(at, at + 500));
+  }
+  const firsts = await Promise.all(watches.map((watch) => take(watch, 1)));
+  expect(keysOf(firsts.flat())).toEqual(keys);
+});
+
+test.each([
+  [{ prefix: "a", key: "b" }, "`prefix` and `key`"],
+  [{ key: 5 }, "`key`"],
+  [{ prefix: null }, "`prefix`"],
+  [{ after: "7.x" }, "`after`"],
+  [{ after: null }, "`after`"],
+  [{ previous: "yes" }, "`previous`"],
+  [{ from: 1 }, "`from`"],
+])("%j is refused at once", (options, field) => {
+  expect(() => boat.watch(options as never)).toThrow(`watch: ${field}`);
+});
