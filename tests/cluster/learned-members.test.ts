@@ -109,9 +109,24 @@ test("the requests of the prompt", async () => {
   expect(await promptOutput("after the death")).toEndWith("after the death\n");
 });
 
+test("`status` at the prompt", async () => {
+  prompt.stdin.write("status\n");
+  expect(await promptOutput("follower")).toContain(`127.0.0.1:${basePort + 2}`);
+});
+
+test("the members and a leadership transfer in etcd's API", async () => {
+  const { members } = (await (await post("cluster/member/list", {})).json()) as { members: [] };
+  expect(members).toHaveLength(3);
+  const targetID = 5 - (await cluster.leader(1));
+  expect((await post("maintenance/transfer-leadership", { targetID })).status).toBe(200);
+  expect(await cluster.leader()).toBe(targetID);
+});
+
 test("a node that was removed does not fail the health check", async () => {
   expect((await fetch(`http://${http}/readyz`)).status).toBe(503);
-  expect((await cluster.runClusterCommand("remove", "1")).exit).toBe(0);
+  expect(
+    (await runExecutable(["cluster", "remove", "1", "--nodes", `ws://${http}`, ...access])).exit,
+  ).toBe(0);
   const check = async () => ((await fetch(`http://${http}/readyz`)).ok ? "ready" : null);
   expect(await eventually("the server is ready", check)).toBe("ready");
 });

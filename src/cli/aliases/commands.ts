@@ -79,7 +79,8 @@ async function checkIsLocalCluster(flags: TargetFlags): Promise<void> {
   const local = resolveTarget({ data: flags.data });
   // The command reports that there is no supervisor.
   if (!local.isLocalCluster) return;
-  const target = resolveTarget(flags);
+  // These commands ignore the variables that name another cluster.
+  const target = resolveTarget(flags, {});
   const { clusterId } = local;
   if (target.clusterId === 0 || target.clusterId === clusterId) {
     const { nodes } = await queryCluster({ ...target, clusterId }, responseMs);

@@ -38,6 +38,7 @@ export const promptCommand = command({
           checkSameCluster(call.args, flags);
           return { ...connection, close: () => undefined };
         },
+        members: connection.members,
         stdin: null,
         alwaysEndsWithNewline: true,
       };

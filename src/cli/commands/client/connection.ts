@@ -1,5 +1,6 @@
 /** What the `client` commands need to reach a cluster. The command line, the prompt and the tests each provide it. */
 
+import type { NodeAddress } from "../../../client/nodes.ts";
 import type { WatchOptions } from "../../../client/watch.ts";
 import type { Client } from "../../../platform/client.ts";
 import type { QueryStatus } from "../../../platform/node-client.ts";
@@ -17,6 +18,8 @@ export type Connection = {
   /** Whether the cluster was started on this machine with `cluster up`. */
   readonly isLocalCluster: boolean;
   readonly openWatch: (watch: WatchOptions) => Promise<Pick<WatchStream, "next" | "close">>;
+  /** The members that the client has learned. */
+  readonly members?: () => readonly NodeAddress[];
   readonly interruptedBy: () => SignalName | null;
   readonly interrupted: Promise<SignalName>;
   readonly close: () => void;
@@ -25,6 +28,8 @@ export type Connection = {
 export type ClientContext = {
   readonly connect: (flags: TargetFlags) => Promise<Connection>;
   readonly queryStatus: QueryStatus;
+  /** At the prompt: those of the connection that all lines share. */
+  readonly members?: Connection["members"];
   /** null if commands are read from standard input. */
   readonly stdin: (() => AsyncIterable<Uint8Array>) | null;
   /** Runs `work` while a child process may read the keyboard and receives Ctrl-C. */

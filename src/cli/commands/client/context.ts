@@ -145,6 +145,7 @@ async function openConnection(flags: TargetFlags): Promise<Connection> {
     source: target.source,
     isLocalCluster: target.isLocalCluster,
     openWatch: async (watch) => client.watch(watch),
+    members: () => members.known,
     interruptedBy,
     interrupted,
     close: () => {

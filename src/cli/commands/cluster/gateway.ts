@@ -2,9 +2,11 @@
  * `cluster gateway` is the HTTP server of a node or a cluster, and `cluster etcd` serves etcd's API. `node` and `cluster up` start
  * them as separate processes.
  */
+
 import { resolve } from "node:path";
 import { type Address, formatAddress } from "../../../base/address.ts";
 import { errorCode, errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
+import type { NodeAddress } from "../../../client/nodes.ts";
 import { readClusterFile } from "../../../devcluster/cluster-file.ts";
 import type { ControlAction } from "../../../gateway/control-action.ts";
 import type { GatewayMessage } from "../../../gateway/gateway-process.ts";
@@ -59,7 +61,7 @@ export const gatewayCommand = command({
           keys: target.keys,
           hasSecret: target.secretFile !== null,
           datagramBytesMax,
-          control: (action) => executeControl(action, args.data, target),
+          control: (action, members) => executeControl(action, args.data, target, members),
           controlsProcesses: target.isLocalCluster,
         }),
     );
@@ -97,9 +99,9 @@ export const etcdCommand = command({
       EtcdServer.listen({
         listen,
         tls,
-        observe: () => observer.observe(),
+        observe: (members) => observer.observe(members),
         target: endpoint,
-        control: (action) => executeControl(action, args.data, target),
+        control: (action, members) => executeControl(action, args.data, target, members),
       }),
     );
     const { port } = server;
@@ -111,14 +113,19 @@ export const etcdCommand = command({
   },
 });
 
-async function executeControl(action: ControlAction, data: string, target: Target): Promise<void> {
+async function executeControl(
+  action: ControlAction,
+  data: string,
+  target: Target,
+  members: readonly NodeAddress[],
+): Promise<void> {
   if (action.kind !== "transfer") {
     await requestControl(data, action);
     return;
   }
   const result = await runAdminRequest({
     action: { kind: "transfer", target: action.node },
-    nodes: () => target.nodes.map((node) => node.address),
+    nodes: () => members.map((node) => node.address),
     clusterId: target.clusterId,
     keys: target.keys,
     timeoutMs: transferTimeoutMs,

@@ -266,6 +266,7 @@ export async function requestChange(
     action,
     clusterId,
     keys,
+    machine: target.machine,
     timeoutMs,
     nodes: () => nodes.map(({ address }) => address),
     onWaiting: (reason) => {

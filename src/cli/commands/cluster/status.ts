@@ -39,7 +39,11 @@ export const statusCommand = command({
   async run(call) {
     const { output } = call.context;
     const target = resolveTarget(call.args);
-    const status = await queryCluster(target, call.args.timeout, clientOf(call).queryStatus);
+    const { members, queryStatus } = clientOf(call);
+    // cluster.json also has the process ids.
+    const learned = target.isLocalCluster ? undefined : members?.();
+    const nodes = learned?.map(({ id, address }) => ({ id, address, pid: null })) ?? target.nodes;
+    const status = await queryCluster({ ...target, nodes }, call.args.timeout, queryStatus);
     const { clusterId } = target;
     await output.print(statusResult({ status, clusterId, colors: output.colors }));
     throwWithoutQuorum(status, target);
@@ -48,7 +52,7 @@ export const statusCommand = command({
 
 export function throwWithoutQuorum(
   status: ClusterStatus,
-  target: Pick<Target, "source" | "isLocalCluster">,
+  target: Pick<Target, "source" | "isLocalCluster" | "isDefaultAddress">,
 ): void {
   if (status.quorum === "yes") return;
   const unreachable = status.nodes.filter((node) => node.status === null);
@@ -67,7 +71,7 @@ export function throwWithoutQuorum(
       message: "no node responds",
       reason: `tried the nodes of ${target.source}; ${errors.join(", ") || "the list is empty"}`,
       suggestions: [
-        ...(target.source === "--nodes" ? [] : [{ command: "cluster up" }]),
+        ...(target.isLocalCluster || target.isDefaultAddress ? [{ command: "cluster up" }] : []),
         "pass the addresses of the nodes: --nodes HOST:PORT,…",
       ],
       exitCode: exitCodes.unreachable,
