@@ -22,7 +22,7 @@ of one key each, before other changes, in turns: with the library, and with etcd
     resumed: integer("resumed watches", { default: 1500 }),
     behind: integer("other changes before theirs", { default: 10_000 }),
     turns: integer("turns", { default: 5 }),
-    etcd: text("folder with the programs etcd and etcdctl (default: build them with Go)", "FOLDER"),
+    etcd: text("FOLDER", "folder with the programs etcd and etcdctl (default: build them with Go)"),
   },
 });
 

@@ -270,14 +270,14 @@ export const watchMutants: readonly Mutant[] = [
     name: "cursor-skips-its-revision",
     why: "A watch that continues inside a transaction misses the rest of it (I25).",
     file: "client/watch-cursor.ts",
-    before: "cursor: isLast ? `${revision}` : inner",
-    after: "cursor: `${revision}`",
+    before: "cursor: isLast ?",
+    after: "cursor: count > 0 ?",
   },
   {
     name: "cursor-of-other-keys-skips",
     why: "A cursor of a watch of other keys makes a watch skip changes.",
     file: "client/watch-cursor.ts",
-    before: "${checksum.toString(36)}",
+    before: "checksum.toString(36)",
     after: "0",
   },
   {

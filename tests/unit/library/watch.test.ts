@@ -137,7 +137,9 @@ test("a watch of one key reports only this key, with the entries that it replace
   await other.delete("k");
   await other.put("k", "2");
   const changes = await take(watch, 3);
-  expect(changes.map(({ type, previous }) => [type, previous && previous.text()])).toEqual([
+  expect(
+    changes.map(({ type, previous }) => [type, previous === null ? null : previous!.text()]),
+  ).toEqual([
     ["put", "0"],
     ["delete", "1"],
     ["put", null],
