@@ -104,7 +104,8 @@ function prepareList(
   const isReversed = checkFlag(options.reverse, { call, name: "reverse" });
   const includeValues = checkFlag(options.keysOnly, { call, name: "keysOnly" }) !== true;
   const first = { ...listAllKeys, ...keys, includeValues, revision };
-  return () => readPages(reader(calls, options, "listed"), first, { keysMax, isReversed });
+  return () =>
+    readPages(reader(calls, options, "listed"), first, { keysMax, isReversed, isLevelTooLow });
 }
 
 /** @internal */
@@ -114,7 +115,7 @@ export async function count(calls: Calls, range: Range, options: ReadOptions): P
   const source = {
     count: reader(calls, options, "counted"),
     list: reader(calls, options, "listed"),
-    isLevelTooLow: (error: unknown) => hasCode(error, "level-too-low"),
+    isLevelTooLow,
   };
   return (await atOneRevision(options, () => countPages(source, keys, revision))).keys;
 }
@@ -188,3 +189,5 @@ async function atOneRevision<T>({ at = 0 }: ReadOptions, read: () => Promise<T>)
 
 const hasCode = (error: unknown, code: string): boolean =>
   error instanceof BoatError && error.code === code;
+
+const isLevelTooLow = (error: unknown): boolean => hasCode(error, "level-too-low");

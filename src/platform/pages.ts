@@ -30,6 +30,8 @@ export type PageOptions = {
   readonly isLatest?: boolean | undefined;
   /** Begin with the last key of the range. */
   readonly isReversed?: boolean | undefined;
+  /** Whether `read` has failed because the node does not know reversed lists. */
+  readonly isLevelTooLow?: (error: unknown) => boolean;
 };
 
 /** Yields at least one page. `first.limit` is the size of a page. */
@@ -55,8 +57,25 @@ async function* readForwards<Listed extends ListedReply>(
   }
 }
 
-/** The store lists keys only in ascending order. So this reads all keys, and then the values of the last ones. */
 async function* readBackwards<Listed extends ListedReply>(
+  read: ReadPage<Listed>,
+  first: ListOperation,
+  options: PageOptions,
+): AsyncGenerator<Page<Listed>, void> {
+  let hasStarted = false;
+  try {
+    for await (const page of readForwards(read, { ...first, isReversed: true }, options)) {
+      hasStarted = true;
+      yield page;
+    }
+  } catch (error) {
+    if (hasStarted || options.isLevelTooLow?.(error) !== true) throw error;
+    yield* readBackwardsAtLevel1(read, first, options);
+  }
+}
+
+/** Old nodes list keys only in ascending order. So this reads all keys, and then the values of the last ones. */
+async function* readBackwardsAtLevel1<Listed extends ListedReply>(
   read: ReadPage<Listed>,
   first: ListOperation,
   { keysMax = Number.POSITIVE_INFINITY, isLatest }: PageOptions,

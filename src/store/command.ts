@@ -152,6 +152,8 @@ export type Operation =
       readonly includeValues: boolean;
       /** 0: the current one. */
       readonly revision: Revision;
+      /** The last key comes first. Not in a transaction. */
+      readonly isReversed?: boolean;
     }
   /** Counts the keys of a range, in pages like a list. */
   | ({ readonly kind: "count"; readonly after: string; readonly revision: Revision } & KeyRange)
@@ -235,6 +237,11 @@ export type GetOperation = Extract<Operation, { readonly kind: "get" }>;
 export type ListOperation = Extract<Operation, { readonly kind: "list" }>;
 export type CountOperation = Extract<Operation, { readonly kind: "count" }>;
 
+export const isReversedList = (
+  operation: Operation,
+): operation is ListOperation & { readonly isReversed: true } =>
+  operation.kind === "list" && operation.isReversed === true;
+
 /** The first page of all keys at the current revision. Other lists are derived from it. */
 export const listAllKeys: ListOperation = {
   kind: "list",
@@ -304,7 +311,7 @@ export const isTxnOperation = (operation: Operation): operation is TxnOperation 
       return operation.condition.kind === "always";
     case "get":
     case "list":
-      return operation.revision === noRevision;
+      return operation.revision === noRevision && !isReversedList(operation);
     case "delete":
     case "delete-range":
     case "incr":

@@ -30,6 +30,7 @@ import {
   type Compare,
   type ComparedField,
   type ComparisonOperator,
+  isReversedList,
   isTxnOperation,
   type KeyRange,
   type KeyVersion,
@@ -138,14 +139,20 @@ export const operationKinds: readonly string[] = Object.keys(operationFields);
 export const operationSchema: Schema<Operation> = union({
   ...operationFields,
   "incr-with-ttl": [18, { key, by, ttlMs }],
+  "reversed-list": [19, operationFields.list[1]],
 }).convert<Operation>(
-  (operation) =>
-    operation.kind === "incr" && operation.ttlMs !== undefined
-      ? { ...operation, kind: "incr-with-ttl", ttlMs: operation.ttlMs }
-      : operation,
+  (operation) => {
+    if (isReversedList(operation)) return { ...operation, kind: "reversed-list" };
+    if (operation.kind !== "incr" || operation.ttlMs === undefined) return operation;
+    return { ...operation, kind: "incr-with-ttl", ttlMs: operation.ttlMs };
+  },
   (decoded) => {
     const operation: Operation =
-      decoded.kind === "incr-with-ttl" ? { ...decoded, kind: "incr" } : decoded;
+      decoded.kind === "incr-with-ttl"
+        ? { ...decoded, kind: "incr" }
+        : decoded.kind === "reversed-list"
+          ? { ...decoded, kind: "list", isReversed: true }
+          : decoded;
     return validateOperation(operation) === null ? operation : undefined;
   },
 );

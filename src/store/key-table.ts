@@ -254,12 +254,22 @@ export class KeyTable {
 
   /** The same for all revisions that can be read: also returns the keys that were deleted after the first of them. */
   readableKeysFrom(from: string): Generator<string, undefined> {
-    return mergeKeys(this.#liveKeys.keysFrom(from), this.#readableDeletedKeysFrom(from));
+    return mergeKeys(
+      this.#liveKeys.keysFrom(from),
+      this.#readable(this.#deletedKeys.keysFrom(from)),
+    );
+  }
+
+  /** Like `readableKeysFrom`, for the keys < `end`, the last one first. */
+  readableKeysBefore(end: string, revision: Revision): Generator<string, undefined> {
+    const live = this.#liveKeys.keysBefore(end);
+    if (revision === this.revision) return live;
+    return mergeKeys(live, this.#readable(this.#deletedKeys.keysBefore(end)), true);
   }
 
   /** `#deletedKeys` also contains compacted keys that were not released yet. This differs between replicas. */
-  *#readableDeletedKeysFrom(from: string): Generator<string, undefined> {
-    for (const key of this.#deletedKeys.keysFrom(from)) {
+  *#readable(deletedKeys: Iterable<string>): Generator<string, undefined> {
+    for (const key of deletedKeys) {
       const newest = this.#newest.find(toScratchKey(key));
       if (this.#revisionOf(newest) > this.#compactRevision) yield key;
     }

@@ -75,14 +75,30 @@ export function listKeys(
   view: KeyView,
   operation: ListOperation,
 ): Extract<Reply, { kind: "listed" }> {
+  const first = maxKey(operation.after, firstKey(operation));
+  // The hash table finds a key faster than a search in the sorted keys. In etcd's API, every get is such a range.
+  return fillPage(view, operation, operation.to === `${first}\0` ? [first] : view.keysFrom(first));
+}
+
+export function listKeysReversed(keys: KeyTable, view: KeyView, operation: ListOperation): Reply {
+  const { prefix, to, after } = operation;
+  // No byte of a key is as great as U+0100.
+  const end = [to, after].reduce((a, b) => (b !== "" && b < a ? b : a), `${prefix}\u0100`);
+  return fillPage(view, operation, keys.readableKeysBefore(end, view.revision));
+}
+
+/** `candidates` begin in the range. The page ends with the first one that is outside. */
+function fillPage(
+  view: KeyView,
+  operation: ListOperation,
+  candidates: Iterable<string>,
+): Extract<Reply, { kind: "listed" }> {
   const { after, includeValues, limit } = operation;
   const { revision } = view;
   const items: KeyVersion[] = [];
   let bytes = 0;
   let skipped = 0;
-  const first = maxKey(after, firstKey(operation));
-  // The hash table finds a key faster than a search in the sorted keys. In etcd's API, every get is such a range.
-  for (const key of operation.to === `${first}\0` ? [first] : view.keysFrom(first)) {
+  for (const key of candidates) {
     if (key === after) continue;
     if (!isInRange(operation, key)) break;
     const stored = view.peek(key);

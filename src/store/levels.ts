@@ -2,12 +2,13 @@
  * What each feature level (machine/feature-level.ts) means for the store.
  *
  *    1  the store of the first releases
- *    2  adds "update", "leases-keep-alive", "count", and a TTL in "incr" and in transactions
+ *    2  adds "update", "leases-keep-alive", "count", a reversed "list", and a TTL in "incr" and in transactions
  */
 import { must } from "../base/assert.ts";
 import { type FeatureLevel, featureLevel } from "../base/ids.ts";
 import { firstLevel } from "../machine/feature-level.ts";
 import {
+  isReversedList,
   type Operation,
   type StoreCommand,
   type StoreLimits,
@@ -43,7 +44,7 @@ export function levelOfOperation(operation: Operation): FeatureLevel {
     operation.kind === "incr"
       ? operation.ttlMs !== undefined
       : inner.some((one) => ttlOf(one) !== undefined);
-  const level = hasTtl ? 2 : operationLevels[operation.kind];
+  const level = hasTtl || isReversedList(operation) ? 2 : operationLevels[operation.kind];
   return featureLevel(Math.max(level, ...inner.map(levelOfOperation)));
 }
 

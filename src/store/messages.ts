@@ -103,7 +103,8 @@ type FirstPage = {
 
 function isFirstPage(body: RequestBody): body is FirstPage {
   if (body.kind !== "read" || body.operation.kind !== "list") return false;
-  const { after, includeValues, revision } = body.operation;
+  const { after, includeValues, revision, isReversed } = body.operation;
+  if (isReversed === true) return false;
   return (
     body.consistency === "linearizable" && after === "" && includeValues && revision === noRevision
   );

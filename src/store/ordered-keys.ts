@@ -43,6 +43,17 @@ export class OrderedKeys {
     }
   }
 
+  /** Returns the keys < `end`, the last one first. */
+  *keysBefore(end: string): Generator<string, undefined> {
+    if (this.isEmpty) return;
+    const lastBlock = this.#findBlock(end);
+    for (let blockAt = lastBlock; blockAt >= 0; blockAt--) {
+      const block = this.#blocks[blockAt]!;
+      const count = blockAt === lastBlock ? block.lowerBound(end) : block.count;
+      for (let at = count - 1; at >= 0; at--) yield block.keyAt(at);
+    }
+  }
+
   /** Returns the position of the last block whose first key is <= `key`, or 0. */
   #findBlock(key: string): number {
     let low = 0;
@@ -149,11 +160,15 @@ class KeyBlock {
 export function* mergeKeys(
   left: Iterator<string, undefined>,
   right: Iterator<string, undefined>,
+  isDescending = false,
 ): Generator<string, undefined> {
   let nextLeft = left.next();
   let nextRight = right.next();
   while (nextLeft.done !== true || nextRight.done !== true) {
-    if (nextRight.done === true || (nextLeft.done !== true && nextLeft.value < nextRight.value)) {
+    if (
+      nextRight.done === true ||
+      (nextLeft.done !== true && nextLeft.value < nextRight.value !== isDescending)
+    ) {
       yield nextLeft.value!;
       nextLeft = left.next();
     } else {

@@ -190,6 +190,7 @@ const syntaxes: Readonly<
       after: ["after", key],
       limit: ["limit", limit],
       values: ["includeValues", flagField],
+      reverse: ["isReversed", flagField],
       at: ["revision", revision],
     },
     defaults: listDefaults,

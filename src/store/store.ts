@@ -26,6 +26,7 @@ import {
   canChangeStore,
   isConditionMet,
   isReadOperation,
+  isReversedList,
   type KeyVersion,
   noLease,
   type Operation,
@@ -46,6 +47,7 @@ import {
   type Keyspace,
   keysToDelete,
   listKeys,
+  listKeysReversed,
   putValue,
   viewAt,
 } from "./keyspace.ts";
@@ -239,6 +241,7 @@ export function readStore(
   const view = viewAt(keys, operation.revision);
   if (view === null) return { kind: "revision-unavailable", revision: operation.revision };
   if (operation.kind === "count") return countKeys(view, operation);
+  if (isReversedList(operation)) return listKeysReversed(keys, view, operation);
   return operation.kind === "get" ? getKey(view, operation.key) : listKeys(view, operation);
 }
 

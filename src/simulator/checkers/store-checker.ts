@@ -20,6 +20,7 @@ const needsLevel2 = (operation: Operation, isInTransaction = false): boolean => 
   if (operation.kind === "txn")
     return [...operation.success, ...operation.failure].some((step) => needsLevel2(step, true));
   if (operation.kind === "put") return isInTransaction && operation.expiry?.kind === "ttl";
+  if (operation.kind === "list") return operation.isReversed === true;
   if (operation.kind === "incr") return operation.ttlMs !== undefined;
   return ["update", "leases-keep-alive", "count"].includes(operation.kind);
 };

@@ -577,9 +577,11 @@ function list(
   const { after, includeValues, limit } = operation;
   const items: KeyVersion[] = [];
   let bytes = 0;
-  for (const key of keys) {
+  const isReversed = operation.isReversed === true;
+  for (const key of isReversed ? keys.toReversed() : keys) {
     const stored = read(key);
-    if (stored === null || !isIn(operation, key) || (after !== "" && key <= after)) continue;
+    const isListed = after !== "" && (isReversed ? key >= after : key <= after);
+    if (stored === null || !isIn(operation, key) || isListed) continue;
     const value = includeValues ? stored.value : null;
     bytes += key.length + (value?.length ?? 0);
     if (items.length > 0 && (items.length >= limit || bytes > storeLimits.listBytesMax))

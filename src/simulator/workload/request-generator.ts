@@ -149,7 +149,8 @@ export class RequestGenerator {
 
   #listOrCount(): Operation {
     const list = this.#list();
-    if (this.#updateRandom.below(5) > 0) return list;
+    const drawn = this.#updateRandom.below(5);
+    if (drawn > 0) return drawn === 1 ? { ...list, isReversed: true } : list;
     const { prefix, from, to, after } = list;
     const revision = toRevision(
       this.#updateRandom.below(2) * this.#updateRandom.below(this.#world.storeModel.revision + 2),

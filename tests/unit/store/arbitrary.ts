@@ -110,6 +110,7 @@ export function operationsWith(parts: {
     fc.record({ kind: kind("cas"), key, expected: value, value }),
     fc.record({ ...get, revision: atRevision }),
     fc.record({ ...list, revision: atRevision }),
+    fc.record({ ...list, revision: atRevision, isReversed: fc.constant(true) }),
     fc.record({ kind: kind("count"), ...range, after: bound, revision: atRevision }),
     fc.record({ kind: kind("history"), key, before: atRevision, limit }),
     incr,

@@ -1,8 +1,9 @@
-/** Counting on a node, and by pages where the nodes cannot count. */
+/** Counts and reversed lists on a node, and by ordinary pages where the nodes do not know them. */
 import { expect, test } from "bun:test";
 import { noRevision, revision } from "../../../src/base/ids.ts";
-import { countPages } from "../../../src/platform/pages.ts";
-import type { ReadOperation } from "../../../src/store/command.ts";
+import type { ListedReply } from "../../../src/client/pages.ts";
+import { countPages, joinPages, readPages } from "../../../src/platform/pages.ts";
+import { type ListOperation, listAllKeys, type ReadOperation } from "../../../src/store/command.ts";
 import { deleteKey, putValue } from "../../../src/store/keyspace.ts";
 import { createStore, readStore } from "../../../src/store/store.ts";
 
@@ -38,3 +39,32 @@ test("a list continues where a node cannot count", async () => {
   expect(await count(2, 0)).toEqual([10, "count", "list"]);
   expect(await count(2, 1)).toEqual([10, "count", "count", "list"]);
 });
+
+test.each([true, false])(
+  "a reversed list of an earlier revision (the node can do it: %p)",
+  async (isKnown) => {
+    const store = createStore();
+    const keys = Array.from({ length: 900 }, (_, at) => `k${1000 + at}`.padEnd(30, "x"));
+    for (const key of [...keys, "z"])
+      putValue(store, key, Uint8Array.of(1), { revision: revision(2), lease: 0 });
+    for (const key of keys.filter((_, at) => at % 3 === 0)) deleteKey(store, key, revision(3));
+    let requests = 0;
+    const read = async (operation: ListOperation) => {
+      if (!isKnown && operation.isReversed === true) throw "level-too-low";
+      requests += 1;
+      return readStore(store, operation) as ListedReply;
+    };
+    const first = {
+      ...listAllKeys,
+      prefix: "k",
+      limit: 200,
+      includeValues: true,
+      revision: revision(2),
+    };
+    const { items } = await joinPages(
+      readPages(read, first, { isReversed: true, keysMax: 500, isLevelTooLow: () => true }),
+    );
+    expect(items.map(({ key }) => key)).toEqual(keys.toReversed().slice(0, 500));
+    expect(requests).toBe(isKnown ? 3 : 5 + 3);
+  },
+);

@@ -182,9 +182,17 @@ export async function* readPages(
     const { reply, ageMs } = await executeExpecting(scope, { ...options, operation }, "listed");
     return { ...reply, ageMs };
   };
-  for await (const page of pages.readPages(read, first, { isLatest, isReversed, keysMax }))
+  for await (const page of pages.readPages(read, first, {
+    isLatest,
+    isReversed,
+    keysMax,
+    isLevelTooLow,
+  }))
     yield { ...page, revision: isLatest === true ? null : page.revision };
 }
+
+const isLevelTooLow = (error: unknown): boolean =>
+  error instanceof OperatorError && error.details.code === "level-too-low";
 
 /** Number of attempts to read a complete list at one revision for JSON. */
 const attemptsMax = 3;
@@ -232,8 +240,7 @@ async function printCount(
       (await executeExpecting(scope, { ...options, operation }, "counted")).reply,
     list: async (operation: Operation) =>
       (await executeExpecting(scope, { ...options, operation }, "listed")).reply,
-    isLevelTooLow: (error: unknown) =>
-      error instanceof OperatorError && error.details.code === "level-too-low",
+    isLevelTooLow,
   };
   const { keys: count, revision } = await pages.countPages(source, range, range.revision);
   await scope.context.output.print({
