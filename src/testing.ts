@@ -37,7 +37,7 @@ export type Duration = number | `${number}${string}`;
 
 /** Starts a cluster and waits until it has a leader. */
 export async function testCluster(options: TestClusterOptions = {}): Promise<TestCluster> {
-  Boat.checkFields(options, ["nodes", "seed"]);
+  Boat.checkFields(options, ["nodes", "seed"], "testCluster");
   const cluster = new TestCluster(options);
   await cluster.leader();
   return cluster;
@@ -72,7 +72,7 @@ export class TestCluster {
 
   /** Opens a client. Use one for each process that the test simulates. */
   async connect(options: Pick<ConnectOptions, "timeoutMs"> = {}): Promise<Boat> {
-    Boat.checkFields(options, ["timeoutMs"]);
+    Boat.checkFields(options, ["timeoutMs"], "connect");
     const { servers, clusterId, network, random } = this.#cluster;
     this.#clientCount += 1;
     const host = `127.0.1.${this.#clientCount}`;

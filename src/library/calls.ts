@@ -9,6 +9,7 @@ import {
   machineOf,
 } from "../platform/client.ts";
 import { type Committed, type Failed, toFailed } from "../platform/connection.ts";
+import type { Reply } from "../store/command.ts";
 import { isReadOperation, type Operation } from "../store/command.ts";
 import { untilAborted } from "./abort.ts";
 import { checkLimits } from "./arguments.ts";
@@ -34,9 +35,13 @@ export type ReadOptions = CallOptions & {
   readonly linearizable?: boolean;
 };
 
+type IsApplied = (reply: Reply) => boolean;
+
 type SendOptions = {
   readonly consistency?: ReadConsistency;
   readonly retryOf?: RequestId | null;
+  /** Whether a reply means that the call took effect, for `settle`. Default: the store has executed the write. */
+  readonly isApplied?: IsApplied;
 };
 
 export const callOptions: readonly (keyof CallOptions)[] = ["signal", "timeoutMs"];
@@ -118,7 +123,7 @@ export class Calls {
   #request(
     operation: Operation,
     { signal, timeoutMs = this.timeoutMs }: CallOptions,
-    { consistency = "linearizable", retryOf = null }: SendOptions,
+    { consistency = "linearizable", retryOf = null, isApplied = isAppliedReply }: SendOptions,
   ): Promise<Committed> {
     const isRead = isReadOperation(operation);
     const deadline = addMs(this.client.now, timeoutMs);
@@ -130,7 +135,7 @@ export class Calls {
         canHaveEffect = !isRead;
         this.client.submit({ operation, consistency, deadline, retryOf }, (result) => {
           if (result.kind === "committed") resolve(result);
-          else reject(this.#toError(toFailed(result, operation)));
+          else reject(this.#toError(toFailed(result, operation), isApplied));
         });
       };
       if (this.#startingWatch === null || isRead) submit();
@@ -138,15 +143,15 @@ export class Calls {
     });
     if (signal === undefined) return this.machine.wait(response);
     const toError = (): AbortError =>
-      abortError(signal, canHaveEffect ? () => this.#outcomeOf(response) : undefined);
+      abortError(signal, canHaveEffect ? () => this.#outcomeOf(response, isApplied) : undefined);
     return this.machine.wait(untilAborted(response, signal, toError));
   }
 
   /** What happened to a write whose call was aborted. The client still waits for the response. */
-  async #outcomeOf(response: Promise<Committed>): Promise<SettledOutcome> {
+  async #outcomeOf(response: Promise<Committed>, isApplied: IsApplied): Promise<SettledOutcome> {
     try {
       const { reply } = await this.machine.wait(response);
-      return { applied: isAppliedReply(reply) };
+      return { applied: isApplied(reply) };
     } catch (error) {
       if (error instanceof BoatError) return error.settle();
       throw error;
@@ -163,19 +168,19 @@ export class Calls {
     cancel();
   }
 
-  #toError({ failure, requestId }: Failed): BoatError {
+  #toError({ failure, requestId }: Failed, isApplied: IsApplied): BoatError {
     const { hint } = this;
     if (failure.applied === "no")
       return this.#closed.signal.aborted ? closedError() : requestError(failure, { hint });
-    const settle = requestId === null ? undefined : () => this.#settle(requestId);
+    const settle = requestId === null ? undefined : () => this.#settle(requestId, isApplied);
     return requestError(failure, { hint, settle });
   }
 
   /** A no-op with the same id returns the reply of the request, or takes its place. */
-  async #settle(retryOf: RequestId): Promise<SettledOutcome> {
+  async #settle(retryOf: RequestId, isApplied: IsApplied): Promise<SettledOutcome> {
     try {
-      const { reply } = await this.send({ kind: "noop" }, {}, { retryOf });
-      return { applied: isAppliedReply(reply) };
+      const { reply } = await this.send({ kind: "noop" }, {}, { retryOf, isApplied });
+      return { applied: isApplied(reply) };
     } catch (error) {
       if (!(error instanceof BoatError) || error.applied === "unknown") throw error;
       // The no-op had no effect. That says nothing about the request.
@@ -183,7 +188,7 @@ export class Calls {
       throw new BoatError(message, {
         code,
         applied: "unknown",
-        settle: () => this.#settle(retryOf),
+        settle: () => this.#settle(retryOf, isApplied),
       });
     }
   }

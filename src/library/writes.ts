@@ -171,7 +171,9 @@ async function deleteIfRevision(
     // Unlike a get, a list can leave out the value.
     failure: [{ ...listAllKeys, prefix: key, limit: 1 }],
   };
-  const { reply } = await calls.send(operation, options);
+  const { reply } = await calls.send(operation, options, {
+    isApplied: (settled) => settled.kind === "transacted" && settled.branch === "then",
+  });
   if (reply.kind !== "transacted") throw replyError(reply);
   const [result] = reply.replies;
   if (result?.kind !== "listed") return result?.kind === "deleted" ? 1 : 0;

@@ -4,9 +4,7 @@
  */
 import { expect } from "bun:test";
 import { must } from "../../src/base/assert.ts";
-import { addMs } from "../../src/base/ids.ts";
 import { seededRandom } from "../../src/base/random.ts";
-import type { RequestResult } from "../../src/client/request.ts";
 import type { SimClient, SimRequestOptions } from "../../src/simulator/client.ts";
 import { SimCluster } from "../../src/simulator/cluster.ts";
 import { accessOf, holdLock } from "../../src/simulator/lock-access.ts";

@@ -218,3 +218,15 @@ test("the error for a wrong argument names the call and the field, and nothing i
   for (const [start, call] of calls) expect((await errorOf(call())).message).toStartWith(start);
   expect(cluster.now).toBe(now);
 });
+
+test("`settle` of a delete with `ifRevision` says whether the key was deleted", async () => {
+  await using own = await testCluster();
+  const client = await own.connect();
+  const { revision } = await client.put("k", "1");
+  for (const ifRevision of [revision + 1, revision]) {
+    const stop = new AbortController();
+    const failed = client.delete("k", { ifRevision, signal: stop.signal }).catch((error) => error);
+    stop.abort();
+    expect(await (await failed).settle()).toEqual({ applied: ifRevision === revision });
+  }
+});

@@ -125,8 +125,8 @@ const contentsAt = (table: KeyTable, revision: number): Map<string, unknown> =>
 function changesOf(table: KeyTable, after: number, prefix = ""): string[] {
   const changes: string[] = [];
   for (let at = table.findChange(toRevision(after)); at < table.changesEnd; at++) {
-    const change = table.changeAt(at, prefix);
-    if (change === null) continue;
+    const change = table.changeAt(at);
+    if (!table.keyAt(at).startsWith(prefix)) continue;
     const content = change.value === null ? "-" : toHex(change.value);
     changes.push(`${table.revisionAt(at)} ${change.key} ${content}`);
   }
