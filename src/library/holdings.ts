@@ -161,7 +161,7 @@ export class Holdings {
   /** Work that winds down can rely on the leases, and on locks without a function. So they are released last. */
   async #releaseAll(): Promise<void> {
     if (this.#calls.closed.aborted) return;
-    await Promise.all([this.#waitForWork(), Promise.allSettled(this.#grants)]);
+    await this.#waitFor([...this.#works.values(), ...this.#grants]);
     if (this.#calls.closed.aborted) return;
     // A lock whose work still runs is not released. It ends with its TTL, as if the process had died.
     const locks = [...this.#locks].filter((lock) => !this.#works.has(lock));
@@ -171,15 +171,15 @@ export class Holdings {
     ]);
   }
 
-  async #waitForWork(): Promise<void> {
-    if (this.#works.size === 0) return;
+  async #waitFor(running: readonly Promise<unknown>[]): Promise<void> {
+    if (running.length === 0) return;
     const { client, machine, closed, timeoutMs } = this.#calls;
     let cancel = (): void => undefined;
     const ended = new Promise<unknown>((resolve) => {
       const deadline = addMs(client.now, Math.max(windDownMs, timeoutMs));
       cancel = client.clock.scheduleAt(deadline, () => resolve(undefined));
       addAbortListener(closed, () => resolve(undefined));
-      void Promise.allSettled(this.#works.values()).then(resolve);
+      void Promise.allSettled(running).then(resolve);
     });
     await machine.wait(ended);
     cancel();

@@ -270,8 +270,8 @@ export const lockMutants: readonly Mutant[] = [
     name: "disposal-does-not-wait-for-work",
     why: "Leases are revoked and the client is closed while aborted work winds down.",
     file: "library/holdings.ts",
-    before: "if (this.#works.size === 0) return;",
-    after: "if (this.#works.size >= 0) return;",
+    before: "...this.#works.values(), ...this.#grants",
+    after: "...this.#grants",
   },
   {
     name: "disposal-releases-the-lock-of-running-work",

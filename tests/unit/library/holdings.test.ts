@@ -94,6 +94,14 @@ describe("disposal", () => {
     await work;
   });
 
+  test("does not wait without end for a lease that is requested without a timeout", async () => {
+    const { cluster, boat } = await start();
+    for (const node of [1, 2, 3]) cluster.kill(node);
+    const lease = outcome(boat.lease({ ttlMs: 1000, timeoutMs: Number.POSITIVE_INFINITY }));
+    await boat.dispose();
+    expect(await lease).toBe("closed");
+  });
+
   test("can be repeated, and close() ends it", async () => {
     const { cluster, boat, other } = await start();
     await other.lock("a");
