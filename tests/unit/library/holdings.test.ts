@@ -1,6 +1,7 @@
 /** Locks, elections and leases of the library on a simulated cluster: disposal, fencing, arguments, observers. */
 import { describe, expect, test } from "bun:test";
-import type { Boat, BoatError, Held } from "../../../src/index.ts";
+import { subscribe, unsubscribe } from "node:diagnostics_channel";
+import type { Boat, BoatError, CallMessage, Held } from "../../../src/index.ts";
 import { type TestCluster, testCluster } from "../../../src/testing.ts";
 
 async function start() {
@@ -48,15 +49,27 @@ describe("disposal", () => {
     expect(await work).toEqual([true, "closed", "closed"]);
   });
 
-  test("removes waiters and leases that are still being requested", async () => {
+  test("removes waiters, also those that are still entering the queue", async () => {
     const { cluster, boat, other } = await start();
     await other.lock("a");
     const calls = [outcome(boat.lock("a", () => "ran"))];
     await cluster.advance("1s");
-    calls.push(outcome(boat.lock("b")), outcome(boat.lease({ ttlMs: 60_000 })));
+    calls.push(outcome(boat.lock("b")));
     await boat.dispose();
-    expect(await Promise.all(calls)).toEqual(["closed", "closed", "closed"]);
+    expect(await Promise.all(calls)).toEqual(["closed", "closed"]);
     expect(await keysOf(other)).toHaveLength(1);
+  });
+
+  test("revokes a lease that is granted meanwhile", async () => {
+    const { boat } = await start();
+    const calls: string[] = [];
+    const onCall = (message: unknown): void =>
+      void calls.push((message as CallMessage).attributes["db.operation.name"]);
+    subscribe("tracing:rusty-boat:call:start", onCall);
+    const lease = outcome(boat.lease({ ttlMs: 60_000 }));
+    await boat.dispose();
+    unsubscribe("tracing:rusty-boat:call:start", onCall);
+    expect([await lease, ...calls]).toEqual(["closed", "lease-grant", "lease-revoke"]);
   });
 
   test("waits 10 s for work that does not end, and leaves only its lock to the TTL", async () => {
