@@ -1,5 +1,5 @@
 /** Errors of the `client` commands: messages, exit codes and suggested retries. */
-import { describe, expect, test } from "bun:test";
+import { afterAll, describe, expect, test } from "bun:test";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -227,6 +227,7 @@ describe("a failed condition", () => {
 
 describe("an invalid command line sends nothing", () => {
   const folder = mkdtempSync(join(tmpdir(), "rusty-boat-client-"));
+  afterAll(() => rmSync(folder, { recursive: true }));
   const large = join(folder, "large");
   const fits = join(folder, "fits");
   writeFileSync(large, new Uint8Array(storeLimits.valueBytesMax + 1));
@@ -267,7 +268,6 @@ describe("an invalid command line sends nothing", () => {
 
   test("a value of exactly 1 MiB is valid", async () => {
     expect((await client(["put", "k", "--file", fits])).exit).toBe(0);
-    rmSync(folder, { recursive: true });
   });
 });
 

@@ -1,14 +1,13 @@
 /** Text between the command line and other programs: lines of scripts, and arguments of suggested commands. */
 import { expect, test } from "bun:test";
-import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { shellQuote } from "../../../src/cli/output/format-values.ts";
 import { splitLines } from "../../../src/cli/repl/script.ts";
 
-test("lines end with LF or CRLF, also if a chunk ends between CR and LF", async () => {
-  async function* chunks() {
-    yield* ["one\r\ntw", "o\r", "\n\r\nthr\ree\nfour"].map(encodeUtf8);
+test("lines end with LF or CRLF, also if a piece ends between CR and LF", async () => {
+  async function* pieces() {
+    yield* ["one\r\n", "tw", "o\r", "\n", "\r\n", "thr\ree\n", "four"];
   }
-  expect(await Array.fromAsync(splitLines(chunks()))).toEqual([
+  expect(await Array.fromAsync(splitLines(pieces()))).toEqual([
     "one",
     "two",
     "",

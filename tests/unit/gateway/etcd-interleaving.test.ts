@@ -23,7 +23,7 @@ const write = (key: string, byte: number, lease = 0) =>
 
 /** The key "k" has the value 1 and the lease 7. The lease 8 exists too. */
 async function startGateway(level = 2) {
-  const { store, target, cluster } = await simulatedEtcd();
+  const { store, client } = await simulatedEtcd();
   const other = store.request.bind(store);
   for (const lease of [7, 8]) await other({ kind: "lease-grant", ttlMs: 60_000, lease });
   await other(write("k", 1, 7));
@@ -38,7 +38,7 @@ async function startGateway(level = 2) {
   };
   /** After each of the gateway's next requests, another client sends one of these before the gateway gets its reply. */
   const interleave = (...operations: readonly Operation[]) => void writes.push(...operations);
-  return { store, target, cluster, other, interleave, stored: () => other(getOperation("k")) };
+  return { store, client, other, interleave, stored: () => other(getOperation("k")) };
 }
 
 describe("at level 1, a write between the read and the transaction", () => {
@@ -139,8 +139,8 @@ describe("a write between two requests of a call does not change", () => {
 });
 
 test("a leader whose key was deleted and created again can neither proclaim nor resign", async () => {
-  const { store, target, other } = await startGateway();
-  const feed = new ChangeFeed(target);
+  const { store, client, other } = await startGateway();
+  const feed = new ChangeFeed(client);
   onTestFinished(() => feed.close());
   const waiter = { name: "job", lease: 7, value: Uint8Array.of(1) };
   const { leader } = await acquire({ store, feed }, waiter, new AbortController().signal);

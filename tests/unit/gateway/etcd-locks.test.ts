@@ -7,8 +7,8 @@ import type { LeaderKey } from "../../../src/gateway/etcd/messages.ts";
 import { simulatedEtcd } from "./simulated-etcd.ts";
 
 async function startElections() {
-  const { cluster, store, target } = await simulatedEtcd();
-  const feed = new ChangeFeed(target);
+  const { cluster, store, client } = await simulatedEtcd();
+  const feed = new ChangeFeed(client);
   onTestFinished(() => feed.close());
   /** Returns after a simulated second. `key` is set when the candidate leads. */
   const campaign = async (name: string, lease = 0) => {

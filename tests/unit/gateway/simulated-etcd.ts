@@ -15,5 +15,5 @@ export async function simulatedEtcd() {
   // Simulated time passes while a request waits.
   const request = client.request.bind(client);
   client.request = (sent) => machineOf(target).wait(request(sent));
-  return { cluster, target, store: new EtcdStore(client, target.cluster) };
+  return { cluster, target, client, store: new EtcdStore(client, target.cluster) };
 }
