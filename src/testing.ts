@@ -85,6 +85,9 @@ export class TestCluster {
       machine,
     };
     const boat = await Boat.open(target, options.timeoutMs);
+    // A paused client cannot release anything, and time does not pass for it.
+    const dispose = boat.dispose.bind(boat);
+    boat.dispose = async () => (machine.isPaused ? boat.close() : dispose());
     this.#machines.set(boat, machine);
     return boat;
   }

@@ -3,7 +3,7 @@
  * datagrams, node failures and leader changes.
  *
  * Its position is one number: `next`, the first revision that has not arrived. Each batch covers a range of revisions.
- * A batch that starts after `next` is dropped; in one that starts earlier, known events are skipped. So any node can
+ * A batch that starts after `next` waits; in one that starts earlier, known events are skipped. So any node can
  * continue where another one stopped.
  *
  * It asks for the common prefix of its watches, and sorts the events itself. The filters that it sends only spare it
@@ -61,6 +61,9 @@ type Connection = {
 /** Releases that support this level know `watch-filters`. */
 const filtersLevel = featureLevel(2);
 
+/** As many as a node has in flight. */
+const earlyBatchesMax = 64;
+
 export class Subscription implements Progress {
   readonly id: number;
   readonly watches: Set<Watch>;
@@ -75,6 +78,8 @@ export class Subscription implements Progress {
   readonly #prefix: string;
   readonly #index = new FilterIndex<Watch>();
   readonly #reportingProgress: Set<Watch>;
+  /** Batches that have overtaken an earlier one. */
+  readonly #early: WatchEvents[] = [];
   #needsFilters: boolean;
   #connection: Connection;
   /** When the next request is due: immediately if there are events to acknowledge. */
@@ -214,8 +219,16 @@ export class Subscription implements Progress {
     if (node === this.node && !this.#onResponse(batch, now)) return;
     if (batch.from > this.next) {
       counters.gaps += 1;
+      if (batch.events.length > 0 && this.#early.length < earlyBatchesMax) this.#early.push(batch);
       return;
     }
+    this.#accept(batch, now);
+    const early = this.#early.sort((a, b) => a.from - b.from);
+    while (early.length > 0 && early[0]!.from <= this.next) this.#accept(early.shift()!, now);
+  }
+
+  #accept(batch: WatchEvents, now: Millis): void {
+    const { counters } = this.#host;
     if (batch.events.length > 0) {
       this.#nextRequestAt = now;
       this.#hasNewEvents = true;

@@ -126,14 +126,14 @@ test.each(regressionSeeds)("seed $seed violates no invariant ($was)", ({ seed })
   expect(runSeed(seed).failure).toBeNull();
 });
 
-/** The healing of the network keeps this rule. So n2 can stay the leader by heartbeats, and commits nothing. */
-function dropAppendsOfSecondServer(world: World): void {
+/** The healing of the network keeps this rule. So a server outside the healed ones can stay the leader by heartbeats, and commits nothing. */
+function dropAppendsOfOutsiders(world: World): void {
   const { rules } = world.cluster.network;
   const clear = rules.clear.bind(rules);
   rules.clear = () => {
     clear();
-    const names = world.addressNames(world.servers.slice(1, 2));
-    rules.add(({ from }, kind) => names.includes(from) && kind === "append-request");
+    const { delivery } = world;
+    rules.add(({ from }, kind) => !delivery.reliableEnds.has(from) && kind === "append-request");
   };
 }
 
@@ -141,15 +141,15 @@ test("a leader outside the healed majority that commits nothing is cut off, and 
   const isCutOff = (seed: number): boolean => {
     const events: string[] = [];
     const { failure, exemptions } = runSeed(seed, {
-      steps: 300,
-      observe: dropAppendsOfSecondServer,
+      steps: 100,
+      observe: dropAppendsOfOutsiders,
       without: new Set(["disk-cut", "disk-full", "membership", "upgrade"]),
       onLine: (line) => events.push(line),
     });
-    if (!events.some((line) => line.includes("(cut-off n2)"))) return false;
+    if (!events.some((line) => line.includes("(cut-off n"))) return false;
     expect({ failure, exemptions }).toEqual({ failure: null, exemptions: [] });
     return true;
   };
-  // Whether n2 leads at the end depends on the seed, and changes with the workload.
-  expect(Array.from({ length: 100 }, (_, at) => 48 + at).some(isCutOff)).toBe(true);
+  // Whether an outsider leads at the end depends on the seed, and changes with the workload.
+  expect(Array.from({ length: 500 }, (_, at) => 22 + at).some(isCutOff)).toBe(true);
 });

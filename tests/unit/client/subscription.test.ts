@@ -135,14 +135,16 @@ class Harness {
   }
 }
 
-test("contiguous batches are accepted and acknowledged, batches after a gap are dropped, known events are skipped", () => {
+test("contiguous batches are accepted and acknowledged, batches after a gap wait, known events are skipped", () => {
   const harness = new Harness();
   const { node } = harness.last;
   harness.batch(node, 5, 7);
   expect(harness.last.request.next).toBe(toRevision(8));
   harness.batch(node, 10, 12);
   expect(harness.client.watches.counters.gaps).toBe(1);
+  expect(Number(harness.watch.next)).toBe(8);
   harness.batch(node, 6, 9);
+  expect(harness.last.request.next).toBe(toRevision(13));
   harness.batch(node, 5, 7);
   expect(harness.client.watches.counters.duplicates).toBe(1);
   harness.batch(node, 10, 12);

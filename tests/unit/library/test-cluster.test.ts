@@ -141,3 +141,12 @@ test("a paused leader is replaced, and follows after it was resumed", async () =
   const { nodes } = await boat.status();
   expect(nodes.find(({ id }) => id === old)).toMatchObject({ role: "follower" });
 });
+
+test("a paused client that holds a lock can be disposed, and its lock stays", async () => {
+  await using cluster = await testCluster();
+  const [paused, other] = [await cluster.connect(), await cluster.connect()];
+  await paused.lock("job");
+  cluster.pause(paused);
+  await paused[Symbol.asyncDispose]();
+  await expect(other.lock("job", { waitMs: 0 })).rejects.toMatchObject({ code: "not-acquired" });
+});
