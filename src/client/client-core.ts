@@ -210,7 +210,7 @@ export class ClientCore {
     this.#advanceTo(now);
     if (this.#now < this.#requests.nextTimeoutAt) return;
     for (const pending of this.#requests.active) {
-      if (pending.deadline <= this.#now) this.#timeOut(pending);
+      if (pending.deadline <= this.#now) this.#onDeadline(pending);
       else if (pending.state === "waiting" && pending.retryAt <= this.#now) this.#retry(pending);
     }
     this.#requests.updateNextTimeout(this.#now);
@@ -591,18 +591,30 @@ export class ClientCore {
     }
     this.#requests.enqueue(pending);
     const { node, sentAt } = lastAttempt;
-    if (node.lastResponseAt < sentAt) {
-      if (!this.#nodes.onTimeout(node, sentAt, this.#now)) return;
-      // Another cluster may now run at this address and ignore our requests. It would still answer `requestMembers`,
-      // which sends a status request.
-      this.#transport.requestMembers(node);
-      return this.#abandonNode(node);
-    }
+    if (node.lastResponseAt < sentAt) return this.#onSilence(lastAttempt);
     // The node responds to other requests but not to this one.
     pending.timeouts++;
     if (pending.timeouts % clientLimits.attemptsPerNode !== 0) return;
     if (requiresLeader(pending.spec)) this.#leaderFinder.onTimeout(node, this.#now);
     else if (this.#readNode === node) this.#switchReadNode();
+  }
+
+  /** Requests whose deadlines are shorter than the response timeout are never retried. Together they must find a dead node too. */
+  #onDeadline(pending: PendingRequest): void {
+    const { lastAttempt } = pending;
+    this.#timeOut(pending);
+    const since = lastAttempt?.node.waitingSince ?? null;
+    if (lastAttempt !== null && since !== null && this.#now - since >= this.#rtt.timeoutMs())
+      this.#onSilence(lastAttempt);
+  }
+
+  /** The node has sent nothing since this attempt. */
+  #onSilence({ node, sentAt }: Attempt): void {
+    if (!this.#nodes.onTimeout(node, sentAt, this.#now)) return;
+    // Another cluster may now run at this address and ignore our requests. It would still answer `requestMembers`,
+    // which sends a status request.
+    this.#transport.requestMembers(node);
+    this.#abandonNode(node);
   }
 
   /**

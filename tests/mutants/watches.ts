@@ -294,4 +294,11 @@ export const watchMutants: readonly Mutant[] = [
     before: "level <= (node.supportedLevel ?? firstLevel);",
     after: "level <= (node.supportedLevel ?? level);",
   },
+  {
+    name: "short-calls-never-leave-a-dead-node",
+    why: "A client whose calls end before their first retry asks a dead leader for ever (L5).",
+    file: "client/client-core.ts",
+    before: "this.#now) this.#onDeadline(pending);",
+    after: "this.#now) this.#timeOut(pending);",
+  },
 ];

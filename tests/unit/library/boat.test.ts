@@ -531,3 +531,13 @@ test("a put with keepLease changes the value of a key that exists, which expires
   expect(await boat.get("k")).toBeNull();
   await expect(boat.put("k", "v", { keepLease: true, ttlMs: 500 })).rejects.toThrow("excludes");
 });
+
+test("calls with a timeout below that of a retry still find the next leader", async () => {
+  await boat.put("k", "1");
+  cluster.pause(await cluster.leader());
+  await cluster.advance("5s");
+  const outcomes: unknown[] = [];
+  for (let call = 0; call < 30; call++)
+    outcomes.push(await boat.get("k", { timeoutMs: 40 }).then((entry) => entry?.text(), String));
+  expect(outcomes.at(-1)).toBe("1");
+});
