@@ -75,7 +75,7 @@ export type TxnResult<List = never> = {
 };
 
 /** What `txn` executes. */
-export type Transaction<Step = TxnStep> = {
+export type Transaction<Step extends TxnStep | TxnListStep = TxnStep> = {
   /** Default: no condition, so that `do` is executed. */
   readonly if?: readonly TxnCondition[];
   readonly do: readonly Step[];

@@ -133,6 +133,13 @@ export async function listPackage(folder: string): Promise<string[]> {
         for (const member of await type.getTypes()) await visit(path, member, depth);
         return;
       }
+      if (type.isTypeParameter())
+        return visit(path, await checker.getBaseConstraintOfType(type), depth);
+      // An array or a generator with further fields.
+      if (type.isIntersectionType()) {
+        for (const member of await type.getTypes())
+          if (member.isTypeReference()) await visit(path, member, depth);
+      }
       if (type.isStringLiteralType() && depth <= 1) lines.push(`${path} = "${type.value}"`);
       if (!type.isObjectType() && !type.isIntersectionType()) return;
       const symbol = await type.getSymbol();

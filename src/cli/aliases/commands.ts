@@ -87,14 +87,14 @@ async function checkIsLocalCluster(flags: TargetFlags): Promise<void> {
     if (nodes.some(({ status }) => status !== null)) return;
   }
   throw new OperatorError({
-    code: "conflicting-flags",
+    code: "no-cluster",
     message: `no node of the cluster in ${flags.data} responds with these flags`,
     reason: "a node can be started only for the cluster of the data folder",
     suggestions: [
       "leave out --nodes, --cluster-id and --secret-file",
       "for another cluster, run on the new machine: rusty-boat node --join HOST:PORT",
     ],
-    exitCode: exitCodes.usage,
+    exitCode: exitCodes.unreachable,
     effect: "nothing was done",
   });
 }
