@@ -14,6 +14,9 @@ type Suite = { readonly name: string; readonly words: readonly string[] };
 /** Unit tests that simulate thousands of runs. They stay in their folders, where `bun run verify mutants` finds them. */
 const longUnitTests = [
   "tests/unit/storage/crash.test.ts",
+  "tests/unit/storage/full-disk.test.ts",
+  "tests/unit/store/key-table.test.ts",
+  "tests/unit/simulator/rot.test.ts",
   "tests/unit/simulator/planted-bugs.test.ts",
   "tests/unit/linearizability/large.test.ts",
 ];

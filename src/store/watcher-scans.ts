@@ -149,13 +149,14 @@ export class WatcherScans {
   #scan(readers: Set<Watcher>, from: Revision, end: Revision): Revision {
     let steps = 0;
     for (const { revision, keys } of this.#log.keysFrom(from)) {
-      if (revision >= end) break;
+      if (revision >= end || readers.size === 0) break;
       if (steps >= watcherLimits.scanStepsPerTurn) return revision;
       steps += keys.length;
       for (const group of new Set(keys.flatMap((key) => this.#index.find(key)))) {
-        steps += group.size;
-        for (const watcher of group) {
-          if (revision < watcher.nextToScan || !readers.has(watcher)) continue;
+        const [fewer, more] = group.size < readers.size ? [group, readers] : [readers, group];
+        steps += fewer.size;
+        for (const watcher of fewer) {
+          if (revision < watcher.nextToScan || !more.has(watcher)) continue;
           this.#onDue(watcher);
           if (watcher.offer(revision)) continue;
           readers.delete(watcher);

@@ -43,7 +43,7 @@ const cluster: ClusterFile = {
   nodes: [{ id: nodeId(1), address: { host: "127.0.0.1", port: 7101 }, pid: null, joinedAs: null }],
   initialNodeCount: 1,
   highestNodeId: 1,
-  secretFile: "/home/zoë/secret",
+  secretFile: "keys/zoë/secret",
   supervisor: null,
 };
 
