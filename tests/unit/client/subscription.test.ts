@@ -382,7 +382,7 @@ test("the watch ends only if all nodes have compacted the next entry, and report
 test("a node that had compacted an earlier entry does not count when the others are silent later", () => {
   const harness = new Harness();
   harness.status = { cluster, members: [1, 2, 3] };
-  harness.end(harness.last.node, "compacted", 30);
+  harness.end(harness.last.node, "compacted", 50);
   harness.batch(harness.last.node, 5, 40);
   harness.advance(4 * timing.silentMs);
   expect(harness.watch.ended).toBeNull();

@@ -3,6 +3,7 @@ import { expect, test } from "bun:test";
 import { firstLevel, latestLevel } from "../../../src/machine/feature-level.ts";
 import { putOperation, storeLimits } from "../../../src/store/command.ts";
 import { levelOfOperation, limitsAt } from "../../../src/store/levels.ts";
+import { storeDefinition } from "../../../src/store/machine.ts";
 
 test("the limits of level 1 are those of the release that has only this level", () => {
   expect(limitsAt(firstLevel)).toMatchObject({
@@ -38,4 +39,11 @@ test("a TTL needs level 2 in an increment and in a transaction, but not in a put
   const txn = { kind: "txn", compare: { kind: "and", operands: [] }, success: [] } as const;
   const operations = [put, incr, { ...incr, ttlMs: 500 }, { ...txn, failure: [put] }];
   expect<number[]>(operations.map(levelOfOperation)).toEqual([1, 1, 2, 2]);
+});
+
+test("a store has the limits of its level as soon as the level is raised", () => {
+  const limitsAt = (level: number) => ({ ...storeLimits, historyChangesMax: 100 * level });
+  const machine = storeDefinition({ limitsAt }).create();
+  machine.setLevel(latestLevel);
+  expect(machine.store.keys.limits.historyChangesMax).toBe(100 * latestLevel);
 });
