@@ -43,7 +43,7 @@ export const storeMutants: readonly Mutant[] = [
     why: "If a client acknowledges nothing, its session grows without limit (I24).",
     file: "machine/sessions.ts",
     before: "if (request.sequence >= session.acknowledged + sessions.limits.sessionWindow) return",
-    after: "if (request.sequence >= session.acknowledged + storeLimits.listBytesMax) return",
+    after: "if (request.sequence >= session.acknowledged + 2 ** 20) return",
   },
   {
     name: "active-session-removed",
