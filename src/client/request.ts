@@ -188,7 +188,7 @@ export type NodeReport = {
 
 const appliedReplies: readonly Reply["kind"][] = [
   ...(["written", "deleted", "range-deleted", "incremented", "transacted", "compacted"] as const),
-  ...(["lease-granted", "lease-renewed", "leases-renewed", "lease-revoked"] as const),
+  ...(["lease-granted", "lease-renewed", "leases-renewed", "lease-revoked", "jumped"] as const),
 ];
 
 /**

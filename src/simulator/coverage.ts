@@ -104,6 +104,7 @@ export const coverageCounters = {
   "reads-at-earlier-revisions": "reads answered at an earlier revision after the keys had changed",
   "revisions-unavailable": "reads refused because their revision was not available",
   compactions: "compactions that a client requested",
+  jumps: "jumps of the revision",
   incremented: "values incremented",
   "not-incremented": "increments rejected: not an integer, or out of range",
   "txn-then": "transactions whose comparison succeeded",

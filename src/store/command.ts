@@ -2,7 +2,8 @@
  * Commands of the key-value store and their replies.
  *
  * Keys are binary strings (base/bytes.ts), values are bytes. The revision of the store is 1 while it is empty, and
- * increases by 1 with each log entry that changes a key. The revision of a key is that of its last write.
+ * increases by 1 with each log entry that changes a key, or by more with a "jump". The revision of a key is that of its
+ * last write.
  */
 
 import { unreachable } from "../base/assert.ts";
@@ -48,6 +49,8 @@ export const storeLimits = {
   txnReplyBytesMax: (1 << 20) + (1 << 16),
   /** Largest amount of one `incr`. */
   incrementMax: 2 ** 48 - 1,
+  /** Highest target of a jump. It leaves 2^44 revisions and lease ids. */
+  jumpRevisionMax: 2 ** 48 - 2 ** 44,
   sessionsMax: 10_000,
   /** Unacknowledged requests per session. The store keeps the replies to all of them. */
   sessionWindow: 1024,
@@ -77,7 +80,7 @@ export const storeLimits = {
 
 export type StoreLimits = { readonly [Name in keyof typeof storeLimits]: number };
 
-/** Chosen by the client, or the log index of the entry that created the lease. */
+/** Chosen by the client, or derived from the log index of the entry that created the lease (leases.ts). */
 export type LeaseId = number;
 export const noLease: LeaseId = 0;
 
@@ -185,6 +188,12 @@ export type Operation =
   | { readonly kind: "noop" }
   /** Deletes the versions that only earlier revisions than this one show. */
   | { readonly kind: "compact"; readonly revision: Revision }
+  /**
+   * Raises the revision of the store to at least `revision`, and the ids of later leases above it. No key changes.
+   * `chooseJump` (jump.ts) returns the operation for a restore. If the store has no keys, or with `compactsAlways`, all
+   * earlier revisions are compacted. Otherwise history and watches go on, and a skipped revision shows the keys before the jump.
+   */
+  | { readonly kind: "jump"; readonly revision: Revision; readonly compactsAlways: boolean }
   /** `lease` 0: the store chooses the id. */
   | { readonly kind: "lease-grant"; readonly ttlMs: number; readonly lease: LeaseId }
   /** Ends the lease and deletes its keys. */
@@ -421,6 +430,7 @@ export type Reply =
   /** The revision is compacted, or the server has not applied it yet. */
   | { readonly kind: "revision-unavailable"; readonly revision: Revision }
   | { readonly kind: "compacted"; readonly revision: Revision }
+  | { readonly kind: "jumped"; readonly revision: Revision }
   /** The reply to a "noop". */
   | { readonly kind: "done" }
   | { readonly kind: "incremented"; readonly revision: Revision; readonly value: number }

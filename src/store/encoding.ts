@@ -131,6 +131,7 @@ const operationFields = {
   update: [15, { key, value: nullable(value), condition, expiry: nullable(updateExpiry) }],
   "leases-keep-alive": [16, { leases: renewedLeases }],
   count: [17, { ...range, after: key, revision }],
+  jump: [20, { revision, compactsAlways: boolean }],
 } as const;
 
 export const operationKinds: readonly string[] = Object.keys(operationFields);
@@ -254,6 +255,7 @@ export const replySchema: Schema<Reply> = union({
   expired: [27, { leases: leaseIds(storeLimits.expiryLeasesMax), keys: uint }],
   "leases-renewed": [28, { unknown: renewedLeases }],
   counted: [29, { revision, keys: uint, continueAfter: nullable(key) }],
+  jumped: [30, { revision }],
 });
 
 /** Asserts that the operation is valid (validateOperation). */

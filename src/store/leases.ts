@@ -31,12 +31,15 @@ export type Leases = {
   /** In the order in which they were created. */
   readonly byId: Map<LeaseId, Lease>;
   readonly expiryHeap: ExpiryHeap;
+  /** Added to the log index for the id of a new lease. Only a jump (jump.ts) raises it. */
+  idOffset: number;
 };
 
 export const createLeases = (limits: Partial<StoreLimits> = {}): Leases => ({
   limits: { ...storeLimits, ...limits },
   byId: new Map(),
   expiryHeap: new ExpiryHeap(),
+  idOffset: 0,
 });
 
 export type NewLease = Pick<Lease, "id" | "origin" | "ttlMs"> & { readonly now: Millis };
@@ -51,9 +54,10 @@ export function hasRoomForLease(leases: Leases): boolean {
  */
 const leaseIdStep = 2 ** 40 + 1;
 
-/** The log index, unless a client has chosen this id for its lease. `previous`: the last id that this entry has taken. */
+/** The log index plus `idOffset`, unless a client has chosen this id for its lease. `previous`: the last id that this entry has taken. */
 export function unusedLeaseId(leases: Leases, index: LogIndex, previous?: LeaseId): LeaseId {
-  let id: LeaseId = previous === undefined ? index : (previous + leaseIdStep) % 2 ** 48;
+  let id: LeaseId =
+    (previous === undefined ? index + leases.idOffset : previous + leaseIdStep) % 2 ** 48;
   while (id === 0 || leases.byId.has(id)) id = (id + leaseIdStep) % 2 ** 48;
   return id;
 }

@@ -215,6 +215,12 @@ const syntaxes: Readonly<
   },
   noop: { usage: "(noop)", values: {}, options: {}, defaults: {} },
   compact: { usage: "(compact 42)", values: { revision }, options: {}, defaults: {} },
+  jump: {
+    usage: "(jump 5000000)  (jump 5000000 (compact))",
+    values: { revision },
+    options: { compact: ["compactsAlways", flagField] },
+    defaults: { compactsAlways: false },
+  },
   "lease-grant": {
     usage: "(lease-grant 5000)  (lease-grant 5000 (lease 12))",
     values: { ttlMs },

@@ -9,6 +9,9 @@
  *    0  u48  cluster time of the last command
  *    6  u48  lowest revision that can be read, at least 1     12  u48  current revision
  *
+ * JUMP BLOCK (kind 20): one if the store has jumped (jump.ts), from feature level 2 on
+ *    0  u48  what is added to the log index for the id of a new lease, at least 1
+ *
  * LEASES BLOCK (kind 18): leases, in the order in which they were created. Their ids are unique.
  *    0  u48  id     6  u8  origin: 0 grant, 1 put     7  u48  TTL     13  u48  deadline, both in milliseconds
  *    The deadline is at most one TTL after the time of the store.
@@ -83,6 +86,22 @@ function deserializeHead(store: Store, block: Uint8Array): boolean {
   if (compactRevision < emptyRevision || revision < compactRevision) return false;
   store.keys.beginRestore(compactRevision, revision);
   return true;
+}
+
+// Jump.
+
+const jumpBlockBytes = 6;
+
+function serializeJump({ leases }: Store): Iterator<Uint8Array> {
+  const block = new Uint8Array(jumpBlockBytes);
+  writeU48(block, 0, leases.idOffset);
+  return (leases.idOffset === 0 ? [] : [block]).values();
+}
+
+function deserializeJump({ leases }: Store, block: Uint8Array): boolean {
+  if (block.length !== jumpBlockBytes || leases.idOffset !== 0) return false;
+  leases.idOffset = readU48(block, 0);
+  return leases.idOffset > 0;
 }
 
 // Leases.
@@ -199,6 +218,7 @@ const deserializeKeys = ({ keys }: Store, block: Uint8Array): boolean =>
 /** In the order in which they are written. */
 const sections: readonly SnapshotSection[] = [
   { kind: 19, name: "store", serialize: serializeHead, deserialize: deserializeHead },
+  { kind: 20, name: "jump", serialize: serializeJump, deserialize: deserializeJump },
   { kind: 18, name: "leases", serialize: serializeLeases, deserialize: deserializeLeases },
   { kind: 16, name: "keys", serialize: serializeKeys, deserialize: deserializeKeys },
   {

@@ -38,6 +38,7 @@ import {
   type WriteOperation,
 } from "./command.ts";
 import { encodeInteger, incrementValue } from "./increment.ts";
+import { applyJump } from "./jump.ts";
 import type { KeyTable } from "./key-table.ts";
 import {
   countKeys,
@@ -183,6 +184,8 @@ function applyWrite(store: Store, context: EntryContext, operation: WriteOperati
       keys.compact(requested);
       return { kind: "compacted", revision: requested };
     }
+    case "jump":
+      return applyJump(store, context, operation);
     case "lease-grant":
     case "lease-revoke":
     case "lease-keep-alive":

@@ -22,7 +22,8 @@ export const invalidOperationReasons = {
   "value-too-long": `a value can have at most ${valueBytesMax} bytes (for cas, both values together)`,
   "limit-out-of-range": `a list can return at most ${listKeysMax} keys at a time`,
   "count-out-of-range": `an increment is an integer of at most ${incrementMax}`,
-  "number-out-of-range": "a revision or lease id is an integer from 0 to 2^48 - 1",
+  "number-out-of-range":
+    "a revision or lease id is an integer from 0 to 2^48 - 1, the target of a jump at most 2^48 - 2^44",
   "not-in-transaction": "an operation of a transaction cannot have a condition or a revision",
   "transaction-too-large":
     `a transaction can have at most ${txnOperationsMax} operations, ${storeLimits.compareNodesMax} comparisons ` +
@@ -91,6 +92,9 @@ export function validateOperation(operation: Operation): InvalidOperationReason 
     case "noop":
       return null;
     case "compact":
+      return validateNumber(operation.revision);
+    case "jump":
+      if (operation.revision > storeLimits.jumpRevisionMax) return "number-out-of-range";
       return validateNumber(operation.revision);
     case "lease-revoke":
     case "lease-keep-alive":

@@ -134,6 +134,8 @@ export function describeOperation(operation: Operation): string {
       return "noop";
     case "compact":
       return `compact ${operation.revision}`;
+    case "jump":
+      return `the jump to revision ${operation.revision}`;
     case "lease-grant":
       return "lease grant";
     case "lease-revoke":

@@ -56,6 +56,7 @@ function toRegisterOperations(request: RequestRecord): readonly RegisterOperatio
   switch (operation.kind) {
     case "noop":
     case "compact":
+    case "jump":
     case "delete-range":
     case "list":
     case "count":

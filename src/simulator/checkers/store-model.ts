@@ -80,8 +80,8 @@ export class StoreModel {
   readonly #versions = new Map<string, Version[]>();
   /** All versions, in log order. */
   readonly #changes: Version[] = [];
-  /** The log index of each revision; the first one is that of the empty store. */
-  readonly #revisions: LogIndex[] = [noIndex];
+  /** Each revision that the store has had, with the entry that began it. */
+  readonly #revisions = [{ at: noIndex, revision: toRevision(1) }];
   readonly #sessions = new Map<number, Session>();
   readonly #outcomes = new Map<number, AppliedCommand>();
   /** Index at which each request took effect, by request id. */
@@ -150,17 +150,18 @@ export class StoreModel {
   }
 
   get revision(): Revision {
-    return toRevision(this.#revisions.length);
+    return this.#revisions.at(-1)!.revision;
   }
 
   #revisionAt(index: number): Revision {
-    return toRevision(this.#revisions.findLastIndex((changedAt) => changedAt <= index) + 1);
+    return this.#revisions.findLast(({ at }) => at <= index)!.revision;
   }
 
   /** The revision of the changes of the entry that is being applied. */
   #newRevision(index: LogIndex): Revision {
-    if (this.#revisions.at(-1) !== index) this.#revisions.push(index);
-    return toRevision(this.#revisions.length);
+    if (this.#revisions.at(-1)?.at !== index)
+      this.#revisions.push({ at: index, revision: toRevision(this.revision + 1) });
+    return this.revision;
   }
 
   /** The lowest revision that can be read when the entry at `index` is the last applied one. */
@@ -245,9 +246,10 @@ export class StoreModel {
     if (revision !== 0 && !this.#isReadable(revision, index))
       return { kind: "revision-unavailable", revision };
     // The last entry of a revision is the one before the next revision.
-    const readAt = revision === 0 ? index : (this.#revisions[revision] ?? index + 1) - 1;
+    const next = this.#revisions.find((later) => later.revision > revision);
+    const readAt = revision === 0 ? index : (next?.at ?? index + 1) - 1;
     const view: View = {
-      revision: this.#revisionAt(readAt),
+      revision: revision === 0 ? this.#revisionAt(index) : revision,
       keys: this.keys,
       read: (key) => this.#valueAt(key, readAt),
     };
@@ -396,6 +398,15 @@ export class StoreModel {
         this.#compact(index, revision);
         return { kind: "compacted", revision };
       }
+      case "jump": {
+        const { revision } = operation;
+        this.#coverage.add("jumps");
+        if (revision > this.revision) this.#revisions.push({ at: index, revision });
+        const isEmpty = this.keys.every((key) => this.#valueAt(key, index) === null);
+        if (isEmpty || operation.compactsAlways) this.#compact(index, this.revision);
+        this.leases.idOffset = Math.max(this.leases.idOffset, revision - index);
+        return { kind: "jumped", revision: this.revision };
+      }
       case "txn":
         return this.#transact(at, operation);
       case "delete-range": {
@@ -531,7 +542,7 @@ export class StoreModel {
   #transact(at: CommitPoint, operation: Transaction): Reply {
     const { index } = at;
     const transaction = new TransactionModel({
-      index,
+      firstLeaseId: index + this.leases.idOffset,
       revision: this.#revisionAt(index),
       keys: this.keys,
       read: (key) => this.#valueAt(key, index),
@@ -630,7 +641,7 @@ function addInteger(
 }
 
 type TransactionStart = View & {
-  readonly index: LogIndex;
+  readonly firstLeaseId: LeaseId;
   readonly hasLease: (id: LeaseId) => boolean;
 };
 
@@ -685,7 +696,7 @@ class TransactionModel {
   }
 
   #leaseFor(ttlMs: number): LeaseId {
-    let id: LeaseId = this.#store.index;
+    let id: LeaseId = this.#store.firstLeaseId;
     while (this.#store.hasLease(id) || [...this.newLeases.values()].includes(id))
       id = (id + 2 ** 40 + 1) % 2 ** 48;
     if (!this.newLeases.has(ttlMs)) this.newLeases.set(ttlMs, id);
@@ -788,6 +799,7 @@ type LeaseRecord = {
  * lease they belong to.
  */
 class LeaseModel {
+  idOffset = 0;
   readonly #leases: LeaseRecord[] = [];
   readonly #coverage: Coverage;
 
@@ -795,10 +807,11 @@ class LeaseModel {
     this.#coverage = coverage;
   }
 
-  /** Id 0: the log index, or if that is in use, an id far above all log indexes. */
+  /** Id 0: the log index plus `idOffset`, or if that is in use, an id far above all log indexes. */
   grant(parts: Pick<LeaseRecord, "id" | "origin" | "ttlMs">, at: CommitPoint): LeaseId {
     let { id } = parts;
-    if (id === 0) for (id = at.index; this.findOpen(id) !== null; ) id += 2 ** 40 + 1;
+    if (id === 0)
+      for (id = at.index + this.idOffset; this.findOpen(id) !== null; ) id += 2 ** 40 + 1;
     this.#leases.push({ ...parts, id, renewals: [at], endedAt: null });
     this.#coverage.add("leases-granted");
     return id;

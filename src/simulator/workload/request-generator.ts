@@ -114,7 +114,7 @@ export class RequestGenerator {
       case "delete":
         return linearizable({ kind, key });
       case "noop":
-        if (random.below(3) > 0) return linearizable({ kind });
+        if (random.below(3) > 0) return linearizable(this.#noopOrJump());
         return linearizable({ kind: "compact", revision: this.#revision() });
       case "incr":
         return linearizable(this.#incr());
@@ -136,6 +136,14 @@ export class RequestGenerator {
         return { operation: this.#listOrCount(), consistency: pick(random, consistencies) };
       }
     }
+  }
+
+  /** A jump can also aim below the current revision, or beyond 32 bits. */
+  #noopOrJump(): Operation {
+    const random = this.#updateRandom;
+    if (random.below(2) > 0) return { kind: "noop" };
+    const revision = toRevision(this.#world.storeModel.revision + pick(random, [-1, 7, 2 ** 33]));
+    return { kind: "jump", revision, compactsAlways: random.below(4) === 0 };
   }
 
   /** Most reads show the current revision. */

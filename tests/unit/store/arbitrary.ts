@@ -117,6 +117,11 @@ export function operationsWith(parts: {
     txn,
     fc.constant<Operation>({ kind: "noop" }),
     fc.record({ kind: kind("compact"), revision }),
+    fc.record({
+      kind: kind("jump"),
+      revision: revision.filter((target) => target <= storeLimits.jumpRevisionMax),
+      compactsAlways: fc.boolean(),
+    }),
     fc.record({ kind: kind("lease-grant"), ttlMs, lease: fc.oneof(fc.constant(0), lease) }),
     fc.record({ kind: kind("lease-revoke"), lease }),
     fc.record({ kind: kind("lease-keep-alive"), lease }),

@@ -130,6 +130,8 @@ function effectOf(operation: Operation, reply: Reply, colors: Colors): Effect | 
       return reply.kind === "compacted"
         ? { lines: ["compacted"], data: {}, isKnownFromReply }
         : null;
+    case "jump":
+      return reply.kind === "jumped" ? { lines: ["jumped"], data: {}, isKnownFromReply } : null;
     case "incr": {
       if (reply.kind !== "incremented") return null;
       const { value } = reply;

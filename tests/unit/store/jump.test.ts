@@ -1,0 +1,54 @@
+/** Revisions and lease ids after a restore. */
+import { expect, test } from "bun:test";
+import { revision } from "../../../src/base/ids.ts";
+import { getOperation, storeLimits } from "../../../src/store/command.ts";
+import { chooseJump } from "../../../src/store/jump.ts";
+import { readStore } from "../../../src/store/store.ts";
+import { validateOperation } from "../../../src/store/validation.ts";
+import { put, SessionStore } from "./session-store.ts";
+
+const jump = (target: number, compactsAlways = false) =>
+  ({ kind: "jump", revision: revision(target), compactsAlways }) as const;
+const grant = { kind: "lease-grant", ttlMs: 1000, lease: 0 } as const;
+const unixMs = Date.UTC(2027, 0, 1);
+
+test("after a jump, revisions and lease ids are above its target, also after a snapshot", () => {
+  const bench = new SessionStore();
+  expect(bench.write(jump(2 ** 40))).toMatchObject({ kind: "jumped", revision: 2 ** 40 });
+  bench.restart();
+  expect(bench.write(grant)).toMatchObject({ lease: 2 ** 40 + 1 });
+  expect(bench.write(put("k", 1))).toMatchObject({ revision: 2 ** 40 + 1 });
+});
+
+test("a jump never lowers the revision or the lease ids", () => {
+  const bench = new SessionStore();
+  bench.write(jump(1000));
+  expect(bench.write(jump(500))).toMatchObject({ revision: 1000 });
+  expect(bench.write(grant)).toMatchObject({ lease: 1002 });
+});
+
+test.each([
+  { hasKey: false, compactsAlways: false, expected: "revision-unavailable" },
+  { hasKey: true, compactsAlways: true, expected: "revision-unavailable" },
+  { hasKey: true, compactsAlways: false, expected: "found" },
+])("a read at a skipped revision: %o", ({ hasKey, compactsAlways, expected }) => {
+  const bench = new SessionStore();
+  if (hasKey) bench.write(put("k", 1));
+  bench.write(jump(1000, compactsAlways));
+  expect(readStore(bench.store, getOperation("k", revision(999))).kind).toBe(expected);
+});
+
+test("a later restore jumps above what an earlier one can have given out, whichever backup it uses", () => {
+  const first = chooseJump({ unixMs, knownRevision: 503 }).revision;
+  for (const knownRevision of [0, 503, first + 10]) {
+    const second = chooseJump({ unixMs: unixMs + 1000, knownRevision }).revision;
+    expect(second - first).toBe(200_000);
+  }
+});
+
+test("with a wrong clock, the jump is above the backup and leaves room", () => {
+  expect<number>(chooseJump({ unixMs: 0, knownRevision: 503 }).revision).toBe(503 + 2 ** 32);
+  const late = chooseJump({ unixMs: Date.UTC(2200, 0), knownRevision: 503 });
+  expect([late.revision, validateOperation(late)]).toEqual([storeLimits.jumpRevisionMax, null]);
+  expect(validateOperation(jump(2 ** 48 - 1))).toBe("number-out-of-range");
+});
