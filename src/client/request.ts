@@ -15,6 +15,7 @@ import {
 } from "../base/ids.ts";
 import type { ActivityRequest, NodeActivity } from "../protocol/activity.ts";
 import type { AdminCommand, AdminOutcome } from "../protocol/admin-messages.ts";
+import type { BackupAnswer, BackupQuery } from "../protocol/backup-messages.ts";
 import type { RequestRefusalReason } from "../protocol/requests.ts";
 import type { Operation, Reply } from "../store/command.ts";
 import type { InvalidOperationReason } from "../store/validation.ts";
@@ -148,6 +149,8 @@ export type NodeQuery =
   | { readonly kind: "status" }
   /** The node's events and log entries since the previous such query (protocol/activity.ts). */
   | ({ readonly kind: "activity" } & Omit<ActivityRequest, "id">)
+  /** A part of the node's snapshot, or changes (protocol/backup-messages.ts). */
+  | { readonly kind: "backup"; readonly query: BackupQuery }
   /** A membership change or a leadership transfer. */
   | { readonly kind: "admin"; readonly command: AdminCommand };
 
@@ -155,6 +158,7 @@ export type NodeResponse =
   /** `text` is one s-expression, `cluster` the id of the node's cluster. */
   | { readonly kind: "status"; readonly text: string; readonly cluster: number }
   | { readonly kind: "activity"; readonly activity: NodeActivity }
+  | { readonly kind: "backup"; readonly answer: BackupAnswer }
   | { readonly kind: "admin"; readonly outcome: AdminOutcome };
 
 export type CompletedRequest = { readonly handle: RequestHandle; readonly result: RequestResult };

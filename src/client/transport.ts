@@ -11,6 +11,7 @@ import { addMs, type Millis, type NodeId } from "../base/ids.ts";
 import type { Random } from "../base/random.ts";
 import { activityRequestSchema, activitySchema } from "../protocol/activity.ts";
 import { adminRequestSchema, adminResponseSchema } from "../protocol/admin-messages.ts";
+import { backupRequestSchema, backupResponseSchema } from "../protocol/backup-messages.ts";
 import {
   bodyBytesMax,
   type DatagramKind,
@@ -118,6 +119,8 @@ export class ClientTransport {
           "activity-request",
           activityRequestSchema.encode({ ...query, id }),
         );
+      case "backup":
+        return this.#send(node, "backup-request", backupRequestSchema.encode({ ...query, id }));
       case "admin":
         return this.#send(
           node,
@@ -277,6 +280,11 @@ function decodeServerMessage({ kind, body }: TransferMessage, cluster: number): 
       const activity = activitySchema.decode(body);
       if (activity === null) return dropped;
       return nodeResponse(activity.id, { kind: "activity", activity });
+    }
+    case "backup-response": {
+      const backup = backupResponseSchema.decode(body);
+      if (backup === null) return dropped;
+      return nodeResponse(backup.id, { kind: "backup", answer: backup.answer });
     }
     case "admin-response": {
       const admin = adminResponseSchema.decode(body);

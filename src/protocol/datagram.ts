@@ -81,6 +81,8 @@ const codes = {
   "activity-request": 0x8b,
   "activity-response": 0x8c,
   "watch-filters": 0x8d,
+  "backup-request": 0x8e,
+  "backup-response": 0x8f,
   "client-chunk": 0x90,
   "client-chunk-ack": 0x91,
 } as const;

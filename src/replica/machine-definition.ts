@@ -4,6 +4,7 @@ import type { Address } from "../base/address.ts";
 import type { Millis } from "../base/ids.ts";
 import type { Sexp } from "../base/sexpr.ts";
 import type { Restore, StateMachine } from "../machine/state-machine.ts";
+import type { BackupAnswer, BackupQuery } from "../protocol/backup-messages.ts";
 import type { OnUnknown } from "../protocol/batch.ts";
 import type { DatagramKind } from "../protocol/datagram.ts";
 import type { TransferMessage } from "../protocol/reliable-transfer.ts";
@@ -18,6 +19,8 @@ export type MachineDefinition<Machine extends StateMachine = StateMachine> = {
   readonly codec: ServerCodec;
   /** Size of the data in the reply to a query. The reads of one turn have a limit for it. Default: 0. */
   payloadBytes?(reply: unknown): number;
+  /** For backups that follow the changes of the machine. Default: no changes are kept. */
+  readChanges?(machine: Machine, query: Extract<BackupQuery, { kind: "changes" }>): BackupAnswer;
   createService?(host: ServiceHost<Machine>): MachineService;
 };
 

@@ -51,6 +51,7 @@ import type { RecoveredJournal } from "../storage/open-journal.ts";
 import { ActivityRecorder, recentEntries } from "./activity-recorder.ts";
 import { AdminHandler } from "./admin-handler.ts";
 import { Applier, recoveredState } from "./applier.ts";
+import { BackupServer } from "./backup-server.ts";
 import { ClientService } from "./client-service.ts";
 import { Counters } from "./counters.ts";
 import { describeReplica } from "./describe.ts";
@@ -162,6 +163,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   readonly adminHandler: AdminHandler;
   readonly snapshots: SnapshotManager;
   readonly repairServer: RepairServer;
+  readonly #backupServer: BackupServer;
   readonly #recorder: ActivityRecorder;
   readonly #linkMonitor: LinkMonitor;
   /** The membership configuration that was last passed to the transport. */
@@ -258,6 +260,11 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       chunkReader: snapshots.chunkReader,
       counters,
     });
+    this.#backupServer = new BackupServer({
+      transport,
+      snapshots,
+      readChanges: (query) => definition.readChanges?.(applier.machine, query) ?? { kind: "gone" },
+    });
     this.#transportConfiguration = recovered.configuration;
     this.#applyConfiguration();
     this.#service =
@@ -310,7 +317,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       onInstalled: (upTo) => clientService.pendingWrites.dropWrites(upTo),
       supportedLevel: this.#supportedLevel,
       onTooNew: () => this.#stopAsTooOld(null),
-      pinnedUntil: (file) => this.repairServer.pinnedUntil(file),
+      pinnedUntil: (file) =>
+        millis(Math.max(this.repairServer.pinnedUntil(file), this.#backupServer.pinnedUntil(file))),
     });
   }
 
@@ -486,6 +494,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
         const outcome = this.adminHandler.handle(this.#now, command);
         return this.#transport.sendAdminResponse(from, { id, outcome });
       }
+      case "backup-request":
+        return this.#backupServer.onRequest(this.#now, from, message.request);
       case "repair-request":
         return this.repairServer.onRequest(message.from, message.request);
       case "repair-response":

@@ -29,6 +29,7 @@ import {
   adminResponseSchema,
   decodeAdminRequestId,
 } from "../protocol/admin-messages.ts";
+import { type BackupRequest, backupRequestSchema } from "../protocol/backup-messages.ts";
 import {
   bodyBytesMax,
   type DatagramKind,
@@ -91,6 +92,7 @@ export type IncomingMessage =
   | { readonly kind: "status-request"; readonly id: number }
   | { readonly kind: "activity-request"; readonly request: ActivityRequest }
   | { readonly kind: "admin-request"; readonly request: AdminRequest }
+  | { readonly kind: "backup-request"; readonly request: BackupRequest }
   /** Any other message of a client. It is for the state machine's service. */
   | { readonly kind: "service"; readonly message: TransferMessage }
   | { readonly kind: "identity"; readonly from: NodeId; readonly identity: IdentityMessage }
@@ -314,6 +316,10 @@ export class ReplicaTransport {
     }
     if (kind === "activity-request") {
       const request = activityRequestSchema.decode(body);
+      return request === null ? this.#drop("malformed") : [{ kind, request }];
+    }
+    if (kind === "backup-request") {
+      const request = backupRequestSchema.decode(body);
       return request === null ? this.#drop("malformed") : [{ kind, request }];
     }
     if (kind !== "status-request") return [{ kind: "service", message: { kind, body } }];

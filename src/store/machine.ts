@@ -16,6 +16,7 @@ import type {
 } from "../machine/state-machine.ts";
 import type { Entry } from "../raft/types.ts";
 import type { MachineDefinition } from "../replica/machine-definition.ts";
+import { readChangePage } from "./change-pages.ts";
 import type { ReadOperation, Reply, StoreCommand, StoreLimits } from "./command.ts";
 import { decodeCommand, encodeCommand } from "./encoding.ts";
 import { expiredLeases } from "./leases.ts";
@@ -55,6 +56,7 @@ export function storeDefinition(options: StoreOptions = {}): MachineDefinition<S
     restore,
     codec: storeCodec,
     payloadBytes,
+    readChanges: ({ store }, query) => readChangePage(store, query),
     createService: (host) => new WatcherGroup(host),
   };
 }

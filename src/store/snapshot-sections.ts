@@ -33,7 +33,7 @@
  */
 
 import { concat, copyRange, emptyBytes, toBinaryString } from "../base/bytes.ts";
-import { millis, revision as toRevision } from "../base/ids.ts";
+import { millis, type Revision, revision as toRevision } from "../base/ids.ts";
 import { readU16, readU32, readU48, writeU16, writeU32, writeU48 } from "../base/little-endian.ts";
 import { readItems } from "../machine/blocks.ts";
 import { deserializeSessions, serializeSessions } from "../machine/session-blocks.ts";
@@ -43,10 +43,10 @@ import type {
   SectionLoader,
   SectionReader,
 } from "../machine/state-machine.ts";
-import { storeLimits } from "./command.ts";
+import { type KeyVersion, storeLimits } from "./command.ts";
 import { replySchema } from "./encoding.ts";
 import { emptyRevision, type VersionView } from "./key-table.ts";
-import { attachKey, restoreLease } from "./leases.ts";
+import { attachKey, type Lease, restoreLease } from "./leases.ts";
 import { createStore, type Store, setLevel } from "./store.ts";
 import { isValidTtl } from "./validation.ts";
 
@@ -127,6 +127,9 @@ function serializeLeases({ leases }: Store, blockBytes: number): Iterator<Uint8A
 }
 
 const deserializeLeases = ({ leases, time }: Store, block: Uint8Array): boolean =>
+  readLeases(block, (lease) => lease.deadline <= time + lease.ttlMs && restoreLease(leases, lease));
+
+const readLeases = (block: Uint8Array, add: (lease: Lease) => boolean): boolean =>
   readItems(block, (at) => {
     const end = at + leaseItemBytes;
     if (end > block.length) return null;
@@ -134,9 +137,9 @@ const deserializeLeases = ({ leases, time }: Store, block: Uint8Array): boolean 
     const origin = origins[block[at + 6]!] ?? null;
     const ttlMs = readU48(block, at + 7);
     const deadline = millis(readU48(block, at + 13));
-    if (origin === null || !isValidTtl(ttlMs) || deadline > time + ttlMs) return null;
+    if (origin === null || !isValidTtl(ttlMs)) return null;
     const lease = { id, origin, ttlMs, deadline, keys: new Set<string>(), keyBytes: 0 };
-    return restoreLease(leases, lease) ? end : null;
+    return add(lease) ? end : null;
   });
 
 // Keys.
@@ -191,6 +194,9 @@ function writeVersion(view: VersionView, target: Uint8Array, at: number): void {
 }
 
 const deserializeKeys = ({ keys }: Store, block: Uint8Array): boolean =>
+  readVersions(block, (version) => keys.restore(version));
+
+const readVersions = (block: Uint8Array, add: (version: KeyVersion) => boolean): boolean =>
   readItems(block, (at) => {
     const keyAt = at + versionHeaderBytes;
     if (keyAt > block.length) return null;
@@ -202,7 +208,7 @@ const deserializeKeys = ({ keys }: Store, block: Uint8Array): boolean =>
     const end = isDeleted ? valueAt : valueAt + valueBytes;
     if (keyBytes === 0 || keyBytes > storeLimits.keyBytesMax || revision === 0) return null;
     if ((valueBytes > storeLimits.valueBytesMax && !isDeleted) || end > block.length) return null;
-    const isAdded = keys.restore({
+    const isAdded = add({
       key: toBinaryString(block.subarray(keyAt, valueAt)),
       value: isDeleted ? null : block.subarray(valueAt, end),
       revision: toRevision(revision),
@@ -290,6 +296,29 @@ export class StoreDeserializer implements SectionLoader<Store> {
     }
     return this.store;
   }
+}
+
+/** The value of a version is a view of the block. A later version of a key replaces an earlier one. */
+export type SectionVisitor = {
+  readonly onRevision: (current: Revision) => void;
+  readonly onLease: (lease: Lease) => void;
+  readonly onVersion: (version: KeyVersion) => void;
+};
+
+/** Reads a block without building a store. Skips the sections that the visitor has no call for. Returns false if it is malformed. */
+export function visitSection({ kind, bytes }: SectionBlock, visitor: SectionVisitor): boolean {
+  const always =
+    <Item>(visit: (item: Item) => void) =>
+    (item: Item): boolean => {
+      visit(item);
+      return true;
+    };
+  const name = sectionName(kind);
+  if (name === "leases") return readLeases(bytes, always(visitor.onLease));
+  if (name === "keys") return readVersions(bytes, always(visitor.onVersion));
+  if (name !== "store") return true;
+  if (bytes.length === storeBlockBytes) visitor.onRevision(toRevision(readU48(bytes, 12)));
+  return bytes.length === storeBlockBytes;
 }
 
 export const storeSections = (store: Store): SectionReader => new StoreSerializer(store);

@@ -69,7 +69,7 @@ type SnapshotManagerOptions = {
   readonly supportedLevel: FeatureLevel;
   /** The leader has sent a snapshot of a higher feature level. */
   readonly onTooNew: () => void;
-  /** Until this time, a server that repairs its journal may request chunks of this file. */
+  /** Until this time, a backup or a server that repairs its journal may request chunks of this file. */
   readonly pinnedUntil: (file: string) => Millis;
 };
 
@@ -100,6 +100,8 @@ export class SnapshotManager {
    * started.
    */
   #journalBytesAtSnapshot: number;
+  /** A backup waits for a snapshot that contains this entry. */
+  #requestedIndex: LogIndex = noIndex;
   #isCleanupDue = true;
   /** When an obsolete snapshot may be removed that a peer was fetching. */
   #cleanupAt: Millis = noDeadline;
@@ -132,6 +134,12 @@ export class SnapshotManager {
   }
 
   // Inputs.
+
+  /** Takes a snapshot as soon as possible, unless the active one contains this entry. Ignores an entry that is not applied. */
+  request(index: LogIndex): void {
+    if (index > this.#requestedIndex && index <= this.#options.applier.applied)
+      this.#requestedIndex = index;
+  }
 
   onSynced(operationId: number): void {
     this.#writer?.file.onSynced(operationId);
@@ -315,10 +323,12 @@ export class SnapshotManager {
     const last = this.#currentFile?.id.last.index ?? noIndex;
     const entries = entryCount(last, applier.applied);
     const bytes = journal.bytesWritten - this.#journalBytesAtSnapshot;
-    if (entries < settings.everyEntries && bytes < settings.everyBytes) return false;
+    const isRequested = this.#requestedIndex > last;
+    if (!isRequested && entries < settings.everyEntries && bytes < settings.everyBytes)
+      return false;
     if (entries <= 0 || this.#activation !== null || this.#incoming !== null) return false;
     // Do not rewrite a large store after few changes (dissertation 5.1.2).
-    const before = this.#currentFile?.id.bytes ?? 0;
+    const before = isRequested ? 0 : (this.#currentFile?.id.bytes ?? 0);
     if (before > settings.everyBytes && bytes < before) return false;
     return memberIds(state.membership.configurationAt(applier.applied)).length > 0;
   }

@@ -4,6 +4,10 @@ import { expect, test } from "bun:test";
 import { between, type Random, seededRandom } from "../../../src/base/random.ts";
 import { activityRequestSchema, activitySchema } from "../../../src/protocol/activity.ts";
 import { adminRequestSchema, adminResponseSchema } from "../../../src/protocol/admin-messages.ts";
+import {
+  backupRequestSchema,
+  backupResponseSchema,
+} from "../../../src/protocol/backup-messages.ts";
 import { type DatagramKind, datagramKinds } from "../../../src/protocol/datagram.ts";
 import {
   clientAddressSchema,
@@ -62,6 +66,8 @@ const schemas: Partial<Record<DatagramKind, Pick<Schema<unknown>, "decode">>> = 
   "admin-response": adminResponseSchema,
   "activity-request": activityRequestSchema,
   "activity-response": activitySchema,
+  "backup-request": backupRequestSchema,
+  "backup-response": backupResponseSchema,
 };
 const decoderOf =
   (kind: DatagramKind) =>

@@ -21,6 +21,10 @@ import {
   adminRequestSchema,
   adminResponseSchema,
 } from "../../../src/protocol/admin-messages.ts";
+import {
+  backupRequestSchema,
+  backupResponseSchema,
+} from "../../../src/protocol/backup-messages.ts";
 import type { DatagramKind } from "../../../src/protocol/datagram.ts";
 import {
   clientAddressSchema,
@@ -303,6 +307,17 @@ export const samples: readonly Sample[] = [
     body: activityRequestSchema.encode({ id: 5, after: 42, entriesAfter: logIndex(40) }),
   },
   { kind: "activity-response", body: activitySchema.encode(activity) },
+  {
+    kind: "backup-request",
+    body: backupRequestSchema.encode({ id: 5, query: { kind: "snapshot", index: logIndex(40) } }),
+  },
+  {
+    kind: "backup-response",
+    body: backupResponseSchema.encode({
+      id: 5,
+      answer: { kind: "snapshot", index: logIndex(42), bytes: 120 },
+    }),
+  },
   { kind: "client-chunk", body: chunkSchema.encode({ ...chunk, kind: "request-batch" }) },
   {
     kind: "client-chunk-ack",

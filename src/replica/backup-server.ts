@@ -1,0 +1,100 @@
+/**
+ * Answers the requests of backups (protocol/backup-messages.ts). A snapshot file is the only consistent copy that no compaction
+ * takes away, and serving it needs no memory. It contains nothing that a client cannot read otherwise, except cached replies, so
+ * every role may fetch it. The server keeps no state per client.
+ */
+import type { Address } from "../base/address.ts";
+import { unreachable } from "../base/assert.ts";
+import { addMs, distantPast, type LogIndex, type Millis, millis } from "../base/ids.ts";
+import {
+  type BackupAnswer,
+  type BackupQuery,
+  type BackupRequest,
+  backupChunkBytes,
+  backupResponseSchema,
+} from "../protocol/backup-messages.ts";
+import type { SnapshotManager } from "./snapshots/manager.ts";
+import type { SnapshotFile } from "./snapshots/snapshot-file.ts";
+import type { ReplicaTransport } from "./transport.ts";
+
+export const backupServerLimits = {
+  /** A snapshot file is kept for this time after the last request for it, even if there is a newer one. */
+  keepAfterRequestMs: 30_000,
+  /** Files that are kept in this way. A backup that needs another one waits. */
+  keptFilesMax: 2,
+  /** Requests for data in one turn. Further ones are dropped, and their clients repeat them. */
+  readsPerTurn: 8,
+} as const;
+
+type BackupServerOptions = {
+  readonly transport: Pick<ReplicaTransport, "sendToClient">;
+  readonly snapshots: Pick<SnapshotManager, "current" | "chunkReader" | "request">;
+  readonly readChanges: (query: Extract<BackupQuery, { kind: "changes" }>) => BackupAnswer;
+};
+
+export class BackupServer {
+  readonly #options: BackupServerOptions;
+  /** By the index of the last entry. */
+  readonly #kept = new Map<LogIndex, { readonly snapshot: SnapshotFile; readonly until: Millis }>();
+  #turn = { at: distantPast, reads: 0 };
+
+  constructor(options: BackupServerOptions) {
+    this.#options = options;
+  }
+
+  onRequest(now: Millis, from: Address, { id, query }: BackupRequest): void {
+    const { transport, snapshots, readChanges } = this.#options;
+    const respond = (answer: BackupAnswer): void =>
+      void transport.sendToClient(
+        from,
+        "backup-response",
+        backupResponseSchema.encode({ id, answer }),
+      );
+    for (const [index, { until }] of this.#kept) if (until <= now) this.#kept.delete(index);
+    if (this.#turn.at !== now) this.#turn = { at: now, reads: 0 };
+    if (query.kind !== "snapshot" && ++this.#turn.reads > backupServerLimits.readsPerTurn) return;
+    switch (query.kind) {
+      case "snapshot":
+        return respond(this.#offerSnapshot(now, query.index));
+      case "chunk": {
+        const snapshot = this.#kept.get(query.index)?.snapshot;
+        if (snapshot === undefined || query.offset >= snapshot.id.bytes) return respond(gone);
+        this.#keep(now, snapshot);
+        const chunk = { file: snapshot.file, offset: query.offset, length: backupChunkBytes };
+        return snapshots.chunkReader.read(chunk, (bytes) =>
+          respond(bytes.length === 0 ? gone : { kind: "data", bytes }),
+        );
+      }
+      case "changes":
+        return respond(readChanges(query));
+      default:
+        return unreachable(query);
+    }
+  }
+
+  /** Until this time, a backup may request chunks of this file, so it must not be removed. */
+  pinnedUntil(file: string): Millis {
+    return this.#kept.values().find(({ snapshot }) => snapshot.file === file)?.until ?? millis(0);
+  }
+
+  #offerSnapshot(now: Millis, index: LogIndex): BackupAnswer {
+    const { snapshots } = this.#options;
+    const hasRoom = this.#kept.size < backupServerLimits.keptFilesMax;
+    const candidates = [...this.#kept.values()].map(({ snapshot }) => snapshot);
+    if (hasRoom && snapshots.current !== null) candidates.push(snapshots.current);
+    const snapshot = candidates.find(({ id }) => id.last.index >= index);
+    if (snapshot === undefined) {
+      if (hasRoom) snapshots.request(index);
+      return { kind: "pending" };
+    }
+    this.#keep(now, snapshot);
+    return { kind: "snapshot", index: snapshot.id.last.index, bytes: snapshot.id.bytes };
+  }
+
+  #keep(now: Millis, snapshot: SnapshotFile): void {
+    const until = addMs(now, backupServerLimits.keepAfterRequestMs);
+    this.#kept.set(snapshot.id.last.index, { snapshot, until });
+  }
+}
+
+const gone: BackupAnswer = { kind: "gone" };
