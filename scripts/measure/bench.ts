@@ -1,296 +1,219 @@
-/** `bun run measure bench`: the load generators of two programs take turns (turns.ts). */
+/** `bun run measure bench`: all systems run at the same time, and their load generators take turns. */
 
-import { existsSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
-import { dirname, join } from "node:path";
-import { secretPath } from "../../src/platform/secret-file.ts";
+import { writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { temporaryFolder, usualLoad } from "../shared/cluster.ts";
 import {
-  bench,
-  benchOps,
-  type Cluster,
-  type Load,
-  nodesOf,
-  type Span,
-  usualBasePort,
-  usualLoad,
-  withCluster,
-} from "../shared/cluster.ts";
-import { integer, parseCommandLine, text, toggle } from "../shared/command-line.ts";
-import { waitUntilHealthy, withRustyBoat } from "../shared/etcd-servers.ts";
+  integer,
+  parseCommandLine,
+  pattern,
+  percent,
+  text,
+  toggle,
+} from "../shared/command-line.ts";
+import {
+  ethernetMtu,
+  linkedNetwork,
+  loopbackNetwork,
+  type Network,
+  namespaceProblem,
+  sharedNetwork,
+} from "../shared/hosts.ts";
 import {
   buildExecutable,
   buildLibrary,
   executable,
+  fail,
   machine,
-  output,
   root,
   say,
-  stopAtExit,
+  watchLoad,
 } from "../shared/programs.ts";
-import { median } from "./statistics.ts";
-import { inTurns, type Share } from "./turns.ts";
-
-type NamedLoad = Load & { readonly name: string; readonly nodes: number };
-
-const load = (name: string, parts: Partial<Omit<NamedLoad, "name">>): NamedLoad => ({
-  ...{ name, nodes: 3, ...usualLoad },
-  ...parts,
-});
-
-const loads: readonly NamedLoad[] = [
-  load("put, 1 client", { clients: 1 }),
-  load("put, 16 clients", { clients: 16 }),
-  load("put, 64 clients", {}),
-  load("put, 64 clients on 64 connections", { connections: 64 }),
-  load("put, 256 clients", { clients: 256 }),
-  load("put, 256 clients, 1 KiB", { clients: 256, valueBytes: 1024 }),
-  load("put, 1000 clients", { clients: 1000 }),
-  load("get, 64 clients", { mix: "get" }),
-  load("get, 256 clients", { mix: "get", clients: 256 }),
-  load("put, 64 clients, 5 nodes", { nodes: 5 }),
-];
-
-type Figures = { readonly opsPerSecond: number; readonly p50Ms: number };
-
-/** How a program runs its load generator, and for how long. */
-type Turn = Span & Pick<Share, "run">;
-
-type Program = {
-  readonly name: string;
-  readonly canRun: (load: NamedLoad) => boolean;
-  readonly measure: (load: NamedLoad, turn: Turn) => Promise<Figures>;
-};
+import { drawChart } from "./bench/chart.ts";
+import { formatRows, getLoads, type NamedLoad, putLoads, type Row } from "./bench/results.ts";
+import {
+  type BoatCluster,
+  clientHostId,
+  etcdPeer,
+  type Figures,
+  figuresOf,
+  type Generator,
+  gatewayPeer,
+  type Peer,
+  startBoat,
+  valkeyPeer,
+} from "./systems.ts";
+import { counted, number } from "./table.ts";
 
 const { flags, usageError } = parseCommandLine({
   name: "measure bench",
-  description: `Compares the executable with other programs under the same closed-loop load, on the same cores. In a run,
-rusty-boat and one other program start with fresh data, and their load generators take turns. A missing program
-is skipped. fdatasync is on. Compare only the ratios of one run; absolute values depend on the machine.`,
+  description: `Compares durable puts on three nodes of rusty-boat, etcd and Valkey, under the same closed-loop load and on the same
+cores. All run in a new network namespace with the packet size of Ethernet, and their load generators take turns.
+Valkey has two replicas, syncs each write, and waits for one replica. etcd and the load generator of both need Go;
+a missing system is left out. Compare only the ratios of one run; absolute values depend on the machine.`,
   flags: {
-    against: text("FILE", "another build of rusty-boat"),
-    limit: text("FILE", "a program that does only what a replicated log on UDP must do"),
-    etcd: text("FILE", "a built etcdbench, beside its etcd-up.sh"),
-    "etcd-api": toggle("compare only with etcd, and use etcdbench as the client of both"),
-    "no-library": toggle("leave out the library on Node.js"),
-    runs: integer("runs of each load", { default: 3 }),
-    seconds: integer("measured seconds of each program in a run", { default: 8 }),
-    warmup: integer("seconds before those", { default: 6 }),
-    only: text("REGEXP", "only the loads whose names match", ""),
-    json: text("FILE", "also write the figures to this file"),
-  },
-});
-
-/** Time for the JIT compiler to optimize the programs. */
-const warmupMs = 1000 * flags.warmup;
-const { seconds, runs } = flags;
-
-/** For the second cluster of a run. */
-const otherBasePort = usualBasePort + 50;
-
-/** Starts a cluster. For a load of gets, it first writes so many random keys that almost all of them exist. */
-const withKeys = <T>(
-  one: NamedLoad,
-  options: { readonly program: string; readonly basePort: number },
-  use: (cluster: Cluster) => Promise<T>,
-): Promise<T> =>
-  withCluster({ nodes: one.nodes, ...options }, async (cluster) => {
-    if (one.mix === "get") await benchOps(cluster, { ...one, mix: "put" }, 5 * one.keys);
-    return use(cluster);
-  });
-
-const rustyBoat = (name: string, program: string, basePort: number): Program => ({
-  name,
-  canRun: () => true,
-  measure: (one, turn) =>
-    withKeys(one, { program, basePort }, (cluster) => bench(cluster, one, turn, turn.run)),
-});
-
-/** The same nodes, with the npm package as the client. */
-const library = (node: string): Program => ({
-  name: "library on Node.js",
-  canRun: ({ connections }) => connections === undefined,
-  measure: (one, turn) =>
-    withKeys(one, { program: executable, basePort: otherBasePort }, async (cluster) => {
-      const source = await Bun.file(join(import.meta.dir, "library-load.ts")).text();
-      const program = join(cluster.folder, "library-load.mjs");
-      writeFileSync(program, new Bun.Transpiler({ loader: "ts" }).transformSync(source));
-      const addresses = (await nodesOf(cluster)).map(({ address }) => address).join(",");
-      const options = { nodes: addresses, secretFile: secretPath(cluster.folder) };
-      const parameters = [options, one, turn].map((part) => JSON.stringify(part));
-      const path = join(root, "dist", "library", "index.js");
-      return JSON.parse(await turn.run([node, program, path, ...parameters]));
+    only: pattern("only the loads whose names match"),
+    turns: integer("turns of each system for each load", { default: 3 }),
+    seconds: integer("measured seconds of a turn", { default: 3 }),
+    warmup: integer("seconds of load for the JIT compilers, before the first turn", {
+      default: 10,
+      min: 0,
     }),
-});
-
-/** `… ops/s=123 p50=1.2ms …` */
-function figuresIn(line: string): Figures {
-  const figure = (name: string): number => Number(new RegExp(`${name}=([\\d.]+)`).exec(line)?.[1]);
-  const found = { opsPerSecond: figure("ops/s"), p50Ms: figure("p50") };
-  if (Object.values(found).some(Number.isNaN)) throw new Error(`no figures in: ${line}`);
-  return found;
-}
-
-const limit = (file: string): Program => ({
-  name: "limit",
-  canRun: ({ nodes, clients, connections, mix }) =>
-    mix === "put" && nodes === 3 && clients <= 256 && connections === undefined,
-  async measure({ clients, valueBytes }, turn) {
-    const folder = mkdtempSync(join(tmpdir(), "limit-bench-"));
-    const env = { ...process.env, LIMIT_DIR: folder };
-    const nodeProcesses = [0, 1, 2].map((node) =>
-      Bun.spawn([process.execPath, file, "node", `${node}`], {
-        env,
-        stdout: "ignore",
-        stderr: "ignore",
-      }),
-    );
-    const kill = (): void => {
-      for (const child of nodeProcesses) child.kill("SIGKILL");
-    };
-    const cancel = stopAtExit(kill);
-    try {
-      await Bun.sleep(700);
-      const words = [process.execPath, file, "client", `${clients}`, `${valueBytes}`];
-      await turn.run([...words, `${turn.warmupMs / 1000}`]);
-      return figuresIn(await turn.run([...words, `${turn.seconds}`]));
-    } finally {
-      cancel();
-      kill();
-      await Promise.all(nodeProcesses.map((child) => child.exited));
-      rmSync(folder, { recursive: true, force: true });
-    }
+    mtu: integer(`MTU of the network (default: ${ethernetMtu})`, { min: 1280 }),
+    loopback: toggle("use 127.0.0.1, and therefore large datagrams"),
+    delay: integer("separate hosts, with a round trip of this many milliseconds", { min: 0 }),
+    loss: percent("separate hosts, which lose this share of the packets"),
+    program: text("FILE", "the executable to measure (default: that of this checkout)"),
+    against: text("FILE", "also compare with another executable of rusty-boat"),
+    "no-peers": toggle("leave out etcd and Valkey"),
+    gets: toggle("also measure linearizable gets"),
+    library: toggle("also compare with the library on Node.js as the client"),
+    "etcd-api": toggle("use etcd's client for rusty-boat too, through a gateway; without Valkey"),
+    json: text("FILE", "also write the figures of each turn to this file"),
+    chart: text("FILE", "also write the ratios to this file, as a chart in SVG"),
   },
 });
+const { turns, seconds, delay: roundTripMs = 0, loss: lossPercent = 0, mtu = ethernetMtu } = flags;
+const hasLink = flags.delay !== undefined || flags.loss !== undefined;
+if (flags.loopback && (hasLink || flags.mtu !== undefined))
+  usageError("--loopback excludes --mtu, --delay and --loss");
+if (mtu > 65_535) usageError("--mtu must be at most 65535");
+for (const file of [flags.program, flags.against])
+  if (file !== undefined && Bun.which(file) === null) usageError(`${file} is not an executable`);
 
-/** Runs etcdbench. The first run writes the keys that gets read, and the second one is the warm-up. */
-async function etcdLoad(
-  { file, endpoints }: { readonly file: string; readonly endpoints: string },
-  { clients, connections = Math.min(clients, 16), valueBytes, mix }: Load,
-  turn: Turn,
-): Promise<Figures> {
-  const words = [file, `-endpoints=${endpoints}`, `-conns=${connections}`, `-vsize=${valueBytes}`];
-  if (mix === "get") await output([...words, "-clients=256", "-op=put", "-seconds=3"]);
-  words.push(`-clients=${clients}`, `-op=${mix}`);
-  await turn.run([...words, `-seconds=${turn.warmupMs / 1000}`]);
-  const line = await turn.run([...words, `-seconds=${turn.seconds}`]);
-  if (!line.includes("errs=0")) throw new Error(`requests have failed: ${line}`);
-  return figuresIn(line);
-}
+/** The gets come first, while all values are small. */
+const loads = [...(flags.gets ? getLoads : []), ...putLoads].filter(({ name }) =>
+  flags.only.test(name),
+);
+if (loads.length === 0)
+  usageError(`--only matches none of:\n${putLoads.map(({ name }) => `  ${name}`).join("\n")}`);
 
-const etcdApi = (file: string): Program => ({
-  name: "rusty-boat",
-  canRun: () => true,
-  measure: (one, turn) =>
-    withRustyBoat(one.nodes)((endpoints) => etcdLoad({ file, endpoints }, one, turn)),
-});
-
-const etcd = (file: string): Program => ({
-  name: "etcd",
-  canRun: ({ nodes }) => nodes === 3,
-  async measure(one, turn) {
-    const folder = mkdtempSync(join(tmpdir(), "etcd-bench-"));
-    const up = join(dirname(file), "etcd-up.sh");
-    const endpoints = (await output(["bash", up, folder])).trim();
-    const pids = (await Bun.file(join(folder, "pids")).text()).trim().split("\n");
-    const kill = (): void => {
-      for (const pid of pids) process.kill(Number(pid), "SIGKILL");
-    };
-    const cancel = stopAtExit(kill);
-    try {
-      await Promise.all(endpoints.split(",").map((address) => waitUntilHealthy(address)));
-      return await etcdLoad({ file, endpoints }, one, turn);
-    } finally {
-      cancel();
-      kill();
-      await Bun.sleep(300);
-      rmSync(folder, { recursive: true, force: true });
-    }
-  },
-});
-
-/** The first one is compared with each of the others. */
-function programs(): readonly [Program, ...Program[]] {
-  if (flags["etcd-api"]) {
-    const file = flags.etcd ?? usageError("--etcd-api needs --etcd FILE");
-    return [etcdApi(file), etcd(file)];
-  }
-  const found: [Program, ...Program[]] = [rustyBoat("rusty-boat", executable, usualBasePort)];
-  if (flags.against !== undefined)
-    found.push(rustyBoat("other build", flags.against, otherBasePort));
-  const node = Bun.which("node");
-  if (node === null) say("skipped: the library on Node.js (node is not installed)");
-  else if (!flags["no-library"]) found.push(library(node));
-  if (flags.limit !== undefined) {
-    if (existsSync(flags.limit)) found.push(limit(flags.limit));
-    else say(`skipped: limit (no such file: ${flags.limit})`);
-  }
-  if (flags.etcd !== undefined && existsSync(flags.etcd)) found.push(etcd(flags.etcd));
-  else say("skipped: etcd (--etcd must be a built etcdbench)");
-  return found;
-}
-
-type Row = {
-  readonly load: string;
-  /** The other program; null if rusty-boat has run alone. */
-  readonly other: string | null;
-  /** For each run: the figures of rusty-boat, and of the other program. */
-  readonly runs: readonly (readonly Figures[])[];
+type System = {
+  readonly name: string;
+  readonly generator: Generator;
+  readonly canRun?: (load: NamedLoad) => boolean;
+  /** Whether its servers need the warm-up before the first turn. */
+  readonly hasJit?: boolean;
+  /** Whether it uses the servers of another system. */
+  readonly sharesServers?: boolean;
+  /** For a load generator with a JIT compiler, in each turn. */
+  readonly warmupMs?: number;
 };
 
-const formatRate = (opsPerSecond: number): string => Math.round(opsPerSecond).toLocaleString("en");
+async function openNetwork(): Promise<{ network: Network; description: string }> {
+  const problem = flags.loopback ? null : await namespaceProblem();
+  if (problem !== null && (hasLink || flags.mtu !== undefined)) fail(problem);
+  if (problem !== null) say(`${problem}\nmeasuring on loopback, which favours rusty-boat`);
+  if (problem !== null || flags.loopback)
+    return { network: await loopbackNetwork(), description: "loopback with large datagrams" };
+  if (!hasLink) return { network: await sharedNetwork(mtu), description: `MTU ${mtu}` };
+  const network = await linkedNetwork(clientHostId, mtu).catch(fail);
+  await network.setConditions({ roundTripMs, lossPercent });
+  return {
+    network,
+    description: `MTU ${mtu}, round trip ${roundTripMs} ms, ${lossPercent} % loss`,
+  };
+}
 
-async function compare(one: NamedLoad, compared: readonly Program[]): Promise<Row> {
-  const measure =
-    (program: Program) =>
-    async ({ count, run }: Share): Promise<Figures> => {
-      const turn = { run, warmupMs: count * warmupMs, seconds: count * seconds };
-      const { opsPerSecond, p50Ms } = await program.measure(one, turn);
-      return { opsPerSecond: count * opsPerSecond, p50Ms };
-    };
-  const results: (readonly Figures[])[] = [];
-  while (results.length < runs) {
-    const figures = await inTurns(compared.map(measure));
-    results.push(figures);
-    const rates = figures.map(
-      ({ opsPerSecond }, at) => `${compared[at]?.name} ${formatRate(opsPerSecond)}/s`,
-    );
-    say(`${one.name}, run ${results.length} of ${runs}: ${rates.join(", ")}`);
+const notes: string[] = [];
+
+function leaveOut(name: string, reason: string): [] {
+  notes.push(`${name} is left out: ${reason}.`);
+  say(notes.at(-1)!);
+  return [];
+}
+
+const startPeer = (peer: Peer, system: Omit<System, "generator">): System[] =>
+  peer.kind === "available"
+    ? [{ ...system, generator: peer.start(network) }]
+    : leaveOut(system.name, peer.reason);
+
+/** The same nodes, with the npm package as the client. */
+async function startLibrary({ nodes, secretFile }: BoatCluster): Promise<System[]> {
+  const name = "Node.js";
+  const node = Bun.which("node");
+  if (node === null) return leaveOut(name, "node is not on the PATH");
+  await buildLibrary();
+  const source = await Bun.file(join(import.meta.dir, "bench", "library-load.ts")).text();
+  const program = join(temporaryFolder(), "library-load.mjs");
+  writeFileSync(program, new Bun.Transpiler({ loader: "ts" }).transformSync(source));
+  const words = [node, program, join(root, "dist", "library", "index.js")];
+  const generator: Generator = (load, length) => {
+    const parameters = [{ nodes, secretFile }, load, length].map((part) => JSON.stringify(part));
+    return network.host(clientHostId).start([...words, ...parameters]);
+  };
+  return [{ name, generator, warmupMs: 3000, sharesServers: true }];
+}
+
+async function startBuild(program: string, isOtherBuild: boolean): Promise<[System, BoatCluster]> {
+  const cluster = await startBoat(network, { program, isOtherBuild });
+  const name = isOtherBuild ? "other build" : "rusty-boat";
+  return [{ name, generator: cluster.generator, hasJit: true, warmupMs: 500 }, cluster];
+}
+
+/** The first one is compared with each of the others. */
+async function startSystems(): Promise<readonly [System, ...System[]]> {
+  const others: System[] = [];
+  if (!flags["no-peers"]) others.push(...startPeer(await etcdPeer(), { name: "etcd" }));
+  if (!flags["no-peers"] && !flags["etcd-api"]) {
+    // A single client of Valkey would measure the timer after which the replicas acknowledge.
+    const canRun = ({ mix, clients }: NamedLoad): boolean => mix === "put" && clients > 1;
+    others.push(...startPeer(await valkeyPeer(), { name: "Valkey", canRun }));
   }
-  return { load: one.name, other: compared[1]?.name ?? null, runs: results };
+  const [own, cluster] = await startBuild(flags.program ?? executable, false);
+  if (flags.against !== undefined) others.push((await startBuild(flags.against, true))[0]);
+  if (flags.library) others.push(...(await startLibrary(cluster)));
+  if (!flags["etcd-api"]) return [own, ...others];
+  const gateway = await gatewayPeer(cluster);
+  if (gateway.kind === "unavailable") return fail(`--etcd-api: ${gateway.reason}`);
+  return [{ name: own.name, generator: gateway.start(network), hasJit: true }, ...others];
 }
 
-/** Formats a row of a Markdown table: medians of the runs, and the range of their ratios. */
-function formatRow({ load: name, other, runs: results }: Row): string {
-  const figures = (at: number, figure: keyof Figures): number[] =>
-    results.map((result) => result[at]?.[figure] ?? Number.NaN);
-  const cellsOf = (at: number): string[] => [
-    formatRate(median(figures(at, "opsPerSecond"))),
-    median(figures(at, "p50Ms")).toFixed(2),
-  ];
-  if (other === null) return `| ${[name, ...cellsOf(0)].join(" | ")} | | | | |`;
-  const others = figures(1, "opsPerSecond");
-  const ratios = figures(0, "opsPerSecond").map((rate, run) => rate / others[run]!);
-  const range = `${Math.min(...ratios).toFixed(2)} to ${Math.max(...ratios).toFixed(2)}`;
-  const ratio = `${median(ratios).toFixed(2)} (${range})`;
-  return `| ${[name, ...cellsOf(0), other, ...cellsOf(1), ratio].join(" | ")} |`;
+async function warmUp(systems: readonly System[]): Promise<void> {
+  for (const { name, generator, hasJit, canRun, sharesServers } of systems) {
+    if (sharesServers) continue;
+    say(`preparing ${name}`);
+    const length = hasJit && flags.warmup > 0 ? { seconds: flags.warmup } : { ops: 64 };
+    await figuresOf(generator({ ...usualLoad, connections: 64 }, length));
+    // After this many random puts, 99 % of the keys exist.
+    if (loads.some((load) => load.mix === "get" && canRun?.(load) !== false))
+      await figuresOf(generator({ ...usualLoad, clients: 256 }, { ops: 5 * usualLoad.keys }));
+  }
 }
 
-const [own, ...others] = programs();
-await buildExecutable();
-await buildLibrary();
+async function compare(load: NamedLoad, systems: readonly System[]): Promise<Row> {
+  const results = systems
+    .filter(({ canRun }) => canRun?.(load) !== false)
+    .map((system) => ({ ...system, figures: [] as Figures[] }));
+  for (let turn = 1; turn <= turns; turn++) {
+    const rates: string[] = [];
+    for (const { name, generator, warmupMs = 0, figures } of results) {
+      const measured = await figuresOf(generator(load, { seconds, warmupMs }));
+      figures.push(measured);
+      rates.push(`${name} ${number(measured.opsPerSecond)}/s`);
+    }
+    say(`${load.name}, turn ${turn} of ${turns}: ${rates.join(", ")}`);
+  }
+  const others = results.slice(1).map(({ name, figures }) => [name, figures]);
+  return { load, own: results[0]!.figures, others: Object.fromEntries(others) };
+}
+
+if (flags.program === undefined) await buildExecutable();
+const machineLoad = watchLoad();
+const opened = await openNetwork();
+await using network = opened.network;
+const systems = await startSystems();
+await warmUp(systems);
 const rows: Row[] = [];
-for (const one of loads.filter(({ name }) => new RegExp(flags.only).test(name))) {
-  const pairs = others.filter(({ canRun }) => canRun(one)).map((other) => [own, other]);
-  for (const compared of pairs.length > 0 ? pairs : [[own]])
-    rows.push(await compare(one, compared));
+for (const load of loads) rows.push(await compare(load, systems));
+
+const client = flags["etcd-api"] ? ", etcd's client" : "";
+const conditions = `Three nodes with fdatasync, ${opened.description}${client}; medians of ${counted(turns, "turn")} of ${seconds} s`;
+const showsTargets = opened.description === `MTU ${ethernetMtu}` && !flags["etcd-api"];
+const footer = [`${conditions}.`, `${machine()}; ${machineLoad()}.`, ...notes];
+process.stdout.write(`${formatRows(rows, { showsTargets })}\n\n${footer.join("\n")}\n`);
+if (flags.json !== undefined) {
+  const report = { machine: machine(), conditions, rows };
+  writeFileSync(flags.json, `${JSON.stringify(report, null, 2)}\n`);
 }
-const table = [
-  "| load | ops/s | p50 ms | other program | its ops/s | its p50 ms | ratio of ops/s |",
-  "|---|---:|---:|---|---:|---:|---|",
-  ...rows.map(formatRow),
-];
-process.stdout.write(
-  `${table.join("\n")}\n\n${machine()}; medians of ${runs} runs of ${seconds} s.\n`,
-);
-if (flags.json !== undefined)
-  writeFileSync(flags.json, `${JSON.stringify({ machine: machine(), rows }, null, 2)}\n`);
+if (flags.chart !== undefined) writeFileSync(flags.chart, drawChart(rows, conditions));

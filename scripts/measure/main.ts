@@ -5,7 +5,8 @@ await runSubcommand({
   name: "measure",
   folder: import.meta.dir,
   subcommands: {
-    bench: "throughput and latency, in turns with etcd or another build",
+    bench: "throughput and latency, in turns with etcd, Valkey or another build",
+    network: "snapshots and large values on links with delay, loss or a bottleneck",
     pipeline: "CPU time of a put without the operating system",
     footprint: "memory, files, start time, and the gap after a leader fails",
     watchers: "what watchers that are far behind cost the writers",

@@ -100,23 +100,22 @@ export async function withCluster<T>(
   }
 }
 
-/** Arguments of `client bench` for this load, without its duration. */
-export const benchWords = ({ folder, program }: Cluster, load: Load): string[] => [
-  ...[program, "client", "bench", "--data", folder, "--json"],
+/** Flags of `client bench` for this load, without its duration. */
+export const loadFlags = (load: Load): string[] => [
   ...["--clients", `${load.clients}`, "--value-size", `${load.valueBytes}`],
   ...(load.connections === undefined ? [] : ["--connections", `${load.connections}`]),
   ...["--keys", `${load.keys}`, "--mix", `${load.mix}:100`],
 ];
 
+export const benchWords = ({ folder, program }: Cluster, load: Load): string[] => [
+  ...[program, "client", "bench", "--data", folder, "--json"],
+  ...loadFlags(load),
+];
+
 /** Throws if a request failed: results of a cluster with errors are meaningless. */
-export async function bench(
-  cluster: Cluster,
-  load: Load,
-  span: Span,
-  run = output,
-): Promise<Figures> {
+export async function bench(cluster: Cluster, load: Load, span: Span): Promise<Figures> {
   const length = ["--seconds", `${span.seconds}`, "--warmup", `${span.warmupMs}ms`];
-  return cleanFigures(await run([...benchWords(cluster, load), ...length]));
+  return cleanFigures(await output([...benchWords(cluster, load), ...length]));
 }
 
 /** Sends exactly this many requests, without a warm-up. */

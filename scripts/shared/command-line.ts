@@ -45,6 +45,27 @@ export const integer = <Default extends number | undefined = undefined>(
   },
 });
 
+export const percent = (help: string): Flag<number | undefined> => ({
+  placeholder: "PERCENT",
+  help,
+  parse(given, reject) {
+    if (given === undefined) return undefined;
+    return /^\d\d?(\.\d+)?$/.test(given) ? Number(given) : reject("a number from 0 to below 100");
+  },
+});
+
+export const pattern = (help: string): Flag<RegExp> => ({
+  placeholder: "REGEXP",
+  help,
+  parse(given, reject) {
+    try {
+      return new RegExp(given ?? "");
+    } catch {
+      return reject("a regular expression");
+    }
+  },
+});
+
 export const choice = <Name extends string, Default extends Name | undefined = undefined>(
   names: readonly Name[],
   help: string,

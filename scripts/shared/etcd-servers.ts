@@ -33,6 +33,25 @@ export async function waitUntilHealthy(address: string, tls?: TlsFiles): Promise
   }
 }
 
+type EtcdMember = { readonly name: string; readonly address: string; readonly peerUrl: string };
+
+/** The command that runs one member of a new cluster. */
+export const etcdWords = (
+  programs: string,
+  { name, address, peerUrl }: EtcdMember,
+  members: readonly EtcdMember[],
+): string[] => [
+  ...[join(programs, "etcd"), "--data-dir", temporaryFolder(), "--log-level", "fatal"],
+  ...[`--listen-client-urls=http://${address}`, `--advertise-client-urls=http://${address}`],
+  ...["--listen-peer-urls", peerUrl, "--initial-advertise-peer-urls", peerUrl],
+  ...[
+    "--name",
+    name,
+    "--initial-cluster",
+    members.map((one) => `${one.name}=${one.peerUrl}`).join(),
+  ],
+];
+
 /** Calls `use` with the addresses of the nodes, separated by commas. Default: one node that does not wait for its disk. */
 export const withEtcd =
   (programs: string, { nodes = 1, shouldSync = false } = {}): WithServer =>
@@ -42,20 +61,12 @@ export const withEtcd =
       address: freeAddress(),
       peerUrl: `http://${freeAddress()}`,
     }));
-    const initial = members.map(({ name, peerUrl }) => `${name}=${peerUrl}`).join();
-    const children = members.map(({ name, address, peerUrl }) =>
-      Bun.spawn(
-        [
-          ...[join(programs, "etcd"), "--data-dir", temporaryFolder(), "--log-level", "fatal"],
-          ...[
-            `--listen-client-urls=http://${address}`,
-            `--advertise-client-urls=http://${address}`,
-          ],
-          ...["--listen-peer-urls", peerUrl, "--initial-advertise-peer-urls", peerUrl],
-          ...["--name", name, "--initial-cluster", initial, `--unsafe-no-fsync=${!shouldSync}`],
-        ],
-        { stdin: "ignore", stdout: "inherit", stderr: "inherit" },
-      ),
+    const children = members.map((member) =>
+      Bun.spawn([...etcdWords(programs, member, members), `--unsafe-no-fsync=${!shouldSync}`], {
+        stdin: "ignore",
+        stdout: "inherit",
+        stderr: "inherit",
+      }),
     );
     const kill = (): void => {
       for (const child of children) child.kill("SIGKILL");

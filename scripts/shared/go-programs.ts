@@ -1,10 +1,20 @@
 /**
- * Builds programs from the Go module proxy once, and keeps them in the cache folder of the user: etcd and its command line. Without Go
- * or network, callers skip what needs the programs and print the reason.
+ * Builds programs in Go once, and keeps them in the cache folder of the user: etcd, its command line, and programs of this
+ * repository. Without Go or network, callers skip what needs the programs and print the reason.
  */
-import { existsSync, mkdirSync, mkdtempSync, renameSync, rmSync, writeFileSync } from "node:fs";
+import {
+  cpSync,
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  writeFileSync,
+} from "node:fs";
 import { homedir } from "node:os";
-import { join } from "node:path";
+import { basename, join } from "node:path";
 import { output, say } from "./programs.ts";
 
 /** For programs that the scripts install. */
@@ -23,7 +33,7 @@ const etcd = {
 
 export const etcdVersion = etcd.version.slice(1);
 
-/** The folder with the programs `etcd` and `etcdctl`, or why they cannot be built. */
+/** The folder with the programs, such as `etcd` and `etcdctl`, or why they cannot be built. */
 export type GoAvailability =
   | { readonly kind: "available"; readonly folder: string }
   | { readonly kind: "unavailable"; readonly reason: string };
@@ -31,19 +41,52 @@ export type GoAvailability =
 const folder = join(cache, `etcd-${etcd.version}`);
 export const isEtcdBuilt = (): boolean => existsSync(folder);
 
-export async function prepareEtcd(): Promise<GoAvailability> {
-  if (isEtcdBuilt()) return { kind: "available", folder };
+export const prepareEtcd = (): Promise<GoAvailability> =>
+  buildOnce({ name: `etcd ${etcd.version}`, folder, duration: "several minutes" }, (target) =>
+    build(etcd, target),
+  );
+
+/**
+ * Builds the program in the folder `source` of this repository, again if its files have changed. It gets the name of that
+ * folder. `modules` are its dependencies, as PATH@VERSION.
+ */
+export function prepareGoProgram(
+  source: string,
+  modules: readonly string[] = [],
+): Promise<GoAvailability> {
+  const name = basename(source);
+  const files = readdirSync(source).sort();
+  const texts = files.map((file) => readFileSync(join(source, file), "utf8"));
+  const hash = Bun.hash([...modules, ...texts].join("\0")).toString(16);
+  const place = { name, folder: join(cache, `${name}-${hash}`), duration: "up to a minute" };
+  return buildOnce(place, async (target) => {
+    const copy = join(target, "source");
+    cpSync(source, copy, { recursive: true });
+    const go = (...words: string[]): Promise<string> => output(["go", "-C", copy, ...words]);
+    await go("mod", "init", name);
+    if (modules.length > 0) await go("get", ...modules);
+    await go("mod", "tidy");
+    await go("build", "-ldflags", "-s -w", "-o", join(target, name), ".");
+    rmSync(copy, { recursive: true });
+  });
+}
+
+async function buildOnce(
+  { name, folder, duration }: Readonly<Record<"name" | "folder" | "duration", string>>,
+  buildIn: (target: string) => Promise<void>,
+): Promise<GoAvailability> {
+  if (existsSync(folder)) return { kind: "available", folder };
   if (Bun.which("go") === null) return { kind: "unavailable", reason: "Go is not installed" };
-  say(`building etcd ${etcd.version} in ${folder}: several minutes, once`);
+  say(`building ${name} in ${folder}: ${duration}, once`);
   mkdirSync(cache, { recursive: true });
   // Several processes can build at the same time.
   const incomplete = mkdtempSync(`${folder}.`);
   try {
-    await build(etcd, incomplete);
-    if (!isEtcdBuilt()) renameSync(incomplete, folder);
+    await buildIn(incomplete);
+    if (!existsSync(folder)) renameSync(incomplete, folder);
     return { kind: "available", folder };
   } catch (error) {
-    return { kind: "unavailable", reason: `cannot build etcd: ${String(error)}` };
+    return { kind: "unavailable", reason: `cannot build ${name}: ${String(error)}` };
   } finally {
     rmSync(incomplete, { recursive: true, force: true });
   }

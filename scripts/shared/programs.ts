@@ -11,6 +11,12 @@ export const say = (line: string): void => {
   process.stderr.write(`${line}\n`);
 };
 
+/** Ends the script because of its environment, without a stack trace. */
+export function fail(reason: string | Error): never {
+  say(typeof reason === "string" ? reason : reason.message);
+  process.exit(1);
+}
+
 export const start = (words: readonly string[]) =>
   Bun.spawn([...words], { stdin: "ignore", stdout: "pipe", stderr: "pipe" });
 

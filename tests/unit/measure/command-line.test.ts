@@ -34,6 +34,9 @@ test.each([
   ["verify spec --only --list", "--only needs a value"],
   ["measure etcd-perf --turns 0", '--turns must be an integer from 1, not "0"'],
   ["measure etcd-perf --turns 1.5", '--turns must be an integer from 1, not "1.5"'],
+  ["measure bench --loss 1%", '--loss must be a number from 0 to below 100, not "1%"'],
+  ["measure bench --loopback --delay 2", "--loopback excludes --mtu, --delay and --loss"],
+  ["measure network --only (", '--only must be a regular expression, not "("'],
   ["measure etcd-perf --load xs", '--load must be one of s, m, l, xl, not "xs"'],
 ])("`%s` is refused with the usage: %s", (line, reason) => {
   const [program = "", ...words] = line.split(" ");

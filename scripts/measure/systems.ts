@@ -1,0 +1,191 @@
+/** Starts the systems that `bench` and `network` compare, each on three hosts, and runs their load generators on a fourth. */
+import { mkdirSync } from "node:fs";
+import { join } from "node:path";
+import { ensureSecretFile, secretPath } from "../../src/platform/secret-file.ts";
+import { type Load, loadFlags, temporaryFolder, usualBasePort } from "../shared/cluster.ts";
+import { etcdWords } from "../shared/etcd-servers.ts";
+import { etcdVersion, prepareEtcd, prepareGoProgram } from "../shared/go-programs.ts";
+import type { Child, Host, Network } from "../shared/hosts.ts";
+import { outputOf, say } from "../shared/programs.ts";
+
+const serverIds = [1, 2, 3];
+export const clientHostId = 4;
+
+/** The first port of each system. */
+const ports = {
+  boat: usualBasePort,
+  otherBuild: usualBasePort + 50,
+  gateway: usualBasePort + 100,
+  etcd: usualBasePort + 110,
+  etcdPeers: usualBasePort + 120,
+  valkey: usualBasePort + 130,
+} as const;
+
+/** What all load generators report. The latencies are null if no request has succeeded. */
+export type Figures = {
+  readonly ops: number;
+  readonly opsPerSecond: number;
+  readonly p50Ms: number | null;
+  readonly maxMs: number | null;
+  readonly errors: number;
+};
+
+export type Length = ({ readonly seconds: number } | { readonly ops: number }) & {
+  readonly warmupMs?: number;
+  readonly timeoutMs?: number;
+};
+
+/** Starts a load generator. SIGINT ends it early. */
+export type Generator = (load: Load, length: Length) => Child;
+
+export async function figuresOf(generator: Child): Promise<Figures> {
+  const [stdout, stderr] = await Promise.all([generator.stdout.text(), generator.stderr.text()]);
+  await generator.exited;
+  // The exit code is no criterion: a generator also reports if it was interrupted, or if all requests have failed.
+  const report = stdout.split("\n").find((line) => line.includes('"opsPerSecond"'));
+  if (report === undefined) throw new Error(`the load generator has failed: ${stdout}${stderr}`);
+  const { ops, opsPerSecond, p50Ms, maxMs, errors } = JSON.parse(report);
+  return { ops, opsPerSecond, p50Ms, maxMs, errors };
+}
+
+const generatorOf =
+  (network: Network, words: readonly string[]): Generator =>
+  (load, length) =>
+    network
+      .host(clientHostId)
+      .start([
+        ...words,
+        ...loadFlags(load),
+        ...("ops" in length ? ["--ops", `${length.ops}`] : ["--seconds", `${length.seconds}`]),
+        ...["--warmup", `${length.warmupMs ?? 0}ms`, "--timeout", `${length.timeoutMs ?? 5000}ms`],
+      ]);
+
+export const runOn = (host: Host, words: readonly string[]): Promise<string> =>
+  outputOf(host.start(words), words);
+
+/** Reads the output of a server, which would block on a full pipe, and prints its end if the server fails. */
+function startServer(host: Host, words: readonly string[]): Child {
+  const child = host.start(words);
+  void Promise.all([child.stdout.text(), child.stderr.text(), child.exited]).then(([out, err]) => {
+    if (child.signalCode !== "SIGKILL") say(`${words[0]} has ended: ${(out + err).slice(-2000)}`);
+  });
+  return child;
+}
+
+const addressOf = (network: Network, id: number, firstPort: number): string =>
+  `${network.host(id).ip}:${firstPort + id - 1}`;
+
+export type BoatCluster = {
+  readonly nodes: string;
+  readonly secretFile: string;
+  readonly generator: Generator;
+  /** A command of the executable, with the flags that select this cluster. */
+  readonly words: (...command: readonly string[]) => string[];
+  /** Runs such a command on the host of the clients. */
+  readonly run: (...command: readonly string[]) => Promise<string>;
+  readonly folderOf: (id: number) => string;
+  /** Starts a node that joins without a vote. */
+  readonly startLearner: (id: number, host: Host) => Child;
+};
+
+/** Returns when the cluster accepts writes. */
+export async function startBoat(
+  network: Network,
+  options: {
+    readonly program: string;
+    readonly isOtherBuild?: boolean;
+    readonly nodeFlags?: readonly string[];
+  },
+): Promise<BoatCluster> {
+  const { program, isOtherBuild = false, nodeFlags = [] } = options;
+  const firstPort = isOtherBuild ? ports.otherBuild : ports.boat;
+  const folder = temporaryFolder();
+  const secretFile = secretPath(folder);
+  ensureSecretFile(secretFile);
+  const folderOf = (id: number): string => join(folder, `node${id}`);
+  const startNode = (id: number, host: Host, flags: readonly string[]): Child =>
+    startServer(host, [
+      ...[program, "node", "--id", `${id}`, "--listen", `${host.ip}:${firstPort + id - 1}`],
+      ...["--data", folderOf(id), "--secret-file", secretFile, ...nodeFlags, ...flags],
+    ]);
+  const nodes = serverIds.map((id) => addressOf(network, id, firstPort)).join();
+  const peers = serverIds.map((id) => `${id}=${addressOf(network, id, firstPort)}`).join();
+  for (const id of serverIds) startNode(id, network.host(id), ["--peers", peers]);
+  const words = (...command: readonly string[]): string[] => [
+    ...[program, ...command],
+    ...["--nodes", nodes, "--secret-file", secretFile],
+  ];
+  const run = (...command: readonly string[]): Promise<string> =>
+    runOn(network.host(clientHostId), words(...command));
+  await run("client", "put", "ready", "1", "--timeout", "30s");
+  return {
+    ...{ nodes, secretFile, words, run, folderOf },
+    generator: generatorOf(network, words("client", "bench", "--json")),
+    startLearner: (id, host) => startNode(id, host, ["--join", nodes, "--learner"]),
+  };
+}
+
+/** A system that is not part of this repository. Its generator waits until the servers have started. */
+export type Peer =
+  | { readonly kind: "available"; readonly start: (network: Network) => Generator }
+  | { readonly kind: "unavailable"; readonly reason: string };
+
+/** `startServers` returns the flags with which the load generator in Go finds the servers. */
+async function withLoadProgram(
+  startServers: (network: Network) => readonly string[],
+): Promise<Peer> {
+  const source = join(import.meta.dir, "go", "load");
+  const built = await prepareGoProgram(source, [`go.etcd.io/etcd/client/v3@v${etcdVersion}`]);
+  if (built.kind === "unavailable") return built;
+  const program = join(built.folder, "load");
+  return {
+    kind: "available",
+    start: (network) => generatorOf(network, [program, ...startServers(network)]),
+  };
+}
+
+export async function etcdPeer({ isLeaderOnly = false } = {}): Promise<Peer> {
+  const programs = await prepareEtcd();
+  if (programs.kind === "unavailable") return programs;
+  return withLoadProgram((network) => {
+    const members = serverIds.map((id) => ({
+      name: `node${id}`,
+      address: addressOf(network, id, ports.etcd),
+      peerUrl: `http://${addressOf(network, id, ports.etcdPeers)}`,
+    }));
+    for (const [at, member] of members.entries())
+      startServer(network.host(at + 1), etcdWords(programs.folder, member, members));
+    return ["--nodes", members.map(({ address }) => address).join(), `--leader=${isLeaderOnly}`];
+  });
+}
+
+/** A primary and two replicas that sync each write. */
+export async function valkeyPeer(): Promise<Peer> {
+  const program = Bun.which("valkey-server");
+  if (program === null) {
+    const reason = "valkey-server is not on the PATH; install the package valkey-server";
+    return { kind: "unavailable", reason: `${reason} (Debian, conda-forge)` };
+  }
+  return withLoadProgram((network) => {
+    const folder = temporaryFolder();
+    for (const id of serverIds) {
+      const host = network.host(id);
+      mkdirSync(join(folder, `${id}`));
+      startServer(host, [
+        ...[program, "--bind", host.ip, "--port", `${ports.valkey + id - 1}`],
+        ...["--protected-mode", "no", "--dir", join(folder, `${id}`), "--save", ""],
+        ...["--appendonly", "yes", "--appendfsync", "always", "--repl-diskless-sync-delay", "0"],
+        ...(id === 1 ? [] : ["--replicaof", network.host(1).ip, `${ports.valkey}`]),
+      ]);
+    }
+    return ["--system", "valkey", "--nodes", addressOf(network, 1, ports.valkey)];
+  });
+}
+
+/** etcd's client and a gateway to `cluster`, on the same host: between hosts, the gateway requires TLS. */
+export const gatewayPeer = (cluster: BoatCluster): Promise<Peer> =>
+  withLoadProgram((network) => {
+    const address = `127.0.0.1:${ports.gateway}`;
+    startServer(network.host(clientHostId), cluster.words("cluster", "etcd", "--etcd", address));
+    return ["--nodes", address];
+  });
