@@ -1,7 +1,7 @@
 /**
  * A hash table from keys to slab pointers, in arrays of integers. It does not store the keys: they are in the records.
  *
- * The high bits of a key's hash select one of 256 shards. Each shard grows by itself, so no write has to move all keys.
+ * The high bits of a key's hash select one of 256 shards. Each shard grows and shrinks by itself, so no write has to move all keys.
  *
  * BUCKET, two words: the hash of the key (`bucketHash`), and the slab pointer + 1; 0: the bucket is free. Collisions are
  * resolved by linear probing. At least half of the buckets of a shard are free.
@@ -14,6 +14,8 @@ const shardBits = 8;
 const shardOf = (hash: number): number => hash >>> (32 - shardBits);
 /** One free bucket. It is never written, because a shard grows before it gets its first key. */
 const emptyShard = new Int32Array(2);
+/** A smaller shard does not shrink: otherwise, adding and removing a few keys would allocate each time. */
+const shrunkWordsMin = 64;
 
 type HasKey = (record: SlabPointer, key: ByteRange) => boolean;
 
@@ -65,7 +67,8 @@ export class HashIndex {
     if (previous === noRecord) {
       this.#shardSizes[shard]! += 1;
       const old = this.#shards[shard]!;
-      if (4 * this.#shardSizes[shard]! > old.length) this.#shards[shard] = doubled(old);
+      if (4 * this.#shardSizes[shard]! > old.length)
+        this.#shards[shard] = resized(old, 2 * old.length);
     }
     const buckets = this.#shards[shard]!;
     const bucket = bucketWith(buckets, hash, previous);
@@ -88,6 +91,13 @@ export class HashIndex {
       free = next;
     }
     buckets[free + 1] = 0;
+    if (16 * this.#shardSizes[shardOf(hash)]! < buckets.length && buckets.length > shrunkWordsMin)
+      this.#shards[shardOf(hash)] = resized(buckets, buckets.length / 2);
+  }
+
+  /** For tests. */
+  get allocatedBytes(): number {
+    return this.#shards.reduce((sum, { byteLength }) => sum + byteLength, 0);
   }
 }
 
@@ -106,8 +116,8 @@ function bucketWith(buckets: Int32Array, hash: number, record: SlabPointer): num
   return bucket;
 }
 
-function doubled(old: Int32Array): Int32Array {
-  const buckets = new Int32Array(2 * old.length);
+function resized(old: Int32Array, words: number): Int32Array {
+  const buckets = new Int32Array(words);
   for (let from = 0; from < old.length; from += 2) {
     if (recordIn(old, from) === noRecord) continue;
     const to = bucketWith(buckets, old[from]!, noRecord);

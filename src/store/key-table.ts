@@ -4,7 +4,7 @@
  *
  * Every write creates a version that links to the previous one; a deletion creates a version without a value (a tombstone).
  * So the table can be read at each revision from `compactRevision` on. A version that was replaced at or before
- * `compactRevision` is freed; each write frees a few. Its successor keeps a dangling pointer. That is safe, because readers stop at the
+ * `compactRevision` is freed; each write frees a few, and `reclaim` the rest. Its successor keeps a dangling pointer. That is safe, because readers stop at the
  * first version at or below `compactRevision`.
  *
  * If a small version is replaced by one of a similar size, the old one is copied away (`SlabAllocator.append`), and the new one
@@ -25,7 +25,7 @@
  *               `milestoneDistance`; 0: none
  *   56  number  revision of the milestone
  *   64  word    position in `#changes` of the change that wrote this version, modulo 2^32
- *   68          key, value
+ *   68          key, value; or instead of the value its handle in `ExternalValues`
  */
 import { assert } from "../base/assert.ts";
 import {
@@ -43,7 +43,7 @@ import {
   type Revision,
   revision as toRevision,
 } from "../base/ids.ts";
-import { joinWords } from "../base/little-endian.ts";
+import { joinWords, readU48, writeU48 } from "../base/little-endian.ts";
 import {
   type KeyMetadata,
   type KeyVersion,
@@ -101,6 +101,17 @@ export type VersionView = KeyMetadata & {
   readonly valueLength: number | null;
 };
 
+/** Keeps large values outside of the table. A tool that reads a store from files needs no copy of them. */
+export type ExternalValues = {
+  /** Shorter values stay in the table. At least `handleBytes`. */
+  readonly bytesMin: number;
+  /** Returns a handle below 2^48. */
+  add(value: ByteRange): number;
+  read(handle: number, length: number): Uint8Array;
+};
+
+const handleBytes = 6;
+
 /** The revision of an empty store, as in etcd. */
 export const emptyRevision = toRevision(1);
 
@@ -138,6 +149,11 @@ const uint32Range = 2 ** 32;
 const scanKeysMax = 250;
 /** Versions that are freed with each write. More than one, so that a backlog shrinks. */
 const releasesPerWrite = 3;
+/** Versions that one call of `reclaim` frees or moves, in about a millisecond. */
+const releasesPerReclaim = 1000;
+const movedSlabsPerReclaim = 4;
+/** A version with more newer versions than this is not moved, because they are searched for links to it. */
+const newerVersionsMax = 16;
 /** Only records up to this size are overwritten in place. Readers get copies of such small values, so no view is overwritten. */
 const copiedBytesMax = viewBytesMin;
 /** Number of keys whose versions are loaded into the processor's cache together. */
@@ -159,6 +175,8 @@ export class KeyTable {
   contentHash = 0;
   /** Approximate size of the history: the changes after `compactRevision`, with the versions that they replaced. */
   historyBytes = 0;
+  /** Approximate size of the keys that exist now, with their values. It depends only on the contents. */
+  liveBytes = 0;
   limits: StoreLimits;
   /** Called while the changes up to the revision can still be read. It must not change the table. */
   beforeCompaction: ((revision: Revision) => void) | null = null;
@@ -180,6 +198,7 @@ export class KeyTable {
   #scan: VersionScan | null = null;
   /** Compacted versions that are freed after a scan, because the scan needs them. */
   readonly #held = new RowQueue(1);
+  #externalValues: ExternalValues | null = null;
 
   constructor(limits: HistoryLimits = storeLimits, hashSeed?: number) {
     this.#newest = new HashIndex((record, key) => this.#hasKey(record, key), hashSeed);
@@ -209,6 +228,12 @@ export class KeyTable {
   /** For tests. */
   get allocatedBytes(): number {
     return this.#slabs.allocatedBytes;
+  }
+
+  /** Such a table cannot be scanned. */
+  useExternalValues(values: ExternalValues): void {
+    assert(this.#revision === emptyRevision, "the table is empty");
+    this.#externalValues = values;
   }
 
   // Reads
@@ -324,6 +349,8 @@ export class KeyTable {
     });
     this.#writeValue(record, value);
     this.#recordChange(record, historyBytes);
+    const bytes = versionOverheadBytes + key.to - key.from + valueLength;
+    this.liveBytes += isNew ? bytes : bytes - historyBytes;
     if (!isNew) return previousLease;
     const keyText = toBinaryString(key.bytes, key.from, key.to);
     this.#liveKeys.add(keyText);
@@ -340,6 +367,7 @@ export class KeyTable {
     if (newest === noRecord || this.#isTombstone(newest)) return null;
     const previousLease = this.#numberOf(newest, atLease);
     const historyBytes = this.#historyBytesOf(newest) + versionOverheadBytes + key.length;
+    this.liveBytes -= this.#historyBytesOf(newest);
     const record = this.#replaceRecord(newest, tombstone);
     this.#newest.set(hash, { previous: newest, record });
     this.#writeMetadata(record, { revision, created: noRevision, version: 0, lease: noLease });
@@ -395,7 +423,7 @@ export class KeyTable {
 
   // History
 
-  /** Makes the revisions before `revision` unreadable. Their versions are freed with the next writes. */
+  /** Makes the revisions before `revision` unreadable. Their versions are freed by the next writes, or by `reclaim`. */
   compact(revision: Revision): void {
     assert(revision <= this.#revision, "only revisions of the past are compacted");
     if (revision <= this.#compactRevision) return;
@@ -483,7 +511,7 @@ export class KeyTable {
   /** Frees one of the versions that an earlier scan has needed. */
   #releaseHeld(): void {
     const held = this.#held;
-    if (held.begin === (this.#scan?.heldBegin ?? held.end)) return;
+    if (held.begin === this.#releasableHeldEnd) return;
     const version = held.get(held.begin, 0);
     held.dropBefore(held.begin + 1);
     this.#releaseTombstone(this.#keyRange(version));
@@ -498,6 +526,60 @@ export class KeyTable {
     this.#deletedKeys.remove(toBinaryString(key.bytes, key.from, key.to));
     this.#newest.remove(this.#newest.bucketHash(key), newest);
     this.#slabs.free(newest);
+  }
+
+  /** Whether `reclaim` has work to do. */
+  get canReclaim(): boolean {
+    return this.#hasUnreleased || (this.#scan === null && this.#slabs.isFragmented);
+  }
+
+  get #hasUnreleased(): boolean {
+    return this.#nextRelease < this.#firstChange || this.#held.begin < this.#releasableHeldEnd;
+  }
+
+  /** Position in `#held` after the versions that no scan needs any more. */
+  get #releasableHeldEnd(): number {
+    return this.#scan?.heldBegin ?? this.#held.end;
+  }
+
+  /**
+   * Frees some of the memory that no readable revision needs: first compacted versions, then slabs with few records. It
+   * changes nothing that a read returns, but ends the validity of views.
+   */
+  reclaim(): void {
+    for (let count = 0; count < releasesPerReclaim && this.#hasUnreleased; count++)
+      this.#releaseNext();
+    if (this.#hasUnreleased || this.#scan !== null) return;
+    this.#changes.dropBefore(this.#nextRelease);
+    for (let count = 0; count < movedSlabsPerReclaim && this.#slabs.isFragmented; count++)
+      for (const record of this.#slabs.nextRecordsToMove()) this.#move(record);
+  }
+
+  /** Moves a version to another slot, and updates all links to it. No scan runs, and all compacted versions are freed. */
+  #move(record: SlabPointer): void {
+    const key = this.#keyRange(record);
+    const hash = this.#newest.bucketHash(key);
+    const newer: SlabPointer[] = [];
+    for (let at = this.#newest.find(key, hash); at !== record; at = this.#previousOf(at)) {
+      assert(at !== noRecord && this.#isAfterCompaction(at), "a record is a readable version");
+      if (newer.push(at) > newerVersionsMax) return;
+    }
+    const length = this.#recordBytes(key.to - key.from, this.#valueLength(record));
+    const moved = this.#slabs.allocate(length);
+    this.#slabs.copy({ from: record, to: moved, length });
+    if (this.#isAfterCompaction(record))
+      this.#changes.set(this.#changeOf(record), columns.written, moved);
+    const successor = newer.at(-1);
+    if (successor === undefined) this.#newest.set(hash, { previous: record, record: moved });
+    else {
+      this.#setWord(successor, atPrevious, moved + 1);
+      this.#changes.set(this.#changeOf(successor), columns.replaced, moved);
+    }
+    for (const version of newer) {
+      if (this.#wordOf(version, atMilestone) === ((record + 1) | 0))
+        this.#setWord(version, atMilestone, moved + 1);
+    }
+    this.#slabs.free(record);
   }
 
   #existedAtScanStart(record: SlabPointer): boolean {
@@ -515,6 +597,7 @@ export class KeyTable {
   /** Starts to read all versions that can be read now. The table may change until `endScan`. One scan at a time. */
   beginScan(): VersionScan {
     assert(this.#scan === null, "the previous scan has ended");
+    assert(this.#externalValues === null, "the values are in the table");
     this.#scan = {
       compactRevision: this.#compactRevision,
       revision: this.#revision,
@@ -607,6 +690,7 @@ export class KeyTable {
     this.#newest.set(this.#newest.bucketHash(range), { previous: noRecord, record });
     this.#liveKeys.add(key);
     this.#size += 1;
+    this.liveBytes += this.#historyBytesOf(record);
     return true;
   }
 
@@ -616,7 +700,7 @@ export class KeyTable {
   #createRecord(key: ByteRange, valueLength: number): SlabPointer {
     const keyLength = key.to - key.from;
     assert(keyLength <= storeLimits.keyBytesMax, "the key length was checked before");
-    const record = this.#slabs.allocate(recordBytes(keyLength, valueLength));
+    const record = this.#slabs.allocate(this.#recordBytes(keyLength, valueLength));
     const bytes = this.#slabs.bytes[slabIndex(record)]!;
     const begin = byteOffset(record);
     bytes.fill(0, begin, begin + headerBytes);
@@ -633,8 +717,8 @@ export class KeyTable {
    */
   #replaceRecord(newest: SlabPointer, valueLength: number): SlabPointer {
     const keyLength = this.#wordOf(newest, atKeyLength);
-    const oldBytes = recordBytes(keyLength, this.#valueLength(newest));
-    const newBytes = recordBytes(keyLength, valueLength);
+    const oldBytes = this.#recordBytes(keyLength, this.#valueLength(newest));
+    const newBytes = this.#recordBytes(keyLength, valueLength);
     let record = newest;
     let replaced = newest;
     const fits = oldBytes <= copiedBytesMax && sizeClass(oldBytes) === sizeClass(newBytes);
@@ -675,8 +759,27 @@ export class KeyTable {
   #writeValue(record: SlabPointer, value: ByteRange): void {
     const { bytes, to } = this.#keyRange(record);
     const keyHash = this.#wordOf(record, atKeyHash) >>> 0;
-    copyRange(value, bytes, to);
+    const external = this.#externalFor(value.to - value.from);
+    if (external === null) copyRange(value, bytes, to);
+    else writeU48(bytes, to, external.add(value));
     this.#setItemHash(record, hashItem(keyHash, value, this.#revisionOf(record)));
+  }
+
+  #readValue({ bytes, to }: ByteRange, length: number): Uint8Array {
+    const external = this.#externalFor(length);
+    if (external !== null) return external.read(readU48(bytes, to), length);
+    return sliceForReading(bytes, to, to + length);
+  }
+
+  /** Returns null if a value of this length is in its record. */
+  #externalFor(valueLength: number): ExternalValues | null {
+    const external = this.#externalValues;
+    return external !== null && valueLength >= external.bytesMin ? external : null;
+  }
+
+  #recordBytes(keyLength: number, valueLength: number): number {
+    const isExternal = this.#externalFor(valueLength) !== null;
+    return headerBytes + keyLength + (isExternal ? handleBytes : Math.max(0, valueLength));
   }
 
   /** Replaces the share of the key in the content hash. */
@@ -730,8 +833,7 @@ export class KeyTable {
   }
 
   #storedValue(record: SlabPointer): StoredValue {
-    const { bytes, to } = this.#keyRange(record);
-    const value = sliceForReading(bytes, to, to + this.#valueLength(record));
+    const value = this.#readValue(this.#keyRange(record), this.#valueLength(record));
     const { revision, created, version, lease } = this.#metadataOf(record);
     // Here and in `#versionOf`, a spread would be several times as slow.
     return { value, revision, created, version, lease };
@@ -747,10 +849,10 @@ export class KeyTable {
   }
 
   #versionOf(record: SlabPointer): KeyVersion {
-    const { bytes, from, to } = this.#keyRange(record);
-    const key = toBinaryString(bytes, from, to);
+    const range = this.#keyRange(record);
+    const key = toBinaryString(range.bytes, range.from, range.to);
     const valueLength = this.#valueLength(record);
-    const value = valueLength === tombstone ? null : sliceForReading(bytes, to, to + valueLength);
+    const value = valueLength === tombstone ? null : this.#readValue(range, valueLength);
     const { revision, created, version, lease } = this.#metadataOf(record);
     return { key, value, revision, created, version, lease };
   }
@@ -790,9 +892,6 @@ export class KeyTable {
     return true;
   }
 }
-
-const recordBytes = (keyLength: number, valueLength: number): number =>
-  headerBytes + keyLength + Math.max(0, valueLength);
 
 /** The bytes of a key that was passed as a string. */
 const scratchKey = new Uint8Array(storeLimits.keyBytesMax);

@@ -1,6 +1,7 @@
 /**
  * A slab allocator for records of any size. Each slab is a large byte array with slots of one size, so the garbage
  * collector has few objects to scan. Freed slots are reused. Empty slabs are released, except for a reserve.
+ * If many slots are free, the owner of the records moves them out of the emptiest slabs (`nextRecordsToMove`).
  *
  * Records that are freed in about the order of their creation can be appended instead. Such a slab has records of any size,
  * and is reused only as a whole.
@@ -23,6 +24,9 @@ const sharedSlabRecordBytesMax = slabBytes / 8;
 /** Limits the empty slabs that are kept for appended records to 32 MiB. */
 const spareSlabsMax = 512;
 const noSlot = -1;
+/** Records are moved when the freed slots have grown by this share of all slabs, and by at least `freedBytesMin`. */
+const freedShareMax = 1 / 16;
+const freedBytesMin = 4 * slabBytes;
 
 export const slabIndex = (pointer: SlabPointer): number => pointer >>> offsetBits;
 export const byteOffset = (pointer: SlabPointer): number =>
@@ -55,6 +59,12 @@ export class SlabAllocator {
   #appendSlab = -1;
   /** Slabs of appended records that have become empty. They are reused, so appending and freeing create no garbage. */
   readonly #spareSlabs: number[] = [];
+  /** Size of the slots that were freed and not used again. */
+  #freedBytes = 0;
+  /** The part of `#freedBytes` that remained after records were last moved. */
+  #unusableBytes = 0;
+  /** The slabs whose records are moved next, the last one first. */
+  #sparseSlabs: number[] = [];
 
   get allocatedBytes(): number {
     return this.bytes.reduce((sum, { length }) => sum + length, 0);
@@ -71,7 +81,10 @@ export class SlabAllocator {
     if (begin === noSlot) {
       begin = info.unusedOffset;
       info.unusedOffset += slotBytes;
-    } else info.firstFreeSlot = this.words[slab]![begin >> 2]!;
+    } else {
+      info.firstFreeSlot = this.words[slab]![begin >> 2]!;
+      this.#freedBytes -= slotBytes;
+    }
     info.usedSlots += 1;
     if (this.#isFull(slab, info)) partial.pop();
     return (slab << offsetBits) | (begin >> 4);
@@ -118,11 +131,56 @@ export class SlabAllocator {
     if (this.#isFull(slab, info)) partial.push(slab);
     this.words[slab]![byteOffset(pointer) >> 2] = info.firstFreeSlot;
     info.firstFreeSlot = byteOffset(pointer);
+    this.#freedBytes += info.slotBytes;
     // One slab per slot size remains: otherwise, adding and removing a single key could allocate a slab each time.
     if (info.usedSlots === 0 && (partial.length > 1 || info.slotBytes > sharedSlabRecordBytesMax)) {
       partial.splice(partial.indexOf(slab), 1);
+      this.#freedBytes -= info.unusedOffset;
       this.#releaseSlab(slab);
     }
+  }
+
+  /** Whether moving records would release enough slabs. */
+  get isFragmented(): boolean {
+    if (this.#sparseSlabs.length > 0) return true;
+    this.#unusableBytes = Math.min(this.#unusableBytes, this.#freedBytes);
+    const slabsBytes = (this.bytes.length - this.#freeSlabs.length) * slabBytes;
+    const bytesMax = Math.max(freedBytesMin, slabsBytes * freedShareMax);
+    return this.#freedBytes - this.#unusableBytes > bytesMax;
+  }
+
+  /** Returns the records of one of the emptiest slabs. The caller allocates new slots for them, and frees these. */
+  nextRecordsToMove(): readonly SlabPointer[] {
+    if (this.#sparseSlabs.length === 0) this.#findSparseSlabs();
+    const slab = this.#sparseSlabs.pop();
+    this.#unusableBytes = this.#freedBytes;
+    return slab === undefined ? [] : this.#recordsIn(slab);
+  }
+
+  /** Of each slot size, selects as many slabs as fit into the free slots of the others. */
+  #findSparseSlabs(): void {
+    const usedSlots = (slab: number): number => this.#slabInfo[slab]!.usedSlots;
+    const sparse: (readonly number[])[] = [];
+    for (const [slotBytes, partial] of this.#partialSlabs) {
+      // `allocate` takes the last one, which is the fullest now.
+      partial.sort((a, b) => usedSlots(a) - usedSlots(b));
+      const records = partial.reduce((sum, slab) => sum + usedSlots(slab), 0);
+      const slabsNeeded = Math.ceil(records / Math.max(1, Math.floor(slabBytes / slotBytes)));
+      sparse.push(partial.slice(0, partial.length - slabsNeeded));
+    }
+    this.#sparseSlabs = sparse.flat().reverse();
+  }
+
+  #recordsIn(slab: number): readonly SlabPointer[] {
+    const { slotBytes, usedSlots, firstFreeSlot, unusedOffset } = this.#slabInfo[slab]!;
+    // The slab may have been released, and its number used again, since it was selected.
+    if (usedSlots === 0 || slotBytes === anySize) return [];
+    const free = new Set<number>();
+    for (let at = firstFreeSlot; at !== noSlot; at = this.words[slab]![at >> 2]!) free.add(at);
+    const records: SlabPointer[] = [];
+    for (let at = 0; at < unusedOffset; at += slotBytes)
+      if (!free.has(at)) records.push((slab << offsetBits) | (at >> 4));
+    return records;
   }
 
   #onAppendedFreed(slab: number, info: SlabInfo): void {
@@ -170,10 +228,10 @@ export class SlabAllocator {
 }
 
 /**
- * Returns the slot size for a record: one of four sizes between two powers of two. At most a fifth of a slot is unused,
- * and there are few different sizes.
+ * Returns the slot size for a record: one of four sizes between two powers of two, so that a small value often fits the
+ * slot of the previous one. From 512 bytes on there are sixteen, so that at most 6 % of a slot is unused.
  */
 export function sizeClass(bytes: number): number {
-  const step = 1 << Math.max(4, 29 - Math.clz32(bytes));
+  const step = 1 << Math.max(4, (bytes < 512 ? 29 : 27) - Math.clz32(bytes));
   return (bytes + step - 1) & -step;
 }

@@ -220,8 +220,8 @@ export const keyTableMutants: readonly Mutant[] = [
     name: "held-version-freed-during-its-snapshot",
     why: "A snapshot contains freed memory (I17).",
     file: "store/key-table.ts",
-    before: "(this.#scan?.heldBegin ?? held.end)",
-    after: "held.end",
+    before: "this.#scan?.heldBegin ?? this.#held.end",
+    after: "this.#held.end",
   },
   {
     name: "larger-value-written-in-place",

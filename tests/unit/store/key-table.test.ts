@@ -7,8 +7,14 @@ import { revision as toRevision } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import type { KeyVersion } from "../../../src/store/command.ts";
 import { type StoredValue, storeLimits } from "../../../src/store/command.ts";
+import { HashIndex } from "../../../src/store/hash-index.ts";
 import { KeyTable, type VersionScan } from "../../../src/store/key-table.ts";
-import { byteOffset, SlabAllocator, slabIndex } from "../../../src/store/slab-allocator.ts";
+import {
+  byteOffset,
+  noRecord,
+  SlabAllocator,
+  slabIndex,
+} from "../../../src/store/slab-allocator.ts";
 import { readVersions } from "./scan.ts";
 
 const key = (text: string): string => toBinaryString(encodeUtf8(text));
@@ -91,6 +97,7 @@ function applySteps(table: KeyTable, model: Model, steps: readonly Step[]) {
     if (isTaken || step.skipped > 0 || model.entry === 1) {
       // As in the store: not between two changes of the same revision.
       table.limitHistory();
+      if (step.lease === 2) table.reclaim();
       model.entry += 1 + step.skipped;
     }
     const revision = model.entry;
@@ -136,6 +143,8 @@ function changesOf(table: KeyTable, after: number, prefix = ""): string[] {
 function expectEqual(table: KeyTable, model: Model): void {
   const { contents, revision } = model.current;
   expect(table.size).toBe(contents.size);
+  const sizes = [...contents].map(([name, item]) => 64 + name.length + item.value.length);
+  expect(table.liveBytes).toBe(sizes.reduce((sum, bytes) => sum + bytes, 0));
   expect([...table.keysFrom("")]).toEqual([...contents.keys()].sort());
   expect(Number(table.revision)).toBe(revision);
   for (let number = 0; number <= 40; number++) {
@@ -275,7 +284,76 @@ test("one of thousands of versions of a key is found, also while old ones are fr
   }
 });
 
+function reclaimAll(table: KeyTable): void {
+  for (let calls = 0; table.canReclaim; calls++) {
+    expect(calls).toBeLessThan(1000);
+    table.reclaim();
+  }
+}
+
+test("versions that are moved to fuller slabs can be read at all revisions", () => {
+  const table = new KeyTable({ historyChangesMax: 1500, historyBytesMax: 1 << 30 });
+  const random = seededRandom(7);
+  const versions: { name: string; revision: number; isDeletion: boolean }[] = [];
+  const write = (name: string, isDeletion: boolean): void => {
+    const revision = table.revision + 1;
+    if (!isDeletion) put(table, name, value(1000, revision), revision);
+    else if (table.delete(name, toRevision(revision)) === null) return;
+    versions.push({ name, revision, isDeletion });
+    table.limitHistory();
+  };
+  for (let at = 0; at < 6000; at++) write(`k${at}`, false);
+  const progress = table.beginScan();
+  for (let at = 0; at < 6000; at++) if (at % 10 > 0) write(`k${at}`, true);
+  for (let at = 0; at < 600; at++) write(`new${random.below(200)}`, at % 7 === 0);
+  reclaimAll(table);
+  let scanned = 0;
+  while (!table.isScanComplete(progress)) scanned += readVersions(table, progress).length;
+  expect(scanned).toBe(6000);
+  table.endScan();
+  // These fill freed slots, so that they are moved as well.
+  for (let at = 0; at < 50; at++) write(`late${at % 20}`, false);
+  const expected = new KeyTable(table.limits);
+  for (const { name, revision, isDeletion } of versions) {
+    if (isDeletion) expected.delete(name, toRevision(revision));
+    else put(expected, name, value(1000, revision), revision);
+  }
+  reclaimAll(table);
+  expect(table.allocatedBytes).toBeLessThan(1.2 * (table.liveBytes + table.historyBytes));
+  for (const { name, revision } of versions) {
+    const at = toRevision(Math.max(revision, table.compactRevision));
+    if (!Bun.deepEquals(table.peekAt(name, at), expected.peekAt(name, at)))
+      throw new Error(`${name} differs at revision ${at}`);
+  }
+  expect(changesOf(table, table.revision - 700)).toEqual(changesOf(expected, table.revision - 700));
+  table.compact(table.revision);
+  reclaimAll(table);
+  expect(contentsAt(table, table.revision)).toEqual(contentsAt(expected, table.revision));
+});
+
 describe("memory", () => {
+  test("of values of 4 KiB is at most a tenth more than they need, and is released without further writes", () => {
+    const table = new KeyTable();
+    for (let at = 0; at < 1500; at++) put(table, `key-${at}`, value(4096, 1), at + 2);
+    expect(table.allocatedBytes).toBeLessThan(1.1 * 1500 * 4096);
+    for (let at = 0; at < 1500; at++) table.delete(`key-${at}`, toRevision(2000));
+    table.compact(table.revision);
+    reclaimAll(table);
+    expect(table.allocatedBytes).toBeLessThanOrEqual(2 << 16);
+  });
+
+  test("of the hash index shrinks with the number of keys", () => {
+    const index = new HashIndex(() => true);
+    const hashOf = (record: number): number => Math.imul(record, 0x9e3779b1);
+    for (let record = 0; record < 50_000; record++)
+      index.set(hashOf(record), { previous: noRecord, record });
+    const full = index.allocatedBytes;
+    for (let record = 100; record < 50_000; record++) index.remove(hashOf(record), record);
+    expect(index.allocatedBytes).toBeLessThan(full / 10);
+    for (let record = 0; record < 100; record++)
+      expect(index.firstCandidate(hashOf(record))).toBe(record);
+  });
+
   const bytesAfter = (writes: number, write: (table: KeyTable, revision: number) => void) => {
     const table = new KeyTable({ historyChangesMax: 100, historyBytesMax: 1 << 20 });
     for (let revision = 2; revision <= writes + 1; revision++) {
