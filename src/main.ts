@@ -7,6 +7,7 @@ import { rootCommand } from "./cli/commands/root.ts";
 import { formatError, toOperatorError } from "./cli/output/format-error.ts";
 import { noColors } from "./cli/output/output.ts";
 import { runCommandLine } from "./cli/run.ts";
+import { garbageCollector } from "./platform/garbage-collector.ts";
 
 const stderr = 2;
 
@@ -26,6 +27,7 @@ function crash(thrown: unknown): never {
 }
 process.on("uncaughtException", crash);
 process.on("unhandledRejection", crash);
+garbageCollector.start();
 
 const exit = await runCommandLine(rootCommand, {
   argv: process.argv.slice(2),

@@ -1,0 +1,54 @@
+/** When the garbage of the process is collected. */
+import { expect, test } from "bun:test";
+import { GarbageCollector, garbageLimits } from "../../../src/platform/garbage-collector.ts";
+
+const mib = 2 ** 20;
+
+/** A process that has collected once. `fixedBytes` is what no collection frees besides the live objects. */
+function processWith(liveBytes: number, fixedBytes = 60 * mib) {
+  const heap = { nowMs: 0, garbageBytes: 0, collections: -1 };
+  const residentBytes = (): number => liveBytes + fixedBytes + heap.garbageBytes;
+  const collector = new GarbageCollector({
+    now: () => heap.nowMs,
+    residentBytes,
+    collect: () => {
+      Object.assign(heap, {
+        nowMs: heap.nowMs + 10,
+        garbageBytes: 0,
+        collections: heap.collections + 1,
+      });
+      return liveBytes;
+    },
+  });
+  collector.collectIfDue();
+  /** Returns the highest resident size. */
+  const run = (steps: number, { ms, bytes }: { ms: number; bytes: number }): number => {
+    let peak = 0;
+    for (let step = 0; step < steps; step++) {
+      heap.nowMs += ms;
+      heap.garbageBytes += bytes;
+      peak = Math.max(peak, residentBytes());
+      collector.collectIfDue();
+    }
+    return peak;
+  };
+  return { heap, run };
+}
+
+test("the garbage of a large heap stays a small part of it, with few collections", () => {
+  const { heap, run } = processWith(1000 * mib);
+  expect(run(500, { ms: 20, bytes: 2 * mib })).toBeLessThan(1200 * mib);
+  expect(heap.collections).toBeLessThan(12);
+});
+
+test("collections take at most their share of the time", () => {
+  const { heap, run } = processWith(1000 * mib);
+  run(1000, { ms: 1, bytes: 200 * mib });
+  expect(10 * heap.collections).toBeLessThanOrEqual(heap.nowMs * garbageLimits.timeShareMax);
+});
+
+test("an idle process is collected once per interval, also if that frees too little", () => {
+  const { heap, run } = processWith(100 * mib, 500 * mib);
+  run(20, { ms: garbageLimits.intervalMs / 10, bytes: 0 });
+  expect(heap.collections).toBe(2);
+});
