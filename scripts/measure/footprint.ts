@@ -1,9 +1,11 @@
 /** `bun run measure footprint`: runs the parts in footprint/. */
 
 import { writeFileSync } from "node:fs";
+import { usualBasePort } from "../shared/cluster.ts";
 import { integer, parseCommandLine, text, toggle } from "../shared/command-line.ts";
 import { buildExecutable, machine, say, watchLoad } from "../shared/programs.ts";
 import { failoverRow } from "./footprint/failover.ts";
+import { largeStoreRows } from "./footprint/large-store.ts";
 import { type Row, rowsTable } from "./footprint/row.ts";
 import { measureSeries, type Sample, samplesTable } from "./footprint/series.ts";
 import { snapshotRows } from "./footprint/snapshot.ts";
@@ -12,7 +14,7 @@ import { startRows } from "./footprint/start.ts";
 const { flags } = parseCommandLine({
   name: "measure footprint",
   description: `Measures the resources of a node: memory, files, start times, and the gap after a leader fails. The parts are
-start, failover, memory and snapshot. The files have just been written, so they are read from the page cache.
+start, failover, memory, snapshot and large-store. The files have just been written, so they are read from the page cache.
 Exit code 1: a goal is missed.`,
   flags: {
     only: text("PART", "only the parts whose names contain this", ""),
@@ -20,7 +22,9 @@ Exit code 1: a goal is missed.`,
     steps: integer("samples during those writes (default: 20)"),
     entries: integer("length of the log of the part start (default: 1000000)"),
     turns: integer("turns of the parts start and failover (default: 5)"),
-    quick: toggle("200000 puts in 8 steps, 100000 entries, one turn"),
+    megabytes: integer("size of the store of the part large-store (default: 1000)"),
+    "base-port": integer("first port of the part large-store", { default: usualBasePort }),
+    quick: toggle("200000 puts in 8 steps, 100000 entries, one turn, 100 MB"),
     json: text("FILE", "also write the figures to this file"),
   },
 });
@@ -35,6 +39,7 @@ const plan = {
 };
 const entries = flags.entries ?? usual.entries;
 const turns = flags.turns ?? usual.turns;
+const megabytes = flags.megabytes ?? (flags.quick ? 100 : 1000);
 const snapshotKeys = flags.quick ? 500_000 : 1_000_000;
 
 type Part = { readonly name: string; readonly measure: () => Promise<readonly Row[]> };
@@ -53,6 +58,7 @@ const parts: readonly Part[] = [
     },
   },
   { name: "snapshot", measure: () => snapshotRows(snapshotKeys) },
+  { name: "large-store", measure: () => largeStoreRows(megabytes, flags["base-port"]) },
 ];
 
 await buildExecutable();
