@@ -298,19 +298,27 @@ export type SnapshotLoadFailure = {
   readonly reason: SnapshotProblem;
 };
 
-const chunkBytes = 1 << 22;
+const chunkBytes = 1 << 20;
+
+/** Gets the bytes of each section and their offset in the file, before they are loaded. */
+type SectionObserver = (bytes: Uint8Array, offset: number) => void;
+
+/** For a loader that only verifies the frames and checksums of a snapshot. */
+export const skipSections: Restore<true> = () => ({ add: () => "added", finish: () => true });
 
 /** Restores the state from the chunks of a snapshot file. It is returned only if the complete file is valid. */
 export class SnapshotLoader<Content> {
   readonly #decoder = new SnapshotDecoder();
   readonly #restore: Restore<Content>;
+  readonly #onSection: SectionObserver | undefined;
   #sections: SectionLoader<Content> | null = null;
   #header: SnapshotHeader | null = null;
   #id: SnapshotId | null = null;
   #failure: SnapshotLoadFailure | null = null;
 
-  constructor(restore: Restore<Content>) {
+  constructor(restore: Restore<Content>, onSection?: SectionObserver) {
     this.#restore = restore;
+    this.#onSection = onSection;
   }
 
   /** Whether the file has a valid header, but of a later release. */
@@ -349,6 +357,7 @@ export class SnapshotLoader<Content> {
       this.#sections = this.#restore(part.header.level ?? firstLevel);
     } else if (part.kind === "end") this.#id = part.id;
     else {
+      this.#onSection?.(part.block.bytes, part.offset + frameBytes);
       const reason = must(this.#sections, "the header is the first block").add(part.block);
       if (reason !== "added") this.#failure = { kind: "invalid", offset: part.offset, reason };
     }
@@ -359,8 +368,9 @@ export function loadSnapshot<Content>(
   source: ByteSource,
   id: SnapshotId | null,
   restore: Restore<Content>,
+  onSection?: SectionObserver,
 ): LoadedSnapshot<Content> {
-  const loader = new SnapshotLoader(restore);
+  const loader = new SnapshotLoader(restore, onSection);
   for (let at = 0; at < source.size; at += chunkBytes) {
     const bytes = source.read(at, Math.min(chunkBytes, source.size - at));
     if (!loader.push(bytes)) break;

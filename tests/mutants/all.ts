@@ -17,6 +17,7 @@ import { levelMutants } from "./levels.ts";
 import { libraryMutants } from "./library.ts";
 import { lockedCommandMutants } from "./locked-command.ts";
 import { lockMutants } from "./locks.ts";
+import { memoryMutants } from "./memory.ts";
 import type { Mutant } from "./mutant.ts";
 import { protocolMutants } from "./protocol.ts";
 import { raftElectionMutants } from "./raft-elections.ts";
@@ -54,6 +55,7 @@ export const mutants: readonly Mutant[] = [
   ...channelMutants,
   ...storeMutants,
   ...keyTableMutants,
+  ...memoryMutants,
   ...keyCallMutants,
   ...leaseMutants,
   ...levelMutants,

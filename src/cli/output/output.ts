@@ -40,7 +40,7 @@ export type CommandResult = {
 export const formatResult = (result: CommandResult, format: Format): string =>
   format === "text" ? result.text() : formatData(result.json(), format);
 
-const formatData = (data: unknown, format: "json" | "sexpr"): string =>
+export const formatData = (data: unknown, format: "json" | "sexpr"): string =>
   format === "json" ? JSON.stringify(data) : formatSexp(jsonToSexp(data));
 
 /**

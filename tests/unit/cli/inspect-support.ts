@@ -96,7 +96,7 @@ export class LogWriter {
   snapshot(): this {
     const index = logIndex(this.commit);
     const node = nodeId(this.node);
-    const replay = new Replay();
+    const replay = new Replay(null, 2, "memory");
     for (const entry of this.#entries.slice(0, index)) replay.apply(entry);
     const { term: lastTerm, time } = replay;
     const last = { index, term: lastTerm };

@@ -295,24 +295,27 @@ export type ListResult = {
 
 export async function printList(
   { context: { output, messages } }: OperationScope,
-  { items, hasMore, prefix, revision, ageMs, truncatedBy }: ListResult,
+  list: ListResult,
 ): Promise<void> {
+  const { items, hasMore, truncatedBy } = list;
   await output.print({
     text: () => items.map((item) => formatItem(item, output.colors)).join("\n"),
-    json: () => ({
-      ok: true,
-      prefix: keyJson(prefix),
-      revision: revision ?? undefined,
-      items: items.map(itemJson),
-      more: hasMore,
-      maxAgeMs: ageMs,
-    }),
+    json: () => listJson(list),
   });
   if (output.format !== "text" || !hasMore || !messages.isTerminal) return;
   const hint =
     truncatedBy === "by-limit" ? "raise the limit" : 'continue with (list (after "KEY"))';
   await messages.printLine(`there are more keys; ${hint}`);
 }
+
+export const listJson = ({ items, hasMore, prefix, revision, ageMs }: ListResult) => ({
+  ok: true,
+  prefix: keyJson(prefix),
+  revision: revision ?? undefined,
+  items: items.map(itemJson),
+  more: hasMore,
+  maxAgeMs: ageMs,
+});
 
 /** Prints revision and value of each version, the newest first. */
 export async function printHistory(

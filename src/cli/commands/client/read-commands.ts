@@ -10,7 +10,6 @@ import type { ReadConsistency } from "../../../client/request.ts";
 import * as pages from "../../../platform/pages.ts";
 import {
   getOperation,
-  type KeyVersion,
   type ListOperation,
   listAllKeys,
   type Operation,
@@ -30,6 +29,7 @@ import {
 import { pickExclusive } from "../../args/parse-args.ts";
 import { type CommandInput, command } from "../../command.ts";
 import { clientArgs, type OperationScope, withConnection } from "./context.ts";
+import { ListPrinter } from "./list-printer.ts";
 import { type ListResult, printHistory, printList } from "./print-results.ts";
 import { isRevisionUnavailable } from "./request-errors.ts";
 import { executeExpecting, runOperation } from "./run-operation.ts";
@@ -197,10 +197,10 @@ const isLevelTooLow = (error: unknown): boolean =>
 /** Number of attempts to read a complete list at one revision for JSON. */
 const attemptsMax = 3;
 
-/** Text is printed page by page. JSON is printed when the list is complete. */
 async function listAll(scope: OperationScope, listing: ListRequest): Promise<void> {
   const common = { prefix: listing.operation.prefix, truncatedBy: "by-limit" } as const;
-  if (scope.context.output.format === "text") {
+  const { output } = scope.context;
+  if (output.format === "text") {
     let keysRead = 0;
     for await (const page of readPages(scope, listing)) {
       keysRead += page.items.length;
@@ -210,24 +210,15 @@ async function listAll(scope: OperationScope, listing: ListRequest): Promise<voi
     return;
   }
   for (let attempt = 1; ; attempt++) {
+    const printer = new ListPrinter(output, output.format);
     try {
-      return await printList(scope, { ...(await readList(scope, listing)), ...common });
+      for await (const page of readPages(scope, listing)) await printer.add({ ...page, ...common });
+      return await printer.end();
     } catch (error) {
-      if (attempt === attemptsMax || !isRevisionUnavailable(error)) throw error;
+      if (printer.hasPrinted || attempt === attemptsMax || !isRevisionUnavailable(error))
+        throw error;
     }
   }
-}
-
-async function readList(scope: OperationScope, listing: ListRequest): Promise<ListPage> {
-  const items: KeyVersion[] = [];
-  let list: ListPage = { items, hasMore: false, revision: null, ageMs: undefined };
-  for await (const page of readPages(scope, listing)) {
-    for (const item of page.items) items.push(item);
-    const isAgeUnknown = list.ageMs === null || page.ageMs === null;
-    const ageMs = page.ageMs === undefined ? undefined : Math.max(list.ageMs ?? 0, page.ageMs ?? 0);
-    list = { ...page, items, ageMs: isAgeUnknown ? null : ageMs };
-  }
-  return list;
 }
 
 async function printCount(

@@ -37,6 +37,7 @@ import {
   startReplay,
   type UnreadablePart,
   unfinishedWriteText,
+  type ValueLocation,
 } from "./log-reader.ts";
 
 /** A record must match all conditions that are not null. */
@@ -108,8 +109,8 @@ class RecordPrinter {
     this.#options = options;
   }
 
-  startLog(scan: LogScan): void {
-    if (this.#options.key !== null) this.#tracker = new EntryTracker(startReplay(scan));
+  startLog(scan: LogScan, location: ValueLocation = "files"): void {
+    if (this.#options.key !== null) this.#tracker = new EntryTracker(startReplay(scan, location));
   }
 
   async add(record: LogRecord): Promise<void> {
@@ -217,7 +218,8 @@ export async function followLog(
   const follower = new LogFollower(log.path, log.active, reader);
   const showsFileNames = log.files.length > 1;
   const printer = new RecordPrinter(context.output, { ...options, showsFileNames });
-  printer.startLog(scan);
+  // The node removes files while the log is followed.
+  printer.startLog(scan, "memory");
   let records = readRecords(scan, reader);
   try {
     const signal = await pollUntilSignal(pollMs, async (isInterrupted) => {

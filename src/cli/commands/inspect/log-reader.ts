@@ -18,6 +18,8 @@ import {
   type Term,
 } from "../../../base/ids.ts";
 import { latestLevel } from "../../../machine/feature-level.ts";
+import type { Restore } from "../../../machine/state-machine.ts";
+import { entryBytes } from "../../../protocol/entry.ts";
 import type { Entry, EntryId, SnapshotId } from "../../../raft/types.ts";
 import {
   describeProblem,
@@ -25,6 +27,7 @@ import {
   unreadableJournalError,
 } from "../../../storage/errors.ts";
 import { snapshotName } from "../../../storage/file-names.ts";
+import { frameBytes } from "../../../storage/record.ts";
 import {
   type ByteSource,
   type LocatedRecord,
@@ -46,7 +49,7 @@ import {
 } from "../../../storage/snapshot.ts";
 import type { Reply, StoreCommand } from "../../../store/command.ts";
 import { decodeCommand } from "../../../store/encoding.ts";
-import { restoreStore } from "../../../store/snapshot-sections.ts";
+import { StoreDeserializer } from "../../../store/snapshot-sections.ts";
 import { applyCommand, createStore, type Store, setLevel } from "../../../store/store.ts";
 import { convertStore } from "../../../upgrade/convert-store.ts";
 import { type DataFormat, detectFormat, formatOfCommands } from "../../../upgrade/detect-format.ts";
@@ -62,6 +65,7 @@ import {
   type Format1Store,
 } from "../../../upgrade/format1-store.ts";
 import { escapeControl } from "../../output/format-values.ts";
+import { FileValues } from "./file-values.ts";
 import {
   closedLogFile,
   folderFiles,
@@ -153,6 +157,7 @@ export const unfinishedWriteText = ({ file, offset, bytes }: UnreadablePart): st
 /** A record with its file, its offset and the entries that it replaces. */
 export type LogRecord = {
   readonly path: string;
+  readonly source: ByteSource;
   readonly located: LocatedRecord;
   /** These entries were replaced by the entry with the index `from`. */
   readonly replaces: { readonly from: LogIndex; readonly to: LogIndex } | null;
@@ -189,22 +194,22 @@ export class LogReader {
         this.end = next.value;
         return;
       }
-      yield this.#addReplaced(file.path, next.value);
+      yield this.#addReplaced(file, next.value);
     }
   }
 
-  #addReplaced(path: string, located: LocatedRecord): LogRecord {
+  #addReplaced({ path, source }: LogFile, located: LocatedRecord): LogRecord {
     const { record } = located;
     if (record.kind === "header") this.#lastIndex = record.previous.index;
     if (record.kind === "snapshot" && record.log === "discarded") {
       this.#lastIndex = record.id.last.index;
     }
-    if (record.kind !== "entry") return { path, located, replaces: null };
+    if (record.kind !== "entry") return { path, source, located, replaces: null };
     const { index } = record.entry;
     const last = this.#lastIndex;
     const replaces = last !== null && index <= last ? { from: index, to: last } : null;
     this.#lastIndex = index;
-    return { path, located, replaces };
+    return { path, source, located, replaces };
   }
 }
 
@@ -277,13 +282,13 @@ export class EntryTracker {
     const first = this.#pending[0]?.entry.index ?? commit + 1;
     const committed = this.#pending.splice(0, Math.max(0, commit - first + 1));
     return committed.map((logged) => {
-      const reply = this.#replayEntry(logged.entry);
+      const reply = this.#replayEntry(logged);
       return { ...logged, outcome: { kind: "committed", reply } };
     });
   }
 
-  #replayEntry(entry: Entry): Reply | null {
-    const result = this.replay?.apply(entry);
+  #replayEntry({ entry, record }: Omit<LoggedEntry, "outcome">): Reply | null {
+    const result = this.replay?.apply(entry, record);
     if (result?.kind === "gap" || result?.kind === "unreadable") this.replay = null;
     return result?.kind === "replied" ? result.reply : null;
   }
@@ -307,20 +312,48 @@ type ReplayResult =
   /** The command cannot be decoded, so the state of the store is unknown from here. */
   | { readonly kind: "unreadable" };
 
-export type StartSnapshot = Extract<LoadedSnapshot<Store>, { kind: "loaded" }> | Format1Snapshot;
+/** `values`: where the store keeps its values; null: in memory. */
+type LoadedStore = Extract<LoadedSnapshot<Store>, { kind: "loaded" }> & {
+  readonly values: FileValues | null;
+};
+
+export type StartSnapshot = LoadedStore | Format1Snapshot;
+
+/** "memory" is for a store that is used longer than its files exist. */
+export type ValueLocation = "files" | "memory";
+
+const valuesIn = (location: ValueLocation): FileValues | null =>
+  location === "files" ? new FileValues() : null;
+
+function createStoreWith(values: FileValues | null): Store {
+  const store = createStore();
+  if (values !== null) store.keys.useExternalValues(values);
+  return store;
+}
 
 /** `id` null accepts any snapshot. */
-export const loadAnySnapshot = (
+export function loadAnySnapshot(
   source: ByteSource,
   id: SnapshotId | null,
-): StartSnapshot | SnapshotLoadFailure =>
-  isFormat1Snapshot(source)
-    ? loadFormat1Snapshot(source, id)
-    : loadSnapshot(source, id, restoreStore);
+  location: ValueLocation = "files",
+): StartSnapshot | SnapshotLoadFailure {
+  if (isFormat1Snapshot(source)) return loadFormat1Snapshot(source, id);
+  const values = valuesIn(location);
+  const restore: Restore<Store> = (level) => {
+    const store = createStoreWith(values);
+    setLevel(store, level);
+    return new StoreDeserializer(store);
+  };
+  const loaded = loadSnapshot(source, id, restore, (bytes, offset) =>
+    values?.setOrigin(source, offset, bytes),
+  );
+  return loaded.kind === "loaded" ? { ...loaded, values } : loaded;
+}
 
 /** Applies the entries of a log to a store, with the same code as a node. */
 export class Replay {
   readonly #store: Store;
+  readonly #values: FileValues | null;
   /** null: the log has the current format. */
   readonly #format1Store: Format1Store | null;
   applied: LogIndex = noIndex;
@@ -328,8 +361,14 @@ export class Replay {
   time = millis(0);
 
   /** null: start with an empty store of `format`. */
-  constructor(snapshot: StartSnapshot | null = null, format: DataFormat = 2) {
-    this.#store = snapshot !== null && "content" in snapshot ? snapshot.content : createStore();
+  constructor(
+    snapshot: StartSnapshot | null = null,
+    format: DataFormat = 2,
+    location: ValueLocation = "files",
+  ) {
+    const loaded = snapshot !== null && "content" in snapshot ? snapshot : null;
+    this.#values = loaded === null ? valuesIn(location) : loaded.values;
+    this.#store = loaded?.content ?? createStoreWith(this.#values);
     if (snapshot === null) this.#format1Store = format === 1 ? createFormat1Store() : null;
     else this.#format1Store = "format1Store" in snapshot ? snapshot.format1Store : null;
     if (snapshot === null) return;
@@ -344,7 +383,8 @@ export class Replay {
     return old === null ? this.#store : convertStore(old, { index: this.applied, time: this.time });
   }
 
-  apply(entry: Entry): ReplayResult {
+  /** `record` is the one that contains the entry. */
+  apply(entry: Entry, record?: LogRecord): ReplayResult {
     if (entry.index <= this.applied) return { kind: "unchanged" };
     if (entry.index !== indexAfter(this.applied)) return { kind: "gap" };
     this.applied = entry.index;
@@ -355,6 +395,10 @@ export class Replay {
         const old = this.#format1Store;
         const command = decodeCommandOf(old === null ? 2 : 1, entry.body);
         if (command === null) return { kind: "unreadable" };
+        if (record !== undefined) {
+          const entryEnd = record.located.offset + frameBytes + entryBytes(entry);
+          this.#values?.setOrigin(record.source, entryEnd - entry.body.length, entry.body);
+        }
         const reply =
           old === null
             ? applyCommand(this.#store, entry, command)
@@ -375,16 +419,19 @@ export class Replay {
 }
 
 /** The store before the first entry of the log. null: it is not available. */
-export function startReplay(scan: LogScan): Replay | null {
-  if (scan.indexBefore === 0) return new Replay(null, scan.format);
-  const snapshot = loadMatchingSnapshot(scan);
+export function startReplay(scan: LogScan, location: ValueLocation = "files"): Replay | null {
+  if (scan.indexBefore === 0) return new Replay(null, scan.format, location);
+  const snapshot = loadMatchingSnapshot(scan, location);
   return snapshot === null ? null : new Replay(snapshot);
 }
 
 /** The snapshot to which the log refers. null: there is none, or it is missing or damaged. */
-export function loadMatchingSnapshot(scan: LogScan): StartSnapshot | null {
+export function loadMatchingSnapshot(
+  scan: LogScan,
+  location: ValueLocation = "files",
+): StartSnapshot | null {
   const expected = expectedSnapshot(scan);
-  const loaded = expected === null ? null : loadExpectedSnapshot(expected);
+  const loaded = expected === null ? null : loadExpectedSnapshot(expected, location);
   return loaded?.kind === "loaded" ? loaded : null;
 }
 
@@ -398,10 +445,10 @@ export function expectedSnapshot({ log, result }: LogScan): ExpectedSnapshot | n
   return { id, path: join(dirname(log.path), snapshotName(node, id.last.index)) };
 }
 
-export function loadExpectedSnapshot({
-  id,
-  path,
-}: ExpectedSnapshot): StartSnapshot | SnapshotLoadFailure {
+export function loadExpectedSnapshot(
+  { id, path }: ExpectedSnapshot,
+  location: ValueLocation = "files",
+): StartSnapshot | SnapshotLoadFailure {
   if (statOrNull(path) === null) return { kind: "invalid", offset: 0, reason: "missing" };
-  return loadAnySnapshot(closedLogFile(path).source, id);
+  return loadAnySnapshot(closedLogFile(path).source, id, location);
 }

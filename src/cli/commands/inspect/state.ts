@@ -49,9 +49,9 @@ function replayUntil(scan: LogScan, index: number): Replay {
   if (!canUseSnapshot && scan.indexBefore > 0)
     throw missingStartError(path, snapshot?.header.last.index ?? scan.indexBefore + 1);
   const replay = new Replay(canUseSnapshot ? snapshot : null, scan.format);
-  for (const { entry } of finalEntries(scan)) {
+  for (const { entry, record } of finalEntries(scan)) {
     if (replay.applied >= index) break;
-    const { kind } = replay.apply(entry);
+    const { kind } = replay.apply(entry, record);
     if (kind === "gap") throw missingStartError(path, entry.index);
     if (kind === "unreadable") throw unreadableCommandError(path, entry.index);
   }
@@ -98,9 +98,10 @@ function* sectionsOf(
 }
 
 function* keyItems(store: Store, selected: string | null): Generator<object> {
-  for (const [key, { revision, value }] of store.keys) {
-    if (selected !== null && key !== selected) continue;
-    yield { key: keyJson(key), revision, value: bytesJson(value) };
+  for (const key of selected === null ? store.keys.keysFrom("") : [selected]) {
+    const stored = store.keys.peek(key);
+    if (stored === undefined) continue;
+    yield { key: keyJson(key), revision: stored.revision, value: bytesJson(stored.value) };
   }
 }
 

@@ -16,9 +16,9 @@ import {
   EntryTracker,
   type LogScan,
   loadMatchingSnapshot,
+  Replay,
   readRecords,
   scanLog,
-  startReplay,
   unfinishedWriteText,
 } from "./log-reader.ts";
 
@@ -38,7 +38,9 @@ export async function summarizeLogs(
     if (first === null || state === null) continue;
     const snapshot = loadMatchingSnapshot(scan);
     if (snapshot !== null) state.setSnapshotConfiguration(snapshot.header);
-    const summary = { scan, first, state, statistics: countRecords(scan) };
+    const replay =
+      scan.indexBefore === 0 ? new Replay(null, scan.format) : snapshot && new Replay(snapshot);
+    const summary = { scan, first, state, statistics: countRecords(scan, replay) };
     await context.output.print({
       text: () => summaryText(summary),
       json: () => summaryJson(summary),
@@ -59,8 +61,8 @@ type Summary = {
 
 type LogStatistics = ReturnType<typeof countRecords>;
 
-function countRecords(scan: LogScan) {
-  const tracker = new EntryTracker(startReplay(scan));
+function countRecords(scan: LogScan, start: Replay | null) {
+  const tracker = new EntryTracker(start);
   const kinds = new Map<JournalRecord["kind"], { count: number; bytes: number }>();
   const entries = new Map<Term, number>();
   const votes = new Map<Term, NodeId | null>();

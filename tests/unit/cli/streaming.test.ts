@@ -1,0 +1,74 @@
+/** `ls --json` and `inspect` do not hold the values of a store in memory. */
+import { expect, spyOn, test } from "bun:test";
+import { formatSexp } from "../../../src/base/sexpr.ts";
+import { heldLengthMax } from "../../../src/cli/commands/client/list-printer.ts";
+import { FileValues } from "../../../src/cli/commands/inspect/file-values.ts";
+import { openLogs } from "../../../src/cli/commands/inspect/log-files.ts";
+import {
+  finalEntries,
+  scanLog,
+  startReplay,
+} from "../../../src/cli/commands/inspect/log-reader.ts";
+import { jsonToSexp } from "../../../src/cli/output/format-values.ts";
+import { client, FakeCluster } from "./client-support.ts";
+import { cas, Folder, jsonOf, LogWriter, put, register, smallSegments } from "./inspect-support.ts";
+
+test("the pages of a list are printed as one object", async () => {
+  const cluster = new FakeCluster();
+  const prefix = '(items"items":[';
+  for (let at = 0; at < 2100; at++) cluster.write(`${prefix}${at}`, "v");
+  const list = JSON.parse((await client(["ls", prefix, "--json"], { cluster })).stdout);
+  expect([list.prefix, list.items.length, list.more]).toEqual([prefix, 2100, false]);
+  const { stdout } = await client(["ls", prefix, "--sexpr"], { cluster });
+  expect(stdout).toBe(`${formatSexp(jsonToSexp(list))}\n`);
+});
+
+test("a long list is printed before its last page is read, and only once if that page fails", async () => {
+  const cluster = new FakeCluster();
+  const value = "v".repeat(1 << 20);
+  for (let at = 0; at < heldLengthMax / value.length + 4; at++) cluster.write(`k${at + 10}`, value);
+  const submit = cluster.submit.bind(cluster);
+  cluster.submit = (request, done) => {
+    if (request.operation.kind === "list" && request.operation.after >= "k20") {
+      cluster.write("other", "v");
+      cluster.store.keys.compact(cluster.store.keys.revision);
+    }
+    submit(request, done);
+  };
+  const { stdout, error } = await client(["ls", "--values", "--json"], { cluster });
+  expect([stdout.split('"key":"k10"').length - 1, error["code"]]).toEqual([
+    1,
+    "revision-unavailable",
+  ]);
+});
+
+test.each(["log", "snapshot"])(
+  "inspect leaves the values in the %s, and reads them when it needs them",
+  async (kind) => {
+    const textOf = (at: number): string => `${at}`.padEnd(10_000, "-");
+    const log = new LogWriter(1, smallSegments).enterTerm(1).write([register]);
+    for (let at = 0; at < 50; at++) log.write([put(`k${at}`, textOf(at))]).commit = log.last;
+    log.write(["leader"]);
+    if (kind === "snapshot") log.snapshot();
+    log.write([cas("k7", textOf(7), textOf(70)), cas("k8", textOf(9), "wrong")]);
+    using folder = Folder.of(log);
+    const [{ keys }] = await jsonOf(folder, "data/node1.log", "--at", `${log.last}`);
+    expect(Object.fromEntries(keys.map(({ key, value }: never) => [key, value]))).toEqual(
+      Object.fromEntries(
+        Array.from({ length: 50 }, (_, at) => [`k${at}`, textOf(at === 7 ? 70 : at)]),
+      ),
+    );
+
+    using add = spyOn(FileValues.prototype, "add");
+    const [files] = openLogs([folder.file("node1.log")], "log");
+    const scan = scanLog(files!);
+    expect(scan.indexBefore > 0).toBe(kind === "snapshot");
+    const replay = startReplay(scan)!;
+    for (const { entry, record } of finalEntries(scan)) replay.apply(entry, record);
+    expect(replay.store.keys.allocatedBytes).toBeLessThan((50 * 10_000) / 2);
+    // Each value was found in a file, so none was copied.
+    const values = add.mock.contexts[0] as FileValues;
+    expect(values.copiedBytes).toBe(0);
+    files!.close();
+  },
+);
