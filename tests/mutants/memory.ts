@@ -38,6 +38,13 @@ export const memoryMutants: readonly Mutant[] = [
     after: "buckets",
   },
   {
+    name: "snapshot-ignores-write-rate",
+    why: "Under a heavy load, a snapshot takes so long that the versions held for it double the memory.",
+    file: "replica/snapshots/manager.ts",
+    before: "this.#writer.advance(now, this.#dueSnapshotBytes)",
+    after: "this.#writer.advance(now)",
+  },
+  {
     name: "garbage-collected-only-by-time",
     why: "Garbage doubles the memory of a large store.",
     file: "platform/garbage-collector.ts",

@@ -39,6 +39,7 @@ import {
   type SnapshotFile,
   type SnapshotSettings,
   snapshotFile,
+  snapshotLimits,
   TemporaryFile,
 } from "./snapshot-file.ts";
 import { SnapshotWriter } from "./writer.ts";
@@ -306,7 +307,7 @@ export class SnapshotManager {
     // A discarded file can have the name of the next snapshot, so it must be removed first.
     if (this.#writer === null && this.#discarded.length === 0 && this.isSnapshotDue())
       this.#startWriter(now);
-    if (this.#writer !== null) effects.push(...this.#writer.advance(now));
+    if (this.#writer !== null) effects.push(...this.#writer.advance(now, this.#dueSnapshotBytes));
     if (this.#incoming !== null) effects.push(...this.#incoming.file.drainDiskEffects());
     if (this.#isCleanupDue || now >= this.#cleanupAt) effects.push(...this.#collectGarbage(now));
     return effects;
@@ -331,6 +332,13 @@ export class SnapshotManager {
     const before = isRequested ? 0 : (this.#currentFile?.id.bytes ?? 0);
     if (before > settings.everyBytes && bytes < before) return false;
     return memberIds(state.membership.configurationAt(applier.applied)).length > 0;
+  }
+
+  /** A little of the journal is free, so that a small snapshot is never written in large slices. */
+  get #dueSnapshotBytes(): number {
+    const { journal, settings } = this.#options;
+    const bytes = journal.bytesWritten - this.#journalBytesAtSnapshot - settings.everyBytes / 8;
+    return bytes * snapshotLimits.bytesPerJournalByte;
   }
 
   #startWriter(now: Millis): void {

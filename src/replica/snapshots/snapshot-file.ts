@@ -53,6 +53,12 @@ export const defaultSnapshotSettings: SnapshotSettings = {
 export const snapshotLimits = {
   /** Interval between the slices of a snapshot that is written. */
   sliceMs: 2,
+  /**
+   * While a snapshot is written, the server keeps the new log entries and the versions that they replace. So under a heavy load, slices
+   * grow up to `sliceBytesMax`, until the snapshot is written this many times as fast as the journal.
+   */
+  bytesPerJournalByte: 8,
+  sliceBytesMax: 1 << 22,
   /** A file is synced after this many bytes, because a sync of the journal can wait for it on the same disk. */
   syncBytes: 1 << 20,
   /** Maximum interval between retries of a chunk. */

@@ -27,6 +27,7 @@ export class SnapshotWriter {
   readonly #sliceBytes: number;
   #nextSliceAt: Millis;
   #slices = 0;
+  #bytes = 0;
 
   constructor(options: {
     me: NodeId;
@@ -58,10 +59,12 @@ export class SnapshotWriter {
     return this.file.state === "open" && this.file.canAppend() ? this.#nextSliceAt : noDeadline;
   }
 
-  advance(now: Millis): readonly DiskEffect[] {
+  /** `dueBytes`: how much should be written by now. If the file is shorter, the slice is larger. */
+  advance(now: Millis, dueBytes = 0): readonly DiskEffect[] {
     if (now >= this.nextDeadline()) {
       this.#nextSliceAt = addMs(now, snapshotLimits.sliceMs);
-      this.#writeSlice();
+      const missingBytes = Math.min(dueBytes - this.#bytes, snapshotLimits.sliceBytesMax);
+      this.#writeSlice(Math.max(this.#sliceBytes, missingBytes));
     }
     return this.file.drainDiskEffects();
   }
@@ -78,15 +81,16 @@ export class SnapshotWriter {
     this.file.discard();
   }
 
-  #writeSlice(): void {
+  #writeSlice(bytesMin: number): void {
     const { file } = this;
     const encoder = this.#encoder;
     this.#slices += 1;
-    let bytes = 0;
-    while (bytes < this.#sliceBytes) {
+    let end = this.#bytes + bytesMin;
+    while (this.#bytes < end) {
       const block = this.#sections.next();
-      bytes += (block === null ? encoder.end() : encoder.section(block)).length;
-      if (block?.bytes.length === 0) break;
+      this.#bytes += (block === null ? encoder.end() : encoder.section(block)).length;
+      // An empty block has taken the time of a usual slice.
+      if (block?.bytes.length === 0) end -= this.#sliceBytes;
       if (block !== null) continue;
       file.append(encoder.drain());
       return file.finish();

@@ -253,6 +253,15 @@ describe("taking a snapshot", () => {
     expect(slices()).toBe(2);
   });
 
+  test("writes larger slices while the journal grows fast", () => {
+    const server = writingSlices(1000);
+    const { bytesPerJournalByte, sliceMs } = snapshotLimits;
+    server.journal.bytesWritten +=
+      defaultSnapshotSettings.everyBytes / 8 + 3000 / bytesPerJournalByte;
+    server.turn(sliceMs);
+    expect(Math.floor(server.disk.size(server.disk.list()[0]!) / 1000)).toBe(3);
+  });
+
   test("ends a slice when the scan of the store has found no versions in its time", () => {
     const server = new Server().applyUpTo(10);
     let scans = 0;
