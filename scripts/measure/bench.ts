@@ -156,7 +156,7 @@ async function startSystems(): Promise<readonly [System, ...System[]]> {
   const others: System[] = [];
   if (!flags["no-peers"]) others.push(...startPeer(await etcdPeer(), { name: "etcd" }));
   if (!flags["no-peers"] && !flags["etcd-api"]) {
-    // A single client of Valkey would measure the timer after which the replicas acknowledge.
+    // A single client of Valkey would measure a timer (go/load/valkey.go).
     const canRun = ({ mix, clients }: NamedLoad): boolean => mix === "put" && clients > 1;
     others.push(...startPeer(await valkeyPeer(), { name: "Valkey", canRun }));
   }

@@ -6,11 +6,31 @@ import (
 	"bufio"
 	"errors"
 	"fmt"
+	"io"
 	"log"
 	"net"
 	"strconv"
+	"sync/atomic"
 	"time"
 )
+
+var valkeyPuts atomic.Int64
+
+// A replica reports a sync when the next write waits for it, or else once a second. If all clients wait at the same time, they
+// would measure that timer. So when no put has completed for a while, another connection writes. Its puts are not counted.
+func preventStalls() {
+	socket, err := net.DialTimeout("tcp", *nodes, *timeout)
+	if err != nil {
+		log.Fatal(err)
+	}
+	go io.Copy(io.Discard, socket)
+	request := appendCommand(appendCommand(nil, "SET", "ready", ""), "WAITAOF", "1", "1", "1")
+	for range time.Tick(20 * time.Millisecond) {
+		if valkeyPuts.Swap(0) == 0 {
+			socket.Write(request)
+		}
+	}
+}
 
 type valkeyConnection struct {
 	socket  net.Conn
@@ -63,6 +83,7 @@ func (c *valkeyConnection) set(key, value string, replicas int) error {
 // After an error, the replies no longer match the requests, so the client continues on a new connection.
 func (c *valkeyConnection) put(key, value string) error {
 	err := c.set(key, value, 1)
+	valkeyPuts.Add(1)
 	if err != nil {
 		c.socket.Close()
 		socket, dialError := net.DialTimeout("tcp", *nodes, *timeout)
