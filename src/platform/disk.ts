@@ -38,7 +38,7 @@ import {
   syncSucceeded,
 } from "../storage/disk.ts";
 import type { ByteSource } from "../storage/record-reader.ts";
-import { flushDrive } from "./libc.ts";
+import { type DriveFlush, systemDriveFlush } from "./drive-flush.ts";
 
 const fileMode = 0o600;
 /** Windows cannot open folders; NTFS journals file names itself. */
@@ -49,6 +49,7 @@ export class FileDisk implements Disk {
   readonly #onSynced: (synced: SyncCompleted) => void;
   readonly #appendDescriptors = new Map<string, number>();
   readonly #fsyncPolicy: FsyncPolicy;
+  readonly #driveFlush: DriveFlush | null;
   /** Bytes appended to each file since its last sync. */
   readonly #unsynced = new Map<string, number>();
   #syncsInProgress = 0;
@@ -64,7 +65,9 @@ export class FileDisk implements Disk {
     folder: string,
     onSynced: (synced: SyncCompleted) => void,
     fsyncPolicy = new FsyncPolicy(),
+    driveFlush = systemDriveFlush,
   ) {
+    this.#driveFlush = driveFlush;
     this.folder = folder;
     this.#fsyncPolicy = fsyncPolicy;
     this.#onSynced = onSynced;
@@ -121,7 +124,8 @@ export class FileDisk implements Disk {
 
   sync(name: string): void {
     this.#unsynced.delete(name);
-    withDiskErrors("sync", name, () => withFile(this.#path(name), constants.O_RDWR, syncFully));
+    const sync = (descriptor: number): void => syncFully(descriptor, this.#driveFlush);
+    withDiskErrors("sync", name, () => withFile(this.#path(name), constants.O_RDWR, sync));
   }
 
   startSync(name: string, operationId: number): void {
@@ -130,15 +134,16 @@ export class FileDisk implements Disk {
     const bytes = this.#unsynced.get(name) ?? 0;
     this.#unsynced.delete(name);
     const onDone = (error: unknown) => {
-      const outcome = outcomeOf({ operation: "startSync", name, descriptor, error });
+      const outcome = outcomeOf({ operation: "startSync", name, error });
       this.#fsyncPolicy.record(performance.now() - startedAt, bytes);
       this.#onSynced({ kind: "synced", operationId, outcome });
     };
     // A sync can wait for other work of the file system, such as writing a snapshot or freeing an old one (40 ms).
     const isIdle = this.#syncsInProgress + this.#removalsInProgress + this.#unsynced.size === 0;
-    if (isIdle && this.#fsyncPolicy.modeFor(bytes) === "inline") return onDone(syncNow(descriptor));
+    if (isIdle && this.#driveFlush === null && this.#fsyncPolicy.modeFor(bytes) === "inline")
+      return onDone(syncNow(descriptor));
     this.#syncsInProgress += 1;
-    fdatasync(descriptor, (error) => this.#onThreadSynced(() => onDone(error)));
+    this.#syncInThread(fdatasync, descriptor, (error) => this.#onThreadSynced(() => onDone(error)));
   }
 
   startFolderSync(operationId: number): void {
@@ -147,10 +152,21 @@ export class FileDisk implements Disk {
       return this.#onSynced({ kind: "synced", operationId, outcome: syncSucceeded });
     const descriptor = withDiskErrors(operation, "", () => openSync(this.folder, "r"));
     this.#syncsInProgress += 1;
-    fsync(descriptor, (error) => {
-      const outcome = outcomeOf({ operation, name: "", descriptor, error });
+    this.#syncInThread(fsync, descriptor, (error) => {
+      const outcome = outcomeOf({ operation, name: "", error });
       closeSync(descriptor);
       this.#onThreadSynced(() => this.#onSynced({ kind: "synced", operationId, outcome }));
+    });
+  }
+
+  #syncInThread(
+    sync: (descriptor: number, onDone: (error: unknown) => void) => void,
+    descriptor: number,
+    onDone: (error: unknown) => void,
+  ): void {
+    sync(descriptor, (error) => {
+      if (error != null || this.#driveFlush === null) onDone(error);
+      else this.#driveFlush.start(descriptor, onDone);
     });
   }
 
@@ -280,10 +296,9 @@ function tryOpen(path: string): number | null {
 const closeInThread = (descriptor: number): Promise<void> =>
   new Promise((resolve) => close(descriptor, () => resolve()));
 
-/** On macOS, fsync alone leaves the data in the cache of the drive. */
-function syncFully(descriptor: number): void {
+function syncFully(descriptor: number, driveFlush = systemDriveFlush): void {
   fsyncSync(descriptor);
-  flushDrive(descriptor);
+  driveFlush?.now(descriptor);
 }
 
 function readAll(descriptor: number, offset: number, length: number): Uint8Array {
@@ -323,14 +338,12 @@ function syncNow(descriptor: number): unknown {
 function outcomeOf(sync: {
   readonly operation: DiskOperation;
   readonly name: string;
-  readonly descriptor: number;
   readonly error: unknown;
 }): SyncOutcome {
-  const { operation, name, descriptor, error } = sync;
+  const { operation, name, error } = sync;
   if (error !== null && error !== undefined) {
     return { kind: "failed", error: diskError(operation, name, error) };
   }
-  flushDrive(descriptor);
   return syncSucceeded;
 }
 
@@ -398,7 +411,7 @@ export const fsyncLimits = {
  * One slow sync switches back to the thread pool. A disk that stalls can block the event loop once; for the
  * other nodes this looks like a paused node.
  *
- * On macOS, the flush of the drive's cache (`flushDrive`) follows each sync, and always runs in the event loop.
+ * On macOS, the slow flush of the drive's cache (drive-flush.ts) follows each sync, so none runs inline.
  */
 export class FsyncPolicy {
   #averageMs = 0;

@@ -1,14 +1,12 @@
 /**
- * C library functions that Bun does not offer: flushing the drive cache (on macOS fsync does not do
- * it), the size of a socket's receive buffer, and `flock`. If the library cannot be loaded,
- * callers use a fallback.
+ * C library functions that Bun does not offer: the size of a socket's receive buffer, and `flock`. If the library
+ * cannot be loaded, callers use a fallback.
  */
 import { dlopen, FFIType } from "bun:ffi";
 
 const { i32, ptr, u32 } = FFIType;
 
 const signatures = {
-  fcntl: { args: [i32, i32], returns: i32 },
   flock: { args: [i32, i32], returns: i32 },
   setsockopt: { args: [i32, i32, i32, ptr, u32], returns: i32 },
   getsockopt: { args: [i32, i32, i32, ptr, ptr], returns: i32 },
@@ -41,14 +39,4 @@ function load(): Libc | null {
     }
   }
   return null;
-}
-
-const darwinFullSync = 51;
-
-/**
- * Call after fsync. On macOS this also flushes the cache of the drive; on other systems fsync has
- * already done that.
- */
-export function flushDrive(descriptor: number): void {
-  if (process.platform === "darwin") libc()?.fcntl(descriptor, darwinFullSync);
 }
