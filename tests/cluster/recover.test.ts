@@ -90,6 +90,8 @@ test("the new cluster has all keys and accepts writes", async () => {
     ]);
     expect(JSON.parse(listed.stdout).items).toHaveLength(keys);
     expect((await runExecutable(["client", "put", "after", "all", "--data", out])).exit).toBe(0);
+    const lock = ["lock", "--data", out, "job", "--", "printenv", "RUSTY_BOAT_FENCING_TOKEN"];
+    expect(Number((await runExecutable(["client", ...lock])).stdout)).toBeGreaterThan(2 ** 32);
     const leader = await recovered.leader();
     await recovered.runClusterCommand("kill", `${leader}`);
     await recovered.leader(leader);

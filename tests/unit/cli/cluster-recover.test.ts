@@ -1,5 +1,5 @@
 /** `cluster recover`: when it reports a majority, and everything that it writes. */
-import { describe, expect, test } from "bun:test";
+import { describe, expect, setSystemTime, test } from "bun:test";
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { must } from "../../../src/base/assert.ts";
 import { formatClusterId, nodeId } from "../../../src/base/ids.ts";
@@ -9,6 +9,7 @@ import { withLockedJournals } from "../../../src/platform/file-lock.ts";
 import type { Configuration } from "../../../src/raft/types.ts";
 import { checkNotCopied } from "../../../src/storage/copy-detection.ts";
 import { openJournal } from "../../../src/storage/open-journal.ts";
+import { storeDefinition } from "../../../src/store/machine.ts";
 import { restoreStore } from "../../../src/store/snapshot-sections.ts";
 import { Folder, LogWriter, put, register, segmentedLog } from "./inspect-support.ts";
 import { runArgv } from "./support.ts";
@@ -142,13 +143,14 @@ describe("the new cluster", () => {
       kind: "configuration",
       body: membersOf([1, 2]),
     };
+    const jump = ["level", "command", "command"].map((kind) => expect.objectContaining({ kind }));
     for (const [at, { snapshot, commitIndex, ...journal }] of journals.entries()) {
       expect(journal as object).toEqual({
         ...{ origin: "opened", openCount: 1, segmentCount: 1, truncatedTail: null },
         identity: { node: at + 1, cluster, incarnation: expect.any(Number) },
         hardState: { term: 7, votedFor: null },
         peers: new Map(),
-        ...{ base, configuration, entries: [...entries, members] },
+        ...{ base, configuration, entries: [...entries, members, ...jump] },
       });
       // The new members have not committed their configuration yet.
       expect(commitIndex).toBeWithin(base.index, members.index);
@@ -166,7 +168,27 @@ describe("the new cluster", () => {
     const { stdout } = await recover(old, "--from", "2", "--out", out.path, "--size", "1");
     expect(stdout).toContain("warning: the log of node1 is more up to date");
     const { entries } = openAsNode(out, 1, clusterFileOf(out).clusterId);
-    expect(entries.slice(3)).toMatchObject([{ index: 4, kind: "configuration" }]);
+    expect(entries.slice(3, -3)).toMatchObject([{ index: 4, kind: "configuration" }]);
+  });
+
+  test("continues above the revisions and lease ids of the old one, also if it is recovered twice", async () => {
+    using old = Folder.of(logOf(1, membersOf([1, 2])).write([put("k", "v")]));
+    const recoverAt = async (time: string) => {
+      using out = new Folder();
+      setSystemTime(new Date(time));
+      await recover(old, "--from", "1", "--out", out.path).finally(() => setSystemTime());
+      const machine = storeDefinition().create();
+      for (const entry of openAsNode(out, 1, clusterFileOf(out).clusterId).entries) {
+        if (entry.kind === "level") machine.setLevel(entry.body);
+        if (entry.kind === "command") machine.apply(entry.body, entry, null);
+      }
+      const { keys, leases } = machine.store;
+      expect([keys.size, keys.compactRevision]).toEqual([1, keys.revision]);
+      expect(leases.idOffset).toBe(keys.revision - 8);
+      return keys.revision;
+    };
+    expect<number>(await recoverAt("2025-01-02T00:00:00Z")).toBe(86_400 * 200_000);
+    expect<number>(await recoverAt("2025-01-02T00:00:01Z")).toBe(86_401 * 200_000);
   });
 
   test("is not written to a folder that contains a file", async () => {

@@ -26,6 +26,8 @@ import {
 import { unrecoverableReasons } from "../../../storage/errors.ts";
 import { installRepairedJournal } from "../../../storage/install-repaired.ts";
 import { salvageJournal } from "../../../storage/salvage.ts";
+import { emptyRevision } from "../../../store/key-table.ts";
+import { recoveryJumpEntries } from "../../../store/recovery-jump.ts";
 import { restoreStore, storeSections } from "../../../store/snapshot-sections.ts";
 import { isFormat1, nodesInFolder } from "../../../upgrade/detect-format.ts";
 import {
@@ -140,11 +142,16 @@ function writeRecoveredCluster(folder: string, from: NodeId, plan: ClusterPlan):
   const nodes = file.nodes.map(({ id }) => id);
   const configuration = { voters: nodes, outgoing: [], learners: [] };
   const journal = withLockedJournals(folder, [from], (disk) => {
-    if (isFormat1(disk, from))
-      return planRecoveredFormat1Journal(disk, from, { cluster, configuration });
+    if (isFormat1(disk, from)) {
+      const converted = planRecoveredFormat1Journal(disk, from, { cluster, configuration });
+      // In format 1, a revision is a log index.
+      return withJump(converted, converted.base.index);
+    }
     const result = salvageJournal(disk, { node: from, cluster: 0 }, restoreStore);
     if (result.kind !== "salvaged") throw new TypeError("the journal has become unreadable");
-    return planRecoveredJournal(result.salvage, { cluster, configuration }, storeSections);
+    const { salvage } = result;
+    const planned = planRecoveredJournal(salvage, { cluster, configuration }, storeSections);
+    return withJump(planned, salvage.snapshot?.content.keys.revision ?? emptyRevision);
   });
   withLockedJournals(dataFolder, nodes, (disk) => {
     for (const node of nodes) {
@@ -155,6 +162,15 @@ function writeRecoveredCluster(folder: string, from: NodeId, plan: ClusterPlan):
     }
   });
   writeClusterFile(dataFolder, file);
+}
+
+type PlannedJournal = ReturnType<typeof planRecoveredJournal>;
+
+/** The lost nodes may have given out further revisions and lease ids. */
+function withJump(journal: PlannedJournal, snapshotRevision: number): PlannedJournal {
+  const { entries } = journal;
+  const jump = recoveryJumpEntries(entries, { snapshotRevision, unixMs: Date.now() });
+  return { ...journal, entries: [...entries, ...jump] };
 }
 
 type RecoveryReport = {
@@ -213,6 +229,7 @@ function formatReport({
   const { dataFolder, file } = created;
   lines.push(
     `created cluster ${formatClusterId(file.clusterId)} with ${pluralize(file.nodes.length, "node")} in ${dataFolder}`,
+    "revisions and fencing tokens continue far above the old ones, which count as compacted",
     `next: rusty-boat cluster up --data ${dataFolder}`,
   );
   return lines;
