@@ -36,7 +36,7 @@ export const nodeEventCodes = {
 } as const;
 
 /** The other events only appear in the output of the node. */
-export type NodeEventCode = keyof typeof nodeEventCodes | "level-raised";
+export type NodeEventCode = keyof typeof nodeEventCodes | "level-raised" | "quota-near";
 
 export const isActivityCode = (code: NodeEventCode): code is keyof typeof nodeEventCodes =>
   code in nodeEventCodes;

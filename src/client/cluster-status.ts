@@ -15,6 +15,7 @@ import {
   SexpError,
 } from "../base/sexpr.ts";
 import { firstLevel } from "../machine/feature-level.ts";
+import type { Room } from "../machine/quota.ts";
 import type { NodeAddress } from "./nodes.ts";
 
 export type NodeStatus = {
@@ -51,6 +52,17 @@ export type NodeStatus = {
   /** The feature level of its store, and the highest one that its release supports. */
   readonly level: number;
   readonly supportedLevel: number;
+  /** null: the node does not report it. */
+  readonly space: NodeSpace | null;
+};
+
+export type NodeSpace = {
+  /** The size of the store, as the quota counts it. */
+  readonly usedBytes: number;
+  /** null: the cluster has none yet. */
+  readonly quota: Room | null;
+  /** What this node has room for. */
+  readonly capacity: Room;
 };
 
 /**
@@ -112,7 +124,19 @@ export function parseNodeStatus(text: string): NodeStatus | null {
     release: supportedLevel === null ? releaseWithoutLevels : getTextField(value, "release"),
     level: getIntegerField(value, "level") ?? firstLevel,
     supportedLevel: supportedLevel ?? firstLevel,
+    space: spaceOf(getListField(value, "space")),
   };
+}
+
+function spaceOf(space: Sexp): NodeSpace | null {
+  const roomOf = (name: string): Room | null => {
+    const memoryBytes = getIntegerField(getListField(space, name), "memory");
+    const diskBytes = getIntegerField(getListField(space, name), "disk");
+    return memoryBytes === null || diskBytes === null ? null : { memoryBytes, diskBytes };
+  };
+  const [usedBytes, capacity] = [getIntegerField(space, "used"), roomOf("capacity")];
+  if (usedBytes === null || capacity === null) return null;
+  return { usedBytes, quota: roomOf("quota"), capacity };
 }
 
 /**

@@ -4,7 +4,9 @@
  */
 import type { Durations, LinkReport } from "../protocol/activity.ts";
 import { type FeedMessage, statusOf } from "./cluster-activity.ts";
+import { type ClusterSpace, clusterSpace, formatUsage } from "./cluster-space.ts";
 import { combineStatuses, type NodeStatus } from "./cluster-status.ts";
+import { failedChecks, formatFailedCheck } from "./health-checks.ts";
 
 export type Diagnosis = {
   /** `degraded`: the cluster accepts writes, but a node or a link needs attention. */
@@ -133,7 +135,21 @@ function findProblem(
     ({ status }) => status !== null && status.id !== leader.id && status.leader !== leader.id,
   );
   if (separated !== undefined) return `node ${separated.id} does not follow it`;
+  const [failed] = failedChecks(members.map(({ message }) => message));
+  if (failed !== undefined) return formatFailedCheck(failed);
+  const space = clusterSpace(members.flatMap(({ status }) => status ?? []));
+  if (space?.isNearlyFull === true) return `the store uses ${formatUsage(space)}`;
   return findLag(leader, members) ?? findSlowDisk(members, earlier) ?? findLoss(members);
+}
+
+/** What happens at the quota, and what the operator can do. */
+export function formatSpaceAdvice({ resource, limitedBy, isEnforced }: ClusterSpace): string {
+  const nodes = limitedBy.length === 0 ? "a node that does not respond" : formatNodes(limitedBy);
+  const remedy = resource === "memory" ? "raise --memory-max of" : "free disk space on";
+  const effect = isEnforced
+    ? "At the quota, writes that grow the store are refused"
+    : "No write is refused until `cluster upgrade`";
+  return `${effect}: delete keys, or ${remedy} ${nodes}.`;
 }
 
 function findLag(leader: NodeStatus, members: readonly ObservedNode[]): string | null {

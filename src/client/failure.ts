@@ -4,6 +4,7 @@
  */
 import { formatAddress } from "../base/address.ts";
 import { unreachable } from "../base/assert.ts";
+import { formatBytes } from "../base/byte-size.ts";
 import { type ExitCode, exitCodes } from "../base/error.ts";
 import { type Operation, type Reply, storeLimits, type TxnRefusal } from "../store/command.ts";
 import { type InvalidOperationReason, invalidOperationReasons } from "../store/validation.ts";
@@ -81,6 +82,12 @@ export const errorTable = {
     advice: "use smaller ranges",
   },
   "lease-unknown": { library: "lease-unknown", commandLine: "no-such-lease", exitCode: negative },
+  "store-full": {
+    library: "store-full",
+    commandLine: "store-full",
+    exitCode: negative,
+    advice: "delete keys, or give that node more; `rusty-boat cluster doctor` names it",
+  },
   done: { library: "done", commandLine: "cancelled", exitCode: negative },
 } as const satisfies Record<string, ErrorRow>;
 
@@ -263,6 +270,10 @@ function explainReply(reply: Reply, operation: Operation | undefined): string {
       return reply.of === "leases"
         ? `the cluster has the maximum of ${storeLimits.leasesMax} leases`
         : `the lease has the maximum of ${storeLimits.leaseKeysMax} keys, or of ${storeLimits.deletedKeyBytesMax >> 10} KiB of keys`;
+    case "store-full": {
+      const limit = reply.resource === "memory" ? "memory (--memory-max)" : "free disk space";
+      return `the store would exceed its quota of ${formatBytes(reply.quotaBytes)}, which the ${limit} of a node sets`;
+    }
     case "done":
       return "the request was cancelled before it was applied";
     default:

@@ -185,7 +185,8 @@ export class LockClient {
     if (result.kind === "rejected") return this.#onRejected(result);
     if (result.kind !== "committed" || result.reply.kind !== "written") {
       // If there is a queue entry, it expires with its lease, which is not renewed.
-      const isFull = result.kind === "committed" && result.reply.kind === "lease-limit";
+      const reply = result.kind === "committed" ? result.reply.kind : null;
+      const isFull = reply === "lease-limit" || reply === "store-full";
       this.#state = { kind: "ended", reason: isFull ? "refused" : "lost", result };
       return;
     }

@@ -12,7 +12,9 @@ import {
   type Sexp,
 } from "../base/sexpr.ts";
 import type { FeedMessage } from "../client/cluster-activity.ts";
+import { clusterSpace } from "../client/cluster-space.ts";
 import { type NodeStatus, parseNodeStatus } from "../client/cluster-status.ts";
+import { quotaBytesOf } from "../machine/quota.ts";
 import { type Durations, durationBucketsMs, type NodeActivity } from "../protocol/activity.ts";
 
 type Labels = Readonly<Record<string, string | number>>;
@@ -160,6 +162,30 @@ const metrics: readonly Metric[] = [
     type: "gauge",
     help: "Number of keys.",
     samples: ({ number }) => number("store", "keys"),
+  },
+  {
+    names: ["rusty_boat_store_bytes", "etcd_mvcc_db_total_size_in_bytes"],
+    type: "gauge",
+    help: "Size of the store, as the quota counts it.",
+    samples: ({ status }) => status.space?.usedBytes ?? [],
+  },
+  {
+    names: ["rusty_boat_quota_bytes", "etcd_server_quota_backend_bytes"],
+    type: "gauge",
+    help: "Size above which writes that grow the store are refused.",
+    samples: ({ status: { space } }) => (space?.quota == null ? [] : quotaBytesOf(space.quota)),
+  },
+  {
+    names: ["rusty_boat_quota_warning"],
+    type: "gauge",
+    help: "1 if the store uses 80 % of its quota or more.",
+    samples: ({ status }) => Number(clusterSpace([status])?.isNearlyFull === true),
+  },
+  {
+    names: ["rusty_boat_capacity_bytes"],
+    type: "gauge",
+    help: "Size of the store for which this node has room. The smallest one sets the quota.",
+    samples: ({ status: { space } }) => (space === null ? [] : quotaBytesOf(space.capacity)),
   },
   {
     names: ["rusty_boat_leases", "etcd_debugging_lease_total"],

@@ -7,6 +7,7 @@
 import type { FeatureLevel, LogIndex, Millis } from "../base/ids.ts";
 import type { Sexp } from "../base/sexpr.ts";
 import type { Entry } from "../raft/types.ts";
+import type { MachineQuota } from "./quota.ts";
 import type { SessionId } from "./sessions.ts";
 
 export interface StateMachine<Command = unknown, Query = unknown, Reply = unknown> {
@@ -28,6 +29,8 @@ export interface StateMachine<Command = unknown, Query = unknown, Reply = unknow
   setLevel?(level: FeatureLevel): void;
   /** For commands that the passing of time causes. */
   readonly timer?: MachineTimer;
+  /** For a machine whose state can grow without end. */
+  readonly quota?: MachineQuota;
   /** These entries are applied next. The machine may load its data for them into the processor's cache. */
   prefetch?(entries: readonly Entry[]): void;
   /** For the recent entries in the activity of a node. Returns null if the command is unknown. */

@@ -53,6 +53,8 @@ export type NodeConfig = {
   readonly electionMsMin: number;
   readonly segmentBytesMax: number;
   readonly snapshotEntries: number;
+  /** The memory of the process. The budgets of the node and the quota of the store follow from it (budgets.ts). */
+  readonly memoryBytesMax: number;
   readonly datagramBytesMax: number;
   readonly logLevel: LogLevel;
   /** The HTTP server of the node; null: none. */
@@ -78,6 +80,8 @@ export const nodeLimits = {
   segmentBytesMin: journalLimits.segmentBytesMin,
   segmentBytesMax: 4 * 1024 ** 3,
   snapshotEntriesMax: 10 ** 9,
+  memoryBytesMin: 200 * 2 ** 20,
+  memoryBytesMax: 2 ** 44,
   /** A request with the longest key still fits into one datagram. */
   datagramBytesMin: 1200,
   /** The largest payload of UDP over IPv4. */
@@ -91,6 +95,19 @@ export const nodeDefaults = {
   snapshotEntries: defaultSnapshotSettings.everyEntries,
   logLevel: "info",
 } as const;
+
+/** What a gateway process takes of the memory that it shares with its nodes. */
+const gatewayBytes = 80 * 2 ** 20;
+
+/** The default of `--memory-max`: an equal share of what the gateways leave of the memory of the cgroup or the machine. */
+export function memoryShare(machine: {
+  readonly bytes: number;
+  readonly nodes: number;
+  readonly gateways: number;
+}): number {
+  const share = (machine.bytes - machine.gateways * gatewayBytes) / machine.nodes;
+  return Math.max(nodeLimits.memoryBytesMin, Math.floor(share / 2 ** 20) * 2 ** 20);
+}
 
 assert(
   nodeDefaults.electionMsMin >= nodeLimits.heartbeatsPerElectionMin * nodeDefaults.heartbeatMs,
@@ -233,6 +250,7 @@ export function nodeArguments(config: NodeConfig): string[] {
     election: `${config.electionMsMin}ms`,
     "segment-size": config.segmentBytesMax,
     "snapshot-every": config.snapshotEntries,
+    "memory-max": config.memoryBytesMax,
     mtu: config.datagramBytesMax,
     "log-level": config.logLevel,
     "secret-file": config.secretFile,

@@ -27,6 +27,7 @@ import { activeSegmentName } from "../storage/file-names.ts";
 import type { Journal } from "../storage/journal.ts";
 import { type OpenedJournal, openJournal, type RecoveredJournal } from "../storage/open-journal.ts";
 import { storeDefinition } from "../store/machine.ts";
+import { type CapacityMonitor, startCapacityMonitor } from "./capacity-monitor.ts";
 import { electionMsMaxFor, type NodeConfig } from "./config.ts";
 import { convertNodeFiles } from "./convert-files.ts";
 import { discoverClusterId, type StartState, updateMembership } from "./join.ts";
@@ -105,7 +106,10 @@ async function serve(
   const keys = keysOf(config, log);
   const disk = new FileDisk(config.dataFolder, (synced) => driver.push(synced));
   resources.defer(() => disk.close());
+  const monitor = await startCapacityMonitor(config);
+  resources.defer(monitor.stop);
   const opened = await openReplica(config, {
+    monitor,
     definition: storeDefinition({ hashSeed: randomId() }),
     disk,
     addresses,
@@ -134,7 +138,7 @@ async function serve(
     clock: systemClock,
     disk,
     send: (datagrams) => socket.send(datagrams),
-    log: ({ text }) => log.info(text),
+    log: ({ code, text }) => (code === "quota-near" ? log.warn(text) : log.info(text)),
     onStopped: (error) => failed.reject(error),
   });
   resources.defer(() => driver.stop());
@@ -165,6 +169,7 @@ type OpenOptions = Pick<
   "definition" | "disk" | "keys" | "log" | "stopRequested" | "onRepairStarted"
 > & {
   readonly addresses: AddressSettings;
+  readonly monitor: CapacityMonitor;
 };
 
 /**
@@ -175,7 +180,7 @@ async function openReplica(
   config: NodeConfig,
   options: OpenOptions,
 ): Promise<{ journal: Journal; replica: Replica; start: StartState } | "stopped"> {
-  const { definition, addresses, keys, log } = options;
+  const { definition, keys, log } = options;
   const startedAt = systemClock.now();
   const opened = await openNodeJournal(config, options);
   if (opened === "stopped") return opened;
@@ -184,7 +189,7 @@ async function openReplica(
   logRecovery(config, recovered, log, systemClock.now() - startedAt);
 
   const secretIds = () => keys.of("peer").map(formatKeyId);
-  const settings = { ...replicaSettings(config, addresses, recovered), secretIds };
+  const settings = { ...replicaSettings(config, options, recovered), secretIds };
   const random = systemRandom();
   const replica = new Replica({
     settings,
@@ -205,9 +210,9 @@ async function openReplica(
 /** Returns "stopped" if the node was stopped during the repair of the journal. */
 async function openNodeJournal(
   config: NodeConfig,
-  { addresses, ...options }: OpenOptions,
+  { addresses, monitor, ...options }: OpenOptions,
 ): Promise<OpenedJournal<StateMachine> | "stopped"> {
-  const { id: node, listen, datagramBytesMax, segmentBytesMax } = config;
+  const { id: node, listen, datagramBytesMax } = config;
   const { disk, keys } = options;
   const create = { incarnation: randomId(), configuration: initialConfiguration(config) };
   const journal = {
@@ -215,7 +220,7 @@ async function openNodeJournal(
     node,
     cluster: await clusterIdOf(config, keys),
     create,
-    segmentBytesMax,
+    segmentBytesMax: monitor.budgets.segmentBytes,
     restore: options.definition.restore,
   };
   checkNotCopied(disk, node);
@@ -295,14 +300,21 @@ const keysOf = ({ id, secretFile }: NodeConfig, log: Logger): RoleKeys =>
 
 const replicaSettings = (
   config: NodeConfig,
-  addresses: AddressSettings,
+  { addresses, monitor: { budgets, capacity } }: OpenOptions,
   { identity }: RecoveredJournal,
 ): ReplicaSettings => ({
   ...addresses,
   cluster: identity.cluster,
   incarnation: identity.incarnation,
   // After a snapshot the log keeps the entries since the previous one, for followers that lag.
-  snapshots: { everyEntries: config.snapshotEntries, keptEntriesMax: config.snapshotEntries },
+  snapshots: {
+    everyEntries: config.snapshotEntries,
+    keptEntriesMax: config.snapshotEntries,
+    everyBytes: budgets.logBytes,
+    keptBytesMax: budgets.keptLogBytes,
+  },
+  pendingBytesMax: budgets.pendingBytes,
+  capacity,
   datagramBytesMax: config.datagramBytesMax,
   timing: {
     heartbeatMs: config.heartbeatMs,

@@ -275,6 +275,8 @@ export type IdentityMessage = ValueOf<typeof identityMessageSchema>;
 export const levelMessageSchema = union({
   request: [0, { level, askedAt: uint }],
   response: [1, { level, askedAt: uint }],
+  // From feature level 2 on (replica/quota-keeper.ts).
+  capacity: [2, { capacity: struct({ memoryBytes: uint, diskBytes: uint, historyBytes: uint }) }],
 });
 export type LevelMessage = ValueOf<typeof levelMessageSchema>;
 

@@ -43,7 +43,7 @@ type ReadBatch = {
 type ResponseTransport = Pick<ReplicaTransport, "addressText" | "respond">;
 
 export class ClientService implements ApplyListener {
-  readonly pendingWrites = new PendingWrites();
+  readonly pendingWrites: PendingWrites;
   readonly #state: RaftState;
   readonly #step: typeof step;
   readonly #applier: Applier;
@@ -79,7 +79,9 @@ export class ClientService implements ApplyListener {
     levels: Pick<LevelKeeper, "admitsCommand">;
     counters: Counters;
     step: typeof step;
+    pendingBytesMax?: number | undefined;
   }) {
+    this.pendingWrites = new PendingWrites(options.pendingBytesMax);
     this.#step = options.step;
     this.#state = options.state;
     this.#applier = options.applier;

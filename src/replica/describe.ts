@@ -21,7 +21,7 @@ export function describeReplica(options: {
   journal: Journal;
   snapshots: SnapshotManager;
   waiting: { writes: number; reads: number; messages: number };
-  /** The fields of the machine's service. */
+  /** The fields of the machine's service and of its quota. */
   service: readonly Sexp[];
   counters: Counters;
   /** Peers that have not confirmed this server's incarnation yet. */

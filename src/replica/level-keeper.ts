@@ -68,7 +68,10 @@ export class LevelKeeper {
     this.#isFounding = supportedLevel > firstLevel && isInitialMember && state.log.lastIndex === 0;
   }
 
-  onMessage(from: NodeId, { kind, level, askedAt }: LevelMessage): void {
+  onMessage(
+    from: NodeId,
+    { kind, level, askedAt }: Exclude<LevelMessage, { kind: "capacity" }>,
+  ): void {
     const { transport, supportedLevel } = this.#options;
     const peer = this.#peer(from);
     if (kind === "request") {

@@ -41,6 +41,11 @@ export class PendingWrites {
   /** Log index of each pending write, by session and sequence number. */
   readonly #writeIndexes = new Map<SessionId, Map<number, LogIndex>>();
   #writeBytes = 0;
+  readonly #writeBytesMax: number;
+
+  constructor(writeBytesMax: number = requestLimits.writeBytesMax) {
+    this.#writeBytesMax = writeBytesMax;
+  }
 
   get count(): number {
     return this.#writeCount;
@@ -51,8 +56,7 @@ export class PendingWrites {
   }
 
   hasRoomForWrite(): boolean {
-    const { writesMax, writeBytesMax } = requestLimits;
-    return this.#writeCount < writesMax && this.#writeBytes < writeBytesMax;
+    return this.#writeCount < requestLimits.writesMax && this.#writeBytes < this.#writeBytesMax;
   }
 
   /**

@@ -28,6 +28,7 @@ import {
 import type { NodeEvent } from "../base/node-event.ts";
 import type { Random } from "../base/random.ts";
 import { latestLevel } from "../machine/feature-level.ts";
+import type { Capacity } from "../machine/quota.ts";
 import type { Restore, StateMachine } from "../machine/state-machine.ts";
 import type { ActivityRequest, NodeActivity } from "../protocol/activity.ts";
 import type { DatagramToSend, ReceivedDatagram } from "../protocol/datagram.ts";
@@ -68,6 +69,7 @@ import { LinkMonitor } from "./link-monitor.ts";
 import type { MachineDefinition, MachineService } from "./machine-definition.ts";
 import { Persister } from "./persister.ts";
 import { PlausibilityCheck } from "./plausibility.ts";
+import { QuotaKeeper } from "./quota-keeper.ts";
 import { RepairServer, repairSourceOf } from "./repair/server.ts";
 import { SnapshotManager } from "./snapshots/manager.ts";
 import {
@@ -139,6 +141,10 @@ export type ReplicaSettings = ReplicaTransportSettings & {
   readonly preVote: boolean;
   /** Default: `defaultSnapshotSettings`. */
   readonly snapshots?: Partial<SnapshotSettings>;
+  /** Size of the writes that may wait for their commit. Default: that of `requestLimits`. */
+  readonly pendingBytesMax?: number;
+  /** The size of the state for which this server has room now. Default, or null: any size. */
+  readonly capacity?: () => Capacity | null;
   /** How old log entries are packed in memory. Only tests change it. */
   readonly packing?: PackingOptions;
 };
@@ -158,6 +164,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   readonly #service: MachineService | null;
   readonly #timerProposer: TimerProposer;
   readonly #levels: LevelKeeper;
+  readonly #quota: QuotaKeeper;
   readonly #supportedLevel: FeatureLevel;
   readonly #identityHandshake: IdentityHandshake;
   readonly adminHandler: AdminHandler;
@@ -244,6 +251,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       applier,
       transport,
       counters,
+      pendingBytesMax: settings.pendingBytesMax,
     });
     this.adminHandler = new AdminHandler({ state, transport, levels, step: this.#step });
     this.snapshots = this.#createSnapshotManager(recovered, definition.restore);
@@ -276,6 +284,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
         counters,
       }) ?? null;
     this.#timerProposer = new TimerProposer({ state, applier, step: this.#step });
+    const [proposer, capacity] = [this.#timerProposer, settings.capacity ?? (() => null)];
+    this.#quota = new QuotaKeeper({ state, applier, transport, proposer, capacity, now });
     this.#step(this.state, now, { kind: "start" });
     if (applier.level > supportedLevel) this.#stopAsTooOld(applier.level);
     this.#checkLevelsOf(recovered.entries);
@@ -361,7 +371,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       counters,
       waiting,
       snapshots: this.snapshots,
-      service: this.#service?.describe() ?? [],
+      service: [...(this.#service?.describe() ?? []), ...this.#quota.describe()],
       isDiskStalled: this.persister.isStalled(this.#now),
       unconfirmed: this.#identityHandshake.unconfirmed,
       rejecting: this.#identityHandshake.rejectingPeers,
@@ -466,7 +476,9 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       case "message":
         return this.#onRaftMessage(message);
       case "level-exchange":
-        return this.#levels.onMessage(message.from, message.message);
+        return message.message.kind === "capacity"
+          ? this.#quota.onReport(this.#now, message.from, message.message.capacity)
+          : this.#levels.onMessage(message.from, message.message);
       case "new-peer":
         this.#journal.recordPeer(message.peer, message.incarnation);
         return this.#identityHandshake.refresh(this.#now);
@@ -564,6 +576,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     // The staleness of the state machine is computed from a recent read index.
     const ageMsMax = this.#service?.ageMsMax ?? null;
     if (ageMsMax !== null) this.clientService.requestReadIndexIfOlder(now, ageMsMax);
+    // First, because leases that expire all the time would always have a command in flight.
+    this.#quota.advance(now);
     this.#timerProposer.propose(now);
     this.clientService.startReads(now);
     this.#step(this.state, now, { kind: "flush" });

@@ -44,6 +44,14 @@ export class TimerProposer {
       this.#append(now, timer.commandAtStop());
   }
 
+  /** Proposes another command of the leader, unless `command` returns null. Returns false if this server may not propose now. */
+  proposeIfReady(now: Millis, command: () => Uint8Array | null): boolean {
+    if (this.#leaderIfReady() === null) return false;
+    const bytes = command();
+    if (bytes !== null) this.#append(now, bytes);
+    return true;
+  }
+
   #append(now: Millis, command: Uint8Array): void {
     this.#step(this.#state, now, { kind: "propose", commands: [command] });
     this.#lastProposal = this.#state.log.last;

@@ -104,6 +104,12 @@ export const coverageCounters = {
   "reads-at-earlier-revisions": "reads answered at an earlier revision after the keys had changed",
   "revisions-unavailable": "reads refused because their revision was not available",
   compactions: "compactions that a client requested",
+  "disks-filled": "disks whose free space another program took",
+  "quotas-set": "quotas committed",
+  "full-by-memory": "writes refused at a quota that the memory of a server sets",
+  "full-by-disk": "writes refused at a quota that the disk of a server sets",
+  "writes-above-quota":
+    "writes that were accepted above the quota, because they do not grow the store",
   jumps: "jumps of the revision",
   incremented: "values incremented",
   "not-incremented": "increments rejected: not an integer, or out of range",

@@ -5,6 +5,7 @@
  */
 import { logIndex, millis, term } from "../base/ids.ts";
 import { between, type Random, seededRandom } from "../base/random.ts";
+import type { Capacity } from "../machine/quota.ts";
 import type { RaftTiming } from "../raft/state.ts";
 import type { SnapshotSettings } from "../replica/snapshots/snapshot-file.ts";
 import type { StoreLimits } from "../store/command.ts";
@@ -45,6 +46,7 @@ const scheduledFaults = {
   membership: [0.35, 50],
   "address-change": [0.25, 4],
   upgrade: [0.35, 40],
+  "disk-fill": [0.15, 6],
 } as const;
 
 export type ScheduledFaultKind = keyof typeof scheduledFaults;
@@ -210,10 +212,22 @@ export function drawPlan(seed: number, options: PlanOptions = {}) {
     oldServers: faultRates.upgrade === 0 ? [] : drawOldServers(seededRandom(seed + 2 ** 39)),
     /** No limit of the store differs between the levels so far. In some runs one does, so that the change is tested. */
     raisedLimits: workload.storeLimits === storeLimits ? {} : { historyChangesMax: 30 },
+    /** The memory of each server; empty if there is no quota. */
+    capacities: drawCapacities(seededRandom(seed + 2 ** 40), faultRates["disk-fill"] > 0),
     snapshots: drawSnapshots(seed, workload.largeValueFraction > 0),
     /** What servers do if their journal is damaged. */
     damagedJournalPolicy: pick(seededRandom(seed + 2 ** 34), ["refuse", "repair"] as const),
   };
+}
+
+/** A quota has room for a few keys, or for nearly all that the clients write. */
+function drawCapacities(random: Random, isRequired: boolean): readonly Capacity[] {
+  if (!bernoulli(random, 0.2) && !isRequired) return [];
+  const bytesMin = pick(random, [300, 800, 2500]);
+  return Array.from({ length: serversMax }, () => {
+    const memoryBytes = bytesMin + random.below(bytesMin);
+    return { memoryBytes, diskBytes: memoryBytes, historyBytes: 4000 + random.below(20_000) };
+  });
 }
 
 function drawOldServers(random: Random): readonly number[] {
@@ -310,6 +324,7 @@ const drawNetworkFaults = (random: Random, timing: RaftTiming) => ({
 const ownStreamOffsets: Partial<Record<ScheduledFaultKind, number>> = {
   "address-change": 2 ** 37,
   upgrade: 2 ** 38,
+  "disk-fill": 2 ** 41,
 };
 
 function drawFaultRates(

@@ -12,6 +12,7 @@ import type { Network } from "../base/network.ts";
 import type { NodeEvent } from "../base/node-event.ts";
 import { type Random, seededRandom } from "../base/random.ts";
 import { firstLevel, latestLevel } from "../machine/feature-level.ts";
+import type { Capacity } from "../machine/quota.ts";
 import type { StateMachine } from "../machine/state-machine.ts";
 import type { DatagramToSend } from "../protocol/datagram.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
@@ -139,6 +140,8 @@ export class SimServer {
   /** Further datagrams are dropped, as by a full socket buffer. */
   inboxMax: number = Number.POSITIVE_INFINITY;
   overflowed = 0;
+  /** The size of the store for which the server has room; null: any. */
+  capacity: Capacity | null = null;
   isPaused = false;
   #settings: SimServerSettings;
   readonly #clock: SimClock;
@@ -269,7 +272,7 @@ export class SimServer {
       return { kind: "repairer", repairer } as const;
     }
     const { journal, recovered } = opening;
-    const settings = { ...own, ...recovered.identity };
+    const settings = { ...own, ...recovered.identity, capacity: () => this.capacity };
     const step = this.runRaftStep;
     const replica = new Replica({ settings, definition, journal, recovered, random, now, step });
     return { kind: "replica", replica, journal } as const;

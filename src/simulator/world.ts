@@ -254,6 +254,7 @@ export class World<Model extends MachineModel = MachineModel> {
 
   #installHooks(server: SimServer): void {
     server.inboxMax = this.plan.inboxMax;
+    server.capacity = this.plan.capacities[server.id - 1] ?? null;
     server.hooks.push({
       beforeStep: (inputs) => {
         if (inputs.length === 0) this.timerSteps += 1;

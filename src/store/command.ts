@@ -8,6 +8,7 @@
 
 import { unreachable } from "../base/assert.ts";
 import { type Millis, noRevision, type Revision } from "../base/ids.ts";
+import type { Capacity, Resource } from "../machine/quota.ts";
 import type { SessionId, SessionReply } from "../machine/sessions.ts";
 import type { IncrementError } from "./increment.ts";
 
@@ -349,7 +350,9 @@ export type StoreCommand =
    * Proposed by the leader, never by a client: ends these leases if they have expired at the time of this entry.
    * Without leases, the entry only advances cluster time.
    */
-  | { readonly kind: "expire"; readonly leases: readonly LeaseId[] };
+  | { readonly kind: "expire"; readonly leases: readonly LeaseId[] }
+  /** Proposed by the leader, never by a client: limits the size of the store (quota.ts), its history and its cached replies. */
+  | { readonly kind: "quota"; readonly quota: Capacity };
 
 /**
  * How the lease was created. "grant": by a request; it ends only by expiry or revocation. "put": by a put with a TTL;
@@ -431,7 +434,7 @@ export type Reply =
   | { readonly kind: "revision-unavailable"; readonly revision: Revision }
   | { readonly kind: "compacted"; readonly revision: Revision }
   | { readonly kind: "jumped"; readonly revision: Revision }
-  /** The reply to a "noop". */
+  /** The reply to a "noop", and to a "quota". */
   | { readonly kind: "done" }
   | { readonly kind: "incremented"; readonly revision: Revision; readonly value: number }
   /** Nothing was written. `revision` is the current revision of the key, 0 if it does not exist. */
@@ -472,6 +475,8 @@ export type Reply =
   | { readonly kind: "lease-unknown"; readonly lease: LeaseId }
   /** The limit for leases, or for keys of one lease, is reached. Nothing was changed. */
   | { readonly kind: "lease-limit"; readonly of: "leases" | "keys" }
+  /** The write would grow the store beyond its quota, which a node's memory or disk sets. Nothing was changed. */
+  | { readonly kind: "store-full"; readonly resource: Resource; readonly quotaBytes: number }
   /** `now` is the current cluster time. */
   | {
       readonly kind: "leases-listed";

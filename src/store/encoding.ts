@@ -174,6 +174,7 @@ const command: Schema<StoreCommand> = union({
     },
   ],
   expire: [2, { leases: leaseIds(storeLimits.expiryLeasesMax) }],
+  quota: [3, { quota: struct({ memoryBytes: uint, diskBytes: uint, historyBytes: uint }) }],
 });
 
 const metadata = { revision, created: revision, version: uint32, lease };
@@ -256,6 +257,8 @@ export const replySchema: Schema<Reply> = union({
   "leases-renewed": [28, { unknown: renewedLeases }],
   counted: [29, { revision, keys: uint, continueAfter: nullable(key) }],
   jumped: [30, { revision }],
+  // Only in snapshots. A response has another form (messages.ts).
+  "store-full": [31, { resource: oneOf({ memory: 0, disk: 1 }), quotaBytes: uint }],
 });
 
 /** Asserts that the operation is valid (validateOperation). */

@@ -14,30 +14,38 @@ import {
   type StoreLimits,
 } from "./command.ts";
 import { KeyTable } from "./key-table.ts";
-import { attachKey, createLeases, detachKey, type Leases } from "./leases.ts";
+import { attachKey, createLeases, detachKey } from "./leases.ts";
+import type { SizedKeys } from "./quota.ts";
 
-export type Keyspace = { readonly keys: KeyTable; readonly leases: Leases };
+export type Keyspace = SizedKeys;
 
 export const createKeyspace = (limits: StoreLimits, hashSeed?: number): Keyspace => ({
   keys: new KeyTable(limits, hashSeed),
   leases: createLeases(limits),
+  keyLengths: 0,
+  quota: null,
 });
 
 /** Writes a key and attaches it to a lease that exists; 0: none. */
 export function putValue(
-  { keys, leases }: Keyspace,
+  store: Keyspace,
   key: string,
   value: Uint8Array,
   { revision, lease }: { readonly revision: Revision; readonly lease: LeaseId },
 ): void {
+  const { keys, leases } = store;
+  const { size } = keys;
   const previous = keys.put(key, value, { revision, lease });
+  if (keys.size > size) store.keyLengths += key.length;
   if (lease !== noLease) attachKey(must(leases.byId.get(lease), "the lease exists"), key);
   if (previous !== noLease && previous !== lease) detachKey(leases, previous, key);
 }
 
 /** Returns false if the key does not exist. */
-export function deleteKey({ keys, leases }: Keyspace, key: string, revision: Revision): boolean {
+export function deleteKey(store: Keyspace, key: string, revision: Revision): boolean {
+  const { keys, leases } = store;
   const lease = keys.delete(key, revision);
+  if (lease !== null) store.keyLengths -= key.length;
   if (lease !== null && lease !== noLease) detachKey(leases, lease, key);
   return lease !== null;
 }

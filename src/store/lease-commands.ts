@@ -11,6 +11,7 @@ import {
   removeLease,
   unusedLeaseId,
 } from "./leases.ts";
+import { leaseBytes, refuseGrowth, refuseWrites } from "./quota.ts";
 
 /** The log entry that is being applied. */
 export type EntryContext = {
@@ -37,6 +38,8 @@ export function applyLeaseCommand(
     const { ttlMs } = operation;
     if (lease !== undefined) return { kind: "lease-exists", lease: lease.id };
     if (!hasRoomForLease(leases)) return { kind: "lease-limit", of: "leases" };
+    const full = refuseGrowth(store, leaseBytes);
+    if (full !== null) return full;
     const id = operation.lease === noLease ? unusedLeaseId(leases, index) : operation.lease;
     createLease(leases, { id, origin: "grant", ttlMs, now: time });
     return { kind: "lease-granted", revision: keys.revision, lease: id };
@@ -64,20 +67,29 @@ export function renewLeases(
   return { kind: "leases-renewed", unknown };
 }
 
-/** Returns the lease for a put. A TTL creates a new lease. If that is not possible, returns the reply to the put. */
+/**
+ * Checks that a put is within the limits of leases and within the quota, and returns its lease. A TTL creates a new lease.
+ * If the put is not possible, returns its reply.
+ */
 export function leaseForPut(
-  { leases }: Keyspace,
+  store: Keyspace,
   { index, time }: EntryContext,
-  { key, expiry }: { readonly key: string; readonly expiry: KeyExpiry },
-): LeaseId | Extract<Reply, { kind: "lease-unknown" | "lease-limit" }> {
+  put: { readonly key: string; readonly value: Uint8Array; readonly expiry: KeyExpiry | null },
+): LeaseId | Extract<Reply, { kind: "lease-unknown" | "lease-limit" | "store-full" }> {
+  const { leases } = store;
+  const { key, value, expiry } = put;
+  const refuseWith = (lease: LeaseId) => refuseWrites(store, [[key, { value, lease }]]);
+  if (expiry === null) return refuseWith(noLease) ?? noLease;
   if (expiry.kind === "ttl") {
     if (!hasRoomForLease(leases)) return { kind: "lease-limit", of: "leases" };
     const id = unusedLeaseId(leases, index);
-    return createLease(leases, { id, origin: "put", ttlMs: expiry.ttlMs, now: time }).id;
+    const { ttlMs } = expiry;
+    return refuseWith(id) ?? createLease(leases, { id, origin: "put", ttlMs, now: time }).id;
   }
   const lease = leases.byId.get(expiry.lease);
   if (lease === undefined) return { kind: "lease-unknown", lease: expiry.lease };
-  return hasRoomForKeys(leases, lease, [key]) ? lease.id : { kind: "lease-limit", of: "keys" };
+  if (!hasRoomForKeys(leases, lease, [key])) return { kind: "lease-limit", of: "keys" };
+  return refuseWith(lease.id) ?? lease.id;
 }
 
 /**

@@ -2,7 +2,8 @@
  * What each feature level (machine/feature-level.ts) means for the store.
  *
  *    1  the store of the first releases
- *    2  adds "update", "leases-keep-alive", "count", "jump", a reversed "list", and a TTL in "incr" and in transactions
+ *    2  adds "update", "leases-keep-alive", "count", "jump", a reversed "list", and a TTL in "incr" and in transactions;
+ *       the quota
  */
 import { must } from "../base/assert.ts";
 import { type FeatureLevel, featureLevel } from "../base/ids.ts";
@@ -49,8 +50,10 @@ export function levelOfOperation(operation: Operation): FeatureLevel {
   return featureLevel(Math.max(level, ...inner.map(levelOfOperation)));
 }
 
-export const levelOfCommand = (command: StoreCommand): FeatureLevel =>
-  command.kind === "request" ? levelOfOperation(command.operation) : firstLevel;
+export function levelOfCommand(command: StoreCommand): FeatureLevel {
+  if (command.kind === "request") return levelOfOperation(command.operation);
+  return command.kind === "quota" ? featureLevel(2) : firstLevel;
+}
 
 /** If a new level changes a limit in `storeLimits`, the earlier levels get their own value here. */
 const limitsByLevel: Readonly<Record<number, StoreLimits>> = { 1: storeLimits, 2: storeLimits };

@@ -5,6 +5,7 @@ import { addMs, formatHash, minTime, noDeadline } from "../base/ids.ts";
 import type { Sexp } from "../base/sexpr.ts";
 import { tagged } from "../base/sexpr.ts";
 import { firstLevel } from "../machine/feature-level.ts";
+import type { MachineQuota } from "../machine/quota.ts";
 import type {
   CommandSummary,
   EntryPosition,
@@ -23,6 +24,7 @@ import { expiredLeases } from "./leases.ts";
 import { levelOfCommand, limitsAt } from "./levels.ts";
 import { storeCodec } from "./messages.ts";
 import { applyPlainPut, decodePutKey, viewPlainPut } from "./plain-put.ts";
+import { usedBytes } from "./quota.ts";
 import { StoreDeserializer, StoreSerializer } from "./snapshot-sections.ts";
 import type { Store } from "./store.ts";
 import { applyCommand, createStore, readStore, setLevel } from "./store.ts";
@@ -70,13 +72,13 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
     this.#limitsAt = limits;
   }
 
-  /** Clients may not send an "expire": only the leader decides when leases expire. */
+  /** Clients may not send an "expire" or a "quota": only the leader decides on them. */
   validate(bytes: Uint8Array): Proposal<StoreCommand> | null {
     const put = viewPlainPut(bytes);
     if (put !== null)
       return { session: put.session, sequence: put.sequence, level: firstLevel, decoded: null };
     const decoded = decodeCommand(bytes);
-    if (decoded === null || decoded.kind === "expire") return null;
+    if (decoded === null || decoded.kind === "expire" || decoded.kind === "quota") return null;
     const level = levelOfCommand(decoded);
     if (decoded.kind === "register") return { session: null, sequence: 0, level, decoded };
     return { session: decoded.session, sequence: decoded.sequence, level, decoded };
@@ -117,6 +119,12 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
     command: (now) =>
       encodeCommand({ kind: "expire", leases: expiredLeases(this.store.leases, now) }),
     commandAtStop: () => encodeCommand({ kind: "expire", leases: [] }),
+  };
+
+  readonly quota: MachineQuota = {
+    usedBytes: () => usedBytes(this.store),
+    current: () => this.store.quota,
+    command: (quota) => encodeCommand({ kind: "quota", quota }),
   };
 
   prefetch(entries: readonly Entry[]): void {

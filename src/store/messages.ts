@@ -12,10 +12,14 @@
  *                                                    item: revision, created, version, lease, key, value
  *
  * `created` is the revision that created the key, and `version` counts its writes since then.
+ *
+ * Any write can get the reply "store-full", which clients of the first release cannot decode. So it is sent as a
+ * "stale-read" with the reply "lease-limit", which occurs nowhere else, and which they report as a write that a limit has
+ * refused. `of` is "leases" for the memory and "keys" for the disk; `ageMs` is the quota in bytes.
  */
 
 import { noRevision } from "../base/ids.ts";
-import { packBatch } from "../protocol/batch.ts";
+import { type OnUnknown, packBatch } from "../protocol/batch.ts";
 import { packer, unpacker } from "../protocol/messagepack.ts";
 import type { OutcomeOf, RequestBodyOf, RequestOf, ResponseOf } from "../protocol/requests.ts";
 import { RequestCodec, writeRequestCode } from "../protocol/requests.ts";
@@ -46,7 +50,34 @@ export type OutgoingRequest = {
   readonly body: RequestBody | { readonly kind: "plain-put"; readonly put: PlainPut };
 };
 
-export const storeCodec = new RequestCodec<ReadOperation, Reply>({
+class StoreCodec extends RequestCodec<ReadOperation, Reply> {
+  override packResponses(responses: readonly ClientResponse[], bodyBytes: number) {
+    return super.packResponses(responses.map(encodeStoreFull), bodyBytes);
+  }
+
+  override decodeResponses(body: Uint8Array, onUnknown?: OnUnknown) {
+    return super.decodeResponses(body, onUnknown)?.map(decodeStoreFull) ?? null;
+  }
+}
+
+function encodeStoreFull(response: ClientResponse): ClientResponse {
+  const { id, outcome } = response;
+  if (outcome.kind !== "replied" || outcome.reply.kind !== "store-full") return response;
+  const { resource, quotaBytes } = outcome.reply;
+  const reply = { kind: "lease-limit", of: resource === "memory" ? "leases" : "keys" } as const;
+  return { id, outcome: { ...outcome, kind: "stale-read", reply, ageMs: quotaBytes } };
+}
+
+function decodeStoreFull(response: ClientResponse): ClientResponse {
+  const { id, outcome } = response;
+  if (outcome.kind !== "stale-read" || outcome.reply.kind !== "lease-limit") return response;
+  const { index, term, ageMs } = outcome;
+  const resource = outcome.reply.of === "leases" ? "memory" : "disk";
+  const reply = { kind: "store-full", resource, quotaBytes: ageMs ?? 0 } as const;
+  return { id, outcome: { kind: "replied", reply, index, term } };
+}
+
+export const storeCodec: RequestCodec<ReadOperation, Reply> = new StoreCodec({
   query: operationSchema.convert<ReadOperation>(
     (read) => read,
     (decoded) => (isReadOperation(decoded) ? decoded : undefined),

@@ -13,6 +13,7 @@ import { cacheReply, lookupRequest } from "../machine/sessions.ts";
 import { packer, unpacker } from "../protocol/messagepack.ts";
 import { noLease, type Reply, type StoreCommand, storeLimits } from "./command.ts";
 import { detachKey } from "./leases.ts";
+import { itemBytes, refuseGrowth, refuseWrites } from "./quota.ts";
 import type { Store } from "./store.ts";
 import { assertValid } from "./validation.ts";
 
@@ -117,16 +118,30 @@ export function applyPlainPut(store: Store, time: Millis, put: EncodedPut): Repl
   store.keys.limitHistory();
   const lookup = lookupRequest(store.sessions, put, time);
   if (lookup.kind === "reply") return lookup.reply;
+  const reply = refusePlainPut(store, put) ?? writePlainPut(store, put);
+  cacheReply(store.sessions, lookup, put.sequence, reply);
+  return reply;
+}
+
+/** The old value is looked up only if the store has no room for both. */
+function refusePlainPut(store: Store, put: EncodedPut): Reply | null {
+  const bytes = itemBytes(put.keyTo - put.keyFrom, put.valueTo - put.valueFrom);
+  if (refuseGrowth(store, bytes) === null) return null;
+  return refuseWrites(store, [[decodePutKey(put), { value: decodePutValue(put), lease: noLease }]]);
+}
+
+function writePlainPut(store: Store, put: EncodedPut): Reply {
+  const { keys } = store;
   const { bytes, keyFrom, keyTo, valueFrom, valueTo } = put;
-  const revision = nextRevision(store.keys.revision);
-  const previousLease = store.keys.putBytes(
+  const { size } = keys;
+  const revision = nextRevision(keys.revision);
+  const previousLease = keys.putBytes(
     { bytes, from: keyFrom, to: keyTo },
     { bytes, from: valueFrom, to: valueTo },
     { revision, lease: noLease },
   );
+  if (keys.size > size) store.keyLengths += keyTo - keyFrom;
   // A put without a lease removes the key from the lease that it had.
   if (previousLease !== noLease) detachKey(store.leases, previousLease, decodePutKey(put));
-  const reply: Reply = { kind: "written", revision, lease: noLease };
-  cacheReply(store.sessions, lookup, put.sequence, reply);
-  return reply;
+  return { kind: "written", revision, lease: noLease };
 }

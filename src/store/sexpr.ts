@@ -528,6 +528,11 @@ export function commandToSexp(command: StoreCommand): Sexp {
     }
     case "expire":
       return tagged("expire", ...command.leases);
+    case "quota": {
+      const { memoryBytes, diskBytes, historyBytes } = command.quota;
+      const sizes = { memory: memoryBytes, disk: diskBytes, history: historyBytes };
+      return tagged("quota", ...numberFields(sizes, Object.keys(sizes)));
+    }
     default:
       return unreachable(command);
   }
@@ -577,6 +582,8 @@ export function replyToSexp(reply: Reply): Sexp {
       return tagged(kind, symbol(reply.reason), tagged("operation", reply.operationIndex));
     case "lease-limit":
       return tagged(kind, symbol(reply.of));
+    case "store-full":
+      return tagged(kind, symbol(reply.resource), tagged("quota", reply.quotaBytes));
     case "leases-renewed":
       return tagged(kind, tagged("unknown", ...reply.unknown));
     case "expired":

@@ -12,6 +12,9 @@
  * JUMP BLOCK (kind 20): one if the store has jumped (jump.ts), from feature level 2 on
  *    0  u48  what is added to the log index for the id of a new lease, at least 1
  *
+ * QUOTA BLOCK (kind 21): one if the store has a quota (machine/quota.ts), from feature level 2 on
+ *    0  u48  size by memory     6  u48  size by disk     12  u48  budget of the history
+ *
  * LEASES BLOCK (kind 18): leases, in the order in which they were created. Their ids are unique.
  *    0  u48  id     6  u8  origin: 0 grant, 1 put     7  u48  TTL     13  u48  deadline, both in milliseconds
  *    The deadline is at most one TTL after the time of the store.
@@ -47,7 +50,7 @@ import { type KeyVersion, storeLimits } from "./command.ts";
 import { replySchema } from "./encoding.ts";
 import { emptyRevision, type VersionView } from "./key-table.ts";
 import { attachKey, type Lease, restoreLease } from "./leases.ts";
-import { createStore, type Store, setLevel } from "./store.ts";
+import { createStore, type Store, setLevel, setQuota } from "./store.ts";
 import { isValidTtl } from "./validation.ts";
 
 /** Approximate length of a block. One block is encoded at a time. */
@@ -102,6 +105,26 @@ function deserializeJump({ leases }: Store, block: Uint8Array): boolean {
   if (block.length !== jumpBlockBytes || leases.idOffset !== 0) return false;
   leases.idOffset = readU48(block, 0);
   return leases.idOffset > 0;
+}
+
+// Quota.
+
+const quotaBlockBytes = 18;
+
+function serializeQuota({ quota }: Store): Iterator<Uint8Array> {
+  if (quota === null) return [].values();
+  const block = new Uint8Array(quotaBlockBytes);
+  writeU48(block, 0, quota.memoryBytes);
+  writeU48(block, 6, quota.diskBytes);
+  writeU48(block, 12, quota.historyBytes);
+  return [block].values();
+}
+
+function deserializeQuota(store: Store, block: Uint8Array): boolean {
+  if (block.length !== quotaBlockBytes || store.quota !== null) return false;
+  const [memoryBytes, diskBytes] = [readU48(block, 0), readU48(block, 6)];
+  setQuota(store, { memoryBytes, diskBytes, historyBytes: readU48(block, 12) });
+  return true;
 }
 
 // Leases.
@@ -193,8 +216,13 @@ function writeVersion(view: VersionView, target: Uint8Array, at: number): void {
   copyRange(keyAndValue, target, at + versionHeaderBytes);
 }
 
-const deserializeKeys = ({ keys }: Store, block: Uint8Array): boolean =>
-  readVersions(block, (version) => keys.restore(version));
+const deserializeKeys = (store: Store, block: Uint8Array): boolean =>
+  readVersions(block, (version) => {
+    const { size } = store.keys;
+    const isAdded = store.keys.restore(version);
+    store.keyLengths += (store.keys.size - size) * version.key.length;
+    return isAdded;
+  });
 
 const readVersions = (block: Uint8Array, add: (version: KeyVersion) => boolean): boolean =>
   readItems(block, (at) => {
@@ -225,6 +253,7 @@ const readVersions = (block: Uint8Array, add: (version: KeyVersion) => boolean):
 const sections: readonly SnapshotSection[] = [
   { kind: 19, name: "store", serialize: serializeHead, deserialize: deserializeHead },
   { kind: 20, name: "jump", serialize: serializeJump, deserialize: deserializeJump },
+  { kind: 21, name: "quota", serialize: serializeQuota, deserialize: deserializeQuota },
   { kind: 18, name: "leases", serialize: serializeLeases, deserialize: deserializeLeases },
   { kind: 16, name: "keys", serialize: serializeKeys, deserialize: deserializeKeys },
   {

@@ -14,6 +14,7 @@ import {
   previousRevision,
 } from "../base/ids.ts";
 import { firstLevel } from "../machine/feature-level.ts";
+import type { Capacity } from "../machine/quota.ts";
 import {
   cacheReply,
   createSessions,
@@ -27,7 +28,9 @@ import {
   isConditionMet,
   isReadOperation,
   isReversedList,
+  type KeyExpiry,
   type KeyVersion,
+  type LeaseId,
   noLease,
   type Operation,
   type ReadOperation,
@@ -61,6 +64,7 @@ import {
 } from "./lease-commands.ts";
 import { listLeases } from "./leases.ts";
 import { limitsAt } from "./levels.ts";
+import { refuseGrowth } from "./quota.ts";
 import { replyBytes } from "./reply-bytes.ts";
 import { applyTransaction } from "./transaction.ts";
 
@@ -70,13 +74,16 @@ export type Store = Keyspace & {
   time: Millis;
   /** The feature level at which the next command is applied. */
   level: FeatureLevel;
+  /** The limits of that level. The quota can lower some. */
+  levelLimits: StoreLimits;
 };
 
 /** `hashSeed`: see `HashIndex`. */
 export function createStore(changedLimits: Partial<StoreLimits> = {}, hashSeed?: number): Store {
   const limits = { ...limitsAt(firstLevel), ...changedLimits };
   const sessions = createSessions<Reply>(limits, replyBytes);
-  return { ...createKeyspace(limits, hashSeed), sessions, time: millis(0), level: firstLevel };
+  const keyspace = createKeyspace(limits, hashSeed);
+  return { ...keyspace, sessions, time: millis(0), level: firstLevel, levelLimits: limits };
 }
 
 /** From now on, the store has this level and its limits. Only the simulator and tests pass other limits. */
@@ -87,6 +94,23 @@ export function setLevel(
 ): void {
   assert(level >= store.level, "the feature level never decreases");
   store.level = level;
+  store.levelLimits = limits;
+  updateLimits(store);
+}
+
+export function setQuota(store: Store, quota: Capacity): void {
+  store.quota = quota;
+  updateLimits(store);
+}
+
+function updateLimits(store: Store): void {
+  const { levelLimits, quota } = store;
+  const historyBytes = quota?.historyBytes ?? Number.POSITIVE_INFINITY;
+  const limits = {
+    ...levelLimits,
+    historyBytesMax: Math.min(levelLimits.historyBytesMax, historyBytes),
+    replyBytesMax: Math.min(levelLimits.replyBytesMax, historyBytes / 2),
+  };
   store.keys.limits = limits;
   store.leases.limits = limits;
   store.sessions.limits = limits;
@@ -108,6 +132,9 @@ export function applyCommand(
       return applyRequest(store, context, command);
     case "expire":
       return expireLeases(store, context, command.leases);
+    case "quota":
+      setQuota(store, command.quota);
+      return { kind: "done" };
     default:
       return unreachable(command);
   }
@@ -154,6 +181,8 @@ function applyWrite(store: Store, context: EntryContext, operation: WriteOperati
         return { kind: "condition-failed", revision: stored.revision };
       }
       const { lease } = stored;
+      const full = refuseGrowth(store, value.length - stored.value.length);
+      if (full !== null) return full;
       putValue(store, key, value, { revision, lease });
       return { kind: "written", revision, lease };
     }
@@ -165,12 +194,14 @@ function applyWrite(store: Store, context: EntryContext, operation: WriteOperati
         const { reason } = result;
         return { kind: "not-incremented", reason, revision: stored?.revision ?? noRevision };
       }
-      const lease =
+      const value = encodeInteger(result.value);
+      const expiry: KeyExpiry | null =
         stored === undefined && ttlMs !== undefined
-          ? leaseForPut(store, context, { key, expiry: { kind: "ttl", ttlMs } })
-          : (stored?.lease ?? noLease);
+          ? { kind: "ttl", ttlMs }
+          : expiryOf(stored?.lease ?? noLease);
+      const lease = leaseForPut(store, context, { key, value, expiry });
       if (typeof lease !== "number") return lease;
-      putValue(store, key, encodeInteger(result.value), { revision, lease });
+      putValue(store, key, value, { revision, lease });
       return { ...result, revision };
     }
     case "txn":
@@ -204,12 +235,15 @@ function applyConditionalPut(
 ): Reply {
   const current = store.keys.revisionOf(key);
   if (!isConditionMet(condition, current)) return { kind: "condition-failed", revision: current };
-  const lease = expiry === null ? noLease : leaseForPut(store, context, { key, expiry });
+  const lease = leaseForPut(store, context, { key, value, expiry });
   if (typeof lease !== "number") return lease;
   const { revision } = context;
   putValue(store, key, value, { revision, lease });
   return { kind: "written", revision, lease };
 }
+
+const expiryOf = (lease: LeaseId): KeyExpiry | null =>
+  lease === noLease ? null : { kind: "lease", lease };
 
 /** As in etcd, an unknown lease is reported before a missing key. */
 function applyUpdate(store: Store, context: EntryContext, operation: UpdateOperation): Reply {
@@ -218,14 +252,13 @@ function applyUpdate(store: Store, context: EntryContext, operation: UpdateOpera
     return { kind: "lease-unknown", lease: expiry.lease };
   const stored = store.keys.peek(key);
   if (stored === undefined) return { kind: "absent" };
-  const kept = stored.lease === noLease ? null : ({ kind: "lease", lease: stored.lease } as const);
   return applyConditionalPut(store, context, {
     kind: "put",
     key,
     // A copy, because the write can reuse the bytes of the stored value.
     value: operation.value ?? stored.value.slice(),
     condition,
-    expiry: expiry?.kind === "keep" ? kept : expiry,
+    expiry: expiry?.kind === "keep" ? expiryOf(stored.lease) : expiry,
   });
 }
 

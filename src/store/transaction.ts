@@ -36,6 +36,7 @@ import {
 import type { EntryContext } from "./lease-commands.ts";
 import { attachKey, createLease, hasRoomForKeys, type Leases, unusedLeaseId } from "./leases.ts";
 import { mergeKeys, OrderedKeys } from "./ordered-keys.ts";
+import { refuseWrites } from "./quota.ts";
 import { replyBytes } from "./reply-bytes.ts";
 
 type Transaction = Extract<Operation, { kind: "txn" }>;
@@ -67,6 +68,8 @@ export function applyTransaction(
     if (lease !== undefined && !hasRoomForKeys(store.leases, lease, keys))
       return { kind: "lease-limit", of: "keys" };
   }
+  const full = refuseWrites(store, view.writes);
+  if (full !== null) return full;
   if (!leases.create(attached)) return { kind: "lease-limit", of: "leases" };
   commit(store, view, attached);
   return reply;

@@ -80,6 +80,8 @@ export function applyFormat1Command(
       const keys = leases.reduce((sum, id) => sum + endLease(store, id), 0);
       return { kind: "expired", leases, keys };
     }
+    case "quota": // Format 1 cannot encode it.
+      return null;
     default:
       return unreachable(command);
   }

@@ -20,6 +20,7 @@ import { lockMutants } from "./locks.ts";
 import { memoryMutants } from "./memory.ts";
 import type { Mutant } from "./mutant.ts";
 import { protocolMutants } from "./protocol.ts";
+import { quotaMutants } from "./quota.ts";
 import { raftElectionMutants } from "./raft-elections.ts";
 import { raftMembershipMutants } from "./raft-membership.ts";
 import { raftReplicationMutants } from "./raft-replication.ts";
@@ -59,6 +60,7 @@ export const mutants: readonly Mutant[] = [
   ...keyCallMutants,
   ...leaseMutants,
   ...levelMutants,
+  ...quotaMutants,
   ...lockMutants,
   ...libraryMutants,
   ...adapterMutants,

@@ -121,9 +121,10 @@ export const leaseMutants: readonly Mutant[] = [
     name: "expiry-from-a-client-accepted",
     why: "An expiry from a client is appended to the log, although only the leader may propose it (P30).",
     file: "store/machine.ts",
-    before: 'if (decoded === null || decoded.kind === "expire") return null;',
+    before:
+      'if (decoded === null || decoded.kind === "expire" || decoded.kind === "quota") return null;',
     after:
-      'if (decoded === null) return null; if (decoded.kind === "expire") return { session: null, sequence: 0, level: firstLevel, decoded };',
+      'if (decoded === null || decoded.kind === "quota") return null; if (decoded.kind === "expire") return { session: null, sequence: 0, level: firstLevel, decoded };',
   },
   {
     name: "expiry-proposed-repeatedly",

@@ -76,7 +76,7 @@ export const levelMutants: readonly Mutant[] = [
     name: "update-loses-the-lease",
     why: "A put that is to keep the lease removes it.",
     file: "store/store.ts",
-    before: 'expiry?.kind === "keep" ? kept : expiry',
+    before: 'expiry?.kind === "keep" ? expiryOf(stored.lease) : expiry',
     after: 'expiry?.kind === "keep" ? null : expiry',
   },
   {

@@ -96,7 +96,7 @@ export const slipMutants: readonly Mutant[] = [
   {
     name: "ready-while-rejected",
     why: "A node is ready although one peer rejects its data folder.",
-    file: "gateway/health.ts",
+    file: "client/health-checks.ts",
     before: "(status?.rejectedBy.length ?? 0) > 0",
     after: "(status?.rejectedBy.length ?? 0) > 1",
   },

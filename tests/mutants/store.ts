@@ -198,8 +198,8 @@ export const storeMutants: readonly Mutant[] = [
     name: "incr-removes-the-lease",
     why: "An increment removes the key from its lease.",
     file: "store/store.ts",
-    before: `putValue(store, key, encodeInteger(result.value), { revision, lease });`,
-    after: `putValue(store, key, encodeInteger(result.value), { revision, lease: noLease });`,
+    before: "expiryOf(stored?.lease ?? noLease)",
+    after: "expiryOf(noLease)",
   },
   {
     name: "expired-session-treated-as-new",

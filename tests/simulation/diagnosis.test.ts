@@ -7,6 +7,7 @@ import type { FeedMessage } from "../../src/client/cluster-activity.ts";
 import { diagnoseCluster } from "../../src/client/diagnosis.ts";
 import { SimCluster } from "../../src/simulator/cluster.ts";
 import { dropOneWay } from "../../src/simulator/network.ts";
+import { putOperation } from "../../src/store/command.ts";
 
 const ask = { id: 1, after: 0, entriesAfter: noIndex };
 
@@ -57,6 +58,30 @@ test("a node does not respond", () => {
       text: "Node 1 leads, but node 2 does not respond (connection refused).",
     },
   });
+});
+
+test("the disk of a follower hangs", () => {
+  const cluster = startCluster(3);
+  cluster.server(3).nextSyncMs = () => 60_000;
+  const operation = { kind: "noop" } as const;
+  cluster.client().submit(operation, { timeoutMs: 5000, onResult: () => {} });
+  cluster.clock.advance(4000);
+  expect(diagnose(cluster)).toEqual({
+    state: "degraded",
+    text: "Node 1 leads, but node 3 is not ready (disk: a write to the journal does not complete).",
+  });
+});
+
+test.each([
+  [1250, "Node 1 leads, but the store uses 1000 bytes of its quota of 1.2 KiB (80 %)."],
+  [1251, "Node 1 leads."],
+])("a store of 1,000 bytes with a quota of %d", (bytes, text) => {
+  const cluster = startCluster(1);
+  cluster.server(1).capacity = { memoryBytes: bytes, diskBytes: bytes, historyBytes: 5000 };
+  const operation = putOperation("k", new Uint8Array(1000 - 162));
+  cluster.client().submit(operation, { timeoutMs: 5000, onResult: () => {} });
+  cluster.clock.advance(3000);
+  expect(diagnose(cluster).text).toBe(text);
 });
 
 test("a majority does not respond", () => {

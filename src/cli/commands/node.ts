@@ -13,6 +13,7 @@ import {
   electionMsMaxFor,
   type JoinOptions,
   logLevels,
+  memoryShare,
   type NodeConfig,
   nodeArguments,
   nodeDefaults,
@@ -20,6 +21,7 @@ import {
 } from "../../node/config.ts";
 import { nodesOfUnknownFormat } from "../../node/convert-files.ts";
 import { acceptCopiedNode } from "../../node/location-recorder.ts";
+import { memoryLimitBytes } from "../../platform/resources.ts";
 import {
   createSecretAdvice,
   findSecretFile,
@@ -75,6 +77,10 @@ export const tuningArgs = {
     countIn({ min: 1, max: nodeLimits.snapshotEntriesMax }),
     { valueHint: "entries", default: `${nodeDefaults.snapshotEntries}` },
   ),
+  "memory-max": option(
+    "Memory of a node, from which the quota of the store follows (default: its share of the cgroup's limit, or of the machine)",
+    sizeIn({ min: nodeLimits.memoryBytesMin, max: nodeLimits.memoryBytesMax, example: 2 ** 30 }),
+  ),
   mtu: option(
     `Largest datagram (default: ${datagramBytesDefault.loopback} between nodes on this machine, ` +
       `${datagramBytesDefault.network} on a network)`,
@@ -88,7 +94,13 @@ export const tuningArgs = {
   },
 } as const satisfies ArgsDef;
 
-export const parseTuning = (args: ArgValues<typeof tuningArgs>, addresses: Iterable<Address>) => ({
+/** `processes`: those that share the memory of this machine. */
+export const parseTuning = (
+  args: ArgValues<typeof tuningArgs>,
+  addresses: Iterable<Address>,
+  processes: { readonly nodes: number; readonly gateways: number },
+) => ({
+  memoryBytesMax: args["memory-max"] ?? memoryShare({ bytes: memoryLimitBytes(), ...processes }),
   heartbeatMs: args.heartbeat,
   electionMsMin: args.election,
   segmentBytesMax: args["segment-size"],
@@ -236,7 +248,9 @@ function parseNodeConfig(args: NodeFlags): NodeConfig {
   const join = parseJoinFlags(args);
   const peers = args.peers ?? new Map([[id, listen]]);
   if (secretFile !== null) readPeerSecrets(secretFile);
-  const tuning = parseTuning(args, [listen, ...peers.values(), ...(join?.addresses ?? [])]);
+  const addresses = [listen, ...peers.values(), ...(join?.addresses ?? [])];
+  const gateways = [args.http, args.etcd].filter((server) => server !== undefined).length;
+  const tuning = parseTuning(args, addresses, { nodes: 1, gateways });
   return {
     id,
     listen,

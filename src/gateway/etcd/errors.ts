@@ -43,6 +43,7 @@ const texts = {
   authNotEnabled: ["failedPrecondition", "authentication is not enabled"],
   permissionDenied: ["permissionDenied", "permission denied"],
   tooManyRequests: ["resourceExhausted", "too many requests"],
+  noSpace: ["resourceExhausted", "mvcc: database space exceeded"],
   noLeader: ["unavailable", "no leader"],
   timeout: ["unavailable", "request timed out"],
 } as const satisfies Record<string, readonly [GrpcCode, string]>;

@@ -3,7 +3,11 @@
 import { emptyBytes } from "../../base/bytes.ts";
 import { isNodeId } from "../../base/ids.ts";
 import type { FeedMessage } from "../../client/cluster-activity.ts";
+import { statusOf } from "../../client/cluster-activity.ts";
+import { clusterSpace } from "../../client/cluster-space.ts";
 import type { NodeStatus } from "../../client/cluster-status.ts";
+import { storeLimits } from "../../store/command.ts";
+import { itemBytes } from "../../store/quota.ts";
 import type { ControlAction } from "../control-action.ts";
 import { EtcdError, type EtcdErrorName, etcdError } from "./errors.ts";
 import { allLeases, grantLease, keepAlive, revokeLease, timeToLive } from "./leases.ts";
@@ -77,6 +81,19 @@ async function readStatus({ store, observe }: EtcdServices): Promise<NodeStatus>
   const status = leadingStatus(await observe());
   store.memberId = status.id;
   return status;
+}
+
+/** NOSPACE for the members that set the quota, while the store is nearly full and has no room for the largest value. */
+function spaceAlarms(messages: readonly FeedMessage[]) {
+  const space = clusterSpace(messages.flatMap((message) => statusOf(message) ?? []));
+  if (space === null || !space.isEnforced || !space.isNearlyFull) return [];
+  if (
+    space.usedBytes + itemBytes(storeLimits.keyBytesMax, storeLimits.valueBytesMax) <=
+    space.quotaBytes
+  )
+    return [];
+  const ids = space.limitedBy.length === 0 ? [0] : space.limitedBy;
+  return ids.map((memberID) => ({ memberID, alarm: "NOSPACE" as const }));
 }
 
 async function readHash(services: EtcdServices): Promise<{ header: m.Header; hash: number }> {
@@ -279,9 +296,10 @@ const services: Readonly<
     ],
     Alarm: [
       "maintenance/alarm",
-      unary(m.alarmRequest, m.alarmResponse, async ({ store }, { action }) => {
-        if (action === "ACTIVATE") throw new EtcdError("unimplemented", "alarms are not supported");
-        return { header: store.header(), alarms: [] };
+      unary(m.alarmRequest, m.alarmResponse, async ({ store, observe }, { action }) => {
+        if (action === "ACTIVATE") throw new EtcdError("unimplemented", "alarms cannot be raised");
+        const alarms = action === "GET" ? spaceAlarms(await observe()) : [];
+        return { header: store.header(), alarms };
       }),
     ],
     // The journal is compacted without requests.

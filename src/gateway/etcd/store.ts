@@ -72,7 +72,7 @@ export class EtcdStore {
     return this.#revision;
   }
 
-  /** Throws an EtcdError if the request has no reply. */
+  /** Throws an EtcdError if the request has no reply, or if the store is full. */
   async request(operation: Operation, isStale = false): Promise<Reply> {
     const isRead = isReadOperation(operation);
     const consistency = isStale && isRead ? "stale" : "linearizable";
@@ -85,6 +85,7 @@ export class EtcdStore {
     if (result.kind === "failed") throw requestError(result.failure);
     const { reply, term } = result;
     this.#term = Math.max(this.#term, term);
+    if (reply.kind === "store-full") throw etcdError("noSpace");
     if (reply.kind === "compacted") this.#compacted = maxRevision(this.#compacted, reply.revision);
     if ("revision" in reply && reply.kind !== "revision-unavailable" && reply.kind !== "found")
       this.#revision = maxRevision(this.#revision, reply.revision);

@@ -111,6 +111,7 @@ export function toRegisterAction(
   operation: SingleKeyOperation,
   reply: Reply | null,
 ): RegisterAction | null {
+  if (reply?.kind === "store-full") return null;
   switch (operation.kind) {
     case "get":
       if (reply === null || operation.revision !== noRevision) return null;

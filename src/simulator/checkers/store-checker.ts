@@ -7,6 +7,7 @@ import type { Operation } from "../../store/command.ts";
 import { computeContentHash } from "../../store/content-hash.ts";
 import { decodeCommand } from "../../store/encoding.ts";
 import { StoreMachine } from "../../store/machine.ts";
+import { usedBytes } from "../../store/quota.ts";
 import type { Store } from "../../store/store.ts";
 import type { Coverage } from "../coverage.ts";
 import type { SimulationPlan } from "../plan.ts";
@@ -47,6 +48,8 @@ export class StoreChecker implements MachineModel {
       if (reference.level === 1)
         throw new Violation("I28", `entry ${entry.index} is a command of level 2, at level 1`);
     }
+    if (command.kind === "quota" && reference.level === 1)
+      throw new Violation("I28", `entry ${entry.index} sets a quota at level 1`);
     reference.apply(entry, command);
   }
 
@@ -68,6 +71,9 @@ export function storeDifference(store: Store, model: StoreModel): string | null 
     return version?.value == null ? [] : [version];
   });
   if (keys.size !== versions.length) return `has ${keys.size} keys instead of ${versions.length}`;
+  if (usedBytes(store) !== model.size)
+    return `has size ${usedBytes(store)} instead of ${model.size}`;
+  if (!valuesEqual(store.quota, model.quota)) return "has another quota";
   if (keys.revision !== model.revision)
     return `has revision ${keys.revision} instead of ${model.revision}`;
   for (const { index: _, key, ...expected } of versions) {

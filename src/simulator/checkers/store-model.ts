@@ -18,6 +18,7 @@ import {
   revision as toRevision,
 } from "../../base/ids.ts";
 import { formatRequestId, type RequestId } from "../../client/request.ts";
+import type { Capacity } from "../../machine/quota.ts";
 import type { StoreLimits } from "../../store/command.ts";
 import {
   type Compare,
@@ -62,6 +63,8 @@ type AppliedCommand = {
 
 type LostReplyReason = "session-expired" | "reply-deleted";
 
+const unopenedLease: LeaseId = -1;
+
 const deletedReply: Reply = { kind: "already-acknowledged" };
 
 function replySize(reply: Reply): number {
@@ -87,6 +90,7 @@ export class StoreModel {
   /** Index at which each request took effect, by request id. */
   readonly #effects = new Map<string, LogIndex>();
   readonly leases: LeaseModel;
+  quota: Capacity | null = null;
   /** Leases that a key has left with the entry that is being applied. */
   readonly #leftLeases = new Set<LeaseId>();
   /** Each feature level, with its limits and the index of the entry that began it. */
@@ -114,7 +118,42 @@ export class StoreModel {
   }
 
   get #limits(): StoreLimits {
-    return this.#levels.at(-1)!.limits;
+    const { limits } = this.#levels.at(-1)!;
+    if (this.quota === null) return limits;
+    const historyBytesMax = Math.min(limits.historyBytesMax, this.quota.historyBytes);
+    const replyBytesMax = Math.min(limits.replyBytesMax, this.quota.historyBytes / 2);
+    return { ...limits, historyBytesMax, replyBytesMax };
+  }
+
+  get size(): number {
+    return this.#sizeWith(new Map());
+  }
+
+  /** The size that the store would have after these writes. A lease that is not open is one that they create. */
+  #sizeWith(writes: ReadonlyMap<string, ModelWrite | null>): number {
+    const granted = this.leases.openIds.filter((id) => this.leases.findOpen(id)?.origin !== "put");
+    const leases = new Set([0, ...granted]);
+    let size = 0;
+    for (const key of new Set([...this.#versions.keys(), ...writes.keys()])) {
+      const held = writes.has(key) ? writes.get(key) : this.#valueAt(key, Number.POSITIVE_INFINITY);
+      if (held == null) continue;
+      size += 160 + 2 * key.length + held.value.length;
+      leases.add(held.lease);
+    }
+    return size + 512 * (leases.size - 1);
+  }
+
+  /** Returns the refusal if the store would grow to more than its quota. */
+  #refusal(writes: ReadonlyMap<string, ModelWrite | null>, grantedLeases = 0): Reply | null {
+    if (this.quota === null) return null;
+    const { memoryBytes, diskBytes } = this.quota;
+    const quotaBytes = Math.min(memoryBytes, diskBytes);
+    const size = this.#sizeWith(writes) + 512 * grantedLeases;
+    if (size <= quotaBytes) return null;
+    const resource = diskBytes < memoryBytes ? "disk" : "memory";
+    const isGrowing = size > this.size;
+    this.#coverage.add(isGrowing ? `full-by-${resource}` : "writes-above-quota");
+    return isGrowing ? { kind: "store-full", resource, quotaBytes } : null;
   }
 
   raiseLevel(at: LogIndex, level: number, limits: StoreLimits): void {
@@ -176,6 +215,11 @@ export class StoreModel {
 
   #reply(at: CommitPoint, command: StoreCommand): Reply {
     if (command.kind === "register") return this.#register(at.index, at.time);
+    if (command.kind === "quota") {
+      this.#coverage.add("quotas-set");
+      this.quota = command.quota;
+      return { kind: "done" };
+    }
     return command.kind === "expire"
       ? this.#expireLeases(at, command.leases)
       : this.#request(at, command);
@@ -431,6 +475,8 @@ export class StoreModel {
     const held = this.#valueAt(key, index);
     const revision = held?.revision ?? noRevision;
     const next = toRevision(this.revision + 1);
+    const refusal = (value: Uint8Array, lease: LeaseId) =>
+      this.#refusal(new Map([[key, { value, lease }]]));
     if (operation.kind === "delete") {
       if (held === null) return { kind: "absent" };
       this.#change(index, key, null);
@@ -440,10 +486,13 @@ export class StoreModel {
       const result = addInteger(held, operation.by);
       if (typeof result === "string") return { kind: "not-incremented", reason: result, revision };
       const { ttlMs } = operation;
+      const value = encodeUtf8(`${result}`);
+      const full = refusal(value, held?.lease ?? (ttlMs === undefined ? 0 : unopenedLease));
+      if (full !== null) return full;
       const lease =
         held?.lease ??
         (ttlMs === undefined ? 0 : this.leases.grant({ id: 0, origin: "put", ttlMs }, at));
-      this.#change(index, key, { value: encodeUtf8(`${result}`), lease });
+      this.#change(index, key, { value, lease });
       return { kind: "incremented", revision: next, value: Number(result) };
     }
     if (operation.kind === "update") {
@@ -464,6 +513,8 @@ export class StoreModel {
     if (operation.kind === "cas") {
       if (held === null || !bytesEqual(held.value, operation.expected))
         return { kind: "condition-failed", revision };
+      const full = refusal(value, held.lease);
+      if (full !== null) return full;
       this.#change(index, key, { value, lease: held.lease });
       return { kind: "written", revision: next, lease: held.lease };
     }
@@ -474,6 +525,8 @@ export class StoreModel {
     if (!isMet) return { kind: "condition-failed", revision };
     if (expiry?.kind === "lease" && this.leases.findOpen(expiry.lease) === null)
       return { kind: "lease-unknown", lease: expiry.lease };
+    const full = refusal(value, expiry?.kind === "ttl" ? unopenedLease : (expiry?.lease ?? 0));
+    if (full !== null) return full;
     const lease =
       expiry?.kind === "ttl"
         ? this.leases.grant({ id: 0, origin: "put", ttlMs: expiry.ttlMs }, at)
@@ -491,6 +544,8 @@ export class StoreModel {
     if (operation.kind === "lease-grant") {
       if (known !== null) return { kind: "lease-exists", lease };
       const { ttlMs } = operation;
+      const full = this.#refusal(new Map(), 1);
+      if (full !== null) return full;
       return {
         kind: "lease-granted",
         revision: this.revision,
@@ -551,6 +606,8 @@ export class StoreModel {
     const reply = transaction.execute(operation);
     if (reply.kind === "txn-refused") return reply;
     const { writes } = transaction;
+    const full = this.#refusal(writes);
+    if (full !== null) return full;
     if (writes.size > 0) this.#newRevision(index);
     for (const [ttlMs, id] of transaction.newLeases) {
       const isUsed = [...writes.values()].some((write) => write?.lease === id);

@@ -6,6 +6,7 @@
  * unreliable disk.
  */
 
+import { must } from "../../base/assert.ts";
 import { type Random, seededRandom } from "../../base/random.ts";
 import type { DatagramKind } from "../../protocol/datagram.ts";
 import { StoreMachine } from "../../store/machine.ts";
@@ -199,6 +200,17 @@ export class FaultInjector {
         world.recordEvent("address-changes", name);
         const host = `10.1.${random.below(250)}.${server.id}`;
         return world.cluster.network.changeAddress(boundAddress, { ...boundAddress, host });
+      }
+      case "disk-fill": {
+        // Another program takes the free space, or a part of it, and mostly frees it later.
+        const capacity = must(world.plan.capacities[server.id - 1], "the run has capacities");
+        coverage.add("disks-filled");
+        world.recordEvent(kind, name);
+        server.capacity = { ...capacity, diskBytes: random.below(2) * random.below(2000) };
+        if (random.below(4) === 0) return;
+        return world.after(exponential(random, 5 * this.#electionTimeoutMs), () => {
+          server.capacity = capacity;
+        });
       }
       case "corrupt-store":
         return this.#corruptStoreHash(server, random);

@@ -141,7 +141,7 @@ export class RequestGenerator {
   /** A jump can also aim below the current revision, or beyond 32 bits. */
   #noopOrJump(): Operation {
     const random = this.#updateRandom;
-    if (random.below(2) > 0) return { kind: "noop" };
+    if (random.below(4) === 0) return { kind: "noop" };
     const revision = toRevision(this.#world.storeModel.revision + pick(random, [-1, 7, 2 ** 33]));
     return { kind: "jump", revision, compactsAlways: random.below(4) === 0 };
   }

@@ -232,7 +232,7 @@ export class Workload implements SimulatedClients {
       const index = requestId === null ? null : model.effectIndexOf(requestId);
       if (index !== null && model.outcomeAt(index)?.execute.kind === "written") client.counter += 1;
     }
-    if (reply === null) return;
+    if (reply === null || reply.kind === "store-full") return;
     if (reply.kind !== "written") {
       const what = `step ${client.counter + 1} of client ${client.number}'s counter was rejected`;
       throw new Violation("I18", `${what}, so an earlier step was applied twice or lost`);

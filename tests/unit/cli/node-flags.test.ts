@@ -6,6 +6,7 @@ import { join } from "node:path";
 import { formatClusterId, nodeId } from "../../../src/base/ids.ts";
 import { rootCommand } from "../../../src/cli/commands/root.ts";
 import { derivedClusterId, type NodeConfig, nodeArguments } from "../../../src/node/config.ts";
+import { memoryLimitBytes } from "../../../src/platform/resources.ts";
 import { formatSecret, parseSecret } from "../../../src/platform/secret-text.ts";
 import { keysOf, type Role, roles } from "../../../src/protocol/encryption.ts";
 import { runArgv } from "./support.ts";
@@ -62,6 +63,7 @@ describe("the effective configuration", () => {
       electionMsMax: 1200,
       segmentBytesMax: 67_108_864,
       snapshotEntries: 500_000,
+      memoryBytesMax: 2 ** 20 * Math.floor(memoryLimitBytes() / 2 ** 20),
       datagramBytesMax: 60_000,
       logLevel: "info",
     });
@@ -78,7 +80,7 @@ describe("the effective configuration", () => {
   });
 
   test("is printed as in docs/cli.md", async () => {
-    const command = ["node", "--id", "1", "--insecure", "--check"];
+    const command = ["node", "--id", "1", "--insecure", "--memory-max", "1GiB", "--check"];
     const { stdout } = await runArgv(rootCommand, [...command, "--data", "/srv/boat/data"]);
     const document = readFileSync(join(import.meta.dir, "../../../docs/cli.md"), "utf8");
     expect(document).toContain(`$ rusty-boat ${command.join(" ")}\n${stdout}\`\`\``);
@@ -114,6 +116,7 @@ describe("the effective configuration", () => {
       electionMsMin: 77,
       segmentBytesMax: 5000,
       snapshotEntries: 77,
+      memoryBytesMax: 300 << 20,
       datagramBytesMax: 1300,
       logLevel: "debug",
       http: {

@@ -53,6 +53,7 @@ describe("a node's description", () => {
       last: 6,
       revision: null,
       contentHash: null,
+      space: null,
       snapshotBytes: 0,
       snapshot: 0,
       leader: 1,
@@ -155,6 +156,7 @@ test("the JSON has the documented fields", () => {
     level: 1,
     possibleLevel: 1,
     heldBackBy: [1, 2, 3],
+    space: null,
     nodes: [
       {
         id: nodeId(1),

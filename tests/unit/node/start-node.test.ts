@@ -33,6 +33,7 @@ test("nodes run side by side in one process, install no signal handlers, and rel
     const config = {
       ...{
         ...nodeDefaults,
+        memoryBytesMax: 2 ** 30,
         heartbeatMs: 10,
         electionMsMin: 100,
         id: 1,

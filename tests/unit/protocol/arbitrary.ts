@@ -139,6 +139,7 @@ export const anyReply: fc.Arbitrary<Reply> = fc.oneof(
   fc.record({ kind: kind("lease-renewed"), lease: count, ttlMs: count }),
   fc.record({ kind: kind("leases-renewed"), unknown: fc.array(count, { maxLength: 4 }) }),
   fc.record({ kind: kind("lease-revoked"), revision, lease: count, keys: count }),
+  fc.record({ kind: kind("jumped"), revision }),
   fc.record({ kind: kind("lease-limit"), of: fc.constantFrom("leases" as const, "keys" as const) }),
   fc.record({
     kind: kind("leases-listed"),
@@ -178,7 +179,9 @@ export const anyRequest: fc.Arbitrary<ClientRequest> = fc.record({
 const anyOutcome: fc.Arbitrary<RequestOutcome> = fc.oneof(
   fc.record({ kind: kind("replied"), reply: anyReply, index, term: count.map(term) }),
   fc.record({
-    ...{ kind: kind("stale-read"), reply: anyReply, index, term: count.map(term) },
+    ...{ kind: kind("stale-read"), index, term: count.map(term) },
+    // No read has this reply. The combination stands for "store-full".
+    reply: anyReply.filter((reply) => reply.kind !== "lease-limit"),
     ageMs: fc.option(count, { nil: null }),
   }),
   fc.record({

@@ -290,6 +290,11 @@ function explainNegativeReply(request: FailedRequest, reply: Reply): Explanation
       return suggest("choose another id, or leave out --lease");
     case "lease-unknown":
       return suggest({ command: "client lease ls" }, { command: "client lease grant 30s" });
+    case "store-full":
+      return suggest(
+        { purpose: "see which node sets the quota", command: "cluster doctor" },
+        { purpose: "delete keys, and writes resume", command: "client del --prefix PREFIX" },
+      );
     case "lease-limit":
       return suggest(
         reply.of === "leases" ? "revoke leases that are not needed" : "use another lease",

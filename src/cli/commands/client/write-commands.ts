@@ -351,6 +351,7 @@ async function readValue(input: AsyncIterable<Uint8Array>, source: string): Prom
 const repliesWithoutChange: readonly Reply["kind"][] = [
   ...(["condition-failed", "absent", "not-incremented", "txn-refused", "range-too-large"] as const),
   ...(["revision-unavailable", "lease-exists", "lease-unknown", "lease-limit"] as const),
+  "store-full",
 ];
 
 /**

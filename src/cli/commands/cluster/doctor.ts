@@ -9,7 +9,9 @@ import { type ExitCode, exitCodes, type OperatorError } from "../../../base/erro
 import type { NodeId } from "../../../base/ids.ts";
 import { type FeedMessage, statusOf } from "../../../client/cluster-activity.ts";
 import { clusterLevel } from "../../../client/cluster-level.ts";
+import { clusterSpace } from "../../../client/cluster-space.ts";
 import { type Diagnosis, diagnoseCluster } from "../../../client/diagnosis.ts";
+import { failedChecks, formatFailedCheck } from "../../../client/health-checks.ts";
 import { nodesWithJournal } from "../../../devcluster/cluster-file.ts";
 import { ClusterObserver } from "../../../platform/cluster-observer.ts";
 import { activeSegmentName } from "../../../storage/file-names.ts";
@@ -19,7 +21,7 @@ import { escapeControl } from "../../output/format-values.ts";
 import { openLogs } from "../inspect/log-files.ts";
 import { type LogScan, scanLog } from "../inspect/log-reader.ts";
 import { findStartError } from "../inspect/verify.ts";
-import { levelJson, levelLines, timeoutArg } from "./status.ts";
+import { levelJson, levelLines, spaceLines, timeoutArg } from "./status.ts";
 
 /** Time between two observations, which shows whether a disk is slow now. */
 const observedMs = 1000;
@@ -48,12 +50,26 @@ export const doctorCommand = command({
     const statuses = messages.flatMap((message) => statusOf(message) ?? []);
     const level = clusterLevel(statuses);
     const releases = statuses.map(({ id: node, release }) => ({ node, release }));
+    const notReady = failedChecks(messages);
+    const space = clusterSpace(statuses);
+    const isNew = (line: string): boolean => !diagnosis.text.includes(line.slice(1));
     await context.output.print({
       text: () =>
-        [diagnosis.text, ...stopped.map(formatStoppedNode), ...levelLines(level)].join("\n"),
+        [
+          diagnosis.text,
+          ...notReady
+            .map(formatFailedCheck)
+            .filter(isNew)
+            .map((line) => `  ${line}`),
+          ...stopped.map(formatStoppedNode),
+          ...spaceLines(space).filter(isNew),
+          ...levelLines(level),
+        ].join("\n"),
       json: () => ({
         ...diagnosis,
         stopped: stopped.map(stoppedNodeJson),
+        notReady,
+        space,
         ...levelJson(level),
         releases,
       }),

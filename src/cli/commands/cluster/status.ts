@@ -9,11 +9,13 @@ import {
   formatLevelNote,
   heldBackBy,
 } from "../../../client/cluster-level.ts";
+import { type ClusterSpace, clusterSpace, formatUsage } from "../../../client/cluster-space.ts";
 import type {
   ClusterStatus,
   NodeStatusReport,
   ReportedMembers,
 } from "../../../client/cluster-status.ts";
+import { formatSpaceAdvice } from "../../../client/diagnosis.ts";
 import { queryCluster } from "../../../platform/node-client.ts";
 import { duration, option } from "../../args/flag-values.ts";
 import { resolveTarget, type Target, targetArgs } from "../../args/target.ts";
@@ -110,6 +112,7 @@ function statusJson({ status, clusterId }: StatusView): object {
     quorum: status.quorum === "yes",
     members: membersJson(status.members),
     ...levelJson(levelOf(status)),
+    space: spaceOf(status),
     nodes: status.nodes.map((node) => ({
       id: node.id,
       address: formatAddress(node.address),
@@ -134,6 +137,15 @@ function statusJson({ status, clusterId }: StatusView): object {
 
 export const levelOf = ({ nodes }: ClusterStatus): ClusterLevel | null =>
   clusterLevel(nodes.flatMap(({ status }) => status ?? []));
+
+const spaceOf = ({ nodes }: ClusterStatus): ClusterSpace | null =>
+  clusterSpace(nodes.flatMap(({ status }) => status ?? []));
+
+/** No line unless the store is nearly full. */
+export const spaceLines = (space: ClusterSpace | null): readonly string[] =>
+  space?.isNearlyFull === true
+    ? [`The store uses ${formatUsage(space)}.`, formatSpaceAdvice(space)]
+    : [];
 
 export const levelJson = (status: ClusterLevel | null): object => ({
   level: status?.level ?? null,
@@ -186,6 +198,7 @@ function statusText({ status, clusterId, colors }: StatusView): string {
     formatHeadline(status, clusterId),
     colors.dim(titles),
     ...body,
+    ...spaceLines(spaceOf(status)).map((line) => colors.yellow(line)),
     ...levelLines(levelOf(status)),
   ].join("\n");
 }

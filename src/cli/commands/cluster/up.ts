@@ -156,7 +156,7 @@ function nodeConfig(
     repair: args.repair,
     http: null,
     etcd: null, // There is one server of each kind for all nodes.
-    ...parseTuning(args, addresses),
+    ...parseTuning(args, addresses, { nodes: addresses.length, gateways: 2 }),
   };
 }
 

@@ -54,7 +54,7 @@ export type ListOptions = {
 /** Kinds of records, kinds of entries, and operations of commands. */
 export const recordKinds: readonly string[] = [
   ...["header", "batch-header", "entry", "state", "peer", "snapshot"],
-  ...["command", "configuration", "level", "register", "expire", "unreadable"],
+  ...["command", "configuration", "level", "register", "expire", "quota", "unreadable"],
   ...operationKinds,
 ];
 

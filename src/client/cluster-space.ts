@@ -1,0 +1,56 @@
+/** How much of its quota the store uses, and which nodes set the quota. `status`, `doctor`, the page and etcd's alarms show it. */
+import { formatBytes } from "../base/byte-size.ts";
+import {
+  quotaBytesOf,
+  quotaWarningShare,
+  type Resource,
+  scarceResource,
+} from "../machine/quota.ts";
+import { mostUpToDate, type NodeStatus } from "./cluster-status.ts";
+
+export type ClusterSpace = {
+  readonly usedBytes: number;
+  readonly quotaBytes: number;
+  readonly resource: Resource;
+  /** The members with the least room. Empty if they do not respond. */
+  readonly limitedBy: readonly number[];
+  /** False at feature level 1: `quotaBytes` is then only what the members have room for. */
+  readonly isEnforced: boolean;
+  readonly isNearlyFull: boolean;
+};
+
+/** A disk counts as one of the smallest if it is within this factor of the quota, which follows it with a delay. */
+const diskSpread = 1.1;
+
+/** `statuses`: those of the nodes that have responded. Returns null if none reports its space. */
+export function clusterSpace(statuses: readonly NodeStatus[]): ClusterSpace | null {
+  const reporting = statuses.filter(({ space }) => space !== null);
+  const newest = mostUpToDate(reporting);
+  if (newest?.space == null) return null;
+  const { voters, outgoing, learners } = newest.members;
+  const members = reporting.flatMap(({ id, space }) =>
+    space !== null && [...voters, ...outgoing, ...learners].includes(id)
+      ? [{ id, ...space.capacity }]
+      : [],
+  );
+  const [smallest] = members.toSorted((a, b) => quotaBytesOf(a) - quotaBytesOf(b));
+  const quota = newest.space.quota ?? smallest ?? newest.space.capacity;
+  const [quotaBytes, resource] = [quotaBytesOf(quota), scarceResource(quota)];
+  const limiting = members.filter(({ memoryBytes, diskBytes }) =>
+    resource === "memory" ? memoryBytes <= quotaBytes : diskBytes <= diskSpread * quotaBytes,
+  );
+  const { usedBytes } = newest.space;
+  return {
+    ...{ usedBytes, quotaBytes, resource },
+    limitedBy: limiting.map(({ id }) => id),
+    isEnforced: newest.space.quota !== null,
+    isNearlyFull: usedBytes >= quotaWarningShare * quotaBytes,
+  };
+}
+
+/** `12 MiB of its quota of 40 MiB (30 %)` */
+export function formatUsage({ usedBytes, quotaBytes, isEnforced }: ClusterSpace): string {
+  const share = quotaBytes === 0 ? "" : ` (${Math.floor((100 * usedBytes) / quotaBytes)} %)`;
+  const limit = isEnforced ? "its quota of" : "at most";
+  return `${formatBytes(usedBytes)} of ${limit} ${formatBytes(quotaBytes)}${share}`;
+}

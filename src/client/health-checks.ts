@@ -1,0 +1,85 @@
+/**
+ * What `/livez` and `/readyz` check, and `cluster doctor` too. A node that is not alive should be restarted; one that is not
+ * ready should get no requests. A missing leader is no reason for a restart, so `/livez` does not depend on it.
+ */
+import { type FeedMessage, statusOf } from "./cluster-activity.ts";
+import type { NodeStatus } from "./cluster-status.ts";
+
+type Check = {
+  readonly name: string;
+  /** null: passed. */
+  readonly findProblem: (status: NodeStatus | null, message: FeedMessage) => string | null;
+};
+
+/** A busy follower applies committed entries a little later. */
+const unappliedEntriesMax = 1000;
+
+const isAlive: readonly Check[] = [
+  {
+    name: "event-loop",
+    findProblem: (status, { error }) =>
+      status === null ? `the node does not respond: ${error ?? "no status"}` : null,
+  },
+  {
+    name: "disk",
+    findProblem: (status) =>
+      status?.isDiskStalled === true ? "a write to the journal does not complete" : null,
+  },
+];
+
+const isReady: readonly Check[] = [
+  ...isAlive,
+  {
+    name: "journal",
+    findProblem: (status) => {
+      if (status?.role === "repairing") return "it is being repaired";
+      return (status?.rejectedBy.length ?? 0) > 0
+        ? "other nodes know another data folder of this node"
+        : null;
+    },
+  },
+  {
+    name: "leader",
+    findProblem: (status) =>
+      status === null || status.leader === null ? "no leader is known" : null,
+  },
+  {
+    name: "applied",
+    findProblem: (status) => {
+      const missing = status === null ? 0 : status.commit - status.applied;
+      return missing > unappliedEntriesMax ? `${missing} committed entries are not applied` : null;
+    },
+  },
+];
+
+/** `problem` is null if the check has passed. */
+export type CheckResult = { readonly name: string; readonly problem: string | null };
+
+export function checkNode(message: FeedMessage, goal: "alive" | "ready"): readonly CheckResult[] {
+  const status = statusOf(message);
+  const checks = goal === "alive" ? isAlive : isReady;
+  // If the node does not respond, nothing is known about the other checks.
+  return (status === null ? checks.slice(0, 1) : checks).map(({ name, findProblem }) => ({
+    name,
+    problem: findProblem(status, message),
+  }));
+}
+
+export type FailedCheck = {
+  readonly node: number;
+  readonly check: string;
+  readonly problem: string;
+};
+
+/** The checks of `/readyz` that fail on the nodes that respond. */
+export const failedChecks = (messages: readonly FeedMessage[]): readonly FailedCheck[] =>
+  messages.flatMap((message) => {
+    const node = statusOf(message)?.id;
+    if (node === undefined) return [];
+    return checkNode(message, "ready").flatMap(({ name: check, problem }) =>
+      problem === null ? [] : [{ node, check, problem }],
+    );
+  });
+
+export const formatFailedCheck = ({ node, check, problem }: FailedCheck): string =>
+  `node ${node} is not ready (${check}: ${problem})`;

@@ -1,0 +1,34 @@
+/** How much state a server has room for. The smallest capacity of all members is replicated, as the quota of the state machine. */
+
+export type Room = {
+  /** The size of the state for which the memory is sufficient. */
+  readonly memoryBytes: number;
+  /** The same for the disk. At most `memoryBytes`, so that a disk with much room causes no log entries. */
+  readonly diskBytes: number;
+};
+
+export type Capacity = Room & {
+  /** Budget for what the machine keeps besides its state, such as old versions. */
+  readonly historyBytes: number;
+};
+
+/** The state may grow to this size. */
+export const quotaBytesOf = ({ memoryBytes, diskBytes }: Room): number =>
+  Math.min(memoryBytes, diskBytes);
+
+export type Resource = "memory" | "disk";
+
+export const scarceResource = ({ memoryBytes, diskBytes }: Room): Resource =>
+  diskBytes < memoryBytes ? "disk" : "memory";
+
+/** From this share of the quota on, operators are warned. */
+export const quotaWarningShare = 0.8;
+
+/** From feature level 2 on, the leader keeps the quota up to date (replica/quota-keeper.ts). */
+export type MachineQuota = {
+  /** The size of the state. It is the same on all servers. */
+  usedBytes(): number;
+  /** null: the log has not set one. */
+  current(): Capacity | null;
+  command(quota: Capacity): Uint8Array;
+};

@@ -1,0 +1,65 @@
+/**
+ * Divides the memory and the disk of a node: the budgets of its log and its requests, and the size of the store for which
+ * it has room (docs/limits.md, "Quota").
+ */
+import type { Capacity } from "../machine/quota.ts";
+import { requestLimits } from "../replica/pending-writes.ts";
+import { defaultSnapshotSettings } from "../replica/snapshots/snapshot-file.ts";
+import { storeLimits } from "../store/command.ts";
+
+const mib = 2 ** 20;
+
+/** The runtime, its compiled code and its uncollected garbage. */
+const runtimeBytes = 160 * mib;
+/** The log grows to the size of the store, and a received snapshot is a second store. The rest is unused space in slabs. */
+const memoryCopies = 3.5;
+/** The snapshot, the next one, the log between them, and the log while the next one is written. */
+const diskCopies = 4;
+/** A node with less memory than it needs can still serve locks and configuration. */
+const quotaBytesMin = 4 * mib;
+
+export type Budgets = {
+  /** Log since the last snapshot, and log before it. */
+  readonly logBytes: number;
+  readonly keptLogBytes: number;
+  readonly segmentBytes: number;
+  /** Writes that wait for their commit. */
+  readonly pendingBytes: number;
+  readonly historyBytes: number;
+  /** The size of the store for which the memory is sufficient. */
+  readonly storeBytes: number;
+};
+
+/** `diskBytes`: free space plus the node's own files, at its start. */
+export function budgetsFor(machine: {
+  readonly memoryBytes: number;
+  readonly diskBytes: number;
+  readonly segmentBytesMax: number;
+}): Budgets {
+  const memoryShare = wholeMib(machine.memoryBytes / 32);
+  const diskShare = wholeMib(machine.diskBytes / 32);
+  const share = Math.max(mib, Math.min(memoryShare, diskShare));
+  const logBytes = Math.min(defaultSnapshotSettings.everyBytes, share);
+  const keptLogBytes = Math.min(defaultSnapshotSettings.keptBytesMax, share / 2);
+  const pendingBytes = Math.min(requestLimits.writeBytesMax, share);
+  const historyBytes = Math.min(storeLimits.historyBytesMax, Math.max(2 * mib, share));
+  // An old version takes up to twice the size that it counts.
+  const otherBytes = runtimeBytes + logBytes + keptLogBytes + pendingBytes + 2 * historyBytes;
+  const storeBytes = wholeMib((machine.memoryBytes - otherBytes) / memoryCopies);
+  return {
+    ...{ logBytes, keptLogBytes, pendingBytes, historyBytes },
+    segmentBytes: Math.min(machine.segmentBytesMax, Math.max(mib, diskShare)),
+    storeBytes: Math.max(quotaBytesMin, storeBytes),
+  };
+}
+
+/** `diskBytes`: free space plus the node's own files, now. So the result does not change when the node writes or removes a file. */
+export function capacityOf(budgets: Budgets, diskBytes: number): Capacity {
+  const { logBytes, keptLogBytes, segmentBytes, pendingBytes, historyBytes, storeBytes } = budgets;
+  // Each of two snapshots contains the history, and the versions that it has written.
+  const otherBytes = logBytes + keptLogBytes + pendingBytes + 2 * segmentBytes + 4 * historyBytes;
+  const onDisk = Math.max(0, Math.floor((diskBytes - otherBytes) / diskCopies));
+  return { memoryBytes: storeBytes, diskBytes: Math.min(storeBytes, onDisk), historyBytes };
+}
+
+const wholeMib = (bytes: number): number => Math.floor(bytes / mib) * mib;

@@ -1,0 +1,52 @@
+/** How much memory and disk space this machine gives a process. */
+import { readFileSync } from "node:fs";
+import { readdir, stat, statfs } from "node:fs/promises";
+import { totalmem } from "node:os";
+import { dirname, join } from "node:path";
+
+/** The lowest limit of the process's cgroup and its ancestors, otherwise the memory of the machine. Tests pass another `root`. */
+export function memoryLimitBytes(root = "/"): number {
+  const limits = readOrEmpty(join(root, "proc/self/cgroup"))
+    .split("\n")
+    .flatMap((line) => {
+      const [, controllers, path = "/"] = /^\d+:([^:]*):(\/.*)$/.exec(line) ?? [];
+      const isVersion2 = controllers === "";
+      if (!isVersion2 && controllers?.split(",").includes("memory") !== true) return [];
+      const mount = join(root, "sys/fs/cgroup", isVersion2 ? "" : "memory");
+      const file = isVersion2 ? "memory.max" : "memory.limit_in_bytes";
+      // In a container, the mount can be the cgroup itself, whatever the path says.
+      return withAncestors(path).map((group) => Number(readOrEmpty(join(mount, group, file))));
+    });
+  return Math.min(totalmem(), ...limits.filter((bytes) => bytes > 0));
+}
+
+const withAncestors = (path: string): readonly string[] =>
+  dirname(path) === path ? [path] : [path, ...withAncestors(dirname(path))];
+
+function readOrEmpty(path: string): string {
+  try {
+    return readFileSync(path, "utf8");
+  } catch {
+    return "";
+  }
+}
+
+/**
+ * The space that some files of a folder can take together: their present size, plus the free space of the file system.
+ * Infinite if the file system does not tell. It uses the thread pool, so a disk that hangs does not block the caller.
+ */
+export async function diskRoomBytes(
+  folder: string,
+  selectFiles: (names: readonly string[]) => readonly string[],
+): Promise<number> {
+  try {
+    const { bavail, bsize, blocks } = await statfs(folder);
+    if (blocks === 0) return Number.POSITIVE_INFINITY;
+    let bytes = bavail * bsize;
+    for (const name of selectFiles(await readdir(folder)))
+      bytes += (await stat(join(folder, name)).catch(() => null))?.size ?? 0;
+    return bytes;
+  } catch {
+    return Number.POSITIVE_INFINITY;
+  }
+}

@@ -1,0 +1,96 @@
+/** Seeded bugs in the quota of the store, and in the jump of its revisions. */
+import type { Mutant } from "./mutant.ts";
+
+export const quotaMutants: readonly Mutant[] = [
+  {
+    name: "quota-refuses-overwrites",
+    why: "Above the quota, a write that does not grow the store is refused.",
+    file: "store/quota.ts",
+    before: "quota === null || growthBytes <= 0",
+    after: "quota === null || growthBytes < 0",
+  },
+  {
+    name: "quota-counts-a-replaced-lease",
+    why: "At the quota, a key cannot get a new TTL.",
+    file: "store/quota.ts",
+    before: "growthBytes -= leaseBytes;",
+    after: "growthBytes -= 0;",
+  },
+  {
+    name: "plain-put-ignores-the-quota",
+    why: "The fast path grows the store without end.",
+    file: "store/plain-put.ts",
+    before: "refusePlainPut(store, put) ?? writePlainPut(store, put)",
+    after: "writePlainPut(store, put)",
+  },
+  {
+    name: "transaction-ignores-the-quota",
+    why: "Transactions grow the store without end.",
+    file: "store/transaction.ts",
+    before: "if (full !== null) return full;",
+    after: "",
+  },
+  {
+    name: "snapshot-loses-the-size",
+    why: "After a restart, a server accepts writes that the others refuse.",
+    file: "store/snapshot-sections.ts",
+    before: "store.keyLengths += (store.keys.size - size) * version.key.length;",
+    after: "",
+  },
+  {
+    name: "snapshot-loses-the-quota",
+    why: "After a restart, a server accepts writes that the others refuse.",
+    file: "store/snapshot-sections.ts",
+    before: "if (quota === null) return [].values();",
+    after: "if (quota === null || quota.historyBytes > 0) return [].values();",
+  },
+  {
+    name: "store-full-sent-as-new-reply",
+    why: "A client of the first release drops the refusal, and times out.",
+    file: "store/messages.ts",
+    before: "responses.map(encodeStoreFull)",
+    after: "responses",
+  },
+  {
+    name: "quota-forgets-a-silent-member",
+    why: "A new leader lets the store outgrow the memory of a stopped member.",
+    file: "replica/quota-keeper.ts",
+    before: "this.#reports.get(id) ?? unheard",
+    after: "this.#reports.get(id) ?? []",
+  },
+  {
+    name: "silent-disk-blocks-growth",
+    why: "A stopped node with a full disk keeps the cluster from growing.",
+    file: "replica/quota-keeper.ts",
+    before: "...recent.map(",
+    after: "...reports.map(",
+  },
+  {
+    name: "quota-proposed-at-level-1",
+    why: "A server of the first release stops at a command that it does not know.",
+    file: "replica/quota-keeper.ts",
+    before: "if (applier.level === firstLevel) return;",
+    after: "",
+  },
+  {
+    name: "failed-drive-flush-ignored",
+    why: "On macOS, a write is acknowledged that the drive has not stored.",
+    file: "platform/disk.ts",
+    before: "this.#driveFlush.start(descriptor, onDone)",
+    after: "this.#driveFlush.start(descriptor, () => onDone(null))",
+  },
+  {
+    name: "jump-leaves-lease-ids",
+    why: "A restored cluster repeats the lease ids of the old one.",
+    file: "store/leases.ts",
+    before: "index + leases.idOffset",
+    after: "index",
+  },
+  {
+    name: "jump-compacts-a-store-in-use",
+    why: "An import into a store in use ends its watches.",
+    file: "store/jump.ts",
+    before: "operation.compactsAlways || keys.size === 0",
+    after: "true",
+  },
+];

@@ -1,0 +1,74 @@
+/** How a node divides its memory and its disk. */
+import { expect, test } from "bun:test";
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir, totalmem } from "node:os";
+import { dirname, join } from "node:path";
+import { formatBytes } from "../../../src/base/byte-size.ts";
+import { budgetsFor, capacityOf } from "../../../src/node/budgets.ts";
+import { memoryShare } from "../../../src/node/config.ts";
+import { memoryLimitBytes } from "../../../src/platform/resources.ts";
+
+const mib = 2 ** 20;
+const budgets = (memoryMib: number, diskMib = Number.POSITIVE_INFINITY) =>
+  budgetsFor({ memoryBytes: memoryMib * mib, diskBytes: diskMib * mib, segmentBytesMax: 64 * mib });
+
+test.each([40, 100, 1000, 100_000])(
+  "on a disk of %d MiB, two snapshots of a full store and the log fit",
+  (diskMib) => {
+    const own = budgets(1_000_000, diskMib);
+    const { diskBytes, historyBytes } = capacityOf(own, diskMib * mib);
+    const snapshotBytes = diskBytes + historyBytes;
+    const logBytes = Math.max(own.logBytes, snapshotBytes) + own.keptLogBytes + own.segmentBytes;
+    expect(2 * snapshotBytes + logBytes).toBeLessThan(diskMib * mib);
+    expect(diskBytes).toBeGreaterThan((diskMib * mib) / 8);
+  },
+);
+
+test("a disk that another program fills has no room while the log still fits", () => {
+  expect(capacityOf(budgets(4096), 300 * mib).diskBytes).toBe(0);
+});
+
+test("docs/limits.md has the quotas for some sizes of memory", () => {
+  const quotas = [200, 300, 512, 1024, 4096, 16_384].map((size) => budgets(size).storeBytes);
+  const document = readFileSync(join(import.meta.dir, "../../../docs/limits.md"), "utf8");
+  expect(document).toContain(`| quota | ${quotas.map(formatBytes).join(" | ")} |`);
+});
+
+test("nodes and gateways share the memory of their machine", () => {
+  expect(memoryShare({ bytes: 1060 * mib, nodes: 3, gateways: 2 })).toBe(300 * mib);
+});
+
+test.each<[string, Record<string, string>, number]>([
+  ["no cgroup", {}, totalmem()],
+  [
+    "no limit",
+    { "proc/self/cgroup": "0::/a\n", "sys/fs/cgroup/a/memory.max": "max\n" },
+    totalmem(),
+  ],
+  [
+    "the limit of a parent",
+    {
+      "proc/self/cgroup": "0::/a/b\n",
+      "sys/fs/cgroup/a/b/memory.max": "9000\n",
+      "sys/fs/cgroup/a/memory.max": "7000\n",
+    },
+    7000,
+  ],
+  [
+    "version 1 in a container",
+    {
+      "proc/self/cgroup": "5:cpu:/\n4:memory:/docker/1f\n0::/\n",
+      "sys/fs/cgroup/memory/memory.limit_in_bytes": "5000\n",
+    },
+    5000,
+  ],
+])("the memory of a process with %s", (_, files, expected) => {
+  const root = mkdtempSync(join(tmpdir(), "cgroup-"));
+  for (const [name, text] of Object.entries(files)) {
+    mkdirSync(dirname(join(root, name)), { recursive: true });
+    writeFileSync(join(root, name), text);
+  }
+  const bytes = memoryLimitBytes(root);
+  rmSync(root, { recursive: true });
+  expect(bytes).toBe(expected);
+});

@@ -1,0 +1,80 @@
+/** The leader keeps the quota at the capacity of the smallest member. */
+import { expect, test } from "bun:test";
+import { must } from "../../../src/base/assert.ts";
+import { clusterSpace } from "../../../src/client/cluster-space.ts";
+import { parseNodeStatus } from "../../../src/client/cluster-status.ts";
+import { firstLevel } from "../../../src/machine/feature-level.ts";
+import { quotaTiming } from "../../../src/replica/quota-keeper.ts";
+import { SimCluster } from "../../../src/simulator/cluster.ts";
+import { type SimServer, storeOf } from "../../../src/simulator/server.ts";
+
+const capacity = (memoryBytes: number, diskBytes = memoryBytes, historyBytes = 5000) => ({
+  ...{ memoryBytes, diskBytes, historyBytes },
+});
+
+function startCluster(prepare: (cluster: SimCluster) => void = () => {}) {
+  const cluster = new SimCluster({ seed: 1, servers: 3 });
+  for (const server of cluster.servers.values()) server.capacity = capacity(9000);
+  prepare(cluster);
+  cluster.start();
+  cluster.clock.advance(4000);
+  const leader = (): SimServer => must(cluster.leaders()[0], "there is a leader");
+  const followers = [...cluster.servers.values()].filter((server) => server !== leader());
+  const quotaAfter = (ms: number) => {
+    cluster.clock.advance(ms);
+    return storeOf(leader().replica!).quota;
+  };
+  const statuses = () =>
+    [...cluster.servers.values()].map(({ replica }) => parseNodeStatus(replica!.describe())!);
+  return { cluster, leader, follower: followers[0]!, quotaAfter, statuses };
+}
+
+test("the quota follows the smallest member, down and up, and the status names that member", () => {
+  const { follower, quotaAfter, statuses } = startCluster();
+  follower.capacity = capacity(4000, 3000, 4500);
+  expect(quotaAfter(2500)).toEqual(capacity(4000, 3000, 4500));
+  expect(clusterSpace(statuses())).toMatchObject({ resource: "disk", limitedBy: [follower.id] });
+  follower.capacity = capacity(20_000);
+  expect(quotaAfter(2500)).toEqual(capacity(9000));
+});
+
+test("small changes of the free space cause no log entry", () => {
+  const { leader, follower, quotaAfter } = startCluster();
+  follower.capacity = capacity(9000, 3000);
+  quotaAfter(2500);
+  const { lastIndex } = leader().replica!.state.log;
+  follower.capacity = capacity(9000, 2950);
+  quotaAfter(2500);
+  expect(leader().replica!.state.log.lastIndex).toBe(lastIndex);
+});
+
+test("a stopped member limits the quota by its memory, also for a new process, but not by its disk", () => {
+  const { cluster, follower, quotaAfter } = startCluster();
+  follower.capacity = capacity(4000, 0);
+  quotaAfter(2500);
+  follower.kill();
+  for (const server of cluster.servers.values()) {
+    if (server === follower) continue;
+    server.kill();
+    server.start();
+  }
+  expect(quotaAfter(4000)).toEqual(capacity(4000, 0));
+  expect(quotaAfter(quotaTiming.diskSilenceMsMax)).toEqual(capacity(4000));
+});
+
+test("a node warns once when the store is near its quota", () => {
+  const { follower, quotaAfter } = startCluster();
+  const warnings = () => follower.events.filter(({ code }) => code === "quota-near").length;
+  expect(warnings()).toBe(0);
+  follower.capacity = capacity(9000, 0);
+  quotaAfter(5000);
+  expect(warnings()).toBe(1);
+});
+
+test("a cluster at the first feature level has no quota, and its status says so", () => {
+  const { quotaAfter, statuses } = startCluster((cluster) =>
+    cluster.server(3).changeRelease(firstLevel),
+  );
+  expect(quotaAfter(1000)).toBeNull();
+  expect(clusterSpace(statuses())).toMatchObject({ quotaBytes: 9000, isEnforced: false });
+});

@@ -1,0 +1,114 @@
+/** The size of the store, and the writes that its quota refuses. */
+import { expect, test } from "bun:test";
+import { encodeUtf8 } from "../../../src/base/bytes.ts";
+import { logIndex, term } from "../../../src/base/ids.ts";
+import { RequestCodec } from "../../../src/protocol/requests.ts";
+import { type Operation, putOperation, type TxnOperation } from "../../../src/store/command.ts";
+import { encodeCommand, operationSchema, replySchema } from "../../../src/store/encoding.ts";
+import { storeDefinition } from "../../../src/store/machine.ts";
+import { storeCodec } from "../../../src/store/messages.ts";
+import { usedBytes } from "../../../src/store/quota.ts";
+import { put, SessionStore } from "./session-store.ts";
+
+const quotaOf = (memoryBytes: number, diskBytes = memoryBytes, historyBytes = 1 << 20) =>
+  ({ kind: "quota", quota: { memoryBytes, diskBytes, historyBytes } }) as const;
+const ttl = { expiry: { kind: "ttl", ttlMs: 5000 } } as const;
+const batch = (...success: TxnOperation[]): Operation => ({
+  kind: "txn",
+  compare: { kind: "and", operands: [] },
+  success,
+  failure: [],
+});
+const grant = (lease: number) => ({ kind: "lease-grant", ttlMs: 5000, lease }) as const;
+
+/** Three keys and two leases. */
+const filledBytes = 160 + 2 + 10 + (160 + 2 + 1) + (160 + 8 + 10) + 2 * 512;
+
+function filledStore(quotaBytes: number): SessionStore {
+  const bench = new SessionStore();
+  for (const write of [put("a", 10), putOperation("n", encodeUtf8("9")), put("lock", 10, ttl)])
+    bench.write(write);
+  bench.write(grant(77));
+  bench.apply(quotaOf(quotaBytes));
+  return bench;
+}
+
+test.each<[string, number, Operation]>([
+  ["a new key", 167, put("b", 5)],
+  ["a longer value", 1, put("a", 11)],
+  ["a put with a condition", 167, put("b", 5, { condition: { kind: "absent" } })],
+  ["a TTL for a key that has none", 512, put("a", 10, ttl)],
+  ["an update", 2, { ...put("a", 12), kind: "update" }],
+  ["a cas", 3, { kind: "cas", key: "a", expected: new Uint8Array(10), value: new Uint8Array(13) }],
+  ["an increment to a further digit", 1, { kind: "incr", key: "n", by: 1 }],
+  ["an increment with a TTL", 163 + 512, { kind: "incr", key: "m", by: 1, ttlMs: 5000 }],
+  ["a lease", 512, grant(0)],
+  ["a transaction", 512 + 1, batch({ kind: "delete", key: "a" }, put("b", 11, ttl))],
+])("%s needs %d bytes, and has no effect without them", (_, bytes, operation) => {
+  const quotaBytes = filledBytes + bytes - 1;
+  const bench = filledStore(quotaBytes);
+  const state = () => [bench.machine.describe(), usedBytes(bench.store)];
+  const before = state();
+  expect(bench.write(operation)).toEqual({ kind: "store-full", resource: "memory", quotaBytes });
+  expect(state()).toEqual(before);
+  bench.apply(quotaOf(quotaBytes + 1));
+  expect(bench.write(operation).kind).not.toBe("store-full");
+  expect(usedBytes(bench.store)).toBe(quotaBytes + 1);
+});
+
+test.each<[string, Operation, string]>([
+  ["a value of the same size", put("a", 10), "written"],
+  ["a new TTL for a key with its own", put("lock", 10, ttl), "written"],
+  ["a delete", { kind: "delete", key: "lock" }, "deleted"],
+  ["a renewal", { kind: "lease-keep-alive", lease: 77 }, "lease-renewed"],
+  ["a revocation", { kind: "lease-revoke", lease: 77 }, "lease-revoked"],
+  ["a move", batch({ kind: "delete", key: "a" }, put("b", 10)), "transacted"],
+])("%s is accepted far above the quota", (_, operation, kind) => {
+  expect<string>(filledStore(0).write(operation).kind).toBe(kind);
+});
+
+test("a snapshot above the quota opens with its size, its quota and its refusals; a delete makes room", () => {
+  const bench = filledStore(filledBytes);
+  for (const write of [put("a", 3), { kind: "delete", key: "n" } as const, put("n", 1)])
+    bench.write(write);
+  bench.apply(quotaOf(5000, 1200));
+  const refusal = { kind: "store-full", resource: "disk", quotaBytes: 1200 } as const;
+  expect(bench.write(put("b", 0))).toEqual(refusal);
+  bench.restart();
+  expect(usedBytes(bench.store)).toBe(filledBytes - 7);
+  expect(bench.write(put("b", 0))).toEqual(refusal);
+  bench.write({ kind: "delete", key: "lock" });
+  expect(bench.write(put("b", 0)).kind).toBe("written");
+});
+
+test("the quota limits the history and the cached replies, also after a snapshot", () => {
+  const bench = new SessionStore();
+  bench.apply(quotaOf(10_000, 10_000, 3000));
+  bench.restart();
+  for (let count = 0; count < 10; count++) bench.write(put("a", 1000));
+  bench.write({ kind: "noop" });
+  expect(bench.store.keys.revision - bench.store.keys.compactRevision).toBe(2);
+  expect(bench.store.sessions.limits.replyBytesMax).toBe(1500);
+});
+
+test("a client cannot set the quota", () => {
+  expect(
+    storeDefinition()
+      .create()
+      .validate(encodeCommand(quotaOf(1))),
+  ).toBeNull();
+});
+
+test.each(["memory", "disk"] as const)(
+  "a refusal because of the %s is a limit that the first release knows",
+  (resource) => {
+    const reply = { kind: "store-full", resource, quotaBytes: 2 ** 40 } as const;
+    const outcome = { kind: "replied", reply, index: logIndex(7), term: term(2) } as const;
+    const [body] = storeCodec.packResponses([{ id: 1, outcome }], 1200);
+    expect(storeCodec.decodeResponses(body!)).toEqual([{ id: 1, outcome }]);
+    const plainCodec = new RequestCodec({ query: operationSchema, reply: replySchema });
+    expect(plainCodec.decodeResponses(body!)).toMatchObject([
+      { outcome: { reply: { kind: "lease-limit" } } },
+    ]);
+  },
+);
