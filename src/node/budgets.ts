@@ -36,9 +36,7 @@ export function budgetsFor(machine: {
   readonly diskBytes: number;
   readonly segmentBytesMax: number;
 }): Budgets {
-  const memoryShare = wholeMib(machine.memoryBytes / 32);
-  const diskShare = wholeMib(machine.diskBytes / 32);
-  const share = Math.max(mib, Math.min(memoryShare, diskShare));
+  const share = Math.max(mib, wholeMib(Math.min(machine.memoryBytes, machine.diskBytes) / 32));
   const logBytes = Math.min(defaultSnapshotSettings.everyBytes, share);
   const keptLogBytes = Math.min(defaultSnapshotSettings.keptBytesMax, share / 2);
   const pendingBytes = Math.min(requestLimits.writeBytesMax, share);
@@ -48,17 +46,26 @@ export function budgetsFor(machine: {
   const storeBytes = wholeMib((machine.memoryBytes - otherBytes) / memoryCopies);
   return {
     ...{ logBytes, keptLogBytes, pendingBytes, historyBytes },
-    segmentBytes: Math.min(machine.segmentBytesMax, Math.max(mib, diskShare)),
+    // A node that starts reads whole segments.
+    segmentBytes: Math.min(machine.segmentBytesMax, share),
     storeBytes: Math.max(quotaBytesMin, storeBytes),
   };
 }
 
-/** `diskBytes`: free space plus the node's own files, now. So the result does not change when the node writes or removes a file. */
-export function capacityOf(budgets: Budgets, diskBytes: number): Capacity {
+export type DiskUse = {
+  /** Free space plus the node's own files. It does not change when the node writes or removes a file. */
+  readonly roomBytes: number;
+  readonly snapshotBytes: number;
+};
+
+export function capacityOf(budgets: Budgets, { roomBytes, snapshotBytes }: DiskUse): Capacity {
   const { logBytes, keptLogBytes, segmentBytes, pendingBytes, historyBytes, storeBytes } = budgets;
   // Each of two snapshots contains the history, and the versions that it has written.
   const otherBytes = logBytes + keptLogBytes + pendingBytes + 2 * segmentBytes + 4 * historyBytes;
-  const onDisk = Math.max(0, Math.floor((diskBytes - otherBytes) / diskCopies));
+  const copyBytes = (roomBytes - otherBytes) / diskCopies;
+  // A snapshot of a larger store, and a log of its size, stay until the next snapshot is complete.
+  const excessBytes = Math.max(0, snapshotBytes - 2 * historyBytes - copyBytes);
+  const onDisk = Math.max(0, Math.floor(copyBytes - excessBytes));
   return { memoryBytes: storeBytes, diskBytes: Math.min(storeBytes, onDisk), historyBytes };
 }
 

@@ -1,8 +1,13 @@
 /** Measures the disk of a running node, and provides its budgets and its present capacity. */
 import type { Capacity } from "../machine/quota.ts";
-import { diskRoomBytes } from "../platform/resources.ts";
-import { activeSegmentName, closedSegmentNames, snapshotNames } from "../storage/file-names.ts";
-import { type Budgets, budgetsFor, capacityOf } from "./budgets.ts";
+import { type FolderSpace, measureFolder } from "../platform/resources.ts";
+import {
+  activeSegmentName,
+  closedSegmentNames,
+  parseSnapshotName,
+  snapshotNames,
+} from "../storage/file-names.ts";
+import { type Budgets, budgetsFor, capacityOf, type DiskUse } from "./budgets.ts";
 import type { NodeConfig } from "./config.ts";
 
 const measureMs = 500;
@@ -21,19 +26,29 @@ export async function startCapacityMonitor(config: NodeConfig): Promise<Capacity
     ...closedSegmentNames(id, names),
     ...snapshotNames(id, names),
   ];
-  const measure = (): Promise<number> => diskRoomBytes(dataFolder, ownFiles);
-  let diskBytes = await measure();
-  const budgets = budgetsFor({ memoryBytes, diskBytes, segmentBytesMax });
+  const measure = async (): Promise<DiskUse> =>
+    diskUseOf(await measureFolder(dataFolder, ownFiles));
+  let disk = await measure();
+  const budgets = budgetsFor({ memoryBytes, diskBytes: disk.roomBytes, segmentBytesMax });
   let isMeasuring = false;
   const timer = setInterval(async () => {
     if (isMeasuring) return;
     isMeasuring = true;
-    diskBytes = await measure();
+    disk = await measure();
     isMeasuring = false;
   }, measureMs);
   return {
     budgets,
-    capacity: () => capacityOf(budgets, diskBytes),
+    capacity: () => capacityOf(budgets, disk),
     stop: () => clearInterval(timer),
   };
+}
+
+function diskUseOf({ freeBytes, fileBytes }: FolderSpace): DiskUse {
+  let [roomBytes, snapshotBytes] = [freeBytes, 0];
+  for (const [name, bytes] of fileBytes) {
+    roomBytes += bytes;
+    if (parseSnapshotName(name) !== null) snapshotBytes = Math.max(snapshotBytes, bytes);
+  }
+  return { roomBytes, snapshotBytes };
 }

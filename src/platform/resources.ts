@@ -31,22 +31,24 @@ function readOrEmpty(path: string): string {
   }
 }
 
-/**
- * The space that some files of a folder can take together: their present size, plus the free space of the file system.
- * Infinite if the file system does not tell. It uses the thread pool, so a disk that hangs does not block the caller.
- */
-export async function diskRoomBytes(
+export type FolderSpace = {
+  /** Infinite if the file system does not tell. */
+  readonly freeBytes: number;
+  readonly fileBytes: ReadonlyMap<string, number>;
+};
+
+/** The free space in a folder, and the sizes of some of its files. It uses the thread pool, so a disk that hangs does not block the caller. */
+export async function measureFolder(
   folder: string,
   selectFiles: (names: readonly string[]) => readonly string[],
-): Promise<number> {
+): Promise<FolderSpace> {
+  const fileBytes = new Map<string, number>();
   try {
     const { bavail, bsize, blocks } = await statfs(folder);
-    if (blocks === 0) return Number.POSITIVE_INFINITY;
-    let bytes = bavail * bsize;
     for (const name of selectFiles(await readdir(folder)))
-      bytes += (await stat(join(folder, name)).catch(() => null))?.size ?? 0;
-    return bytes;
+      fileBytes.set(name, (await stat(join(folder, name)).catch(() => null))?.size ?? 0);
+    return { freeBytes: blocks === 0 ? Number.POSITIVE_INFINITY : bavail * bsize, fileBytes };
   } catch {
-    return Number.POSITIVE_INFINITY;
+    return { freeBytes: Number.POSITIVE_INFINITY, fileBytes };
   }
 }

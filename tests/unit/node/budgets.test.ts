@@ -16,7 +16,10 @@ test.each([40, 100, 1000, 100_000])(
   "on a disk of %d MiB, two snapshots of a full store and the log fit",
   (diskMib) => {
     const own = budgets(1_000_000, diskMib);
-    const { diskBytes, historyBytes } = capacityOf(own, diskMib * mib);
+    const { diskBytes, historyBytes } = capacityOf(own, {
+      roomBytes: diskMib * mib,
+      snapshotBytes: 0,
+    });
     const snapshotBytes = diskBytes + historyBytes;
     const logBytes = Math.max(own.logBytes, snapshotBytes) + own.keptLogBytes + own.segmentBytes;
     expect(2 * snapshotBytes + logBytes).toBeLessThan(diskMib * mib);
@@ -25,7 +28,14 @@ test.each([40, 100, 1000, 100_000])(
 );
 
 test("a disk that another program fills has no room while the log still fits", () => {
-  expect(capacityOf(budgets(4096), 300 * mib).diskBytes).toBe(0);
+  expect(capacityOf(budgets(4096), { roomBytes: 300 * mib, snapshotBytes: 0 }).diskBytes).toBe(0);
+});
+
+test("the snapshot of a store that was larger is no room until it is replaced", () => {
+  const roomWith = (snapshotMib: number): number =>
+    capacityOf(budgets(16_384), { roomBytes: 2416 * mib, snapshotBytes: snapshotMib * mib })
+      .diskBytes / mib;
+  expect([0, 500, 1064].map(roomWith)).toEqual([500, 500, 0]);
 });
 
 test("docs/limits.md has the quotas for some sizes of memory", () => {
