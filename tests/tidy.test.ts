@@ -17,6 +17,7 @@ const layers = [
   "client",
   "simulator",
   "platform",
+  "backup",
   "library",
   "index.ts",
   "adapters",

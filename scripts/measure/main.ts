@@ -10,6 +10,7 @@ await runSubcommand({
     pipeline: "CPU time of a put without the operating system",
     footprint: "memory, files, start time, and the gap after a leader fails",
     watchers: "what watchers that are far behind cost the writers",
+    restore: "a restore in turns with the import of release 0.1.0, and the memory of an export",
     locks: "how fast a contended lock changes hands",
     watches: "what idle watches cost a node, and how fast many watches resume",
     "page-cost": "what the live page and /metrics cost the writers",

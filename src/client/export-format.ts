@@ -1,44 +1,88 @@
 /**
  * The format of backups, from `client export` and from `etcdctl snapshot save`. It is one JSON object per line:
  *
- *   {"export":"rusty-boat","version":1,"prefix":"","revision":42}  first line
+ *   {"export":"rusty-boat","version":1,"prefix":"","revision":42}  first line; if keys have leases, also "cluster"
  *   {"key":"color","value":"blue","revision":7}                    a key; if it is not UTF-8: {"b64":"…"}
- *   {"end":"rusty-boat","keys":1}                                  last line; shows that the export is complete
+ *   {"key":"lock","value":"","revision":9,"lease":5,"ttlMs":10000} a key with its lease
+ *   {"end":"rusty-boat","checksum":"1a2b3c4d","keys":2}            last line; shows that the export is complete
  *
  * A file without the first and last line is valid too. The order of keys, empty lines and unknown fields are ignored.
  * A value may also be a number, a boolean, an array or an object; it stands for its JSON text.
+ *
+ * The checksum is the sum of a CRC-32 for each key with its value and lease. So it covers all that an import writes, and stays valid
+ * if the lines are sorted or formatted.
  */
 import { bytesJson, emptyBytes, encodeUtf8, keyJson, toBinaryString } from "../base/bytes.ts";
+import { crc32, crc32OfText } from "../base/checksum.ts";
+import { formatClusterId, formatHash, isUint48 } from "../base/ids.ts";
 import { fieldText, parseJson } from "../base/json-text.ts";
-import type { KeyVersion } from "../store/command.ts";
+import { type KeyVersion, type LeaseId, noLease } from "../store/command.ts";
 
 const formatName = "rusty-boat";
 export const exportVersion = 1;
 
-export const firstLineJson = (prefix: string, revision: number): object => ({
-  export: formatName,
-  version: exportVersion,
-  prefix: keyJson(prefix),
-  revision,
-});
+/** A lease of the cluster that was saved. */
+export type SavedLease = { readonly id: LeaseId; readonly ttlMs: number };
 
-export const keyLineJson = ({ key, value, revision }: KeyVersion): object => ({
-  key: keyJson(key),
-  value: bytesJson(value ?? emptyBytes),
-  revision,
-});
+type SavedKey = {
+  readonly key: string;
+  readonly value: Uint8Array;
+  readonly lease?: SavedLease | undefined;
+};
 
-export const formatFirstLine = (prefix: string, revision: number): string =>
-  JSON.stringify(firstLineJson(prefix, revision));
+export class ExportChecksum {
+  #sum = 0;
 
-export const formatKeyLine = (item: KeyVersion): string => JSON.stringify(keyLineJson(item));
+  addKey({ key, value, lease }: SavedKey): void {
+    const head = `${lease?.id ?? noLease} ${lease?.ttlMs ?? 0} ${key.length} ${key}`;
+    this.#sum = (this.#sum + crc32(value, crc32OfText(head))) >>> 0;
+  }
 
-export const formatLastLine = (keys: number): string => JSON.stringify({ end: formatName, keys });
+  get text(): string {
+    return formatHash(this.#sum);
+  }
+}
+
+/** Returns the lines of one export as objects. */
+export class ExportLines {
+  #keys = 0;
+  readonly #checksum = new ExportChecksum();
+
+  get keys(): number {
+    return this.#keys;
+  }
+
+  first(head: { prefix: string; revision: number; cluster: number | null }): object {
+    const { prefix, revision, cluster } = head;
+    const line = { export: formatName, version: exportVersion, prefix: keyJson(prefix), revision };
+    return cluster === null ? line : { ...line, cluster: formatClusterId(cluster) };
+  }
+
+  key(item: KeyVersion, ttlOf: (lease: LeaseId) => number): object {
+    const { key, revision, lease: id } = item;
+    const value = item.value ?? emptyBytes;
+    const lease = id === noLease ? undefined : { id, ttlMs: ttlOf(id) };
+    this.#keys += 1;
+    this.#checksum.addKey({ key, value, lease });
+    const line = { key: keyJson(key), value: bytesJson(value), revision };
+    return lease === undefined ? line : { ...line, lease: id, ttlMs: lease.ttlMs };
+  }
+
+  last(): object {
+    return { end: formatName, checksum: this.#checksum.text, keys: this.#keys };
+  }
+}
 
 export type ExportLine =
-  | { readonly kind: "first"; readonly version: number }
-  | { readonly kind: "key"; readonly key: string; readonly value: Uint8Array }
-  | { readonly kind: "last"; readonly keys: number }
+  | {
+      readonly kind: "first";
+      readonly version: number;
+      readonly revision: number;
+      readonly cluster: number | null;
+    }
+  | ({ readonly kind: "key" } & SavedKey)
+  /** Earlier releases write no checksum. */
+  | { readonly kind: "last"; readonly keys: number; readonly checksum: unknown }
   /** `reason` is the predicate of a sentence whose subject is the line. */
   | { readonly kind: "malformed"; readonly reason: string };
 
@@ -46,12 +90,16 @@ export type ExportLine =
 export function parseExportLine(text: string, value = parseObject(text)): ExportLine {
   if (value === null) return malformed("is not a JSON object");
   if (value["export"] === formatName) {
-    const version = value["version"];
-    return typeof version === "number" ? { kind: "first", version } : malformed("has no version");
+    const { version, revision, cluster } = value;
+    if (typeof version !== "number") return malformed("has no version");
+    const id = typeof cluster === "string" ? Number.parseInt(cluster, 16) : null;
+    return { kind: "first", version, revision: isUint48(revision) ? revision : 0, cluster: id };
   }
   if (value["end"] === formatName) {
-    const keys = value["keys"];
-    return typeof keys === "number" ? { kind: "last", keys } : malformed("has no number of keys");
+    const { keys, checksum } = value;
+    return typeof keys === "number"
+      ? { kind: "last", keys, checksum }
+      : malformed("has no number of keys");
   }
   const key = bytesFromJson(value["key"]);
   const bytes = isJsonValue(value["value"])
@@ -62,7 +110,10 @@ export function parseExportLine(text: string, value = parseObject(text)): Export
     return malformed(
       'has no "value" that is a string, a number, a boolean, an array, an object or {"b64":"…"}',
     );
-  return { kind: "key", key: toBinaryString(key), value: bytes };
+  const { lease: id, ttlMs } = value;
+  const hasLease = isUint48(id) && id !== noLease && typeof ttlMs === "number";
+  const lease = hasLease ? { id, ttlMs } : undefined;
+  return { kind: "key", key: toBinaryString(key), value: bytes, lease };
 }
 
 export const malformed = (reason: string): ExportLine => ({ kind: "malformed", reason });

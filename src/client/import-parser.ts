@@ -6,6 +6,7 @@
  *   {"LockIndex":0,"Key":"color","Flags":0,"Value":"Ymx1ZQ==","ModifyIndex":7}               Consul's HTTP API
  */
 import { decodeUtf8, toBinaryString } from "../base/bytes.ts";
+import { isUint48 } from "../base/ids.ts";
 import {
   bytesFromJson,
   decodeBase64,
@@ -50,6 +51,8 @@ export class ImportParser {
     namespaces: 0,
     readAsText: 0,
   };
+  /** The highest revision of the saved store that the records have shown so far. */
+  knownRevision = 0;
   readonly #format: ImportFormat | undefined;
   /** Whether the records outside of lists have our own format, whatever their fields are. */
   #hasOwnLines = false;
@@ -68,12 +71,14 @@ export class ImportParser {
     if (isEtcdResponse(fields)) {
       const isCountOnly = fields["kvs"] === undefined && isSet(fields["count"]);
       if (fields["more"] === true || isCountOnly) this.remarks.partialResponses += 1;
+      if (isRecord(fields["header"])) this.#noteRevision(fields["header"]["revision"]);
       return { kind: "response" };
     }
     const format = this.#format ?? this.#recognise(fields, list);
     if (format === "rusty-boat") {
       const parsed = parseExportLine(text, fields);
       this.#hasOwnLines ||= parsed.kind === "first";
+      if (parsed.kind === "first") this.#noteRevision(parsed.revision);
       return parsed;
     }
     this.#count(format, fields);
@@ -91,11 +96,17 @@ export class ImportParser {
     return "rusty-boat";
   }
 
+  #noteRevision(field: unknown): void {
+    const revision = Number(field);
+    if (isUint48(revision)) this.knownRevision = Math.max(this.knownRevision, revision);
+  }
+
   #count(format: ForeignFormat, fields: JsonFields): void {
     const { remarks } = this;
     const has = (...names: string[]) => Number(names.some((name) => isSet(fields[name])));
     remarks[format] += 1;
     if (format === "etcd") {
+      this.#noteRevision(fields["mod_revision"] ?? fields["modRevision"]);
       remarks.leases += has("lease");
       remarks.withoutValue += Number(fields["value"] === undefined);
     } else {

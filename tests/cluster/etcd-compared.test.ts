@@ -95,7 +95,7 @@ test.skipIf(!isEtcdBuilt() || isJqMissing)(
 );
 
 test.skipIf(!isEtcdBuilt())(
-  "client import restores the keys without a lease from etcdctl snapshot save",
+  "client import restores the keys and leases from etcdctl snapshot save",
   async () => {
     const programs = await prepareEtcd();
     if (programs.kind === "unavailable") throw new Error(programs.reason);
@@ -107,10 +107,10 @@ test.skipIf(!isEtcdBuilt())(
     // Several pages, each larger than the window of HTTP/2.
     for (const byte of "\0a\xff") await put(byte, { value: btoa(byte.repeat(1 << 20)) });
     const read = async () => Bun.hash(await etcdctl("get", "--prefix", "saved/", "--hex"));
-    const before = await read();
     await client.send({ method: "LeaseGrant", fields: { ID: "4711", TTL: "1000" } });
     await put("leased", { lease: "4711" });
     client.close();
+    const before = await read();
     const file = join(temporaryFolder(), "backup");
     await etcdctl("snapshot", "save", file);
     expect(await etcdctl("del", "--prefix", "saved/")).toBe("4\n");

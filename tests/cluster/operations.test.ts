@@ -15,6 +15,7 @@ const adapted = (text: string): string =>
   text
     .replaceAll("7101", "7861")
     .replaceAll("7100", "7860")
+    .replaceAll("7099", "7859")
     .replaceAll("2379", "7862")
     .replaceAll(/\bdb-(\d):/g, "127.0.0.$1:");
 

@@ -3,6 +3,7 @@
 import { adapterMutants } from "./adapters.ts";
 import { addressMutants } from "./addresses.ts";
 import { aliasMutants } from "./aliases.ts";
+import { backupMutants } from "./backup.ts";
 import { channelMutants } from "./channels.ts";
 import { clientMutants } from "./client.ts";
 import { commandLineMutants } from "./command-line.ts";
@@ -41,6 +42,7 @@ export const mutants: readonly Mutant[] = [
   ...raftElectionMutants,
   ...raftMembershipMutants,
   ...raftReplicationMutants,
+  ...backupMutants,
   ...storageMutants,
   ...storageSnapshotMutants,
   ...copyDetectionMutants,

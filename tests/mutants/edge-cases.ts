@@ -33,9 +33,9 @@ export const edgeCaseMutants: readonly Mutant[] = [
   {
     name: "import-bytes-not-summed",
     why: "An import of many medium values fails with a transaction that is too large.",
-    file: "cli/commands/client/export-import.ts",
-    before: "bytes += putBytes;",
-    after: "bytes = putBytes;",
+    file: "cli/commands/client/batch-writer.ts",
+    before: "this.#bytes += bytes;",
+    after: "this.#bytes = bytes;",
   },
   {
     name: "half-is-a-majority",

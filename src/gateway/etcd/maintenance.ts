@@ -1,18 +1,17 @@
 /** etcd's Cluster and Maintenance services. */
 
+import { BackupSource, CompactedError } from "../../backup/source.ts";
 import { formatAddress } from "../../base/address.ts";
 import { encodeUtf8 } from "../../base/bytes.ts";
 import { noRevision } from "../../base/ids.ts";
 import { type FeedMessage, statusOf } from "../../client/cluster-activity.ts";
 import type { NodeStatus } from "../../client/cluster-status.ts";
-import { formatFirstLine, formatKeyLine, formatLastLine } from "../../client/export-format.ts";
-import type { ListedReply } from "../../client/pages.ts";
-import { readPages } from "../../platform/pages.ts";
-import { type ListOperation, listAllKeys } from "../../store/command.ts";
+import { ExportLines } from "../../client/export-format.ts";
+import { listAllKeys } from "../../store/command.ts";
 import { etcdError } from "./errors.ts";
 import type { Member, SnapshotResponse, statusResponse } from "./messages.ts";
 import type { MessageOf } from "./protobuf.ts";
-import { type EtcdStore, unexpected } from "./store.ts";
+import type { EtcdStore } from "./store.ts";
 import type { ResponseWriter } from "./watches.ts";
 
 /** Clients choose the functions that they use by this version of etcd. */
@@ -83,40 +82,47 @@ const checksumBytes = 32;
 const paddingAfter = (bytes: number): string =>
   "\n".repeat(sectorBytes - (bytes % sectorBytes) + checksumBytes);
 
-/**
- * `etcdctl snapshot save`: sends the keys at one revision, in the format that `client import` reads. Reads a page of keys only when the
- * client has accepted the previous one.
- */
+/** `etcdctl snapshot save`: sends the keys at one revision, in the format that `client import` reads. */
 export async function sendSnapshot(
   store: EtcdStore,
   writer: ResponseWriter<SnapshotResponse>,
   signal: AbortSignal,
 ): Promise<void> {
-  let revision = noRevision;
-  let [keys, totalBytes] = [0, 0];
+  const source = new BackupSource({
+    read: (operation) => store.request(operation),
+    nodes: store.nodes,
+    throwIfAborted: () => signal.throwIfAborted(),
+  });
+  const cluster = store.header().clusterId;
+  const lines = new ExportLines();
+  let totalBytes = 0;
   // The size is not known in advance. Some clients stop reading when `remainingBytes` is 0.
-  const send = async (blob: Uint8Array, remainingBytes: number): Promise<void> => {
+  const send = async (revision: number, blob: Uint8Array, remainingBytes = 1): Promise<void> => {
     const header = store.header(revision);
     await writer.send({ header, remainingBytes, blob, version: etcdClusterVersion });
     signal.throwIfAborted();
   };
-  const read = async (operation: ListOperation): Promise<ListedReply> => {
-    const page = await store.request(operation);
-    if (page.kind === "revision-unavailable") throw etcdError("compacted");
-    if (page.kind !== "listed") throw unexpected(page);
-    return page;
-  };
-  for await (const page of readPages(read, { ...listAllKeys, includeValues: true })) {
-    // The format has no leases. Without its lease, a restored lock would never be released.
-    const lines = page.items.filter(({ lease }) => lease === 0).map(formatKeyLine);
-    keys += lines.length;
-    if (revision === noRevision) lines.unshift(formatFirstLine("", page.revision));
-    if (!page.hasMore) lines.push(formatLastLine(keys));
-    revision = page.revision;
-    const bytes = encodeUtf8(lines.map((line) => `${line}\n`).join(""));
+  let exported = noRevision;
+  const sendLines = async (objects: readonly object[]): Promise<void> => {
+    const bytes = encodeUtf8(objects.map((line) => `${JSON.stringify(line)}\n`).join(""));
     totalBytes += bytes.length;
     for (let at = 0; at < bytes.length; at += blobBytesMax)
-      await send(bytes.subarray(at, at + blobBytesMax), 1);
+      await send(exported, bytes.subarray(at, at + blobBytesMax));
+  };
+  try {
+    for await (const { copy, items } of source.stream({ ...listAllKeys, includeValues: true })) {
+      const head = {
+        prefix: "",
+        revision: copy.revision,
+        cluster: copy.ttls.size > 0 ? cluster : null,
+      };
+      const first = exported === noRevision ? [lines.first(head)] : [];
+      exported = copy.revision;
+      await sendLines([...first, ...items.map((item) => lines.key(item, (id) => copy.ttlOf(id)))]);
+    }
+  } catch (error) {
+    throw error instanceof CompactedError ? etcdError("compacted") : error;
   }
-  await send(encodeUtf8(paddingAfter(totalBytes)), 0);
+  await sendLines([lines.last()]);
+  await send(exported, encodeUtf8(paddingAfter(totalBytes)), 0);
 }

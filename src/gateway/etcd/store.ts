@@ -67,6 +67,11 @@ export class EtcdStore {
     return { clusterId: this.#clusterId, memberId: this.memberId, revision, raftTerm: this.#term };
   }
 
+  /** For requests to single nodes. */
+  get nodes(): Client {
+    return this.#client;
+  }
+
   /** The highest revision in a response so far. */
   get revision(): Revision {
     return this.#revision;

@@ -6,8 +6,8 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import fc from "fast-check";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
-import { formatKeyLine, parseExportLine } from "../../../src/client/export-format.ts";
-import { storeLimits } from "../../../src/store/command.ts";
+import { ExportLines, parseExportLine } from "../../../src/client/export-format.ts";
+import { type KeyVersion, storeLimits } from "../../../src/store/command.ts";
 import { keyVersion } from "../../harness/key-versions.ts";
 import { client, clusterWith, FakeCluster } from "./client-support.ts";
 
@@ -21,6 +21,9 @@ function fileOf(text: string): string {
   writeFileSync(path, text);
   return path;
 }
+
+const formatKeyLine = (item: KeyVersion): string =>
+  JSON.stringify(new ExportLines().key(item, () => 1000));
 
 const contents = (cluster: FakeCluster): string =>
   [...cluster.store.keys]
@@ -60,17 +63,22 @@ describe("export", () => {
         '{"key":"a","value":"1","revision":3}\n' +
         '{"key":"b","value":"2","revision":2}\n' +
         '{"key":"bytes","value":{"b64":"/wA="},"revision":4}\n' +
-        '{"end":"rusty-boat","keys":3}\n',
+        '{"end":"rusty-boat","checksum":"dc20f04b","keys":3}\n',
     );
   });
 
-  test("warns that keys with a lease do not expire after an import", async () => {
+  test("contains the lease of each key, and an import grants it again with a new id", async () => {
     const cluster = await clusterWith({ a: "1" });
-    expect((await client(["export"], { cluster })).stderr).toBe("");
-    await client(["put", "b", "2", "--ttl", "1m"], { cluster });
-    const { exit, stderr } = await client(["export"], { cluster });
-    expect(exit).toBe(0);
-    expect(stderr).toContain("1 key with a lease");
+    await client(["lease", "grant", "1m"], { cluster });
+    const [id] = cluster.store.leases.byId.keys();
+    for (const key of ["b", "c"]) await client(["put", key, "2", "--lease", `${id}`], { cluster });
+    const { stdout: stdin } = await client(["export"], { cluster });
+    expect(stdin).toContain(`{"key":"b","value":"2","revision":3,"lease":${id},"ttlMs":60000}`);
+    const to = new FakeCluster();
+    await client(["import", "-"], { cluster: to, stdin });
+    const leases = [...to.store.leases.byId.values()];
+    expect(leases).toMatchObject([{ ttlMs: 60_000, keys: new Set(["b", "c"]) }]);
+    expect(leases[0]!.id).toBeGreaterThan(2 ** 40);
   });
 
   test("exports one revision despite concurrent writes, and --at exports it again until it is compacted", async () => {
@@ -161,8 +169,63 @@ describe("import", () => {
     const to = await clusterWith({ a: "old", other: "stays" });
     const { exit, stdout } = await client(["import", fileOf(exported)], { cluster: to });
     expect(exit).toBe(0);
-    expect(stdout).toMatch(/^ok {2}2 keys written in 1 entry {2}\(up to line 4, revision 4, /);
+    expect(stdout).toMatch(/^ok {2}2 keys written in 1 entry {2}\(up to line 4, revision \d+, /);
     expect(contents(to)).toBe("a=1 b=two\nlines other=stays");
+  });
+
+  test("continues above the revision of the export, also if the clock is behind it", async () => {
+    for (const revision of [500, 2 ** 47]) {
+      const cluster = new FakeCluster();
+      const stdin = `{"export":"rusty-boat","version":1,"revision":${revision}}\n${lines}{"end":"rusty-boat","keys":2}`;
+      await client(["import", "-"], { cluster, stdin });
+      expect(cluster.store.keys.revisionOf("a")).toBeGreaterThan(revision);
+      expect(cluster.store.keys.compactRevision).toBeGreaterThan(revision);
+    }
+  });
+
+  test("rejects a changed key, value or lease, and accepts lines in another order", async () => {
+    const cluster = await clusterWith({ a: "one", b: "two" });
+    await client(["put", "c", "3", "--ttl", "1m"], { cluster });
+    const { stdout } = await client(["export"], { cluster });
+    for (const [from, to] of [
+      ['"a"', '"d"'],
+      ["one", "onf"],
+      ["60000", "70000"],
+      ["ttlMs", "ttlMr"],
+    ]) {
+      const { exit, stderr } = await client(["import", fileOf(stdout.replace(from!, to!))]);
+      expect([exit, stderr]).toEqual([2, expect.stringContaining("error[import-damaged]")]);
+    }
+    const [first, a, b, ...rest] = stdout.split("\n");
+    expect((await client(["import", fileOf([first, b, a, ...rest].join("\n"))])).exit).toBe(0);
+  });
+
+  test("writes the last value of a key, although batches overtake each other", async () => {
+    const cluster = new FakeCluster();
+    const { submit } = cluster;
+    let isFirst = true;
+    cluster.submit = (request, done) => {
+      const isLate = request.operation.kind === "txn" && isFirst;
+      isFirst &&= !isLate;
+      if (isLate) setImmediate(() => submit.call(cluster, request, done));
+      else submit.call(cluster, request, done);
+    };
+    const many = Array.from({ length: 512 }, (_, at) => `{"key":"k${at}","value":"old"}\n`);
+    await client(["import", "-"], { cluster, stdin: `${many.join("")}{"key":"k0","value":"new"}` });
+    expect(contents(cluster)).toStartWith("k0=new ");
+  });
+
+  test("leaves out a key whose lease has expired during the import", async () => {
+    const cluster = new FakeCluster();
+    const { submit } = cluster;
+    cluster.submit = (request, done) => {
+      if (request.operation.kind === "txn") cluster.store.leases.byId.clear();
+      submit.call(cluster, request, done);
+    };
+    const stdin = `${lines}{"key":"c","value":"","lease":7,"ttlMs":100}`;
+    const { exit, stderr } = await client(["import", "-"], { cluster, stdin });
+    expect([exit, stderr]).toEqual([0, "warning: the leases of 1 key expired during the import\n"]);
+    expect(contents(cluster)).toBe("a=1 b=\xff\0");
   });
 
   test("names no revision if the export has no keys", async () => {
@@ -272,7 +335,8 @@ describe("import", () => {
     cluster.submit = (request, done) => {
       entries += 1;
       const reason = { kind: "no-leader" } as const;
-      if (entries === 3) done({ kind: "rejected", reason, requestId: null, nodes: [] });
+      // The first entry is the jump.
+      if (entries === 4) done({ kind: "rejected", reason, requestId: null, nodes: [] });
       else submit.call(cluster, request, done);
     };
     const first = await client(["import", path, "--json"], { cluster });

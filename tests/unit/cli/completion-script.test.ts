@@ -34,6 +34,7 @@ describe.each(Object.keys(programs) as (keyof typeof programs)[])("%s", (shell) 
       "remove",
       "replace",
       "restart",
+      "restore",
       "resume",
     ]);
     expect(complete("--json", "client", "put", "--tt")).toEqual(["--ttl"]);

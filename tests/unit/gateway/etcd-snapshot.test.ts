@@ -8,22 +8,21 @@ import { simulatedEtcd } from "./simulated-etcd.ts";
 
 type Pause = (store: EtcdServices["store"], call: Call) => Promise<unknown>;
 
-/** Saves two keys in two pages. The client accepts the second response only after `pause`. */
+/** Saves two keys in two pages. The second one is read after `pause`. */
 async function save(pause: Pause) {
   const { cluster, store } = await simulatedEtcd();
   for (const key of ["a", "b"]) await store.request(putOperation(key, encodeUtf8("ü")));
   const request = store.request.bind(store);
-  let pages = 0;
-  store.request = (operation) => {
-    if (operation.kind !== "list") return request(operation);
-    pages += 1;
-    return request({ ...operation, limit: 1 });
-  };
   const call = new Call({ url: "", requiresLeader: false });
-  const responses: SnapshotResponse[] = [];
-  const send = async (response: SnapshotResponse) => {
-    if (responses.push(response) === 1) await pause(store, call);
+  let pages = 0;
+  store.request = async (operation) => {
+    if (operation.kind !== "list") return request(operation);
+    const page = await request({ ...operation, limit: 1 });
+    if (++pages === 1) await pause(store, call);
+    return page;
   };
+  const responses: SnapshotResponse[] = [];
+  const send = async (response: SnapshotResponse) => void responses.push(response);
   const method = methodsByGrpcPath.get("/etcdserverpb.Maintenance/Snapshot")!;
   const error = await new Promise<Error | null>((end) =>
     method.open({ store } as EtcdServices, call, { send, end }).finish(),
@@ -42,22 +41,34 @@ test("a snapshot is an export of one revision, with a size that etcdctl accepts"
     '{"export":"rusty-boat","version":1,"prefix":"","revision":3}',
     '{"key":"a","value":"ü","revision":2}',
     '{"key":"b","value":"ü","revision":3}',
-    '{"end":"rusty-boat","keys":2}',
+    '{"end":"rusty-boat","checksum":"95893e9d","keys":2}',
   ]);
   expect(file.length % 512).toBe(32);
-  expect(responses.map(({ remainingBytes }) => remainingBytes)).toEqual([1, 1, 0]);
+  expect(responses.map(({ remainingBytes }) => remainingBytes)).toEqual([1, 1, 1, 0]);
 });
 
-test("a snapshot fails without a last line if its revision is compacted", async () => {
+test("if its revision is compacted, a snapshot has a later one, with its leases", async () => {
   const { error, file } = await save(async (store) => {
-    await overwrite(store);
+    await store.request(
+      putOperation("b", encodeUtf8("later"), { expiry: { kind: "ttl", ttlMs: 60_000 } }),
+    );
     await store.request({ kind: "compact", revision: store.revision });
   });
-  expect(error?.message).toContain("required revision has been compacted");
-  expect(decodeUtf8(file)).not.toContain('"end"');
+  expect(error).toBeNull();
+  expect(
+    decodeUtf8(file)!
+      .trimEnd()
+      .split("\n")
+      .map((line) => JSON.parse(line)),
+  ).toMatchObject([
+    { revision: 4 },
+    { key: "a", value: "ü" },
+    { key: "b", value: "later", ttlMs: 60_000 },
+    { keys: 2 },
+  ]);
 });
 
-test("the server reads no page while the client is not ready, or after it has cancelled", async () => {
+test("the server reads no page after the client has cancelled", async () => {
   const { pages } = await save((store, call) => overwrite(store).then(() => call.cancel()));
   expect(pages).toBe(1);
 });

@@ -15,5 +15,15 @@ export async function simulatedEtcd() {
   // Simulated time passes while a request waits.
   const request = client.request.bind(client);
   client.request = (sent) => machineOf(target).wait(request(sent));
+  const submitToNode = client.submitToNode.bind(client);
+  client.submitToNode = async (sent) => {
+    const result = await machineOf(target).wait(submitToNode(sent));
+    const isPending =
+      result.kind === "node-response" &&
+      result.response.kind === "backup" &&
+      result.response.answer.kind === "pending";
+    if (isPending) await cluster.advance("200ms");
+    return result;
+  };
   return { cluster, target, client, store: new EtcdStore(client, target.cluster) };
 }

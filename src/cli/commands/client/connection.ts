@@ -1,5 +1,6 @@
 /** What the `client` commands need to reach a cluster. The command line, the prompt and the tests each provide it. */
 
+import type { NodeAccess } from "../../../backup/source.ts";
 import type { NodeAddress } from "../../../client/nodes.ts";
 import type { WatchOptions } from "../../../client/watch.ts";
 import type { Client } from "../../../platform/client.ts";
@@ -13,6 +14,8 @@ export type ClusterClient = Pick<Client, "now" | "submit" | "timeOutAll" | "clos
 
 export type Connection = {
   readonly client: ClusterClient;
+  /** For requests to single nodes. */
+  readonly nodes?: NodeAccess;
   /** Where the list of nodes comes from, for error messages. */
   readonly source: string;
   /** Whether the cluster was started on this machine with `cluster up`. */

@@ -142,6 +142,7 @@ async function openConnection(flags: TargetFlags): Promise<Connection> {
   });
   return {
     client,
+    nodes: client,
     source: target.source,
     isLocalCluster: target.isLocalCluster,
     openWatch: async (watch) => client.watch(watch),

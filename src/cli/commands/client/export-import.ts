@@ -1,21 +1,11 @@
 /** `client export` prints all keys at one revision, and `client import` writes them. client/export-format.ts has the format. */
 import { statSync } from "node:fs";
+import { type BackupSource, CompactedError } from "../../../backup/source.ts";
 import { appliedState, errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
-import {
-  exportVersion,
-  firstLineJson,
-  formatLastLine,
-  keyLineJson,
-} from "../../../client/export-format.ts";
+import { ExportChecksum, ExportLines, exportVersion } from "../../../client/export-format.ts";
 import { ImportParser, type ImportRemarks, importFormats } from "../../../client/import-parser.ts";
 import { type JsonRecord, JsonRecords } from "../../../client/json-records.ts";
-import {
-  noLease,
-  type Operation,
-  putOperation,
-  storeLimits,
-  type TxnOperation,
-} from "../../../store/command.ts";
+import { type ListOperation, putOperation } from "../../../store/command.ts";
 import { validateOperation } from "../../../store/validation.ts";
 import {
   argument,
@@ -28,18 +18,21 @@ import {
 import { usageError } from "../../args/usage-errors.ts";
 import { type CommandContext, type CommandInput, command } from "../../command.ts";
 import { pluralize, roundMs } from "../../output/format-values.ts";
+import { createProgress } from "../../output/progress.ts";
 import { Interrupted } from "../../signals.ts";
 import { readText } from "../../text-input.ts";
+import { sourceOf } from "./backup-source.ts";
+import { Batches, BatchWriter, type KeyChange } from "./batch-writer.ts";
 import {
   clientArgs,
   type OperationScope,
   stdinOf,
+  throwIfInterrupted,
   untilInterrupted,
   withConnection,
 } from "./context.ts";
-import { atRevision, type ListRequest, listOperation, readPages } from "./read-commands.ts";
-import { invalidOperationError, isRevisionUnavailable } from "./request-errors.ts";
-import { execute } from "./run-operation.ts";
+import { atRevision, listOperation } from "./read-commands.ts";
+import { invalidOperationError } from "./request-errors.ts";
 
 export const exportCommand = command({
   description: "Print all keys and values at one revision as JSON lines.",
@@ -63,40 +56,44 @@ export const exportCommand = command({
     const { args } = call;
     const operation = listOperation({ ...args, values: true });
     const consistency = args.stale === true ? "stale" : "linearizable";
-    return withConnection(call, (scope) => exportAll(scope, { operation, consistency }));
+    return withConnection(call, (scope) =>
+      exportAll(scope, sourceOf(scope, consistency), operation),
+    );
   },
 });
 
-async function exportAll(scope: OperationScope, listing: ListRequest): Promise<void> {
+async function exportAll(
+  scope: OperationScope,
+  source: BackupSource,
+  operation: ListOperation,
+): Promise<void> {
   const { output, messages } = scope.context;
-  const { prefix, revision } = listing.operation;
-  let keys = 0;
-  let leasedKeys = 0;
-  let exported: number = revision;
-  let isStarted = false;
+  const { prefix } = operation;
+  const lines = new ExportLines();
+  let exported: number | null = null;
+  const warn = ({ message }: OperatorError): void =>
+    void messages.printLine(`warning: ${message}; many writes can end this export`);
   try {
-    for await (const page of readPages(scope, listing)) {
-      exported = page.revision ?? exported;
-      if (!isStarted) await output.printJson(firstLineJson(prefix, exported));
-      isStarted = true;
-      for (const item of page.items) await output.printJson(keyLineJson(item));
-      keys += page.items.length;
-      leasedKeys += page.items.filter(({ lease }) => lease !== noLease).length;
+    for await (const { copy, items } of source.stream(operation, warn)) {
+      const { revision } = copy;
+      if (exported === null) {
+        const cluster = copy.ttls.size === 0 ? null : await source.clusterId();
+        await output.printJson(lines.first({ prefix, revision, cluster }));
+      }
+      exported = revision;
+      for (const item of items) await output.printJson(lines.key(item, (id) => copy.ttlOf(id)));
+      throwIfInterrupted(scope.connection);
     }
   } catch (error) {
-    if (!isRevisionUnavailable(error)) throw error;
-    if (revision > 0 && keys === 0) throw revisionUnavailableError(revision);
-    throw incompleteExportError(error, keys);
+    if (!(error instanceof CompactedError)) throw error;
+    if (operation.revision > 0 && lines.keys === 0)
+      throw revisionUnavailableError(operation.revision);
+    throw incompleteExportError(error, lines.keys);
   }
-  await output.printLine(formatLastLine(keys));
+  await output.printLine(JSON.stringify(lines.last()));
   await output.flush();
-  if (leasedKeys > 0) {
-    await messages.printLine(
-      `warning: the export contains ${pluralize(leasedKeys, "key")} with a lease; after an import, such keys do not expire and their locks stay held`,
-    );
-  }
   if (messages.isTerminal && !output.isTerminal) {
-    await messages.printLine(`exported ${pluralize(keys, "key")} at revision ${exported}`);
+    await messages.printLine(`exported ${pluralize(lines.keys, "key")} at revision ${exported}`);
   }
 }
 
@@ -160,12 +157,13 @@ type ImportCall = CommandInput<typeof importArgs>;
 export async function runImport(call: ImportCall, skippedLines: number): Promise<void> {
   const { file } = call.args;
   // A file can be read twice, so it is checked completely before anything is written.
-  if (isRegularFile(file)) await checkImport(call, skippedLines);
+  const checked = isRegularFile(file) ? await checkImport(call, skippedLines) : null;
   const parser = new ImportParser(call.args.format);
+  parser.knownRevision = checked?.knownRevision ?? 0;
   const batches = readBatches(readInput(call.context, file), parser, skippedLines);
-  await withConnection(call, (scope) => importAll(scope, batches, file));
+  const warnings = await withConnection(call, (scope) => importAll(scope, batches, file));
   await call.context.output.flush();
-  for (const warning of formatRemarks(parser.remarks))
+  for (const warning of [...formatRemarks(parser.remarks), ...warnings])
     await call.context.messages.printLine(`warning: ${warning}`);
 }
 
@@ -203,16 +201,13 @@ function formatRemarks(remarks: ImportRemarks): readonly string[] {
 /** Reads the whole input. Returns the number of its lines, and of the keys that an import would write. */
 export async function checkImport({ args, context }: ImportCall, skippedLines: number) {
   let [keys, lines] = [0, 0];
-  const batches = readBatches(
-    readInput(context, args.file),
-    new ImportParser(args.format),
-    skippedLines,
-  );
+  const parser = new ImportParser(args.format);
+  const batches = readBatches(readInput(context, args.file), parser, skippedLines);
   for await (const { puts, line } of batches) {
     keys += puts.length;
     lines = line;
   }
-  return { keys, lines };
+  return { keys, lines, knownRevision: parser.knownRevision };
 }
 
 /** Other inputs, for example `/dev/stdin` or `<(zcat backup.gz)`, can be read only once. */
@@ -233,33 +228,28 @@ async function* readInput(context: CommandContext, file: string): AsyncGenerator
   }
 }
 
+/** Returns warnings. */
 async function importAll(
   scope: OperationScope,
   batches: AsyncIterable<ImportBatch>,
   file: string,
-): Promise<void> {
+): Promise<readonly string[]> {
   const { connection } = scope;
   const { messages, output } = scope.context;
   const startedAt = connection.client.now;
-  const done = { keys: 0, entries: 0, line: 0, revision: 0 };
+  const writer = new BatchWriter(scope, "the import");
+  const { done } = writer;
   const progress = () => `${pluralize(done.keys, "key")} written, up to line ${done.line}`;
-  let reportedAt = startedAt;
+  const showProgress = createProgress(messages, () => connection.client.now);
   try {
-    for await (const { puts, line } of untilInterrupted(connection, batches)) {
-      if (puts.length > 0) {
-        const request = { name: "the import", operation: createOperation(puts) };
-        const { reply } = await execute(scope, request);
-        done.keys += puts.length;
-        done.entries += 1;
-        if ("revision" in reply) done.revision = reply.revision;
-      }
-      done.line = line;
-      const { now } = connection.client;
-      if (now - reportedAt < progressMs || !messages.isTerminal) continue;
-      reportedAt = now;
-      await messages.printLine(progress());
+    for await (const { puts, knownRevision, ...batch } of untilInterrupted(connection, batches)) {
+      await writer.jumpOver(knownRevision);
+      await writer.write(puts, batch);
+      showProgress(progress);
     }
+    await writer.finish();
   } catch (error) {
+    await writer.settle();
     if (error instanceof Interrupted) await messages.printLine(progress());
     if (!(error instanceof OperatorError)) throw error;
     const { details } = error;
@@ -287,17 +277,7 @@ async function importAll(
     },
     json: () => ({ ok: true, ...done, ms }),
   });
-}
-
-const progressMs = 2000;
-
-/**
- * A single put is sent alone, because a value of the maximum size does not fit into a transaction.
- */
-function createOperation(puts: readonly TxnOperation[]): Operation {
-  const [only] = puts;
-  if (only !== undefined && puts.length === 1) return only;
-  return { kind: "txn", compare: { kind: "and", operands: [] }, success: puts, failure: [] };
+  return writer.warnings;
 }
 
 const unreadableFileError = (file: string, error: unknown): OperatorError =>
@@ -310,12 +290,12 @@ const unreadableFileError = (file: string, error: unknown): OperatorError =>
     effect: "nothing after this point was written",
   });
 
-/** Maximum bytes of keys and values in a batch. A larger value is the only one in its batch. */
-const batchBytesMax = 256 * 1024;
-
 type ImportBatch = {
-  readonly puts: readonly TxnOperation[];
+  readonly puts: readonly KeyChange[];
   readonly line: number;
+  /** What the input has said so far about the store that it is from. */
+  readonly knownRevision: number;
+  readonly cluster: number | null;
 };
 
 async function* readRecords(
@@ -333,8 +313,10 @@ async function* readBatches(
   skippedLines: number,
 ): AsyncGenerator<ImportBatch> {
   const records = new JsonRecords();
-  let puts: TxnOperation[] = [];
-  let [keys, bytes] = [0, 0];
+  const batches = new Batches();
+  const checksum = new ExportChecksum();
+  let keys = 0;
+  let cluster: number | null = null;
   let lastLine: "optional" | "expected" | "seen" = "optional";
   let isEmpty = true;
   for await (const record of readRecords(pieces, records)) {
@@ -351,43 +333,39 @@ async function* readBatches(
         if (parsed.version !== exportVersion)
           throw invalidRecordError(record, `has the unsupported version ${parsed.version}`);
         lastLine = "expected";
+        cluster = parsed.cluster;
         break;
       case "last":
         lastLine = "seen";
         if (parsed.keys !== keys)
           throw invalidRecordError(record, `counts ${parsed.keys} keys, but there are ${keys}`);
+        if ((parsed.checksum ?? checksum.text) !== checksum.text) throw checksumError(record);
         break;
       case "key": {
         keys += 1;
+        checksum.addKey(parsed);
         if (record.line <= skippedLines) break;
-        const put = createPut(parsed, record);
-        const putBytes = parsed.key.length + parsed.value.length;
-        if (
-          puts.length === storeLimits.txnOperationsMax ||
-          (puts.length > 0 && bytes + putBytes > batchBytesMax)
-        ) {
-          yield { puts, line: record.line - 1 };
-          [puts, bytes] = [[], 0];
-        }
-        puts.push(put);
-        bytes += putBytes;
+        validatePut(parsed, record);
+        const puts = batches.add(parsed);
+        if (puts !== null)
+          yield { puts, line: record.line - 1, knownRevision: parser.knownRevision, cluster };
       }
     }
     isEmpty = false;
   }
   if (records.isInList) throw truncatedListError(keys);
-  yield { puts, line: records.lines };
-  if (lastLine === "expected") throw truncatedImportError(keys);
   if (isEmpty && !records.hasList) throw emptyImportError();
+  yield { puts: batches.take(), line: records.lines, knownRevision: parser.knownRevision, cluster };
+  if (lastLine === "expected") throw truncatedImportError(keys);
 }
 
-function createPut(
-  { key, value }: { key: string; value: Uint8Array },
+function validatePut(
+  { key, value, lease }: KeyChange & { value: Uint8Array },
   record: JsonRecord,
-): TxnOperation {
-  const put = putOperation(key, value);
+): void {
+  const put = putOperation(key, value, lease && { expiry: { kind: "ttl", ttlMs: lease.ttlMs } });
   const problem = validateOperation(put);
-  if (problem === null) return put;
+  if (problem === null) return;
   const { details } = invalidOperationError(problem, put);
   throw invalidRecordError(record, `is invalid: ${details.reason}`);
 }
@@ -415,6 +393,17 @@ const invalidRecordError = ({ line, list }: JsonRecord, problem: string): Operat
       ...(problem.includes("base64")
         ? ["if keys and values are plain text: --format rusty-boat"]
         : []),
+    ],
+  });
+
+const checksumError = ({ line }: JsonRecord): OperatorError =>
+  invalidFileError({
+    code: "import-damaged",
+    message: `the checksum in line ${line} does not match`,
+    reason: "a key, a value or a lease has changed since the export",
+    suggestions: [
+      "use another copy of the file",
+      'if you have edited it, remove "checksum" from its last line',
     ],
   });
 

@@ -16,6 +16,7 @@ import {
   type CommandInput,
   command,
 } from "../../command.ts";
+import { inspectBackups, isBackupPath } from "./backup.ts";
 import { diffLogs } from "./diff.ts";
 import { mixedFileKindsError, oneFileOnlyError, readFailedError } from "./errors.ts";
 import { followLog, listLogs, recordKinds } from "./list.ts";
@@ -73,7 +74,7 @@ export const inspectCommand = command({
   rest: {
     name: "file",
     description:
-      "A log file such as data/node1.log, or a snapshot. Older files of the same node are found automatically",
+      "A log file such as data/node1.log, a snapshot, or a file of a backup. Older files of the same node are found automatically",
     min: 1,
   },
   examples: {
@@ -91,6 +92,7 @@ export const inspectCommand = command({
     const secondFile = rest[1];
     if (secondFile !== undefined && !["list", "summary", "verify"].includes(plan.kind))
       throw oneFileOnlyError(plan.kind === "state" ? "--at" : `--${plan.kind}`, secondFile);
+    if (rest.some(isBackupPath)) return inspectBackups(plan, rest, context);
     const snapshots = rest.filter(isSnapshotPath);
     if (snapshots.length > 0 && snapshots.length < rest.length) throw mixedFileKindsError();
     try {

@@ -1,0 +1,115 @@
+/** `bun run measure restore`: a restore in turns with the import of release 0.1.0, and the memory of the commands. */
+import { join } from "node:path";
+import { buildRelease } from "../../tests/harness/releases.ts";
+import { benchWords, type Cluster, temporaryFolder, withCluster } from "../shared/cluster.ts";
+import { integer, parseCommandLine, text } from "../shared/command-line.ts";
+import {
+  buildExecutable,
+  executable,
+  machine,
+  output,
+  say,
+  start,
+  stopAtExit,
+  watchLoad,
+} from "../shared/programs.ts";
+import { median } from "./statistics.ts";
+import { bytes, markdownTable } from "./table.ts";
+
+const { flags } = parseCommandLine({
+  name: "measure restore",
+  description: `Fills three nodes with values of 4 KiB, and saves them: idle, and while clients overwrite keys. Then restores them into new
+clusters of three nodes, in turns with the import of release 0.1.0 into nodes of that release. Exit code 1: the restore is less than
+four times as fast, or the export needs more than 300 MiB.`,
+  flags: {
+    megabytes: integer("size of the values", { default: 100 }),
+    turns: integer("turns", { default: 3 }),
+    mtu: integer("size of the datagrams that the nodes send", { default: 1200 }),
+    "base-port": integer("first port of the clusters", { default: 17_900 }),
+    released: text("FILE", "executable of release 0.1.0 (default: built from the history)"),
+  },
+});
+
+const valueBytes = 4096;
+const goals = { ratio: 4, exportBytes: 300 << 20 } as const;
+
+type Run = { readonly seconds: number; readonly peakBytes: number };
+const runs = new Map<string, Run[]>();
+
+async function measure(
+  name: string,
+  { program, folder }: Cluster,
+  words: readonly string[],
+  file?: string,
+): Promise<void> {
+  const startedAt = performance.now();
+  const child = Bun.spawn([program, ...words, "--data", folder, "--timeout", "60s"], {
+    stdout: file === undefined ? "ignore" : Bun.file(file),
+    stderr: "inherit",
+  });
+  if ((await child.exited) !== 0) throw new Error(`${name} has failed`);
+  const run = {
+    seconds: (performance.now() - startedAt) / 1000,
+    peakBytes: child.resourceUsage()?.maxRSS ?? 0,
+  };
+  say(`${name}: ${run.seconds.toFixed(1)} s, ${bytes(run.peakBytes)}`);
+  runs.set(name, [...(runs.get(name) ?? []), run]);
+}
+
+/** The values are random text, which an export does not encode. */
+async function writeInput(path: string): Promise<void> {
+  const writer = Bun.file(path).writer();
+  for (let at = 0; at < (flags.megabytes * 1e6) / valueBytes; at++) {
+    const value = crypto.getRandomValues(new Uint8Array((valueBytes * 3) / 4)).toBase64();
+    await writer.write(`${JSON.stringify({ key: `k/${`${at}`.padStart(8, "0")}`, value })}\n`);
+  }
+  await writer.end();
+}
+
+// The nodes read it.
+process.env["RUSTY_BOAT_MTU"] = `${flags.mtu}`;
+await buildExecutable();
+const released = flags.released ?? (await buildRelease("f6f3598a")).executable;
+const loadAverage = watchLoad();
+const folder = temporaryFolder();
+const [input, exported, backup] = ["input", "export", "backup"].map((name) =>
+  join(folder, name),
+) as [string, string, string];
+const inCluster = (program: string, use: (cluster: Cluster) => Promise<void>): Promise<void> =>
+  withCluster({ nodes: 3, basePort: flags["base-port"], program }, use);
+
+await writeInput(input);
+await inCluster(executable, async (cluster) => {
+  await measure("import", cluster, ["client", "import", input]);
+  await measure("export", cluster, ["client", "export"], exported);
+  await measure("backup", cluster, ["cluster", "backup", backup]);
+  const load = { clients: 16, valueBytes: 64 << 10, keys: 16, mix: "put" } as const;
+  await output([...benchWords(cluster, load), "--ops", "16"]);
+  const writers = start([...benchWords(cluster, load), "--seconds", "3600"]);
+  const cancel = stopAtExit(() => writers.kill("SIGKILL"));
+  await measure("export under writes", cluster, ["client", "export"], input);
+  writers.kill("SIGKILL");
+  cancel();
+});
+for (let turn = 1; turn <= flags.turns; turn++) {
+  await inCluster(released, (cluster) =>
+    measure("import of 0.1.0", cluster, ["client", "import", exported]),
+  );
+  await inCluster(executable, (cluster) =>
+    measure("restore", cluster, ["cluster", "restore", backup]),
+  );
+}
+
+const secondsOf = (name: string): number => median(runs.get(name)!.map(({ seconds }) => seconds));
+const peakOf = (name: string): number =>
+  Math.max(...runs.get(name)!.map(({ peakBytes }) => peakBytes));
+const ratio = secondsOf("import of 0.1.0") / secondsOf("restore");
+const table = markdownTable(
+  [`${flags.megabytes} MB:`, "median s", "peak memory"],
+  [...runs.keys()].map((name) => [name, secondsOf(name).toFixed(1), bytes(peakOf(name))]),
+);
+process.stdout.write(
+  `${table}\n\nThe restore is ${ratio.toFixed(1)} times as fast.\n${machine()}, ${loadAverage()}\n`,
+);
+const exportBytes = Math.max(peakOf("export"), peakOf("export under writes"));
+process.exit(ratio >= goals.ratio && exportBytes <= goals.exportBytes ? 0 : 1);

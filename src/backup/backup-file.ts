@@ -1,0 +1,191 @@
+/**
+ * The files of a backup. Each is written once, and never changed.
+ *
+ *    000000000000042.20260301T120000.000Z.full                       all keys at revision 42
+ *    000000000000043-000000000000057.20260301T120001.000Z.changes    all changes of these revisions
+ *
+ * The time, in UTC, is one by which the store had reached the last revision of the file.
+ *
+ * BACKUP FILE, version 1. A sequence of blocks with the frame and the chain of checksums of a snapshot (storage/snapshot.ts).
+ *
+ * HEADER (kind 1), the first block
+ *    0  8 bytes  "RUSTBACK"
+ *    8  u16  format version. The bytes up to here are the same in all versions.
+ *   10  u48  cluster
+ *   16  u48  last revision of the previous file of changes; 0: none. It shows whether a file is missing.
+ *   22       the name of the file, in ASCII
+ *
+ * PAGE (kind 3)
+ *    0  u48  time before which no change of the page happened, in milliseconds since 1970
+ *    6  u48  time by which all of them had happened
+ *   12       a page of versions (store/change-pages.ts). In a full copy, they are sorted by key.
+ *
+ * END (kind 2), the last block, without a payload
+ */
+import { concat, emptyBytes, fromBinaryString, toBinaryString } from "../base/bytes.ts";
+import { exitCodes, OperatorError } from "../base/error.ts";
+import { isUint48, type Revision } from "../base/ids.ts";
+import { readU16, readU48, writeU16, writeU48 } from "../base/little-endian.ts";
+import {
+  computeChecksum,
+  frameBytes,
+  payloadBytesAt,
+  readChecksum,
+  recordBytes,
+  writeChecksums,
+  writeFrame,
+} from "../storage/record.ts";
+import { type ChangePage, changePageSchema } from "../store/change-pages.ts";
+
+/** What the name of a file says. In a full copy, `from` equals `to`. */
+export type BackupFileId = {
+  readonly kind: "full" | "changes";
+  readonly from: Revision;
+  readonly to: Revision;
+  readonly timeMs: number;
+};
+
+export const formatTime = (timeMs: number): string => new Date(timeMs).toISOString();
+
+export function backupFileName({ kind, from, to, timeMs }: BackupFileId): string {
+  const revisions = (kind === "full" ? [to] : [from, to]).map((one) => `${one}`.padStart(15, "0"));
+  return `${revisions.join("-")}.${formatTime(timeMs).replaceAll(/[-:]/g, "")}.${kind}`;
+}
+
+const namePattern =
+  /^(\d{15})(?:-(\d{15}))?\.(\d{4})(\d\d)(\d\dT\d\d)(\d\d)(\d\d\.\d{3}Z)\.(full|changes)$/;
+
+/** Returns null for a name that no backup file has. */
+export function parseBackupFileName(name: string): BackupFileId | null {
+  const [, first, last = first, year, month, hour, minute, second, kind] =
+    namePattern.exec(name) ?? [];
+  const [from, to] = [Number(first), Number(last)];
+  const timeMs = Date.parse(`${year}-${month}-${hour}:${minute}:${second}`);
+  if (!isUint48(from) || !isUint48(to) || from > to || Number.isNaN(timeMs)) return null;
+  const id: BackupFileId = { kind: kind === "full" ? "full" : "changes", from, to, timeMs };
+  return backupFileName(id) === name ? id : null;
+}
+
+export type BackupHeader = {
+  readonly name: string;
+  readonly cluster: number;
+  readonly previous: Revision;
+};
+
+export type PageTimes = { readonly notBeforeMs: number; readonly notAfterMs: number };
+export type EncodedPage = PageTimes & { readonly bytes: Uint8Array };
+
+export type BackupBlock =
+  | ({ readonly kind: "header" } & BackupHeader)
+  | ({ readonly kind: "page" } & PageTimes & ChangePage);
+
+const blockKinds = { header: 1, end: 2, page: 3 } as const;
+const magic = "RUSTBACK";
+const formatVersion = 1;
+const nameAt = 22;
+const timesBytes = 12;
+
+/** Yields the blocks of a file. */
+export function* encodeBackupFile(
+  { name, cluster, previous }: BackupHeader,
+  pages: Iterable<EncodedPage>,
+): Generator<Uint8Array> {
+  let checksum = 0;
+  const encodeBlock = (kind: number, fields: Uint8Array, rest: Uint8Array): Uint8Array => {
+    const payloadBytes = fields.length + rest.length;
+    const block = new Uint8Array(recordBytes(payloadBytes));
+    writeFrame(block, 0, { kind, payloadBytes });
+    block.set(fields, frameBytes);
+    block.set(rest, frameBytes + fields.length);
+    checksum = writeChecksums(block, checksum);
+    return block;
+  };
+  const header = new Uint8Array(nameAt);
+  header.set(fromBinaryString(magic));
+  writeU16(header, 8, formatVersion);
+  writeU48(header, 10, cluster);
+  writeU48(header, 16, previous);
+  yield encodeBlock(blockKinds.header, header, fromBinaryString(name));
+  const times = new Uint8Array(timesBytes);
+  for (const { notBeforeMs, notAfterMs, bytes } of pages) {
+    writeU48(times, 0, notBeforeMs);
+    writeU48(times, 6, notAfterMs);
+    yield encodeBlock(blockKinds.page, times, bytes);
+  }
+  yield encodeBlock(blockKinds.end, emptyBytes, emptyBytes);
+}
+
+export class DamagedBackupError extends OperatorError {
+  constructor(message: string, reason: string) {
+    super({
+      code: "backup-damaged",
+      message,
+      reason,
+      suggestions: [
+        "restore another revision with --at; `cluster restore TARGET --verify` lists them",
+        "if a full copy is damaged, move it away: a restore then begins with the one before it",
+      ],
+      exitCode: exitCodes.dataDamaged,
+    });
+  }
+}
+
+/** Yields the header and the pages. Throws at the first damage. With a `name`, the header must have it. */
+export async function* decodeBackupFile(
+  chunks: AsyncIterable<Uint8Array> | Iterable<Uint8Array>,
+  file: { readonly path: string; readonly name?: string },
+): AsyncGenerator<BackupBlock> {
+  let data = emptyBytes;
+  let [offset, checksum, isEnded] = [0, 0, false];
+  const damaged = (problem: string): DamagedBackupError =>
+    new DamagedBackupError(`${file.path} is damaged`, `at byte ${offset}, ${problem}`);
+  for await (const chunk of chunks) {
+    data = data.length === 0 ? chunk : concat([data, chunk]);
+    while (!isEnded && data.length >= frameBytes) {
+      const payloadBytes = payloadBytesAt(data, 0);
+      const length = recordBytes(payloadBytes);
+      if (length > data.length) break;
+      checksum = computeChecksum(data, 0, length, checksum);
+      if (checksum !== readChecksum(data, 0)) throw damaged("the checksum does not match");
+      const payload = data.subarray(frameBytes, frameBytes + payloadBytes);
+      isEnded = offset > 0 && data[7] === blockKinds.end;
+      if (!isEnded) {
+        const block = offset === 0 ? decodeHeader(payload, file.path) : decodePage(payload);
+        if (block === null || data[7] !== blockKinds[block.kind])
+          throw damaged("the block is not one of a backup");
+        if (block.kind === "header" && block.name !== (file.name ?? block.name))
+          throw damaged(`the header is that of ${block.name}`);
+        yield block;
+      }
+      offset += length;
+      data = data.subarray(length);
+    }
+    if (isEnded && data.length > 0) throw damaged("bytes follow the last block");
+  }
+  if (!isEnded) throw damaged("the file ends before its last block");
+}
+
+function decodeHeader(payload: Uint8Array, path: string): BackupBlock | null {
+  if (payload.length < 10 || toBinaryString(payload, 0, magic.length) !== magic) return null;
+  const version = readU16(payload, 8);
+  if (version !== formatVersion) throw laterVersionError(path, version);
+  if (payload.length < nameAt) return null;
+  const [cluster, previous] = [readU48(payload, 10), readU48(payload, 16) as Revision];
+  return { kind: "header", name: toBinaryString(payload, nameAt), cluster, previous };
+}
+
+function decodePage(payload: Uint8Array): BackupBlock | null {
+  const page = changePageSchema.decode(payload.subarray(timesBytes));
+  if (page === null) return null;
+  const [notBeforeMs, notAfterMs] = [readU48(payload, 0), readU48(payload, 6)];
+  return { kind: "page", notBeforeMs, notAfterMs, ...page };
+}
+
+const laterVersionError = (path: string, version: number): OperatorError =>
+  new OperatorError({
+    code: "backup-too-new",
+    message: `cannot read ${path}`,
+    reason: `it has format version ${version}, and this release reads version ${formatVersion}`,
+    suggestions: ["use the release that has written the backup"],
+    exitCode: exitCodes.environment,
+  });

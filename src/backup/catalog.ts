@@ -1,0 +1,83 @@
+/**
+ * What the names of its files say about a backup: which revisions it can restore, and which files it no longer needs. A backup has
+ * no index file, so there is none that could disagree with the files after a crash.
+ */
+import type { Revision } from "../base/ids.ts";
+import { type BackupFileId, parseBackupFileName } from "./backup-file.ts";
+
+export type StoredFile = { readonly name: string; readonly bytes: number };
+export type BackupFile = BackupFileId & StoredFile;
+
+/** Each of these revisions can be restored. The times are those of the first and the last file. */
+export type Span = {
+  readonly from: Revision;
+  readonly to: Revision;
+  readonly fromMs: number;
+  readonly toMs: number;
+};
+
+export class Catalog {
+  /** Both in the order of their revisions. */
+  readonly fulls: readonly BackupFile[];
+  readonly changes: readonly BackupFile[];
+  /** Files of changes that another file contains. */
+  readonly merged: readonly BackupFile[];
+
+  /** Ignores files that are not part of a backup. */
+  constructor(stored: readonly StoredFile[]) {
+    const files = stored
+      .flatMap((file): BackupFile[] => {
+        const id = parseBackupFileName(file.name);
+        return id === null ? [] : [{ ...file, ...id }];
+      })
+      .sort((a, b) => a.from - b.from || b.to - a.to || a.timeMs - b.timeMs);
+    const [changes, merged]: [BackupFile[], BackupFile[]] = [[], []];
+    for (const file of files.filter(({ kind }) => kind === "changes"))
+      (file.to > (changes.at(-1)?.to ?? 0) ? changes : merged).push(file);
+    this.fulls = files.filter(({ kind }) => kind === "full");
+    this.changes = changes;
+    this.merged = merged;
+  }
+
+  get files(): readonly BackupFile[] {
+    return [...this.fulls, ...this.changes, ...this.merged];
+  }
+
+  /** The file with the highest revision. */
+  get newest(): BackupFile | undefined {
+    const [full, changes] = [this.fulls.at(-1), this.changes.at(-1)];
+    return (full?.to ?? 0) > (changes?.to ?? 0) ? full : changes;
+  }
+
+  changesAt(revision: number): BackupFile | undefined {
+    let [low, high] = [0, this.changes.length];
+    while (low < high) {
+      const middle = (low + high) >>> 1;
+      if (this.changes[middle]!.from <= revision) low = middle + 1;
+      else high = middle;
+    }
+    const file = this.changes[low - 1];
+    return file !== undefined && file.to >= revision ? file : undefined;
+  }
+
+  /** In ascending order. */
+  spans(): readonly Span[] {
+    const spans: Span[] = [];
+    for (const full of this.fulls) {
+      if (full.to <= (spans.at(-1)?.to ?? 0)) continue;
+      let last = full;
+      for (let next: BackupFile | undefined = full; next; next = this.changesAt(last.to + 1))
+        last = next;
+      spans.push({ from: full.to, to: last.to, fromMs: full.timeMs, toMs: last.timeMs });
+    }
+    return spans;
+  }
+
+  /** The files that no restore to `cutoffMs` or a later time needs, in an order in which they can be removed. */
+  obsoleteFiles(cutoffMs: number): readonly BackupFile[] {
+    const baseAt = this.fulls.findLastIndex(({ timeMs }) => timeMs <= cutoffMs);
+    const base = this.fulls[baseAt]?.to ?? 0;
+    const changes = this.changes.filter(({ to }) => to <= base);
+    return [...this.fulls.slice(0, Math.max(0, baseAt)), ...this.merged, ...changes];
+  }
+}

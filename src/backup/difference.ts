@@ -1,0 +1,50 @@
+/** Compares the keys of a backup with those of a cluster. Both are sorted, so one page of each is in memory. */
+import { bytesEqual } from "../base/bytes.ts";
+import type { KeyVersion } from "../store/command.ts";
+
+/** What a restore does with a key. `version` is that of the backup; for "deleted", that of the cluster. */
+export type Difference = {
+  readonly kind: "added" | "changed" | "deleted" | "unchanged";
+  readonly version: KeyVersion;
+};
+
+/**
+ * Yields the keys in ascending order, in groups. It reads a page of `current` before it yields any later key, so the caller can
+ * write the keys that it gets.
+ */
+export async function* compareKeys(
+  saved: Iterable<readonly KeyVersion[]>,
+  current: AsyncIterable<{ readonly items: readonly KeyVersion[] }>,
+): AsyncGenerator<readonly Difference[]> {
+  const rest = Iterator.from(saved).flatMap((page) => page.values());
+  let next = rest.next().value;
+  let group: Difference[] = [];
+  let bytes = 0;
+  /** Returns whether the group is full. */
+  const add = (kind: Difference["kind"], version: KeyVersion): boolean => {
+    group.push({ kind, version });
+    bytes += version.key.length + (version.value?.length ?? 0);
+    return bytes >= groupBytes;
+  };
+  const take = (): readonly Difference[] => {
+    const taken = group;
+    [group, bytes] = [[], 0];
+    return taken;
+  };
+  for await (const { items } of current) {
+    for (const item of items) {
+      for (; next !== undefined && next.key < item.key; next = rest.next().value)
+        if (add("added", next)) yield take();
+      if (next?.key === item.key) {
+        const isEqual = next.lease === item.lease && bytesEqual(next.value!, item.value!);
+        add(isEqual ? "unchanged" : "changed", next);
+        next = rest.next().value;
+      } else add("deleted", item);
+    }
+    yield take();
+  }
+  for (; next !== undefined; next = rest.next().value) if (add("added", next)) yield take();
+  yield take();
+}
+
+const groupBytes = 256 << 10;

@@ -1,0 +1,258 @@
+/** Reads a backup: finds the revision of a moment, collects the keys at that revision, and verifies all files. */
+import { exitCodes, OperatorError } from "../base/error.ts";
+import type { Revision } from "../base/ids.ts";
+import type { KeyVersion } from "../store/command.ts";
+import { type BackupHeader, DamagedBackupError, formatTime } from "./backup-file.ts";
+import { type BackupFile, Catalog, type Span } from "./catalog.ts";
+import type { KeyCopy } from "./key-copy.ts";
+import { collect } from "./source.ts";
+import { type BackupTarget, TargetError } from "./target.ts";
+
+export type Moment =
+  | { readonly kind: "latest" }
+  | { readonly kind: "revision"; readonly revision: Revision }
+  | { readonly kind: "time"; readonly timeMs: number };
+
+type ReadOptions = {
+  /** Called for each page. It may throw to end the work. */
+  readonly onProgress?: (bytes: number, totalBytes: number) => void;
+};
+
+export type Loaded = {
+  /** The caller disposes of it. */
+  readonly copy: KeyCopy;
+  readonly cluster: number;
+  /** The store had reached the revision by this time. */
+  readonly timeMs: number;
+  /** The highest revision in the backup. */
+  readonly lastRevision: Revision;
+  /** Why the keys may be older than the moment. */
+  readonly warning: string | null;
+};
+
+/** If the time of a change is known less precisely, a restore to a time near it warns. */
+const precisionMs = 2000;
+/** A running backup removes files that it has merged, or no longer needs. A restore then lists the files again. */
+const attemptsMax = 5;
+
+const isVanished = (error: unknown): boolean => error instanceof TargetError && error.isMissing;
+
+/** Reads and checks all that a restore to the moment needs. */
+export async function loadBackup(
+  target: BackupTarget,
+  options: ReadOptions & { readonly moment: Moment; readonly prefix: string },
+): Promise<Loaded> {
+  let found: Found | null = null;
+  for (let attempt = 1; ; attempt++) {
+    const catalog = await listBackup(target);
+    try {
+      // The revision stays the same, because the files of later ones would vanish as well.
+      found ??= await findRevision(target, catalog, options.moment);
+      const loaded = await loadRevision(target, catalog, { ...options, revision: found.revision });
+      return { ...loaded, lastRevision: catalog.newest!.to, warning: found.warning };
+    } catch (error) {
+      if (!isVanished(error) || attempt === attemptsMax) throw error;
+    }
+  }
+}
+
+async function listBackup(target: BackupTarget): Promise<Catalog> {
+  const catalog = await target.list();
+  if (catalog.fulls.length > 0) return catalog;
+  throw new OperatorError({
+    code: "no-backup",
+    message: `there is no backup in ${target.location}`,
+    reason: catalog.files.length === 0 ? "it has no file of a backup" : "it has no full copy",
+    suggestions: ["check the path", "for the output of `client export`, use `client import`"],
+    exitCode: catalog.files.length === 0 ? exitCodes.negative : exitCodes.dataDamaged,
+  });
+}
+
+type Found = { readonly revision: Revision; readonly warning: string | null };
+
+async function findRevision(target: BackupTarget, catalog: Catalog, at: Moment): Promise<Found> {
+  if (at.kind === "revision") return { revision: at.revision, warning: null };
+  const timeMs = at.kind === "time" ? at.timeMs : Number.POSITIVE_INFINITY;
+  const reached = await lastRevisionBy(target, catalog, timeMs);
+  const span = catalog.spans().findLast(({ from }) => from <= reached.revision);
+  if (span === undefined) throw notInBackupError(formatTime(timeMs), catalog);
+  const revision = Math.min(span.to, reached.revision) as Revision;
+  const next = revision === span.to ? catalog.changes.find(({ to }) => to > revision) : undefined;
+  if (next !== undefined) await checkPrevious(target, catalog, next);
+  const isLast = revision === catalog.newest?.to;
+  if (isLast || (revision < span.to && reached.isPrecise)) return { revision, warning: null };
+  const warning =
+    revision === span.to
+      ? `the backup lacks the changes that follow revision ${revision}`
+      : `the backup did not run at that time, so changes after revision ${revision} may have happened before it; choose one with --at REVISION`;
+  return { revision, warning };
+}
+
+/** The last revision of which the backup knows that the store had it by this time. */
+async function lastRevisionBy(
+  target: BackupTarget,
+  catalog: Catalog,
+  timeMs: number,
+): Promise<{ readonly revision: number; readonly isPrecise: boolean }> {
+  let revision = 0;
+  for (const file of catalog.files)
+    if (file.timeMs <= timeMs) revision = Math.max(revision, file.to);
+  const next = catalog.changes.find(({ to }) => to > revision);
+  for await (const block of next === undefined ? [] : target.read(next)) {
+    if (block.kind !== "page") continue;
+    if (block.notAfterMs > timeMs)
+      return { revision, isPrecise: timeMs - block.notBeforeMs <= precisionMs };
+    revision = Math.max(revision, block.to);
+  }
+  return { revision, isPrecise: false };
+}
+
+/** Throws if the file of changes before this one is missing. A gap that the backup has recorded is no damage. */
+async function checkPrevious(
+  target: BackupTarget,
+  catalog: Catalog,
+  file: BackupFile,
+): Promise<void> {
+  for await (const block of target.read(file)) {
+    const error = block.kind === "header" ? missingFileError(target, catalog, block) : null;
+    if (error !== null) throw error;
+    return;
+  }
+}
+
+function missingFileError(
+  target: BackupTarget,
+  catalog: Catalog,
+  { name, previous }: BackupHeader,
+): OperatorError | null {
+  if (previous <= (catalog.fulls[0]?.to ?? 0) || catalog.changesAt(previous)) return null;
+  return new DamagedBackupError(
+    `a file is missing in ${target.location}`,
+    `${name} follows the changes of revision ${previous}, which no file has`,
+  );
+}
+
+async function loadRevision(
+  target: BackupTarget,
+  listed: Catalog,
+  options: ReadOptions & { readonly revision: Revision; readonly prefix: string },
+): Promise<Pick<Loaded, "copy" | "cluster" | "timeMs">> {
+  const { revision, prefix, onProgress } = options;
+  let catalog = listed;
+  const full = catalog.fulls.findLast(({ to }) => to <= revision);
+  const isInSpan = ({ from, to }: Span): boolean => from <= revision && revision <= to;
+  if (full === undefined || !catalog.spans().some(isInSpan))
+    throw notInBackupError(`revision ${revision}`, catalog);
+  const changes = catalog.changes.filter(({ from, to }) => to > full.to && from <= revision);
+  const totalBytes = [full, ...changes].reduce((sum, { bytes }) => sum + bytes, 0);
+  const found = { cluster: 0, timeMs: 0 };
+  let bytes = 0;
+  const copy = await collect(async (copy) => {
+    copy.revision = revision;
+    /** The last revision of which all changes are in the copy. */
+    let reached = 0;
+    const add = async (file: BackupFile): Promise<void> => {
+      for await (const block of target.read(file)) {
+        if (block.kind === "header") {
+          if (file === full) found.cluster = block.cluster;
+          if (block.cluster !== found.cluster) throw mixedClustersError(target, file);
+          continue;
+        }
+        for (const { lease, ttlMs } of block.leases) copy.ttls.set(lease, ttlMs);
+        for (const item of block.items) {
+          bytes += sizeOf(item);
+          const isWanted = item.revision > reached && item.revision <= revision;
+          if (isWanted && item.key.startsWith(prefix)) copy.add(item);
+        }
+        onProgress?.(Math.min(bytes, totalBytes), totalBytes);
+        if (file === full || reached >= revision || block.to <= reached) continue;
+        reached = block.to;
+        found.timeMs = block.notAfterMs;
+      }
+    };
+    await add(full);
+    [reached, found.timeMs] = [full.to, full.timeMs];
+    for (let relistedAt = 0; reached < revision; ) {
+      const file = catalog.changesAt(reached + 1);
+      if (file === undefined) throw notInBackupError(`revision ${revision}`, catalog);
+      const before = reached;
+      try {
+        await add(file);
+      } catch (error) {
+        if (!isVanished(error) || relistedAt === reached) throw error;
+        [catalog, relistedAt] = [await target.list(), reached];
+        continue;
+      }
+      if (reached === before)
+        throw new DamagedBackupError(`${target.pathOf(file.name)} is damaged`, "it has no page");
+    }
+  });
+  return { copy, ...found };
+}
+
+const sizeOf = ({ key, value }: KeyVersion): number => key.length + (value?.length ?? 0);
+
+export type Verified = {
+  readonly files: number;
+  readonly bytes: number;
+  /** What the undamaged files can restore. */
+  readonly spans: readonly Span[];
+  readonly problems: readonly OperatorError[];
+};
+
+/** Reads every file completely. */
+export async function verifyBackup(target: BackupTarget, options: ReadOptions): Promise<Verified> {
+  const catalog = await listBackup(target);
+  const totalBytes = catalog.files.reduce((sum, { bytes }) => sum + bytes, 0);
+  const problems: OperatorError[] = [];
+  const headers: BackupHeader[] = [];
+  const damaged = new Set<string>();
+  let done = 0;
+  for (const file of catalog.files) {
+    try {
+      let bytes = 0;
+      for await (const block of target.read(file)) {
+        if (block.kind === "page") for (const item of block.items) bytes += sizeOf(item);
+        else if (block.cluster === (headers[0] ?? block).cluster) headers.push(block);
+        else throw mixedClustersError(target, file);
+        options.onProgress?.(done + bytes, totalBytes);
+      }
+    } catch (error) {
+      if (error instanceof DamagedBackupError) {
+        problems.push(error);
+        damaged.add(file.name);
+      } else if (!isVanished(error)) throw error;
+    }
+    done += file.bytes;
+  }
+  // A running backup has changed the files meanwhile.
+  const current = await target.list();
+  problems.push(...headers.flatMap((header) => missingFileError(target, current, header) ?? []));
+  const spans = new Catalog(catalog.files.filter(({ name }) => !damaged.has(name))).spans();
+  return { files: catalog.files.length, bytes: totalBytes, spans, problems };
+}
+
+export const formatSpan = ({ from, to, fromMs, toMs }: Span): string =>
+  from === to
+    ? `revision ${to} (${formatTime(toMs)})`
+    : `revisions ${from} to ${to} (${formatTime(fromMs)} to ${formatTime(toMs)})`;
+
+const shownSpansMax = 3;
+
+function notInBackupError(moment: string, catalog: Catalog): OperatorError {
+  const spans = catalog.spans();
+  const earlier = spans.length > shownSpansMax ? ", and earlier ones" : "";
+  return new OperatorError({
+    code: "not-in-backup",
+    message: `the backup does not have the keys of ${moment}`,
+    reason: `it has ${spans.slice(-shownSpansMax).map(formatSpan).join(", ")}${earlier}`,
+    suggestions: ["choose one of these with --at", "for the latest one, leave out --at"],
+    exitCode: exitCodes.negative,
+  });
+}
+
+const mixedClustersError = (target: BackupTarget, file: BackupFile): OperatorError =>
+  new DamagedBackupError(
+    `${target.pathOf(file.name)} does not belong to this backup`,
+    "it is of another cluster than the full copy",
+  );

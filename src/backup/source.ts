@@ -1,0 +1,321 @@
+/** Reads a running cluster for exports and backups: a copy of its keys at one revision, and its changes. */
+import type { Address } from "../base/address.ts";
+import { must } from "../base/assert.ts";
+import { exitCodes, OperatorError } from "../base/error.ts";
+import { addMs, type LogIndex, logIndex, noRevision, type Revision } from "../base/ids.ts";
+import { type NodeStatus, parseNodeStatus } from "../client/cluster-status.ts";
+import type { NodeQuery, NodeResponse } from "../client/request.ts";
+import type { Client } from "../platform/client.ts";
+import { readPages } from "../platform/pages.ts";
+import {
+  type BackupAnswer,
+  type BackupQuery,
+  backupChunkBytes,
+} from "../protocol/backup-messages.ts";
+import { SnapshotDecoder } from "../storage/snapshot.ts";
+import { type ChangePage, changePageSchema } from "../store/change-pages.ts";
+import {
+  type KeyRange,
+  type KeyVersion,
+  type LeaseId,
+  type ListOperation,
+  listAllKeys,
+  noLease,
+  type ReadOperation,
+  type Reply,
+  storeLimits,
+} from "../store/command.ts";
+import { isInRange } from "../store/keyspace.ts";
+import { type SectionVisitor, visitSection } from "../store/snapshot-sections.ts";
+import { KeyCopy, TemporaryFileError } from "./key-copy.ts";
+
+export type NodeAccess = Pick<Client, "now" | "submitToNode" | "report">;
+
+type SourceOptions = {
+  /** Throws the caller's error if there is no reply. */
+  readonly read: (operation: ReadOperation) => Promise<Reply>;
+  /** Without it, only the store is read. */
+  readonly nodes: NodeAccess | undefined;
+  readonly throwIfAborted: () => void;
+  readonly onProgress?: (progress: CopyProgress) => void;
+};
+
+export type CopyProgress =
+  | { readonly kind: "listing"; readonly bytes: number }
+  | { readonly kind: "waiting"; readonly node: number }
+  | { readonly kind: "fetching"; readonly bytes: number; readonly totalBytes: number };
+
+type Node = { readonly address: Address; readonly status: NodeStatus; readonly cluster: number };
+
+const sourceLimits = {
+  statusMs: 1000,
+  changesMs: 3000,
+  chunkMs: 20_000,
+  chunksInFlight: 4,
+  /** While a node takes a snapshot, it is asked at this interval, and for at most this time. */
+  pollMs: 50,
+  snapshotMs: 600_000,
+  /** Attempts to fetch a snapshot, at different nodes. */
+  attemptsMax: 5,
+} as const;
+
+/** Nodes that support this feature level answer backup requests, whatever the level of the cluster is. */
+const servingLevel = 2;
+
+/** The revision of a list is compacted, and no node has supplied a snapshot instead. */
+export class CompactedError extends OperatorError {
+  constructor(reason: string) {
+    super({
+      code: "revision-unavailable",
+      message: "cannot read all keys at one revision",
+      reason,
+      suggestions: [{ command: "cluster status" }],
+      exitCode: exitCodes.negative,
+    });
+  }
+}
+
+export class BackupSource {
+  readonly #options: SourceOptions;
+  /** The nodes to ask for changes. The first one has answered last. */
+  #serving: Node[] = [];
+
+  constructor(options: SourceOptions) {
+    this.#options = options;
+  }
+
+  /** Returns null if the revision is compacted. */
+  async read<Kind extends Reply["kind"]>(
+    operation: ReadOperation,
+    kind: Kind,
+  ): Promise<Extract<Reply, { kind: Kind }> | null> {
+    const reply = await this.#options.read(operation);
+    this.throwIfAborted();
+    return reply.kind === kind ? (reply as Extract<Reply, { kind: Kind }>) : null;
+  }
+
+  throwIfAborted(): void {
+    this.#options.throwIfAborted();
+  }
+
+  async currentRevision(): Promise<Revision> {
+    const page = await this.read({ ...listAllKeys, limit: 1 }, "listed");
+    return must(page, "the current revision can be read").revision;
+  }
+
+  /** Returns null if no node responds. */
+  async clusterId(): Promise<number | null> {
+    const answered = this.#askAll().map(async (node) => (await node)?.cluster ?? Promise.reject());
+    return Promise.any(answered).catch(() => null);
+  }
+
+  async leaseTtls(): Promise<ReadonlyMap<LeaseId, number>> {
+    const ttls = new Map<LeaseId, number>();
+    for (let after = noLease, hasMore = true; hasMore; ) {
+      const operation = { kind: "leases", after, limit: storeLimits.listKeysMax } as const;
+      const page = must(await this.read(operation, "leases-listed"), "leases can be listed");
+      for (const { lease, ttlMs } of page.items) ttls.set(lease, ttlMs);
+      [after, hasMore] = [page.items.at(-1)?.lease ?? after, page.hasMore];
+    }
+    return ttls;
+  }
+
+  /** The pages of a list at one revision. Adds the TTLs of their leases to `ttls`. */
+  async *#list(
+    first: ListOperation,
+    ttls: Map<LeaseId, number>,
+  ): AsyncGenerator<{ readonly revision: Revision; readonly items: readonly KeyVersion[] }> {
+    const read = async (operation: ListOperation) => {
+      const page = await this.read(operation, "listed");
+      if (page !== null) return page;
+      throw new CompactedError(`revision ${operation.revision} is compacted`);
+    };
+    let hasLeases = false;
+    for await (const page of readPages(read, first)) {
+      if (!hasLeases && page.items.some(({ lease }) => lease !== noLease)) {
+        hasLeases = true;
+        for (const [lease, ttlMs] of await this.leaseTtls()) ttls.set(lease, ttlMs);
+      }
+      yield page;
+    }
+  }
+
+  /**
+   * Lists the keys. If writes compact the revision meanwhile, reads a later snapshot of a node instead, unless `first` names a
+   * revision. A list costs the nodes less, above all for a part of the keys.
+   */
+  async copy(first: ListOperation): Promise<KeyCopy> {
+    let listed = noRevision;
+    try {
+      return await collect(async (copy) => {
+        for await (const { revision, items } of this.#list(first, copy.ttls)) {
+          listed = revision;
+          copy.revision = revision;
+          for (const item of items) copy.add(item);
+          this.#options.onProgress?.({ kind: "listing", bytes: copy.bytes });
+        }
+      });
+    } catch (error) {
+      if (!(error instanceof CompactedError) || first.revision !== noRevision) throw error;
+      return this.#copySnapshot(first, listed);
+    }
+  }
+
+  /**
+   * Yields the keys of `copy` in pages, at least one. If no temporary file can be written, it lists them as fast as the caller
+   * takes them, and `copy` has only the revision and the leases.
+   */
+  async *stream(
+    first: ListOperation,
+    onNoFile?: (error: OperatorError) => void,
+  ): AsyncGenerator<{ readonly copy: KeyCopy; readonly items: readonly KeyVersion[] }> {
+    const complete = await this.copy(first).catch((error: unknown) => {
+      if (!(error instanceof TemporaryFileError)) throw error;
+      onNoFile?.(error);
+      return null;
+    });
+    using copy = complete ?? new KeyCopy();
+    if (complete !== null) {
+      yield { copy, items: [] };
+      for (const items of copy.pages()) yield { copy, items };
+      return;
+    }
+    for await (const { revision, items } of this.#list(first, copy.ttls)) {
+      copy.revision = revision;
+      yield { copy, items };
+    }
+  }
+
+  async #copySnapshot(range: KeyRange, listed: Revision): Promise<KeyCopy> {
+    const compacted = `writes have compacted revision ${listed}`;
+    const failed: Node["status"]["id"][] = [];
+    while (failed.length < sourceLimits.attemptsMax) {
+      // A follower has more time than the leader.
+      const cost = ({ status }: Node): number =>
+        2 * failed.filter((id) => id === status.id).length + Number(status.role === "leader");
+      const [node] = (await this.servingNodes())
+        .filter(({ status }) => (status.revision ?? 0) >= listed)
+        .sort((a, b) => cost(a) - cost(b));
+      if (node === undefined)
+        throw new CompactedError(`${compacted}, and no node of release 0.2.0 or later responds`);
+      try {
+        return await collect((copy) => this.#fetchSnapshot(node, range, copy));
+      } catch (error) {
+        if (!(error instanceof FetchFailed)) throw error;
+        failed.push(node.status.id);
+      }
+    }
+    throw new CompactedError(`${compacted}, and ${failed.length} transfers of a snapshot failed`);
+  }
+
+  async #fetchSnapshot(node: Node, range: KeyRange, copy: KeyCopy): Promise<void> {
+    const visitor: SectionVisitor = {
+      onRevision: (revision) => {
+        copy.revision = revision;
+      },
+      onLease: ({ id, ttlMs }) => void copy.ttls.set(id, ttlMs),
+      onVersion: (version) => (isInRange(range, version.key) ? copy.add(version) : undefined),
+    };
+    const { index, bytes: totalBytes } = await this.#awaitSnapshot(node);
+    const decoder = new SnapshotDecoder();
+    const inFlight: Promise<BackupAnswer | null>[] = [];
+    for (let offset = 0; offset < totalBytes || inFlight.length > 0; ) {
+      while (offset < totalBytes && inFlight.length < sourceLimits.chunksInFlight) {
+        inFlight.push(this.#query(node, { kind: "chunk", index, offset }, sourceLimits.chunkMs));
+        offset += backupChunkBytes;
+      }
+      const answer = await inFlight.shift();
+      this.throwIfAborted();
+      if (answer?.kind !== "data") throw new FetchFailed();
+      for (const part of decoder.push(answer.bytes))
+        if (part.kind === "section" && !visitSection(part.block, visitor)) throw new FetchFailed();
+      if (decoder.problem !== null) throw new FetchFailed();
+      this.#options.onProgress?.({ kind: "fetching", bytes: decoder.offset, totalBytes });
+    }
+    if (!decoder.isComplete) throw new FetchFailed();
+  }
+
+  async #awaitSnapshot(node: Node): Promise<{ index: LogIndex; bytes: number }> {
+    const query = { kind: "snapshot", index: logIndex(node.status.applied) } as const;
+    for (let waited = 0; waited < sourceLimits.snapshotMs; waited += sourceLimits.pollMs) {
+      const answer = await this.#query(node, query, sourceLimits.changesMs);
+      this.throwIfAborted();
+      if (answer?.kind === "snapshot") return answer;
+      if (answer === null) break;
+      this.#options.onProgress?.({ kind: "waiting", node: node.status.id });
+      await Bun.sleep(sourceLimits.pollMs);
+    }
+    throw new FetchFailed();
+  }
+
+  /** The changes of the first of these revisions, decoded and encoded. Returns null if they are compacted. */
+  async changes(revisions: {
+    readonly from: Revision;
+    readonly to: Revision;
+  }): Promise<{ readonly page: ChangePage; readonly bytes: Uint8Array } | null> {
+    for (const isRetry of [false, true]) {
+      if (isRetry) this.#serving = await this.servingNodes();
+      for (const node of this.#serving) {
+        const query = { kind: "changes", ...revisions } as const;
+        const answer = await this.#query(node, query, sourceLimits.changesMs);
+        this.throwIfAborted();
+        if (answer?.kind === "gone") return null;
+        if (answer?.kind !== "data") continue;
+        const page = changePageSchema.decode(answer.bytes);
+        if (page === null) continue;
+        this.#serving = [node, ...this.#serving.filter((other) => other !== node)];
+        return { page, bytes: answer.bytes };
+      }
+    }
+    throw new OperatorError({
+      code: "no-changes",
+      message: `cannot read the changes from revision ${revisions.from}`,
+      reason: "no node that has them responds",
+      suggestions: [{ command: "cluster status" }],
+      exitCode: exitCodes.unreachable,
+    });
+  }
+
+  /** The nodes that respond, and whose release serves backups. */
+  async servingNodes(): Promise<Node[]> {
+    const nodes = await Promise.all(this.#askAll());
+    this.throwIfAborted();
+    return nodes.filter((node): node is Node => (node?.status.supportedLevel ?? 0) >= servingLevel);
+  }
+
+  #askAll(): Promise<Node | null>[] {
+    return (this.#options.nodes?.report() ?? []).map(async ({ address }) => {
+      const response = await this.#ask(address, { kind: "status" }, sourceLimits.statusMs);
+      if (response?.kind !== "status") return null;
+      const status = parseNodeStatus(response.text);
+      return status && { address, status, cluster: response.cluster };
+    });
+  }
+
+  async #query(node: Node, query: BackupQuery, timeoutMs: number): Promise<BackupAnswer | null> {
+    const response = await this.#ask(node.address, { kind: "backup", query }, timeoutMs);
+    return response?.kind === "backup" ? response.answer : null;
+  }
+
+  async #ask(address: Address, query: NodeQuery, timeoutMs: number): Promise<NodeResponse | null> {
+    const nodes = must(this.#options.nodes, "an address comes from the nodes");
+    const deadline = addMs(nodes.now, timeoutMs);
+    const result = await nodes.submitToNode({ address, deadline, query });
+    return result.kind === "node-response" ? result.response : null;
+  }
+}
+
+/** The node has failed, or its file is damaged. */
+class FetchFailed extends Error {}
+
+/** The caller disposes of the copy, unless `fill` throws. */
+export async function collect(fill: (copy: KeyCopy) => Promise<void>): Promise<KeyCopy> {
+  const copy = new KeyCopy();
+  try {
+    await fill(copy);
+    return copy;
+  } catch (error) {
+    copy[Symbol.dispose]();
+    throw error;
+  }
+}

@@ -1,0 +1,37 @@
+/** The cluster of a command, as the source of an export or a backup. */
+import { BackupSource, type CopyProgress } from "../../../backup/source.ts";
+import { unreachable } from "../../../base/assert.ts";
+import type { ReadConsistency } from "../../../client/request.ts";
+import { createProgress, formatBytes, formatShare } from "../../output/progress.ts";
+import { type OperationScope, throwIfInterrupted } from "./context.ts";
+import { execute } from "./run-operation.ts";
+
+export function sourceOf(
+  scope: OperationScope,
+  consistency: ReadConsistency = "linearizable",
+): BackupSource {
+  const progress = createProgress(scope.context.messages);
+  const throwIfAborted = (): void => throwIfInterrupted(scope.connection);
+  return new BackupSource({
+    read: async (operation) => {
+      throwIfAborted();
+      return (await execute(scope, { operation, consistency })).reply;
+    },
+    nodes: scope.connection.nodes,
+    throwIfAborted,
+    onProgress: (state) => progress(() => formatProgress(state)),
+  });
+}
+
+function formatProgress(progress: CopyProgress): string {
+  switch (progress.kind) {
+    case "listing":
+      return `${formatBytes(progress.bytes)} of keys and values read`;
+    case "waiting":
+      return `writes have compacted the revision; waiting for a snapshot of node ${progress.node}`;
+    case "fetching":
+      return `${formatShare(progress.bytes, progress.totalBytes)} of the snapshot read`;
+    default:
+      return unreachable(progress);
+  }
+}

@@ -1,0 +1,235 @@
+/** `cluster restore`: makes the keys of a cluster, or those with a prefix, equal to those of one moment of a backup. */
+import { formatTime } from "../../../backup/backup-file.ts";
+import { compareKeys, type Difference } from "../../../backup/difference.ts";
+import {
+  formatSpan,
+  type Loaded,
+  loadBackup,
+  type Moment,
+  verifyBackup,
+} from "../../../backup/restore.ts";
+import type { BackupTarget } from "../../../backup/target.ts";
+import { keyJson } from "../../../base/bytes.ts";
+import { appliedState, exitCodes, OperatorError } from "../../../base/error.ts";
+import { listAllKeys, noLease } from "../../../store/command.ts";
+import { argument, flag, keyType, option, type ValueType } from "../../args/flag-values.ts";
+import { pickExclusive } from "../../args/parse-args.ts";
+import { type CommandContext, type CommandInput, command } from "../../command.ts";
+import { formatKey, pluralize, roundMs } from "../../output/format-values.ts";
+import { createProgress, formatBytes, formatShare } from "../../output/progress.ts";
+import { Interrupted } from "../../signals.ts";
+import { Batches, BatchWriter, type KeyChange } from "../client/batch-writer.ts";
+import {
+  clientArgs,
+  type OperationScope,
+  throwIfInterrupted,
+  withConnection,
+} from "../client/context.ts";
+import { atRevision, readPages } from "../client/read-commands.ts";
+import { executeExpecting } from "../client/run-operation.ts";
+import { targetType } from "./backup.ts";
+
+const timePattern = /^(\d{4}-\d\d-\d\d)[T ](\d\d:\d\d(?::\d\d(?:\.\d+)?)?) ?(Z|[+-]\d\d:?\d\d)?$/;
+
+/** A time without a zone is local time. */
+export function parseMoment(word: string): Moment | null {
+  const revision = atRevision.parse(word);
+  if (revision !== null) return { kind: "revision", revision };
+  const [, day = "", time, zone = ""] = timePattern.exec(word) ?? [];
+  const timeMs = Date.parse(`${day}T${time}${zone}`);
+  // The runtime reads February 30 as a day in March.
+  if (Number.isNaN(timeMs) || !formatTime(Date.parse(day)).startsWith(day)) return null;
+  return { kind: "time", timeMs };
+}
+
+const momentType: ValueType<Moment> = {
+  valueHint: "revision|time",
+  parse: parseMoment,
+  expected: "a revision, or a time like 2026-03-01T12:00:00Z or '2026-03-01 13:00'",
+  example: "2026-03-01T12:00:00Z",
+};
+
+const restoreArgs = {
+  target: argument("The folder or s3://BUCKET/PREFIX of `cluster backup`", targetType),
+  at: option("The moment to restore (default: the latest one)", momentType),
+  prefix: option("Restore only the keys with this prefix; the cluster may be in use", keyType),
+  overwrite: flag(
+    "Restore all keys although the cluster has keys; those that the backup lacks are deleted",
+  ),
+  "dry-run": flag("Print the keys that would be added, changed and deleted, and write nothing"),
+  verify: flag("Read and check all files, and print the moments that they have; needs no cluster"),
+  ...clientArgs,
+} as const;
+
+export const restoreCommand = command({
+  description: "Give a cluster exactly the keys of one moment of a backup.",
+  args: restoreArgs,
+  examples: {
+    "rusty-boat cluster restore backups": "the latest moment, into a new cluster",
+    "rusty-boat cluster restore backups --prefix user/ --at 2026-03-01T12:00:00Z --dry-run":
+      "what a restore of one prefix would change",
+    "rusty-boat cluster restore backups --verify": "check the backup",
+  },
+  run(call) {
+    for (const other of ["--at", "--prefix", "--overwrite", "--dry-run"] as const)
+      pickExclusive(call, ["--verify", other]);
+    if (call.args.verify === true) return verify(call.args.target, call.context);
+    return withConnection(call, (scope) => restore(scope, call.args));
+  },
+});
+
+type RestoreArgs = CommandInput<typeof restoreArgs>["args"];
+type Counts = Record<Difference["kind"], number>;
+
+async function restore(scope: OperationScope, args: RestoreArgs): Promise<void> {
+  const { messages, output } = scope.context;
+  const { target, prefix = "", at: moment = { kind: "latest" } } = args;
+  const isDryRun = args["dry-run"] === true;
+  const startedAt = performance.now();
+  // Also finds an unreachable cluster before the backup is read.
+  const first = { name: "the restore", operation: { ...listAllKeys, limit: 1 } };
+  const hasKeys = (await executeExpecting(scope, first, "listed")).reply.items.length > 0;
+  if (hasKeys && prefix === "" && !isDryRun && args.overwrite !== true) throw notEmptyError(target);
+  const progress = createProgress(messages);
+  const onProgress = (bytes: number, totalBytes: number): void => {
+    throwIfInterrupted(scope.connection);
+    progress(() => `${formatShare(bytes, totalBytes)} of the backup read`);
+  };
+  const loaded = await loadBackup(target, { moment, prefix, onProgress });
+  using copy = loaded.copy;
+  if (loaded.warning !== null) await messages.printLine(`warning: ${loaded.warning}`);
+  const counts: Counts = { added: 0, changed: 0, deleted: 0, unchanged: 0 };
+  const operation = { ...listAllKeys, prefix, includeValues: true };
+  const current = readPages(scope, { operation, isLatest: true });
+  async function* differences(): AsyncGenerator<readonly Difference[]> {
+    let bytes = 0;
+    for await (const group of compareKeys(copy.pages(), current)) {
+      throwIfInterrupted(scope.connection);
+      for (const { kind, version } of group) {
+        counts[kind] += 1;
+        if (kind !== "deleted") bytes += version.key.length + version.value!.length;
+      }
+      yield group.filter(({ kind }) => kind !== "unchanged");
+      if (!isDryRun) progress(() => `${formatShare(bytes, copy.bytes)} restored`);
+    }
+  }
+  if (isDryRun) await printDifferences(scope.context, differences());
+  else await writeDifferences(scope, loaded, { differences: differences(), prefix });
+  const { revision } = copy;
+  const time = formatTime(loaded.timeMs);
+  const ms = roundMs(performance.now() - startedAt);
+  await output.print({
+    text: () => {
+      const summary = Object.entries(counts).map(([kind, count]) => `${count} ${kind}`);
+      const result = isDryRun ? "dry run" : output.colors.green("ok");
+      return `${result}  revision ${revision} of ${time}: ${summary.join(", ")}  (${ms.toFixed(1)} ms)`;
+    },
+    json: () => ({ ok: true, dryRun: isDryRun, revision, time, ...counts, ms }),
+  });
+}
+
+const signs = { added: "+", changed: "~", deleted: "-", unchanged: "=" } as const;
+
+async function printDifferences(
+  { output }: CommandContext,
+  differences: AsyncIterable<readonly Difference[]>,
+): Promise<void> {
+  for await (const group of differences) {
+    for (const { kind, version } of group) {
+      await output.print({
+        text: () => `${signs[kind]} ${formatKey(version.key)}`,
+        json: () => ({ change: kind, key: keyJson(version.key) }),
+      });
+    }
+  }
+}
+
+async function writeDifferences(
+  scope: OperationScope,
+  { copy, cluster, lastRevision }: Loaded,
+  work: { readonly differences: AsyncIterable<readonly Difference[]>; readonly prefix: string },
+): Promise<void> {
+  const { messages } = scope.context;
+  const writer = new BatchWriter(scope, "the restore");
+  const batches = new Batches();
+  const toChange = ({ kind, version: { key, value, lease: id } }: Difference): KeyChange => {
+    if (kind === "deleted") return { key, value: null };
+    return { key, value, lease: id === noLease ? undefined : { id, ttlMs: copy.ttlOf(id) } };
+  };
+  try {
+    await writer.jumpOver(lastRevision);
+    for await (const group of work.differences) {
+      for (const difference of group) {
+        const full = batches.add(toChange(difference));
+        if (full !== null) await writer.write(full, { cluster });
+      }
+    }
+    await writer.write(batches.take(), { cluster });
+    await writer.finish();
+  } catch (error) {
+    await writer.settle();
+    const written = `${pluralize(writer.done.keys, "key")} written, possibly some more`;
+    const repeat = `repeat the command with --at ${copy.revision}${work.prefix === "" ? " --overwrite" : ""}; it writes only what is missing`;
+    if (error instanceof Interrupted) await messages.printLine(`${written}; ${repeat}`);
+    if (!(error instanceof OperatorError)) throw error;
+    const { details } = error;
+    throw new OperatorError({
+      ...details,
+      message: `the restore is incomplete: ${details.message}`,
+      reason: `${details.reason}; ${written}`,
+      suggestions: [repeat, ...details.suggestions],
+      applied: writer.done.keys > 0 ? "yes" : appliedState(details),
+      effect: "the keys written so far remain",
+    });
+  }
+  for (const warning of writer.warnings) await messages.printLine(`warning: ${warning}`);
+}
+
+const notEmptyError = ({ location }: BackupTarget): OperatorError =>
+  new OperatorError({
+    code: "cluster-not-empty",
+    message: "cannot restore all keys into a cluster that has keys",
+    reason: "the restore would delete every key that the backup lacks",
+    suggestions: [
+      {
+        purpose: "see the difference",
+        command: "cluster restore",
+        args: [location],
+        flags: ["--dry-run"],
+      },
+      "restore a part with --prefix, or all keys with --overwrite",
+    ],
+    exitCode: exitCodes.negative,
+    effect: "nothing was written",
+  });
+
+async function verify(target: BackupTarget, { output, messages }: CommandContext): Promise<void> {
+  const progress = createProgress(messages);
+  const { files, bytes, spans, problems } = await verifyBackup(target, {
+    onProgress: (done, total) => progress(() => `${formatShare(done, total)} verified`),
+  });
+  const { green, red } = output.colors;
+  await output.print({
+    text: () =>
+      [
+        ...problems.map(({ message }) => `${red("damaged")}  ${message}`),
+        ...(problems.length === 0
+          ? [`${green("ok")}  ${pluralize(files, "file")}, ${formatBytes(bytes)}`]
+          : []),
+        ...spans.map((span) => `can restore ${formatSpan(span)}`),
+      ].join("\n"),
+    json: () => ({
+      ok: problems.length === 0,
+      files,
+      bytes,
+      restorable: spans.map(({ from, to, fromMs, toMs }) => ({
+        from,
+        to,
+        fromTime: formatTime(fromMs),
+        toTime: formatTime(toMs),
+      })),
+      problems: problems.map(({ details: { message, reason } }) => ({ message, reason })),
+    }),
+  });
+  if (problems[0] !== undefined) throw problems[0];
+}

@@ -1,0 +1,86 @@
+/** `inspect` for the files of `cluster backup`: prints their header, and each page with its versions. */
+import { basename } from "node:path";
+import { type BackupBlock, decodeBackupFile, formatTime } from "../../../backup/backup-file.ts";
+import { readFileChunks, TargetError } from "../../../backup/target.ts";
+import { bytesJson, keyJson } from "../../../base/bytes.ts";
+import { exitCodes, OperatorError } from "../../../base/error.ts";
+import { formatClusterId } from "../../../base/ids.ts";
+import { type KeyVersion, noLease } from "../../../store/command.ts";
+import { usageError } from "../../args/usage-errors.ts";
+import type { CommandContext, CommandExit } from "../../command.ts";
+import { formatKey, formatValue, pluralize } from "../../output/format-values.ts";
+import type { InspectPlan } from "./plan.ts";
+
+export const isBackupPath = (path: string): boolean => /\.(full|changes)$/.test(path);
+
+export async function inspectBackups(
+  plan: InspectPlan,
+  paths: readonly string[],
+  { output }: CommandContext,
+): Promise<CommandExit> {
+  const { key = null, ...others } = plan.kind === "list" ? plan.options : {};
+  const hasOtherFilter = Object.values(others).some((value) => value !== null);
+  if (!["list", "summary", "verify"].includes(plan.kind) || hasOtherFilter) throw flagError();
+  for (const path of paths) {
+    let versions = 0;
+    for await (const block of readBlocks(path)) {
+      if (block.kind === "header") {
+        if (plan.kind === "verify" || key !== null) continue;
+        const { name, previous } = block;
+        const cluster = formatClusterId(block.cluster);
+        await output.print({
+          text: () =>
+            `${name}: cluster ${cluster}${previous > 0 ? `, after revision ${previous}` : ""}`,
+          json: () => ({ kind: "header", name, cluster, previous }),
+        });
+        continue;
+      }
+      versions += block.items.length;
+      if (plan.kind !== "list") continue;
+      const time = formatTime(block.notAfterMs);
+      const ttls = new Map(block.leases.map(({ lease, ttlMs }) => [lease, ttlMs]));
+      for (const item of block.items.filter((one) => one.key === (key ?? one.key))) {
+        await output.print({
+          text: () => `${time}  ${item.revision}  ${formatVersion(item)}`,
+          json: () => ({
+            kind: item.value === null ? "delete" : "put",
+            time,
+            ...item,
+            key: keyJson(item.key),
+            value: item.value && bytesJson(item.value),
+            ttlMs: ttls.get(item.lease) ?? null,
+          }),
+        });
+      }
+    }
+    if (plan.kind === "list") continue;
+    await output.print({
+      text: () =>
+        `${output.colors.green("ok")}  ${basename(path)}: ${pluralize(versions, "version")}`,
+      json: () => ({ ok: true, file: path, versions }),
+    });
+  }
+  return exitCodes.ok;
+}
+
+async function* readBlocks(path: string): AsyncGenerator<BackupBlock> {
+  try {
+    yield* decodeBackupFile(readFileChunks(path), { path });
+  } catch (error) {
+    throw error instanceof OperatorError ? error : new TargetError("read", path, error);
+  }
+}
+
+function formatVersion({ key, value, lease }: KeyVersion): string {
+  if (value === null) return `delete ${formatKey(key)}`;
+  const suffix = lease === noLease ? "" : `  (lease ${lease})`;
+  return `put ${formatKey(key)} ${formatValue(value)}${suffix}`;
+}
+
+const flagError = (): OperatorError =>
+  usageError({
+    code: "conflicting-flags",
+    message: "this flag cannot be used with a file of a backup",
+    reason: "such a file has keys and values, and no log entries",
+    suggestions: ["use --key, --summary or --verify, or no flag"],
+  });

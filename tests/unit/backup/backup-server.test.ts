@@ -1,0 +1,68 @@
+/** How long a node keeps snapshots for backups, and how much it reads for them. */
+import { expect, test } from "bun:test";
+import { logIndex, millis } from "../../../src/base/ids.ts";
+import { type BackupQuery, backupResponseSchema } from "../../../src/protocol/backup-messages.ts";
+import { BackupServer, backupServerLimits } from "../../../src/replica/backup-server.ts";
+import { ChunkReader, type SnapshotFile } from "../../../src/replica/snapshots/snapshot-file.ts";
+
+const { keepAfterRequestMs, readsPerTurn } = backupServerLimits;
+
+function createServer() {
+  const answers: string[] = [];
+  const requested: number[] = [];
+  const snapshots = {
+    current: null as SnapshotFile | null,
+    chunkReader: new ChunkReader(() => 1),
+    request: (index: number) => void requested.push(index),
+  };
+  const sendToClient = (_: unknown, __: unknown, body: Uint8Array) => {
+    answers.push(backupResponseSchema.decode(body)!.answer.kind);
+    return "datagram" as const;
+  };
+  const server = new BackupServer({
+    snapshots,
+    transport: { sendToClient },
+    readChanges: () => ({ kind: "pending" }),
+  });
+  const ask = (now: number, query: BackupQuery): string => {
+    server.onRequest(millis(now), { host: "127.0.0.1", port: 1 }, { id: 1, query });
+    return answers.pop() ?? snapshots.chunkReader.drainDiskEffects()[0]?.kind ?? "dropped";
+  };
+  const take = (index: number): void => {
+    snapshots.current = { file: `s${index}`, id: { last: { index }, bytes: 100 } } as SnapshotFile;
+  };
+  return { server, ask, take, requested };
+}
+
+const snapshot = (index: number): BackupQuery => ({ kind: "snapshot", index: logIndex(index) });
+const chunk = (index: number, offset = 0): BackupQuery => ({
+  kind: "chunk",
+  index: logIndex(index),
+  offset,
+});
+
+test("a replaced snapshot stays while its chunks are requested", () => {
+  const { server, ask, take, requested } = createServer();
+  take(5);
+  expect([ask(0, snapshot(6)), requested]).toEqual(["pending", [6]]);
+  take(7);
+  expect(ask(1, snapshot(6))).toBe("snapshot");
+  take(9);
+  expect([ask(keepAfterRequestMs, chunk(7)), ask(keepAfterRequestMs, chunk(7, 100))]).toEqual([
+    "read",
+    "gone",
+  ]);
+  expect<number>(server.pinnedUntil("s7")).toBe(2 * keepAfterRequestMs);
+  expect(ask(2 * keepAfterRequestMs, chunk(7))).toBe("gone");
+});
+
+test("at most two files are kept, and the reads of a turn are limited", () => {
+  const { ask, take } = createServer();
+  const answers = [1, 2, 3].map((index) => {
+    take(index);
+    return ask(index, snapshot(index));
+  });
+  expect(answers).toEqual(["snapshot", "snapshot", "pending"]);
+  for (let count = 0; count < readsPerTurn; count++) ask(4, chunk(1));
+  expect([ask(4, chunk(1)), ask(5, chunk(1))]).toEqual(["dropped", "read"]);
+});
