@@ -73,7 +73,7 @@ class Run {
     await this.#control("stop", id);
     await this.#peak("while all keys are overwritten", putAll);
     await this.#peak("while a node starts and receives a snapshot", async () => {
-      await this.#control("start", id);
+      await this.#control("restart", id);
       await this.#catchUp();
     });
     await this.#commands(id);
@@ -97,14 +97,14 @@ class Run {
     await Promise.all(Array.from({ length: writers }, write));
   }
 
-  #control(command: "stop" | "start", id: number): Promise<string> {
+  #control(command: "stop" | "restart", id: number): Promise<string> {
     const { program, folder } = this.#cluster;
     return output([program, "cluster", command, `${id}`, "--data", folder]);
   }
 
   async #restart(id: number): Promise<void> {
     await this.#control("stop", id);
-    await this.#control("start", id);
+    await this.#control("restart", id);
     await this.#catchUp();
   }
 
