@@ -11,8 +11,9 @@ export const garbageLimits = {
   overheadShare: 1 / 16,
   /** If a collection has not brought the memory below the limit, the next one waits until it has grown by this much. */
   growthBytesMin: 8 << 20,
-  /** Collections take at most this share of the time. */
+  /** Collections take at most this share of the time, unless the memory exceeds its limit by `urgentBytes`. */
   timeShareMax: 1 / 10,
+  urgentBytes: 24 << 20,
   /** The memory is checked at the first interval while it changes, otherwise at the second. */
   checkMs: { changing: 20, steady: 200 },
   /** Objects can become garbage without any growth, so a large process is collected at this interval too. */
@@ -46,12 +47,14 @@ export class GarbageCollector {
     this.#lowestBytes = Math.min(this.#lowestBytes, bytes);
     const now = this.#heap.now();
     const sinceMs = now - this.#last.endedAt;
-    if (bytes <= overheadBytes || sinceMs * timeShareMax < this.#last.durationMs) return bytes;
+    if (bytes <= overheadBytes) return bytes;
     const bytesMax = Math.max(
       this.#liveBytes * (1 + overheadShare) + overheadBytes,
       this.#lowestBytes + growthBytesMin,
     );
     if (bytes <= bytesMax && sinceMs < intervalMs) return bytes;
+    const isUrgent = bytes > bytesMax + garbageLimits.urgentBytes;
+    if (!isUrgent && sinceMs * timeShareMax < this.#last.durationMs) return bytes;
     this.#liveBytes = this.#heap.collect();
     this.#lowestBytes = this.#heap.residentBytes();
     const endedAt = this.#heap.now();

@@ -41,9 +41,14 @@ test("the garbage of a large heap stays a small part of it, with few collections
   expect(heap.collections).toBeLessThan(12);
 });
 
-test("collections take at most their share of the time", () => {
-  const { heap, run } = processWith(1000 * mib);
-  run(1000, { ms: 1, bytes: 200 * mib });
+test("garbage that grows very fast is bounded too", () => {
+  const { run } = processWith(1000 * mib);
+  expect(run(500, { ms: 1, bytes: 4 * mib })).toBeLessThan(1220 * mib);
+});
+
+test("collections that free little take at most their share of the time", () => {
+  const { heap, run } = processWith(100 * mib, 500 * mib);
+  run(1000, { ms: 1, bytes: mib / 4 });
   expect(10 * heap.collections).toBeLessThanOrEqual(heap.nowMs * garbageLimits.timeShareMax);
 });
 
