@@ -6,6 +6,7 @@
 
 import type { Address } from "../../src/base/address.ts";
 import { type LogIndex, logIndex, revision } from "../../src/base/ids.ts";
+import { datagramBytesDefault } from "../../src/base/network.ts";
 import { openSecureSocket, thisMachine } from "../../src/platform/secure-socket.ts";
 import { randomId } from "../../src/platform/system.ts";
 import type { DatagramKind, DatagramToSend } from "../../src/protocol/datagram.ts";
@@ -53,6 +54,7 @@ export async function startWatchers(
       { host: "127.0.0.1", port: 0 },
       {
         ...{ me: { cluster: 0, node: 0, incarnation: randomId() }, keys },
+        datagramBytesMax: datagramBytesDefault.loopback,
         onDatagram: (datagram) => {
           if (datagram.kind !== "watch-events") return;
           unpacker.begin(datagram.body);

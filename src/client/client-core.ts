@@ -16,6 +16,7 @@ import type { Random } from "../base/random.ts";
 import { firstLevel } from "../machine/feature-level.ts";
 import type { DatagramToSend, ReceivedDatagram } from "../protocol/datagram.ts";
 import type { RequestRefusalReason } from "../protocol/requests.ts";
+import { RoundTrip } from "../protocol/round-trip.ts";
 import { isReadOperation, storeLimits } from "../store/command.ts";
 import { levelOfOperation } from "../store/levels.ts";
 import type { ClientResponse, OutgoingRequest, RequestOutcome } from "../store/messages.ts";
@@ -52,7 +53,7 @@ import type {
 } from "./request.ts";
 import { ClientSession, type ClientSessionLimits } from "./session.ts";
 import { timeoutReason } from "./timeout-reason.ts";
-import { clientLimits, clientTiming, exponentialBackoff, RttEstimator } from "./timing.ts";
+import { clientLimits, clientTiming, exponentialBackoff, responseTimeoutBounds } from "./timing.ts";
 import { ClientTransport, type ClientTransportOptions, type ServerMessage } from "./transport.ts";
 import { Watches } from "./watches.ts";
 
@@ -77,8 +78,7 @@ type SendBatch = {
   /** Random factor for the response timeouts, so that clients do not retry together. */
   readonly jitter: number;
   /**
-   * Total size of the large requests in this batch. A request is large if it does not fit one datagram and is sent in
-   * chunks.
+   * Total size of the large requests in this batch. A request is large if it does not fit one datagram.
    */
   largeBytes: number;
 };
@@ -92,7 +92,7 @@ export class ClientCore {
   readonly #leaderFinder: LeaderFinder;
   readonly #transport: ClientTransport;
   readonly #requests: PendingRequests;
-  readonly #rtt = new RttEstimator();
+  readonly #rtt = new RoundTrip();
   readonly #random: Random;
   readonly #sessionLimits: ClientSessionLimits;
   /** For diagnosing slow requests. */
@@ -318,11 +318,9 @@ export class ClientCore {
     pending.body ??= bodyOf(pending, this.#random);
     const bytes = commandBytes(pending);
     if (!this.#transport.needsChunks(bytes)) return true;
-    // The large requests of this batch are not in the transport yet, so their transfers are estimated from their size.
-    const transfers =
-      this.#transport.pendingTransfers(this.#leaderFinder.target) +
-      batch.largeBytes / clientLimits.largeBatchBytes;
-    if (transfers >= clientLimits.transfersMax) return false;
+    if (!this.#transport.hasRoom(this.#leaderFinder.target, batch.largeBytes))
+      // The acknowledgements of a stream do not wake the client.
+      return this.#hasPassed(addMs(this.#now, clientTiming.timeoutCheckMsMin));
     batch.largeBytes += bytes;
     return true;
   }
@@ -344,7 +342,10 @@ export class ClientCore {
     const body = spec.kind === "node-query" ? null : bodyOf(pending, this.#random);
     this.#counters.attempts++;
     if (pending.attemptCount > 0) this.#counters.retries++;
-    const backoff = { min: this.#rtt.timeoutMs(), max: clientTiming.retryMsMax };
+    const backoff = {
+      min: this.#rtt.timeoutMs(responseTimeoutBounds),
+      max: clientTiming.retryMsMax,
+    };
     const timeoutMs = exponentialBackoff(backoff, pending.timeouts) * batch.jitter;
     const sizeMs = (commandBytes(pending) / 1024) * clientTiming.timeoutMsPerKiB;
     this.#requests.scheduleRetry(pending, addMs(this.#now, timeoutMs + sizeMs));
@@ -471,7 +472,7 @@ export class ClientCore {
 
   /** Cancels large transfers to a node that is not the leader and queues their requests again. */
   #requeueLarge(node: Node): void {
-    if (this.#transport.pendingTransfers(node) === 0) return;
+    if (!this.#transport.hasTransfers(node)) return;
     this.#transport.cancelTransfers(node);
     for (const pending of this.#requests.active) {
       if (pending.state !== "waiting" || pending.lastAttempt?.node !== node) continue;
@@ -585,7 +586,7 @@ export class ClientCore {
     const { lastAttempt } = pending;
     if (lastAttempt === null || !pending.openAttempts.includes(lastAttempt))
       return this.#requests.enqueue(pending);
-    if (this.#isReceivingChunks(lastAttempt)) {
+    if (this.#isInTransfer(lastAttempt)) {
       const retryAt = addMs(this.#now, clientTiming.timeoutMsMin);
       return this.#requests.scheduleRetry(pending, retryAt);
     }
@@ -604,7 +605,11 @@ export class ClientCore {
     const { lastAttempt } = pending;
     this.#timeOut(pending);
     const since = lastAttempt?.node.waitingSince ?? null;
-    if (lastAttempt !== null && since !== null && this.#now - since >= this.#rtt.timeoutMs())
+    if (
+      lastAttempt !== null &&
+      since !== null &&
+      this.#now - since >= this.#rtt.timeoutMs(responseTimeoutBounds)
+    )
       this.#onSilence(lastAttempt);
   }
 
@@ -617,13 +622,22 @@ export class ClientCore {
     this.#abandonNode(node);
   }
 
-  /**
-   * Whether the node has recently sent or acknowledged a chunk. Then a large request or response is still in transfer,
-   * and a retry would only add traffic.
-   */
-  #isReceivingChunks({ node, sentAt }: Attempt): boolean {
-    if (node.lastChunkAt < sentAt || this.#now - sentAt >= clientTiming.chunksMsMax) return false;
-    return this.#now - node.lastChunkAt < clientTiming.timeoutMsMin;
+  /** Whether the request or its response may still be in a transfer that makes progress. Then a retry would only add traffic. */
+  #isInTransfer({ id, node, sentAt, pending }: Attempt): boolean {
+    const isRecent = (at: Millis, ms: number): boolean => at >= sentAt && this.#now - at < ms;
+    const stream = this.#transport.streamTo(node);
+    if (stream === null) {
+      const isTooLong = this.#now - sentAt >= clientTiming.chunksMsMax;
+      return !isTooLong && isRecent(node.lastChunkAt, clientTiming.timeoutMsMin);
+    }
+    // A lost packet stops the stream for two round trips.
+    const pauseMs = 2 * Math.max(stream.timeoutMs, this.#rtt.timeoutMs(responseTimeoutBounds));
+    if (stream.pendingSince <= sentAt && isRecent(stream.acknowledgedAt, pauseMs))
+      pending.inTransferAt = this.#now;
+    // After the request has arrived, the node needs time for its response.
+    if (isRecent(pending.inTransferAt, pauseMs + clientTiming.timeoutMsMin)) return true;
+    const mayBeQueued = id > node.lastStreamedAttempt && stream.mayBeReceiving("response-batch");
+    return mayBeQueued && isRecent(stream.receivedAt, pauseMs);
   }
 
   /** The node seems to be down. Requests that wait for its response are queued again, to be sent to other nodes. */
@@ -709,9 +723,9 @@ export class ClientCore {
         if ((this.#session?.state(this.#now) ?? "open") !== "open") return "window";
       }
       const isLarge = this.#transport.needsChunks(commandBytes(pending));
-      if (isLarge && this.#transport.pendingTransfers(target) > 0) return "transfer";
+      if (isLarge && this.#transport.hasTransfers(target)) return "transfer";
       if (lastAttempt === null) return "unsent";
-      return this.#isReceivingChunks(lastAttempt) ? "transfer" : "sent";
+      return this.#isInTransfer(lastAttempt) ? "transfer" : "sent";
     };
     return timeoutReason({
       nodes: spec.kind === "node-query" ? [spec.node] : this.#nodes.all,

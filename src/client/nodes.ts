@@ -29,6 +29,8 @@ export type Node = {
   suspectUntil: Millis;
   /** When the last chunk, or acknowledgement of a chunk, arrived from this node. */
   lastChunkAt: Millis;
+  /** The id of the newest attempt whose response came through the stream. Those of older ones are not waiting there. */
+  lastStreamedAttempt: number;
   /** When the kernel last reported that no process listens at the address. */
   refusedAt: Millis;
   /** When the periodic refresh of the member list last asked this node. */
@@ -56,6 +58,7 @@ const initialNodeState: Omit<Node, "index" | "address" | "id"> = {
   lastTimeoutAt: distantPast,
   suspectUntil: distantPast,
   lastChunkAt: distantPast,
+  lastStreamedAttempt: 0,
   refusedAt: distantPast,
   membersRequestedAt: null,
   supportedLevel: null,

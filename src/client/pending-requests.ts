@@ -5,7 +5,7 @@
  */
 
 import { assert, must, unreachable } from "../base/assert.ts";
-import { type Millis, millis, noDeadline } from "../base/ids.ts";
+import { distantPast, type Millis, millis, noDeadline } from "../base/ids.ts";
 import type { Random } from "../base/random.ts";
 import { SequentialMap } from "../base/sequential-map.ts";
 import {
@@ -74,6 +74,8 @@ export type PendingRequest = {
   /** `queued`: ready to be sent. `waiting`: waits for a response, or until `retryAt`, when it is queued again. */
   state: "queued" | "waiting" | "completed";
   retryAt: Millis;
+  /** When a stream was last seen to be still delivering the request. */
+  inTransferAt: Millis;
   attemptCount: number;
   /**
    * Consecutive attempts without a response from a node that responded to other requests. Each one doubles the response
@@ -137,6 +139,7 @@ export class PendingRequests {
       body: null,
       state: "waiting",
       retryAt: noDeadline,
+      inTransferAt: distantPast,
       attemptCount: 0,
       timeouts: 0,
       pauses: 0,

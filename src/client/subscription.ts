@@ -183,6 +183,7 @@ export class Subscription implements Progress {
 
   /** Handles timeouts. */
   tick(now: Millis): void {
+    if (now >= this.#connectionDeadline()) this.#noteStreamProgress();
     if (now < this.#connectionDeadline()) return;
     const { node, lastResponseAt } = this.#connection;
     if (lastResponseAt === null || now >= addMs(lastResponseAt, watchTiming.silentMs)) {
@@ -192,6 +193,17 @@ export class Subscription implements Progress {
     }
     this.cancel();
     this.#connect(now);
+  }
+
+  /** On a slow link, a large batch can take longer than the timeouts. */
+  #noteStreamProgress(): void {
+    const { node, connectedAt, lastResponseAt } = this.#connection;
+    const stream = this.#host.transport.streamTo(node);
+    if (
+      stream?.mayBeReceiving("watch-events") &&
+      stream.receivedAt > (lastResponseAt ?? connectedAt)
+    )
+      this.onChunk(node, stream.receivedAt);
   }
 
   sendIfDue(now: Millis): void {

@@ -58,7 +58,8 @@ export const clientLimits = {
    * unknown.
    */
   openAttemptsMax: 16,
-  /** Large requests in flight to one node. Further large requests wait. */
+  /** Large requests in flight to one node: their bytes in a stream, or their number in chunks. Further ones wait. */
+  streamedBytesMax: 4 << 20,
   transfersMax: 4,
   /** Maximum size of a batch of large requests. */
   largeBatchBytes: 1 << 18,
@@ -73,28 +74,9 @@ export const clientLimits = {
 export const exponentialBackoff = (range: { min: number; max: number }, times: number): number =>
   Math.min(range.max, range.min * 2 ** Math.min(times, 30));
 
-/**
- * Response timeout from measured round trips: mean plus four times the deviation, as in TCP (RFC
- * 6298). Each attempt has its own id, so a late response is attributed to the right attempt.
- */
-export class RttEstimator {
-  #meanMs = -1;
-  #deviationMs = 0;
-
-  addSample(ms: number): void {
-    if (this.#meanMs < 0) {
-      this.#meanMs = ms;
-      this.#deviationMs = ms / 2;
-      return;
-    }
-    this.#deviationMs += (Math.abs(ms - this.#meanMs) - this.#deviationMs) / 4;
-    this.#meanMs += (ms - this.#meanMs) / 8;
-  }
-
-  /** Response timeout of a first attempt. */
-  timeoutMs(): number {
-    if (this.#meanMs < 0) return clientTiming.initialTimeoutMs;
-    const ms = this.#meanMs + 4 * this.#deviationMs;
-    return Math.min(clientTiming.timeoutMsMax, Math.max(clientTiming.timeoutMsMin, ms));
-  }
-}
+/** For `RoundTrip.timeoutMs`. Each attempt has its own id, so a late response is attributed to the right attempt. */
+export const responseTimeoutBounds = {
+  initial: clientTiming.initialTimeoutMs,
+  min: clientTiming.timeoutMsMin,
+  max: clientTiming.timeoutMsMax,
+} as const;

@@ -1,10 +1,11 @@
 /**
- * Encodes requests and decodes responses. Messages larger than a datagram are sent
- * as chunks. Does not know about leaders and sessions.
+ * Encodes requests and decodes responses. Messages larger than a datagram go through the stream of the channel,
+ * or in chunks if the node has a release without streams. Does not know about leaders and sessions.
  *
  * Also keeps the list of nodes up to date: each node that responds is asked for its status
  * from time to time, which contains the addresses of the members.
  */
+
 import type { Address, ResolveHost } from "../base/address.ts";
 import { must, unreachable } from "../base/assert.ts";
 import { addMs, type Millis, type NodeId } from "../base/ids.ts";
@@ -20,6 +21,12 @@ import {
 } from "../protocol/datagram.ts";
 import { ReliableTransfer, type TransferMessage } from "../protocol/reliable-transfer.ts";
 import { statusRequestSchema, statusResponseSchema } from "../protocol/status-messages.ts";
+import {
+  batchBytesFor,
+  type StreamStatus,
+  type StreamTo,
+  smallFirst,
+} from "../protocol/stream/status.ts";
 import {
   type ClientResponse,
   type OutgoingRequest,
@@ -46,6 +53,8 @@ export type ClientTransportOptions = {
   /** 0: that of the first node that responds. */
   readonly cluster: number;
   readonly datagramBytesMax: number;
+  /** Default: no channel has a stream. */
+  readonly streamTo?: StreamTo;
   readonly random: Random;
   /** Nodes whose hosts are names: when they move, their names have other addresses. */
   readonly namedNodes?: {
@@ -76,6 +85,8 @@ export class ClientTransport {
   /** Transfers by `Node.index`. */
   readonly #transfers: ReliableTransfer<number>;
   #datagrams: DatagramToSend[] = [];
+  /** They follow `#datagrams`. */
+  readonly #streamed: DatagramToSend[] = [];
   /** The nodes for which `#datagrams` contains that request. */
   readonly #askedForMembers = new Set<Node>();
   /**
@@ -105,8 +116,17 @@ export class ClientTransport {
   }
 
   sendRequests(node: Node, requests: readonly OutgoingRequest[]): void {
-    for (const body of packRequests(requests, this.#bodyBytes, clientLimits.largeBatchBytes))
-      this.#send(node, "request-batch", body);
+    const batchBytes = batchBytesFor(
+      requests.length > 1 ? this.streamTo(node) : null,
+      this.#bodyBytes,
+    );
+    const bodies = packRequests(requests, batchBytes, clientLimits.largeBatchBytes);
+    // A last batch that fits a datagram would overtake the others.
+    const keepsOrder = bodies.length > 1 && batchBytes > this.#bodyBytes;
+    for (const body of smallFirst(bodies)) {
+      if (keepsOrder) this.#streamed.push(this.#addressed(node, "request-batch", body));
+      else this.#send(node, "request-batch", body);
+    }
   }
 
   sendNodeQuery(node: Node, id: number, query: NodeQuery): void {
@@ -153,30 +173,53 @@ export class ClientTransport {
 
   #send(node: Node, kind: DatagramKind, body: Uint8Array): void {
     if (body.length <= this.#bodyBytes) this.#sendDatagram(node, kind, body);
+    else if (this.streamTo(node) !== null) this.#streamed.push(this.#addressed(node, kind, body));
     // If the transfer queue is full, the request is dropped. That counts as a lost attempt.
     else this.#transfers.enqueue(node.index, { kind, body });
   }
 
   #sendDatagram(node: Node, kind: DatagramKind, body: Uint8Array): void {
-    const cluster = kindsForAnyCluster.includes(kind) ? 0 : this.#cluster;
-    // An address from the list of members can contain a host name.
-    const { host, port } = node.address;
-    const numeric = this.#options.namedNodes?.resolveHost(host)[0] ?? host;
-    this.#datagrams.push({ to: { host: numeric, port }, receiver: 0, cluster, kind, body });
+    this.#datagrams.push(this.#addressed(node, kind, body));
   }
 
-  /** Number of large requests in transfer to a node. */
-  pendingTransfers(node: Node): number {
-    return this.#transfers.pendingTo(node.index);
+  #addressed(node: Node, kind: DatagramKind, body: Uint8Array): DatagramToSend {
+    const cluster = kindsForAnyCluster.includes(kind) ? 0 : this.#cluster;
+    return { to: this.#numericAddress(node), receiver: 0, cluster, kind, body };
+  }
+
+  /** An address from the list of members can contain a host name. */
+  #numericAddress({ address }: Node): Address {
+    const host = this.#options.namedNodes?.resolveHost(address.host)[0];
+    return host === undefined ? address : { host, port: address.port };
+  }
+
+  streamTo(node: Node): StreamStatus | null {
+    return this.#options.streamTo?.(this.#numericAddress(node), 0) ?? null;
+  }
+
+  /** Whether large requests are in transfer to the node. */
+  hasTransfers(node: Node): boolean {
+    return (
+      this.#transfers.pendingTo(node.index) > 0 || (this.streamTo(node)?.pendingBytes ?? 0) > 0
+    );
+  }
+
+  /** Whether a further large request can be sent, after others with this many bytes that are not in the transport yet. */
+  hasRoom(node: Node, comingBytes: number): boolean {
+    const stream = this.streamTo(node);
+    if (stream !== null) return stream.pendingBytes + comingBytes < clientLimits.streamedBytesMax;
+    const coming = comingBytes / clientLimits.largeBatchBytes;
+    return this.#transfers.pendingTo(node.index) + coming < clientLimits.transfersMax;
   }
 
   cancelTransfers(node: Node): void {
     this.#transfers.cancelAllTo(node.index);
+    this.streamTo(node)?.cancelUnsent();
   }
 
   /** Returns null if the datagram is from an unknown node or another cluster. */
   receive(
-    { from, sender, kind, body }: ReceivedDatagram,
+    { from, sender, kind, body, isStreamed }: ReceivedDatagram,
     now: Millis,
   ): { readonly node: Node; readonly message: ServerMessage } | null {
     const { cluster } = sender;
@@ -190,6 +233,8 @@ export class ClientTransport {
       return null;
     }
     this.#nodes.onDatagram(node, id, now);
+    if (isStreamed && message.kind === "responses")
+      node.lastStreamedAttempt = Math.max(node.lastStreamedAttempt, message.responses[0]?.id ?? 0);
     if (message.kind === "node-response" && message.response.kind === "status") {
       const { text } = message.response;
       node.supportedLevel = supportedLevelIn(text);
@@ -242,6 +287,8 @@ export class ClientTransport {
     }
     const datagrams = this.#datagrams;
     this.#datagrams = [];
+    while (this.#streamed.length > 0)
+      datagrams.push({ ...this.#streamed.shift()!, streamedAt: now });
     if (this.#askedForMembers.size > 0) this.#askedForMembers.clear();
     return datagrams;
   }

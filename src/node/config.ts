@@ -56,6 +56,8 @@ export type NodeConfig = {
   /** The memory of the process. The budgets of the node and the quota of the store follow from it (budgets.ts). */
   readonly memoryBytesMax: number;
   readonly datagramBytesMax: number;
+  /** If true, streams do not try larger datagrams. */
+  readonly isMtuFixed?: boolean;
   readonly logLevel: LogLevel;
   /** The HTTP server of the node; null: none. */
   readonly http: GatewayConfig | null;

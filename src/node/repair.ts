@@ -12,6 +12,7 @@ import { ReplicaDriver } from "../platform/replica-driver.ts";
 import { openSecureSocket, thisMachine } from "../platform/secure-socket.ts";
 import { systemClock, systemRandom } from "../platform/system.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
+import type { StreamTo } from "../protocol/stream/status.ts";
 import { formatDamage, formatMissingEntries } from "../replica/describe.ts";
 import type { MachineDefinition } from "../replica/machine-definition.ts";
 import { RepairingReplica } from "../replica/repair/repairing-replica.ts";
@@ -31,6 +32,7 @@ export type RepairOptions<Machine extends StateMachine = StateMachine> = {
   readonly journal: JournalOpenOptions<Machine>;
   readonly disk: FileDisk;
   readonly listen: Address;
+  readonly isMtuFixed: boolean;
   /** Transport settings without cluster id and incarnation: these are read from the damaged journal. */
   readonly transport: Omit<ReplicaTransportSettings, "cluster" | "incarnation">;
   readonly keys: RoleKeys;
@@ -72,10 +74,11 @@ async function runRepair(
   const { log, transport, disk, stopRequested } = options;
   const { cluster, node, incarnation } = damaged.salvage.identity;
   const finished = Promise.withResolvers<RepairOutcome>();
+  const streamTo: StreamTo = (to, receiver) => socket.streamTo(to, receiver);
   const repairing = new RepairingReplica({
     ...damaged,
     definition: options.definition,
-    settings: { ...transport, cluster, incarnation },
+    settings: { ...transport, cluster, incarnation, streamTo },
     random: systemRandom(),
     now: systemClock.now(),
   });
@@ -83,6 +86,8 @@ async function runRepair(
   const socket = await openSecureSocket(thisMachine, options.listen, {
     me: { cluster, node, incarnation },
     keys: options.keys,
+    datagramBytesMax: transport.datagramBytesMax,
+    isMtuFixed: options.isMtuFixed,
     onDatagram: (datagram) => driver.onDatagram(datagram),
     onDropped: (reason) => repairing.counters.add(`dropped-${reason}`),
   });

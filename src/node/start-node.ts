@@ -18,6 +18,7 @@ import { openSecureSocket, type SecureSocket, thisMachine } from "../platform/se
 import { randomId, systemClock, systemRandom } from "../platform/system.ts";
 import type { UdpSocket } from "../platform/udp-socket.ts";
 import { formatKeyId, type RoleKeys, wellKnownKeys } from "../protocol/encryption.ts";
+import type { StreamTo } from "../protocol/stream/status.ts";
 import { emptyConfiguration, memberIds } from "../raft/membership.ts";
 import type { Configuration } from "../raft/types.ts";
 import type { AddressSettings } from "../replica/peer-addresses.ts";
@@ -110,6 +111,7 @@ async function serve(
   resources.defer(monitor.stop);
   const opened = await openReplica(config, {
     monitor,
+    streamTo: (to, receiver) => socket.streamTo(to, receiver),
     definition: storeDefinition({ hashSeed: randomId() }),
     disk,
     addresses,
@@ -129,6 +131,8 @@ async function serve(
     me: identity,
     keys,
     links,
+    datagramBytesMax: config.datagramBytesMax,
+    isMtuFixed: config.isMtuFixed === true,
     onDatagram: (datagram) => driver.onDatagram(datagram),
     onDropped: (reason) => replica.counters.add(`dropped-${reason}`),
   });
@@ -170,6 +174,7 @@ type OpenOptions = Pick<
 > & {
   readonly addresses: AddressSettings;
   readonly monitor: CapacityMonitor;
+  readonly streamTo: StreamTo;
 };
 
 /**
@@ -180,7 +185,7 @@ async function openReplica(
   config: NodeConfig,
   options: OpenOptions,
 ): Promise<{ journal: Journal; replica: Replica; start: StartState } | "stopped"> {
-  const { definition, keys, log } = options;
+  const { definition, keys, log, streamTo } = options;
   const startedAt = systemClock.now();
   const opened = await openNodeJournal(config, options);
   if (opened === "stopped") return opened;
@@ -189,7 +194,7 @@ async function openReplica(
   logRecovery(config, recovered, log, systemClock.now() - startedAt);
 
   const secretIds = () => keys.of("peer").map(formatKeyId);
-  const settings = { ...replicaSettings(config, options, recovered), secretIds };
+  const settings = { ...replicaSettings(config, options, recovered), secretIds, streamTo };
   const random = systemRandom();
   const replica = new Replica({
     settings,
@@ -226,7 +231,13 @@ async function openNodeJournal(
   checkNotCopied(disk, node);
   const transport = { ...addresses, datagramBytesMax, release };
   const opened = config.repair
-    ? await openOrRepair({ ...options, journal, listen, transport })
+    ? await openOrRepair({
+        ...options,
+        journal,
+        listen,
+        transport,
+        isMtuFixed: config.isMtuFixed === true,
+      })
     : openJournal(journal);
   // Updates the location file before the node votes or acknowledges anything, so that an older copy of the journal is
   // detected.

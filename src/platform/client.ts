@@ -2,6 +2,7 @@
  * Connects `ClientCore`, the client's logic without I/O, to a socket and a clock. Requests that are submitted in the
  * same turn of the event loop share datagrams.
  */
+
 import { type Address, isLoopback } from "../base/address.ts";
 import type { Clock } from "../base/clock.ts";
 import { type Millis, noDeadline, type Revision } from "../base/ids.ts";
@@ -17,6 +18,7 @@ import type {
 } from "../client/request.ts";
 import type { Watch, WatchOptions } from "../client/watch.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
+import type { StreamTo } from "../protocol/stream/status.ts";
 import { EventLoop } from "./event-loop.ts";
 import { HostResolver } from "./resolve-host.ts";
 import { type Machine, openSecureSocket, type SecureSocket, thisMachine } from "./secure-socket.ts";
@@ -77,7 +79,8 @@ export class Client {
 
   static async open(target: ClientTarget): Promise<Client> {
     const { clock } = machineOf(target);
-    const core = new ClientCore(coreOptions(target), clock.now());
+    const streamTo: StreamTo = (to, receiver) => socket.streamTo(to, receiver);
+    const core = new ClientCore({ ...coreOptions(target), streamTo }, clock.now());
     const socket = await openSocket(target, core, () => client.#loop.schedule());
     const client = new Client(core, socket, clock);
     return client;
@@ -216,6 +219,7 @@ const openSocket = (
     // Node id 0 identifies a client (`Endpoint` in protocol/datagram.ts).
     me: { cluster: 0, node: 0, incarnation: randomId(machine.random()) },
     keys: target.keys,
+    datagramBytesMax: target.datagramBytesMax,
     onDatagram: (datagram) => {
       core.receive(datagram, machine.clock.now());
       onInput();

@@ -29,7 +29,7 @@ export class EventLoop {
 
   run(): void {
     this.#isScheduled = false;
-    if (!this.#isStopped) this.#wakeAt(this.#turn(this.#clock.now()));
+    if (!this.#isStopped) this.wakeAt(this.#turn(this.#clock.now()));
   }
 
   stop(): void {
@@ -38,7 +38,7 @@ export class EventLoop {
   }
 
   /** The timer is only replaced if the new time is earlier: an early turn does no harm. */
-  #wakeAt(time: Millis): void {
+  wakeAt(time: Millis): void {
     if (this.#timerAt <= time || this.#isStopped) return;
     this.#cancelTimer?.();
     this.#timerAt = time;

@@ -1,4 +1,5 @@
 /** A socket with encrypted channels (protocol/secure-channels.ts). */
+
 import type { Address } from "../base/address.ts";
 import type { Clock } from "../base/clock.ts";
 import type { Network, OutgoingDatagram } from "../base/network.ts";
@@ -9,6 +10,8 @@ import {
   SecureChannels,
   type SecureChannelsOptions,
 } from "../protocol/secure-channels.ts";
+import type { StreamTo } from "../protocol/stream/status.ts";
+import { EventLoop } from "./event-loop.ts";
 import { systemClock, systemRandom } from "./system.ts";
 import { openUdpSocket, type SocketEvents, type UdpSocket } from "./udp-socket.ts";
 
@@ -28,12 +31,17 @@ export const thisMachine: Machine<UdpSocket> = {
 };
 
 export type SecureSocket<Socket extends Network = Network> = Omit<Socket, "send"> & {
+  readonly streamTo: StreamTo;
   readonly send: (datagrams: readonly DatagramToSend[]) => void;
 };
 
-type SecureSocketOptions = Omit<SecureChannelsOptions, "random" | "transmit"> &
+type SecureSocketOptions = Omit<SecureChannelsOptions, "random" | "transmit" | "streams"> &
   Pick<SocketEvents, "onConnectionRefused"> & {
     readonly onDatagram: (datagram: ReceivedDatagram) => void;
+    /** The size of datagrams that is assumed to work. */
+    readonly datagramBytesMax: number;
+    /** If true, streams do not try larger datagrams. */
+    readonly isMtuFixed?: boolean;
     /** Simulates a network partition. */
     readonly links?: {
       readonly acceptsFrom: (from: Address) => boolean;
@@ -49,18 +57,44 @@ export async function openSecureSocket<Socket extends Network>(
   listen: Address,
   { onDatagram, onConnectionRefused, links, ...options }: SecureSocketOptions,
 ): Promise<SecureSocket<Socket>> {
+  const socket = await openSocket(listen, {
+    ...(onConnectionRefused === undefined ? {} : { onConnectionRefused }),
+    acceptsJoined: true,
+    onDatagram: (from, bytes) => {
+      if (links?.acceptsFrom(from) === false) return;
+      for (const datagram of channels.receive(clock.now(), from, bytes)) onDatagram(datagram);
+      loop.wakeAt(channels.nextDeadline);
+    },
+  });
+  const base = options.datagramBytesMax;
+  const largest = socket.canForbidFragments === true ? Number.POSITIVE_INFINITY : ethernetBytes;
   const channels = openChannels({
     ...options,
     random: random(),
+    streams: {
+      sizes: { base, max: options.isMtuFixed === true ? base : largest },
+      acceptsSegments: socket.acceptsSegments === true,
+    },
     transmit: (datagrams) => socket.send(links?.filterOutgoing(datagrams) ?? datagrams),
   });
-  const socket = await openSocket(listen, {
-    ...(onConnectionRefused === undefined ? {} : { onConnectionRefused }),
-    onDatagram: (from, bytes) => {
-      if (links?.acceptsFrom(from) === false) return;
-      const datagram = channels.receive(clock.now(), from, bytes);
-      if (datagram !== null) onDatagram(datagram);
-    },
+  const loop = new EventLoop(clock, (now) => {
+    channels.send(now, []);
+    return channels.nextDeadline;
   });
-  return { ...socket, send: (datagrams) => channels.send(clock.now(), datagrams) };
+  return {
+    ...socket,
+    streamTo: channels.streamTo,
+    send: (datagrams) => {
+      if (datagrams.length === 0) return;
+      channels.send(clock.now(), datagrams);
+      loop.wakeAt(channels.nextDeadline);
+    },
+    close: () => {
+      loop.stop();
+      socket.close();
+    },
+  };
 }
+
+/** If IP may fragment a probe, every size seems to work. Then none above the usual MTU is tried. */
+const ethernetBytes = 1452;

@@ -2,11 +2,18 @@
  * A UDP socket. `send` never fails, because a successful send on UDP does not mean that the
  * datagram arrives. Datagrams that the kernel rejects are counted.
  */
+
 import { ptr } from "bun:ffi";
 import { type Address, formatAddress, isLoopback } from "../base/address.ts";
 import { errorCode, errorMessage, exitCodes, OperatorError } from "../base/error.ts";
-import type { Network, OnDatagram, OutgoingDatagram } from "../base/network.ts";
+import {
+  type Network,
+  type OnDatagram,
+  type OutgoingDatagram,
+  splitSegments,
+} from "../base/network.ts";
 import { libc } from "./libc.ts";
+import { UdpOffload } from "./udp-offload.ts";
 
 export type UdpSocket = Network & {
   readonly receiveBuffer: ReceiveBuffer;
@@ -19,6 +26,8 @@ const pendingErrorsMax = 8;
 
 export type SocketEvents = {
   readonly onDatagram: OnDatagram;
+  /** Whether `onDatagram` can take several datagrams in one buffer (protocol/joined-datagrams.ts). */
+  readonly acceptsJoined?: boolean;
   /**
    * The kernel reports that no process listens at one of the addresses; it does not report which.
    */
@@ -43,18 +52,20 @@ export async function openUdpSocket(listen: Address, events: SocketEvents): Prom
     },
   });
   const receiveBuffer = enlargeBuffers(udp);
+  const offload = UdpOffload.open(descriptorOf(udp), { isIpv6: hostname.includes(":") });
+  if (events.acceptsJoined === true) offload?.joinReceived();
   let refused = 0;
   return {
+    acceptsSegments: offload?.canSegment === true,
+    canForbidFragments: offload !== null,
     address: { host: hostname, port: udp.port },
     receiveBuffer,
     refused: () => refused,
     close: () => udp.close(),
     send(datagrams) {
       const isLimited = datagrams.some(isForUnauthenticated) && isSendBufferFilling(udp);
-      refused += sendAll(
-        udp,
-        isLimited ? datagrams.filter((one) => !isForUnauthenticated(one)) : datagrams,
-      );
+      const allowed = isLimited ? datagrams.filter((one) => !isForUnauthenticated(one)) : datagrams;
+      refused += offload === null ? sendAll(udp, allowed) : sendWithOffload(udp, offload, allowed);
     },
   };
 }
@@ -80,6 +91,37 @@ const unmapIpv4 = (host: string): string =>
   host.startsWith(mappedPrefix) && host.includes(".") ? host.slice(mappedPrefix.length) : host;
 const mappedPrefix = "::ffff:";
 
+/** The size of the segments that the kernel has to cut; 0 for one datagram. */
+const segmentsOf = ({ bytes, segmentBytes = 0 }: OutgoingDatagram): number =>
+  bytes.length > segmentBytes ? segmentBytes : 0;
+
+/** Like `sendAll`. Both options belong to the socket, so they are set for each run of datagrams that need the same. */
+function sendWithOffload(
+  udp: BunUdpSocket,
+  offload: UdpOffload,
+  datagrams: readonly OutgoingDatagram[],
+): number {
+  let rejected = 0;
+  for (let from = 0, to = 1; from < datagrams.length; from = to++) {
+    const first = datagrams[from]!;
+    const segmentBytes = segmentsOf(first);
+    const isAlike = (other: OutgoingDatagram): boolean =>
+      segmentsOf(other) === segmentBytes && other.isMtuProbe === first.isMtuProbe;
+    while (to < datagrams.length && isAlike(datagrams[to]!)) to += 1;
+    const run = to - from === datagrams.length ? datagrams : datagrams.slice(from, to);
+    // A probe that the device refuses has given its answer.
+    if (first.isMtuProbe) offload.withoutFragments(() => sendAll(udp, run));
+    else if (segmentBytes === 0) rejected += sendAll(udp, run);
+    else {
+      const sentCount = offload.withSegments(segmentBytes, () => sendMany(udp, run, 1));
+      // The device or the route cannot segment, or the kernel has reported an earlier error.
+      if (sentCount < run.length)
+        rejected += sendAll(udp, run.slice(sentCount).flatMap(splitSegments));
+    }
+  }
+  return rejected;
+}
+
 /**
  * Returns how many datagrams the kernel has rejected. One system call for many datagrams takes a third less time than one for
  * each. It ends at a datagram that fails, which `sendOne` then sends again.
@@ -88,7 +130,7 @@ function sendAll(udp: BunUdpSocket, datagrams: readonly OutgoingDatagram[]): num
   let rejected = 0;
   let next = 0;
   while (next < datagrams.length) {
-    next += sendMany(udp, next === 0 ? datagrams : datagrams.slice(next));
+    next += sendMany(udp, next === 0 ? datagrams : datagrams.slice(next), 2);
     if (next === datagrams.length) break;
     if (!sendOne(udp, datagrams[next]!)) rejected += 1;
     next += 1;
@@ -96,9 +138,13 @@ function sendAll(udp: BunUdpSocket, datagrams: readonly OutgoingDatagram[]): num
   return rejected;
 }
 
-/** Returns how many datagrams were sent. */
-function sendMany(udp: BunUdpSocket, datagrams: readonly OutgoingDatagram[]): number {
-  if (datagrams.length < 2) return 0;
+/** Returns how many datagrams were sent: none if there are fewer than `countMin`. */
+function sendMany(
+  udp: BunUdpSocket,
+  datagrams: readonly OutgoingDatagram[],
+  countMin: number,
+): number {
+  if (datagrams.length < countMin) return 0;
   const packets: (Uint8Array | number | string)[] = [];
   for (const { to, bytes } of datagrams) packets.push(bytes, to.port, to.host);
   try {

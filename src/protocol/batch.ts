@@ -8,7 +8,7 @@ const batchLimits = { elementsMax: 4096 } as const;
 /**
  * Packs the elements, in order, into as few bodies of up to `bodyBytes` as possible. Elements that are larger than
  * `bodyBytes` are packed into bodies of up to `largeBodyBytes`, or into one of their own if they are larger still. The
- * caller sends such bodies through ReliableTransfer.
+ * caller sends such bodies through the stream, or in chunks.
  */
 export function packBatch<Element>(
   elements: readonly Element[],

@@ -16,9 +16,9 @@
  */
 import type { Address } from "../base/address.ts";
 import { assert } from "../base/assert.ts";
-import type { NodeId } from "../base/ids.ts";
-import { readU16 } from "../base/little-endian.ts";
-import { cipherTagBytes, type Role } from "./encryption.ts";
+import type { Millis, NodeId } from "../base/ids.ts";
+import { readU16, writeU16, writeU32, writeU48 } from "../base/little-endian.ts";
+import { cipherNonceBytes, cipherTagBytes, type Role } from "./encryption.ts";
 
 export const datagramVersion = 1;
 export const datagramMagic = 0x4252;
@@ -29,6 +29,21 @@ export const datagramLimits = {
   /** Largest UDP payload over IPv4. */
   datagramBytesMax: 65_507,
 } as const;
+
+/**
+ * The cipher's nonce, not that of the handshake. It is bytes 2 to 13 of the header: version, kind, channel id and
+ * datagram number.
+ */
+export const nonceIn = (datagram: Uint8Array, at = 0): Uint8Array =>
+  datagram.slice(at + 2, at + 2 + cipherNonceBytes);
+
+export function writeHeader(bytes: Uint8Array, code: number, id: number, number: number): void {
+  writeU16(bytes, 0, datagramMagic);
+  bytes[2] = datagramVersion;
+  bytes[3] = code;
+  writeU48(bytes, 4, id);
+  writeU32(bytes, 10, number);
+}
 
 /** Largest body that fits a datagram of this size. */
 export const bodyBytesMax = (datagramBytes: number): number =>
@@ -103,9 +118,19 @@ const groupOfCode = (code: number): DatagramGroup => (code < firstClientCode ? "
 
 export const groupOfKind = (kind: DatagramKind): DatagramGroup => groupOfCode(codes[kind]);
 
-/** The kind of message in a datagram, without decrypting it. Null: part of a handshake, or unknown. */
-export const kindOfDatagram = (datagram: Uint8Array): DatagramKind | null =>
-  datagram.length > 3 && readU16(datagram, 0) === datagramMagic ? kindOfCode(datagram[3]!) : null;
+/** Codes of the datagrams that carry a stream, in both groups. The kinds of its messages are encrypted. */
+export const streamCodes = { stream: 0xf6, "stream-ack": 0xf7 } as const;
+
+/** What the header of a datagram shows. */
+export type VisibleKind = DatagramKind | keyof typeof streamCodes;
+
+/** The kind of a datagram, without decrypting it. Null: part of a handshake, or unknown. */
+export function kindOfDatagram(datagram: Uint8Array): VisibleKind | null {
+  if (datagram.length <= 3 || readU16(datagram, 0) !== datagramMagic) return null;
+  const code = datagram[3]!;
+  if (code === streamCodes.stream) return "stream";
+  return code === streamCodes["stream-ack"] ? "stream-ack" : kindOfCode(code);
+}
 
 /** Identifies one process: a server, or a client. */
 export type Endpoint = {
@@ -117,12 +142,14 @@ export type Endpoint = {
   readonly incarnation: number;
 };
 
-/** A decrypted datagram. The channel proves who has sent it. */
+/** A decrypted datagram, or a message of a stream. The channel proves who has sent it. */
 export type ReceivedDatagram = {
   readonly from: Address;
   readonly sender: Endpoint & { readonly role: Role };
   readonly kind: DatagramKind;
   readonly body: Uint8Array;
+  /** It came through the stream of the channel. */
+  readonly isStreamed?: true;
 };
 
 export type DatagramToSend = {
@@ -133,6 +160,11 @@ export type DatagramToSend = {
   readonly cluster?: number;
   readonly kind: DatagramKind;
   readonly body: Uint8Array;
+  /**
+   * If set, the message goes through the stream of the channel (stream/streams.ts), and is dropped if there is none. It may
+   * be larger than a datagram, and its body must never change. `StreamStatus.pendingSince` reports this time.
+   */
+  readonly streamedAt?: Millis;
 };
 
 /** Shorter datagrams get an array of their own, which the runtime allocates cheaply. */

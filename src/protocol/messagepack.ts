@@ -9,7 +9,7 @@
  */
 import { Packr, RESET_BUFFER_MODE } from "msgpackr/pack";
 import { assert } from "../base/assert.ts";
-import { emptyBytes, sliceForReading, toBinaryString, viewBytesMin } from "../base/bytes.ts";
+import { emptyBytes, toBinaryString, viewBytesMin } from "../base/bytes.ts";
 import { isUint48, type LogIndex, type Revision, type Term } from "../base/ids.ts";
 
 /** Depth of the deepest message: a transaction with the largest nesting of transactions and comparisons. */
@@ -109,8 +109,13 @@ export const packer = {
     return batch;
   },
   toBytes: (): Uint8Array => buffer.slice(0, end),
-  /** Like toBytes, but the result may be overwritten when the next body is written. */
-  toSharedBytes: (): Uint8Array => sliceForReading(buffer, 0, end),
+  /** Like toBytes, for a body that ends with a binary value of this length. The caller writes the value into the result. */
+  toBytesWithBinary(length: number): Uint8Array {
+    writeBinaryHeader(length);
+    const bytes = new Uint8Array(end + length);
+    for (let at = 0; at < end; at++) bytes[at] = buffer[at]!;
+    return bytes;
+  },
 } as const;
 
 function ensureCapacity(bytes: number): void {

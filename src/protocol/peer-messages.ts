@@ -9,11 +9,11 @@
  * `entries` is one binary value that contains the encoded entries (entry.ts) one after the other.
  */
 import { assert } from "../base/assert.ts";
-import { emptyBytes, sliceForKeeping } from "../base/bytes.ts";
+import { sliceForKeeping } from "../base/bytes.ts";
 import { idLimits, type LogIndex, millis, type NodeId, type Term } from "../base/ids.ts";
 import { type TermRange, termRangesMax } from "../raft/log.ts";
 import { configurationProblem } from "../raft/membership.ts";
-import type { Message, MessageKind } from "../raft/message.ts";
+import type { AppendRequest, Message, MessageKind } from "../raft/message.ts";
 import type { Entry, EntryId, SnapshotId } from "../raft/types.ts";
 import type { DatagramKind } from "./datagram.ts";
 import { entryBytes, entryEnd, readEntry, writeEntry } from "./entry.ts";
@@ -93,16 +93,12 @@ const declared: { readonly [Kind in DeclaredKind]: Schema<BodyOf<Kind>> } = {
 
 const isDeclared = (kind: DatagramKind): kind is DeclaredKind => kind in declared;
 
-/** The result may be overwritten when the next message is encoded. */
-export function encodeMessage(message: Message, cache?: EntriesCache): Uint8Array {
+/** The result is never changed afterwards, so a stream can keep it. */
+export function encodeMessage(message: Message, cache?: AppendCache): Uint8Array {
   packer.begin();
   switch (message.kind) {
-    case "append-request": {
-      const { term, previous, commitIndex, entries } = message;
-      packer.array(5, [term, previous.index, previous.term, commitIndex]);
-      packer.binary(cache?.encode(entries) ?? encodeEntries(entries));
-      break;
-    }
+    case "append-request":
+      return cache?.encode(message) ?? encodeAppend(message);
     case "append-response": {
       const { term, answer } = message;
       if (answer.kind === "accepted") packer.array(3, [term, 0, answer.index]);
@@ -119,7 +115,7 @@ export function encodeMessage(message: Message, cache?: EntriesCache): Uint8Arra
       // The compiler does not know that the schema and the message are of the same kind.
       return declared[message.kind].encode(message as never);
   }
-  return packer.toSharedBytes();
+  return packer.toBytes();
 }
 
 /**
@@ -201,34 +197,43 @@ const appendHeaderBytesMax =
 export const entriesBytesMax = (bodyBytes: number): number => bodyBytes - appendHeaderBytesMax;
 
 /**
- * Cache of the last encoded entries: the leader sends the same entries to every follower. By Log Matching, equal first
- * and last entries mean that everything in between is equal too.
+ * Cache of the last encoded append: the leader usually sends the same one to every follower. Within a term, its log only
+ * grows, so equal indexes mean equal entries.
  */
-export class EntriesCache {
-  #last: { first: Entry | undefined; last: Entry | undefined; bytes: Uint8Array } | null = null;
-  /** Reused for every append that is not larger than this. */
-  readonly #buffer = new Uint8Array(1 << 16);
+export class AppendCache {
+  #last: { readonly append: AppendRequest; readonly bytes: Uint8Array } | null = null;
 
-  /** The result is overwritten by the next call. */
-  encode(entries: readonly Entry[]): Uint8Array {
-    const first = entries[0];
-    const last = entries[entries.length - 1];
-    const cached = this.#last;
-    if (cached !== null && cached.first === first && cached.last === last) return cached.bytes;
-    const bytes = encodeEntries(entries, this.#buffer);
-    this.#last = { first, last, bytes };
-    return bytes;
+  encode(append: AppendRequest): Uint8Array {
+    const last = this.#last;
+    if (last !== null && isSameAppend(last.append, append)) return last.bytes;
+    this.#last = { append, bytes: encodeAppend(append) };
+    return this.#last.bytes;
   }
 }
 
-/** Encodes the entries one after the other, into `buffer` if they fit. */
-function encodeEntries(entries: readonly Entry[], buffer = emptyBytes): Uint8Array {
+const isSameAppend = (a: AppendRequest, b: AppendRequest): boolean =>
+  a.term === b.term &&
+  a.previous.index === b.previous.index &&
+  a.entries.length === b.entries.length &&
+  a.commitIndex === b.commitIndex;
+
+function encodeAppend({ term, previous, commitIndex, entries }: AppendRequest): Uint8Array {
+  packer.begin();
+  packer.array(5, [term, previous.index, previous.term, commitIndex]);
+  return encodeEntries(entries, (length) => packer.toBytesWithBinary(length));
+}
+
+/** Encodes the entries one after the other, into the last `length` bytes of what `allocate` returns. */
+function encodeEntries(
+  entries: readonly Entry[],
+  allocate = (length: number): Uint8Array => new Uint8Array(length),
+): Uint8Array {
   let length = 0;
   for (const entry of entries) length += entryBytes(entry);
-  const encoded = length > buffer.length ? new Uint8Array(length) : buffer.subarray(0, length);
-  let at = 0;
+  const encoded = allocate(length);
+  let at = encoded.length - length;
   for (const entry of entries) at = writeEntry(entry, encoded, at);
-  assert(at === length, "entryBytes counts exactly the bytes that are written");
+  assert(at === encoded.length, "entryBytes counts exactly the bytes that are written");
   return encoded;
 }
 

@@ -1,5 +1,6 @@
 /**
- * Sends and receives messages that are larger than a datagram. They are split into chunks, which are acknowledged and
+ * Sends and receives messages that are larger than a datagram, if the other process has a release without streams
+ * (stream/streams.ts), or no channel to it is open yet. They are split into chunks, which are acknowledged and
  * sent again one by one. Each endpoint has one ReliableTransfer per group (peer, client); chunks of the two groups are
  * different kinds of datagram, authenticated with different keys.
  *
@@ -11,6 +12,7 @@
  * Usage: pass every received datagram to `receive`. After every call, and when `nextDeadline()` has come, call
  * `drainDatagrams()` and send what it returns.
  */
+
 import { assert } from "../base/assert.ts";
 import { crc32 } from "../base/checksum.ts";
 import { addMs, idLimits, type Millis, millis, minTime, noDeadline } from "../base/ids.ts";
@@ -34,10 +36,10 @@ import {
   uint32,
   type ValueOf,
 } from "./schema.ts";
+import { streamLimits } from "./stream/packets.ts";
 
 export const transferLimits = {
-  /** The largest entry (entry.ts) or list of keys, with headers. */
-  messageBytesMax: (1 << 20) + (1 << 17),
+  messageBytesMax: streamLimits.messageBytesMax,
   chunksMax: 0xffff,
   /** Chunks after the first gap that one ack contains. */
   selectiveAcksMax: 64,

@@ -21,20 +21,18 @@
  * - `open` is repeated before every datagram until the responder has answered.
  * - After a restart, a process has no channels. It answers a datagram of an unknown channel with `unknown`, and the sender
  *   starts a new handshake. This answer is not authenticated, but a forged one costs only a handshake.
+ * - Besides datagrams, which can be lost, a channel has a reliable stream in each direction (stream/streams.ts), if both
+ *   processes announce that in the handshake.
  *
- * HANDSHAKE MESSAGES. Magic and version as in datagram.ts, then u8 code, and these fields (a bare number counts bytes):
- *    f0 hello      u8 role, 16 nonce, u32 ids of up to two keys (0: none), zeros up to 68 bytes
- *    f1 challenge  16 nonce, 16 cookie, u48 cluster, u16 node, u48 incarnation, 16 MAC over all bytes before it
- *    f2 open       u48 channel id, u32 0, u8 role, 16 nonce, 16 cookie, u16 node, u48 incarnation, 16 tag of an empty body
- *    f3 accepted   a datagram of the channel with an empty body
- *    f4 unknown    u48 channel id
+ * The formats are in handshake.ts and datagram.ts.
  */
+
 import { type Address, addressesEqual, formatAddress } from "../base/address.ts";
 import { assert } from "../base/assert.ts";
-import { emptyBytes, encodeUtf8, sliceForReading, toBinaryString } from "../base/bytes.ts";
+import { type ByteRange, emptyBytes, sliceForReading, toBinaryString } from "../base/bytes.ts";
 import { addMs, distantPast, type Millis, type NodeId } from "../base/ids.ts";
-import { readU16, readU32, readU48, writeU16, writeU32, writeU48 } from "../base/little-endian.ts";
-import type { OutgoingDatagram } from "../base/network.ts";
+import { readU16, readU32, readU48, writeU32, writeU48 } from "../base/little-endian.ts";
+import { type OutgoingDatagram, splitSegments } from "../base/network.ts";
 import type { Random } from "../base/random.ts";
 import {
   codeOfKind,
@@ -45,17 +43,18 @@ import {
   type Endpoint,
   groupOfKind,
   kindOfCode,
+  nonceIn,
   type ReceivedDatagram,
   SendBuffer,
+  streamCodes,
+  writeHeader,
 } from "./datagram.ts";
 import {
   acceptedSecretsMax,
   type ChannelKeys,
   type CipherKey,
-  cipherNonceBytes,
   computeMac,
   decrypt,
-  deriveChannelKeys,
   encrypt,
   isSameMac,
   macBytes,
@@ -64,8 +63,39 @@ import {
   type RoleKeys,
   roles,
 } from "./encryption.ts";
+import {
+  challengeBytes,
+  codes,
+  cookieFor,
+  decodeOpen,
+  deriveKeys,
+  encodeOpen,
+  handshakeAt,
+  handshakeBytesOf,
+  handshakeMessage,
+  helloBytes,
+  helloFeaturesAt,
+  keyIdsAt,
+  nonceBytes,
+  openBytes,
+  readEndpoint,
+  streamFeature,
+  unknownBytes,
+  writeEndpoint,
+} from "./handshake.ts";
+import { addSegments, joinedDatagramBytes } from "./joined-datagrams.ts";
 import { ReplayWindow } from "./replay-window.ts";
 import { SourceBudget } from "./source-budget.ts";
+import {
+  BurstAssembler,
+  burstBytesOf,
+  partIndexAt,
+  partLengthAt,
+  writeBurst,
+} from "./stream/bursts.ts";
+import type { DatagramSizes } from "./stream/path-mtu.ts";
+import { type StreamTo, unusedStream } from "./stream/status.ts";
+import { type Stream, Streams } from "./stream/streams.ts";
 
 /** Why a datagram was dropped. Each reason has a counter. */
 export const dropReasons = [
@@ -87,6 +117,9 @@ export const dropReasons = [
   "too-many-from-source",
   "unsent-no-channel",
   "unsent-other-cluster",
+  "unsent-no-stream",
+  "unsent-stream-full",
+  "stream-failed",
 ] as const;
 
 export type DropReason = (typeof dropReasons)[number];
@@ -114,18 +147,6 @@ export const channelLimits = {
 } as const;
 
 const { headerBytes, tagBytes } = datagramLimits;
-const nonceBytes = 16;
-/** Offset of the first field of a handshake message, after magic, version and code. */
-const handshakeAt = 4;
-const keyIdsAt = handshakeAt + 1 + nonceBytes;
-const codes = { hello: 0xf0, challenge: 0xf1, open: 0xf2, accepted: 0xf3, unknown: 0xf4 } as const;
-
-export const identityBytes = 14;
-const challengeBytes = handshakeAt + nonceBytes + macBytes + identityBytes + macBytes;
-/** A hello is longer than its answer, so that a forged source address cannot amplify traffic. */
-const helloBytes = challengeBytes + 2;
-const openBytes = headerBytes + 1 + nonceBytes + macBytes + 8 + tagBytes;
-const unknownBytes = handshakeAt + 6;
 
 type Channel = {
   readonly id: number;
@@ -144,6 +165,13 @@ type Channel = {
   link: Link | null;
   /** The initiator's `open`, sent before every datagram. Null once the responder has answered, and at the responder. */
   openMessage: Uint8Array | null;
+  /** Where its last datagram came from. */
+  address: Address;
+  readonly hasStream: boolean;
+  /** Null until it is used. */
+  stream: Stream<Channel> | null;
+  /** A closed channel counts as unknown. It is kept, so that a recorded `open` cannot create it again. */
+  isClosed: boolean;
 };
 
 /** A destination, and the channel in which datagrams are sent to it. */
@@ -169,9 +197,17 @@ export type SecureChannelsOptions = {
   readonly onDropped?: (reason: DropReason, address: Address) => void;
   /** Default: `channelLimits.datagramsMax`. Only tests change it. */
   readonly datagramsMax?: number;
+  /** Without it, the process announces no streams, as the releases before them. */
+  readonly streams?: {
+    readonly sizes: DatagramSizes;
+    /** Whether `transmit` takes several datagrams in one buffer (`OutgoingDatagram.segmentBytes`). */
+    readonly acceptsSegments: boolean;
+  };
 };
 
-export type Channels = Pick<SecureChannels, "send" | "receive">;
+export type Channels = Pick<SecureChannels, "send" | "receive" | "streamTo" | "nextDeadline">;
+
+const noMessages: readonly ReceivedDatagram[] = [];
 
 export class SecureChannels {
   readonly #options: SecureChannelsOptions;
@@ -189,6 +225,11 @@ export class SecureChannels {
   #outgoing: OutgoingDatagram[] = [];
   readonly #buffer = new SendBuffer();
   #now: Millis = distantPast;
+  readonly #streams: Streams<Channel>;
+  readonly #bursts = new BurstAssembler();
+  /** The messages that the current call of `receive` has found, and whether it has answered an unproven sender. */
+  #received: ReceivedDatagram[] | null = null;
+  #hasAnswered = false;
 
   constructor(options: SecureChannelsOptions) {
     this.#options = options;
@@ -200,7 +241,31 @@ export class SecureChannels {
     this.#role = role;
     this.#cookieKeys = [this.#randomBytes(32), this.#randomBytes(32)];
     this.#sourceBudget = new SourceBudget(readU32(this.#cookieKeys[0], 0));
+    this.#streams = new Streams({
+      sizes: options.streams?.sizes ?? { base: 0, max: 0 },
+      sendPacket: (channel, packet, datagrams) => this.#sendBurst(channel, packet, datagrams),
+      sendAck: (channel, ack) => {
+        if (this.#isUsedUp(channel)) return;
+        const bytes = this.#encrypt(channel, streamCodes["stream-ack"], ack);
+        this.#outgoing.push({ to: channel.address, bytes });
+      },
+      onFailed: (channel) => {
+        options.onDropped?.("stream-failed", channel.address);
+        this.#close(channel);
+      },
+    });
   }
+
+  /** When to call `send` again, with or without datagrams: the streams have timers. */
+  get nextDeadline(): Millis {
+    return this.#streams.nextDeadline;
+  }
+
+  readonly streamTo: StreamTo = (to, receiver) => {
+    const channel = this.#findLink(to, receiver)?.channel ?? null;
+    if (channel === null || !channel.hasStream || channel.openMessage !== null) return null;
+    return channel.stream ?? unusedStream;
+  };
 
   /** Datagrams for a destination without a channel wait until there is one. */
   send(now: Millis, datagrams: readonly DatagramToSend[]): void {
@@ -209,15 +274,28 @@ export class SecureChannels {
     this.#transmit();
   }
 
-  /** Returns null if the datagram contains no message for the caller. Never throws, whatever the bytes are. */
-  receive(now: Millis, from: Address, bytes: Uint8Array): ReceivedDatagram | null {
+  /**
+   * Returns the messages for the caller. `bytes` are one datagram, or several that the kernel has joined. Never throws,
+   * whatever the bytes are.
+   */
+  receive(now: Millis, from: Address, bytes: Uint8Array): readonly ReceivedDatagram[] {
     this.#advanceTo(now);
-    const received = this.#receive(from, bytes);
+    this.#hasAnswered = false;
+    const size = joinedDatagramBytes(bytes, this.#isChannelId);
+    let at = 0;
+    do {
+      const to = Math.min(at + size, bytes.length);
+      const dropped = this.#receive(from, { bytes, from: at, to });
+      if (dropped !== null) this.#options.onDropped?.(dropped, from);
+      at = to;
+    } while (at < bytes.length);
     this.#transmit();
-    if (typeof received !== "string") return received;
-    this.#options.onDropped?.(received, from);
-    return null;
+    const received = this.#received ?? noMessages;
+    this.#received = null;
+    return received;
   }
+
+  readonly #isChannelId = (id: number): boolean => this.#channels.has(id);
 
   #advanceTo(now: Millis): void {
     if (now > this.#now) this.#now = now;
@@ -232,14 +310,27 @@ export class SecureChannels {
     for (const channel of this.#channels.values()) {
       if (accepted.has(channel.roleKey.id)) continue;
       this.#channels.delete(channel.id);
-      this.#stopSendingIn(channel);
+      this.#close(channel);
       // Invalidates all cookies. Otherwise, if the role key is accepted again, a recorded `open` could recreate this
       // channel.
       this.#cookieKeysAt = distantPast;
     }
   }
 
+  #close(channel: Channel): void {
+    this.#endStream(channel);
+    this.#stopSendingIn(channel);
+  }
+
+  #endStream(channel: Channel): void {
+    channel.isClosed = true;
+    if (channel.stream !== null) this.#streams.remove(channel.stream);
+    channel.stream = null;
+  }
+
+  /** Streams come last, so that they do not delay other messages. */
   #transmit(): void {
+    this.#streams.flush(this.#now);
     if (this.#outgoing.length === 0) return;
     const outgoing = this.#outgoing;
     this.#outgoing = [];
@@ -253,24 +344,28 @@ export class SecureChannels {
     const { to, receiver } = datagram;
     // A server cannot start a channel with a client.
     const mayInitiate = receiver !== 0 || this.#options.me.node === 0;
-    const link = mayInitiate ? this.#linkTo(to, receiver) : this.#links.get(keyOf(datagram));
+    const link = mayInitiate ? this.#linkTo(to, receiver) : this.#findLink(to, receiver);
     const channel = link === undefined ? null : this.#usableChannel(link);
     if (link !== undefined && channel !== null) return this.#sendIn(channel, datagram);
     if (link === undefined || !mayInitiate)
       return this.#options.onDropped?.("unsent-no-channel", to);
+    if (datagram.streamedAt !== undefined) return this.#sendHello(link);
     if (link.waiting.length >= channelLimits.waitingMax) link.waiting.shift();
     const copy = { ...datagram, body: datagram.body.slice() };
     link.waiting.push({ datagram: copy, since: this.#now });
     this.#sendHello(link);
   }
 
+  #findLink(to: Address, receiver: NodeId | 0): Link | undefined {
+    return this.#links.get(keyOf({ to, receiver }));
+  }
+
   #linkTo(to: Address, receiver: NodeId | 0): Link {
-    const key = keyOf({ to, receiver });
-    const known = this.#links.get(key);
+    const known = this.#findLink(to, receiver);
     if (known !== undefined) return known;
     const state = { channel: null, nonce: null, helloAt: distantPast, waiting: [] };
     const link: Link = { to, receiver, ...state };
-    this.#links.set(key, link);
+    this.#links.set(keyOf(link), link);
     return link;
   }
 
@@ -279,20 +374,49 @@ export class SecureChannels {
     if (channel === null) return null;
     const isUnanswered =
       channel.openMessage !== null && this.#now >= addMs(channel.openedAt, channelLimits.openMs);
-    const { datagramsMax = channelLimits.datagramsMax } = this.#options;
-    const isUsedUp = channel.sentCount >= datagramsMax;
     // The other process gets `unknown` for its next datagram and starts a handshake. A server depends on that, because
     // it cannot start a channel with a client.
-    if (isUsedUp) this.#channels.delete(channel.id);
-    if (isUnanswered || isUsedUp) link.channel = null;
+    if (this.#isUsedUp(channel)) this.#endStream(channel);
+    if (isUnanswered || channel.isClosed) link.channel = null;
     return link.channel;
   }
 
-  #sendIn(channel: Channel, { to, cluster = 0, kind, body }: DatagramToSend): void {
+  #isUsedUp({ sentCount }: Channel): boolean {
+    return sentCount >= (this.#options.datagramsMax ?? channelLimits.datagramsMax);
+  }
+
+  #sendIn(channel: Channel, { to, cluster = 0, kind, body, streamedAt }: DatagramToSend): void {
     if (cluster !== 0 && cluster !== channel.remote.cluster)
       return this.#options.onDropped?.("unsent-other-cluster", to);
     if (channel.openMessage !== null) this.#outgoing.push({ to, bytes: channel.openMessage });
-    this.#outgoing.push({ to, bytes: this.#encrypt(channel, codeOfKind(kind), body) });
+    if (streamedAt === undefined)
+      this.#outgoing.push({ to, bytes: this.#encrypt(channel, codeOfKind(kind), body) });
+    else if (!channel.hasStream) this.#options.onDropped?.("unsent-no-stream", to);
+    else if (!this.#streams.enqueue(this.#streamOf(channel), { kind, body, at: streamedAt }))
+      this.#options.onDropped?.("unsent-stream-full", to);
+  }
+
+  #streamOf(channel: Channel): Stream<Channel> {
+    const group = channel.remote.role === "peer" ? "peer" : "client";
+    channel.stream ??= this.#streams.create(channel, group);
+    return channel.stream;
+  }
+
+  #sendBurst(
+    channel: Channel,
+    packet: Uint8Array,
+    { datagramBytes, isMtuProbe }: { readonly datagramBytes: number; readonly isMtuProbe: boolean },
+  ): void {
+    if (this.#isUsedUp(channel)) return;
+    channel.sentCount += 1;
+    const bytes = this.#buffer.allocate(burstBytesOf(packet.length, datagramBytes));
+    writeHeader(bytes, streamCodes.stream, channel.id, channel.sentCount);
+    writeBurst(bytes, encrypt(channel.sendKey, nonceIn(bytes), packet), datagramBytes);
+    const to = channel.address;
+    const burst = { to, bytes, segmentBytes: datagramBytes };
+    if (isMtuProbe) this.#outgoing.push({ to, bytes, isMtuProbe });
+    else if (this.#options.streams?.acceptsSegments === true) addSegments(this.#outgoing, burst);
+    else this.#outgoing.push(...splitSegments(burst));
   }
 
   #encrypt(channel: Channel, code: number, body: Uint8Array): Uint8Array {
@@ -300,7 +424,7 @@ export class SecureChannels {
     const bytes = this.#buffer.allocate(headerBytes + body.length + tagBytes);
     assert(
       bytes.length <= datagramLimits.datagramBytesMax,
-      "a body that does not fit one datagram is sent in chunks",
+      "a body that does not fit one datagram is streamed, or sent in chunks",
     );
     writeHeader(bytes, code, channel.id, channel.sentCount);
     const { ciphertext, tag } = encrypt(channel.sendKey, nonceIn(bytes), body);
@@ -321,26 +445,32 @@ export class SecureChannels {
     bytes.set(link.nonce, handshakeAt + 1);
     const keys = this.#options.keys.of(this.#role).slice(0, acceptedSecretsMax);
     for (const [at, { id }] of keys.entries()) writeU32(bytes, keyIdsAt + 4 * at, id);
+    if (this.#options.streams !== undefined) bytes[helloFeaturesAt] = streamFeature;
     this.#outgoing.push({ to: link.to, bytes });
   }
 
   // Receiving.
 
-  #receive(from: Address, bytes: Uint8Array): ReceivedDatagram | DropReason | null {
-    if (bytes.length < unknownBytes) return "too-short";
-    if (readU16(bytes, 0) !== datagramMagic) return "wrong-magic";
-    if (bytes[2] !== datagramVersion) return "wrong-version";
-    switch (bytes[3]) {
+  #receive(from: Address, range: ByteRange): DropReason | null {
+    const length = range.to - range.from;
+    if (length < unknownBytes) return "too-short";
+    if (readU16(range.bytes, range.from) !== datagramMagic) return "wrong-magic";
+    if (range.bytes[range.from + 2] !== datagramVersion) return "wrong-version";
+    const code = range.bytes[range.from + 3]!;
+    if (code === streamCodes.stream) return this.#onPartOfBurst(from, range);
+    const bytes =
+      length === range.bytes.length ? range.bytes : range.bytes.subarray(range.from, range.to);
+    if (length !== (handshakeBytesOf(code) ?? length)) return "wrong-length";
+    switch (code) {
       case codes.hello:
-        if (bytes.length !== helloBytes) return "wrong-length";
         return this.#mayAnswer(from) ? this.#onHello(from, bytes) : "too-many-from-source";
       case codes.challenge:
-        return bytes.length === challengeBytes ? this.#onChallenge(bytes) : "wrong-length";
+      case codes.challengeWithStream:
+        return this.#onChallenge(bytes);
       case codes.open:
-        if (bytes.length !== openBytes) return "wrong-length";
         return this.#mayAnswer(from) ? this.#onOpen(from, bytes) : "too-many-from-source";
       case codes.unknown:
-        return bytes.length === unknownBytes ? this.#onUnknownChannel(bytes) : "wrong-length";
+        return this.#onUnknownChannel(bytes);
       default:
         return this.#onDatagram(from, bytes);
     }
@@ -348,40 +478,84 @@ export class SecureChannels {
 
   /**
    * Limits the answers to hosts that have not proven a key, so that a flood of such datagrams cannot overload the
-   * process.
+   * process. A datagram that looks like several joined ones gets one answer.
    */
-  #mayAnswer = ({ host }: Address): boolean => this.#sourceBudget.take(this.#now, host);
+  #mayAnswer({ host }: Address): boolean {
+    if (this.#hasAnswered) return false;
+    this.#hasAnswered = true;
+    return this.#sourceBudget.take(this.#now, host);
+  }
 
-  #onDatagram(from: Address, bytes: Uint8Array): ReceivedDatagram | DropReason | null {
+  #openChannel(id: number): Channel | null {
+    const channel = this.#channels.get(id);
+    return channel === undefined || channel.isClosed ? null : channel;
+  }
+
+  #answerUnknown(to: Address, id: number): DropReason {
+    if (!this.#mayAnswer(to)) return "too-many-from-source";
+    const answer = handshakeMessage(codes.unknown, unknownBytes);
+    writeU48(answer, handshakeAt, id);
+    this.#outgoing.push({ to, bytes: answer, isForUnauthenticated: true });
+    return "unknown-channel";
+  }
+
+  #onDatagram(from: Address, bytes: Uint8Array): DropReason | null {
     if (bytes.length < headerBytes + tagBytes) return "too-short";
     const code = bytes[3]!;
     const kind = kindOfCode(code);
-    if (kind === null && code !== codes.accepted) return "unknown-kind";
-    const channel = this.#channels.get(readU48(bytes, 4));
-    if (channel === undefined) {
-      if (!this.#mayAnswer(from)) return "too-many-from-source";
-      const answer = handshakeMessage(codes.unknown, unknownBytes);
-      answer.set(bytes.subarray(4, 10), handshakeAt);
-      this.#outgoing.push({ to: from, bytes: answer, isForUnauthenticated: true });
-      return "unknown-channel";
-    }
+    const isAck = code === streamCodes["stream-ack"];
+    if (kind === null && code !== codes.accepted && !isAck) return "unknown-kind";
+    const channel = this.#openChannel(readU48(bytes, 4));
+    if (channel === null) return this.#answerUnknown(from, readU48(bytes, 4));
     const number = readU32(bytes, 10);
     if (channel.received.isRepeated(number)) return "repeated";
-    const tagAt = bytes.length - tagBytes;
-    const body = decrypt(channel.receiveKey, nonceIn(bytes), {
-      ciphertext: sliceForReading(bytes, headerBytes, tagAt),
-      tag: bytes.slice(tagAt),
-    });
+    const body = decryptSealed(channel.receiveKey, nonceIn(bytes), bytes, headerBytes);
     if (body === null) return "wrong-tag";
+    this.#onAuthentic(channel, from, number);
+    if (isAck && channel.stream !== null) this.#streams.onAck(this.#now, channel.stream, body);
+    if (kind === null) return null;
+    return this.#deliver({ from, sender: channel.remote, kind, body });
+  }
+
+  #onPartOfBurst(from: Address, { bytes, from: at, to }: ByteRange): DropReason | null {
+    if (partLengthAt(bytes, at) !== to - at) return "wrong-length";
+    const id = readU48(bytes, at + 4);
+    const channel = this.#openChannel(id);
+    if (channel === null)
+      return partIndexAt(bytes, at) === 0 ? this.#answerUnknown(from, id) : "unknown-channel";
+    if (!channel.hasStream) return "unknown-kind";
+    const number = readU32(bytes, at + 10);
+    if (channel.received.isRepeated(number)) return "repeated";
+    const sealed = this.#bursts.add((channel.order % 2 ** 20) * 2 ** 32 + number, bytes, at);
+    if (sealed === null) return null;
+    const packet = decryptSealed(channel.receiveKey, nonceIn(bytes, at), sealed, 0);
+    if (packet === null) return "wrong-tag";
+    this.#onAuthentic(channel, from, number);
+    this.#streams.onPacket(this.#now, this.#streamOf(channel), packet, (code, body) => {
+      const kind = kindOfCode(code);
+      const dropped =
+        kind === null
+          ? "unknown-kind"
+          : this.#deliver({ from, sender: channel.remote, kind, body, isStreamed: true });
+      if (dropped !== null) this.#options.onDropped?.(dropped, from);
+    });
+    return null;
+  }
+
+  #onAuthentic(channel: Channel, from: Address, number: number): void {
     channel.received.add(number);
     channel.usedAt = this.#now;
     channel.openMessage = null;
     if (!this.#isFrom(channel, from)) this.#bindToAddress(channel, from);
-    if (kind === null) return null;
-    const { remote } = channel;
-    const isPeerChannel = remote.role === "peer";
-    if ((groupOfKind(kind) === "peer") !== isPeerChannel) return "wrong-sender";
-    return { from, sender: remote, kind, body };
+    if (channel.stream !== null) this.#streams.onContact(channel.stream);
+  }
+
+  #deliver(message: ReceivedDatagram): DropReason | null {
+    const isPeerChannel = message.sender.role === "peer";
+    if ((groupOfKind(message.kind) === "peer") !== isPeerChannel) return "wrong-sender";
+    if (this.#received === null) this.#received = [message];
+    else this.#received.push(message);
+    return null;
   }
 
   /** Whether the channel is already bound to this address, so that #bindToAddress is not needed. */
@@ -405,6 +579,7 @@ export class SecureChannels {
     this.#removeLink(channel);
     const link = this.#linkTo(from, role === "peer" ? node : 0);
     channel.link = link;
+    channel.address = from;
     const current = link.channel;
     const isNewer = current?.remote.node === node && current.order < channel.order;
     if (current === null || isNewer || this.#isClient(channel)) this.#use(link, channel);
@@ -437,7 +612,10 @@ export class SecureChannels {
     const key = known.find(({ id }) => named.includes(id)) ?? known[0];
     if (me.node === 0 || key === undefined) return "wrong-receiver";
     const nonce = bytes.subarray(handshakeAt + 1, handshakeAt + 1 + nonceBytes);
-    const answer = handshakeMessage(codes.challenge, challengeBytes);
+    const hasStream =
+      this.#options.streams !== undefined && (bytes[helloFeaturesAt]! & streamFeature) !== 0;
+    const code = hasStream ? codes.challengeWithStream : codes.challenge;
+    const answer = handshakeMessage(code, challengeBytes);
     answer.set(nonce, handshakeAt);
     answer.set(cookieFor(this.#currentCookieKeys()[0], from, nonce), handshakeAt + nonceBytes);
     writeEndpoint(answer, handshakeAt + nonceBytes + macBytes, me);
@@ -463,7 +641,9 @@ export class SecureChannels {
     const responder = readEndpoint(bytes, cookieAt + macBytes);
     if (link.receiver !== 0 && responder.cluster !== me.cluster) return "wrong-cluster";
     if (link.receiver !== 0 && responder.node !== link.receiver) return "wrong-receiver";
-    const proof = { role: this.#role, nonce, cookie: bytes.slice(cookieAt, cookieAt + macBytes) };
+    const cookie = bytes.slice(cookieAt, cookieAt + macBytes);
+    const hasStream = this.#options.streams !== undefined && bytes[3] === codes.challengeWithStream;
+    const proof = { role: this.#role, nonce, cookie, hasStream };
     const keys = deriveKeys(roleKey, proof, { initiator: me, responder });
     const channel = this.#addChannel(keys, {
       remote: { ...responder, role: this.#role },
@@ -471,6 +651,8 @@ export class SecureChannels {
       sendKey: keys.toResponder,
       receiveKey: keys.toInitiator,
       openMessage: encodeOpen(keys, proof, me),
+      address: link.to,
+      hasStream,
     });
     this.#use(link, channel);
     return null;
@@ -510,9 +692,12 @@ export class SecureChannels {
         sendKey: keys.toInitiator,
         receiveKey: keys.toResponder,
         openMessage: null,
+        address: from,
+        hasStream: proof.hasStream && this.#options.streams !== undefined,
       });
       this.#bindToAddress(channel, from);
     }
+    if (channel.isClosed || this.#isUsedUp(channel)) return "unknown-channel";
     this.#outgoing.push({ to: from, bytes: this.#encrypt(channel, codes.accepted, emptyBytes) });
     return null;
   }
@@ -539,7 +724,10 @@ export class SecureChannels {
 
   #addChannel(
     { id }: ChannelKeys,
-    parts: Pick<Channel, "remote" | "roleKey" | "sendKey" | "receiveKey" | "openMessage">,
+    parts: Pick<
+      Channel,
+      "remote" | "roleKey" | "sendKey" | "receiveKey" | "openMessage" | "address" | "hasStream"
+    >,
   ): Channel {
     this.#makeRoom();
     this.#channelCount += 1;
@@ -552,6 +740,8 @@ export class SecureChannels {
       usedAt: this.#now,
       sentCount: 0,
       link: null,
+      stream: null,
+      isClosed: false,
     };
     this.#channels.set(id, channel);
     return channel;
@@ -571,6 +761,7 @@ export class SecureChannels {
     if (oldest === null || this.#now < addMs(oldest.usedAt, 2 * channelLimits.cookieMs))
       return false;
     this.#removeLink(oldest);
+    this.#endStream(oldest);
     this.#channels.delete(oldest.id);
     return true;
   }
@@ -585,9 +776,13 @@ export class SecureChannels {
     const ageMs = this.#now - this.#cookieKeysAt;
     if (ageMs >= channelLimits.cookieMs) {
       const [current] = this.#cookieKeys;
-      const previous = ageMs < 2 * channelLimits.cookieMs ? current : this.#randomBytes(32);
+      const isStillValid = ageMs < 2 * channelLimits.cookieMs;
+      const previous = isStillValid ? current : this.#randomBytes(32);
       this.#cookieKeys = [this.#randomBytes(32), previous];
-      this.#cookieKeysAt = this.#now;
+      // A late replacement must not prolong the life of the previous key: `#makeRoom` depends on it.
+      this.#cookieKeysAt = isStillValid
+        ? addMs(this.#cookieKeysAt, channelLimits.cookieMs)
+        : this.#now;
     }
     return this.#cookieKeys;
   }
@@ -602,94 +797,16 @@ export class SecureChannels {
 const keyOf = ({ to, receiver }: Pick<Link, "to" | "receiver">): string =>
   `${receiver} ${formatAddress(to)}`;
 
-/**
- * The cipher's nonce, not that of the handshake. It is bytes 2 to 13 of the header: version, kind, channel id and
- * datagram number.
- */
-const nonceIn = (datagram: Uint8Array): Uint8Array => datagram.slice(2, 2 + cipherNonceBytes);
-
-function writeHeader(bytes: Uint8Array, code: number, id: number, number: number): void {
-  writeU16(bytes, 0, datagramMagic);
-  bytes[2] = datagramVersion;
-  bytes[3] = code;
-  writeU48(bytes, 4, id);
-  writeU32(bytes, 10, number);
-}
-
-function handshakeMessage(code: number, length: number): Uint8Array {
-  const bytes = new Uint8Array(length);
-  writeU16(bytes, 0, datagramMagic);
-  bytes[2] = datagramVersion;
-  bytes[3] = code;
-  return bytes;
-}
-
-const cookieFor = (key: Uint8Array, from: Address, nonce: Uint8Array): Uint8Array =>
-  computeMac(key, nonce, encodeUtf8(formatAddress(from)));
-
-export function writeEndpoint(bytes: Uint8Array, at: number, endpoint: Endpoint): void {
-  writeU48(bytes, at, endpoint.cluster);
-  writeU16(bytes, at + 6, endpoint.node);
-  writeU48(bytes, at + 8, endpoint.incarnation);
-}
-
-export const readEndpoint = (bytes: Uint8Array, at: number): Endpoint => ({
-  cluster: readU48(bytes, at),
-  node: readU16(bytes, at + 6) as NodeId | 0,
-  incarnation: readU48(bytes, at + 8),
-});
-
-/** The keys of a channel between these two processes. */
-function deriveKeys(
-  roleKey: RoleKey,
-  { nonce, cookie }: Pick<OpenProof, "nonce" | "cookie">,
-  { initiator, responder }: { readonly initiator: Endpoint; readonly responder: Endpoint },
-): ChannelKeys {
-  const transcript = new Uint8Array(nonceBytes + macBytes + 2 * identityBytes);
-  transcript.set(nonce);
-  transcript.set(cookie, nonceBytes);
-  writeEndpoint(transcript, nonceBytes + macBytes, responder);
-  writeEndpoint(transcript, nonceBytes + macBytes + identityBytes, {
-    ...initiator,
-    cluster: responder.cluster,
+/** Decrypts the bytes from `at` on, which end with their tag. */
+function decryptSealed(
+  key: CipherKey,
+  nonce: Uint8Array,
+  bytes: Uint8Array,
+  at: number,
+): Uint8Array | null {
+  const tagAt = bytes.length - tagBytes;
+  return decrypt(key, nonce, {
+    ciphertext: sliceForReading(bytes, at, tagAt),
+    tag: bytes.slice(tagAt),
   });
-  return deriveChannelKeys(roleKey.bytes, transcript);
-}
-
-/** The fields of an `open` that repeat the hello and the challenge. */
-type OpenProof = {
-  readonly role: Role;
-  readonly nonce: Uint8Array;
-  readonly cookie: Uint8Array;
-};
-
-function encodeOpen(
-  { id, toResponder }: ChannelKeys,
-  { role, nonce, cookie }: OpenProof,
-  { node, incarnation }: Endpoint,
-): Uint8Array {
-  const bytes = new Uint8Array(openBytes);
-  writeHeader(bytes, codes.open, id, 0);
-  bytes[headerBytes] = roles.indexOf(role);
-  bytes.set(nonce, headerBytes + 1);
-  bytes.set(cookie, headerBytes + 1 + nonceBytes);
-  writeU16(bytes, openBytes - tagBytes - 8, node);
-  writeU48(bytes, openBytes - tagBytes - 6, incarnation);
-  bytes.set(encrypt(toResponder, nonceIn(bytes), emptyBytes).tag, openBytes - tagBytes);
-  return bytes;
-}
-
-function decodeOpen(bytes: Uint8Array, cluster: number) {
-  const nonceAt = headerBytes + 1;
-  const cookieAt = nonceAt + nonceBytes;
-  const node = readU16(bytes, openBytes - tagBytes - 8) as NodeId | 0;
-  const incarnation = readU48(bytes, openBytes - tagBytes - 6);
-  return {
-    proof: {
-      role: roles[bytes[headerBytes]!],
-      nonce: bytes.subarray(nonceAt, cookieAt),
-      cookie: bytes.subarray(cookieAt, cookieAt + macBytes),
-    },
-    initiator: { cluster, node, incarnation } satisfies Endpoint,
-  };
 }

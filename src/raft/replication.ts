@@ -15,6 +15,7 @@ import {
   maxIndex,
   millis,
   minIndex,
+  noDeadline,
   noIndex,
 } from "../base/ids.ts";
 import { estimatedEntryBytes } from "./log.ts";
@@ -29,7 +30,7 @@ import type {
 import { quorumMatchIndex, quorumValue } from "./quorum.ts";
 import { confirmReadsOnQuorum } from "./reads.ts";
 import { becomeFollower } from "./roles.ts";
-import type { CatchUp, Leader, Progress, RaftState } from "./state.ts";
+import type { CatchUp, FollowerStreams, Leader, Progress, RaftState } from "./state.ts";
 import { replicationLimits, reportEvent, resetElectionTimer, send } from "./state.ts";
 import type { Entry, EntryId } from "./types.ts";
 
@@ -259,16 +260,20 @@ const matchIndexOf = (state: RaftState, role: Leader, id: NodeId): LogIndex =>
   id === state.settings.me ? state.durableIndex : (role.followers.get(id)?.matchIndex ?? noIndex);
 
 /** Sends new entries to all followers. Called once per turn. */
-export function replicate(state: RaftState, role: Leader): void {
+export function replicate(state: RaftState, role: Leader, streams: FollowerStreams): void {
   for (const [id, progress] of role.followers) {
-    if (progress.mode === "probing") sendProbe(state, id, progress);
-    else if (progress.mode === "replicating") fillInflightWindow(state, id, progress);
+    const follower = { id, progress, hasStream: streams.has(id) };
+    if (progress.mode === "probing") sendProbe(state, follower);
+    else if (progress.mode === "replicating") fillInflightWindow(state, follower);
   }
 }
 
-function sendProbe(state: RaftState, to: NodeId, progress: Progress): void {
+type Follower = { readonly id: NodeId; readonly progress: Progress; readonly hasStream: boolean };
+
+function sendProbe(state: RaftState, follower: Follower): void {
+  const { id: to, progress } = follower;
   if (progress.inflight.length > 0 || switchToSnapshotIfCompacted(state, to, progress)) return;
-  sendAppend(state, to, progress, progress.nextIndex);
+  sendAppend(state, follower);
 }
 
 /**
@@ -288,20 +293,21 @@ function switchToSnapshotIfCompacted(state: RaftState, to: NodeId, progress: Pro
   return true;
 }
 
-function fillInflightWindow(state: RaftState, to: NodeId, progress: Progress): void {
-  const { inflightMessagesMax, inflightBytesMax } = replicationLimits;
+function fillInflightWindow(state: RaftState, follower: Follower): void {
+  const { id: to, progress, hasStream } = follower;
+  const { inflightMessagesMax, inflightBytesMax, streamedInflightBytesMax } = replicationLimits;
   while (progress.nextIndex <= state.log.lastIndex) {
     if (progress.inflight.length >= inflightMessagesMax) return;
-    if (progress.inflightBytes >= inflightBytesMax) return;
+    if (progress.inflightBytes >= (hasStream ? streamedInflightBytesMax : inflightBytesMax)) return;
     if (switchToSnapshotIfCompacted(state, to, progress)) return;
-    if (shouldDelayLargeAppend(state, progress)) return;
-    progress.nextIndex = indexAfter(sendAppend(state, to, progress, progress.nextIndex));
+    if (!hasStream && shouldDelayLargeAppend(state, progress)) return;
+    progress.nextIndex = indexAfter(sendAppend(state, follower));
   }
 }
 
 /**
- * Limits the number of large appends (see `RaftSettings.largeAppends`) in flight. The transport splits each into
- * several datagrams and queues them. In a long queue, an append would time out before it is sent.
+ * Limits the number of large appends (see `RaftSettings.largeAppends`) in flight. Without a stream, the transport
+ * splits each into chunks and queues them. In a long queue, an append would time out before it is sent.
  */
 function shouldDelayLargeAppend(
   { log, settings }: RaftState,
@@ -323,16 +329,14 @@ function selectEntries({ log, settings }: RaftState, nextIndex: LogIndex): reado
 }
 
 /** Sends one append that begins at `nextIndex`. Returns the index of its last entry. */
-function sendAppend(
-  state: RaftState,
-  to: NodeId,
-  progress: Progress,
-  nextIndex: LogIndex,
-): LogIndex {
+function sendAppend(state: RaftState, { id: to, progress, hasStream }: Follower): LogIndex {
   const { log, term } = state;
+  const { nextIndex } = progress;
   const index = indexBefore(nextIndex);
   const previous = { index, term: must(log.termAt(index), "the previous entry is in the log") };
-  const entries = selectEntries(state, nextIndex);
+  const entries = hasStream
+    ? log.entriesFrom(nextIndex, replicationLimits.streamedAppendBytesMax)
+    : selectEntries(state, nextIndex);
   const last = addToIndex(index, entries.length);
   let bytes = 0;
   for (const entry of entries) bytes += estimatedEntryBytes(entry);
@@ -362,12 +366,15 @@ export function sendHeartbeats(state: RaftState, role: Leader): void {
 
 /**
  * An append that was not acknowledged in time counts as lost. The leader returns to probing, and continues after
- * `matchIndex`. A lost probe is repeated at the same index.
+ * `matchIndex`. A lost probe is repeated at the same index. The time does not count while a stream is still delivering the
+ * append, so this happens only if the channel was replaced, the response was lost, or the follower's disk is slow.
  */
-export function resendOverdue(state: RaftState, role: Leader): void {
-  for (const progress of role.followers.values()) {
+export function resendOverdue(state: RaftState, role: Leader, streams: FollowerStreams): void {
+  for (const [id, progress] of role.followers) {
     const oldest = progress.inflight[0];
-    if (oldest === undefined || state.now < addMs(oldest.sentAt, progress.resendMs)) continue;
+    if (oldest === undefined) continue;
+    if ((streams.get(id) ?? noDeadline) <= oldest.sentAt) progress.deliveringAt = state.now;
+    if (state.now < Math.max(oldest.sentAt, progress.deliveringAt) + progress.resendMs) continue;
     progress.resendMs = Math.min(progress.resendMs * 2, state.settings.timing.electionMsMin);
     const nextIndex =
       progress.mode === "probing" ? progress.nextIndex : indexAfter(progress.matchIndex);

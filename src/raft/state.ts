@@ -39,15 +39,26 @@ export const replicationLimits = {
   /** Unacknowledged appends per follower. */
   inflightMessagesMax: 64,
   inflightBytesMax: 1 << 20,
+  /** For a follower with a stream (`FollowerStreams`): the size of one append, and of all unacknowledged ones. */
+  streamedAppendBytesMax: 1 << 18,
+  streamedInflightBytesMax: 8 << 20,
   /** If an append is not acknowledged within this many heartbeat intervals, the leader sends it again. */
   resendHeartbeats: 2,
 } as const;
+
+/**
+ * The followers to which the transport has a reliable stream, each with the time at which the oldest message was sent that
+ * has not arrived yet. For other followers, an append is a datagram that can be lost.
+ */
+export type FollowerStreams = ReadonlyMap<NodeId, Millis>;
+
+export const noStreams: FollowerStreams = new Map();
 
 export type RaftSettings = {
   /** The id of this server. */
   readonly me: NodeId;
   readonly timing: RaftTiming;
-  /** Size limit of an ordinary append. An append that begins with a larger entry is limited by `largeAppends`. */
+  /** Size limit of an ordinary append to a follower without a stream. An append that begins with a larger entry is limited by `largeAppends`. */
   readonly appendBytesMax: number;
   /**
    * Limits for appends whose first entry is larger than `appendBytesMax`: bytes of one append, and number of appends
@@ -87,6 +98,8 @@ export type Progress = {
   inflightBytes: number;
   /** Time until an unacknowledged append is sent again. Doubles with every retry, up to `electionMsMin`. */
   resendMs: number;
+  /** When the transport was last seen to be still delivering an append. `resendMs` counts from then. */
+  deliveringAt: Millis;
   /** Time of the last response from the follower in this term. */
   lastContactAt: Millis;
   /** The latest heartbeat round that the follower has answered. */
@@ -342,6 +355,7 @@ export const initialProgress = (state: RaftState): Progress => ({
   inflight: [],
   inflightBytes: 0,
   resendMs: replicationLimits.resendHeartbeats * state.settings.timing.heartbeatMs,
+  deliveringAt: distantPast,
   lastContactAt: state.now,
   acknowledgedRound: 0,
   matchIndexAtRound: noIndex,

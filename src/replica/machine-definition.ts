@@ -9,6 +9,7 @@ import type { OnUnknown } from "../protocol/batch.ts";
 import type { DatagramKind } from "../protocol/datagram.ts";
 import type { TransferMessage } from "../protocol/reliable-transfer.ts";
 import type { RequestOf, ResponseOf } from "../protocol/requests.ts";
+import type { StreamStatus } from "../protocol/stream/status.ts";
 import type { Counters } from "./counters.ts";
 
 export type MachineDefinition<Machine extends StateMachine = StateMachine> = {
@@ -49,6 +50,9 @@ export type MachineService = {
   describe(): readonly Sexp[];
 };
 
+/** How a message travels. Chunks are for the releases without streams. */
+export type SentAs = "datagram" | "stream" | "chunks";
+
 export type ServiceHost<Machine> = {
   /** A received snapshot replaces the machine. */
   readonly machine: () => Machine;
@@ -59,11 +63,10 @@ export type ServiceHost<Machine> = {
   readonly transport: {
     /** Maximum size of a message that fits one datagram. */
     readonly bodyBytesMax: number;
-    sendToClient(
-      to: Address,
-      kind: DatagramKind,
-      body: Uint8Array,
-    ): "datagram" | "chunks" | "refused";
+    sendToClient(to: Address, kind: DatagramKind, body: Uint8Array): SentAs | "refused";
+    /** Null if the client's channel has no stream. */
+    clientStream(client: Address): StreamStatus | null;
+    streamToClient(to: Address, kind: DatagramKind, body: Uint8Array): void;
   };
   readonly counters: Counters;
 };

@@ -74,6 +74,16 @@ export class PeerAddresses {
     return source?.address ?? null;
   }
 
+  /** A stream needs one address: the first that responds, or else the one that has responded last. */
+  streamTargetOf(peer: NodeId): Address | null {
+    let latest: Source | null = null;
+    for (const source of this.#sources.get(peer) ?? []) {
+      if (this.#isRecent(source.heardAt)) return source.address;
+      if (source.heardAt > (latest?.heardAt ?? distantPast)) latest = source;
+    }
+    return latest?.address ?? null;
+  }
+
   /** When the last datagram of the server has arrived; null if none has arrived. */
   lastHeardAt(peer: NodeId): Millis | null {
     const heard = (this.#sources.get(peer) ?? []).map(({ heardAt }) => heardAt);

@@ -41,6 +41,8 @@ import type { Message } from "../raft/message.ts";
 import { drainEffects, nextDeadline, step } from "../raft/raft.ts";
 import {
   createRaftState,
+  type FollowerStreams,
+  noStreams,
   type RaftEffects,
   type RaftState,
   type RaftTiming,
@@ -107,7 +109,6 @@ export type ReplicaInput =
  * effects: messages that wait for the disk are returned by a later call, after the fsync.
  */
 export type ReplicaEffects = {
-  /** The bodies are valid until the next call of `handle`. */
   readonly datagrams: readonly DatagramToSend[];
   readonly disk: readonly DiskEffect[];
   /** Events to report to the operator. */
@@ -580,8 +581,13 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     this.#quota.advance(now);
     this.#timerProposer.propose(now);
     this.clientService.startReads(now);
-    this.#step(this.state, now, { kind: "flush" });
+    this.#step(this.state, now, { kind: "flush", streams: this.#followerStreams() });
     this.#applyConfiguration();
+  }
+
+  #followerStreams(): FollowerStreams {
+    const { role } = this.state;
+    return role.kind === "leader" ? this.#transport.streamsTo(role.followers.keys()) : noStreams;
   }
 
   /**
@@ -600,7 +606,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   #sendMessages(effects: RaftEffects): void {
     const { snapshots } = this;
     const { messages } = effects;
-    messages.push(...snapshots.onRaftEffects(effects), ...snapshots.drainMessages());
+    messages.push(...snapshots.onRaftEffects(effects), ...snapshots.drainMessages(this.#transport));
     for (const message of this.persister.releaseMessages(messages)) {
       // If the term has changed since the message was created, the message is obsolete.
       if (message.term < this.state.term || !this.#identityHandshake.maySend(message)) continue;

@@ -1,7 +1,8 @@
 /**
  * Decodes received messages and encodes messages to peers and clients. Drops and counts messages that are malformed or
  * from a peer with a changed incarnation (it has lost its data), and refuses requests that the role of a client does
- * not permit. Messages larger than a datagram are sent in chunks.
+ * not permit. Appends, snapshots, and all messages that are larger than a datagram go through the stream of their channel. If the
+ * other process has a release without streams, large messages are sent in chunks.
  */
 
 import type { Address } from "../base/address.ts";
@@ -36,13 +37,12 @@ import {
   type DatagramToSend,
   groupOfKind,
   type ReceivedDatagram,
-  SendBuffer,
 } from "../protocol/datagram.ts";
 import type { Role } from "../protocol/encryption.ts";
 import {
+  AppendCache,
   clientAddressSchema,
   decodeMessage,
-  EntriesCache,
   encodeMessage,
   entriesBytesMax,
   type IdentityMessage,
@@ -61,10 +61,17 @@ import {
 import { ReliableTransfer, type TransferMessage } from "../protocol/reliable-transfer.ts";
 import type { RequestOf, ResponseOf } from "../protocol/requests.ts";
 import { statusRequestSchema, statusResponseSchema } from "../protocol/status-messages.ts";
+import {
+  batchBytesFor,
+  type StreamStatus,
+  type StreamTo,
+  smallFirst,
+} from "../protocol/stream/status.ts";
 import type { Message } from "../raft/message.ts";
+import type { FollowerStreams } from "../raft/state.ts";
 import type { Configuration, MemberInfo } from "../raft/types.ts";
 import type { Counters } from "./counters.ts";
-import type { ServerCodec } from "./machine-definition.ts";
+import type { SentAs, ServerCodec } from "./machine-definition.ts";
 import { type AddressSettings, clientAddressIntervalMs } from "./peer-addresses.ts";
 import { Peers } from "./peers.ts";
 
@@ -72,6 +79,8 @@ export type ReplicaTransportSettings = AddressSettings & {
   readonly cluster: number;
   readonly incarnation: number;
   readonly datagramBytesMax: number;
+  /** Default: no channel has a stream. */
+  readonly streamTo?: StreamTo;
   /**
    * Ids of the cluster secrets that this server accepts. Its status lists them, so that an operator can follow the
    * replacement of a secret.
@@ -123,12 +132,22 @@ const chunkedMessagesMax = 4;
  */
 export const largeAppends = { bytesMax: 1 << 18, inflightMax: 2 } as const;
 
+/** These go through the stream whatever their size is, because their order matters, or their loss costs a timeout. */
+const streamedKinds: ReadonlySet<DatagramKind> = new Set([
+  "append-request",
+  "snapshot-request",
+  "snapshot-response",
+]);
+
+/** A server that repairs its journal repeats its requests. The answers must not pile up. */
+const repairBytesMax = 1 << 20;
+
 export class ReplicaTransport {
   /** Maximum size of the entries in an append that fits one datagram. */
   readonly appendBytesMax: number;
   readonly #settings: ReplicaTransportSettings;
   readonly #codec: ServerCodec;
-  readonly #entriesCache = new EntriesCache();
+  readonly #appendCache = new AppendCache();
   readonly #counters: Counters;
   readonly #report: (event: NodeEvent) => void;
   readonly #servesClients: boolean;
@@ -142,7 +161,9 @@ export class ReplicaTransport {
   /** When this server next tells the other members the address at which clients reach it. `noDeadline` if `clientAddress` is not set. */
   #clientAddressDueAt: Millis;
   #outgoing: DatagramToSend[] = [];
-  readonly #sendBuffer = new SendBuffer();
+  /** They follow `#outgoing`. */
+  #streamed: DatagramToSend[] = [];
+  readonly #streamTo: StreamTo;
 
   constructor(options: {
     settings: ReplicaTransportSettings;
@@ -162,6 +183,7 @@ export class ReplicaTransport {
   }) {
     const { settings, incarnations, configuration, random, counters, report } = options;
     this.#settings = settings;
+    this.#streamTo = settings.streamTo ?? (() => null);
     this.#codec = options.codec;
     this.#counters = counters;
     this.#report = report;
@@ -189,6 +211,26 @@ export class ReplicaTransport {
   /** The `host:port` at which clients reach the node; null if unknown. */
   addressText(node: NodeId | null): string | null {
     return this.peers.addressText(node);
+  }
+
+  /** For each of these peers that has a stream, since when its oldest undelivered message waits. */
+  streamsTo(peers: Iterable<NodeId>): FollowerStreams {
+    const streams = new Map<NodeId, Millis>();
+    for (const peer of peers) {
+      const found = this.#findStream(peer);
+      if (found !== null) streams.set(peer, found.stream.pendingSince);
+    }
+    return streams;
+  }
+
+  #findStream(peer: NodeId): { readonly address: Address; readonly stream: StreamStatus } | null {
+    const address = this.peers.addresses.streamTargetOf(peer);
+    const stream = address === null ? null : this.#streamTo(address, peer);
+    return address === null || stream === null ? null : { address, stream };
+  }
+
+  clientStream(client: Address): StreamStatus | null {
+    return this.#streamTo(client, 0);
   }
 
   // Receiving.
@@ -335,7 +377,7 @@ export class ReplicaTransport {
   // Sending.
 
   sendMessage(message: Message): void {
-    this.#sendToPeer(message.to, message.kind, encodeMessage(message, this.#entriesCache));
+    this.#sendToPeer(message.to, message.kind, encodeMessage(message, this.#appendCache));
   }
 
   sendRepairRequest(to: NodeId, request: RepairRequest): void {
@@ -343,15 +385,25 @@ export class ReplicaTransport {
   }
 
   sendRepairResponse(to: NodeId, response: RepairResponse): void {
+    if ((this.#findStream(to)?.stream.pendingBytes ?? 0) > repairBytesMax) return;
     this.#sendToPeer(to, "repair-response", repairResponseSchema.encode(response));
   }
 
   #sendToPeer(to: NodeId, kind: DatagramKind, body: Uint8Array): void {
-    if (body.length <= this.bodyBytesMax) return this.#sendPeerDatagram(to, kind, body);
+    const fits = body.length <= this.bodyBytesMax;
+    const found = !fits || streamedKinds.has(kind) ? this.#findStream(to) : null;
+    if (found !== null)
+      return void this.#streamed.push({
+        to: found.address,
+        receiver: to,
+        kind,
+        body,
+      });
+    if (fits) return this.#sendPeerDatagram(to, kind, body);
     if (this.#peerTransfers.pendingTo(to) >= chunkedMessagesMax) {
       return this.#counters.add("chunked-appends-dropped");
     }
-    this.#peerTransfers.enqueue(to, { kind, body: body.slice() });
+    this.#peerTransfers.enqueue(to, { kind, body });
     this.#counters.add("chunked-appends");
   }
 
@@ -380,7 +432,7 @@ export class ReplicaTransport {
   #announceClientAddress(now: Millis): void {
     this.#clientAddressDueAt = addMs(now, clientAddressIntervalMs);
     const address = must(this.addressText(this.#settings.me), "the server has such an address");
-    const body = clientAddressSchema.encode({ address }).slice();
+    const body = clientAddressSchema.encode({ address });
     for (const id of this.peers.memberAddresses().keys())
       if (id !== this.#settings.me) this.#sendPeerDatagram(id, "client-address", body);
   }
@@ -395,8 +447,9 @@ export class ReplicaTransport {
   #sendResponses(): void {
     if (this.#responses.size === 0) return;
     for (const [to, responses] of this.#responses) {
-      for (const body of this.#codec.packResponses(responses, this.bodyBytesMax))
-        this.sendToClient(to, "response-batch", body);
+      const stream = responses.length > 1 ? this.clientStream(to) : null;
+      const bodies = this.#codec.packResponses(responses, batchBytesFor(stream, this.bodyBytesMax));
+      for (const body of smallFirst(bodies)) this.sendToClient(to, "response-batch", body);
     }
     // A new Map, not `clear()`: after `clear()`, the runtime links the Map's old hash table to the new one. Once one of
     // these tables is in the garbage collector's old generation, all later tables and their responses survive until a
@@ -416,15 +469,20 @@ export class ReplicaTransport {
     this.sendToClient(to, "admin-response", adminResponseSchema.encode(response));
   }
 
+  /** Sends the message through the stream, which `clientStream` has found. The body must never change. */
+  streamToClient(to: Address, kind: DatagramKind, body: Uint8Array): void {
+    this.#streamed.push({ to, receiver: 0, kind, body });
+  }
+
   /** Returns how the message is sent. "refused": too many messages are being sent in chunks. */
-  sendToClient(
-    to: Address,
-    kind: DatagramKind,
-    body: Uint8Array,
-  ): "datagram" | "chunks" | "refused" {
+  sendToClient(to: Address, kind: DatagramKind, body: Uint8Array): SentAs | "refused" {
     if (body.length <= this.bodyBytesMax) {
       this.#sendDatagram(to, 0, kind, body);
       return "datagram";
+    }
+    if (this.clientStream(to) !== null) {
+      this.streamToClient(to, kind, body);
+      return "stream";
     }
     if (this.#clientTransfers.enqueue(clientKey(to), { kind, body }) === "queued") return "chunks";
     this.#counters.add("chunked-responses-refused");
@@ -432,15 +490,11 @@ export class ReplicaTransport {
   }
 
   #sendDatagram(to: Address, receiver: NodeId | 0, kind: DatagramKind, body: Uint8Array): void {
-    // The body is copied, because the encoders reuse their buffer.
-    const copy = this.#sendBuffer.allocate(body.length);
-    copy.set(body);
-    this.#outgoing.push({ to, receiver, kind, body: copy });
+    this.#outgoing.push({ to, receiver, kind, body });
   }
 
   /**
-   * Returns all datagrams to send now. Their bodies are valid until the transport next sends or drains. Chunks come
-   * last, so that they do not delay small messages.
+   * Returns all datagrams to send now. Chunks and streamed messages come last, so that they do not delay small messages.
    */
   drainDatagrams(now: Millis): readonly DatagramToSend[] {
     this.peers.addresses.advanceTo(now);
@@ -454,7 +508,9 @@ export class ReplicaTransport {
     }
     const outgoing = this.#outgoing;
     this.#outgoing = [];
-    this.#sendBuffer.endTurn();
+    for (const { to, receiver, kind, body } of this.#streamed)
+      outgoing.push({ to, receiver, kind, body, streamedAt: now });
+    if (this.#streamed.length > 0) this.#streamed = [];
     return outgoing;
   }
 

@@ -1,6 +1,15 @@
 /** A simulated client: the real ClientCore on the simulated network. */
+
 import type { Address } from "../base/address.ts";
-import { addMs, type Millis, type NodeId, type Revision } from "../base/ids.ts";
+import {
+  addMs,
+  distantPast,
+  type Millis,
+  type NodeId,
+  noDeadline,
+  type Revision,
+} from "../base/ids.ts";
+import { datagramBytesDefault } from "../base/network.ts";
 import { type Random, seededRandom } from "../base/random.ts";
 import { ClientCore } from "../client/client-core.ts";
 import type {
@@ -20,9 +29,10 @@ import type { Watches } from "../client/watches.ts";
 import type { DatagramToSend, ReceivedDatagram } from "../protocol/datagram.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
 import { SecureChannels } from "../protocol/secure-channels.ts";
+import type { StreamTo } from "../protocol/stream/status.ts";
 import type { KeyVersion, Operation, StoreLimits } from "../store/command.ts";
 import type { SimClock } from "./clock.ts";
-import type { SimNetwork } from "./network.ts";
+import { type SimNetwork, simStreams } from "./network.ts";
 
 export type SimClientOptions = {
   readonly clock: SimClock;
@@ -34,29 +44,57 @@ export type SimClientOptions = {
   readonly keys: RoleKeys;
   readonly datagramBytesMax: number;
   readonly storeLimits: StoreLimits;
+  /** Like a client of a release without streams. */
+  readonly isOld?: boolean;
 };
 
 type SimSocket = {
   readonly send: (datagrams: readonly DatagramToSend[]) => void;
+  readonly streamTo: StreamTo;
   readonly close: () => void;
 };
 
 export function openSocket(
-  { clock, network, keys }: Pick<SimClientOptions, "clock" | "network" | "keys">,
+  options: Pick<SimClientOptions, "clock" | "network" | "keys" | "isOld"> & {
+    readonly datagramBytesMax?: number;
+  },
   address: Address,
   onDatagram: (datagram: ReceivedDatagram) => void,
 ): SimSocket {
+  const { clock, network, keys, datagramBytesMax = datagramBytesDefault.network } = options;
   const channels = new SecureChannels({
     me: { cluster: 0, node: 0, incarnation: address.port },
     keys,
     random: seededRandom(address.port * 2 ** 32 + Math.floor(clock.now())),
     transmit: (datagrams) => socket.send(datagrams),
+    ...(options.isOld === true ? {} : simStreams(datagramBytesMax)),
   });
+  let alarmAt = noDeadline;
+  let cancelAlarm = (): void => {};
+  const setAlarm = (): void => {
+    if (channels.nextDeadline >= alarmAt) return;
+    cancelAlarm();
+    alarmAt = channels.nextDeadline;
+    cancelAlarm = clock.scheduleAt(alarmAt, () => {
+      alarmAt = noDeadline;
+      send([]);
+    });
+  };
+  const send: SimSocket["send"] = (datagrams) => {
+    channels.send(clock.now(), datagrams);
+    setAlarm();
+  };
   const socket = network.open(address, (from, bytes) => {
-    const datagram = channels.receive(clock.now(), from, bytes);
-    if (datagram !== null) onDatagram(datagram);
+    const datagrams = channels.receive(clock.now(), from, bytes);
+    setAlarm();
+    for (const datagram of datagrams) onDatagram(datagram);
   });
-  return { send: (datagrams) => channels.send(clock.now(), datagrams), close: socket.close };
+  const close = (): void => {
+    cancelAlarm();
+    alarmAt = distantPast;
+    socket.close();
+  };
+  return { send, streamTo: channels.streamTo, close };
 }
 
 /** A request with its operation, times and result, for checkers. */
@@ -105,8 +143,10 @@ export class SimClient {
     const { sessionWindow, sessionIdleMs } = storeLimits;
     // The clocks of servers may run at twice the rate.
     const session = { sessionWindow, sessionIdleMsMax: sessionIdleMs / 4 };
-    this.#core = new ClientCore({ ...options, ...session }, clock.now());
+    const streamTo: StreamTo = (to, receiver) => this.#socket.streamTo(to, receiver);
+    this.#core = new ClientCore({ ...options, ...session, streamTo }, clock.now());
     this.#socket = openSocket(options, address, (datagram) => {
+      if (this.#isClosed) return;
       this.#core.receive(datagram, clock.now());
       this.#flush();
     });

@@ -39,6 +39,8 @@ export type SimClusterOptions = {
   /** The last entry in the logs of the initial members. Default: they are empty. */
   readonly start?: LogStart;
   readonly settings?: Partial<SharedSettings>;
+  /** If true, every second client has a release without streams. */
+  readonly hasOldClients?: boolean;
 };
 
 const firstPort = 7101;
@@ -66,11 +68,13 @@ export class SimCluster {
   readonly #initialMembers: readonly NodeId[];
   readonly #host: string;
   readonly #settings: SharedSettings;
+  readonly #hasOldClients: boolean;
   #clientCount = 0;
 
   constructor(options: SimClusterOptions) {
     const { seed, servers, spares = 0, host = "127.0.0.1", start = newLog } = options;
     this.#host = host;
+    this.#hasOldClients = options.hasOldClients ?? false;
     this.random = seededRandom(seed);
     this.network = new SimNetwork(this.clock);
     this.#settings = { ...defaultSettings, ...options.settings };
@@ -188,6 +192,18 @@ export class SimCluster {
     const nodes = [...this.#knownMembers()].map((id) => ({ id, address: this.addressOf(id) }));
     const { clock, network, random } = this;
     const { cluster, keys, datagramBytesMax, storeLimits } = this.#settings;
-    return { clock, network, random, address, nodes, cluster, keys, datagramBytesMax, storeLimits };
+    const isOld = this.#hasOldClients && this.#clientCount % 2 === 1;
+    return {
+      clock,
+      network,
+      random,
+      address,
+      nodes,
+      cluster,
+      keys,
+      datagramBytesMax,
+      storeLimits,
+      isOld,
+    };
   }
 }

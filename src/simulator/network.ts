@@ -2,13 +2,15 @@
  * Simulated UDP. By default, every datagram arrives after one millisecond. A DeliveryModel can lose, delay, duplicate and
  * corrupt datagrams (faults/network-faults.ts). Rules block links, for example in a partition.
  */
+
 import { type Address, addressesEqual, formatAddress, parseAddress } from "../base/address.ts";
 import { assert, must } from "../base/assert.ts";
 import type { Clock } from "../base/clock.ts";
 import { type Millis, millis } from "../base/ids.ts";
 import type { Network, OnDatagram, OutgoingDatagram } from "../base/network.ts";
 import { between, type Random } from "../base/random.ts";
-import { type DatagramKind, kindOfDatagram } from "../protocol/datagram.ts";
+import { kindOfDatagram, type VisibleKind } from "../protocol/datagram.ts";
+import type { SecureChannelsOptions } from "../protocol/secure-channels.ts";
 
 /** A datagram in flight. The addresses are formatted by formatAddress. */
 export type SentDatagram = {
@@ -47,7 +49,7 @@ export const randomDelays = (
 /** Returns true if the rule blocks this datagram. */
 export type DropRule = (
   link: { readonly from: string; readonly to: string },
-  kind: DatagramKind | null,
+  kind: VisibleKind | null,
 ) => boolean;
 
 /** Maximum payload of UDP over IPv4. Larger datagrams are not sent. */
@@ -170,3 +172,11 @@ export function dropOneWay(from: readonly string[], to: readonly string[]): Drop
   const receivers = new Set(to);
   return (link) => senders.has(link.from) && receivers.has(link.to);
 }
+
+/** The options of a simulated process that has streams. */
+export const simStreams = (datagramBytes: number): Pick<SecureChannelsOptions, "streams"> => ({
+  streams: {
+    sizes: { base: datagramBytes, max: Number.POSITIVE_INFINITY },
+    acceptsSegments: false,
+  },
+});

@@ -1,29 +1,28 @@
 /**
- * Channels without handshakes and encryption, for `testCluster`, whose runs take less time with them. Each address belongs to one process.
+ * Channels without handshakes, encryption and streams, for `testCluster`, whose runs take less time with them. Each address belongs to one process.
  * A datagram begins like that of protocol/datagram.ts with magic and kind. The identity of the sender and the body follow.
  */
+
 import type { Address } from "../base/address.ts";
-import type { Millis } from "../base/ids.ts";
+import { type Millis, noDeadline } from "../base/ids.ts";
 import { writeU16 } from "../base/little-endian.ts";
 import {
   codeOfKind,
   type DatagramToSend,
   datagramMagic,
-  kindOfDatagram,
+  kindOfCode,
   type ReceivedDatagram,
 } from "../protocol/datagram.ts";
-import {
-  type Channels,
-  identityBytes,
-  readEndpoint,
-  type SecureChannelsOptions,
-  writeEndpoint,
-} from "../protocol/secure-channels.ts";
+import { identityBytes, readEndpoint, writeEndpoint } from "../protocol/handshake.ts";
+import type { Channels, SecureChannelsOptions } from "../protocol/secure-channels.ts";
+import type { StreamTo } from "../protocol/stream/status.ts";
 
 const identityAt = 4;
 const headerBytes = identityAt + identityBytes;
 
 export class PlainChannels implements Channels {
+  readonly nextDeadline = noDeadline;
+  readonly streamTo: StreamTo = () => null;
   readonly #options: Pick<SecureChannelsOptions, "me" | "transmit">;
 
   constructor(options: Pick<SecureChannelsOptions, "me" | "transmit">) {
@@ -43,11 +42,11 @@ export class PlainChannels implements Channels {
     transmit(outgoing);
   }
 
-  receive(_now: Millis, from: Address, bytes: Uint8Array): ReceivedDatagram | null {
-    const kind = kindOfDatagram(bytes);
-    if (kind === null) return null;
+  receive(_now: Millis, from: Address, bytes: Uint8Array): readonly ReceivedDatagram[] {
+    const kind = kindOfCode(bytes[3] ?? 0);
+    if (kind === null) return [];
     const { cluster, node, incarnation } = readEndpoint(bytes, identityAt);
     const sender = { cluster, node, incarnation, role: node === 0 ? "operator" : "peer" } as const;
-    return { from, sender, kind, body: bytes.subarray(headerBytes) };
+    return [{ from, sender, kind, body: bytes.subarray(headerBytes) }];
   }
 }

@@ -3,6 +3,7 @@
  * most kinds of fault are absent from most runs, because a permanent fault hides the behaviour
  * without it.
  */
+
 import { logIndex, millis, term } from "../base/ids.ts";
 import { between, type Random, seededRandom } from "../base/random.ts";
 import type { Capacity } from "../machine/quota.ts";
@@ -10,6 +11,7 @@ import type { RaftTiming } from "../raft/state.ts";
 import type { SnapshotSettings } from "../replica/snapshots/snapshot-file.ts";
 import type { StoreLimits } from "../store/command.ts";
 import { storeLimits } from "../store/command.ts";
+import type { Bottleneck } from "./bottleneck.ts";
 import { type LogStart, newLog } from "./cluster.ts";
 import { bernoulli, pick, pickWeighted, randomFraction } from "./distributions.ts";
 import type { NetworkFaultRates } from "./faults/network-faults.ts";
@@ -206,6 +208,10 @@ export function drawPlan(seed: number, options: PlanOptions = {}) {
     inboxMax:
       inbox === 0 || without.has("overflow") ? Number.POSITIVE_INFINITY : Math.ceil(4 + inbox * 60),
     networkFaults: networkFaults as NetworkFaultRates,
+    bottleneck: without.has("overflow")
+      ? null
+      : drawBottleneck(seededRandom(seed + 2 ** 43), datagramBytesMax),
+    hasOldClients: seededRandom(seed + 2 ** 42).below(4) === 0,
     /** Occurrences per ten election timeouts; 0: never. */
     faultRates,
     /** The servers that start with a release of the first feature level. */
@@ -228,6 +234,16 @@ function drawCapacities(random: Random, isRequired: boolean): readonly Capacity[
     const memoryBytes = bytesMin + random.below(bytesMin);
     return { memoryBytes, diskBytes: memoryBytes, historyBytes: 4000 + random.below(20_000) };
   });
+}
+
+/** A queue holds at least one datagram. */
+function drawBottleneck(random: Random, datagramBytes: number): Bottleneck | null {
+  if (random.below(3) !== 0) return null;
+  return {
+    bytesPerMs: pick(random, [125, 1250, 12_500]),
+    queueBytes: datagramBytes * pick(random, [2, 8, 64]),
+    datagramBytesMax: Math.max(datagramBytes, pick(random, [1200, 1400, 1472, 9000])),
+  };
 }
 
 function drawOldServers(random: Random): readonly number[] {

@@ -132,7 +132,11 @@ function collectCoverage(world: World, { watches }: Workload): void {
   for (const server of world.servers) coverage.add("overflowed", server.overflowed);
   for (const { rotations } of world.durableStates.values())
     coverage.add("rotations", Math.max(0, rotations));
-  const counts = { ...world.cluster.network.counts, ...world.delivery.counts };
+  const counts = {
+    ...world.cluster.network.counts,
+    ...world.delivery.counts,
+    ...world.delivery.queues.counts,
+  };
   for (const [name, count] of Object.entries(counts)) coverage.addIfKnown(name, count);
   watches.collectCounts();
   coverage.add("split-votes", world.safety.countSplitVotes());

@@ -22,6 +22,7 @@ import {
   SecureChannels,
   type SecureChannelsOptions,
 } from "../protocol/secure-channels.ts";
+import type { StreamTo } from "../protocol/stream/status.ts";
 import { step } from "../raft/raft.ts";
 import type { Configuration } from "../raft/types.ts";
 import type { MachineDefinition } from "../replica/machine-definition.ts";
@@ -39,7 +40,7 @@ import { StoreMachine, storeDefinition } from "../store/machine.ts";
 import type { Store } from "../store/store.ts";
 import { LocalClock, type SimClock } from "./clock.ts";
 import { PowerCut, SimDisk } from "./disk.ts";
-import type { SimNetwork } from "./network.ts";
+import { type SimNetwork, simStreams } from "./network.ts";
 
 /** What the flags of a node say about addresses. */
 export type AddressFlags = Omit<AddressSettings, "me">;
@@ -152,6 +153,8 @@ export class SimServer {
   #inbox: (ReplicaInput | EncryptedDatagram)[] = [];
   #isStepScheduled = false;
   #cancelAlarm: () => void = () => {};
+  /** The timer of the streams. It does not wake the replica. */
+  #streamAlarm: { readonly at: Millis; readonly cancel: () => void } | null = null;
 
   constructor(parts: {
     settings: SimServerSettings;
@@ -223,6 +226,8 @@ export class SimServer {
       // No two processes draw the same keys, as in reality, also if the cluster is created again.
       random: seededRandom(identity.incarnation * 1024 + this.#startCount),
       transmit: (datagrams) => network.send(datagrams),
+      // The releases of the first level have no streams.
+      ...(this.supportedLevel === firstLevel ? {} : simStreams(this.#settings.datagramBytesMax)),
       onDropped: (reason) => this.#countDropped(reason),
     });
     this.#running = { network, channels, ...this.createProcess(opening) };
@@ -256,7 +261,9 @@ export class SimServer {
   createProcess(opening: OpenOrSalvageResult<StateMachine>) {
     const now = this.localClock.now();
     const random = this.#random;
-    const own = { ...this.#settings, me: this.id };
+    const streamTo: StreamTo = (to, receiver) =>
+      this.#running?.channels.streamTo(to, receiver) ?? null;
+    const own = { ...this.#settings, me: this.id, streamTo };
     const { definition } = this;
     if (opening.kind === "damaged") {
       const { salvage, error: openError } = opening;
@@ -334,6 +341,7 @@ export class SimServer {
 
   resume(): void {
     this.isPaused = false;
+    this.#resetStreamAlarm();
     this.#scheduleStep();
   }
 
@@ -345,6 +353,7 @@ export class SimServer {
   /** Changes the clock. The server sets its alarms again. */
   changeClock(change: (time: LocalClock) => void): void {
     change(this.localClock);
+    this.#resetStreamAlarm();
     if (this.#running !== null) this.push({ kind: "tick" });
   }
 
@@ -358,6 +367,27 @@ export class SimServer {
     this.#running = null;
     this.#inbox = [];
     this.#cancelAlarm();
+    this.#resetStreamAlarm();
+  }
+
+  #resetStreamAlarm(): void {
+    this.#streamAlarm?.cancel();
+    this.#streamAlarm = null;
+    this.#setStreamAlarm();
+  }
+
+  #setStreamAlarm(): void {
+    const channels = this.#running?.channels;
+    if (channels === undefined || channels.nextDeadline >= (this.#streamAlarm?.at ?? noDeadline))
+      return;
+    this.#streamAlarm?.cancel();
+    const at = channels.nextDeadline;
+    const cancel = this.localClock.scheduleAt(at, () => {
+      if (this.isPaused) return;
+      channels.send(this.localClock.now(), []);
+      this.#resetStreamAlarm();
+    });
+    this.#streamAlarm = { at, cancel };
   }
 
   #onSyncStarted(operationId: number): void {
@@ -374,7 +404,9 @@ export class SimServer {
     this.#isStepScheduled = true;
     this.#clock.defer(() => {
       this.#isStepScheduled = false;
-      if (!this.isPaused) this.#step();
+      if (this.isPaused) return;
+      this.#step();
+      this.#setStreamAlarm();
     });
   }
 
@@ -421,10 +453,12 @@ export class SimServer {
     const inputs: ReplicaInput[] = [];
     for (const input of this.#inbox.splice(0)) {
       if (input.kind === "encrypted-datagram") {
-        const datagram = channels.receive(this.localClock.now(), input.from, input.bytes);
-        // The releases of the first level do not know this kind.
-        const isUnknown = datagram?.kind === "level-exchange" && this.supportedLevel === firstLevel;
-        if (datagram !== null && !isUnknown) inputs.push({ kind: "datagram", datagram });
+        for (const datagram of channels.receive(this.localClock.now(), input.from, input.bytes)) {
+          // The releases of the first level do not know this kind.
+          const isUnknown =
+            datagram.kind === "level-exchange" && this.supportedLevel === firstLevel;
+          if (!isUnknown) inputs.push({ kind: "datagram", datagram });
+        }
       } else inputs.push(input);
     }
     return inputs;

@@ -89,7 +89,11 @@ export class World<Model extends MachineModel = MachineModel> {
     this.servers = [...this.cluster.servers.values()];
     for (const server of this.servers)
       if (plan.oldServers.includes(server.id)) server.changeRelease(firstLevel);
-    this.delivery = new FaultyDelivery(plan.networkFaults, this.randomStream("network"));
+    this.delivery = new FaultyDelivery(
+      plan.networkFaults,
+      this.randomStream("network"),
+      plan.bottleneck,
+    );
     this.cluster.network.deliveryModel = this.delivery;
     this.model = createModel(this.coverage);
     this.safety = new SafetyChecker(this);

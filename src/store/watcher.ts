@@ -1,4 +1,5 @@
 /** One subscription of a client, on the server: the revisions that it is to receive, and those that it has acknowledged. */
+
 import type { Address } from "../base/address.ts";
 import {
   addMs,
@@ -8,6 +9,7 @@ import {
   noDeadline,
   type Revision,
 } from "../base/ids.ts";
+import type { SentAs } from "../replica/machine-definition.ts";
 import type { KeyFilter } from "./key-filter.ts";
 import type { WatchRequest } from "./watch-messages.ts";
 
@@ -55,8 +57,10 @@ export const watcherLimits = {
 type InflightBatch = {
   readonly lastRevision: Revision;
   readonly bytes: number;
-  readonly sentAs: "datagram" | "chunks";
-  readonly dueAt: Millis;
+  readonly sentAs: SentAs;
+  readonly sentAt: Millis;
+  dueAt: Millis;
+  isInTransfer: boolean;
 };
 
 /**
@@ -149,9 +153,20 @@ export class Watcher {
     return this.#inflight[0]?.dueAt ?? noDeadline;
   }
 
-  /** If the oldest batch has timed out, all batches count as lost, and this returns true. */
-  resendOverdue(now: Millis): boolean {
-    if (now < this.resendAt) return false;
+  /**
+   * If the oldest batch has timed out, all batches count as lost, and this returns true. A stream repairs losses itself,
+   * so a batch does not time out while it is being delivered. `pendingSince`: see `StreamStatus`.
+   */
+  resendOverdue(now: Millis, pendingSince: () => Millis): boolean {
+    const oldest = this.#inflight[0];
+    if (oldest === undefined || now < oldest.dueAt) return false;
+    // After the batch has arrived, the client gets a whole timeout for its acknowledgement.
+    const wasInTransfer = oldest.isInTransfer;
+    oldest.isInTransfer = pendingSince() <= oldest.sentAt;
+    if (oldest.isInTransfer || wasInTransfer) {
+      for (const batch of this.#inflight) batch.dueAt = addMs(now, this.#resendMs);
+      return false;
+    }
     this.#inflight = [];
     this.#inflightBytes = 0;
     this.#sentCount = 0;
@@ -172,11 +187,20 @@ export class Watcher {
   }
 
   /** A batch up to `lastRevision` was sent, with `count` revisions of the queue. */
-  onSent(batch: Omit<InflightBatch, "dueAt">, count: number, now: Millis): void {
+  onSent(
+    batch: Pick<InflightBatch, "lastRevision" | "bytes" | "sentAs">,
+    count: number,
+    now: Millis,
+  ): void {
     this.isResponseDue = false;
     if (count === 0) return;
     const resendMs = batch.sentAs === "chunks" ? watcherLimits.chunkedResendMs : this.#resendMs;
-    this.#inflight.push({ ...batch, dueAt: addMs(now, resendMs) });
+    this.#inflight.push({
+      ...batch,
+      sentAt: now,
+      isInTransfer: false,
+      dueAt: addMs(now, resendMs),
+    });
     this.#inflightBytes += batch.bytes;
     this.#sentCount += count;
   }

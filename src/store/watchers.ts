@@ -169,14 +169,16 @@ export class WatcherGroup implements MachineService {
   }
 
   #checkAll(now: Millis, scans: WatcherScans): void {
-    const { counters } = this.#host;
+    const { counters, transport } = this.#host;
     this.#checkedAt = now;
     this.#checkAt = addMs(now, watcherLimits.checkMsMax);
     for (const watcher of this.#watchers.values()) {
+      const pendingSince = (): Millis =>
+        transport.clientStream(watcher.address)?.pendingSince ?? noDeadline;
       if (watcher.isExpired(now)) {
         counters.add("watchers-expired");
         this.#remove(watcher);
-      } else if (watcher.resendOverdue(now)) {
+      } else if (watcher.resendOverdue(now, pendingSince)) {
         counters.add("watch-resends");
         this.#due.add(watcher);
       } else this.#checkBy(watcher.resendAt);
@@ -201,9 +203,10 @@ export class WatcherGroup implements MachineService {
       this.#end(watcher, "compacted");
       return false;
     }
-    const { events, bytes, count, isFull } = this.#readBatch(scans, watcher);
-    if (count === 0 && !watcher.isResponseDue) return false;
     const { transport, counters, ageMs } = this.#host;
+    const hasStream = transport.clientStream(watcher.address) !== null;
+    const { events, bytes, count, isFull } = this.#readBatch(scans, watcher, hasStream);
+    if (count === 0 && !watcher.isResponseDue) return false;
     const lastRevision = previousRevision(watcher.unsent(count) ?? scans.nextToScan(watcher));
     const body = watchEventsSchema.encode({
       id: watcher.id,
@@ -213,7 +216,12 @@ export class WatcherGroup implements MachineService {
       current: this.#table.revision,
       ageMs: ageMs(now),
     });
-    const sentAs = transport.sendToClient(watcher.address, "watch-events", body);
+    // A batch without events shows that this server is alive, so it must not wait in the stream.
+    const isStreamed = hasStream && count > 0;
+    if (isStreamed) transport.streamToClient(watcher.address, "watch-events", body);
+    const sentAs = isStreamed
+      ? "stream"
+      : transport.sendToClient(watcher.address, "watch-events", body);
     this.#used.batches += 1;
     this.#used.bytes += body.length;
     // Too many chunked transfers are in flight. The watcher's next request is the occasion for another attempt.
@@ -224,8 +232,10 @@ export class WatcherGroup implements MachineService {
     return isFull;
   }
 
-  #readBatch(scans: WatcherScans, watcher: Watcher): Batch {
-    const datagramBytesMax = this.#host.transport.bodyBytesMax - watchHeaderBytesMax;
+  #readBatch(scans: WatcherScans, watcher: Watcher, hasStream: boolean): Batch {
+    const datagramBytesMax = hasStream
+      ? Number.POSITIVE_INFINITY
+      : this.#host.transport.bodyBytesMax - watchHeaderBytesMax;
     const bytesMax = Math.min(watcherLimits.batchBytesMax, datagramBytesMax);
     const batch: Batch = { events: [], bytes: 0, count: 0, isFull: false };
     const onRead = (): void => void this.#used.changes++;
@@ -236,7 +246,7 @@ export class WatcherGroup implements MachineService {
       const changes = scans.changesFor(watcher, revision, onRead);
       const bytes = changes.reduce((sum, change) => sum + watchEventBytesMax(change), 0);
       if (batch.count > 0 && batch.bytes + bytes > bytesMax) return { ...batch, isFull: true };
-      // Events that do not fit a datagram are sent in chunks, alone.
+      // Without a stream, events that do not fit a datagram are sent in chunks, alone.
       if (bytes > datagramBytesMax && !watcher.isWindowEmpty) break;
       batch.events.push(...changes);
       batch.bytes += bytes;

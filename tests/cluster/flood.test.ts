@@ -47,7 +47,7 @@ async function recordedDatagrams(): Promise<readonly Uint8Array[]> {
     { host: "127.0.0.1", port: 0 },
     {
       onDatagram: (from, bytes) => {
-        if (channel.receive(systemClock.now(), from, bytes) !== null) answers += 1;
+        answers += channel.receive(systemClock.now(), from, bytes).length;
       },
     },
   );

@@ -2,9 +2,11 @@
  * A simulated cluster without random delays, for tests of what an operation costs: how long it takes, and which datagrams
  * the servers send for it.
  */
+
 import { expect } from "bun:test";
 import { must } from "../../src/base/assert.ts";
 import { seededRandom } from "../../src/base/random.ts";
+import { streamBudgets } from "../../src/protocol/stream/streams.ts";
 import type { SimClient, SimRequestOptions } from "../../src/simulator/client.ts";
 import { SimCluster } from "../../src/simulator/cluster.ts";
 import { accessOf, holdLock } from "../../src/simulator/lock-access.ts";
@@ -77,6 +79,12 @@ export class SteadyCluster {
 
   get follower(): SimServer {
     return must(this.followers[0], "there are three servers");
+  }
+
+  /** Ends a partition, after it has lasted so long that no stream delivers the missed entries. */
+  heal(): void {
+    this.cluster.clock.advance(streamBudgets.silenceMsMax);
+    this.cluster.network.rules.clear();
   }
 
   /** Cuts the server off from the others. */

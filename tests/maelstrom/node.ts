@@ -182,11 +182,11 @@ export class MaelstromNode {
     const address = addressOf(from);
     const now = systemClock.now();
     if (to === this.#number) {
-      const datagram = this.#serverChannel.receive(now, address, bytes);
-      if (datagram !== null) this.#driver.onDatagram(datagram);
+      for (const datagram of this.#serverChannel.receive(now, address, bytes))
+        this.#driver.onDatagram(datagram);
     } else if (to === clientPorts + this.#number) {
-      const datagram = this.#clientChannel.receive(now, address, bytes);
-      if (datagram !== null) this.#core.receive(datagram, now);
+      for (const datagram of this.#clientChannel.receive(now, address, bytes))
+        this.#core.receive(datagram, now);
       this.#flush();
     }
   }

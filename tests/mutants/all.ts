@@ -34,6 +34,7 @@ import { snapshotMutants } from "./snapshots.ts";
 import { storageMutants } from "./storage.ts";
 import { storageSnapshotMutants } from "./storage-snapshots.ts";
 import { storeMutants } from "./store.ts";
+import { streamMutants } from "./streams.ts";
 import { textInputMutants } from "./text-input.ts";
 import { upgradeMutants } from "./upgrade.ts";
 import { watchMutants } from "./watches.ts";
@@ -56,6 +57,7 @@ export const mutants: readonly Mutant[] = [
   ...divergenceCheckMutants,
   ...protocolMutants,
   ...channelMutants,
+  ...streamMutants,
   ...storeMutants,
   ...keyTableMutants,
   ...memoryMutants,

@@ -6,8 +6,8 @@ export const channelMutants: readonly Mutant[] = [
     name: "repeated-datagram-accepted",
     why: "Recorded datagrams are accepted again: heartbeats of a dead leader block elections.",
     file: "protocol/secure-channels.ts",
-    before: `    if (channel.received.isRepeated(number)) return "repeated";\n`,
-    after: "",
+    before: 'if (channel.received.isRepeated(number)) return "repeated";\n    const body =',
+    after: "const body =",
   },
   {
     name: "numbers-below-the-window-accepted",
@@ -49,7 +49,7 @@ export const channelMutants: readonly Mutant[] = [
   {
     name: "cookie-valid-for-every-address",
     why: "A forged source address gets a channel, and with it the answers of a server.",
-    file: "protocol/secure-channels.ts",
+    file: "protocol/handshake.ts",
     before: "computeMac(key, nonce, encodeUtf8(formatAddress(from)));",
     after: "computeMac(key, nonce, encodeUtf8(formatAddress(from).slice(0, 0)));",
   },
@@ -85,8 +85,8 @@ export const channelMutants: readonly Mutant[] = [
     name: "client-sends-messages-of-servers",
     why: "Every client can depose the leader (I22).",
     file: "protocol/secure-channels.ts",
-    before: `if ((groupOfKind(kind) === "peer") !== isPeerChannel) return "wrong-sender";`,
-    after: `if (isPeerChannel && groupOfKind(kind) !== "peer") return "wrong-sender";`,
+    before: 'if ((groupOfKind(message.kind) === "peer") !== isPeerChannel) return "wrong-sender";',
+    after: 'if (isPeerChannel && groupOfKind(message.kind) !== "peer") return "wrong-sender";',
   },
   {
     name: "moved-process-not-followed",
@@ -129,8 +129,8 @@ export const channelMutants: readonly Mutant[] = [
     name: "used-up-channel-kept",
     why: "After 2^32 datagrams to a client, a server never answers that client again.",
     file: "protocol/secure-channels.ts",
-    before: "    if (isUsedUp) this.#channels.delete(channel.id);\n",
-    after: "",
+    before: "if (this.#isUsedUp(channel)) this.#endStream(channel);",
+    after: "if (this.#isUsedUp(channel)) link.channel = null;",
   },
   {
     name: "responder-ignores-the-named-keys",
@@ -221,7 +221,7 @@ export const channelMutants: readonly Mutant[] = [
     name: "cookies-of-an-idle-server-stay-valid",
     why: "A recorded `open` starts a channel again after any time, if no client has connected since.",
     file: "protocol/secure-channels.ts",
-    before: "ageMs < 2 * channelLimits.cookieMs ? current : this.#randomBytes(32)",
+    before: "isStillValid ? current : this.#randomBytes(32)",
     after: "current",
   },
   {
@@ -258,8 +258,8 @@ export const channelMutants: readonly Mutant[] = [
     name: "unanswered-channel-kept",
     why: "If a server restarts at the end of a handshake, its peer sends in the dead channel and never gets a response.",
     file: "protocol/secure-channels.ts",
-    before: "if (isUnanswered || isUsedUp) link.channel = null;",
-    after: "if (isUsedUp) link.channel = null;",
+    before: "if (isUnanswered || channel.isClosed) link.channel = null;",
+    after: "if (channel.isClosed) link.channel = null;",
   },
   {
     name: "datagrams-wait-without-a-limit",

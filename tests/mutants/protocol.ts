@@ -84,8 +84,8 @@ export const protocolMutants: readonly Mutant[] = [
     name: "encoded-entries-reused-for-another-range",
     why: "A follower receives the entries that were sent to another follower before (I3).",
     file: "protocol/peer-messages.ts",
-    before: "cached.first === first && cached.last === last",
-    after: "cached.first === first",
+    before: "a.entries.length === b.entries.length &&",
+    after: "",
   },
   {
     name: "inconsistent-chunks-combined",
@@ -194,9 +194,10 @@ export const protocolMutants: readonly Mutant[] = [
   {
     name: "large-message-not-copied",
     why: "The next message overwrites a large append while it is sent, so it never arrives.",
-    file: "replica/transport.ts",
-    before: "body: body.slice() }",
-    after: "body }",
+    file: "protocol/peer-messages.ts",
+    before: "this.#last = { append, bytes: encodeAppend(append) };",
+    after:
+      "const bytes = encodeAppend(append);\n    if (last?.bytes.length === bytes.length) last.bytes.set(bytes);\n    this.#last = { append, bytes };",
   },
   {
     name: "slow-transfer-counts-as-abandoned",

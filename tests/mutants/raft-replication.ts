@@ -244,12 +244,10 @@ export const raftReplicationMutants: readonly Mutant[] = [
     name: "lost-append-starved-by-reads",
     why: "Under a constant load of reads, lost appends are not sent again (see the changelog).",
     file: "raft/raft.ts",
-    before: `  resendOverdue(state, role);
-  if (state.now >= role.nextHeartbeatAt) sendHeartbeats(state, role);`,
-    after: `  if (state.now >= role.nextHeartbeatAt) {
-    resendOverdue(state, role);
-    sendHeartbeats(state, role);
-  }`,
+    before:
+      "resendOverdue(state, role, streams);\n  if (state.now >= role.nextHeartbeatAt) sendHeartbeats(state, role);",
+    after:
+      "if (state.now >= role.nextHeartbeatAt) {\n    resendOverdue(state, role, streams);\n    sendHeartbeats(state, role);\n  }",
   },
   {
     name: "lost-probe-starts-over",
@@ -263,8 +261,8 @@ export const raftReplicationMutants: readonly Mutant[] = [
     why: "A lost append is never sent again (P10; liveness).",
     file: "raft/replication.ts",
     before:
-      "if (oldest === undefined || state.now < addMs(oldest.sentAt, progress.resendMs)) continue;",
-    after: "if (oldest === undefined || state.now >= 0) continue;",
+      "if (state.now < Math.max(oldest.sentAt, progress.deliveringAt) + progress.resendMs) continue;",
+    after: "if (state.now >= 0) continue;",
   },
   {
     name: "window-not-limited",

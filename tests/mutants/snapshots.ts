@@ -121,8 +121,8 @@ export const snapshotMutants: readonly Mutant[] = [
     name: "snapshot-chunk-sent-only-once",
     why: "A lost chunk stops the transfer (liveness).",
     file: "replica/snapshots/sender.ts",
-    before: "      if (now < this.nextDeadline(contactAt)) return null;",
-    after: "      return null;",
+    before: "for (const chunk of this.#chunks) chunk.sentAt = null;",
+    after: "",
   },
   {
     name: "stalled-snapshot-transfer-never-restarts",
@@ -170,8 +170,8 @@ export const snapshotMutants: readonly Mutant[] = [
     name: "chunk-sent-with-the-offset-of-another-one",
     why: "If the follower restarts while a chunk is read, it receives the wrong bytes and rejects the snapshot.",
     file: "replica/snapshots/sender.ts",
-    before: `this.#chunk = { offset, bytes };`,
-    after: `this.#chunk = { offset: this.#offset, bytes };`,
+    before: "chunk.bytes = bytes;",
+    after: "(this.#chunks.find((one) => one.bytes === null) ?? chunk).bytes = bytes;",
   },
   {
     name: "packed-entries-remain-after-an-installed-snapshot",
@@ -246,8 +246,8 @@ export const snapshotMutants: readonly Mutant[] = [
     name: "snapshot-retries-stay-slow",
     why: "After a follower was down for some seconds, each lost chunk of its snapshot is sent again only after 5 s.",
     file: "replica/snapshots/sender.ts",
-    before: `    if (sentAt !== null) this.#resendMs = Math.max(this.#initialResendMs, 3 * (now - sentAt));
-`,
+    before:
+      "if (since !== null) this.#resendMs = Math.max(this.#initialResendMs, 3 * (now - since));",
     after: "",
   },
   {

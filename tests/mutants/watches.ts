@@ -48,8 +48,8 @@ export const watchMutants: readonly Mutant[] = [
     name: "watch-batch-is-never-sent-again",
     why: "A lost batch is never sent again (L5).",
     file: "store/watcher.ts",
-    before: "if (now < this.resendAt) return",
-    after: "if (now >= 0) return",
+    before: "if (oldest === undefined || now < oldest.dueAt) return",
+    after: "if (oldest === undefined || now >= 0) return",
   },
   {
     name: "lost-progress-message-is-never-sent-again",

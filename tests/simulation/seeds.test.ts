@@ -133,7 +133,10 @@ function dropAppendsOfOutsiders(world: World): void {
   rules.clear = () => {
     clear();
     const { delivery } = world;
-    rules.add(({ from }, kind) => !delivery.reliableEnds.has(from) && kind === "append-request");
+    rules.add(
+      ({ from }, kind) =>
+        !delivery.reliableEnds.has(from) && (kind === "append-request" || kind === "stream"),
+    );
   };
 }
 

@@ -9,7 +9,12 @@ import { type Address, formatAddress } from "../../src/base/address.ts";
 import { addMs } from "../../src/base/ids.ts";
 import type { OutgoingDatagram } from "../../src/base/network.ts";
 import type { Random } from "../../src/base/random.ts";
-import { type DatagramKind, groupOfKind, kindOfDatagram } from "../../src/protocol/datagram.ts";
+import {
+  type DatagramKind,
+  groupOfKind,
+  kindOfDatagram,
+  type VisibleKind,
+} from "../../src/protocol/datagram.ts";
 import type { SimClock } from "../../src/simulator/clock.ts";
 import type { SimNetwork } from "../../src/simulator/network.ts";
 
@@ -21,11 +26,20 @@ const answers: ReadonlySet<DatagramKind> = new Set([
   "append-response",
   "heartbeat-response",
   "snapshot-response",
+  "peer-chunk-ack",
   "response-batch",
   "status-response",
 ]);
 
 export const isAnswer = (kind: DatagramKind): boolean => answers.has(kind);
+
+/** A stream hides the kinds of its messages. Between servers, nearly all of them are appends. */
+function kindOnLink(kind: VisibleKind | null, from: Address, to: Address): DatagramKind | null {
+  const isBetweenServers = Math.max(from.port, to.port) < 20_000;
+  if (kind === "stream") return isBetweenServers ? "append-request" : "client-chunk";
+  if (kind === "stream-ack") return isBetweenServers ? "peer-chunk-ack" : "client-chunk-ack";
+  return kind;
+}
 
 export class Wiretap {
   reliability: Reliability = "reliable";
@@ -66,7 +80,7 @@ export class Wiretap {
   }
 
   #pass(from: Address, { to, bytes }: OutgoingDatagram, send: () => void): void {
-    const kind = kindOfDatagram(bytes);
+    const kind = kindOnLink(kindOfDatagram(bytes), from, to);
     // Handshakes are not part of the course.
     if (kind === null) return send();
     this.#count(kind, bytes);

@@ -83,7 +83,7 @@ export const tuningArgs = {
   ),
   mtu: option(
     `Largest datagram (default: ${datagramBytesDefault.loopback} between nodes on this machine, ` +
-      `${datagramBytesDefault.network} on a network)`,
+      `${datagramBytesDefault.network} on a network, and more where the path carries it)`,
     sizeIn({ min: nodeLimits.datagramBytesMin, max: nodeLimits.datagramBytesMax }),
   ),
   "log-level": {
@@ -106,6 +106,7 @@ export const parseTuning = (
   segmentBytesMax: args["segment-size"],
   snapshotEntries: args["snapshot-every"],
   datagramBytesMax: args.mtu ?? defaultDatagramBytes(addresses),
+  isMtuFixed: args.mtu !== undefined,
   logLevel: args["log-level"],
 });
 

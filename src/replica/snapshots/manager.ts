@@ -32,6 +32,7 @@ import type { SnapshotRecord } from "../../storage/record.ts";
 import { snapshotIdsEqual } from "../../storage/snapshot.ts";
 import type { Applier } from "../applier.ts";
 import type { Counters } from "../counters.ts";
+import type { ReplicaTransport } from "../transport.ts";
 import { SnapshotReceiver } from "./receiver.ts";
 import { SnapshotSenderPool } from "./sender.ts";
 import {
@@ -284,10 +285,11 @@ export class SnapshotManager {
   }
 
   /** Returns the snapshot chunks to send now. */
-  drainMessages(): readonly Message[] {
+  drainMessages(transport: Pick<ReplicaTransport, "streamsTo">): readonly Message[] {
     const { senders } = this;
     if (senders.isIdle) return none;
-    const { messages, hasEnded } = senders.advance(this.#currentFile);
+    const streams = transport.streamsTo(senders.targets.map(({ to }) => to));
+    const { messages, hasEnded } = senders.advance(this.#currentFile, streams);
     if (hasEnded) this.#isCleanupDue = true;
     return messages;
   }

@@ -16,7 +16,7 @@ import {
 } from "../../base/ids.ts";
 import type { Message, SnapshotRequest, SnapshotResponse } from "../../raft/message.ts";
 import { followerProgress } from "../../raft/replication.ts";
-import type { RaftState } from "../../raft/state.ts";
+import type { FollowerStreams, RaftState } from "../../raft/state.ts";
 import { snapshotIdsEqual } from "../../storage/snapshot.ts";
 import type { Counters } from "../counters.ts";
 import {
@@ -83,7 +83,10 @@ export class SnapshotSenderPool {
   }
 
   /** Returns the chunks to send now. `current` is the snapshot for transfers that restart. */
-  advance(current: SnapshotFile | null): {
+  advance(
+    current: SnapshotFile | null,
+    streams: FollowerStreams,
+  ): {
     readonly messages: readonly Message[];
     /** Whether a transfer has ended, so that its file may be obsolete. */
     readonly hasEnded: boolean;
@@ -104,8 +107,13 @@ export class SnapshotSenderPool {
         continue;
       }
       const contactAt = this.#contactAt(to);
-      const message = sender.nextMessage(now, { from: settings.me, term, contactAt });
-      if (message !== null) {
+      const pendingSince = streams.get(to) ?? null;
+      for (const message of sender.nextMessages(now, {
+        from: settings.me,
+        term,
+        contactAt,
+        pendingSince,
+      })) {
         this.#counters.add("snapshot-chunks");
         messages.push(message);
       }
@@ -147,12 +155,18 @@ export class SnapshotSenderPool {
   }
 }
 
-type Chunk = { readonly offset: number; readonly bytes: Uint8Array };
+type Chunk = {
+  readonly offset: number;
+  /** Null while it is read. */
+  bytes: Uint8Array | null;
+  sentAt: Millis | null;
+};
 
 /**
- * Sends a snapshot to one follower, one chunk at a time. The next chunk is sent when the previous one is
- * acknowledged, so a slow follower is not flooded. A lost chunk is sent again, to a follower that is down as soon as it
- * responds to a heartbeat. Chunks are read from the file when they are needed, because a snapshot may be larger than memory.
+ * Sends a snapshot to one follower. A further chunk is sent when an earlier one is acknowledged, so a slow follower is not
+ * flooded. Through a stream, which keeps their order, several chunks are in flight; otherwise one. Lost chunks are sent
+ * again, to a follower that is down as soon as it responds to a heartbeat. Chunks are read from the file when they are
+ * needed, because a snapshot may be larger than memory.
  */
 export class SnapshotSender {
   readonly source: SnapshotFile;
@@ -162,10 +176,13 @@ export class SnapshotSender {
   readonly #reader: ChunkReader;
   /** Number of bytes that the follower has acknowledged. */
   #offset = 0;
-  #chunk: Chunk | null = null;
-  #isReading = false;
-  /** Send time of the unacknowledged chunk. */
-  #sentAt: Millis | null = null;
+  /** Consecutive chunks, from `#nextOffset()` on. */
+  #chunks: Chunk[] = [];
+  /** 1 until the follower has accepted a chunk: it may have a part of the file already. */
+  #chunksMax = 1;
+  #hasStream = false;
+  /** The timeout of the first chunk counts from this time. Null if it is not sent. */
+  #waitingSince: Millis | null = null;
   #resendMs: number;
   #progressAt: Millis;
   #highestOffset = 0;
@@ -194,8 +211,8 @@ export class SnapshotSender {
   /** `contactAt`: when the follower has responded last, to any message. */
   nextDeadline(contactAt: Millis): Millis {
     // Without a response since the last chunk, the follower is down. Its next response wakes the leader.
-    if (this.#sentAt === null || contactAt <= this.#sentAt) return noDeadline;
-    return addMs(this.#sentAt, this.#resendMs);
+    if (this.#waitingSince === null || contactAt <= this.#waitingSince) return noDeadline;
+    return addMs(this.#waitingSince, this.#resendMs);
   }
 
   /** "unexpected-offset": the follower lost chunks, or received some from another leader. */
@@ -204,49 +221,76 @@ export class SnapshotSender {
     { snapshot, receivedBytes }: SnapshotResponse,
   ): "accepted" | "unexpected-offset" | "ignored" {
     const offset = this.#offset;
-    const chunk = this.#chunk;
-    const sentAt = this.#sentAt;
+    const since = this.#waitingSince;
     if (!snapshotIdsEqual(snapshot, this.source.id) || receivedBytes === offset) return "ignored";
-    if (sentAt !== null) this.#resendMs = Math.max(this.#initialResendMs, 3 * (now - sentAt));
+    if (since !== null) this.#resendMs = Math.max(this.#initialResendMs, 3 * (now - since));
     this.#offset = receivedBytes;
-    this.#sentAt = null;
     // A follower that finds corruption starts again from offset 0. That is not progress.
     if (receivedBytes > this.#highestOffset) {
       this.#highestOffset = receivedBytes;
       this.#progressAt = now;
     }
-    return receivedBytes === offset + (chunk?.bytes.length ?? 0) ? "accepted" : "unexpected-offset";
+    const last = this.#chunks.findIndex(
+      ({ offset, bytes }) => bytes !== null && offset + bytes.length === receivedBytes,
+    );
+    this.#chunks = last < 0 ? [] : this.#chunks.slice(last + 1);
+    this.#chunksMax = last < 0 ? 1 : snapshotLimits.streamedChunksMax;
+    this.#waitingSince = (this.#chunks[0]?.sentAt ?? null) === null ? null : now;
+    return last < 0 ? "unexpected-offset" : "accepted";
   }
 
-  /** Returns the next chunk, or the last one again if its response is overdue. */
-  nextMessage(
+  /**
+   * Returns the next chunks, or the first one again if its response is overdue. `pendingSince`: see `FollowerStreams`; null
+   * without a stream.
+   */
+  nextMessages(
     now: Millis,
-    { from, term, contactAt }: { from: NodeId; term: Term; contactAt: Millis },
-  ): SnapshotRequest | null {
-    if (this.#sentAt !== null) {
-      if (now < this.nextDeadline(contactAt)) return null;
+    link: { from: NodeId; term: Term; contactAt: Millis; pendingSince: Millis | null },
+  ): readonly SnapshotRequest[] {
+    const { from, term, contactAt, pendingSince } = link;
+    this.#hasStream = pendingSince !== null;
+    const firstSentAt = this.#chunks[0]?.sentAt ?? null;
+    const isDelivering =
+      firstSentAt !== null && pendingSince !== null && pendingSince <= firstSentAt;
+    if (isDelivering) this.#waitingSince = now;
+    if (now >= this.nextDeadline(contactAt)) {
       this.#resendMs = Math.min(this.#resendMs * 2, snapshotLimits.resendMsMax);
+      this.#waitingSince = null;
+      this.#chunksMax = 1;
+      for (const chunk of this.#chunks) chunk.sentAt = null;
     }
     const { to, source } = this;
-    const chunk = this.#chunk;
-    const offset = this.#nextOffset();
-    if (chunk === null || chunk.offset !== offset) return null;
-    this.#sentAt = now;
     const snapshot = source.id;
-    return { kind: "snapshot-request", from, to, term, snapshot, offset, chunk: chunk.bytes };
+    const messages: SnapshotRequest[] = [];
+    for (const chunk of this.#chunks.slice(0, this.#windowChunks)) {
+      const { offset, bytes } = chunk;
+      if (bytes === null) break;
+      if (chunk.sentAt !== null) continue;
+      chunk.sentAt = now;
+      this.#waitingSince ??= now;
+      messages.push({ kind: "snapshot-request", from, to, term, snapshot, offset, chunk: bytes });
+    }
+    return messages;
   }
 
-  /** Starts to read the next chunk, unless it is read already. */
+  get #windowChunks(): number {
+    return this.#hasStream ? this.#chunksMax : 1;
+  }
+
+  /** Starts to read the chunks for which the window has room. */
   readAhead(): void {
-    const offset = this.#nextOffset();
-    if (this.#isReading || this.#chunk?.offset === offset) return;
-    this.#isReading = true;
     const { file, id } = this.source;
-    const length = Math.min(this.#chunkBytes, id.bytes - offset);
-    this.#reader.read({ file, offset, length }, (bytes) => {
-      this.#isReading = false;
-      this.#chunk = { offset, bytes };
-    });
+    while (this.#chunks.length < this.#windowChunks) {
+      const last = this.#chunks.at(-1);
+      const offset = last === undefined ? this.#nextOffset() : last.offset + this.#chunkBytes;
+      if (offset >= id.bytes) return;
+      const chunk: Chunk = { offset, bytes: null, sentAt: null };
+      this.#chunks.push(chunk);
+      const length = Math.min(this.#chunkBytes, id.bytes - offset);
+      this.#reader.read({ file, offset, length }, (bytes) => {
+        chunk.bytes = bytes;
+      });
+    }
   }
 
   /**

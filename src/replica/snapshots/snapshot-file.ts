@@ -61,6 +61,8 @@ export const snapshotLimits = {
   sliceBytesMax: 1 << 22,
   /** A file is synced after this many bytes, because a sync of the journal can wait for it on the same disk. */
   syncBytes: 1 << 20,
+  /** Unacknowledged chunks for a follower with a stream. They cover the round trips in which it repairs a loss. */
+  streamedChunksMax: 16,
   /** Maximum interval between retries of a chunk. */
   resendMsMax: 5000,
   /** Number of election timeouts without progress after which a transfer restarts with the newest snapshot. */

@@ -71,7 +71,10 @@ export class MessageChecker {
 
   #checkOne(server: SimServer, durableState: DurableState, datagram: DatagramToSend): void {
     const { receiver, kind, body } = datagram;
-    if (body.length > bodyBytesMax(this.#datagramBytesMax)) {
+    const isLarge = body.length > bodyBytesMax(this.#datagramBytesMax);
+    if (datagram.streamedAt !== undefined)
+      this.#coverage.add(isLarge ? "streamed-large" : "streamed");
+    else if (isLarge) {
       throw new Violation("I24", `n${server.id} sends ${body.length} bytes in one datagram`);
     }
     if (kind === "peer-chunk" || kind === "client-chunk") this.#coverage.add("chunks");

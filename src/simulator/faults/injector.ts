@@ -8,7 +8,7 @@
 
 import { must } from "../../base/assert.ts";
 import { type Random, seededRandom } from "../../base/random.ts";
-import type { DatagramKind } from "../../protocol/datagram.ts";
+import type { VisibleKind } from "../../protocol/datagram.ts";
 import { StoreMachine } from "../../store/machine.ts";
 import { exponential, pick, randomFraction, sample } from "../distributions.ts";
 import { type DropRule, dropOneWay } from "../network.ts";
@@ -27,7 +27,7 @@ import type { World } from "../world.ts";
 import { DiskFaultInjector } from "./disk-faults.ts";
 import { createPartition, partitionKinds } from "./network-faults.ts";
 
-const filterableKinds: readonly DatagramKind[] = [
+const filterableKinds: readonly VisibleKind[] = [
   "append-request",
   "append-response",
   "heartbeat",
@@ -40,6 +40,8 @@ const filterableKinds: readonly DatagramKind[] = [
   "peer-chunk-ack",
   "snapshot-request",
   "snapshot-response",
+  "stream",
+  "stream-ack",
 ];
 
 export class FaultInjector {

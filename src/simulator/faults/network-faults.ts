@@ -2,15 +2,17 @@
  * Network faults, drawn per seed. Each link and direction has its own loss rate. Delays are
  * exponential, and a few last up to 30 seconds. Recorded datagrams arrive again at any later time, also on other links. A
  * link can clog and then deliver everything at once. Large datagrams are lost if any IP fragment is lost. Bytes
- * can be corrupted.
+ * can be corrupted. Links can have a bandwidth, a queue and an MTU (bottleneck.ts).
  *
  * Partitions are rules that block datagrams. For the liveness phase, links can be made reliable.
  */
+
 import { unreachable } from "../../base/assert.ts";
 import { concat } from "../../base/bytes.ts";
 import type { Millis } from "../../base/ids.ts";
 import { between, type Random } from "../../base/random.ts";
 import { datagramLimits } from "../../protocol/datagram.ts";
+import { type Bottleneck, LinkQueues } from "../bottleneck.ts";
 import {
   bernoulli,
   exponential,
@@ -65,12 +67,14 @@ export class FaultyDelivery implements DeliveryModel {
   reliableEnds: ReadonlySet<string> = new Set();
   /** All links of these addresses are reliable. */
   fullyReliableEnds: ReadonlySet<string> = new Set();
+  readonly queues: LinkQueues;
   readonly #random: Random;
   readonly #links = new Map<string, Link>();
   readonly #pastDatagrams: SentDatagram[] = [];
   #nextPastSlot = 0;
 
-  constructor(rates: NetworkFaultRates, random: Random) {
+  constructor(rates: NetworkFaultRates, random: Random, bottleneck: Bottleneck | null = null) {
+    this.queues = new LinkQueues(bottleneck);
     this.rates = rates;
     this.#random = random;
   }
@@ -95,7 +99,10 @@ export class FaultyDelivery implements DeliveryModel {
   #deliver(sent: SentDatagram, now: Millis, isDuplicate: boolean): DatagramDelivery[] {
     const link = this.#link(sent);
     if (this.#isLost(link, sent)) return [];
-    return [{ delayMs: this.#delay(link, now), bytes: this.#maybeCorrupted(sent), isDuplicate }];
+    const queuedMs = this.queues.pass(sent, now);
+    if (queuedMs === null) return [];
+    const delayMs = Math.floor(queuedMs) + this.#delay(link, now);
+    return [{ delayMs, bytes: this.#maybeCorrupted(sent), isDuplicate }];
   }
 
   /** Delivers an old datagram again, of the same link or of any other one. */

@@ -1,4 +1,5 @@
 /** Unit tests of the client's components. */
+
 import { expect, test } from "bun:test";
 import { distantPast, type Millis, millis, nodeId } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
@@ -12,8 +13,9 @@ import {
   type Reachability,
 } from "../../../src/client/request.ts";
 import { ClientSession } from "../../../src/client/session.ts";
-import { clientLimits, clientTiming, RttEstimator } from "../../../src/client/timing.ts";
+import { clientLimits, clientTiming, responseTimeoutBounds } from "../../../src/client/timing.ts";
 import { ClientTransport } from "../../../src/client/transport.ts";
+import { RoundTrip } from "../../../src/protocol/round-trip.ts";
 import { statusResponseSchema } from "../../../src/protocol/status-messages.ts";
 
 const at = (ms: number): Millis => millis(ms);
@@ -38,15 +40,15 @@ test("request ids are formatted and parsed, and other texts are rejected", () =>
 });
 
 test("the wait for an answer follows the round trips, within its bounds", () => {
-  const trips = new RttEstimator();
-  expect(trips.timeoutMs()).toBe(clientTiming.initialTimeoutMs);
+  const trips = new RoundTrip();
+  expect(trips.timeoutMs(responseTimeoutBounds)).toBe(clientTiming.initialTimeoutMs);
   for (let count = 0; count < 100; count++) trips.addSample(0.1);
-  expect(trips.timeoutMs()).toBe(clientTiming.timeoutMsMin);
+  expect(trips.timeoutMs(responseTimeoutBounds)).toBe(clientTiming.timeoutMsMin);
   for (let count = 0; count < 200; count++) trips.addSample(300);
-  expect(trips.timeoutMs()).toBeGreaterThan(299);
-  expect(trips.timeoutMs()).toBeLessThan(400);
+  expect(trips.timeoutMs(responseTimeoutBounds)).toBeGreaterThan(299);
+  expect(trips.timeoutMs(responseTimeoutBounds)).toBeLessThan(400);
   for (let count = 0; count < 100; count++) trips.addSample(5_000);
-  expect(trips.timeoutMs()).toBe(clientTiming.timeoutMsMax);
+  expect(trips.timeoutMs(responseTimeoutBounds)).toBe(clientTiming.timeoutMsMax);
 });
 
 test("a dropped attempt may still be applied, whatever the other attempts return", () => {

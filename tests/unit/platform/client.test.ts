@@ -50,7 +50,11 @@ async function startNode(): Promise<{ address: Address; batches: number[] }> {
     thisMachine,
     { host: "127.0.0.1", port: 0 },
     {
-      ...{ me: { cluster, node: sender, incarnation: 3 }, keys: wellKnownKeys },
+      ...{
+        me: { cluster, node: sender, incarnation: 3 },
+        keys: wellKnownKeys,
+        datagramBytesMax: 1200,
+      },
       onDatagram(datagram) {
         if (datagram.kind !== "request-batch") return;
         const requests = must(storeCodec.decodeRequests(datagram.body), "a batch");

@@ -34,7 +34,7 @@ async function startNode(text: string): Promise<Address> {
     thisMachine,
     { host: "127.0.0.1", port: 0 },
     {
-      ...{ me, keys: wellKnownKeys },
+      ...{ me, keys: wellKnownKeys, datagramBytesMax: 1200 },
       onDatagram(datagram) {
         const now = millis(performance.now());
         for (const message of transport.receive(now, datagram)) {

@@ -41,6 +41,24 @@ test("the datagrams of a handshake, and an encrypted heartbeat, are the golden b
   );
 });
 
+test("the handshake with streams, a streamed heartbeat and its acknowledgement are the golden bytes", () => {
+  const wire = new Wire();
+  const one = wire.start(1, { node: 1, hasStreams: true });
+  const two = wire.start(2, { node: 2, hasStreams: true });
+  one.send(addressOf(2), 2, "heartbeat");
+  wire.deliver();
+  const handshake = wire.recorded.splice(0).slice(0, 3);
+  one.stream(addressOf(2), 2, "heartbeat", samples.find(({ kind }) => kind === "heartbeat").body);
+  wire.deliver();
+  wire.wait(10);
+  two.channel.send(wire.now, []);
+  wire.deliver();
+  const names = ["stream-hello", "stream-challenge", "stream-open", "stream", "stream-ack"];
+  expect(
+    [...handshake, ...wire.recorded].map(({ bytes }, at) => [names[at], toHex(bytes)]),
+  ).toEqual(names.map((name) => [name, goldenHex.get(name)]));
+});
+
 test("the document quotes all golden bytes", () => {
   expect(protocol).toContain(golden.trim());
 });

@@ -5,7 +5,7 @@ import { logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
 import { datagramKinds, groupOfKind } from "../../../src/protocol/datagram.ts";
 import { entryBytes, writeEntry } from "../../../src/protocol/entry.ts";
 import { packValue } from "../../../src/protocol/messagepack.ts";
-import { decodeMessage, encodeMessage } from "../../../src/protocol/peer-messages.ts";
+import { AppendCache, decodeMessage, encodeMessage } from "../../../src/protocol/peer-messages.ts";
 import type { Message, MessageKind } from "../../../src/raft/message.ts";
 import type { Entry } from "../../../src/raft/types.ts";
 import { bodyOf, endpoints, messages } from "./samples.ts";
@@ -182,5 +182,25 @@ test("an append with fewer entries than the one before contains only these", () 
   for (const appended of [entries, entries.slice(0, 2), entries, entries.slice(0, 1)]) {
     const body = encodeMessage(append(appended));
     expect(decodeMessage("append-request", body, endpoints)).toMatchObject({ entries: appended });
+  }
+});
+
+test("followers share the bytes of an append only if it is the same", () => {
+  const append = {
+    ...{ kind: "append-request", from: 1, to: 2, term: 3, commitIndex: 0 },
+    ...{ previous: { index: 4, term: 2 }, entries: [entry(5, 2), entry(6, 2)] },
+  };
+  for (const difference of [
+    { term: 4 },
+    { commitIndex: 1 },
+    { entries: [entry(5, 2)] },
+    { previous: { index: 5, term: 2 }, entries: [entry(6, 2), entry(7, 2)] },
+  ]) {
+    const cache = new AppendCache();
+    const first = encodeMessage(append, cache);
+    expect(encodeMessage({ ...append, to: 3 }, cache)).toBe(first);
+    const other = { ...append, ...difference };
+    expect(encodeMessage(other, cache)).toEqual(encodeMessage(other));
+    expect(first).toEqual(encodeMessage(append));
   }
 });

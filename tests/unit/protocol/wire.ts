@@ -1,4 +1,5 @@
 /** Processes with secure channels on a network that the test controls. */
+
 import { type Address, formatAddress } from "../../../src/base/address.ts";
 import { addMs, type Millis, millis, type NodeId, nodeId } from "../../../src/base/ids.ts";
 import { type Random, seededRandom } from "../../../src/base/random.ts";
@@ -11,6 +12,7 @@ import {
   type Secret,
 } from "../../../src/protocol/encryption.ts";
 import { type DropReason, SecureChannels } from "../../../src/protocol/secure-channels.ts";
+import { simStreams } from "../../../src/simulator/network.ts";
 
 export const cluster = 0x0a0b0c0d0e0f;
 /** The secret of a cluster. */
@@ -31,6 +33,7 @@ type ProcessOptions = {
   readonly keys?: RoleKeys;
   readonly cluster?: number;
   readonly datagramsMax?: number;
+  readonly hasStreams?: boolean;
 };
 
 export class Process {
@@ -52,6 +55,7 @@ export class Process {
       keys: options.keys ?? keys,
       random: options.random,
       ...(options.datagramsMax === undefined ? {} : { datagramsMax: options.datagramsMax }),
+      ...(options.hasStreams === true ? simStreams(1200) : {}),
       transmit: (datagrams) => {
         for (const { to, bytes } of datagrams)
           wire.sent.push({ from: this.address, to, bytes: bytes.slice() });
@@ -69,9 +73,13 @@ export class Process {
     body.fill(0);
   }
 
+  stream(to: Address, receiver: number, kind: DatagramKind, body: Uint8Array): void {
+    const { now } = this.#wire;
+    this.channel.send(now, [{ to, receiver: receiver as NodeId | 0, kind, body, streamedAt: now }]);
+  }
+
   receive({ from, bytes }: Omit<Sent, "to">): void {
-    const datagram = this.channel.receive(this.#wire.now, from, bytes);
-    if (datagram !== null) this.received.push(datagram);
+    this.received.push(...this.channel.receive(this.#wire.now, from, bytes));
   }
 
   get contents(): readonly (number | undefined)[] {

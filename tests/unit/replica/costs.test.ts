@@ -2,9 +2,11 @@
  * What operations cost in a cluster without faults: how long they take, and which datagrams the servers send. A lost
  * notification or an early return is otherwise hidden, because a later retry corrects it.
  */
+
 import { describe, expect, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
 import type { ConfigurationChange } from "../../../src/raft/configuration-change.ts";
+import { snapshotLimits } from "../../../src/replica/snapshots/snapshot-file.ts";
 import { putOperation } from "../../../src/store/command.ts";
 import { watcherLimits } from "../../../src/store/watcher.ts";
 import {
@@ -38,15 +40,12 @@ const requestCosts: readonly Cost[] = [
     what: "a write in several datagrams takes as long",
     start: (steady) => steady.request(put(5000)),
     ms: 2 * networkMs + commitMs,
-    datagrams: [
-      ...["8 peer-chunk", "2 peer-chunk-ack", "2 append-response"],
-      ...["1 client-chunk-ack", "1 response-batch"],
-    ],
+    datagrams: [...commit, "1 response-batch"],
   },
   {
     what: "a linearizable read takes a round trip to the leader, and one to the followers",
     start: (steady) => steady.request(get),
-    ...{ ms: 4 * networkMs, datagrams: ["4 client-chunk"] },
+    ...{ ms: 4 * networkMs, datagrams: ["1 response-batch"] },
   },
 ];
 
@@ -127,17 +126,19 @@ describe.each(clusters)("in $name", ({ rounds, seed }) => {
     watcher.close();
   });
 
-  test("a snapshot takes a round trip per chunk, and a sync", () => {
+  test("a snapshot takes a round trip per window of chunks, and a sync", () => {
     const { follower } = steady;
     steady.cutOff(follower);
     steady.write(20, 1000);
-    steady.cluster.network.rules.clear();
+    steady.heal();
     steady.until(() => follower.replica?.snapshots.inProgress.receiving !== null);
     const { bytes } = must(steady.leader.replica?.snapshots.current, "it has one").id;
     const chunks = Math.ceil(bytes / chunkBytes);
     expect(chunks).toBeGreaterThan(5);
     const { ms, datagrams } = steady.costOf(() => () => steady.hasCaughtUp(follower));
-    expect(ms).toBeLessThanOrEqual((chunks + 1) * 2 * networkMs + 2 * syncMs);
+    expect(ms).toBeLessThanOrEqual(
+      (Math.ceil(chunks / snapshotLimits.streamedChunksMax) + 2) * 2 * networkMs + 2 * syncMs,
+    );
     // One chunk has arrived already. The last one is repeated until the follower has installed the snapshot.
     expect(datagrams).toContain(`${chunks} snapshot-request`);
   });

@@ -2,7 +2,7 @@
 
 import { expect, test } from "bun:test";
 import { concat } from "../../../src/base/bytes.ts";
-import { addMs, logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
+import { addMs, logIndex, millis, noDeadline, nodeId, term } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import type { SnapshotRequest, SnapshotResponse } from "../../../src/raft/message.ts";
 import { SnapshotReceiver } from "../../../src/replica/snapshots/receiver.ts";
@@ -71,8 +71,8 @@ test("a snapshot arrives complete and unchanged", () => {
       const isFaulty = step < 300;
       now = addMs(now, random.below(30));
       if (isFaulty && random.below(100) === 0) receiver = startReceiver();
-      const message = sender.nextMessage(now, { ...envelope, contactAt: now });
-      if (message !== null) requests.push(message);
+      const pendingSince = seed % 2 === 0 ? null : noDeadline;
+      requests.push(...sender.nextMessages(now, { ...envelope, contactAt: now, pendingSince }));
       sender.readAhead();
       for (const effect of reader.drainDiskEffects()) {
         if (effect.kind !== "read") continue;

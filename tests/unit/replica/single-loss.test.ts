@@ -61,7 +61,7 @@ const scenarios: readonly {
       const { follower } = steady;
       steady.cutOff(follower);
       steady.write(20, 500);
-      cluster.network.rules.clear();
+      steady.heal();
       steady.until(() => follower.replica?.snapshots.inProgress.receiving !== null);
       return () => {
         // The leader takes the next snapshot before this one has arrived.

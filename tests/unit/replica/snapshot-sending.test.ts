@@ -26,7 +26,7 @@ function createSender(chunkBytes = 100) {
     sender.readAhead();
     for (const effect of reader.drainDiskEffects())
       if (effect.kind === "read") reader.onRead(effect.operationId, new Uint8Array(effect.length));
-    return sender.nextMessage(millis(at), envelopeAt(contactAt));
+    return sender.nextMessages(millis(at), envelopeAt(contactAt))[0] ?? null;
   };
   return { sender, reader, send };
 }
@@ -37,7 +37,7 @@ const responseAfter = (receivedBytes: number): SnapshotResponse => ({
 });
 
 const envelopeAt = (contactAt: number) => ({
-  ...{ from: nodeId(1), term: term(2), contactAt: millis(contactAt) },
+  ...{ from: nodeId(1), term: term(2), contactAt: millis(contactAt), pendingSince: null },
 });
 
 test("if the follower restarts while a chunk is read, that chunk is not sent in place of the first one", () => {
@@ -51,7 +51,7 @@ test("if the follower restarts while a chunk is read, that chunk is not sent in 
     if (read?.kind !== "read") throw new Error("a chunk is read");
     reader.onRead(read.operationId, new Uint8Array(read.length).fill(read.offset / 100));
   };
-  const send = (at: number) => sender.nextMessage(millis(at), envelopeAt(at));
+  const send = (at: number) => sender.nextMessages(millis(at), envelopeAt(at))[0] ?? null;
   finishRead();
   expect(send(0)).toMatchObject({ offset: 0 });
   sender.onResponse(millis(10), responseAfter(100));
@@ -96,7 +96,7 @@ test("a slow follower that responds to heartbeats gets the same chunk less and l
     if (effect.kind === "read") reader.onRead(effect.operationId, new Uint8Array(effect.length));
   const sentAt: number[] = [];
   for (let now = 0; now < 2000; now += 10)
-    if (sender.nextMessage(millis(now), envelopeAt(now)) !== null) sentAt.push(now);
+    if ((sender.nextMessages(millis(now), envelopeAt(now))[0] ?? null) !== null) sentAt.push(now);
   expect(sentAt).toEqual([0, 120, 360, 840, 1800]);
 });
 
@@ -149,4 +149,47 @@ test("a chunk is read once", () => {
   // The reader has released the callback.
   reader.onRead(1, new Uint8Array(0));
   expect(send(0)?.chunk).toHaveLength(100);
+});
+
+/** A sender whose follower has a stream. `send` returns the offsets of the chunks. */
+function createStreamingSender() {
+  const { sender, reader } = createSender(10);
+  const step = (at: number, pendingSince: number) => {
+    const messages = sender.nextMessages(millis(at), { ...envelopeAt(at), pendingSince });
+    sender.readAhead();
+    for (const effect of reader.drainDiskEffects())
+      reader.onRead(effect.operationId, new Uint8Array(effect.length));
+    return messages.map(({ offset }) => offset);
+  };
+  const send = (at: number, pendingSince = noDeadline) => [
+    ...step(at, pendingSince),
+    ...step(at, pendingSince),
+  ];
+  return { sender, send };
+}
+
+const offsetsFrom = (first: number, count: number) =>
+  Array.from({ length: count }, (_, at) => first + 10 * at);
+
+test("through a stream, one chunk finds the offset of the follower, and then a window of chunks is in flight", () => {
+  const { sender, send } = createStreamingSender();
+  expect(send(0)).toEqual([0]);
+  expect(sender.onResponse(millis(5), responseAfter(300))).toBe("unexpected-offset");
+  expect(send(5)).toEqual([300]);
+  sender.onResponse(millis(10), responseAfter(310));
+  expect(send(10)).toEqual(offsetsFrom(310, snapshotLimits.streamedChunksMax));
+  expect(sender.onResponse(millis(15), responseAfter(330))).toBe("accepted");
+  expect(send(15)).toEqual(offsetsFrom(310 + 10 * snapshotLimits.streamedChunksMax, 2));
+});
+
+test("chunks that the stream is still delivering are not repeated; those that it has lost are, one first", () => {
+  const { sender, send } = createStreamingSender();
+  send(0);
+  sender.onResponse(millis(10), responseAfter(10));
+  send(10);
+  for (let now = 10; now <= 5000; now += 10) expect(send(now, 10)).toEqual([]);
+  expect(send(5110)).toEqual([]);
+  expect(send(5120)).toEqual([10]);
+  sender.onResponse(millis(5130), responseAfter(20));
+  expect(send(5130)).toEqual(offsetsFrom(20, snapshotLimits.streamedChunksMax));
 });

@@ -5,6 +5,7 @@ import { must } from "../../../src/base/assert.ts";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
 import { logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
 import { parseNodeStatus } from "../../../src/client/cluster-status.ts";
+import { streamBudgets } from "../../../src/protocol/stream/streams.ts";
 import type { SnapshotRequest } from "../../../src/raft/message.ts";
 import type { Entry } from "../../../src/raft/types.ts";
 import { fetchTiming } from "../../../src/replica/repair/server.ts";
@@ -62,6 +63,12 @@ class Trio {
     }
   }
 
+  /** Ends a partition, after it has lasted so long that no stream delivers the missed entries. */
+  heal(): void {
+    this.cluster.clock.advance(streamBudgets.silenceMsMax);
+    this.cluster.network.rules.clear();
+  }
+
   /** Cuts the server off from the others. */
   cutOff({ id }: SimServer): void {
     const others = [1, 2, 3].filter((other) => other !== id);
@@ -96,7 +103,7 @@ test("after a snapshot, a follower gets the next entries from the log, even if n
   const { follower, leader } = trio;
   trio.cutOff(follower);
   trio.put(3 * every);
-  trio.cluster.network.rules.clear();
+  trio.heal();
   const sent = snapshotOf(leader);
   trio.until(() => (leader.replica?.["snapshots"].senders.targets.length ?? 0) > 0);
   while (installs(follower) === 0) trio.put(1);
@@ -112,7 +119,7 @@ test("a follower that makes no progress does not prevent log compaction indefini
   const { electionMsMax } = must(leader.replica, "the server runs").state.settings.timing;
   trio.cutOff(follower);
   trio.put(3 * every);
-  trio.cluster.network.rules.clear();
+  trio.heal();
   trio.until(() => (leader.replica?.["snapshots"].senders.targets.length ?? 0) > 0);
   trio.cutOff(follower);
   const kept = leader.replica?.state.log.base.index ?? 0;

@@ -1,0 +1,89 @@
+/**
+ * The formats of a channel's stream: a sequence of messages, which is cut into packets. All integers little-endian.
+ * The channel encrypts each packet as a whole, and sends it as a burst of datagrams (bursts.ts).
+ *
+ * MESSAGE  u8 kind (datagram.ts), u32 length, body. It can begin and end anywhere in a packet.
+ * PACKET   u8 flags, u32 packet number, u48 offset in the stream, bytes of the stream
+ *          Flag 1: acknowledge at once. Flag 2: the bytes are padding, which tests the size of datagrams.
+ * ACK      u48 offset before which all bytes have arrived, u32 microseconds since the highest packet has arrived,
+ *          and ranges of packet numbers that have arrived, the highest first: u32 first, u32 last
+ *
+ * As in QUIC (RFC 9000), a packet number is used once: lost bytes are sent again in a new packet.
+ */
+import { readU32, readU48, writeU32, writeU48 } from "../../base/little-endian.ts";
+
+export const streamLimits = {
+  /** The largest entry (entry.ts) or list of keys, with headers. */
+  messageBytesMax: (1 << 20) + (1 << 17),
+  /** A sender is at most this far ahead of the first byte that has not arrived. */
+  windowBytes: 8 << 20,
+  ackRangesMax: 16,
+  /** A receiver delays an acknowledgement for up to this time, so that it covers several packets. */
+  ackDelayMs: 10,
+} as const;
+
+export const messageHeaderBytes = 5;
+export const packetHeaderBytes = 11;
+
+export type PacketHeader = {
+  readonly number: number;
+  readonly offset: number;
+  readonly needsAckNow: boolean;
+  readonly isPadding: boolean;
+};
+
+export function writePacketHeader(bytes: Uint8Array, header: PacketHeader): void {
+  bytes[0] = (header.needsAckNow ? 1 : 0) | (header.isPadding ? 2 : 0);
+  writeU32(bytes, 1, header.number);
+  writeU48(bytes, 5, header.offset);
+}
+
+/** Returns null if the packet is malformed. */
+export function readPacketHeader(bytes: Uint8Array): PacketHeader | null {
+  if (bytes.length < packetHeaderBytes) return null;
+  const flags = bytes[0]!;
+  return {
+    number: readU32(bytes, 1),
+    offset: readU48(bytes, 5),
+    needsAckNow: (flags & 1) !== 0,
+    isPadding: (flags & 2) !== 0,
+  };
+}
+
+export type PacketRange = { first: number; last: number };
+
+export type Ack = {
+  readonly offset: number;
+  readonly delayMs: number;
+  /** At least one. */
+  readonly ranges: readonly Readonly<PacketRange>[];
+};
+
+const ackHeaderBytes = 10;
+const rangeBytes = 8;
+
+export function encodeAck({ offset, delayMs, ranges }: Ack): Uint8Array {
+  const bytes = new Uint8Array(ackHeaderBytes + ranges.length * rangeBytes);
+  writeU48(bytes, 0, offset);
+  writeU32(bytes, 6, Math.min(Math.floor(delayMs * 1000), 2 ** 32 - 1));
+  for (const [at, { first, last }] of ranges.entries()) {
+    writeU32(bytes, ackHeaderBytes + at * rangeBytes, first);
+    writeU32(bytes, ackHeaderBytes + at * rangeBytes + 4, last);
+  }
+  return bytes;
+}
+
+/** Returns null if the bytes are malformed. */
+export function decodeAck(bytes: Uint8Array): Ack | null {
+  const count = (bytes.length - ackHeaderBytes) / rangeBytes;
+  if (!Number.isInteger(count) || count < 1 || count > streamLimits.ackRangesMax) return null;
+  const ranges: PacketRange[] = [];
+  for (let at = ackHeaderBytes; at < bytes.length; at += rangeBytes)
+    ranges.push({ first: readU32(bytes, at), last: readU32(bytes, at + 4) });
+  return { offset: readU48(bytes, 0), delayMs: readU32(bytes, 6) / 1000, ranges };
+}
+
+export function isAcknowledged({ ranges }: Ack, number: number): boolean {
+  for (const { first, last } of ranges) if (number >= first && number <= last) return true;
+  return false;
+}

@@ -1,0 +1,143 @@
+/** The receiving half of a stream. It puts packets in order, delivers each message once, and acknowledges the packets. */
+import { copyRange } from "../../base/bytes.ts";
+import { addMs, distantPast, type Millis, minTime, noDeadline } from "../../base/ids.ts";
+import { readU32 } from "../../base/little-endian.ts";
+import {
+  type Ack,
+  messageHeaderBytes,
+  type PacketHeader,
+  type PacketRange,
+  packetHeaderBytes,
+  streamLimits,
+} from "./packets.ts";
+
+/** The receiver may keep `body`. */
+export type OnMessage = (code: number, body: Uint8Array) => void;
+
+/** A packet that has overtaken earlier bytes. */
+type EarlyPacket = { readonly offset: number; readonly packet: Uint8Array };
+
+/** Memory for an early packet besides its bytes. */
+const earlyOverheadBytes = 256;
+
+export class StreamReceiver {
+  /** When new bytes last arrived. */
+  receivedAt: Millis = distantPast;
+  /** When the next acknowledgement is due. */
+  ackAt: Millis = noDeadline;
+  /** All bytes before this offset have arrived. */
+  #offset = 0;
+  /** By offset. */
+  readonly #early: EarlyPacket[] = [];
+  #earlyBytes = 0;
+  readonly #header = new Uint8Array(messageHeaderBytes);
+  /** The incomplete message; null while its header is read. */
+  #body: Uint8Array | null = null;
+  /** Bytes of the header, or of the body, that have arrived. */
+  #filledBytes = 0;
+  /** The highest first. */
+  readonly #ranges: PacketRange[] = [];
+  #highestAt: Millis = distantPast;
+
+  /** Memory for what cannot be delivered yet. */
+  get heldBytes(): number {
+    return this.#earlyBytes + (this.#body?.length ?? 0);
+  }
+
+  /** The kind of the message that arrives now, or that arrived last; null if bytes are missing, so that it is not known. */
+  get currentCode(): number | null {
+    return this.#early.length > 0 ? null : this.#header[0]!;
+  }
+
+  isInOrder({ offset }: PacketHeader): boolean {
+    return offset <= this.#offset;
+  }
+
+  /** Keeps `packet`. Returns false if the sender has broken a limit; the stream cannot continue then. */
+  onPacket(now: Millis, header: PacketHeader, packet: Uint8Array, onMessage: OnMessage): boolean {
+    const { offset, isPadding } = header;
+    const end = offset + packet.length - packetHeaderBytes;
+    if (isPadding || end <= this.#offset) return this.#acknowledge(now, header);
+    if (end > this.#offset + streamLimits.windowBytes) return false;
+    this.receivedAt = now;
+    if (!this.isInOrder(header))
+      return this.#keep({ offset, packet }) ? this.#acknowledge(now, header) : true;
+    if (!this.#read({ offset, packet }, onMessage)) return false;
+    const early = this.#early;
+    let count = 0;
+    for (; count < early.length && early[count]!.offset <= this.#offset; count++) {
+      this.#earlyBytes -= early[count]!.packet.length + earlyOverheadBytes;
+      if (!this.#read(early[count]!, onMessage)) return false;
+    }
+    if (count > 0) early.splice(0, count);
+    return this.#acknowledge(now, header);
+  }
+
+  /** Returns false if there is no room. The packet is not acknowledged then, so its bytes come again. */
+  #keep(early: EarlyPacket): boolean {
+    if (this.#earlyBytes >= 2 * streamLimits.windowBytes) return false;
+    this.#earlyBytes += early.packet.length + earlyOverheadBytes;
+    const before = this.#early.findLastIndex(({ offset }) => offset <= early.offset);
+    this.#early.splice(before + 1, 0, early);
+    return true;
+  }
+
+  #read({ offset, packet }: EarlyPacket, onMessage: OnMessage): boolean {
+    const header = this.#header;
+    let at = packetHeaderBytes + this.#offset - offset;
+    if (at < packet.length) this.#offset += packet.length - at;
+    while (at < packet.length) {
+      if (this.#body === null) {
+        header[this.#filledBytes++] = packet[at++]!;
+        if (this.#filledBytes < messageHeaderBytes) continue;
+        this.#filledBytes = 0;
+        const length = readU32(header, 1);
+        if (length > streamLimits.messageBytesMax) return false;
+        if (at + length > packet.length) this.#body = new Uint8Array(length);
+        else {
+          onMessage(header[0]!, packet.subarray(at, at + length));
+          at += length;
+        }
+        continue;
+      }
+      const body = this.#body;
+      const to = Math.min(packet.length, at + body.length - this.#filledBytes);
+      copyRange({ bytes: packet, from: at, to }, body, this.#filledBytes);
+      this.#filledBytes += to - at;
+      at = to;
+      if (this.#filledBytes < body.length) continue;
+      this.#body = null;
+      this.#filledBytes = 0;
+      onMessage(header[0]!, body);
+    }
+    return true;
+  }
+
+  /** A gap in the numbers is reported at once, so that the sender finds the loss soon. Always returns true. */
+  #acknowledge(now: Millis, { number, needsAckNow }: PacketHeader): true {
+    const ranges = this.#ranges;
+    const highest = ranges[0]?.last ?? 0;
+    const isDue = needsAckNow || number !== highest + 1;
+    this.ackAt = minTime(this.ackAt, isDue ? now : addMs(now, streamLimits.ackDelayMs));
+    if (number > highest) this.#highestAt = now;
+    let at = 0;
+    while (at < ranges.length && ranges[at]!.first > number + 1) at += 1;
+    const range = ranges[at];
+    if (range === undefined || range.last < number - 1) {
+      ranges.splice(at, 0, { first: number, last: number });
+      if (ranges.length > streamLimits.ackRangesMax) ranges.pop();
+      return true;
+    }
+    range.first = Math.min(range.first, number);
+    range.last = Math.max(range.last, number);
+    if (ranges[at + 1]?.last === range.first - 1) range.first = ranges.splice(at + 1, 1)[0]!.first;
+    return true;
+  }
+
+  /** Returns the acknowledgement if one is due. It is valid until the next packet arrives. */
+  takeAck(now: Millis): Ack | null {
+    if (now < this.ackAt) return null;
+    this.ackAt = noDeadline;
+    return { offset: this.#offset, delayMs: now - this.#highestAt, ranges: this.#ranges };
+  }
+}

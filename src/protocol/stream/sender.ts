@@ -1,0 +1,340 @@
+/**
+ * The sending half of a stream. It keeps messages until they have arrived, cuts them into packets, and sends lost bytes
+ * again. Loss is detected as in QUIC (RFC 9002): a packet is lost if later ones are acknowledged. If no acknowledgement
+ * comes, a small probe asks for one.
+ */
+import { copyRange } from "../../base/bytes.ts";
+import { addMs, distantPast, type Millis, millis, minTime, noDeadline } from "../../base/ids.ts";
+import { writeU32 } from "../../base/little-endian.ts";
+import { RoundTrip } from "../round-trip.ts";
+import { BurstSize } from "./burst-size.ts";
+import { burstBytesOf, datagramCountOf, packetCapacity } from "./bursts.ts";
+import { CongestionControl, type DeliveryMark } from "./congestion.ts";
+import {
+  type Ack,
+  isAcknowledged,
+  messageHeaderBytes,
+  packetHeaderBytes,
+  streamLimits,
+  writePacketHeader,
+} from "./packets.ts";
+import { type DatagramSizes, PathMtu } from "./path-mtu.ts";
+
+const tuning = {
+  /** A packet is lost if one with a number this much higher is acknowledged, or any higher one after this many round trips. */
+  reordering: { packets: 3, roundTrips: 9 / 8 },
+  /** The time until a probe, without the receiver's delay. It doubles with each unanswered probe. */
+  probeMs: { initial: 200, min: 5, max: 1000 },
+  /** An acknowledgement is requested after this part of the window, or after this many bytes. */
+  ackEvery: { window: 1 / 4, bytes: 128 << 10 },
+  /** A packet fills at most this part of the window, so that it does not occupy a slow link for long. */
+  packetWindow: 1 / 2,
+} as const;
+
+export type PacketOutput = {
+  /** At least as large as a burst. The sender writes each packet to its beginning. */
+  readonly buffer: Uint8Array;
+  readonly send: (packetBytes: number, datagramBytes: number, isMtuProbe: boolean) => void;
+};
+
+type QueuedMessage = {
+  /** Offset of its header in the stream. */
+  readonly start: number;
+  readonly header: Uint8Array;
+  readonly body: Uint8Array;
+  readonly queuedAt: Millis;
+};
+
+/** The offsets from `from` up to, but without `to`. */
+type Span = { from: number; readonly to: number };
+
+type SentPacket = Readonly<Span> & {
+  readonly number: number;
+  readonly datagramCount: number;
+  /** Of its largest datagram. */
+  readonly datagramBytes: number;
+  readonly mark: DeliveryMark;
+};
+
+/**
+ *    deliveredOffset      sentOffset     endOffset
+ *    | in flight, or lost | unsent       |
+ */
+export class StreamSender {
+  /** When new packets were last acknowledged. */
+  acknowledgedAt: Millis = distantPast;
+  readonly #congestion: CongestionControl;
+  readonly #roundTrip = new RoundTrip();
+  readonly #burstSize = new BurstSize();
+  readonly #mtu: PathMtu;
+  readonly #baseDatagramBytes: number;
+  /** The messages that end after `#deliveredOffset`. */
+  readonly #messages: QueuedMessage[] = [];
+  #deliveredOffset = 0;
+  #sentOffset = 0;
+  #endOffset = 0;
+  /** By number. */
+  #inFlight: SentPacket[] = [];
+  /** What is to be sent again. */
+  readonly #lost: Span[] = [];
+  #nextNumber = 1;
+  #highestAcknowledged = 0;
+  #latestRoundTripMs = 0;
+  /** When a packet below `#highestAcknowledged` will count as lost. */
+  #lossAt: Millis = noDeadline;
+  #lastSentAt: Millis = distantPast;
+  #unansweredProbes = 0;
+  #bytesSinceAckRequest = 0;
+  /** The last progress, or the end of the last idle time. */
+  #waitingSince: Millis = distantPast;
+
+  constructor(sizes: DatagramSizes, initialWindowBytes: number) {
+    this.#congestion = new CongestionControl(initialWindowBytes);
+    this.#mtu = new PathMtu(sizes);
+    this.#baseDatagramBytes = sizes.base;
+  }
+
+  get pendingBytes(): number {
+    return this.#endOffset - this.#deliveredOffset;
+  }
+
+  get unsentBytes(): number {
+    return this.#endOffset - this.#sentOffset;
+  }
+
+  /** The time of the oldest message that has not arrived. */
+  get pendingSince(): Millis {
+    return this.#messages[0]?.queuedAt ?? noDeadline;
+  }
+
+  /** Since when the sender waits in vain for an acknowledgement. */
+  get waitingSince(): Millis {
+    return this.pendingBytes === 0 ? noDeadline : this.#waitingSince;
+  }
+
+  /** A time within which an acknowledgement usually arrives. */
+  get timeoutMs(): number {
+    return this.#roundTrip.timeoutMs(tuning.probeMs) + streamLimits.ackDelayMs;
+  }
+
+  /** The body is not copied. */
+  enqueue(queuedAt: Millis, code: number, body: Uint8Array): void {
+    if (this.pendingBytes === 0) this.#waitingSince = queuedAt;
+    const header = new Uint8Array(messageHeaderBytes);
+    header[0] = code;
+    writeU32(header, 1, body.length);
+    this.#messages.push({ start: this.#endOffset, header, body, queuedAt });
+    this.#endOffset += messageHeaderBytes + body.length;
+  }
+
+  /** Removes the messages of which nothing was sent yet. */
+  cancelUnsent(): void {
+    while ((this.#messages.at(-1)?.start ?? -1) >= this.#sentOffset)
+      this.#endOffset = this.#messages.pop()!.start;
+  }
+
+  /** Something has arrived from the other process, so the path may work again. Returns whether that ends a backoff. */
+  onContact(): boolean {
+    const hadBackoff = this.#unansweredProbes > 0;
+    this.#unansweredProbes = 0;
+    return hadBackoff;
+  }
+
+  /** Returns false if the acknowledgement names something that was never sent. */
+  onAck(now: Millis, ack: Ack): boolean {
+    const highest = ack.ranges[0]!.last;
+    if (highest >= this.#nextNumber || ack.offset > this.#sentOffset) return false;
+    this.#mtu.onAck(ack);
+    this.#highestAcknowledged = Math.max(this.#highestAcknowledged, highest);
+    this.#onDelivered(ack.offset);
+    const remaining: SentPacket[] = [];
+    let newest: SentPacket | null = null;
+    let bytes = 0;
+    for (const packet of this.#inFlight) {
+      if (packet.number > highest || !isAcknowledged(ack, packet.number)) remaining.push(packet);
+      else {
+        newest = packet;
+        bytes += packet.to - packet.from;
+        this.#record(now, packet, "acknowledged");
+      }
+    }
+    this.#inFlight = remaining;
+    if (newest?.number === highest) this.#addRoundTrip(now, newest.mark, ack.delayMs);
+    this.#detectLoss(now);
+    if (newest === null) return true;
+    this.acknowledgedAt = now;
+    this.#waitingSince = now;
+    this.#congestion.onAcknowledged(now, bytes, newest.mark);
+    return true;
+  }
+
+  #onDelivered(offset: number): void {
+    if (offset <= this.#deliveredOffset) return;
+    this.#deliveredOffset = offset;
+    const messages = this.#messages;
+    let count = 0;
+    while (count < messages.length && (messages[count + 1]?.start ?? this.#endOffset) <= offset)
+      count += 1;
+    messages.splice(0, count);
+  }
+
+  #addRoundTrip(now: Millis, mark: DeliveryMark, delayMs: number): void {
+    const ms = Math.max(0, now - mark.sentAt - delayMs);
+    this.#latestRoundTripMs = ms;
+    this.#roundTrip.addSample(ms);
+    this.#congestion.onRoundTrip(now, ms, mark);
+  }
+
+  #record(now: Millis, packet: SentPacket, outcome: "acknowledged" | "lost"): void {
+    this.#burstSize.record(packet.datagramCount, outcome);
+    this.#mtu.record(now, packet.datagramBytes, outcome);
+  }
+
+  #detectLoss(now: Millis): void {
+    const { packets, roundTrips } = tuning.reordering;
+    const roundTripMs = Math.max(this.#latestRoundTripMs, this.#roundTrip.meanMs ?? 0);
+    const waitMs = Math.min(tuning.probeMs.max, Math.max(1, roundTrips * roundTripMs));
+    this.#lossAt = noDeadline;
+    let count = 0;
+    for (const packet of this.#inFlight) {
+      const overtakenBy = this.#highestAcknowledged - packet.number;
+      if (overtakenBy <= 0) break;
+      const lossAt = addMs(packet.mark.sentAt, waitMs);
+      if (overtakenBy < packets && now < lossAt) {
+        this.#lossAt = lossAt;
+        break;
+      }
+      count += 1;
+      this.#lost.push({ from: packet.from, to: packet.to });
+      this.#congestion.onLost(packet.to - packet.from);
+      this.#record(now, packet, "lost");
+    }
+    if (count > 0) this.#inFlight.splice(0, count);
+  }
+
+  /** Sends what is due, as far as the window and the rate allow. */
+  flush(now: Millis, output: PacketOutput): void {
+    if (now >= this.#lossAt) this.#detectLoss(now);
+    const congestion = this.#congestion;
+    for (;;) {
+      const span = this.#nextSpan();
+      const { windowBytes } = congestion;
+      if (congestion.inFlightBytes >= windowBytes) break;
+      if (span === null) congestion.onNothingToSend();
+      if (span === null || now < congestion.nextSendAt) break;
+      this.#mtu.searchIfDue(now, this.#endOffset, (bytes) => this.#sendMtuProbe(bytes, output));
+      const { datagramBytes } = this.#mtu;
+      const fitting = Math.ceil((tuning.packetWindow * windowBytes) / datagramBytes);
+      const count = Math.min(this.#burstSize.datagramCount, fitting);
+      const { from } = span;
+      const to = Math.min(span.to, from + packetCapacity(datagramBytes, count) - packetHeaderBytes);
+      const isRepeated = from < this.#sentOffset;
+      if (isRepeated) span.from = to;
+      else this.#sentOffset = to;
+      this.#bytesSinceAckRequest += to - from;
+      const { window, bytes } = tuning.ackEvery;
+      const needsAckNow =
+        isRepeated || this.#bytesSinceAckRequest >= Math.min(window * windowBytes, bytes);
+      this.#sendPacket(now, { from, to, datagramBytes, needsAckNow }, output);
+    }
+    if (now >= this.#probeAt()) this.#sendProbe(now, output);
+  }
+
+  /** The bytes to send next: lost ones first. */
+  #nextSpan(): Span | null {
+    for (let span = this.#lost[0]; span !== undefined; span = this.#lost[0]) {
+      span.from = Math.max(span.from, this.#deliveredOffset);
+      if (span.from < span.to) return span;
+      this.#lost.shift();
+    }
+    const to = Math.min(this.#endOffset, this.#deliveredOffset + streamLimits.windowBytes);
+    return this.#sentOffset < to ? { from: this.#sentOffset, to } : null;
+  }
+
+  #probeAt(): Millis {
+    const { inFlightBytes, windowBytes } = this.#congestion;
+    if (this.#sentOffset === this.#deliveredOffset && inFlightBytes < windowBytes)
+      return noDeadline;
+    const backoffMs = this.timeoutMs * 2 ** Math.min(this.#unansweredProbes, 10);
+    return addMs(this.#lastSentAt, Math.min(backoffMs, tuning.probeMs.max));
+  }
+
+  /** One datagram with the first bytes that have not arrived. It is sent whatever the window is. */
+  #sendProbe(now: Millis, output: PacketOutput): void {
+    this.#unansweredProbes += 1;
+    const datagramBytes = this.#baseDatagramBytes;
+    const from = this.#deliveredOffset;
+    const capacity = packetCapacity(datagramBytes, 1) - packetHeaderBytes;
+    const to = Math.min(this.#sentOffset, from + capacity);
+    this.#sendPacket(now, { from, to, datagramBytes, needsAckNow: true }, output);
+  }
+
+  #sendPacket(
+    now: Millis,
+    packet: Span & { readonly datagramBytes: number; readonly needsAckNow: boolean },
+    { buffer, send }: PacketOutput,
+  ): void {
+    const { from, to, datagramBytes, needsAckNow } = packet;
+    const number = this.#nextNumber++;
+    const packetBytes = packetHeaderBytes + to - from;
+    writePacketHeader(buffer, { number, offset: from, needsAckNow, isPadding: false });
+    this.#copy(from, to, buffer);
+    send(packetBytes, datagramBytes, false);
+    if (needsAckNow) this.#bytesSinceAckRequest = 0;
+    this.#lastSentAt = now;
+    this.#inFlight.push({
+      from,
+      to,
+      number,
+      datagramCount: datagramCountOf(packetBytes, datagramBytes),
+      datagramBytes: Math.min(datagramBytes, burstBytesOf(packetBytes, datagramBytes)),
+      mark: this.#congestion.onSent(now, to - from),
+    });
+  }
+
+  #sendMtuProbe(datagramBytes: number, { buffer, send }: PacketOutput): number {
+    const number = this.#nextNumber++;
+    const packetBytes = packetCapacity(datagramBytes, 1);
+    buffer.fill(0, 0, packetBytes);
+    writePacketHeader(buffer, { number, offset: 0, needsAckNow: true, isPadding: true });
+    send(packetBytes, datagramBytes, true);
+    return number;
+  }
+
+  /** Copies these bytes of the stream behind the header of a packet. */
+  #copy(from: number, to: number, packet: Uint8Array): void {
+    const messages = this.#messages;
+    const copyPart = (bytes: Uint8Array, start: number): void => {
+      const first = Math.max(from, start);
+      const end = Math.min(to, start + bytes.length);
+      if (first >= end) return;
+      const range = { bytes, from: first - start, to: end - start };
+      copyRange(range, packet, packetHeaderBytes + first - from);
+    };
+    for (let at = this.#indexOf(from); at < messages.length && messages[at]!.start < to; at++) {
+      const { start, header, body } = messages[at]!;
+      copyPart(header, start);
+      copyPart(body, start + messageHeaderBytes);
+    }
+  }
+
+  /** The index of the message that contains this offset. */
+  #indexOf(offset: number): number {
+    let [low, high] = [0, this.#messages.length - 1];
+    while (low < high) {
+      const middle = (low + high + 1) >> 1;
+      if (this.#messages[middle]!.start <= offset) low = middle;
+      else high = middle - 1;
+    }
+    return low;
+  }
+
+  /** When to call `flush` again, if no acknowledgement arrives before. */
+  nextDeadline(now: Millis): Millis {
+    const { inFlightBytes, windowBytes, nextSendAt } = this.#congestion;
+    const maySend = inFlightBytes < windowBytes && this.#nextSpan() !== null;
+    // No timer is more exact than a millisecond.
+    const sendAt = maySend ? millis(Math.max(nextSendAt, now + 1)) : noDeadline;
+    return minTime(minTime(sendAt, this.#lossAt), this.#probeAt());
+  }
+}

@@ -1,0 +1,91 @@
+/** Bursts between real sockets, with and without the offloads of the kernel. */
+import { afterEach, expect, test } from "bun:test";
+import { concat } from "../../../src/base/bytes.ts";
+import { millis } from "../../../src/base/ids.ts";
+import { openSecureSocket, thisMachine } from "../../../src/platform/secure-socket.ts";
+import { openUdpSocket } from "../../../src/platform/udp-socket.ts";
+import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
+import { bodyOf } from "../protocol/stream-path.ts";
+
+const local = { host: "127.0.0.1", port: 0 };
+const sockets = [];
+afterEach(() => {
+  for (const socket of sockets.splice(0)) socket.close();
+  delete process.env.RUSTY_BOAT_UDP_OFFLOAD;
+});
+
+const trial = await openUdpSocket(local, { onDatagram() {} });
+trial.close();
+if (!trial.acceptsSegments) process.stdout.write("skipped: this system has no UDP_SEGMENT\n");
+
+/** Sends the buffers, and returns the sizes in which they arrive. */
+async function sizesAfter(buffers, { acceptsJoined = false } = {}) {
+  const expected = concat(buffers.map(({ bytes }) => bytes));
+  const received = [];
+  const done = Promise.withResolvers();
+  const receiver = await openUdpSocket(local, {
+    acceptsJoined,
+    onDatagram: (_, bytes) => {
+      received.push(bytes);
+      if (concat(received).length >= expected.length) done.resolve();
+    },
+  });
+  const sender = await openUdpSocket(local, { onDatagram() {} });
+  sockets.push(receiver, sender);
+  sender.send(buffers.map((buffer) => ({ ...buffer, to: receiver.address })));
+  await done.promise;
+  expect(concat(received)).toEqual(expected);
+  return received.map(({ length }) => length);
+}
+
+const burst = { bytes: bodyOf(2500), segmentBytes: 1200 };
+
+test.skipIf(!trial.acceptsSegments)(
+  "the kernel cuts a burst, and no datagram after it",
+  async () => {
+    expect(await sizesAfter([burst, { bytes: bodyOf(3000) }])).toEqual([1200, 1200, 100, 3000]);
+  },
+);
+
+test.skipIf(!trial.acceptsSegments)(
+  "a burst arrives as one buffer if the receiver accepts that",
+  async () => {
+    expect(await sizesAfter([burst], { acceptsJoined: true })).toEqual([2500]);
+  },
+);
+
+test.skipIf(!trial.acceptsSegments)(
+  "a burst that the kernel refuses is sent datagram by datagram",
+  async () => {
+    const tooMany = { bytes: bodyOf(200 * 10), segmentBytes: 10 };
+    expect(await sizesAfter([tooMany], { acceptsJoined: true })).toEqual(Array(200).fill(10));
+  },
+);
+
+test.each([
+  ["on", "on"],
+  ["on", "off"],
+  ["off", "on"],
+  ["off", "off"],
+])(
+  "1 MiB is streamed with the offloads %s at the sender and %s at the receiver",
+  async (...modes) => {
+    const body = bodyOf(1 << 20);
+    const arrived = Promise.withResolvers();
+    const open = (node: number, onDatagram) => {
+      process.env.RUSTY_BOAT_UDP_OFFLOAD = modes[node - 1];
+      const me = { cluster: 1, node, incarnation: node };
+      const options = { me, keys: wellKnownKeys, datagramBytesMax: 1200, onDatagram };
+      return openSecureSocket(thisMachine, local, options);
+    };
+    const sender = await open(1, ({ from }) => {
+      const streamedAt = millis(performance.now());
+      sender.send([{ to: from, receiver: 2, kind: "append-request", body, streamedAt }]);
+    });
+    const receiver = await open(2, (message) => arrived.resolve(message.body));
+    sockets.push(sender, receiver);
+    if (modes[0] === "off") expect(sender.acceptsSegments).toBe(false);
+    receiver.send([{ to: sender.address, receiver: 1, kind: "heartbeat", body: bodyOf(1) }]);
+    expect(Buffer.compare(await arrived.promise, body)).toBe(0);
+  },
+);

@@ -1,0 +1,206 @@
+/** Two processes with streams, on a simulated path with delay, loss and a bottleneck. */
+import { formatAddress } from "../../../src/base/address.ts";
+import { noDeadline, nodeId } from "../../../src/base/ids.ts";
+import { splitSegments } from "../../../src/base/network.ts";
+import { seededRandom } from "../../../src/base/random.ts";
+import { SecureChannels } from "../../../src/protocol/secure-channels.ts";
+import { type Bottleneck, LinkQueues } from "../../../src/simulator/bottleneck.ts";
+import { SimClock } from "../../../src/simulator/clock.ts";
+import { bernoulli } from "../../../src/simulator/distributions.ts";
+import { SimNetwork } from "../../../src/simulator/network.ts";
+import { addressOf, cluster, keys } from "./wire.ts";
+
+export type PathOptions = {
+  roundTripMs?: number;
+  loss?: number;
+  duplicates?: number;
+  /** Added to the delay of each datagram, at random, so that they overtake each other. */
+  jitterMs?: number;
+  bottleneck?: Partial<Bottleneck>;
+  seed?: number;
+};
+
+export const wideLink: Bottleneck = {
+  bytesPerMs: 125_000,
+  queueBytes: 4 << 20,
+  datagramBytesMax: 1472,
+};
+
+export class Path {
+  readonly clock = new SimClock();
+  readonly network = new SimNetwork(this.clock);
+  readonly queues: LinkQueues;
+  readonly options: PathOptions;
+  readonly #random;
+
+  constructor(options: PathOptions = {}) {
+    this.options = options;
+    const random = seededRandom(options.seed ?? 1);
+    this.#random = random;
+    this.queues = new LinkQueues({ ...wideLink, ...options.bottleneck });
+    this.network.deliveryModel = {
+      planDeliveries: (sent, now) => {
+        const { roundTripMs = 20, loss = 0, duplicates = 0, jitterMs = 0 } = options;
+        const queuedMs = this.queues.pass(sent, now);
+        if (queuedMs === null || bernoulli(random, loss)) return [];
+        return Array.from({ length: bernoulli(random, duplicates) ? 2 : 1 }, (_, at) => ({
+          delayMs: queuedMs + roundTripMs / 2 + (jitterMs * random.below(1000)) / 1000,
+          bytes: sent.bytes,
+          isDuplicate: at > 0,
+        }));
+      },
+    };
+  }
+
+  /** Node 0 is a client. */
+  start(host: number, { node = host, hasStreams = true } = {}) {
+    return new End(this, { host, node, hasStreams, random: this.#random });
+  }
+
+  /** n1 and n2 with an open channel. */
+  servers(): [End, End] {
+    const [one, two] = [this.start(1), this.start(2)];
+    one.connect(two);
+    return [one, two];
+  }
+
+  /** Returns the milliseconds until `isDone`. Throws after a simulated minute. */
+  runUntil(isDone: () => boolean): number {
+    const startedAt = this.clock.now();
+    while (!isDone()) {
+      if (this.clock.now() - startedAt > 60_000) throw new Error("not done after a minute");
+      this.clock.advance(1);
+    }
+    return this.clock.now() - startedAt;
+  }
+}
+
+export class End {
+  readonly address;
+  readonly node;
+  readonly channels: SecureChannels;
+  /** The messages of streams, and the others with the time of their arrival. */
+  readonly streamed = [];
+  readonly datagrams = [];
+  readonly dropped = [];
+  /** What was given to the network: a buffer can hold several datagrams. */
+  readonly sent = { bytes: 0, datagrams: 0, buffers: 0, largest: 0 };
+  /** Encrypted packets of the stream. */
+  packetCount = 0;
+  readonly #path: Path;
+  readonly #socket;
+  #alarm = { at: noDeadline, cancel: () => {} };
+
+  constructor(path: Path, { host, node, hasStreams, random }) {
+    const { clock, network } = path;
+    this.#path = path;
+    this.address = addressOf(host);
+    this.node = node === 0 ? 0 : nodeId(node);
+    const streams = { sizes: { base: 1200, max: Number.POSITIVE_INFINITY }, acceptsSegments: true };
+    this.channels = new SecureChannels({
+      ...{ me: { cluster, node: this.node, incarnation: 100 + host }, keys, random },
+      ...(hasStreams ? { streams } : {}),
+      onDropped: (reason) => this.dropped.push(reason),
+      transmit: (buffers) => {
+        const datagrams = buffers.flatMap(splitSegments);
+        this.sent.buffers += buffers.length;
+        this.sent.datagrams += datagrams.length;
+        this.packetCount += datagrams.filter(
+          ({ bytes }) => bytes[3] === 0xf6 && bytes[18] === 0,
+        ).length;
+        for (const { bytes, isMtuProbe, segmentBytes = bytes.length } of buffers) {
+          this.sent.bytes += bytes.length;
+          if (!isMtuProbe) this.sent.largest = Math.max(this.sent.largest, segmentBytes);
+        }
+        this.#socket.send(datagrams);
+      },
+    });
+    this.#socket = network.open(this.address, (from, bytes) => {
+      for (const message of this.channels.receive(clock.now(), from, bytes))
+        (message.isStreamed ? this.streamed : this.datagrams).push({ ...message, at: clock.now() });
+      this.#setAlarm();
+    });
+  }
+
+  get name(): string {
+    return formatAddress(this.address);
+  }
+
+  #receiver(other: End) {
+    return this.node === 0 ? 0 : other.node;
+  }
+
+  #kind(other: End, kinds: readonly [string, string, string]) {
+    return kinds[this.node === 0 ? 1 : other.node === 0 ? 2 : 0];
+  }
+
+  #send(datagrams): void {
+    this.channels.send(this.#path.clock.now(), datagrams);
+    this.#setAlarm();
+  }
+
+  #setAlarm(): void {
+    const at = this.channels.nextDeadline;
+    if (at >= this.#alarm.at) return;
+    this.#alarm.cancel();
+    const cancel = this.#path.clock.scheduleAt(at, () => {
+      this.#alarm.at = noDeadline;
+      this.#send([]);
+    });
+    this.#alarm = { at, cancel };
+  }
+
+  statusOf(other: End) {
+    return this.channels.streamTo(other.address, this.#receiver(other));
+  }
+
+  /** A small message outside the stream. */
+  ping(other: End): void {
+    const kind = this.#kind(other, ["heartbeat", "status-request", "status-response"]);
+    this.#send([
+      { to: other.address, receiver: this.#receiver(other), kind, body: Uint8Array.of(1) },
+    ]);
+  }
+
+  connect(other: End): void {
+    for (let attempt = 0; this.statusOf(other) === null; attempt++) {
+      if (attempt > 100) throw new Error("no stream");
+      this.ping(other);
+      this.#path.clock.advance(3 * (this.#path.options.roundTripMs ?? 20) + 10);
+    }
+  }
+
+  stream(other: End, bodies: readonly Uint8Array[], kind = undefined): void {
+    const envelope = {
+      ...{ to: other.address, receiver: this.#receiver(other), streamedAt: this.#path.clock.now() },
+      kind: kind ?? this.#kind(other, ["append-request", "request-batch", "response-batch"]),
+    };
+    this.#send(bodies.map((body) => ({ ...envelope, body })));
+  }
+
+  /** Keeps 4 MiB in the stream until this much has arrived. Returns the milliseconds. */
+  transfer(other: End, mebibytes: number, eachMs = () => {}): number {
+    const end = other.streamed.length + 4 * mebibytes;
+    let next = other.streamed.length;
+    return this.#path.runUntil(() => {
+      for (; next < Math.min(end, other.streamed.length + 16); next++)
+        this.stream(other, [quarter]);
+      eachMs();
+      return other.streamed.length === end;
+    });
+  }
+
+  stop(): void {
+    this.#alarm.cancel();
+    this.#socket.close();
+  }
+}
+
+const quarter = new Uint8Array(1 << 18);
+
+/** Each byte depends on its position and on `tag`. */
+export function bodyOf(length: number, tag = 0): Uint8Array {
+  const body = new Uint8Array(length);
+  for (let at = 0; at < length; at++) body[at] = at + (at >> 8) * 7 + tag;
+  return body;
+}

@@ -1,0 +1,213 @@
+/** What docs/security.md promises holds for streams and joined datagrams too. Also: who gets a stream. */
+import { describe, expect, test } from "bun:test";
+import { concat } from "../../../src/base/bytes.ts";
+import { millis } from "../../../src/base/ids.ts";
+import { writeU32 } from "../../../src/base/little-endian.ts";
+import { kindOfDatagram } from "../../../src/protocol/datagram.ts";
+import { channelLimits } from "../../../src/protocol/secure-channels.ts";
+import {
+  encodeAck,
+  streamLimits,
+  writePacketHeader,
+} from "../../../src/protocol/stream/packets.ts";
+import { Streams, streamBudgets } from "../../../src/protocol/stream/streams.ts";
+import { bodyOf } from "./stream-path.ts";
+import { addressOf, Wire } from "./wire.ts";
+
+function connect({ client: hasStreams = true, server: serverHasStreams = true } = {}) {
+  const wire = new Wire();
+  const server = wire.start(1, { node: 1, hasStreams: serverHasStreams });
+  const client = wire.start(9, { hasStreams });
+  client.send(addressOf(1), 0, "status-request");
+  wire.deliver();
+  server.received.length = 0;
+  /** Returns the datagrams of a message instead of delivering them. */
+  const capture = (body: Uint8Array, kind = "request-batch") => {
+    client.stream(addressOf(1), 0, kind, body);
+    return wire.sent.splice(0);
+  };
+  return { wire, server, client, capture };
+}
+
+const body = bodyOf(3000);
+
+describe("a channel has a stream", () => {
+  test.each([
+    [true, true],
+    [true, false],
+    [false, true],
+  ])("only if both ends announce it (client %p, server %p)", (ofClient, ofServer) => {
+    const { wire, server, client, capture } = connect({ client: ofClient, server: ofServer });
+    const hasStream = ofClient && ofServer;
+    expect(client.channel.streamTo(addressOf(1), 0) !== null).toBe(hasStream);
+    expect(server.channel.streamTo(addressOf(9), 0) !== null).toBe(hasStream);
+    expect(capture(body).length > 0).toBe(hasStream);
+    client.send(addressOf(1), 0, "request-batch", 7);
+    wire.deliver();
+    expect(server.contents).toEqual([7]);
+  });
+
+  test.each([
+    ["challenge", 0xf5, 3, 0xf1],
+    ["open", 0xf2, 10, 0],
+  ])("and a changed announcement in the %s is detected", (_, code, at, changed) => {
+    const wire = new Wire();
+    const server = wire.start(1, { node: 1, hasStreams: true });
+    const client = wire.start(9, { hasStreams: true });
+    client.send(addressOf(1), 0, "status-request");
+    wire.deliver(({ bytes }) => {
+      if (bytes[3] === code) bytes[at] = changed;
+      return false;
+    });
+    expect([...client.dropped, ...server.dropped]).toContain("wrong-key");
+    expect(server.received).toEqual([]);
+  });
+});
+
+describe("a burst", () => {
+  test("shows neither the kind nor the body of its messages", () => {
+    const burst = connect().capture(new Uint8Array(3000).fill(0x41));
+    expect(burst.map(({ bytes }) => kindOfDatagram(bytes))).toEqual(["stream", "stream", "stream"]);
+    for (const { bytes } of burst) expect(Buffer.from(bytes).includes("AAAAAA")).toBe(false);
+  });
+
+  test("is accepted once, and a recorded one does not redirect the responses", () => {
+    const { wire, server, capture } = connect();
+    const burst = capture(body);
+    for (const sent of [burst[2], burst[0], burst[0], burst[1]]) server.receive(sent);
+    for (const { bytes } of burst) server.receive({ from: addressOf(66), bytes });
+    expect(server.received.map((message) => message.body)).toEqual([body]);
+    expect(server.dropped).toEqual(["repeated", "repeated", "repeated"]);
+    server.stream(addressOf(9), 0, "response-batch", body);
+    expect(new Set(wire.sent.map(({ to }) => to.host))).toEqual(new Set([addressOf(9).host]));
+  });
+
+  test("is lost if a bit of a header, a part or the tag is changed", () => {
+    for (const part of [0, 1]) {
+      for (const at of [...Array(21).keys(), -17, -1]) {
+        const { server, capture } = connect();
+        const burst = capture(bodyOf(1500));
+        const { bytes } = burst[part];
+        bytes[at < 0 ? bytes.length + at : at] ^= 1;
+        for (const sent of burst) server.receive(sent);
+        expect(server.received, `part ${part}, byte ${at}`).toEqual([]);
+        expect(server.dropped).not.toContain("stream-failed");
+      }
+    }
+  });
+
+  test("of a client cannot carry a message of Raft", () => {
+    const { server, capture } = connect();
+    for (const sent of capture(body, "append-request")) server.receive(sent);
+    expect(server.received).toEqual([]);
+    expect(server.dropped).toEqual(["wrong-sender"]);
+  });
+
+  test("for an unknown channel gets one short answer", () => {
+    const { wire, capture } = connect();
+    const burst = capture(body);
+    const restarted = wire.start(1, { node: 1, hasStreams: true });
+    for (const sent of burst) restarted.receive(sent);
+    expect(wire.sent.map(({ bytes }) => bytes.length)).toEqual([10]);
+  });
+});
+
+test("a channel that was closed cannot be revived by its recorded handshake", () => {
+  const { wire, server, client, capture } = connect();
+  const handshake = [...wire.recorded].filter(({ to }) => to.host === addressOf(1).host);
+  // The end of the message never arrives.
+  for (const sent of capture(bodyOf(20_000)).slice(0, 8)) server.receive(sent);
+  wire.wait(streamBudgets.silenceMsMax);
+  server.channel.send(wire.now, []);
+  expect(server.dropped).toEqual(["stream-failed"]);
+  for (const sent of [...handshake, ...capture(body)]) server.receive(sent);
+  client.send(addressOf(1), 0, "request-batch");
+  server.receive(wire.sent.at(-1));
+  expect(server.received).toEqual([]);
+});
+
+test("a cookie is valid for two intervals at most, whenever its key is replaced", () => {
+  const wire = new Wire();
+  const server = wire.start(1, { node: 1 });
+  wire.start(9).send(addressOf(1), 0, "status-request");
+  const held = [];
+  wire.deliver((sent) => sent.bytes[3] !== 0xf0 && sent.bytes[3] !== 0xf1 && held.push(sent) > 0);
+  wire.wait(2 * channelLimits.cookieMs - 1);
+  wire.start(8).send(addressOf(1), 0, "status-request");
+  wire.deliver();
+  wire.wait(1);
+  server.receive(held[0]);
+  expect(server.dropped).toEqual(["wrong-cookie"]);
+});
+
+describe("datagrams that the kernel has joined", () => {
+  const join = (datagrams) => ({
+    from: datagrams[0].from,
+    bytes: concat(datagrams.map(({ bytes }) => bytes)),
+  });
+
+  test("are separated: a burst with a short datagram after it", () => {
+    const { wire, server, client, capture } = connect();
+    const full = bodyOf(3 * 1181 - 32);
+    const burst = capture(full);
+    client.send(addressOf(1), 0, "request-batch", 7);
+    server.receive(join([...burst, ...wire.sent]));
+    expect(server.received.map((message) => message.body)).toEqual([full, Uint8Array.of(7)]);
+  });
+
+  test("are separated: those of a release without streams, and those of a handshake", () => {
+    const wire = new Wire();
+    const server = wire.start(1, { node: 1, hasStreams: true });
+    const client = wire.start(9);
+    client.send(addressOf(1), 0, "request-batch", 1);
+    wire.wait(channelLimits.helloMs);
+    client.send(addressOf(1), 0, "request-batch", 2);
+    server.receive(join(wire.sent.splice(0)));
+    wire.deliver();
+    for (const content of [3, 4, 5]) client.send(addressOf(1), 0, "request-batch", content);
+    server.receive(join(wire.sent.splice(0)));
+    expect(server.contents).toEqual([1, 2, 3, 4, 5]);
+  });
+
+  test("get one answer, so that one forged datagram cannot draw many", () => {
+    const wire = new Wire();
+    const server = wire.start(1, { node: 1, hasStreams: true });
+    wire.start(9).send(addressOf(1), 0, "request-batch");
+    const [hello] = wire.sent.splice(0);
+    server.receive(join(Array(20).fill(hello)));
+    expect(wire.sent).toHaveLength(1);
+  });
+});
+
+describe("the holder of a key loses its channel, and costs no memory,", () => {
+  const packetOf = (offset: number, content: Uint8Array) => {
+    const packet = concat([new Uint8Array(11), content]);
+    writePacketHeader(packet, { number: 1, offset, needsAckNow: false, isPadding: false });
+    return packet;
+  };
+  const hugeMessage = new Uint8Array(5);
+  writeU32(hugeMessage, 1, streamLimits.messageBytesMax + 1);
+  const ackOf = (offset: number, last: number) =>
+    encodeAck({ offset, delayMs: 0, ranges: [{ first: 1, last }] });
+
+  test.each([
+    ["a packet without a header", "onPacket", new Uint8Array(10)],
+    ["a packet beyond the window", "onPacket", packetOf(streamLimits.windowBytes, body)],
+    ["a message that is too long", "onPacket", packetOf(0, hugeMessage)],
+    ["an acknowledgement without a range", "onAck", new Uint8Array(10)],
+    ["an acknowledgement of a packet that was not sent", "onAck", ackOf(0, 2)],
+    ["an acknowledgement of bytes that were not sent", "onAck", ackOf(7, 1)],
+  ])("for %s", (_, method, bytes) => {
+    const failed = [];
+    const streams = new Streams({
+      ...{ sizes: { base: 1200, max: 1200 }, sendPacket() {}, sendAck() {} },
+      onFailed: (channel) => failed.push(channel),
+    });
+    const stream = streams.create("channel", "client");
+    streams.enqueue(stream, { kind: "response-batch", body: bodyOf(1), at: millis(0) });
+    streams.flush(millis(0));
+    streams[method](millis(1), stream, bytes, () => {});
+    expect(failed).toEqual(["channel"]);
+    expect(stream.receiver.heldBytes).toBe(0);
+  });
+});

@@ -1,0 +1,160 @@
+/** A cluster on links with the delay, bandwidth and MTU of a real network. */
+import { expect, test } from "bun:test";
+import { revision } from "../../../src/base/ids.ts";
+import { firstLevel } from "../../../src/machine/feature-level.ts";
+import { kindOfDatagram } from "../../../src/protocol/datagram.ts";
+import { LinkQueues } from "../../../src/simulator/bottleneck.ts";
+import { SimCluster } from "../../../src/simulator/cluster.ts";
+import { getOperation, putOperation } from "../../../src/store/command.ts";
+
+const mebibyte = 1 << 20;
+const large = new Uint8Array(mebibyte).fill(7);
+const small = Uint8Array.of(1);
+
+function start({ roundTripMs = 20, bytesPerMs = 125_000, snapshots = {}, oldNodes = [] } = {}) {
+  const settings = { datagramBytesMax: 1200, snapshots };
+  const cluster = new SimCluster({ seed: 3, servers: 3, host: "10.0.0.1", settings });
+  const queues = new LinkQueues({ bytesPerMs, queueBytes: mebibyte, datagramBytesMax: 1472 });
+  const link = { roundTripMs, bytes: 0, kinds: new Set(), isLost: (_sent) => false };
+  cluster.network.deliveryModel = {
+    planDeliveries: (sent, now) => {
+      const queuedMs = link.isLost(sent) ? null : queues.pass(sent, now);
+      if (queuedMs === null) return [];
+      link.bytes += sent.bytes.length + 28;
+      link.kinds.add(kindOfDatagram(sent.bytes));
+      const delayMs = Math.ceil(queuedMs + link.roundTripMs / 2);
+      return [{ delayMs, bytes: sent.bytes, isDuplicate: false }];
+    },
+  };
+  for (const id of oldNodes) cluster.server(id).changeRelease(firstLevel);
+  cluster.start();
+  /** Returns the milliseconds until the operation has succeeded. */
+  const run = (client, operation, timeoutMs = 5000): number => {
+    const request = client.submit(operation, { timeoutMs });
+    cluster.runUntil(() => request.result !== null, timeoutMs + 1);
+    expect(request.result?.kind).toBe("committed");
+    return request.completedAt - request.startedAt;
+  };
+  const connect = () => {
+    const client = cluster.client();
+    run(client, putOperation("ready", small), 10_000);
+    return client;
+  };
+  return { cluster, link, run, connect };
+}
+
+test("at 20 ms, a put of 1 MiB crosses the network three times, and delays small writes by at most two round trips", () => {
+  const { cluster, link, run, connect } = start();
+  const [client, other] = [connect(), connect()];
+  const usualMs = run(other, putOperation("small", small));
+  for (let count = 0; count < 2; count++) {
+    link.bytes = 0;
+    const put = client.submit(putOperation("large", large));
+    const others = [];
+    while (put.result === null) {
+      others.push(other.submit(putOperation("small", small)));
+      cluster.clock.advance(5);
+    }
+    cluster.clock.advance(300);
+    expect(put.result.kind).toBe("committed");
+    expect(put.completedAt - put.startedAt).toBeLessThan(200);
+    expect(link.bytes / mebibyte).toBeLessThan(3.3);
+    const slowestMs = Math.max(...others.map((one) => one.completedAt - one.startedAt));
+    expect(slowestMs).toBeLessThanOrEqual(usualMs + 40);
+  }
+  expect([...link.kinds]).not.toContain("peer-chunk");
+  expect([...link.kinds]).not.toContain("client-chunk");
+});
+
+test("on a slow link, neither the client nor Raft repeats a put that is being delivered", () => {
+  const { cluster, link, run, connect } = start({ bytesPerMs: 250 });
+  const client = connect();
+  const value = large.subarray(0, 140_000);
+  for (let count = 0; count < 2; count++) {
+    link.bytes = 0;
+    run(client, putOperation("large", value));
+    cluster.clock.advance(1000);
+    expect(link.bytes / value.length).toBeLessThan(3.5);
+  }
+});
+
+test("at 200 ms, a get of 1 MiB succeeds, and is not answered again and again", () => {
+  const { cluster, link, run, connect } = start({ roundTripMs: 200 });
+  const client = connect();
+  run(client, putOperation("large", large));
+  cluster.clock.advance(1000);
+  link.bytes = 0;
+  expect(run(client, getOperation("large"))).toBeLessThan(2000);
+  cluster.clock.advance(2000);
+  expect(link.bytes / mebibyte).toBeLessThan(1.2);
+});
+
+test("small responses do not wait behind large ones", () => {
+  const { cluster, run, connect } = start({ bytesPerMs: 2500 });
+  const client = connect();
+  run(client, putOperation("large", large));
+  const get = client.submit(getOperation("large"));
+  cluster.clock.advance(60);
+  const gets = Array.from({ length: 200 }, () => client.submit(getOperation("ready")));
+  cluster.runUntil(() => gets.every(({ result }) => result !== null), 5000);
+  expect(get.result).toBeNull();
+});
+
+test("a lost request is repeated while large responses keep arriving", () => {
+  const { cluster, link, run, connect } = start({ bytesPerMs: 2500 });
+  const client = connect();
+  run(client, putOperation("large", large.subarray(0, 50_000)));
+  const getAgain = () => client.submit(getOperation("large"), { onResult: getAgain });
+  for (let count = 0; count < 4; count++) getAgain();
+  cluster.clock.advance(300);
+  link.isLost = () => true;
+  const lost = client.submit(getOperation("ready"));
+  link.isLost = () => false;
+  expect(cluster.runUntil(() => lost.result !== null, 1000)).toBe(true);
+});
+
+test("events that a slow link is still delivering are not sent again", () => {
+  const { cluster, run, connect } = start({ bytesPerMs: 250 });
+  const client = connect();
+  run(client, putOperation("large", large.subarray(0, 120_000)));
+  cluster.clock.advance(1000);
+  const keys = [];
+  client.watch(
+    { prefix: "large", from: revision(1) },
+    { onEvents: (events) => keys.push(...events.map(({ key }) => key)), onEnded() {} },
+  );
+  cluster.clock.advance(3000);
+  expect(keys).toEqual(["large"]);
+  expect(client.watchCounters.duplicates).toBe(0);
+});
+
+test("a snapshot fills a link of 100 Mbit/s at 40 ms, and causes no election", () => {
+  const snapshots = { everyEntries: 10, keptEntriesMax: 0 };
+  const { cluster, link, run, connect } = start({ bytesPerMs: 12_500, snapshots });
+  const client = connect();
+  const [leader] = cluster.leaders();
+  const follower = [...cluster.servers.values()].find((server) => server !== leader);
+  follower.kill();
+  for (let at = 0; at < 30; at++) run(client, putOperation(`${at}`, large.subarray(0, 300_000)));
+  cluster.clock.advance(2000);
+  const { term } = leader.replica.state;
+  link.roundTripMs = 40;
+  follower.start();
+  cluster.runUntil(() => follower.replica.snapshots.inProgress.receiving !== null, 5000);
+  const { bytes } = follower.replica.snapshots.inProgress.receiving.id;
+  const startedAt = cluster.clock.now();
+  cluster.runUntil(() => follower.replica.snapshots.current !== null, 20_000);
+  expect(bytes / (cluster.clock.now() - startedAt)).toBeGreaterThan(0.7 * 12_500);
+  expect(leader.replica.state).toMatchObject({ term, role: { kind: "leader" } });
+});
+
+test.each([[[1]], [[1, 2]], [[1, 2, 3]]])(
+  "large values pass if the nodes %j have a release without streams",
+  (oldNodes) => {
+    const { link, run, connect } = start({ roundTripMs: 2, oldNodes });
+    const client = connect();
+    run(client, putOperation("large", large.subarray(0, 100_000)));
+    run(client, getOperation("large"));
+    expect([...link.kinds]).toContain("peer-chunk");
+  },
+);
