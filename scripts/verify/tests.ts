@@ -19,6 +19,8 @@ const longUnitTests = [
   "tests/unit/simulator/rot.test.ts",
   "tests/unit/simulator/planted-bugs.test.ts",
   "tests/unit/linearizability/large.test.ts",
+  "tests/unit/protocol/stream.test.ts",
+  "tests/unit/replica/network.test.ts",
 ];
 
 const suites: readonly Suite[] = [
