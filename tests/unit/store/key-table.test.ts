@@ -331,6 +331,34 @@ test("versions that are moved to fuller slabs can be read at all revisions", () 
   expect(contentsAt(table, table.revision)).toEqual(contentsAt(expected, table.revision));
 });
 
+test("recent versions that are moved keep their changes and their milestones", () => {
+  const table = new KeyTable();
+  const write = (name: string) => put(table, name, value(1000, table.revision), table.revision + 1);
+  const deleteOld = (step: number): void => {
+    const revision = toRevision(table.revision + 1);
+    for (let at = 0; at < 1200; at += step) table.delete(`old${at}`, revision);
+  };
+  for (let at = 0; at < 1200; at++) write(`old${at}`);
+  deleteOld(30);
+  table.compact(table.revision);
+  reclaimAll(table);
+  deleteOld(1);
+  const deletedAt = table.revision;
+  // Each of these lands among the old keys, and is almost alone in its slab when they are freed.
+  for (let at = 0; at < 40; at++) write(`new${at % 10}`);
+  const read = () => [
+    changesOf(table, deletedAt),
+    contentsAt(table, deletedAt + 1)
+      .keys()
+      .toArray(),
+  ];
+  table.compact(deletedAt);
+  const before = read();
+  reclaimAll(table);
+  expect(table.allocatedBytes).toBeLessThan(4 << 16);
+  expect(read()).toEqual(before);
+});
+
 describe("memory", () => {
   test("of values of 4 KiB is at most a tenth more than they need, and is released without further writes", () => {
     const table = new KeyTable();
