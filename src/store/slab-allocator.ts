@@ -24,7 +24,7 @@ const sharedSlabRecordBytesMax = slabBytes / 8;
 /** Limits the empty slabs that are kept for appended records to 32 MiB. */
 const spareSlabsMax = 512;
 const noSlot = -1;
-/** Records are moved when the freed slots have grown by this share of all slabs, and by at least `freedBytesMin`. */
+/** Records are moved when the used slots have shrunk by this share of all slabs, and by at least `freedBytesMin`. */
 const freedShareMax = 1 / 16;
 const freedBytesMin = 4 * slabBytes;
 
@@ -59,10 +59,10 @@ export class SlabAllocator {
   #appendSlab = -1;
   /** Slabs of appended records that have become empty. They are reused, so appending and freeing create no garbage. */
   readonly #spareSlabs: number[] = [];
-  /** Size of the slots that were freed and not used again. */
-  #freedBytes = 0;
-  /** The part of `#freedBytes` that remained after records were last moved. */
-  #unusableBytes = 0;
+  /** Size of the allocated slots, without appended records. */
+  #usedBytes = 0;
+  /** Its highest value since sparse slabs were last selected. */
+  #peakBytes = 0;
   /** The slabs whose records are moved next, the last one first. */
   #sparseSlabs: number[] = [];
 
@@ -81,10 +81,9 @@ export class SlabAllocator {
     if (begin === noSlot) {
       begin = info.unusedOffset;
       info.unusedOffset += slotBytes;
-    } else {
-      info.firstFreeSlot = this.words[slab]![begin >> 2]!;
-      this.#freedBytes -= slotBytes;
-    }
+    } else info.firstFreeSlot = this.words[slab]![begin >> 2]!;
+    this.#usedBytes += slotBytes;
+    if (this.#usedBytes > this.#peakBytes) this.#peakBytes = this.#usedBytes;
     info.usedSlots += 1;
     if (this.#isFull(slab, info)) partial.pop();
     return (slab << offsetBits) | (begin >> 4);
@@ -131,29 +130,26 @@ export class SlabAllocator {
     if (this.#isFull(slab, info)) partial.push(slab);
     this.words[slab]![byteOffset(pointer) >> 2] = info.firstFreeSlot;
     info.firstFreeSlot = byteOffset(pointer);
-    this.#freedBytes += info.slotBytes;
+    this.#usedBytes -= info.slotBytes;
     // One slab per slot size remains: otherwise, adding and removing a single key could allocate a slab each time.
     if (info.usedSlots === 0 && (partial.length > 1 || info.slotBytes > sharedSlabRecordBytesMax)) {
       partial.splice(partial.indexOf(slab), 1);
-      this.#freedBytes -= info.unusedOffset;
       this.#releaseSlab(slab);
     }
   }
 
-  /** Whether moving records would release enough slabs. */
+  /** Whether so much was freed that moving records could release slabs. */
   get isFragmented(): boolean {
     if (this.#sparseSlabs.length > 0) return true;
-    this.#unusableBytes = Math.min(this.#unusableBytes, this.#freedBytes);
     const slabsBytes = (this.bytes.length - this.#freeSlabs.length) * slabBytes;
     const bytesMax = Math.max(freedBytesMin, slabsBytes * freedShareMax);
-    return this.#freedBytes - this.#unusableBytes > bytesMax;
+    return this.#peakBytes - this.#usedBytes > bytesMax;
   }
 
   /** Returns the records of one of the emptiest slabs. The caller allocates new slots for them, and frees these. */
   nextRecordsToMove(): readonly SlabPointer[] {
     if (this.#sparseSlabs.length === 0) this.#findSparseSlabs();
     const slab = this.#sparseSlabs.pop();
-    this.#unusableBytes = this.#freedBytes;
     return slab === undefined ? [] : this.#recordsIn(slab);
   }
 
@@ -169,6 +165,7 @@ export class SlabAllocator {
       sparse.push(partial.slice(0, partial.length - slabsNeeded));
     }
     this.#sparseSlabs = sparse.flat().reverse();
+    this.#peakBytes = this.#usedBytes;
   }
 
   #recordsIn(slab: number): readonly SlabPointer[] {

@@ -370,6 +370,19 @@ describe("memory", () => {
     expect(table.allocatedBytes).toBeLessThanOrEqual(2 << 16);
   });
 
+  test("of keys that are deleted while others are moved is released too", () => {
+    const table = new KeyTable();
+    for (let at = 0; at < 1500; at++) put(table, `key-${at}`, value(4096, 1), at + 2);
+    for (const end of [200, 1000, 1500]) {
+      for (let at = 0; at < end; at++)
+        if (at % 10 > 0) table.delete(`key-${at}`, toRevision(2000 + end));
+      table.compact(table.revision);
+      table.reclaim();
+    }
+    reclaimAll(table);
+    expect(table.allocatedBytes).toBeLessThan(1.5 * table.liveBytes);
+  });
+
   test("of the hash index shrinks with the number of keys", () => {
     const index = new HashIndex(() => true);
     const hashOf = (record: number): number => Math.imul(record, 0x9e3779b1);
