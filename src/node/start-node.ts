@@ -325,6 +325,8 @@ const replicaSettings = (
     keptBytesMax: budgets.keptLogBytes,
   },
   pendingBytesMax: budgets.pendingBytes,
+  // Enough for the log between two snapshots of a full store.
+  logBytesMax: budgets.storeBytes + budgets.historyBytes + budgets.logBytes,
   capacity,
   datagramBytesMax: config.datagramBytesMax,
   timing: {

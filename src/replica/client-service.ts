@@ -15,6 +15,7 @@ import type { EntryId } from "../raft/types.ts";
 import type { Applier, ApplyListener } from "./applier.ts";
 import type { Counters } from "./counters.ts";
 import type { LevelKeeper } from "./level-keeper.ts";
+import { LogThrottle } from "./log-throttle.ts";
 import type { MachineDefinition } from "./machine-definition.ts";
 import { PendingWrites, type RequestOrigin, requestLimits } from "./pending-writes.ts";
 import { clusterTime } from "./timer-proposer.ts";
@@ -65,6 +66,7 @@ export class ClientService implements ApplyListener {
   /** Whether to request a read index although no read waits for it, only to advance `#upToDateAt`. */
   #refreshRequested = false;
   readonly #counters: Counters;
+  readonly #throttle: LogThrottle;
   /** Requests of this turn that `handleRequests` has not handled yet. */
   #received: { readonly from: Address; readonly requests: readonly ClientRequest[] }[] = [];
   /** Commands to propose, in order. Their entries follow the last entry of the log. */
@@ -80,7 +82,9 @@ export class ClientService implements ApplyListener {
     counters: Counters;
     step: typeof step;
     pendingBytesMax?: number | undefined;
+    logBytesMax?: number | undefined;
   }) {
+    this.#throttle = new LogThrottle(options.state, options.logBytesMax);
     this.pendingWrites = new PendingWrites(options.pendingBytesMax);
     this.#step = options.step;
     this.#state = options.state;
@@ -147,6 +151,7 @@ export class ClientService implements ApplyListener {
     if (pendingWrites.attachRetry(origin, id, state.term)) return;
     if (proposalRefusal(state) !== null) return this.#failWrite(origin, busy);
     if (!pendingWrites.hasRoomForWrite()) return this.#failWrite(origin, busy);
+    if (!this.#throttle.admit(bytes.length)) return this.#failWrite(origin, busy);
     this.#commands.push(bytes);
     const index = addToIndex(state.log.lastIndex, this.#commands.length);
     const { session, sequence, decoded: command } = id;

@@ -144,6 +144,8 @@ export type ReplicaSettings = ReplicaTransportSettings & {
   readonly snapshots?: Partial<SnapshotSettings>;
   /** Size of the writes that may wait for their commit. Default: that of `requestLimits`. */
   readonly pendingBytesMax?: number;
+  /** Above this size of its log in memory, a leader slows the writes of clients. Default: never. */
+  readonly logBytesMax?: number;
   /** The size of the state for which this server has room now. Default, or null: any size. */
   readonly capacity?: () => Capacity | null;
   /** How old log entries are packed in memory. Only tests change it. */
@@ -253,6 +255,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       transport,
       counters,
       pendingBytesMax: settings.pendingBytesMax,
+      logBytesMax: settings.logBytesMax,
     });
     this.adminHandler = new AdminHandler({ state, transport, levels, step: this.#step });
     this.snapshots = this.#createSnapshotManager(recovered, definition.restore);

@@ -73,6 +73,13 @@ export const quotaMutants: readonly Mutant[] = [
     after: "",
   },
   {
+    name: "throttle-never-ends",
+    why: "Writes stay slow after the log was compacted.",
+    file: "replica/log-throttle.ts",
+    before: "? now >= this.#checkAt",
+    after: "? false",
+  },
+  {
     name: "failed-drive-flush-ignored",
     why: "On macOS, a write is acknowledged that the drive has not stored.",
     file: "platform/disk.ts",
