@@ -31,7 +31,7 @@ export async function inspectBackups(
         await output.print({
           text: () =>
             `${name}: cluster ${cluster}${previous > 0 ? `, after revision ${previous}` : ""}`,
-          json: () => ({ kind: "header", name, cluster, previous }),
+          json: () => ({ kind: "backup", name, cluster, previous }),
         });
         continue;
       }
