@@ -11,6 +11,7 @@ import { exitCodes, OperatorError } from "../base/error.ts";
 import type { StateMachine } from "../machine/state-machine.ts";
 import { createDataFolder, FileDisk } from "../platform/disk.ts";
 import { lockJournal } from "../platform/file-lock.ts";
+import { garbageCollector } from "../platform/garbage-collector.ts";
 import { ReplicaDriver } from "../platform/replica-driver.ts";
 import { HostResolver } from "../platform/resolve-host.ts";
 import { followSecretFile } from "../platform/secret-file.ts";
@@ -43,6 +44,9 @@ import { openOrRepair, type RepairOptions } from "./repair.ts";
 const transferTiming = { waitMs: 1500, pollMs: 10 } as const;
 /** A node that stops waits up to `waitMs` for its last fsync. */
 const lastSyncTiming = { waitMs: 1000, pollMs: 5 } as const;
+
+/** A large write is copied several times, and garbage can grow faster than the collector's timer sees it. */
+const garbageCheckBytes = 1 << 20;
 
 export type NodeHandle = {
   /** Resolves when the node listens: with its address, or with null if it has ended before. */
@@ -127,13 +131,20 @@ async function serve(
   const { identity } = journal;
   control.running = replica;
   const failed = Promise.withResolvers<never>();
+  let uncheckedBytes = 0;
   const socket = await openSecureSocket(thisMachine, config.listen, {
     me: identity,
     keys,
     links,
     datagramBytesMax: config.datagramBytesMax,
     isMtuFixed: config.isMtuFixed === true,
-    onDatagram: (datagram) => driver.onDatagram(datagram),
+    onDatagram: (datagram) => {
+      driver.onDatagram(datagram);
+      uncheckedBytes += datagram.body.length;
+      if (uncheckedBytes < garbageCheckBytes) return;
+      uncheckedBytes = 0;
+      garbageCollector.collectIfDue();
+    },
     onDropped: (reason) => replica.counters.add(`dropped-${reason}`),
   });
   resources.defer(() => socket.close());
