@@ -1,8 +1,9 @@
 /** The cluster of a command, as the source of an export or a backup. */
 import { BackupSource, type CopyProgress } from "../../../backup/source.ts";
 import { unreachable } from "../../../base/assert.ts";
+import { formatBytes } from "../../../base/byte-size.ts";
 import type { ReadConsistency } from "../../../client/request.ts";
-import { createProgress, formatBytes, formatShare } from "../../output/progress.ts";
+import { createProgress, formatShare } from "../../output/progress.ts";
 import { type OperationScope, throwIfInterrupted } from "./context.ts";
 import { execute } from "./run-operation.ts";
 

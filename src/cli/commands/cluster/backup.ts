@@ -4,6 +4,7 @@ import { formatTime } from "../../../backup/backup-file.ts";
 import { BackupTarget } from "../../../backup/target.ts";
 import { type Address, formatAddress } from "../../../base/address.ts";
 import { unreachable } from "../../../base/assert.ts";
+import { formatBytes } from "../../../base/byte-size.ts";
 import { errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
 import {
   address,
@@ -16,7 +17,7 @@ import {
 import { usageError } from "../../args/usage-errors.ts";
 import { type CommandContext, command } from "../../command.ts";
 import { pluralize } from "../../output/format-values.ts";
-import { createProgress, formatBytes, formatShare } from "../../output/progress.ts";
+import { createProgress, formatShare } from "../../output/progress.ts";
 import { Interrupted } from "../../signals.ts";
 import { sourceOf } from "../client/backup-source.ts";
 import { clientArgs, withConnection } from "../client/context.ts";

@@ -9,6 +9,7 @@ import {
   verifyBackup,
 } from "../../../backup/restore.ts";
 import type { BackupTarget } from "../../../backup/target.ts";
+import { formatBytes } from "../../../base/byte-size.ts";
 import { keyJson } from "../../../base/bytes.ts";
 import { appliedState, exitCodes, OperatorError } from "../../../base/error.ts";
 import { listAllKeys, noLease } from "../../../store/command.ts";
@@ -16,7 +17,7 @@ import { argument, flag, keyType, option, type ValueType } from "../../args/flag
 import { pickExclusive } from "../../args/parse-args.ts";
 import { type CommandContext, type CommandInput, command } from "../../command.ts";
 import { formatKey, pluralize, roundMs } from "../../output/format-values.ts";
-import { createProgress, formatBytes, formatShare } from "../../output/progress.ts";
+import { createProgress, formatShare } from "../../output/progress.ts";
 import { Interrupted } from "../../signals.ts";
 import { Batches, BatchWriter, type KeyChange } from "../client/batch-writer.ts";
 import {
