@@ -31,6 +31,8 @@ export interface StateMachine<Command = unknown, Query = unknown, Reply = unknow
   readonly timer?: MachineTimer;
   /** For a machine whose state can grow without end. */
   readonly quota?: MachineQuota;
+  /** For a machine whose state can be large. */
+  readonly memory?: MachineMemory;
   /** These entries are applied next. The machine may load its data for them into the processor's cache. */
   prefetch?(entries: readonly Entry[]): void;
   /** For the recent entries in the activity of a node. Returns null if the command is unknown. */
@@ -59,6 +61,15 @@ export type MachineTimer = {
   command(now: Millis): Uint8Array;
   /** Proposed when the leader stops while something waits, so that the log contains the time that has passed. */
   commandAtStop(): Uint8Array;
+};
+
+/** Unlike the other methods, these may give different results on servers with the same state. */
+export type MachineMemory = {
+  /** Approximate size of a snapshot. */
+  stateBytes(): number;
+  canReclaim(): boolean;
+  /** Frees some unused memory, in about a millisecond. It does not change the state. */
+  reclaim(): void;
 };
 
 /** `key` is null if the command has no key, or several. */

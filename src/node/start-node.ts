@@ -8,6 +8,7 @@ import { join as joinPath } from "node:path";
 import type { Address } from "../base/address.ts";
 import { formatAddress } from "../base/address.ts";
 import { exitCodes, OperatorError } from "../base/error.ts";
+import { latestLevel } from "../machine/feature-level.ts";
 import type { StateMachine } from "../machine/state-machine.ts";
 import { createDataFolder, FileDisk } from "../platform/disk.ts";
 import { lockJournal } from "../platform/file-lock.ts";
@@ -22,6 +23,7 @@ import { formatKeyId, type RoleKeys, wellKnownKeys } from "../protocol/encryptio
 import type { StreamTo } from "../protocol/stream/status.ts";
 import { emptyConfiguration, memberIds } from "../raft/membership.ts";
 import type { Configuration } from "../raft/types.ts";
+import { replayOptions } from "../replica/applier.ts";
 import type { AddressSettings } from "../replica/peer-addresses.ts";
 import { Replica, type ReplicaSettings } from "../replica/replica.ts";
 import { checkNotCopied, recordLocation } from "../storage/copy-detection.ts";
@@ -111,6 +113,7 @@ async function serve(
   const keys = keysOf(config, log);
   const disk = new FileDisk(config.dataFolder, (synced) => driver.push(synced));
   resources.defer(() => disk.close());
+  garbageCollector.setMemoryMax(config.memoryBytesMax);
   const monitor = await startCapacityMonitor(config);
   resources.defer(monitor.stop);
   const opened = await openReplica(config, {
@@ -238,6 +241,10 @@ async function openNodeJournal(
     create,
     segmentBytesMax: monitor.budgets.segmentBytes,
     restore: options.definition.restore,
+    replay: replayOptions(options.definition.create, {
+      logBytesMax: monitor.budgets.keptLogBytes,
+      supportedLevel: latestLevel,
+    }),
   };
   checkNotCopied(disk, node);
   const transport = { ...addresses, datagramBytesMax, release };
@@ -381,7 +388,9 @@ function logRecovery(
   if (origin === "created") log.info(`${name} created an empty journal in ${config.dataFolder}`);
   else {
     const elapsed = `${Math.round(ms)} ms`;
-    log.info(`${name} read ${entries.length} log entries in ${elapsed}; term ${hardState.term}`);
+    const snapshotIndex = recovered.snapshot?.metadata.last.index ?? 0;
+    const count = entries.length + (recovered.replayed?.applied ?? snapshotIndex) - snapshotIndex;
+    log.info(`${name} read ${count} log entries in ${elapsed}; term ${hardState.term}`);
   }
   if (truncatedTail === null) return;
   log.warn(

@@ -39,6 +39,7 @@ import {
 } from "../storage/disk.ts";
 import type { ByteSource } from "../storage/record-reader.ts";
 import { type DriveFlush, systemDriveFlush } from "./drive-flush.ts";
+import { garbageCollector } from "./garbage-collector.ts";
 
 const fileMode = 0o600;
 /** Windows cannot open folders; NTFS journals file names itself. */
@@ -90,6 +91,8 @@ export class FileDisk implements Disk {
   }
 
   read(name: string, offset: number, length: number): Uint8Array {
+    // A node that starts reads all its files before any timer runs.
+    garbageCollector.collectIfDue();
     return withDiskErrors("read", name, () => readBytes(this.#path(name), offset, length));
   }
 

@@ -6,7 +6,7 @@ import { heapSize } from "bun:jsc";
 
 export const garbageLimits = {
   /** Resident memory besides the live objects: the runtime, compiled code, and garbage. */
-  overheadBytes: 112 << 20,
+  overheadBytes: 96 << 20,
   /** The same as a share of the live objects, so that a large heap is not scanned more often. */
   overheadShare: 1 / 16,
   /** If a collection has not brought the memory below the limit, the next one waits until it has grown by this much. */
@@ -16,6 +16,8 @@ export const garbageLimits = {
   urgentBytes: 24 << 20,
   /** The memory is checked at the first interval while it changes, otherwise at the second. */
   checkMs: { changing: 20, steady: 200 },
+  /** A node with ample memory may grow to this size. With a small store, earlier collections would take 8 % of a leader's time. */
+  ampleBytes: 256 << 20,
   /** Objects can become garbage without any growth, so a large process is collected at this interval too. */
   intervalMs: 15_000,
 } as const;
@@ -30,6 +32,8 @@ export type Heap = {
 export class GarbageCollector {
   readonly #heap: Heap;
   #liveBytes = 0;
+  /** Growth up to this resident size causes no collection. */
+  #allowedBytes = 0;
   /** The lowest resident size since the last collection. The system gets freed memory back with a delay. */
   #lowestBytes = 0;
   #last: { readonly endedAt: number; readonly durationMs: number };
@@ -37,6 +41,11 @@ export class GarbageCollector {
   constructor(heap: Heap) {
     this.#heap = heap;
     this.#last = { endedAt: heap.now(), durationMs: 0 };
+  }
+
+  /** Tells how much memory the process may use. */
+  setMemoryMax(bytes: number): void {
+    this.#allowedBytes = Math.min(garbageLimits.ampleBytes, bytes / 4);
   }
 
   /** Long synchronous work calls this, because no timer runs meanwhile. Returns the resident size. */
@@ -51,6 +60,7 @@ export class GarbageCollector {
     const bytesMax = Math.max(
       this.#liveBytes * (1 + overheadShare) + overheadBytes,
       this.#lowestBytes + growthBytesMin,
+      this.#allowedBytes,
     );
     if (bytes <= bytesMax && sinceMs < intervalMs) return bytes;
     const isUrgent = bytes > bytesMax + garbageLimits.urgentBytes;

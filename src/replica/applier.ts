@@ -8,6 +8,7 @@ import type { StateMachine } from "../machine/state-machine.ts";
 import type { RaftState } from "../raft/state.ts";
 import type { Entry, EntryId } from "../raft/types.ts";
 import type { RecoveredJournal } from "../storage/open-journal.ts";
+import type { ReplayOptions } from "../storage/replay.ts";
 import type { DivergenceCheck } from "./divergence-check.ts";
 
 /** Number of entries that the machine can prefetch together. */
@@ -32,6 +33,7 @@ export class Applier<Machine extends StateMachine = StateMachine> {
   #machine: Machine;
   #applied: LogIndex;
   #level: FeatureLevel;
+  #isLoading = false;
 
   constructor(
     { machine, applied, level }: AppliedState<Machine>,
@@ -65,12 +67,29 @@ export class Applier<Machine extends StateMachine = StateMachine> {
     this.#setLevel(level);
   }
 
+  /** Whether the state at `applied` is still being loaded. Until then, `machine` is empty, and must not answer anything. */
+  get isLoading(): boolean {
+    return this.#isLoading;
+  }
+
+  /** Drops the machine for an installed snapshot. `empty.machine` takes its place until `endLoading`. */
+  beginLoading(empty: AppliedState<Machine>): void {
+    this.restore(empty);
+    this.#isLoading = true;
+  }
+
+  endLoading(machine: Machine): void {
+    this.#machine = machine;
+    this.#isLoading = false;
+    this.#setLevel(this.#level);
+  }
+
   /** Stops before a command that the machine does not know, and returns false then. */
   applyCommitted(
     { log, commitIndex }: Pick<RaftState, "log" | "commitIndex">,
     listener: ApplyListener,
   ): boolean {
-    while (this.#applied < commitIndex) {
+    while (this.#applied < commitIndex && !this.#isLoading) {
       const applied = this.#applied;
       const count = Math.min(entryCount(applied, commitIndex), entriesPerBatch);
       const entries: Entry[] = [];
@@ -103,11 +122,35 @@ export class Applier<Machine extends StateMachine = StateMachine> {
   }
 }
 
-/** The state of the snapshot, or a new machine if the log starts at the first entry. */
+/** Lets `openJournal` apply the entries that do not fit into memory. */
+export const replayOptions = <Machine extends StateMachine>(
+  create: () => Machine,
+  {
+    logBytesMax,
+    supportedLevel,
+  }: { readonly logBytesMax: number; readonly supportedLevel: FeatureLevel },
+): ReplayOptions<Machine> => ({
+  logBytesMax,
+  begin(snapshot, level) {
+    const machine = snapshot ?? create();
+    machine.setLevel?.(level);
+    return machine;
+  },
+  apply(machine, entry) {
+    if (entry.kind === "command") return machine.apply(entry.body, entry, null) !== null;
+    if (entry.kind !== "level") return true;
+    if (entry.body <= supportedLevel) machine.setLevel?.(entry.body);
+    return entry.body <= supportedLevel;
+  },
+});
+
+/** The replayed state, that of the snapshot, or a new machine if the log starts at the first entry. */
 export function recoveredState<Machine>(
-  { snapshot, base }: RecoveredJournal<Machine>,
+  { snapshot, base, replayed }: RecoveredJournal<Machine>,
   create: () => Machine,
 ): AppliedState<Machine> {
+  if (replayed !== undefined)
+    return { machine: replayed.content, applied: replayed.applied, level: replayed.level };
   assert(snapshot !== null || base.index === 0, "a compacted log has a snapshot");
   if (snapshot === null) return { machine: create(), applied: noIndex, level: firstLevel };
   const { last, level = firstLevel } = snapshot.metadata;

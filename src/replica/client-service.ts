@@ -260,6 +260,7 @@ export class ClientService implements ApplyListener {
   }
 
   answerRead(now: Millis, { origin, operation, withAge }: PendingRead): void {
+    if (this.#applier.isLoading) return this.answer(origin, busy);
     if (this.#readBytes >= requestLimits.readBytesMax) return this.answer(origin, busy);
     const { applied } = this.#applier;
     const term = this.#state.log.termAt(applied) ?? this.#state.term;

@@ -47,7 +47,7 @@ export function describeReplica(options: {
       ...describeSoftware(options.software),
       tagged("level", applier.level),
       tagged("applied", applier.applied),
-      ...(applier.machine.describe?.() ?? []),
+      ...(applier.isLoading ? [] : (applier.machine.describe?.() ?? [])),
       tagged("journal", tagged("position", journal.position), tagged("durable", journal.durable)),
       ...describeSnapshots(snapshots),
       tagged(
@@ -80,9 +80,9 @@ const describeSoftware = ({
 const describeAddresses = (addresses: ReadonlyMap<NodeId, string>): SexpList =>
   tagged("addresses", ...[...addresses].map(([id, address]) => list(id, address)));
 
-/** The current snapshot, `(snapshot (last 40 2) (bytes 4096))`, and the snapshots being taken, received and sent. */
+/** The current snapshot, `(snapshot (last 40 2) (bytes 4096))`, and the snapshots being taken, received, loaded and sent. */
 function describeSnapshots({ current, inProgress, senders }: SnapshotManager): readonly SexpList[] {
-  const { taking, receiving } = inProgress;
+  const { taking, receiving, loading } = inProgress;
   const about: SexpList[] = [];
   if (current !== null) {
     const { last, bytes } = current.id;
@@ -94,6 +94,11 @@ function describeSnapshots({ current, inProgress, senders }: SnapshotManager): r
     const { receivedBytes } = receiving;
     const what = [tagged("last", last.index, last.term), tagged("bytes", bytes)];
     about.push(tagged("receiving-snapshot", ...what, tagged("received", receivedBytes)));
+  }
+  if (loading !== null) {
+    const { last, bytes } = loading.snapshot.id;
+    const what = [tagged("last", last.index, last.term), tagged("bytes", bytes)];
+    about.push(tagged("loading-snapshot", ...what, tagged("loaded", loading.loadedBytes)));
   }
   for (const { to, last } of senders.targets) {
     about.push(tagged("sending-snapshot", tagged("to", to), tagged("last", last)));

@@ -8,6 +8,7 @@ import type { DiskError } from "../storage/disk.ts";
 import { diskSuggestions } from "../storage/errors.ts";
 import { activeSegmentName } from "../storage/file-names.ts";
 import type { SalvagedJournal } from "../storage/salvage.ts";
+import type { SnapshotLoadFailure } from "../storage/snapshot.ts";
 import { formatMissingEntries } from "./describe.ts";
 import type { Divergence } from "./divergence-check.ts";
 
@@ -20,6 +21,20 @@ export const diskFailedError = (error: DiskError): OperatorError =>
       diskSuggestions[error.code],
       "then start the node again: it reads its journal and catches up",
     ],
+    exitCode: 7,
+    effect: "no acknowledged write is lost",
+  });
+
+/** The file had valid checksums when it was received. */
+export const receivedSnapshotError = (
+  file: string,
+  { offset, reason }: SnapshotLoadFailure,
+): OperatorError =>
+  new OperatorError({
+    code: "disk-failed",
+    message: `cannot load ${file}, which the leader has sent`,
+    reason: `the file is invalid at byte ${offset} (${reason})`,
+    suggestions: ["check the disk", "then start the node with --repair"],
     exitCode: 7,
     effect: "no acknowledged write is lost",
   });

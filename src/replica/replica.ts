@@ -29,10 +29,10 @@ import type { NodeEvent } from "../base/node-event.ts";
 import type { Random } from "../base/random.ts";
 import { latestLevel } from "../machine/feature-level.ts";
 import type { Capacity } from "../machine/quota.ts";
-import type { Restore, StateMachine } from "../machine/state-machine.ts";
+import type { StateMachine } from "../machine/state-machine.ts";
 import type { ActivityRequest, NodeActivity } from "../protocol/activity.ts";
 import type { DatagramToSend, ReceivedDatagram } from "../protocol/datagram.ts";
-import type { LinkProbe } from "../protocol/peer-messages.ts";
+import type { LinkProbe, RepairRequest } from "../protocol/peer-messages.ts";
 import type { TransferMessage } from "../protocol/reliable-transfer.ts";
 import { bestTransferTarget } from "../raft/leadership-transfer.ts";
 import { estimatedEntryBytes, type PackingOptions } from "../raft/log.ts";
@@ -61,6 +61,7 @@ import { describeReplica } from "./describe.ts";
 import { DivergenceCheck } from "./divergence-check.ts";
 import {
   diskFailedError,
+  receivedSnapshotError,
   releaseTooOldError,
   storeDivergedError,
   unknownCommandError,
@@ -137,6 +138,15 @@ export const stopEffects = (
  */
 const deferredTurnsMax = 2;
 
+/** Interval between the steps in which an idle server frees memory. */
+const reclaimMs = 1;
+
+/** Their senders repeat these messages, or turn to another server. */
+const needsMachine = (message: IncomingMessage): boolean =>
+  message.kind === "service" ||
+  message.kind === "store-hash" ||
+  (message.kind === "backup-request" && message.request.query.kind === "changes");
+
 export type ReplicaSettings = ReplicaTransportSettings & {
   readonly timing: RaftTiming;
   readonly preVote: boolean;
@@ -164,7 +174,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   readonly #plausibilityCheck: PlausibilityCheck;
   readonly applier: Applier<Machine>;
   readonly clientService: ClientService;
-  readonly #service: MachineService | null;
+  readonly #createService: () => MachineService | null;
+  #service: MachineService | null;
   readonly #timerProposer: TimerProposer;
   readonly #levels: LevelKeeper;
   readonly #quota: QuotaKeeper;
@@ -258,7 +269,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       logBytesMax: settings.logBytesMax,
     });
     this.adminHandler = new AdminHandler({ state, transport, levels, step: this.#step });
-    this.snapshots = this.#createSnapshotManager(recovered, definition.restore);
+    this.snapshots = this.#createSnapshotManager(recovered, definition);
     const { snapshots } = this;
     const recorded = recovered.hardState;
     const journal = this.#journal;
@@ -279,7 +290,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     });
     this.#transportConfiguration = recovered.configuration;
     this.#applyConfiguration();
-    this.#service =
+    this.#createService = () =>
       definition.createService?.({
         machine: () => applier.machine,
         now: () => state.now,
@@ -287,6 +298,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
         transport,
         counters,
       }) ?? null;
+    this.#service = this.#createService();
     this.#timerProposer = new TimerProposer({ state, applier, step: this.#step });
     const [proposer, capacity] = [this.#timerProposer, settings.capacity ?? (() => null)];
     this.#quota = new QuotaKeeper({ state, applier, transport, proposer, capacity, now });
@@ -309,11 +321,11 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   }
 
   #createSnapshotManager(
-    { snapshot, identity, entries }: RecoveredJournal,
-    restore: Restore<Machine>,
+    { snapshot, identity, entries, replayed }: RecoveredJournal,
+    { restore, create }: MachineDefinition<Machine>,
   ): SnapshotManager {
     const last = snapshot?.metadata.last.index ?? 0;
-    let bytesAfterSnapshot = 0;
+    let bytesAfterSnapshot = replayed?.bytes ?? 0;
     for (const entry of entries)
       if (entry.index > last) bytesAfterSnapshot += estimatedEntryBytes(entry);
     const { state, applier, counters, clientService } = this;
@@ -324,11 +336,19 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       step: this.#step,
       applier,
       restore,
+      create,
       journal: this.#journal,
       counters,
       recovered: snapshot && snapshotFile(identity.node, snapshot.id, snapshot.metadata),
       bytesAfterSnapshot,
-      onInstalled: (upTo) => clientService.pendingWrites.dropWrites(upTo),
+      onInstalled: (upTo) => {
+        clientService.pendingWrites.dropWrites(upTo);
+        // The service refers to the old state, which must be freed. Its clients continue as after a restart.
+        if (applier.isLoading) this.#service = this.#createService();
+      },
+      onUnreadable: (file, failure) => {
+        this.#failure = receivedSnapshotError(file, failure);
+      },
       supportedLevel: this.#supportedLevel,
       onTooNew: () => this.#stopAsTooOld(null),
       pinnedUntil: (file) =>
@@ -476,6 +496,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   }
 
   #onMessage(from: Address, message: IncomingMessage): void {
+    if (this.applier.isLoading && needsMachine(message))
+      return this.counters.add("ignored-while-loading");
     switch (message.kind) {
       case "message":
         return this.#onRaftMessage(message);
@@ -513,7 +535,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       case "backup-request":
         return this.#backupServer.onRequest(this.#now, from, message.request);
       case "repair-request":
-        return this.repairServer.onRequest(message.from, message.request);
+        return this.#onRepairRequest(message.from, message.request);
       case "repair-response":
         return;
       default:
@@ -531,6 +553,14 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     // The server must not store or acknowledge a level that it cannot apply. Raft rejects an append of an earlier term.
     const isAppend = message.kind === "append-request" && message.term >= this.state.term;
     if (!isAppend || this.#checkLevelsOf(message.entries)) this.#step(this.state, this.#now, input);
+  }
+
+  /** If the entries are only in the journal, the peer repeats its request until a new snapshot contains them. */
+  #onRepairRequest(from: NodeId, request: RepairRequest): void {
+    const { base } = this.state.log;
+    const isDropped = request.kind === "entries" && request.previous.index < base.index;
+    if (isDropped && !this.snapshots.isContinuedByLog) return this.snapshots.request(base.index);
+    this.repairServer.onRequest(from, request);
   }
 
   #onServiceMessage(from: Address, message: TransferMessage): void {
@@ -634,12 +664,14 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     this.#broadcastHash();
     state.log.packApplied(applier.applied);
     this.#service?.serve(this.#now);
+    const { memory } = applier.machine;
+    if (memory?.canReclaim() === true) memory.reclaim();
   }
 
   /** The leader periodically sends the hash of its store, so that a follower detects if its own store differs. */
   #broadcastHash(): void {
     const { role } = this.state;
-    if (role.kind !== "leader") return;
+    if (role.kind !== "leader" || this.applier.isLoading) return;
     const { applied, machine } = this.applier;
     const hash = this.#divergenceCheck.nextHash(this.#now, applied, machine.hash);
     if (hash === null) return;
@@ -647,7 +679,9 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   }
 
   #wakeAt(): Millis {
-    if (this.applier.applied < this.state.commitIndex) return this.#now;
+    const { applier } = this;
+    if (applier.applied < this.state.commitIndex && !applier.isLoading) return this.#now;
+    if (applier.machine.memory?.canReclaim() === true) return addMs(this.#now, reclaimMs);
     // While the disk stalls, Raft gets no ticks, so its deadline may be in the past. The server then wakes once per
     // heartbeat interval, and when the fsync completes.
     const raft = this.persister.isStalled(this.#now)

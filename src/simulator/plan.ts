@@ -261,7 +261,13 @@ function drawSnapshots(seed: number, hasLargeValues: boolean): Partial<SnapshotS
     [80, 15],
     [2 ** 40, 20],
   ]);
+  const memory = seededRandom(seed + 2 ** 36 + 7);
   return {
+    // With these limits, the log in memory often begins after the snapshot.
+    ...(bernoulli(memory, 0.25)
+      ? { everyBytes: pick(memory, [2000, 20_000]), keptBytesMax: pick(memory, [300, 1500]) }
+      : {}),
+    ...(bernoulli(memory, 0.5) ? { secondStateBytesMax: 0 } : {}),
     everyEntries,
     keptEntriesMax: pick(random, [0, 1, 4, 15]),
     blockBytes: pick(random, [1, 60, 1000, 1 << 15]),

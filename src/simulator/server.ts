@@ -25,10 +25,12 @@ import {
 import type { StreamTo } from "../protocol/stream/status.ts";
 import { step } from "../raft/raft.ts";
 import type { Configuration } from "../raft/types.ts";
+import { replayOptions } from "../replica/applier.ts";
 import type { MachineDefinition } from "../replica/machine-definition.ts";
 import type { AddressSettings } from "../replica/peer-addresses.ts";
 import { RepairingReplica } from "../replica/repair/repairing-replica.ts";
 import { Replica, type ReplicaInput, type ReplicaSettings } from "../replica/replica.ts";
+import { defaultSnapshotSettings } from "../replica/snapshots/snapshot-file.ts";
 import { type DiskEffect, DiskError, performDiskEffect } from "../storage/disk.ts";
 import { withOpenErrors } from "../storage/errors.ts";
 import { installRepairedJournal, type RepairedJournal } from "../storage/install-repaired.ts";
@@ -253,6 +255,10 @@ export class SimServer {
       },
       segmentBytesMax: settings.segmentBytesMax,
       restore: this.definition.restore,
+      replay: replayOptions(this.definition.create, {
+        logBytesMax: settings.snapshots?.keptBytesMax ?? defaultSnapshotSettings.keptBytesMax,
+        supportedLevel: settings.supportedLevel ?? latestLevel,
+      }),
     };
     if (settings.damagedJournalPolicy === "repair") return openOrSalvage(options);
     return { kind: "opened", ...openJournal(options) };

@@ -7,6 +7,7 @@
 import { assert, must } from "../base/assert.ts";
 import { bytesEqual } from "../base/bytes.ts";
 import { logIndex, type NodeId, noIndex, noTerm } from "../base/ids.ts";
+import { firstLevel } from "../machine/feature-level.ts";
 import type { Restore } from "../machine/state-machine.ts";
 import type {
   Configuration,
@@ -49,6 +50,7 @@ import {
   writeChecksums,
 } from "./record.ts";
 import { fileSource } from "./record-reader.ts";
+import { type ReplayedState, type ReplayOptions, replayEntry } from "./replay.ts";
 import { type ScanResult, type SegmentFile, scanJournal } from "./scan.ts";
 import { findSegmentFiles, type SegmentFiles } from "./segment-files.ts";
 import type { SnapshotHeader } from "./snapshot.ts";
@@ -64,6 +66,8 @@ export type JournalOpenOptions<Content = unknown> = {
   readonly segmentBytesMax?: number;
   /** Loads the active snapshot. */
   readonly restore: Restore<Content>;
+  /** Default: all entries of the files are returned. */
+  readonly replay?: ReplayOptions<Content>;
 };
 
 /** A torn write that was truncated, and the backup of its bytes. */
@@ -81,8 +85,10 @@ export type RecoveredJournal<Content = unknown> = {
   /** How often the journal has been opened, including this time. */
   readonly openCount: number;
   readonly hardState: HardState;
-  /** The active snapshot. It ends at or after `base`. Null if the log is complete. */
+  /** The active snapshot. Unless entries were replayed, it ends at or after `base`, and is null only if the log is complete. */
   readonly snapshot: RecoveredSnapshot<Content> | null;
+  /** The state at `base`, if that is later than the snapshot. The content of the snapshot was used for it. */
+  readonly replayed?: Readonly<ReplayedState<Content>>;
   /** The entry before the first one in `entries`. */
   readonly base: EntryId;
   readonly entries: readonly Entry[];
@@ -151,10 +157,26 @@ function openExisting<Content>(
   found: SegmentFiles,
 ): OpenedJournal<Content> {
   const { disk, node } = options;
-  const scan = scanJournal(found.files, { from: "first-segment", keep: "entries" });
+  let scan = scanKeeping(options, found, () => true);
   const first = validateFiles(options, scan);
   const state = must(scan.state, "a valid journal has a state");
   const snapshot = state.snapshot === null ? null : loadRequiredSnapshot(options, state.snapshot);
+  let replayed: ReplayedState<Content> | null = null;
+  const { replay } = options;
+  const snapshotIndex = snapshot?.metadata.last.index ?? noIndex;
+  // The snapshot is known only at the end of the files. If the scan has dropped entries after it, they are read again.
+  if (
+    replay !== undefined &&
+    must(scan.log, "a valid journal has a log").base.index > snapshotIndex
+  ) {
+    const level = snapshot?.metadata.level ?? firstLevel;
+    const content = replay.begin(snapshot?.content ?? null, level);
+    const replaying = { content, applied: snapshotIndex, level, bytes: 0 };
+    scan = { ...scan, log: null };
+    scan = scanKeeping(options, found, (entry) => replayEntry(replay, replaying, entry));
+    validateFiles(options, scan);
+    replayed = replaying;
+  }
   const logStart = findLogStart(scan, snapshot);
   if (snapshot !== null) state.setSnapshotConfiguration(snapshot.metadata);
   finishInterruptedRotation(disk, node, found);
@@ -169,6 +191,7 @@ function openExisting<Content>(
     openCount,
     hardState: state.hardState,
     snapshot,
+    ...(replayed === null ? {} : { replayed }),
     ...logStart,
     peers: state.peers,
     commitIndex: state.commitIndex,
@@ -189,6 +212,16 @@ function openExisting<Content>(
   return { journal, recovered };
 }
 
+/** Keeps the entries that `replay` allows. */
+function scanKeeping(
+  { replay }: JournalOpenOptions,
+  { files }: SegmentFiles,
+  onDrop: (entry: Entry) => boolean,
+): ScanResult {
+  const limit = replay === undefined ? {} : { limit: { bytesMax: replay.logBytesMax, onDrop } };
+  return scanJournal(files, { from: "first-segment", keep: "entries", ...limit });
+}
+
 type LogStart = Pick<RecoveredJournal, "base" | "entries" | "configuration">;
 
 /** Returns the known part of the log: from the first file on, or from the snapshot on. */
@@ -200,7 +233,11 @@ function findLogStart(scan: ScanResult, snapshot: RecoveredSnapshot | null): Log
     return { base: { index: base.index, term: baseTerm }, entries, configuration };
   }
   const { metadata } = must(snapshot, "a snapshot covers an unknown base");
-  const { last } = metadata;
+  // If later entries were dropped, they did not change the configuration: otherwise it would be known.
+  const last =
+    base.index > metadata.last.index
+      ? { index: base.index, term: must(base.term, "a dropped entry has a term") }
+      : metadata.last;
   const known = entries.filter(({ index }) => index > last.index);
   return { base: last, entries: known, configuration: metadata.configuration };
 }

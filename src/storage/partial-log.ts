@@ -149,6 +149,16 @@ export class PartialLog {
     this.#invalidateGap(entry.index);
   }
 
+  /** Removes the oldest entries, as long as `canDrop` returns true. No entry may be missing. */
+  dropOldest(canDrop: (entry: Entry) => boolean): void {
+    let count = 0;
+    while (count < this.#slots.length && canDrop(must(this.#slots[count], "the log has no gap")))
+      count += 1;
+    if (count === 0) return;
+    this.base = toEntryId(this.#slots[count - 1]!);
+    this.#slots.splice(0, count);
+  }
+
   /**
    * Continues after a damaged range. `last` is the last entry after it. Entries before the range may have been replaced
    * inside it. They are kept if

@@ -7,6 +7,8 @@
  * missing. PartialLog records which ones.
  */
 import { must, unreachable } from "../base/assert.ts";
+import type { LogIndex } from "../base/ids.ts";
+import { estimatedEntryBytes } from "../raft/log.ts";
 import type { Configuration, Entry } from "../raft/types.ts";
 import { type HeaderFields, type Inconsistency, JournalState } from "./journal-state.ts";
 import { PartialLog } from "./partial-log.ts";
@@ -113,6 +115,8 @@ export type ScanOptions = {
   readonly keep: "entries" | "nothing";
   /** "salvage" requires `keep: "entries"`. Default: "strict". */
   readonly policy?: "strict" | "salvage";
+  /** Keeps only about `bytesMax` of the committed entries. Older ones are dropped in order, unless `onDrop` returns false. */
+  readonly limit?: { readonly bytesMax: number; readonly onDrop: (entry: Entry) => boolean };
 };
 
 export function scanJournal(files: readonly SegmentFile[], options: ScanOptions): ScanResult {
@@ -173,6 +177,8 @@ class JournalScanner {
   #openCount = 0;
   #durableOffset = 0;
   #recordCount = 0;
+  /** Size of the entries in `#log`, and of those that they have replaced. */
+  #logBytes = 0;
 
   constructor(options: ScanOptions) {
     this.#options = options;
@@ -248,11 +254,13 @@ class JournalScanner {
       case "batch-header":
         this.#openCount = record.openCount;
         this.#durableOffset = record.durableOffset;
+        this.#limitLog(state.commitIndex);
         return inconsistent(state.applyBatchHeader(record));
       case "snapshot": {
         const inconsistency = state.applySnapshot(record);
         if (inconsistency !== null || record.log === "kept") return inconsistent(inconsistency);
         this.#log?.resetTo(record.id.last);
+        this.#logBytes = 0;
         this.#baseConfiguration = record.configuration;
         return null;
       }
@@ -266,7 +274,21 @@ class JournalScanner {
     if (log === null) return null;
     if (entry.index <= log.base.index) this.#baseConfiguration = null;
     log.append(entry);
+    this.#logBytes += estimatedEntryBytes(entry);
     return null;
+  }
+
+  /** The entry at `commitIndex` stays, because a server needs the term and the time of its last applied entry. */
+  #limitLog(commitIndex: LogIndex): void {
+    const { limit } = this.#options;
+    if (limit === undefined || this.#logBytes <= (limit.bytesMax * 9) / 8) return;
+    this.#log?.dropOldest((entry) => {
+      if (this.#logBytes <= limit.bytesMax || entry.index >= commitIndex) return false;
+      if (!limit.onDrop(entry)) return false;
+      if (entry.kind === "configuration") this.#baseConfiguration = entry.body;
+      this.#logBytes -= estimatedEntryBytes(entry);
+      return true;
+    });
   }
 
   #applyHeader(file: SegmentFile, header: SegmentHeader): ProblemDetails | null {

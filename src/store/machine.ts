@@ -9,6 +9,7 @@ import type { MachineQuota } from "../machine/quota.ts";
 import type {
   CommandSummary,
   EntryPosition,
+  MachineMemory,
   MachineTimer,
   Proposal,
   Restore,
@@ -112,8 +113,10 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
   /** Expires leases. The store checks each deadline again when it applies the entry (leases.ts). */
   readonly timer: MachineTimer = {
     dueAt: () => {
-      const { leases, time } = this.store;
-      if (leases.byId.size === 0) return noDeadline;
+      const { keys, leases, time } = this.store;
+      // What a large delete has removed stays in the history until the next entry, which an idle cluster would never write.
+      const hasLargeHistory = keys.historyBytes > 2 * keys.limits.historyBytesMax;
+      if (leases.byId.size === 0 && !hasLargeHistory) return noDeadline;
       return minTime(leases.expiryHeap.firstDeadline, addMs(time, clockEntryIntervalMs));
     },
     command: (now) =>
@@ -125,6 +128,12 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
     usedBytes: () => usedBytes(this.store),
     current: () => this.store.quota,
     command: (quota) => encodeCommand({ kind: "quota", quota }),
+  };
+
+  readonly memory: MachineMemory = {
+    stateBytes: () => this.store.keys.liveBytes + this.store.keys.historyBytes,
+    canReclaim: () => this.store.keys.canReclaim,
+    reclaim: () => this.store.keys.reclaim(),
   };
 
   prefetch(entries: readonly Entry[]): void {

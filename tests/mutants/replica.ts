@@ -6,7 +6,7 @@ export const replicaMutants: readonly Mutant[] = [
     name: "postponed-apply-is-never-resumed",
     why: "A follower applies committed entries only when another input arrives, so reads and watches there stall.",
     file: "replica/replica.ts",
-    before: "    if (this.applier.applied < this.state.commitIndex) return this.#now;\n",
+    before: "if (applier.applied < this.state.commitIndex && !applier.isLoading) return this.#now;",
     after: "",
   },
   {
@@ -391,8 +391,8 @@ export const replicaMutants: readonly Mutant[] = [
     name: "few-entries-applied-per-turn",
     why: "After a restart, a server needs one turn for every 64 entries of its log.",
     file: "replica/applier.ts",
-    before: "while (this.#applied < commitIndex)",
-    after: "if (this.#applied < commitIndex)",
+    before: "while (this.#applied < commitIndex &&",
+    after: "if (this.#applied < commitIndex &&",
   },
   {
     name: "snapshot-record-has-previous-members",

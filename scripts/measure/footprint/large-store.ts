@@ -27,7 +27,7 @@ const goals = {
   shrinkMs: 60_000,
 } as const;
 
-const sized = (value: number) => ({ value, shown: bytes(value) });
+const sized = (value: number) => ({ value, shown: `${number(value / mebibyte)} MiB` });
 const keyOf = (at: number): string => `k/${`${at}`.padStart(8, "0")}`;
 
 export async function largeStoreRows(megabytes: number, basePort: number): Promise<readonly Row[]> {

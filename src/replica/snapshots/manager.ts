@@ -3,12 +3,17 @@
  *
  * A snapshot is activated in three steps: its file is durable under its final name; then a record in the journal
  * refers to it; when that record is durable, the log entries and files that it replaces may be removed.
+ *
+ * The log in memory is bounded by itself, so it can begin after the active snapshot. If a follower or a repair then needs
+ * the entries in between, the server takes a new snapshot for it.
  */
 
 import { assert, must } from "../../base/assert.ts";
 import {
+  addMs,
   entryCount,
   type FeatureLevel,
+  indexBefore,
   type LogIndex,
   type Millis,
   minIndex,
@@ -22,6 +27,7 @@ import type { Restore, StateMachine } from "../../machine/state-machine.ts";
 import { memberIds } from "../../raft/membership.ts";
 import type { Message, SnapshotRequest } from "../../raft/message.ts";
 import type { step } from "../../raft/raft.ts";
+import { followerProgress } from "../../raft/replication.ts";
 import { decideSnapshotInstall } from "../../raft/snapshot.ts";
 import { type RaftEffects, type RaftState, reportEvent } from "../../raft/state.ts";
 import type { SnapshotId } from "../../raft/types.ts";
@@ -29,12 +35,18 @@ import type { DiskEffect } from "../../storage/disk.ts";
 import { snapshotName, temporarySnapshotName } from "../../storage/file-names.ts";
 import type { Journal, JournalPosition } from "../../storage/journal.ts";
 import type { SnapshotRecord } from "../../storage/record.ts";
-import { snapshotIdsEqual } from "../../storage/snapshot.ts";
+import {
+  type SnapshotLoadFailure,
+  skipSections,
+  snapshotIdsEqual,
+} from "../../storage/snapshot.ts";
 import type { Applier } from "../applier.ts";
 import type { Counters } from "../counters.ts";
 import type { ReplicaTransport } from "../transport.ts";
+import { FileLoader } from "./file-loader.ts";
 import { SnapshotReceiver } from "./receiver.ts";
 import { SnapshotSenderPool } from "./sender.ts";
+import { ShrinkDetector } from "./shrink-detector.ts";
 import {
   ChunkReader,
   type SnapshotFile,
@@ -60,6 +72,8 @@ type SnapshotManagerOptions = {
   readonly step: typeof step;
   readonly applier: Applier;
   readonly restore: Restore<StateMachine>;
+  /** Returns an empty state machine. */
+  readonly create: () => StateMachine;
   readonly journal: Journal;
   readonly counters: Counters;
   /** Without its state machine, which must be freed when a received snapshot replaces it. */
@@ -68,6 +82,8 @@ type SnapshotManagerOptions = {
   readonly bytesAfterSnapshot: number;
   /** The state machine was replaced by that of a received snapshot. */
   readonly onInstalled: (upTo: LogIndex) => void;
+  /** The file of an installed snapshot cannot be loaded. */
+  readonly onUnreadable: (file: string, failure: SnapshotLoadFailure) => void;
   readonly supportedLevel: FeatureLevel;
   /** The leader has sent a snapshot of a higher feature level. */
   readonly onTooNew: () => void;
@@ -77,7 +93,8 @@ type SnapshotManagerOptions = {
 
 /** A snapshot that the leader sends. */
 type IncomingSnapshot = {
-  readonly receiver: SnapshotReceiver<StateMachine>;
+  /** Its machine is `true` if the sections were skipped. */
+  readonly receiver: SnapshotReceiver<StateMachine | true>;
   readonly file: TemporaryFile;
 };
 
@@ -90,7 +107,15 @@ export class SnapshotManager {
   #currentFile: SnapshotFile | null;
   #activation: PendingActivation | null = null;
   #writer: SnapshotWriter | null = null;
+  /** Size of the state when the writer started. */
+  #writtenStateBytes = 0;
   #incoming: IncomingSnapshot | null = null;
+  #loader: FileLoader<StateMachine> | null = null;
+  readonly #shrinkDetector: ShrinkDetector;
+  /** Followers that need a snapshot, and wait for one that the log continues. */
+  readonly #waitingFollowers = new Set<NodeId>();
+  /** Value of `journal.bytesWritten` when the size of the log was last checked. */
+  #journalBytesAtLimit = 0;
   /** Discarded files that are not removed yet, because an fsync is in flight. */
   #discarded: TemporaryFile[] = [];
   /** Files of replaced snapshots. */
@@ -102,7 +127,7 @@ export class SnapshotManager {
    * started.
    */
   #journalBytesAtSnapshot: number;
-  /** A backup waits for a snapshot that contains this entry. */
+  /** A backup, a follower or a repair waits for a snapshot that contains this entry. */
   #requestedIndex: LogIndex = noIndex;
   #isCleanupDue = true;
   /** When an obsolete snapshot may be removed that a peer was fetching. */
@@ -117,6 +142,10 @@ export class SnapshotManager {
     this.senders = new SnapshotSenderPool({ settings, state, counters, reader: this.chunkReader });
     this.#journalBytesAtSnapshot = journal.bytesWritten - options.bytesAfterSnapshot;
     this.#currentFile = recovered;
+    this.#shrinkDetector = new ShrinkDetector({
+      snapshotBytes: recovered?.id.bytes ?? 0,
+      lostBytesMin: settings.everyBytes / 2,
+    });
   }
 
   /** The active snapshot. */
@@ -124,14 +153,21 @@ export class SnapshotManager {
     return this.#currentFile;
   }
 
-  /** For the status: the snapshots being taken and received. */
+  /** Whether every entry is in the active snapshot or in the log in memory. */
+  get isContinuedByLog(): boolean {
+    return (this.#currentFile?.id.last.index ?? noIndex) >= this.#options.state.log.base.index;
+  }
+
+  /** For the status: the snapshots being taken, received and loaded. */
   get inProgress(): {
     readonly taking: LogIndex | null;
     readonly receiving: SnapshotReceiver | null;
+    readonly loading: FileLoader<unknown> | null;
   } {
     return {
       taking: this.#writer?.metadata.last.index ?? null,
       receiving: this.#incoming?.receiver ?? null,
+      loading: this.#loader,
     };
   }
 
@@ -176,7 +212,10 @@ export class SnapshotManager {
     snapshotMessages,
   }: Pick<RaftEffects, "needsSnapshot" | "snapshotMessages">): readonly Message[] {
     if (needsSnapshot.length === 0 && snapshotMessages.length === 0) return none;
-    for (const to of needsSnapshot) this.senders.start(to, this.#currentFile);
+    for (const to of needsSnapshot) {
+      if (this.isContinuedByLog) this.senders.start(to, this.#currentFile);
+      else this.#waitingFollowers.add(to);
+    }
     const responses: Message[] = [];
     for (const m of snapshotMessages) {
       if (m.kind === "snapshot-response") this.senders.onResponse(m);
@@ -213,7 +252,10 @@ export class SnapshotManager {
   }
 
   #startReceiver(id: SnapshotId): IncomingSnapshot {
-    const { cluster, counters, restore } = this.#options;
+    const { cluster, counters, settings } = this.#options;
+    // The old state stays until the file is complete. So it answers stale reads, and an abandoned transfer costs nothing.
+    const restore: Restore<StateMachine | true> =
+      id.bytes > settings.secondStateBytesMax ? skipSections : this.#options.restore;
     counters.add("snapshot-receives");
     const temporary = temporarySnapshotName(this.#me, id.last.index, "received");
     const final = snapshotName(this.#me, id.last.index);
@@ -242,6 +284,11 @@ export class SnapshotManager {
    */
   activateCompleted(now: Millis): void {
     this.#cancelObsoleteReceiver();
+    // In this order, because a transfer that starts keeps the log after its snapshot.
+    if (this.#waitingFollowers.size > 0) this.#serveWaitingFollowers();
+    this.#limitLog(now);
+    this.#finishLoading();
+    if (this.#loader !== null) return;
     if (this.#activation !== null || (this.#writer === null && this.#incoming === null)) return;
     if (this.#incoming?.file.state === "durable")
       return this.#install(now, this.#incoming.receiver);
@@ -267,7 +314,7 @@ export class SnapshotManager {
     if (last !== undefined && last.index <= this.#options.state.commitIndex) this.#cancelReceiver();
   }
 
-  #install(now: Millis, receiver: SnapshotReceiver<StateMachine>): void {
+  #install(now: Millis, receiver: IncomingSnapshot["receiver"]): void {
     const { state, applier, counters } = this.#options;
     const { metadata, machine, level } = must(receiver.content, "a durable snapshot is complete");
     const decision = decideSnapshotInstall(state, metadata);
@@ -279,9 +326,45 @@ export class SnapshotManager {
     this.#cancelWriter();
     counters.add(decision === "keep-log" ? "snapshots-log-kept" : "snapshots-log-discarded");
     const upTo = metadata.last.index;
-    applier.restore({ machine, applied: upTo, level });
+    if (machine === true) this.#startLoading(snapshot, level);
+    else applier.restore({ machine, applied: upTo, level });
+    this.#shrinkDetector.reset(0);
     this.#options.step(state, now, { kind: "install-snapshot", metadata });
     this.#options.onInstalled(upTo);
+  }
+
+  #startLoading(snapshot: SnapshotFile, level: FeatureLevel): void {
+    const { applier, create, restore, settings, counters } = this.#options;
+    counters.add("snapshots-loaded-from-file");
+    applier.beginLoading({ machine: create(), applied: snapshot.id.last.index, level });
+    const { chunkBytes } = settings;
+    this.#loader = new FileLoader({ snapshot, restore, reader: this.chunkReader, chunkBytes });
+  }
+
+  #finishLoading(): void {
+    if (this.#loader === null || this.#loader.result === null) return;
+    const { result, snapshot } = this.#loader;
+    if (result.kind === "invalid") return this.#options.onUnreadable(snapshot.file, result);
+    this.#options.applier.endLoading(result.content);
+    this.#loader = null;
+  }
+
+  /** A follower that is down causes no snapshot. */
+  #serveWaitingFollowers(): void {
+    const { state } = this.#options;
+    for (const to of this.#waitingFollowers) {
+      if (followerProgress(state, to)?.mode !== "snapshot") this.#waitingFollowers.delete(to);
+      else if (this.isContinuedByLog) {
+        this.#waitingFollowers.delete(to);
+        this.senders.start(to, this.#currentFile);
+      } else if (this.#isResponsive(to)) this.request(state.log.base.index);
+    }
+  }
+
+  #isResponsive(follower: NodeId): boolean {
+    const { state } = this.#options;
+    const contactAt = followerProgress(state, follower)?.lastContactAt ?? null;
+    return contactAt !== null && state.now < addMs(contactAt, state.settings.timing.electionMsMax);
   }
 
   /** Returns the snapshot chunks to send now. */
@@ -306,6 +389,7 @@ export class SnapshotManager {
     if (this.#discarded.length > 0) {
       this.#discarded = this.#discarded.filter(({ state }) => state !== "removed");
     }
+    this.#followShrinking(now);
     // A discarded file can have the name of the next snapshot, so it must be removed first.
     if (this.#writer === null && this.#discarded.length === 0 && this.isSnapshotDue())
       this.#startWriter(now);
@@ -318,7 +402,56 @@ export class SnapshotManager {
   nextDeadline(now: Millis): Millis {
     const writeAt = this.#writer?.nextDeadline() ?? noDeadline;
     const cleanupAt = this.#isCleanupDue ? now : this.#cleanupAt;
-    return minTime(minTime(writeAt, cleanupAt), this.senders.nextDeadline());
+    const sendAt = this.senders.nextDeadline();
+    return minTime(minTime(writeAt, cleanupAt), minTime(sendAt, this.#shrinkDetector.dueAt));
+  }
+
+  get #stateBytes(): number {
+    return this.#options.applier.machine.memory?.stateBytes() ?? 0;
+  }
+
+  #followShrinking(now: Millis): void {
+    const bytes = this.#stateBytes;
+    this.#shrinkDetector.observe(now, bytes);
+    if (now < this.#shrinkDetector.dueAt) return;
+    this.#shrinkDetector.reset(bytes);
+    this.request(this.#options.applier.applied);
+    // The writer holds the deleted data in memory, and its snapshot would be replaced at once.
+    if (this.#writer?.file.state === "open" && bytes < this.#writtenStateBytes / 2)
+      this.#cancelWriter();
+  }
+
+  /**
+   * Drops the oldest applied entries from memory; the journal keeps them. It spares those after a snapshot that is being
+   * taken, and those that a responsive follower needs.
+   */
+  #limitLog(now: Millis): void {
+    const { settings, state, applier, journal, counters } = this.#options;
+    const bytes = Math.max(settings.keptBytesMax, this.#stateBytes * snapshotLimits.logShareMax);
+    if (journal.bytesWritten - this.#journalBytesAtLimit < bytes / 8) return;
+    this.#journalBytesAtLimit = journal.bytesWritten;
+    if (this.#activation !== null || applier.applied <= state.log.base.index) return;
+    const last = minIndex(indexBefore(applier.applied), state.durableIndex);
+    let compactIndex = state.log.compactionPoint(last, {
+      entries: Number.POSITIVE_INFINITY,
+      bytes,
+    });
+    if (this.#writer !== null)
+      compactIndex = minIndex(compactIndex, this.#writer.metadata.last.index);
+    for (const [id, { matchIndex }] of state.role.kind === "leader" ? state.role.followers : []) {
+      if (matchIndex >= state.log.base.index && this.#isResponsive(id))
+        compactIndex = minIndex(compactIndex, matchIndex);
+    }
+    for (const { to, last: sentIndex } of this.senders.targets) {
+      if (sentIndex >= compactIndex || this.#isResponsive(to)) continue;
+      this.senders.stop(to);
+      this.#waitingFollowers.add(to);
+      this.#isCleanupDue = true;
+    }
+    compactIndex = this.senders.oldestNeededIndex(compactIndex);
+    if (compactIndex <= state.log.base.index) return;
+    this.#options.step(state, now, { kind: "compact-log", compactIndex });
+    if (!this.isContinuedByLog) counters.add("log-dropped-after-snapshot");
   }
 
   isSnapshotDue(): boolean {
@@ -329,6 +462,7 @@ export class SnapshotManager {
     const isRequested = this.#requestedIndex > last;
     if (!isRequested && entries < settings.everyEntries && bytes < settings.everyBytes)
       return false;
+    if (this.#loader !== null) return false;
     if (entries <= 0 || this.#activation !== null || this.#incoming !== null) return false;
     // Do not rewrite a large store after few changes (dissertation 5.1.2).
     const before = isRequested ? 0 : (this.#currentFile?.id.bytes ?? 0);
@@ -348,6 +482,8 @@ export class SnapshotManager {
     const { index, term, time } = state.log.entryAt(applier.applied);
     const configuration = state.membership.configurationAt(index);
     this.#journalBytesAtSnapshot = journal.bytesWritten;
+    this.#writtenStateBytes = this.#stateBytes;
+    this.#shrinkDetector.reset(this.#writtenStateBytes);
     this.#writer = new SnapshotWriter({
       me: this.#me,
       cluster,

@@ -77,6 +77,10 @@ export class SnapshotSenderPool {
     );
   }
 
+  stop(to: NodeId): void {
+    this.#senders.delete(to);
+  }
+
   onResponse(m: SnapshotResponse): void {
     const outcome = this.#senders.get(m.from)?.onResponse(this.#state.now, m);
     if (outcome === "unexpected-offset") this.#counters.add("snapshots-resumed");

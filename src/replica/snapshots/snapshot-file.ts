@@ -28,7 +28,7 @@ export type SnapshotSettings = {
   readonly everyBytes: number;
   /**
    * Maximum number and size of the entries that stay in the log although a snapshot contains them. Followers that lag a
-   * little need them. They cover some seconds at full load.
+   * little need them. They cover some seconds at full load. The size also bounds the applied entries after the snapshot.
    */
   readonly keptEntriesMax: number;
   readonly keptBytesMax: number;
@@ -38,6 +38,11 @@ export type SnapshotSettings = {
   readonly sliceBytes: number;
   /** Size of the chunks in which a snapshot is sent. */
   readonly chunkBytes: number;
+  /**
+   * A received snapshot up to this size is loaded while it arrives, besides the old state. A larger one is loaded from its file
+   * after the old state was dropped, and the server answers no reads meanwhile.
+   */
+  readonly secondStateBytesMax: number;
 };
 
 export const defaultSnapshotSettings: SnapshotSettings = {
@@ -48,6 +53,7 @@ export const defaultSnapshotSettings: SnapshotSettings = {
   blockBytes: 1 << 15,
   sliceBytes: 1 << 16,
   chunkBytes: 1 << 18,
+  secondStateBytesMax: 4 << 20,
 };
 
 export const snapshotLimits = {
@@ -57,8 +63,10 @@ export const snapshotLimits = {
    * While a snapshot is written, the server keeps the new log entries and the versions that they replace. So under a heavy load, slices
    * grow up to `sliceBytesMax`, until the snapshot is written this many times as fast as the journal.
    */
-  bytesPerJournalByte: 8,
+  bytesPerJournalByte: 16,
   sliceBytesMax: 1 << 22,
+  /** With a large state, the log in memory may have this share of its size, so that a restarted follower rarely needs a snapshot. */
+  logShareMax: 1 / 8,
   /** A file is synced after this many bytes, because a sync of the journal can wait for it on the same disk. */
   syncBytes: 1 << 20,
   /** Unacknowledged chunks for a follower with a stream. They cover the round trips in which it repairs a loss. */

@@ -202,7 +202,7 @@ export class SafetyChecker implements CommittedLog {
     return at === 1 ? null : { term: log.base.term, time: 0 };
   }
 
-  /** The log was compacted: a durable snapshot must cover the removed entries. */
+  /** The log was compacted: the removed entries must be in a durable snapshot, or durable in the journal. */
   #onCompacted(observed: ObservedServer): void {
     const { id, state } = observed;
     const { base } = state.log;
@@ -217,11 +217,8 @@ export class SafetyChecker implements CommittedLog {
     }
     if (observed.terms.at(base.index) === base.term) {
       const durableState = this.#durableStates.get(id);
-      if (durableState !== undefined && durableState.snapshotIndex < base.index) {
-        throw new Violation(
-          "I14",
-          `n${id} compacts entry ${base.index}, which is in no durable snapshot`,
-        );
+      if (durableState !== undefined && durableState.termAt(base.index) !== base.term) {
+        throw new Violation("I14", `n${id} compacts entry ${base.index}, which is not on its disk`);
       }
       return;
     }
@@ -254,7 +251,8 @@ export class SafetyChecker implements CommittedLog {
   }
 
   /** Servers that applied the same entries must have the same store hash. */
-  #checkHash(id: NodeId, { applied, machine }: Replica): void {
+  #checkHash(id: NodeId, { applied, machine, applier }: Replica): void {
+    if (applier.isLoading) return;
     if (this.corruptedStores.has(id)) return;
     const known = this.#hashes.get(applied);
     if (known === undefined) this.#hashes.set(applied, machine.hash);

@@ -32,13 +32,13 @@ function processWith(liveBytes: number, fixedBytes = 60 * mib) {
     }
     return peak;
   };
-  return { heap, run };
+  return { heap, run, collector };
 }
 
 test("the garbage of a large heap stays a small part of it, with few collections", () => {
   const { heap, run } = processWith(1000 * mib);
   expect(run(500, { ms: 20, bytes: 2 * mib })).toBeLessThan(1200 * mib);
-  expect(heap.collections).toBeLessThan(12);
+  expect(heap.collections).toBeLessThan(14);
 });
 
 test("garbage that grows very fast is bounded too", () => {
@@ -50,6 +50,16 @@ test("collections that free little take at most their share of the time", () => 
   const { heap, run } = processWith(100 * mib, 500 * mib);
   run(1000, { ms: 1, bytes: mib / 4 });
   expect(10 * heap.collections).toBeLessThanOrEqual(heap.nowMs * garbageLimits.timeShareMax);
+});
+
+test.each([
+  [4096, false],
+  [300, true],
+])("with a limit of %d MiB, a process of 200 MiB is collected: %p", (limit, isCollected) => {
+  const { heap, run, collector } = processWith(60 * mib);
+  collector.setMemoryMax(limit * mib);
+  run(80, { ms: 20, bytes: mib });
+  expect(heap.collections > 0).toBe(isCollected);
 });
 
 test("an idle process is collected once per interval, also if that frees too little", () => {

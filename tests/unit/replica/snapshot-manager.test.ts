@@ -12,6 +12,7 @@ import { Applier } from "../../../src/replica/applier.ts";
 import { Counters } from "../../../src/replica/counters.ts";
 import type { DivergenceCheck } from "../../../src/replica/divergence-check.ts";
 import { SnapshotManager } from "../../../src/replica/snapshots/manager.ts";
+import { shrinkLimits } from "../../../src/replica/snapshots/shrink-detector.ts";
 import {
   defaultSnapshotSettings,
   type SnapshotSettings,
@@ -76,6 +77,8 @@ class Server {
       step,
       applier: this.applier,
       restore: storeDefinition().restore,
+      create: storeDefinition().create,
+      onUnreadable: () => {},
       journal: this.journal as unknown as Journal,
       counters: new Counters(),
       recovered: null,
@@ -260,6 +263,20 @@ describe("taking a snapshot", () => {
       defaultSnapshotSettings.everyBytes / 8 + 3000 / bytesPerJournalByte;
     server.turn(sliceMs);
     expect(Math.floor(server.disk.size(server.disk.list()[0]!) / 1000)).toBe(3);
+  });
+
+  test("starts again if most of the store is deleted meanwhile", () => {
+    const server = new Server({ everyBytes: 1000, blockBytes: 1, sliceBytes: 1 });
+    const { store } = server.applier.machine;
+    for (const at of [2, 3, 4, 5])
+      putValue(store, `k${at}`, new Uint8Array(1000), { revision: revision(at), lease: 0 });
+    server.applyUpTo(10).turn();
+    for (const at of [2, 3, 4, 5]) store.keys.delete(`k${at}`, revision(6));
+    store.keys.compact(revision(6));
+    server.applyUpTo(11).turn();
+    server.turn(shrinkLimits.delayMs);
+    server.turn();
+    expect(server.manager.inProgress.taking).toBe(logIndex(11));
   });
 
   test("ends a slice when the scan of the store has found no versions in its time", () => {

@@ -1,0 +1,173 @@
+/** The memory and the files of a server follow the size of its store: after deletes, with a long log, and while it receives a snapshot. */
+
+import { expect, spyOn, test } from "bun:test";
+import { must } from "../../../src/base/assert.ts";
+import type { Replica } from "../../../src/replica/replica.ts";
+import type { SnapshotSettings } from "../../../src/replica/snapshots/snapshot-file.ts";
+import type { SimClient } from "../../../src/simulator/client.ts";
+import { SimCluster } from "../../../src/simulator/cluster.ts";
+import { type SimServer, storeOf } from "../../../src/simulator/server.ts";
+import {
+  getOperation,
+  type Operation,
+  putOperation,
+  storeLimits,
+} from "../../../src/store/command.ts";
+
+const valueBytes = 1000;
+const keptBytesMax = 5 * valueBytes;
+const noSnapshots = { everyEntries: 2 ** 40, everyBytes: 2 ** 40 };
+
+const replicaOf = ({ replica }: SimServer): Replica => must(replica, "the server runs");
+const logLength = (server: SimServer): number => {
+  const { log } = replicaOf(server).state;
+  return log.lastIndex - log.base.index;
+};
+
+class Trio {
+  readonly cluster: SimCluster;
+  readonly client: SimClient;
+  readonly leader: SimServer;
+  readonly follower: SimServer;
+
+  constructor(snapshots: Partial<SnapshotSettings>) {
+    const settings = {
+      snapshots: { keptBytesMax, ...snapshots },
+      segmentBytesMax: 4096,
+      storeLimits: { ...storeLimits, historyBytesMax: 2 * valueBytes },
+      damagedJournalPolicy: "repair",
+    } as const;
+    this.cluster = new SimCluster({ seed: 4, servers: 3, settings });
+    this.cluster.start();
+    this.client = this.cluster.client();
+    this.until(() => this.cluster.leaders().length === 1);
+    this.leader = this.cluster.leaders()[0]!;
+    this.follower = this.cluster.server((this.leader.id % 3) + 1);
+  }
+
+  until(done: () => boolean, ms = 10_000): void {
+    expect(this.cluster.runUntil(done, ms)).toBe(true);
+  }
+
+  run(operation: Operation): void {
+    const request = this.client.submit(operation);
+    this.until(() => request.result?.kind === "committed");
+  }
+
+  put(count: number, bytes = valueBytes): void {
+    for (let at = 0; at < count; at++) this.run(putOperation(`k${at}`, new Uint8Array(bytes)));
+  }
+
+  catchUp(): void {
+    const { follower, leader } = this;
+    const stateOf = ({ replica }: SimServer) => `${replica?.applied} ${replica?.machine.hash}`;
+    this.until(() => stateOf(follower) === stateOf(leader));
+  }
+}
+
+test("within a minute after one large delete, and without further writes, memory and files are small", () => {
+  const trio = new Trio({ everyBytes: 100_000 });
+  trio.put(40, 20_000);
+  const sizesOf = (server: SimServer) => ({
+    memory: storeOf(replicaOf(server)).keys.allocatedBytes,
+    files: server.disk.list().reduce((sum, name) => sum + server.disk.size(name), 0),
+  });
+  expect(Math.min(...Object.values(sizesOf(trio.leader)))).toBeGreaterThan(800_000);
+  trio.run({ kind: "delete-range", prefix: "k", from: "", to: "" });
+  const isSmall = (server: SimServer) => Math.max(...Object.values(sizesOf(server))) < 150_000;
+  trio.until(() => isSmall(trio.leader) && isSmall(trio.follower), 60_000);
+});
+
+test("the log in memory is bounded without a snapshot, also after a restart", () => {
+  const trio = new Trio(noSnapshots);
+  trio.put(40);
+  trio.catchUp();
+  const { leader, follower } = trio;
+  expect(Math.max(logLength(leader), logLength(follower))).toBeLessThan(10);
+  follower.kill();
+  follower.start();
+  expect(logLength(follower)).toBeLessThan(10);
+  trio.catchUp();
+  expect([leader, follower].map((server) => replicaOf(server).snapshots.current)).toEqual([
+    null,
+    null,
+  ]);
+});
+
+test("a follower that is down holds no log and causes no snapshot, and gets a new one when it is back", () => {
+  const trio = new Trio({ ...noSnapshots, keptEntriesMax: 0 });
+  const { leader, follower } = trio;
+  const { snapshots, counters } = replicaOf(leader);
+  trio.put(1);
+  follower.kill();
+  trio.put(2);
+  snapshots.request(replicaOf(leader).applied);
+  trio.until(() => snapshots.current !== null);
+  follower.start();
+  trio.until(() => snapshots.senders.targets.length > 0);
+  follower.kill();
+  trio.cluster.clock.advance(2000);
+  trio.put(40);
+  expect(logLength(leader)).toBeLessThan(10);
+  expect(counters.get("snapshots-taken")).toBe(1);
+  follower.start();
+  trio.catchUp();
+  expect(counters.get("snapshots-taken")).toBe(2);
+});
+
+test("a repair gets entries that its peers have only on disk", () => {
+  const trio = new Trio(noSnapshots);
+  trio.put(40);
+  trio.catchUp();
+  const { follower } = trio;
+  follower.kill();
+  const name = follower.disk.list().filter((one) => /\d\.\d+\.log$/.test(one))[2]!;
+  const bytes = follower.disk.read(name, 0, follower.disk.size(name));
+  bytes[bytes.length >> 1]! ^= 1;
+  follower.disk.truncate(name, 0);
+  follower.disk.append(name, bytes);
+  follower.start();
+  expect(follower.repairer).not.toBeNull();
+  trio.catchUp();
+});
+
+test("a follower keeps its store until a large snapshot is complete, and answers no read while it loads it", () => {
+  const trio = new Trio({ ...noSnapshots, secondStateBytesMax: 0, chunkBytes: 500 });
+  const { follower, cluster } = trio;
+  trio.put(3);
+  trio.catchUp();
+  follower.kill();
+  cluster.clock.advance(2000);
+  trio.put(40);
+  using restore = spyOn(follower.definition, "restore");
+  using createService = spyOn(follower.definition, "createService");
+  follower.start();
+  const replica = replicaOf(follower);
+  const readStale = (): string => {
+    using answer = spyOn(replica.clientService, "answer").mockReturnValue();
+    const body = { kind: "read", consistency: "stale", operation: getOperation("k0") } as const;
+    replica.clientService.handleOne(replica.state.now, cluster.addressOf(follower.id), {
+      id: 1,
+      body,
+    });
+    const [, outcome] = answer.mock.calls[0]!;
+    return "reply" in outcome ? (outcome.reply as { kind: string }).kind : outcome.kind;
+  };
+  trio.until(() => (replica.snapshots.inProgress.receiving?.receivedBytes ?? 0) > 10_000);
+  expect([readStale(), restore.mock.calls.length]).toEqual(["found", 0]);
+  // Holds the first read of the file back, so that the leader sends entries meanwhile.
+  const { chunkReader } = replica.snapshots;
+  const onRead = spyOn(chunkReader, "onRead").mockReturnValue();
+  trio.until(() => onRead.mock.calls.length > 0);
+  trio.put(2);
+  trio.until(() => replica.state.commitIndex > replica.applied);
+  expect([readStale(), storeOf(replica).keys.size]).toEqual(["busy", 0]);
+  // The first service refers to the old store.
+  expect(createService).toHaveBeenCalledTimes(2);
+  expect(replica.describe()).toContain("(loading-snapshot");
+  const [read] = onRead.mock.calls;
+  onRead.mockRestore();
+  chunkReader.onRead(...read!);
+  trio.catchUp();
+  expect(readStale()).toBe("found");
+});

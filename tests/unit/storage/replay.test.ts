@@ -1,0 +1,48 @@
+/** A long journal is applied while it is opened, and only its newest entries are returned. */
+import { expect, test } from "bun:test";
+import { logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
+import type { Entry } from "../../../src/raft/types.ts";
+import { performDiskEffect } from "../../../src/storage/disk.ts";
+import { openJournal } from "../../../src/storage/open-journal.ts";
+import { cluster, me, newDisk, open, three } from "./workbench.ts";
+
+const four = { ...three, learners: [nodeId(4)] };
+
+/** Entry 3 adds a member. Returns the indexes that were applied, and the journal. */
+function replay({ committed, unknown }: { committed: number; unknown: number | null }) {
+  const disk = newDisk();
+  const { journal } = open(disk);
+  journal.recordState({ term: term(1), votedFor: null });
+  for (let index = 1; index <= 30; index++) {
+    const id = { index: logIndex(index), term: term(1), time: millis(0) };
+    const command: Entry = { ...id, kind: "command", body: new Uint8Array(1000) };
+    journal.recordEntry(index === 3 ? { ...id, kind: "configuration", body: four } : command);
+    for (const effect of journal.flush({ commitIndex: logIndex(committed) })) {
+      if (effect.kind === "sync") journal.onSynced(effect.operationId);
+      else performDiskEffect(disk, effect);
+    }
+  }
+  return openJournal<number[]>({
+    ...{ disk, node: me, cluster, create: { incarnation: 1, configuration: three } },
+    restore: () => ({ add: () => "added", finish: () => [] }),
+    replay: {
+      logBytesMax: 5000,
+      begin: () => [],
+      apply: (applied, { index }) => index !== unknown && applied.push(index) > 0,
+    },
+  }).recovered;
+}
+
+test.each([
+  ["the entries that do not fit", { committed: 30, unknown: null }, 25],
+  ["only entries before the commit index", { committed: 10, unknown: null }, 9],
+  ["no entry from an unknown one on", { committed: 30, unknown: 8 }, 7],
+])("applies %s, each once, and returns the others", (_, options, applied) => {
+  const { replayed, base, entries, configuration } = replay(options);
+  expect(replayed?.content).toEqual(Array.from({ length: applied }, (_, at) => at + 1));
+  expect([base.index, entries.length, configuration]).toEqual([
+    logIndex(applied),
+    30 - applied,
+    four,
+  ]);
+});
