@@ -11,7 +11,7 @@ const mib = 2 ** 20;
 
 /** The runtime, its compiled code and its uncollected garbage. */
 const runtimeBytes = 160 * mib;
-/** The log grows to the size of the store, and a received snapshot is a second store. The rest is unused space in slabs. */
+/** While a snapshot is written, writes can replace every version, and the log is kept. The rest is unused space in slabs. */
 const memoryCopies = 3.5;
 /** The snapshot, the next one, the log between them, and the log while the next one is written. */
 const diskCopies = 4;

@@ -343,8 +343,8 @@ const replicaSettings = (
     keptBytesMax: budgets.keptLogBytes,
   },
   pendingBytesMax: budgets.pendingBytes,
-  // Enough for the log between two snapshots of a full store.
-  logBytesMax: budgets.storeBytes + budgets.historyBytes + budgets.logBytes,
+  // Several times what the log has unless a follower lags.
+  logBytesMax: budgets.storeBytes / 2 + budgets.logBytes,
   capacity,
   datagramBytesMax: config.datagramBytesMax,
   timing: {
