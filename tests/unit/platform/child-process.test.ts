@@ -214,30 +214,21 @@ test("in the terminal's process group, if the parent is killed, the command and 
 });
 
 test("after a normal exit, the reaper does not stop background processes of the command", async () => {
-  const [path, signalPath] = [newPath(), newPath()];
-  const script = `trap 'echo term > ${signalPath}; exit' TERM; echo $$ > ${path}; while ${testsRun}; do sleep 0.02; done`;
+  const [path, signalPath, idPath] = [newPath(), newPath(), newPath()];
+  const script = `trap 'echo term > ${signalPath}; exit' TERM; echo $RUSTY_BOAT_COMMAND_ID > ${idPath}; echo $$ > ${path}; while ${testsRun}; do sleep 0.02; done`;
   const { parent } = startParent(
     `sh -c "${script.replaceAll("$", "\\$")}" & while ${testsRun} && [ ! -s ${path} ]; do :; done`,
     true,
   );
   const pid = Number(await readLine(path));
   expect(await parent.exited).toBe(0);
-  // The reaper of this command was disarmed. If it acted nevertheless, it would have done so before
-  // the reaper of a later command has finished.
-  await waitForExit(await killedPid());
+  // The id of the command is an argument of its reaper, which does nothing more once it has ended.
+  const id = await readLine(idPath);
+  const processes = () => Bun.spawnSync(["ps", "-A", "-ww", "-o", "args="]).stdout.toString();
+  await eventually("the reaper has ended", () => (processes().includes(id) ? null : true));
   expect([isProcessAlive(pid), existsSync(signalPath)]).toEqual([true, false]);
   process.kill(pid, "SIGKILL");
 });
-
-/** Returns the pid of a command that a reaper is about to stop. */
-async function killedPid(): Promise<number> {
-  const path = newPath();
-  const { parent, started } = startParent(`echo $$ > ${path}; exec sleep 60`, false);
-  const pid = Number(await readLine(path));
-  await started;
-  parent.kill("SIGKILL");
-  return pid;
-}
 
 test("a command that cannot be started reports the exit code of a shell", () => {
   const failing = (...argv: string[]) => {
