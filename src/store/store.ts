@@ -195,11 +195,12 @@ function applyWrite(store: Store, context: EntryContext, operation: WriteOperati
         return { kind: "not-incremented", reason, revision: stored?.revision ?? noRevision };
       }
       const value = encodeInteger(result.value);
-      const expiry: KeyExpiry | null =
-        stored === undefined && ttlMs !== undefined
-          ? { kind: "ttl", ttlMs }
-          : expiryOf(stored?.lease ?? noLease);
-      const lease = leaseForPut(store, context, { key, value, expiry });
+      const expiry: KeyExpiry | null = ttlMs === undefined ? null : { kind: "ttl", ttlMs };
+      // The limits of a lease are not checked for a key that it has: one from format 1 can be above them.
+      const lease =
+        stored === undefined
+          ? leaseForPut(store, context, { key, value, expiry })
+          : (refuseGrowth(store, value.length - stored.value.length) ?? stored.lease);
       if (typeof lease !== "number") return lease;
       putValue(store, key, value, { revision, lease });
       return { ...result, revision };

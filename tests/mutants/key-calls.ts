@@ -6,8 +6,8 @@ export const keyCallMutants: readonly Mutant[] = [
     name: "increment-extends-the-ttl",
     why: "A counter that is used all the time never expires, and a rate limiter blocks its user permanently.",
     file: "store/store.ts",
-    before: "stored === undefined && ttlMs !== undefined",
-    after: "ttlMs !== undefined",
+    before: "stored === undefined ? leaseForPut(",
+    after: "stored === undefined || expiry !== null ? leaseForPut(",
   },
   {
     name: "ttl-in-a-transaction-at-level-1",

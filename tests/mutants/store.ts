@@ -198,8 +198,8 @@ export const storeMutants: readonly Mutant[] = [
     name: "incr-removes-the-lease",
     why: "An increment removes the key from its lease.",
     file: "store/store.ts",
-    before: "expiryOf(stored?.lease ?? noLease)",
-    after: "expiryOf(noLease)",
+    before: "?? stored.lease)",
+    after: "?? noLease)",
   },
   {
     name: "expired-session-treated-as-new",
