@@ -108,6 +108,8 @@ type SimServerHooks = {
   readonly afterStep?: () => void;
   /** Called before the datagrams of a step are sent. */
   readonly onSend?: (datagrams: readonly DatagramToSend[]) => void;
+  /** Called before the replica removes a file. */
+  readonly beforeRemove?: (file: string) => void;
   /** Like `onSend`, for a server that repairs its journal. */
   readonly onRepairSend?: (datagrams: readonly DatagramToSend[]) => void;
   /** Called after the datagrams of a step are sent and its disk operations are performed. */
@@ -504,6 +506,8 @@ export class SimServer {
   #performDiskEffects(effects: readonly DiskEffect[]): void {
     try {
       for (const effect of effects) {
+        if (effect.kind === "remove" && this.replica !== null)
+          for (const hooks of this.hooks) hooks.beforeRemove?.(effect.file);
         const done = performDiskEffect(this.disk, effect);
         if (done !== null) this.push(done);
       }

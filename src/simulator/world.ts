@@ -281,6 +281,9 @@ export class World<Model extends MachineModel = MachineModel> {
           this.trace.add(this.now, () => sentToSexp(server.id, datagram));
         }
       },
+      beforeRemove: (file) => {
+        if (this.#isChecked(server)) this.durableStates.get(server.id)?.checkRemoval(file);
+      },
       onRepairSend: (datagrams) => this.messages.checkRepairer(server, datagrams),
       afterStep: () => {
         this.steps += 1;

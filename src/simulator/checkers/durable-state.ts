@@ -5,7 +5,7 @@
 
 import { must } from "../../base/assert.ts";
 import { bytesEqual } from "../../base/bytes.ts";
-import { type NodeId, noTerm, type Term } from "../../base/ids.ts";
+import { logIndex, type NodeId, noTerm, type Term } from "../../base/ids.ts";
 import type { Entry, HardState } from "../../raft/types.ts";
 import { activeSegmentName, closedSegmentNames, snapshotName } from "../../storage/file-names.ts";
 import {
@@ -56,6 +56,8 @@ export class DurableState {
   #lastTime = 0;
   #seenDurableVersion = -1;
   #file: SimFile | null = null;
+  /** The last entry of each closed segment. */
+  readonly #segmentEnds = new WeakMap<SimFile, number>();
   #position: ReadPosition = startOfFile;
   #hasReadHeader = false;
   #hasReadExistingFiles = false;
@@ -101,6 +103,19 @@ export class DurableState {
     if (active === undefined) return;
     this.#readNewRecords();
     if (active !== this.#file) this.#startFile(active);
+  }
+
+  /** The log in memory can be compacted without a snapshot, but a file may go only if a durable snapshot replaces it (I14). */
+  checkRemoval(name: string): void {
+    this.refresh();
+    const id = this.#node;
+    if (name === snapshotName(id, logIndex(this.snapshotIndex)))
+      throw new Violation("I14", `n${id} removes ${name}, which its durable journal refers to`);
+    if (closedSegmentNames(id, [name]).length === 0) return;
+    const file = this.#disk.durableFiles.get(name);
+    const last = (file && this.#segmentEnds.get(file)) ?? this.lastIndex;
+    if (last <= this.snapshotIndex) return;
+    throw new Violation("I14", `n${id} removes entry ${last}, which is in no durable snapshot`);
   }
 
   /** Must be called before the disk loses its unsynced data. */
@@ -159,6 +174,7 @@ export class DurableState {
   }
 
   #startFile(file: SimFile): void {
+    if (this.#file !== null) this.#segmentEnds.set(this.#file, this.lastIndex);
     this.#file = file;
     this.#position = startOfFile;
     this.rotations += 1;

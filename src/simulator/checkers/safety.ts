@@ -202,7 +202,7 @@ export class SafetyChecker implements CommittedLog {
     return at === 1 ? null : { term: log.base.term, time: 0 };
   }
 
-  /** The log was compacted: the removed entries must be in a durable snapshot, or durable in the journal. */
+  /** The log was compacted: the removed entries must be in a durable snapshot, or durable in the journal (see `DurableState.checkRemoval`). */
   #onCompacted(observed: ObservedServer): void {
     const { id, state } = observed;
     const { base } = state.log;
