@@ -52,6 +52,8 @@ export type Proposal<Command> = WriteId & {
   readonly level: FeatureLevel;
   /** null: `apply` decodes it again. */
   readonly decoded: Command | null;
+  /** The command only keeps or frees what a client has, like a renewal or a delete. A leader that slows writes lets it pass. */
+  readonly isUpkeep?: boolean;
 };
 
 /** The leader proposes these commands. All times are cluster time. */

@@ -6,6 +6,7 @@ import type { Capacity } from "../machine/quota.ts";
 import { requestLimits } from "../replica/pending-writes.ts";
 import { defaultSnapshotSettings } from "../replica/snapshots/snapshot-file.ts";
 import { storeLimits } from "../store/command.ts";
+import { watcherLimits } from "../store/watcher.ts";
 
 const mib = 2 ** 20;
 
@@ -13,7 +14,7 @@ const mib = 2 ** 20;
 const runtimeBytes = 160 * mib;
 /** While a snapshot is written, writes can replace every version, and the log is kept. The rest is unused space in slabs. */
 const memoryCopies = 3.5;
-/** The snapshot, the next one, the log between them, and the log while the next one is written. */
+/** The snapshot, the next one, the log between them, and the log while the next one is written. Older snapshots give way to these. */
 const diskCopies = 4;
 /** A node with less memory than it needs can still serve locks and configuration. */
 const quotaBytesMin = 4 * mib;
@@ -26,6 +27,8 @@ export type Budgets = {
   /** Writes that wait for their commit. */
   readonly pendingBytes: number;
   readonly historyBytes: number;
+  /** Compacted changes that watchers still need. */
+  readonly watchBytes: number;
   /** The size of the store for which the memory is sufficient. */
   readonly storeBytes: number;
 };
@@ -46,11 +49,16 @@ export function budgetsFor(machine: {
   const storeBytes = wholeMib((machine.memoryBytes - otherBytes) / memoryCopies);
   return {
     ...{ logBytes, keptLogBytes, pendingBytes, historyBytes },
+    watchBytes: Math.min(watcherLimits.keptBytesMax, Math.max(2 * mib, share)),
     // A node that starts reads whole segments.
     segmentBytes: Math.min(machine.segmentBytesMax, share),
     storeBytes: Math.max(quotaBytesMin, storeBytes),
   };
 }
+
+/** Above this size of its log in memory, a leader slows writes. It is several times what the log has unless a follower lags. */
+export const slowLogBytes = ({ storeBytes, logBytes }: Budgets): number =>
+  storeBytes / 2 + logBytes;
 
 export type DiskUse = {
   /** Free space plus the node's own files. It does not change when the node writes or removes a file. */
@@ -58,11 +66,16 @@ export type DiskUse = {
   readonly snapshotBytes: number;
 };
 
-export function capacityOf(budgets: Budgets, { roomBytes, snapshotBytes }: DiskUse): Capacity {
-  const { logBytes, keptLogBytes, segmentBytes, pendingBytes, historyBytes, storeBytes } = budgets;
+/** What the disk holds besides the copies of the store. */
+export function diskReserveBytes(budgets: Budgets): number {
+  const { logBytes, keptLogBytes, segmentBytes, pendingBytes, historyBytes } = budgets;
   // Each of two snapshots contains the history, and the versions that it has written.
-  const otherBytes = logBytes + keptLogBytes + pendingBytes + 2 * segmentBytes + 4 * historyBytes;
-  const copyBytes = (roomBytes - otherBytes) / diskCopies;
+  return logBytes + keptLogBytes + pendingBytes + 2 * segmentBytes + 4 * historyBytes;
+}
+
+export function capacityOf(budgets: Budgets, { roomBytes, snapshotBytes }: DiskUse): Capacity {
+  const { historyBytes, storeBytes } = budgets;
+  const copyBytes = (roomBytes - diskReserveBytes(budgets)) / diskCopies;
   // A snapshot of a larger store, and a log of its size, stay until the next snapshot is complete.
   const excessBytes = Math.max(0, snapshotBytes - 2 * historyBytes - copyBytes);
   const onDisk = Math.max(0, Math.floor(copyBytes - excessBytes));

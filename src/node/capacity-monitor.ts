@@ -7,7 +7,7 @@ import {
   parseSnapshotName,
   snapshotNames,
 } from "../storage/file-names.ts";
-import { type Budgets, budgetsFor, capacityOf, type DiskUse } from "./budgets.ts";
+import { type Budgets, budgetsFor, capacityOf, type DiskUse, diskReserveBytes } from "./budgets.ts";
 import type { NodeConfig } from "./config.ts";
 
 const measureMs = 500;
@@ -15,6 +15,8 @@ const measureMs = 500;
 export type CapacityMonitor = {
   readonly budgets: Budgets;
   readonly capacity: () => Capacity;
+  /** The free space of the disk, less the reserve for the budgets. */
+  readonly spareDiskBytes: () => number;
   readonly stop: () => void;
 };
 
@@ -26,8 +28,10 @@ export async function startCapacityMonitor(config: NodeConfig): Promise<Capacity
     ...closedSegmentNames(id, names),
     ...snapshotNames(id, names),
   ];
-  const measure = async (): Promise<DiskUse> =>
-    diskUseOf(await measureFolder(dataFolder, ownFiles));
+  const measure = async (): Promise<DiskUse & FolderSpace> => {
+    const space = await measureFolder(dataFolder, ownFiles);
+    return { ...space, ...diskUseOf(space) };
+  };
   let disk = await measure();
   const budgets = budgetsFor({ memoryBytes, diskBytes: disk.roomBytes, segmentBytesMax });
   let isMeasuring = false;
@@ -40,6 +44,7 @@ export async function startCapacityMonitor(config: NodeConfig): Promise<Capacity
   return {
     budgets,
     capacity: () => capacityOf(budgets, disk),
+    spareDiskBytes: () => disk.freeBytes - diskReserveBytes(budgets),
     stop: () => clearInterval(timer),
   };
 }

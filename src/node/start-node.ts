@@ -31,6 +31,7 @@ import { activeSegmentName } from "../storage/file-names.ts";
 import type { Journal } from "../storage/journal.ts";
 import { type OpenedJournal, openJournal, type RecoveredJournal } from "../storage/open-journal.ts";
 import { storeDefinition } from "../store/machine.ts";
+import { slowLogBytes } from "./budgets.ts";
 import { type CapacityMonitor, startCapacityMonitor } from "./capacity-monitor.ts";
 import { electionMsMaxFor, type NodeConfig } from "./config.ts";
 import { convertNodeFiles } from "./convert-files.ts";
@@ -119,7 +120,10 @@ async function serve(
   const opened = await openReplica(config, {
     monitor,
     streamTo: (to, receiver) => socket.streamTo(to, receiver),
-    definition: storeDefinition({ hashSeed: randomId() }),
+    definition: storeDefinition({
+      hashSeed: randomId(),
+      watchBytesMax: monitor.budgets.watchBytes,
+    }),
     disk,
     addresses,
     keys,
@@ -329,7 +333,7 @@ const keysOf = ({ id, secretFile }: NodeConfig, log: Logger): RoleKeys =>
 
 const replicaSettings = (
   config: NodeConfig,
-  { addresses, monitor: { budgets, capacity } }: OpenOptions,
+  { addresses, monitor: { budgets, capacity, spareDiskBytes } }: OpenOptions,
   { identity }: RecoveredJournal,
 ): ReplicaSettings => ({
   ...addresses,
@@ -341,11 +345,12 @@ const replicaSettings = (
     keptEntriesMax: config.snapshotEntries,
     everyBytes: budgets.logBytes,
     keptBytesMax: budgets.keptLogBytes,
+    heldLogBytesMax: 1.5 * slowLogBytes(budgets),
   },
   pendingBytesMax: budgets.pendingBytes,
-  // Several times what the log has unless a follower lags.
-  logBytesMax: budgets.storeBytes / 2 + budgets.logBytes,
+  logBytesMax: slowLogBytes(budgets),
   capacity,
+  spareDiskBytes,
   datagramBytesMax: config.datagramBytesMax,
   timing: {
     heartbeatMs: config.heartbeatMs,

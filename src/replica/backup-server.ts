@@ -1,7 +1,7 @@
 /**
  * Answers the requests of backups (protocol/backup-messages.ts). A snapshot file is the only consistent copy that no compaction
- * takes away, and serving it needs no memory. It contains nothing that a client cannot read otherwise, except cached replies, so
- * every role may fetch it. The server keeps no state per client.
+ * takes away, and serving it needs no memory. Every role may fetch it, although it has more than a read shows: cached replies,
+ * and values that were deleted or compacted after it was taken. The server keeps no state per client.
  */
 import type { Address } from "../base/address.ts";
 import { unreachable } from "../base/assert.ts";
@@ -28,7 +28,9 @@ export const backupServerLimits = {
 
 type BackupServerOptions = {
   readonly transport: Pick<ReplicaTransport, "sendToClient">;
-  readonly snapshots: Pick<SnapshotManager, "current" | "chunkReader" | "request">;
+  readonly snapshots: Pick<SnapshotManager, "current" | "chunkReader" | "request" | "onUnpinned">;
+  /** Whether the free space of the disk is sufficient for the next snapshot. */
+  readonly hasDiskRoom: () => boolean;
   readonly readChanges: (query: Extract<BackupQuery, { kind: "changes" }>) => BackupAnswer;
 };
 
@@ -69,6 +71,17 @@ export class BackupServer {
         return respond(readChanges(query));
       default:
         return unreachable(query);
+    }
+  }
+
+  /** Called once per turn. The quota reserves no room for replaced snapshots, so they go before they can fill the disk. */
+  protectDisk(): void {
+    const { snapshots, hasDiskRoom } = this.#options;
+    if (this.#kept.size === 0 || hasDiskRoom()) return;
+    for (const [index, { snapshot }] of this.#kept) {
+      if (snapshot === snapshots.current) continue;
+      this.#kept.delete(index);
+      snapshots.onUnpinned();
     }
   }
 

@@ -151,7 +151,7 @@ export class ClientService implements ApplyListener {
     if (pendingWrites.attachRetry(origin, id, state.term)) return;
     if (proposalRefusal(state) !== null) return this.#failWrite(origin, busy);
     if (!pendingWrites.hasRoomForWrite()) return this.#failWrite(origin, busy);
-    if (!this.#throttle.admit(bytes.length)) return this.#failWrite(origin, busy);
+    if (!this.#throttle.admit(bytes.length, id.isUpkeep)) return this.#failWrite(origin, busy);
     this.#commands.push(bytes);
     const index = addToIndex(state.log.lastIndex, this.#commands.length);
     const { session, sequence, decoded: command } = id;

@@ -32,7 +32,7 @@ const diskTolerance = 1 / 16;
 
 type QuotaKeeperOptions = {
   readonly state: RaftState;
-  readonly applier: Pick<Applier, "machine" | "level">;
+  readonly applier: Pick<Applier, "machine" | "level" | "isLoading">;
   readonly transport: Pick<ReplicaTransport, "sendLevelMessage">;
   readonly proposer: Pick<TimerProposer, "proposeIfReady">;
   /** The present capacity of this server. null: it has no limit, and takes no part. */
@@ -119,8 +119,9 @@ export class QuotaKeeper {
   /** `(space (used 100) (quota (memory 900) (disk 900)) (capacity (memory 1200) (disk 1200)))` */
   describe(): readonly Sexp[] {
     const capacity = this.#options.capacity();
-    const { quota } = this.#options.applier.machine;
-    if (capacity === null || quota === undefined) return [];
+    const { machine, isLoading } = this.#options.applier;
+    const { quota } = machine;
+    if (capacity === null || quota === undefined || isLoading) return [];
     const current = quota.current();
     return [
       tagged(

@@ -158,6 +158,8 @@ export type ReplicaSettings = ReplicaTransportSettings & {
   readonly logBytesMax?: number;
   /** The size of the state for which this server has room now. Default, or null: any size. */
   readonly capacity?: () => Capacity | null;
+  /** The free space of the disk that a snapshot may use. Default: unlimited. */
+  readonly spareDiskBytes?: () => number;
   /** How old log entries are packed in memory. Only tests change it. */
   readonly packing?: PackingOptions;
 };
@@ -286,6 +288,9 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     this.#backupServer = new BackupServer({
       transport,
       snapshots,
+      hasDiskRoom: () =>
+        (settings.spareDiskBytes?.() ?? Number.POSITIVE_INFINITY) >=
+        (applier.machine.memory?.stateBytes() ?? 0),
       readChanges: (query) => definition.readChanges?.(applier.machine, query) ?? { kind: "gone" },
     });
     this.#transportConfiguration = recovered.configuration;
@@ -607,6 +612,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     const isStalled = this.persister.isStalled(now);
     this.#step(this.state, now, { kind: isStalled ? "disk-stalled" : "tick" });
     this.snapshots.activateCompleted(now);
+    this.#backupServer.protectDisk();
     // The staleness of the state machine is computed from a recent read index.
     const ageMsMax = this.#service?.ageMsMax ?? null;
     if (ageMsMax !== null) this.clientService.requestReadIndexIfOlder(now, ageMsMax);

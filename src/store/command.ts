@@ -241,6 +241,21 @@ export const canChangeStore = (operation: Operation): boolean =>
     ? [...operation.success, ...operation.failure].some(canChangeStore)
     : !isReadOperation(operation);
 
+/** Renewals, revocations and deletes, also in a transaction that writes nothing else. */
+export function isUpkeep(operation: Operation): boolean {
+  if (operation.kind !== "txn") return upkeepKinds.has(operation.kind);
+  const writes = [...operation.success, ...operation.failure].filter(canChangeStore);
+  return writes.length > 0 && writes.every(isUpkeep);
+}
+
+const upkeepKinds: ReadonlySet<Operation["kind"]> = new Set([
+  "lease-keep-alive",
+  "leases-keep-alive",
+  "lease-revoke",
+  "delete",
+  "delete-range",
+]);
+
 export type PutOperation = Extract<Operation, { readonly kind: "put" }>;
 export type UpdateOperation = Extract<Operation, { readonly kind: "update" }>;
 export type GetOperation = Extract<Operation, { readonly kind: "get" }>;

@@ -19,7 +19,13 @@ import type {
 import type { Entry } from "../raft/types.ts";
 import type { MachineDefinition } from "../replica/machine-definition.ts";
 import { readChangePage } from "./change-pages.ts";
-import type { ReadOperation, Reply, StoreCommand, StoreLimits } from "./command.ts";
+import {
+  isUpkeep,
+  type ReadOperation,
+  type Reply,
+  type StoreCommand,
+  type StoreLimits,
+} from "./command.ts";
 import { decodeCommand, encodeCommand } from "./encoding.ts";
 import { expiredLeases } from "./leases.ts";
 import { levelOfCommand, limitsAt } from "./levels.ts";
@@ -43,6 +49,8 @@ type StoreOptions = {
   readonly hashSeed?: number;
   /** Default: `limitsAt` of levels.ts. Limits are part of a feature level, so only the simulator changes them. */
   readonly limitsAt?: (level: FeatureLevel) => StoreLimits;
+  /** Size of the compacted changes that are kept for watchers. Default: that of `watcherLimits`. */
+  readonly watchBytesMax?: number;
 };
 
 export function storeDefinition(options: StoreOptions = {}): MachineDefinition<StoreMachine> {
@@ -60,7 +68,7 @@ export function storeDefinition(options: StoreOptions = {}): MachineDefinition<S
     codec: storeCodec,
     payloadBytes,
     readChanges: ({ store }, query) => readChangePage(store, query),
-    createService: (host) => new WatcherGroup(host),
+    createService: (host) => new WatcherGroup(host, options.watchBytesMax),
   };
 }
 
@@ -81,8 +89,11 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
     const decoded = decodeCommand(bytes);
     if (decoded === null || decoded.kind === "expire" || decoded.kind === "quota") return null;
     const level = levelOfCommand(decoded);
-    if (decoded.kind === "register") return { session: null, sequence: 0, level, decoded };
-    return { session: decoded.session, sequence: decoded.sequence, level, decoded };
+    // A new client needs a session before it can delete anything.
+    if (decoded.kind === "register")
+      return { session: null, sequence: 0, level, decoded, isUpkeep: true };
+    const { session, sequence, operation } = decoded;
+    return { session, sequence, level, decoded, isUpkeep: isUpkeep(operation) };
   }
 
   apply(bytes: Uint8Array, position: EntryPosition, decoded: StoreCommand | null): Reply | null {

@@ -17,13 +17,15 @@ export class WatcherScans {
   readonly #catchingUp = new Set<Watcher>();
   /** Called when a watcher has something new to send, or has lost changes. */
   readonly #onDue: (watcher: Watcher) => void;
+  readonly #keptBytesMax: number;
   #log: ChangeLog;
   /** Next revision of the scan for the current watchers, and of the one for the lagging ones. */
   #head: Revision;
   #tail = noRevision;
   #filterCount = 0;
 
-  constructor(table: KeyTable, onDue: (watcher: Watcher) => void) {
+  constructor(table: KeyTable, keptBytesMax: number, onDue: (watcher: Watcher) => void) {
+    this.#keptBytesMax = keptBytesMax;
     this.#onDue = onDue;
     this.#log = this.#logOf(table);
     this.#head = nextRevision(table.revision);
@@ -177,6 +179,6 @@ export class WatcherScans {
         for (const watcher of group) if (this.#firstNeeded(watcher) <= revision) return true;
         return false;
       });
-    return new ChangeLog(table, { isNeeded, keptBytesMax: watcherLimits.keptBytesMax });
+    return new ChangeLog(table, { isNeeded, keptBytesMax: this.#keptBytesMax });
   }
 }

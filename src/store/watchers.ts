@@ -42,6 +42,7 @@ type Host = ServiceHost<{ readonly store: Store }>;
 
 export class WatcherGroup implements MachineService {
   readonly #host: Host;
+  readonly #keptBytesMax: number;
   readonly #watchers = new Map<string, Watcher>();
   /** null while there is no watcher. */
   #scans: WatcherScans | null = null;
@@ -56,8 +57,9 @@ export class WatcherGroup implements MachineService {
   #checkedAt: Millis = millis(0);
   #checkAt: Millis = millis(0);
 
-  constructor(host: Host) {
+  constructor(host: Host, keptBytesMax: number = watcherLimits.keptBytesMax) {
     this.#host = host;
+    this.#keptBytesMax = keptBytesMax;
   }
 
   /** Watchers are told the staleness of the store. */
@@ -152,7 +154,7 @@ export class WatcherGroup implements MachineService {
     if (isFull || filterCount > watcherLimits.filtersMax) return this.#end(watcher, "busy");
     if (isNew && request.next < this.#table.firstKnownRevision)
       return this.#end(watcher, "compacted");
-    this.#scans ??= new WatcherScans(this.#table, (due) => this.#due.add(due));
+    this.#scans ??= new WatcherScans(this.#table, this.#keptBytesMax, (due) => this.#due.add(due));
     const scans = this.#scans;
     scans.follow(this.#table);
     if (wanted !== watcher.filters) scans.setFilters(watcher, wanted);

@@ -179,6 +179,11 @@ export class SnapshotManager {
       this.#requestedIndex = index;
   }
 
+  /** `pinnedUntil` has become earlier for a file. */
+  onUnpinned(): void {
+    this.#isCleanupDue = true;
+  }
+
   onSynced(operationId: number): void {
     this.#writer?.file.onSynced(operationId);
     this.#incoming?.file.onSynced(operationId);
@@ -423,7 +428,7 @@ export class SnapshotManager {
 
   /**
    * Drops the oldest applied entries from memory; the journal keeps them. It spares those after a snapshot that is being
-   * taken, and those that a responsive follower needs.
+   * taken, and up to `heldLogBytesMax` those that a responsive follower needs.
    */
   #limitLog(now: Millis): void {
     const { settings, state, applier, journal, counters } = this.#options;
@@ -438,12 +443,13 @@ export class SnapshotManager {
     });
     if (this.#writer !== null)
       compactIndex = minIndex(compactIndex, this.#writer.metadata.last.index);
+    const heldIndex = this.#oldestHeldIndex(last);
     for (const [id, { matchIndex }] of state.role.kind === "leader" ? state.role.followers : []) {
-      if (matchIndex >= state.log.base.index && this.#isResponsive(id))
+      if (matchIndex >= heldIndex && this.#isResponsive(id))
         compactIndex = minIndex(compactIndex, matchIndex);
     }
     for (const { to, last: sentIndex } of this.senders.targets) {
-      if (sentIndex >= compactIndex || this.#isResponsive(to)) continue;
+      if (sentIndex >= compactIndex || (sentIndex >= heldIndex && this.#isResponsive(to))) continue;
       this.senders.stop(to);
       this.#waitingFollowers.add(to);
       this.#isCleanupDue = true;
@@ -452,6 +458,14 @@ export class SnapshotManager {
     if (compactIndex <= state.log.base.index) return;
     this.#options.step(state, now, { kind: "compact-log", compactIndex });
     if (!this.isContinuedByLog) counters.add("log-dropped-after-snapshot");
+  }
+
+  /** A follower that needs entries before this index is too slow to wait for. It starts again with a newer snapshot. */
+  #oldestHeldIndex(last: LogIndex): LogIndex {
+    const { state, settings } = this.#options;
+    const bytes = settings.heldLogBytesMax;
+    if (bytes === undefined || state.role.kind !== "leader") return state.log.base.index;
+    return state.log.compactionPoint(last, { entries: Number.POSITIVE_INFINITY, bytes });
   }
 
   isSnapshotDue(): boolean {
@@ -463,6 +477,8 @@ export class SnapshotManager {
     if (!isRequested && entries < settings.everyEntries && bytes < settings.everyBytes)
       return false;
     if (this.#loader !== null) return false;
+    // A snapshot needs the time of its last entry. After a replay, the log lacks that entry until the next one is applied.
+    if (applier.applied <= state.log.base.index) return false;
     if (entries <= 0 || this.#activation !== null || this.#incoming !== null) return false;
     // Do not rewrite a large store after few changes (dissertation 5.1.2).
     const before = isRequested ? 0 : (this.#currentFile?.id.bytes ?? 0);

@@ -32,6 +32,8 @@ export type SnapshotSettings = {
    */
   readonly keptEntriesMax: number;
   readonly keptBytesMax: number;
+  /** Size of the log that a leader holds in memory for a follower that is slow or receives a snapshot. Default: unlimited. */
+  readonly heldLogBytesMax?: number;
   /** Approximate size of a block, which is encoded at once. */
   readonly blockBytes: number;
   /** A snapshot is written in slices of this size. The server handles other inputs between two slices. */

@@ -1,5 +1,5 @@
 /** How long a node keeps snapshots for backups, and how much it reads for them. */
-import { expect, test } from "bun:test";
+import { expect, mock, test } from "bun:test";
 import { logIndex, millis } from "../../../src/base/ids.ts";
 import { type BackupQuery, backupResponseSchema } from "../../../src/protocol/backup-messages.ts";
 import { BackupServer, backupServerLimits } from "../../../src/replica/backup-server.ts";
@@ -10,10 +10,12 @@ const { keepAfterRequestMs, readsPerTurn } = backupServerLimits;
 function createServer() {
   const answers: string[] = [];
   const requested: number[] = [];
+  const disk = { hasRoom: true };
   const snapshots = {
     current: null as SnapshotFile | null,
     chunkReader: new ChunkReader(() => 1),
     request: (index: number) => void requested.push(index),
+    onUnpinned: mock(),
   };
   const sendToClient = (_: unknown, __: unknown, body: Uint8Array) => {
     answers.push(backupResponseSchema.decode(body)!.answer.kind);
@@ -21,6 +23,7 @@ function createServer() {
   };
   const server = new BackupServer({
     snapshots,
+    hasDiskRoom: () => disk.hasRoom,
     transport: { sendToClient },
     readChanges: () => ({ kind: "pending" }),
   });
@@ -31,7 +34,7 @@ function createServer() {
   const take = (index: number): void => {
     snapshots.current = { file: `s${index}`, id: { last: { index }, bytes: 100 } } as SnapshotFile;
   };
-  return { server, ask, take, requested };
+  return { server, ask, take, requested, disk, snapshots };
 }
 
 const snapshot = (index: number): BackupQuery => ({ kind: "snapshot", index: logIndex(index) });
@@ -65,4 +68,19 @@ test("at most two files are kept, and the reads of a turn are limited", () => {
   expect(answers).toEqual(["snapshot", "snapshot", "pending"]);
   for (let count = 0; count < readsPerTurn; count++) ask(4, chunk(1));
   expect([ask(4, chunk(1)), ask(5, chunk(1))]).toEqual(["dropped", "read"]);
+});
+
+test("if the next snapshot would not fit on the disk, only the current one is kept", () => {
+  const { server, ask, take, disk, snapshots } = createServer();
+  for (const index of [1, 2]) {
+    take(index);
+    ask(0, snapshot(index));
+  }
+  server.protectDisk();
+  expect(ask(1, chunk(1))).toBe("read");
+  disk.hasRoom = false;
+  server.protectDisk();
+  expect([ask(2, chunk(1)), ask(2, chunk(2))]).toEqual(["gone", "read"]);
+  expect<number>(server.pinnedUntil("s1")).toBe(0);
+  expect(snapshots.onUnpinned).toHaveBeenCalledTimes(1);
 });

@@ -44,6 +44,10 @@ test("docs/limits.md has the quotas for some sizes of memory", () => {
   expect(document).toContain(`| quota | ${quotas.map(formatBytes).join(" | ")} |`);
 });
 
+test("the changes that are kept for watchers follow the memory", () => {
+  expect([300, 16_384].map((size) => budgets(size).watchBytes / mib)).toEqual([9, 64]);
+});
+
 test("nodes and gateways share the memory of their machine", () => {
   expect(memoryShare({ bytes: 1060 * mib, nodes: 3, gateways: 2 })).toBe(300 * mib);
 });

@@ -24,3 +24,14 @@ test("large writes are slowed, small ones go on, and a compaction ends it", () =
   state.now = millis(620);
   expect(admitted(20, mib)).toBe(20);
 });
+
+test("a flood of small writes does not stop renewals and deletes", () => {
+  const log = { base: { index: 0 }, compactionPoint: () => 1 } as unknown as RaftState["log"];
+  const throttle = new LogThrottle({ log, now: millis(0) }, 0);
+  for (let count = 0; count < 1000; count++) throttle.admit(4096);
+  expect([throttle.admit(30), throttle.admit(30, true), throttle.admit(mib, true)]).toEqual([
+    false,
+    true,
+    false,
+  ]);
+});

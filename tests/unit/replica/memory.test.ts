@@ -2,7 +2,7 @@
 
 import { expect, spyOn, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
-import type { Replica } from "../../../src/replica/replica.ts";
+import { Replica } from "../../../src/replica/replica.ts";
 import type { SnapshotSettings } from "../../../src/replica/snapshots/snapshot-file.ts";
 import type { SimClient } from "../../../src/simulator/client.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
@@ -139,6 +139,7 @@ test("a follower keeps its store until a large snapshot is complete, and answers
   follower.kill();
   cluster.clock.advance(2000);
   trio.put(40);
+  follower.capacity = { memoryBytes: 2 ** 30, diskBytes: 2 ** 30, historyBytes: 2 ** 20 };
   using restore = spyOn(follower.definition, "restore");
   using createService = spyOn(follower.definition, "createService");
   follower.start();
@@ -165,9 +166,57 @@ test("a follower keeps its store until a large snapshot is complete, and answers
   // The first service refers to the old store.
   expect(createService).toHaveBeenCalledTimes(2);
   expect(replica.describe()).toContain("(loading-snapshot");
+  expect(replica.describe()).not.toContain("(space");
   const [read] = onRead.mock.calls;
   onRead.mockRestore();
   chunkReader.onRead(...read!);
   trio.catchUp();
   expect(readStale()).toBe("found");
+});
+
+test("a transfer that is too slow releases the log, and the follower gets a newer snapshot", () => {
+  const trio = new Trio({ ...noSnapshots, heldLogBytesMax: 20 * valueBytes });
+  const { leader, follower } = trio;
+  follower.kill();
+  trio.cluster.clock.advance(2000);
+  trio.put(10);
+  follower.start();
+  const { senders } = replicaOf(leader).snapshots;
+  const onResponse = spyOn(senders, "onResponse").mockReturnValue();
+  const onChunk = spyOn(replicaOf(follower).snapshots, "onRaftEffects").mockReturnValue([]);
+  trio.until(() => senders.targets.length > 0);
+  trio.put(15);
+  expect(logLength(leader)).toBeGreaterThanOrEqual(15);
+  trio.put(40);
+  expect(logLength(leader)).toBeLessThan(25);
+  for (const spy of [onResponse, onChunk]) spy.mockRestore();
+  trio.catchUp();
+});
+
+test("a snapshot that is due right after a replay waits for the next applied entry", () => {
+  const trio = new Trio(noSnapshots);
+  const { follower } = trio;
+  trio.put(40);
+  trio.catchUp();
+  follower.kill();
+  const { handle } = Replica.prototype;
+  let isFirstTurn = true;
+  using _ = spyOn(Replica.prototype, "handle").mockImplementation(function (
+    this: Replica,
+    now,
+    inputs,
+  ) {
+    if (this.state.settings.me !== follower.id || !isFirstTurn)
+      return handle.call(this, now, inputs);
+    isFirstTurn = false;
+    expect(this.applied).toBe(this.state.log.base.index);
+    this.snapshots.request(this.applied);
+    // With an input, a follower postpones applying entries.
+    return handle.call(this, now, [
+      ...inputs,
+      { kind: "transfer-leadership", target: follower.id },
+    ]);
+  });
+  follower.start();
+  trio.until(() => replicaOf(follower).snapshots.current !== null);
 });

@@ -3,7 +3,12 @@ import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { logIndex, term } from "../../../src/base/ids.ts";
 import { RequestCodec } from "../../../src/protocol/requests.ts";
-import { type Operation, putOperation, type TxnOperation } from "../../../src/store/command.ts";
+import {
+  getOperation,
+  type Operation,
+  putOperation,
+  type TxnOperation,
+} from "../../../src/store/command.ts";
 import { encodeCommand, operationSchema, replySchema } from "../../../src/store/encoding.ts";
 import { storeDefinition } from "../../../src/store/machine.ts";
 import { storeCodec } from "../../../src/store/messages.ts";
@@ -112,3 +117,29 @@ test.each(["memory", "disk"] as const)(
     ]);
   },
 );
+
+test("an increment keeps a lease that is above its limits, as one of format 1 can be", () => {
+  const bench = new SessionStore();
+  bench.write(grant(77));
+  bench.write(putOperation("n", encodeUtf8("9"), { expiry: { kind: "lease", lease: 77 } }));
+  const { leases } = bench.store;
+  leases.limits = { ...leases.limits, deletedKeyBytesMax: 0 };
+  expect(bench.write({ kind: "incr", key: "n", by: 1 })).toMatchObject({ value: 10 });
+  expect(bench.store.keys.peek("n")?.lease).toBe(77);
+});
+
+test.each<[Operation, boolean]>([
+  [{ kind: "lease-keep-alive", lease: 7 }, true],
+  [{ kind: "leases-keep-alive", leases: [7] }, true],
+  [{ kind: "lease-revoke", lease: 7 }, true],
+  [{ kind: "delete", key: "a" }, true],
+  [batch(getOperation("a"), { kind: "delete-range", prefix: "a", from: "", to: "" }), true],
+  [batch({ kind: "delete", key: "a" }, put("b", 1)), false],
+  [batch(getOperation("a")), false],
+  [put("a", 1), false],
+  [grant(7), false],
+])("whether a leader that slows writes lets %j pass: %p", (operation, isUpkeep) => {
+  const id = { session: 1, sequence: 1, acknowledged: 1 };
+  const command = encodeCommand({ kind: "request", ...id, operation });
+  expect(new SessionStore().machine.validate(command)?.isUpkeep === true).toBe(isUpkeep);
+});
