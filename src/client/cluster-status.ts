@@ -24,7 +24,7 @@ export type NodeStatus = {
   readonly term: number;
   readonly commit: number;
   readonly applied: number;
-  /** Current revision of the node's store; null while it repairs its journal. */
+  /** Current revision of the node's store; null while it repairs its journal or loads a snapshot. */
   readonly revision: number | null;
   /** Hash of all keys and values at that revision, in hexadecimal (store/content-hash.ts). */
   readonly contentHash: string | null;
@@ -43,6 +43,8 @@ export type NodeStatus = {
   readonly matches: ReadonlyMap<number, number>;
   /** Whether a write to the journal takes longer than an election timeout. */
   readonly isDiskStalled: boolean;
+  /** Whether it loads a received snapshot. Until that ends, it has no store. */
+  readonly isLoading: boolean;
   /** Initial members that have not confirmed the identity of the node yet. Until then it does not vote. */
   readonly unconfirmedBy: readonly number[];
   /** Those of them that know another data folder of the node. */
@@ -119,6 +121,7 @@ export function parseNodeStatus(text: string): NodeStatus | null {
     ),
     matches: matchesOf(value),
     isDiskStalled: getTextField(value, "disk") === "stalled",
+    isLoading: getField(value, "loading-snapshot") !== null,
     unconfirmedBy: integersIn(value, "unconfirmed-by"),
     rejectedBy: integersIn(value, "rejected-by"),
     release: supportedLevel === null ? releaseWithoutLevels : getTextField(value, "release"),

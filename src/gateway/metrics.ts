@@ -44,6 +44,12 @@ type Metric = {
     }
 );
 
+/** A node that repairs its journal or loads a snapshot has no store, which is not the same as an empty one. */
+const storeNumber =
+  (name: string) =>
+  ({ status, number }: NodeValues): number | readonly Sample[] =>
+    status.revision === null ? [] : number("store", name);
+
 const metrics: readonly Metric[] = [
   {
     names: ["rusty_boat_is_leader", "etcd_server_is_leader"],
@@ -155,13 +161,13 @@ const metrics: readonly Metric[] = [
     names: ["rusty_boat_revision"],
     type: "gauge",
     help: "Revision of the store.",
-    samples: ({ status }) => status.revision ?? 0,
+    samples: ({ status }) => status.revision ?? [],
   },
   {
     names: ["rusty_boat_keys", "etcd_debugging_mvcc_keys_total"],
     type: "gauge",
     help: "Number of keys.",
-    samples: ({ number }) => number("store", "keys"),
+    samples: storeNumber("keys"),
   },
   {
     names: ["rusty_boat_store_bytes", "etcd_mvcc_db_total_size_in_bytes"],
@@ -191,13 +197,13 @@ const metrics: readonly Metric[] = [
     names: ["rusty_boat_leases", "etcd_debugging_lease_total"],
     type: "gauge",
     help: "Number of leases.",
-    samples: ({ number }) => number("store", "leases"),
+    samples: storeNumber("leases"),
   },
   {
     names: ["rusty_boat_sessions"],
     type: "gauge",
     help: "Number of client sessions.",
-    samples: ({ number }) => number("store", "sessions"),
+    samples: storeNumber("sessions"),
   },
   {
     names: ["rusty_boat_watchers", "etcd_debugging_mvcc_watcher_total"],

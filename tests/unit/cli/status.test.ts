@@ -62,6 +62,7 @@ describe("a node's description", () => {
       secrets: [],
       matches: new Map(),
       isDiskStalled: false,
+      isLoading: false,
       unconfirmedBy: [],
       rejectedBy: [],
       release: "0.1.0",

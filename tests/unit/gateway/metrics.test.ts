@@ -83,3 +83,12 @@ test("a node that repairs its journal, has lost it, or lags far behind, is not r
     expect((await health("/livez", changed)).status).toBe(200);
   }
 });
+
+test("a node that loads a snapshot is alive but not ready, and reports no empty store", async () => {
+  const loading = message(
+    status.replace("(store (revision 5) (keys 4))", "(loading-snapshot (loaded 1))"),
+  );
+  expect((await health("/livez", loading)).status).toBe(200);
+  expect((await health("/readyz", loading)).text).toContain("failed: it is loading a snapshot");
+  expect(formatMetrics([loading])).not.toMatch(/^rusty_boat_(revision|keys|leases|sessions)\{/m);
+});
