@@ -5,20 +5,13 @@
  * Versions are appended to a temporary file. Those that arrive in the order of their keys form a sorted run. The others are found
  * by an index in memory, and replace those of the run.
  */
-import { randomUUID } from "node:crypto";
-import { closeSync, existsSync, openSync, readSync, unlinkSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
 import { must } from "../base/assert.ts";
-import { emptyBytes } from "../base/bytes.ts";
-import { errorMessage, exitCodes, OperatorError } from "../base/error.ts";
 import { noRevision, type Revision } from "../base/ids.ts";
 import { readU32, writeU32 } from "../base/little-endian.ts";
 import type { KeyVersion, LeaseId } from "../store/command.ts";
 import { keyVersion } from "../store/encoding.ts";
+import { Spool } from "./spool.ts";
 
-/** A smaller copy needs no file. */
-const bufferBytes = 4 << 20;
 const pageLimits = { bytesMax: 1 << 20, keysMax: 4096 } as const;
 const lengthBytes = 4;
 
@@ -28,16 +21,14 @@ const endedLeaseTtlMs = 10_000;
 export class KeyCopy implements Disposable {
   revision: Revision = noRevision;
   readonly ttls = new Map<LeaseId, number>();
-  readonly #buffer = new Uint8Array(bufferBytes);
-  #buffered = 0;
-  #descriptor: number | null = null;
-  #fileBytes = 0;
+  readonly #spool = new Spool();
+  readonly #length = new Uint8Array(lengthBytes);
   #run = { lastKey: "", end: 0 };
   /** The offset of the last version of each key after the run. */
   readonly #later = new Map<string, number>();
 
   get bytes(): number {
-    return this.#fileBytes + this.#buffered;
+    return this.#spool.bytes;
   }
 
   ttlOf(lease: LeaseId): number {
@@ -47,11 +38,10 @@ export class KeyCopy implements Disposable {
   /** Replaces earlier versions of the key. A version without a value deletes it. */
   add(version: KeyVersion): void {
     const encoded = keyVersion.encode(version);
-    if (this.#buffered + lengthBytes + encoded.length > bufferBytes) this.#flush();
     const offset = this.bytes;
-    writeU32(this.#buffer, this.#buffered, encoded.length);
-    this.#buffer.set(encoded, this.#buffered + lengthBytes);
-    this.#buffered += lengthBytes + encoded.length;
+    writeU32(this.#length, 0, encoded.length);
+    this.#spool.append(this.#length);
+    this.#spool.append(encoded);
     const { key } = version;
     if (offset === this.#run.end && key > this.#run.lastKey)
       this.#run = { lastKey: key, end: this.bytes };
@@ -74,8 +64,7 @@ export class KeyCopy implements Disposable {
   }
 
   [Symbol.dispose](): void {
-    if (this.#descriptor !== null) closeSync(this.#descriptor);
-    this.#descriptor = null;
+    this.#spool[Symbol.dispose]();
   }
 
   *#versions(): Generator<KeyVersion> {
@@ -94,61 +83,12 @@ export class KeyCopy implements Disposable {
 
   /** Returns a function that reads the version at an offset. It reads ahead in the file. */
   #reader(aheadBytes: number): (offset: number) => { version: KeyVersion; end: number } {
-    let memory = emptyBytes;
-    let loaded = { from: 0, to: 0 };
-    const read = (offset: number, length: number): Uint8Array => {
-      const inBuffer = offset - this.#fileBytes;
-      if (inBuffer >= 0) return this.#buffer.subarray(inBuffer, inBuffer + length);
-      if (offset < loaded.from || offset + length > loaded.to) {
-        const wanted = Math.max(length, aheadBytes);
-        if (memory.length < wanted) memory = new Uint8Array(wanted);
-        const count = withFileErrors(() => readSync(this.#descriptor!, memory, 0, wanted, offset));
-        loaded = { from: offset, to: offset + count };
-      }
-      return memory.subarray(offset - loaded.from, offset - loaded.from + length);
-    };
+    const read = this.#spool.reader(aheadBytes);
     return (offset) => {
       const length = readU32(read(offset, lengthBytes), 0);
       const version = keyVersion.decode(read(offset + lengthBytes, length));
       const end = offset + lengthBytes + length;
       return { version: must(version, "the temporary file is as it was written"), end };
     };
-  }
-
-  #flush(): void {
-    withFileErrors(() => {
-      this.#descriptor ??= openUnnamedFile();
-      writeFileSync(this.#descriptor, this.#buffer.subarray(0, this.#buffered));
-    });
-    this.#fileBytes += this.#buffered;
-    this.#buffered = 0;
-  }
-}
-
-/** `/tmp` is often in memory. */
-const temporaryFolder = (): string =>
-  process.env["TMPDIR"] || (existsSync("/var/tmp") ? "/var/tmp" : tmpdir());
-
-/** The file has no name, so it disappears even if the process is killed. */
-function openUnnamedFile(): number {
-  const path = join(temporaryFolder(), `rusty-boat-${randomUUID()}`);
-  const descriptor = openSync(path, "wx+", 0o600);
-  unlinkSync(path);
-  return descriptor;
-}
-
-export class TemporaryFileError extends OperatorError {}
-
-function withFileErrors<T>(work: () => T): T {
-  try {
-    return work();
-  } catch (error) {
-    throw new TemporaryFileError({
-      code: "temporary-file-failed",
-      message: `cannot use a temporary file in ${temporaryFolder()}`,
-      reason: errorMessage(error),
-      suggestions: ["set TMPDIR to a folder that has room for all keys and values"],
-      exitCode: exitCodes.environment,
-    });
   }
 }

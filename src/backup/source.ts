@@ -27,7 +27,8 @@ import {
 } from "../store/command.ts";
 import { isInRange } from "../store/keyspace.ts";
 import { type SectionVisitor, visitSection } from "../store/snapshot-sections.ts";
-import { KeyCopy, TemporaryFileError } from "./key-copy.ts";
+import { KeyCopy } from "./key-copy.ts";
+import { TemporaryFileError } from "./spool.ts";
 
 export type NodeAccess = Pick<Client, "now" | "submitToNode" | "report">;
 

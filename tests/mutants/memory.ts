@@ -59,11 +59,11 @@ export const memoryMutants: readonly Mutant[] = [
     after: "undefined",
   },
   {
-    name: "long-list-held-back",
-    why: "`ls --json` holds its whole output in memory.",
+    name: "long-list-printed-early",
+    why: "`ls --json` prints half an object if a later page fails.",
     file: "cli/commands/client/list-printer.ts",
-    before: "this.hasPrinted || this.#held.length > heldLengthMax",
-    after: "this.hasPrinted",
+    before: "if (this.hasPrinted) return this.#print(text);",
+    after: "if (this.hasPrinted || this.#spool.bytes > 4 << 20) return this.#print(text);",
   },
   {
     name: "idle-server-frees-nothing",
@@ -162,5 +162,26 @@ export const memoryMutants: readonly Mutant[] = [
     file: "replica/applier.ts",
     before: "&& !this.#isLoading",
     after: "",
+  },
+  {
+    name: "slow-transfer-holds-the-log",
+    why: "A slow transfer of a snapshot lets the log of the leader grow without a limit.",
+    file: "replica/snapshots/manager.ts",
+    before: "sentIndex >= heldIndex && ",
+    after: "",
+  },
+  {
+    name: "snapshot-of-a-replayed-entry",
+    why: "A node that has replayed its journal stops if a snapshot is due at once.",
+    file: "replica/snapshots/manager.ts",
+    before: "if (applier.applied <= state.log.base.index) return false;",
+    after: "",
+  },
+  {
+    name: "segment-removed-without-a-snapshot",
+    why: "A segment is removed because its entries have left the memory (I14).",
+    file: "replica/snapshots/manager.ts",
+    before: "minIndex(state.log.base.index, currentFile.id.last.index)",
+    after: "state.log.base.index",
   },
 ];

@@ -1,7 +1,7 @@
 /** `ls --json` and `inspect` do not hold the values of a store in memory. */
 import { expect, spyOn, test } from "bun:test";
+import { Spool, spoolBufferBytes, TemporaryFileError } from "../../../src/backup/spool.ts";
 import { formatSexp } from "../../../src/base/sexpr.ts";
-import { heldLengthMax } from "../../../src/cli/commands/client/list-printer.ts";
 import { FileValues } from "../../../src/cli/commands/inspect/file-values.ts";
 import { openLogs } from "../../../src/cli/commands/inspect/log-files.ts";
 import {
@@ -23,23 +23,36 @@ test("the pages of a list are printed as one object", async () => {
   expect(stdout).toBe(`${formatSexp(jsonToSexp(list))}\n`);
 });
 
-test("a long list is printed before its last page is read, and only once if that page fails", async () => {
+function largeCluster(): FakeCluster {
   const cluster = new FakeCluster();
   const value = "v".repeat(1 << 20);
-  for (let at = 0; at < heldLengthMax / value.length + 4; at++) cluster.write(`k${at + 10}`, value);
+  for (let at = 0; at < spoolBufferBytes / value.length + 3; at++) cluster.write(`k${at}`, value);
+  return cluster;
+}
+
+test("a long list is printed once and completely, although its last page fails at first", async () => {
+  const cluster = largeCluster();
   const submit = cluster.submit.bind(cluster);
+  let failures = 0;
   cluster.submit = (request, done) => {
-    if (request.operation.kind === "list" && request.operation.after >= "k20") {
-      cluster.write("other", "v");
+    if (request.operation.kind === "list" && request.operation.after === "k5" && failures++ === 0) {
+      cluster.write("k0", "later");
       cluster.store.keys.compact(cluster.store.keys.revision);
     }
     submit(request, done);
   };
-  const { stdout, error } = await client(["ls", "--values", "--json"], { cluster });
-  expect([stdout.split('"key":"k10"').length - 1, error["code"]]).toEqual([
-    1,
-    "revision-unavailable",
-  ]);
+  const { items } = JSON.parse((await client(["ls", "--values", "--json"], { cluster })).stdout);
+  expect([items.length, items[0].value, failures]).toEqual([7, "later", 2]);
+});
+
+test("without a temporary file, a long list is printed page by page", async () => {
+  const { append } = Spool.prototype;
+  using _ = spyOn(Spool.prototype, "append").mockImplementation(function (this: Spool, bytes) {
+    if (this.bytes > 0) throw Object.create(TemporaryFileError.prototype);
+    append.call(this, bytes);
+  });
+  const { stdout } = await client(["ls", "--values", "--json"], { cluster: largeCluster() });
+  expect(JSON.parse(stdout).items).toHaveLength(7);
 });
 
 test.each(["log", "snapshot"])(

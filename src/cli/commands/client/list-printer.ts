@@ -1,24 +1,23 @@
 /**
- * Prints the pages of a list as one JSON object or s-expression. The beginning is held back, so that a list of a usual
- * size is printed completely or not at all. The rest is printed page by page, so that memory use is bounded.
+ * Prints the pages of a list as one JSON object or s-expression. They are spooled until the last one, so the list is printed
+ * completely or not at all, and a slow reader does not delay the reads. Without a temporary file, it is printed page by page.
  */
+import { Spool, TemporaryFileError } from "../../../backup/spool.ts";
+import { encodeUtf8 } from "../../../base/bytes.ts";
 import { formatData, type Output } from "../../output/output.ts";
 import { type ListResult, listJson } from "./print-results.ts";
-
-/** Characters that are held back. */
-export const heldLengthMax = 8 << 20;
 
 const syntaxes = {
   json: { opening: '"items":[', first: "", next: "," },
   sexpr: { opening: "(items", first: " ", next: " " },
 } as const;
 
-export class ListPrinter {
+export class ListPrinter implements Disposable {
   /** Whether a part of the list was printed, so that it cannot be read again from its beginning. */
   hasPrinted = false;
   readonly #output: Output;
   readonly #format: keyof typeof syntaxes;
-  #held = "";
+  readonly #spool = new Spool();
   #itemCount = 0;
   /** The last page without its items, and with the staleness of all pages. */
   #last: ListResult | null = null;
@@ -29,24 +28,35 @@ export class ListPrinter {
   }
 
   async add(page: ListResult): Promise<void> {
-    if (this.#last === null) this.#held = this.#textAroundItems(page).before;
+    let text = this.#last === null ? this.#textAroundItems(page).before : "";
     this.#last = { ...page, items: [], ageMs: highestAge(this.#last?.ageMs, page.ageMs) };
     const { first, next } = syntaxes[this.#format];
     for (const item of this.#dataOf(page).items)
-      this.#held += (this.#itemCount++ === 0 ? first : next) + formatData(item, this.#format);
-    if (this.hasPrinted || this.#held.length > heldLengthMax) await this.#printHeld();
+      text += (this.#itemCount++ === 0 ? first : next) + formatData(item, this.#format);
+    if (this.hasPrinted) return this.#print(text);
+    try {
+      this.#spool.append(encodeUtf8(text));
+    } catch (error) {
+      if (!(error instanceof TemporaryFileError)) throw error;
+      await this.#print(text);
+    }
   }
 
   /** Call it after the last page. */
   async end(): Promise<void> {
-    if (this.#last !== null) this.#held += `${this.#textAroundItems(this.#last).after}\n`;
-    await this.#printHeld();
+    if (this.#last !== null) await this.#print(`${this.#textAroundItems(this.#last).after}\n`);
   }
 
-  async #printHeld(): Promise<void> {
+  [Symbol.dispose](): void {
+    this.#spool[Symbol.dispose]();
+  }
+
+  /** Prints the text after all that is spooled. */
+  async #print(text: string): Promise<void> {
+    const spooled = this.hasPrinted ? [] : this.#spool.chunks();
     this.hasPrinted = true;
-    await this.#output.write(this.#held);
-    this.#held = "";
+    for (const chunk of spooled) await this.#output.write(chunk);
+    await this.#output.write(text);
   }
 
   #dataOf(page: ListResult): { readonly items: readonly object[] } {

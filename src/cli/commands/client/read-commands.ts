@@ -210,7 +210,7 @@ async function listAll(scope: OperationScope, listing: ListRequest): Promise<voi
     return;
   }
   for (let attempt = 1; ; attempt++) {
-    const printer = new ListPrinter(output, output.format);
+    using printer = new ListPrinter(output, output.format);
     try {
       for await (const page of readPages(scope, listing)) await printer.add({ ...page, ...common });
       return await printer.end();

@@ -1,0 +1,99 @@
+/** Bytes that are collected before they are used. The first few MiB are in memory, and more go to a temporary file. */
+import { randomUUID } from "node:crypto";
+import { closeSync, existsSync, openSync, readSync, unlinkSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { emptyBytes } from "../base/bytes.ts";
+import { errorMessage, exitCodes, OperatorError } from "../base/error.ts";
+
+/** Less than this needs no file. */
+export const spoolBufferBytes = 4 << 20;
+const chunkBytes = 1 << 20;
+
+export class Spool implements Disposable {
+  readonly #buffer = new Uint8Array(spoolBufferBytes);
+  #buffered = 0;
+  #descriptor: number | null = null;
+  #fileBytes = 0;
+
+  get bytes(): number {
+    return this.#fileBytes + this.#buffered;
+  }
+
+  /** After a `TemporaryFileError`, the earlier bytes can still be read, but no more may be appended. */
+  append(bytes: Uint8Array): void {
+    if (this.#buffered + bytes.length > spoolBufferBytes) {
+      this.#write(this.#buffer.subarray(0, this.#buffered));
+      this.#buffered = 0;
+    }
+    if (bytes.length > spoolBufferBytes) return this.#write(bytes);
+    this.#buffer.set(bytes, this.#buffered);
+    this.#buffered += bytes.length;
+  }
+
+  /** Copies of all bytes, in order. */
+  *chunks(): Generator<Uint8Array> {
+    const read = this.reader(chunkBytes);
+    for (let offset = 0; offset < this.#fileBytes; offset += chunkBytes)
+      yield read(offset, Math.min(chunkBytes, this.#fileBytes - offset)).slice();
+    yield this.#buffer.slice(0, this.#buffered);
+  }
+
+  /** Returns a function that reads the bytes of one `append`. They are valid until its next call. It reads ahead in the file. */
+  reader(aheadBytes: number): (offset: number, length: number) => Uint8Array {
+    let memory = emptyBytes;
+    let loaded = { from: 0, to: 0 };
+    return (offset, length) => {
+      const inBuffer = offset - this.#fileBytes;
+      if (inBuffer >= 0) return this.#buffer.subarray(inBuffer, inBuffer + length);
+      if (offset < loaded.from || offset + length > loaded.to) {
+        const wanted = Math.max(length, aheadBytes);
+        if (memory.length < wanted) memory = new Uint8Array(wanted);
+        const count = withFileErrors(() => readSync(this.#descriptor!, memory, 0, wanted, offset));
+        loaded = { from: offset, to: offset + count };
+      }
+      return memory.subarray(offset - loaded.from, offset - loaded.from + length);
+    };
+  }
+
+  [Symbol.dispose](): void {
+    if (this.#descriptor !== null) closeSync(this.#descriptor);
+    this.#descriptor = null;
+  }
+
+  #write(bytes: Uint8Array): void {
+    withFileErrors(() => {
+      this.#descriptor ??= openUnnamedFile();
+      writeFileSync(this.#descriptor, bytes);
+    });
+    this.#fileBytes += bytes.length;
+  }
+}
+
+/** `/tmp` is often in memory. */
+const temporaryFolder = (): string =>
+  process.env["TMPDIR"] || (existsSync("/var/tmp") ? "/var/tmp" : tmpdir());
+
+/** The file has no name, so it disappears even if the process is killed. */
+function openUnnamedFile(): number {
+  const path = join(temporaryFolder(), `rusty-boat-${randomUUID()}`);
+  const descriptor = openSync(path, "wx+", 0o600);
+  unlinkSync(path);
+  return descriptor;
+}
+
+export class TemporaryFileError extends OperatorError {}
+
+function withFileErrors<T>(work: () => T): T {
+  try {
+    return work();
+  } catch (error) {
+    throw new TemporaryFileError({
+      code: "temporary-file-failed",
+      message: `cannot use a temporary file in ${temporaryFolder()}`,
+      reason: errorMessage(error),
+      suggestions: ["set TMPDIR to a folder that has room for all keys and values"],
+      exitCode: exitCodes.environment,
+    });
+  }
+}
