@@ -9,8 +9,8 @@
  * A file without the first and last line is valid too. The order of keys, empty lines and unknown fields are ignored.
  * A value may also be a number, a boolean, an array or an object; it stands for its JSON text.
  *
- * The checksum is the sum of a CRC-32 for each key with its value and lease. So it covers all that an import writes, and stays valid
- * if the lines are sorted or formatted.
+ * The checksum is the sum of a CRC-32 for each key with its value and lease, and one for the revision and the cluster of the first
+ * line. So it covers all that an import uses, and stays valid if the keys are sorted or the lines are formatted.
  */
 import { bytesJson, emptyBytes, encodeUtf8, keyJson, toBinaryString } from "../base/bytes.ts";
 import { crc32, crc32OfText } from "../base/checksum.ts";
@@ -33,6 +33,10 @@ type SavedKey = {
 export class ExportChecksum {
   #sum = 0;
 
+  addFirst({ revision, cluster }: { revision: number; cluster: number | null }): void {
+    this.#sum = (this.#sum + crc32OfText(`first ${revision} ${cluster}`)) >>> 0;
+  }
+
   addKey({ key, value, lease }: SavedKey): void {
     const head = `${lease?.id ?? noLease} ${lease?.ttlMs ?? 0} ${key.length} ${key}`;
     this.#sum = (this.#sum + crc32(value, crc32OfText(head))) >>> 0;
@@ -54,6 +58,7 @@ export class ExportLines {
 
   first(head: { prefix: string; revision: number; cluster: number | null }): object {
     const { prefix, revision, cluster } = head;
+    this.#checksum.addFirst(head);
     const line = { export: formatName, version: exportVersion, prefix: keyJson(prefix), revision };
     return cluster === null ? line : { ...line, cluster: formatClusterId(cluster) };
   }

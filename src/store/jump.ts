@@ -17,6 +17,17 @@ const revisionsPerMs = 200;
 /** Distance from a known revision that the clock has not reached: the clock is wrong, or the source is etcd. */
 const fallbackDistance = 2 ** 32;
 
+/** A revision that is further ahead of the clock than this is more likely damaged than the clock is wrong. */
+const plausibleAheadMs = 30 * 24 * 60 * 60 * 1000;
+
+/** A jump cannot be undone, so a revision that no checksum confirms must pass this test. */
+export const isPlausibleRevision = (source: {
+  readonly unixMs: number;
+  readonly knownRevision: number;
+}): boolean =>
+  source.knownRevision <=
+  (Math.max(0, source.unixMs - originMs) + plausibleAheadMs) * revisionsPerMs;
+
 /**
  * Chooses the jump for a restore. Send it once, before the first key, whether the store is empty or not. A repetition is
  * harmless. A cluster at feature level 1 rejects it with `level-too-low`: restore without it, and warn that tokens can fall.

@@ -267,7 +267,7 @@ test("an export completes although its revision is compacted again and again", a
     TMPDIR: join(folder, "none"),
   }).result;
   expect(withoutFile.stderr).toContain("cannot use a temporary file");
-  expect(withoutFile.stdout.trimEnd().split("\n").at(-1)).toBe(lines.at(-1));
+  expect(withoutFile.stdout).toEndWith('"keys":60}\n');
 });
 
 test.skipIf(!hasRelease("f6f3598a"))(

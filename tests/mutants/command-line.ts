@@ -13,8 +13,8 @@ export const commandLineMutants: readonly Mutant[] = [
     name: "import-reads-a-pipe-twice",
     why: "The pipe is read completely to check the keys, and nothing is left to import.",
     file: "cli/commands/client/export-import.ts",
-    before: "isRegularFile(file) ? await",
-    after: 'file !== "-" ? await',
+    before: "const isFile = isRegularFile(file);",
+    after: 'const isFile = file !== "-";',
   },
   {
     name: "full-log-stops-the-nodes",

@@ -6,8 +6,10 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import fc from "fast-check";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
+import { aliasTable as aliases } from "../../../src/cli/aliases/table.ts";
 import { ExportLines, parseExportLine } from "../../../src/client/export-format.ts";
 import { type KeyVersion, storeLimits } from "../../../src/store/command.ts";
+import { chooseJump } from "../../../src/store/jump.ts";
 import { keyVersion } from "../../harness/key-versions.ts";
 import { client, clusterWith, FakeCluster } from "./client-support.ts";
 
@@ -63,7 +65,7 @@ describe("export", () => {
         '{"key":"a","value":"1","revision":3}\n' +
         '{"key":"b","value":"2","revision":2}\n' +
         '{"key":"bytes","value":{"b64":"/wA="},"revision":4}\n' +
-        '{"end":"rusty-boat","checksum":"dc20f04b","keys":3}\n',
+        '{"end":"rusty-boat","checksum":"edd4d2e0","keys":3}\n',
     );
   });
 
@@ -174,7 +176,8 @@ describe("import", () => {
   });
 
   test("continues above the revision of the export, also if the clock is behind it", async () => {
-    for (const revision of [500, 2 ** 47]) {
+    const tomorrow = chooseJump({ unixMs: Date.now() + 86_400_000, knownRevision: 0 }).revision;
+    for (const revision of [500, tomorrow]) {
       const cluster = new FakeCluster();
       const stdin = `{"export":"rusty-boat","version":1,"revision":${revision}}\n${lines}{"end":"rusty-boat","keys":2}`;
       await client(["import", "-"], { cluster, stdin });
@@ -183,21 +186,59 @@ describe("import", () => {
     }
   });
 
-  test("rejects a changed key, value or lease, and accepts lines in another order", async () => {
-    const cluster = await clusterWith({ a: "one", b: "two" });
-    await client(["put", "c", "3", "--ttl", "1m"], { cluster });
-    const { stdout } = await client(["export"], { cluster });
+  test("warns of a changed export, or refuses it if asked, and accepts keys in another order", async () => {
+    const source = await clusterWith({ a: "one", b: "two" });
+    await client(["put", "c", "3", "--ttl", "1m"], { cluster: source });
+    const exported = (await client(["export"], { cluster: source })).stdout;
+    const strict = ["import", "--require-checksum"];
     for (const [from, to] of [
       ['"a"', '"d"'],
       ["one", "onf"],
       ["60000", "70000"],
       ["ttlMs", "ttlMr"],
-    ]) {
-      const { exit, stderr } = await client(["import", fileOf(stdout.replace(from!, to!))]);
-      expect([exit, stderr]).toEqual([2, expect.stringContaining("error[import-damaged]")]);
+      ['"revision":', '"revision":1'],
+      ['"revision":4', '"revision":4,"cluster":"00000007"'],
+    ] as const) {
+      const stdin = exported.replace(from, to);
+      const cluster = new FakeCluster();
+      for (const words of [[fileOf(stdin)], ["-"], ["-", "--check"]]) {
+        const { exit, stderr } = await client([...strict, ...words], { cluster, stdin, aliases });
+        expect([exit, stderr]).toEqual([2, expect.stringContaining("error[import-damaged]")]);
+      }
+      expect(cluster.requests).toEqual([]);
+      for (const words of [["-", "--check"], ["-"]]) {
+        const { exit, stderr } = await client(["import", ...words], { cluster, stdin, aliases });
+        expect([exit, stderr]).toEqual([0, expect.stringContaining("warning: the checksum")]);
+      }
+      expect(cluster.store.keys.size).toBe(3);
     }
-    const [first, a, b, ...rest] = stdout.split("\n");
-    expect((await client(["import", fileOf([first, b, a, ...rest].join("\n"))])).exit).toBe(0);
+    expect((await client([...strict, "-"], { stdin: lines })).stderr).toContain("no checksum");
+    const [first, a, b, ...rest] = exported.split("\n");
+    const cluster = new FakeCluster();
+    const { stderr } = await client([...strict, "-"], {
+      cluster,
+      stdin: [first, b, a, ...rest].join("\n"),
+    });
+    expect([stderr, contents(cluster)]).toEqual(["", "a=one b=two c=3"]);
+  });
+
+  test("jumps over a revision far ahead of the clock only if the checksum confirms it", async () => {
+    const revision = 2 ** 48 - 2 ** 45;
+    const exported = new ExportLines();
+    const sound = [exported.first({ prefix: "", revision, cluster: null }), exported.last()]
+      .map((line) => JSON.stringify(line))
+      .join("\n");
+    for (const stdin of [sound, sound.replace(`${revision}`, `${revision + 1}`)]) {
+      for (const file of ["-", fileOf(stdin)]) {
+        const cluster = new FakeCluster();
+        const { stderr } = await client(["import", file], { cluster, stdin });
+        const hasJumped = cluster.store.keys.revision > revision;
+        expect([hasJumped, stderr.includes("is ignored")]).toEqual([
+          stdin === sound,
+          stdin !== sound,
+        ]);
+      }
+    }
   });
 
   test("writes the last value of a key, although batches overtake each other", async () => {

@@ -2,6 +2,7 @@
 
 import { concat, encodeUtf8 } from "../../../src/base/bytes.ts";
 import { logIndex, type Millis, millis, nodeId, term } from "../../../src/base/ids.ts";
+import type { Alias } from "../../../src/cli/command.ts";
 import type {
   ClientContext,
   ClusterClient,
@@ -127,6 +128,9 @@ export class FakeCluster implements ClusterClient {
 
 export type ClientTestOptions = {
   readonly cluster?: FakeCluster;
+  /** The command before the arguments. Default: "client". */
+  readonly parent?: "client" | "cluster";
+  readonly aliases?: readonly Alias[];
   readonly stdin?: string | Uint8Array;
   readonly stdout?: "terminal" | "pipe";
   readonly stderr?: "terminal" | "pipe";
@@ -192,8 +196,9 @@ export async function client(
   const stderr = new Sink();
   const exit = await runCommandLine(rootCommand, {
     client: createClientContext(options),
-    argv: ["client", ...argv],
+    argv: [options.parent ?? "client", ...argv],
     environment: options.environment ?? {},
+    aliases: options.aliases ?? [],
     isStdinTerminal: false,
     stdout: { sink: stdout, isTerminal: options.stdout === "terminal" },
     stderr: { sink: stderr, isTerminal: options.stderr === "terminal" },

@@ -1,11 +1,13 @@
 /** `client export` prints all keys at one revision, and `client import` writes them. client/export-format.ts has the format. */
 import { statSync } from "node:fs";
 import { type BackupSource, CompactedError } from "../../../backup/source.ts";
+import { Spool } from "../../../backup/spool.ts";
 import { appliedState, errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
 import { ExportChecksum, ExportLines, exportVersion } from "../../../client/export-format.ts";
 import { ImportParser, type ImportRemarks, importFormats } from "../../../client/import-parser.ts";
 import { type JsonRecord, JsonRecords } from "../../../client/json-records.ts";
 import { type ListOperation, putOperation } from "../../../store/command.ts";
+import { isPlausibleRevision } from "../../../store/jump.ts";
 import { validateOperation } from "../../../store/validation.ts";
 import {
   argument,
@@ -71,10 +73,10 @@ async function exportAll(
   const { prefix } = operation;
   const lines = new ExportLines();
   let exported: number | null = null;
-  const warn = ({ message }: OperatorError): void =>
+  const onNoFile = ({ message }: OperatorError): void =>
     void messages.printLine(`warning: ${message}; many writes can end this export`);
   try {
-    for await (const { copy, items } of source.stream(operation, warn)) {
+    for await (const { copy, items } of source.stream(operation, onNoFile)) {
       const { revision } = copy;
       if (exported === null) {
         const cluster = copy.ttls.size === 0 ? null : await source.clusterId();
@@ -133,6 +135,9 @@ export const importArgs = {
       words: importFormats,
     },
   ),
+  "require-checksum": flag(
+    "Write nothing unless the checksum of the export matches (default: warn if it does not)",
+  ),
   ...clientArgs,
 } as const;
 
@@ -153,18 +158,63 @@ export const importCommand = command({
 
 type ImportCall = CommandInput<typeof importArgs>;
 
+/** What one reading of the input has found. */
+class Reading {
+  readonly parser: ImportParser;
+  /** The state of the checksum; "missing" until the last line. */
+  checksum: "missing" | "matches" | "differs" = "missing";
+
+  constructor(format: ImportCall["args"]["format"]) {
+    this.parser = new ImportParser(format);
+  }
+
+  /** The revision of the saved store, as far as it can be trusted; otherwise 0. */
+  get knownRevision(): number {
+    const { knownRevision } = this.parser;
+    const isPlausible = isPlausibleRevision({ unixMs: Date.now(), knownRevision });
+    return isPlausible || this.checksum === "matches" ? knownRevision : 0;
+  }
+
+  get warnings(): readonly string[] {
+    const { knownRevision } = this.parser;
+    return [
+      ...(this.checksum === "differs"
+        ? [
+            "the checksum does not match: the export was edited or is damaged; --require-checksum refuses such an input",
+          ]
+        : []),
+      ...(this.knownRevision < knownRevision
+        ? [
+            `revision ${knownRevision} of the input is ignored, because it is far ahead of the clock; if it is right, fencing tokens can be lower than before: correct the clock, and repeat this command`,
+          ]
+        : []),
+    ];
+  }
+}
+
 /** The keys in the first `skippedLines` are not written. */
 export async function runImport(call: ImportCall, skippedLines: number): Promise<void> {
-  const { file } = call.args;
-  // A file can be read twice, so it is checked completely before anything is written.
-  const checked = isRegularFile(file) ? await checkImport(call, skippedLines) : null;
-  const parser = new ImportParser(call.args.format);
-  parser.knownRevision = checked?.knownRevision ?? 0;
-  const batches = readBatches(readInput(call.context, file), parser, skippedLines);
+  const { args, context } = call;
+  const { file } = args;
+  const isFile = isRegularFile(file);
+  using spool = !isFile && args["require-checksum"] === true ? new Spool() : null;
+  if (spool !== null) for await (const chunk of readInput(context, file)) spool.append(chunk);
+  async function* open(): AsyncGenerator<Uint8Array> {
+    yield* spool?.chunks() ?? readInput(context, file);
+  }
+  // What can be read twice is checked completely before anything is written.
+  const checked = isFile || spool !== null ? await checkInput(call, open(), skippedLines) : null;
+  const reading = new Reading(args.format);
+  reading.parser.knownRevision = checked?.reading.parser.knownRevision ?? 0;
+  reading.checksum = checked?.reading.checksum ?? "missing";
+  const batches = readBatches(open(), reading, skippedLines);
   const warnings = await withConnection(call, (scope) => importAll(scope, batches, file));
-  await call.context.output.flush();
-  for (const warning of [...formatRemarks(parser.remarks), ...warnings])
-    await call.context.messages.printLine(`warning: ${warning}`);
+  await context.output.flush();
+  await warn(context, [...formatRemarks(reading.parser.remarks), ...reading.warnings, ...warnings]);
+}
+
+async function warn({ messages }: CommandContext, warnings: readonly string[]): Promise<void> {
+  for (const warning of warnings) await messages.printLine(`warning: ${warning}`);
 }
 
 function formatRemarks(remarks: ImportRemarks): readonly string[] {
@@ -199,15 +249,27 @@ function formatRemarks(remarks: ImportRemarks): readonly string[] {
 }
 
 /** Reads the whole input. Returns the number of its lines, and of the keys that an import would write. */
-export async function checkImport({ args, context }: ImportCall, skippedLines: number) {
+export async function checkImport(call: ImportCall, skippedLines: number) {
+  const input = readInput(call.context, call.args.file);
+  const { keys, lines, reading } = await checkInput(call, input, skippedLines);
+  await warn(call.context, reading.warnings);
+  return { keys, lines };
+}
+
+async function checkInput(
+  { args }: ImportCall,
+  input: AsyncIterable<Uint8Array>,
+  skippedLines: number,
+) {
   let [keys, lines] = [0, 0];
-  const parser = new ImportParser(args.format);
-  const batches = readBatches(readInput(context, args.file), parser, skippedLines);
-  for await (const { puts, line } of batches) {
+  const reading = new Reading(args.format);
+  for await (const { puts, line } of readBatches(input, reading, skippedLines)) {
     keys += puts.length;
     lines = line;
   }
-  return { keys, lines, knownRevision: parser.knownRevision };
+  if (args["require-checksum"] === true && reading.checksum !== "matches")
+    throw checksumError(reading.checksum);
+  return { keys, lines, reading };
 }
 
 /** Other inputs, for example `/dev/stdin` or `<(zcat backup.gz)`, can be read only once. */
@@ -219,10 +281,10 @@ function isRegularFile(path: string): boolean {
   }
 }
 
-async function* readInput(context: CommandContext, file: string): AsyncGenerator<string> {
-  if (file === "-") return yield* readText(stdinOf({ context }, "import -"));
+async function* readInput(context: CommandContext, file: string): AsyncGenerator<Uint8Array> {
+  if (file === "-") return yield* stdinOf({ context }, "import -");
   try {
-    yield* readText(Bun.file(file).stream());
+    yield* Bun.file(file).stream();
   } catch (error) {
     throw error instanceof OperatorError ? error : unreadableFileError(file, error);
   }
@@ -308,10 +370,11 @@ async function* readRecords(
 
 /** Parses the input into batches. Throws at the first invalid record, and if the end is missing. */
 async function* readBatches(
-  pieces: AsyncIterable<string>,
-  parser: ImportParser,
+  input: AsyncIterable<Uint8Array>,
+  reading: Reading,
   skippedLines: number,
 ): AsyncGenerator<ImportBatch> {
+  const { parser } = reading;
   const records = new JsonRecords();
   const batches = new Batches();
   const checksum = new ExportChecksum();
@@ -319,7 +382,7 @@ async function* readBatches(
   let cluster: number | null = null;
   let lastLine: "optional" | "expected" | "seen" = "optional";
   let isEmpty = true;
-  for await (const record of readRecords(pieces, records)) {
+  for await (const record of readRecords(readText(input), records)) {
     const parsed = parser.parse(record);
     if (lastLine === "seen")
       throw invalidRecordError(record, "follows the last line of the export");
@@ -334,12 +397,14 @@ async function* readBatches(
           throw invalidRecordError(record, `has the unsupported version ${parsed.version}`);
         lastLine = "expected";
         cluster = parsed.cluster;
+        checksum.addFirst(parsed);
         break;
       case "last":
         lastLine = "seen";
         if (parsed.keys !== keys)
           throw invalidRecordError(record, `counts ${parsed.keys} keys, but there are ${keys}`);
-        if ((parsed.checksum ?? checksum.text) !== checksum.text) throw checksumError(record);
+        if (parsed.checksum !== undefined)
+          reading.checksum = parsed.checksum === checksum.text ? "matches" : "differs";
         break;
       case "key": {
         keys += 1;
@@ -348,14 +413,19 @@ async function* readBatches(
         validatePut(parsed, record);
         const puts = batches.add(parsed);
         if (puts !== null)
-          yield { puts, line: record.line - 1, knownRevision: parser.knownRevision, cluster };
+          yield { puts, line: record.line - 1, knownRevision: reading.knownRevision, cluster };
       }
     }
     isEmpty = false;
   }
   if (records.isInList) throw truncatedListError(keys);
   if (isEmpty && !records.hasList) throw emptyImportError();
-  yield { puts: batches.take(), line: records.lines, knownRevision: parser.knownRevision, cluster };
+  yield {
+    puts: batches.take(),
+    line: records.lines,
+    knownRevision: reading.knownRevision,
+    cluster,
+  };
   if (lastLine === "expected") throw truncatedImportError(keys);
 }
 
@@ -396,15 +466,24 @@ const invalidRecordError = ({ line, list }: JsonRecord, problem: string): Operat
     ],
   });
 
-const checksumError = ({ line }: JsonRecord): OperatorError =>
-  invalidFileError({
+const checksumError = (checksum: "missing" | "differs"): OperatorError =>
+  new OperatorError({
     code: "import-damaged",
-    message: `the checksum in line ${line} does not match`,
-    reason: "a key, a value or a lease has changed since the export",
+    ...(checksum === "missing"
+      ? {
+          message: "the input has no checksum",
+          reason: "only an export of release 0.2.0 or later has one, in its last line",
+        }
+      : {
+          message: "the checksum of the export does not match",
+          reason: "a key, a value, a lease or the first line has changed since the export",
+        }),
     suggestions: [
       "use another copy of the file",
-      'if you have edited it, remove "checksum" from its last line',
+      "to import it as it is, leave out --require-checksum",
     ],
+    exitCode: exitCodes.usage,
+    effect: "nothing was written",
   });
 
 const truncatedListError = (keys: number): OperatorError =>
