@@ -3,12 +3,15 @@
 import { BackupSource, CompactedError } from "../../backup/source.ts";
 import { formatAddress } from "../../base/address.ts";
 import { encodeUtf8 } from "../../base/bytes.ts";
+import { formatDuration } from "../../base/duration.ts";
 import { noRevision } from "../../base/ids.ts";
 import { type FeedMessage, statusOf } from "../../client/cluster-activity.ts";
+import { clusterSpace } from "../../client/cluster-space.ts";
 import type { NodeStatus } from "../../client/cluster-status.ts";
 import { ExportLines } from "../../client/export-format.ts";
-import { listAllKeys } from "../../store/command.ts";
-import { etcdError } from "./errors.ts";
+import { listAllKeys, storeLimits } from "../../store/command.ts";
+import { itemBytes } from "../../store/quota.ts";
+import { EtcdError, etcdError } from "./errors.ts";
 import type { Member, SnapshotResponse, statusResponse } from "./messages.ts";
 import type { MessageOf } from "./protobuf.ts";
 import type { EtcdStore } from "./store.ts";
@@ -49,13 +52,29 @@ export function listMembers(status: NodeStatus, clientUrl: string): readonly Mem
   });
 }
 
+type Alarm = { readonly memberID: number; readonly alarm: "NOSPACE" };
+
+/** NOSPACE for the members that set the quota, while the store is nearly full and has no room for the largest value. */
+export function spaceAlarms(messages: readonly FeedMessage[]): Alarm[] {
+  const space = clusterSpace(messages.flatMap((message) => statusOf(message) ?? []));
+  if (space === null || !space.isEnforced || !space.isNearlyFull) return [];
+  if (
+    space.usedBytes + itemBytes(storeLimits.keyBytesMax, storeLimits.valueBytesMax) <=
+    space.quotaBytes
+  )
+    return [];
+  const ids = space.limitedBy.length === 0 ? [0] : space.limitedBy;
+  return ids.map((memberID) => ({ memberID, alarm: "NOSPACE" }));
+}
+
 export function describeStatus(
   store: EtcdStore,
   status: NodeStatus,
+  alarms: readonly Alarm[],
 ): MessageOf<typeof statusResponse> {
   const { revision, term: raftTerm, leader, commit, applied, snapshotBytes } = status;
-  // etcdctl divides by the size.
-  const dbSize = Math.max(1, snapshotBytes);
+  // etcdctl divides by the size. Nodes of release 0.1.0 report only that of their snapshot.
+  const dbSize = Math.max(1, status.space?.usedBytes ?? snapshotBytes);
   return {
     header: { ...store.header(revision ?? 0), raftTerm },
     version: etcdVersion,
@@ -66,7 +85,10 @@ export function describeStatus(
     raftTerm,
     raftIndex: commit,
     raftAppliedIndex: applied,
-    errors: leader === null ? [etcdError("noLeader").message] : [],
+    errors: [
+      ...(leader === null ? [etcdError("noLeader").message] : []),
+      ...alarms.map(({ memberID, alarm }) => `memberID:${memberID} alarm:${alarm}`),
+    ],
     isLearner: status.members.learners.includes(status.id),
   };
 }
@@ -82,10 +104,47 @@ const checksumBytes = 32;
 const paddingAfter = (bytes: number): string =>
   "\n".repeat(sectorBytes - (bytes % sectorBytes) + checksumBytes);
 
+/** Each call holds a temporary file of the size of the store. */
+export const snapshotCallLimits = { callsMax: 4, stallMsMax: 60_000 } as const;
+
+type SnapshotWriter = Pick<ResponseWriter<SnapshotResponse>, "send">;
+
 /** `etcdctl snapshot save`: sends the keys at one revision, in the format that `client import` reads. */
 export async function sendSnapshot(
   store: EtcdStore,
-  writer: ResponseWriter<SnapshotResponse>,
+  writer: SnapshotWriter,
+  options: { readonly signal: AbortSignal; readonly stallMsMax?: number },
+): Promise<void> {
+  const { signal, stallMsMax = snapshotCallLimits.stallMsMax } = options;
+  const { callsMax } = snapshotCallLimits;
+  if (store.snapshotCalls >= callsMax)
+    throw new EtcdError(
+      "resourceExhausted",
+      `this server sends at most ${callsMax} snapshots at a time`,
+    );
+  const send = (response: SnapshotResponse): Promise<void> => {
+    const { promise, resolve, reject } = Promise.withResolvers<void>();
+    const timer = setTimeout(() => reject(stalledError(stallMsMax)), stallMsMax);
+    writer.send(response).then(resolve, reject);
+    return promise.finally(() => clearTimeout(timer));
+  };
+  store.snapshotCalls += 1;
+  try {
+    await sendExport(store, { send }, signal);
+  } finally {
+    store.snapshotCalls -= 1;
+  }
+}
+
+const stalledError = (ms: number): EtcdError =>
+  new EtcdError(
+    "deadlineExceeded",
+    `the client has not read the snapshot for ${formatDuration(ms)}`,
+  );
+
+async function sendExport(
+  store: EtcdStore,
+  writer: SnapshotWriter,
   signal: AbortSignal,
 ): Promise<void> {
   const source = new BackupSource({

@@ -3,11 +3,7 @@
 import { emptyBytes } from "../../base/bytes.ts";
 import { isNodeId } from "../../base/ids.ts";
 import type { FeedMessage } from "../../client/cluster-activity.ts";
-import { statusOf } from "../../client/cluster-activity.ts";
-import { clusterSpace } from "../../client/cluster-space.ts";
 import type { NodeStatus } from "../../client/cluster-status.ts";
-import { storeLimits } from "../../store/command.ts";
-import { itemBytes } from "../../store/quota.ts";
 import type { ControlAction } from "../control-action.ts";
 import { EtcdError, type EtcdErrorName, etcdError } from "./errors.ts";
 import { allLeases, grantLease, keepAlive, revokeLease, timeToLive } from "./leases.ts";
@@ -18,6 +14,7 @@ import {
   listMembers,
   memberIds,
   sendSnapshot,
+  spaceAlarms,
 } from "./maintenance.ts";
 import * as m from "./messages.ts";
 import type { Message } from "./protobuf.ts";
@@ -81,19 +78,6 @@ async function readStatus({ store, observe }: EtcdServices): Promise<NodeStatus>
   const status = leadingStatus(await observe());
   store.memberId = status.id;
   return status;
-}
-
-/** NOSPACE for the members that set the quota, while the store is nearly full and has no room for the largest value. */
-function spaceAlarms(messages: readonly FeedMessage[]) {
-  const space = clusterSpace(messages.flatMap((message) => statusOf(message) ?? []));
-  if (space === null || !space.isEnforced || !space.isNearlyFull) return [];
-  if (
-    space.usedBytes + itemBytes(storeLimits.keyBytesMax, storeLimits.valueBytesMax) <=
-    space.quotaBytes
-  )
-    return [];
-  const ids = space.limitedBy.length === 0 ? [0] : space.limitedBy;
-  return ids.map((memberID) => ({ memberID, alarm: "NOSPACE" as const }));
 }
 
 async function readHash(services: EtcdServices): Promise<{ header: m.Header; hash: number }> {
@@ -217,7 +201,7 @@ const observe = streaming(m.leaderRequest, m.leaderResponse, (services, { signal
 
 const snapshot = streaming(m.emptyMessage, m.snapshotResponse, ({ store }, { signal }, writer) => ({
   receive: () => undefined,
-  finish: () => endAfter(sendSnapshot(store, writer, signal), writer),
+  finish: () => endAfter(sendSnapshot(store, writer, { signal }), writer),
 }));
 
 /** Each with its path below `/v3/` in the JSON API; null: only gRPC. */
@@ -290,9 +274,12 @@ const services: Readonly<
   "etcdserverpb.Maintenance": {
     Status: [
       "maintenance/status",
-      unary(m.emptyMessage, m.statusResponse, async (services) =>
-        describeStatus(services.store, await readStatus(services)),
-      ),
+      unary(m.emptyMessage, m.statusResponse, async ({ store, observe }) => {
+        const messages = await observe();
+        const status = leadingStatus(messages);
+        store.memberId = status.id;
+        return describeStatus(store, status, spaceAlarms(messages));
+      }),
     ],
     Alarm: [
       "maintenance/alarm",

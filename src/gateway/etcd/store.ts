@@ -56,6 +56,8 @@ export class EtcdStore {
   #compacted = noRevision;
   /** In the headers of responses: the node to which the last status belongs. */
   memberId = 0;
+  /** The calls of `sendSnapshot` that have not ended. */
+  snapshotCalls = 0;
 
   constructor(client: Client, clusterId: number) {
     this.#client = client;

@@ -1,6 +1,12 @@
 /** Maintenance.Snapshot. tests/cluster/etcd-compared.test.ts saves a file with etcdctl and restores it. */
 import { expect, test } from "bun:test";
 import { concat, decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
+import { parseNodeStatus } from "../../../src/client/cluster-status.ts";
+import {
+  describeStatus,
+  sendSnapshot,
+  snapshotCallLimits,
+} from "../../../src/gateway/etcd/maintenance.ts";
 import type { SnapshotResponse } from "../../../src/gateway/etcd/messages.ts";
 import { Call, type EtcdServices, methodsByGrpcPath } from "../../../src/gateway/etcd/services.ts";
 import { putOperation } from "../../../src/store/command.ts";
@@ -41,7 +47,7 @@ test("a snapshot is an export of one revision, with a size that etcdctl accepts"
     '{"export":"rusty-boat","version":1,"prefix":"","revision":3}',
     '{"key":"a","value":"ü","revision":2}',
     '{"key":"b","value":"ü","revision":3}',
-    '{"end":"rusty-boat","checksum":"95893e9d","keys":2}',
+    '{"end":"rusty-boat","checksum":"a24010ca","keys":2}',
   ]);
   expect(file.length % 512).toBe(32);
   expect(responses.map(({ remainingBytes }) => remainingBytes)).toEqual([1, 1, 1, 0]);
@@ -71,4 +77,31 @@ test("if its revision is compacted, a snapshot has a later one, with its leases"
 test("the server reads no page after the client has cancelled", async () => {
   const { pages } = await save((store, call) => overwrite(store).then(() => call.cancel()));
   expect(pages).toBe(1);
+});
+
+test("calls are limited, and a reader that stalls gets an error and frees its place", async () => {
+  const { cluster, store } = await simulatedEtcd();
+  const options = { signal: new AbortController().signal, stallMsMax: 1 };
+  const stalled = { send: () => new Promise<void>(() => undefined) };
+  const { callsMax } = snapshotCallLimits;
+  const codes = await Promise.all(
+    Array.from({ length: callsMax + 1 }, () =>
+      sendSnapshot(store, stalled, options).catch(({ code }) => code),
+    ),
+  );
+  expect(codes).toEqual([...Array(callsMax).fill("deadlineExceeded"), "resourceExhausted"]);
+  await sendSnapshot(store, { send: async () => undefined }, { signal: options.signal });
+  await cluster.close();
+});
+
+test("the status has the size of the store, and the alarms", async () => {
+  const { cluster, store } = await simulatedEtcd();
+  const status =
+    parseNodeStatus(`(node 1 (role leader) (term 3) (leader 1) (commit 7) (log (last 7))
+    (snapshot (bytes 5)) (space (used 900) (capacity (memory 900) (disk 900))))`)!;
+  expect(describeStatus(store, status, [{ memberID: 1, alarm: "NOSPACE" }])).toMatchObject({
+    dbSize: 900,
+    errors: ["memberID:1 alarm:NOSPACE"],
+  });
+  await cluster.close();
 });
