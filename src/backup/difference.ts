@@ -1,12 +1,17 @@
 /** Compares the keys of a backup with those of a cluster. Both are sorted, so one page of each is in memory. */
 import { bytesEqual } from "../base/bytes.ts";
-import type { KeyVersion } from "../store/command.ts";
+import { type KeyVersion, noLease } from "../store/command.ts";
+import { leaseBytes } from "../store/quota.ts";
 
 /** What a restore does with a key. `version` is that of the backup; for "deleted", that of the cluster. */
 export type Difference = {
   readonly kind: "added" | "changed" | "deleted" | "unchanged";
   readonly version: KeyVersion;
+  /** Whether writing it can grow the store. */
+  readonly grows: boolean;
 };
+
+type Page = { readonly items: readonly KeyVersion[] };
 
 /**
  * Yields the keys in ascending order, in groups. It reads a page of `current` before it yields any later key, so the caller can
@@ -14,15 +19,19 @@ export type Difference = {
  */
 export async function* compareKeys(
   saved: Iterable<readonly KeyVersion[]>,
-  current: AsyncIterable<{ readonly items: readonly KeyVersion[] }>,
+  current: AsyncIterable<Page> | Iterable<Page>,
 ): AsyncGenerator<readonly Difference[]> {
   const rest = Iterator.from(saved).flatMap((page) => page.values());
   let next = rest.next().value;
   let group: Difference[] = [];
   let bytes = 0;
   /** Returns whether the group is full. */
-  const add = (kind: Difference["kind"], version: KeyVersion): boolean => {
-    group.push({ kind, version });
+  const add = (
+    kind: Difference["kind"],
+    version: KeyVersion,
+    grows = kind === "added",
+  ): boolean => {
+    group.push({ kind, version, grows });
     bytes += version.key.length + (version.value?.length ?? 0);
     return bytes >= groupBytes;
   };
@@ -37,7 +46,9 @@ export async function* compareKeys(
         if (add("added", next)) yield take();
       if (next?.key === item.key) {
         const isEqual = next.lease === item.lease && bytesEqual(next.value!, item.value!);
-        add(isEqual ? "unchanged" : "changed", next);
+        const addedBytes = next.lease === noLease || next.lease === item.lease ? 0 : leaseBytes;
+        const grows = next.value!.length + addedBytes > item.value!.length;
+        add(isEqual ? "unchanged" : "changed", next, grows);
         next = rest.next().value;
       } else add("deleted", item);
     }

@@ -73,6 +73,8 @@ type Found = { readonly revision: Revision; readonly warning: string | null };
 async function findRevision(target: BackupTarget, catalog: Catalog, at: Moment): Promise<Found> {
   if (at.kind === "revision") return { revision: at.revision, warning: null };
   const timeMs = at.kind === "time" ? at.timeMs : Number.POSITIVE_INFINITY;
+  const endMs = catalog.files.reduce((latest, file) => Math.max(latest, file.timeMs), 0);
+  if (at.kind === "time" && timeMs > endMs) throw afterEndError(timeMs, endMs, catalog);
   const reached = await lastRevisionBy(target, catalog, timeMs);
   const span = catalog.spans().findLast(({ from }) => from <= reached.revision);
   if (span === undefined) throw notInBackupError(formatTime(timeMs), catalog);
@@ -250,6 +252,20 @@ function notInBackupError(moment: string, catalog: Catalog): OperatorError {
     exitCode: exitCodes.negative,
   });
 }
+
+/** The files do not tell whether the store was idle since their end, or the backup has stopped. */
+const afterEndError = (timeMs: number, endMs: number, { newest }: Catalog): OperatorError =>
+  new OperatorError({
+    code: "not-in-backup",
+    message: `the backup does not have the keys of ${formatTime(timeMs)}`,
+    reason: `it ends at ${formatTime(endMs)}, with revision ${newest?.to}`,
+    suggestions: [
+      "to restore that end, leave out --at",
+      "if keys have changed since then, check that `cluster backup --follow` runs",
+    ],
+    exitCode: exitCodes.negative,
+    effect: "nothing was written",
+  });
 
 const mixedClustersError = (target: BackupTarget, file: BackupFile): OperatorError =>
   new DamagedBackupError(

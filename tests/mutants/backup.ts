@@ -58,4 +58,25 @@ export const backupMutants: readonly Mutant[] = [
     before: "await writer.jumpOver(knownRevision);",
     after: "",
   },
+  {
+    name: "backup-restore-reverts-new-keys",
+    why: "A restore without --overwrite replaces keys that clients write meanwhile.",
+    file: "cli/commands/client/batch-writer.ts",
+    before: "this.#onlyAdds ? ifAbsent(joined, rest) : joined",
+    after: "joined",
+  },
+  {
+    name: "backup-restore-grows-first",
+    why: "A restore stops at the quota, although its result fits.",
+    file: "cli/commands/cluster/restore.ts",
+    before: "const passes = hasKeys",
+    after: "const passes = false",
+  },
+  {
+    name: "backup-import-trusts-damaged-revision",
+    why: "A damaged first line of an export uses up the revisions of a cluster.",
+    file: "cli/commands/client/export-import.ts",
+    before: 'isPlausible || this.checksum === "matches"',
+    after: "true",
+  },
 ];

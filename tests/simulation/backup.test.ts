@@ -181,9 +181,10 @@ test("a time gives the last revision before it, and --keep removes only what is 
     await at(hour(4) + 999),
     await at(hour(4) + 1000),
     await at(hour(3)),
-    await at(hour(9)),
+    await at(hour(6) + 1000),
   ]).toEqual(["a=4", "a=4+", "a=2+ (warning)", "a=6+"]);
   await expect(at(hour(1))).rejects.toThrow("does not have the keys of 2030-01-01T01:00");
+  await expect(at(hour(9))).rejects.toThrow("it ends at 2030-01-01T06:00:01");
 });
 
 test("the backup of one store is not continued with another one that has the same cluster id", async () => {

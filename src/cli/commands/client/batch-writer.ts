@@ -1,7 +1,9 @@
 /** Writes the keys of an import or a restore: several batches at a time, each one log entry, with new leases. */
+import { assert } from "../../../base/assert.ts";
 import { OperatorError } from "../../../base/error.ts";
 import type { SavedLease } from "../../../client/export-format.ts";
 import {
+  type Compare,
   type LeaseId,
   noLease,
   type Operation,
@@ -57,7 +59,10 @@ type InFlight = { readonly keys: ReadonlySet<string>; readonly counted: Promise<
 export class BatchWriter {
   /** Counts a batch when it and all before it are written. `line` is that of the last one. */
   readonly done = { keys: 0, entries: 0, line: 0, revision: 0 };
+  /** Keys that were not written, because they exist and `onlyAdds` is set. */
+  keptKeys = 0;
   readonly #scope: OperationScope;
+  readonly #onlyAdds: boolean;
   readonly #name: string;
   #inFlight: InFlight[] = [];
   #failure: { readonly error: unknown } | null = null;
@@ -69,8 +74,9 @@ export class BatchWriter {
   #liveLeases: Promise<ReadonlyMap<LeaseId, number>> | null = null;
   #expiredKeys = 0;
 
-  /** `name` is for messages: "the import". */
-  constructor(scope: OperationScope, name: string) {
+  /** `name` is for messages: "the import". `onlyAdds`: no key that exists is written. All changes must then be puts, in key order. */
+  constructor(scope: OperationScope, name: string, { onlyAdds = false } = {}) {
+    this.#onlyAdds = onlyAdds;
     this.#scope = scope;
     this.#name = name;
   }
@@ -84,6 +90,11 @@ export class BatchWriter {
           ]
         : []),
       ...(this.#expiredKeys > 0 ? [`the leases of ${expired} expired during ${this.#name}`] : []),
+      ...(this.keptKeys > 0
+        ? [
+            `${this.#name} has left ${pluralize(this.keptKeys, "key")} as clients wrote them meanwhile`,
+          ]
+        : []),
     ];
   }
 
@@ -156,9 +167,18 @@ export class BatchWriter {
       this.#expiredKeys += rest.length - operations.length;
       rest = rest.filter((_, at) => leases[at] !== null);
       if (rest.length === 0) return 0;
-      const request = { name: this.#name, operation: joinOperations(operations) };
+      const joined = joinOperations(operations);
+      const operation = this.#onlyAdds ? ifAbsent(joined, rest) : joined;
+      const request = { name: this.#name, operation };
       const { reply, requestId } = await execute(scope, request);
-      if (reply.kind === "absent") return 0;
+      if (reply.kind === "condition-failed") this.keptKeys += 1;
+      if (reply.kind === "absent" || reply.kind === "condition-failed") return 0;
+      if (reply.kind === "transacted" && reply.branch === "else") {
+        // Halves the batch until the keys that exist are alone.
+        const half = rest.length >> 1;
+        const first = await this.#send(rest.slice(0, half), cluster);
+        return Math.max(first, await this.#send(rest.slice(half), cluster));
+      }
       if (reply.kind === "transacted" || reply.kind === "written" || reply.kind === "deleted")
         return reply.revision;
       // A key whose lease has ended would be deleted by now.
@@ -199,4 +219,16 @@ function joinOperations(operations: readonly TxnOperation[]): Operation {
   const [only] = operations;
   if (only !== undefined && operations.length === 1) return only;
   return { kind: "txn", compare: { kind: "and", operands: [] }, success: operations, failure: [] };
+}
+
+/** Adds the condition that no key exists from the first change to the last one. A transaction has too few comparisons for one per key. */
+function ifAbsent(operation: Operation, changes: readonly KeyChange[]): Operation {
+  if (operation.kind === "put") return { ...operation, condition: { kind: "absent" } };
+  assert(operation.kind === "txn", "a writer that only adds deletes no key");
+  const [from, to] = [changes[0]!.key, changes.at(-1)!.key];
+  const operands: readonly Compare[] = [
+    { kind: "exists", keys: { prefix: "", from, to } },
+    { kind: "exists", keys: to },
+  ];
+  return { ...operation, compare: { kind: "not", operand: { kind: "or", operands } } };
 }

@@ -81,16 +81,23 @@ export const restoreCommand = command({
 
 type RestoreArgs = CommandInput<typeof restoreArgs>["args"];
 type Counts = Record<Difference["kind"], number>;
+type Differences = AsyncIterable<readonly Difference[]>;
+type Pass = "all" | "freeing" | "growing";
 
 async function restore(scope: OperationScope, args: RestoreArgs): Promise<void> {
   const { messages, output } = scope.context;
   const { target, prefix = "", at: moment = { kind: "latest" } } = args;
   const isDryRun = args["dry-run"] === true;
   const startedAt = performance.now();
+  const onlyAdds = prefix === "" && !isDryRun && args.overwrite !== true;
+  const checkKeys = async (): Promise<boolean> => {
+    const first = { name: "the restore", operation: { ...listAllKeys, prefix, limit: 1 } };
+    const hasKeys = (await executeExpecting(scope, first, "listed")).reply.items.length > 0;
+    if (hasKeys && onlyAdds) throw notEmptyError(target);
+    return hasKeys;
+  };
   // Also finds an unreachable cluster before the backup is read.
-  const first = { name: "the restore", operation: { ...listAllKeys, limit: 1 } };
-  const hasKeys = (await executeExpecting(scope, first, "listed")).reply.items.length > 0;
-  if (hasKeys && prefix === "" && !isDryRun && args.overwrite !== true) throw notEmptyError(target);
+  await checkKeys();
   const progress = createProgress(messages);
   const onProgress = (bytes: number, totalBytes: number): void => {
     throwIfInterrupted(scope.connection);
@@ -99,23 +106,37 @@ async function restore(scope: OperationScope, args: RestoreArgs): Promise<void> 
   const loaded = await loadBackup(target, { moment, prefix, onProgress });
   using copy = loaded.copy;
   if (loaded.warning !== null) await messages.printLine(`warning: ${loaded.warning}`);
+  const hasKeys = await checkKeys();
   const counts: Counts = { added: 0, changed: 0, deleted: 0, unchanged: 0 };
   const operation = { ...listAllKeys, prefix, includeValues: true };
-  const current = readPages(scope, { operation, isLatest: true });
-  async function* differences(): AsyncGenerator<readonly Difference[]> {
+  /** Compares all keys, and yields the selected ones. Only the first pass counts them. */
+  async function* differences(pass: Pass, isFirst = true): Differences {
+    const current = onlyAdds ? [] : readPages(scope, { operation, isLatest: true });
+    const verb = pass === "freeing" ? "compared" : "restored";
     let bytes = 0;
     for await (const group of compareKeys(copy.pages(), current)) {
       throwIfInterrupted(scope.connection);
       for (const { kind, version } of group) {
-        counts[kind] += 1;
+        if (isFirst) counts[kind] += 1;
         if (kind !== "deleted") bytes += version.key.length + version.value!.length;
       }
-      yield group.filter(({ kind }) => kind !== "unchanged");
-      if (!isDryRun) progress(() => `${formatShare(bytes, copy.bytes)} restored`);
+      yield group.filter(
+        ({ kind, grows }) =>
+          kind !== "unchanged" && (pass === "all" || grows === (pass === "growing")),
+      );
+      if (!isDryRun) progress(() => `${formatShare(bytes, copy.bytes)} ${verb}`);
     }
   }
-  if (isDryRun) await printDifferences(scope.context, differences());
-  else await writeDifferences(scope, loaded, { differences: differences(), prefix });
+  if (isDryRun) await printDifferences(scope.context, differences("all"));
+  else {
+    // In this order, the store is never larger than before or after the restore, so the quota does not stop it halfway.
+    const passes = hasKeys
+      ? [differences("freeing"), differences("growing", false)]
+      : [differences("all")];
+    const keptKeys = await writeDifferences(scope, loaded, { passes, prefix, onlyAdds });
+    counts.added -= keptKeys;
+    counts.unchanged += keptKeys;
+  }
   const { revision } = copy;
   const time = formatTime(loaded.timeMs);
   const ms = roundMs(performance.now() - startedAt);
@@ -133,7 +154,7 @@ const signs = { added: "+", changed: "~", deleted: "-", unchanged: "=" } as cons
 
 async function printDifferences(
   { output }: CommandContext,
-  differences: AsyncIterable<readonly Difference[]>,
+  differences: Differences,
 ): Promise<void> {
   for await (const group of differences) {
     for (const { kind, version } of group) {
@@ -145,13 +166,18 @@ async function printDifferences(
   }
 }
 
+/** Returns the number of keys that `onlyAdds` has kept. */
 async function writeDifferences(
   scope: OperationScope,
   { copy, cluster, lastRevision }: Loaded,
-  work: { readonly differences: AsyncIterable<readonly Difference[]>; readonly prefix: string },
-): Promise<void> {
+  work: {
+    readonly passes: readonly Differences[];
+    readonly prefix: string;
+    readonly onlyAdds: boolean;
+  },
+): Promise<number> {
   const { messages } = scope.context;
-  const writer = new BatchWriter(scope, "the restore");
+  const writer = new BatchWriter(scope, "the restore", work);
   const batches = new Batches();
   const toChange = ({ kind, version: { key, value, lease: id } }: Difference): KeyChange => {
     if (kind === "deleted") return { key, value: null };
@@ -159,18 +185,20 @@ async function writeDifferences(
   };
   try {
     await writer.jumpOver(lastRevision);
-    for await (const group of work.differences) {
-      for (const difference of group) {
-        const full = batches.add(toChange(difference));
-        if (full !== null) await writer.write(full, { cluster });
+    for (const differences of work.passes) {
+      for await (const group of differences) {
+        for (const difference of group) {
+          const full = batches.add(toChange(difference));
+          if (full !== null) await writer.write(full, { cluster });
+        }
       }
+      await writer.write(batches.take(), { cluster });
+      await writer.finish();
     }
-    await writer.write(batches.take(), { cluster });
-    await writer.finish();
   } catch (error) {
     await writer.settle();
     const written = `${pluralize(writer.done.keys, "key")} written, possibly some more`;
-    const repeat = `repeat the command with --at ${copy.revision}${work.prefix === "" ? " --overwrite" : ""}; it writes only what is missing`;
+    const repeat = `repeat the command with --at ${copy.revision}${work.prefix === "" ? " --overwrite" : ""}; it writes only what differs, and deletes keys that the backup lacks`;
     if (error instanceof Interrupted) await messages.printLine(`${written}; ${repeat}`);
     if (!(error instanceof OperatorError)) throw error;
     const { details } = error;
@@ -184,6 +212,7 @@ async function writeDifferences(
     });
   }
   for (const warning of writer.warnings) await messages.printLine(`warning: ${warning}`);
+  return writer.keptKeys;
 }
 
 const notEmptyError = ({ location }: BackupTarget): OperatorError =>

@@ -1,0 +1,86 @@
+/** `cluster restore` into a store that clients write, or that is at its quota. */
+import { afterAll, expect, test } from "bun:test";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { backupFileName, encodeBackupFile } from "../../../src/backup/backup-file.ts";
+import { concat, decodeUtf8 } from "../../../src/base/bytes.ts";
+import { noRevision, revision } from "../../../src/base/ids.ts";
+import { changePageSchema } from "../../../src/store/change-pages.ts";
+import { usedBytes } from "../../../src/store/quota.ts";
+import { setQuota } from "../../../src/store/store.ts";
+import { keyVersion } from "../../harness/key-versions.ts";
+import { client, FakeCluster } from "./client-support.ts";
+
+const folder = mkdtempSync(join(tmpdir(), "rusty-boat-restore-"));
+afterAll(() => rmSync(folder, { recursive: true }));
+
+/** More than one batch. */
+const keys = Array.from({ length: 600 }, (_, at) => `k${1000 + at}`);
+const [to, timeMs] = [revision(2), Date.UTC(2026, 2, 1)];
+const name = backupFileName({ kind: "full", from: to, to, timeMs });
+const items = keys.map((key) => keyVersion(key, to, "saved"));
+const page = {
+  notBeforeMs: 0,
+  notAfterMs: timeMs,
+  bytes: changePageSchema.encode({ to, leases: [], items }),
+};
+writeFileSync(
+  join(folder, name),
+  concat([...encodeBackupFile({ name, cluster: 7, previous: noRevision }, [page])]),
+);
+
+const restore = (cluster: FakeCluster, ...flags: string[]) =>
+  client(["restore", folder, ...flags], { cluster, parent: "cluster" });
+
+const keysWith = ({ store }: FakeCluster, text: string): string[] =>
+  [...store.keys].flatMap(([key, { value }]) => (decodeUtf8(value) === text ? key : [])).sort();
+
+/** A client writes these keys before the request with this number. */
+function clusterWriting(written: readonly string[], before: number): FakeCluster {
+  const cluster = new FakeCluster();
+  const submit = cluster.submit.bind(cluster);
+  cluster.submit = (request, done) => {
+    if (cluster.requests.length + 1 === before)
+      for (const key of written) cluster.write(key, "new");
+    submit(request, done);
+  };
+  return cluster;
+}
+
+test("a key that a client writes while the backup is read stops the restore", async () => {
+  const cluster = clusterWriting(["z"], 2);
+  expect((await restore(cluster)).stderr).toContain("cluster-not-empty");
+  expect(cluster.store.keys.size).toBe(1);
+});
+
+test("keys that clients write later are neither changed nor deleted", async () => {
+  const written = ["a", "k1000", "k1200", "k1300x", "k1599", "z"];
+  const cluster = clusterWriting(written, 3);
+  const { exit, stdout, stderr } = await restore(cluster);
+  expect([exit, keysWith(cluster, "new"), keysWith(cluster, "saved").length]).toEqual([
+    0,
+    written,
+    597,
+  ]);
+  expect(stdout).toContain("597 added, 0 changed, 0 deleted, 3 unchanged");
+  expect(stderr).toContain("warning: the restore has left 3 keys");
+});
+
+test("at the quota, a restore first deletes and shrinks what sorts after the missing keys", async () => {
+  const cluster = new FakeCluster();
+  for (const key of ["k1599", "z"]) cluster.write(key, "x".repeat(60_000));
+  const bytes = usedBytes(cluster.store);
+  setQuota(cluster.store, { memoryBytes: bytes, diskBytes: bytes, historyBytes: 1 << 20 });
+  const { stdout } = await restore(cluster, "--overwrite");
+  expect(stdout).toContain("599 added, 1 changed, 1 deleted, 0 unchanged");
+  expect([keysWith(cluster, "saved"), cluster.store.keys.size]).toEqual([keys, 600]);
+});
+
+test("a time after the end of the backup is refused, and the end is named", async () => {
+  const cluster = new FakeCluster();
+  const { exit, stderr } = await restore(cluster, "--prefix", "k", "--at", "2026-03-04T00:00:00Z");
+  expect([exit, cluster.store.keys.size]).toEqual([1, 0]);
+  expect(stderr).toContain("it ends at 2026-03-01T00:00:00.000Z");
+  expect((await restore(cluster, "--at", "2026-03-01T00:00:00Z")).exit).toBe(0);
+});
