@@ -75,10 +75,10 @@ export const ownSlice = (slice: Uint8Array): Uint8Array =>
 
 /**
  * Returns a slice that may be kept, of bytes that never change. It is a view, unless that would keep a large buffer
- * alive.
+ * alive of which it is a small part.
  */
 export const sliceForKeeping = (bytes: Uint8Array, from: number, to: number): Uint8Array =>
-  to - from < viewBytesMin || bytes.buffer.byteLength > retainedBytesMax
+  to - from < viewBytesMin || bytes.buffer.byteLength > Math.max(retainedBytesMax, 8 * (to - from))
     ? bytes.slice(from, to)
     : bytes.subarray(from, to);
 

@@ -17,6 +17,7 @@ import { firstLevel } from "../machine/feature-level.ts";
 import type { DatagramToSend, ReceivedDatagram } from "../protocol/datagram.ts";
 import type { RequestRefusalReason } from "../protocol/requests.ts";
 import { RoundTrip } from "../protocol/round-trip.ts";
+import { smallBatchBytes } from "../protocol/stream/status.ts";
 import { isReadOperation, storeLimits } from "../store/command.ts";
 import { levelOfOperation } from "../store/levels.ts";
 import type { ClientResponse, OutgoingRequest, RequestOutcome } from "../store/messages.ts";
@@ -636,7 +637,9 @@ export class ClientCore {
       pending.inTransferAt = this.#now;
     // After the request has arrived, the node needs time for its response.
     if (isRecent(pending.inTransferAt, pauseMs + clientTiming.timeoutMsMin)) return true;
-    const mayBeQueued = id > node.lastStreamedAttempt && stream.mayBeReceiving("response-batch");
+    const isLarge = stream.receivingBytes > smallBatchBytes;
+    const answeredUpTo = isLarge ? node.lastLargeAttempt : node.lastStreamedAttempt;
+    const mayBeQueued = id > answeredUpTo && stream.mayBeReceiving("response-batch");
     return mayBeQueued && isRecent(stream.receivedAt, pauseMs);
   }
 

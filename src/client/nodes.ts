@@ -2,7 +2,9 @@
  * What a client knows about the nodes: their addresses, which of them seem to be down, and which one is probably the leader.
  * The known nodes are the configured ones and the members that other nodes have named.
  */
-import { type Address, formatAddress, parseAddress } from "../base/address.ts";
+
+import { type Address, parseAddress } from "../base/address.ts";
+import { AddressMap } from "../base/address-map.ts";
 import { assert, must } from "../base/assert.ts";
 import { addMs, distantPast, type Millis, type NodeId } from "../base/ids.ts";
 import type { Random } from "../base/random.ts";
@@ -29,8 +31,14 @@ export type Node = {
   suspectUntil: Millis;
   /** When the last chunk, or acknowledgement of a chunk, arrived from this node. */
   lastChunkAt: Millis;
-  /** The id of the newest attempt whose response came through the stream. Those of older ones are not waiting there. */
+  /**
+   * The id of the newest attempt whose response came through the stream, and of the newest with a large response. Small
+   * responses overtake large ones, but otherwise those of older attempts are not waiting there.
+   */
   lastStreamedAttempt: number;
+  lastLargeAttempt: number;
+  /** Whether the host is known to be no name. */
+  isNumeric: boolean;
   /** When the kernel last reported that no process listens at the address. */
   refusedAt: Millis;
   /** When the periodic refresh of the member list last asked this node. */
@@ -59,6 +67,8 @@ const initialNodeState: Omit<Node, "index" | "address" | "id"> = {
   suspectUntil: distantPast,
   lastChunkAt: distantPast,
   lastStreamedAttempt: 0,
+  lastLargeAttempt: 0,
+  isNumeric: false,
   refusedAt: distantPast,
   membersRequestedAt: null,
   supportedLevel: null,
@@ -70,7 +80,7 @@ const initialNodeState: Omit<Node, "index" | "address" | "id"> = {
 
 export class Nodes {
   readonly all: Node[] = [];
-  readonly #byAddress = new Map<string, Node>();
+  readonly #byAddress = new AddressMap<Node>();
   /** When the last list of members arrived. */
   membersKnownAt = distantPast;
 
@@ -114,8 +124,8 @@ export class Nodes {
       .filter(({ isFormer }) => isFormer)
       .sort((a, b) => a.lastResponseAt - b.lastResponseAt);
     if (oldest === undefined) return null;
-    this.#byAddress.delete(formatAddress(oldest.address));
-    this.#byAddress.set(formatAddress(address), oldest);
+    this.#byAddress.delete(oldest.address, 0);
+    this.#byAddress.set(address, 0, oldest);
     return Object.assign(oldest, { ...initialNodeState, id, address });
   }
 
@@ -126,12 +136,12 @@ export class Nodes {
   #add(address: Address): Node {
     const node: Node = { ...initialNodeState, index: this.all.length, address, id: null };
     this.all.push(node);
-    this.#byAddress.set(formatAddress(address), node);
+    this.#byAddress.set(address, 0, node);
     return node;
   }
 
   findByAddress(address: Address): Node | null {
-    return this.#byAddress.get(formatAddress(address)) ?? null;
+    return this.#byAddress.get(address, 0) ?? null;
   }
 
   /** After a node has moved, its id has several addresses. Returns the one that responded last. */

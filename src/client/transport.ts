@@ -25,6 +25,7 @@ import {
   batchBytesFor,
   type StreamStatus,
   type StreamTo,
+  smallBatchBytes,
   smallFirst,
 } from "../protocol/stream/status.ts";
 import {
@@ -188,8 +189,11 @@ export class ClientTransport {
   }
 
   /** An address from the list of members can contain a host name. */
-  #numericAddress({ address }: Node): Address {
+  #numericAddress(node: Node): Address {
+    const { address } = node;
+    if (node.isNumeric) return address;
     const host = this.#options.namedNodes?.resolveHost(address.host)[0];
+    node.isNumeric = host === address.host;
     return host === undefined ? address : { host, port: address.port };
   }
 
@@ -233,8 +237,12 @@ export class ClientTransport {
       return null;
     }
     this.#nodes.onDatagram(node, id, now);
-    if (isStreamed && message.kind === "responses")
-      node.lastStreamedAttempt = Math.max(node.lastStreamedAttempt, message.responses[0]?.id ?? 0);
+    if (isStreamed && message.kind === "responses") {
+      const attempt = message.responses[0]?.id ?? 0;
+      node.lastStreamedAttempt = Math.max(node.lastStreamedAttempt, attempt);
+      if (body.length > smallBatchBytes)
+        node.lastLargeAttempt = Math.max(node.lastLargeAttempt, attempt);
+    }
     if (message.kind === "node-response" && message.response.kind === "status") {
       const { text } = message.response;
       node.supportedLevel = supportedLevelIn(text);

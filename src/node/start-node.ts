@@ -145,6 +145,7 @@ async function serve(
     links,
     datagramBytesMax: config.datagramBytesMax,
     isMtuFixed: config.isMtuFixed === true,
+    clientBytesMax: monitor.budgets.pendingBytes,
     onDatagram: (datagram) => {
       driver.onDatagram(datagram);
       uncheckedBytes += datagram.body.length;

@@ -10,7 +10,7 @@ import { errorCode, errorMessage } from "../base/error.ts";
 import type { Network } from "../base/network.ts";
 import type { SocketEvents } from "./udp-socket.ts";
 
-const receiveBufferBytes = 4 << 20;
+const bufferBytes = 4 << 20;
 
 /** Port 0 selects any free port. */
 export async function openUdpSocket(listen: Address, events: SocketEvents): Promise<Network> {
@@ -19,7 +19,7 @@ export async function openUdpSocket(listen: Address, events: SocketEvents): Prom
     lookup: lookupName,
   });
   await bind(socket, listen);
-  enlargeReceiveBuffer(socket);
+  enlargeBuffers(socket);
   const onError = (error: Error | null): void => {
     if (errorCode(error) === "ECONNREFUSED") events.onConnectionRefused?.();
   };
@@ -31,7 +31,9 @@ export async function openUdpSocket(listen: Address, events: SocketEvents): Prom
     address: { host: listen.host, port: socket.address().port },
     close: () => socket.close(),
     send(datagrams) {
-      for (const { to, bytes } of datagrams) socket.send(bytes, to.port, to.host, onError);
+      // A copy, because the runtime keeps a datagram while the send buffer is full.
+      for (const { to, bytes } of datagrams)
+        socket.send(Buffer.from(bytes), to.port, to.host, onError);
     },
   };
 }
@@ -57,9 +59,10 @@ const bind = (socket: Socket, { host, port }: Address): Promise<void> =>
   });
 
 /** The default holds fewer than a hundred full datagrams. */
-function enlargeReceiveBuffer(socket: Socket): void {
+function enlargeBuffers(socket: Socket): void {
   try {
-    socket.setRecvBufferSize(receiveBufferBytes);
+    socket.setRecvBufferSize(bufferBytes);
+    socket.setSendBufferSize(bufferBytes);
   } catch {
     // The client retries the requests whose responses are dropped.
   }

@@ -20,6 +20,10 @@ export class EventLoop {
     this.#turn = turn;
   }
 
+  get isStopped(): boolean {
+    return this.#isStopped;
+  }
+
   /** Runs one turn for everything that has arrived by then. */
   schedule(): void {
     if (this.#isScheduled || this.#isStopped) return;

@@ -42,6 +42,8 @@ type SecureSocketOptions = Omit<SecureChannelsOptions, "random" | "transmit" | "
     readonly datagramBytesMax: number;
     /** If true, streams do not try larger datagrams. */
     readonly isMtuFixed?: boolean;
+    /** Memory for the streams of all clients, in each direction. */
+    readonly clientBytesMax?: number;
     /** Simulates a network partition. */
     readonly links?: {
       readonly acceptsFrom: (from: Address) => boolean;
@@ -73,6 +75,7 @@ export async function openSecureSocket<Socket extends Network>(
     random: random(),
     streams: {
       sizes: { base, max: options.isMtuFixed === true ? base : largest },
+      clientBytesMax: options.clientBytesMax,
       acceptsSegments: socket.acceptsSegments === true,
     },
     transmit: (datagrams) => socket.send(links?.filterOutgoing(datagrams) ?? datagrams),
@@ -90,6 +93,7 @@ export async function openSecureSocket<Socket extends Network>(
       loop.wakeAt(channels.nextDeadline);
     },
     close: () => {
+      if (!loop.isStopped) channels.prepareClose(clock.now());
       loop.stop();
       socket.close();
     },

@@ -48,7 +48,10 @@ export async function openUdpSocket(listen: Address, events: SocketEvents): Prom
         // Bun does not reuse the buffer, so the bytes can be kept.
         events.onDatagram(sources.intern(unmapIpv4(host), port), bytes);
       },
-      error: () => events.onConnectionRefused?.(),
+      // The runtime passes only the error, whatever its types say. EMSGSIZE is the answer to a probe of the MTU.
+      error: (...args: readonly unknown[]) => {
+        if (!args.some((arg) => errorCode(arg) === "EMSGSIZE")) events.onConnectionRefused?.();
+      },
     },
   });
   const receiveBuffer = enlargeBuffers(udp);
@@ -155,7 +158,7 @@ function sendMany(
 }
 
 /**
- * The kernel reports ECONNREFUSED for one peer on the next send to any peer. That datagram was not
+ * The kernel reports ECONNREFUSED or EMSGSIZE for one peer on the next send to any peer. That datagram was not
  * sent, so it is sent again.
  */
 function sendOne(udp: BunUdpSocket, { to, bytes }: OutgoingDatagram): boolean {
@@ -163,7 +166,8 @@ function sendOne(udp: BunUdpSocket, { to, bytes }: OutgoingDatagram): boolean {
     try {
       return udp.send(bytes, to.port, to.host);
     } catch (error) {
-      if (errorCode(error) !== "ECONNREFUSED") return false;
+      const code = errorCode(error);
+      if (code !== "ECONNREFUSED" && (code !== "EMSGSIZE" || attempt > 0)) return false;
     }
   }
   return false;

@@ -11,6 +11,7 @@ import { errorMessage } from "../base/error.ts";
 import { addMs, type Millis } from "../base/ids.ts";
 import type { Network, OutgoingDatagram } from "../base/network.ts";
 import { exponentialBackoff } from "../client/timing.ts";
+import { kindOfDatagram } from "../protocol/datagram.ts";
 import { systemClock } from "./system.ts";
 import type { SocketEvents } from "./udp-socket.ts";
 
@@ -255,7 +256,8 @@ export class WebSocketNetwork implements Network {
       if (!isSent && this.#earlyFrames.push(frame) > limits.earlyFramesMax)
         this.#earlyFrames.shift();
     }
-    if (isSent && ++this.#unansweredSends === 2) this.#expectInput();
+    const areAcks = datagrams.every(({ bytes }) => kindOfDatagram(bytes) === "stream-ack");
+    if (isSent && !areAcks && ++this.#unansweredSends === 2) this.#expectInput();
   };
 
   readonly close = (): void => {

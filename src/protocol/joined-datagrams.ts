@@ -38,7 +38,7 @@ export function addSegments(
 
 /**
  * The size of the first datagram in a received buffer. The runtime does not pass on the size that the kernel reports. The
- * datagram of a burst states its length. Any other one ends where the next begins: with magic, version, and either the id
+ * datagram of a burst states its length, and a handshake message has a fixed one. Any other one ends where the next begins: with magic, version, and either the id
  * of a channel, or the code of a handshake message that has the right length.
  */
 export function joinedDatagramBytes(
@@ -46,10 +46,13 @@ export function joinedDatagramBytes(
   isChannelId: (id: number) => boolean,
 ): number {
   if (bytes[3] === streamCodes.stream) return partLengthAt(bytes, 0) ?? bytes.length;
+  // After an `open` comes a datagram of a channel that does not exist yet.
+  const fixedBytes = handshakeBytesOf(bytes[3] ?? 0);
+  if (fixedBytes !== undefined)
+    return beginsDatagram(bytes, fixedBytes) ? fixedBytes : bytes.length;
   const first = datagramMagic & 0xff;
   for (let at = bytes.indexOf(first, unknownBytes); at > 0; at = bytes.indexOf(first, at + 1)) {
-    if (at + unknownBytes > bytes.length) break;
-    if (readU16(bytes, at) !== datagramMagic || bytes[at + 2] !== datagramVersion) continue;
+    if (!beginsDatagram(bytes, at)) continue;
     // The kernel joins no more than this.
     if (at * segmentLimits.countMax < bytes.length) continue;
     const isHandshake = handshakeBytesOf(bytes[at + 3]!) === Math.min(at, bytes.length - at);
@@ -57,3 +60,8 @@ export function joinedDatagramBytes(
   }
   return bytes.length;
 }
+
+const beginsDatagram = (bytes: Uint8Array, at: number): boolean =>
+  at + unknownBytes <= bytes.length &&
+  readU16(bytes, at) === datagramMagic &&
+  bytes[at + 2] === datagramVersion;

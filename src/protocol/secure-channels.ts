@@ -27,7 +27,8 @@
  * The formats are in handshake.ts and datagram.ts.
  */
 
-import { type Address, addressesEqual, formatAddress } from "../base/address.ts";
+import { type Address, addressesEqual } from "../base/address.ts";
+import { AddressMap } from "../base/address-map.ts";
 import { assert } from "../base/assert.ts";
 import { type ByteRange, emptyBytes, sliceForReading, toBinaryString } from "../base/bytes.ts";
 import { addMs, distantPast, type Millis, type NodeId } from "../base/ids.ts";
@@ -200,12 +201,17 @@ export type SecureChannelsOptions = {
   /** Without it, the process announces no streams, as the releases before them. */
   readonly streams?: {
     readonly sizes: DatagramSizes;
+    /** See `streamBudgets`. */
+    readonly clientBytesMax?: number | undefined;
     /** Whether `transmit` takes several datagrams in one buffer (`OutgoingDatagram.segmentBytes`). */
     readonly acceptsSegments: boolean;
   };
 };
 
-export type Channels = Pick<SecureChannels, "send" | "receive" | "streamTo" | "nextDeadline">;
+export type Channels = Pick<
+  SecureChannels,
+  "send" | "receive" | "streamTo" | "nextDeadline" | "prepareClose"
+>;
 
 const noMessages: readonly ReceivedDatagram[] = [];
 
@@ -214,7 +220,7 @@ export class SecureChannels {
   /** The role in channels that this process initiates. */
   readonly #role: Role;
   readonly #channels = new Map<number, Channel>();
-  readonly #links = new Map<string, Link>();
+  readonly #links = new AddressMap<Link>();
   /** Links with a handshake in progress, by nonce. */
   readonly #pendingHandshakes = new Map<string, Link>();
   #channelCount = 0;
@@ -243,6 +249,7 @@ export class SecureChannels {
     this.#sourceBudget = new SourceBudget(readU32(this.#cookieKeys[0], 0));
     this.#streams = new Streams({
       sizes: options.streams?.sizes ?? { base: 0, max: 0 },
+      clientBytesMax: options.streams?.clientBytesMax,
       sendPacket: (channel, packet, datagrams) => this.#sendBurst(channel, packet, datagrams),
       sendAck: (channel, ack) => {
         if (this.#isUsedUp(channel)) return;
@@ -252,6 +259,8 @@ export class SecureChannels {
       onFailed: (channel) => {
         options.onDropped?.("stream-failed", channel.address);
         this.#close(channel);
+        // The next datagram for it starts a handshake.
+        this.#removeLink(channel);
       },
     });
   }
@@ -262,8 +271,9 @@ export class SecureChannels {
   }
 
   readonly streamTo: StreamTo = (to, receiver) => {
-    const channel = this.#findLink(to, receiver)?.channel ?? null;
-    if (channel === null || !channel.hasStream || channel.openMessage !== null) return null;
+    const channel = this.#links.get(to, receiver)?.channel ?? null;
+    if (channel === null || channel.isClosed) return null;
+    if (!channel.hasStream || channel.openMessage !== null) return null;
     return channel.stream ?? unusedStream;
   };
 
@@ -295,6 +305,13 @@ export class SecureChannels {
     return received;
   }
 
+  /** Sends the acknowledgements that wait. */
+  prepareClose(now: Millis): void {
+    this.#advanceTo(now);
+    this.#streams.hurryAcks(this.#now);
+    this.#transmit();
+  }
+
   readonly #isChannelId = (id: number): boolean => this.#channels.has(id);
 
   #advanceTo(now: Millis): void {
@@ -311,6 +328,7 @@ export class SecureChannels {
       if (accepted.has(channel.roleKey.id)) continue;
       this.#channels.delete(channel.id);
       this.#close(channel);
+      this.#stopSendingIn(channel);
       // Invalidates all cookies. Otherwise, if the role key is accepted again, a recorded `open` could recreate this
       // channel.
       this.#cookieKeysAt = distantPast;
@@ -318,11 +336,6 @@ export class SecureChannels {
   }
 
   #close(channel: Channel): void {
-    this.#endStream(channel);
-    this.#stopSendingIn(channel);
-  }
-
-  #endStream(channel: Channel): void {
     channel.isClosed = true;
     if (channel.stream !== null) this.#streams.remove(channel.stream);
     channel.stream = null;
@@ -344,7 +357,7 @@ export class SecureChannels {
     const { to, receiver } = datagram;
     // A server cannot start a channel with a client.
     const mayInitiate = receiver !== 0 || this.#options.me.node === 0;
-    const link = mayInitiate ? this.#linkTo(to, receiver) : this.#findLink(to, receiver);
+    const link = mayInitiate ? this.#linkTo(to, receiver) : this.#links.get(to, receiver);
     const channel = link === undefined ? null : this.#usableChannel(link);
     if (link !== undefined && channel !== null) return this.#sendIn(channel, datagram);
     if (link === undefined || !mayInitiate)
@@ -356,16 +369,12 @@ export class SecureChannels {
     this.#sendHello(link);
   }
 
-  #findLink(to: Address, receiver: NodeId | 0): Link | undefined {
-    return this.#links.get(keyOf({ to, receiver }));
-  }
-
   #linkTo(to: Address, receiver: NodeId | 0): Link {
-    const known = this.#findLink(to, receiver);
+    const known = this.#links.get(to, receiver);
     if (known !== undefined) return known;
     const state = { channel: null, nonce: null, helloAt: distantPast, waiting: [] };
     const link: Link = { to, receiver, ...state };
-    this.#links.set(keyOf(link), link);
+    this.#links.set(to, receiver, link);
     return link;
   }
 
@@ -376,7 +385,7 @@ export class SecureChannels {
       channel.openMessage !== null && this.#now >= addMs(channel.openedAt, channelLimits.openMs);
     // The other process gets `unknown` for its next datagram and starts a handshake. A server depends on that, because
     // it cannot start a channel with a client.
-    if (this.#isUsedUp(channel)) this.#endStream(channel);
+    if (this.#isUsedUp(channel)) this.#close(channel);
     if (isUnanswered || channel.isClosed) link.channel = null;
     return link.channel;
   }
@@ -582,7 +591,8 @@ export class SecureChannels {
     channel.address = from;
     const current = link.channel;
     const isNewer = current?.remote.node === node && current.order < channel.order;
-    if (current === null || isNewer || this.#isClient(channel)) this.#use(link, channel);
+    if (current === null || current.isClosed || isNewer || this.#isClient(channel))
+      this.#use(link, channel);
   }
 
   /** Makes `channel` the link's channel, and sends the datagrams that waited for it. */
@@ -718,7 +728,7 @@ export class SecureChannels {
       if (link.channel !== channel) continue;
       link.channel = null;
       if (me.node === 0 || link.receiver !== 0) this.#sendHello(link);
-      else this.#links.delete(keyOf(link));
+      else this.#links.delete(link.to, link.receiver);
     }
   }
 
@@ -761,7 +771,7 @@ export class SecureChannels {
     if (oldest === null || this.#now < addMs(oldest.usedAt, 2 * channelLimits.cookieMs))
       return false;
     this.#removeLink(oldest);
-    this.#endStream(oldest);
+    this.#close(oldest);
     this.#channels.delete(oldest.id);
     return true;
   }
@@ -769,7 +779,8 @@ export class SecureChannels {
   /** Removes the link of a client's channel. So a server never has more links to clients than channels. */
   #removeLink(channel: Channel): void {
     const { link } = channel;
-    if (link?.channel === channel && this.#isClient(channel)) this.#links.delete(keyOf(link));
+    if (link?.channel === channel && this.#isClient(channel))
+      this.#links.delete(link.to, link.receiver);
   }
 
   #currentCookieKeys(): readonly [current: Uint8Array, previous: Uint8Array] {
@@ -793,9 +804,6 @@ export class SecureChannels {
     return bytes;
   }
 }
-
-const keyOf = ({ to, receiver }: Pick<Link, "to" | "receiver">): string =>
-  `${receiver} ${formatAddress(to)}`;
 
 /** Decrypts the bytes from `at` on, which end with their tag. */
 function decryptSealed(

@@ -238,5 +238,5 @@ function shouldAdoptTerm(state: RaftState, m: Message): boolean {
 /** When the next "tick" and "flush" inputs are due. */
 export const nextDeadline = (state: RaftState): Millis =>
   state.role.kind === "leader"
-    ? state.role.nextHeartbeatAt
+    ? minTime(state.role.nextHeartbeatAt, state.role.nextAppendAt)
     : minTime(state.electionDeadline, readIndexRetryAt(state));

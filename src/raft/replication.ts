@@ -15,6 +15,7 @@ import {
   maxIndex,
   millis,
   minIndex,
+  minTime,
   noDeadline,
   noIndex,
 } from "../base/ids.ts";
@@ -146,6 +147,7 @@ function onAppendAccepted(state: RaftState, progress: Progress, index: LogIndex)
   const hasAdvanced = index > progress.matchIndex;
   if (hasAdvanced) {
     progress.matchIndex = index;
+    progress.isSpare = index <= state.commitIndex;
     progress.resendMs = initialResendMs(state);
   }
   if (hasAdvanced || index === indexBefore(progress.nextIndex)) progress.mode = "replicating";
@@ -261,11 +263,29 @@ const matchIndexOf = (state: RaftState, role: Leader, id: NodeId): LogIndex =>
 
 /** Sends new entries to all followers. Called once per turn. */
 export function replicate(state: RaftState, role: Leader, streams: FollowerStreams): void {
+  role.nextAppendAt = noDeadline;
   for (const [id, progress] of role.followers) {
     const follower = { id, progress, hasStream: streams.has(id) };
     if (progress.mode === "probing") sendProbe(state, follower);
-    else if (progress.mode === "replicating") fillInflightWindow(state, follower);
+    else if (progress.mode === "replicating" && !holdBackIfSpare(state, role, follower))
+      fillInflightWindow(state, follower);
   }
+}
+
+/**
+ * A commit needs only the fastest followers. Under load, the others get their entries in fewer and larger appends, which
+ * saves messages and syncs. If a fast follower stalls, a spare one answers first, and takes its place.
+ */
+function holdBackIfSpare(
+  state: RaftState,
+  role: Leader,
+  { progress, hasStream }: Follower,
+): boolean {
+  if (!hasStream || !progress.isSpare || progress.nextIndex > state.log.lastIndex) return false;
+  const dueAt = addMs(progress.lastAppendAt, replicationLimits.spareIntervalMs);
+  if (state.now >= dueAt) return false;
+  role.nextAppendAt = minTime(role.nextAppendAt, dueAt);
+  return true;
 }
 
 type Follower = { readonly id: NodeId; readonly progress: Progress; readonly hasStream: boolean };
@@ -342,6 +362,7 @@ function sendAppend(state: RaftState, { id: to, progress, hasStream }: Follower)
   for (const entry of entries) bytes += estimatedEntryBytes(entry);
   progress.inflight.push({ lastIndex: last, bytes, sentAt: state.now });
   progress.inflightBytes += bytes;
+  progress.lastAppendAt = state.now;
   const commitIndex = minIndex(state.commitIndex, last);
   const from = state.settings.me;
   send(state, { kind: "append-request", from, to, term, previous, entries, commitIndex });
@@ -366,18 +387,20 @@ export function sendHeartbeats(state: RaftState, role: Leader): void {
 
 /**
  * An append that was not acknowledged in time counts as lost. The leader returns to probing, and continues after
- * `matchIndex`. A lost probe is repeated at the same index. The time does not count while a stream is still delivering the
- * append, so this happens only if the channel was replaced, the response was lost, or the follower's disk is slow.
+ * `matchIndex`. A lost probe is repeated at the same index.
+ *
+ * With a stream, the time does not count while appends are still being delivered. After that, the follower most likely has
+ * them, and its disk is slow or its response was lost. So the probe begins after them; the follower rejects it otherwise.
  */
 export function resendOverdue(state: RaftState, role: Leader, streams: FollowerStreams): void {
   for (const [id, progress] of role.followers) {
     const oldest = progress.inflight[0];
     if (oldest === undefined) continue;
-    if ((streams.get(id) ?? noDeadline) <= oldest.sentAt) progress.deliveringAt = state.now;
+    if ((streams.get(id) ?? noDeadline) <= progress.lastAppendAt) progress.deliveringAt = state.now;
     if (state.now < Math.max(oldest.sentAt, progress.deliveringAt) + progress.resendMs) continue;
     progress.resendMs = Math.min(progress.resendMs * 2, state.settings.timing.electionMsMin);
-    const nextIndex =
-      progress.mode === "probing" ? progress.nextIndex : indexAfter(progress.matchIndex);
+    const keepsIndex = progress.mode === "probing" || streams.has(id);
+    const nextIndex = keepsIndex ? progress.nextIndex : indexAfter(progress.matchIndex);
     startProbing(progress, nextIndex);
   }
 }

@@ -68,6 +68,7 @@ export function becomeLeader(state: RaftState): void {
     clusterTime: initialClusterTime(state),
     round: 0,
     nextHeartbeatAt: state.now,
+    nextAppendAt: noDeadline,
     reads: { pending: [], confirming: null },
     transfer: null,
   };

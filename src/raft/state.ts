@@ -42,6 +42,8 @@ export const replicationLimits = {
   /** For a follower with a stream (`FollowerStreams`): the size of one append, and of all unacknowledged ones. */
   streamedAppendBytesMax: 1 << 18,
   streamedInflightBytesMax: 8 << 20,
+  /** A follower with a stream that the last commit did not need gets at most one append in this time. */
+  spareIntervalMs: 4,
   /** If an append is not acknowledged within this many heartbeat intervals, the leader sends it again. */
   resendHeartbeats: 2,
 } as const;
@@ -100,6 +102,9 @@ export type Progress = {
   resendMs: number;
   /** When the transport was last seen to be still delivering an append. `resendMs` counts from then. */
   deliveringAt: Millis;
+  /** Whether its last acknowledgement was for entries that were committed already, because other followers were faster. */
+  isSpare: boolean;
+  lastAppendAt: Millis;
   /** Time of the last response from the follower in this term. */
   lastContactAt: Millis;
   /** The latest heartbeat round that the follower has answered. */
@@ -166,6 +171,8 @@ export type Leader = {
   /** Number of the latest heartbeat round of this term. */
   round: number;
   nextHeartbeatAt: Millis;
+  /** When a spare follower gets the entries that were held back. */
+  nextAppendAt: Millis;
   reads: LeaderReads;
   transfer: LeadershipTransfer | null;
 };
@@ -356,6 +363,8 @@ export const initialProgress = (state: RaftState): Progress => ({
   inflightBytes: 0,
   resendMs: replicationLimits.resendHeartbeats * state.settings.timing.heartbeatMs,
   deliveringAt: distantPast,
+  isSpare: false,
+  lastAppendAt: distantPast,
   lastContactAt: state.now,
   acknowledgedRound: 0,
   matchIndexAtRound: noIndex,

@@ -22,6 +22,7 @@ const headerBytes = identityAt + identityBytes;
 
 export class PlainChannels implements Channels {
   readonly nextDeadline = noDeadline;
+  readonly prepareClose = (): void => {};
   readonly streamTo: StreamTo = () => null;
   readonly #options: Pick<SecureChannelsOptions, "me" | "transmit">;
 

@@ -155,14 +155,14 @@ export class Watcher {
 
   /**
    * If the oldest batch has timed out, all batches count as lost, and this returns true. A stream repairs losses itself,
-   * so a batch does not time out while it is being delivered. `pendingSince`: see `StreamStatus`.
+   * so no batch times out while one is being delivered. `pendingSince`: see `StreamStatus`.
    */
   resendOverdue(now: Millis, pendingSince: () => Millis): boolean {
     const oldest = this.#inflight[0];
     if (oldest === undefined || now < oldest.dueAt) return false;
     // After the batch has arrived, the client gets a whole timeout for its acknowledgement.
     const wasInTransfer = oldest.isInTransfer;
-    oldest.isInTransfer = pendingSince() <= oldest.sentAt;
+    oldest.isInTransfer = pendingSince() <= this.#inflight.at(-1)!.sentAt;
     if (oldest.isInTransfer || wasInTransfer) {
       for (const batch of this.#inflight) batch.dueAt = addMs(now, this.#resendMs);
       return false;

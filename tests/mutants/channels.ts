@@ -99,7 +99,8 @@ export const channelMutants: readonly Mutant[] = [
     name: "first-channel-of-an-address-is-kept",
     why: "After a restart, a client at the same address gets no responses.",
     file: "protocol/secure-channels.ts",
-    before: "if (current === null || isNewer || this.#isClient(channel)) this.#use(link, channel);",
+    before:
+      "if (current === null || current.isClosed || isNewer || this.#isClient(channel)) this.#use(link, channel);",
     after: "if (current === null) this.#use(link, channel);",
   },
   {
@@ -129,7 +130,7 @@ export const channelMutants: readonly Mutant[] = [
     name: "used-up-channel-kept",
     why: "After 2^32 datagrams to a client, a server never answers that client again.",
     file: "protocol/secure-channels.ts",
-    before: "if (this.#isUsedUp(channel)) this.#endStream(channel);",
+    before: "if (this.#isUsedUp(channel)) this.#close(channel);",
     after: "if (this.#isUsedUp(channel)) link.channel = null;",
   },
   {

@@ -253,7 +253,7 @@ export const raftReplicationMutants: readonly Mutant[] = [
     name: "lost-probe-starts-over",
     why: "After a lost probe, the leader starts again at the beginning of the log (see the changelog).",
     file: "raft/replication.ts",
-    before: `progress.mode === "probing" ? progress.nextIndex : indexAfter(progress.matchIndex);`,
+    before: "keepsIndex ? progress.nextIndex : indexAfter(progress.matchIndex);",
     after: "indexAfter(progress.matchIndex);",
   },
   {

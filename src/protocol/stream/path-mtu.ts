@@ -32,7 +32,9 @@ export class PathMtu {
   #searchAt: Millis = distantPast;
   #searchAtOffset: number = tuning.searchAfterBytes;
   #intervalMs: number = tuning.intervalMs.min;
+  /** Lost packets since one arrived with datagrams of `#lostBytes`, the smallest size among them. */
   #losses = 0;
+  #lostBytes = 0;
 
   constructor(sizes: DatagramSizes) {
     this.#sizes = sizes;
@@ -58,8 +60,12 @@ export class PathMtu {
 
   /** The outcome of a packet whose largest datagram had this size. */
   record(now: Millis, datagramBytes: number, outcome: "acknowledged" | "lost"): void {
-    if (datagramBytes <= this.#sizes.base || datagramBytes !== this.datagramBytes) return;
-    this.#losses = outcome === "lost" ? this.#losses + 1 : 0;
+    if (datagramBytes <= this.#sizes.base || datagramBytes > this.datagramBytes) return;
+    if (outcome === "lost") {
+      this.#lostBytes =
+        this.#losses === 0 ? datagramBytes : Math.min(this.#lostBytes, datagramBytes);
+      this.#losses += 1;
+    } else if (datagramBytes >= this.#lostBytes) this.#losses = 0;
     if (this.#losses < tuning.lossesMax) return;
     this.datagramBytes = this.#sizes.base;
     this.#probes = [];

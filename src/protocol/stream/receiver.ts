@@ -25,6 +25,8 @@ export class StreamReceiver {
   receivedAt: Millis = distantPast;
   /** When the next acknowledgement is due. */
   ackAt: Millis = noDeadline;
+  /** The size of the message that arrives now, or that arrived last. */
+  currentBytes = 0;
   /** All bytes before this offset have arrived. */
   #offset = 0;
   /** By offset. */
@@ -93,6 +95,7 @@ export class StreamReceiver {
         this.#filledBytes = 0;
         const length = readU32(header, 1);
         if (length > streamLimits.messageBytesMax) return false;
+        this.currentBytes = length;
         if (at + length > packet.length) this.#body = new Uint8Array(length);
         else {
           onMessage(header[0]!, packet.subarray(at, at + length));
@@ -132,6 +135,11 @@ export class StreamReceiver {
     range.last = Math.max(range.last, number);
     if (ranges[at + 1]?.last === range.first - 1) range.first = ranges.splice(at + 1, 1)[0]!.first;
     return true;
+  }
+
+  /** Ends the delay of the next acknowledgement. */
+  hurry(now: Millis): void {
+    if (this.ackAt !== noDeadline) this.ackAt = now;
   }
 
   /** Returns the acknowledgement if one is due. It is valid until the next packet arrives. */

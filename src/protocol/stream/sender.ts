@@ -84,6 +84,7 @@ export class StreamSender {
   #lossAt: Millis = noDeadline;
   #lastSentAt: Millis = distantPast;
   #unansweredProbes = 0;
+  #isSuspended = false;
   #bytesSinceAckRequest = 0;
   /** The last progress, or the end of the last idle time. */
   #waitingSince: Millis = distantPast;
@@ -96,6 +97,11 @@ export class StreamSender {
 
   get pendingBytes(): number {
     return this.#endOffset - this.#deliveredOffset;
+  }
+
+  /** A message stays in memory until all of it has arrived. */
+  get heldBytes(): number {
+    return this.#endOffset - (this.#messages[0]?.start ?? this.#endOffset);
   }
 
   get unsentBytes(): number {
@@ -120,6 +126,7 @@ export class StreamSender {
   /** The body is not copied. */
   enqueue(queuedAt: Millis, code: number, body: Uint8Array): void {
     if (this.pendingBytes === 0) this.#waitingSince = queuedAt;
+    this.#isSuspended = false;
     const header = new Uint8Array(messageHeaderBytes);
     header[0] = code;
     writeU32(header, 1, body.length);
@@ -127,15 +134,17 @@ export class StreamSender {
     this.#endOffset += messageHeaderBytes + body.length;
   }
 
-  /** Removes the messages of which nothing was sent yet. */
+  /** See `StreamStatus`. */
   cancelUnsent(): void {
+    this.#isSuspended = true;
     while ((this.#messages.at(-1)?.start ?? -1) >= this.#sentOffset)
       this.#endOffset = this.#messages.pop()!.start;
   }
 
   /** Something has arrived from the other process, so the path may work again. Returns whether that ends a backoff. */
   onContact(): boolean {
-    const hadBackoff = this.#unansweredProbes > 0;
+    const hadBackoff = this.#unansweredProbes > 0 || this.#isSuspended;
+    this.#isSuspended = false;
     this.#unansweredProbes = 0;
     return hadBackoff;
   }
@@ -214,6 +223,7 @@ export class StreamSender {
 
   /** Sends what is due, as far as the window and the rate allow. */
   flush(now: Millis, output: PacketOutput): void {
+    if (this.#isSuspended) return;
     if (now >= this.#lossAt) this.#detectLoss(now);
     const congestion = this.#congestion;
     for (;;) {
@@ -331,6 +341,7 @@ export class StreamSender {
 
   /** When to call `flush` again, if no acknowledgement arrives before. */
   nextDeadline(now: Millis): Millis {
+    if (this.#isSuspended) return noDeadline;
     const { inFlightBytes, windowBytes, nextSendAt } = this.#congestion;
     const maySend = inFlightBytes < windowBytes && this.#nextSpan() !== null;
     // No timer is more exact than a millisecond.

@@ -14,9 +14,14 @@ export type StreamStatus = {
   readonly receivedAt: Millis;
   /** A time within which an acknowledgement usually arrives. */
   readonly timeoutMs: number;
+  /** The size of the message that arrives now, or that arrived last. */
+  readonly receivingBytes: number;
   /** Whether the bytes that arrived last can belong to a message of this kind. */
   mayBeReceiving(kind: DatagramKind): boolean;
-  /** Removes the messages of which nothing was sent yet. */
+  /**
+   * Removes the messages of which nothing was sent yet. The others wait until the other process is heard again, or gets a
+   * further message: probes to a dead one cause ICMP errors, which a client cannot tell from those of another node.
+   */
   cancelUnsent(): void;
 };
 
@@ -30,11 +35,12 @@ export const unusedStream: StreamStatus = {
   acknowledgedAt: distantPast,
   receivedAt: distantPast,
   timeoutMs: 0,
+  receivingBytes: 0,
   mayBeReceiving: () => false,
   cancelUnsent: () => {},
 };
 
-const smallBatchBytes = 16 << 10;
+export const smallBatchBytes = 16 << 10;
 
 /**
  * The size of the batches in which small requests or responses travel. One batch in the stream costs less than several

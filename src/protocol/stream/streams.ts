@@ -2,13 +2,13 @@
  * The streams of all channels of a process: their timers, and the limits of their memory. A stream delivers the messages of
  * one channel once and in order, at the speed of the path. It ends with its channel, and its undelivered messages are lost.
  */
-import { addMs, type Millis, minTime, noDeadline } from "../../base/ids.ts";
+import { addMs, distantPast, type Millis, minTime, noDeadline } from "../../base/ids.ts";
 import { codeOfKind, type DatagramKind } from "../datagram.ts";
 import { decodeAck, encodeAck, readPacketHeader, streamLimits } from "./packets.ts";
 import type { DatagramSizes } from "./path-mtu.ts";
 import { type OnMessage, StreamReceiver } from "./receiver.ts";
 import { StreamSender } from "./sender.ts";
-import type { StreamStatus } from "./status.ts";
+import { type StreamStatus, smallBatchBytes } from "./status.ts";
 
 export const streamBudgets = {
   /**
@@ -18,16 +18,19 @@ export const streamBudgets = {
   initialWindowBytes: { peer: 512 << 10, client: 128 << 10 },
   /** Undelivered messages of one stream. A further one is dropped. */
   pendingBytesMax: { peer: 16 << 20, client: 8 << 20 },
-  /** Of all streams between clients and servers together, in each direction. */
+  /** Of all streams between clients and servers together, in each direction. A node with little memory has less. */
   clientBytesMax: 64 << 20,
   /** A channel is closed if its sender gets no acknowledgement for this time, or the rest of a message does not arrive. */
   silenceMsMax: 10_000,
   /** If `clientBytesMax` is reached, this time is enough. */
   crowdedSilenceMsMax: 1000,
+  crowdedCheckMs: 100,
 } as const;
 
 export type StreamHost<Channel> = {
   readonly sizes: DatagramSizes;
+  /** Default: that of `streamBudgets`. */
+  readonly clientBytesMax?: number | undefined;
   /** `packet` is valid only during the call. */
   readonly sendPacket: (
     channel: Channel,
@@ -74,6 +77,10 @@ export class Stream<Channel> implements StreamStatus {
     return this.receiver.receivedAt;
   }
 
+  get receivingBytes(): number {
+    return this.receiver.currentBytes;
+  }
+
   get timeoutMs(): number {
     return this.sender.timeoutMs;
   }
@@ -104,10 +111,13 @@ export class Streams<Channel> {
   /** The streams that the next `flush` visits in any case. */
   #changed: Stream<Channel>[] = [];
   readonly #clientBytes = { pending: 0, held: 0 };
+  readonly #clientBytesMax: number;
+  #nextCrowdedCheckAt: Millis = distantPast;
   #packetBuffer: Uint8Array | null = null;
 
   constructor(host: StreamHost<Channel>) {
     this.#host = host;
+    this.#clientBytesMax = host.clientBytesMax ?? streamBudgets.clientBytesMax;
   }
 
   create(channel: Channel, group: "peer" | "client"): Stream<Channel> {
@@ -121,10 +131,12 @@ export class Streams<Channel> {
   ): boolean {
     const { kind, body, at } = message;
     const { group, sender } = stream;
+    // Clients that read slowly must not stop the small responses and events of the others.
+    const isShared = group === "client" && sender.heldBytes + body.length > smallBatchBytes;
     const isFull =
       body.length > streamLimits.messageBytesMax ||
       sender.pendingBytes + body.length > streamBudgets.pendingBytesMax[group] ||
-      (group === "client" && this.#clientBytes.pending >= streamBudgets.clientBytesMax);
+      (isShared && !this.#makeRoom(at, "pending", stream));
     if (isFull) return false;
     sender.enqueue(at, codeOfKind(kind), body);
     this.#onChanged(stream);
@@ -138,25 +150,36 @@ export class Streams<Channel> {
     if (header === null) return this.#host.onFailed(stream.channel);
     // A message that has begun can always be completed, which frees its memory. Other packets come again.
     const isContinued = receiver.heldBytes > 0 && receiver.isInOrder(header);
-    if (!isContinued && stream.group === "client" && !this.#makeRoom(now, stream)) return;
-    if (receiver.onPacket(now, header, packet, onMessage)) this.#onChanged(stream);
+    const isOfClient = stream.group === "client";
+    if (!isContinued && isOfClient && !this.#makeRoom(now, "held", stream)) return;
+    const isValid = receiver.onPacket(now, header, packet, onMessage);
+    // The packet that completes a message can begin a larger one.
+    const growth = receiver.heldBytes - stream.counted.heldBytes;
+    const isExcessive =
+      isOfClient && growth > 0 && this.#clientBytes.held + growth > 2 * this.#clientBytesMax;
+    if (isValid && !isExcessive) this.#onChanged(stream);
     else this.#host.onFailed(stream.channel);
   }
 
-  #makeRoom(now: Millis, except: Stream<Channel>): boolean {
-    const hasRoom = (): boolean => this.#clientBytes.held < streamBudgets.clientBytesMax;
-    if (hasRoom()) return true;
+  /** At the limit for all clients, closes the channels of those that are silent. Returns whether there is room. */
+  #makeRoom(now: Millis, direction: "pending" | "held", except: Stream<Channel>): boolean {
+    const hasRoom = (): boolean => this.#clientBytes[direction] < this.#clientBytesMax;
+    if (hasRoom() || now < this.#nextCrowdedCheckAt) return hasRoom();
+    this.#nextCrowdedCheckAt = addMs(now, streamBudgets.crowdedCheckMs);
     for (const stream of this.#waiting) {
-      const isStalled = now >= addMs(stream.receivedAt, streamBudgets.crowdedSilenceMsMax);
-      if (
-        stream !== except &&
-        stream.group === "client" &&
-        stream.counted.heldBytes > 0 &&
-        isStalled
-      )
+      const isStalled = now >= addMs(stream.silentSince, streamBudgets.crowdedSilenceMsMax);
+      if (stream !== except && stream.group === "client" && isStalled)
         this.#host.onFailed(stream.channel);
     }
     return hasRoom();
+  }
+
+  /** Before the process ends. Otherwise the senders would keep their last messages, and probe. */
+  hurryAcks(now: Millis): void {
+    for (const stream of this.#waiting) {
+      stream.receiver.hurry(now);
+      this.#onChanged(stream);
+    }
   }
 
   onAck(now: Millis, stream: Stream<Channel>, body: Uint8Array): void {
@@ -177,7 +200,7 @@ export class Streams<Channel> {
   }
 
   #onChanged(stream: Stream<Channel>): void {
-    this.#count(stream, stream.sender.pendingBytes, stream.receiver.heldBytes);
+    this.#count(stream, stream.sender.heldBytes, stream.receiver.heldBytes);
     if (this.#changed.at(-1) !== stream) this.#changed.push(stream);
   }
 
@@ -218,7 +241,7 @@ export class Streams<Channel> {
       });
       sendAt = sender.nextDeadline(now);
     }
-    this.#count(stream, sender.pendingBytes, receiver.heldBytes);
+    this.#count(stream, sender.heldBytes, receiver.heldBytes);
     stream.dueAt = minTime(minTime(sendAt, receiver.ackAt), failsAt);
     if (stream.dueAt === noDeadline) this.#waiting.delete(stream);
     else this.#waiting.add(stream);

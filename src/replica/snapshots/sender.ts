@@ -253,9 +253,8 @@ export class SnapshotSender {
   ): readonly SnapshotRequest[] {
     const { from, term, contactAt, pendingSince } = link;
     this.#hasStream = pendingSince !== null;
-    const firstSentAt = this.#chunks[0]?.sentAt ?? null;
-    const isDelivering =
-      firstSentAt !== null && pendingSince !== null && pendingSince <= firstSentAt;
+    const lastSentAt = this.#chunks.findLast(({ sentAt }) => sentAt !== null)?.sentAt ?? null;
+    const isDelivering = lastSentAt !== null && pendingSince !== null && pendingSince <= lastSentAt;
     if (isDelivering) this.#waitingSince = now;
     if (now >= this.nextDeadline(contactAt)) {
       this.#resendMs = Math.min(this.#resendMs * 2, snapshotLimits.resendMsMax);

@@ -89,3 +89,20 @@ test.each([
     expect(Buffer.compare(await arrived.promise, body)).toBe(0);
   },
 );
+
+test("a datagram that is too large for the path is not reported as a refused connection", async () => {
+  const arrived = Promise.withResolvers();
+  let refusals = 0;
+  const socket = await openUdpSocket(
+    { host: "::1", port: 0 },
+    { onDatagram: arrived.resolve, onConnectionRefused: () => void refusals++ },
+  ).catch(() => null);
+  if (socket === null) return void process.stdout.write("skipped: no IPv6 on loopback\n");
+  sockets.push(socket);
+  const to = socket.address;
+  // With its headers, this is more than the 65,536 bytes of loopback.
+  socket.send([{ to, bytes: new Uint8Array(65_500), isMtuProbe: true }]);
+  socket.send([{ to, bytes: bodyOf(1) }]);
+  await arrived.promise;
+  expect(refusals).toBe(0);
+});

@@ -163,6 +163,9 @@ describe("datagrams that the kernel has joined", () => {
     wire.wait(channelLimits.helloMs);
     client.send(addressOf(1), 0, "request-batch", 2);
     server.receive(join(wire.sent.splice(0)));
+    client.receive(wire.sent.pop());
+    // Each of the two datagrams follows an `open`.
+    while (wire.sent[0]?.bytes[3] === 0xf2) server.receive(join(wire.sent.splice(0, 2)));
     wire.deliver();
     for (const content of [3, 4, 5]) client.send(addressOf(1), 0, "request-batch", content);
     server.receive(join(wire.sent.splice(0)));
@@ -210,4 +213,31 @@ describe("the holder of a key loses its channel, and costs no memory,", () => {
     expect(failed).toEqual(["channel"]);
     expect(stream.receiver.heldBytes).toBe(0);
   });
+});
+
+test("a client that always begins a larger message cannot exceed twice the limit of all clients", () => {
+  const failed = [];
+  const streams = new Streams({
+    ...{ sizes: { base: 1200, max: 1200 }, clientBytesMax: 1000, sendPacket() {}, sendAck() {} },
+    onFailed: (channel) => failed.push(channel),
+  });
+  const send = (stream, number: number, offset: number, content: number[]) => {
+    const packet = Uint8Array.of(...Array(11).fill(0), ...content);
+    writePacketHeader(packet, { number, offset, needsAckNow: false, isPadding: false });
+    streams.onPacket(millis(0), stream, packet, () => {});
+  };
+  const all = [1, 2, 3].map((channel) => streams.create(channel, "client"));
+  // The header of a message of one byte; then that byte, and the header of a message of 768.
+  for (const stream of all) send(stream, 1, 0, [0x81, 1, 0, 0, 0]);
+  for (const stream of all) send(stream, 2, 5, [7, 0x81, 0, 3, 0, 0]);
+  expect(failed).toEqual([3]);
+});
+
+test("a process that ends acknowledges what has arrived", () => {
+  const { wire, server, client } = connect();
+  server.stream(addressOf(9), 0, "response-batch", body);
+  wire.deliver();
+  client.channel.prepareClose(wire.now);
+  wire.deliver();
+  expect(server.channel.streamTo(addressOf(9), 0).pendingBytes).toBe(0);
 });

@@ -201,9 +201,34 @@ describe("the size of datagrams", () => {
     path.queues.bottleneck = { ...wideLink, datagramBytesMax: 1200 };
     expect(one.transfer(two, 1)).toBeLessThan(500);
   });
+
+  test("that is also noticed if all messages are smaller than the datagrams that worked before", () => {
+    const { path, one, two } = start({ bottleneck: { datagramBytesMax: 9000 } });
+    one.transfer(two, 1);
+    path.clock.advance(100);
+    path.queues.bottleneck = wideLink;
+    const times = Array.from({ length: 12 }, () => {
+      one.stream(two, [bodyOf(4000)]);
+      return path.runUntil(() => one.statusOf(two).pendingBytes === 0);
+    });
+    expect(times.at(-1)).toBeLessThanOrEqual(31);
+  });
 });
 
 describe("outages", () => {
+  test("a cancelled stream sends nothing until the other process is heard again", () => {
+    const { path, one, two } = start();
+    path.options.loss = 1;
+    one.stream(two, [bodyOf(100)]);
+    one.statusOf(two).cancelUnsent();
+    const before = one.sent.datagrams;
+    path.clock.advance(5000);
+    expect(one.sent.datagrams).toBe(before);
+    path.options.loss = 0;
+    two.ping(one);
+    expect(path.runUntil(() => two.streamed.length === 1)).toBeLessThan(50);
+  });
+
   test("after a partition, the stream continues as soon as any datagram arrives", () => {
     const { path, one, two } = start();
     path.options.loss = 1;
@@ -254,7 +279,7 @@ describe("memory", () => {
   }
   const large = new Uint8Array(mebibyte);
 
-  test("messages for clients that do not answer are limited, for each and for all, until their channels close", () => {
+  test("messages for clients that do not answer are limited, for each and for all; others get small ones at once, and large ones after a second", () => {
     const { path, node, clients } = withClients(10);
     path.options.loss = 1;
     for (const client of clients) node.stream(client, Array(10).fill(large));
@@ -262,12 +287,15 @@ describe("memory", () => {
       Math.floor(node.statusOf(client).pendingBytes / mebibyte),
     );
     expect(pending).toEqual([7, 7, 7, 7, 7, 7, 7, 7, 7, 1]);
-    path.clock.advance(streamBudgets.silenceMsMax + 1);
+    for (const client of clients) client.stop();
     path.options.loss = 0;
     const late = path.start(99, { node: 0 });
     late.connect(node);
+    node.stream(late, [large, bodyOf(3000)]);
+    path.clock.advance(streamBudgets.crowdedSilenceMsMax);
     node.stream(late, [large]);
-    expect(path.runUntil(() => late.streamed.length === 1)).toBeLessThan(100);
+    path.clock.advance(100);
+    expect(late.streamed.map(({ body }) => body.length)).toEqual([3000, mebibyte]);
   });
 
   test("clients that stop within a message keep another one waiting for a second at most", () => {

@@ -78,6 +78,58 @@ test("on a slow link, neither the client nor Raft repeats a put that is being de
   }
 });
 
+test("appends are not sent again while the disks of the followers are slow", () => {
+  const { cluster, link, run, connect } = start();
+  const client = connect();
+  for (const server of cluster.servers.values()) server.nextSyncMs = () => 400;
+  link.bytes = 0;
+  run(client, putOperation("large", large));
+  cluster.clock.advance(1000);
+  expect(link.bytes / mebibyte).toBeLessThan(3.3);
+});
+
+test("a follower that no commit needs gets few appends, and takes over if the other one stalls", () => {
+  const { cluster, run, connect } = start({ roundTripMs: 0 });
+  const client = connect();
+  const [leader] = cluster.leaders();
+  const [fast, slow] = [...cluster.servers.values()].filter((server) => server !== leader);
+  leader.nextSyncMs = () => 0;
+  slow.nextSyncMs = () => 3;
+  const appends = { [fast.id]: 0, [slow.id]: 0 };
+  leader.hooks.push({
+    onSend: (datagrams) => {
+      for (const { kind, receiver } of datagrams)
+        if (kind === "append-request") appends[receiver]++;
+    },
+  });
+  for (let count = 0; count < 200; count++) {
+    client.submit(putOperation("small", small));
+    cluster.clock.advance(1);
+  }
+  expect(appends[fast.id]).toBeGreaterThan(180);
+  expect(appends[slow.id]).toBeLessThan(60);
+  fast.pause();
+  expect(run(client, putOperation("small", small))).toBeLessThan(16);
+});
+
+test("a large response is not requested again because small ones have overtaken it", () => {
+  const { cluster, link, run, connect } = start({ bytesPerMs: 1250 });
+  const client = connect();
+  run(client, putOperation("large", large.subarray(0, 600_000)));
+  cluster.clock.advance(1000);
+  link.bytes = 0;
+  // The leader gets all requests in one turn.
+  cluster.leaders()[0].pause();
+  const gets = ["large", ...Array(200).fill("ready")].map((key) =>
+    client.submit(getOperation(key)),
+  );
+  cluster.clock.advance(40);
+  cluster.leaders()[0].resume();
+  cluster.clock.advance(2000);
+  expect(gets.every(({ result }) => result?.kind === "committed")).toBe(true);
+  expect(link.bytes / 600_000).toBeLessThan(1.5);
+});
+
 test("at 200 ms, a get of 1 MiB succeeds, and is not answered again and again", () => {
   const { cluster, link, run, connect } = start({ roundTripMs: 200 });
   const client = connect();

@@ -1,0 +1,28 @@
+/** A map whose key is an address and a node id. Unlike a `Map` with a formatted address, a lookup creates no string. */
+import type { Address } from "./address.ts";
+import type { NodeId } from "./ids.ts";
+
+export class AddressMap<Value> {
+  readonly #byHost = new Map<string, Map<number, Value>>();
+
+  get({ host, port }: Address, node: NodeId | 0): Value | undefined {
+    return this.#byHost.get(host)?.get(keyOf(port, node));
+  }
+
+  set({ host, port }: Address, node: NodeId | 0, value: Value): void {
+    const values = this.#byHost.get(host) ?? new Map<number, Value>();
+    this.#byHost.set(host, values.set(keyOf(port, node), value));
+  }
+
+  delete({ host, port }: Address, node: NodeId | 0): void {
+    const values = this.#byHost.get(host);
+    if (values?.delete(keyOf(port, node)) && values.size === 0) this.#byHost.delete(host);
+  }
+
+  *values(): Generator<Value> {
+    for (const values of this.#byHost.values()) yield* values.values();
+  }
+}
+
+/** Both numbers have 16 bits. */
+const keyOf = (port: number, node: number): number => (node << 16) | port;
