@@ -62,8 +62,8 @@ export function fromHex(text: string): Uint8Array | null {
 
 /** Below this size, a copy is cheaper than a view. */
 export const viewBytesMin = 512;
-/** The largest buffer (about one datagram) that a small view may keep alive. */
-const retainedBytesMax = 1 << 16;
+/** The largest buffer (one append or batch of requests) that a small view may keep alive. */
+const retainedBytesMax = 5 << 16;
 
 /** Returns a slice to be read at once: a copy if it is short, otherwise a view. Do not keep it. */
 export const sliceForReading = (bytes: Uint8Array, from: number, to: number): Uint8Array =>
@@ -75,10 +75,10 @@ export const ownSlice = (slice: Uint8Array): Uint8Array =>
 
 /**
  * Returns a slice that may be kept, of bytes that never change. It is a view, unless that would keep a large buffer
- * alive of which it is a small part.
+ * alive.
  */
 export const sliceForKeeping = (bytes: Uint8Array, from: number, to: number): Uint8Array =>
-  to - from < viewBytesMin || bytes.buffer.byteLength > Math.max(retainedBytesMax, 8 * (to - from))
+  to - from < viewBytesMin || bytes.buffer.byteLength > retainedBytesMax
     ? bytes.slice(from, to)
     : bytes.subarray(from, to);
 

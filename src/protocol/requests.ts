@@ -16,6 +16,7 @@
  * from being applied twice.
  */
 
+import { sliceForKeeping } from "../base/bytes.ts";
 import type { OnUnknown } from "./batch.ts";
 import { decodeBatch, packBatch } from "./batch.ts";
 import { entryLimits } from "./entry.ts";
@@ -125,7 +126,7 @@ export class RequestCodec<Query, Reply> {
     }
   };
 
-  /** Returns null if the body is malformed. Never throws. The result does not refer to `body`. */
+  /** Returns null if the body is malformed. Never throws. The caller must not reuse `body`: long commands are views of it. */
   decodeRequests(body: Uint8Array, onUnknown?: OnUnknown): readonly RequestOf<Query>[] | null {
     return decodeBatch(body, this.#readRequest, onUnknown);
   }
@@ -142,8 +143,10 @@ export class RequestCodec<Query, Reply> {
     if (code === null) return null;
     if (fieldCount !== 3 || code !== writeRequestCode)
       return this.#shortForms?.readRequest(id, code, fieldCount) ?? null;
-    const command = unpacker.binary();
-    if (command === null || command.length > entryLimits.bodyBytesMax) return null;
+    const from = unpacker.skipBinary();
+    if (from === null) return null;
+    const command = sliceForKeeping(unpacker.bytes(), from, unpacker.offset());
+    if (command.length > entryLimits.bodyBytesMax) return null;
     return { id, body: { kind: "write", command } };
   };
 

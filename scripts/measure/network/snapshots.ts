@@ -89,16 +89,19 @@ async function statusOf(
   }
 }
 
-/** Returns when all nodes have a snapshot of about this size, and only small entries after it. */
+/**
+ * Returns when all nodes have a snapshot of about this size, or of at least half of it: a node rewrites a large store only
+ * after as many bytes of changes.
+ */
 async function fill({ cluster, network }: Testbed, snapshotBytes: number): Promise<void> {
   say(`writing ${bytes(snapshotBytes)} for the snapshot`);
   const large = { ...usualLoad, clients: 4, valueBytes, keys: 1_000_000 };
-  const ops = Math.ceil(snapshotBytes / valueBytes);
+  const ops = Math.ceil((1.05 * snapshotBytes) / valueBytes);
   const { errors } = await figuresOf(cluster.generator(large, { ops, timeoutMs: 30_000 }));
   if (errors > 0) throw new Error(`${errors} of ${ops} puts have failed`);
   const filled = Math.max(...(await statusOf(cluster)).nodes.map(({ commit }) => commit));
   await figuresOf(cluster.generator(usualLoad, { ops: snapshotEvery, timeoutMs: 30_000 }));
-  await statusOf(cluster, ({ nodes }) => nodes.every(({ snapshot }) => snapshot >= filled));
+  await statusOf(cluster, ({ nodes }) => nodes.every(({ snapshot }) => snapshot >= filled / 2));
   await waitUntilQuiet(network);
 }
 
