@@ -26,10 +26,17 @@ type ReplicaDriverOptions = {
   readonly onStopped: (error: unknown) => void;
 };
 
+/**
+ * The runtime reads a socket until it is empty. With this much input, a turn runs before that. Otherwise sender and
+ * receiver of a snapshot would take turns with the whole window, instead of working at the same time.
+ */
+const inboxBytesMax = 1 << 20;
+
 export class ReplicaDriver {
   readonly #options: ReplicaDriverOptions;
   readonly #loop: EventLoop;
   #inbox: ReplicaInput[] = [];
+  #inboxBytes = 0;
 
   constructor(options: ReplicaDriverOptions) {
     this.#options = options;
@@ -39,6 +46,8 @@ export class ReplicaDriver {
 
   onDatagram(datagram: ReceivedDatagram): void {
     this.push({ kind: "datagram", datagram });
+    this.#inboxBytes += datagram.body.length;
+    if (this.#inboxBytes >= inboxBytesMax) this.#loop.run();
   }
 
   push(input: ReplicaInput): void {
@@ -72,6 +81,7 @@ export class ReplicaDriver {
   #turn(now: Millis): Millis {
     const inputs = this.#inbox;
     this.#inbox = [];
+    this.#inboxBytes = 0;
     const effects = this.#options.replica.handle(now, inputs);
     this.#options.send(effects.datagrams);
     for (const event of effects.events) this.#options.log(event);

@@ -105,6 +105,8 @@ export function encodeMessage(message: Message, cache?: AppendCache): Uint8Array
       else packer.array(5, [term, 1, answer.previous, answer.hint.index, answer.hint.term]);
       break;
     }
+    case "snapshot-request":
+      return encodeSnapshotRequest(message);
     case "heartbeat":
       packer.array(4, [message.term, message.commitIndex, message.round, message.clusterTime]);
       break;
@@ -128,7 +130,8 @@ export function decodeMessage(
   endpoints: { readonly from: NodeId; readonly to: NodeId },
 ): Message | null {
   if (isDeclared(kind)) {
-    const fields = declared[kind].decode(body);
+    const fields =
+      kind === "snapshot-request" ? decodeSnapshotRequest(body) : declared[kind].decode(body);
     return fields === null ? null : ({ kind, ...endpoints, ...fields } as Message);
   }
   // These messages are frequent, and a spread is several times as slow.
@@ -176,6 +179,30 @@ export function decodeMessage(
     default:
       return null;
   }
+}
+
+/** The same bytes as its declaration gives, with one copy of the chunk instead of two. */
+function encodeSnapshotRequest(request: BodyOf<"snapshot-request">): Uint8Array {
+  packer.array(4, [request.term]);
+  packer.value(snapshot.toField(request.snapshot));
+  packer.number(request.offset);
+  const body = packer.toBytesWithBinary(request.chunk.length);
+  body.set(request.chunk, body.length - request.chunk.length);
+  return body;
+}
+
+/** A long chunk is a view of `body`. */
+function decodeSnapshotRequest(body: Uint8Array): BodyOf<"snapshot-request"> | null {
+  if (unpacker.begin(body) !== 4) return null;
+  const fields = [unpacker.value(), unpacker.value(), unpacker.value()];
+  const chunkAt = fields.includes(undefined) ? null : unpacker.skipBinary();
+  if (chunkAt === null || !unpacker.isAtEnd()) return null;
+  return (
+    declared["snapshot-request"].fromField([
+      ...fields,
+      sliceForKeeping(unpacker.bytes(), chunkAt, body.length),
+    ]) ?? null
+  );
 }
 
 /** Returns null if no server in term `termMax` can have an entry with this id. */
