@@ -1,6 +1,5 @@
 /** `bun run measure restore`: a restore in turns with the import of release 0.1.0, and the memory of the commands. */
 import { join } from "node:path";
-import { buildRelease } from "../../tests/harness/releases.ts";
 import { benchWords, type Cluster, temporaryFolder, withCluster } from "../shared/cluster.ts";
 import { integer, parseCommandLine, text } from "../shared/command-line.ts";
 import {
@@ -13,6 +12,7 @@ import {
   stopAtExit,
   watchLoad,
 } from "../shared/programs.ts";
+import { buildRelease } from "../shared/releases.ts";
 import { median } from "./statistics.ts";
 import { bytes, markdownTable } from "./table.ts";
 

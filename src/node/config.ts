@@ -57,7 +57,7 @@ export type NodeConfig = {
   readonly memoryBytesMax: number;
   readonly datagramBytesMax: number;
   /** If true, streams do not try larger datagrams. */
-  readonly isMtuFixed?: boolean;
+  readonly isMtuFixed: boolean;
   readonly logLevel: LogLevel;
   /** The HTTP server of the node; null: none. */
   readonly http: GatewayConfig | null;

@@ -144,7 +144,7 @@ async function serve(
     keys,
     links,
     datagramBytesMax: config.datagramBytesMax,
-    isMtuFixed: config.isMtuFixed === true,
+    isMtuFixed: config.isMtuFixed,
     clientBytesMax: monitor.budgets.pendingBytes,
     onDatagram: (datagram) => {
       driver.onDatagram(datagram);
@@ -259,7 +259,7 @@ async function openNodeJournal(
         journal,
         listen,
         transport,
-        isMtuFixed: config.isMtuFixed === true,
+        isMtuFixed: config.isMtuFixed,
       })
     : openJournal(journal);
   // Updates the location file before the node votes or acknowledges anything, so that an older copy of the journal is

@@ -5,6 +5,7 @@
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { readdirSync, rmSync, truncateSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { buildRelease, hasRelease, skippedWithout } from "../../scripts/shared/releases.ts";
 import { between, seededRandom } from "../../src/base/random.ts";
 import type { Client } from "../../src/platform/client.ts";
 import { joinPages, readPages } from "../../src/platform/pages.ts";
@@ -17,7 +18,6 @@ import {
   request,
   temporaryFolder,
 } from "../harness/real-cluster.ts";
-import { buildRelease, hasRelease, skippedWithout } from "../harness/releases.ts";
 
 const ports = { source: 24_101, restored: 24_111, old: 24_121, metrics: 24_130, s3: 24_140 };
 const folder = temporaryFolder();

@@ -14,6 +14,13 @@
 import { beforeAll, describe, expect, test } from "bun:test";
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import {
+  buildRelease,
+  hasRelease,
+  type ReleaseName,
+  releasedCommits,
+  skippedWithout,
+} from "../../scripts/shared/releases.ts";
 import { headSymbol, parseSexp, type Sexp } from "../../src/base/sexpr.ts";
 import { aliasTable } from "../../src/cli/aliases/table.ts";
 import { methodsByGrpcPath, methodsByJsonPath } from "../../src/gateway/etcd/services.ts";
@@ -27,13 +34,6 @@ import {
   listResults,
 } from "../harness/public-surface.ts";
 import { buildExecutable, executable, runProgram } from "../harness/real-cluster.ts";
-import {
-  buildRelease,
-  hasRelease,
-  type ReleaseName,
-  releasedCommits,
-  skippedWithout,
-} from "../harness/releases.ts";
 
 const root = join(import.meta.dir, "../..");
 const basePort = 24301;

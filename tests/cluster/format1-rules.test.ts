@@ -1,6 +1,7 @@
 /** Random commands have the same effect in src/upgrade as in the source of the release that wrote format 1. */
 import { expect, test } from "bun:test";
 import { join } from "node:path";
+import { buildRelease, hasRelease, skippedWithout } from "../../scripts/shared/releases.ts";
 import { encodeUtf8 } from "../../src/base/bytes.ts";
 import { logIndex, millis, revision } from "../../src/base/ids.ts";
 import { seededRandom } from "../../src/base/random.ts";
@@ -13,7 +14,6 @@ import {
   createFormat1Store,
   type Format1Store,
 } from "../../src/upgrade/format1-store.ts";
-import { buildRelease, hasRelease, skippedWithout } from "../harness/releases.ts";
 
 /** Returns commands with the types of the release. `store` supplies revisions, leases and sessions that exist. */
 function commandGenerator(seed: number, store: Format1Store) {

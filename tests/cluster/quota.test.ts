@@ -1,6 +1,7 @@
 /** A real node with little memory: what its clients, old and new, and its operator see at the quota. */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
+import { buildRelease, hasRelease, skippedWithout } from "../../scripts/shared/releases.ts";
 import { type Boat, connect } from "../../src/index.ts";
 import {
   buildExecutable,
@@ -9,7 +10,6 @@ import {
   runExecutable,
   runProgram,
 } from "../harness/real-cluster.ts";
-import { buildRelease, hasRelease, skippedWithout } from "../harness/releases.ts";
 
 const basePort = 22_410;
 const etcd = `127.0.0.1:${basePort + 5}`;

@@ -2,6 +2,7 @@
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { cpSync, mkdirSync, mkdtempSync, readdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
+import { buildRelease, hasRelease, skippedWithout } from "../../scripts/shared/releases.ts";
 import { ensureSecretFile } from "../../src/platform/secret-file.ts";
 import {
   buildExecutable,
@@ -18,7 +19,6 @@ import {
   readContents,
   writeFolder,
 } from "../harness/released-data.ts";
-import { buildRelease, hasRelease, skippedWithout } from "../harness/releases.ts";
 
 const parent = temporaryFolder();
 const newFolder = (): string => mkdtempSync(join(parent, "data-"));

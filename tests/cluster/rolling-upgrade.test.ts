@@ -2,6 +2,12 @@
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { rmSync } from "node:fs";
 import { join } from "node:path";
+import {
+  buildRelease,
+  hasRelease,
+  type Release,
+  skippedWithout,
+} from "../../scripts/shared/releases.ts";
 import { connect } from "../../src/index.ts";
 import { ensureSecretFile } from "../../src/platform/secret-file.ts";
 import {
@@ -12,7 +18,6 @@ import {
   runProgram,
   temporaryFolder,
 } from "../harness/real-cluster.ts";
-import { buildRelease, hasRelease, type Release, skippedWithout } from "../harness/releases.ts";
 
 const ids = [1, 2, 3];
 const addressOf = (id: number): string => `127.0.0.1:${21_100 + id}`;

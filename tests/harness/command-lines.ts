@@ -5,8 +5,8 @@
  */
 import { cpSync, readdirSync, readFileSync, rmSync, truncateSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import type { ReleaseName } from "../../scripts/shared/releases.ts";
 import { eventually, temporaryFolder } from "./real-cluster.ts";
-import type { ReleaseName } from "./releases.ts";
 
 export type CommandLine = {
   /**

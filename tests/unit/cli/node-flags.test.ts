@@ -65,6 +65,7 @@ describe("the effective configuration", () => {
       snapshotEntries: 500_000,
       memoryBytesMax: 2 ** 20 * Math.floor(memoryLimitBytes() / 2 ** 20),
       datagramBytesMax: 60_000,
+      isMtuFixed: false,
       logLevel: "info",
     });
   });
@@ -118,6 +119,7 @@ describe("the effective configuration", () => {
       snapshotEntries: 77,
       memoryBytesMax: 300 << 20,
       datagramBytesMax: 1300,
+      isMtuFixed: true,
       logLevel: "debug",
       http: {
         listen: { host: "127.0.0.1", port: 7100 },
