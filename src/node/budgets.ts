@@ -44,12 +44,14 @@ export function budgetsFor(machine: {
   const keptLogBytes = Math.min(defaultSnapshotSettings.keptBytesMax, share / 2);
   const pendingBytes = Math.min(requestLimits.writeBytesMax, share);
   const historyBytes = Math.min(storeLimits.historyBytesMax, Math.max(2 * mib, share));
-  // An old version takes up to twice the size that it counts.
-  const otherBytes = runtimeBytes + logBytes + keptLogBytes + pendingBytes + 2 * historyBytes;
+  const watchBytes = Math.min(watcherLimits.keptBytesMax, Math.max(2 * mib, share));
+  // An old version takes up to twice the size that it counts. The streams to the clients hold `pendingBytes` too.
+  const otherBytes =
+    runtimeBytes + logBytes + keptLogBytes + 2 * pendingBytes + 2 * historyBytes + watchBytes;
   const storeBytes = wholeMib((machine.memoryBytes - otherBytes) / memoryCopies);
   return {
     ...{ logBytes, keptLogBytes, pendingBytes, historyBytes },
-    watchBytes: Math.min(watcherLimits.keptBytesMax, Math.max(2 * mib, share)),
+    watchBytes,
     // A node that starts reads whole segments.
     segmentBytes: Math.min(machine.segmentBytesMax, share),
     storeBytes: Math.max(quotaBytesMin, storeBytes),

@@ -166,7 +166,7 @@ type Channel = {
   link: Link | null;
   /** The initiator's `open`, sent before every datagram. Null once the responder has answered, and at the responder. */
   openMessage: Uint8Array | null;
-  /** Where its last datagram came from. */
+  /** Where its stream sends to: the address of its last datagram, in either direction. */
   address: Address;
   readonly hasStream: boolean;
   /** Null until it is used. */
@@ -397,6 +397,8 @@ export class SecureChannels {
   #sendIn(channel: Channel, { to, cluster = 0, kind, body, streamedAt }: DatagramToSend): void {
     if (cluster !== 0 && cluster !== channel.remote.cluster)
       return this.#options.onDropped?.("unsent-other-cluster", to);
+    // A late datagram may have come from an old address, and the other process may now send in another channel.
+    channel.address = to;
     if (channel.openMessage !== null) this.#outgoing.push({ to, bytes: channel.openMessage });
     if (streamedAt === undefined)
       this.#outgoing.push({ to, bytes: this.#encrypt(channel, codeOfKind(kind), body) });

@@ -368,4 +368,11 @@ export const streamMutants: readonly Mutant[] = [
     before: "isLarge ? node.lastLargeAttempt : node.lastStreamedAttempt",
     after: "node.lastStreamedAttempt",
   },
+  {
+    name: "stream-stays-at-an-old-address",
+    why: "A follower that has moved gets heartbeats, but no entries (L3).",
+    file: "protocol/secure-channels.ts",
+    before: "channel.address = to;",
+    after: "",
+  },
 ];

@@ -241,3 +241,20 @@ test("a process that ends acknowledges what has arrived", () => {
   wire.deliver();
   expect(server.channel.streamTo(addressOf(9), 0).pendingBytes).toBe(0);
 });
+
+test("after a server has moved, a late datagram from its old address does not divert its stream", () => {
+  const wire = new Wire();
+  const one = wire.start(1, { node: 1, hasStreams: true });
+  const two = wire.start(2, { node: 2, hasStreams: true });
+  one.send(addressOf(2), 2, "heartbeat");
+  wire.deliver();
+  two.send(addressOf(1), 1, "heartbeat-response");
+  const [late] = wire.sent.splice(0);
+  wire.move(two, 3);
+  two.send(addressOf(1), 1, "heartbeat-response");
+  wire.deliver();
+  one.receive(late);
+  one.stream(addressOf(3), 2, "append-request", body);
+  wire.deliver();
+  expect(two.received.at(-1).body).toEqual(body);
+});
