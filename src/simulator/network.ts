@@ -176,7 +176,7 @@ export function dropOneWay(from: readonly string[], to: readonly string[]): Drop
 /** The options of a simulated process that has streams. */
 export const simStreams = (datagramBytes: number): Pick<SecureChannelsOptions, "streams"> => ({
   streams: {
-    sizes: { base: datagramBytes, max: Number.POSITIVE_INFINITY },
+    sizes: { base: datagramBytes, max: Number.POSITIVE_INFINITY, searchAfterBytes: 4096 },
     acceptsSegments: false,
   },
 });

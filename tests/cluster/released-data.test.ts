@@ -27,13 +27,22 @@ beforeAll(buildExecutable);
 afterAll(() => rmSync(parent, { recursive: true, force: true }));
 
 /** Starts the cluster, compares its contents, and writes to it. */
-async function expectToOpen(folder: string, description: FolderDescription): Promise<void> {
+async function expectToOpen(
+  folder: string,
+  description: FolderDescription,
+  { hasJumped = false } = {},
+): Promise<void> {
   const { requestId, ...expected } = description;
   const run = commandRunner(executable, folder);
   const json = async (line: string) => JSON.parse(await run(`client ${line} --json`));
   await run("cluster up --detach --http off");
   try {
-    expect(await readContents(run)).toEqual(expected);
+    const contents = await readContents(run);
+    if (hasJumped) {
+      expect(contents.revision).toBeGreaterThan(2 ** 40);
+      expected.revision = contents.revision;
+    }
+    expect(contents).toEqual(expected);
     expect((await json(`incr counter --request-id ${requestId}`)).value).toBe(3);
     const { revision } = expected.keys.find(({ key }) => key === "color")!;
     const written = await json(`put color new --if-revision ${revision}`);
@@ -166,6 +175,6 @@ describe("format 1", () => {
       if (/^node[23]|home/.test(name)) rmSync(join(folder, name));
     mkdirSync(out);
     await commandRunner(executable, folder)(["cluster", "recover", "--from", "1", "--out", out]);
-    await expectToOpen(out, description);
+    await expectToOpen(out, description, { hasJumped: true });
   });
 });

@@ -10,6 +10,8 @@ export type DatagramSizes = {
   readonly base: number;
   /** Larger datagrams are not tried. */
   readonly max: number;
+  /** Default: that of `tuning`. The streams of the simulator are short, so it uses less. */
+  readonly searchAfterBytes?: number;
 };
 
 /** UDP payloads at an MTU of 1400 (tunnels), 1500 (IPv6 and IPv4) and 9000. */
@@ -30,7 +32,8 @@ export class PathMtu {
   /** The probes of the last search. */
   #probes: { readonly number: number; readonly bytes: number }[] = [];
   #searchAt: Millis = distantPast;
-  #searchAtOffset: number = tuning.searchAfterBytes;
+  readonly #searchAfterBytes: number;
+  #searchAtOffset: number;
   #intervalMs: number = tuning.intervalMs.min;
   /** Lost packets since one arrived with datagrams of `#lostBytes`, the smallest size among them. */
   #losses = 0;
@@ -38,6 +41,8 @@ export class PathMtu {
 
   constructor(sizes: DatagramSizes) {
     this.#sizes = sizes;
+    this.#searchAfterBytes = sizes.searchAfterBytes ?? tuning.searchAfterBytes;
+    this.#searchAtOffset = this.#searchAfterBytes;
     this.datagramBytes = sizes.base;
   }
 
@@ -45,7 +50,7 @@ export class PathMtu {
   searchIfDue(now: Millis, offset: number, sendProbe: (bytes: number) => number): void {
     if (now < this.#searchAt || offset < this.#searchAtOffset) return;
     this.#searchAt = addMs(now, this.#intervalMs);
-    this.#searchAtOffset = offset + tuning.searchAfterBytes;
+    this.#searchAtOffset = offset + this.#searchAfterBytes;
     const { max, factor } = tuning.intervalMs;
     this.#intervalMs = Math.min(max, factor * this.#intervalMs);
     this.#probes = probeSizes

@@ -12,7 +12,6 @@ import {
   type Secret,
 } from "../../../src/protocol/encryption.ts";
 import { type DropReason, SecureChannels } from "../../../src/protocol/secure-channels.ts";
-import { simStreams } from "../../../src/simulator/network.ts";
 
 export const cluster = 0x0a0b0c0d0e0f;
 /** The secret of a cluster. */
@@ -55,7 +54,9 @@ export class Process {
       keys: options.keys ?? keys,
       random: options.random,
       ...(options.datagramsMax === undefined ? {} : { datagramsMax: options.datagramsMax }),
-      ...(options.hasStreams === true ? simStreams(1200) : {}),
+      ...(options.hasStreams === true
+        ? { streams: { sizes: { base: 1200, max: 1200 }, acceptsSegments: false } }
+        : {}),
       transmit: (datagrams) => {
         for (const { to, bytes } of datagrams)
           wire.sent.push({ from: this.address, to, bytes: bytes.slice() });
