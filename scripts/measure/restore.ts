@@ -1,31 +1,31 @@
 /** `bun run measure restore`: a restore in turns with the import of release 0.1.0, and the memory of the commands. */
-import { join } from "node:path";
-import { benchWords, type Cluster, temporaryFolder, withCluster } from "../shared/cluster.ts";
-import { integer, parseCommandLine, text } from "../shared/command-line.ts";
+import { rmSync } from "node:fs";
+import { dirname, join } from "node:path";
+import { temporaryFolder } from "../shared/cluster.ts";
+import { integer, parseCommandLine, text, toggle } from "../shared/command-line.ts";
 import {
-  buildExecutable,
-  executable,
-  machine,
-  output,
-  say,
-  start,
-  stopAtExit,
-  watchLoad,
-} from "../shared/programs.ts";
+  ethernetMtu,
+  type Host,
+  loopbackNetwork,
+  namespaceProblem,
+  sharedNetwork,
+} from "../shared/hosts.ts";
+import { buildExecutable, executable, machine, say, watchLoad } from "../shared/programs.ts";
 import { buildRelease } from "../shared/releases.ts";
 import { median } from "./statistics.ts";
+import { type BoatCluster, clientHostId, figuresOf, startBoat } from "./systems.ts";
 import { bytes, markdownTable } from "./table.ts";
 
 const { flags } = parseCommandLine({
   name: "measure restore",
   description: `Fills three nodes with values of 4 KiB, and saves them: idle, and while clients overwrite keys. Then restores them into new
-clusters of three nodes, in turns with the import of release 0.1.0 into nodes of that release. Exit code 1: the restore is less than
+clusters of three nodes, in turns with the import of release 0.1.0 into nodes of that release. All run
+in a network namespace with the packet size of Ethernet. Exit code 1: the restore is less than
 four times as fast, or the export needs more than 300 MiB.`,
   flags: {
     megabytes: integer("size of the values", { default: 100 }),
     turns: integer("turns", { default: 3 }),
-    mtu: integer("size of the datagrams that the nodes send", { default: 1200 }),
-    "base-port": integer("first port of the clusters", { default: 17_900 }),
+    loopback: toggle("use 127.0.0.1, and therefore large datagrams"),
     released: text("FILE", "executable of release 0.1.0 (default: built from the history)"),
   },
 });
@@ -36,18 +36,19 @@ const goals = { ratio: 4, exportBytes: 300 << 20 } as const;
 type Run = { readonly seconds: number; readonly peakBytes: number };
 const runs = new Map<string, Run[]>();
 
+type Cluster = BoatCluster & { readonly host: Host };
+
 async function measure(
   name: string,
-  { program, folder }: Cluster,
-  words: readonly string[],
-  file?: string,
+  { host, words }: Cluster,
+  command: readonly string[],
+  file = "/dev/null",
 ): Promise<void> {
   const startedAt = performance.now();
-  const child = Bun.spawn([program, ...words, "--data", folder, "--timeout", "60s"], {
-    stdout: file === undefined ? "ignore" : Bun.file(file),
-    stderr: "inherit",
-  });
-  if ((await child.exited) !== 0) throw new Error(`${name} has failed`);
+  const toFile = ["sh", "-c", 'exec "$@" > "$0"', file];
+  const child = host.start([...toFile, ...words(...command, "--timeout", "60s")]);
+  const errors = await child.stderr.text();
+  if ((await child.exited) !== 0) throw new Error(`${name} has failed: ${errors}`);
   const run = {
     seconds: (performance.now() - startedAt) / 1000,
     peakBytes: child.resourceUsage()?.maxRSS ?? 0,
@@ -66,8 +67,9 @@ async function writeInput(path: string): Promise<void> {
   await writer.end();
 }
 
-// The nodes read it.
-process.env["RUSTY_BOAT_MTU"] = `${flags.mtu}`;
+const problem = flags.loopback ? null : await namespaceProblem();
+if (problem !== null) say(`${problem}; measuring on loopback`);
+const isLoopback = flags.loopback || problem !== null;
 await buildExecutable();
 const released = flags.released ?? (await buildRelease("f6f3598a")).executable;
 const loadAverage = watchLoad();
@@ -75,8 +77,18 @@ const folder = temporaryFolder();
 const [input, exported, backup] = ["input", "export", "backup"].map((name) =>
   join(folder, name),
 ) as [string, string, string];
-const inCluster = (program: string, use: (cluster: Cluster) => Promise<void>): Promise<void> =>
-  withCluster({ nodes: 3, basePort: flags["base-port"], program }, use);
+
+async function inCluster(program: string, use: (cluster: Cluster) => Promise<void>): Promise<void> {
+  let data: string;
+  {
+    await using network = await (isLoopback ? loopbackNetwork() : sharedNetwork(ethernetMtu));
+    const cluster = await startBoat(network, { program });
+    data = dirname(cluster.secretFile);
+    await cluster.run("client", "del", "ready");
+    await use({ ...cluster, host: network.host(clientHostId) });
+  }
+  rmSync(data, { recursive: true, force: true });
+}
 
 await writeInput(input);
 await inCluster(executable, async (cluster) => {
@@ -84,12 +96,10 @@ await inCluster(executable, async (cluster) => {
   await measure("export", cluster, ["client", "export"], exported);
   await measure("backup", cluster, ["cluster", "backup", backup]);
   const load = { clients: 16, valueBytes: 64 << 10, keys: 16, mix: "put" } as const;
-  await output([...benchWords(cluster, load), "--ops", "16"]);
-  const writers = start([...benchWords(cluster, load), "--seconds", "3600"]);
-  const cancel = stopAtExit(() => writers.kill("SIGKILL"));
+  await figuresOf(cluster.generator(load, { ops: 16 }));
+  const writers = cluster.generator(load, { seconds: 3600 });
   await measure("export under writes", cluster, ["client", "export"], input);
   writers.kill("SIGKILL");
-  cancel();
 });
 for (let turn = 1; turn <= flags.turns; turn++) {
   await inCluster(released, (cluster) =>
@@ -109,7 +119,7 @@ const table = markdownTable(
   [...runs.keys()].map((name) => [name, secondsOf(name).toFixed(1), bytes(peakOf(name))]),
 );
 process.stdout.write(
-  `${table}\n\nThe restore is ${ratio.toFixed(1)} times as fast.\n${machine()}, ${loadAverage()}\n`,
+  `${table}\n\nThe restore is ${ratio.toFixed(1)} times as fast.\n${isLoopback ? "Loopback" : `MTU ${ethernetMtu}`}; ${machine()}, ${loadAverage()}\n`,
 );
 const exportBytes = Math.max(peakOf("export"), peakOf("export under writes"));
 process.exit(ratio >= goals.ratio && exportBytes <= goals.exportBytes ? 0 : 1);

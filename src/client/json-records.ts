@@ -46,6 +46,7 @@ export class JsonRecords {
 
   /** Yields the records that end in this text. After an invalid record, the following ones have no meaning. */
   *push(text: string): Generator<JsonRecord> {
+    const notPlain = /["\\\r\n]/g;
     let from = 0;
     for (let at = 0; at < text.length; at++) {
       const character = text.charAt(at);
@@ -60,6 +61,10 @@ export class JsonRecords {
       nesting.read(character);
       if (nesting.depth === 0 || (isLineEnd && nesting.isInString)) {
         yield this.#finish(record.text + text.slice(from, at + 1), record.line);
+      } else if (nesting.isInString && character !== "\\") {
+        // Nearly all of an import is the plain text of its values, which a search passes many times faster.
+        notPlain.lastIndex = at + 1;
+        at = (notPlain.exec(text)?.index ?? text.length) - 1;
       } else if (character === "[" && nesting.depth === 2 && !nesting.isInString) {
         record.text += text.slice(from, at);
         from = at;

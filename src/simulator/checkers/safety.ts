@@ -9,6 +9,7 @@
 
 import { must } from "../../base/assert.ts";
 import { type LogIndex, logIndex, type NodeId, noTerm, type Term } from "../../base/ids.ts";
+import { firstLevel } from "../../machine/feature-level.ts";
 import { majority } from "../../raft/quorum.ts";
 import { type Leader, type RaftState, replicationLimits } from "../../raft/state.ts";
 import type { Configuration, EntryId } from "../../raft/types.ts";
@@ -69,6 +70,7 @@ export class SafetyChecker implements CommittedLog {
   readonly #hashes = new Map<number, number>();
   /** Servers whose store hash was corrupted by the fault injector, until they restart. */
   readonly corruptedStores = new Set<NodeId>();
+  readonly #cluster: SimCluster;
 
   constructor(parts: {
     plan: SimulationPlan;
@@ -78,6 +80,7 @@ export class SafetyChecker implements CommittedLog {
     model: MachineModel;
   }) {
     const { plan, cluster, coverage, durableStates } = parts;
+    this.#cluster = cluster;
     const { index, term } = plan.start;
     this.#committedTerms = new TermList(index, term);
     this.#committedIn = new TermList(index, term);
@@ -406,7 +409,11 @@ export class SafetyChecker implements CommittedLog {
     for (const [follower, progress] of role.followers) {
       const { matchIndex, inflight, inflightBytes } = progress;
       this.#checkMatch(observed, follower, matchIndex);
-      const { inflightMessagesMax, inflightBytesMax } = replicationLimits;
+      const { inflightMessagesMax, streamedInflightBytesMax } = replicationLimits;
+      const hasStreams = this.#cluster.server(id).supportedLevel > firstLevel;
+      const inflightBytesMax = hasStreams
+        ? streamedInflightBytesMax
+        : replicationLimits.inflightBytesMax;
       const largest = inflight.at(-1)?.bytes ?? 0;
       if (inflight.length > inflightMessagesMax || inflightBytes - largest > inflightBytesMax) {
         const what = `n${id} has ${inflight.length} appends under way to n${follower}`;
