@@ -41,7 +41,7 @@ const scenarios = "unit/raft/scenarios.test.ts";
 /** Areas whose tests run as early as those of the mutant's own area. */
 const neighbours: Readonly<Record<string, readonly string[]>> = {
   machine: ["store"],
-  store: ["protocol", "replica", "storage"],
+  store: ["protocol", "replica", "storage", "backup"],
   simulator: ["contract", "storage"],
   platform: ["contract"],
   node: ["platform"],
@@ -49,6 +49,7 @@ const neighbours: Readonly<Record<string, readonly string[]>> = {
 
 const areas = [
   ...["base", "raft", "machine", "store", "protocol", "storage", "replica", "upgrade", "client"],
+  "backup",
   ...["simulator", "platform", "library", "adapters", "node", "gateway", "page", "cli", "contract"],
 ];
 
