@@ -270,6 +270,11 @@ export class SecureChannels {
     return this.#streams.nextDeadline;
   }
 
+  /** For tests. */
+  get linkCount(): number {
+    return [...this.#links.values()].length;
+  }
+
   readonly streamTo: StreamTo = (to, receiver) => {
     const channel = this.#links.get(to, receiver)?.channel ?? null;
     if (channel === null || channel.isClosed) return null;

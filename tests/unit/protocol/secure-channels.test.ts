@@ -312,6 +312,7 @@ describe("recorded datagrams", () => {
     active.send(addressOf(1), 0, "request-batch", 6);
     wire.deliver();
     expect(server.contents.slice(before)).toEqual([4, 5, 6]);
+    expect(server.channel.linkCount).toBeLessThanOrEqual(channelLimits.channelsMax);
   });
 });
 

@@ -39,6 +39,8 @@ describe("a channel has a stream", () => {
   ])("only if both ends announce it (client %p, server %p)", (ofClient, ofServer) => {
     const { wire, server, client, capture } = connect({ client: ofClient, server: ofServer });
     const hasStream = ofClient && ofServer;
+    // A release without streams knows only the first code of the challenge.
+    expect(wire.recorded[1].bytes[3]).toBe(hasStream ? 0xf5 : 0xf1);
     expect(client.channel.streamTo(addressOf(1), 0) !== null).toBe(hasStream);
     expect(server.channel.streamTo(addressOf(9), 0) !== null).toBe(hasStream);
     expect(capture(body).length > 0).toBe(hasStream);

@@ -196,3 +196,41 @@ test("the next deadline is the election timeout of a follower, or the next heart
   expect(Number(nextDeadline(solo.state))).toBe(solo.now + heartbeatMs);
   expect(solo.state.membership.current.voters).toContain(nodeId(1));
 });
+
+// Followers with streams
+
+/** Proposes an entry if asked to, and returns the appends of the turn. `pendingSince`: see `FollowerStreams`. */
+function streamTurn(solo: Solo, at: number, { proposes = false, pendingSince = Infinity } = {}) {
+  const now = addMs(solo.now, at);
+  if (proposes) step(solo.state, now, { kind: "propose", commands: [encodeUtf8("x")] });
+  const streams = new Map([2, 3].map((id) => [id, pendingSince]));
+  step(solo.state, now, { kind: "flush", streams });
+  return messagesOfKind(drainEffects(solo.state).messages, "append-request");
+}
+
+/** n2 has committed the first entry, and n3 has answered after it. */
+function withSpareFollower(): Solo {
+  const solo = new Solo();
+  solo.winElection();
+  for (const id of [2, 3]) solo.receive(appendAccepted(id, 1, 1));
+  return solo;
+}
+
+test("an append that a stream is delivering is not repeated; afterwards, an empty one asks for its response", () => {
+  const solo = withSpareFollower();
+  expect(streamTurn(solo, 10, { proposes: true })).toHaveLength(2);
+  for (let at = 50; at <= 500; at += 50)
+    expect(streamTurn(solo, at, { pendingSince: solo.now + 10 })).toEqual([]);
+  expect(streamTurn(solo, 499 + 2 * heartbeatMs)).toEqual([]);
+  const empty = { previous: entryId(2, 1), entries: [] };
+  expect(streamTurn(solo, 500 + 2 * heartbeatMs)).toMatchObject([empty, empty]);
+});
+
+test("the leader wakes when a spare follower is due", () => {
+  const solo = withSpareFollower();
+  const { spareIntervalMs } = replicationLimits;
+  streamTurn(solo, 10, { proposes: true });
+  expect(streamTurn(solo, 11, { proposes: true })).toMatchObject([{ to: 2 }]);
+  expect(nextDeadline(solo.state)).toBe(addMs(solo.now, 10 + spareIntervalMs));
+  expect(streamTurn(solo, 10 + spareIntervalMs)).toMatchObject([{ to: 3 }]);
+});

@@ -114,8 +114,9 @@ test("a follower that no commit needs gets few appends, and takes over if the ot
 
 test("a large response is not requested again because small ones have overtaken it", () => {
   const { cluster, link, run, connect } = start({ bytesPerMs: 1250 });
+  run(connect(), putOperation("large", large.subarray(0, 600_000)));
+  // It has measured only short round trips.
   const client = connect();
-  run(client, putOperation("large", large.subarray(0, 600_000)));
   cluster.clock.advance(1000);
   link.bytes = 0;
   // The leader gets all requests in one turn.

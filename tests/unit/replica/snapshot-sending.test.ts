@@ -57,9 +57,10 @@ test("if the follower restarts while a chunk is read, that chunk is not sent in 
   sender.onResponse(millis(10), responseAfter(100));
   const second = startRead();
   expect(sender.onResponse(millis(20), responseAfter(0))).toBe("unexpected-offset");
+  const first = startRead();
   finishRead(second);
   expect(send(20)).toBeNull();
-  finishRead();
+  finishRead(first);
   expect(send(30)).toMatchObject({ offset: 0, chunk: new Uint8Array(100) });
 });
 
