@@ -312,7 +312,8 @@ describe("recorded datagrams", () => {
     active.send(addressOf(1), 0, "request-batch", 6);
     wire.deliver();
     expect(server.contents.slice(before)).toEqual([4, 5, 6]);
-    expect(server.channel.linkCount).toBeLessThanOrEqual(channelLimits.channelsMax);
+    // Hosts 7, 8, and 10 to 109.
+    expect(server.channel.linkCount).toBe(102);
   });
 });
 
