@@ -295,6 +295,19 @@ test("a watcher of compacted entries gets the first available revision", () => {
   expect(eventRevisions(follower.watch(watch(4)))).toEqual([4, 5, 6, 7]);
 });
 
+test("compacted changes that are kept for one watcher do not let a new one begin there", () => {
+  const follower = withPuts(0);
+  follower.append();
+  follower.watch(watch(2, { prefix: "k", receiveWindow: 0 }));
+  const { keys } = follower.replica.machine.store;
+  for (const key of ["k", "o", "k"]) {
+    keys.put(key, new Uint8Array(1), { revision: toRevision(keys.revision + 1), lease: 0 });
+    follower.wait(0);
+    keys.compact(keys.revision);
+  }
+  expect(follower.watch(watch(2, { id: 6 })).ends).toMatchObject([{ id: 6, reason: "compacted" }]);
+});
+
 test("a watcher beyond the limit is rejected as busy", () => {
   const follower = withPuts(0);
   follower.append();
