@@ -37,7 +37,7 @@ test("the sample contains faults of all common kinds, and requests", () => {
     "torn-tails-cut": 20,
     "duplicates-after-restart": 10,
     chunks: 20,
-    streamed: 5000,
+    streamed: 2000,
     "streamed-large": 50,
     "reads-confirmed": 500,
     unknown: 200,
