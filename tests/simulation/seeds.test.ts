@@ -119,6 +119,10 @@ const regressionSeeds = [
     was: "a request from the instant of the healing was not dropped, and promoted a server that stayed down",
   },
   {
+    seed: 9317250052,
+    was: "the checker took the retry of a write that a no-op had cancelled for a committed one",
+  },
+  {
     seed: 1201,
     was: "a watch took a server with a stopped clock for an older store, and asked no other one",
   },

@@ -80,6 +80,16 @@ export class Oracle {
   onResult(request: RequestRecord, result: RequestResult, now: Millis): void {
     request.completedAt = now;
     if (result.kind === "node-response") return;
+    // An earlier attempt was refused, and replaced by a no-op. The front ends report such a retry as cancelled, so it must have no effect.
+    const isCancelled =
+      result.kind === "committed" &&
+      result.reply.kind === "done" &&
+      request.requestId !== null &&
+      request.operation.kind !== "noop";
+    if (isCancelled) {
+      request.outcome = "rejected";
+      return this.#coverage.add("rejected");
+    }
     request.requestId = result.requestId;
     switch (result.kind) {
       case "committed":

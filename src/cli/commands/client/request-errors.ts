@@ -236,7 +236,7 @@ export function replyError(
     code: isCancelled ? errorTable.done.commandLine : "request-id-reused",
     message: `${nameOf(request)} was not applied`,
     reason: isCancelled
-      ? `\`client outcome\` was called for request ${id} before it was applied, which cancelled it`
+      ? `request ${id} was cancelled before it was applied: by \`client outcome\`, or because a node had refused it`
       : `request id ${id} belongs to another request that was already answered`,
     suggestions: ["send a new request: leave out --request-id"],
     exitCode: isCancelled ? exitCodes.negative : exitCodes.usage,
