@@ -25,7 +25,7 @@ export const storeLimits = {
    * transaction deletes, so its lists are complete.
    */
   listSkippedKeysMax: 25_000,
-  /** Keys that one `count` passes, with or without a version at the requested revision. */
+  /** Keys that one `count` passes, with or without a version at the requested revision. Most counts pass none (count.ts). */
   countKeysMax: 25_000,
   /** Keys that one `delete-range` deletes. */
   rangeKeysMax: 10_000,
@@ -203,6 +203,8 @@ export type Operation =
   | { readonly kind: "lease-keep-alive"; readonly lease: LeaseId }
   /** Restarts the TTLs of those of the leases that exist. The ids can have any order. */
   | { readonly kind: "leases-keep-alive"; readonly leases: readonly LeaseId[] }
+  /** Lists the keys of a lease that are greater than `after`. */
+  | { readonly kind: "lease-keys"; readonly lease: LeaseId; readonly after: string }
   /** Lists the leases with ids greater than `after`. */
   | { readonly kind: "leases"; readonly after: LeaseId; readonly limit: number };
 
@@ -224,7 +226,7 @@ export const getOperation = (key: string, revision: Revision = noRevision): GetO
 /** Operations that change nothing. They do not need a log entry. */
 export type ReadOperation = Extract<
   Operation,
-  { readonly kind: "get" | "list" | "count" | "history" | "leases" }
+  { readonly kind: "get" | "list" | "count" | "history" | "lease-keys" | "leases" }
 >;
 export type WriteOperation = Exclude<Operation, ReadOperation>;
 
@@ -233,6 +235,7 @@ export const isReadOperation = (operation: Operation): operation is ReadOperatio
   operation.kind === "list" ||
   operation.kind === "count" ||
   operation.kind === "history" ||
+  operation.kind === "lease-keys" ||
   operation.kind === "leases";
 
 /** False for reads, and for transactions that only read in all branches. They can be repeated safely. */
@@ -478,8 +481,18 @@ export type Reply =
   /** A lease with the requested id exists. Nothing was changed. */
   | { readonly kind: "lease-exists"; readonly lease: LeaseId }
   | { readonly kind: "lease-renewed"; readonly lease: LeaseId; readonly ttlMs: number }
-  /** All leases were renewed, except those in `unknown`, which do not exist or have ended. */
-  | { readonly kind: "leases-renewed"; readonly unknown: readonly LeaseId[] }
+  /** All leases were renewed, except those in `unknown`, which do not exist or have ended. `ttlsMs`: of the others, in order. */
+  | {
+      readonly kind: "leases-renewed";
+      readonly unknown: readonly LeaseId[];
+      readonly ttlsMs: readonly number[];
+    }
+  /** Sorted, up to `listBytesMax`. A lease that does not exist has no keys. */
+  | {
+      readonly kind: "lease-keys-listed";
+      readonly keys: readonly string[];
+      readonly hasMore: boolean;
+    }
   | {
       readonly kind: "lease-revoked";
       readonly revision: Revision;

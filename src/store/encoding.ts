@@ -132,6 +132,7 @@ const operationFields = {
   "leases-keep-alive": [16, { leases: renewedLeases }],
   count: [17, { ...range, after: key, revision }],
   jump: [20, { revision, compactsAlways: boolean }],
+  "lease-keys": [21, { lease, after: key }],
 } as const;
 
 export const operationKinds: readonly string[] = Object.keys(operationFields);
@@ -254,9 +255,13 @@ export const replySchema: Schema<Reply> = union({
     },
   ],
   expired: [27, { leases: leaseIds(storeLimits.expiryLeasesMax), keys: uint }],
-  "leases-renewed": [28, { unknown: renewedLeases }],
+  "leases-renewed": [
+    28,
+    { unknown: renewedLeases, ttlsMs: array(ttlMs, storeLimits.renewedLeasesMax) },
+  ],
   counted: [29, { revision, keys: uint, continueAfter: nullable(key) }],
   jumped: [30, { revision }],
+  "lease-keys-listed": [32, { keys: array(key, Number.POSITIVE_INFINITY), hasMore: boolean }],
   // Only in snapshots. A response has another form (messages.ts).
   "store-full": [31, { resource: oneOf({ memory: 0, disk: 1 }), quotaBytes: uint }],
 });

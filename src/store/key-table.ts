@@ -277,7 +277,12 @@ export class KeyTable {
     return this.#liveKeys.keysFrom(from);
   }
 
-  /** The same for all revisions that can be read: also returns the keys that were deleted after the first of them. */
+  /** The number of keys >= `from` and < `end`. */
+  countBetween(from: string, end: string): number {
+    return this.#liveKeys.countBetween(from, end);
+  }
+
+  /** Like `keysFrom`, for all revisions that can be read: also returns the keys that were deleted after the first of them. */
   readableKeysFrom(from: string): Generator<string, undefined> {
     return mergeKeys(
       this.#liveKeys.keysFrom(from),
@@ -478,6 +483,12 @@ export class KeyTable {
   keyAt(position: number): string {
     const { bytes, from, to } = this.#keyRange(this.#changes.get(position, columns.written));
     return toBinaryString(bytes, from, to);
+  }
+
+  /** 1 if the change has created its key, -1 if it has deleted it, otherwise 0. It does not read the version. */
+  growthAt(position: number): number {
+    if (this.#changes.get(position, columns.isDeletion) === 1) return -1;
+    return this.#changes.get(position, columns.bytes) === versionOverheadBytes ? 1 : 0;
   }
 
   /** Returns a view of the change. */

@@ -3,7 +3,6 @@ import { must } from "../base/assert.ts";
 import { ownSlice } from "../base/bytes.ts";
 import { noRevision, type Revision } from "../base/ids.ts";
 import {
-  type CountOperation,
   type KeyRange,
   type KeyVersion,
   type LeaseId,
@@ -125,22 +124,6 @@ function fillPage(
     items.push({ key, value, revision: stored.revision, created, version, lease });
   }
   return { kind: "listed", revision, items, continueAfter: null };
-}
-
-export function countKeys(view: KeyView, operation: CountOperation): Reply {
-  const { revision } = view;
-  // The table itself returns only keys that exist, which saves a lookup for each.
-  const isCurrent = view instanceof KeyTable;
-  let [keys, passed] = [0, 0];
-  for (const key of view.keysFrom(maxKey(operation.after, firstKey(operation)))) {
-    if (key === operation.after) continue;
-    if (!isInRange(operation, key)) break;
-    if (isCurrent || view.peek(key) !== undefined) keys += 1;
-    passed += 1;
-    if (passed === view.limits.countKeysMax)
-      return { kind: "counted", revision, keys, continueAfter: key };
-  }
-  return { kind: "counted", revision, keys, continueAfter: null };
 }
 
 /** Returns the keys of a range that one entry may delete, or null if there are too many. */

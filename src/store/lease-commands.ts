@@ -59,12 +59,16 @@ export function renewLeases(
   ids: readonly LeaseId[],
 ): Reply {
   const unknown: LeaseId[] = [];
+  const ttlsMs: number[] = [];
   for (const id of ids) {
     const lease = leases.byId.get(id);
     if (lease === undefined) unknown.push(id);
-    else keepAlive(leases, lease, time);
+    else {
+      keepAlive(leases, lease, time);
+      ttlsMs.push(lease.ttlMs);
+    }
   }
-  return { kind: "leases-renewed", unknown };
+  return { kind: "leases-renewed", unknown, ttlsMs };
 }
 
 /**

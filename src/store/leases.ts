@@ -153,3 +153,20 @@ export function listLeases(
   });
   return { items, hasMore: ids.length > items.length };
 }
+
+/** Returns the keys of a lease that are greater than `after`, sorted: one page of them, and at least one. */
+export function listLeaseKeys(
+  { byId, limits }: Leases,
+  { lease, after }: { readonly lease: LeaseId; readonly after: string },
+): { readonly keys: readonly string[]; readonly hasMore: boolean } {
+  const later = [...(byId.get(lease)?.keys ?? [])].filter((key) => key > after).sort();
+  let bytes = 0;
+  const end = later.findIndex((key, at) => {
+    bytes += listedKeyHeaderBytes + key.length;
+    return at > 0 && bytes > limits.listBytesMax;
+  });
+  return { keys: end < 0 ? later : later.slice(0, end), hasMore: end >= 0 };
+}
+
+/** What a key takes in a message besides its bytes, at most. */
+const listedKeyHeaderBytes = 5;

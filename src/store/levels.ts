@@ -2,8 +2,8 @@
  * What each feature level (machine/feature-level.ts) means for the store.
  *
  *    1  the store of the first releases
- *    2  adds "update", "leases-keep-alive", "count", "jump", a reversed "list", and a TTL in "incr" and in transactions;
- *       the quota
+ *    2  adds "update", "leases-keep-alive", "lease-keys", "count", "jump", a reversed "list", and a TTL in "incr" and in
+ *       transactions; the quota
  */
 import { must } from "../base/assert.ts";
 import { type FeatureLevel, featureLevel } from "../base/ids.ts";
@@ -35,6 +35,7 @@ const operationLevels: Readonly<Record<Operation["kind"], number>> = {
   leases: 1,
   update: 2,
   count: 2,
+  "lease-keys": 2,
   jump: 2,
   "leases-keep-alive": 2,
 };

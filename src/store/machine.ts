@@ -186,14 +186,17 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
 /** Approximate size of one lease in a response. */
 const leaseItemBytes = 32;
 
-/** A count sends no keys, but takes time. With this size for each key, it uses up the reads of a turn like a list. */
+/** A count in pages sends no keys, but takes time. With this size for each key, it uses up the reads of a turn like a list. */
 const countedKeyBytes = 16;
 
 /** Number of key and value bytes in the reply to a read. */
 function payloadBytes(reply: Reply): number {
   if (reply.kind === "found") return reply.value.length;
   if (reply.kind === "leases-listed") return reply.items.length * leaseItemBytes;
-  if (reply.kind === "counted") return reply.keys * countedKeyBytes;
+  if (reply.kind === "counted")
+    return reply.continueAfter === null ? 0 : reply.keys * countedKeyBytes;
+  if (reply.kind === "lease-keys-listed")
+    return reply.keys.reduce((sum, key) => sum + key.length, 0);
   if (reply.kind !== "listed") return 0;
   let bytes = 0;
   for (const { key, value } of reply.items) bytes += key.length + (value?.length ?? 0);

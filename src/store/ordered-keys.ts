@@ -54,6 +54,15 @@ export class OrderedKeys {
     }
   }
 
+  /** The number of keys >= `from` and < `end`. It takes one step for each block. */
+  countBetween(from: string, end: string): number {
+    if (this.isEmpty || from >= end) return 0;
+    const [first, last] = [this.#findBlock(from), this.#findBlock(end)];
+    let count = this.#blocks[last]!.lowerBound(end) - this.#blocks[first]!.lowerBound(from);
+    for (let blockAt = first; blockAt < last; blockAt++) count += this.#blocks[blockAt]!.count;
+    return count;
+  }
+
   /** Returns the position of the last block whose first key is <= `key`, or 0. */
   #findBlock(key: string): number {
     let low = 0;

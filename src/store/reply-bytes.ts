@@ -6,7 +6,8 @@ import type { Reply } from "./command.ts";
 export function replyBytes(reply: Reply): number {
   let bytes = replyBytesMin;
   if (reply.kind === "found") bytes += reply.value.length;
-  else if (reply.kind === "leases-renewed") bytes += 8 * reply.unknown.length;
+  else if (reply.kind === "leases-renewed")
+    bytes += 8 * (reply.unknown.length + reply.ttlsMs.length);
   else if (reply.kind === "transacted") for (const one of reply.replies) bytes += replyBytes(one);
   else if (reply.kind === "listed") {
     for (const { key, value } of reply.items)

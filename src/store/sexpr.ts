@@ -240,6 +240,12 @@ const syntaxes: Readonly<
     options: {},
     defaults: {},
   },
+  "lease-keys": {
+    usage: '(lease-keys 12)  (lease-keys 12 (after "key"))',
+    values: { lease },
+    options: { after: ["after", key] },
+    defaults: { after: "" },
+  },
   leases: {
     usage: "(leases)  (leases (after 12) (limit 10))",
     values: {},
@@ -586,6 +592,8 @@ export function replyToSexp(reply: Reply): Sexp {
       return tagged(kind, symbol(reply.resource), tagged("quota", reply.quotaBytes));
     case "leases-renewed":
       return tagged(kind, tagged("unknown", ...reply.unknown));
+    case "lease-keys-listed":
+      return tagged(kind, ...reply.keys.map(keyToSexp), symbol(reply.hasMore ? "more" : "end"));
     case "expired":
       return tagged(kind, tagged("leases", ...reply.leases), tagged("keys", reply.keys));
     default: {

@@ -40,11 +40,11 @@ import {
   type UpdateOperation,
   type WriteOperation,
 } from "./command.ts";
+import { countKeys } from "./count.ts";
 import { encodeInteger, incrementValue } from "./increment.ts";
 import { applyJump } from "./jump.ts";
 import type { KeyTable } from "./key-table.ts";
 import {
-  countKeys,
   createKeyspace,
   deleteKey,
   getKey,
@@ -62,7 +62,7 @@ import {
   leaseForPut,
   renewLeases,
 } from "./lease-commands.ts";
-import { listLeases } from "./leases.ts";
+import { listLeaseKeys, listLeases } from "./leases.ts";
 import { limitsAt } from "./levels.ts";
 import { refuseGrowth } from "./quota.ts";
 import { replyBytes } from "./reply-bytes.ts";
@@ -274,10 +274,12 @@ export function readStore(
 ): Reply {
   if (operation.kind === "leases")
     return { kind: "leases-listed", now, ...listLeases(leases, operation) };
+  if (operation.kind === "lease-keys")
+    return { kind: "lease-keys-listed", ...listLeaseKeys(leases, operation) };
   if (operation.kind === "history") return readHistory(keys, operation);
   const view = viewAt(keys, operation.revision);
   if (view === null) return { kind: "revision-unavailable", revision: operation.revision };
-  if (operation.kind === "count") return countKeys(view, operation);
+  if (operation.kind === "count") return countKeys(keys, view, operation);
   if (isReversedList(operation)) return listKeysReversed(keys, view, operation);
   return operation.kind === "get" ? getKey(view, operation.key) : listKeys(view, operation);
 }

@@ -85,6 +85,8 @@ export function validateOperation(operation: Operation): InvalidOperationReason 
         validateLimit(operation.limit) ??
         validateNumber(operation.before)
       );
+    case "lease-keys":
+      return validateKeyLengths([operation.after]) ?? validateNumber(operation.lease);
     case "leases":
       return validateLimit(operation.limit) ?? validateNumber(operation.after);
     case "lease-grant":

@@ -19,9 +19,9 @@ export const keyCallMutants: readonly Mutant[] = [
   {
     name: "key-between-two-pages-counted-twice",
     why: "A count of more than one page is too high.",
-    file: "store/keyspace.ts",
-    before: "if (key === operation.after) continue;",
-    after: "",
+    file: "store/count.ts",
+    before: 'after !== "" && after >= from',
+    after: 'after !== "" && after < from',
   },
   {
     name: "last-part-deletes-beyond-the-range",

@@ -144,6 +144,8 @@ export function describeOperation(operation: Operation): string {
       return `lease keep-alive ${operation.lease}`;
     case "leases-keep-alive":
       return `the renewal of ${pluralize(operation.leases.length, "lease")}`;
+    case "lease-keys":
+      return `the keys of lease ${operation.lease}`;
     case "leases":
       return "lease ls";
     default:

@@ -1,14 +1,16 @@
 /** etcd's Lease service. TTLs are in seconds. */
 
 import { isUint48 } from "../../base/ids.ts";
+import type { ListedReply } from "../../client/pages.ts";
+import { readPages } from "../../platform/pages.ts";
 import {
   type LeaseId,
   type ListedLease,
-  type Operation,
-  type Reply,
+  type ListOperation,
+  listAllKeys,
   storeLimits,
 } from "../../store/command.ts";
-import { EtcdError, etcdError } from "./errors.ts";
+import { EtcdError, etcdError, LevelTooLowError } from "./errors.ts";
 import type {
   Header,
   leaseGrantResponse,
@@ -17,6 +19,7 @@ import type {
 } from "./messages.ts";
 import type { MessageOf } from "./protobuf.ts";
 import { type EtcdStore, unexpected } from "./store.ts";
+import type { ResponseWriter } from "./watches.ts";
 
 /** etcd's shortest TTL with its default settings. */
 const ttlMin = 2;
@@ -38,30 +41,53 @@ export async function grantLease(
 }
 
 export async function revokeLease(store: EtcdStore, lease: LeaseId): Promise<Header> {
-  const reply = await requestFor(store, { kind: "lease-revoke", lease });
-  if (reply === null) throw etcdError("leaseNotFound");
+  if (!isUint48(lease)) throw etcdError("leaseNotFound");
+  store.renewals.flush();
+  const reply = await store.request({ kind: "lease-revoke", lease });
+  if (reply.kind === "lease-unknown") throw etcdError("leaseNotFound");
   if (reply.kind !== "lease-revoked") throw unexpected(reply);
   return store.header(reply.revision);
 }
 
+type KeepAliveResponse = MessageOf<typeof leaseKeepAliveResponse>;
+
 /** A TTL of 0 means that the lease does not exist. */
-export async function keepAlive(
-  store: EtcdStore,
-  lease: LeaseId,
-): Promise<MessageOf<typeof leaseKeepAliveResponse>> {
-  const reply = await requestFor(store, { kind: "lease-keep-alive", lease });
-  const ttlMs = reply?.kind === "lease-renewed" ? reply.ttlMs : 0;
-  return { header: store.header(), ID: lease, TTL: Math.ceil(ttlMs / 1000) };
+export async function keepAlive(store: EtcdStore, lease: LeaseId): Promise<KeepAliveResponse> {
+  // As in etcd, the revision is not later than the renewal: the lease can be revoked at the next one.
+  const { revision } = store;
+  const ttlMs = isUint48(lease) ? await store.renewals.renew(lease) : 0;
+  return { header: store.header(revision || undefined), ID: lease, TTL: Math.ceil(ttlMs / 1000) };
 }
 
-/** Returns null if the lease does not exist. An id that the store cannot have is not sent. */
-async function requestFor(
+/** Requests of one stream without a response. Go's client repeats those that have none after half a second. */
+const unansweredMax = 2 * storeLimits.leasesMax;
+
+/** One keep-alive stream. Its renewals do not wait for each other; the responses have the order of the requests. */
+export function openKeepAlive(
   store: EtcdStore,
-  operation: Extract<Operation, { kind: "lease-revoke" | "lease-keep-alive" }>,
-): Promise<Reply | null> {
-  if (!isUint48(operation.lease)) return null;
-  const reply = await store.request(operation);
-  return reply.kind === "lease-unknown" ? null : reply;
+  writer: ResponseWriter<KeepAliveResponse>,
+): { receive(request: { readonly ID: LeaseId }): void; finish(): void } {
+  let last = Promise.resolve();
+  let unanswered = 0;
+  let hasEnded = false;
+  const end = (error: Error | null): void => {
+    if (!hasEnded) writer.end(error);
+    hasEnded = true;
+  };
+  return {
+    receive: ({ ID }) => {
+      if (unanswered >= unansweredMax) end(etcdError("tooManyRequests"));
+      if (hasEnded) return;
+      unanswered += 1;
+      last = Promise.all([keepAlive(store, ID), last])
+        .then(([response]) => {
+          unanswered -= 1;
+          return hasEnded ? undefined : writer.send(response);
+        })
+        .catch(end);
+    },
+    finish: () => void last.then(() => end(null)),
+  };
 }
 
 /** A TTL of -1 means that the lease does not exist. */
@@ -74,14 +100,37 @@ export async function timeToLive(
   const [lease] = items;
   if (lease?.lease !== ID) return { header, ID, TTL: -1, grantedTTL: 0, keys: [] };
   const { deadline, ttlMs } = lease;
-  const attached = keys ? await keysOf(store, ID) : [];
+  const attached = keys && lease.keys > 0 ? await keysOf(store, ID) : [];
   const TTL = Math.max(0, Math.floor((deadline - now) / 1000));
   return { header, ID, TTL, grantedTTL: ttlMs / 1000, keys: attached };
 }
 
 async function keysOf(store: EtcdStore, lease: LeaseId): Promise<readonly string[]> {
-  const all = await store.list({ prefix: "", from: "", to: "" }, { includeValues: false });
-  return all.items.filter((item) => item.lease === lease).map(({ key }) => key);
+  let keys: readonly string[] = [];
+  try {
+    for (;;) {
+      const reply = await store.request({ kind: "lease-keys", lease, after: keys.at(-1) ?? "" });
+      if (reply.kind !== "lease-keys-listed") throw unexpected(reply);
+      keys = keys.concat(reply.keys);
+      if (!reply.hasMore) return keys;
+    }
+  } catch (error) {
+    if (error instanceof LevelTooLowError) return searchKeysOf(store, lease);
+    throw error;
+  }
+}
+
+/** Nodes of the first release know the lease only as a field of each key. */
+async function searchKeysOf(store: EtcdStore, lease: LeaseId): Promise<readonly string[]> {
+  const read = async (operation: ListOperation): Promise<ListedReply> => {
+    const reply = await store.request(operation);
+    if (reply.kind !== "listed") throw unexpected(reply);
+    return reply;
+  };
+  const keys: string[] = [];
+  for await (const { items } of readPages(read, listAllKeys, { isLatest: true }))
+    for (const item of items) if (item.lease === lease) keys.push(item.key);
+  return keys;
 }
 
 const noLeases = { now: 0, items: [], hasMore: false };

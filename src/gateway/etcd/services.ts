@@ -6,7 +6,7 @@ import type { FeedMessage } from "../../client/cluster-activity.ts";
 import type { NodeStatus } from "../../client/cluster-status.ts";
 import type { ControlAction } from "../control-action.ts";
 import { EtcdError, type EtcdErrorName, etcdError } from "./errors.ts";
-import { allLeases, grantLease, keepAlive, revokeLease, timeToLive } from "./leases.ts";
+import { allLeases, grantLease, openKeepAlive, revokeLease, timeToLive } from "./leases.ts";
 import { acquire, findLeader, observeLeader, proclaim, resign } from "./locks.ts";
 import {
   describeStatus,
@@ -150,35 +150,8 @@ function needMember(status: NodeStatus, id: number): void {
   if (!memberIds(status).includes(id)) throw etcdError("memberNotFound");
 }
 
-/** Requests of a stream that wait for those before them. */
-const waitingRequestsMax = 10_000;
-
-const leaseKeepAlive = streaming(
-  m.leaseRequest,
-  m.leaseKeepAliveResponse,
-  ({ store }, _, writer) => {
-    let last = Promise.resolve();
-    let waiting = 0;
-    return {
-      receive: ({ ID }) => {
-        waiting += 1;
-        if (waiting > waitingRequestsMax) return writer.end(etcdError("tooManyRequests"));
-        const renew = async (): Promise<void> => {
-          await writer.send(await keepAlive(store, ID));
-          waiting -= 1;
-        };
-        // If the first request waited for a promise, a revoke in the same packet would overtake it.
-        last = waiting === 1 ? renew() : last.then(renew);
-        last.catch((error) => writer.end(error));
-      },
-      finish: () => {
-        last.then(
-          () => writer.end(null),
-          () => undefined,
-        );
-      },
-    };
-  },
+const leaseKeepAlive = streaming(m.leaseRequest, m.leaseKeepAliveResponse, ({ store }, _, writer) =>
+  openKeepAlive(store, writer),
 );
 
 const watch = streaming(

@@ -17,6 +17,7 @@ import {
   storeLimits,
 } from "../../store/command.ts";
 import { type EtcdError, etcdError, requestError } from "./errors.ts";
+import { LeaseRenewals } from "./lease-renewals.ts";
 import type { Header, KeyValue } from "./messages.ts";
 import { RequestBatches } from "./request-batches.ts";
 
@@ -58,6 +59,10 @@ export class EtcdStore {
   memberId = 0;
   /** The calls of `sendSnapshot` that have not ended. */
   snapshotCalls = 0;
+  readonly renewals = new LeaseRenewals({
+    now: () => this.#client.now,
+    request: (operation) => this.request(operation),
+  });
 
   constructor(client: Client, clusterId: number) {
     this.#client = client;

@@ -67,6 +67,7 @@ function toRegisterOperations(request: RequestRecord): readonly RegisterOperatio
     case "lease-revoke":
     case "lease-keep-alive":
     case "leases-keep-alive":
+    case "lease-keys":
     case "leases":
       return [];
     case "txn": {

@@ -23,7 +23,7 @@ const needsLevel2 = (operation: Operation, isInTransaction = false): boolean => 
   if (operation.kind === "put") return isInTransaction && operation.expiry?.kind === "ttl";
   if (operation.kind === "list") return operation.isReversed === true;
   if (operation.kind === "incr") return operation.ttlMs !== undefined;
-  return ["update", "leases-keep-alive", "count", "jump"].includes(operation.kind);
+  return ["update", "leases-keep-alive", "lease-keys", "count", "jump"].includes(operation.kind);
 };
 
 export class StoreChecker implements MachineModel {

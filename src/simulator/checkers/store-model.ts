@@ -69,7 +69,7 @@ const deletedReply: Reply = { kind: "already-acknowledged" };
 
 function replySize(reply: Reply): number {
   if (reply.kind === "found") return 64 + reply.value.length;
-  if (reply.kind === "leases-renewed") return 64 + 8 * reply.unknown.length;
+  if (reply.kind === "leases-renewed") return 64 + 8 * (reply.unknown.length + reply.ttlsMs.length);
   if (reply.kind === "transacted") return sum([64, ...reply.replies.map(replySize)]);
   if (reply.kind !== "listed") return 64;
   return sum([64, ...reply.items.map(({ key, value }) => 64 + key.length + (value?.length ?? 0))]);
@@ -285,6 +285,11 @@ export class StoreModel {
       const keysOf = (id: LeaseId): number => this.#keysOfLease(id, index).length;
       return { kind: "leases-listed", now, ...this.leases.listAt(index, operation, keysOf) };
     }
+    if (operation.kind === "lease-keys") {
+      const all = operation.lease === 0 ? [] : this.#keysOfLease(operation.lease, index);
+      const keys = all.filter((key) => key > operation.after);
+      return { kind: "lease-keys-listed", keys, hasMore: false };
+    }
     if (operation.kind === "history") return this.#versionsOf(operation, index);
     const { revision } = operation;
     if (revision !== 0 && !this.#isReadable(revision, index))
@@ -467,7 +472,8 @@ export class StoreModel {
       case "leases-keep-alive": {
         const unknown = operation.leases.filter((id) => this.leases.findOpen(id) === null);
         for (const id of operation.leases) if (!unknown.includes(id)) this.leases.renew(id, at);
-        return { kind: "leases-renewed", unknown };
+        const ttlsMs = operation.leases.flatMap((id) => this.leases.findOpen(id)?.ttlMs ?? []);
+        return { kind: "leases-renewed", unknown, ttlsMs };
       }
       default:
     }

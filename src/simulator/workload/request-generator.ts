@@ -298,7 +298,8 @@ export class RequestGenerator {
       case 7:
         return this.#putOrUpdate(putOperation(key, this.#value()));
       case 8:
-        return getOperation(key);
+        if (this.#updateRandom.below(4) > 0) return getOperation(key);
+        return { kind: "lease-keys", lease, after: this.#updateRandom.below(2) === 0 ? "" : key };
       default: {
         const expiry = pick(random, [
           { kind: "ttl", ttlMs },

@@ -7,7 +7,8 @@ import type { Rejection } from "../../../src/client/request.ts";
 import { committed, PlayedCluster, rejected, unknown } from "../../harness/played-cluster.ts";
 
 const renewed = committed({ kind: "lease-renewed", lease: 7, ttlMs: 1200 });
-const allRenewed = (...lost: number[]) => committed({ kind: "leases-renewed", unknown: lost });
+const allRenewed = (...lost: number[]) =>
+  committed({ kind: "leases-renewed", unknown: lost, ttlsMs: [] });
 
 class Harness extends PlayedCluster {
   add(lease: number, ttlMs = 1200): LeaseRenewer {

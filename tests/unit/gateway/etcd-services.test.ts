@@ -1,23 +1,69 @@
-/** The order in which calls of etcd's API reach the cluster. */
+/** Keep-alive streams and the keys of a lease, on a simulated cluster. The right values are the responses of etcd 3.7.4. */
 import { expect, test } from "bun:test";
-import { Call, type EtcdServices, methodsByGrpcPath } from "../../../src/gateway/etcd/services.ts";
-import type { Operation } from "../../../src/store/command.ts";
+import { emptyBytes } from "../../../src/base/bytes.ts";
+import { LevelTooLowError } from "../../../src/gateway/etcd/errors.ts";
+import {
+  grantLease,
+  keepAlive,
+  openKeepAlive,
+  revokeLease,
+  timeToLive,
+} from "../../../src/gateway/etcd/leases.ts";
+import { putOperation } from "../../../src/store/command.ts";
+import { levelOfOperation } from "../../../src/store/levels.ts";
+import { simulatedEtcd } from "./simulated-etcd.ts";
 
-test("a revoke does not overtake a keep-alive that precedes it in the same packet", async () => {
+const upTo = (count: number) => Array.from({ length: count }, (_, at) => at + 1);
+
+/** Lease N has a TTL of 10 + N seconds. `sent`: the requests since then. */
+async function startWithLeases(count: number, level = 2) {
+  const { store } = await simulatedEtcd();
+  await Promise.all(upTo(count).map((ID) => grantLease(store, { ID, TTL: 10 + ID })));
   const sent: string[] = [];
-  const request = async ({ kind }: Operation) => {
-    sent.push(kind);
-    return { kind: "lease-unknown" };
+  const request = store.request.bind(store);
+  store.request = async (operation) => {
+    if (levelOfOperation(operation) > level) throw new LevelTooLowError("unimplemented", "");
+    sent.push(operation.kind);
+    return request(operation);
   };
-  const services = { store: { request, header: () => ({}) } } as unknown as EtcdServices;
-  const call = (name: string) =>
-    new Promise((end) => {
-      const method = methodsByGrpcPath.get(`/etcdserverpb.Lease/${name}`)!;
-      const writer = { send: async () => undefined, end };
-      const stream = method.open(services, new Call({ url: "", requiresLeader: false }), writer);
-      stream.receive({ ID: 1 });
+  return { store, sent };
+}
+
+test.each([
+  [2, 1],
+  [1, 51],
+])(
+  "at level %d, the renewals of a stream take %d requests, and are answered in order",
+  async (level, requests) => {
+    const { store, sent } = await startWithLeases(50, level);
+    const ids = [7, 999, ...upTo(50).toReversed(), 7];
+    const responses: [number, number][] = [];
+    const error = await new Promise((end) => {
+      const send = async ({ ID, TTL }: { ID: number; TTL: number }) =>
+        void responses.push([ID, TTL]);
+      const stream = openKeepAlive(store, { send, end });
+      for (const ID of ids) stream.receive({ ID });
       stream.finish();
     });
-  await Promise.all([call("LeaseKeepAlive"), call("LeaseRevoke")]);
-  expect(sent).toEqual(["lease-keep-alive", "lease-revoke"]);
+    expect(error).toBeNull();
+    expect(responses).toEqual(ids.map((ID) => [ID, ID === 999 ? 0 : 10 + ID]));
+    expect(sent).toHaveLength(requests);
+  },
+);
+
+test("a revoke does not overtake the keep-alives that precede it in the same packet", async () => {
+  const { store } = await startWithLeases(2);
+  const calls = [keepAlive(store, 1), keepAlive(store, 2), revokeLease(store, 2)];
+  expect(await Promise.all(calls)).toMatchObject([{ TTL: 11 }, { TTL: 12 }, {}]);
+});
+
+test.each([
+  [2, "lease-keys"],
+  [1, "list"],
+])("at level %d, the keys of a lease are read by a %p", async (level, kind) => {
+  const { store, sent } = await startWithLeases(2, level);
+  for (const [key, lease] of Object.entries({ c: 1, b: 2, a: 1 }))
+    await store.request(putOperation(key, emptyBytes, { expiry: { kind: "lease", lease } }));
+  expect((await timeToLive(store, { ID: 1, keys: true })).keys).toEqual(["a", "c"]);
+  expect(sent.at(-1)).toBe(kind);
 });

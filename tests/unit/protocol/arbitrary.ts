@@ -137,7 +137,16 @@ export const anyReply: fc.Arbitrary<Reply> = fc.oneof(
   }),
   fc.record({ kind: kind("lease-granted"), revision, lease: count }),
   fc.record({ kind: kind("lease-renewed"), lease: count, ttlMs: count }),
-  fc.record({ kind: kind("leases-renewed"), unknown: fc.array(count, { maxLength: 4 }) }),
+  fc.record({
+    kind: kind("leases-renewed"),
+    unknown: fc.array(count, { maxLength: 4 }),
+    ttlsMs: fc.array(count, { maxLength: 4 }),
+  }),
+  fc.record({
+    kind: kind("lease-keys-listed"),
+    keys: fc.array(key, { maxLength: 4 }),
+    hasMore: fc.boolean(),
+  }),
   fc.record({ kind: kind("lease-revoked"), revision, lease: count, keys: count }),
   fc.record({ kind: kind("jumped"), revision }),
   fc.record({ kind: kind("lease-limit"), of: fc.constantFrom("leases" as const, "keys" as const) }),

@@ -126,6 +126,7 @@ export function operationsWith(parts: {
     fc.record({ kind: kind("lease-revoke"), lease }),
     fc.record({ kind: kind("lease-keep-alive"), lease }),
     fc.record({ kind: kind("leases-keep-alive"), leases: fc.array(lease, { maxLength: 4 }) }),
+    fc.record({ kind: kind("lease-keys"), lease, after: bound }),
     fc.record({ kind: kind("leases"), after: fc.oneof(fc.constant(0), lease), limit }),
   );
 }

@@ -1,18 +1,21 @@
 /** Counts and reversed lists on a node, and by ordinary pages where the nodes do not know them. */
 import { expect, test } from "bun:test";
-import { noRevision, revision } from "../../../src/base/ids.ts";
+import { millis, noRevision, revision } from "../../../src/base/ids.ts";
 import type { ListedReply } from "../../../src/client/pages.ts";
 import { countPages, joinPages, readPages } from "../../../src/platform/pages.ts";
 import { type ListOperation, listAllKeys, type ReadOperation } from "../../../src/store/command.ts";
 import { deleteKey, putValue } from "../../../src/store/keyspace.ts";
+import { createLease } from "../../../src/store/leases.ts";
 import { createStore, readStore } from "../../../src/store/store.ts";
 
-/** Ten keys with the prefix at revision 2; seven at revision 3. One request passes four keys. */
+/** Ten keys with the prefix at revision 2; seven at revision 3, which also adds others. One request passes four keys. */
 function count(at: number, refusedFrom = Number.POSITIVE_INFINITY) {
   const store = createStore({ countKeysMax: 4 });
   for (const key of ["a", ...[..."0123456789"].map((digit) => `k${digit}`), "z"])
     putValue(store, key, new Uint8Array(), { revision: revision(2), lease: 0 });
   for (const key of ["k0", "k4", "k9"]) deleteKey(store, key, revision(3));
+  for (const key of "bcdef")
+    putValue(store, key, new Uint8Array(), { revision: revision(3), lease: 0 });
   const sent: string[] = [];
   const read = async (operation: ReadOperation) => {
     if (sent.push(operation.kind) > refusedFrom && operation.kind === "count")
@@ -30,9 +33,43 @@ function count(at: number, refusedFrom = Number.POSITIVE_INFINITY) {
   ]);
 }
 
-test("a request passes a limited number of keys, and the pages add up", async () => {
-  expect(await count(noRevision)).toEqual([7, "count", "count"]);
+test("the current keys are counted by one request", async () => {
+  expect(await count(noRevision)).toEqual([7, "count"]);
+});
+
+test("after many changes, a request passes a limited number of keys, and the pages add up", async () => {
   expect(await count(2)).toEqual([10, "count", "count", "count"]);
+});
+
+test("a count equals the length of the list at every revision, and needs one request after few changes", () => {
+  const store = createStore({ countKeysMax: 500 });
+  const keyOf = (at: number) => `k${at % 7}/${at}`.padEnd(40, "x");
+  for (let at = 0; at < 900; at++)
+    putValue(store, keyOf(at), new Uint8Array(), { revision: revision(2), lease: 0 });
+  for (let at = 3; at < 60; at++) {
+    const key = keyOf(890 + ((at * at) % 23));
+    if (at % 3 > 0) putValue(store, key, new Uint8Array(), { revision: revision(at), lease: 0 });
+    else deleteKey(store, key, revision(at));
+  }
+  const ranges = [{}, { prefix: "k3" }, { from: keyOf(8), to: keyOf(894) }, { after: keyOf(891) }];
+  for (const range of [...ranges, { from: "k5", to: "k2" }, { prefix: "k2", after: keyOf(5) }]) {
+    for (let at = 2; at <= store.keys.revision; at += 5) {
+      const list = { ...listAllKeys, ...range, revision: revision(at) };
+      const { items } = readStore(store, list) as ListedReply;
+      const counted = readStore(store, { ...list, kind: "count" });
+      expect(counted).toMatchObject({ keys: items.length, continueAfter: null });
+    }
+  }
+});
+
+test("the keys of a lease are sorted, and continue in the next page", () => {
+  const store = createStore({ listBytesMax: 12 });
+  createLease(store.leases, { id: 7, origin: "grant", ttlMs: 1000, now: millis(0) });
+  for (const key of "cadb")
+    putValue(store, key, new Uint8Array(), { revision: revision(2), lease: key === "b" ? 0 : 7 });
+  const page = (after: string) => readStore(store, { kind: "lease-keys", lease: 7, after });
+  expect(page("")).toMatchObject({ keys: ["a", "c"], hasMore: true });
+  expect(page("c")).toMatchObject({ keys: ["d"], hasMore: false });
 });
 
 test("a list continues where a node cannot count", async () => {

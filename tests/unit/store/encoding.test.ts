@@ -372,8 +372,14 @@ test("the operations of level 2 and their replies have fixed codes", () => {
   expect(decodeCommand(packValue([1, 1, 1, 0, [16, [15, 12]]]))).toMatchObject({
     operation: { kind: "leases-keep-alive", leases: [15, 12] },
   });
-  expect(replySchema.decode(packValue([28, [12]]))).toEqual({
-    ...{ kind: "leases-renewed", unknown: [12] },
+  expect(replySchema.decode(packValue([28, [12], [500]]))).toEqual({
+    ...{ kind: "leases-renewed", unknown: [12], ttlsMs: [500] },
+  });
+  expect(decodeCommand(packValue([1, 1, 1, 0, [21, 12, key]]))).toMatchObject({
+    operation: { kind: "lease-keys", lease: 12, after: "k" },
+  });
+  expect(replySchema.decode(packValue([32, [key], true]))).toEqual({
+    ...{ kind: "lease-keys-listed", keys: ["k"], hasMore: true },
   });
 });
 

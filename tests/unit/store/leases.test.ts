@@ -94,7 +94,7 @@ describe("a lease", () => {
     const bench = new Bench();
     const [a, b, c] = [bench.grant(100, 500), bench.grant(100, 500), bench.grant(100, 500)];
     expect(bench.at(400, { kind: "leases-keep-alive", leases: [c, 99, a] })).toEqual({
-      ...{ kind: "leases-renewed", unknown: [99] },
+      ...{ kind: "leases-renewed", unknown: [99], ttlsMs: [500, 500] },
     });
     expect(bench.expire(899, a, b, c)).toMatchObject({ leases: [b] });
     expect(bench.expire(900, a, c)).toMatchObject({ leases: [a, c] });

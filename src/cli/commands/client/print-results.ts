@@ -193,6 +193,12 @@ function effectOf(operation: Operation, reply: Reply, colors: Colors): Effect | 
         lines.push(colors.dim(`continue with (after ${formatSexp(keyToSexp(after))})`));
       return { lines, data: { count, more: after !== null } };
     }
+    case "lease-keys": {
+      if (reply.kind !== "lease-keys-listed") return null;
+      const lines = reply.keys.map((one) => formatKey(one));
+      if (reply.hasMore) lines.push(colors.dim('there are more keys; continue with (after "KEY")'));
+      return { lines, data: { keys: reply.keys.map(keyJson), more: reply.hasMore } };
+    }
     case "history":
     case "leases":
       return null;
