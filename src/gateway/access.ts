@@ -4,7 +4,7 @@
  * gateway, even if it can reach it.
  */
 import { createHmac, timingSafeEqual } from "node:crypto";
-import { isLoopback, parseAddress } from "../base/address.ts";
+import { isLoopback } from "../base/address.ts";
 import { encodeUtf8 } from "../base/bytes.ts";
 import { parseSecret } from "../platform/secret-text.ts";
 import { keysOf, type Role, type RoleKeys } from "../protocol/encryption.ts";
@@ -58,20 +58,56 @@ const isSame = (one: Uint8Array, other: Uint8Array): boolean =>
 export const includesRole = (role: HttpRole | null, needed: HttpRole): boolean =>
   role !== null && httpRoles.indexOf(role) <= httpRoles.indexOf(needed);
 
+/** The name or address in a `Host` header, without its port. */
+const hostNameOf = (host: string | null): string =>
+  (host ?? "")
+    .replace(/:\d*$/, "")
+    .replace(/^\[(.*)\]$/, "$1")
+    .replace(/\.$/, "")
+    .toLowerCase();
+
 /**
  * Whether the request was sent to this server by name or address, not to another site whose name leads here (DNS rebinding).
- * Outside loopback, the certificate ensures that.
+ * Outside loopback, the certificate ensures that. `names`: those that the operator has listed, such as that of a reverse proxy.
  */
-export function isOwnHost(host: string | null, isLocal: boolean): boolean {
-  if (!isLocal) return true;
-  const name = parseAddress(host ?? "")?.host ?? host ?? "";
-  return isLoopback(name.replace(/^\[(.*)\]$/, "$1"));
+export function isOwnHost(
+  host: string | null,
+  isLocal: boolean,
+  names: readonly string[] = [],
+): boolean {
+  return !isLocal || isLoopback(hostNameOf(host)) || isListed(host, names);
 }
+
+const isListed = (host: string | null, names: readonly string[]): boolean =>
+  names.some((name) => hostNameOf(name) === hostNameOf(host));
+
+export type EtcdSite = {
+  /** Whether the server listens on loopback. */
+  readonly isLocal: boolean;
+  readonly hasCertificate: boolean;
+  /** `--etcd-host`. */
+  readonly names: readonly string[];
+};
+
+/**
+ * etcd's JSON API asks for no key, so no page of another site may use it. On a network without a certificate, programs may use any
+ * name of the server. Browsers, which name their site in every POST, may use only a listed one.
+ */
+export function isEtcdRequestPermitted(
+  { host, origin }: { readonly host: string | null; readonly origin: string | null },
+  { isLocal, hasCertificate, names }: EtcdSite,
+): boolean {
+  if (origin === null) return isOwnHost(host, isLocal, names);
+  return isOriginOf(origin, host) && isOwnHost(host, isLocal || !hasCertificate, names);
+}
+
+const isOriginOf = (origin: string, host: string | null): boolean =>
+  URL.canParse(origin) && new URL(origin).host === host;
 
 /** Whether the request comes from a page of this server, or not from a page. Browsers name the site of every WebSocket. */
 export function isOwnOrigin(headers: Headers): boolean {
   const origin = headers.get("origin");
-  return origin === null || (URL.canParse(origin) && new URL(origin).host === headers.get("host"));
+  return origin === null || isOriginOf(origin, headers.get("host"));
 }
 
 /**

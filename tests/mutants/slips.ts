@@ -145,9 +145,9 @@ export const slipMutants: readonly Mutant[] = [
   {
     name: "etcd-json-body-not-summed",
     why: "The limit of a JSON request applies to each chunk, not to the body.",
-    file: "gateway/etcd/json-api.ts",
-    before: "bytes += chunk.length;",
-    after: "bytes = chunk.length;",
+    file: "gateway/etcd/json-values.ts",
+    before: "this.#bytes += part.length;",
+    after: "this.#bytes = part.length;",
   },
   {
     name: "value-view-not-copied",

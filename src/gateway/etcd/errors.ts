@@ -1,7 +1,7 @@
 /** The errors of etcd's API. Clients recognise them by their code and text. */
 
 import type { RequestFailure } from "../../client/failure.ts";
-import { DecodeError } from "./protobuf.ts";
+import { DecodeError, NestingError } from "./protobuf.ts";
 
 /** https://grpc.github.io/grpc/core/md_doc_statuscodes.html, and the HTTP status of the JSON API. */
 export const grpcCodes = {
@@ -47,6 +47,7 @@ const texts = {
   noSpace: ["resourceExhausted", "mvcc: database space exceeded"],
   noLeader: ["unavailable", "no leader"],
   timeout: ["unavailable", "request timed out"],
+  stopped: ["unavailable", "server stopped"],
 } as const satisfies Record<string, readonly [GrpcCode, string]>;
 
 export class EtcdError extends Error {
@@ -65,6 +66,8 @@ export type EtcdErrorName = keyof typeof texts;
 
 export const toEtcdError = (error: Error): EtcdError => {
   if (error instanceof EtcdError) return error;
+  // Only transactions contain themselves, and each level counts as an operation.
+  if (error instanceof NestingError) return etcdError("tooManyOperations");
   const isMalformed = error instanceof DecodeError;
   return new EtcdError(isMalformed ? "invalidArgument" : "internal", error.message);
 };

@@ -1,19 +1,31 @@
 /**
- * gRPC on HTTP/2. Each message is preceded by u8 0 (not compressed) and its u32 length. The status follows the last one, as trailers.
+ * gRPC on HTTP/2. Each message is preceded by u8 1 if it is compressed, and by its u32 length. The status follows the last one, as
+ * trailers. Responses are not compressed. Malformed calls get the codes and texts of gRPC in Go, which etcd uses.
  * https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md
  */
 import type { Duplex } from "node:stream";
-import { concat, emptyBytes, sliceForReading } from "../../base/bytes.ts";
-import { EtcdError, etcdError, grpcCodes, toEtcdError } from "./errors.ts";
-import { encodeHeaders } from "./hpack.ts";
+import { gunzipSync } from "node:zlib";
+import { concat, sliceForReading } from "../../base/bytes.ts";
+import { errorCode, errorMessage } from "../../base/error.ts";
+import { asUint8Array } from "../../protocol/messagepack.ts";
+import {
+  checkDeadline,
+  hasManyRequests,
+  noDeadline,
+  type OpenCall,
+  type OpenCalls,
+  parseDeadline,
+} from "./calls.ts";
+import { EtcdError, grpcCodes, toEtcdError } from "./errors.ts";
+import { encodeHeaders, type Header } from "./hpack.ts";
 import {
   Http2Connection,
   type Http2Stream,
-  headerValue,
   readUint32,
   type StreamHandler,
   writeUint32,
 } from "./http2.ts";
+import { NestingError } from "./protobuf.ts";
 import { Call, type EtcdServices, type Method, methodsByGrpcPath } from "./services.ts";
 import type { ResponseWriter } from "./watches.ts";
 
@@ -21,97 +33,223 @@ import type { ResponseWriter } from "./watches.ts";
 const messageBytesMax = 2 << 20;
 const prefixBytes = 5;
 
-/** Serves the calls of one connection. `scheme`: that of the addresses in `member list`. */
-export const serveGrpc = (
-  socket: Duplex,
-  services: EtcdServices,
-  scheme: "http" | "https",
-): Http2Connection =>
-  new Http2Connection(socket, (stream, headers) => {
-    const path = headerValue(headers, ":path");
-    const method = methodsByGrpcPath.get(path);
-    if (method === undefined) {
-      endStream(stream, new EtcdError("unimplemented", `unknown method ${path}`));
-      return ignoreRest;
-    }
-    const call = new Call({
-      url: `${scheme}://${headerValue(headers, ":authority")}`,
-      requiresLeader: headerValue(headers, "hasleader") === "true",
-    });
-    return serveCall(services, method, { stream, call });
-  });
-
-const ignoreRest: StreamHandler = {
-  onData: () => undefined,
-  onEnd: () => undefined,
-  onCancel: () => undefined,
+export type GrpcServerOptions = {
+  readonly services: EtcdServices;
+  readonly calls: OpenCalls;
+  /** That of the addresses in `member list`. */
+  readonly scheme: "http" | "https";
 };
 
+/** Serves the calls of one connection. */
+export const serveGrpc = (socket: Duplex, server: GrpcServerOptions): Http2Connection =>
+  new Http2Connection(socket, (stream, list) => {
+    const headers = readHeaders(list);
+    const method = methodsByGrpcPath.get(headers.path);
+    const deadline = headers.timeout === null ? noDeadline : parseDeadline(headers.timeout);
+    if (!isGrpcType(headers.contentType)) {
+      const text = `invalid gRPC request content-type "${headers.contentType}"`;
+      return refuse(stream, 415, new EtcdError("invalidArgument", text));
+    }
+    if (deadline === null)
+      return refuse(stream, 400, internal(`malformed grpc-timeout: "${headers.timeout}"`));
+    if (headers.verb !== "POST") {
+      const text = `Received a HEADERS frame with :method "${headers.verb}" which should be POST`;
+      return refuse(stream, 405, internal(text));
+    }
+    if (method === undefined)
+      return refuse(stream, 200, new EtcdError("unimplemented", `unknown method ${headers.path}`));
+    const { encoding, authority, requiresLeader } = headers;
+    if (encoding !== "identity" && encoding !== "gzip") {
+      const text = `grpc: Decompressor is not installed for grpc-encoding "${encoding}"`;
+      return refuse(stream, 200, new EtcdError("unimplemented", text));
+    }
+    const call = new Call({ url: `${server.scheme}://${authority}`, requiresLeader });
+    const writer = new GrpcWriter(stream, server.calls, { method, call, deadline });
+    return serveCall(server, writer, new MessageReader(encoding));
+  });
+
+function readHeaders(list: readonly Header[]) {
+  const headers = {
+    verb: "",
+    path: "",
+    authority: "",
+    contentType: "",
+    encoding: "identity",
+    timeout: null as string | null,
+    requiresLeader: false,
+  };
+  for (const { 0: name, 1: value } of list) {
+    if (name === ":method") headers.verb = value;
+    else if (name === ":path") headers.path = value;
+    else if (name === ":authority") headers.authority = value;
+    else if (name === "content-type") headers.contentType = value;
+    else if (name === "grpc-timeout") headers.timeout = value;
+    else if (name === "grpc-encoding") headers.encoding = value || "identity";
+    else if (name === "hasleader") headers.requiresLeader = value === "true";
+  }
+  return headers;
+}
+
+const isGrpcType = (type: string): boolean =>
+  type === "application/grpc" || /^application\/grpc[+;]/.test(type);
+
+const internal = (text: string): EtcdError => new EtcdError("internal", text);
+
+/** Ends the stream before a call begins. */
+function refuse(stream: Http2Stream, httpStatus: number, error: EtcdError): StreamHandler {
+  const headers = { ...headerFields, ":status": `${httpStatus}`, ...acceptedEncodings };
+  stream.end(concat([encodeHeaders(headers), encodeStatus(error)]));
+  return { onData: () => undefined, onEnd: () => undefined, onCancel: () => undefined };
+}
+
 function serveCall(
-  services: EtcdServices,
-  method: Method,
-  { stream, call }: { readonly stream: Http2Stream; readonly call: Call },
+  { services, calls }: GrpcServerOptions,
+  writer: GrpcWriter,
+  messages: MessageReader,
 ): StreamHandler {
-  const writer = new GrpcWriter(stream, method);
+  const { method, call } = writer;
+  calls.add(writer);
   const { receive, finish } = method.open(services, call, writer);
-  const messages = new MessageReader();
-  let hasRequest = false;
+  const hasOneRequest = !method.hasManyResponses || !hasManyRequests(method);
+  /** A method with one response ignores what follows its request. */
+  const isReading = (): boolean =>
+    !writer.hasEnded && (method.hasManyResponses || writer.requests === "none");
+  const onMessage = (message: Uint8Array): void => {
+    if (writer.requests === "none") checkDeadline(writer);
+    else if (hasOneRequest) throw cardinalityError("multiple request messages for");
+    const request = decodeRequest(method, message);
+    writer.requests = "some";
+    receive(request);
+  };
   return {
     onData: (bytes) => {
+      if (!isReading()) return;
+      messages.add(bytes);
       try {
-        for (const message of messages.read(bytes)) {
-          receive(method.request.decode(message));
-          hasRequest = true;
+        while (isReading()) {
+          const message = messages.next();
+          if (message === null) break;
+          onMessage(message);
         }
       } catch (error) {
-        call.cancel();
-        writer.end(error as Error);
+        calls.abort(writer, toEtcdError(error as Error));
       }
     },
     onEnd: () => {
-      if (hasRequest) finish();
-      else writer.end(new EtcdError("internal", "the call has no request"));
+      const isMissing = hasOneRequest && writer.requests === "none";
+      if (isReading() && (isMissing || !messages.isEmpty))
+        calls.abort(writer, earlyEndError(method, messages));
+      if (writer.hasEnded) return;
+      writer.requests = "all";
+      finish();
     },
-    onCancel: () => call.cancel(),
+    onCancel: () => calls.cancel(writer),
   };
 }
 
-/** Collects the messages of a stream. */
-class MessageReader {
-  #received: Uint8Array = emptyBytes;
+const cardinalityError = (what: string): EtcdError =>
+  internal(`cardinality violation: received ${what} non-client-streaming RPC`);
 
-  /** Returns the messages that are complete. */
-  read(bytes: Uint8Array): readonly Uint8Array[] {
-    const messages: Uint8Array[] = [];
-    let received = this.#received.length === 0 ? bytes : concat([this.#received, bytes]);
-    while (received.length >= prefixBytes) {
-      const end = prefixBytes + readUint32(received, 1);
-      if (received[0] !== 0)
-        throw new EtcdError("unimplemented", "compressed messages are not supported");
-      if (end > messageBytesMax) throw etcdError("requestTooLarge");
-      if (received.length < end) break;
-      messages.push(sliceForReading(received, prefixBytes, end));
-      received = end === received.length ? emptyBytes : received.subarray(end);
-    }
-    this.#received = received;
-    return messages;
+function earlyEndError({ hasManyResponses }: Method, { isEmpty }: MessageReader): EtcdError {
+  if (!hasManyResponses) return new EtcdError("unknown", isEmpty ? "EOF" : "unexpected EOF");
+  return isEmpty ? cardinalityError("no request message from") : internal("unexpected EOF");
+}
+
+function decodeRequest(method: Method, message: Uint8Array): unknown {
+  try {
+    return method.request.decode(message);
+  } catch (error) {
+    if (error instanceof NestingError) throw error;
+    throw internal(`grpc: error unmarshalling request: ${errorMessage(error)}`);
   }
 }
 
-const responseHeaders = encodeHeaders({ ":status": "200", "content-type": "application/grpc" });
+/** Collects the messages of a stream. The parts of a large one are joined once. */
+class MessageReader {
+  readonly #encoding: "identity" | "gzip";
+  #parts: Uint8Array[] = [];
+  #bytes = 0;
+  /** The next message, or its prefix, is complete at this number of bytes. */
+  #neededBytes = prefixBytes;
+
+  constructor(encoding: "identity" | "gzip") {
+    this.#encoding = encoding;
+  }
+
+  get isEmpty(): boolean {
+    return this.#bytes === 0;
+  }
+
+  add(bytes: Uint8Array): void {
+    if (bytes.length === 0) return;
+    this.#parts.push(bytes);
+    this.#bytes += bytes.length;
+  }
+
+  /** Returns null if no message is complete. */
+  next(): Uint8Array | null {
+    if (this.#bytes < this.#neededBytes) return null;
+    if (this.#parts.length > 1) this.#parts = [concat(this.#parts)];
+    const received = this.#parts[0]!;
+    const length = readUint32(received, 1);
+    if (length > messageBytesMax) {
+      const text = `grpc: received message larger than max (${length} vs. ${messageBytesMax})`;
+      throw new EtcdError("resourceExhausted", text);
+    }
+    const end = prefixBytes + length;
+    this.#neededBytes = end > received.length ? end : prefixBytes;
+    if (end > received.length) return null;
+    this.#bytes -= end;
+    if (end === received.length) this.#parts.pop();
+    else this.#parts[0] = received.subarray(end);
+    const message = sliceForReading(received, prefixBytes, end);
+    return received[0] === 0 ? message : this.#decompress(received[0]!, message);
+  }
+
+  #decompress(format: number, message: Uint8Array): Uint8Array {
+    if (format !== 1) throw internal(`grpc: received unexpected payload format ${format}`);
+    if (this.#encoding === "identity")
+      throw internal("grpc: compressed flag set with identity or empty encoding");
+    try {
+      return asUint8Array(gunzipSync(message, { maxOutputLength: messageBytesMax }));
+    } catch (error) {
+      if (errorCode(error) !== "ERR_BUFFER_TOO_LARGE")
+        throw internal(`grpc: failed to decompress the message: ${errorMessage(error)}`);
+      const text = `grpc: received message after decompression larger than max ${messageBytesMax}`;
+      throw new EtcdError("resourceExhausted", text);
+    }
+  }
+}
+
+const headerFields = { ":status": "200", "content-type": "application/grpc" } as const;
+const acceptedEncodings = { "grpc-accept-encoding": "identity,gzip" } as const;
+const responseHeaders = encodeHeaders(headerFields);
 const success = encodeHeaders({ "grpc-status": "0" });
 
-class GrpcWriter implements ResponseWriter<unknown> {
+class GrpcWriter implements ResponseWriter<unknown>, OpenCall {
   readonly #stream: Http2Stream;
-  readonly #method: Method;
+  readonly #calls: OpenCalls;
+  readonly method: Method;
+  readonly call: Call;
+  readonly deadline: number;
+  requests: OpenCall["requests"] = "none";
+  hasEnded = false;
 
-  constructor(stream: Http2Stream, method: Method) {
+  constructor(
+    stream: Http2Stream,
+    calls: OpenCalls,
+    { method, call, deadline }: Pick<OpenCall, "method" | "call" | "deadline">,
+  ) {
     this.#stream = stream;
-    this.#method = method;
+    this.#calls = calls;
+    this.method = method;
+    this.call = call;
+    this.deadline = deadline;
   }
 
   async send(response: unknown): Promise<void> {
-    const framed = this.#method.response.encode(response, prefixBytes);
+    if (this.hasEnded) return;
+    const framed = this.method.response.encode(response, prefixBytes);
     framed[0] = 0;
     writeUint32(framed, 1, framed.length - prefixBytes);
     this.#stream.sendHeaders(responseHeaders);
@@ -119,15 +257,35 @@ class GrpcWriter implements ResponseWriter<unknown> {
   }
 
   end(error: Error | null): void {
-    endStream(this.#stream, error);
+    this.#calls.remove(this);
+    if (error === null) return this.#sendStatus(null);
+    const reason = this.call.cancelReason ?? toEtcdError(error);
+    this.#sendStatus(reason);
+    this.call.cancel(reason);
+  }
+
+  interrupt(error: EtcdError): void {
+    this.#sendStatus(error);
+    // The status would wait behind the data.
+    if (error.code === "deadlineExceeded") this.#stream.resetIfWaiting();
+  }
+
+  /** A call without a response has one block of headers ("Trailers-Only"). Clients apply their retry policy only then. */
+  #sendStatus(error: EtcdError | null): void {
+    if (this.hasEnded) return;
+    this.hasEnded = true;
+    const status = error === null ? success : encodeStatus(error);
+    this.#stream.end(this.#stream.hasHeaders ? status : concat([responseHeaders, status]));
   }
 }
 
-function endStream(stream: Http2Stream, error: Error | null): void {
-  stream.sendHeaders(responseHeaders);
-  if (error === null) return stream.end(success);
-  const { code, message } = toEtcdError(error);
-  const status = `${grpcCodes[code].code}`;
-  const encoded = message.replaceAll(/[^ -$&-~]/gu, encodeURIComponent);
-  stream.end(encodeHeaders({ "grpc-status": status, "grpc-message": encoded }));
+/** The text may quote a request, and the headers must fit into one frame. */
+const statusTextCharactersMax = 1000;
+
+function encodeStatus({ code, message }: EtcdError): Uint8Array {
+  const text = message.slice(0, statusTextCharactersMax).toWellFormed();
+  return encodeHeaders({
+    "grpc-status": `${grpcCodes[code].code}`,
+    "grpc-message": text.replaceAll(/[^ -$&-~]/gu, encodeURIComponent),
+  });
 }

@@ -113,7 +113,8 @@ export class HeaderDecoder {
   }
 }
 
-const sizeOf = ([name, value]: Header): number => name.length + value.length + entryBytes;
+/** The size of a decoded header, in the table and for the limit of a request. */
+export const sizeOf = (header: Header): number => header[0].length + header[1].length + entryBytes;
 
 /**
  * RFC 7541, appendix B: the length of the code of each byte, as a letter; `a` is 5 bits. Codes of the same length are consecutive, in the

@@ -7,7 +7,7 @@
 import type { Duplex } from "node:stream";
 import { concat, emptyBytes, encodeUtf8, sliceForReading } from "../../base/bytes.ts";
 import { asUint8Array } from "../../protocol/messagepack.ts";
-import { type Header, HeaderDecoder, HpackError } from "./hpack.ts";
+import { type Header, HeaderDecoder, HpackError, sizeOf } from "./hpack.ts";
 
 const frameTypes = {
   data: 0,
@@ -42,6 +42,7 @@ const errors = {
 } as const;
 
 const preface = encodeUtf8("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
+const goAwayPing = encodeUtf8("stopping");
 const frameHeaderBytes = 9;
 const frameBytesMax = 1 << 14;
 const defaultWindow = 65_535;
@@ -49,13 +50,19 @@ const windowMax = 2 ** 31 - 1;
 const limits = {
   /** How much a client may send before the server has read it, in a stream and in all of them. */
   windowBytes: 4 << 20,
+  /** Of one request, decoded. A byte can refer to a header of 4 KiB. */
   headerBytesMax: 64 << 10,
+  /** Beyond this, encoded headers end the connection. Below, they end only their stream. */
+  headerBlockBytesMax: 256 << 10,
   streamsMax: 10_000,
   /**
    * The answer to a ping waits this long. To estimate the bandwidth, gRPC in Go sends a ping after each response, unless the previous
    * one is unanswered. Prompt answers would double the number of its writes.
    */
   pingDelayMs: 50,
+  /** A connection that ends in order waits this long for the answer to its ping, and for the client to close it. */
+  goAwayPingMs: 1000,
+  lingerMs: 250,
 } as const;
 
 class Http2Error extends Error {
@@ -74,12 +81,6 @@ type Frame = {
 };
 
 type Headers = readonly Header[];
-
-/** Returns "" if the header is missing. */
-export function headerValue(headers: Headers, name: string): string {
-  for (const header of headers) if (header[0] === name) return header[1];
-  return "";
-}
 
 /** What a stream reports. */
 export type StreamHandler = {
@@ -104,6 +105,10 @@ export class Http2Connection {
   #output: Frame[] = [];
   #isFlushScheduled = false;
   #hasDelayedPing = false;
+  /** "announced": the client knows that the connection ends. "draining": it knows which streams are served. */
+  #phase: "open" | "announced" | "draining" = "open";
+  /** Later streams are ignored. */
+  #lastServedStream = windowMax;
   #isClosed = false;
   /** How much the client accepts. */
   window = defaultWindow;
@@ -140,6 +145,10 @@ export class Http2Connection {
   writeFrame(type: number, frameFlags: number, stream: number, payload: Uint8Array): void {
     if (this.#isClosed) return;
     this.#output.push({ type, frameFlags, stream, payload });
+    this.#scheduleFlush();
+  }
+
+  #scheduleFlush(): void {
     if (this.#isFlushScheduled) return;
     this.#isFlushScheduled = true;
     setImmediate(() => this.#flush());
@@ -158,6 +167,35 @@ export class Http2Connection {
 
   remove(stream: number): void {
     this.#streams.delete(stream);
+    if (this.#phase === "draining") this.#scheduleFlush();
+  }
+
+  /**
+   * Ends the connection after its streams (RFC 9113, section 6.8). The first GOAWAY stops the client from opening streams. Those that
+   * are on their way arrive before the answer to the ping, and are served. The client may repeat any that the second one excludes.
+   */
+  drain(): void {
+    if (this.#phase !== "open") return;
+    this.#phase = "announced";
+    this.#writeGoAway(windowMax, errors.none, "");
+    this.writeFrame(frameTypes.ping, 0, 0, goAwayPing);
+    setTimeout(() => this.#refuseStreams(), limits.goAwayPingMs).unref();
+  }
+
+  #refuseStreams(): void {
+    if (this.#phase !== "announced") return;
+    this.#phase = "draining";
+    this.#lastServedStream = this.#lastStream;
+    this.#writeGoAway(this.#lastStream, errors.none, "");
+  }
+
+  #writeGoAway(lastStream: number, code: number, reason: string): void {
+    const text = encodeUtf8(reason);
+    const payload = new Uint8Array(8 + text.length);
+    writeUint32(payload, 0, lastStream);
+    writeUint32(payload, 4, code);
+    payload.set(text, 8);
+    this.writeFrame(frameTypes.goAway, 0, 0, payload);
   }
 
   #writeNumber(type: number, stream: number, number: number): void {
@@ -174,8 +212,20 @@ export class Http2Connection {
     const output = this.#output;
     this.#output = [];
     this.#isFlushScheduled = false;
+    if (this.#isClosed) return;
+    if (this.#phase === "draining" && this.#streams.size === 0) return this.#end(output);
     // A client that does not read is not read either, because every request would need more memory.
-    if (!this.#isClosed && !this.#socket.write(encodeFrames(output))) this.#socket.pause();
+    if (output.length > 0 && !this.#socket.write(encodeFrames(output))) this.#socket.pause();
+  }
+
+  /** Reads on for a moment: unread bytes would make the kernel reset the connection, and the client could lose the last responses. */
+  #end(output: readonly Frame[]): void {
+    const socket = this.#socket;
+    this.#isClosed = true;
+    socket.resume();
+    socket.end(encodeFrames(output), () => {
+      setTimeout(() => socket.destroy(), limits.lingerMs).unref();
+    });
   }
 
   #close(): void {
@@ -188,6 +238,7 @@ export class Http2Connection {
 
   /** The connection itself receives what arrives after its creation. */
   receive(bytes: Uint8Array): void {
+    if (this.#isClosed) return;
     this.#received =
       this.#received.length === 0 ? asUint8Array(bytes) : concat([this.#received, bytes]);
     try {
@@ -206,12 +257,7 @@ export class Http2Connection {
   /** Tells the client why the connection ends. */
   #fail(code: number, { message }: Error): void {
     if (this.#isClosed) return;
-    const text = encodeUtf8(message);
-    const payload = new Uint8Array(8 + text.length);
-    writeUint32(payload, 0, this.#lastStream);
-    writeUint32(payload, 4, code);
-    payload.set(text, 8);
-    this.writeFrame(frameTypes.goAway, 0, 0, payload);
+    this.#writeGoAway(Math.min(this.#lastStream, this.#lastServedStream), code, message);
     this.#flush();
     this.#socket.end();
     this.#close();
@@ -256,6 +302,7 @@ export class Http2Connection {
         checkLength(payload, 8);
         if (stream !== 0) throw new Http2Error(errors.protocol, "a ping belongs to no stream");
         if ((frameFlags & flags.acknowledged) === 0) this.#answerPing(payload.slice());
+        else if (Buffer.compare(payload, goAwayPing) === 0) this.#refuseStreams();
         return;
       case frameTypes.windowUpdate:
         return this.#onWindowUpdate(stream, payload);
@@ -263,7 +310,7 @@ export class Http2Connection {
         checkLength(payload, 4);
         this.#checkKnown(stream);
         this.#streams.get(stream)?.cancel();
-        this.#streams.delete(stream);
+        this.remove(stream);
         return;
       case frameTypes.priority:
         checkLength(payload, 5);
@@ -292,7 +339,10 @@ export class Http2Connection {
       this.#unacknowledgedBytes = 0;
     }
     const stream = this.#streams.get(id);
-    if (stream === undefined || stream.hasClientEnded) return this.reset(id, errors.streamClosed);
+    // The client would take a reset for a failure, and not repeat the request.
+    if (id > this.#lastServedStream) return;
+    if (stream === undefined) return this.reset(id, errors.streamClosed);
+    if (stream.hasClientEnded) return stream.reset(errors.streamClosed);
     const consumed = stream.receive(withoutPadding(payload, frameFlags), payload.length);
     if (consumed > 0) this.#writeNumber(frameTypes.windowUpdate, id, consumed);
     if ((frameFlags & flags.endStream) !== 0) stream.receiveEnd();
@@ -310,8 +360,8 @@ export class Http2Connection {
     const block = this.#openBlock;
     if (block === null || block.stream !== stream)
       throw new Http2Error(errors.protocol, "a continuation has no beginning");
-    block.bytes = concat([block.bytes, payload]);
-    if (block.bytes.length > limits.headerBytesMax)
+    if (payload.length > 0) block.bytes = concat([block.bytes, payload]);
+    if (block.bytes.length > limits.headerBlockBytesMax)
       throw new Http2Error(errors.protocol, "the headers are too large");
     if ((frameFlags & flags.endHeaders) === 0) return;
     this.#openBlock = null;
@@ -331,6 +381,8 @@ export class Http2Connection {
     }
     if (id <= this.#lastStream) throw new Http2Error(errors.streamClosed, "the stream has ended");
     this.#lastStream = id;
+    if (id > this.#lastServedStream) return;
+    if (decodedBytes(headers) > limits.headerBytesMax) return this.reset(id, errors.frameSize);
     if (!areRequestHeaders(headers)) return this.reset(id, errors.protocol);
     if (this.#streams.size >= limits.streamsMax) return this.reset(id, errors.refusedStream);
     const stream = new Http2Stream(this, id);
@@ -371,7 +423,7 @@ export class Http2Connection {
     if (isInvalid) {
       this.reset(id, increment === 0 ? errors.protocol : errors.flowControl);
       this.#streams.get(id)?.cancel();
-      this.#streams.delete(id);
+      this.remove(id);
       return;
     }
     this.#continueStreams();
@@ -416,6 +468,10 @@ export class Http2Stream {
   receiveEnd(): void {
     this.hasClientEnded = true;
     this.handler?.onEnd();
+  }
+
+  get hasHeaders(): boolean {
+    return this.#hasHeaders;
   }
 
   /** `headers` is encoded (hpack.ts). */
@@ -470,10 +526,23 @@ export class Http2Stream {
     connection.remove(this.#id);
   }
 
+  /** Drops the data that the client has not accepted yet, if there is any, and with it the stream. */
+  resetIfWaiting(): void {
+    if (this.#waiting.length > 0) this.reset(errors.cancel);
+  }
+
+  reset(code: number): void {
+    if (this.#isClosed) return;
+    this.#connection.reset(this.#id, code);
+    this.cancel();
+    this.#connection.remove(this.#id);
+  }
+
   /** The client does not read the stream any more. */
   cancel(): void {
     if (this.#isClosed) return;
     this.#isClosed = true;
+    this.#waiting = [];
     this.#wake();
     this.handler?.onCancel();
   }
@@ -502,6 +571,12 @@ const connectionHeaders: ReadonlySet<string> = new Set([
   "transfer-encoding",
   "upgrade",
 ]);
+
+function decodedBytes(headers: Headers): number {
+  let bytes = 0;
+  for (const header of headers) bytes += sizeOf(header);
+  return bytes;
+}
 
 /** RFC 9113, section 8.2 and 8.3. */
 function areRequestHeaders(headers: Headers): boolean {

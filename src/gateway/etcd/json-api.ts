@@ -1,35 +1,40 @@
 /** The same methods as JSON over HTTP/1.1, and what monitors ask: `GET /version` and `GET /health`. */
 import type { IncomingMessage, ServerResponse } from "node:http";
-import { concat, decodeUtf8 } from "../../base/bytes.ts";
 import { errorMessage } from "../../base/error.ts";
-import { isOwnHost, isOwnOrigin } from "../access.ts";
-import { etcdError, grpcCodes, toEtcdError } from "./errors.ts";
+import { type EtcdSite, isEtcdRequestPermitted } from "../access.ts";
+import {
+  checkDeadline,
+  hasManyRequests,
+  noDeadline,
+  type OpenCall,
+  type OpenCalls,
+  parseDeadline,
+} from "./calls.ts";
+import { type EtcdError, grpcCodes, toEtcdError } from "./errors.ts";
+import { JsonValueReader } from "./json-values.ts";
 import { etcdClusterVersion, etcdVersion } from "./maintenance.ts";
-import { DecodeError } from "./protobuf.ts";
 import { Call, type EtcdServices, type Method, methodsByJsonPath } from "./services.ts";
 import type { ResponseWriter } from "./watches.ts";
 
-/** The largest request in base64. */
-const bodyBytesMax = 3 << 20;
-
 type JsonServerOptions = {
   readonly services: EtcdServices;
+  readonly calls: OpenCalls;
   readonly scheme: "http" | "https";
-  /** Whether the server listens on loopback. */
-  readonly isLocal: boolean;
+  readonly site: EtcdSite;
 };
 
 export async function serveJson(
   request: IncomingMessage,
   response: ServerResponse,
-  { services, scheme, isLocal }: JsonServerOptions,
+  { services, calls, scheme, site }: JsonServerOptions,
 ): Promise<void> {
   const [pathname = ""] = (request.url ?? "/").split("?");
-  if (
-    !isOwnHost(request.headers.host ?? null, isLocal) ||
-    !isOwnOrigin(new Headers(request.headers as Record<string, string>))
-  )
-    return reply(response, 403, { code: 7, message: "the request is from another site" });
+  const { host = null, origin = null } = request.headers;
+  if (!isEtcdRequestPermitted({ host, origin }, site)) {
+    const message =
+      "the request is from another site, or for a name that --etcd-host does not list";
+    return reply(response, 403, { code: 7, message });
+  }
   if (pathname === "/version") {
     const storage = etcdClusterVersion;
     return reply(response, 200, { etcdserver: etcdVersion, etcdcluster: storage, storage });
@@ -39,27 +44,56 @@ export async function serveJson(
     pathname.replace(/^\/v3(alpha|beta)?\/(kv(?=\/lease\/)\/)?/, "/v3/"),
   );
   if (method === undefined) return reply(response, 404, { code: 5, message: "Not Found" });
-  const writer = new JsonWriter(response, method);
+  if (request.method !== "POST")
+    return reply(response, 501, { code: 12, message: "Method Not Allowed" });
+  const { "grpc-timeout": timeout, "grpc-metadata-hasleader": hasLeader } = request.headers;
+  const deadline = timeout === undefined ? noDeadline : parseDeadline(`${timeout}`);
+  if (deadline === null)
+    return reply(response, 400, { code: 3, message: `invalid grpc-timeout: ${timeout}` });
+  const call = new Call({ url: `${scheme}://${host ?? ""}`, requiresLeader: hasLeader === "true" });
+  const writer = new JsonWriter(response, calls, { method, call, deadline });
+  calls.add(writer);
+  response.on("close", () => writer.hasEnded || calls.cancel(writer));
   try {
-    const chunks: Uint8Array[] = [];
-    let bytes = 0;
-    for await (const chunk of request) {
-      bytes += chunk.length;
-      if (bytes > bodyBytesMax) throw etcdError("requestTooLarge");
-      chunks.push(chunk);
-    }
-    const body = decodeUtf8(concat(chunks));
-    if (body === null) throw new DecodeError("the request is not in UTF-8");
-    const message = method.request.messageFromJson(JSON.parse(body === "" ? "{}" : body));
-    const url = `${scheme}://${request.headers.host ?? ""}`;
-    const call = new Call({ url, requiresLeader: false });
-    response.on("close", () => call.cancel());
-    const { receive, finish } = method.open(services, call, writer);
-    receive(message);
-    finish();
+    await readRequests(request, services, writer);
   } catch (error) {
-    writer.end(error instanceof SyntaxError ? new DecodeError(error.message) : (error as Error));
+    writer.fail(error as Error);
   }
+}
+
+/** A watch and a keep-alive take any number of requests, each when it has arrived. Other methods take the first one, as in etcd. */
+async function readRequests(
+  body: AsyncIterable<Uint8Array>,
+  services: EtcdServices,
+  writer: JsonWriter,
+): Promise<void> {
+  const { method, call } = writer;
+  const { receive, finish } = method.open(services, call, writer);
+  const values = new JsonValueReader();
+  const isReading = (): boolean =>
+    !writer.hasEnded && (writer.requests === "none" || hasManyRequests(method));
+  const receiveAll = (all: Iterable<unknown>): void => {
+    for (const json of all) {
+      if (writer.requests === "none") checkDeadline(writer);
+      const message = method.request.messageFromJson(json);
+      writer.requests = "some";
+      receive(message);
+      if (!isReading()) return;
+    }
+  };
+  for await (const chunk of body) {
+    try {
+      if (isReading()) receiveAll(values.read(chunk));
+    } catch (error) {
+      // The rest of the body is read, too. Otherwise a client that is still sending would not get the error.
+      writer.fail(error as Error);
+    }
+  }
+  if (isReading()) receiveAll(values.finish());
+  if (isReading() && writer.requests === "none") receiveAll([{}]);
+  if (writer.hasEnded) return;
+  writer.requests = "all";
+  finish();
 }
 
 async function replyHealth(response: ServerResponse, { store }: EtcdServices): Promise<void> {
@@ -77,19 +111,31 @@ function reply(response: ServerResponse, status: number, json: unknown): void {
 }
 
 /** Methods with many responses send one JSON object per line. */
-class JsonWriter implements ResponseWriter<unknown> {
+class JsonWriter implements ResponseWriter<unknown>, OpenCall {
   readonly #response: ServerResponse;
-  readonly #method: Method;
+  readonly #calls: OpenCalls;
+  readonly method: Method;
+  readonly call: Call;
+  readonly deadline: number;
+  requests: OpenCall["requests"] = "none";
+  hasEnded = false;
 
-  constructor(response: ServerResponse, method: Method) {
+  constructor(
+    response: ServerResponse,
+    calls: OpenCalls,
+    { method, call, deadline }: Pick<OpenCall, "method" | "call" | "deadline">,
+  ) {
     this.#response = response;
-    this.#method = method;
+    this.#calls = calls;
+    this.method = method;
+    this.call = call;
+    this.deadline = deadline;
   }
 
   async send(message: unknown): Promise<void> {
-    if (this.#response.destroyed) return;
-    const json = this.#method.response.messageToJson(message);
-    if (!this.#write(200, this.#method.hasManyResponses ? { result: json } : json))
+    if (this.hasEnded || this.#response.destroyed) return;
+    const json = this.method.response.messageToJson(message);
+    if (!this.#write(200, this.method.hasManyResponses ? { result: json } : json))
       await new Promise<void>((resolve) => {
         const resume = (): void => {
           this.#response.off("drain", resume).off("close", resume);
@@ -100,10 +146,23 @@ class JsonWriter implements ResponseWriter<unknown> {
   }
 
   end(error: Error | null): void {
+    this.#calls.remove(this);
+    const reason = error === null ? null : (this.call.cancelReason ?? toEtcdError(error));
+    this.interrupt(reason);
+    if (reason !== null) this.call.cancel(reason);
+  }
+
+  fail(error: Error): void {
+    this.#calls.abort(this, toEtcdError(error));
+  }
+
+  interrupt(error: EtcdError | null): void {
+    if (this.hasEnded) return;
+    this.hasEnded = true;
     if (error !== null) {
-      const { code: name, message } = toEtcdError(error);
+      const { code: name, message } = error;
       const { code, http } = grpcCodes[name];
-      const isLine = this.#method.hasManyResponses;
+      const isLine = this.method.hasManyResponses;
       const details = { grpc_code: code, http_code: http, message };
       this.#write(http, isLine ? { error: details } : { error: message, code, message });
     }
@@ -113,7 +172,7 @@ class JsonWriter implements ResponseWriter<unknown> {
   #write(status: number, json: unknown): boolean {
     if (!this.#response.headersSent)
       this.#response.writeHead(status, { "content-type": "application/json" });
-    const end = this.#method.hasManyResponses ? "\n" : "";
+    const end = this.method.hasManyResponses ? "\n" : "";
     return this.#response.write(`${JSON.stringify(json)}${end}`);
   }
 }

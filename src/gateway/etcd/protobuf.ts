@@ -13,6 +13,15 @@ import { emptyBytes, fromBinaryString, toBinaryString } from "../../base/bytes.t
 
 export class DecodeError extends Error {}
 
+/** Messages in messages. A transaction of 128 nested ones is valid, and each takes two levels. */
+export const depthMax = 300;
+
+export class NestingError extends DecodeError {
+  constructor() {
+    super(`messages are nested more than ${depthMax} deep`);
+  }
+}
+
 /** "Wire" is the form in which `protobufjs` takes and returns a value. */
 type FieldType<Value> = {
   /** The type in a .proto file. */
@@ -74,8 +83,7 @@ export const recursiveField = <Value>(
   },
 });
 
-// The default is 100. A transaction of 128 nested ones is valid, and each takes two levels.
-protobuf.Reader.recursionLimit = protobuf.util.recursionLimit = 1000;
+protobuf.Reader.recursionLimit = protobuf.util.recursionLimit = depthMax;
 
 /** All messages. `protobufjs` finds the type of a field by its name in here. */
 const schema = new protobuf.Root();
@@ -251,7 +259,8 @@ export function message<F extends Fields>(
       try {
         return fromWire(type.decode(new Reader(encoded)) as unknown as Value);
       } catch (error) {
-        throw new DecodeError((error as Error).message);
+        const { message: reason } = error as Error;
+        throw reason === "max depth exceeded" ? new NestingError() : new DecodeError(reason);
       }
     },
     encode: (value, prefixBytes = 0) => {

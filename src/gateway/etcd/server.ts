@@ -9,8 +9,11 @@ import type { NodeAddress } from "../../client/nodes.ts";
 import { Client, type ClientTarget } from "../../platform/client.ts";
 import { Members } from "../../platform/connection.ts";
 import type { ControlAction } from "../control-action.ts";
+import { stopTiming } from "../stop-timing.ts";
+import { OpenCalls } from "./calls.ts";
 import { ChangeFeed } from "./change-feed.ts";
 import { serveGrpc } from "./grpc.ts";
+import type { Http2Connection } from "./http2.ts";
 import { serveJson } from "./json-api.ts";
 import type { EtcdServices } from "./services.ts";
 import { EtcdStore } from "./store.ts";
@@ -23,6 +26,8 @@ export type EtcdServerOptions = {
     readonly key: string;
     readonly clientCa: string | null;
   } | null;
+  /** Further names under which the JSON API is asked. */
+  readonly hostNames?: readonly string[];
   readonly target: ClientTarget;
   /** `members`: those that the server has learned. */
   readonly observe: (members: readonly NodeAddress[]) => Promise<readonly FeedMessage[]>;
@@ -32,29 +37,52 @@ export type EtcdServerOptions = {
 /** After this time without data, the kernel checks whether the machine of a client still responds. */
 const keepAliveMs = 30_000;
 
+/** Time for the headers of a request over HTTP/1.1. */
+const headersMs = 60_000;
+
 export class EtcdServer {
   readonly #services: EtcdServices;
   readonly #client: Client;
   readonly #server: net.Server;
-  readonly #sockets = new Set<net.Socket>();
+  readonly #calls = new OpenCalls();
+  /** null: HTTP/1.1, or nothing has arrived yet. */
+  readonly #sockets = new Map<net.Socket, Http2Connection | null>();
+  /** Those over HTTP/1.1 that are not sent completely, and their sockets. */
+  readonly #responses = new Map<http.ServerResponse, net.Socket>();
+  readonly #stopped = Promise.withResolvers<void>();
+  #isStopping = false;
 
   private constructor(services: EtcdServices, client: Client, options: EtcdServerOptions) {
     this.#services = services;
     this.#client = client;
+    const calls = this.#calls;
+    const hasCertificate = options.tls !== null;
+    const scheme = hasCertificate ? "https" : "http";
     const isLocal = isLoopback(options.listen.host);
-    const scheme = options.tls === null ? "http" : "https";
+    const site = { isLocal, hasCertificate, names: options.hostNames ?? [] };
+    // The body of a watch has no end.
     const json = http.createServer(
-      (request, response) => void serveJson(request, response, { services, scheme, isLocal }),
+      { requestTimeout: 0, headersTimeout: headersMs },
+      (request, response) => {
+        this.#responses.set(response, request.socket);
+        response.on("close", () => this.#responses.delete(response));
+        if (this.#isStopping) closeAfter(response);
+        void serveJson(request, response, { services, calls, scheme, site });
+      },
     );
     const onConnection = (socket: net.Socket): void => {
-      this.#sockets.add(socket);
+      this.#sockets.set(socket, null);
       socket.setKeepAlive(true, keepAliveMs);
       socket.on("error", () => socket.destroy());
       socket.on("close", () => this.#sockets.delete(socket));
       socket.once("data", (first: Uint8Array) => {
         // HTTP/2 begins with "PRI".
-        if (first[0] === 0x50 && first[1] === 0x52)
-          return serveGrpc(socket, services, scheme).receive(first);
+        if (first[0] === 0x50 && first[1] === 0x52) {
+          const connection = serveGrpc(socket, { services, calls, scheme });
+          this.#sockets.set(socket, connection);
+          if (this.#isStopping) connection.drain();
+          return connection.receive(first);
+        }
         socket.pause();
         socket.unshift(first);
         json.emit("connection", socket);
@@ -88,7 +116,7 @@ export class EtcdServer {
     const store = new EtcdStore(client, target.cluster);
     const services = { store, client, target, observe, control, feed: new ChangeFeed(client) };
     const server = new EtcdServer(services, client, options);
-    server.#server.once("close", () => members.close());
+    void server.#stopped.promise.then(() => members.close());
     await new Promise<void>((resolve, reject) => {
       server.#server.once("error", reject);
       server.#server.listen(listen.port, listen.host, resolve);
@@ -100,10 +128,46 @@ export class EtcdServer {
     return (this.#server.address() as net.AddressInfo).port;
   }
 
+  /** Refuses new connections and calls, and waits for the open calls, at most `stopTiming.drainMs`. Then stops. */
+  async drain(): Promise<void> {
+    const startedAt = performance.now();
+    this.#isStopping = true;
+    this.#server.close();
+    for (const connection of this.#sockets.values()) connection?.drain();
+    for (const response of this.#responses.keys()) closeAfter(response);
+    while (this.#sockets.size + this.#calls.count > 0) {
+      const elapsedMs = performance.now() - startedAt;
+      if (elapsedMs > stopTiming.drainMs) break;
+      if (elapsedMs > stopTiming.graceMs) {
+        this.#calls.stopWaiting();
+        this.#closeIdleSockets();
+      }
+      await Bun.sleep(stopTiming.pollMs);
+    }
+    this.#calls.close();
+    // The last frames are written in the next turn.
+    await new Promise(setImmediate);
+    this.stop();
+  }
+
+  #closeIdleSockets(): void {
+    const busy = new Set(this.#responses.values());
+    for (const [socket, connection] of this.#sockets)
+      if (connection === null && !busy.has(socket)) socket.destroySoon();
+  }
+
+  /** Ends all connections at once. */
   stop(): void {
     this.#server.close();
-    for (const socket of this.#sockets) socket.destroy();
+    for (const socket of this.#sockets.keys()) socket.destroy();
+    this.#calls.close();
     this.#services.feed.close();
+    this.#stopped.resolve();
     this.#client.close();
   }
+}
+
+/** HTTP/1.1 has no GOAWAY. A client that has not seen this header may send a request while the connection is closed. */
+function closeAfter(response: http.ServerResponse): void {
+  if (!response.headersSent) response.setHeader("connection", "close");
 }

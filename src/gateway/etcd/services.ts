@@ -38,20 +38,28 @@ export class Call {
   readonly requiresLeader: boolean;
   /** Most calls do not need one. */
   #cancelled: AbortController | null = null;
+  #cancelReason: EtcdError | null = null;
 
   constructor({ url, requiresLeader }: Pick<Call, "url" | "requiresLeader">) {
     this.url = url;
     this.requiresLeader = requiresLeader;
   }
 
-  /** Aborted when the client does not wait any more. Get it before the first `await`. */
+  /** Aborted, with `cancelReason`, when the client leaves, its deadline passes, or the server ends the call. */
   get signal(): AbortSignal {
     this.#cancelled ??= new AbortController();
+    if (this.#cancelReason !== null) this.#cancelled.abort(this.#cancelReason);
     return this.#cancelled.signal;
   }
 
-  cancel(): void {
-    this.#cancelled?.abort();
+  /** null: the client waits. Cheaper than `signal`. */
+  get cancelReason(): EtcdError | null {
+    return this.#cancelReason;
+  }
+
+  cancel(reason = new EtcdError("cancelled", "context canceled")): void {
+    this.#cancelReason ??= reason;
+    this.#cancelled?.abort(reason);
   }
 }
 

@@ -1,8 +1,7 @@
 /** Calls of etcd's API whose items are small, but together reach a limit. */
 import { expect, test } from "bun:test";
-import { Readable } from "node:stream";
 import { checkTxn, operationsMax } from "../../../src/gateway/etcd/checks.ts";
-import { serveJson } from "../../../src/gateway/etcd/json-api.ts";
+import { JsonValueReader } from "../../../src/gateway/etcd/json-values.ts";
 import { allLeases, grantLease, timeToLive } from "../../../src/gateway/etcd/leases.ts";
 import {
   deleteRangeRequest,
@@ -54,16 +53,9 @@ test("a lease that does not exist has no TTL, also if one with a higher id exist
   expect(await timeToLive(store, { ID: 8, keys: false })).toMatchObject({ grantedTTL: 60 });
 });
 
-test("a JSON request is refused when its chunks together exceed 3 MiB", async () => {
-  const chunks = upTo(49).map(() => Buffer.alloc(64 << 10, " "));
-  const request = { url: "/v3/kv/put", headers: { host: "localhost" } };
-  let body = "";
-  const response = {
-    ...{ writeHead: () => {}, on: () => {}, end: () => {} },
-    write: (text: string) => (body += text),
-  };
-  await serveJson(Object.assign(Readable.from(chunks), request) as never, response as never, {
-    ...{ services: {} as never, scheme: "http", isLocal: true },
-  });
-  expect(JSON.parse(body).message).toBe("etcdserver: request is too large");
+test("a JSON request is refused when its chunks together exceed 3 MiB", () => {
+  const values = new JsonValueReader();
+  const read = () => [...values.read(Buffer.alloc(64 << 10, " "))];
+  expect(upTo(48).flatMap(read)).toEqual([]);
+  expect(read).toThrow("etcdserver: request is too large");
 });

@@ -108,7 +108,7 @@ export const etcdCommand = command({
     const url = `${tls === null ? "http" : "https"}://${formatAddress({ ...listen, port })}`;
     await context.messages.printLine(`serving etcd's API on ${url}`);
     await serveUntilStopped(port);
-    server.stop();
+    await server.drain();
     observer.close();
   },
 });

@@ -1,0 +1,137 @@
+/** The calls that a server has begun and not ended, over gRPC or JSON: their deadlines, and their end when the server stops. */
+import { EtcdError, etcdError } from "./errors.ts";
+import { type Call, type Method, methodsByGrpcPath } from "./services.ts";
+
+const methodsAt = (...paths: readonly string[]): ReadonlySet<Method | undefined> =>
+  new Set(paths.map((path) => methodsByGrpcPath.get(path)));
+
+const withManyRequests = methodsAt(
+  "/etcdserverpb.Watch/Watch",
+  "/etcdserverpb.Lease/LeaseKeepAlive",
+);
+/** They continue after the last request of the client. */
+const endless = methodsAt(
+  "/etcdserverpb.Watch/Watch",
+  "/v3electionpb.Election/Observe",
+  "/grpc.health.v1.Health/Watch",
+);
+/** They wait for another client, with a key in the queue of a lock. */
+const queued = methodsAt("/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign");
+
+export const hasManyRequests = (method: Method): boolean => withManyRequests.has(method);
+
+const timing = {
+  /** A call with less time left is not begun: its response would be too late. */
+  remainingMsMin: 0.1,
+  /** Time between two searches for calls whose deadline has passed. */
+  searchMsMin: 10,
+  searchMsMax: 60_000,
+} as const;
+
+const unitMs: Readonly<Record<string, number>> = {
+  H: 3_600_000,
+  M: 60_000,
+  S: 1000,
+  m: 1,
+  u: 1e-3,
+  n: 1e-6,
+};
+
+/** Returns the deadline for a `grpc-timeout` such as "250m", on the clock of `performance.now`; null if it is malformed. */
+export function parseDeadline(timeout: string): number | null {
+  if (!/^\d{1,8}[HMSmun]$/.test(timeout)) return null;
+  return performance.now() + Number.parseInt(timeout, 10) * unitMs[timeout.at(-1)!]!;
+}
+
+export const noDeadline = Number.POSITIVE_INFINITY;
+
+const deadlineError = (): EtcdError =>
+  new EtcdError("deadlineExceeded", "context deadline exceeded");
+
+export type OpenCall = {
+  readonly method: Method;
+  readonly call: Call;
+  readonly deadline: number;
+  /** "some": the client may send more. */
+  requests: "none" | "some" | "all";
+  /** Ends the response, also if the client does not read it. The method learns nothing. */
+  interrupt(error: EtcdError): void;
+};
+
+/** Call it before the first request is passed to the method. */
+export function checkDeadline({ deadline }: OpenCall): void {
+  if (deadline !== noDeadline && deadline - performance.now() < timing.remainingMsMin)
+    throw deadlineError();
+}
+
+/** One timer serves all deadlines, because most clients send one with every call. */
+export class OpenCalls {
+  readonly #calls = new Set<OpenCall>();
+  #timer: ReturnType<typeof setTimeout> | undefined;
+  #searchAt = noDeadline;
+
+  get count(): number {
+    return this.#calls.size;
+  }
+
+  add(open: OpenCall): void {
+    this.#calls.add(open);
+    if (open.deadline < this.#searchAt) this.#scheduleSearch(open.deadline);
+  }
+
+  /** The method has ended. */
+  remove(open: OpenCall): void {
+    this.#calls.delete(open);
+  }
+
+  /** The client has left. A queued call stays open until it has deleted its key. */
+  cancel(open: OpenCall, reason?: EtcdError): void {
+    if (!isQueued(open)) this.#calls.delete(open);
+    open.call.cancel(reason);
+  }
+
+  /** Ends the call with the error, and cancels its work. */
+  abort(open: OpenCall, error: EtcdError): void {
+    open.interrupt(error);
+    this.cancel(open, error);
+  }
+
+  /** Ends the calls that would not end by themselves, with an error after which clients try another server. */
+  stopWaiting(): void {
+    for (const open of this.#calls) {
+      const { method, call, requests } = open;
+      // It responds after it has deleted its key. Otherwise it could delete the key of the client's next attempt.
+      if (isQueued(open)) call.cancel(etcdError("stopped"));
+      else if (endless.has(method) || (hasManyRequests(method) && requests !== "all"))
+        this.abort(open, etcdError("stopped"));
+    }
+  }
+
+  close(): void {
+    for (const open of this.#calls) this.abort(open, etcdError("stopped"));
+    clearTimeout(this.#timer);
+  }
+
+  #scheduleSearch(deadline: number): void {
+    const now = performance.now();
+    const ms = Math.min(Math.max(deadline - now, timing.searchMsMin), timing.searchMsMax);
+    if (now + ms >= this.#searchAt) return;
+    this.#searchAt = now + ms;
+    clearTimeout(this.#timer);
+    this.#timer = setTimeout(() => this.#abortLate(), ms).unref();
+  }
+
+  #abortLate(): void {
+    const now = performance.now();
+    let next = noDeadline;
+    for (const open of this.#calls) {
+      if (open.deadline > now) next = Math.min(next, open.deadline);
+      else this.abort(open, deadlineError());
+    }
+    this.#searchAt = noDeadline;
+    if (next !== noDeadline) this.#scheduleSearch(next);
+  }
+}
+
+const isQueued = ({ method, requests }: OpenCall): boolean =>
+  requests !== "none" && queued.has(method);

@@ -1,0 +1,68 @@
+/** Splits the body of a request to the JSON API into its messages, as it arrives, and limits their size and depth. */
+import { concat, decodeUtf8 } from "../../base/bytes.ts";
+import { etcdError } from "./errors.ts";
+import { DecodeError, depthMax, NestingError } from "./protobuf.ts";
+
+/** The largest request in base64. */
+const valueBytesMax = 3 << 20;
+/** A repeated field adds a level. */
+const jsonDepthMax = 2 * depthMax;
+
+const [quote, backslash] = [0x22, 0x5c];
+
+export class JsonValueReader {
+  #parts: Uint8Array[] = [];
+  #bytes = 0;
+  #depth = 0;
+  #isInString = false;
+  #isEscaped = false;
+
+  /** Yields the objects and arrays that end in the chunk. */
+  *read(chunk: Uint8Array): Generator<unknown> {
+    for (let from = 0; from < chunk.length; ) {
+      const end = this.#findEnd(chunk, from);
+      const part = chunk.subarray(from, end ?? chunk.length);
+      this.#parts.push(part);
+      this.#bytes += part.length;
+      if (this.#bytes > valueBytesMax) throw etcdError("requestTooLarge");
+      if (end === null) return;
+      yield parse(this.#take());
+      from = end;
+    }
+  }
+
+  /** Returns the value that the body ends with, if it is no object or array. Throws if the last value is incomplete. */
+  finish(): readonly unknown[] {
+    const rest = this.#take();
+    return rest.trim() === "" ? [] : [parse(rest)];
+  }
+
+  #findEnd(chunk: Uint8Array, from: number): number | null {
+    for (let at = from; at < chunk.length; at++) {
+      const byte = chunk[at];
+      if (this.#isEscaped) this.#isEscaped = false;
+      else if (byte === quote) this.#isInString = !this.#isInString;
+      else if (this.#isInString) this.#isEscaped = byte === backslash;
+      else if (byte === 0x7b || byte === 0x5b) {
+        if (++this.#depth > jsonDepthMax) throw new NestingError();
+      } else if ((byte === 0x7d || byte === 0x5d) && --this.#depth <= 0) return at + 1;
+    }
+    return null;
+  }
+
+  #take(): string {
+    const text = decodeUtf8(concat(this.#parts));
+    this.#parts = [];
+    this.#bytes = 0;
+    if (text === null) throw new DecodeError("the request is not in UTF-8");
+    return text;
+  }
+}
+
+function parse(text: string): unknown {
+  try {
+    return JSON.parse(text);
+  } catch (error) {
+    throw new DecodeError((error as SyntaxError).message);
+  }
+}
