@@ -37,6 +37,8 @@ export type NodeStatus = {
   readonly members: ReportedMembers;
   /** Addresses of the members, as far as the node knows them. */
   readonly addresses: readonly NodeAddress[];
+  /** Where the members serve clients of etcd, as far as the node knows it. */
+  readonly clientUrls: ReadonlyMap<number, readonly string[]>;
   /** Ids of the secrets that the node accepts: two while the secret of the cluster is replaced. */
   readonly secrets: readonly string[];
   /** Only for a leader: the match index of each follower. */
@@ -116,6 +118,7 @@ export function parseNodeStatus(text: string): NodeStatus | null {
       isChanging: getField(value, "changing") !== null,
     },
     addresses: addressesOf(value),
+    clientUrls: clientUrlsOf(value),
     secrets: (getField(value, "secrets") ?? []).flatMap((id) =>
       id.kind === "string" ? [id.text] : [],
     ),
@@ -163,6 +166,16 @@ function addressesOf(value: Sexp): readonly NodeAddress[] {
     if (id?.kind !== "integer" || !isNodeId(id.value) || address === null) return [];
     return { id: id.value, address };
   });
+}
+
+function clientUrlsOf(value: Sexp): NodeStatus["clientUrls"] {
+  const byMember = new Map<number, readonly string[]>();
+  for (const member of getField(value, "client-urls") ?? []) {
+    const [id, ...items] = member.kind === "list" ? member.items : [];
+    const urls = items.flatMap((url) => (url.kind === "string" ? [url.text] : []));
+    if (id?.kind === "integer") byMember.set(id.value, urls);
+  }
+  return byMember;
 }
 
 function readOrNull(text: string): Sexp | null {

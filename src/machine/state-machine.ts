@@ -7,6 +7,7 @@
 import type { FeatureLevel, LogIndex, Millis } from "../base/ids.ts";
 import type { Sexp } from "../base/sexpr.ts";
 import type { Entry } from "../raft/types.ts";
+import type { MachineClientUrls } from "./client-urls.ts";
 import type { MachineQuota } from "./quota.ts";
 import type { SessionId } from "./sessions.ts";
 
@@ -31,6 +32,8 @@ export interface StateMachine<Command = unknown, Query = unknown, Reply = unknow
   readonly timer?: MachineTimer;
   /** For a machine whose state can grow without end. */
   readonly quota?: MachineQuota;
+  /** For a machine that keeps the client URLs of the members. */
+  readonly clientUrls?: MachineClientUrls;
   /** For a machine whose state can be large. */
   readonly memory?: MachineMemory;
   /** These entries are applied next. The machine may load its data for them into the processor's cache. */

@@ -63,6 +63,8 @@ export type NodeConfig = {
   readonly http: GatewayConfig | null;
   /** The server for etcd clients; null: none. */
   readonly etcd: GatewayConfig | null;
+  /** What `member list` of etcd's API names for this node. Default: nothing. */
+  readonly clientUrls?: readonly string[];
 };
 
 export type GatewayConfig = {
@@ -258,6 +260,8 @@ export function nodeArguments(config: NodeConfig): string[] {
     "secret-file": config.secretFile,
     insecure: config.secretFile === null || null,
     repair: config.repair,
+    // The flags of a server contain it, unless it has the default.
+    "etcd-advertise": config.etcd === null ? config.clientUrls?.join(",") || null : null,
     ...config.http?.flags,
     ...config.etcd?.flags,
   });

@@ -359,6 +359,7 @@ const replicaSettings = (
     electionMsMax: electionMsMaxFor(config.electionMsMin),
   },
   preVote: true,
+  clientUrls: config.clientUrls ?? [],
   release,
 });
 

@@ -11,6 +11,7 @@
 import { assert } from "../base/assert.ts";
 import { sliceForKeeping } from "../base/bytes.ts";
 import { idLimits, type LogIndex, millis, type NodeId, type Term } from "../base/ids.ts";
+import { areClientUrls, clientUrlLimits } from "../machine/client-urls.ts";
 import { type TermRange, termRangesMax } from "../raft/log.ts";
 import { configurationProblem } from "../raft/membership.ts";
 import type { AppendRequest, Message, MessageKind } from "../raft/message.ts";
@@ -21,6 +22,7 @@ import { headerBytesMax, packer, unpacker } from "./messagepack.ts";
 import {
   addressText,
   array,
+  boolean,
   bytes,
   index,
   integer,
@@ -31,6 +33,7 @@ import {
   type Schema,
   struct,
   term,
+  text,
   uint,
   uint32,
   union,
@@ -300,6 +303,8 @@ export const identityMessageSchema = union({
 });
 export type IdentityMessage = ValueOf<typeof identityMessageSchema>;
 
+export const clientUrlsSchema = array(text, clientUrlLimits.urlsMax).where(areClientUrls);
+
 /**
  * `level` is the highest feature level that the sender supports (replica/level-keeper.ts). `askedAt` is a time of the
  * clock of the server that asks; the response repeats it.
@@ -309,8 +314,11 @@ export const levelMessageSchema = union({
   response: [1, { level, askedAt: uint }],
   // From feature level 2 on (replica/quota-keeper.ts).
   capacity: [2, { capacity: struct({ memoryBytes: uint, diskBytes: uint, historyBytes: uint }) }],
+  // At every level (replica/client-url-keeper.ts).
+  "client-urls": [3, { urls: clientUrlsSchema, wantsAnswer: boolean }],
 });
 export type LevelMessage = ValueOf<typeof levelMessageSchema>;
+export type ClientUrlsMessage = Extract<LevelMessage, { kind: "client-urls" }>;
 
 /** The leader sends the hash of its store after it applied the entry at `index`, so that followers detect divergence. */
 export const storeHashSchema = struct({

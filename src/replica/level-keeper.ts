@@ -70,7 +70,7 @@ export class LevelKeeper {
 
   onMessage(
     from: NodeId,
-    { kind, level, askedAt }: Exclude<LevelMessage, { kind: "capacity" }>,
+    { kind, level, askedAt }: Extract<LevelMessage, { kind: "request" | "response" }>,
   ): void {
     const { transport, supportedLevel } = this.#options;
     const peer = this.#peer(from);

@@ -56,6 +56,7 @@ import { AdminHandler } from "./admin-handler.ts";
 import { Applier, recoveredState } from "./applier.ts";
 import { BackupServer } from "./backup-server.ts";
 import { ClientService } from "./client-service.ts";
+import { ClientUrlKeeper } from "./client-url-keeper.ts";
 import { Counters } from "./counters.ts";
 import { describeReplica } from "./describe.ts";
 import { DivergenceCheck } from "./divergence-check.ts";
@@ -160,6 +161,8 @@ export type ReplicaSettings = ReplicaTransportSettings & {
   readonly capacity?: () => Capacity | null;
   /** The free space of the disk that a snapshot may use. Default: unlimited. */
   readonly spareDiskBytes?: () => number;
+  /** Where this server's gateway serves clients of etcd. Default: nowhere. */
+  readonly clientUrls?: readonly string[];
   /** How old log entries are packed in memory. Only tests change it. */
   readonly packing?: PackingOptions;
 };
@@ -181,6 +184,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   readonly #timerProposer: TimerProposer;
   readonly #levels: LevelKeeper;
   readonly #quota: QuotaKeeper;
+  readonly #clientUrls: ClientUrlKeeper;
   readonly #supportedLevel: FeatureLevel;
   readonly #identityHandshake: IdentityHandshake;
   readonly adminHandler: AdminHandler;
@@ -307,6 +311,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     this.#timerProposer = new TimerProposer({ state, applier, step: this.#step });
     const [proposer, capacity] = [this.#timerProposer, settings.capacity ?? (() => null)];
     this.#quota = new QuotaKeeper({ state, applier, transport, proposer, capacity, now });
+    const urls = settings.clientUrls ?? [];
+    this.#clientUrls = new ClientUrlKeeper({ state, applier, transport, proposer, urls });
     this.#step(this.state, now, { kind: "start" });
     if (applier.level > supportedLevel) this.#stopAsTooOld(applier.level);
     this.#checkLevelsOf(recovered.entries);
@@ -400,7 +406,11 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       counters,
       waiting,
       snapshots: this.snapshots,
-      service: [...(this.#service?.describe() ?? []), ...this.#quota.describe()],
+      service: [
+        ...(this.#service?.describe() ?? []),
+        ...this.#quota.describe(),
+        ...this.#clientUrls.describe(),
+      ],
       isDiskStalled: this.persister.isStalled(this.#now),
       unconfirmed: this.#identityHandshake.unconfirmed,
       rejecting: this.#identityHandshake.rejectingPeers,
@@ -507,6 +517,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       case "message":
         return this.#onRaftMessage(message);
       case "level-exchange":
+        if (message.message.kind === "client-urls")
+          return this.#clientUrls.onMessage(message.from, message.message);
         return message.message.kind === "capacity"
           ? this.#quota.onReport(this.#now, message.from, message.message.capacity)
           : this.#levels.onMessage(message.from, message.message);
@@ -618,6 +630,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     if (ageMsMax !== null) this.clientService.requestReadIndexIfOlder(now, ageMsMax);
     // First, because leases that expire all the time would always have a command in flight.
     this.#quota.advance(now);
+    this.#clientUrls.advance(now);
     this.#timerProposer.propose(now);
     this.clientService.startReads(now);
     this.#step(this.state, now, { kind: "flush", streams: this.#followerStreams() });

@@ -8,6 +8,7 @@
 
 import { unreachable } from "../base/assert.ts";
 import { type Millis, noRevision, type Revision } from "../base/ids.ts";
+import type { ClientUrls } from "../machine/client-urls.ts";
 import type { Capacity, Resource } from "../machine/quota.ts";
 import type { SessionId, SessionReply } from "../machine/sessions.ts";
 import type { IncrementError } from "./increment.ts";
@@ -370,7 +371,9 @@ export type StoreCommand =
    */
   | { readonly kind: "expire"; readonly leases: readonly LeaseId[] }
   /** Proposed by the leader, never by a client: limits the size of the store (quota.ts), its history and its cached replies. */
-  | { readonly kind: "quota"; readonly quota: Capacity };
+  | { readonly kind: "quota"; readonly quota: Capacity }
+  /** Proposed by the leader, never by a client: replaces the client URLs of all members. */
+  | { readonly kind: "client-urls"; readonly members: ClientUrls };
 
 /**
  * How the lease was created. "grant": by a request; it ends only by expiry or revocation. "put": by a put with a TTL;

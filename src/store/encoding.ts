@@ -9,12 +9,14 @@ import { assert } from "../base/assert.ts";
 import { idLimits, type Millis } from "../base/ids.ts";
 import { entryLimits } from "../protocol/entry.ts";
 import { packer } from "../protocol/messagepack.ts";
+import { clientUrlsSchema } from "../protocol/peer-messages.ts";
 import {
   array,
   boolean,
   byteString,
   bytes,
   integer,
+  node,
   nullable,
   oneOf,
   positive,
@@ -163,6 +165,11 @@ const areAscending = (ids: readonly number[]): boolean =>
   ids.every((id, at) => at === 0 || id > ids[at - 1]!);
 const leaseIds = (lengthMax: number) => array(positive, lengthMax).where(areAscending);
 
+export const memberUrlsSchema = array(
+  struct({ id: node, urls: clientUrlsSchema }),
+  Number.POSITIVE_INFINITY,
+).where((members) => areAscending(members.map(({ id }) => id)));
+
 const command: Schema<StoreCommand> = union({
   register: [0, { nonce: uint }],
   request: [
@@ -176,6 +183,7 @@ const command: Schema<StoreCommand> = union({
   ],
   expire: [2, { leases: leaseIds(storeLimits.expiryLeasesMax) }],
   quota: [3, { quota: struct({ memoryBytes: uint, diskBytes: uint, historyBytes: uint }) }],
+  "client-urls": [4, { members: memberUrlsSchema }],
 });
 
 const metadata = { revision, created: revision, version: uint32, lease };

@@ -3,7 +3,7 @@
  *
  *    1  the store of the first releases
  *    2  adds "update", "leases-keep-alive", "lease-keys", "count", "jump", a reversed "list", and a TTL in "incr" and in
- *       transactions; the quota
+ *       transactions; the quota; the client URLs of the members
  */
 import { must } from "../base/assert.ts";
 import { type FeatureLevel, featureLevel } from "../base/ids.ts";
@@ -53,6 +53,7 @@ export function levelOfOperation(operation: Operation): FeatureLevel {
 
 export function levelOfCommand(command: StoreCommand): FeatureLevel {
   if (command.kind === "request") return levelOfOperation(command.operation);
+  if (command.kind === "client-urls") return featureLevel(2);
   return command.kind === "quota" ? featureLevel(2) : firstLevel;
 }
 

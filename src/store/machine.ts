@@ -4,6 +4,7 @@ import type { FeatureLevel, Millis } from "../base/ids.ts";
 import { addMs, formatHash, minTime, noDeadline } from "../base/ids.ts";
 import type { Sexp } from "../base/sexpr.ts";
 import { tagged } from "../base/sexpr.ts";
+import type { MachineClientUrls } from "../machine/client-urls.ts";
 import { firstLevel } from "../machine/feature-level.ts";
 import type { MachineQuota } from "../machine/quota.ts";
 import type {
@@ -81,13 +82,14 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
     this.#limitsAt = limits;
   }
 
-  /** Clients may not send an "expire" or a "quota": only the leader decides on them. */
+  /** Clients may not send an "expire", a "quota" or "client-urls": only the leader decides on them. */
   validate(bytes: Uint8Array): Proposal<StoreCommand> | null {
     const put = viewPlainPut(bytes);
     if (put !== null)
       return { session: put.session, sequence: put.sequence, level: firstLevel, decoded: null };
     const decoded = decodeCommand(bytes);
     if (decoded === null || decoded.kind === "expire" || decoded.kind === "quota") return null;
+    if (decoded.kind === "client-urls") return null;
     const level = levelOfCommand(decoded);
     // A new client needs a session before it can delete anything.
     if (decoded.kind === "register")
@@ -139,6 +141,11 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
     usedBytes: () => usedBytes(this.store),
     current: () => this.store.quota,
     command: (quota) => encodeCommand({ kind: "quota", quota }),
+  };
+
+  readonly clientUrls: MachineClientUrls = {
+    current: () => this.store.clientUrls,
+    command: (members) => encodeCommand({ kind: "client-urls", members }),
   };
 
   readonly memory: MachineMemory = {

@@ -534,6 +534,11 @@ export function commandToSexp(command: StoreCommand): Sexp {
     }
     case "expire":
       return tagged("expire", ...command.leases);
+    case "client-urls":
+      return tagged(
+        command.kind,
+        ...command.members.map(({ id, urls }) => tagged("node", id, ...urls)),
+      );
     case "quota": {
       const { memoryBytes, diskBytes, historyBytes } = command.quota;
       const sizes = { memory: memoryBytes, disk: diskBytes, history: historyBytes };

@@ -15,6 +15,8 @@
  * QUOTA BLOCK (kind 21): one if the store has a quota (machine/quota.ts), from feature level 2 on
  *    0  u48  size by memory     6  u48  size by disk     12  u48  budget of the history
  *
+ * CLIENT URLS BLOCK (kind 22): one if a member has client URLs, from feature level 2 on; `memberUrlsSchema` of encoding.ts
+ *
  * LEASES BLOCK (kind 18): leases, in the order in which they were created. Their ids are unique.
  *    0  u48  id     6  u8  origin: 0 grant, 1 put     7  u48  TTL     13  u48  deadline, both in milliseconds
  *    The deadline is at most one TTL after the time of the store.
@@ -47,7 +49,7 @@ import type {
   SectionReader,
 } from "../machine/state-machine.ts";
 import { type KeyVersion, storeLimits } from "./command.ts";
-import { replySchema } from "./encoding.ts";
+import { memberUrlsSchema, replySchema } from "./encoding.ts";
 import { emptyRevision, type VersionView } from "./key-table.ts";
 import { attachKey, type Lease, restoreLease } from "./leases.ts";
 import { createStore, type Store, setLevel, setQuota } from "./store.ts";
@@ -125,6 +127,17 @@ function deserializeQuota(store: Store, block: Uint8Array): boolean {
   const [memoryBytes, diskBytes] = [readU48(block, 0), readU48(block, 6)];
   setQuota(store, { memoryBytes, diskBytes, historyBytes: readU48(block, 12) });
   return true;
+}
+
+// Client URLs.
+
+const serializeUrls = ({ clientUrls }: Store): Iterator<Uint8Array> =>
+  (clientUrls.length === 0 ? [] : [memberUrlsSchema.encode(clientUrls)]).values();
+
+function deserializeUrls(store: Store, block: Uint8Array): boolean {
+  if (store.clientUrls.length > 0) return false;
+  store.clientUrls = memberUrlsSchema.decode(block) ?? [];
+  return store.clientUrls.length > 0;
 }
 
 // Leases.
@@ -254,6 +267,7 @@ const sections: readonly SnapshotSection[] = [
   { kind: 19, name: "store", serialize: serializeHead, deserialize: deserializeHead },
   { kind: 20, name: "jump", serialize: serializeJump, deserialize: deserializeJump },
   { kind: 21, name: "quota", serialize: serializeQuota, deserialize: deserializeQuota },
+  { kind: 22, name: "client-urls", serialize: serializeUrls, deserialize: deserializeUrls },
   { kind: 18, name: "leases", serialize: serializeLeases, deserialize: deserializeLeases },
   { kind: 16, name: "keys", serialize: serializeKeys, deserialize: deserializeKeys },
   {

@@ -13,6 +13,7 @@ import {
   noRevision,
   previousRevision,
 } from "../base/ids.ts";
+import type { ClientUrls } from "../machine/client-urls.ts";
 import { firstLevel } from "../machine/feature-level.ts";
 import type { Capacity } from "../machine/quota.ts";
 import {
@@ -76,6 +77,7 @@ export type Store = Keyspace & {
   level: FeatureLevel;
   /** The limits of that level. The quota can lower some. */
   levelLimits: StoreLimits;
+  clientUrls: ClientUrls;
 };
 
 /** `hashSeed`: see `HashIndex`. */
@@ -83,7 +85,14 @@ export function createStore(changedLimits: Partial<StoreLimits> = {}, hashSeed?:
   const limits = { ...limitsAt(firstLevel), ...changedLimits };
   const sessions = createSessions<Reply>(limits, replyBytes);
   const keyspace = createKeyspace(limits, hashSeed);
-  return { ...keyspace, sessions, time: millis(0), level: firstLevel, levelLimits: limits };
+  return {
+    ...keyspace,
+    sessions,
+    time: millis(0),
+    level: firstLevel,
+    levelLimits: limits,
+    clientUrls: [],
+  };
 }
 
 /** From now on, the store has this level and its limits. Only the simulator and tests pass other limits. */
@@ -132,6 +141,9 @@ export function applyCommand(
       return applyRequest(store, context, command);
     case "expire":
       return expireLeases(store, context, command.leases);
+    case "client-urls":
+      store.clientUrls = command.members;
+      return { kind: "done" };
     case "quota":
       setQuota(store, command.quota);
       return { kind: "done" };

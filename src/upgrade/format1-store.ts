@@ -80,7 +80,8 @@ export function applyFormat1Command(
       const keys = leases.reduce((sum, id) => sum + endLease(store, id), 0);
       return { kind: "expired", leases, keys };
     }
-    case "quota": // Format 1 cannot encode it.
+    case "client-urls":
+    case "quota": // Format 1 cannot encode them.
       return null;
     default:
       return unreachable(command);

@@ -332,11 +332,14 @@ test("other machines need certificates", async () => {
   expect(await node.exited).toBe(2);
 });
 
-test("the member list names the address at which it was asked", async () => {
+test("the server of a whole cluster is listed once, with the address at which it was asked", async () => {
   const request = { method: "POST", headers: { host: "localhost:1234" } };
   const response = await fetch(`http://${etcd}/v3/cluster/member/list`, request);
-  const member = { clientURLs: ["http://localhost:1234"] };
-  expect(await response.json()).toMatchObject({ members: [member, member, member] });
+  const { header, members } = m.memberListResponse.messageFromJson(await response.json());
+  expect(members).toHaveLength(3);
+  expect(members.filter(({ clientURLs }) => clientURLs.length > 0)).toMatchObject([
+    { ID: header?.memberId, clientURLs: ["http://localhost:1234"] },
+  ]);
 });
 
 test("an alarm cannot be raised, because it would have no effect", async () => {

@@ -46,6 +46,7 @@ import { clusterSecretArg } from "../args/target.ts";
 import { conflictingFlags, usageError } from "../args/usage-errors.ts";
 import { type ArgValues, type CommandContext, type CommandInput, command } from "../command.ts";
 import type { CommandResult } from "../output/output.ts";
+import { defaultClientUrls } from "./cluster/client-urls.ts";
 import {
   etcdArgs,
   etcdConfig,
@@ -252,10 +253,11 @@ function parseNodeConfig(args: NodeFlags): NodeConfig {
   const addresses = [listen, ...peers.values(), ...(join?.addresses ?? [])];
   const gateways = [args.http, args.etcd].filter((server) => server !== undefined).length;
   const tuning = parseTuning(args, addresses, { nodes: 1, gateways });
+  const advertise = args.advertise ?? defaultAdvertise({ id, peers, listen });
   return {
     id,
     listen,
-    advertise: args.advertise ?? defaultAdvertise({ id, peers, listen }),
+    advertise,
     advertiseClient: args["advertise-client"] ?? null,
     peers,
     join,
@@ -265,8 +267,17 @@ function parseNodeConfig(args: NodeFlags): NodeConfig {
     repair: args.repair,
     http: httpConfig(args),
     etcd: etcdConfig(args),
+    clientUrls: clientUrlsOf(args, args["advertise-client"] ?? advertise),
     ...tuning,
   };
+}
+
+/** With `--etcd-advertise` alone, a node announces a server that runs beside it. */
+function clientUrlsOf(args: NodeFlags, { host: nodeHost }: Address): readonly string[] {
+  const { etcd: listen, "etcd-advertise": urls } = args;
+  if (urls !== undefined || listen === undefined) return urls ?? [];
+  const certificate = readEtcdCertificates(args)?.certificate ?? null;
+  return defaultClientUrls({ listen, nodeHost, certificate });
 }
 
 /** A node never runs without a secret by accident, for example because the file was lost. */

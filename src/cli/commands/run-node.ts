@@ -45,7 +45,7 @@ function startGateways(config: NodeConfig, log: Logger): readonly GatewayProcess
   const nodes = `${id}=${formatAddress({ ...listen, host })}`;
   const servers = [
     { server: http, what: "HTTP", command: "gateway", extra: { local: true } },
-    { server: etcd, what: "etcd's API", command: "etcd", extra: {} },
+    { server: etcd, what: "etcd's API", command: "etcd", extra: { local: true } },
   ] as const;
   return servers.flatMap(({ server, what, command, extra }) => {
     if (server === null) return [];

@@ -1,7 +1,6 @@
-/** etcd's Cluster and Maintenance services. */
+/** etcd's Maintenance service. */
 
 import { BackupSource, CompactedError } from "../../backup/source.ts";
-import { formatAddress } from "../../base/address.ts";
 import { encodeUtf8 } from "../../base/bytes.ts";
 import { formatDuration } from "../../base/duration.ts";
 import { noRevision } from "../../base/ids.ts";
@@ -9,10 +8,11 @@ import { type FeedMessage, statusOf } from "../../client/cluster-activity.ts";
 import { clusterSpace } from "../../client/cluster-space.ts";
 import type { NodeStatus } from "../../client/cluster-status.ts";
 import { ExportLines } from "../../client/export-format.ts";
+import { quotaBytesOf } from "../../machine/quota.ts";
 import { listAllKeys, storeLimits } from "../../store/command.ts";
 import { itemBytes } from "../../store/quota.ts";
 import { EtcdError, etcdError } from "./errors.ts";
-import type { Member, SnapshotResponse, statusResponse } from "./messages.ts";
+import type { SnapshotResponse, statusResponse } from "./messages.ts";
 import type { MessageOf } from "./protobuf.ts";
 import type { EtcdStore } from "./store.ts";
 import type { ResponseWriter } from "./watches.ts";
@@ -22,41 +22,11 @@ export const etcdVersion = "3.7.4";
 /** That of the stored data, and the lowest one in a cluster. */
 export const etcdClusterVersion = "3.7.0";
 
-/** The status of the leader, or of the node that is nearest to it. */
-export function leadingStatus(messages: readonly FeedMessage[]): NodeStatus {
-  const [best] = messages
-    .flatMap((message) => statusOf(message) ?? [])
-    .sort(
-      (a, b) =>
-        Number(b.role === "leader") - Number(a.role === "leader") ||
-        b.term - a.term ||
-        b.commit - a.commit,
-    );
-  if (best === undefined) throw etcdError("noLeader");
-  return best;
-}
-
-export const memberIds = ({ members: { voters, outgoing, learners } }: NodeStatus): number[] =>
-  [...new Set([...voters, ...outgoing, ...learners])].sort((a, b) => a - b);
-
-/**
- * Every member is listed with the address of this server, which forwards requests to the leader.
- * `clientUrl`: such as "http://127.0.0.1:2379".
- */
-export function listMembers(status: NodeStatus, clientUrl: string): readonly Member[] {
-  return memberIds(status).map((ID) => {
-    const address = status.addresses.find(({ id }) => id === ID)?.address;
-    const peerURLs = address === undefined ? [] : [`udp://${formatAddress(address)}`];
-    const isLearner = status.members.learners.includes(ID);
-    return { ID, name: `node${ID}`, peerURLs, clientURLs: [clientUrl], isLearner };
-  });
-}
-
 type Alarm = { readonly memberID: number; readonly alarm: "NOSPACE" };
 
 /** NOSPACE for the members that set the quota, while the store is nearly full and has no room for the largest value. */
-export function spaceAlarms(messages: readonly FeedMessage[]): Alarm[] {
-  const space = clusterSpace(messages.flatMap((message) => statusOf(message) ?? []));
+function spaceAlarms(statuses: readonly NodeStatus[]): Alarm[] {
+  const space = clusterSpace(statuses);
   if (space === null || !space.isEnforced || !space.isNearlyFull) return [];
   if (
     space.usedBytes + itemBytes(storeLimits.keyBytesMax, storeLimits.valueBytesMax) <=
@@ -65,6 +35,15 @@ export function spaceAlarms(messages: readonly FeedMessage[]): Alarm[] {
     return [];
   const ids = space.limitedBy.length === 0 ? [0] : space.limitedBy;
   return ids.map((memberID) => ({ memberID, alarm: "NOSPACE" }));
+}
+
+/** The other nodes are asked only if `own` shows an alarm, or cannot show one: they say who sets the quota. */
+export async function readAlarms(
+  own: NodeStatus,
+  observe: () => Promise<readonly FeedMessage[]>,
+): Promise<readonly Alarm[]> {
+  if (own.space !== null && spaceAlarms([own]).length === 0) return [];
+  return spaceAlarms((await observe()).flatMap((message) => statusOf(message) ?? []));
 }
 
 export function describeStatus(
@@ -81,6 +60,8 @@ export function describeStatus(
     storageVersion: etcdClusterVersion,
     dbSize,
     dbSizeInUse: dbSize,
+    dbSizeQuota:
+      status.space === null ? 0 : quotaBytesOf(status.space.quota ?? status.space.capacity),
     leader: leader ?? 0,
     raftTerm,
     raftIndex: commit,

@@ -245,6 +245,7 @@ export const statusResponse = message(
     dbSizeInUse: field(9, int64),
     isLearner: field(10, bool),
     storageVersion: field(11, text),
+    dbSizeQuota: field(12, int64),
   },
   "asDeclared",
 );

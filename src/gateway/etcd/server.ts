@@ -15,6 +15,7 @@ import { ChangeFeed } from "./change-feed.ts";
 import { serveGrpc } from "./grpc.ts";
 import type { Http2Connection } from "./http2.ts";
 import { serveJson } from "./json-api.ts";
+import { MemberView, type ServerIdentity } from "./members.ts";
 import type { EtcdServices } from "./services.ts";
 import { EtcdStore } from "./store.ts";
 
@@ -29,6 +30,7 @@ export type EtcdServerOptions = {
   /** Further names under which the JSON API is asked. */
   readonly hostNames?: readonly string[];
   readonly target: ClientTarget;
+  readonly identity: ServerIdentity;
   /** `members`: those that the server has learned. */
   readonly observe: (members: readonly NodeAddress[]) => Promise<readonly FeedMessage[]>;
   readonly control: (action: ControlAction, members: readonly NodeAddress[]) => Promise<void>;
@@ -114,7 +116,18 @@ export class EtcdServer {
     const observe = () => options.observe(members.known);
     const control = (action: ControlAction) => options.control(action, members.known);
     const store = new EtcdStore(client, target.cluster);
-    const services = { store, client, target, observe, control, feed: new ChangeFeed(client) };
+    const view = new MemberView(store, () => members.known, options.identity);
+    // The headers of responses name the cluster and the member.
+    await view.own().catch(() => undefined);
+    const services = {
+      store,
+      view,
+      client,
+      target,
+      observe,
+      control,
+      feed: new ChangeFeed(client),
+    };
     const server = new EtcdServer(services, client, options);
     void server.#stopped.promise.then(() => members.close());
     await new Promise<void>((resolve, reject) => {

@@ -8,14 +8,8 @@ import type { ControlAction } from "../control-action.ts";
 import { EtcdError, type EtcdErrorName, etcdError } from "./errors.ts";
 import { allLeases, grantLease, openKeepAlive, revokeLease, timeToLive } from "./leases.ts";
 import { acquire, findLeader, observeLeader, proclaim, resign } from "./locks.ts";
-import {
-  describeStatus,
-  leadingStatus,
-  listMembers,
-  memberIds,
-  sendSnapshot,
-  spaceAlarms,
-} from "./maintenance.ts";
+import { describeStatus, readAlarms, sendSnapshot } from "./maintenance.ts";
+import { type MemberView, memberIds } from "./members.ts";
 import * as m from "./messages.ts";
 import type { Message } from "./protobuf.ts";
 import { range, rangeStream } from "./ranges.ts";
@@ -25,6 +19,7 @@ import { compact, deleteRange, put } from "./writes.ts";
 
 /** What the methods use. */
 export type EtcdServices = WatchSource & {
+  readonly view: MemberView;
   /** Asks the nodes for their status. */
   readonly observe: () => Promise<readonly FeedMessage[]>;
   readonly control: (action: ControlAction) => Promise<void>;
@@ -82,14 +77,8 @@ const streaming = <Request, Response>(
   open: Method<Request, Response>["open"],
 ): Method<Request, Response> => ({ request, response, open, hasManyResponses: true });
 
-async function readStatus({ store, observe }: EtcdServices): Promise<NodeStatus> {
-  const status = leadingStatus(await observe());
-  store.memberId = status.id;
-  return status;
-}
-
 async function readHash(services: EtcdServices): Promise<{ header: m.Header; hash: number }> {
-  const { revision, contentHash } = await readStatus(services);
+  const { revision, contentHash } = await services.view.own();
   const hash = Number.parseInt(contentHash ?? "0", 16);
   return { header: services.store.header(revision ?? 0), hash };
 }
@@ -146,7 +135,7 @@ const noUsers = command(m.emptyMessage, async () => {
 /** Changes of members need the secret of the cluster. */
 const membersFixed = () => new EtcdError("unimplemented", "etcd clients cannot change the members");
 const memberChange = command(m.memberRequest, async (services, { ID }) => {
-  needMember(await readStatus(services), ID);
+  needMember(await services.view.leading(), ID);
   throw membersFixed();
 });
 
@@ -234,8 +223,8 @@ const services: Readonly<
   "etcdserverpb.Cluster": {
     MemberList: [
       "cluster/member/list",
-      unary(m.memberListRequest, m.memberListResponse, async (services, _, { url }) => {
-        const members = listMembers(await readStatus(services), url);
+      unary(m.memberListRequest, m.memberListResponse, async (services, request, { url }) => {
+        const members = await services.view.list(url, request.linearizable);
         return { header: services.store.header(), members };
       }),
     ],
@@ -245,7 +234,7 @@ const services: Readonly<
     MemberPromote: [
       "cluster/member/promote",
       command(m.memberRequest, async (services, { ID }) => {
-        const status = await readStatus(services);
+        const status = await services.view.leading();
         needMember(status, ID);
         if (!status.members.learners.includes(ID)) throw etcdError("memberNotLearner");
         throw membersFixed();
@@ -255,18 +244,16 @@ const services: Readonly<
   "etcdserverpb.Maintenance": {
     Status: [
       "maintenance/status",
-      unary(m.emptyMessage, m.statusResponse, async ({ store, observe }) => {
-        const messages = await observe();
-        const status = leadingStatus(messages);
-        store.memberId = status.id;
-        return describeStatus(store, status, spaceAlarms(messages));
+      unary(m.emptyMessage, m.statusResponse, async ({ store, view, observe }) => {
+        const status = await view.own();
+        return describeStatus(store, status, await readAlarms(status, observe));
       }),
     ],
     Alarm: [
       "maintenance/alarm",
-      unary(m.alarmRequest, m.alarmResponse, async ({ store, observe }, { action }) => {
+      unary(m.alarmRequest, m.alarmResponse, async ({ store, view, observe }, { action }) => {
         if (action === "ACTIVATE") throw new EtcdError("unimplemented", "alarms cannot be raised");
-        const alarms = action === "GET" ? spaceAlarms(await observe()) : [];
+        const alarms = action === "GET" ? await readAlarms(await view.own(), observe) : [];
         return { header: store.header(), alarms };
       }),
     ],
@@ -287,7 +274,7 @@ const services: Readonly<
     MoveLeader: [
       "maintenance/transfer-leadership",
       command(m.moveLeaderRequest, async (services, { targetID: node }) => {
-        const { members } = await readStatus(services);
+        const { members } = await services.view.leading();
         if (!isNodeId(node) || !members.voters.includes(node))
           throw etcdError("badLeaderTransferee");
         await services.control({ kind: "transfer", node });

@@ -46,7 +46,6 @@ class OutdatedList extends Error {}
 
 export class EtcdStore {
   readonly #client: Client;
-  readonly #clusterId: number;
   readonly #reads = new RequestBatches();
   readonly #writes = new RequestBatches();
   readonly #writesBeforeCompaction = new Set<Promise<unknown>>();
@@ -55,7 +54,8 @@ export class EtcdStore {
   #term = 0;
   /** Earlier revisions than this one were compacted by a request here. */
   #compacted = noRevision;
-  /** In the headers of responses: the node to which the last status belongs. */
+  /** In the headers of responses. `MemberView` keeps both up to date. */
+  clusterId: number;
   memberId = 0;
   /** The calls of `sendSnapshot` that have not ended. */
   snapshotCalls = 0;
@@ -66,12 +66,12 @@ export class EtcdStore {
 
   constructor(client: Client, clusterId: number) {
     this.#client = client;
-    this.#clusterId = clusterId;
+    this.clusterId = clusterId;
   }
 
   /** The revision of responses that have none of their own is the last one known here. */
   header(revision: number = this.#revision): Header {
-    return { clusterId: this.#clusterId, memberId: this.memberId, revision, raftTerm: this.#term };
+    return { clusterId: this.clusterId, memberId: this.memberId, revision, raftTerm: this.#term };
   }
 
   /** For requests to single nodes. */

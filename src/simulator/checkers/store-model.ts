@@ -215,6 +215,7 @@ export class StoreModel {
 
   #reply(at: CommitPoint, command: StoreCommand): Reply {
     if (command.kind === "register") return this.#register(at.index, at.time);
+    if (command.kind === "client-urls") return { kind: "done" };
     if (command.kind === "quota") {
       this.#coverage.add("quotas-set");
       this.quota = command.quota;

@@ -58,6 +58,7 @@ describe("the effective configuration", () => {
       repair: false,
       http: null,
       etcd: null,
+      clientUrls: [],
       heartbeatMs: 60,
       electionMsMin: 600,
       electionMsMax: 1200,
@@ -129,6 +130,7 @@ describe("the effective configuration", () => {
         listen: { host: "127.0.0.1", port: 2379 },
         flags: { etcd: "127.0.0.1:2379" },
       },
+      clientUrls: ["http://127.0.0.1:2379"],
     };
     const { peers: addresses, clusterId, ...plain } = config;
     expect(await check(...nodeArguments(config).slice(1))).toEqual({

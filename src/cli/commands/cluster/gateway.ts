@@ -78,7 +78,11 @@ const observeMs = 1000;
 export const etcdCommand = command({
   description:
     "Serve etcd's API for a cluster, until interrupted. `cluster up --etcd` and `node --etcd` start it, too.",
-  args: { ...etcdArgs, ...targetArgs },
+  args: {
+    ...etcdArgs,
+    local: flag("Answer as the first node in --nodes, not as the leader"),
+    ...targetArgs,
+  },
   examples: {
     "rusty-boat cluster etcd":
       "etcdctl and other clients of etcd can use the cluster on this machine",
@@ -101,6 +105,10 @@ export const etcdCommand = command({
         tls,
         observe: (members) => observer.observe(members),
         target: endpoint,
+        identity: {
+          node: args.local === true ? (endpoint.nodes[0] ?? null) : null,
+          urls: args["etcd-advertise"] ?? [],
+        },
         control: (action, members) => executeControl(action, args.data, target, members),
       }),
     );

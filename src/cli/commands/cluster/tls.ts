@@ -6,6 +6,7 @@ import { decodeTextFile } from "../../../base/text-file.ts";
 import type { GatewayConfig } from "../../../node/config.ts";
 import { address, option, text, type ValueType } from "../../args/flag-values.ts";
 import type { ArgValues } from "../../command.ts";
+import { clientUrlsType } from "./client-urls.ts";
 
 const isOrigin = (site: string): boolean => URL.canParse(site) && new URL(site).origin === site;
 
@@ -24,6 +25,10 @@ export const tlsArgs = {
 
 export const etcdArgs = {
   etcd: option("Serve etcd's API on this address (TCP)", address),
+  "etcd-advertise": option(
+    "URLs at which etcd clients reach the server, for `member list`. Default: the address of --etcd; for 0.0.0.0, with the host of the node",
+    clientUrlsType,
+  ),
   "etcd-cert": option("File with the certificate for --etcd, in PEM format", text("file")),
   "etcd-key": option("File with the private key of the certificate", text("file")),
   "etcd-ca": option(
@@ -52,6 +57,7 @@ export function etcdConfig(args: EtcdFlags): GatewayConfig | null {
   if (args.etcd === undefined) return null;
   const flags = {
     etcd: formatAddress(args.etcd),
+    "etcd-advertise": args["etcd-advertise"]?.join(","),
     "etcd-cert": args["etcd-cert"],
     "etcd-key": args["etcd-key"],
     "etcd-ca": args["etcd-ca"],

@@ -1,0 +1,75 @@
+/** The client URLs in `member list`: a client that replaces its endpoints by those of the voters keeps a working one. */
+import { expect, test } from "bun:test";
+import { parseAddress } from "../../../src/base/address.ts";
+import {
+  clientUrlsType,
+  defaultClientUrls,
+} from "../../../src/cli/commands/cluster/client-urls.ts";
+import { parseNodeStatus } from "../../../src/client/cluster-status.ts";
+import { listMembers } from "../../../src/gateway/etcd/members.ts";
+
+const remote = '(1 "10.0.0.1:7101") (2 "10.0.0.2:7101") (3 "10.0.0.3:7101")';
+const local = '(1 "127.0.0.1:7101") (2 "127.0.0.1:7102") (3 "127.0.0.1:7103")';
+const both = '(1 "http://a:1") (2 "http://b:2")';
+const wildcards = '(1 "http://0.0.0.0:1") (2 "http://[::]:2")';
+
+/** Node 3 is a learner. The result has the URLs of the three members, without the scheme. */
+function list(announced: string, asked: string, options: object = {}): string {
+  const { addresses, ...server } = { addresses: remote, id: 1, isNode: true, urls: [], ...options };
+  const status = parseNodeStatus(`(node 1 (role leader) (term 1) (commit 1) (log (last 1))
+    (members (voters 1 2) (learners 3)) (addresses ${addresses}) (client-urls ${announced}))`)!;
+  return listMembers(status, server, `http://${asked}`)
+    .map(({ clientURLs }) => clientURLs.join().replaceAll("http://", "") || "-")
+    .join(" ");
+}
+
+test.each([
+  ["a member without a server has no URL", list(both, "a:1"), "a:1 b:2 -"],
+  ["a proxy is added", list(both, "proxy:9"), "a:1,proxy:9 b:2 -"],
+  ["a proxy on the default port gets the port", list(both, "proxy"), "a:1,proxy:80 b:2 -"],
+  ["the flag excludes a proxy", list(both, "proxy:9", { urls: ["http://a:1"] }), "a:1 b:2 -"],
+  ["the authority of another member changes nothing", list(both, "b:2"), "a:1 b:2 -"],
+  ["an authority that is no address is ignored", list(both, "#initially=[a:1]"), "a:1 b:2 -"],
+  ["a name on loopback replaces the own URL", list(both, "localhost:1"), "localhost:1 b:2 -"],
+  ["a wildcard is the host of its node", list(wildcards, "db:1"), "db:1 10.0.0.2:2 -"],
+  [
+    "on one machine it is the asked host",
+    list(wildcards, "db:1", { addresses: local }),
+    "db:1 db:2 -",
+  ],
+  ["a learner keeps its URL", list(`${both} (3 "http://c:3")`, "c:3", { id: 3 }), "a:1 b:2 c:3"],
+  ["the only URL is also that of a voter", list('(3 "http://c:3")', "c:3", { id: 3 }), "c:3 - c:3"],
+  ["a node that is no member is listed", list(both, "d:4", { id: 4 }), "a:1,d:4 b:2 -"],
+  ["a separate server is listed once", list("", "g:1", { id: 2, isNode: false }), "- g:1 -"],
+  [
+    "it replaces no URL of a node",
+    list(both, "localhost:1", { isNode: false }),
+    "a:1,localhost:1 b:2 -",
+  ],
+  [
+    "separate servers name each other with the flag",
+    list("", "g:1", { isNode: false, urls: ["http://g:1", "http://h:1"] }),
+    "g:1,h:1 - -",
+  ],
+])("%s", (_, listed, expected) => {
+  expect(listed).toBe(expected);
+});
+
+test.each([
+  ["10.0.0.9:2379", "db-1", "http://10.0.0.9:2379"],
+  ["0.0.0.0:2379", "db-1", "http://db-1:2379"],
+  ["[::]:2379", "fd00::1", "http://[fd00::1]:2379"],
+  ["0.0.0.0:2379", "127.0.0.1", "http://0.0.0.0:2379"],
+])("a server on %s of a node at %s announces %s", (address, nodeHost, url) => {
+  const listen = parseAddress(address)!;
+  expect(defaultClientUrls({ listen, nodeHost, certificate: null })).toEqual([url]);
+});
+
+test("--etcd-advertise takes URLs with a scheme, a reachable host and a port", () => {
+  const { parse } = clientUrlsType;
+  expect(parse("https://a:1/, http://[::1]:2")).toEqual(["https://a:1", "http://[::1]:2"]);
+  const tooMany = Array.from({ length: 17 }, (_, at) => `http://a:${at + 1}`).join();
+  const invalid = ["", "a:1", "http://a", "http://a:0", "http://a:1/v3", "http://0.0.0.0:1"];
+  for (const text of [...invalid, tooMany, `http://${"a".repeat(900)}:1`])
+    expect([text, parse(text)]).toEqual([text, null]);
+});
