@@ -6,6 +6,11 @@ import { output, say, stopAtExit } from "./programs.ts";
 /** Calls `use` with the address for clients, and always stops the server. */
 export type WithServer = <T>(use: (address: string) => Promise<T>) => Promise<T>;
 
+/** The first of ten ports for the nodes. By default it depends on the process, so that several scripts can run at the same time. */
+export const basePort = Number(
+  process.env["VERIFY_BASE_PORT"] ?? 18_000 + (process.pid % 1000) * 10,
+);
+
 /** Throws if `port` is in use. Default: any port. */
 export function freePort(port = 0): number {
   const listener = Bun.listen({ hostname: "127.0.0.1", port, socket: { data: () => {} } });
@@ -54,7 +59,10 @@ export const etcdWords = (
 
 /** Calls `use` with the addresses of the nodes, separated by commas. Default: one node that does not wait for its disk. */
 export const withEtcd =
-  (programs: string, { nodes = 1, shouldSync = false } = {}): WithServer =>
+  (
+    programs: string,
+    { nodes = 1, shouldSync = false, flags = [] as readonly string[] } = {},
+  ): WithServer =>
   async (use) => {
     const members = Array.from({ length: nodes }, (_, at) => ({
       name: `node${at + 1}`,
@@ -62,11 +70,14 @@ export const withEtcd =
       peerUrl: `http://${freeAddress()}`,
     }));
     const children = members.map((member) =>
-      Bun.spawn([...etcdWords(programs, member, members), `--unsafe-no-fsync=${!shouldSync}`], {
-        stdin: "ignore",
-        stdout: "inherit",
-        stderr: "inherit",
-      }),
+      Bun.spawn(
+        [...etcdWords(programs, member, members), `--unsafe-no-fsync=${!shouldSync}`, ...flags],
+        {
+          stdin: "ignore",
+          stdout: "inherit",
+          stderr: "inherit",
+        },
+      ),
     );
     const kill = (): void => {
       for (const child of children) child.kill("SIGKILL");
@@ -94,8 +105,6 @@ export const withRustyBoat =
     const address = freeAddress(port);
     const flags = ["--etcd", address, ...nodeFlags];
     if (tls !== undefined) flags.push("--etcd-cert", tls.certificate, "--etcd-key", tls.key);
-    // Several comparisons can run at the same time.
-    const basePort = 18_000 + (process.pid % 1000) * 10;
     return withCluster({ nodes, basePort, flags }, async (cluster) => {
       await waitUntilHealthy(address, tls);
       return use(address, cluster);

@@ -53,12 +53,13 @@ export const prepareEtcd = (): Promise<GoAvailability> =>
 export function prepareGoProgram(
   source: string,
   modules: readonly string[] = [],
+  duration = "up to a minute",
 ): Promise<GoAvailability> {
   const name = basename(source);
   const files = readdirSync(source).sort();
   const texts = files.map((file) => readFileSync(join(source, file), "utf8"));
   const hash = Bun.hash([...modules, ...texts].join("\0")).toString(16);
-  const place = { name, folder: join(cache, `${name}-${hash}`), duration: "up to a minute" };
+  const place = { name, folder: join(cache, `${name}-${hash}`), duration };
   return buildOnce(place, async (target) => {
     const copy = join(target, "source");
     cpSync(source, copy, { recursive: true });

@@ -1,27 +1,41 @@
 /** `bun run verify etcd-random`: finds and shortens sequences of requests whose responses differ. */
-import { choice, integer, parseCommandLine, toggle } from "../shared/command-line.ts";
+import { choice, integer, parseCommandLine, pattern, toggle } from "../shared/command-line.ts";
 import { withEtcd, withRustyBoat } from "../shared/etcd-servers.ts";
 import { prepareEtcd } from "../shared/go-programs.ts";
 import { buildExecutable } from "../shared/programs.ts";
 import { EtcdClient } from "./etcd/client.ts";
-import { describeDifference } from "./etcd/describe-difference.ts";
+import { abridge, describeDifference } from "./etcd/describe-difference.ts";
+import { largeKinds, largeRequestGenerator } from "./etcd/large-requests.ts";
 import { record, recordedSeed } from "./etcd/recording.ts";
-import { EtcdSession, type Step } from "./etcd/session.ts";
+import { EtcdSession, type Step, smallTraffic, type Traffic } from "./etcd/session.ts";
 
-const { flags } = parseCommandLine({
+const { flags, usageError } = parseCommandLine({
   name: "verify etcd-random",
   description: `Sends the same random requests to etcd and to rusty-boat, some as JSON and some with gRPC, and compares the
 responses field by field. Ids of the cluster, terms and remaining times may differ. After each difference, the
 sequence is shortened to the requests that it needs. Needs Go. Exit code 1: a response differs.`,
   flags: {
     seed: integer("seed of the requests", { default: 1 }),
-    requests: integer("number of requests", { default: 100_000 }),
+    sizes: choice(["small", "large"], "large: up to etcd's limits, and just beyond", "small"),
+    only: pattern(`with large sizes, only these kinds of requests: ${largeKinds.join(" ")}`),
+    requests: integer("number of requests (default: 100000 small ones, or 300 large ones)"),
+    "no-shortening": toggle("print only the request whose response differs"),
     nodes: integer("nodes of rusty-boat", { default: 3 }),
     against: choice(["rusty-boat", "etcd"], "what etcd is compared with", "rusty-boat"),
     differences: integer("stop after so many differences", { default: 5 }),
     record: toggle("only record the responses of etcd, for tests/cluster/etcd-compared.test.ts"),
   },
 });
+
+const isLarge = flags.sizes === "large";
+const requestCount = flags.requests ?? (isLarge ? 300 : 100_000);
+const progressPeriod = isLarge ? 100 : 10_000;
+const kinds = largeKinds.filter((kind) => flags.only.test(kind));
+if (kinds.length === 0) usageError("--only matches no kind of requests");
+if (!isLarge && kinds.length < largeKinds.length) usageError("--only needs --sizes large");
+const traffic: Traffic = isLarge
+  ? { generator: largeRequestGenerator(kinds), watchPeriod: 10 }
+  : smallTraffic;
 
 const print = (text: string): void => {
   process.stdout.write(`${text}\n`);
@@ -33,14 +47,17 @@ type Difference = { readonly index: number; readonly steps: readonly Step[] };
 async function firstDifference(
   sessions: readonly EtcdSession[],
   indexes: readonly number[],
-  onSteps: (steps: readonly Step[]) => void = () => {},
+  onSteps: (steps: readonly Step[], index: number) => void = () => {},
 ): Promise<Difference | null> {
   await Promise.all(sessions.map((session) => session.restart()));
   for (const index of indexes) {
-    const steps = await Promise.all(sessions.map((session) => session.step(index)));
-    onSteps(steps);
+    // If a watch of etcd hangs or fails, there is no right response, and the script ends.
+    const steps = await Promise.all([
+      sessions[0]!.step(index),
+      sessions[1]!.step(index).catch((error): Step => ({ request: "", response: `${error}` })),
+    ]);
+    onSteps(steps, index);
     if (steps[0]!.response !== steps[1]!.response) return { index, steps };
-    if (index % 10_000 === 0 && index > 0) print(`${index} requests`);
   }
   return null;
 }
@@ -73,33 +90,37 @@ const range = (first: number, last: number): readonly number[] =>
 const printResponses = (steps: readonly Step[]): void =>
   print(describeDifference(steps[0]!.response, steps[1]!.response));
 
+const printRequests = (steps: readonly Step[]): void =>
+  print(`  ${abridge(steps[0]!.request.split("\n")).join("\n  ")}`);
+
 async function printSequence(
   sessions: readonly EtcdSession[],
   indexes: readonly number[],
 ): Promise<void> {
-  const requests: string[] = [];
-  const difference = await firstDifference(sessions, indexes, ([step]) => {
-    requests.push(`  ${step!.request}`);
-  });
-  print(requests.join("\n"));
+  const difference = await firstDifference(sessions, indexes, printRequests);
   if (difference !== null) printResponses(difference.steps);
 }
 
 /** Returns the number of differences. */
 async function compare(addresses: readonly string[], seed: number): Promise<number> {
   const clients = addresses.map((address) => new EtcdClient(address));
-  const sessions = clients.map((client) => new EtcdSession(client, seed));
-  const last = flags.requests;
+  const sessions = clients.map((client) => new EtcdSession(client, seed, traffic));
+  const last = requestCount;
   const differencesMax = flags.differences;
   let differences = 0;
   for (let first = 1; first <= last && differences < differencesMax; ) {
-    const difference = await firstDifference(sessions, range(first, last));
+    const difference = await firstDifference(sessions, range(first, last), (_, index) => {
+      if (index % progressPeriod === 0) print(`${index} requests`);
+    });
     if (difference === null) break;
     differences += 1;
     print(`seed ${seed}: the response to request ${difference.index} differs`);
+    printRequests(difference.steps);
     printResponses(difference.steps);
-    print("  these requests are enough:");
-    await printSequence(sessions, await shorten(sessions, range(first, difference.index)));
+    if (!flags["no-shortening"]) {
+      print("  these requests are enough:");
+      await printSequence(sessions, await shorten(sessions, range(first, difference.index)));
+    }
     first = difference.index + 1;
   }
   for (const client of clients) client.close();
@@ -123,7 +144,7 @@ async function main(): Promise<void> {
   const other = flags.against === "etcd" ? etcd : withRustyBoat(flags.nodes);
   const seed = flags.seed;
   const differences = await etcd((first) => other((second) => compare([first, second], seed)));
-  print(`${flags.requests} requests of seed ${seed}: ${differences} differences`);
+  print(`${requestCount} ${flags.sizes} requests of seed ${seed}: ${differences} differences`);
   process.exitCode = differences === 0 ? 0 : 1;
 }
 

@@ -12,9 +12,12 @@ await runSubcommand({
     linearizable: "recorded histories (also `bun run linearizable`)",
     "etcd-commands": "the outputs of etcdctl, compared with etcd",
     "etcd-kubernetes": "the API server of Kubernetes, while leaders fail",
+    "etcd-kubernetes-storage": "the storage tests of Kubernetes, compared with etcd",
     "etcd-node-client": "the tests of the npm package etcd3",
     "etcd-patroni": "the tests of Patroni",
     "etcd-random": "the responses to random requests, compared with etcd",
     "etcd-robustness": "etcd's robustness tests",
+    "etcd-rolling-restart":
+      "leases, watches and writes of etcd's Go client, while each node restarts",
   },
 });

@@ -59,9 +59,11 @@ export class EtcdClient {
     this.#address = address;
     const { KV, Lease, Watch } = services;
     const insecure = credentials.createInsecure();
-    this.#kv = new KV(address, insecure);
-    this.#lease = new Lease(address, insecure);
-    this.#watch = new Watch(address, insecure);
+    // As etcd's own client.
+    const options = { "grpc.max_receive_message_length": -1 };
+    this.#kv = new KV(address, insecure, options);
+    this.#lease = new Lease(address, insecure, options);
+    this.#watch = new Watch(address, insecure, options);
   }
 
   close(): void {

@@ -1,3 +1,19 @@
+/** Shows where two outputs differ, in a few lines of limited length. */
+const linesMax = 12;
+const charactersMax = 600;
+
+/** Leaves out the middle of a long list of lines, and the end of each long line. */
+export function abridge(lines: readonly string[]): readonly string[] {
+  const half = linesMax / 2;
+  const kept =
+    lines.length <= linesMax
+      ? lines
+      : [...lines.slice(0, half), `… ${lines.length - linesMax} lines`, ...lines.slice(-half)];
+  return kept.map((line) =>
+    line.length > charactersMax ? `${line.slice(0, charactersMax)}…` : line,
+  );
+}
+
 /** The lines of two outputs that differ. Equal ones at the beginning and the end are left out. */
 export function describeDifference(etcd: string, other: string): string {
   const [left, right] = [etcd.split("\n"), other.split("\n")];
@@ -9,7 +25,11 @@ export function describeDifference(etcd: string, other: string): string {
     left.pop();
     right.pop();
   }
+  let equal = 0;
+  while (left[0]?.[equal] !== undefined && left[0][equal] === right[0]?.[equal]) equal += 1;
+  if (equal > charactersMax / 2)
+    for (const lines of [left, right]) lines[0] = `…${lines[0]!.slice(equal - charactersMax / 2)}`;
   const shown = (prefix: string, lines: readonly string[]): string[] =>
-    lines.map((line) => `  ${prefix} ${line.length > 1000 ? `${line.slice(0, 1000)}…` : line}`);
+    abridge(lines).map((line) => `  ${prefix} ${line}`);
   return [...shown("etcd      ", left), ...shown("rusty-boat", right)].join("\n");
 }

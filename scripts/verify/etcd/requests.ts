@@ -25,7 +25,7 @@ const keys = ["a", "a/", "a/1", "a/1/x", "a/2", "a0", "b", "b\0", "b\xff", "c", 
 const rangeEnds = [...keys, "\0", "\0", "a0", "b\x01"];
 const leaseIds = ["1", "2", "3", "4", "281474976710655"];
 
-const base64 = (text: string): string => Buffer.from(text, "latin1").toString("base64");
+export const base64 = (text: string): string => Buffer.from(text, "latin1").toString("base64");
 
 class RequestGenerator {
   readonly #random: Random;
@@ -156,7 +156,11 @@ class RequestGenerator {
     };
   }
 
-  request(): EtcdRequest {
+  requests(): readonly EtcdRequest[] {
+    return [this.#request()];
+  }
+
+  #request(): EtcdRequest {
     const kind = this.#random.below(1000);
     if (kind < 350) return { method: "Put", fields: this.putRequest() };
     if (kind < 650) return { method: "Range", fields: this.rangeRequest() };

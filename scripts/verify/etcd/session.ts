@@ -6,8 +6,20 @@ import type { ClientDuplexStream } from "@grpc/grpc-js";
 import type { EtcdClient, EtcdResponse } from "./client.ts";
 import { type EtcdRequest, type Fields, requestGenerator } from "./requests.ts";
 
-/** After so many requests, the events of all watches are compared, and some watches end and begin. */
-const watchPeriod = 200;
+export type Traffic = {
+  /** For step `index` of the sequence that belongs to the seed. `revision` is the current one. */
+  readonly generator: (seed: number, index: number, revision: number) => StepGenerator;
+  /** After so many steps, the events of all watches are compared, and some watches end and begin. */
+  readonly watchPeriod: number;
+};
+
+type StepGenerator = {
+  requests(): readonly EtcdRequest[];
+  watchRequests(open: readonly string[]): readonly Fields[];
+  isJson(): boolean;
+};
+
+export const smallTraffic: Traffic = { generator: requestGenerator, watchPeriod: 200 };
 
 const answerMsMax = 20_000;
 
@@ -15,6 +27,7 @@ const allKeys = { key: "AA==", range_end: "AA==" };
 /** etcd answers progress requests only on a stream with a watch. */
 const permanentWatch = { ...allKeys, key: "/w==", range_end: "", watch_id: "1000" };
 
+/** Each has a line for each request. */
 export type Step = { readonly request: string; readonly response: string };
 
 type WatchMessage = {
@@ -31,6 +44,13 @@ const clusterFields = ["cluster_id", "member_id", "raft_term"];
 const byteFields = ["key", "value", "range_end", "keys"];
 /** Lists in no particular order. */
 const sets = ["leases", "keys"];
+
+/** Long keys and values are compared by their hashes. */
+function bytesText(base64: string): string {
+  const bytes = Buffer.from(base64, "base64");
+  if (bytes.length <= 32) return bytes.toString("latin1");
+  return `${bytes.toString("latin1", 0, 12)}… (${bytes.length} bytes, hash ${Bun.hash.crc32(bytes)})`;
+}
 
 const watchIdOf = ({ watch_id = "0" }: WatchMessage): string => watch_id;
 
@@ -52,17 +72,20 @@ function mapFields(message: unknown, change: (name: string, value: unknown) => u
 export class EtcdSession {
   readonly #client: EtcdClient;
   readonly #seed: number;
+  readonly #traffic: Traffic;
   /** Added to a revision of the sequence, gives the server's. */
   #offset = 0;
   /** The server's. */
   #revision = 0;
   #stream: ClientDuplexStream<Fields, Fields> | null = null;
+  #streamEnd = Promise.withResolvers<never>();
   #openWatches = new Set<string>();
   /** Since the last comparison: watch ids and texts, in the order of arrival. */
   #events: (readonly [string, string])[] = [];
   #onControl: (message: WatchMessage) => void = () => {};
 
-  constructor(client: EtcdClient, seed: number) {
+  constructor(client: EtcdClient, seed: number, traffic = smallTraffic) {
+    this.#traffic = traffic;
     this.#client = client;
     this.#seed = seed;
   }
@@ -70,6 +93,9 @@ export class EtcdSession {
   /** Removes all keys, leases and watches. */
   async restart(): Promise<void> {
     this.#stream?.cancel();
+    this.#stream = null;
+    this.#streamEnd = Promise.withResolvers();
+    this.#streamEnd.promise.catch(() => {});
     this.#offset = 0;
     const leases = await this.#fields({ method: "LeaseLeases", fields: {} });
     for (const { ID } of (leases["leases"] ?? []) as readonly { readonly ID: string }[])
@@ -82,21 +108,33 @@ export class EtcdSession {
     this.#events = [];
     this.#stream = this.#client.watch();
     this.#stream.on("data", (message) => this.#receive(message as WatchMessage));
-    this.#stream.on("error", () => {});
+    const stream = this.#stream;
+    stream.on("error", (error) => {
+      if (stream === this.#stream) this.#streamEnd.reject(error);
+    });
     await this.#control({ create_request: permanentWatch }, ({ created }) => created === true);
     this.#openWatches.clear();
   }
 
   async step(index: number): Promise<Step> {
-    const isWatch = index % watchPeriod === 0;
+    const isWatch = index % this.#traffic.watchPeriod === 0;
     if (isWatch) await this.#synchronize();
-    const generator = requestGenerator(this.#seed, index, this.#revision - this.#offset);
+    const generator = this.#traffic.generator(this.#seed, index, this.#revision - this.#offset);
     if (isWatch) {
       const requests = generator.watchRequests([...this.#openWatches]);
       return { request: `Watch ${this.#text(requests)}`, response: await this.#watch(requests) };
     }
-    const request = generator.request();
+    const requests = generator.requests();
     const isJson = generator.isJson();
+    const steps: Step[] = [];
+    for (const request of requests) steps.push(await this.#exchange(request, isJson));
+    return {
+      request: steps.map(({ request }) => request).join("\n"),
+      response: steps.map(({ response }) => response).join("\n"),
+    };
+  }
+
+  async #exchange(request: EtcdRequest, isJson: boolean): Promise<Step> {
     const response = await this.#send(request, isJson);
     const body = response.kind === "response" ? response.fields : response;
     return {
@@ -109,7 +147,7 @@ export class EtcdSession {
   #text(message: unknown, offset = 0): string {
     const readable = mapFields(message, (name, value) => {
       if (clusterFields.includes(name)) return undefined;
-      if (byteFields.includes(name)) return Buffer.from(`${value}`, "base64").toString("latin1");
+      if (byteFields.includes(name)) return bytesText(`${value}`);
       if (name.endsWith("revision") && Number(value) > 0) return Number(value) - offset;
       // Remaining time: all leases are granted for a multiple of this.
       if (name === "TTL" && Number(value) > 0) return Math.ceil(Number(value) / 1e5) * 1e5;
@@ -155,7 +193,7 @@ export class EtcdSession {
       texts.push(`compacted at ${Number(compact_revision) - this.#offset}`);
     }
     if (texts.length === 0) this.#onControl(message);
-    else this.#events.push(...texts.map((text) => [watchIdOf(message), text] as const));
+    for (const text of texts) this.#events.push([watchIdOf(message), text]);
   }
 
   /** Sends a request about watches, and returns the first response that `isAnswer` accepts. */
@@ -171,11 +209,11 @@ export class EtcdSession {
     const send = (): unknown => this.#stream?.write(request);
     const repetition = "progress_request" in request ? setInterval(send, 50) : undefined;
     const limit = setTimeout(() => {
-      reject(new Error(`no response within ${answerMsMax} ms to ${JSON.stringify(request)}`));
+      reject(new Error(`no response within ${answerMsMax} ms to ${this.#text(request)}`));
     }, answerMsMax);
     send();
     try {
-      return await promise;
+      return await Promise.race([promise, this.#streamEnd.promise]);
     } finally {
       clearInterval(repetition);
       clearTimeout(limit);
