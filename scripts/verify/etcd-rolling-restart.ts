@@ -26,7 +26,11 @@ or a duplicate, or a write has failed or has an unknown outcome.`,
     watches: integer("watches, each of one key", { default: 1000 }),
     writers: integer("concurrent writers", { default: 16 }),
     rounds: integer("restarts of each node", { default: 1, min: 0 }),
-    signal: choice(["SIGTERM", "SIGKILL"], "SIGKILL shows that faults are noticed", "SIGTERM"),
+    signal: choice(
+      ["SIGTERM", "SIGKILL"] as const,
+      "SIGKILL shows that faults are noticed",
+      "SIGTERM",
+    ),
     log: text("FILE", "append the output of the servers to this file"),
   },
 });

@@ -2,6 +2,7 @@
  * Sends requests of etcd's API with gRPC or as JSON over HTTP. Requests and responses have the same form in both: bytes in base64, 64-bit
  * integers as text, and no fields with default values.
  */
+import { createRequire } from "node:module";
 import { dirname } from "node:path";
 import {
   type Client,
@@ -18,6 +19,12 @@ import type { EtcdRequest, Fields, Method } from "./requests.ts";
 export type EtcdResponse =
   | { readonly kind: "response"; readonly fields: Fields }
   | { readonly kind: "error"; readonly code: number; readonly message: string };
+
+// By default, the loader's copy of protobufjs refuses transactions that are nested half as deep as etcd allows.
+const protobuf = createRequire(Bun.resolveSync("@grpc/proto-loader", import.meta.dir))(
+  "protobufjs",
+);
+protobuf.util.recursionLimit = protobuf.Reader.recursionLimit = 1000;
 
 const protoFile = Bun.resolveSync("etcd3/proto/rpc.proto", import.meta.dir);
 const definition = loadPackageDefinition(
