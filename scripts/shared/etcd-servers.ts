@@ -28,7 +28,8 @@ export async function waitUntilHealthy(address: string, tls?: TlsFiles): Promise
   const options = tls === undefined ? {} : { tls: { ca: Bun.file(tls.certificate) } };
   const deadline = performance.now() + 30_000;
   for (;;) {
-    const health = await fetch(url, options).then(
+    // A connection that is kept could still lead to the server before a restart.
+    const health = await fetch(url, { ...options, keepalive: false }).then(
       (response) => response.text(),
       () => "",
     );

@@ -87,6 +87,15 @@ async function shorten(
 const range = (first: number, last: number): readonly number[] =>
   Array.from({ length: last - first + 1 }, (_, place) => first + place);
 
+/** Of a step with several requests, the first one whose response differs. */
+function firstDifferentExchange(steps: readonly Step[]): readonly Step[] {
+  const requests = steps[0]!.request.split("\n");
+  if (requests.length === 1) return steps;
+  const responses = steps.map(({ response }) => response.split("\n"));
+  const at = responses[0]!.findIndex((response, line) => response !== responses[1]![line]);
+  return responses.map((lines) => ({ request: requests[at]!, response: lines[at]! }));
+}
+
 const printResponses = (steps: readonly Step[]): void =>
   print(describeDifference(steps[0]!.response, steps[1]!.response));
 
@@ -98,7 +107,7 @@ async function printSequence(
   indexes: readonly number[],
 ): Promise<void> {
   const difference = await firstDifference(sessions, indexes, printRequests);
-  if (difference !== null) printResponses(difference.steps);
+  if (difference !== null) printResponses(firstDifferentExchange(difference.steps));
 }
 
 /** Returns the number of differences. */
@@ -115,8 +124,9 @@ async function compare(addresses: readonly string[], seed: number): Promise<numb
     if (difference === null) break;
     differences += 1;
     print(`seed ${seed}: the response to request ${difference.index} differs`);
-    printRequests(difference.steps);
-    printResponses(difference.steps);
+    const steps = firstDifferentExchange(difference.steps);
+    printRequests(steps);
+    printResponses(steps);
     if (!flags["no-shortening"]) {
       print("  these requests are enough:");
       await printSequence(sessions, await shorten(sessions, range(first, difference.index)));

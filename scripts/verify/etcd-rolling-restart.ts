@@ -65,6 +65,18 @@ async function etcdCommands(): Promise<readonly Command[]> {
   return members.map((member) => etcdWords(programs.folder, member, members));
 }
 
+const childrenOf = ({ pid }: Subprocess): readonly number[] =>
+  (`${Bun.spawnSync(["pgrep", "-P", `${pid}`]).stdout}`.match(/\d+/g) ?? []).map(Number);
+
+/** Returns whether the process still existed. */
+function kill(pid: number): boolean {
+  try {
+    return process.kill(pid, "SIGKILL");
+  } catch {
+    return false;
+  }
+}
+
 /** Returns the exit code of the client. */
 async function run(program: string, commands: readonly Command[]): Promise<number> {
   // The client must not write to the server of another program.
@@ -93,10 +105,15 @@ async function run(program: string, commands: readonly Command[]): Promise<numbe
     await Bun.sleep(pauseMs);
     report(`node ${id}: ${flags.signal}`);
     const server = servers[id - 1]!;
+    const children = childrenOf(server);
     server.kill(flags.signal);
     const limit = setTimeout(() => fail(`node ${id} still runs after ${stopMsMax} ms`), stopMsMax);
     await server.exited;
     clearTimeout(limit);
+    // As systemd and containers do. Otherwise a gateway could finish calls that it cannot finish there.
+    const survivors = children.filter(kill).length;
+    if (survivors > 0)
+      report(`node ${id}: ${survivors} of its processes still ran, and are killed`);
     report(`node ${id}: has ended with ${server.signalCode ?? server.exitCode}`);
     servers[id - 1] = startServer(commands[id - 1]!);
     await waitUntilHealthy(clientAddress(id));

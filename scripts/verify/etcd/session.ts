@@ -147,7 +147,7 @@ export class EtcdSession {
   #text(message: unknown, offset = 0): string {
     const readable = mapFields(message, (name, value) => {
       if (clusterFields.includes(name)) return undefined;
-      if (byteFields.includes(name)) return bytesText(`${value}`);
+      if (byteFields.includes(name) && typeof value === "string") return bytesText(`${value}`);
       if (name.endsWith("revision") && Number(value) > 0) return Number(value) - offset;
       // Remaining time: all leases are granted for a multiple of this.
       if (name === "TTL" && Number(value) > 0) return Math.ceil(Number(value) / 1e5) * 1e5;
