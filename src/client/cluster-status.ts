@@ -51,6 +51,8 @@ export type NodeStatus = {
   readonly unconfirmedBy: readonly number[];
   /** Those of them that know another data folder of the node. */
   readonly rejectedBy: readonly number[];
+  /** Why clients cannot use its HTTP server, or that for etcd. */
+  readonly gatewayProblems: readonly string[];
   /** The version of the node's program; null for a simulated node. */
   readonly release: string | null;
   /** The feature level of its store, and the highest one that its release supports. */
@@ -119,14 +121,13 @@ export function parseNodeStatus(text: string): NodeStatus | null {
     },
     addresses: addressesOf(value),
     clientUrls: clientUrlsOf(value),
-    secrets: (getField(value, "secrets") ?? []).flatMap((id) =>
-      id.kind === "string" ? [id.text] : [],
-    ),
+    secrets: stringsIn(value, "secrets"),
     matches: matchesOf(value),
     isDiskStalled: getTextField(value, "disk") === "stalled",
     isLoading: getField(value, "loading-snapshot") !== null,
     unconfirmedBy: integersIn(value, "unconfirmed-by"),
     rejectedBy: integersIn(value, "rejected-by"),
+    gatewayProblems: stringsIn(value, "gateway-problems"),
     release: supportedLevel === null ? releaseWithoutLevels : getTextField(value, "release"),
     level: getIntegerField(value, "level") ?? firstLevel,
     supportedLevel: supportedLevel ?? firstLevel,
@@ -186,6 +187,9 @@ function readOrNull(text: string): Sexp | null {
     throw error;
   }
 }
+
+const stringsIn = (value: Sexp, name: string): readonly string[] =>
+  (getField(value, name) ?? []).flatMap((item) => (item.kind === "string" ? [item.text] : []));
 
 const integersIn = (value: Sexp, name: string): readonly number[] =>
   getListField(value, name).items.flatMap((item) => (item.kind === "integer" ? [item.value] : []));

@@ -51,6 +51,7 @@ const isReady: readonly Check[] = [
       return missing > unappliedEntriesMax ? `${missing} committed entries are not applied` : null;
     },
   },
+  { name: "gateways", findProblem: (status) => status?.gatewayProblems.join("; ") || null },
 ];
 
 /** `problem` is null if the check has passed. */

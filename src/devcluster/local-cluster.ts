@@ -184,7 +184,7 @@ export class LocalCluster {
 
   killAll(): void {
     this.#phase = "stopping";
-    for (const gateway of this.#gateways) void gateway.stop();
+    for (const gateway of this.#gateways) gateway.kill();
     this.#supervisor.killAll();
   }
 
@@ -297,6 +297,8 @@ export class LocalCluster {
 
   async #monitorCluster(): Promise<void> {
     while (this.#phase === "running") {
+      const started = this.#gateways.filter(({ isStarting }) => !isStarting);
+      this.#supervisor.setGatewayProblems(started.flatMap(({ problem }) => problem ?? []));
       this.#status = await this.#queryNodes();
       if (this.#phase === "running") await this.#raiseLevel();
       if (this.#phase === "running") this.#updateLeader();

@@ -9,6 +9,7 @@ import { statSync } from "node:fs";
 import { join } from "node:path";
 import { type ExitCode, errorCode, exitCodes } from "../base/error.ts";
 import type { NodeId } from "../base/ids.ts";
+import type { GatewayProblems } from "../gateway/gateway-process.ts";
 import type { BlockedLinks } from "../node/link-filter.ts";
 import type { ProcessExit } from "../platform/child-process.ts";
 import { exitOf, spawnProgram } from "../platform/child-process.ts";
@@ -21,7 +22,7 @@ export type NodeSignal = "SIGTERM" | "SIGKILL" | "SIGSTOP" | "SIGCONT";
 export interface NodeProcess {
   readonly pid: number;
   readonly signal: (signal: NodeSignal) => void;
-  readonly send: (message: BlockedLinks) => void;
+  readonly send: (message: BlockedLinks | GatewayProblems) => void;
   readonly exited: Promise<ProcessExit>;
 }
 

@@ -61,6 +61,7 @@ type ManagedNode = {
 export class Supervisor {
   readonly #options: SupervisorOptions;
   readonly #nodesById = new Map<NodeId, ManagedNode>();
+  #gatewayProblems: readonly string[] = [];
   #partition: Partition | null = null;
 
   constructor(options: SupervisorOptions) {
@@ -205,6 +206,14 @@ export class Supervisor {
     return done;
   }
 
+  /** The nodes show them in their status. */
+  setGatewayProblems(problems: readonly string[]): void {
+    if (Bun.deepEquals(problems, this.#gatewayProblems)) return;
+    this.#gatewayProblems = problems;
+    for (const { process } of this.#nodesById.values())
+      process?.send({ kind: "gateways", problems });
+  }
+
   #launch(node: NodeId, managed: ManagedNode): void {
     const process = this.#options.launch(node);
     managed.process = process;
@@ -212,6 +221,8 @@ export class Supervisor {
     managed.stateAfterExit = "failed";
     managed.exited = process.exited.then((exit) => this.#onExit(node, exit));
     process.send(blockedLinksOf(node, this.#nodeIds, this.#partition));
+    const problems = this.#gatewayProblems;
+    if (problems.length > 0) process.send({ kind: "gateways", problems });
     this.#options.onEvent({ kind: "started", node, pid: process.pid });
   }
 

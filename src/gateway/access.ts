@@ -104,11 +104,18 @@ export function isEtcdRequestPermitted(
 const isOriginOf = (origin: string, host: string | null): boolean =>
   URL.canParse(origin) && new URL(origin).host === host;
 
-/** Whether the request comes from a page of this server, or not from a page. Browsers name the site of every WebSocket. */
-export function isOwnOrigin(headers: Headers): boolean {
-  const origin = headers.get("origin");
-  return origin === null || isOriginOf(origin, headers.get("host"));
+/**
+ * Whether the request comes from a page of this server, or not from a page. Browsers name the site of every WebSocket. `origins`:
+ * the listed sites. The proxy of one of them may pass on its name without the port.
+ */
+export function isOwnOrigin(headers: Headers, origins: readonly string[] = []): boolean {
+  const [origin, host] = [headers.get("origin"), headers.get("host")];
+  if (origin === null || isOriginOf(origin, host)) return true;
+  return origins.includes(origin) && isListed(host, [new URL(origin).host]);
 }
+
+/** Without it, nginx collects the lines of a response that has no end. */
+export const unbufferedHeaders = { "x-accel-buffering": "no" } as const;
 
 /**
  * Whether a page of another site may open the WebSocket for clients: if the operator has named the site, or if both the site and

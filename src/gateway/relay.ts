@@ -15,6 +15,7 @@ import { localAddressFor } from "../platform/client.ts";
 import { resolveAddress } from "../platform/resolve-host.ts";
 import { openUdpSocket, type UdpSocket } from "../platform/udp-socket.ts";
 import { decodeFrame, encodeFrame, type Greeting } from "../platform/websocket-network.ts";
+import { stopTiming } from "./stop-timing.ts";
 
 const limits = {
   clientsMax: 4096,
@@ -23,6 +24,8 @@ const limits = {
   /** A frame contains one datagram and an address. */
   frameBytesMax: 66_000,
   membersMs: 2000,
+  /** A relay that stops waits at most this long for a pause in the datagrams. */
+  drainMs: 1000,
 } as const;
 
 /** Each client has its own socket, because the nodes distinguish clients by their addresses. */
@@ -45,7 +48,8 @@ export class Relay {
   /** Numeric addresses of the members by their names. Datagrams are sent nowhere else. */
   readonly #addresses = new Map<string, Address>();
   #refreshedAt = Number.NEGATIVE_INFINITY;
-  #clientCount = 0;
+  readonly #webSockets = new Set<ServerWebSocket<RelayedClient>>();
+  #frameCount = 0;
 
   constructor(options: RelayOptions) {
     this.#options = options;
@@ -72,7 +76,7 @@ export class Relay {
 
   /** Returns a response if the request cannot become a WebSocket. */
   async accept(request: Request, server: Server<RelayedClient>): Promise<Response | undefined> {
-    if (this.#clientCount >= limits.clientsMax)
+    if (this.#webSockets.size >= limits.clientsMax)
       return new Response("too many clients\n", { status: 503 });
     await this.#refreshMembers();
     const client: { webSocket: RelayedClient["webSocket"] } = { webSocket: null };
@@ -88,11 +92,25 @@ export class Relay {
     return new Response("this is a WebSocket\n", { status: 426 });
   }
 
+  /**
+   * Closes the WebSockets. The relay cannot see which requests are open, so it waits for a pause. A client repeats the rest through
+   * the next gateway, and its session applies them once.
+   */
+  async drain(): Promise<void> {
+    const deadline = performance.now() + limits.drainMs;
+    let seen = -1;
+    while (this.#webSockets.size > 0 && seen !== this.#frameCount && performance.now() < deadline) {
+      seen = this.#frameCount;
+      await Bun.sleep(stopTiming.graceMs);
+    }
+    for (const webSocket of this.#webSockets) webSocket.close(1001, "the server stops");
+  }
+
   readonly handler: WebSocketHandler<RelayedClient> = {
     maxPayloadLength: limits.frameBytesMax,
     backpressureLimit: limits.waitingBytesMax,
     open: (webSocket) => {
-      this.#clientCount += 1;
+      this.#webSockets.add(webSocket);
       webSocket.data.webSocket = webSocket;
       const { datagramBytesMax } = this.#options;
       // A client may be unable to resolve the host names of the members.
@@ -101,6 +119,7 @@ export class Relay {
       webSocket.send(JSON.stringify(greeting));
     },
     message: ({ data }, frame) => {
+      this.#frameCount += 1;
       const decoded = typeof frame === "string" ? null : decodeFrame(frame);
       const to = this.#findMember(decoded?.node ?? "");
       if (decoded !== null && to !== undefined) {
@@ -109,9 +128,9 @@ export class Relay {
       }
       void this.#refreshMembers();
     },
-    close: ({ data }) => {
-      this.#clientCount -= 1;
-      data.udp.close();
+    close: (webSocket) => {
+      this.#webSockets.delete(webSocket);
+      webSocket.data.udp.close();
     },
   };
 }

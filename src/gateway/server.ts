@@ -14,7 +14,7 @@
  *
  * The page and the health checks need no key, and on loopback also /metrics and /status, which contain no data of the store. The
  * nodes check the key of a WebSocket client. All other requests need a key (access.ts). On a network, a server without a certificate
- * only answers health checks.
+ * only answers health checks. HEAD is answered as GET, without the body.
  */
 
 import { readFileSync } from "node:fs";
@@ -42,16 +42,19 @@ import {
   type PageSession,
   readerTokenOf,
   roleOf,
+  unbufferedHeaders,
 } from "./access.ts";
+import type { Certificates } from "./certificates.ts";
 import { type ControlAction, parseControlAction } from "./control-action.ts";
 import { healthResponse } from "./health.ts";
 import { formatMetrics } from "./metrics.ts";
 import { Relay, type RelayedClient } from "./relay.ts";
+import { stopTiming } from "./stop-timing.ts";
 
 export type GatewayOptions = {
   readonly listen: Address;
-  /** Certificate and private key in PEM format; null: no encryption, only on loopback. */
-  readonly tls: { readonly certificate: string; readonly key: string } | null;
+  /** null: no encryption, only on loopback. */
+  readonly tls: Certificates | null;
   /** The nodes of the cluster, with numeric hosts. */
   readonly nodes: readonly NodeAddress[];
   /** The node beside this server, to which health checks and metrics refer. null: all nodes. */
@@ -60,8 +63,10 @@ export type GatewayOptions = {
   readonly keys: RoleKeys;
   /** If false, the keys are the published ones of clusters without a secret. */
   readonly hasSecret: boolean;
-  /** Other sites whose pages may use `/client`. */
+  /** Other sites whose pages may use `/client`, and those of reverse proxies. */
   readonly origins: readonly string[];
+  /** Requests may begin with this path, such as "/boat". "": none. */
+  readonly path: string;
   readonly token: string | null;
   readonly datagramBytesMax: number;
   /** Executes an action of the operator. Throws an OperatorError if it is not possible. */
@@ -89,10 +94,16 @@ export class Gateway {
   readonly #observer: ClusterObserver;
   readonly #relay: Relay;
   readonly #page = readPage();
-  readonly #server: Server<RelayedClient>;
+  readonly #hostNames: readonly string[];
+  /** The first one listens. The others have earlier certificates, and finish their requests. */
+  #servers: readonly Server<RelayedClient>[];
+  #tls: Certificates | null;
   /** Its client also finds the members for all other parts of the server. */
   readonly #connection: Promise<{ readonly client: Client; readonly members: Members }>;
-  #feedCount = 0;
+  /** The functions that end the open feeds. */
+  readonly #feeds = new Set<() => void>();
+  #lastRequestAt = Number.NEGATIVE_INFINITY;
+  #isStopping = false;
 
   constructor(options: GatewayOptions) {
     const { listen, tls, ownNode, nodes } = options;
@@ -108,23 +119,50 @@ export class Gateway {
       datagramBytesMax: options.datagramBytesMax,
       findMembers: async () => (await this.#connection).members.refresh(),
     });
-    this.#server = Bun.serve({
-      hostname: listen.host,
-      port: listen.port,
-      ...(tls === null ? {} : { tls: { cert: tls.certificate, key: tls.key } }),
-      maxRequestBodySize: limits.bodyBytesMax,
-      // The feed sends something at least every second.
-      idleTimeout: 30,
-      fetch: (request, server) => this.#respond(request, server),
-      websocket: this.#relay.handler,
-      error: (error) => errorResponse(500, errorMessage(error)),
-    });
+    this.#hostNames = options.origins.map((origin) => new URL(origin).host);
+    this.#tls = tls;
+    this.#servers = [this.#listen(listen.port, tls)];
     const { clusterId: cluster, keys, datagramBytesMax } = options;
     // With `namedNodes`, the client resolves the host names of the members that it learns.
     const namedNodes = nodes.map(({ address }) => address);
     this.#connection = Client.open({ nodes, namedNodes, cluster, keys, datagramBytesMax }).then(
       (client) => ({ client, members: new Members(client) }),
     );
+  }
+
+  #listen(port: number, tls: Certificates | null): Server<RelayedClient> {
+    return Bun.serve({
+      hostname: this.#options.listen.host,
+      port,
+      ...(tls === null ? {} : { tls: { cert: tls.certificate, key: tls.key } }),
+      maxRequestBodySize: limits.bodyBytesMax,
+      // The feed sends something at least every second.
+      idleTimeout: 30,
+      fetch: async (request, server) => {
+        this.#lastRequestAt = performance.now();
+        const response = await this.#respond(request, server);
+        if (this.#isStopping || server !== this.#servers[0])
+          response?.headers.set("connection", "close");
+        return response;
+      },
+      websocket: this.#relay.handler,
+      error: (error) => errorResponse(500, errorMessage(error)),
+    });
+  }
+
+  /** For new connections. A server of Bun keeps its certificate, so another one takes its port. */
+  useCertificates(certificates: Certificates): void {
+    const { port } = this;
+    const [previous, ...earlier] = this.#servers;
+    const others = [previous!, ...earlier.filter(isBusy)];
+    void previous!.stop();
+    try {
+      this.#servers = [this.#listen(port, certificates), ...others];
+      this.#tls = certificates;
+    } catch (error) {
+      this.#servers = [this.#listen(port, this.#tls), ...others];
+      throw error;
+    }
   }
 
   async #knownMembers(): Promise<readonly NodeAddress[]> {
@@ -136,12 +174,24 @@ export class Gateway {
   }
 
   get port(): number {
-    return this.#server.port ?? this.#options.listen.port;
+    return this.#servers[0]!.port ?? this.#options.listen.port;
   }
 
-  async stop(): Promise<void> {
+  /** Refuses new connections, and waits for the open requests, at most `stopTiming.drainMs`. Then stops. */
+  async drain(): Promise<void> {
+    const startedAt = performance.now();
+    this.#isStopping = true;
+    void this.#servers[0]!.stop();
+    for (const end of this.#feeds) end();
+    await this.#relay.drain();
+    // A client that sends one request after the other is idle only for a moment.
+    const isInUse = (): boolean =>
+      this.#servers.some(({ pendingRequests }) => pendingRequests > 0) ||
+      performance.now() - Math.min(this.#lastRequestAt, startedAt) < stopTiming.graceMs;
+    while (isInUse() && performance.now() - startedAt < stopTiming.drainMs)
+      await Bun.sleep(stopTiming.pollMs);
+    for (const server of this.#servers) void server.stop(true);
     this.#observer.close();
-    await this.#server.stop(true);
     const { client, members } = await this.#connection;
     members.close();
     client.close();
@@ -156,15 +206,28 @@ export class Gateway {
   }
 
   async #respond(request: Request, server: Server<RelayedClient>): Promise<Response | undefined> {
-    const { pathname, searchParams } = new URL(request.url);
-    if (!isOwnHost(request.headers.get("host"), this.#isLocal))
-      return errorResponse(421, "this server has another name");
-    const route = `${request.method} ${pathname}`;
-    const isPermittedClient =
-      route === "GET /client" &&
-      isClientOrigin(request.headers.get("origin"), { ...this.#options, isLocal: this.#isLocal });
-    if (!isOwnOrigin(request.headers) && !isPermittedClient)
-      return errorResponse(403, "the request is from another site");
+    const { origins, path } = this.#options;
+    const [host, origin] = [request.headers.get("host"), request.headers.get("origin")];
+    // Health checks in HTTP/1.0 have no host. Requests of browsers always have one.
+    if (host !== null && !isOwnHost(host, this.#isLocal, this.#hostNames))
+      return errorResponse(
+        421,
+        "this server has another name; list the site of a reverse proxy in --http-origin",
+      );
+    const { pathname: whole, searchParams } = new URL(request.url, "http://localhost");
+    const pathname = `${whole}/`.startsWith(`${path}/`) ? whole.slice(path.length) || "/" : whole;
+    const isHead = request.method === "HEAD";
+    const route = `${isHead ? "GET" : request.method} ${pathname}`;
+    // Other routes need a key in a header or have no effect, and no page of another site can read their responses.
+    const isPermittedSite =
+      route === "GET /client"
+        ? isClientOrigin(origin, { ...this.#options, isLocal: this.#isLocal })
+        : origins.includes(origin ?? "");
+    if (!isOwnOrigin(request.headers, origins) && !isPermittedSite)
+      return errorResponse(
+        403,
+        "the request is from another site, which --http-origin does not list",
+      );
     const needed = neededRoles.get(route);
     if (needed === undefined) return errorResponse(404, `${route} does not exist`);
     if (!this.#isPrivate && !["/livez", "/readyz"].includes(pathname))
@@ -177,6 +240,11 @@ export class Gateway {
     const neededRole = needed === "operator" ? needed : "reader";
     if (!isPublic && !includesRole(role, neededRole))
       return errorResponse(401, `${route} needs a key: Authorization: Bearer ${neededRole}:…`);
+    if (
+      this.#isStopping &&
+      (route === "GET /client" || route === "GET /feed" || route === "GET /readyz")
+    )
+      return errorResponse(503, "the server stops");
     switch (route) {
       case "GET /":
         return new Response(this.#page, { headers: pageHeaders });
@@ -199,6 +267,7 @@ export class Gateway {
       case "GET /client":
         return this.#relay.accept(request, server);
       case "GET /feed":
+        if (isHead) return new Response(null, { headers: feedHeaders });
         return this.#feed(request.signal, await this.#knownMembers());
       case "POST /request":
         return this.#execute(request, role, searchParams.has("stale"));
@@ -209,8 +278,8 @@ export class Gateway {
 
   /** Feeds do not share an observer, because each one begins with the oldest events that the nodes still have. */
   #feed(closed: AbortSignal, nodes: readonly NodeAddress[]): Response {
-    if (this.#feedCount >= limits.feedsMax) return errorResponse(503, "too many pages are open");
-    this.#feedCount += 1;
+    if (this.#feeds.size >= limits.feedsMax) return errorResponse(503, "too many pages are open");
+    let end = (): void => undefined;
     let timer: ReturnType<typeof setInterval> | undefined;
     let observer: ClusterObserver | undefined;
     const stop = (): void => {
@@ -218,12 +287,17 @@ export class Gateway {
       clearInterval(timer);
       observer.close();
       observer = undefined;
-      this.#feedCount -= 1;
+      this.#feeds.delete(end);
     };
     closed.addEventListener("abort", stop);
     const lines = new ReadableStream<Uint8Array>(
       {
         start: (controller) => {
+          end = () => {
+            stop();
+            controller.close();
+          };
+          this.#feeds.add(end);
           const onMessage = (message: FeedMessage): void => {
             // The node has more events, also older than the present.
             if (message.activity?.events.length === activityLimits.eventsMax) setTimeout(ask);
@@ -241,7 +315,7 @@ export class Gateway {
       },
       new ByteLengthQueuingStrategy({ highWaterMark: limits.feedWaitingBytesMax }),
     );
-    return new Response(lines, { headers: { "content-type": "application/x-ndjson" } });
+    return new Response(lines, { headers: feedHeaders });
   }
 
   async #execute(request: Request, role: HttpRole | null, isStale: boolean): Promise<Response> {
@@ -296,6 +370,15 @@ const pageHeaders = {
   "referrer-policy": "no-referrer",
   "cache-control": "no-cache",
 };
+
+const feedHeaders = {
+  "content-type": "application/x-ndjson",
+  "cache-control": "no-store",
+  ...unbufferedHeaders,
+};
+
+const isBusy = ({ pendingRequests, pendingWebSockets }: Server<RelayedClient>): boolean =>
+  pendingRequests + pendingWebSockets > 0;
 
 const binary = { "content-type": "application/octet-stream" };
 

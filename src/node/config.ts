@@ -63,6 +63,8 @@ export type NodeConfig = {
   readonly http: GatewayConfig | null;
   /** The server for etcd clients; null: none. */
   readonly etcd: GatewayConfig | null;
+  /** Why clients cannot use these servers now, for the status. */
+  readonly gatewayProblems?: () => readonly string[];
   /** What `member list` of etcd's API names for this node. Default: nothing. */
   readonly clientUrls?: readonly string[];
 };

@@ -358,6 +358,7 @@ const replicaSettings = (
     electionMsMin: config.electionMsMin,
     electionMsMax: electionMsMaxFor(config.electionMsMin),
   },
+  gatewayProblems: config.gatewayProblems,
   preVote: true,
   clientUrls: config.clientUrls ?? [],
   release,

@@ -5,9 +5,18 @@
  * follow the file.
  */
 import { randomBytes } from "node:crypto";
-import { existsSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from "node:fs";
+import {
+  accessSync,
+  constants,
+  existsSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from "node:fs";
 import { join } from "node:path";
-import { errorMessage, exitCodes, OperatorError } from "../base/error.ts";
+import { errorCode, errorMessage, exitCodes, OperatorError } from "../base/error.ts";
 import { decodeTextFile, EncodingError } from "../base/text-file.ts";
 import {
   deriveRoleKey,
@@ -170,11 +179,28 @@ function readSmallFile(path: string): string {
   }
 }
 
+/** Not if the file is mounted read-only, or belongs to another user. */
+function canChangeMode(path: string): boolean {
+  try {
+    accessSync(path, constants.W_OK);
+  } catch (error) {
+    if (errorCode(error) === "EROFS") return false;
+  }
+  return [0, statSync(path).uid].includes(process.getuid?.() ?? 0);
+}
+
 const exposedError = (path: string): OperatorError =>
   new OperatorError({
     code: "secret-exposed",
     message: `every user of this machine can read or write the secret file ${path}`,
     reason: "the secret permits all operations on the cluster",
-    suggestions: [`chmod 600 ${path}`],
+    suggestions: [
+      ...(canChangeMode(path)
+        ? [`chmod 600 ${path}`]
+        : [
+            "as its owner, or where it is mounted from: chmod 600, and chown to the user of this process",
+          ]),
+      "for a secret volume of Kubernetes: defaultMode: 0440, and fsGroup in the securityContext of the pod",
+    ],
     exitCode: exitCodes.usage,
   });

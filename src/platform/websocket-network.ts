@@ -49,11 +49,16 @@ export function decodeFrame(
   return frame.length <= end || node === null ? null : { node, datagram: frame.subarray(end) };
 }
 
-/** The address of a gateway, `wss://boat.example`, as the URL of its WebSocket. */
-function clientUrl(gateway: string): string {
+/**
+ * The URLs at which the WebSocket of a gateway, `wss://boat.example`, may be. A path is that below which a reverse proxy serves the
+ * gateway, or that of the WebSocket itself.
+ */
+function clientUrls(gateway: string): readonly string[] {
   const url = new URL(gateway);
-  if (url.pathname === "/") url.pathname = "/client";
-  return url.href;
+  const { href, pathname } = url;
+  url.pathname = `${pathname.replace(/\/$/, "")}/client`;
+  if (pathname === "/") return [url.href];
+  return pathname.endsWith("/client") ? [href] : [url.href, href];
 }
 
 /** Returns null if the text is not the greeting of a gateway. */
@@ -95,10 +100,10 @@ class Link {
   readonly #events: LinkEvents;
   #isEnded = false;
 
-  constructor(gateway: string, { clock, open }: WebSocketRuntime, events: LinkEvents) {
+  constructor(url: string, { clock, open }: WebSocketRuntime, events: LinkEvents) {
     this.#events = events;
     try {
-      this.#socket = open(clientUrl(gateway));
+      this.#socket = open(url);
     } catch (error) {
       clock.defer(() => this.fail(errorMessage(error)));
       return;
@@ -140,17 +145,19 @@ export async function readGreeting(
   runtime: WebSocketRuntime = thisRuntime,
 ): Promise<{ readonly gateway: string; readonly greeting: Greeting }> {
   const links: Link[] = [];
-  const greetings = gateways.map(
-    (gateway) =>
-      new Promise<{ gateway: string; greeting: Greeting }>((resolve, reject) => {
-        const onFailed = (reason: string): void => reject(new Error(reason));
-        const onMessage = (data: unknown): void => {
-          const greeting = parseGreeting(String(data));
-          if (greeting === null) onFailed("the server is not a gateway of a cluster");
-          else resolve({ gateway, greeting });
-        };
-        links.push(new Link(gateway, runtime, { onMessage, onFailed }));
-      }),
+  const greetings = gateways.flatMap((gateway) =>
+    clientUrls(gateway).map(
+      (url) =>
+        new Promise<{ gateway: string; greeting: Greeting }>((resolve, reject) => {
+          const onFailed = (reason: string): void => reject(new Error(reason));
+          const onMessage = (data: unknown): void => {
+            const greeting = parseGreeting(String(data));
+            if (greeting === null) onFailed("the server is not a gateway of a cluster");
+            else resolve({ gateway, greeting });
+          };
+          links.push(new Link(url, runtime, { onMessage, onFailed }));
+        }),
+    ),
   );
   const { clock } = runtime;
   const cancel = clock.scheduleAt(addMs(clock.now(), limits.greetingMs), () => {
@@ -166,7 +173,8 @@ export async function readGreeting(
 
 export class WebSocketNetwork implements Network {
   readonly address: Address = { host: "websocket", port: 0 };
-  readonly #gateways: readonly string[];
+  /** The likelier URL of each gateway, then the others. */
+  readonly #urls: readonly string[];
   readonly #events: SocketEvents;
   readonly #runtime: WebSocketRuntime;
   #link: Link;
@@ -184,17 +192,19 @@ export class WebSocketNetwork implements Network {
   #earlyFrames: Uint8Array<ArrayBuffer>[] = [];
 
   constructor(gateways: readonly string[], events: SocketEvents, runtime = thisRuntime) {
-    this.#gateways = gateways;
+    this.#urls = [0, 1].flatMap((at) =>
+      gateways.flatMap((gateway) => clientUrls(gateway)[at] ?? []),
+    );
     this.#events = events;
     this.#runtime = runtime;
     this.#link = this.#connect();
   }
 
   #connect(): Link {
-    const gateway = this.#gateways[this.#linkCount % this.#gateways.length]!;
+    const url = this.#urls[this.#linkCount % this.#urls.length]!;
     this.#linkCount += 1;
     this.#expectInput();
-    return new Link(gateway, this.#runtime, {
+    return new Link(url, this.#runtime, {
       onOpen: () => {
         this.#failsAt = null;
         this.#unansweredSends = Math.min(1, this.#earlyFrames.length);
@@ -219,7 +229,7 @@ export class WebSocketNetwork implements Network {
 
   /** Each gateway is tried once before the times grow. */
   #backoffMs(min: number, max: number): number {
-    return exponentialBackoff({ min, max }, Math.floor(this.#failures / this.#gateways.length));
+    return exponentialBackoff({ min, max }, Math.floor(this.#failures / this.#urls.length));
   }
 
   #expectInput(): void {

@@ -32,10 +32,11 @@ export function describeReplica(options: {
   rejecting: readonly NodeId[];
   addresses: ReadonlyMap<NodeId, string>;
   secrets: readonly string[];
+  gatewayProblems: readonly string[];
   software: Software;
 }): string {
   const { state, applier, journal, snapshots, waiting, service } = options;
-  const { counters, unconfirmed, rejecting } = options;
+  const { counters, unconfirmed, rejecting, gatewayProblems } = options;
   const counts = counters.sorted().map(([name, count]) => list(symbolOrString(name), count));
   return formatSexp(
     tagged(
@@ -61,6 +62,7 @@ export function describeReplica(options: {
       ...(options.isDiskStalled ? [tagged("disk", symbol("stalled"))] : []),
       ...(unconfirmed.length === 0 ? [] : [tagged("unconfirmed-by", ...unconfirmed)]),
       ...(rejecting.length === 0 ? [] : [tagged("rejected-by", ...rejecting)]),
+      ...(gatewayProblems.length === 0 ? [] : [tagged("gateway-problems", ...gatewayProblems)]),
     ),
   );
 }

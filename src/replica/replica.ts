@@ -417,6 +417,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       addresses: this.#transport.peers.memberAddresses(),
       software: this.#settings,
       secrets: this.#settings.secretIds?.() ?? [],
+      gatewayProblems: this.#settings.gatewayProblems?.() ?? [],
     });
   }
 

@@ -86,6 +86,8 @@ export type ReplicaTransportSettings = AddressSettings & {
    * replacement of a secret.
    */
   readonly secretIds?: () => readonly string[];
+  /** Why clients cannot use the gateways of this server, for the status. */
+  readonly gatewayProblems?: (() => readonly string[]) | undefined;
   /** The version of the program, for the status. */
   readonly release?: string;
   /** Default: `latestLevel`. The simulator and tests run servers of earlier releases with a lower one. */

@@ -104,7 +104,7 @@ export const slipMutants: readonly Mutant[] = [
     name: "relay-counts-closed-clients",
     why: "The relay refuses all clients after 4,096 have come and gone.",
     file: "gateway/relay.ts",
-    before: "this.#clientCount -= 1;",
+    before: "this.#webSockets.delete(webSocket);",
     after: "",
   },
   {

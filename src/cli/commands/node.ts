@@ -48,12 +48,14 @@ import { type ArgValues, type CommandContext, type CommandInput, command } from 
 import type { CommandResult } from "../output/output.ts";
 import { defaultClientUrls } from "./cluster/client-urls.ts";
 import {
+  checkCertificateDates,
   etcdArgs,
   etcdConfig,
   httpConfig,
   readEtcdCertificates,
   readHttpCertificate,
   tlsArgs,
+  warnIfEtcdIsOpen,
 } from "./cluster/tls.ts";
 
 /** Flags that `cluster up` accepts too and passes to the nodes that it starts. */
@@ -205,6 +207,8 @@ export const nodeCommand = command({
     readHttpCertificate(args);
     readEtcdCertificates(args);
     if (args.check === true) {
+      checkCertificateDates(args);
+      await warnIfEtcdIsOpen(context, args);
       await context.output.print(configResult(config));
       return exitCodes.ok;
     }

@@ -4,29 +4,50 @@ import { formatAddress, isWildcard } from "../../base/address.ts";
 import { formatDuration } from "../../base/duration.ts";
 import type { ExitCode } from "../../base/error.ts";
 import { exitCodes } from "../../base/error.ts";
-import { GatewayProcess } from "../../gateway/gateway-process.ts";
+import { GatewayProcess, gatewayNames, isGatewayProblems } from "../../gateway/gateway-process.ts";
 import type { NodeConfig } from "../../node/config.ts";
 import { formatFlags } from "../../node/config.ts";
 import { isBlockedLinks } from "../../node/link-filter.ts";
 import type { Logger } from "../../node/logger.ts";
 import { createLogger } from "../../node/logger.ts";
 import { startNode } from "../../node/start-node.ts";
+import { duplicateSignalMs } from "../signals.ts";
 
 /** Returns when the node has stopped: after SIGTERM or SIGINT, or because its supervisor (`cluster up`) has ended. */
 export async function runNode(config: NodeConfig): Promise<ExitCode> {
   const log = createLogger(config.logLevel);
-  const stop = (transfersLeadership: boolean): void => void node.stop({ transfersLeadership });
+  let gateways: readonly GatewayProcess[] = [];
+  /** Those of the gateways of `cluster up`. */
+  let sharedProblems: readonly string[] = [];
+  let stoppingSince: number | null = null;
+  // The gateways finish their open calls first, while the node still votes and leads. A second signal ends that wait.
+  const stop = (transfersLeadership: boolean): void => {
+    if (stoppingSince === null) {
+      stoppingSince = performance.now();
+      const stopped = Promise.all(gateways.map((gateway) => gateway.stop()));
+      // A failure is reported below.
+      stopped.then(() => node.stop({ transfersLeadership })).catch(() => undefined);
+    } else if (performance.now() - stoppingSince > duplicateSignalMs)
+      for (const gateway of gateways) gateway.kill();
+  };
+  const gatewayProblems = (): readonly string[] => [
+    ...sharedProblems,
+    ...gateways.flatMap(({ problem }) => problem ?? []),
+  ];
   process.on("SIGTERM", () => stop(true));
   process.on("SIGINT", () => stop(true));
   process.on("SIGUSR1", () => log.print(node.describe()));
   if (process.send !== undefined) {
-    process.on("message", (message) => isBlockedLinks(message) && node.blockLinks(message));
+    process.on("message", (message) => {
+      if (isBlockedLinks(message)) node.blockLinks(message);
+      if (isGatewayProblems(message)) sharedProblems = message.problems;
+    });
     process.on("disconnect", () => stop(false));
   }
   // After the handlers: a signal that arrives while the journal is read must not end the process at once.
-  const node = startNode(config, log);
+  const node = startNode({ ...config, gatewayProblems }, log);
   const address = await Promise.race([node.listening, node.stopped]);
-  const gateways = address ? startGateways(config, log) : [];
+  if (address && stoppingSince === null) gateways = startGateways(config, log);
   try {
     await node.stopped;
     return exitCodes.ok;
@@ -44,11 +65,12 @@ function startGateways(config: NodeConfig, log: Logger): readonly GatewayProcess
   const host = isWildcard(listen.host) ? "127.0.0.1" : listen.host;
   const nodes = `${id}=${formatAddress({ ...listen, host })}`;
   const servers = [
-    { server: http, what: "HTTP", command: "gateway", extra: { local: true } },
-    { server: etcd, what: "etcd's API", command: "etcd", extra: { local: true } },
+    { server: http, command: "gateway", extra: { local: true } },
+    { server: etcd, command: "etcd", extra: { local: true } },
   ] as const;
-  return servers.flatMap(({ server, what, command, extra }) => {
+  return servers.flatMap(({ server, command, extra }) => {
     if (server === null) return [];
+    const what = gatewayNames[command];
     return new GatewayProcess({
       command,
       flags: formatFlags({ ...server.flags, ...extra, nodes, data, "secret-file": secretFile }),

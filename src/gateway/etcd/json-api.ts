@@ -1,7 +1,7 @@
 /** The same methods as JSON over HTTP/1.1, and what monitors ask: `GET /version` and `GET /health`. */
 import type { IncomingMessage, ServerResponse } from "node:http";
 import { errorMessage } from "../../base/error.ts";
-import { type EtcdSite, isEtcdRequestPermitted } from "../access.ts";
+import { type EtcdSite, isEtcdRequestPermitted, unbufferedHeaders } from "../access.ts";
 import {
   checkDeadline,
   hasManyRequests,
@@ -110,6 +110,9 @@ function reply(response: ServerResponse, status: number, json: unknown): void {
   response.end(JSON.stringify(json));
 }
 
+const jsonHeaders = { "content-type": "application/json" };
+const streamHeaders = { ...jsonHeaders, ...unbufferedHeaders };
+
 /** Methods with many responses send one JSON object per line. */
 class JsonWriter implements ResponseWriter<unknown>, OpenCall {
   readonly #response: ServerResponse;
@@ -171,7 +174,7 @@ class JsonWriter implements ResponseWriter<unknown>, OpenCall {
 
   #write(status: number, json: unknown): boolean {
     if (!this.#response.headersSent)
-      this.#response.writeHead(status, { "content-type": "application/json" });
+      this.#response.writeHead(status, this.method.hasManyResponses ? streamHeaders : jsonHeaders);
     const end = this.method.hasManyResponses ? "\n" : "";
     return this.#response.write(`${JSON.stringify(json)}${end}`);
   }

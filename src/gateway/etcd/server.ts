@@ -8,6 +8,7 @@ import type { FeedMessage } from "../../client/cluster-activity.ts";
 import type { NodeAddress } from "../../client/nodes.ts";
 import { Client, type ClientTarget } from "../../platform/client.ts";
 import { Members } from "../../platform/connection.ts";
+import type { Certificates } from "../certificates.ts";
 import type { ControlAction } from "../control-action.ts";
 import { stopTiming } from "../stop-timing.ts";
 import { OpenCalls } from "./calls.ts";
@@ -21,12 +22,7 @@ import { EtcdStore } from "./store.ts";
 
 export type EtcdServerOptions = {
   readonly listen: Address;
-  /** Certificate and private key in PEM format, and optionally that of the authority that signs the certificates of clients. */
-  readonly tls: {
-    readonly certificate: string;
-    readonly key: string;
-    readonly clientCa: string | null;
-  } | null;
+  readonly tls: Certificates | null;
   /** Further names under which the JSON API is asked. */
   readonly hostNames?: readonly string[];
   readonly target: ClientTarget;
@@ -96,13 +92,12 @@ export class EtcdServer {
         ? net.createServer({ noDelay: true }, onConnection)
         : tls.createServer(
             {
-              cert: options.tls.certificate,
-              key: options.tls.key,
+              ...secureContextOf(options.tls),
               // gRPC clients offer only HTTP/2. Others get JSON.
               ALPNProtocols: ["http/1.1", "h2"],
               ...(options.tls.clientCa === null
                 ? {}
-                : { ca: options.tls.clientCa, requestCert: true, rejectUnauthorized: true }),
+                : { requestCert: true, rejectUnauthorized: true }),
             },
             onConnection,
           );
@@ -139,6 +134,11 @@ export class EtcdServer {
 
   get port(): number {
     return (this.#server.address() as net.AddressInfo).port;
+  }
+
+  /** For new connections. */
+  useCertificates(certificates: Certificates): void {
+    (this.#server as tls.Server).setSecureContext(secureContextOf(certificates));
   }
 
   /** Refuses new connections and calls, and waits for the open calls, at most `stopTiming.drainMs`. Then stops. */
@@ -179,6 +179,16 @@ export class EtcdServer {
     this.#client.close();
   }
 }
+
+const secureContextOf = ({
+  certificate,
+  key,
+  clientCa,
+}: Certificates): tls.SecureContextOptions => ({
+  cert: certificate,
+  key,
+  ...(clientCa === null ? {} : { ca: clientCa }),
+});
 
 /** HTTP/1.1 has no GOAWAY. A client that has not seen this header may send a request while the connection is closed. */
 function closeAfter(response: http.ServerResponse): void {

@@ -53,7 +53,7 @@ export class LiveCluster implements ClusterSource {
 
   /** Returns null if the server does not accept the key. */
   static async open(key: string, onUpdate: () => void): Promise<LiveCluster | null> {
-    const response = await fetch("/session", { headers: headersFor(key) });
+    const response = await fetch(urlOf("session"), { headers: headersFor(key) });
     if (!response.ok) return null;
     return new LiveCluster(key, (await response.json()) as PageSession, onUpdate);
   }
@@ -64,7 +64,7 @@ export class LiveCluster implements ClusterSource {
   async #readFeed(): Promise<void> {
     for (;;) {
       try {
-        const response = await fetch("/feed", { headers: headersFor(this.#key) });
+        const response = await fetch(urlOf("feed"), { headers: headersFor(this.#key) });
         if (!response.ok || response.body === null) throw new Error(await errorOf(response));
         // The feed begins with everything that the nodes remember.
         this.recording = new Recording();
@@ -108,7 +108,7 @@ export class LiveCluster implements ClusterSource {
       );
       return response.ok ? null : errorOf(response);
     }
-    const response = await fetch("/control", {
+    const response = await fetch(urlOf("control"), {
       method: "POST",
       headers: headersFor(this.#key),
       body: JSON.stringify(toAction(control)),
@@ -130,7 +130,7 @@ export class LiveCluster implements ClusterSource {
   };
 
   #request(operation: Operation, parameters = ""): Promise<Response> {
-    return fetch(`/request${parameters}`, {
+    return fetch(urlOf(`request${parameters}`), {
       method: "POST",
       headers: headersFor(this.#key),
       body: operationSchema.encode(operation).slice(),
@@ -140,6 +140,10 @@ export class LiveCluster implements ClusterSource {
   readonly linkTo = (at: number): string =>
     `#at=${Math.round(at)}${this.#linkKey === null ? "" : `&key=${this.#linkKey}`}`;
 }
+
+/** Below the path of the page, which a reverse proxy may serve with or without a final slash. */
+const urlOf = (route: string): string =>
+  `${location.origin}${location.pathname.replace(/\/$/, "")}/${route}`;
 
 const headersFor = (key: string) => ({ authorization: `Bearer ${key}` });
 

@@ -63,6 +63,7 @@ describe("a node's description", () => {
       matches: new Map(),
       isDiskStalled: false,
       isLoading: false,
+      gatewayProblems: [],
       unconfirmedBy: [],
       rejectedBy: [],
       release: "0.1.0",

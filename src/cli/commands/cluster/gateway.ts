@@ -8,17 +8,30 @@ import { type Address, formatAddress } from "../../../base/address.ts";
 import { errorCode, errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
 import type { NodeAddress } from "../../../client/nodes.ts";
 import { readClusterFile } from "../../../devcluster/cluster-file.ts";
+import {
+  type CertificateFiles,
+  CertificateFollower,
+  type Certificates,
+} from "../../../gateway/certificates.ts";
 import type { ControlAction } from "../../../gateway/control-action.ts";
 import type { GatewayMessage } from "../../../gateway/gateway-process.ts";
 import { ClusterObserver } from "../../../platform/cluster-observer.ts";
 import { runAdminRequest } from "../../../platform/node-client.ts";
 import { address, flag, option } from "../../args/flag-values.ts";
 import { resolveTarget, type Target, targetArgs } from "../../args/target.ts";
-import { command } from "../../command.ts";
-import { Signals } from "../../signals.ts";
+import { type CommandContext, command } from "../../command.ts";
+import { Signals, signalExitCode } from "../../signals.ts";
 import { resolveEndpoint } from "../client/context.ts";
 import { requestControl } from "./control-commands.ts";
-import { etcdArgs, readEtcdCertificates, readHttpCertificate, tlsArgs } from "./tls.ts";
+import {
+  etcdArgs,
+  etcdFiles,
+  httpFiles,
+  readEtcdCertificates,
+  readHttpCertificate,
+  tlsArgs,
+  warnIfEtcdIsOpen,
+} from "./tls.ts";
 
 const transferTimeoutMs = 10_000;
 
@@ -38,39 +51,40 @@ export const gatewayCommand = command({
     "rusty-boat cluster gateway --http 0.0.0.0:443 --http-cert c.pem --http-key k.pem --nodes 10.0.0.1:7101":
       "for a cluster on other machines",
   },
-  async run({ args, context }) {
-    const target = resolveTarget(args);
-    const { http: listen } = args;
-    const tls = readHttpCertificate(args);
-    const { nodes, datagramBytesMax } = await resolveEndpoint(target);
-    const token = readClusterFile(resolve(args.data))?.supervisor?.token ?? null;
-    // The process of the server for etcd clients does not need this code.
-    const { Gateway } = await import("../../../gateway/server.ts");
-    const gateway = await listenOn(
-      "--http",
-      listen,
-      () =>
-        new Gateway({
-          listen,
-          tls,
-          nodes,
-          token: target.isLocalCluster ? token : null,
-          origins: args["http-origin"] ?? [],
-          ownNode: args.local === true ? (nodes[0] ?? null) : null,
-          clusterId: target.clusterId,
-          keys: target.keys,
-          hasSecret: target.secretFile !== null,
-          datagramBytesMax,
-          control: (action, members) => executeControl(action, args.data, target, members),
-          controlsProcesses: target.isLocalCluster,
-        }),
-    );
-    const { port } = gateway;
-    const url = `${tls === null ? "http" : "https"}://${formatAddress({ ...listen, port })}/`;
-    await context.messages.printLine(`serving ${url}`);
-    await serveUntilStopped(port);
-    await gateway.stop();
-  },
+  run: ({ args, context }) =>
+    reportingFailure(async () => {
+      const target = resolveTarget(args);
+      const { http: listen } = args;
+      const tls = readHttpCertificate(args);
+      const { nodes, datagramBytesMax } = await resolveEndpoint(target);
+      const token = readClusterFile(resolve(args.data))?.supervisor?.token ?? null;
+      // The process of the server for etcd clients does not need this code.
+      const { Gateway } = await import("../../../gateway/server.ts");
+      const gateway = await listenOn(
+        "--http",
+        listen,
+        () =>
+          new Gateway({
+            listen,
+            tls,
+            nodes,
+            token: target.isLocalCluster ? token : null,
+            origins: args["http-origin"] ?? [],
+            path: args["http-path"] ?? "",
+            ownNode: args.local === true ? (nodes[0] ?? null) : null,
+            clusterId: target.clusterId,
+            keys: target.keys,
+            hasSecret: target.secretFile !== null,
+            datagramBytesMax,
+            control: (action, members) => executeControl(action, args.data, target, members),
+            controlsProcesses: target.isLocalCluster,
+          }),
+      );
+      const { port } = gateway;
+      const url = `${tls === null ? "http" : "https"}://${formatAddress({ ...listen, port })}/`;
+      await context.messages.printLine(`serving ${url}`);
+      await serveUntilStopped(gateway, context, { files: httpFiles(args), tls });
+    }),
 });
 
 const observeMs = 1000;
@@ -87,38 +101,40 @@ export const etcdCommand = command({
     "rusty-boat cluster etcd":
       "etcdctl and other clients of etcd can use the cluster on this machine",
   },
-  async run({ args, context }) {
-    const { etcd: listen = { host: "127.0.0.1", port: 2379 } } = args;
-    const tls = readEtcdCertificates(args);
-    const target = resolveTarget(args);
-    const endpoint = await resolveEndpoint(target);
-    const observer = new ClusterObserver({
-      ...target,
-      nodes: endpoint.nodes,
-      timeoutMs: observeMs,
-    });
-    // The process of the HTTP server does not need this code.
-    const { EtcdServer } = await import("../../../gateway/etcd/server.ts");
-    const server = await listenOn("--etcd", listen, () =>
-      EtcdServer.listen({
-        listen,
-        tls,
-        observe: (members) => observer.observe(members),
-        target: endpoint,
-        identity: {
-          node: args.local === true ? (endpoint.nodes[0] ?? null) : null,
-          urls: args["etcd-advertise"] ?? [],
-        },
-        control: (action, members) => executeControl(action, args.data, target, members),
-      }),
-    );
-    const { port } = server;
-    const url = `${tls === null ? "http" : "https"}://${formatAddress({ ...listen, port })}`;
-    await context.messages.printLine(`serving etcd's API on ${url}`);
-    await serveUntilStopped(port);
-    await server.drain();
-    observer.close();
-  },
+  run: ({ args, context }) =>
+    reportingFailure(async () => {
+      const { etcd: listen = { host: "127.0.0.1", port: 2379 } } = args;
+      const tls = readEtcdCertificates(args);
+      const target = resolveTarget(args);
+      const endpoint = await resolveEndpoint(target);
+      const observer = new ClusterObserver({
+        ...target,
+        nodes: endpoint.nodes,
+        timeoutMs: observeMs,
+      });
+      // The process of the HTTP server does not need this code.
+      const { EtcdServer } = await import("../../../gateway/etcd/server.ts");
+      const server = await listenOn("--etcd", listen, () =>
+        EtcdServer.listen({
+          listen,
+          tls,
+          hostNames: args["etcd-host"] ?? [],
+          observe: (members) => observer.observe(members),
+          target: endpoint,
+          identity: {
+            node: args.local === true ? (endpoint.nodes[0] ?? null) : null,
+            urls: args["etcd-advertise"] ?? [],
+          },
+          control: (action, members) => executeControl(action, args.data, target, members),
+        }),
+      );
+      const { port } = server;
+      const url = `${tls === null ? "http" : "https"}://${formatAddress({ ...listen, port })}`;
+      await context.messages.printLine(`serving etcd's API on ${url}`);
+      await warnIfEtcdIsOpen(context, args);
+      await serveUntilStopped(server, context, { files: etcdFiles(args), tls });
+      observer.close();
+    }),
 });
 
 async function executeControl(
@@ -157,21 +173,75 @@ async function listenOn<Server>(
   try {
     return await start();
   } catch (error) {
+    const code = errorCode(error) ?? "";
+    const advice = /SSL|TLS/.test(code)
+      ? `pass another certificate: ${flag}-cert FILE ${flag}-key FILE`
+      : `use another ${code === "EADDRINUSE" || code === "EACCES" ? "port" : "address"}: ${flag} HOST:PORT`;
     throw new OperatorError({
-      code: errorCode(error) === "EADDRINUSE" ? "port-in-use" : "cannot-listen",
+      code: code === "EADDRINUSE" ? "port-in-use" : "cannot-listen",
       message: `cannot serve ${flag === "--http" ? "HTTP" : "etcd's API"} on ${formatAddress(listen)}`,
       reason: errorMessage(error),
-      suggestions: [`use another port: ${flag} HOST:PORT`],
+      suggestions: [advice],
       exitCode: exitCodes.environment,
     });
   }
 }
 
-/** Reports the port to the parent process. Resolves after a signal, or when the parent has ended. */
-async function serveUntilStopped(port: number): Promise<void> {
-  process.send?.({ port } satisfies GatewayMessage);
-  const parentEnded = new Promise((resolve) => process.on("disconnect", resolve));
+function tellParent(message: GatewayMessage): void {
+  if (process.connected) process.send?.(message);
+}
+
+/** The parent shows the reason in `/readyz` and `cluster doctor`. */
+async function reportingFailure(serve: () => Promise<void>): Promise<undefined> {
+  try {
+    await serve();
+  } catch (error) {
+    const details = error instanceof OperatorError ? error.details : null;
+    const problem =
+      details === null ? errorMessage(error) : `${details.message}: ${details.reason}`;
+    tellParent({ port: null, problem });
+    throw error;
+  }
+}
+
+type ListeningServer = {
+  readonly port: number;
+  useCertificates(certificates: Certificates): void;
+  /** Finishes the open calls, and stops. */
+  drain(): Promise<void>;
+};
+
+/** Time between two looks at the certificate files, and two messages to the parent. */
+const reportMs = 500;
+
+/** Follows the certificate files, and reports to the parent process. After a signal, or when the parent has ended, stops in order. */
+async function serveUntilStopped(
+  server: ListeningServer,
+  { messages }: CommandContext,
+  { files, tls }: { readonly files: CertificateFiles; readonly tls: Certificates | null },
+): Promise<void> {
   const signals = new Signals();
-  await Promise.race([signals.next(), ...(process.send === undefined ? [] : [parentEnded])]);
+  const log = (text: string): void => void messages.printLine(text);
+  const use = (next: Certificates): void => server.useCertificates(next);
+  const follower = tls === null ? null : new CertificateFollower(files, tls, { use, log });
+  const { port } = server;
+  let problem: string | null = null;
+  const report = (): void => {
+    follower?.refresh();
+    const previous = problem;
+    problem = follower?.problem ?? null;
+    if (problem !== null && problem !== previous) log(`warning: ${problem}`);
+    tellParent({ port, problem });
+  };
+  report();
+  const timer = setInterval(report, reportMs);
+  const hasParent = process.send !== undefined;
+  const parentEnded = new Promise((resolve) => process.on("disconnect", resolve));
+  if (!hasParent || process.connected)
+    await Promise.race([signals.next(), ...(hasParent ? [parentEnded] : [])]);
+  clearInterval(timer);
+  // A second signal ends the wait. Not below a parent: a service manager may signal both, and the parent passes its signal on.
+  if (!hasParent) void signals.next().then((name) => process.exit(signalExitCode(name)));
+  await server.drain();
   signals.close();
 }

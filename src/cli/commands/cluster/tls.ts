@@ -1,11 +1,15 @@
 /** Flags and certificates of the HTTP server and of the server for etcd clients. */
-import { readFileSync } from "node:fs";
 import { type Address, formatAddress, isLoopback } from "../../../base/address.ts";
-import { errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
-import { decodeTextFile } from "../../../base/text-file.ts";
+import { exitCodes, OperatorError } from "../../../base/error.ts";
+import {
+  type CertificateFiles,
+  type Certificates,
+  checkValidity,
+  readCertificates,
+} from "../../../gateway/certificates.ts";
 import type { GatewayConfig } from "../../../node/config.ts";
-import { address, option, text, type ValueType } from "../../args/flag-values.ts";
-import type { ArgValues } from "../../command.ts";
+import { address, flag, option, text, type ValueType } from "../../args/flag-values.ts";
+import type { ArgValues, CommandContext } from "../../command.ts";
 import { clientUrlsType } from "./client-urls.ts";
 
 const isOrigin = (site: string): boolean => URL.canParse(site) && new URL(site).origin === site;
@@ -17,10 +21,34 @@ const origins: ValueType<readonly string[]> = {
   example: "https://app.example",
 };
 
+const hostNames: ValueType<readonly string[]> = {
+  valueHint: "name,…",
+  parse: (list) => {
+    const names = list.split(",").map((name) => name.trim());
+    return names.every((name) => /^([\w.-]+|\[[\da-f:.]+\])(:\d+)?$/i.test(name)) ? names : null;
+  },
+  expected: "host names, without a scheme or a path",
+  example: "etcd.example",
+};
+
+const urlPath: ValueType<string> = {
+  valueHint: "path",
+  parse: (path) => (/^(\/[\w~-][\w.~-]*)+\/?$/.test(path) ? path.replace(/\/$/, "") : null),
+  expected: "a path that begins with a slash",
+  example: "/boat",
+};
+
 export const tlsArgs = {
   "http-cert": option("File with the certificate for --http, in PEM format", text("file")),
   "http-key": option("File with the private key of the certificate", text("file")),
-  "http-origin": option("Other sites whose pages may connect with the library", origins),
+  "http-origin": option(
+    "Other sites whose pages may connect with the library, and the site of a reverse proxy",
+    origins,
+  ),
+  "http-path": option(
+    "Also serve everything below this path, for a reverse proxy that does not remove it",
+    urlPath,
+  ),
 } as const;
 
 export const etcdArgs = {
@@ -34,6 +62,13 @@ export const etcdArgs = {
   "etcd-ca": option(
     "File with the authority that signs the certificates of etcd clients; outside this machine, they need one",
     text("file"),
+  ),
+  "etcd-insecure": flag(
+    "Serve --etcd to other machines without certificates: every client that reaches it can read and change all keys",
+  ),
+  "etcd-host": option(
+    "Other names under which the JSON API of --etcd is asked, such as that of a reverse proxy",
+    hostNames,
   ),
 } as const;
 
@@ -49,6 +84,7 @@ export function httpConfig(
     "http-cert": args["http-cert"],
     "http-key": args["http-key"],
     "http-origin": args["http-origin"]?.join(","),
+    "http-path": args["http-path"],
   };
   return { listen: args.http, flags };
 }
@@ -61,27 +97,35 @@ export function etcdConfig(args: EtcdFlags): GatewayConfig | null {
     "etcd-cert": args["etcd-cert"],
     "etcd-key": args["etcd-key"],
     "etcd-ca": args["etcd-ca"],
+    "etcd-insecure": args["etcd-insecure"] || undefined,
+    "etcd-host": args["etcd-host"]?.join(","),
   };
   return { listen: args.etcd, flags };
 }
 
-type Certificate = { readonly certificate: string; readonly key: string };
+export const httpFiles = (args: TlsFlags): CertificateFiles => ({
+  flag: "http",
+  certificate: args["http-cert"],
+  key: args["http-key"],
+});
 
-export const readHttpCertificate = (args: TlsFlags): Certificate | null =>
-  readCertificate("http", args["http-cert"], args["http-key"]);
+export const etcdFiles = (args: EtcdFlags): CertificateFiles => ({
+  flag: "etcd",
+  certificate: args["etcd-cert"],
+  key: args["etcd-key"],
+  clientCa: args["etcd-ca"],
+});
 
-/** Outside this machine, clients need certificates. */
-export function readEtcdCertificates(
-  args: EtcdFlags,
-): (Certificate & { readonly clientCa: string | null }) | null {
-  const { etcd: listen, "etcd-ca": caFile } = args;
-  const certificate = readCertificate("etcd", args["etcd-cert"], args["etcd-key"]);
-  const clientCa = caFile === undefined ? null : readPem("--etcd-ca", caFile);
-  if (
-    listen !== undefined &&
-    !isLoopback(listen.host) &&
-    (certificate === null || clientCa === null)
-  )
+export const readHttpCertificate = (args: TlsFlags): Certificates | null =>
+  readCertificates(httpFiles(args));
+
+/** Whether other machines can use etcd's API without a certificate. */
+const isEtcdOpen = ({ etcd: listen, "etcd-ca": clientCa }: EtcdFlags): boolean =>
+  listen !== undefined && !isLoopback(listen.host) && clientCa === undefined;
+
+/** Outside this machine, clients need certificates, unless the operator does without them. */
+export function readEtcdCertificates(args: EtcdFlags): Certificates | null {
+  if (isEtcdOpen(args) && args["etcd-insecure"] !== true)
     throw new OperatorError({
       code: "certificate-missing",
       message: "etcd's API is not served to other machines without certificates",
@@ -89,37 +133,28 @@ export function readEtcdCertificates(
       suggestions: [
         "--etcd-cert FILE --etcd-key FILE --etcd-ca FILE",
         "use a loopback address: --etcd 127.0.0.1:2379",
+        "if you trust every machine that reaches the port: --etcd-insecure",
       ],
       exitCode: exitCodes.usage,
     });
-  if (certificate === null && clientCa !== null) readPem("--etcd-cert", undefined);
-  return certificate === null ? null : { ...certificate, clientCa };
+  return readCertificates(etcdFiles(args));
 }
 
-/** Returns null if both files are missing. `flag`: how the names of their flags begin. */
-function readCertificate(
-  flag: "http" | "etcd",
-  certificateFile: string | undefined,
-  keyFile: string | undefined,
-): Certificate | null {
-  if (certificateFile === undefined && keyFile === undefined) return null;
-  return {
-    certificate: readPem(`--${flag}-cert`, certificateFile),
-    key: readPem(`--${flag}-key`, keyFile),
-  };
+export async function warnIfEtcdIsOpen(
+  { messages }: CommandContext,
+  args: EtcdFlags,
+): Promise<void> {
+  if (args.etcd === undefined || !isEtcdOpen(args)) return;
+  const traffic = args["etcd-cert"] === undefined ? ", and the traffic is not encrypted" : "";
+  await messages.printLine(
+    `warning: with --etcd-insecure, every client that reaches ${formatAddress(args.etcd)} can read and change all keys${traffic}`,
+  );
 }
 
-function readPem(name: string, path: string | undefined): string {
-  try {
-    if (path === undefined) throw new Error("the flag is missing");
-    return decodeTextFile(readFileSync(path));
-  } catch (error) {
-    throw new OperatorError({
-      code: "certificate-unreadable",
-      message: `cannot read the file of ${name}`,
-      reason: errorMessage(error),
-      suggestions: [`pass a file in PEM format: ${name} FILE`],
-      exitCode: exitCodes.usage,
-    });
+/** For `--check`: also refuses a certificate that has expired. */
+export function checkCertificateDates(args: TlsFlags & EtcdFlags): void {
+  for (const files of [httpFiles(args), etcdFiles(args)]) {
+    const certificates = readCertificates(files);
+    if (certificates !== null) checkValidity(certificates, files);
   }
 }

@@ -51,7 +51,7 @@ import { type SignalName, Signals, signalExitCode } from "../../signals.ts";
 import { acceptCopiedFiles, acceptCopyFlag, parseTuning, tuningArgs } from "../node.ts";
 import { Dashboard } from "./dashboard.ts";
 import { createEventPrinter, type EventView, eventResult } from "./events.ts";
-import { etcdArgs, etcdConfig } from "./tls.ts";
+import { etcdArgs, etcdConfig, readEtcdCertificates, warnIfEtcdIsOpen } from "./tls.ts";
 
 const httpAddress: ValueType<Address | "off"> = {
   valueHint: "host:port",
@@ -191,6 +191,8 @@ async function supervise(
   args: UpFlags,
 ): Promise<CommandExit> {
   const etcd = etcdConfig(args);
+  readEtcdCertificates(args);
+  await warnIfEtcdIsOpen(context, args);
   const secretFile = secretFileOf(plan);
   readPeerSecrets(secretFile);
   if (etcd !== null) assertTcpPortFree("--etcd", etcd.listen);

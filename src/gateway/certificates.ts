@@ -1,0 +1,193 @@
+/** The files with the certificate and the key of a gateway: read, checked, and read again when they change. */
+import { createPrivateKey, type KeyObject, X509Certificate } from "node:crypto";
+import { readFileSync } from "node:fs";
+import { errorMessage, exitCodes, OperatorError } from "../base/error.ts";
+import { decodeTextFile } from "../base/text-file.ts";
+
+export type CertificateFiles = {
+  /** How the names of their flags begin. */
+  readonly flag: "http" | "etcd";
+  readonly certificate: string | undefined;
+  readonly key: string | undefined;
+  readonly clientCa?: string | undefined;
+};
+
+/** In PEM format. `clientCa`: the authorities that sign the certificates of clients; null: clients need none. */
+export type Certificates = {
+  readonly certificate: string;
+  readonly key: string;
+  readonly clientCa: string | null;
+};
+
+/** Returns null if no file is named. Throws an OperatorError if a server cannot use the files. */
+export function readCertificates(files: CertificateFiles): Certificates | null {
+  if ((files.certificate ?? files.key ?? files.clientCa) === undefined) return null;
+  const certificates = readFiles(files);
+  check(certificates, files);
+  return certificates;
+}
+
+const readFiles = ({ flag, certificate, key, clientCa }: CertificateFiles): Certificates => ({
+  certificate: readPem(`--${flag}-cert`, certificate),
+  key: readPem(`--${flag}-key`, key),
+  clientCa: clientCa === undefined ? null : readPem(`--${flag}-ca`, clientCa),
+});
+
+function readPem(name: string, path: string | undefined): string {
+  try {
+    if (path === undefined) throw new Error("the flag is missing");
+    return decodeTextFile(readFileSync(path));
+  } catch (error) {
+    throw new OperatorError({
+      code: "certificate-unreadable",
+      message: `cannot read the file of ${name}`,
+      reason: errorMessage(error),
+      suggestions: [`pass a file in PEM format: ${name} FILE`],
+      exitCode: exitCodes.usage,
+    });
+  }
+}
+
+function check({ certificate, key, clientCa }: Certificates, files: CertificateFiles): void {
+  const { flag } = files;
+  const [own] = parseCertificates(certificate, { name: `--${flag}-cert`, path: files.certificate });
+  if (clientCa !== null)
+    parseCertificates(clientCa, { name: `--${flag}-ca`, path: files.clientCa });
+  if (own!.checkPrivateKey(parseKey(key, { name: `--${flag}-key`, path: files.key }))) return;
+  throw new OperatorError({
+    code: "certificate-invalid",
+    message: `the key of --${flag}-key does not belong to the certificate of --${flag}-cert`,
+    reason: `the first certificate in ${files.certificate} is for another key than ${files.key}`,
+    suggestions: [
+      `pass the key with which the certificate was requested: --${flag}-key FILE`,
+      "in a file with a chain, put the certificate of the server first",
+    ],
+    exitCode: exitCodes.usage,
+  });
+}
+
+type NamedFile = { readonly name: string; readonly path: string | undefined };
+
+const invalidFileError = ({ name, path }: NamedFile, problem: string, suggestion: string) =>
+  new OperatorError({
+    code: "certificate-invalid",
+    message: `cannot use the file of ${name}`,
+    reason: `${path} ${problem}`,
+    suggestions: [suggestion],
+    exitCode: exitCodes.usage,
+  });
+
+/** Returns at least one. */
+function parseCertificates(pem: string, file: NamedFile): readonly X509Certificate[] {
+  const advice = `pass a file with "-----BEGIN CERTIFICATE-----": ${file.name} FILE`;
+  const blocks = pem.match(/-----BEGIN [\w ]*CERTIFICATE-----[^-]*(-----END [\w ]+-----)?/g);
+  if (blocks === null) throw invalidFileError(file, "has no certificate in PEM format", advice);
+  return blocks.map((block, at) => {
+    try {
+      return new X509Certificate(block);
+    } catch {
+      throw invalidFileError(file, `is damaged in certificate ${at + 1}`, advice);
+    }
+  });
+}
+
+function parseKey(pem: string, file: NamedFile): KeyObject {
+  if (/BEGIN ENCRYPTED|Proc-Type: 4,ENCRYPTED/.test(pem)) {
+    const advice = `remove the passphrase: openssl pkey -in ${file.path} -out FILE`;
+    throw invalidFileError(file, "is encrypted", advice);
+  }
+  try {
+    return createPrivateKey(pem);
+  } catch {
+    const advice = `pass a file with "-----BEGIN PRIVATE KEY-----": ${file.name} FILE`;
+    throw invalidFileError(file, "has no intact private key in PEM format", advice);
+  }
+}
+
+type Validity = { readonly from: Date; readonly to: Date };
+
+function validityOf({ certificate }: Certificates): Validity {
+  const [own] = parseCertificates(certificate, { name: "", path: "" });
+  return { from: new Date(own!.validFrom), to: new Date(own!.validTo) };
+}
+
+function describeValidity({ from, to }: Validity, flag: string): string | null {
+  const subject = `the certificate of --${flag}-cert`;
+  if (Date.now() > to.getTime()) return `${subject} has expired at ${to.toISOString()}`;
+  return Date.now() < from.getTime()
+    ? `${subject} is not valid before ${from.toISOString()}`
+    : null;
+}
+
+/** Throws if clients would refuse the certificate now. A server starts with it nevertheless, and waits for a new one. */
+export function checkValidity(certificates: Certificates, { flag }: CertificateFiles): void {
+  const message = describeValidity(validityOf(certificates), flag);
+  if (message === null) return;
+  throw new OperatorError({
+    code: "certificate-expired",
+    message,
+    reason: "clients refuse it",
+    suggestions: ["renew the certificate", "check the clock of this machine"],
+    exitCode: exitCodes.usage,
+  });
+}
+
+type FollowerEvents = {
+  /** Throws if the server cannot use them. */
+  readonly use: (certificates: Certificates) => void;
+  readonly log: (text: string) => void;
+};
+
+/**
+ * Compares the content of the files, because tools replace them in many ways: in place, by a rename, or by a symbolic link to
+ * another folder. While the files are unusable, the server keeps what it has.
+ */
+export class CertificateFollower {
+  readonly #files: CertificateFiles;
+  readonly #events: FollowerEvents;
+  #current: Certificates;
+  #validity: Validity;
+  #lastRefusal = { text: "", count: 0 };
+
+  constructor(files: CertificateFiles, current: Certificates, events: FollowerEvents) {
+    this.#files = files;
+    this.#current = current;
+    this.#validity = validityOf(current);
+    this.#events = events;
+  }
+
+  /** Why clients refuse the certificate in use; null if its dates are right. */
+  get problem(): string | null {
+    return describeValidity(this.#validity, this.#files.flag);
+  }
+
+  refresh(): void {
+    try {
+      this.#useChangedFiles();
+      this.#lastRefusal = { text: "", count: 0 };
+    } catch (error) {
+      const { message, reason } =
+        error instanceof OperatorError
+          ? error.details
+          : { message: "cannot use the new files", reason: errorMessage(error) };
+      const text = `${message}: ${reason}`;
+      const count = text === this.#lastRefusal.text ? this.#lastRefusal.count + 1 : 1;
+      this.#lastRefusal = { text, count };
+      // Not the first time: the key and the certificate are replaced one after the other.
+      if (count === 2)
+        this.#events.log(`warning: --${this.#files.flag} keeps its previous certificate: ${text}`);
+    }
+  }
+
+  #useChangedFiles(): void {
+    const next = readFiles(this.#files);
+    if (Bun.deepEquals(next, this.#current)) return;
+    check(next, this.#files);
+    if (this.problem === null) checkValidity(next, this.#files);
+    this.#events.use(next);
+    this.#current = next;
+    this.#validity = validityOf(next);
+    const until = this.#validity.to.toISOString();
+    this.#events.log(`--${this.#files.flag} uses new certificate files, valid until ${until}`);
+  }
+}
