@@ -58,7 +58,8 @@ test("the relay serves 4,096 clients at a time, and another one when one has lef
   const status = async () =>
     (await relay.accept(new Request("http://localhost/client"), { upgrade: () => false } as never))
       ?.status;
-  for (let count = 0; count < 4096; count++) relay.handler.open?.(webSocket);
+  for (let count = 1; count < 4096; count++) relay.handler.open?.({ ...webSocket });
+  relay.handler.open?.(webSocket);
   expect(await status()).toBe(503);
   relay.handler.close?.(webSocket, 1000, "");
   expect(await status()).toBe(426);
