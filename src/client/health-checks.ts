@@ -8,7 +8,10 @@ import type { NodeStatus } from "./cluster-status.ts";
 type Check = {
   readonly name: string;
   /** null: passed. */
-  readonly findProblem: (status: NodeStatus | null, message: FeedMessage) => string | null;
+  readonly findProblem: (
+    status: NodeStatus | null,
+    message: Pick<FeedMessage, "error">,
+  ) => string | null;
 };
 
 /** A busy follower applies committed entries a little later. */
@@ -65,6 +68,14 @@ export function checkNode(message: FeedMessage, goal: "alive" | "ready"): readon
     name,
     problem: findProblem(status, message),
   }));
+}
+
+/** The first problem that these checks of `/readyz` find; null if they pass. */
+export function readinessProblem(status: NodeStatus, names: readonly string[]): string | null {
+  const problems = isReady
+    .filter(({ name }) => names.includes(name))
+    .map(({ findProblem }) => findProblem(status, { error: null }));
+  return problems.find((problem) => problem !== null) ?? null;
 }
 
 export type FailedCheck = {

@@ -1,7 +1,7 @@
 /**
  * The metrics of nodes in the text format of Prometheus. Libraries for that format, such as prom-client, count in their own
- * process; these values are counted by the nodes. Names that begin with `etcd_` have the same meaning as in etcd, so its
- * dashboards and alerts work.
+ * process; these values are counted by the nodes. Names that begin with `etcd_` have the same meaning as in etcd
+ * (docs/etcd.md, "Alerts").
  */
 import {
   getField,
@@ -15,7 +15,12 @@ import type { FeedMessage } from "../client/cluster-activity.ts";
 import { clusterSpace } from "../client/cluster-space.ts";
 import { type NodeStatus, parseNodeStatus } from "../client/cluster-status.ts";
 import { quotaBytesOf } from "../machine/quota.ts";
-import { type Durations, durationBucketsMs, type NodeActivity } from "../protocol/activity.ts";
+import {
+  type Durations,
+  durationBucketsMs,
+  type LinkReport,
+  type NodeActivity,
+} from "../protocol/activity.ts";
 
 type Labels = Readonly<Record<string, string | number>>;
 type Sample = { readonly labels?: Labels; readonly value: number };
@@ -50,6 +55,9 @@ const storeNumber =
   ({ status, number }: NodeValues): number | readonly Sample[] =>
     status.revision === null ? [] : number("store", name);
 
+const silenceSeconds = ({ now, startedAt }: NodeActivity, { silentMs }: LinkReport): number =>
+  (silentMs ?? now - startedAt) / 1000;
+
 const metrics: readonly Metric[] = [
   {
     names: ["rusty_boat_is_leader", "etcd_server_is_leader"],
@@ -62,6 +70,12 @@ const metrics: readonly Metric[] = [
     type: "gauge",
     help: "1 if the node knows a leader.",
     samples: ({ status }) => Number(status.leader !== null),
+  },
+  {
+    names: ["rusty_boat_is_learner", "etcd_server_is_learner"],
+    type: "gauge",
+    help: "1 if the node is a learner.",
+    samples: ({ status }) => Number(status.members.learners.includes(status.id)),
   },
   {
     names: ["rusty_boat_leader_changes_total", "etcd_server_leader_changes_seen_total"],
@@ -132,9 +146,20 @@ const metrics: readonly Metric[] = [
     type: "gauge",
     help: "Time since the last message from another member, which sends at least one per second.",
     samples: ({ activity }) =>
-      activity.links.map(({ from, silentMs }) => ({
-        labels: { from },
-        value: (silentMs ?? activity.now - activity.startedAt) / 1000,
+      activity.links.map((link) => ({
+        labels: { from: link.from },
+        value: silenceSeconds(activity, link),
+      })),
+  },
+  {
+    names: ["etcd_network_peer_sent_failures_total"],
+    type: "counter",
+    help: "Probes, one per second, that another member has not answered. Begins at 0 again when it responds.",
+    samples: ({ activity }) =>
+      activity.links.map((link) => ({
+        labels: { To: link.from },
+        // The answer to the last probe can still arrive.
+        value: Math.max(0, Math.floor(silenceSeconds(activity, link)) - 1),
       })),
   },
   {
@@ -170,7 +195,11 @@ const metrics: readonly Metric[] = [
     samples: storeNumber("keys"),
   },
   {
-    names: ["rusty_boat_store_bytes", "etcd_mvcc_db_total_size_in_bytes"],
+    names: [
+      "rusty_boat_store_bytes",
+      "etcd_mvcc_db_total_size_in_bytes",
+      "etcd_mvcc_db_total_size_in_use_in_bytes",
+    ],
     type: "gauge",
     help: "Size of the store, as the quota counts it.",
     samples: ({ status }) => status.space?.usedBytes ?? [],
@@ -231,8 +260,13 @@ const metrics: readonly Metric[] = [
   },
 ];
 
-/** The metrics of all nodes that respond, each with the label `node`. */
-export function formatMetrics(messages: readonly FeedMessage[]): string {
+export const metricsContentType = "text/plain; version=0.0.4; charset=utf-8";
+
+/** The metrics of all nodes that respond. A member of etcd reports only its own, without the label `node`. */
+export function formatMetrics(
+  messages: readonly FeedMessage[],
+  { hasNodeLabel = true } = {},
+): string {
   const nodes = messages.flatMap(({ activity }) =>
     activity === null ? [] : (valuesOf(activity) ?? []),
   );
@@ -240,25 +274,26 @@ export function formatMetrics(messages: readonly FeedMessage[]): string {
     metric.names.flatMap((name) => [
       `# HELP ${name} ${metric.help}`,
       `# TYPE ${name} ${metric.type}`,
-      ...nodes.flatMap((node) => linesOf(metric, name, node)),
+      ...nodes.flatMap((node) =>
+        linesOf(metric, name, node, hasNodeLabel ? { node: node.status.id } : {}),
+      ),
     ]),
   );
   return `${lines.join("\n")}\n`;
 }
 
-function linesOf(metric: Metric, name: string, node: NodeValues): readonly string[] {
-  const own = { node: node.status.id };
+function linesOf(metric: Metric, name: string, node: NodeValues, own: Labels): readonly string[] {
   if (metric.type === "histogram") {
     return metric
       .histograms(node)
       .flatMap(({ labels, durations }) => histogramLines(name, { ...own, ...labels }, durations));
   }
   const samples = metric.samples(node);
-  if (typeof samples === "number") return [line(name, own, samples)];
-  return samples.map(({ labels, value }) => line(name, { ...own, ...labels }, value));
+  if (typeof samples === "number") return [sampleLine(name, own, samples)];
+  return samples.map(({ labels, value }) => sampleLine(name, { ...own, ...labels }, value));
 }
 
-function histogramLines(
+export function histogramLines(
   name: string,
   labels: Labels,
   { counts, sumMs }: Durations,
@@ -268,20 +303,20 @@ function histogramLines(
     count += added;
     const bound = durationBucketsMs[at];
     const le = bound === undefined ? "+Inf" : Number((bound / 1000).toPrecision(4));
-    return line(`${name}_bucket`, { ...labels, le }, count);
+    return sampleLine(`${name}_bucket`, { ...labels, le }, count);
   });
   return [
     ...buckets,
-    line(`${name}_sum`, labels, sumMs / 1000),
-    line(`${name}_count`, labels, count),
+    sampleLine(`${name}_sum`, labels, sumMs / 1000),
+    sampleLine(`${name}_count`, labels, count),
   ];
 }
 
-const line = (name: string, labels: Labels, value: number): string => {
+export const sampleLine = (name: string, labels: Labels, value: number): string => {
   const texts = Object.entries(labels).map(
     ([label, text]) => `${label}=${JSON.stringify(`${text}`)}`,
   );
-  return `${name}{${texts.join(",")}} ${value}`;
+  return texts.length === 0 ? `${name} ${value}` : `${name}{${texts.join(",")}} ${value}`;
 };
 
 function valuesOf(activity: NodeActivity): NodeValues | null {

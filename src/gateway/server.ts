@@ -47,7 +47,7 @@ import {
 import type { Certificates } from "./certificates.ts";
 import { type ControlAction, parseControlAction } from "./control-action.ts";
 import { healthResponse } from "./health.ts";
-import { formatMetrics } from "./metrics.ts";
+import { formatMetrics, metricsContentType } from "./metrics.ts";
 import { Relay, type RelayedClient } from "./relay.ts";
 import { stopTiming } from "./stop-timing.ts";
 
@@ -255,7 +255,7 @@ export class Gateway {
       }
       case "GET /metrics":
         return new Response(formatMetrics(await this.#observeMembers()), {
-          headers: { "content-type": "text/plain; version=0.0.4; charset=utf-8" },
+          headers: { "content-type": metricsContentType },
         });
       case "GET /status":
         return Response.json(statusJson(await this.#observeMembers()));

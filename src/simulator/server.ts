@@ -147,6 +147,8 @@ export class SimServer {
   overflowed = 0;
   /** The size of the store for which the server has room; null: any. */
   capacity: Capacity | null = null;
+  /** Those that it announces after its next start. */
+  clientUrls: readonly string[] = [];
   isPaused = false;
   #settings: SimServerSettings;
   readonly #clock: SimClock;
@@ -287,7 +289,12 @@ export class SimServer {
       return { kind: "repairer", repairer } as const;
     }
     const { journal, recovered } = opening;
-    const settings = { ...own, ...recovered.identity, capacity: () => this.capacity };
+    const settings = {
+      ...own,
+      ...recovered.identity,
+      capacity: () => this.capacity,
+      clientUrls: this.clientUrls,
+    };
     const step = this.runRaftStep;
     const replica = new Replica({ settings, definition, journal, recovered, random, now, step });
     return { kind: "replica", replica, journal } as const;

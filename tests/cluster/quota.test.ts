@@ -69,6 +69,8 @@ test("the command line, etcd's API, doctor and the metrics say that the store is
     },
   );
   expect(await call("maintenance/alarm", {})).toMatchObject({ alarms: [{ alarm: "NOSPACE" }] });
+  expect(await getText(`http://${etcd}/health?serializable=true`)).toContain("ALARM NOSPACE");
+  expect(await getText(`http://${etcd}/health?exclude=NOSPACE`)).toContain('"health":"true"');
   const doctor = await cluster.runClusterCommand("doctor");
   expect([doctor.exit, doctor.stdout]).toEqual([
     1,

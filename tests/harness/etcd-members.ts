@@ -37,7 +37,7 @@ export class EtcdMembers {
     const all = this.numbers.map((n) => ({
       ...{ name: `node${n}`, address: this.address(n), peerUrl: `http://${this.peerAddress(n)}` },
     }));
-    const flags = ["--unsafe-no-fsync", "--metrics=extensive"];
+    const flags = ["--metrics=extensive"];
     const timing = ["--heartbeat-interval=30", "--election-timeout=300"];
     this.#etcdWords = all.map((one) => [
       ...etcdWords(programs.folder, one, all),
@@ -50,20 +50,15 @@ export class EtcdMembers {
   address = (n: number): string => `127.0.0.1:${this.#basePort + 10 + n}`;
   url = (n: number): string => `http://${this.address(n)}`;
 
-  /** Options are for rusty-boat. A member above 3 joins as a learner. */
+  /** Options are for rusty-boat. */
   start(n: number, { program = executable, flags = [`--etcd=${this.address(n)}`] } = {}): void {
     const peers = this.numbers.map((one) => `${one}=${this.peerAddress(one)}`).join();
     const words = this.#etcdWords?.[n - 1] ?? [
       ...[program, "node", `--id=${n}`, `--listen=${this.peerAddress(n)}`, ...flags],
-      ...(n > 3 ? [`--join=${this.peerAddress(1)}`, "--learner"] : [`--peers=${peers}`]),
       ...[`--data=${join(this.folder, `${n}`)}`, `--secret-file=${this.secretFile}`],
-      ...["--heartbeat=30ms", "--election=300ms"],
+      ...["--heartbeat=30ms", "--election=300ms", `--peers=${peers}`],
     ];
     this.#processes.set(n, Bun.spawn(words, { stdout: "ignore", stderr: "ignore" }));
-  }
-
-  signal(n: number, signal: "SIGSTOP" | "SIGCONT"): void {
-    this.#processes.get(n)?.kill(signal);
   }
 
   async kill(n: number): Promise<void> {

@@ -11,6 +11,7 @@ import { connectionMutants } from "./connection.ts";
 import { copyDetectionMutants } from "./copy-detection.ts";
 import { divergenceCheckMutants } from "./divergence-check.ts";
 import { edgeCaseMutants } from "./edge-cases.ts";
+import { etcdMemberMutants } from "./etcd-members.ts";
 import { keyCallMutants } from "./key-calls.ts";
 import { keyTableMutants } from "./key-table.ts";
 import { leaseMutants } from "./leases.ts";
@@ -65,6 +66,7 @@ export const mutants: readonly Mutant[] = [
   ...leaseMutants,
   ...levelMutants,
   ...quotaMutants,
+  ...etcdMemberMutants,
   ...lockMutants,
   ...libraryMutants,
   ...adapterMutants,

@@ -1,5 +1,6 @@
 /** The calls that a server has begun and not ended, over gRPC or JSON: their deadlines, and their end when the server stops. */
-import { EtcdError, etcdError } from "./errors.ts";
+import { CallCounters } from "./call-counters.ts";
+import { EtcdError, etcdError, type GrpcCode } from "./errors.ts";
 import { type Call, type Method, methodsByGrpcPath } from "./services.ts";
 
 const methodsAt = (...paths: readonly string[]): ReadonlySet<Method | undefined> =>
@@ -66,7 +67,9 @@ export function checkDeadline({ deadline }: OpenCall): void {
 
 /** One timer serves all deadlines, because most clients send one with every call. */
 export class OpenCalls {
-  readonly #calls = new Set<OpenCall>();
+  readonly counters = new CallCounters(hasManyRequests);
+  /** With the time at which each has begun. */
+  readonly #calls = new Map<OpenCall, number>();
   #timer: ReturnType<typeof setTimeout> | undefined;
   #searchAt = noDeadline;
 
@@ -75,18 +78,22 @@ export class OpenCalls {
   }
 
   add(open: OpenCall): void {
-    this.#calls.add(open);
+    this.#calls.set(open, performance.now());
+    this.counters.onStarted(open.method);
     if (open.deadline < this.#searchAt) this.#scheduleSearch(open.deadline);
   }
 
-  /** The method has ended. */
-  remove(open: OpenCall): void {
+  /** The method has ended. `code`: null for success. */
+  remove(open: OpenCall, code: GrpcCode | null): void {
+    const startedAt = this.#calls.get(open);
+    if (startedAt === undefined) return;
     this.#calls.delete(open);
+    this.counters.onEnded(open.method, code, performance.now() - startedAt);
   }
 
   /** The client has left. A queued call stays open until it has deleted its key. */
   cancel(open: OpenCall, reason?: EtcdError): void {
-    if (!isQueued(open)) this.#calls.delete(open);
+    if (!isQueued(open)) this.remove(open, reason?.code ?? "cancelled");
     open.call.cancel(reason);
   }
 
@@ -98,7 +105,7 @@ export class OpenCalls {
 
   /** Ends the calls that would not end by themselves, with an error after which clients try another server. */
   stopWaiting(): void {
-    for (const open of this.#calls) {
+    for (const open of this.#calls.keys()) {
       const { method, call, requests } = open;
       // It responds after it has deleted its key. Otherwise it could delete the key of the client's next attempt.
       if (isQueued(open)) call.cancel(etcdError("stopped"));
@@ -108,7 +115,7 @@ export class OpenCalls {
   }
 
   close(): void {
-    for (const open of this.#calls) this.abort(open, etcdError("stopped"));
+    for (const open of this.#calls.keys()) this.abort(open, etcdError("stopped"));
     clearTimeout(this.#timer);
   }
 
@@ -124,7 +131,7 @@ export class OpenCalls {
   #abortLate(): void {
     const now = performance.now();
     let next = noDeadline;
-    for (const open of this.#calls) {
+    for (const open of this.#calls.keys()) {
       if (open.deadline > now) next = Math.min(next, open.deadline);
       else this.abort(open, deadlineError());
     }

@@ -257,11 +257,10 @@ class GrpcWriter implements ResponseWriter<unknown>, OpenCall {
   }
 
   end(error: Error | null): void {
-    this.#calls.remove(this);
-    if (error === null) return this.#sendStatus(null);
-    const reason = this.call.cancelReason ?? toEtcdError(error);
+    const reason = error === null ? null : (this.call.cancelReason ?? toEtcdError(error));
+    this.#calls.remove(this, reason?.code ?? null);
     this.#sendStatus(reason);
-    this.call.cancel(reason);
+    if (reason !== null) this.call.cancel(reason);
   }
 
   interrupt(error: EtcdError): void {

@@ -1,6 +1,5 @@
-/** The same methods as JSON over HTTP/1.1, and what monitors ask: `GET /version` and `GET /health`. */
+/** The same methods as JSON over HTTP/1.1, and `GET /version`. */
 import type { IncomingMessage, ServerResponse } from "node:http";
-import { errorMessage } from "../../base/error.ts";
 import { type EtcdSite, isEtcdRequestPermitted, unbufferedHeaders } from "../access.ts";
 import {
   checkDeadline,
@@ -13,6 +12,7 @@ import {
 import { type EtcdError, grpcCodes, toEtcdError } from "./errors.ts";
 import { JsonValueReader } from "./json-values.ts";
 import { etcdClusterVersion, etcdVersion } from "./maintenance.ts";
+import { serveProbe } from "./probes.ts";
 import { Call, type EtcdServices, type Method, methodsByJsonPath } from "./services.ts";
 import type { ResponseWriter } from "./watches.ts";
 
@@ -39,7 +39,7 @@ export async function serveJson(
     const storage = etcdClusterVersion;
     return reply(response, 200, { etcdserver: etcdVersion, etcdcluster: storage, storage });
   }
-  if (pathname === "/health") return replyHealth(response, services);
+  if (serveProbe(request, response, { services, counters: calls.counters })) return;
   const method = methodsByJsonPath.get(
     pathname.replace(/^\/v3(alpha|beta)?\/(kv(?=\/lease\/)\/)?/, "/v3/"),
   );
@@ -96,15 +96,6 @@ async function readRequests(
   finish();
 }
 
-async function replyHealth(response: ServerResponse, { store }: EtcdServices): Promise<void> {
-  const problem = await store.currentRevision().then(
-    () => null,
-    (error) => errorMessage(error),
-  );
-  const isHealthy = problem === null;
-  reply(response, isHealthy ? 200 : 503, { health: `${isHealthy}`, reason: problem ?? "" });
-}
-
 function reply(response: ServerResponse, status: number, json: unknown): void {
   response.writeHead(status, { "content-type": "application/json" });
   response.end(JSON.stringify(json));
@@ -149,8 +140,8 @@ class JsonWriter implements ResponseWriter<unknown>, OpenCall {
   }
 
   end(error: Error | null): void {
-    this.#calls.remove(this);
     const reason = error === null ? null : (this.call.cancelReason ?? toEtcdError(error));
+    this.#calls.remove(this, reason?.code ?? null);
     this.interrupt(reason);
     if (reason !== null) this.call.cancel(reason);
   }

@@ -14,6 +14,7 @@ import {
 import { addMs } from "../../base/ids.ts";
 import { mostUpToDate, type NodeStatus, parseNodeStatus } from "../../client/cluster-status.ts";
 import type { NodeAddress } from "../../client/nodes.ts";
+import { firstLevel } from "../../machine/feature-level.ts";
 import { EtcdError, etcdError } from "./errors.ts";
 import type { Member } from "./messages.ts";
 import type { EtcdStore } from "./store.ts";
@@ -28,12 +29,15 @@ export type ServerIdentity = {
 /** How long a server waits for a status. A busy node must not look dead, and a dead one must not delay the others' answers. */
 const responseMs = { own: 3000, other: 1000 } as const;
 
+const aliveCheckMs = 1000;
+
 /** Concurrent callers share one request to each node. */
 export class MemberView {
   readonly identity: ServerIdentity;
   readonly #store: EtcdStore;
   readonly #nodes: () => readonly NodeAddress[];
   readonly #asked = new Map<string, Promise<NodeStatus | null>>();
+  #laterCheck: Promise<boolean> | null = null;
 
   constructor(store: EtcdStore, nodes: () => readonly NodeAddress[], identity: ServerIdentity) {
     this.#store = store;
@@ -52,9 +56,26 @@ export class MemberView {
     return status;
   }
 
+  isAlive(): Promise<boolean> {
+    return this.own().then(
+      () => true,
+      () => false,
+    );
+  }
+
+  /** For callers that check repeatedly. They share one check per interval. */
+  isAliveLater(): Promise<boolean> {
+    this.#laterCheck ??= new Promise((resolve) => setTimeout(resolve, aliveCheckMs).unref())
+      .then(() => this.isAlive())
+      .finally(() => {
+        this.#laterCheck = null;
+      });
+    return this.#laterCheck;
+  }
+
   /** The status of the leader, or of the node that is nearest to it. */
   async leading(): Promise<NodeStatus> {
-    const asked = this.#nodes().map(({ address }) => this.#ask(address, responseMs.other));
+    const asked = this.#askAll();
     const leaders = asked.map(async (one) => {
       const status = await one;
       return status?.role === "leader" ? status : Promise.reject();
@@ -75,10 +96,16 @@ export class MemberView {
     const isSufficient =
       own !== null && (node === null || (!isLinearizable && memberIds(own).length > 0));
     const status = isSufficient ? own : await this.leading();
-    // A leader of an earlier release names no URLs, and the own node may have heard an announcement first.
-    const clientUrls = new Map([...status.clientUrls, ...(own?.clientUrls ?? [])]);
+    // A node of an earlier release names no URLs, and the own node may have heard an announcement first.
+    const isInformed = own !== null && own.supportedLevel > firstLevel;
+    const sources = isInformed ? [status, own] : await Promise.all(this.#askAll());
+    const clientUrls = new Map(sources.flatMap((source) => [...(source?.clientUrls ?? [])]));
     const server = { id: this.#store.memberId, isNode: node !== null, urls };
     return listMembers({ ...status, clientUrls }, server, askedUrl);
+  }
+
+  #askAll(): Promise<NodeStatus | null>[] {
+    return this.#nodes().map(({ address }) => this.#ask(address, responseMs.other));
   }
 
   #ask(address: Address, timeoutMs: number): Promise<NodeStatus | null> {

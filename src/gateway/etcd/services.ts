@@ -6,6 +6,7 @@ import type { FeedMessage } from "../../client/cluster-activity.ts";
 import type { NodeStatus } from "../../client/cluster-status.ts";
 import type { ControlAction } from "../control-action.ts";
 import { EtcdError, type EtcdErrorName, etcdError } from "./errors.ts";
+import * as health from "./grpc-health.ts";
 import { allLeases, grantLease, openKeepAlive, revokeLease, timeToLive } from "./leases.ts";
 import { acquire, findLeader, observeLeader, proclaim, resign } from "./locks.ts";
 import { describeStatus, readAlarms, sendSnapshot } from "./maintenance.ts";
@@ -307,6 +308,30 @@ const services: Readonly<
     RoleGrantPermission: ["auth/role/grant", refused("roleNotFound")],
     RoleRevokePermission: ["auth/role/revoke", refused("roleNotFound")],
   },
+  "grpc.health.v1.Health": {
+    Check: [
+      null,
+      unary(health.healthRequest, health.healthResponse, ({ view }, r) =>
+        health.checkService(view, r.service),
+      ),
+    ],
+    List: [
+      null,
+      unary(m.emptyMessage, health.healthListResponse, async ({ view }) => ({
+        statuses: [{ key: "", value: await health.checkService(view, "") }],
+      })),
+    ],
+    Watch: [
+      null,
+      streaming(health.healthRequest, health.healthResponse, ({ view }, { signal }, writer) => ({
+        receive: ({ service }) =>
+          void health
+            .watchService(view, service, writer, signal)
+            .catch((error) => writer.end(error)),
+        finish: () => undefined,
+      })),
+    ],
+  },
   "v3lockpb.Lock": {
     Lock: [
       "lock/lock",
@@ -364,7 +389,8 @@ const all = Object.entries(services).flatMap(([service, methods]) =>
   Object.entries(methods).map(([name, [jsonPath, method]]) => ({
     grpcPath: `/${service}/${name}`,
     jsonPath,
-    method,
+    // A copy, because methods with the same behaviour are counted separately.
+    method: { ...method },
   })),
 );
 export const methodsByGrpcPath: ReadonlyMap<string, Method> = new Map(

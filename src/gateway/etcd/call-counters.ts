@@ -1,0 +1,80 @@
+/** Counts the calls of each method, their results and durations, under the names of etcd's gRPC metrics. As there, JSON calls count too. */
+import { DurationCounter } from "../../replica/counters.ts";
+import { histogramLines, sampleLine } from "../metrics.ts";
+import { type GrpcCode, grpcCodes } from "./errors.ts";
+import { type Method, methodsByGrpcPath } from "./services.ts";
+
+type MethodCounters = {
+  readonly labels: Readonly<Record<string, string>>;
+  started: number;
+  /** By the number of the code; 0 is success. */
+  readonly handled: number[];
+  readonly durations: DurationCounter;
+};
+
+/** As gRPC in Go spells them. */
+const codeLabels: readonly (readonly [label: string, code: number])[] = [
+  ["OK", 0],
+  ...Object.entries(grpcCodes).map(([name, { code }]): [string, number] => [
+    name === "cancelled" ? "Canceled" : name[0]!.toUpperCase() + name.slice(1),
+    code,
+  ]),
+];
+const codeMax = Math.max(...codeLabels.map(([, code]) => code));
+
+export class CallCounters {
+  readonly #byMethod = new Map<Method, MethodCounters>();
+
+  constructor(hasManyRequests: (method: Method) => boolean) {
+    for (const [path, method] of methodsByGrpcPath) {
+      const [, grpc_service = "", grpc_method = ""] = path.split("/");
+      const streamType = hasManyRequests(method) ? "bidi_stream" : "server_stream";
+      const grpc_type = method.hasManyResponses ? streamType : "unary";
+      this.#byMethod.set(method, {
+        labels: { grpc_method, grpc_service, grpc_type },
+        started: 0,
+        handled: new Array<number>(codeMax + 1).fill(0),
+        durations: new DurationCounter(),
+      });
+    }
+  }
+
+  onStarted(method: Method): void {
+    const counters = this.#byMethod.get(method);
+    if (counters !== undefined) counters.started += 1;
+  }
+
+  /** `code`: null for success. */
+  onEnded(method: Method, code: GrpcCode | null, durationMs: number): void {
+    const counters = this.#byMethod.get(method);
+    if (counters === undefined) return;
+    counters.handled[code === null ? 0 : grpcCodes[code].code]! += 1;
+    counters.durations.add(durationMs);
+  }
+
+  /** Counters are listed from 0 on, because Prometheus does not count the first value of a series. */
+  format(): string {
+    const all = [...this.#byMethod.values()];
+    const started = "grpc_server_started_total";
+    const handled = "grpc_server_handled_total";
+    const seconds = "grpc_server_handling_seconds";
+    const lines = [
+      `# HELP ${started} Calls that have begun.`,
+      `# TYPE ${started} counter`,
+      ...all.map((one) => sampleLine(started, one.labels, one.started)),
+      `# HELP ${handled} Calls that have ended, by their code.`,
+      `# TYPE ${handled} counter`,
+      ...all.flatMap((one) =>
+        codeLabels.map(([grpc_code, code]) =>
+          sampleLine(handled, { grpc_code, ...one.labels }, one.handled[code]!),
+        ),
+      ),
+      `# HELP ${seconds} Duration of the calls that have ended.`,
+      `# TYPE ${seconds} histogram`,
+      ...all.flatMap((one) =>
+        one.started === 0 ? [] : histogramLines(seconds, one.labels, one.durations.total),
+      ),
+    ];
+    return `${lines.join("\n")}\n`;
+  }
+}
