@@ -24,6 +24,8 @@ const layers = [
   "testing.ts",
   "launcher.ts",
   "node",
+  "embedded",
+  "embedded.ts",
   "gateway",
   "page",
   "devcluster",
@@ -168,7 +170,7 @@ test("no files import each other in a circle", () => {
 });
 
 test("a node has no signals, exit codes or child processes", () => {
-  for (const file of files.filter((one) => layerOf(one) === "node")) {
+  for (const file of files.filter((one) => ["node", "embedded"].includes(layerOf(one)))) {
     const text = withoutComments(readFileSync(join(root, file), "utf8"));
     expect(text, file).not.toMatch(/process\.(on|exit|kill)|spawn|child-process/);
   }

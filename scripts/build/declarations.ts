@@ -7,6 +7,7 @@ import { root } from "../shared/programs.ts";
 /** What programs can import, and the file below src that exports it. src/library/tsconfig.json lists the same files. */
 export const entryPoints: Readonly<Record<string, string>> = {
   ".": "index",
+  "./embedded": "embedded",
   "./testing": "testing",
   "./keyv": "adapters/keyv",
   "./node-cron": "adapters/node-cron",
@@ -18,7 +19,7 @@ const tsc = join(root, "node_modules", "typescript", "bin", "tsc");
 /** False in an installation from git that got no development dependencies. */
 export const hasCompiler = existsSync(tsc);
 
-/** Writes the declarations of the entry points and of src/library. They refer to no other file. */
+/** Writes the declarations of the entry points of src/library, and of the options of `open`. They refer to no other file. */
 export function writeDeclarations(folder: string): void {
   const compiler = [process.execPath, tsc];
   const { exitCode, stdout } = Bun.spawnSync(
@@ -29,7 +30,10 @@ export function writeDeclarations(folder: string): void {
   const typed = new Set(Object.values(entryPoints).map((path) => `${path}.d.ts`));
   for (const path of globSync("**/*.d.ts", { cwd: folder })) {
     const file = join(folder, path);
-    if (typed.has(path.replaceAll("\\", "/")) || /^library[\\/]/.test(path)) {
+    if (
+      typed.has(path.replaceAll("\\", "/")) ||
+      /^(library[\\/]|embedded[\\/]options)/.test(path)
+    ) {
       writeFileSync(file, readFileSync(file, "utf8").replaceAll(/(from "\.[^"]*)\.ts"/g, '$1.js"'));
     } else rmSync(file);
   }

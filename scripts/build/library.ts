@@ -60,6 +60,21 @@ const portable: BunPlugin = {
   },
 };
 
+/** The program of an embedded node is a string in a module. A bundler needs no rule for workers to keep that. */
+const workerModule = "embedded-worker.cjs";
+
+const inlinesWorker: BunPlugin = {
+  name: "inlines-worker",
+  setup(build) {
+    build.onLoad({ filter: /[\\/]embedded[\\/]start-worker\.ts$/ }, () => ({
+      loader: "ts",
+      contents: `import { Worker } from "node:worker_threads";
+        export const startWorker = (options) => new Worker(require("./${workerModule}"), { ...options, eval: true });`,
+    }));
+    build.onResolve({ filter: /embedded-worker\.cjs$/ }, ({ path }) => ({ path, external: true }));
+  },
+};
+
 /**
  * The other entry points import the classes of the library by the name of the package, so that `instanceof` works. Chunks that Bun creates for
  * shared modules would change the names of the classes.
@@ -82,6 +97,7 @@ try {
   mkdirSync(folder);
   writeManifest();
   writeDocuments();
+  write(workerModule, `module.exports = ${await workerLiteral()};\n`);
   for (const path of Object.values(entryPoints)) await writeEntryPoint(path);
   write("launcher.js", await bundle("launcher", { target: "node" }));
   const plugins = [browserRuntime({ "./environment.ts": "library/browser-environment.ts" })];
@@ -107,12 +123,23 @@ async function bundle(path: string, options: Partial<BuildConfig>): Promise<stri
   return outputs[0]!.text();
 }
 
+/** Names remain, for the stack of a failure. Only ASCII: with one other character, the runtime needs two bytes for each. */
+async function workerLiteral(): Promise<string> {
+  const code = await bundle("embedded/worker", {
+    ...{ target: "node", format: "cjs", banner: '"use strict";', plugins: [portable] },
+    minify: { syntax: true, whitespace: true },
+  });
+  const escaped = (unit: string): string =>
+    `\\u${unit.charCodeAt(0).toString(16).padStart(4, "0")}`;
+  return JSON.stringify(code.replaceAll(/[\u0080-\uffff]/g, escaped));
+}
+
 async function writeEntryPoint(path: string): Promise<void> {
   const options: Partial<BuildConfig> = {
     target: "node",
     // Line breaks remain: Node.js prints the line of an uncaught error. The largest file gets short names.
     minify: { syntax: true, identifiers: path === "testing" },
-    plugins: path === "index" ? [portable] : [portable, sharesIndex],
+    plugins: path === "index" ? [portable] : [portable, sharesIndex, inlinesWorker],
   };
   const code = await bundle(path, { ...options, format: "cjs", banner: '"use strict";' });
   // An application that esbuild bundles as an ES module has no `require` for the modules of Node.js.

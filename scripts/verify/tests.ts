@@ -21,6 +21,8 @@ const longUnitTests = [
   "tests/unit/linearizability/large.test.ts",
   "tests/unit/protocol/stream.test.ts",
   "tests/unit/replica/network.test.ts",
+  "tests/unit/embedded/lock.test.ts",
+  "tests/unit/embedded/open.test.ts",
 ];
 
 const suites: readonly Suite[] = [

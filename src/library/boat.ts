@@ -6,6 +6,7 @@ import { untilAborted } from "./abort.ts";
 import { checkFields, checkLimits, checkOptions, checkRevision } from "./arguments.ts";
 import { abortError, type CallOptions, Calls, callOptions, type ReadOptions } from "./calls.ts";
 import { leader, type ObserveOptions, observe } from "./election.ts";
+import { type EmbeddedNode, targetOfEmbedded } from "./embedded-node.ts";
 import type { Entry, Listed, ListedKey, Value } from "./entry.ts";
 import { replyError } from "./errors.ts";
 import { type HoldArguments, Holdings } from "./holdings.ts";
@@ -52,6 +53,13 @@ export class Boat {
     for (const { address } of target.nodes)
       void client.submitToNode({ address, deadline, query: { kind: "status" } });
     return new Boat(new Calls(client, target, timeoutMs, hint));
+  }
+
+  /** @internal The client and the node end together. */
+  static async openEmbedded(node: EmbeddedNode, timeoutMs?: number): Promise<Boat> {
+    const boat = await Boat.open(await targetOfEmbedded(node), timeoutMs);
+    boat.#calls.adopt(node);
+    return boat;
   }
 
   /** Returns the key and its value, or null if the key does not exist. */
@@ -231,20 +239,21 @@ export class Boat {
     );
   }
 
-  /** Ends all watches and pending calls. */
+  /** Ends all watches and pending calls. An embedded node stops in the background. */
   close(): void {
     this.#calls.close();
   }
 
   /**
    * The orderly end, as with `await using`: aborts the work under the locks of this client and waits for it, releases its locks and
-   * leases, and closes it. Keys with `ttlMs` stay.
+   * leases, and closes it. Keys with `ttlMs` stay. An embedded node hands over its leadership, and stops.
    */
   async dispose(): Promise<void> {
     try {
       await this.#holdings.releaseAll();
     } finally {
       this.close();
+      await this.#calls.nodeStopped;
     }
   }
 

@@ -13,6 +13,7 @@ import type { Reply } from "../store/command.ts";
 import { isReadOperation, type Operation } from "../store/command.ts";
 import { untilAborted } from "./abort.ts";
 import { checkLimits } from "./arguments.ts";
+import type { EmbeddedNode } from "./embedded-node.ts";
 import { AbortError, BoatError, closedError, requestError, type SettledOutcome } from "./errors.ts";
 import { describeOperation, isTraced, traced } from "./tracing.ts";
 
@@ -49,6 +50,9 @@ export const readOptions: readonly (keyof ReadOptions)[] = ["at", "linearizable"
 
 /** @internal */
 export class Calls {
+  /** After `close`: resolves when the embedded node has stopped. */
+  nodeStopped: Promise<void> | undefined;
+  #node: EmbeddedNode | null = null;
   readonly client: Client;
   readonly machine: ClientMachine;
   readonly timeoutMs: number;
@@ -72,11 +76,23 @@ export class Calls {
     return this.#closed.signal;
   }
 
-  close(): void {
+  /** `failure`: that of the embedded node. */
+  close(failure?: BoatError): void {
     if (this.#closed.signal.aborted) return;
-    this.#closed.abort();
+    this.#closed.abort(failure);
     this.client.timeOutAll();
     this.client.close();
+    this.nodeStopped = this.#node?.stop();
+  }
+
+  adopt(node: EmbeddedNode): void {
+    this.#node = node;
+    void node.failed.then((failure) => this.close(failure));
+  }
+
+  /** For loops, which end without an error when the client is closed on purpose. */
+  throwIfFailed(): void {
+    if (this.closed.reason instanceof BoatError) throw closedError(this.closed);
   }
 
   /** Writes are not sent before `start` has settled. */
@@ -101,7 +117,7 @@ export class Calls {
   /** Throws if the call must not begin. */
   checkCall(options: CallOptions): void {
     checkLimits(options);
-    if (this.#closed.signal.aborted) throw closedError();
+    if (this.#closed.signal.aborted) throw closedError(this.closed);
     if (options.signal?.aborted === true) throw abortError(options.signal);
   }
 
@@ -130,7 +146,7 @@ export class Calls {
     let canHaveEffect = false;
     const response = new Promise<Committed>((resolve, reject) => {
       const submit = (): void => {
-        if (this.#closed.signal.aborted) return reject(closedError());
+        if (this.#closed.signal.aborted) return reject(closedError(this.closed));
         if (signal?.aborted === true) return reject(abortError(signal));
         canHaveEffect = !isRead;
         this.client.submit({ operation, consistency, deadline, retryOf }, (result) => {
@@ -171,7 +187,10 @@ export class Calls {
   #toError({ failure, requestId }: Failed, isApplied: IsApplied): BoatError {
     const { hint } = this;
     if (failure.applied === "no")
-      return this.#closed.signal.aborted ? closedError() : requestError(failure, { hint });
+      return this.#closed.signal.aborted
+        ? closedError(this.closed)
+        : requestError(failure, { hint });
+    if (this.closed.reason instanceof BoatError) return closedError(this.closed, "unknown");
     const settle = requestId === null ? undefined : () => this.#settle(requestId, isApplied);
     return requestError(failure, { hint, settle });
   }

@@ -42,10 +42,12 @@ export function observe(
   checkNameType(name, "observe");
   checkOptions(options, ["signal"], "observe");
   const end = new AbortController();
-  const generator = untilEnded(leaders(calls, name, end.signal), end, [
-    calls.closed,
-    options.signal,
-  ]);
+  const generator = untilEnded(
+    leaders(calls, name, end.signal),
+    end,
+    [calls.closed, options.signal],
+    () => calls.throwIfFailed(),
+  );
   // A generator runs `return` and `throw` only after a pending `next`, which waits for a change.
   const [finish, fail] = [generator.return.bind(generator), generator.throw.bind(generator)];
   generator.return = (value) => {
@@ -64,9 +66,10 @@ async function* untilEnded<T>(
   items: AsyncIterable<T>,
   end: AbortController,
   signals: readonly (AbortSignal | undefined)[],
+  onEnd: () => void,
 ): AsyncGenerator<T, void> {
   const abort = (): void => end.abort();
-  if (signals.some((signal) => signal?.aborted)) return;
+  if (signals.some((signal) => signal?.aborted)) return onEnd();
   for (const signal of signals) addAbortListener(signal, abort);
   try {
     for await (const item of items) {
@@ -77,6 +80,7 @@ async function* untilEnded<T>(
     if (!end.signal.aborted) throw error;
   } finally {
     for (const signal of signals) signal?.removeEventListener("abort", abort);
+    onEnd();
   }
 }
 

@@ -84,9 +84,13 @@ export class LockLostError extends BoatError {
   override readonly name = "LockLostError";
 }
 
-/** @internal */
-export const closedError = (): BoatError =>
-  new BoatError("the client is closed", { code: "closed", applied: "no" });
+/** @internal `closed` is the signal of the client. If its embedded node has failed, that is the reason of the signal. */
+export function closedError(closed?: AbortSignal, applied: Applied = "no"): BoatError {
+  if (!(closed?.reason instanceof BoatError))
+    return new BoatError("the client is closed", { code: "closed", applied });
+  const { message, code, cause } = closed.reason;
+  return new BoatError(message, { code, applied, cause });
+}
 
 /** @internal */
 export const conditionFailedError = (key: string, revision: number): ConditionFailedError =>

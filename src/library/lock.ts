@@ -10,6 +10,7 @@ import {
 import { formatLockName, type LockName, queuePrefix } from "../client/lock-queue.ts";
 import { formatNodeReports } from "../client/request.ts";
 import type { Client, ClientMachine } from "../platform/client.ts";
+import { deferred } from "../platform/deferred.ts";
 import { LockRunner } from "../platform/lock-runner.ts";
 import { addAbortListener } from "./abort.ts";
 import { decodeKey } from "./entry.ts";
@@ -206,7 +207,7 @@ export class Lock implements Held {
     this.#runner.stop();
     this.#onLost();
     this.#ended.resolve(false);
-    this.#acquired.reject(closedError());
+    this.#acquired.reject(closedError(this.#request.closed));
   };
 }
 
@@ -235,18 +236,3 @@ function notAcquiredError({ name, client, hint }: LockRequest, result: LockOutco
 }
 
 const details = { code: "not-acquired", applied: "no" } as const;
-
-type Deferred<T> = {
-  readonly promise: Promise<T>;
-  readonly resolve: (value: T) => void;
-  readonly reject: (error: Error) => void;
-};
-
-/** `Promise.withResolvers`, which Node.js 20 does not have. */
-function deferred<T>(): Deferred<T> {
-  let functions: Omit<Deferred<T>, "promise"> | null = null;
-  const promise = new Promise<T>((resolve, reject) => {
-    functions = { resolve, reject };
-  });
-  return { promise, ...must<Omit<Deferred<T>, "promise">>(functions, "the function has run") };
-}

@@ -238,7 +238,9 @@ class WatchReader {
     } catch (error) {
       if (!this.#hasEnded) throw error;
     } finally {
+      const wasStopped = this.#isStopped;
       this.stop();
+      if (!wasStopped) this.#calls.throwIfFailed();
     }
   }
 

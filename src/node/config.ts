@@ -9,10 +9,11 @@ import {
   formatAddress,
   isLoopback,
   isWildcard,
+  parseAddress,
 } from "../base/address.ts";
 import { assert } from "../base/assert.ts";
 import { exitCodes, OperatorError } from "../base/error.ts";
-import { formatClusterId, type NodeId } from "../base/ids.ts";
+import { formatClusterId, isNodeId, type NodeId } from "../base/ids.ts";
 import { defaultSnapshotSettings } from "../replica/snapshots/snapshot-file.ts";
 import { journalLimits, segmentBytesDefault } from "../storage/journal.ts";
 
@@ -41,7 +42,7 @@ export type NodeConfig = {
   /** null: this node is an initial member. */
   readonly join: JoinOptions | null;
   readonly dataFolder: string;
-  /** 1 to 2^48 - 1. 0: a joining node learns the id from the cluster. */
+  /** 1 to 2^48 - 1. 0: that of the journal. Without one, a joining node learns the id from the cluster, and any other draws one. */
   readonly clusterId: number;
   /** Path of the file with the secret; null: `--insecure`. */
   readonly secretFile: string | null;
@@ -142,6 +143,26 @@ export function derivedClusterId(peers: ReadonlyMap<NodeId, Address>): number {
     .update(`rusty-boat cluster\n${formatPeers(peers)}`)
     .digest();
   return digest.readUIntBE(0, 6) || 1;
+}
+
+/** `3` or `node3`. */
+export function parseNodeName(text: string): NodeId | null {
+  const match = /^(?:node)?([1-9]\d{0,4})$/.exec(text);
+  const id = match === null ? 0 : Number(match[1]);
+  return isNodeId(id) ? id : null;
+}
+
+/** Parses `1=host:port,2=host:port`. null: invalid, or too many nodes. */
+export function parsePeers(text: string): ReadonlyMap<NodeId, Address> | null {
+  const peers = new Map<NodeId, Address>();
+  for (const part of text.split(",")) {
+    const [id = "", location = ""] = part.split("=");
+    const node = parseNodeName(id.trim());
+    const listen = parseAddress(location.trim());
+    if (node === null || listen === null || peers.has(node)) return null;
+    peers.set(node, listen);
+  }
+  return peers.size <= nodeLimits.nodesMax ? peers : null;
 }
 
 /** `1=host:port,2=host:port`, sorted by id. */

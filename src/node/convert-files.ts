@@ -26,26 +26,30 @@ import { convertedStateName, originalsFolderName } from "../upgrade/format1-file
 type Report = ConversionOptions["report"];
 
 /** For a node that starts. Throws an OperatorError, and changes nothing, if it needs the journals of other nodes. */
-export function convertNodeFiles(folder: string, node: NodeId, report: Report): void {
+export async function convertNodeFiles(
+  folder: string,
+  node: NodeId,
+  report: Report,
+): Promise<void> {
   if (findFormat(1, folder, [node]).length === 0) return;
-  convertLocked(folder, { nodes: [node], scope: "node", report });
+  await convertLocked(folder, { nodes: [node], scope: "node", report });
 }
 
 /** For `cluster up`. A member whose journal cannot be converted reports the reason when it starts. */
-export function convertClusterFiles(
+export async function convertClusterFiles(
   folder: string,
   options: {
     readonly members: readonly NodeId[];
     readonly isFresh: boolean;
     readonly report: Report;
   },
-): void {
+): Promise<void> {
   const { members, isFresh, report } = options;
   if (!isFresh && !needsConversion(folder, members)) return;
   const nodes = readFolder(folder, (disk) => nodesInFolder(disk.list()));
   // The files are about to be deleted, so no node of the first release may be using them.
   if (isFresh) flockJournals(folder, nodes).release();
-  else convertLocked(folder, { nodes, scope: "folder", report });
+  else await convertLocked(folder, { nodes, scope: "folder", report });
 }
 
 /** If a majority is converted and the state for the others is gone, the cluster starts without them. */
@@ -56,7 +60,10 @@ function needsConversion(folder: string, members: readonly NodeId[]): boolean {
 }
 
 /** For `cluster convert`. Returns null if no journal has format 1. */
-export function convertAllFiles(folder: string, report: Report): ConversionResult | null {
+export async function convertAllFiles(
+  folder: string,
+  report: Report,
+): Promise<ConversionResult | null> {
   const nodes = readFolder(folder, (disk) =>
     nodesInFolder(disk.list()).filter((node) => isFormat1(disk, node)),
   );
@@ -81,7 +88,10 @@ function readFolder(folder: string, read: (disk: Disk) => readonly NodeId[]): re
   return withOpenErrors({ folder }, () => read(new FileDisk(folder, () => {})));
 }
 
-function convertLocked(folder: string, request: Omit<ConversionOptions, "disk">): ConversionResult {
+async function convertLocked(
+  folder: string,
+  request: Omit<ConversionOptions, "disk">,
+): Promise<ConversionResult> {
   const optionsFor = (disk: Disk): ConversionOptions => ({
     ...request,
     disk,
@@ -94,19 +104,19 @@ function convertLocked(folder: string, request: Omit<ConversionOptions, "disk">)
     return opened.at(-1)!;
   };
   try {
-    return withConversionErrors(folder, () => {
-      // A lock creates files. So a node first finds out whether it can convert its journal at all.
-      if (request.scope === "node")
-        planConversion({ ...optionsFor(open(folder)), report: () => {} });
-      return withLockedJournals(folder, request.nodes, (disk) =>
-        withConversionErrors(folder, () => {
-          const options = optionsFor(disk);
-          return convert(planConversion(options), options, () =>
-            open(join(folder, originalsFolderName)),
-          );
-        }),
+    // A lock creates files. So a node first finds out whether it can convert its journal at all.
+    if (request.scope === "node")
+      withConversionErrors(folder, () =>
+        planConversion({ ...optionsFor(open(folder)), report: () => {} }),
       );
-    });
+    return await withLockedJournals(folder, request.nodes, (disk) =>
+      withConversionErrors(folder, () => {
+        const options = optionsFor(disk);
+        return convert(planConversion(options), options, () =>
+          open(join(folder, originalsFolderName)),
+        );
+      }),
+    );
   } finally {
     for (const disk of opened) disk.close();
     oldLock.release();

@@ -10,6 +10,7 @@
 import { type Address, addressesEqual, formatAddress } from "../base/address.ts";
 import { exitCodes, OperatorError } from "../base/error.ts";
 import { latestLevel } from "../machine/feature-level.ts";
+import { sleep } from "../platform/deferred.ts";
 import { type AdminResult, queryStatus, runAdminRequest } from "../platform/node-client.ts";
 import type { AdminRefusalReason } from "../protocol/admin-messages.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
@@ -40,13 +41,18 @@ type MembershipOptions = {
   readonly log: Logger;
   /** Aborted when the node stops. */
   readonly signal: AbortSignal;
+  /** Called at once, unless the node first has to be added. */
+  readonly onMember: () => void;
 };
 
 /** Resolves when all requests are answered. Rejects if the cluster refuses to add this node. */
 export async function updateMembership(options: MembershipOptions): Promise<void> {
   const { config, start, log } = options;
   const { join } = config;
-  if (join === null || !start.isLogEmpty) await announceAddress(options);
+  if (join === null || !start.isLogEmpty) {
+    options.onMember();
+    await announceAddress(options);
+  }
   if (join === null) return;
   if (start.isLogEmpty) {
     log.info(
@@ -57,6 +63,7 @@ export async function updateMembership(options: MembershipOptions): Promise<void
       { kind: "add", member: ownMemberInfo(options), ...(replaces === null ? {} : { replaces }) },
     ]);
     if (result?.kind === "refused") throw joinRefusedError(config, result.reason);
+    options.onMember();
   }
   if (join.as === "voter") await requestPromotion(options, join);
 }
@@ -188,13 +195,15 @@ function joinRefusedError(
   });
 }
 
-/** Asks the given nodes for the id of their cluster. */
+/** Asks the given nodes for the id of their cluster. Returns "stopped" if the signal is aborted before. */
 export async function discoverClusterId(
   addresses: readonly Address[],
   keys: RoleKeys,
-): Promise<number> {
+  signal: AbortSignal,
+): Promise<number | "stopped"> {
   const deadline = performance.now() + membershipTiming.discoverMs;
   while (performance.now() < deadline) {
+    if (signal.aborted) return "stopped";
     const timeoutMs = membershipTiming.responseMs;
     for (const result of await queryStatus({
       nodes: addresses,
@@ -203,7 +212,7 @@ export async function discoverClusterId(
     })) {
       if (result.kind === "answered" && result.cluster !== 0) return result.cluster;
     }
-    await Bun.sleep(membershipTiming.responseMs);
+    await sleep(membershipTiming.responseMs);
   }
   throw new OperatorError({
     code: "no-cluster",

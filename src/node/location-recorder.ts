@@ -3,14 +3,11 @@
  * when the node stops. If an older copy of the journal is restored later, the node detects it at its next
  * start, even if the node was killed.
  */
-import { existsSync } from "node:fs";
 import { OperatorError } from "../base/error.ts";
 import type { NodeId } from "../base/ids.ts";
-import { flockJournals, withLockedJournals } from "../platform/file-lock.ts";
 import { recordLocation } from "../storage/copy-detection.ts";
 import type { Disk } from "../storage/disk.ts";
 import type { Journal } from "../storage/journal.ts";
-import { acceptCopyOfAnyFormat } from "../upgrade/detect-format.ts";
 
 const updateMs = 10 * 60_000;
 
@@ -46,18 +43,4 @@ export function startLocationRecorder({
   };
   const timer = setInterval(record, everyMs);
   return { record, stop: () => clearInterval(timer) };
-}
-
-/**
- * Marks a copied journal as the original. Returns false if the journal is no copy or does not exist. Throws
- * if a node uses it.
- */
-export function acceptCopiedNode(folder: string, node: NodeId): boolean {
-  if (!existsSync(folder)) return false;
-  const oldLock = flockJournals(folder, [node]);
-  try {
-    return withLockedJournals(folder, [node], (disk) => acceptCopyOfAnyFormat(disk, node));
-  } finally {
-    oldLock.release();
-  }
 }

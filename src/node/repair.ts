@@ -6,10 +6,11 @@
 import type { Address } from "../base/address.ts";
 import type { OperatorError } from "../base/error.ts";
 import type { StateMachine } from "../machine/state-machine.ts";
+import { deferred } from "../platform/deferred.ts";
 import type { FileDisk } from "../platform/disk.ts";
 import { interruptibleBy } from "../platform/interruptible.ts";
 import { ReplicaDriver } from "../platform/replica-driver.ts";
-import { openSecureSocket, thisMachine } from "../platform/secure-socket.ts";
+import { type Machine as HostMachine, openSecureSocket } from "../platform/secure-socket.ts";
 import { systemClock, systemRandom } from "../platform/system.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
 import type { StreamTo } from "../protocol/stream/status.ts";
@@ -31,6 +32,7 @@ export type RepairOptions<Machine extends StateMachine = StateMachine> = {
   readonly definition: MachineDefinition<Machine>;
   readonly journal: JournalOpenOptions<Machine>;
   readonly disk: FileDisk;
+  readonly machine: HostMachine;
   readonly listen: Address;
   readonly isMtuFixed: boolean;
   /** Transport settings without cluster id and incarnation: these are read from the damaged journal. */
@@ -73,7 +75,7 @@ async function runRepair(
 ): Promise<RepairOutcome | "stopped"> {
   const { log, transport, disk, stopRequested } = options;
   const { cluster, node, incarnation } = damaged.salvage.identity;
-  const finished = Promise.withResolvers<RepairOutcome>();
+  const finished = deferred<RepairOutcome>();
   const streamTo: StreamTo = (to, receiver) => socket.streamTo(to, receiver);
   const repairing = new RepairingReplica({
     ...damaged,
@@ -83,7 +85,7 @@ async function runRepair(
     now: systemClock.now(),
   });
   options.onRepairStarted(() => repairing.describe());
-  const socket = await openSecureSocket(thisMachine, options.listen, {
+  const socket = await openSecureSocket(options.machine, options.listen, {
     me: { cluster, node, incarnation },
     keys: options.keys,
     datagramBytesMax: transport.datagramBytesMax,

@@ -1,22 +1,24 @@
 /**
- * Starts one node in this process; several can run side by side. `serve` has the steps in order: open the journal, run
+ * Starts one node in this thread; several can run side by side. `serve` has the steps in order: open the journal, run
  * the replica on a socket, join the cluster, and stop. Signals, exit codes and gateways belong to the `node` command.
+ * An embedded node runs the same code, also on Node.js 20; `NodeHost` has what differs.
  */
 
-import { existsSync } from "node:fs";
-import { join as joinPath } from "node:path";
 import type { Address } from "../base/address.ts";
 import { formatAddress } from "../base/address.ts";
 import { exitCodes, OperatorError } from "../base/error.ts";
+import type { NodeId } from "../base/ids.ts";
 import { latestLevel } from "../machine/feature-level.ts";
 import type { StateMachine } from "../machine/state-machine.ts";
-import { createDataFolder, FileDisk } from "../platform/disk.ts";
-import { lockJournal } from "../platform/file-lock.ts";
+import { deferred, sleep } from "../platform/deferred.ts";
+import { createDataFolder, FileDisk, FsyncPolicy, listFolder } from "../platform/disk.ts";
 import { garbageCollector } from "../platform/garbage-collector.ts";
+import { isSealed } from "../platform/journal-lock.ts";
 import { ReplicaDriver } from "../platform/replica-driver.ts";
 import { HostResolver } from "../platform/resolve-host.ts";
 import { followSecretFile } from "../platform/secret-file.ts";
-import { openSecureSocket, type SecureSocket, thisMachine } from "../platform/secure-socket.ts";
+import { type Machine, openSecureSocket, type SecureSocket } from "../platform/secure-socket.ts";
+import type { FileLock } from "../platform/socket-lock.ts";
 import { randomId, systemClock, systemRandom } from "../platform/system.ts";
 import type { UdpSocket } from "../platform/udp-socket.ts";
 import { formatKeyId, type RoleKeys, wellKnownKeys } from "../protocol/encryption.ts";
@@ -27,14 +29,13 @@ import { replayOptions } from "../replica/applier.ts";
 import type { AddressSettings } from "../replica/peer-addresses.ts";
 import { Replica, type ReplicaSettings } from "../replica/replica.ts";
 import { checkNotCopied, recordLocation } from "../storage/copy-detection.ts";
-import { activeSegmentName } from "../storage/file-names.ts";
 import type { Journal } from "../storage/journal.ts";
 import { type OpenedJournal, openJournal, type RecoveredJournal } from "../storage/open-journal.ts";
 import { storeDefinition } from "../store/machine.ts";
+import { nodesInFolder } from "../upgrade/detect-format.ts";
 import { slowLogBytes } from "./budgets.ts";
 import { type CapacityMonitor, startCapacityMonitor } from "./capacity-monitor.ts";
-import { electionMsMaxFor, type NodeConfig } from "./config.ts";
-import { convertNodeFiles } from "./convert-files.ts";
+import { derivedClusterId, electionMsMaxFor, type NodeConfig } from "./config.ts";
 import { discoverClusterId, type StartState, updateMembership } from "./join.ts";
 import type { BlockedLinks } from "./link-filter.ts";
 import { LinkFilter } from "./link-filter.ts";
@@ -51,9 +52,20 @@ const lastSyncTiming = { waitMs: 1000, pollMs: 5 } as const;
 /** A large write is copied several times, and garbage can grow faster than the collector's timer sees it. */
 const garbageCheckBytes = 1 << 20;
 
+/** What runs the node: the executable (process-host.ts), or a thread of an application (embedded/). */
+export type NodeHost = {
+  readonly machine: Machine<UdpSocket>;
+  /** If false, other work can fill the runtime's thread pool. */
+  readonly ownsThreadPool: boolean;
+  /** Locks the journal, whose folder exists. Throws an OperatorError if this host cannot use the journal. */
+  readonly lockJournal: (config: NodeConfig, log: Logger) => Promise<FileLock>;
+};
+
 export type NodeHandle = {
   /** Resolves when the node listens: with its address, or with null if it has ended before. */
   readonly listening: Promise<Address | null>;
+  /** Resolves with the members that the node knows when it listens and, if it is new, has been added. Never, if it ends before. */
+  readonly admitted: Promise<readonly NodeId[]>;
   /** Resolves when the node has stopped and released its files and its socket. Rejects if it has failed. */
   readonly stopped: Promise<void>;
   /** Stops the node in order. By default, a leader first transfers its leadership. Returns `stopped`. */
@@ -70,13 +82,18 @@ type NodeControl = {
   running: Pick<Replica, "describe" | "isAddressOf">;
   readonly links: LinkFilter;
   readonly stopRequested: Promise<"transfer" | "no-transfer">;
+  readonly host: NodeHost;
   readonly onListening: (address: Address) => void;
+  readonly onAdmitted: (members: readonly NodeId[]) => void;
 };
 
-export function startNode(config: NodeConfig, log: Logger): NodeHandle {
-  const stopRequest = Promise.withResolvers<"transfer" | "no-transfer">();
-  const listening = Promise.withResolvers<Address | null>();
+export function startNode(config: NodeConfig, log: Logger, host: NodeHost): NodeHandle {
+  const stopRequest = deferred<"transfer" | "no-transfer">();
+  const listening = deferred<Address | null>();
+  const admitted = deferred<readonly NodeId[]>();
   const control: NodeControl = {
+    host,
+    onAdmitted: admitted.resolve,
     running: { describe: () => "(starting)", isAddressOf: () => false },
     links: new LinkFilter((id, address) => control.running.isAddressOf(id, address)),
     stopRequested: stopRequest.promise,
@@ -85,6 +102,7 @@ export function startNode(config: NodeConfig, log: Logger): NodeHandle {
   const stopped = serveLocked(config, log, control).finally(() => listening.resolve(null));
   return {
     listening: listening.promise,
+    admitted: admitted.promise,
     stopped,
     stop: ({ transfersLeadership } = { transfersLeadership: true }) => {
       stopRequest.resolve(transfersLeadership ? "transfer" : "no-transfer");
@@ -97,27 +115,43 @@ export function startNode(config: NodeConfig, log: Logger): NodeHandle {
 
 async function serveLocked(config: NodeConfig, log: Logger, control: NodeControl): Promise<void> {
   createDataFolder(config.dataFolder);
-  convertNodeFiles(config.dataFolder, config.id, (text) => log.info(text));
-  using resources = new DisposableStack();
-  resources.adopt(lockJournal(config.dataFolder, config.id), (lock) => lock.release());
-  await serve(config, log, { control, resources });
+  const lock = await control.host.lockJournal(config, log);
+  const closers: (() => void)[] = [];
+  try {
+    await serve(config, log, { control, defer: (close) => closers.unshift(close) });
+  } finally {
+    try {
+      for (const close of closers) close();
+    } finally {
+      lock.release();
+    }
+  }
 }
 
-/** Adds everything that it opens to `resources`. */
+/** Passes `defer` a function for everything that it opens. */
 async function serve(
   config: NodeConfig,
   log: Logger,
-  { control, resources }: { readonly control: NodeControl; readonly resources: DisposableStack },
+  {
+    control,
+    defer,
+  }: { readonly control: NodeControl; readonly defer: (close: () => void) => void },
 ): Promise<void> {
-  const { links, stopRequested } = control;
+  const { links, stopRequested, host } = control;
+  const { machine } = host;
   const addresses = addressSettings(config, log);
   const keys = keysOf(config, log);
-  const disk = new FileDisk(config.dataFolder, (synced) => driver.push(synced));
-  resources.defer(() => disk.close());
+  const disk = new FileDisk(
+    config.dataFolder,
+    (synced) => driver.push(synced),
+    new FsyncPolicy({ isAlwaysInline: !host.ownsThreadPool }),
+  );
+  defer(() => disk.close());
   garbageCollector.setMemoryMax(config.memoryBytesMax);
   const monitor = await startCapacityMonitor(config);
-  resources.defer(monitor.stop);
+  defer(monitor.stop);
   const opened = await openReplica(config, {
+    machine,
     monitor,
     streamTo: (to, receiver) => socket.streamTo(to, receiver),
     definition: storeDefinition({
@@ -137,9 +171,9 @@ async function serve(
   const { journal, replica, start } = opened;
   const { identity } = journal;
   control.running = replica;
-  const failed = Promise.withResolvers<never>();
+  const failed = deferred<never>();
   let uncheckedBytes = 0;
-  const socket = await openSecureSocket(thisMachine, config.listen, {
+  const socket = await openSecureSocket(machine, config.listen, {
     me: identity,
     keys,
     links,
@@ -155,7 +189,7 @@ async function serve(
     },
     onDropped: (reason) => replica.counters.add(`dropped-${reason}`),
   });
-  resources.defer(() => socket.close());
+  defer(() => socket.close());
   const driver = new ReplicaDriver({
     replica,
     clock: systemClock,
@@ -164,13 +198,16 @@ async function serve(
     log: ({ code, text }) => (code === "quota-near" ? log.warn(text) : log.info(text)),
     onStopped: (error) => failed.reject(error),
   });
-  resources.defer(() => driver.stop());
+  defer(() => driver.stop());
   logListening(config, socket, log);
   control.onListening(socket.address);
 
   const aborter = new AbortController();
   const { signal } = aborter;
-  updateMembership({ config, identity, start, replica, log, keys, signal }).catch(failed.reject);
+  const onMember = (): void => control.onAdmitted(memberIds(replica.state.membership.current));
+  updateMembership({ config, identity, start, replica, log, keys, signal, onMember }).catch(
+    failed.reject,
+  );
   const { warn } = log;
   // Periodically writes the journal's length to the location file, so that a restored backup is detected.
   const locationRecorder = startLocationRecorder({ disk, node: config.id, journal, warn });
@@ -189,7 +226,7 @@ async function serve(
 
 type OpenOptions = Pick<
   RepairOptions,
-  "definition" | "disk" | "keys" | "log" | "stopRequested" | "onRepairStarted"
+  "definition" | "machine" | "disk" | "keys" | "log" | "stopRequested" | "onRepairStarted"
 > & {
   readonly addresses: AddressSettings;
   readonly monitor: CapacityMonitor;
@@ -223,6 +260,7 @@ async function openReplica(
     random,
     now: systemClock.now(),
   });
+  skipElectionTimeoutIfAlone(replica);
   const { origin, entries, base } = recovered;
   const start = {
     isFirstStart: origin === "created",
@@ -231,18 +269,26 @@ async function openReplica(
   return { journal, replica, start };
 }
 
-/** Returns "stopped" if the node was stopped during the repair of the journal. */
+/** The only member has no leader to wait for. */
+function skipElectionTimeoutIfAlone({ state }: Replica): void {
+  const isAlone = memberIds(state.membership.current).join() === `${state.settings.me}`;
+  if (isAlone) state.electionDeadline = state.now;
+}
+
+/** Returns "stopped" if the node was stopped while it asked for the cluster, or repaired the journal. */
 async function openNodeJournal(
   config: NodeConfig,
   { addresses, monitor, ...options }: OpenOptions,
 ): Promise<OpenedJournal<StateMachine> | "stopped"> {
   const { id: node, listen, datagramBytesMax } = config;
-  const { disk, keys } = options;
+  const { disk } = options;
+  const cluster = await clusterIdOf(config, options);
+  if (cluster === "stopped") return cluster;
   const create = { incarnation: randomId(), configuration: initialConfiguration(config) };
   const journal = {
     disk,
     node,
-    cluster: await clusterIdOf(config, keys),
+    cluster,
     create,
     segmentBytesMax: monitor.budgets.segmentBytes,
     restore: options.definition.restore,
@@ -280,7 +326,7 @@ export async function transferLeadership(
   while (replica.state.role.kind === "leader" && systemClock.now() < deadline) {
     // Repeated, because the chosen successor may not respond. The replica then chooses another one.
     driver.push({ kind: "transfer-leadership", target: null });
-    await Bun.sleep(transferTiming.pollMs);
+    await sleep(transferTiming.pollMs);
   }
 }
 
@@ -291,8 +337,7 @@ export async function transferLeadership(
 async function completeWrites(driver: ReplicaDriver, journal: Journal): Promise<void> {
   driver.prepareStop();
   const deadline = systemClock.now() + lastSyncTiming.waitMs;
-  while (!journal.hasTrailer && systemClock.now() < deadline)
-    await Bun.sleep(lastSyncTiming.pollMs);
+  while (!journal.hasTrailer && systemClock.now() < deadline) await sleep(lastSyncTiming.pollMs);
 }
 
 const initialConfiguration = ({ peers, join }: NodeConfig): Configuration =>
@@ -304,11 +349,19 @@ const initialConfiguration = ({ peers, join }: NodeConfig): Configuration =>
  * Returns the cluster id. A new node that joins asks the cluster for it. Returns 0 (unknown) if the id is to be read
  * from the existing journal.
  */
-async function clusterIdOf(config: NodeConfig, keys: RoleKeys): Promise<number> {
-  const { clusterId, join, dataFolder, id } = config;
-  if (clusterId !== 0 || join === null) return clusterId;
-  if (existsSync(joinPath(dataFolder, activeSegmentName(id)))) return 0;
-  return discoverClusterId(join.addresses, keys);
+async function clusterIdOf(
+  { clusterId, join, dataFolder, id, peers }: NodeConfig,
+  { keys, stopRequested }: Pick<OpenOptions, "keys" | "stopRequested">,
+): Promise<number | "stopped"> {
+  const hasJournal = nodesInFolder(listFolder(dataFolder)).includes(id);
+  // The id of a single embedded node does not follow from an address.
+  const isGuessed = peers.size === 1 && clusterId === derivedClusterId(peers);
+  if (hasJournal && (clusterId === 0 || (isGuessed && isSealed(dataFolder, id)))) return 0;
+  if (clusterId !== 0) return clusterId;
+  if (join === null) return randomId();
+  const stop = new AbortController();
+  void stopRequested.then(() => stop.abort());
+  return discoverClusterId(join.addresses, keys, stop.signal);
 }
 
 /** A host name is resolved while the node runs: a peer can move, and its name may have no address yet. */

@@ -1,26 +1,25 @@
 /**
- * The UDP socket of the library on Node.js and Deno, with as much of udp-socket.ts as a client uses. The build of the library replaces
- * that file by this one (scripts/build/library.ts).
+ * The UDP socket of the npm package, for its clients and its embedded nodes. It is udp-socket.ts without the options that need
+ * the C library. The build of the library replaces that file by this one (scripts/build/library.ts).
  */
 import { createSocket, type Socket, type SocketOptions } from "node:dgram";
 import { lookup } from "node:dns";
 import { isIP } from "node:net";
-import { type Address, formatAddress } from "../base/address.ts";
+import type { Address } from "../base/address.ts";
 import { errorCode, errorMessage } from "../base/error.ts";
-import type { Network } from "../base/network.ts";
-import type { SocketEvents } from "./udp-socket.ts";
+import { listenError } from "./listen-error.ts";
+import type { SocketEvents, UdpSocket } from "./udp-socket.ts";
 
 const bufferBytes = 4 << 20;
 
 /** Port 0 selects any free port. */
-export async function openUdpSocket(listen: Address, events: SocketEvents): Promise<Network> {
-  const socket = createSocket({
-    type: listen.host.includes(":") ? "udp6" : "udp4",
-    lookup: lookupName,
-  });
+export async function openUdpSocket(listen: Address, events: SocketEvents): Promise<UdpSocket> {
+  const isIpv6 = listen.host.includes(":");
+  const socket = createSocket({ type: isIpv6 ? "udp6" : "udp4", lookup: lookupName });
   await bind(socket, listen);
-  enlargeBuffers(socket);
-  const onError = (error: Error | null): void => {
+  let refused = 0;
+  const onError = (error: unknown): void => {
+    if (error !== null) refused += 1;
     if (errorCode(error) === "ECONNREFUSED") events.onConnectionRefused?.();
   };
   socket.on("message", (bytes, { address, port }) =>
@@ -29,11 +28,22 @@ export async function openUdpSocket(listen: Address, events: SocketEvents): Prom
   socket.on("error", onError);
   return {
     address: { host: listen.host, port: socket.address().port },
+    receiveBuffer: enlargeBuffers(socket),
+    refused: () => refused,
     close: () => socket.close(),
     send(datagrams) {
-      // A copy, because the runtime keeps a datagram while the send buffer is full.
-      for (const { to, bytes } of datagrams)
-        socket.send(Buffer.from(bytes), to.port, to.host, onError);
+      for (const { to, bytes, isForUnauthenticated } of datagrams) {
+        const host = isIpv6 && isIP(to.host) === 4 ? `::ffff:${to.host}` : to.host;
+        try {
+          // The runtime keeps datagrams without a limit while the send buffer is full. Deno does not tell how many.
+          const waitingBytes = socket.getSendQueueSize?.() ?? 0;
+          if (waitingBytes > (isForUnauthenticated ? 0 : bufferBytes)) refused += 1;
+          else socket.send(Buffer.from(bytes), to.port, host, onError);
+        } catch (error) {
+          // A received datagram can have the source port 0, to which nothing can be sent.
+          onError(error);
+        }
+      }
     },
   };
 }
@@ -47,11 +57,10 @@ const lookupName: NonNullable<SocketOptions["lookup"]> = (host, options, callbac
 
 const bind = (socket: Socket, { host, port }: Address): Promise<void> =>
   new Promise((resolve, reject) => {
-    socket.once("error", (error) =>
-      reject(
-        new Error(`cannot listen on ${formatAddress({ host, port })}: ${errorMessage(error)}`),
-      ),
-    );
+    socket.once("error", (error) => {
+      socket.close();
+      reject(listenError({ host, port }, error));
+    });
     socket.bind({ address: host, port, exclusive: true }, () => {
       socket.removeAllListeners("error");
       resolve();
@@ -59,11 +68,12 @@ const bind = (socket: Socket, { host, port }: Address): Promise<void> =>
   });
 
 /** The default holds fewer than a hundred full datagrams. */
-function enlargeBuffers(socket: Socket): void {
+function enlargeBuffers(socket: Socket): UdpSocket["receiveBuffer"] {
   try {
     socket.setRecvBufferSize(bufferBytes);
     socket.setSendBufferSize(bufferBytes);
-  } catch {
-    // The client retries the requests whose responses are dropped.
+    return { kind: "enlarged", bytes: socket.getRecvBufferSize() };
+  } catch (error) {
+    return { kind: "default", reason: errorMessage(error) };
   }
 }

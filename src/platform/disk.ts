@@ -143,6 +143,8 @@ export class FileDisk implements Disk {
     };
     // A sync can wait for other work of the file system, such as writing a snapshot or freeing an old one (40 ms).
     const isIdle = this.#syncsInProgress + this.#removalsInProgress + this.#unsynced.size === 0;
+    if (this.#fsyncPolicy.isAlwaysInline)
+      return onDone(this.#flushNow(descriptor, syncNow(descriptor)));
     if (isIdle && this.#driveFlush === null && this.#fsyncPolicy.modeFor(bytes) === "inline")
       return onDone(syncNow(descriptor));
     this.#syncsInProgress += 1;
@@ -153,6 +155,10 @@ export class FileDisk implements Disk {
     const operation = "startFolderSync";
     if (!canSyncFolders)
       return this.#onSynced({ kind: "synced", operationId, outcome: syncSucceeded });
+    if (this.#fsyncPolicy.isAlwaysInline) {
+      this.syncFolder();
+      return this.#onSynced({ kind: "synced", operationId, outcome: syncSucceeded });
+    }
     const descriptor = withDiskErrors(operation, "", () => openSync(this.folder, "r"));
     this.#syncsInProgress += 1;
     this.#syncInThread(fsync, descriptor, (error) => {
@@ -160,6 +166,16 @@ export class FileDisk implements Disk {
       closeSync(descriptor);
       this.#onThreadSynced(() => this.#onSynced({ kind: "synced", operationId, outcome }));
     });
+  }
+
+  /** Follows a sync that has ended with `syncError`. Returns the first error, or null. */
+  #flushNow(descriptor: number, syncError: unknown): unknown {
+    try {
+      if (syncError === null) this.#driveFlush?.now(descriptor);
+      return syncError;
+    } catch (error) {
+      return error;
+    }
   }
 
   #syncInThread(
@@ -415,10 +431,17 @@ export const fsyncLimits = {
  * other nodes this looks like a paused node.
  *
  * On macOS, the slow flush of the drive's cache (drive-flush.ts) follows each sync, so none runs inline.
+ *
+ * An embedded node shares the thread pool with its application, whose work can fill it for seconds. So all its syncs run inline.
  */
 export class FsyncPolicy {
+  readonly isAlwaysInline: boolean;
   #averageMs = 0;
   #fastSyncsLeft: number = fsyncLimits.fastSyncsNeeded.atFirst;
+
+  constructor({ isAlwaysInline = false } = {}) {
+    this.isAlwaysInline = isAlwaysInline;
+  }
 
   /** Returns how to sync this number of bytes. */
   modeFor(bytes: number): "inline" | "thread-pool" {

@@ -2,8 +2,9 @@
  * On macOS, fsync leaves the data in the cache of the drive. `fcntl(F_FULLFSYNC)` flushes it, which takes tens of
  * milliseconds. Bun has no such call for its thread pool, so a worker thread makes it.
  */
-import { dlopen, read } from "bun:ffi";
 import { getSystemErrorName } from "node:util";
+import { must } from "../base/assert.ts";
+import { type Ffi, loadFfi } from "./bun-modules.ts";
 
 export type DriveFlush = {
   /** Throws a system error. */
@@ -33,7 +34,7 @@ const unsupportedCodes = ["ENOTSUP", "EINVAL", "ENOTTY"];
  * not refer to anything outside.
  */
 function openCall(
-  ffi: { readonly dlopen: typeof dlopen; readonly read: typeof read },
+  ffi: Ffi,
   { library, errnoFunction, command }: FlushCall,
 ): (descriptor: number) => number {
   const { fcntl } = ffi.dlopen(library, {
@@ -69,7 +70,7 @@ export class FcntlFlush implements DriveFlush {
   }
 
   now(descriptor: number): void {
-    this.#flush ??= openCall({ dlopen, read }, this.#call);
+    this.#flush ??= openCall(must(loadFfi(), "this is Bun"), this.#call);
     const error = toError(this.#flush(descriptor));
     if (error !== null) throw error;
   }
@@ -100,6 +101,6 @@ export class FcntlFlush implements DriveFlush {
   }
 }
 
-/** null: fsync flushes the drive itself. */
+/** null: fsync flushes the drive itself. That of Node.js does so on macOS too. */
 export const systemDriveFlush: DriveFlush | null =
-  process.platform === "darwin" ? new FcntlFlush(darwinCall) : null;
+  process.platform === "darwin" && loadFfi() !== null ? new FcntlFlush(darwinCall) : null;

@@ -1,36 +1,94 @@
 /**
- * Allows one process per journal, and one supervisor per data folder. The lock is an exclusive SQLite transaction on
- * `node1.lock.sqlite`, because Bun offers SQLite on all platforms. The kernel releases it when the process ends, even
- * after a crash, so a stale lock cannot block a node. `node1.lock` contains the pid of the holder for error messages.
+ * The locks of the executable: one process per journal, and one supervisor per data folder. A journal has the socket lock, which
+ * embedded nodes take too (journal-lock.ts). Earlier releases see only an exclusive SQLite transaction on `node1.lock.sqlite`, so
+ * the executable holds that as well. The kernel releases both when the process ends, even after a crash, so a stale lock cannot
+ * block a node. `node1.lock` contains the pid of the holder for error messages.
  *
- * The files are never removed: otherwise two processes could lock two different files with the same name.
+ * These two files are never removed: otherwise two processes could lock two different files with the same name.
  */
 import { Database, SQLiteError } from "bun:sqlite";
 import { closeSync, existsSync, openSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { errorMessage, exitCodes, OperatorError } from "../base/error.ts";
+import { exitCodes, OperatorError } from "../base/error.ts";
 import type { NodeId } from "../base/ids.ts";
 import { DiskError } from "../storage/disk.ts";
 import { FileDisk, folderError } from "./disk.ts";
+import {
+  cannotLockError,
+  databasePath,
+  isSealed,
+  nodeLockedError,
+  socketLockName,
+} from "./journal-lock.ts";
 import { libc } from "./libc.ts";
-
-export type FileLock = { readonly release: () => void };
+import {
+  acquireSocketLock,
+  type FileLock,
+  findHolder,
+  isOnSharedFileSystem,
+  type LockResult,
+} from "./socket-lock.ts";
 
 /** Locks the journal of this node. Throws an OperatorError that names the current holder. */
-export const lockJournal = (folder: string, node: NodeId): FileLock =>
-  acquireLock(join(folder, `node${node}.lock`), (holder) => nodeLockedError(folder, node, holder));
+export async function lockJournal(folder: string, node: NodeId): Promise<FileLock> {
+  const database = lockUnlessSealed(folder, node);
+  try {
+    const socket = await lockSocket(folder, node, { hasDatabase: database !== null });
+    if (socket.kind !== "acquired") throw nodeLockedError(folder, node, socket);
+    return {
+      release() {
+        socket.release();
+        database?.release();
+      },
+    };
+  } catch (error) {
+    database?.release();
+    throw error instanceof OperatorError
+      ? error
+      : cannotLockError(join(folder, socketLockName(node)), error);
+  }
+}
+
+/** null: the journal is sealed, so no earlier release can use it. */
+function lockUnlessSealed(folder: string, node: NodeId): FileLock | null {
+  try {
+    return acquireLock(join(folder, `node${node}.lock`), (pid) =>
+      nodeLockedError(folder, node, { kind: "running", pid }),
+    );
+  } catch (error) {
+    if (existsSync(databasePath(folder, node)) && isSealed(folder, node)) return null;
+    throw error;
+  }
+}
+
+/** An embedded node seals a journal before it uses it. So with the database, no node runs on another machine either. */
+async function lockSocket(
+  folder: string,
+  node: NodeId,
+  { hasDatabase }: { readonly hasDatabase: boolean },
+): Promise<LockResult> {
+  const name = socketLockName(node);
+  const options = { isShared: !hasDatabase && isOnSharedFileSystem(folder) };
+  try {
+    return await acquireSocketLock(folder, name, options);
+  } catch (error) {
+    if (!hasDatabase) throw error;
+    // The file system has no sockets, or is full. An embedded node cannot get its lock there.
+    return (await findHolder(folder, name, options)) ?? { kind: "acquired", release: () => {} };
+  }
+}
 
 /** Locks these journals while `use` runs, so that no node can use them. Throws an OperatorError. */
-export function withLockedJournals<T>(
+export async function withLockedJournals<T>(
   folder: string,
   nodes: readonly NodeId[],
   use: (disk: FileDisk) => T,
-): T {
+): Promise<T> {
   const locks: FileLock[] = [];
   let disk: FileDisk | null = null;
   try {
     disk = new FileDisk(folder, () => {});
-    for (const node of nodes) locks.push(lockJournal(folder, node));
+    for (const node of nodes) locks.push(await lockJournal(folder, node));
     return use(disk);
   } catch (error) {
     throw error instanceof DiskError ? folderError(error.file || folder, error) : error;
@@ -62,7 +120,7 @@ export function flockJournals(folder: string, nodes: readonly NodeId[]): FileLoc
       const descriptor = openSync(path, "r");
       descriptors.push(descriptor);
       if ((libc()?.flock(descriptor, exclusiveWithoutWaiting) ?? 0) !== 0)
-        throw nodeLockedError(folder, node, readHolder(path));
+        throw nodeLockedError(folder, node, { kind: "running", pid: readHolder(path) });
     }
     return { release };
   } catch (error) {
@@ -101,17 +159,7 @@ function lockDatabase(path: string): Database | null {
   } catch (error) {
     database?.close();
     if (error instanceof SQLiteError && error.code === "SQLITE_BUSY") return null;
-    throw new OperatorError({
-      code: "permission",
-      message: `cannot lock the file ${path}`,
-      reason: errorMessage(error),
-      suggestions: [
-        "give this user write permission for the data folder",
-        "use another folder: --data FOLDER",
-      ],
-      exitCode: exitCodes.environment,
-      effect: "nothing was changed",
-    });
+    throw cannotLockError(path, error);
   }
 }
 
@@ -141,19 +189,6 @@ const clusterLockedError = (folder: string, holder: number | null): OperatorErro
     suggestions: [
       { command: "cluster status" },
       { purpose: "stop it first", command: "cluster down" },
-    ],
-    exitCode: exitCodes.environment,
-    effect: "nothing was changed",
-  });
-
-const nodeLockedError = (folder: string, node: NodeId, holder: number | null): OperatorError =>
-  new OperatorError({
-    code: "folder-locked",
-    message: `node ${node} is already running on ${folder}`,
-    reason: `${holder === null ? "another process" : `process ${holder}`} holds ${join(folder, `node${node}.lock`)}`,
-    suggestions: [
-      holder === null ? "stop the other process" : `stop it: kill ${holder}`,
-      "run this node on its own folder: --data FOLDER",
     ],
     exitCode: exitCodes.environment,
     effect: "nothing was changed",

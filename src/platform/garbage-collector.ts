@@ -2,7 +2,9 @@
  * Bounds the garbage of this process. By itself, the runtime lets the heap grow to twice its live size before it collects,
  * which would double the memory for a large store. And it does not look for garbage while the process is idle.
  */
-import { heapSize } from "bun:jsc";
+import { isMainThread } from "node:worker_threads";
+import { must } from "../base/assert.ts";
+import { loadJsc } from "./bun-modules.ts";
 
 export const garbageLimits = {
   /** Resident memory besides the live objects: the runtime, compiled code, and garbage. */
@@ -85,9 +87,10 @@ export class GarbageCollector {
 
 export const garbageCollector = new GarbageCollector({
   now: () => performance.now(),
-  residentBytes: () => process.memoryUsage.rss(),
+  // The resident size says nothing about a node in a thread of an application, so that node is left to the runtime.
+  residentBytes: () => (isMainThread ? process.memoryUsage.rss() : 0),
   collect: () => {
     Bun.gc(true);
-    return heapSize();
+    return must(loadJsc(), "the executable is Bun").heapSize();
   },
 });

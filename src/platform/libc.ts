@@ -1,10 +1,10 @@
 /**
- * C library functions that Bun does not offer: the size of a socket's receive buffer, and `flock`. If the library
- * cannot be loaded, callers use a fallback.
+ * C library functions that Bun does not offer: the size of a socket's receive buffer, `flock`, and the exact error of
+ * `connect`. If the library cannot be loaded, as on Node.js, callers use a fallback.
  */
-import { dlopen, FFIType } from "bun:ffi";
+import { type Ffi, loadFfi } from "./bun-modules.ts";
 
-const { i32, ptr, u32 } = FFIType;
+const [i32, ptr, u32] = ["i32", "ptr", "u32"] as const;
 
 const signatures = {
   flock: { args: [i32, i32], returns: i32 },
@@ -12,7 +12,8 @@ const signatures = {
   getsockopt: { args: [i32, i32, i32, ptr, ptr], returns: i32 },
 } as const;
 
-type Libc = ReturnType<typeof dlopen<typeof signatures>>["symbols"];
+type Signatures = Parameters<Ffi["dlopen"]>[1];
+type Libc = NonNullable<ReturnType<typeof load<typeof signatures>>>;
 
 const candidates: Readonly<Partial<Record<NodeJS.Platform, readonly string[]>>> = {
   linux: [
@@ -26,17 +27,46 @@ let loaded: Libc | null | undefined;
 
 /** Returns the library, or null if it cannot be loaded. */
 export function libc(): Libc | null {
-  loaded ??= load();
+  loaded ??= load(signatures);
   return loaded;
 }
 
-function load(): Libc | null {
+function load<Wanted extends Signatures>(wanted: Wanted) {
   for (const name of candidates[process.platform] ?? []) {
     try {
-      return dlopen(name, signatures).symbols;
+      return loadFfi()?.dlopen(name, wanted).symbols ?? null;
     } catch {
       // Not this C library: try the next name.
     }
   }
   return null;
+}
+
+const linuxSocketSignatures = {
+  socket: { args: [i32, i32, i32], returns: i32 },
+  connect: { args: [i32, ptr, u32], returns: i32 },
+  close: { args: [i32], returns: i32 },
+  __errno_location: { args: [], returns: ptr },
+} as const;
+
+/** AF_UNIX; SOCK_DGRAM with SOCK_CLOEXEC; ENOENT and ECONNREFUSED. */
+const linux = { unixFamily: 1, datagramType: 2 | 0x80000, unboundErrors: [2, 111] };
+
+/**
+ * Whether a process has the stream socket at `path`, even if its queue is full: the kernel refuses a datagram socket for its
+ * type only then. Returns null except on Bun on Linux.
+ */
+export function isUnixSocketBound(path: string): boolean | null {
+  const ffi = process.platform === "linux" ? loadFfi() : null;
+  const library = ffi === null ? null : load(linuxSocketSignatures);
+  if (ffi === null || library === null) return null;
+  const family = new Uint8Array(Uint16Array.of(linux.unixFamily).buffer);
+  const address = Buffer.concat([family, Buffer.from(`${path}\0`)]);
+  const errnoAddress = library.__errno_location()!;
+  const descriptor = library.socket(linux.unixFamily, linux.datagramType, 0);
+  if (descriptor < 0) return true;
+  const status = library.connect(descriptor, address, address.length);
+  const errno = ffi.read.i32(errnoAddress);
+  library.close(descriptor);
+  return status === 0 || !linux.unboundErrors.includes(errno);
 }

@@ -23,6 +23,7 @@ import type { RoleKeys } from "../protocol/encryption.ts";
 import type { ConfigurationChange } from "../raft/configuration-change.ts";
 import { Client, type ClientTarget, realMachine } from "./client.ts";
 import { askGateways } from "./cluster-search.ts";
+import { sleep } from "./deferred.ts";
 import { resolveAddress } from "./resolve-host.ts";
 
 type NodeAccess = Pick<ClientTarget, "cluster" | "keys" | "machine">;
@@ -184,7 +185,7 @@ export async function runAdminRequest(options: AdminRequestOptions): Promise<Adm
         leader = null;
         attempt += 1;
     }
-    await Bun.sleep(adminTiming.retryMs);
+    await sleep(adminTiming.retryMs);
   }
   return { kind: "timed-out", reason };
 }

@@ -4,8 +4,8 @@
  */
 
 import { ptr } from "bun:ffi";
-import { type Address, formatAddress, isLoopback } from "../base/address.ts";
-import { errorCode, errorMessage, exitCodes, OperatorError } from "../base/error.ts";
+import { type Address, isLoopback } from "../base/address.ts";
+import { errorCode } from "../base/error.ts";
 import {
   type Network,
   type OnDatagram,
@@ -13,6 +13,7 @@ import {
   splitSegments,
 } from "../base/network.ts";
 import { libc } from "./libc.ts";
+import { listenError } from "./listen-error.ts";
 import { UdpOffload } from "./udp-offload.ts";
 
 export type UdpSocket = Network & {
@@ -171,29 +172,6 @@ function sendOne(udp: BunUdpSocket, { to, bytes }: OutgoingDatagram): boolean {
     }
   }
   return false;
-}
-
-function listenError(listen: Address, error: unknown): OperatorError {
-  const text = formatAddress(listen);
-  if (errorCode(error) === "EADDRINUSE") {
-    return new OperatorError({
-      code: "port-taken",
-      message: `cannot listen on ${text}`,
-      reason: "another program uses that port, perhaps a node that is still running",
-      suggestions: [
-        { purpose: "if a cluster of yours uses it, stop that one", command: "cluster down" },
-        "choose another port: --listen, or --base-port for a whole cluster",
-      ],
-      exitCode: exitCodes.environment,
-    });
-  }
-  return new OperatorError({
-    code: "cannot-listen",
-    message: `cannot listen on ${text}`,
-    reason: errorMessage(error),
-    suggestions: ["pass an address of this machine to --listen"],
-    exitCode: exitCodes.environment,
-  });
 }
 
 /** Caches one Address object per source, to avoid an allocation per datagram. */

@@ -87,7 +87,9 @@ export class BackupServer {
 
   /** Until this time, a backup may request chunks of this file, so it must not be removed. */
   pinnedUntil(file: string): Millis {
-    return this.#kept.values().find(({ snapshot }) => snapshot.file === file)?.until ?? millis(0);
+    return (
+      [...this.#kept.values()].find(({ snapshot }) => snapshot.file === file)?.until ?? millis(0)
+    );
   }
 
   #offerSnapshot(now: Millis, index: LogIndex): BackupAnswer {

@@ -28,6 +28,7 @@ import {
 } from "../storage/file-names.ts";
 import type { JournalEnd } from "../storage/journal.ts";
 import { type ByteSource, fileSource, RecordReader } from "../storage/record-reader.ts";
+import { snapshotVersions } from "../storage/snapshot.ts";
 import { decodeCommand } from "../store/encoding.ts";
 import { viewPlainPut } from "../store/plain-put.ts";
 import { decodeFormat1Command } from "./format1-commands.ts";
@@ -77,17 +78,33 @@ export function detectFormat(
   // The other nodes had format 1, and a converted journal has no old location file.
   const isLeftOver = old !== null && names.includes(convertedStateName);
   const format =
-    formatOfCommands(segments.values().map(open)) ??
-    (isLeftOver ? 1 : formatOfLocation(old, current));
+    formatOfCommands(openEach(segments, open)) ?? (isLeftOver ? 1 : formatOfLocation(old, current));
   return format ?? (hasFormat1ClusterFile(files) ? 1 : null);
 }
 
 /** Whether the journal has commands, but there is no evidence of their format. */
 export const isFormatUnknown = (files: FolderFiles, node: NodeId): boolean =>
-  detectFormat(files, node, "complete") === null &&
-  entriesIn(segmentNames(node, files.names).values().map(files.open)).some(
-    ({ kind }) => kind === "command",
-  );
+  detectFormat(files, node, "complete") === null && hasEntry(files, node, "command");
+
+/** Whether the journal has a feature level above 1. A release without levels refuses it then. */
+export function hasRaisedLevel(files: FolderFiles, node: NodeId): boolean {
+  const { names, open } = files;
+  const snapshots = snapshotNames(node, names).filter((name) => parseSnapshotName(name) !== null);
+  // After a crash, it is not known here which of several snapshots is active.
+  const hasLevel = (name: string): boolean =>
+    (readSnapshotVersion(open(name)) ?? 0) >= snapshotVersions.withLevel;
+  return (snapshots.length > 0 && snapshots.every(hasLevel)) || hasEntry(files, node, "level");
+}
+
+function hasEntry({ names, open }: FolderFiles, node: NodeId, kind: Entry["kind"]): boolean {
+  for (const entry of entriesIn(openEach(segmentNames(node, names), open)))
+    if (entry.kind === kind) return true;
+  return false;
+}
+
+function* openEach(names: readonly string[], open: FolderFiles["open"]): Generator<ByteSource> {
+  for (const name of names) yield open(name);
+}
 
 export const clusterFileName = "cluster.json";
 

@@ -11,6 +11,7 @@ import { connectionMutants } from "./connection.ts";
 import { copyDetectionMutants } from "./copy-detection.ts";
 import { divergenceCheckMutants } from "./divergence-check.ts";
 import { edgeCaseMutants } from "./edge-cases.ts";
+import { embeddedMutants } from "./embedded.ts";
 import { etcdMemberMutants } from "./etcd-members.ts";
 import { keyCallMutants } from "./key-calls.ts";
 import { keyTableMutants } from "./key-table.ts";
@@ -67,6 +68,7 @@ export const mutants: readonly Mutant[] = [
   ...levelMutants,
   ...quotaMutants,
   ...etcdMemberMutants,
+  ...embeddedMutants,
   ...lockMutants,
   ...libraryMutants,
   ...adapterMutants,

@@ -43,14 +43,16 @@ const neighbours: Readonly<Record<string, readonly string[]>> = {
   machine: ["store"],
   store: ["protocol", "replica", "storage", "backup"],
   simulator: ["contract", "storage"],
-  platform: ["contract"],
-  node: ["platform"],
+  platform: ["contract", "embedded"],
+  node: ["platform", "embedded"],
+  embedded: ["platform"],
 };
 
 const areas = [
   ...["base", "raft", "machine", "store", "protocol", "storage", "replica", "upgrade", "client"],
   "backup",
   ...["simulator", "platform", "library", "adapters", "node", "gateway", "page", "cli", "contract"],
+  "embedded",
 ];
 
 /** Returns all detectors of the tree at `root`: one per test file, and the simulator. */

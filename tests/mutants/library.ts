@@ -20,7 +20,7 @@ export const libraryMutants: readonly Mutant[] = [
     name: "lock-wait-survives-close",
     why: "A caller waits for a lock forever after the client was closed.",
     file: "library/lock.ts",
-    before: "this.#acquired.reject(closedError());",
+    before: "this.#acquired.reject(closedError(this.#request.closed));",
     after: "void closedError;",
   },
   {

@@ -6,9 +6,9 @@ import type { ArgDef } from "citty";
 import { type Address, parseAddress } from "../../base/address.ts";
 import { encodeUtf8, fromHex, toBinaryString } from "../../base/bytes.ts";
 import { formatDuration, parseDuration } from "../../base/duration.ts";
-import { isNodeId, isUint48, type NodeId, type Revision } from "../../base/ids.ts";
+import { isUint48, type NodeId, type Revision } from "../../base/ids.ts";
 import { parseRequestId, type RequestId } from "../../client/request.ts";
-import { parseClusterId } from "../../node/config.ts";
+import { parseClusterId, parseNodeName } from "../../node/config.ts";
 import type { LeaseId } from "../../store/command.ts";
 import { closestMatch, invalidValue, usageError } from "./usage-errors.ts";
 
@@ -198,12 +198,7 @@ export function parseCount(text: string): number | null {
   return Number.isSafeInteger(count) ? count : null;
 }
 
-/** `3` or `node3`. */
-export function parseNodeName(text: string): NodeId | null {
-  const match = /^(?:node)?([1-9]\d{0,4})$/.exec(text);
-  const id = match === null ? 0 : Number(match[1]);
-  return isNodeId(id) ? id : null;
-}
+export { parseNodeName };
 
 /** `1,2` or `node1,node2`. Duplicates are invalid. */
 export function parseNodeList(text: string): readonly NodeId[] | null {

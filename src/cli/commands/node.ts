@@ -18,9 +18,10 @@ import {
   nodeArguments,
   nodeDefaults,
   nodeLimits,
+  parsePeers,
 } from "../../node/config.ts";
 import { nodesOfUnknownFormat } from "../../node/convert-files.ts";
-import { acceptCopiedNode } from "../../node/location-recorder.ts";
+import { acceptCopiedNode } from "../../node/process-host.ts";
 import { memoryLimitBytes } from "../../platform/resources.ts";
 import {
   createSecretAdvice,
@@ -38,7 +39,6 @@ import {
   formatSize,
   nodeName,
   option,
-  parseNodeName,
   sizeIn,
   type ValueType,
 } from "../args/flag-values.ts";
@@ -127,18 +127,6 @@ const peersType: ValueType<ReadonlyMap<NodeId, Address>> = {
   example: "1=127.0.0.1:7101,2=127.0.0.1:7102,3=127.0.0.1:7103",
 };
 
-function parsePeers(text: string): ReadonlyMap<NodeId, Address> | null {
-  const peers = new Map<NodeId, Address>();
-  for (const part of text.split(",")) {
-    const [id = "", location = ""] = part.split("=");
-    const node = parseNodeName(id.trim());
-    const listen = parseAddress(location.trim());
-    if (node === null || listen === null || peers.has(node)) return null;
-    peers.set(node, listen);
-  }
-  return peers.size <= nodeLimits.nodesMax ? peers : null;
-}
-
 const addressList: ValueType<readonly Address[]> = {
   valueHint: "host:port,…",
   parse: (text) => {
@@ -225,7 +213,9 @@ export async function acceptCopiedFiles(
   { dataFolder, nodes }: { readonly dataFolder: string; readonly nodes: readonly NodeId[] },
 ): Promise<ExitCode> {
   const unknown = nodesOfUnknownFormat(dataFolder, nodes);
-  const results = nodes.map((node) => ({ node, isAccepted: acceptCopiedNode(dataFolder, node) }));
+  const results: { node: NodeId; isAccepted: boolean }[] = [];
+  for (const node of nodes)
+    results.push({ node, isAccepted: await acceptCopiedNode(dataFolder, node) });
   const accepted = results.filter(({ isAccepted }) => isAccepted).map(({ node }) => node);
   for (const node of unknown.filter((id) => accepted.includes(id)))
     await context.messages.printLine(unknownFormatAdvice(dataFolder, node));

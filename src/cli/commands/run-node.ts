@@ -10,6 +10,7 @@ import { formatFlags } from "../../node/config.ts";
 import { isBlockedLinks } from "../../node/link-filter.ts";
 import type { Logger } from "../../node/logger.ts";
 import { createLogger } from "../../node/logger.ts";
+import { processHost } from "../../node/process-host.ts";
 import { startNode } from "../../node/start-node.ts";
 import { duplicateSignalMs } from "../signals.ts";
 
@@ -45,7 +46,7 @@ export async function runNode(config: NodeConfig): Promise<ExitCode> {
     process.on("disconnect", () => stop(false));
   }
   // After the handlers: a signal that arrives while the journal is read must not end the process at once.
-  const node = startNode({ ...config, gatewayProblems }, log);
+  const node = startNode({ ...config, gatewayProblems }, log, processHost);
   const address = await Promise.race([node.listening, node.stopped]);
   if (address && stoppingSince === null) gateways = startGateways(config, log);
   try {

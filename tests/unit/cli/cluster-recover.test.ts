@@ -128,7 +128,7 @@ describe("the new cluster", () => {
     expect(contentsOf(old)).toEqual(before);
 
     const { clusterId: cluster } = clusterFileOf(out);
-    const journals = [1, 2].map((node) => openAsNode(out, node, cluster));
+    const journals = await Promise.all([1, 2].map((node) => openAsNode(out, node, cluster)));
     const create = { incarnation: 1, configuration: membersOf([9]) };
     const source = openJournal({
       ...{ restore: restoreStore, disk: log.disk, node: nodeId(1), cluster: oldClusterId, create },
@@ -167,7 +167,7 @@ describe("the new cluster", () => {
     using out = new Folder();
     const { stdout } = await recover(old, "--from", "2", "--out", out.path, "--size", "1");
     expect(stdout).toContain("warning: the log of node1 is more up to date");
-    const { entries } = openAsNode(out, 1, clusterFileOf(out).clusterId);
+    const { entries } = await openAsNode(out, 1, clusterFileOf(out).clusterId);
     expect(entries.slice(3, -3)).toMatchObject([{ index: 4, kind: "configuration" }]);
   });
 
@@ -178,7 +178,7 @@ describe("the new cluster", () => {
       setSystemTime(new Date(time));
       await recover(old, "--from", "1", "--out", out.path).finally(() => setSystemTime());
       const machine = storeDefinition().create();
-      for (const entry of openAsNode(out, 1, clusterFileOf(out).clusterId).entries) {
+      for (const entry of (await openAsNode(out, 1, clusterFileOf(out).clusterId)).entries) {
         if (entry.kind === "level") machine.setLevel(entry.body);
         if (entry.kind === "command") machine.apply(entry.body, entry, null);
       }

@@ -14,7 +14,8 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { OperatorError } from "../../../src/base/error.ts";
 import { nodeId } from "../../../src/base/ids.ts";
-import { acceptCopiedNode, startLocationRecorder } from "../../../src/node/location-recorder.ts";
+import { startLocationRecorder } from "../../../src/node/location-recorder.ts";
+import { acceptCopiedNode } from "../../../src/node/process-host.ts";
 import { FileDisk } from "../../../src/platform/disk.ts";
 import { lockJournal } from "../../../src/platform/file-lock.ts";
 import { checkNotCopied, recordLocation } from "../../../src/storage/copy-detection.ts";
@@ -98,17 +99,17 @@ test("an older copy that overwrites the files is detected", () => {
   expect(refusal(data)).toBe("journal-rolled-back");
 });
 
-test("a copied folder can be accepted, but not while a node uses it", () => {
+test("a copied folder can be accepted, but not while a node uses it", async () => {
   run(data);
   const copy = join(folder, "copy");
   cpSync(data, copy, { recursive: true });
-  const lock = lockJournal(copy, me);
-  expect(() => acceptCopiedNode(copy, me)).toThrow(OperatorError);
+  const lock = await lockJournal(copy, me);
+  await expect(acceptCopiedNode(copy, me)).rejects.toThrow(OperatorError);
   lock.release();
-  expect(acceptCopiedNode(copy, me)).toBe(true);
-  expect(acceptCopiedNode(copy, me)).toBe(false);
+  expect(await acceptCopiedNode(copy, me)).toBe(true);
+  expect(await acceptCopiedNode(copy, me)).toBe(false);
   expect(refusal(copy)).toBe("none");
-  expect(acceptCopiedNode(join(folder, "nowhere"), me)).toBe(false);
+  expect(await acceptCopiedNode(join(folder, "nowhere"), me)).toBe(false);
   expect(readdirSync(folder).sort()).toEqual(["copy", "data"]);
 });
 

@@ -7,6 +7,7 @@ import { join } from "node:path";
 import { connect } from "../../../src/index.ts";
 import { nodeDefaults } from "../../../src/node/config.ts";
 import { createLogger } from "../../../src/node/logger.ts";
+import { processHost } from "../../../src/node/process-host.ts";
 import { startNode, transferLeadership } from "../../../src/node/start-node.ts";
 import { becomeFollower } from "../../../src/raft/roles.ts";
 import { LoneReplica } from "../../harness/lone-replica.ts";
@@ -49,7 +50,7 @@ test("nodes run side by side in one process, install no signal handlers, and rel
       },
       ...{ dataFolder: join(folder, name), secretFile: null, repair: true, http: null, etcd: null },
     };
-    return startNode(config, createLogger("silent"));
+    return startNode(config, createLogger("silent"), processHost);
   };
   const first = start("a");
   const { port } = (await first.listening)!;

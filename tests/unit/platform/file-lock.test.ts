@@ -25,7 +25,7 @@ afterEach(() => {
 async function startHolder(): Promise<Bun.Subprocess> {
   const program = `
     import { lockJournal } from ${JSON.stringify(lockModule)};
-    lockJournal(${JSON.stringify(folder)}, 1);
+    await lockJournal(${JSON.stringify(folder)}, 1);
     Bun.gc(true);
     console.log("locked");
     setInterval(() => {}, 1000);
@@ -36,9 +36,9 @@ async function startHolder(): Promise<Bun.Subprocess> {
   return child;
 }
 
-function lockError(): OperatorError["details"] {
+async function lockError(): Promise<OperatorError["details"]> {
   try {
-    lockJournal(folder, node);
+    await lockJournal(folder, node);
   } catch (error) {
     if (error instanceof OperatorError) return error.details;
     throw error;
@@ -49,7 +49,7 @@ function lockError(): OperatorError["details"] {
 describe("the lock", () => {
   test("is refused while another process holds it, and the error names that process", async () => {
     const child = await startHolder();
-    expect(lockError()).toMatchObject({
+    expect(await lockError()).toMatchObject({
       code: "folder-locked",
       exitCode: 7,
       message: `node 1 is already running on ${folder}`,
@@ -64,28 +64,28 @@ describe("the lock", () => {
     child.kill("SIGKILL");
     await child.exited;
     expect(readFileSync(join(folder, "node1.lock"), "utf8")).toBe(`${child.pid}\n`);
-    lockJournal(folder, node).release();
+    (await lockJournal(folder, node)).release();
   });
 
-  test("ignores the pid in the file, even if that process is running", () => {
+  test("ignores the pid in the file, even if that process is running", async () => {
     writeFileSync(join(folder, "node1.lock"), `${process.ppid}\n`);
-    lockJournal(folder, node).release();
+    (await lockJournal(folder, node)).release();
   });
 
-  test("is refused to a second caller in the same process until it is released", () => {
-    const first = lockJournal(folder, node);
-    expect(lockError().code).toBe("folder-locked");
+  test("is refused to a second caller in the same process until it is released", async () => {
+    const first = await lockJournal(folder, node);
+    expect((await lockError()).code).toBe("folder-locked");
     first.release();
-    lockJournal(folder, node).release();
+    (await lockJournal(folder, node)).release();
   });
 
-  test("of one node does not block another node", () => {
-    const first = lockJournal(folder, node);
-    lockJournal(folder, nodeId(2)).release();
+  test("of one node does not block another node", async () => {
+    const first = await lockJournal(folder, node);
+    (await lockJournal(folder, nodeId(2))).release();
     first.release();
   });
 });
 
-test("a lock file that cannot be created is an operator error", () => {
-  expect(() => lockJournal(join(folder, "nowhere"), node)).toThrow(OperatorError);
+test("a lock file that cannot be created is an operator error", async () => {
+  await expect(lockJournal(join(folder, "nowhere"), node)).rejects.toThrow(OperatorError);
 });

@@ -20,7 +20,7 @@ export const convertCommand = command({
   },
   async run({ args: { data }, context }) {
     if (nodesInFolder(listFolder(data)).length === 0) throw noLogError(data);
-    const result = convertAllFiles(data, (text) => void context.messages.printLine(text));
+    const result = await convertAllFiles(data, (text) => void context.messages.printLine(text));
     const { converted = [], skipped = [], remaining = [], state = null } = result ?? {};
     await context.output.print({
       text: () =>

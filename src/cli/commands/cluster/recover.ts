@@ -57,7 +57,7 @@ export const recoverCommand = command({
       "then: rusty-boat cluster up --data recovered",
   },
   async run({ args, context }) {
-    const candidates = readCandidates(args.data);
+    const candidates = await readCandidates(args.data);
     const best = mostUpToDate(candidates);
     if (best === null) throw noReadableLogError(args.data, candidates);
     const source = args.from === undefined ? best : findSourceNode(candidates, args.from);
@@ -75,13 +75,13 @@ export const recoverCommand = command({
       });
     }
     const plan = planRecoveredCluster(args, source);
-    writeRecoveredCluster(args.data, source.node, plan);
+    await writeRecoveredCluster(args.data, source.node, plan);
     return printReport(context, { ...report, created: plan });
   },
 });
 
 /** Reads all journals in the folder, sorted by node id. Throws if a node uses one of them. */
-function readCandidates(folder: string): readonly JournalCandidate[] {
+async function readCandidates(folder: string): Promise<readonly JournalCandidate[]> {
   const nodes = nodesInFolder(listFolder(folder));
   if (nodes.length === 0) return [];
   flockJournals(folder, nodes).release();
@@ -136,12 +136,16 @@ function planRecoveredCluster(
 }
 
 /** Writes the files of the new cluster. Every node gets a copy of the log and the snapshot of `from`. */
-function writeRecoveredCluster(folder: string, from: NodeId, plan: ClusterPlan): void {
+async function writeRecoveredCluster(
+  folder: string,
+  from: NodeId,
+  plan: ClusterPlan,
+): Promise<void> {
   const { dataFolder, file } = plan;
   const { clusterId: cluster } = file;
   const nodes = file.nodes.map(({ id }) => id);
   const configuration = { voters: nodes, outgoing: [], learners: [] };
-  const journal = withLockedJournals(folder, [from], (disk) => {
+  const journal = await withLockedJournals(folder, [from], (disk) => {
     if (isFormat1(disk, from)) {
       const converted = planRecoveredFormat1Journal(disk, from, { cluster, configuration });
       // In format 1, a revision is a log index.
@@ -153,7 +157,7 @@ function writeRecoveredCluster(folder: string, from: NodeId, plan: ClusterPlan):
     const planned = planRecoveredJournal(salvage, { cluster, configuration }, storeSections);
     return withJump(planned, salvage.snapshot?.content.keys.revision ?? emptyRevision);
   });
-  withLockedJournals(dataFolder, nodes, (disk) => {
+  await withLockedJournals(dataFolder, nodes, (disk) => {
     for (const node of nodes) {
       checkNotCopied(disk, node);
       const identity = { node, cluster, incarnation: randomId() };

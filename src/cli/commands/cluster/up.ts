@@ -110,7 +110,7 @@ export const upCommand = command({
       });
     }
     // Before the supervisor is detached, so that the progress is visible and does not count as its start.
-    convertClusterFiles(plan.dataFolder, {
+    await convertClusterFiles(plan.dataFolder, {
       members: plan.file.nodes.map(({ id }) => id),
       isFresh: plan.isFresh,
       report: (text) => void context.messages.printLine(text),

@@ -1,0 +1,182 @@
+/** Checks the options of `open`, and turns them into the configuration of a node. It runs before anything is created. */
+import { type Address, isLoopback, isWildcard, parseAddress } from "../base/address.ts";
+import { exitCodes, OperatorError } from "../base/error.ts";
+import { isNodeId, type NodeId, nodeId } from "../base/ids.ts";
+import { defaultDatagramBytes } from "../base/network.ts";
+import {
+  checkNodeConfig,
+  derivedClusterId,
+  type NodeConfig,
+  nodeDefaults,
+  nodeLimits,
+  parseClusterId,
+  parsePeers,
+} from "../node/config.ts";
+import { listFolder } from "../platform/disk.ts";
+import { memoryLimitBytes } from "../platform/resources.ts";
+import { createSecretAdvice, findSecretFile, readPeerSecrets } from "../platform/secret-file.ts";
+import { nodesInFolder } from "../upgrade/detect-format.ts";
+import type { Settings } from "./options.ts";
+
+const mib = 2 ** 20;
+
+const memoryLimits = {
+  /** The default leaves three quarters to the application. */
+  share: 1 / 4,
+  /** The budgets of a node include its runtime (node/budgets.ts). The application has loaded this much of it anyway. */
+  sharedRuntimeBytes: 72 * mib,
+  bytesMin: 128 * mib,
+} as const;
+
+export const defaultMemoryBytes = (limitBytes: number): number =>
+  Math.max(memoryLimits.bytesMin, Math.floor((limitBytes * memoryLimits.share) / mib) * mib);
+
+/** Describes the values that an option accepts. */
+type Rule = readonly [expected: string, isValid: (value: unknown) => boolean];
+
+const text = (expected: string, isValid: (value: string) => boolean): Rule => [
+  expected,
+  (value) => typeof value === "string" && isValid(value),
+];
+const integer = (min: number, max: number): Rule => [
+  `an integer from ${min} to ${max}`,
+  (value) => typeof value === "number" && Number.isInteger(value) && value >= min && value <= max,
+];
+const address = text('"host:port"', (value) => parseAddress(value) !== null);
+const flag: Rule = ["true or false", (value) => typeof value === "boolean"];
+const id: Rule = [
+  "an integer from 1 to 65535",
+  (value) => typeof value === "number" && isNodeId(value),
+];
+const duration = integer(nodeLimits.heartbeatMsMin, nodeLimits.electionMsMax);
+
+const rules: Readonly<Record<Exclude<keyof Settings, "data" | "secretFile">, Rule>> = {
+  ...{ id, replaces: id, listen: address, advertise: address },
+  ...{ learner: flag, insecure: flag, repair: flag, heartbeatMs: duration, electionMs: duration },
+  peers: text(
+    `"1=host:port,2=host:port,…" with different ids, for at most ${nodeLimits.nodesMax} nodes`,
+    (value) => parsePeers(value) !== null,
+  ),
+  join: ['"host:port", or several of them', (value) => parseAddresses(value) !== null],
+  clusterId: text("12 hex digits", (value) => parseClusterId(value) !== null),
+  memoryBytes: integer(memoryLimits.bytesMin, nodeLimits.memoryBytesMax),
+};
+
+function parseAddresses(list: unknown): readonly Address[] | null {
+  const items = [list].flat();
+  if (!items.every((item) => typeof item === "string")) return null;
+  const addresses = items.join(",").split(",");
+  const parsed = addresses.map((item) => parseAddress(item.trim()));
+  return parsed.every((item) => item !== null) ? parsed : null;
+}
+
+type Refuse = (rule: string, code?: string, ...suggestions: readonly string[]) => never;
+
+/** Throws an OperatorError. Reads the secret and the names in the folder, and changes nothing. */
+export function toNodeConfig(options: Settings, call: string): NodeConfig {
+  const refuse: Refuse = (reason, code = "invalid-argument", ...suggestions) => {
+    throw new OperatorError({
+      code,
+      message: call,
+      reason,
+      suggestions,
+      exitCode: exitCodes.usage,
+    });
+  };
+  for (const [name, [expected, isValid]] of Object.entries(rules)) {
+    const value = options[name as keyof Settings];
+    if (value !== undefined && !isValid(value)) refuse(`\`${name}\` must be ${expected}`);
+  }
+  checkCombination(options, refuse);
+  const config = configOf(options, refuse);
+  checkSecret(options, config, refuse);
+  checkNodeConfig(config);
+  checkReachable(config, refuse);
+  return config;
+}
+
+function checkCombination(options: Settings, refuse: Refuse): void {
+  const has = (name: keyof Settings): boolean => (options[name] ?? false) !== false;
+  const exclusive = [
+    ["peers", "join"],
+    ["learner", "replaces"],
+    ["insecure", "secretFile"],
+  ] as const;
+  for (const [one, other] of exclusive)
+    if (has(one) && has(other)) refuse(`\`${one}\` and \`${other}\` exclude each other`);
+  const needed = [
+    ["peers", "id"],
+    ["join", "id"],
+    ["learner", "join"],
+    ["replaces", "join"],
+  ] as const;
+  for (const [one, other] of needed)
+    if (has(one) && !has(other)) refuse(`\`${one}\` needs \`${other}\``);
+  if (has("join") && !has("listen") && !has("advertise"))
+    refuse("`join` needs the address of this node: `listen` or `advertise`");
+  if (has("replaces") && options.replaces === options.id)
+    refuse("`replaces` must differ from `id`: a new node needs a new id");
+}
+
+const noPort: Address = { host: "127.0.0.1", port: 0 };
+
+function configOf(options: Settings, refuse: Refuse): NodeConfig {
+  const dataFolder = options.data;
+  const id = options.id === undefined ? idInFolder(dataFolder, refuse) : nodeId(options.id);
+  const given = options.peers === undefined ? null : parsePeers(options.peers);
+  const own = parseAddress(options.advertise ?? "") ?? given?.get(id);
+  const listen = parseAddress(options.listen ?? "") ?? (own === undefined ? noPort : bindTo(own));
+  const advertise = own ?? listen;
+  const peers = given ?? new Map([[id, advertise]]);
+  const addresses = options.join === undefined ? null : parseAddresses(options.join);
+  const as = options.learner === true ? "learner" : "voter";
+  const replaces = options.replaces === undefined ? null : nodeId(options.replaces);
+  const memoryBytes = options.memoryBytes ?? defaultMemoryBytes(memoryLimitBytes());
+  return {
+    ...{ ...nodeDefaults, id, advertise, peers, dataFolder },
+    listen: listen.host === "localhost" ? { ...listen, host: "127.0.0.1" } : listen,
+    join: addresses === null ? null : { addresses, as, replaces },
+    clusterId:
+      parseClusterId(options.clusterId ?? "") ?? (given === null ? 0 : derivedClusterId(given)),
+    secretFile: options.secretFile ?? findSecretFile(dataFolder),
+    repair: options.repair ?? false,
+    heartbeatMs: options.heartbeatMs ?? nodeDefaults.heartbeatMs,
+    electionMsMin: options.electionMs ?? nodeDefaults.electionMsMin,
+    memoryBytesMax: memoryBytes + memoryLimits.sharedRuntimeBytes,
+    datagramBytesMax: defaultDatagramBytes([listen, ...peers.values(), ...(addresses ?? [])]),
+    ...{ isMtuFixed: false, advertiseClient: null, http: null, etcd: null },
+  };
+}
+
+/** With a fixed default, the folder of node 2 would look empty. */
+function idInFolder(folder: string, refuse: Refuse): NodeId {
+  const [first = nodeId(1), ...others] = nodesInFolder(listFolder(folder));
+  if (others.length > 0)
+    refuse(`\`id\` is needed: ${folder} has the nodes ${[first, ...others].join(", ")}`);
+  return first;
+}
+
+/** A name may have no address yet, or one that only this machine knows. */
+const bindTo = (own: Address): Address =>
+  isLoopback(own.host) || /^[\d.]+$|:/.test(own.host) ? own : { ...own, host: "0.0.0.0" };
+
+/** The first node that joins puts this address into the log. */
+function checkReachable({ advertise }: NodeConfig, refuse: Refuse): void {
+  if (!isWildcard(advertise.host)) return;
+  const rule = `other nodes cannot reach this one at ${advertise.host}: pass its address as \`advertise\``;
+  refuse(rule, "local-address");
+}
+
+/** A node never has a port without a secret by accident, for example because the file was lost. */
+function checkSecret(
+  { insecure = false }: Settings,
+  { secretFile, listen }: NodeConfig,
+  refuse: Refuse,
+): void {
+  if (secretFile !== null && insecure) refuse(`\`insecure\` cannot be used with ${secretFile}`);
+  if (secretFile !== null) readPeerSecrets(secretFile);
+  else if (listen.port !== 0 && !insecure) {
+    const rule = "a node with a port needs `secretFile`, or `insecure: true` on loopback";
+    refuse(rule, "secret-required", createSecretAdvice);
+  }
+}

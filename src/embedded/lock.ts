@@ -1,0 +1,68 @@
+/**
+ * Locks the journal of an embedded node (platform/journal-lock.ts). An earlier release does not see that lock, and may be running. So
+ * the node takes only a journal that such a release refuses: one that is sealed, or has a raised feature level. It seals a new one.
+ */
+import { exitCodes, OperatorError } from "../base/error.ts";
+import type { NodeId } from "../base/ids.ts";
+import { FileDisk } from "../platform/disk.ts";
+import {
+  cannotLockError,
+  databasePath,
+  isSealed,
+  nodeLockedError,
+  seal,
+  socketLockName,
+} from "../platform/journal-lock.ts";
+import { acquireSocketLock, type FileLock, isOnSharedFileSystem } from "../platform/socket-lock.ts";
+import { withOpenErrors } from "../storage/errors.ts";
+import { detectFormat, filesOf, hasRaisedLevel, nodesInFolder } from "../upgrade/detect-format.ts";
+
+/** Throws an OperatorError. */
+export async function lockEmbeddedJournal(folder: string, node: NodeId): Promise<FileLock> {
+  const name = socketLockName(node);
+  let lock: FileLock | null = null;
+  try {
+    const isShared = isOnSharedFileSystem(folder);
+    const result = await acquireSocketLock(folder, name, { isShared });
+    if (result.kind !== "acquired") throw nodeLockedError(folder, node, result);
+    lock = result;
+    sealOrRefuse(folder, node);
+    return lock;
+  } catch (error) {
+    lock?.release();
+    throw error instanceof OperatorError ? error : cannotLockError(`${folder}/${name}`, error);
+  }
+}
+
+function sealOrRefuse(folder: string, node: NodeId): void {
+  const wasSealed = isSealed(folder, node);
+  const hasJournal = withOpenErrors({ folder }, () => {
+    const files = filesOf(new FileDisk(folder, () => {}));
+    if (!nodesInFolder(files.names).includes(node)) return false;
+    const isUsable = wasSealed ? detectFormat(files, node) !== 1 : hasRaisedLevel(files, node);
+    if (!isUsable) throw levelTooLowError(folder, node);
+    return true;
+  });
+  if (wasSealed || seal(folder, node, { replaces: hasJournal })) return;
+  throw new OperatorError({
+    code: "folder-locked",
+    message: `an earlier release may be starting node ${node} on ${folder}`,
+    reason: "the folder has the lock file of the executable, but no journal yet",
+    suggestions: [`if no node runs there, remove the file: rm ${databasePath(folder, node)}`],
+    exitCode: exitCodes.environment,
+  });
+}
+
+const levelTooLowError = (folder: string, node: NodeId): OperatorError =>
+  new OperatorError({
+    code: "level-too-low",
+    message: `an embedded node cannot open the files of node ${node} in ${folder}`,
+    reason: "they are not of feature level 2 or higher, so an earlier release may be using them",
+    suggestions: [
+      {
+        purpose: "run the node with this release of `rusty-boat node`, and raise the level",
+        command: "cluster upgrade",
+      },
+    ],
+    exitCode: exitCodes.environment,
+  });

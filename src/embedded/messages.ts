@@ -1,0 +1,35 @@
+/** What the application's thread and the thread of its node tell each other. */
+import type { OperatorErrorDetails } from "../base/error.ts";
+import type { NodeAddress } from "../client/nodes.ts";
+import type { Settings } from "./options.ts";
+
+/** The work of a thread: the function that the application has called, and its options. */
+export type Task = { readonly call: "open" | "acceptCopiedData"; readonly settings: Settings };
+
+/** How a client reaches the node. */
+export type Access = {
+  readonly nodes: readonly NodeAddress[];
+  readonly hasPort: boolean;
+  readonly secretFile: string | null;
+  readonly datagramBytesMax: number;
+};
+
+/** What the thread answers to each call. */
+export type Results = { readonly open: Access; readonly acceptCopiedData: boolean };
+
+/** An error as data, because a copy for another thread would lose its class and its fields. */
+export type Failure =
+  | { readonly kind: "operator"; readonly details: OperatorErrorDetails }
+  | { readonly kind: "bug"; readonly message: string; readonly stack: string };
+
+/** See thread-network.ts. */
+export type Datagrams = { readonly kind: "datagrams"; readonly buffer: ArrayBuffer };
+
+export type ToNode = Datagrams | { readonly kind: "stop" };
+
+export type FromNode =
+  | Datagrams
+  | { readonly kind: "log"; readonly level: "info" | "warn"; readonly message: string }
+  | { readonly kind: "ready"; readonly result: Results[keyof Results] }
+  /** The last message. The files, the lock and the socket are released. */
+  | { readonly kind: "stopped"; readonly failure: Failure | null };

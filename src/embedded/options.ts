@@ -1,0 +1,96 @@
+/**
+ * The options of `open`. The application's thread checks those that it uses. The node's thread checks the others (config.ts), so
+ * that the application does not load the code of a node.
+ */
+import { resolve } from "node:path";
+import { Boat, BoatError } from "../index.ts";
+
+/** A line of the log of an embedded node. */
+export type LogEntry = { readonly level: "info" | "warn" | "error"; readonly message: string };
+
+/** Options of `open`. Without `peers`, `join`, `listen` and `advertise`, the node is alone and opens no port. */
+export type OpenOptions = {
+  /** The folder of the node's files, on a disk that persists. It is created if it does not exist. */
+  readonly data: string;
+  /** From 1 to 65535, and another one for each member. Required with `peers` or `join`. Default: that of the node in the folder, or 1. */
+  readonly id?: number;
+  /** All initial members, this one too, and the same on each of them: `1=a:7101,2=b:7101,3=c:7101`. */
+  readonly peers?: string;
+  /** Instead of `peers`: the addresses of some members of a running cluster, which this node joins. */
+  readonly join?: string | readonly string[];
+  /** With `join`: the node gets the log, but does not vote. */
+  readonly learner?: boolean;
+  /** With `join`: the id of a member that is removed when this node becomes a voter. */
+  readonly replaces?: number;
+  /** The UDP address to bind to. Default: the node's own address, or all interfaces if that is a name. */
+  readonly listen?: string;
+  /** Where the others reach the node. Default: its address in `peers`, or `listen`. */
+  readonly advertise?: string;
+  /** File with the secret of the cluster. A node with a port needs it. Default: the file `secret` in the folder. */
+  readonly secretFile?: string;
+  /** Runs without a secret, on loopback only. Every process of the machine can then control the node. */
+  readonly insecure?: boolean;
+  /** Twelve hex digits. Default: a hash of `peers`. Pass the old id if the addresses in `peers` change. */
+  readonly clusterId?: string;
+  /** If the journal is damaged, the node fetches the lost entries from the other nodes. Default: `open` fails. */
+  readonly repair?: boolean;
+  /** What the node may add to the memory of the process. The quota of the store follows from it. Default: a quarter of the container's limit, or of the machine. */
+  readonly memoryBytes?: number;
+  /** Interval between the heartbeats of a leader. Default: 60. */
+  readonly heartbeatMs?: number;
+  /** Shortest election timeout, at least ten heartbeats. Default: 600. */
+  readonly electionMs?: number;
+  /** Timeout of calls without the option `timeoutMs`. Default: 5000. */
+  readonly timeoutMs?: number;
+  /** Ends `open` while it waits, for a join or a repair. It has no effect afterwards. */
+  readonly signal?: AbortSignal;
+  /** Gets the log of the node. Default: warnings and errors go to `process.emitWarning`. */
+  readonly log?: (entry: LogEntry) => void;
+  /** Called once if the node fails after `open`, for example because its disk is full. All calls fail with this error from then on. */
+  readonly onFailure?: (error: BoatError) => void;
+};
+
+/** @internal The options that the node's thread gets. Their values are not checked yet. */
+export type Settings = Omit<OpenOptions, keyof typeof ownRules>;
+
+const isFunction = (value: unknown): boolean => typeof value === "function";
+const isPath = (value: unknown): boolean =>
+  typeof value === "string" && value.trim() !== "" && !value.includes("\0");
+
+const ownRules = {
+  timeoutMs: ["a number", (value: unknown) => typeof value === "number" && !Number.isNaN(value)],
+  signal: ["an AbortSignal", (value: unknown) => isFunction(Object(value).addEventListener)],
+  log: ["a function", isFunction],
+  onFailure: ["a function", isFunction],
+} as const;
+
+const pathRules = { data: ["a path", isPath], secretFile: ["a path", isPath] } as const;
+
+const settingNames: readonly (keyof Settings)[] = [
+  ...(["data", "id", "peers", "join", "learner", "replaces", "listen", "advertise"] as const),
+  ...(["secretFile", "insecure", "clusterId", "repair", "memoryBytes"] as const),
+  ...(["heartbeatMs", "electionMs"] as const),
+];
+
+/** @internal Throws a BoatError. */
+export function toSettings(options: OpenOptions, call: string): Settings {
+  Boat.checkFields(options, [...settingNames, ...Object.keys(ownRules)], call, "the options");
+  for (const [name, [expected, isValid]] of Object.entries({ ...pathRules, ...ownRules })) {
+    const value = options[name as keyof OpenOptions];
+    if ((value === undefined && name !== "data") || isValid(value)) continue;
+    const details = { code: "invalid-argument", applied: "no" } as const;
+    throw new BoatError(`${call}: \`${name}\` must be ${expected}`, details);
+  }
+  const { data, secretFile } = options;
+  return {
+    ...Object.fromEntries(settingNames.map((name) => [name, toCopyable(options[name])])),
+    data: resolve(data),
+    ...(secretFile === undefined ? {} : { secretFile: resolve(secretFile) }),
+  };
+}
+
+/** A function cannot be sent to a thread. null takes the place of such a value, and no option accepts null. */
+function toCopyable(value: unknown): unknown {
+  if (Array.isArray(value)) return value.map((item) => (typeof item === "string" ? item : null));
+  return ["undefined", "string", "number", "boolean"].includes(typeof value) ? value : null;
+}

@@ -1,0 +1,92 @@
+/** The program of the thread in which an embedded node runs. The application's side is node-thread.ts. */
+import { existsSync } from "node:fs";
+import { parentPort, workerData } from "node:worker_threads";
+import { isWildcard } from "../base/address.ts";
+import { must } from "../base/assert.ts";
+import { exitCodes, OperatorError } from "../base/error.ts";
+import type { NodeId } from "../base/ids.ts";
+import type { NodeConfig } from "../node/config.ts";
+import type { Logger } from "../node/logger.ts";
+import { startNode } from "../node/start-node.ts";
+import { FileDisk } from "../platform/disk.ts";
+import { thisMachine } from "../platform/secure-socket.ts";
+import { acceptCopy } from "../storage/copy-detection.ts";
+import { toNodeConfig } from "./config.ts";
+import { describeFailure } from "./failure.ts";
+import { lockEmbeddedJournal } from "./lock.ts";
+import type { Access, FromNode, Task, ToNode } from "./messages.ts";
+import { NodeNetwork } from "./thread-network.ts";
+
+const application = must(parentPort, "this is a worker thread");
+
+const post = (message: FromNode, transfer: ArrayBuffer[] = []): void =>
+  application.postMessage(message, transfer);
+
+const log: Logger = {
+  print: (message) => post({ kind: "log", level: "info", message }),
+  info: (message) => post({ kind: "log", level: "info", message }),
+  warn: (message) => post({ kind: "log", level: "warn", message }),
+};
+
+async function serve(config: NodeConfig): Promise<void> {
+  const hasPort = config.listen.port !== 0;
+  const network = new NodeNetwork(post);
+  const node = startNode(config, log, {
+    machine: hasPort ? thisMachine : { ...thisMachine, openSocket: network.openSocket },
+    ownsThreadPool: false,
+    lockJournal: ({ dataFolder, id }) => lockEmbeddedJournal(dataFolder, id),
+  });
+  application.on("message", (message: ToNode) => {
+    if (message.kind === "datagrams") network.receive(message);
+    else node.stop().catch(() => undefined);
+  });
+  const members = await Promise.race([node.admitted, node.stopped]);
+  if (members === undefined) return;
+  if (!hasPort && members.join() !== `${config.id}`) {
+    await node.stop({ transfersLeadership: false });
+    throw portNeededError(config.id, members);
+  }
+  post({ kind: "ready", result: accessTo(config) });
+  await node.stopped;
+}
+
+function accessTo({ id, listen, peers, join, secretFile, datagramBytesMax }: NodeConfig): Access {
+  const loopback = listen.host === "::" ? "::1" : "127.0.0.1";
+  const nodes = [
+    { id, address: isWildcard(listen.host) ? { ...listen, host: loopback } : listen },
+    ...[...peers].map(([peer, address]) => ({ id: peer, address })),
+    ...(join?.addresses ?? []).map((address) => ({ id: null, address })),
+  ];
+  return { nodes, hasPort: listen.port !== 0, secretFile, datagramBytesMax };
+}
+
+const portNeededError = (id: NodeId, members: readonly NodeId[]): OperatorError =>
+  new OperatorError({
+    code: "listen-required",
+    message: `node ${id} cannot run without a port`,
+    reason: `it is not alone: its cluster has the members ${members.join(", ")}`,
+    suggestions: ["pass its address as --listen, and the secret as --secret-file"],
+    exitCode: exitCodes.usage,
+  });
+
+async function acceptCopiedJournal({ dataFolder, id }: NodeConfig): Promise<void> {
+  if (!existsSync(dataFolder)) return post({ kind: "ready", result: false });
+  const lock = await lockEmbeddedJournal(dataFolder, id);
+  const disk = new FileDisk(dataFolder, () => {});
+  try {
+    post({ kind: "ready", result: acceptCopy(disk, id) });
+  } finally {
+    disk.close();
+    lock.release();
+  }
+}
+
+async function run({ call, settings }: Task): Promise<void> {
+  const config = toNodeConfig(settings, call);
+  return call === "open" ? serve(config) : acceptCopiedJournal(config);
+}
+
+run(workerData as Task).then(
+  () => post({ kind: "stopped", failure: null }),
+  (error: unknown) => post({ kind: "stopped", failure: describeFailure(error) }),
+);

@@ -1,0 +1,31 @@
+/** What a client knows of the node that `open` has started (src/embedded.ts). */
+import type { NodeAddress } from "../client/nodes.ts";
+import { type ClientMachine, type ClientTarget, realMachine } from "../platform/client.ts";
+import { resolveCluster } from "../platform/cluster-search.ts";
+import { wellKnownKeys } from "../protocol/encryption.ts";
+import { followSecretFile } from "./environment.ts";
+import type { BoatError } from "./errors.ts";
+
+/** @internal */
+export type EmbeddedNode = {
+  /** The node itself and the members that it was given. Hosts can be names. */
+  readonly nodes: readonly NodeAddress[];
+  readonly secretFile: string | null;
+  readonly datagramBytesMax: number;
+  /** The way to a node without a port. null: UDP. */
+  readonly openSocket: ClientMachine["openSocket"] | null;
+  /** Resolves if the node fails. */
+  readonly failed: Promise<BoatError>;
+  /** Resolves when the node has stopped. */
+  readonly stop: () => Promise<void>;
+};
+
+/** @internal */
+export async function targetOfEmbedded(node: EmbeddedNode): Promise<ClientTarget> {
+  const { secretFile, datagramBytesMax, openSocket } = node;
+  const keys = secretFile === null ? wellKnownKeys : followSecretFile(secretFile);
+  const nodes = node.nodes.map((address) => ({ ...address, pid: null }));
+  const target = await resolveCluster({ nodes, gateways: [], clusterId: 0, keys });
+  const machine = openSocket === null ? realMachine : { ...realMachine, openSocket };
+  return { ...target, datagramBytesMax, machine };
+}

@@ -1,0 +1,31 @@
+/** The host of a node that is the executable's own process. It converts old files, and excludes earlier releases by their locks. */
+import { existsSync } from "node:fs";
+import type { NodeId } from "../base/ids.ts";
+import { flockJournals, lockJournal, withLockedJournals } from "../platform/file-lock.ts";
+import { thisMachine } from "../platform/secure-socket.ts";
+import { acceptCopyOfAnyFormat } from "../upgrade/detect-format.ts";
+import { convertNodeFiles } from "./convert-files.ts";
+import type { NodeHost } from "./start-node.ts";
+
+export const processHost: NodeHost = {
+  machine: thisMachine,
+  ownsThreadPool: true,
+  async lockJournal({ dataFolder, id }, log) {
+    await convertNodeFiles(dataFolder, id, (text) => log.info(text));
+    return lockJournal(dataFolder, id);
+  },
+};
+
+/**
+ * Marks a copied journal as the original. Returns false if the journal is no copy or does not exist. Throws
+ * if a node uses it.
+ */
+export async function acceptCopiedNode(folder: string, node: NodeId): Promise<boolean> {
+  if (!existsSync(folder)) return false;
+  const oldLock = flockJournals(folder, [node]);
+  try {
+    return await withLockedJournals(folder, [node], (disk) => acceptCopyOfAnyFormat(disk, node));
+  } finally {
+    oldLock.release();
+  }
+}

@@ -1,0 +1,203 @@
+/**
+ * A lock without native code, which the kernel releases when its holder ends: a listening Unix socket in a folder. A
+ * connection to it succeeds while the holder lives, also from another container, and is refused after a crash or a reboot.
+ *
+ *   .node1.lock/4711-9f3a61c2-5be07d14a3c9   the holder's socket: its pid, the boot id of its kernel, and a random number
+ *
+ * A process listens in a folder of its own, and renames that folder to the name of the lock. This succeeds only while the lock's
+ * folder is empty or missing, so one of several processes wins. Any process may remove a socket that refuses connections: its name
+ * is never used again, so it cannot be that of a later holder. The pid is only for error messages.
+ *
+ * On Windows the lock is a named pipe, whose name only one process can have.
+ */
+import { createHash, randomBytes } from "node:crypto";
+import {
+  closeSync,
+  existsSync,
+  mkdirSync,
+  openSync,
+  readdirSync,
+  readFileSync,
+  realpathSync,
+  renameSync,
+  rmdirSync,
+  rmSync,
+  statfsSync,
+  symlinkSync,
+  unlinkSync,
+} from "node:fs";
+import { connect, createServer, type Server } from "node:net";
+import { join, resolve } from "node:path";
+import { errorCode } from "../base/error.ts";
+import { isUnixSocketBound } from "./libc.ts";
+
+export type FileLock = { readonly release: () => void };
+
+export type LockHolder =
+  | { readonly kind: "running"; readonly pid: number | null }
+  /** The socket belongs to another kernel, which may still run, and a connection cannot tell. */
+  | { readonly kind: "elsewhere" }
+  /** This user may not connect to the socket. */
+  | { readonly kind: "other-user" };
+
+export type LockResult = ({ readonly kind: "acquired" } & FileLock) | LockHolder;
+
+export type LockOptions = {
+  /** Whether a process on another machine may hold the lock. */
+  readonly isShared: boolean;
+};
+
+/** Throws system errors, for example if the file system has no sockets. */
+export async function acquireSocketLock(
+  folder: string,
+  name: string,
+  options: LockOptions,
+): Promise<LockResult> {
+  if (process.platform === "win32") return acquirePipe(folder, name);
+  const socket = `${process.pid}-${bootId()}-${randomBytes(6).toString("hex")}`;
+  const own = `${name}.${socket.slice(-12)}`;
+  let server: Server | null = null;
+  mkdirSync(join(folder, own), { mode: 0o700 });
+  try {
+    server = await withShortPath(folder, join(own, socket), listen);
+    while (!tryRename(join(folder, own), join(folder, name))) {
+      const holder = await findHolder(folder, name, options);
+      if (holder !== null) return holder;
+    }
+    const held = server;
+    server = null;
+    return { kind: "acquired", release: () => release(held, join(folder, name), socket) };
+  } finally {
+    server?.close();
+    rmSync(join(folder, own), { recursive: true, force: true });
+  }
+}
+
+/** Returns null if the lock is free. Removes the sockets of holders that have ended. */
+export async function findHolder(
+  folder: string,
+  name: string,
+  { isShared }: LockOptions,
+): Promise<LockHolder | null> {
+  try {
+    for (const socket of readdirSync(join(folder, name))) {
+      const [, pid, boot] = /^(\d+)-(\w+)-\w+$/.exec(socket) ?? [];
+      // Any other file was left by a program such as a file manager.
+      if (pid !== undefined && (await withShortPath(folder, join(name, socket), isListening)))
+        return { kind: "running", pid: Number(pid) };
+      if (pid !== undefined && isShared && boot !== bootId()) return { kind: "elsewhere" };
+      rmSync(join(folder, name, socket), { recursive: true, force: true });
+    }
+  } catch (error) {
+    if (errorCode(error) === "EACCES") return { kind: "other-user" };
+    if (errorCode(error) !== "ENOENT") throw error;
+  }
+  return null;
+}
+
+/** Returns false if `to` is a folder that is not empty. */
+function tryRename(from: string, to: string): boolean {
+  try {
+    renameSync(from, to);
+    return true;
+  } catch (error) {
+    if (errorCode(error) === "ENOTEMPTY" || errorCode(error) === "EEXIST") return false;
+    throw error;
+  }
+}
+
+function release(server: Server, folder: string, socket: string): void {
+  try {
+    unlinkSync(join(folder, socket));
+    rmdirSync(folder);
+  } catch {
+    // The next holder has the folder already, or will remove the socket.
+  }
+  server.close();
+}
+
+/** Keeps the servers reachable: garbage collection could close them. */
+const servers = new Set<Server>();
+
+function listen(path: string): Promise<Server> {
+  return new Promise((onListening, onFailed) => {
+    const server = createServer((connection) => connection.destroy());
+    // Later errors, such as too many open files, do not end the lock.
+    server.on("error", onFailed);
+    server.on("close", () => servers.delete(server));
+    // Without `exclusive`, the socket of a worker of `node:cluster` would belong to the primary.
+    server.listen({ path, exclusive: true }, () => {
+      servers.add(server.unref());
+      onListening(server);
+    });
+  });
+}
+
+function isListening(path: string): Promise<boolean> {
+  return new Promise((onAnswer, onFailed) => {
+    const connection = connect({ path }, () => {
+      connection.destroy();
+      onAnswer(true);
+    });
+    connection.on("error", (error) => {
+      const code = errorCode(error);
+      // The queue of a suspended holder fills up. Bun reports that as a refusal.
+      if (code === "EAGAIN" || code === "ECONNRESET") onAnswer(true);
+      else if (code === "ECONNREFUSED") onAnswer(isUnixSocketBound(path) ?? false);
+      else if (code === "ENOENT" || code === "ENOTSOCK") onAnswer(false);
+      else onFailed(error);
+    });
+  });
+}
+
+/** The address of a socket has room for 103 bytes on macOS and 107 on Linux. Node.js silently cuts a longer one. */
+const pathBytesMax = 103;
+
+/** Calls `use` with a path for `name` in `folder` that fits into the address of a socket. */
+async function withShortPath<T>(
+  folder: string,
+  name: string,
+  use: (path: string) => Promise<T>,
+): Promise<T> {
+  const path = resolve(folder, name);
+  if (Buffer.byteLength(path) <= pathBytesMax) return use(path);
+  if (existsSync("/proc/self/fd")) {
+    const descriptor = openSync(folder, "r");
+    return use(`/proc/self/fd/${descriptor}/${name}`).finally(() => closeSync(descriptor));
+  }
+  const link = `/tmp/rusty-boat-${randomBytes(6).toString("hex")}`;
+  symlinkSync(resolve(folder), link);
+  return use(join(link, name)).finally(() => rmSync(link, { force: true }));
+}
+
+/** The same in all containers of a machine, until it restarts. */
+function bootId(): string {
+  try {
+    return readFileSync("/proc/sys/kernel/random/boot_id", "latin1").slice(0, 8);
+  } catch {
+    return "0";
+  }
+}
+
+/** The numbers by which Linux names file systems that several machines can mount. */
+const sharedFileSystems: Readonly<Record<string, number>> = {
+  ...{ nfs: 0x6969, smb: 0x517b, smb2: 0xfe534d42, cifs: 0xff534d42, afs: 0x6b414653 },
+  ...{ ceph: 0x00c36400, lustre: 0x0bd00bd0, gpfs: 0x47504653, gfs2: 0x01161970 },
+  ...{ ocfs2: 0x7461636f, plan9: 0x01021997, fuse: 0x65735546 },
+};
+
+export const isOnSharedFileSystem = (folder: string): boolean =>
+  process.platform === "linux" &&
+  Object.values(sharedFileSystems).includes(statfsSync(folder).type >>> 0);
+
+async function acquirePipe(folder: string, name: string): Promise<LockResult> {
+  const path = join(realpathSync.native(folder), name).toLowerCase();
+  const id = createHash("sha256").update(path).digest("hex");
+  try {
+    const server = await listen(`\\\\.\\pipe\\rusty-boat-${id}`);
+    return { kind: "acquired", release: () => void server.close() };
+  } catch (error) {
+    if (errorCode(error) === "EADDRINUSE") return { kind: "running", pid: null };
+    throw error;
+  }
+}

@@ -1,0 +1,154 @@
+/** The lock that embedded nodes share with the executable, and the seal against earlier releases. */
+import { Database } from "bun:sqlite";
+import { afterEach, beforeEach, expect, test } from "bun:test";
+import {
+  cpSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  renameSync,
+  rmSync,
+  writeFileSync,
+} from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { nodeId } from "../../../src/base/ids.ts";
+import { lockEmbeddedJournal } from "../../../src/embedded/lock.ts";
+import { lockJournal } from "../../../src/platform/file-lock.ts";
+import { acquireSocketLock, findHolder } from "../../../src/platform/socket-lock.ts";
+import { LogWriter, register } from "../cli/inspect-support.ts";
+
+const node = nodeId(1);
+const name = ".node1.lock";
+const local = { isShared: false };
+const locked = { details: { code: "folder-locked" } };
+
+let folder: string;
+const holders: Bun.Subprocess[] = [];
+beforeEach(() => {
+  folder = mkdtempSync(join(tmpdir(), "rusty-boat-lock-"));
+});
+afterEach(() => {
+  for (const child of holders.splice(0)) child.kill("SIGKILL");
+  rmSync(folder, { recursive: true });
+});
+
+async function startHolder(): Promise<Bun.Subprocess> {
+  const module = join(import.meta.dir, "../../../src/platform/socket-lock.ts");
+  const program = `const { acquireSocketLock } = await import(${JSON.stringify(module)});
+    await acquireSocketLock(${JSON.stringify(folder)}, "${name}", {});
+    Bun.gc(true);
+    console.log("locked");
+    setInterval(() => {}, 1000);`;
+  const child = Bun.spawn([process.execPath, "-e", program], { stderr: "inherit" });
+  holders.push(child);
+  await child.stdout.getReader().read();
+  return child;
+}
+
+/** Leaves the socket of a killed process, under the name that `rename` gives it. */
+async function leaveSocket(rename: (socket: string) => string): Promise<void> {
+  const child = await startHolder();
+  child.kill("SIGKILL");
+  await child.exited;
+  const [socket = ""] = readdirSync(join(folder, name));
+  renameSync(join(folder, name, socket), join(folder, name, rename(socket)));
+}
+
+/** Locks the journal as f6f3598a does. */
+function lockAsRelease(): Database {
+  const database = new Database(join(folder, "node1.lock.sqlite"), { create: true });
+  database.run("BEGIN EXCLUSIVE");
+  return database;
+}
+
+test("of many that find the socket of a killed process, one gets the lock, although the pid is in use again", async () => {
+  await leaveSocket((socket) => socket.replace(/^\d+/, `${process.ppid}`));
+  const results = await Promise.all(
+    Array.from({ length: 20 }, () => acquireSocketLock(folder, name, local)),
+  );
+  const winners = results.filter((result) => result.kind === "acquired");
+  expect(winners).toHaveLength(1);
+  expect(await findHolder(folder, name, local)).toEqual({ kind: "running", pid: process.pid });
+  winners[0]!.release();
+  expect(readdirSync(folder)).toEqual([]);
+});
+
+test("a reboot frees the lock, except where the holder may be on another machine", async () => {
+  await leaveSocket((socket) => socket.replace(/-\w+-/, "-otherboot-"));
+  expect(await acquireSocketLock(folder, name, { isShared: true })).toEqual({ kind: "elsewhere" });
+  (await lockEmbeddedJournal(folder, node)).release();
+});
+
+test.skipIf(process.platform !== "linux")(
+  "a suspended holder keeps the lock when its queue of connections is full (needs Linux)",
+  async () => {
+    const child = await startHolder();
+    child.kill("SIGSTOP");
+    for (let attempt = 0; attempt < 600; attempt++)
+      expect(await findHolder(folder, name, local)).toEqual({ kind: "running", pid: child.pid });
+  },
+);
+
+test("folders whose paths are too long for a socket have different locks", async () => {
+  const [one, other] = ["a", "b"].map((last) => join(folder, "x".repeat(200), last));
+  for (const path of [one!, other!]) mkdirSync(path, { recursive: true });
+  const locks = [await lockEmbeddedJournal(one!, node), await lockEmbeddedJournal(other!, node)];
+  await expect(lockEmbeddedJournal(one!, node)).rejects.toMatchObject(locked);
+  for (const lock of locks) lock.release();
+});
+
+test("an embedded node and the executable exclude each other, with and without the seal", async () => {
+  const first = await lockJournal(folder, node);
+  const running = { details: { message: `node 1 is already running on ${folder}` } };
+  await expect(lockEmbeddedJournal(folder, node)).rejects.toMatchObject(running);
+  first.release();
+  rmSync(join(folder, "node1.lock.sqlite"));
+  const second = await lockEmbeddedJournal(folder, node);
+  await expect(lockJournal(folder, node)).rejects.toMatchObject(running);
+  second.release();
+  const third = await lockJournal(folder, node);
+  await expect(lockEmbeddedJournal(folder, node)).rejects.toMatchObject(running);
+  third.release();
+});
+
+test("the executable and an earlier release exclude each other", async () => {
+  const lock = await lockJournal(folder, node);
+  expect(lockAsRelease).toThrow("locked");
+  lock.release();
+  using _ = lockAsRelease();
+  await expect(lockJournal(folder, node)).rejects.toMatchObject(locked);
+});
+
+test("an earlier release cannot lock a new folder of an embedded node, and the reverse", async () => {
+  const database = lockAsRelease();
+  await expect(lockEmbeddedJournal(folder, node)).rejects.toMatchObject(locked);
+  database.close();
+  rmSync(join(folder, "node1.lock.sqlite"));
+  (await lockEmbeddedJournal(folder, node)).release();
+  expect(lockAsRelease).toThrow("not a database");
+});
+
+test("an embedded node refuses a journal of level 1, and leaves the folder as it was", async () => {
+  new LogWriter(1).enterTerm(1, 1).write(["leader", register]).copyTo(folder);
+  const names = readdirSync(folder);
+  await expect(lockEmbeddedJournal(folder, node)).rejects.toMatchObject({
+    details: { code: "level-too-low" },
+  });
+  expect(readdirSync(folder)).toEqual(names);
+});
+
+test("an embedded node refuses files of format 1, also in a sealed folder", async () => {
+  (await lockEmbeddedJournal(folder, node)).release();
+  cpSync(join(import.meta.dir, "../../fixtures/format-1-log"), folder, { recursive: true });
+  await expect(lockEmbeddedJournal(folder, node)).rejects.toMatchObject({
+    details: { code: "level-too-low" },
+  });
+});
+
+test("a file that another program has left in the folder of the lock does not hold it", async () => {
+  mkdirSync(join(folder, name));
+  writeFileSync(join(folder, name, ".DS_Store"), "");
+  (await lockEmbeddedJournal(folder, node)).release();
+  expect(readdirSync(folder)).toEqual(["node1.lock.sqlite"]);
+});

@@ -1,0 +1,126 @@
+/** `open` with real threads, files and sockets. `bun run verify embedded` adds processes, crashes and Node.js. */
+import { afterAll, expect, test } from "bun:test";
+import { cpSync, existsSync, mkdirSync, mkdtempSync, readdirSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { acceptCopiedData, type LogEntry, open } from "../../../src/embedded.ts";
+import { BoatError } from "../../../src/index.ts";
+import { nodeDefaults } from "../../../src/node/config.ts";
+import { FileDisk, FsyncPolicy } from "../../../src/platform/disk.ts";
+
+const folder = mkdtempSync(join(tmpdir(), "rusty-boat-embedded-"));
+afterAll(() => rmSync(folder, { recursive: true }));
+const at = (name: string): string => join(folder, name);
+const timeoutMs = 60_000;
+
+test("a folder is opened once at a time, keeps its data, and needs consent as a copy", async () => {
+  const data = at("single");
+  const first = await open({ data, timeoutMs, electionMs: 1000 * nodeDefaults.electionMsMin });
+  const large = "x".repeat(1 << 20);
+  await first.put("large", large);
+  expect((await first.status()).nodes).toMatchObject([{ address: "127.0.0.1:0", role: "leader" }]);
+  await expect(open({ data })).rejects.toMatchObject({ name: "BoatError", code: "folder-locked" });
+  first.close();
+  const second = await open({ data, timeoutMs });
+  expect((await second.get("large"))?.text()).toBe(large);
+  await second.dispose();
+  expect(readdirSync(data).filter((name) => name.startsWith("."))).toEqual([]);
+
+  const copy = at("copy");
+  cpSync(data, copy, { recursive: true });
+  // Without its seal, the journal is judged by its level.
+  rmSync(join(copy, "node1.lock.sqlite"));
+  await expect(open({ data: copy })).rejects.toThrow("call acceptCopiedData() once");
+  expect(await acceptCopiedData({ data: copy })).toBe(true);
+  await using third = await open({ data: copy, timeoutMs });
+  expect(await third.count()).toBe(1);
+});
+
+test("bad options and an aborted signal create nothing", async () => {
+  const data = at("refused");
+  await expect(open({ data, id: 0 })).rejects.toMatchObject({ code: "invalid-argument" });
+  await expect(open({ data, signal: AbortSignal.abort() })).rejects.toMatchObject({
+    name: "AbortError",
+  });
+  expect(existsSync(data)).toBe(false);
+});
+
+test("a single node grows by `join`, and hands over its leadership when it is disposed of", async () => {
+  const lines: string[] = [];
+  const log = ({ message }: LogEntry): void => void lines.push(message);
+  const promoted = Promise.withResolvers<void>();
+  const common = { insecure: true, timeoutMs };
+  const [one, two] = ["127.0.0.1:35901", "127.0.0.1:35902"];
+  const alone = await open({ data: at("one"), timeoutMs });
+  await alone.put("k", "v");
+  await alone.dispose();
+
+  await using first = await open({ ...common, data: at("one"), listen: one, log });
+  await using second = await open({
+    ...{ ...common, data: at("two"), id: 2, listen: two, join: one },
+    log: ({ message }) => message.includes("is a voter") && promoted.resolve(),
+  });
+  await promoted.promise;
+  expect((await second.get("k"))?.text()).toBe("v");
+  await first.dispose();
+  expect(lines).toContain("n1 transfers leadership to n2");
+  await expect(open({ data: at("one") })).rejects.toMatchObject({ code: "listen-required" });
+});
+
+test("a failure of the node fails calls, watches and locks, and frees the folder", async () => {
+  const data = at("failing");
+  const failures: BoatError[] = [];
+  const reported = Promise.withResolvers<void>();
+  const boat = await open({
+    ...{ data, timeoutMs, memoryBytes: 128 << 20, log: () => {} },
+    onFailure: (error) => reported.resolve(void failures.push(error)),
+  });
+  const lock = await boat.lock("job");
+  const watched = boat.watch({ key: "quiet" }).next();
+  const leaders = boat.observe("nobody");
+  await leaders.next();
+  const ends = Promise.allSettled([watched, leaders.next(), boat.lock("job")]);
+  // The next segment cannot be created.
+  mkdirSync(join(data, "node1.log.new"));
+  const write = async (): Promise<void> => {
+    for (;;) await boat.put("k", new Uint8Array(1 << 20));
+  };
+  const failed = { code: "node-failed", message: expect.stringContaining("node1.log.new") };
+  await expect(write()).rejects.toMatchObject(failed);
+  await expect(boat.get("k")).rejects.toMatchObject({ ...failed, applied: "no" });
+  expect(await ends).toMatchObject([1, 2, 3].map(() => ({ reason: failed })));
+  expect(lock.signal.aborted).toBe(true);
+  await reported.promise;
+  expect(failures).toEqual([expect.any(BoatError)]);
+  await boat.dispose();
+
+  rmSync(join(data, "node1.log.new"), { recursive: true });
+  await using again = await open({ data, timeoutMs });
+  expect((await again.get("k"))?.bytes.length).toBe(1 << 20);
+});
+
+test("without a thread pool of its own, a disk reports each sync before the call returns", () => {
+  const synced: number[] = [];
+  const policy = new FsyncPolicy({ isAlwaysInline: true });
+  const disk = new FileDisk(at("disk"), ({ operationId }) => synced.push(operationId), policy);
+  disk.create("file", new Uint8Array(0));
+  disk.append("file", new Uint8Array(1 << 20));
+  disk.startSync("file", 1);
+  disk.startFolderSync(2);
+  disk.close();
+  expect(synced).toEqual([1, 2]);
+});
+
+test("the program of the thread uses nothing that Node.js 20 lacks", async () => {
+  const { outputs } = await Bun.build({
+    entrypoints: [join(import.meta.dir, "../../../src/embedded/worker.ts")],
+    ...{ target: "bun", minify: { whitespace: true } },
+  });
+  const helpers = "map|filter|find|some|every|take|drop|flatMap|reduce|forEach|toArray";
+  const missing = new RegExp(
+    `\\.(keys|values|entries)\\(\\)\\.(${helpers})\\(|Promise\\.(withResolvers|try)|DisposableStack|` +
+      "\\.(groupBy|fromAsync|getOrInsert|union|intersection|isSubsetOf|toBase64|toHex)\\(|Bun\\.sleep",
+    "g",
+  );
+  expect((await outputs[0]!.text()).match(missing)).toBeNull();
+});
