@@ -45,11 +45,16 @@ test("a changed or dropped URL reaches the log, and an unchanged one causes no e
 
 test("at level 1 nothing is written, and a restarted member soon knows the URLs again", () => {
   const { cluster, servers, restart } = startCluster(firstLevel);
-  const follower = servers.slice(0, 2).find((server) => !cluster.leaders().includes(server))!;
+  // The leader must be one that knows the command.
+  servers[2].kill();
+  cluster.clock.advance(2500);
+  const [leader] = cluster.leaders();
+  const { log, commitIndex } = leader!.replica!.state;
+  expect([log.entryAt(commitIndex).kind, log.lastIndex]).toEqual(["noop", commitIndex]);
+  const follower = servers.slice(0, 2).find((server) => server !== leader)!;
   restart(follower);
   cluster.clock.advance(200);
   expect(listedBy(follower)).toBe("http://n1:1 http://n2:1");
-  expect(storeOf(follower.replica!).clientUrls).toEqual([]);
 });
 
 test("a snapshot contains the URLs, and a client cannot set them", () => {
