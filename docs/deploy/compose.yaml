@@ -3,7 +3,8 @@
 #   docker compose -f docs/deploy/compose.yaml up --detach
 x-node: &node
   build: { context: ../.., dockerfile: docs/deploy/Dockerfile }
-  restart: on-failure
+  # With on-failure, the nodes would stay stopped after a restart of Docker or of the machine.
+  restart: unless-stopped
   stop_grace_period: 15s
   secrets: [rusty-boat]
 

@@ -1,5 +1,4 @@
-# Three nodes. Needs Kubernetes 1.31 or later. First create the secret:
-#   (printf peer:; od -An -tx1 -N32 /dev/urandom | tr -d ' \n') | kubectl create secret generic rusty-boat --from-file=secret=/dev/stdin
+# Three nodes. Needs Kubernetes 1.31 or later. README.md has the steps for the secret, the image, and a lost volume.
 apiVersion: v1
 kind: Service
 metadata: { name: rusty-boat }
@@ -45,8 +44,22 @@ spec:
                 labelSelector: { matchLabels: { app: rusty-boat } }
       containers:
         - name: node
-          image: rusty-boat
+          image: rusty-boat:local
+          imagePullPolicy: IfNotPresent
+          # A pod that has lost its volume has an entry in rusty-boat-replacements, and joins with a new id.
+          command:
+            - sh
+            - -c
+            - |
+              entry=/etc/rusty-boat-replacements/$POD_NAME
+              [ -f "$entry" ] || exec rusty-boat node
+              members=$(echo "$RUSTY_BOAT_PEERS" | sed 's/[0-9]*=//g')
+              unset RUSTY_BOAT_PEERS
+              exec rusty-boat node $(cat "$entry") --join "$members"
           env:
+            - name: POD_NAME
+              valueFrom: { fieldRef: { fieldPath: metadata.name } }
+            - { name: RUSTY_BOAT_ADVERTISE, value: "$(POD_NAME).rusty-boat:7101" }
             - name: RUSTY_BOAT_ID
               valueFrom: { fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" } }
             - { name: RUSTY_BOAT_LISTEN, value: "0.0.0.0:7101" }
@@ -67,7 +80,11 @@ spec:
           volumeMounts:
             - { name: data, mountPath: /data }
             - { name: secret, mountPath: /etc/rusty-boat, readOnly: true }
+            - { name: replacements, mountPath: /etc/rusty-boat-replacements, readOnly: true }
       volumes:
+        - name: replacements
+          configMap: { name: rusty-boat-replacements, optional: true }
+        # With the default mode, 0644, the node would refuse the file.
         - name: secret
           secret: { secretName: rusty-boat, defaultMode: 0440 }
   volumeClaimTemplates:

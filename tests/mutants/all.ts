@@ -13,6 +13,7 @@ import { divergenceCheckMutants } from "./divergence-check.ts";
 import { edgeCaseMutants } from "./edge-cases.ts";
 import { embeddedMutants } from "./embedded.ts";
 import { etcdMemberMutants } from "./etcd-members.ts";
+import { gatewayServerMutants } from "./gateway-servers.ts";
 import { keyCallMutants } from "./key-calls.ts";
 import { keyTableMutants } from "./key-table.ts";
 import { leaseMutants } from "./leases.ts";
@@ -68,6 +69,7 @@ export const mutants: readonly Mutant[] = [
   ...levelMutants,
   ...quotaMutants,
   ...etcdMemberMutants,
+  ...gatewayServerMutants,
   ...embeddedMutants,
   ...lockMutants,
   ...libraryMutants,

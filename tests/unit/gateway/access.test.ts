@@ -3,6 +3,7 @@ import { expect, test } from "bun:test";
 import {
   includesRole,
   isClientOrigin,
+  isEtcdRequestPermitted,
   isOwnHost,
   isOwnOrigin,
   readerTokenOf,
@@ -48,6 +49,36 @@ test("on loopback, a request for another name is refused: the name of another si
     expect(isOwnHost(host, true)).toBe(false);
   expect(isOwnHost("boat.example", false)).toBe(true);
 });
+
+test("a listed name is accepted with any port and in any case, but no other name of its domain", () => {
+  const isAccepted = (host: string) => isOwnHost(host, true, ["boat.example:8443", "[fd00::1]"]);
+  for (const host of ["boat.example", "Boat.Example:443", "boat.example.", "[fd00::1]:80"])
+    expect(isAccepted(host)).toBe(true);
+  for (const host of ["example", "a.boat.example", "boat.example.evil.example"])
+    expect(isAccepted(host)).toBe(false);
+});
+
+test.each([
+  // Loopback, certificate; whether a program and a page may use a name that is not listed.
+  [true, false, false, false],
+  [false, false, true, false],
+  [false, true, true, true],
+])(
+  "etcd's JSON API on loopback %p, with a certificate %p",
+  (isLocal, hasCertificate, program, page) => {
+    const isPermitted = (host: string, origin: string | null) =>
+      isEtcdRequestPermitted({ host, origin }, { isLocal, hasCertificate, names: ["listed"] });
+    expect([isPermitted("other", null), isPermitted("other", "http://other")]).toEqual([
+      program,
+      page,
+    ]);
+    expect([isPermitted("listed", null), isPermitted("listed", "http://listed")]).toEqual([
+      true,
+      true,
+    ]);
+    expect(isPermitted("listed", "http://other")).toBe(false);
+  },
+);
 
 test("a request from a page of another site is refused", () => {
   const from = (origin: string) => isOwnOrigin(new Headers({ origin, host: "127.0.0.1:7100" }));

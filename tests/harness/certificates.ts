@@ -1,0 +1,36 @@
+/** Self-signed certificates for 127.0.0.1 and boat.example, valid for a day. */
+import { join } from "node:path";
+
+export const hasOpenssl = Bun.which("openssl") !== null;
+/** For the name of a test. */
+export const needsOpenssl = hasOpenssl ? "" : ": skipped, there is no openssl on the PATH";
+
+export type CertificatePaths = { readonly certificate: string; readonly key: string };
+
+/** `name` is that of the files, and the common name of the certificate. */
+export function createCertificate(folder: string, name: string): CertificatePaths {
+  const [certificate, key] = [join(folder, `${name}.pem`), join(folder, `${name}.key`)];
+  const { success, stderr } = Bun.spawnSync([
+    ...[
+      "openssl",
+      "req",
+      "-x509",
+      "-newkey",
+      "ec",
+      "-pkeyopt",
+      "ec_paramgen_curve:P-256",
+      "-nodes",
+    ],
+    ...[
+      "-days",
+      "1",
+      "-subj",
+      `/CN=${name}`,
+      "-addext",
+      "subjectAltName=IP:127.0.0.1,DNS:boat.example",
+    ],
+    ...["-keyout", key, "-out", certificate],
+  ]);
+  if (!success) throw new Error(`openssl has failed: ${stderr}`);
+  return { certificate, key };
+}

@@ -1,0 +1,111 @@
+/** Which certificate files a gateway accepts, at the start and when they change. */
+import { afterAll, afterEach, beforeAll, describe, expect, setSystemTime, test } from "bun:test";
+import { createPrivateKey } from "node:crypto";
+import { copyFileSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import {
+  CertificateFollower,
+  checkValidity,
+  readCertificates,
+} from "../../../src/gateway/certificates.ts";
+import {
+  type CertificatePaths,
+  createCertificate,
+  hasOpenssl,
+  needsOpenssl,
+} from "../../harness/certificates.ts";
+import { temporaryFolder } from "../../harness/real-cluster.ts";
+
+const dayMs = 86_400_000;
+
+describe.skipIf(!hasOpenssl)(`certificate files${needsOpenssl}`, () => {
+  let folder: string;
+  let first: CertificatePaths;
+  let second: CertificatePaths;
+  const read = (path: string): string => readFileSync(path, "utf8");
+  const fileWith = (content: string): string => {
+    writeFileSync(join(folder, "other"), content);
+    return join(folder, "other");
+  };
+
+  beforeAll(() => {
+    folder = temporaryFolder();
+    [first, second] = [createCertificate(folder, "first"), createCertificate(folder, "second")];
+  });
+  afterEach(() => setSystemTime());
+  afterAll(() => rmSync(folder, { recursive: true }));
+
+  const encryptedKey = (): string =>
+    `${createPrivateKey(read(first.key)).export({ type: "pkcs8", format: "pem", cipher: "aes-128-cbc", passphrase: "x" })}`;
+
+  test.each<[string, () => object]>([
+    ["is for another key", () => ({ key: second.key })],
+    [
+      "is for another key",
+      () => ({ certificate: fileWith(read(second.certificate) + read(first.certificate)) }),
+    ],
+    ["has no certificate", () => ({ certificate: first.key })],
+    ["has no certificate", () => ({ clientCa: fileWith("") })],
+    ["has no intact private key", () => ({ key: first.certificate })],
+    [
+      "is damaged in certificate 2",
+      () => ({
+        certificate: fileWith(read(first.certificate) + read(second.certificate).slice(0, 200)),
+      }),
+    ],
+    ["is encrypted", () => ({ key: fileWith(encryptedKey()) })],
+    ["the flag is missing", () => ({ key: undefined })],
+  ])("are refused: %s", (reason, change) => {
+    const details = expect.objectContaining({ reason: expect.stringContaining(reason) });
+    expect(() => readCertificates({ flag: "etcd", ...first, ...change() })).toThrow(
+      expect.objectContaining({ details }),
+    );
+  });
+
+  test("can be one file with the key and a chain, with the line ends of Windows", () => {
+    const all = [first.key, first.certificate, second.certificate].map(read).join("");
+    const path = fileWith(all.replaceAll("\n", "\r\n"));
+    expect(readCertificates({ flag: "http", certificate: path, key: path })).not.toBeNull();
+  });
+
+  test.each([
+    [2, "has expired"],
+    [-1, "is not valid before"],
+  ])("fail the check of the dates after %d days", (days, message) => {
+    const files = { flag: "http", ...first } as const;
+    setSystemTime(Date.now() + days * dayMs);
+    expect(() => checkValidity(readCertificates(files)!, files)).toThrow(message);
+  });
+
+  function follow() {
+    const files = { flag: "etcd", certificate: join(folder, "c"), key: join(folder, "k") } as const;
+    for (const name of ["certificate", "key"] as const) copyFileSync(first[name], files[name]);
+    const [used, lines]: [string[], string[]] = [[], []];
+    const follower = new CertificateFollower(files, readCertificates(files)!, {
+      use: ({ certificate }) => used.push(certificate),
+      log: (line) => lines.push(line),
+    });
+    return { files, follower, used, lines };
+  }
+
+  test("are used again when both have changed; until then, there is one warning", () => {
+    const { files, follower, used, lines } = follow();
+    follower.refresh();
+    copyFileSync(second.key, files.key);
+    for (let count = 0; count < 4; count++) follower.refresh();
+    expect(lines).toEqual([expect.stringContaining("keeps its previous certificate")]);
+    rmSync(files.certificate);
+    follower.refresh();
+    expect([used, follower.problem]).toEqual([[], null]);
+    copyFileSync(second.certificate, files.certificate);
+    follower.refresh();
+    follower.refresh();
+    expect(used).toEqual([read(second.certificate)]);
+  });
+
+  test("are a problem when the certificate in use expires", () => {
+    const { follower } = follow();
+    setSystemTime(Date.now() + 2 * dayMs);
+    expect(follower.problem).toContain("has expired");
+  });
+});
