@@ -22,6 +22,8 @@ const longUnitTests = [
   "tests/unit/linearizability/large.test.ts",
   "tests/unit/protocol/stream.test.ts",
   "tests/unit/replica/network.test.ts",
+  "tests/unit/gateway/grpc.test.ts",
+  "tests/unit/gateway/certificates.test.ts",
   "tests/unit/embedded/lock.test.ts",
   "tests/unit/embedded/open.test.ts",
 ];

@@ -141,6 +141,9 @@ export class Gateway {
       fetch: async (request, server) => {
         this.#lastRequestAt = performance.now();
         const response = await this.#respond(request, server);
+        // Bun adds the type of a text only when it sends the body.
+        if (response?.headers.has("content-type") === false)
+          response.headers.set("content-type", "text/plain;charset=utf-8");
         if (this.#isStopping || server !== this.#servers[0])
           response?.headers.set("connection", "close");
         return response;

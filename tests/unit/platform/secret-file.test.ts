@@ -1,8 +1,10 @@
 /** Processes follow their secret file, and keep their keys if it becomes invalid. */
-import { afterAll, expect, test } from "bun:test";
+import { afterAll, expect, spyOn, test } from "bun:test";
+import * as fs from "node:fs";
 import { chmodSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import type { OperatorError } from "../../../src/base/error.ts";
 import {
   createSecret,
   deriveSecret,
@@ -48,6 +50,27 @@ test("a process keeps its keys if the new file is damaged, missing, exposed, or 
   expect(problems).toEqual(["bad-secret", "secret-unreadable", "wrong-secret", "secret-exposed"]);
   chmodSync(path, 0o600);
   expect(keys.of("peer")).toEqual(keysOf(other).of("peer"));
+});
+
+test("for an exposed file, `chmod` is the advice only if this process could run it", () => {
+  const file = join(folder, "exposed");
+  writeSecrets(file, [createSecret()]);
+  chmodSync(file, 0o644);
+  const advice = (): readonly unknown[] => {
+    try {
+      return readSecrets(file);
+    } catch (error) {
+      return (error as OperatorError).details.suggestions;
+    }
+  };
+  const mount = expect.stringContaining("defaultMode: 0440");
+  expect(advice()).toEqual([`chmod 600 ${file}`, mount]);
+  const access = spyOn(fs, "accessSync").mockImplementation(() => {
+    throw Object.assign(new Error("read-only file system"), { code: "EROFS" });
+  });
+  const onReadOnlyMount = advice();
+  access.mockRestore();
+  expect(onReadOnlyMount).toEqual([expect.stringContaining("where it is mounted from"), mount]);
 });
 
 test("if the file cannot be read any more, the process keeps its keys", () => {
