@@ -3,12 +3,14 @@
  * the others: one fetches changes, one stores them, and one writes full copies and removes files. All that a restart needs is in
  * the names and the content of the files.
  */
+
 import { must } from "../base/assert.ts";
 import { bytesEqual } from "../base/bytes.ts";
 import { exitCodes, OperatorError } from "../base/error.ts";
 import { formatClusterId, nextRevision, noRevision, type Revision } from "../base/ids.ts";
 import { changePageSchema } from "../store/change-pages.ts";
 import { getOperation, type KeyVersion, listAllKeys, noLease } from "../store/command.ts";
+import type { PageTimes } from "./backup-file.ts";
 import {
   backupFileName,
   DamagedBackupError,
@@ -77,7 +79,12 @@ type BackupOptions = {
   readonly limits?: Partial<Record<keyof typeof backupLimits, number>>;
 };
 
-type QueuedPage = EncodedPage & { readonly from: Revision; readonly to: Revision };
+/** Whole revisions. A large one has several parts. */
+type QueuedPage = PageTimes & {
+  readonly from: Revision;
+  readonly to: Revision;
+  readonly parts: readonly Uint8Array[];
+};
 
 /** The cluster does not have the store that the backup is of. A retry does not help. */
 class OtherStoreError extends OperatorError {
@@ -269,8 +276,8 @@ export class Backup {
         this.#uncoveredSinceMs ??= this.#fetchedAtMs;
         this.#counts.gaps += 1;
         report({ kind: "gap", from, to: current });
-      } else this.#queue.push({ ...times, from, to: changes.page.to, bytes: changes.bytes });
-      this.#fetched = changes?.page.to ?? current;
+      } else this.#queue.push({ ...times, from, to: changes.to, parts: changes.pages });
+      this.#fetched = changes?.to ?? current;
     }
     this.#fetchedAtMs = askedAtMs;
   }
@@ -289,7 +296,8 @@ export class Backup {
       const name = backupFileName({ kind: "changes", from: pages[0]!.from, to, timeMs });
       const previous = merges ? parts.previous : this.#stored;
       const header = { name, cluster: this.#cluster, previous };
-      await this.#options.target.write(name, encodeBackupFile(header, pages));
+      const encoded = pages.flatMap((page) => page.parts.map((bytes) => ({ ...page, bytes })));
+      await this.#options.target.write(name, encodeBackupFile(header, encoded));
       this.#queue = this.#queue.slice(added.length);
       this.#stored = to;
       this.#bytesSinceCheck += sizeOf(added);
@@ -366,13 +374,13 @@ export class Backup {
 }
 
 const sizeOf = (pages: readonly QueuedPage[]): number =>
-  pages.reduce((sum, { bytes }) => sum + bytes.length, 0);
+  pages.flatMap(({ parts }) => parts).reduce((sum, { length }) => sum + length, 0);
 
 /** The first pages, up to a gap or until they have `bytesMin`. */
 function takeFile(queue: readonly QueuedPage[], bytesMin: number): readonly QueuedPage[] {
-  let [count, bytes] = [1, queue[0]!.bytes.length];
+  let [count, bytes] = [1, sizeOf([queue[0]!])];
   while (bytes < bytesMin && queue[count]?.from === queue[count - 1]!.to + 1)
-    bytes += queue[count++]!.bytes.length;
+    bytes += sizeOf([queue[count++]!]);
   return queue.slice(0, count);
 }
 

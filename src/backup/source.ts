@@ -249,10 +249,25 @@ export class BackupSource {
     throw new FetchFailed();
   }
 
-  /** The changes of the first of these revisions, decoded and encoded. Returns null if they are compacted. */
+  /** The changes of the first of these revisions, in encoded pages: several for a large revision. Returns null if they are compacted. */
   async changes(revisions: {
     readonly from: Revision;
     readonly to: Revision;
+  }): Promise<{ readonly to: Revision; readonly pages: readonly Uint8Array[] } | null> {
+    const pages: Uint8Array[] = [];
+    for (let skip = 0; ; ) {
+      const read = await this.#changePage({ ...revisions, skip });
+      if (read === null) return null;
+      pages.push(read.bytes);
+      if (read.page.to >= revisions.from) return { to: read.page.to, pages };
+      skip += read.page.items.length;
+    }
+  }
+
+  async #changePage(revisions: {
+    readonly from: Revision;
+    readonly to: Revision;
+    readonly skip: number;
   }): Promise<{ readonly page: ChangePage; readonly bytes: Uint8Array } | null> {
     for (const isRetry of [false, true]) {
       if (isRetry) this.#serving = await this.servingNodes();

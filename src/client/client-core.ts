@@ -379,6 +379,7 @@ export class ClientCore {
         node.lastChunkAt = this.#now;
         return this.watches.onMessage(node, message, this.#now);
       case "watch-events":
+      case "watch-part":
       case "watch-end":
         return this.watches.onMessage(node, message, this.#now);
       case "dropped":

@@ -6,7 +6,13 @@ import { formatAddress } from "../base/address.ts";
 import { unreachable } from "../base/assert.ts";
 import { formatBytes } from "../base/byte-size.ts";
 import { type ExitCode, exitCodes } from "../base/error.ts";
-import { type Operation, type Reply, storeLimits, type TxnRefusal } from "../store/command.ts";
+import {
+  firstLevelLimits,
+  type Operation,
+  type Reply,
+  storeLimits,
+  type TxnRefusal,
+} from "../store/command.ts";
 import { type InvalidOperationReason, invalidOperationReasons } from "../store/validation.ts";
 import {
   formatNodeReports,
@@ -235,7 +241,8 @@ function actualSize(problem: InvalidOperationReason, operation: Operation): numb
   if (problem === "key-too-long" && "key" in operation) return operation.key.length;
   if (problem !== "value-too-long") return null;
   if (operation.kind === "put") return operation.value.length;
-  return operation.kind === "cas" ? operation.expected.length + operation.value.length : null;
+  if (operation.kind !== "cas") return null;
+  return Math.max(operation.expected.length, operation.value.length);
 }
 
 /** The failure of a request to which the store has given this reply, and not the one that was expected. */
@@ -269,7 +276,7 @@ function explainReply(reply: Reply, operation: Operation | undefined): string {
     case "lease-limit":
       return reply.of === "leases"
         ? `the cluster has the maximum of ${storeLimits.leasesMax} leases`
-        : `the lease has the maximum of ${storeLimits.leaseKeysMax} keys, or of ${storeLimits.deletedKeyBytesMax >> 10} KiB of keys`;
+        : `at feature level 1, a lease can have at most ${firstLevelLimits.leaseKeysMax} keys, with ${firstLevelLimits.leaseKeyBytesMax >> 10} KiB`;
     case "store-full": {
       const limit = reply.resource === "memory" ? "memory (--memory-max)" : "free disk space";
       return `the store would exceed its quota of ${formatBytes(reply.quotaBytes)}, which the ${limit} of a node sets`;
@@ -294,7 +301,8 @@ function explainRangeLimit(operation: Operation | undefined): string {
 const operationProblems: Readonly<Record<TxnRefusal, string>> = {
   "not-an-integer": "the value is not a decimal integer",
   "out-of-range": `the result would be outside -${Number.MAX_SAFE_INTEGER} to ${Number.MAX_SAFE_INTEGER}`,
-  "reply-too-large": `a transaction can read at most ${storeLimits.txnReplyBytesMax} bytes`,
+  "reply-too-large": `a transaction can read at most ${storeLimits.txnReplyBytesMax} bytes (${firstLevelLimits.txnReplyBytesMax} at feature level 1)`,
   "no-such-lease": "the lease does not exist; it may have expired or been revoked",
   "no-such-key": "the key does not exist",
+  aborted: "it aborts the transaction",
 };

@@ -24,8 +24,8 @@ import {
   type Revision,
 } from "../base/ids.ts";
 import type { KeyVersion } from "../store/command.ts";
-import { commonPrefixOf, FilterIndex } from "../store/key-filter.ts";
-import type { WatchEnd, WatchEvents } from "../store/watch-messages.ts";
+import { commonPrefixOf, FilterIndex, toShortFilter } from "../store/key-filter.ts";
+import type { WatchEnd, WatchEvents, WatchPart } from "../store/watch-messages.ts";
 import type { Node, Nodes } from "./nodes.ts";
 import type { ClientTransport } from "./transport.ts";
 import {
@@ -56,6 +56,8 @@ type Connection = {
   laggingSince: Millis | null;
   /** When the filters were sent to it; null: not yet. */
   filtersSentAt: Millis | null;
+  /** The events of a large revision that have arrived so far, and the position of its next part. */
+  parts: { readonly revision: Revision; next: number; readonly events: KeyVersion[] } | null;
 };
 
 /** Releases that support this level know `watch-filters`. */
@@ -119,7 +121,7 @@ export class Subscription implements Progress {
       this.filterBytes += watch.filterBytes;
       watch.sources.add(this);
     }
-    const prefix = commonPrefixOf(watches.map(({ filter }) => filter));
+    const prefix = commonPrefixOf(watches.map(({ filter }) => toShortFilter(filter)));
     this.#prefix = prefix;
     this.#needsFilters = watches.every(({ filter }) => filter.isExact || filter.prefix !== prefix);
     this.#reportingProgress = new Set(watches.filter(({ options }) => options.reportsProgress));
@@ -200,7 +202,8 @@ export class Subscription implements Progress {
     const { node, connectedAt, lastResponseAt } = this.#connection;
     const stream = this.#host.transport.streamTo(node);
     if (
-      stream?.mayBeReceiving("watch-events") &&
+      stream !== null &&
+      (stream.mayBeReceiving("watch-events") || stream.mayBeReceiving("watch-part")) &&
       stream.receivedAt > (lastResponseAt ?? connectedAt)
     )
       this.onChunk(node, stream.receivedAt);
@@ -215,7 +218,10 @@ export class Subscription implements Progress {
     const request = { id: this.id, next: this.next, receiveWindow, prefix: this.#prefix };
     if (this.#areFiltersDue()) {
       this.#connection.filtersSentAt = now;
-      transport.sendWatchFilters(node, { request, filters: this.#index.filters() });
+      transport.sendWatchFilters(node, {
+        request,
+        filters: this.#index.filters().map(toShortFilter),
+      });
     } else transport.sendWatchRequest(node, request);
     if (this.#needsFilters && node.supportedLevel === null) transport.requestMembers(node);
     if (!this.#hasNewEvents) nodes.onRequestSent(node, now);
@@ -237,6 +243,24 @@ export class Subscription implements Progress {
     this.#accept(batch, now);
     const early = this.#early.sort((a, b) => a.from - b.from);
     while (early.length > 0 && early[0]!.from <= this.next) this.#accept(early.shift()!, now);
+  }
+
+  onPart(node: Node, { revision, position, next, batch }: WatchPart, now: Millis): void {
+    if (node !== this.node) return;
+    const connection = this.#connection;
+    this.onChunk(node, now);
+    this.#nextRequestAt = now;
+    if (position === 0) connection.parts = { revision, next: 0, events: [] };
+    const { parts } = connection;
+    // A part was lost with its channel. The node begins again when it gets no acknowledgement.
+    if (parts?.revision !== revision || parts.next !== position) return;
+    for (const event of batch.events) parts.events.push(event);
+    this.#lastProgressAt = now;
+    if (next !== null) parts.next = next;
+    else {
+      connection.parts = null;
+      this.onEvents(node, { ...batch, events: parts.events }, now);
+    }
   }
 
   #accept(batch: WatchEvents, now: Millis): void {
@@ -430,4 +454,5 @@ const connectTo = (node: Node, now: Millis): Connection => ({
   lastResponseAt: null,
   laggingSince: null,
   filtersSentAt: null,
+  parts: null,
 });

@@ -38,11 +38,13 @@ import {
   type WatchEnd,
   type WatchEvents,
   type WatchFilters,
+  type WatchPart,
   type WatchRequest,
   watchCancelSchema,
   watchEndSchema,
   watchEventsSchema,
   watchFiltersSchema,
+  watchPartSchema,
   watchRequestSchema,
 } from "../store/watch-messages.ts";
 import { memberAddressesIn, supportedLevelIn } from "./cluster-status.ts";
@@ -68,6 +70,7 @@ export type ServerMessage =
   | { readonly kind: "responses"; readonly responses: readonly ClientResponse[] }
   | { readonly kind: "node-response"; readonly id: number; readonly response: NodeResponse }
   | { readonly kind: "watch-events"; readonly batch: WatchEvents }
+  | { readonly kind: "watch-part"; readonly part: WatchPart }
   | { readonly kind: "watch-end"; readonly end: WatchEnd }
   /** A chunk of an incomplete message, or the acknowledgement of a chunk. */
   | { readonly kind: "chunk" }
@@ -321,6 +324,10 @@ function decodeServerMessage({ kind, body }: TransferMessage, cluster: number): 
     case "watch-events": {
       const batch = watchEventsSchema.decode(body);
       return batch === null ? dropped : { kind, batch };
+    }
+    case "watch-part": {
+      const part = watchPartSchema.decode(body);
+      return part === null ? dropped : { kind, part };
     }
     case "watch-end": {
       const end = watchEndSchema.decode(body);

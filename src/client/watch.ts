@@ -1,8 +1,10 @@
 /** One watch of a client: its keys, its position, and the events that its consumer has not read yet. */
+
 import { assert } from "../base/assert.ts";
 import { distantPast, type Millis, maxRevision, millis, type Revision } from "../base/ids.ts";
 import type { KeyVersion } from "../store/command.ts";
 import type { KeyFilter } from "../store/key-filter.ts";
+import { toShortFilter } from "../store/key-filter.ts";
 import { watchEventBytesMax } from "../store/watch-messages.ts";
 
 /** Timeouts of watches. */
@@ -110,7 +112,7 @@ export class Watch {
 
   /** Approximate size of its filter in a message. */
   get filterBytes(): number {
-    return this.filter.prefix.length + 5;
+    return toShortFilter(this.filter).prefix.length + 5;
   }
 
   /** Bytes of further events that it accepts. */

@@ -92,7 +92,9 @@ export class Watches {
     if (message.kind === "watch-events") {
       this.#lastNode = node;
       this.#running(message.batch.id)?.onEvents(node, message.batch, now);
-    } else if (message.kind === "watch-end")
+    } else if (message.kind === "watch-part")
+      this.#running(message.part.batch.id)?.onPart(node, message.part, now);
+    else if (message.kind === "watch-end")
       this.#running(message.end.id)?.onEnd(node, message.end, now);
     else if (message.kind === "chunk")
       for (const subscription of this.#subscriptions.values()) subscription.onChunk(node, now);

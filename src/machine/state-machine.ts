@@ -28,6 +28,8 @@ export interface StateMachine<Command = unknown, Query = unknown, Reply = unknow
 
   /** Called at the start and after each "level" entry (feature-level.ts). */
   setLevel?(level: FeatureLevel): void;
+  /** For a machine whose `apply` can leave work for later turns. */
+  readonly slices?: ApplySlices;
   /** For commands that the passing of time causes. */
   readonly timer?: MachineTimer;
   /** For a machine whose state can grow without end. */
@@ -57,6 +59,13 @@ export type Proposal<Command> = WriteId & {
   readonly decoded: Command | null;
   /** The command only keeps or frees what a client has, like a renewal or a delete. A leader that slows writes lets it pass. */
   readonly isUpkeep?: boolean;
+};
+
+/** While it has work, the last command is incomplete: the state must not be read, and no other command is applied. */
+export type ApplySlices = {
+  readonly hasWork: boolean;
+  /** Takes a few milliseconds. */
+  advance(): void;
 };
 
 /** The leader proposes these commands. All times are cluster time. */

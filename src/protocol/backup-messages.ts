@@ -12,8 +12,8 @@ const backupQuery = union({
   snapshot: [0, { index }],
   /** `index` is that of the last entry in the snapshot. */
   chunk: [1, { index, offset: uint }],
-  /** The node returns the first of these revisions, as many as fit. */
-  changes: [2, { from: revision, to: revision }],
+  /** The node returns the first of these revisions, as many as fit. `skip`: changes of the first one that have arrived before. */
+  changes: [2, { from: revision, to: revision, skip: uint }],
 });
 export type BackupQuery = ValueOf<typeof backupQuery>;
 

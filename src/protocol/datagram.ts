@@ -100,6 +100,7 @@ const codes = {
   "backup-response": 0x8f,
   "client-chunk": 0x90,
   "client-chunk-ack": 0x91,
+  "watch-part": 0x92,
 } as const;
 
 export type DatagramKind = keyof typeof codes;

@@ -35,8 +35,8 @@ import { firstLevel } from "../machine/feature-level.ts";
 import type { Configuration, Entry, MemberInfo } from "../raft/types.ts";
 
 export const entryLimits = {
-  /** The largest command: a value of 1 MiB, its key and headers. */
-  bodyBytesMax: (1 << 20) + (1 << 16),
+  /** The largest command: 3 MiB of keys and values, and their headers. At feature level 1, entries have at most 1,088 KiB. */
+  bodyBytesMax: 9 << 19,
 } as const;
 
 const entryHeaderBytes = 24;

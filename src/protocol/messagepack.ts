@@ -13,7 +13,7 @@ import { emptyBytes, toBinaryString, viewBytesMin } from "../base/bytes.ts";
 import { isUint48, type LogIndex, type Revision, type Term } from "../base/ids.ts";
 
 /** Depth of the deepest message: a transaction with the largest nesting of transactions and comparisons. */
-const depthMax = 48;
+const depthMax = 300;
 
 /** Largest header of each type. For a number, this includes its value. */
 export const headerBytesMax = { array: 5, number: 9, binary: 5 } as const;

@@ -40,6 +40,8 @@ import { streamLimits } from "./stream/packets.ts";
 
 export const transferLimits = {
   messageBytesMax: streamLimits.messageBytesMax,
+  /** The first releases drop a longer message. */
+  firstReleaseBytesMax: (1 << 20) + (1 << 17),
   chunksMax: 0xffff,
   /** Chunks after the first gap that one ack contains. */
   selectiveAcksMax: 64,
@@ -74,7 +76,7 @@ export const senderTiming = {
 export const receiverLimits = {
   /** Incomplete messages and their bytes, per sender and in total. */
   messagesPerSenderMax: 4,
-  bytesPerSenderMax: 4 << 20,
+  bytesPerSenderMax: 10 << 20,
   messagesMax: 256,
   bytesMax: 64 << 20,
   /** Completed messages that are remembered, so that a late duplicate is not delivered again. */

@@ -5,6 +5,7 @@
  *    struct({ a, b })                         an array with the fields in this order
  *    union({ x: [0, { a }], y: [1, {}] })     an array: the code of the kind, then its fields
  *    oneOf({ x: 0, y: 1 })                    the code
+ *    optional(a)                              as the last field of a struct or union: left out if it is undefined
  *
  * Codes are part of the protocol and of the files. A code is never changed or reused.
  */
@@ -66,7 +67,11 @@ export class Schema<Value> {
 export type ValueOf<Declaration> = Declaration extends Schema<infer Value> ? Value : never;
 
 type Shape<Value> = { readonly [Name in keyof Value]: Schema<Value[Name]> };
-type Struct<Value> = { readonly [Name in keyof Value]: Value[Name] };
+type Struct<Value> = {
+  readonly [Name in keyof Value as undefined extends Value[Name] ? never : Name]: Value[Name];
+} & {
+  readonly [Name in keyof Value as undefined extends Value[Name] ? Name : never]?: Value[Name];
+};
 type Union<Cases> = {
   [Kind in keyof Cases]: { readonly kind: Kind } & Struct<Cases[Kind]>;
 }[keyof Cases];
@@ -122,6 +127,15 @@ export const nullable = <Value>(schema: Schema<Value>): Schema<Value | null> =>
   new Schema<Value | null>(
     (value) => (value === null ? null : schema.toField(value)),
     (field) => (field === null ? null : schema.fromField(field)),
+  );
+
+class Optional<Value> extends Schema<Value | undefined> {}
+
+/** A field that was added to a released message. Without it, the bytes are those that the earlier releases decode. */
+export const optional = <Value>(schema: Schema<Value>): Schema<Value | undefined> =>
+  new Optional<Value>(
+    (value) => (value === undefined ? undefined : schema.toField(value)),
+    schema.fromField,
   );
 
 export function oneOf<Value extends string>(codes: Readonly<Record<Value, number>>): Schema<Value> {
@@ -209,7 +223,8 @@ const membersOf = (shape: object): Members =>
 
 function pushFields(members: Members, value: object, fields: unknown[]): unknown[] {
   for (const [name, schema] of members) {
-    fields.push(schema.toField((value as Record<string, unknown>)[name]));
+    const field = schema.toField((value as Record<string, unknown>)[name]);
+    if (field !== undefined) fields.push(field);
   }
   return fields;
 }
@@ -220,8 +235,11 @@ function readFields(
   from: number,
   value: Record<string, unknown>,
 ): object | undefined {
-  if (!Array.isArray(fields) || fields.length !== from + members.length) return undefined;
-  for (let at = 0; at < members.length; at++) {
+  if (!Array.isArray(fields)) return undefined;
+  const count = fields.length - from;
+  const lacksOptional = count === members.length - 1 && members[count]?.[1] instanceof Optional;
+  if (count !== members.length && !lacksOptional) return undefined;
+  for (let at = 0; at < count; at++) {
     const [name, schema] = members[at]!;
     const member = schema.fromField(fields[from + at]);
     if (member === undefined) return undefined;

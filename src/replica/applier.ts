@@ -34,6 +34,8 @@ export class Applier<Machine extends StateMachine = StateMachine> {
   #applied: LogIndex;
   #level: FeatureLevel;
   #isLoading = false;
+  /** The entry after `applied`, while the machine applies it in slices. */
+  #incomplete: { readonly entry: Entry; readonly reply: unknown } | null = null;
 
   constructor(
     { machine, applied, level }: AppliedState<Machine>,
@@ -64,12 +66,18 @@ export class Applier<Machine extends StateMachine = StateMachine> {
     assert(applied > this.#applied, "an installed snapshot is newer than the state");
     this.#machine = machine;
     this.#applied = applied;
+    this.#incomplete = null;
     this.#setLevel(level);
   }
 
   /** Whether the state at `applied` is still being loaded. Until then, `machine` is empty, and must not answer anything. */
   get isLoading(): boolean {
     return this.#isLoading;
+  }
+
+  /** Whether `machine` has exactly the state at `applied`. Only then may it answer, or be saved or compared. */
+  get isSettled(): boolean {
+    return !this.#isLoading && this.#incomplete === null;
   }
 
   /** Drops the machine for an installed snapshot. `empty.machine` takes its place until `endLoading`. */
@@ -89,13 +97,20 @@ export class Applier<Machine extends StateMachine = StateMachine> {
     { log, commitIndex }: Pick<RaftState, "log" | "commitIndex">,
     listener: ApplyListener,
   ): boolean {
-    while (this.#applied < commitIndex && !this.#isLoading) {
+    if (this.#incomplete !== null) {
+      this.#machine.slices?.advance();
+      this.#complete(this.#incomplete.entry, this.#incomplete.reply, listener);
+    }
+    while (this.#applied < commitIndex && this.isSettled) {
       const applied = this.#applied;
       const count = Math.min(entryCount(applied, commitIndex), entriesPerBatch);
       const entries: Entry[] = [];
       for (let at = 1; at <= count; at++) entries.push(log.entryAt(addToIndex(applied, at)));
       this.#machine.prefetch?.(entries);
-      for (const entry of entries) if (!this.apply(entry, listener)) return false;
+      for (const entry of entries) {
+        if (!this.apply(entry, listener)) return false;
+        if (this.#incomplete !== null) break;
+      }
     }
     return true;
   }
@@ -107,12 +122,18 @@ export class Applier<Machine extends StateMachine = StateMachine> {
       reply = this.#machine.apply(entry.body, entry, listener.decodedCommand(entry));
       if (reply === null) return false;
     } else if (entry.kind === "level") this.#setLevel(entry.body);
+    this.#complete(entry, reply, listener);
+    return true;
+  }
+
+  #complete(entry: Entry, reply: unknown, listener: ApplyListener): void {
+    this.#incomplete = this.#machine.slices?.hasWork === true ? { entry, reply } : null;
+    if (this.#incomplete !== null) return;
     this.#applied = entry.index;
     // If the leader has sent its hash at this index, compare it with ours.
     if (this.#divergenceCheck.awaitedIndex === entry.index)
       this.#divergenceCheck.onApplied(this.#machine.hash);
     listener.onApplied(entry, reply);
-    return true;
   }
 
   #setLevel(level: FeatureLevel): void {
@@ -137,7 +158,11 @@ export const replayOptions = <Machine extends StateMachine>(
     return machine;
   },
   apply(machine, entry) {
-    if (entry.kind === "command") return machine.apply(entry.body, entry, null) !== null;
+    if (entry.kind === "command") {
+      const reply = machine.apply(entry.body, entry, null);
+      while (machine.slices?.hasWork === true) machine.slices.advance();
+      return reply !== null;
+    }
     if (entry.kind !== "level") return true;
     if (entry.body <= supportedLevel) machine.setLevel?.(entry.body);
     return entry.body <= supportedLevel;

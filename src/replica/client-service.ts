@@ -231,6 +231,7 @@ export class ClientService implements ApplyListener {
 
   /** Answers the reads whose read index is applied. */
   answerConfirmedReads(now: Millis): void {
+    if (!this.#applier.isSettled && !this.#applier.isLoading) return;
     for (const [readId, { reads, startedAt, index }] of this.#readBatches) {
       if (index === null || index > this.#applier.applied) continue;
       this.#readBatches.delete(readId);
@@ -260,7 +261,7 @@ export class ClientService implements ApplyListener {
   }
 
   answerRead(now: Millis, { origin, operation, withAge }: PendingRead): void {
-    if (this.#applier.isLoading) return this.answer(origin, busy);
+    if (!this.#applier.isSettled) return this.answer(origin, busy);
     if (this.#readBytes >= requestLimits.readBytesMax) return this.answer(origin, busy);
     const { applied } = this.#applier;
     const term = this.#state.log.termAt(applied) ?? this.#state.term;

@@ -30,6 +30,7 @@ export type ServerCodec = {
   packResponses(
     responses: readonly ResponseOf<unknown>[],
     bodyBytes: number,
+    isFirstRelease: () => boolean,
   ): readonly Uint8Array[];
 };
 
@@ -66,6 +67,8 @@ export type ServiceHost<Machine> = {
     sendToClient(to: Address, kind: DatagramKind, body: Uint8Array): SentAs | "refused";
     /** Null if the client's channel has no stream. */
     clientStream(client: Address): StreamStatus | null;
+    /** Whether the client has one of the first releases, which decode less. */
+    isFirstRelease(client: Address): boolean;
     streamToClient(to: Address, kind: DatagramKind, body: Uint8Array): void;
   };
   readonly counters: Counters;

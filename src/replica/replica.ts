@@ -512,7 +512,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   }
 
   #onMessage(from: Address, message: IncomingMessage): void {
-    if (this.applier.isLoading && needsMachine(message))
+    if (!this.applier.isSettled && needsMachine(message))
       return this.counters.add("ignored-while-loading");
     switch (message.kind) {
       case "message":
@@ -683,7 +683,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     clientService.answerConfirmedReads(this.#now);
     this.#broadcastHash();
     state.log.packApplied(applier.applied);
-    this.#service?.serve(this.#now);
+    if (applier.isSettled) this.#service?.serve(this.#now);
     const { memory } = applier.machine;
     if (memory?.canReclaim() === true) memory.reclaim();
   }
@@ -691,7 +691,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   /** The leader periodically sends the hash of its store, so that a follower detects if its own store differs. */
   #broadcastHash(): void {
     const { role } = this.state;
-    if (role.kind !== "leader" || this.applier.isLoading) return;
+    if (role.kind !== "leader" || !this.applier.isSettled) return;
     const { applied, machine } = this.applier;
     const hash = this.#divergenceCheck.nextHash(this.#now, applied, machine.hash);
     if (hash === null) return;
@@ -713,7 +713,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     );
     const network = minTime(this.#transport.nextDeadline(), probes);
     const machine = minTime(
-      this.#service?.nextDeadline() ?? noDeadline,
+      (applier.isSettled ? this.#service?.nextDeadline() : undefined) ?? noDeadline,
       this.#timerProposer.nextDeadline(),
     );
     const disk = minTime(this.persister.nextDeadline(), this.snapshots.nextDeadline(this.#now));

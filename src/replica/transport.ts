@@ -81,6 +81,8 @@ export type ReplicaTransportSettings = AddressSettings & {
   readonly datagramBytesMax: number;
   /** Default: no channel has a stream. */
   readonly streamTo?: StreamTo;
+  /** No channel has a stream, although all clients have this release: `testCluster`. */
+  readonly hasPlainChannels?: boolean;
   /**
    * Ids of the cluster secrets that this server accepts. Its status lists them, so that an operator can follow the
    * replacement of a secret.
@@ -233,6 +235,11 @@ export class ReplicaTransport {
 
   clientStream(client: Address): StreamStatus | null {
     return this.#streamTo(client, 0);
+  }
+
+  /** The channels of all later releases have streams. */
+  isFirstRelease(client: Address): boolean {
+    return this.#settings.hasPlainChannels !== true && this.clientStream(client) === null;
   }
 
   // Receiving.
@@ -450,7 +457,11 @@ export class ReplicaTransport {
     if (this.#responses.size === 0) return;
     for (const [to, responses] of this.#responses) {
       const stream = responses.length > 1 ? this.clientStream(to) : null;
-      const bodies = this.#codec.packResponses(responses, batchBytesFor(stream, this.bodyBytesMax));
+      const bodies = this.#codec.packResponses(
+        responses,
+        batchBytesFor(stream, this.bodyBytesMax),
+        () => this.isFirstRelease(to),
+      );
       for (const body of smallFirst(bodies)) this.sendToClient(to, "response-batch", body);
     }
     // A new Map, not `clear()`: after `clear()`, the runtime links the Map's old hash table to the new one. Once one of

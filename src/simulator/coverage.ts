@@ -69,6 +69,7 @@ export const coverageCounters = {
   "levels-raised": "feature levels raised",
   "levels-raised-later": "feature levels raised after the first command",
   "release-too-old": "servers stopped because their release is too old",
+  "history-retained": "commands before which revisions beyond the limits were kept for their age",
   "level-too-low": "requests rejected because they need a higher feature level",
   updates: "puts that keep the value or the lease, also in transactions",
   "power-cuts": "power cuts",

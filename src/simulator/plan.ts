@@ -216,8 +216,10 @@ export function drawPlan(seed: number, options: PlanOptions = {}) {
     faultRates,
     /** The servers that start with a release of the first feature level. */
     oldServers: faultRates.upgrade === 0 ? [] : drawOldServers(seededRandom(seed + 2 ** 39)),
-    /** No limit of the store differs between the levels so far. In some runs one does, so that the change is tested. */
+    /** The runs do not reach the limits that differ between the levels. In some runs another one differs, so that the change is tested. */
     raisedLimits: workload.storeLimits === storeLimits ? {} : { historyChangesMax: 30 },
+    /** With 1, a command that changes several keys is applied in slices, and reaches watchers in parts. */
+    sliceKeys: pick(seededRandom(seed + 2 ** 44), [1, undefined]),
     /** The memory of each server; empty if there is no quota. */
     capacities: drawCapacities(seededRandom(seed + 2 ** 40), faultRates["disk-fill"] > 0),
     snapshots: drawSnapshots(seed, workload.largeValueFraction > 0),

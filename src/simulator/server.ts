@@ -73,6 +73,8 @@ export type SimServerSettings = Pick<
   readonly storeLimits: StoreLimits;
   /** The limits that differ from feature level 2 on. */
   readonly raisedLimits?: Partial<StoreLimits>;
+  /** See `StoreOptions`. */
+  readonly sliceKeys?: number | undefined;
 };
 
 export const limitsOf =
@@ -170,7 +172,8 @@ export class SimServer {
   }) {
     this.#settings = parts.settings;
     this.definition =
-      parts.settings.definition ?? storeDefinition({ limitsAt: limitsOf(parts.settings) });
+      parts.settings.definition ??
+      storeDefinition({ limitsAt: limitsOf(parts.settings), sliceKeys: parts.settings.sliceKeys });
     this.#clock = parts.clock;
     this.#network = parts.network;
     this.#random = parts.random;
@@ -273,7 +276,12 @@ export class SimServer {
     const random = this.#random;
     const streamTo: StreamTo = (to, receiver) =>
       this.#running?.channels.streamTo(to, receiver) ?? null;
-    const own = { ...this.#settings, me: this.id, streamTo };
+    const own = {
+      ...this.#settings,
+      me: this.id,
+      streamTo,
+      hasPlainChannels: this.#settings.openChannels !== undefined,
+    };
     const { definition } = this;
     if (opening.kind === "damaged") {
       const { salvage, error: openError } = opening;

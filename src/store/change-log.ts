@@ -10,7 +10,23 @@ import { watchEventBytesMax } from "./watch-messages.ts";
 type KeptRevision = {
   readonly revision: Revision;
   readonly changes: KeyVersion[];
+  /** The position of each among all changes of the revision. */
+  readonly positions: number[];
   bytes: number;
+};
+
+/** Where a part of a revision begins among all its changes, and its limits: changes that are looked at, and bytes. */
+export type PartRequest = {
+  readonly position: number;
+  readonly changesMax: number;
+  readonly bytesMax: number;
+};
+
+/** `next`: the position of the next part; null after the last one. */
+export type RevisionPart = {
+  readonly changes: readonly KeyVersion[];
+  readonly bytes: number;
+  readonly next: number | null;
 };
 
 export type ChangeLogOptions = {
@@ -76,15 +92,31 @@ export class ChangeLog {
   }
 
   /** The changes of one revision whose keys are wanted. They are views, valid until the store changes. */
-  changesAt(revision: Revision, isWanted: (key: string) => boolean): readonly KeyVersion[] {
-    const kept = this.#kept[this.#findKept(revision)];
-    if (kept?.revision === revision) return kept.changes.filter(({ key }) => isWanted(key));
+  changesAt(
+    revision: Revision,
+    part: PartRequest,
+    isWanted: (key: string) => boolean,
+  ): RevisionPart {
     const { table } = this;
+    const found = this.#kept[this.#findKept(revision)];
+    const kept = found?.revision === revision ? found : null;
+    const first = kept === null ? table.findChange(previousRevision(revision)) : 0;
     const changes: KeyVersion[] = [];
-    let at = table.findChange(previousRevision(revision));
-    for (; at < table.changesEnd && table.revisionAt(at) === revision; at++)
-      if (isWanted(table.keyAt(at))) changes.push(table.changeAt(at));
-    return changes;
+    let bytes = 0;
+    let at = kept === null ? first + part.position : countBelow(kept.positions, part.position);
+    for (let count = 0; ; count++, at++) {
+      const isEnd =
+        kept === null
+          ? at >= table.changesEnd || table.revisionAt(at) !== revision
+          : at === kept.changes.length;
+      if (isEnd) return { changes, bytes, next: null };
+      if (count >= part.changesMax || bytes >= part.bytesMax)
+        return { changes, bytes, next: kept?.positions[at] ?? at - first };
+      if (!isWanted(kept?.changes[at]?.key ?? table.keyAt(at))) continue;
+      const change = kept?.changes[at] ?? table.changeAt(at);
+      changes.push(change);
+      bytes += watchEventBytesMax(change);
+    }
   }
 
   /** The table is about to lose the changes up to this revision. */
@@ -92,20 +124,24 @@ export class ChangeLog {
     if (this.#neededFrom === null || last < this.#neededFrom) return;
     const { table } = this;
     let at = table.findChange(previousRevision(this.#neededFrom));
-    for (; at < table.changesEnd && table.revisionAt(at) <= last; at++) {
-      if (this.#options.isNeeded(table.keyAt(at), table.revisionAt(at)))
-        this.#add(table.changeAt(at));
+    for (let first = at; at < table.changesEnd && table.revisionAt(at) <= last; at++) {
+      const revision = table.revisionAt(at);
+      if (revision !== table.revisionAt(first)) first = at;
+      // The rest of a revision is of no use if its beginning was dropped.
+      if (revision < this.#first || !this.#options.isNeeded(table.keyAt(at), revision)) continue;
+      this.#add(table.changeAt(at), at - first);
+      while (this.#keptBytes > this.#options.keptBytesMax) this.#dropOldest();
     }
-    while (this.#keptBytes > this.#options.keptBytesMax) this.#dropOldest();
   }
 
-  #add(change: KeyVersion): void {
+  #add(change: KeyVersion, position: number): void {
     const { revision } = change;
     if (this.#kept.at(-1)?.revision !== revision)
-      this.#kept.push({ revision, changes: [], bytes: 0 });
+      this.#kept.push({ revision, changes: [], positions: [], bytes: 0 });
     const kept = this.#kept.at(-1)!;
     const bytes = watchEventBytesMax(change) + copyOverheadBytes;
     kept.changes.push({ ...change, value: change.value?.slice() ?? null });
+    kept.positions.push(position);
     kept.bytes += bytes;
     this.#keptBytes += bytes;
   }
@@ -134,6 +170,11 @@ export class ChangeLog {
     }
     return low;
   }
+}
+
+function countBelow(ascending: readonly number[], limit: number): number {
+  const at = ascending.findIndex((number) => number >= limit);
+  return at < 0 ? ascending.length : at;
 }
 
 /** Approximate size of the objects that hold one copy. */

@@ -15,11 +15,11 @@ export const versionsWithLeases = {
   items: array(keyVersion, Number.POSITIVE_INFINITY),
 } as const;
 
-/** All changes from the requested revision up to `to`. */
+/** All changes from the requested revision up to `to`. A part of a large revision has the `to` before it, except for the last part. */
 export const changePageSchema = struct({ to: revision, ...versionsWithLeases });
 export type ChangePage = ValueOf<typeof changePageSchema>;
 
-/** A page has whole revisions, and at least one. The limits keep a turn of the node below about 5 ms. */
+/** A page has whole revisions, or a part of one. The limits keep a turn of the node below about 5 ms. */
 const pageLimits = { bytesMax: 1 << 20, changesMax: 4096 } as const;
 
 export function readChangePage(
@@ -31,13 +31,18 @@ export function readChangePage(
   if (to < query.from) return { kind: "pending" };
   const items: KeyVersion[] = [];
   let bytes = 0;
-  for (let at = keys.findChange(previousRevision(query.from)); at < keys.changesEnd; at++) {
+  for (
+    let at = keys.findChange(previousRevision(query.from)) + query.skip;
+    at < keys.changesEnd;
+    at++
+  ) {
     const change = keys.changeAt(at);
     if (change.revision > to) break;
     bytes += storeLimits.changeHeaderBytes + change.key.length + (change.value?.length ?? 0);
     const isFull = bytes > pageLimits.bytesMax || items.length >= pageLimits.changesMax;
-    if (isFull && change.revision > (items[0] ?? change).revision) {
-      while (items.at(-1)?.revision === change.revision) items.pop();
+    if (isFull && items.length > 0) {
+      const isPart = change.revision === query.from;
+      while (!isPart && items.at(-1)?.revision === change.revision) items.pop();
       to = previousRevision(change.revision);
       break;
     }

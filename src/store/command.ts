@@ -15,8 +15,11 @@ import type { IncrementError } from "./increment.ts";
 
 /** The limits of the latest feature level. `apply` uses those of the level of its store (levels.ts). */
 export const storeLimits = {
-  keyBytesMax: 1024,
-  valueBytesMax: 1 << 20,
+  /** As in etcd, whose requests have up to 1.5 MiB. */
+  keyBytesMax: 3 << 19,
+  valueBytesMax: 3 << 19,
+  /** The keys and values of a transaction together; the values of a `cas`; the prefix and the bounds of a range. */
+  requestBytesMax: 3 << 20,
   /** Keys in one page of a list. */
   listKeysMax: 1000,
   /** Bytes of keys and values in one page of a list. */
@@ -28,27 +31,23 @@ export const storeLimits = {
   listSkippedKeysMax: 25_000,
   /** Keys that one `count` passes, with or without a version at the requested revision. Most counts pass none (count.ts). */
   countKeysMax: 25_000,
-  /** Keys that one `delete-range` deletes. */
+  /** Keys that one `delete-range` deletes, and their total length, unless it is `isUnbounded`. */
   rangeKeysMax: 10_000,
-  /** Total length of the keys that one entry deletes. */
   deletedKeyBytesMax: 512 << 10,
-  /**
-   * Size of the changes of one entry, so that a watcher gets them in one message: keys, values, and `changeHeaderBytes`
-   * for each.
-   */
-  changeBytesMax: 1_170_000,
+  /** Size of the changes of a transaction that is not `isUnbounded`: keys, values, and `changeHeaderBytes` for each. */
+  changeBytesMax: (3 << 20) + 640_000,
   changeHeaderBytes: 64,
   /** Operations of both branches of a transaction together. */
-  txnOperationsMax: 512,
+  txnOperationsMax: 10_000,
   /** Comparisons and logical operators in the condition of a transaction, and their nesting depth. */
-  compareNodesMax: 128,
+  compareNodesMax: 10_000,
   compareDepthMax: 8,
-  /** Keys that the ranges of one transaction contain together. */
+  /** Keys that the ranges of one transaction contain together, unless it is `isUnbounded`. */
   txnRangeKeysMax: 20_000,
   /** Nesting depth of transactions. */
-  txnDepthMax: 8,
+  txnDepthMax: 130,
   /** Approximate size of the replies of one transaction (`replyBytes`). It can read the largest value. */
-  txnReplyBytesMax: (1 << 20) + (1 << 16),
+  txnReplyBytesMax: 9 << 18,
   /** Largest amount of one `incr`. */
   incrementMax: 2 ** 48 - 1,
   /** Highest target of a jump. It leaves 2^44 revisions and lease ids. */
@@ -60,21 +59,23 @@ export const storeLimits = {
   sessionIdleMs: 24 * 60 * 60 * 1000,
   /**
    * How far the store can be read in the past: number of changes, and approximate size of the versions that were replaced
-   * or deleted. The same on all nodes, because it decides what is compacted.
+   * or deleted. The same on all nodes, because it decides what is compacted. "keep-history" extends both (retention.ts).
    */
   historyChangesMax: 500_000,
   historyBytesMax: 32 << 20,
+  retainedBytesMax: 512 << 20,
   /** Approximate size of the cached replies, of one session and of all. */
   sessionReplyBytesMax: 2 << 20,
   replyBytesMax: 8 << 20,
   leasesMax: 100_000,
-  /** Keys attached to one lease. */
-  leaseKeysMax: 10_000,
+  /** Keys attached to one lease, and their total length. */
+  leaseKeysMax: Number.POSITIVE_INFINITY,
+  leaseKeyBytesMax: Number.POSITIVE_INFINITY,
   /** Leases that one `leases-keep-alive` renews. */
   renewedLeasesMax: 1000,
   /** Range of the TTL of a lease. */
   leaseMsMin: 100,
-  leaseMsMax: 365 * 24 * 60 * 60 * 1000,
+  leaseMsMax: 9e12,
   /** Leases that one log entry expires, and the keys that it deletes. Further leases follow in later entries. */
   expiryLeasesMax: 256,
   expiryKeysMax: 10_000,
@@ -82,9 +83,34 @@ export const storeLimits = {
 
 export type StoreLimits = { readonly [Name in keyof typeof storeLimits]: number };
 
+/** The limits of feature level 1. Its releases decode nothing larger. */
+export const firstLevelLimits: StoreLimits = {
+  ...storeLimits,
+  keyBytesMax: 1024,
+  valueBytesMax: 1 << 20,
+  requestBytesMax: 1 << 20,
+  changeBytesMax: 1_170_000,
+  txnOperationsMax: 512,
+  compareNodesMax: 128,
+  txnDepthMax: 8,
+  txnReplyBytesMax: (1 << 20) + (1 << 16),
+  leaseKeysMax: 10_000,
+  leaseKeyBytesMax: 512 << 10,
+  leaseMsMax: 365 * 24 * 60 * 60 * 1000,
+};
+
 /** Chosen by the client, or derived from the log index of the entry that created the lease (leases.ts). */
 export type LeaseId = number;
 export const noLease: LeaseId = 0;
+
+/** Present only for a lease whose id in etcd's API has more than 48 bits (lease-tags.ts). */
+export type LeaseTag = { readonly leaseTag?: number | undefined };
+
+/**
+ * Lifts the limits on the keys that a request passes and changes. All its changes still have one revision, so watches of the
+ * first releases can fail to read it. In a transaction, only the outermost one counts.
+ */
+type Unbounded = { readonly isUnbounded?: true | undefined };
 
 /** When a key is deleted automatically. */
 export type KeyExpiry =
@@ -136,7 +162,7 @@ export type Operation =
     }
   | { readonly kind: "delete"; readonly key: string }
   /** Deletes all keys with the prefix that are >= `from` and < `to` ("": unbounded), or none if there are too many. */
-  | ({ readonly kind: "delete-range" } & KeyRange)
+  | ({ readonly kind: "delete-range" } & KeyRange & Unbounded)
   | {
       readonly kind: "cas";
       readonly key: string;
@@ -179,14 +205,19 @@ export type Operation =
   /**
    * Executes all operations of `success` if `compare` is true, otherwise all of `failure`. If one operation fails, none
    * takes effect. All conditions, also those of nested transactions, are evaluated before the first operation. A batch is
-   * a transaction whose condition is an empty "and".
+   * a transaction whose condition is an empty "and". If it is `isUnbounded`, a list for which the reply has no room is
+   * empty, and continues after "".
    */
-  | {
+  | ({
       readonly kind: "txn";
       readonly compare: Compare;
       readonly success: readonly TxnOperation[];
       readonly failure: readonly TxnOperation[];
-    }
+    } & Unbounded)
+  /** Fails, and with it the transaction in which it is executed. */
+  | { readonly kind: "abort" }
+  /** From now on, the store keeps the revisions of this time, as far as it has room (retention.ts). 0 ends that. */
+  | { readonly kind: "keep-history"; readonly durationMs: number }
   | { readonly kind: "noop" }
   /** Deletes the versions that only earlier revisions than this one show. */
   | { readonly kind: "compact"; readonly revision: Revision }
@@ -197,7 +228,7 @@ export type Operation =
    */
   | { readonly kind: "jump"; readonly revision: Revision; readonly compactsAlways: boolean }
   /** `lease` 0: the store chooses the id. */
-  | { readonly kind: "lease-grant"; readonly ttlMs: number; readonly lease: LeaseId }
+  | ({ readonly kind: "lease-grant"; readonly ttlMs: number; readonly lease: LeaseId } & LeaseTag)
   /** Ends the lease and deletes its keys. */
   | { readonly kind: "lease-revoke"; readonly lease: LeaseId }
   /** Restarts the TTL of the lease. */
@@ -243,7 +274,7 @@ export const isReadOperation = (operation: Operation): operation is ReadOperatio
 export const canChangeStore = (operation: Operation): boolean =>
   operation.kind === "txn"
     ? [...operation.success, ...operation.failure].some(canChangeStore)
-    : !isReadOperation(operation);
+    : !isReadOperation(operation) && operation.kind !== "abort";
 
 /** Renewals, revocations and deletes, also in a transaction that writes nothing else. */
 export function isUpkeep(operation: Operation): boolean {
@@ -297,13 +328,13 @@ export type ComparedField = (typeof comparedFields)[number];
 export type Compare =
   /** Whether the key exists, or at least one of the range. */
   | { readonly kind: "exists"; readonly keys: string | KeyRange }
-  | {
+  | ({
       readonly kind: "number";
       readonly field: ComparedField;
       readonly keys: string | KeyRange;
       readonly relation: ComparisonOperator;
       readonly operand: number;
-    }
+    } & LeaseTag)
   /** Compares the values byte by byte. */
   | {
       readonly kind: "value";
@@ -322,7 +353,18 @@ export type Compare =
  */
 export type TxnOperation = Extract<
   Operation,
-  { readonly kind: "put" | "update" | "delete" | "delete-range" | "incr" | "get" | "list" | "txn" }
+  {
+    readonly kind:
+      | "put"
+      | "update"
+      | "delete"
+      | "delete-range"
+      | "incr"
+      | "get"
+      | "list"
+      | "txn"
+      | "abort";
+  }
 >;
 
 /** The TTL of the lease that a write of a key can create. */
@@ -345,6 +387,7 @@ export const isTxnOperation = (operation: Operation): operation is TxnOperation 
     case "delete-range":
     case "incr":
     case "txn":
+    case "abort":
       return true;
     default:
       return false;
@@ -382,7 +425,7 @@ export type StoreCommand =
 export type LeaseOrigin = "grant" | "put";
 
 /** `deadline` is in cluster time; `keys` is the number of attached keys. */
-export type ListedLease = {
+export type ListedLease = LeaseTag & {
   readonly lease: LeaseId;
   readonly origin: LeaseOrigin;
   readonly ttlMs: number;
@@ -391,7 +434,7 @@ export type ListedLease = {
 };
 
 /** What the store knows about an existing key besides its value. */
-export type KeyMetadata = {
+export type KeyMetadata = LeaseTag & {
   /** Revision of the last write. */
   readonly revision: Revision;
   readonly created: Revision;
@@ -454,6 +497,7 @@ export type Reply =
   /** The revision is compacted, or the server has not applied it yet. */
   | { readonly kind: "revision-unavailable"; readonly revision: Revision }
   | { readonly kind: "compacted"; readonly revision: Revision }
+  | { readonly kind: "history-kept" }
   | { readonly kind: "jumped"; readonly revision: Revision }
   /** The reply to a "noop", and to a "quota". */
   | { readonly kind: "done" }
@@ -527,6 +571,7 @@ export const txnRefusals = [
   "reply-too-large",
   "no-such-lease",
   "no-such-key",
+  "aborted",
 ] as const;
 export type TxnRefusal = (typeof txnRefusals)[number];
 

@@ -19,6 +19,7 @@ import {
   node,
   nullable,
   oneOf,
+  optional,
   positive,
   recursive,
   revision,
@@ -47,6 +48,7 @@ import {
   type TxnRefusal,
 } from "./command.ts";
 import type { IncrementError } from "./increment.ts";
+import { leaseTagMax } from "./lease-tags.ts";
 import { decodePutKey, decodePutValue, isPlainPut, viewPlainPut, writePut } from "./plain-put.ts";
 import { assertValid, validateOperation } from "./validation.ts";
 
@@ -55,7 +57,8 @@ const { keyBytesMax, valueBytesMax, listKeysMax, txnOperationsMax, incrementMax 
 /** Largest size of one part of a transaction (an operation or a comparison) without its key and value. */
 const partHeaderBytesMax = 64;
 assert(
-  valueBytesMax + (txnOperationsMax + storeLimits.compareNodesMax) * partHeaderBytesMax <=
+  storeLimits.requestBytesMax +
+    (txnOperationsMax + storeLimits.compareNodesMax) * partHeaderBytesMax <=
     entryLimits.bodyBytesMax,
   "the largest transaction fits into an entry",
 );
@@ -63,6 +66,8 @@ assert(
 export const key = byteString(keyBytesMax);
 export const value = bytes(valueBytesMax);
 const lease = uint;
+const leaseTag = optional(integer(1, leaseTagMax));
+const isUnbounded = optional(boolean.where((flag) => flag) as Schema<true>);
 const renewedLeases = array(lease, storeLimits.renewedLeasesMax);
 const ttlMs = uint;
 const time = integer<Millis>(0, idLimits.uint48Max);
@@ -97,7 +102,7 @@ const compares = array(
 );
 const compare: Schema<Compare> = union({
   exists: [0, { keys: keySelection }],
-  number: [1, { field: comparedField, keys: keySelection, relation, operand: uint }],
+  number: [1, { field: comparedField, keys: keySelection, relation, operand: uint, leaseTag }],
   value: [2, { keys: keySelection, relation, value }],
   not: [3, { operand: recursive(() => compare) }],
   and: [4, { operands: compares }],
@@ -117,15 +122,15 @@ const operationFields = {
   noop: [0, {}],
   put: [1, { key, value, condition, expiry: nullable(expiry) }],
   delete: [2, { key }],
-  "delete-range": [3, range],
+  "delete-range": [3, { ...range, isUnbounded }],
   cas: [4, { key, expected: value, value }],
   get: [5, { key, revision }],
   list: [6, { ...range, after: key, limit: uint, includeValues: boolean, revision }],
   history: [7, { key, before: revision, limit: uint }],
   incr: [8, { key, by }],
-  txn: [9, { compare, success: txnOperations, failure: txnOperations }],
+  txn: [9, { compare, success: txnOperations, failure: txnOperations, isUnbounded }],
   compact: [10, { revision }],
-  "lease-grant": [11, { ttlMs, lease }],
+  "lease-grant": [11, { ttlMs, lease, leaseTag }],
   "lease-revoke": [12, { lease }],
   "lease-keep-alive": [13, { lease }],
   leases: [14, { after: lease, limit: uint }],
@@ -135,6 +140,8 @@ const operationFields = {
   count: [17, { ...range, after: key, revision }],
   jump: [20, { revision, compactsAlways: boolean }],
   "lease-keys": [21, { lease, after: key }],
+  abort: [30, {}],
+  "keep-history": [31, { durationMs: uint }],
 } as const;
 
 export const operationKinds: readonly string[] = Object.keys(operationFields);
@@ -191,6 +198,7 @@ export const keyVersion: Schema<KeyVersion> = struct({
   key: key.where((text) => text !== ""),
   ...metadata,
   value: nullable(value),
+  leaseTag,
 });
 const versions = array(keyVersion, listKeysMax);
 const safeInteger = integer(-Number.MAX_SAFE_INTEGER, Number.MAX_SAFE_INTEGER);
@@ -205,7 +213,7 @@ const operationReplies = {
   written: [1, { revision, lease }],
   deleted: [2, { revision }],
   "range-deleted": [3, { revision, keys: uint }],
-  found: [4, { ...metadata, value }],
+  found: [4, { ...metadata, value, leaseTag }],
   listed: [5, { revision, items: versions, continueAfter: nullable(key) }],
   incremented: [6, { revision, value: safeInteger }],
   transacted: [
@@ -229,6 +237,7 @@ const txnRefusal = oneOf<TxnRefusal>({
   "reply-too-large": 2,
   "no-such-lease": 3,
   "no-such-key": 4,
+  aborted: 5,
 });
 
 export const replySchema: Schema<Reply> = union({
@@ -256,7 +265,14 @@ export const replySchema: Schema<Reply> = union({
     {
       now: time,
       items: array(
-        struct({ lease, origin: oneOf({ grant: 0, put: 1 }), ttlMs, deadline: time, keys: uint }),
+        struct({
+          lease,
+          origin: oneOf({ grant: 0, put: 1 }),
+          ttlMs,
+          deadline: time,
+          keys: uint,
+          leaseTag,
+        }),
         listKeysMax,
       ),
       hasMore: boolean,
@@ -269,6 +285,7 @@ export const replySchema: Schema<Reply> = union({
   ],
   counted: [29, { revision, keys: uint, continueAfter: nullable(key) }],
   jumped: [30, { revision }],
+  "history-kept": [40, {}],
   "lease-keys-listed": [32, { keys: array(key, Number.POSITIVE_INFINITY), hasMore: boolean }],
   // Only in snapshots. A response has another form (messages.ts).
   "store-full": [31, { resource: oneOf({ memory: 0, disk: 1 }), quotaBytes: uint }],

@@ -1,10 +1,18 @@
 /** The keys that a watch is interested in, and an index that finds all watches of a key without looking at the others. */
 
+import { firstLevelLimits } from "./command.ts";
+
 export type KeyFilter = {
   readonly prefix: string;
   /** Only the key that equals `prefix`. */
   readonly isExact: boolean;
 };
+
+/** A subscription must fit a datagram, and all releases must decode it. For a longer key, it asks for a prefix of that key. */
+export const toShortFilter = (filter: KeyFilter): KeyFilter =>
+  filter.prefix.length <= firstLevelLimits.keyBytesMax
+    ? filter
+    : { prefix: filter.prefix.slice(0, firstLevelLimits.keyBytesMax), isExact: false };
 
 export class FilterIndex<Item> {
   readonly #byKey = new Map<string, Set<Item>>();

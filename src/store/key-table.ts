@@ -19,7 +19,7 @@
  *   24  word    slab pointer + 1 of the previous version; 0: none
  *   28  word    version: number of writes since the key was created
  *   32  number  revision at which the key was created
- *   40  number  lease of the key; 0: none
+ *   40  number  lease of the key; 0: none. Its tag (lease-tags.ts) is in the highest 16 bits.
  *   48  word    ordinal: number of earlier versions of the key, including deletions
  *   52  word    slab pointer + 1 of the last milestone: the last earlier version whose ordinal is a multiple of
  *               `milestoneDistance`; 0: none
@@ -27,6 +27,7 @@
  *   64  word    position in `#changes` of the change that wrote this version, modulo 2^32
  *   68          key, value; or instead of the value its handle in `ExternalValues`
  */
+
 import { assert } from "../base/assert.ts";
 import {
   type ByteRange,
@@ -48,6 +49,7 @@ import {
   type KeyMetadata,
   type KeyVersion,
   type LeaseId,
+  type LeaseTag,
   noLease,
   type StoredValue,
   type StoreLimits,
@@ -55,6 +57,7 @@ import {
 } from "./command.ts";
 import { addToHash, hashItem, hashKey, removeFromHash } from "./content-hash.ts";
 import { HashIndex } from "./hash-index.ts";
+import { withLeaseTag } from "./lease-tags.ts";
 import { mergeKeys, OrderedKeys } from "./ordered-keys.ts";
 import { RowQueue } from "./row-queue.ts";
 import {
@@ -66,7 +69,7 @@ import {
   slabIndex,
 } from "./slab-allocator.ts";
 
-export type WriteOptions = {
+export type WriteOptions = LeaseTag & {
   readonly revision: Revision;
   /** 0: none. */
   readonly lease: LeaseId;
@@ -269,7 +272,7 @@ export class KeyTable {
   /** Returns 0 if the key does not exist or has no lease. */
   leaseOf(key: string): LeaseId {
     const record = this.#findLive(key);
-    return record === noRecord ? 0 : this.#numberOf(record, atLease);
+    return record === noRecord ? 0 : this.#leaseOf(record);
   }
 
   /** Returns the keys >= `from`, in order. The table must not change before the last one is read. */
@@ -334,11 +337,11 @@ export class KeyTable {
     return this.putBytes(toScratchKey(key), { bytes: value, from: 0, to: value.length }, options);
   }
 
-  putBytes(key: ByteRange, value: ByteRange, { revision, lease }: WriteOptions): LeaseId {
+  putBytes(key: ByteRange, value: ByteRange, { revision, lease, leaseTag }: WriteOptions): LeaseId {
     const hash = this.#newest.bucketHash(key);
     const newest = this.#newest.find(key, hash);
     const isNew = newest === noRecord || this.#isTombstone(newest);
-    const previousLease = isNew ? noLease : this.#numberOf(newest, atLease);
+    const previousLease = isNew ? noLease : this.#leaseOf(newest);
     const valueLength = value.to - value.from;
     const historyBytes = isNew ? versionOverheadBytes : this.#historyBytesOf(newest);
     const record =
@@ -351,6 +354,7 @@ export class KeyTable {
       created: isNew ? revision : (this.#numberOf(record, atCreated) as Revision),
       version: isNew ? 1 : nextVersion(this.#versionNumberOf(record)),
       lease,
+      leaseTag,
     });
     this.#writeValue(record, value);
     this.#recordChange(record, historyBytes);
@@ -370,7 +374,7 @@ export class KeyTable {
     const hash = this.#newest.bucketHash(range);
     const newest = this.#newest.find(range, hash);
     if (newest === noRecord || this.#isTombstone(newest)) return null;
-    const previousLease = this.#numberOf(newest, atLease);
+    const previousLease = this.#leaseOf(newest);
     const historyBytes = this.#historyBytesOf(newest) + versionOverheadBytes + key.length;
     this.liveBytes -= this.#historyBytesOf(newest);
     const record = this.#replaceRecord(newest, tombstone);
@@ -440,15 +444,24 @@ export class KeyTable {
     }
   }
 
-  /** Compacts the history to its limits. The result depends only on the writes, so it is the same on all replicas. */
-  limitHistory(): void {
+  /**
+   * Compacts the history to its limits, but not beyond the revision `last`. The result depends only on the writes, so it is the
+   * same on all replicas.
+   */
+  limitHistory(last: Revision = this.#revision): void {
     const { historyBytesMax, historyChangesMax } = this.limits;
     while (
       this.historyBytes > historyBytesMax ||
       this.#changes.end - this.#firstChange > historyChangesMax
     ) {
-      this.compact(this.revisionAt(this.#firstChange));
+      const first = this.revisionAt(this.#firstChange);
+      if (first > last) return;
+      this.compact(first);
     }
+  }
+
+  limitHistoryBytes(bytesMax: number): void {
+    while (this.historyBytes > bytesMax) this.compact(this.revisionAt(this.#firstChange));
   }
 
   /** The first revision whose changes are known. */
@@ -682,7 +695,7 @@ export class KeyTable {
 
   /** Adds a version in the order of `readScan`. Returns false if it is invalid. */
   restore(version: KeyVersion): boolean {
-    const { key, value, revision, lease } = version;
+    const { key, value, revision } = version;
     const range = toScratchKey(key);
     const newest = this.#newest.find(range);
     if (revision > this.#compactRevision) {
@@ -691,7 +704,7 @@ export class KeyTable {
       if (revision < last || revision > this.#revision) return false;
       if (newest !== noRecord && this.#revisionOf(newest) >= revision) return false;
       if (value === null) return this.delete(key, revision) !== null;
-      this.put(key, value, { revision, lease });
+      this.put(key, value, version);
       return true;
     }
     if (value === null || newest !== noRecord) return false;
@@ -760,11 +773,15 @@ export class KeyTable {
     return end - ((end - this.#wordOf(record, atChange)) >>> 0);
   }
 
-  #writeMetadata(record: SlabPointer, { revision, created, version, lease }: KeyMetadata): void {
+  #writeMetadata(
+    record: SlabPointer,
+    { revision, created, version, lease, leaseTag = 0 }: KeyMetadata,
+  ): void {
     this.#setNumber(record, atRevision, revision);
     this.#setNumber(record, atCreated, created);
     this.#setWord(record, atVersion, version);
-    this.#setNumber(record, atLease, lease);
+    this.#setWord(record, atLease, lease);
+    this.#setWord(record, atLease + 1, (leaseTag << 16) | (lease / uint32Range));
   }
 
   #writeValue(record: SlabPointer, value: ByteRange): void {
@@ -821,6 +838,17 @@ export class KeyTable {
     return this.#numberOf(record, atRevision) as Revision;
   }
 
+  #leaseOf(record: SlabPointer): LeaseId {
+    return joinWords(
+      this.#wordOf(record, atLease) >>> 0,
+      this.#wordOf(record, atLease + 1) & 0xffff,
+    );
+  }
+
+  #leaseTagOf(record: SlabPointer): number {
+    return this.#wordOf(record, atLease + 1) >>> 16;
+  }
+
   #versionNumberOf(record: SlabPointer): number {
     return this.#wordOf(record, atVersion) >>> 0;
   }
@@ -847,7 +875,7 @@ export class KeyTable {
     const value = this.#readValue(this.#keyRange(record), this.#valueLength(record));
     const { revision, created, version, lease } = this.#metadataOf(record);
     // Here and in `#versionOf`, a spread would be several times as slow.
-    return { value, revision, created, version, lease };
+    return withLeaseTag({ value, revision, created, version, lease }, this.#leaseTagOf(record));
   }
 
   #metadataOf(record: SlabPointer): KeyMetadata {
@@ -855,7 +883,7 @@ export class KeyTable {
       revision: this.#revisionOf(record),
       created: this.#numberOf(record, atCreated) as Revision,
       version: this.#versionNumberOf(record),
-      lease: this.#numberOf(record, atLease),
+      lease: this.#leaseOf(record),
     };
   }
 
@@ -865,7 +893,10 @@ export class KeyTable {
     const valueLength = this.#valueLength(record);
     const value = valueLength === tombstone ? null : this.#readValue(range, valueLength);
     const { revision, created, version, lease } = this.#metadataOf(record);
-    return { key, value, revision, created, version, lease };
+    return withLeaseTag(
+      { key, value, revision, created, version, lease },
+      this.#leaseTagOf(record),
+    );
   }
 
   #viewOf(record: SlabPointer): VersionView {
@@ -873,7 +904,17 @@ export class KeyTable {
     const valueLength = this.#isTombstone(record) ? null : this.#valueLength(record);
     const { revision, created, version, lease } = this.#metadataOf(record);
     const keyLength = to - from;
-    return { bytes, keyFrom: from, keyLength, valueLength, revision, created, version, lease };
+    const view = {
+      bytes,
+      keyFrom: from,
+      keyLength,
+      valueLength,
+      revision,
+      created,
+      version,
+      lease,
+    };
+    return withLeaseTag(view, this.#leaseTagOf(record));
   }
 
   /** Returns the version that `revision` shows, which can be a tombstone. */
@@ -905,10 +946,11 @@ export class KeyTable {
 }
 
 /** The bytes of a key that was passed as a string. */
-const scratchKey = new Uint8Array(storeLimits.keyBytesMax);
+const scratchKey = new Uint8Array(4096);
 
-/** Returns the bytes of the key, valid until the next call. A key that is too long is truncated, and never found. */
+/** Returns the bytes of the key, valid until the next call. */
 function toScratchKey(key: string): ByteRange {
-  for (let at = 0; at < key.length; at++) scratchKey[at] = key.charCodeAt(at);
-  return { bytes: scratchKey, from: 0, to: key.length };
+  const bytes = key.length > scratchKey.length ? new Uint8Array(key.length) : scratchKey;
+  for (let at = 0; at < key.length; at++) bytes[at] = key.charCodeAt(at);
+  return { bytes, from: 0, to: key.length };
 }

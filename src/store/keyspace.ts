@@ -1,4 +1,5 @@
 /** The keys and their leases, and what reads see of them. All changes to keys go through the functions below. */
+
 import { must } from "../base/assert.ts";
 import { ownSlice } from "../base/bytes.ts";
 import { noRevision, type Revision } from "../base/ids.ts";
@@ -13,16 +14,19 @@ import {
   type StoreLimits,
 } from "./command.ts";
 import { KeyTable } from "./key-table.ts";
+import { withLeaseTag } from "./lease-tags.ts";
 import { attachKey, createLeases, detachKey } from "./leases.ts";
 import type { SizedKeys } from "./quota.ts";
+import { Slices } from "./slices.ts";
 
-export type Keyspace = SizedKeys;
+export type Keyspace = SizedKeys & { slices: Slices };
 
 export const createKeyspace = (limits: StoreLimits, hashSeed?: number): Keyspace => ({
   keys: new KeyTable(limits, hashSeed),
   leases: createLeases(limits),
   keyLengths: 0,
   quota: null,
+  slices: new Slices(),
 });
 
 /** Writes a key and attaches it to a lease that exists; 0: none. */
@@ -34,9 +38,10 @@ export function putValue(
 ): void {
   const { keys, leases } = store;
   const { size } = keys;
-  const previous = keys.put(key, value, { revision, lease });
+  const owner = lease === noLease ? null : must(leases.byId.get(lease), "the lease exists");
+  const previous = keys.put(key, value, { revision, lease, leaseTag: owner?.tag });
   if (keys.size > size) store.keyLengths += key.length;
-  if (lease !== noLease) attachKey(must(leases.byId.get(lease), "the lease exists"), key);
+  if (owner !== null) attachKey(owner, key);
   if (previous !== noLease && previous !== lease) detachKey(leases, previous, key);
 }
 
@@ -47,6 +52,12 @@ export function deleteKey(store: Keyspace, key: string, revision: Revision): boo
   if (lease !== null) store.keyLengths -= key.length;
   if (lease !== null && lease !== noLease) detachKey(leases, lease, key);
   return lease !== null;
+}
+
+/** Deletes keys that exist, in this order. */
+export function deleteKeys(store: Keyspace, keys: readonly string[], revision: Revision): void {
+  if (keys.length > 0) store.keys.advanceTo(revision);
+  store.slices.add(keys.length, (at) => deleteKey(store, keys[at]!, revision));
 }
 
 /** What a read sees: the keys at one revision, or in a transaction those with its changes so far. */
@@ -75,7 +86,9 @@ export function getKey(view: KeyView, key: string): Extract<Reply, { kind: "foun
   const stored = view.peek(key);
   if (stored === undefined) return { kind: "absent" };
   const { revision, created, version, lease } = stored;
-  return { kind: "found", revision, created, version, lease, value: ownSlice(stored.value) };
+  const value = ownSlice(stored.value);
+  const found = { kind: "found", revision, created, version, lease, value } as const;
+  return withLeaseTag(found, stored.leaseTag);
 }
 
 export function listKeys(
@@ -121,19 +134,26 @@ function fillPage(
     }
     const { created, version, lease } = stored;
     const value = includeValues ? ownSlice(stored.value) : null;
-    items.push({ key, value, revision: stored.revision, created, version, lease });
+    const item = { key, value, revision: stored.revision, created, version, lease };
+    items.push(withLeaseTag(item, stored.leaseTag));
   }
   return { kind: "listed", revision, items, continueAfter: null };
 }
 
 /** Returns the keys of a range that one entry may delete, or null if there are too many. */
-export function keysToDelete(view: KeyView, range: KeyRange): readonly string[] | null {
+export function keysToDelete(
+  view: KeyView,
+  range: KeyRange,
+  isUnbounded: boolean,
+): readonly string[] | null {
+  const isCurrent = view instanceof KeyTable;
   const keys: string[] = [];
   let bytes = 0;
   for (const key of view.keysFrom(firstKey(range))) {
     if (!isInRange(range, key)) break;
-    if (view.peek(key) === undefined) continue;
+    if (!isCurrent && view.peek(key) === undefined) continue;
     keys.push(key);
+    if (isUnbounded) continue;
     bytes += key.length;
     if (keys.length > view.limits.rangeKeysMax || bytes > view.limits.deletedKeyBytesMax)
       return null;

@@ -1,7 +1,7 @@
 /** Applies the commands that concern leases. */
 import type { LogIndex, Millis, Revision } from "../base/ids.ts";
 import { type KeyExpiry, type LeaseId, noLease, type Operation, type Reply } from "./command.ts";
-import { deleteKey, type Keyspace } from "./keyspace.ts";
+import { deleteKeys, type Keyspace } from "./keyspace.ts";
 import {
   createLease,
   hasRoomForKeys,
@@ -41,7 +41,7 @@ export function applyLeaseCommand(
     const full = refuseGrowth(store, leaseBytes);
     if (full !== null) return full;
     const id = operation.lease === noLease ? unusedLeaseId(leases, index) : operation.lease;
-    createLease(leases, { id, origin: "grant", ttlMs, now: time });
+    createLease(leases, { id, tag: operation.leaseTag, origin: "grant", ttlMs, now: time });
     return { kind: "lease-granted", revision: keys.revision, lease: id };
   }
   if (lease === undefined) return { kind: "lease-unknown", lease: operation.lease };
@@ -125,7 +125,9 @@ export function expireLeases(
 /** Ends the lease and deletes its keys, sorted: watchers see the deletions in this order. Returns their number. */
 function endLease(store: Keyspace, lease: Lease, revision: Revision): number {
   const keys = [...lease.keys].sort();
-  for (const key of keys) deleteKey(store, key, revision);
-  if (store.leases.byId.has(lease.id)) removeLease(store.leases, lease);
+  deleteKeys(store, keys, revision);
+  store.slices.add(1, () => {
+    if (store.leases.byId.has(lease.id)) removeLease(store.leases, lease);
+  });
   return keys.length;
 }

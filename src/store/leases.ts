@@ -4,6 +4,7 @@
  * entries; no replica uses its own clock. Whether a lease has expired is decided when the expiry entry is applied: a
  * renewal earlier in the log wins, and a late or duplicated expiry has no effect (P30).
  */
+
 import { assert, must } from "../base/assert.ts";
 import { addMs, type LogIndex, type Millis } from "../base/ids.ts";
 import {
@@ -14,9 +15,12 @@ import {
   storeLimits,
 } from "./command.ts";
 import { ExpiryHeap } from "./expiry-heap.ts";
+import { withLeaseTag } from "./lease-tags.ts";
 
 export type Lease = {
   readonly id: LeaseId;
+  /** See lease-tags.ts. */
+  tag?: number | undefined;
   readonly origin: LeaseOrigin;
   readonly ttlMs: number;
   /** In cluster time. Never decreases. */
@@ -42,7 +46,7 @@ export const createLeases = (limits: Partial<StoreLimits> = {}): Leases => ({
   idOffset: 0,
 });
 
-export type NewLease = Pick<Lease, "id" | "origin" | "ttlMs"> & { readonly now: Millis };
+export type NewLease = Pick<Lease, "id" | "tag" | "origin" | "ttlMs"> & { readonly now: Millis };
 
 export function hasRoomForLease(leases: Leases): boolean {
   return leases.byId.size < leases.limits.leasesMax;
@@ -62,11 +66,12 @@ export function unusedLeaseId(leases: Leases, index: LogIndex, previous?: LeaseI
   return id;
 }
 
-export function createLease(leases: Leases, { id, origin, ttlMs, now }: NewLease): Lease {
+export function createLease(leases: Leases, { id, tag, origin, ttlMs, now }: NewLease): Lease {
   assert(hasRoomForLease(leases), "the limit for leases is not reached");
   assert(!leases.byId.has(id), "the id of a new lease is not in use");
   const lease: Lease = {
     id,
+    tag,
     origin,
     ttlMs,
     deadline: addMs(now, ttlMs),
@@ -99,7 +104,7 @@ export function hasRoomForKeys(leases: Leases, lease: Lease, keys: readonly stri
   const addedBytes = added.reduce((bytes, key) => bytes + key.length, 0);
   return (
     lease.keys.size + added.length <= leases.limits.leaseKeysMax &&
-    lease.keyBytes + addedBytes <= leases.limits.deletedKeyBytesMax
+    lease.keyBytes + addedBytes <= leases.limits.leaseKeyBytesMax
   );
 }
 
@@ -148,8 +153,8 @@ export function listLeases(
   }
   const ids = Float64Array.from(later).sort();
   const items = Array.from(ids.subarray(0, limit), (lease): ListedLease => {
-    const { origin, ttlMs, deadline, keys } = must(leases.byId.get(lease), "the lease exists");
-    return { lease, origin, ttlMs, deadline, keys: keys.size };
+    const { origin, ttlMs, deadline, keys, tag } = must(leases.byId.get(lease), "the lease exists");
+    return withLeaseTag({ lease, origin, ttlMs, deadline, keys: keys.size }, tag);
   });
   return { items, hasMore: ids.length > items.length };
 }

@@ -2,13 +2,17 @@
  * What each feature level (machine/feature-level.ts) means for the store.
  *
  *    1  the store of the first releases
- *    2  adds "update", "leases-keep-alive", "lease-keys", "count", "jump", a reversed "list", and a TTL in "incr" and in
- *       transactions; the quota; the client URLs of the members
+ *    2  adds "update", "leases-keep-alive", "lease-keys", "count", "jump", "abort", "keep-history", a reversed "list",
+ *       `isUnbounded`, tags of leases, and a TTL in "incr" and in transactions; the quota; the client URLs of the members;
+ *       the limits of `storeLimits`
  */
+
 import { must } from "../base/assert.ts";
 import { type FeatureLevel, featureLevel } from "../base/ids.ts";
 import { firstLevel } from "../machine/feature-level.ts";
 import {
+  type Compare,
+  firstLevelLimits,
   isReversedList,
   type Operation,
   type StoreCommand,
@@ -16,6 +20,7 @@ import {
   storeLimits,
   ttlOf,
 } from "./command.ts";
+import { operandsOf, validateOperation } from "./validation.ts";
 
 const operationLevels: Readonly<Record<Operation["kind"], number>> = {
   noop: 1,
@@ -37,19 +42,35 @@ const operationLevels: Readonly<Record<Operation["kind"], number>> = {
   count: 2,
   "lease-keys": 2,
   jump: 2,
+  abort: 2,
+  "keep-history": 2,
   "leases-keep-alive": 2,
 };
 
-/** The lowest level that has the operation, and for a transaction all operations of both branches. */
+/** The lowest level that has the operation and accepts its size; for a transaction, all its parts. */
 export function levelOfOperation(operation: Operation): FeatureLevel {
-  const inner = operation.kind === "txn" ? [...operation.success, ...operation.failure] : [];
-  const hasTtl =
-    operation.kind === "incr"
-      ? operation.ttlMs !== undefined
-      : inner.some((one) => ttlOf(one) !== undefined);
-  const level = hasTtl || isReversedList(operation) ? 2 : operationLevels[operation.kind];
-  return featureLevel(Math.max(level, ...inner.map(levelOfOperation)));
+  const isLarge = validateOperation(operation, firstLevelLimits) !== null;
+  return featureLevel(isLarge ? 2 : levelOfParts(operation));
 }
+
+function levelOfParts(operation: Operation): number {
+  const isExtended =
+    ("isUnbounded" in operation && operation.isUnbounded === true) ||
+    (operation.kind === "incr" && operation.ttlMs !== undefined) ||
+    (operation.kind === "lease-grant" && operation.leaseTag !== undefined) ||
+    (operation.kind === "txn" && hasLeaseTag(operation.compare)) ||
+    isReversedList(operation);
+  let level = isExtended ? 2 : operationLevels[operation.kind];
+  if (operation.kind !== "txn") return level;
+  for (const inner of [...operation.success, ...operation.failure])
+    level = Math.max(level, ttlOf(inner) === undefined ? levelOfParts(inner) : 2);
+  return level;
+}
+
+const hasLeaseTag = (compare: Compare): boolean =>
+  compare.kind === "number"
+    ? compare.leaseTag !== undefined
+    : operandsOf(compare).some(hasLeaseTag);
 
 export function levelOfCommand(command: StoreCommand): FeatureLevel {
   if (command.kind === "request") return levelOfOperation(command.operation);
@@ -58,7 +79,10 @@ export function levelOfCommand(command: StoreCommand): FeatureLevel {
 }
 
 /** If a new level changes a limit in `storeLimits`, the earlier levels get their own value here. */
-const limitsByLevel: Readonly<Record<number, StoreLimits>> = { 1: storeLimits, 2: storeLimits };
+const limitsByLevel: Readonly<Record<number, StoreLimits>> = {
+  1: firstLevelLimits,
+  2: storeLimits,
+};
 
 export const limitsAt = (level: FeatureLevel): StoreLimits =>
   must(limitsByLevel[level], "the level of a store is supported");

@@ -8,6 +8,7 @@ import type { MachineClientUrls } from "../machine/client-urls.ts";
 import { firstLevel } from "../machine/feature-level.ts";
 import type { MachineQuota } from "../machine/quota.ts";
 import type {
+  ApplySlices,
   CommandSummary,
   EntryPosition,
   MachineMemory,
@@ -33,9 +34,10 @@ import { levelOfCommand, limitsAt } from "./levels.ts";
 import { storeCodec } from "./messages.ts";
 import { applyPlainPut, decodePutKey, viewPlainPut } from "./plain-put.ts";
 import { usedBytes } from "./quota.ts";
+import { Slices } from "./slices.ts";
 import { StoreDeserializer, StoreSerializer } from "./snapshot-sections.ts";
 import type { Store } from "./store.ts";
-import { applyCommand, createStore, readStore, setLevel } from "./store.ts";
+import { beginCommand, createStore, readStore, setLevel } from "./store.ts";
 import { WatcherGroup } from "./watchers.ts";
 
 /**
@@ -52,11 +54,16 @@ type StoreOptions = {
   readonly limitsAt?: (level: FeatureLevel) => StoreLimits;
   /** Size of the compacted changes that are kept for watchers. Default: that of `watcherLimits`. */
   readonly watchBytesMax?: number;
+  /** Keys in a slice of a command, and in a part of a revision for a watcher. The simulator uses few. */
+  readonly sliceKeys?: number | undefined;
 };
 
 export function storeDefinition(options: StoreOptions = {}): MachineDefinition<StoreMachine> {
-  const create = (): StoreMachine =>
-    new StoreMachine(createStore({}, options.hashSeed), options.limitsAt);
+  const create = (): StoreMachine => {
+    const store = createStore({}, options.hashSeed);
+    store.slices = new Slices(options.sliceKeys);
+    return new StoreMachine(store, options.limitsAt);
+  };
   const restore: Restore<StoreMachine> = (level) => {
     const machine = create();
     setLevel(machine.store, level);
@@ -69,7 +76,7 @@ export function storeDefinition(options: StoreOptions = {}): MachineDefinition<S
     codec: storeCodec,
     payloadBytes,
     readChanges: ({ store }, query) => readChangePage(store, query),
-    createService: (host) => new WatcherGroup(host, options.watchBytesMax),
+    createService: (host) => new WatcherGroup(host, options.watchBytesMax, options.sliceKeys),
   };
 }
 
@@ -103,7 +110,11 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
     if (put !== null) return applyPlainPut(this.store, position.time, put);
     const command = decoded ?? decodeCommand(bytes);
     if (command === null || levelOfCommand(command) > this.store.level) return null;
-    return applyCommand(this.store, position, command);
+    return beginCommand(this.store, position, command);
+  }
+
+  get slices(): ApplySlices {
+    return this.store.slices;
   }
 
   /** The leader lists leases with its current cluster time: the time of the last applied entry would overstate their remaining TTL. */

@@ -36,6 +36,7 @@ import {
   storeLimits,
 } from "./command.ts";
 import { operationSchema, replySchema } from "./encoding.ts";
+import { mayNeedLaterRelease, outcomeForFirstRelease } from "./first-release.ts";
 import { type PlainPut, writePut } from "./plain-put.ts";
 import { validateOperation } from "./validation.ts";
 
@@ -51,8 +52,16 @@ export type OutgoingRequest = {
 };
 
 class StoreCodec extends RequestCodec<ReadOperation, Reply> {
-  override packResponses(responses: readonly ClientResponse[], bodyBytes: number) {
-    return super.packResponses(responses.map(encodeStoreFull), bodyBytes);
+  override packResponses(
+    responses: readonly ClientResponse[],
+    bodyBytes: number,
+    isFirstRelease?: () => boolean,
+  ) {
+    const adapt = (response: ClientResponse): ClientResponse =>
+      mayNeedLaterRelease(response.outcome) && isFirstRelease?.() === true
+        ? { id: response.id, outcome: outcomeForFirstRelease(response.outcome) }
+        : encodeStoreFull(response);
+    return super.packResponses(responses.map(adapt), bodyBytes);
   }
 
   override decodeResponses(body: Uint8Array, onUnknown?: OnUnknown) {
@@ -167,7 +176,11 @@ function writeResponse({ id, outcome }: ClientResponse): boolean {
   const reply = outcome.kind === "replied" ? outcome.reply : null;
   if (outcome.kind === "replied" && reply?.kind === "written" && reply.lease === noLease) {
     packer.array(4, [id, outcome.index, outcome.term, reply.revision]);
-  } else if (outcome.kind === "replied" && reply?.kind === "found") {
+  } else if (
+    outcome.kind === "replied" &&
+    reply?.kind === "found" &&
+    reply.leaseTag === undefined
+  ) {
     const { revision, created, version, lease } = reply;
     packer.array(8, [id, outcome.index, outcome.term, revision, created, version, lease]);
     packer.binary(reply.value);
@@ -185,7 +198,8 @@ function writeResponse({ id, outcome }: ClientResponse): boolean {
 }
 
 const isLastPageWithValues = (page: Extract<Reply, { kind: "listed" }>): boolean =>
-  page.continueAfter === null && page.items.every(({ value }) => value !== null);
+  page.continueAfter === null &&
+  page.items.every(({ value, leaseTag }) => value !== null && leaseTag === undefined);
 
 function writeItems(items: readonly KeyVersion[]): void {
   packer.array(items.length, []);

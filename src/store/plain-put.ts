@@ -11,13 +11,15 @@ import { nextRevision } from "../base/ids.ts";
 import type { SessionId } from "../machine/sessions.ts";
 import { cacheReply, lookupRequest } from "../machine/sessions.ts";
 import { packer, unpacker } from "../protocol/messagepack.ts";
-import { noLease, type Reply, type StoreCommand, storeLimits } from "./command.ts";
+import { firstLevelLimits, noLease, type Reply, type StoreCommand } from "./command.ts";
 import { detachKey } from "./leases.ts";
 import { itemBytes, refuseGrowth, refuseWrites } from "./quota.ts";
+import { limitHistory } from "./retention.ts";
 import type { Store } from "./store.ts";
 import { assertValid } from "./validation.ts";
 
-const { keyBytesMax, valueBytesMax } = storeLimits;
+/** A larger put needs a higher feature level, which the general path checks. */
+const { keyBytesMax, valueBytesMax } = firstLevelLimits;
 
 export type PlainPut = Extract<StoreCommand, { readonly kind: "request" }> & {
   readonly operation: {
@@ -115,7 +117,7 @@ export const decodePutValue = ({ bytes, valueFrom, valueTo }: EncodedPut): Uint8
 /** Fast path of `applyCommand` for a plain put (no condition, TTL or lease). The result is the same. */
 export function applyPlainPut(store: Store, time: Millis, put: EncodedPut): Reply {
   store.time = time;
-  store.keys.limitHistory();
+  limitHistory(store);
   const lookup = lookupRequest(store.sessions, put, time);
   if (lookup.kind === "reply") return lookup.reply;
   const reply = refusePlainPut(store, put) ?? writePlainPut(store, put);

@@ -14,6 +14,7 @@
  * The parser also accepts the short names of the command line (`del`, `ls`), and the commands of the original rusty-boat:
  * `(Set "k" "v")`, `(Get . "k")`, `(Delete "k")`, `(Noop)`. It does not check sizes; the encoder checks them for all clients.
  */
+
 import { unreachable } from "../base/assert.ts";
 import { encodeUtf8, fromBinaryString, toBinaryString } from "../base/bytes.ts";
 import { idLimits, noRevision } from "../base/ids.ts";
@@ -43,6 +44,7 @@ import {
   storeLimits,
   type TxnOperation,
 } from "./command.ts";
+import { leaseTagMax } from "./lease-tags.ts";
 
 /** How the value of a field is written. */
 type Field<Value = unknown> = {
@@ -119,6 +121,7 @@ const key = keyField("the key");
 const prefix = keyField("the prefix");
 const revision = integerField("revision");
 const lease = integerField("lease id");
+const leaseTag = integerField("tag of a lease", 1, leaseTagMax);
 const limit = integerField(`limit from 1 to ${listKeysMax}`, 1, listKeysMax);
 const ttlMs = integerField(`TTL from ${leaseMsMin} to ${leaseMsMax} ms`, leaseMsMin, leaseMsMax);
 const { kind: _, ...listDefaults } = listAllKeys;
@@ -138,6 +141,8 @@ const range: Syntax = {
   options: { from: ["from", key], to: ["to", rangeEnd] },
   defaults: { from: "", to: "" },
 };
+
+const tagSyntax: Syntax = { values: {}, options: { tag: ["leaseTag", leaseTag] }, defaults: {} };
 
 const putOptions: Syntax["options"] = {
   "if-absent": ["condition", variantFlag("absent")],
@@ -166,8 +171,9 @@ const syntaxes: Readonly<
   delete: { usage: '(delete "key")', values: { key }, options: {}, defaults: {} },
   // The prefix is required, so that no key is deleted by mistake.
   "delete-range": {
-    usage: '(delete-range "prefix")  (delete-range "prefix" (from "a") (to "m"))',
+    usage: '(delete-range "prefix")  (delete-range "prefix" (from "a") (to "m") (unbounded))',
     ...range,
+    options: { ...range.options, unbounded: ["isUnbounded", flagField] },
   },
   cas: {
     usage: '(cas "key" "expected" "new")',
@@ -214,6 +220,13 @@ const syntaxes: Readonly<
     defaults: { by: 1 },
   },
   noop: { usage: "(noop)", values: {}, options: {}, defaults: {} },
+  abort: { usage: '(if (absent "key") (abort))', values: {}, options: {}, defaults: {} },
+  "keep-history": {
+    usage: "(keep-history 600000)",
+    values: { durationMs: integerField("duration in milliseconds") },
+    options: {},
+    defaults: {},
+  },
   compact: { usage: "(compact 42)", values: { revision }, options: {}, defaults: {} },
   jump: {
     usage: "(jump 5000000)  (jump 5000000 (compact))",
@@ -224,7 +237,7 @@ const syntaxes: Readonly<
   "lease-grant": {
     usage: "(lease-grant 5000)  (lease-grant 5000 (lease 12))",
     values: { ttlMs },
-    options: { lease: ["lease", lease] },
+    options: { lease: ["lease", lease], tag: ["leaseTag", leaseTag] },
     defaults: { lease: noLease },
   },
   "lease-revoke": { usage: "(lease-revoke 12)", values: { lease }, options: {}, defaults: {} },
@@ -257,7 +270,7 @@ const syntaxes: Readonly<
 const transactionUsage = {
   if: '(if (= (revision "key") 3) (put "key" "value") (get "key"))  (if (and …) (do … …) (do …))',
   do: '(do (put "a" "1") (put "b" "2"))',
-  txn: '(txn (do (put "a" "1") (put "b" "2")))',
+  txn: '(txn (do (put "a" "1") (put "b" "2")))  (txn (do (delete-range "a")) (unbounded))',
 };
 
 const otherNames: Readonly<Record<string, string>> = { set: "put", del: "delete", ls: "list" };
@@ -412,11 +425,12 @@ function parseIf(parts: readonly Sexp[]): Transaction {
 
 /** `(txn X)` is equal to `X`. */
 function parseTxn(parts: readonly Sexp[]): Operation {
-  expectAtMost(parts, 1);
-  const [inner] = parts;
+  const [inner, option] = parts;
+  const isUnbounded = option !== undefined && formatSexp(option) === "(unbounded)";
+  expectAtMost(parts, isUnbounded ? 2 : 1);
   if (inner === undefined) throw new CommandSyntaxError("lacks its operation");
   const operation = parseInner(inner);
-  if (operation.kind === "txn") return operation;
+  if (operation.kind === "txn") return isUnbounded ? { ...operation, isUnbounded } : operation;
   throw new CommandSyntaxError(`has ${formatSexp(inner)} instead of (if …) or (do …)`);
 }
 
@@ -453,9 +467,10 @@ function parseCompare(value: Sexp): Compare {
 }
 
 function parseComparison(value: Sexp, relation: ComparisonOperator): Compare {
-  const [left, right, surplus] = argumentsOf(value);
+  const [left, right, ...rest] = argumentsOf(value);
   const where = ` in ${formatSexp(value)}`;
-  if (left === undefined || right === undefined || surplus !== undefined)
+  const hasTag = left !== undefined && headSymbol(left) === "lease" && rest.length === 1;
+  if (left === undefined || right === undefined || (rest.length > 0 && !hasTag))
     throw new CommandSyntaxError(`does not compare two values${where}`);
   const parts = argumentsOf(left);
   expectAtMost(parts, 1);
@@ -466,7 +481,7 @@ function parseComparison(value: Sexp, relation: ComparisonOperator): Compare {
   const field = comparedFields.find((known) => known === name);
   if (field !== undefined) {
     const operand = integerField(field).parse(right, where);
-    return { kind: "number", field, keys, relation, operand };
+    return { kind: "number", field, keys, relation, operand, ...parseFields(rest, tagSyntax) };
   }
   const expected = '(revision "key") or (value "key")';
   throw new CommandSyntaxError(`has ${formatSexp(left)} instead of ${expected}`);
@@ -484,7 +499,10 @@ export const operationToSexp = (operation: Operation): Sexp =>
     : tagged(operation.kind, ...formatFields(operation, syntaxes[operation.kind]));
 
 /** Uses the short form `(do …)` if there is no condition. */
-function transactionToSexp({ compare, success, failure }: Transaction): Sexp {
+function transactionToSexp({ isUnbounded, ...transaction }: Transaction): Sexp {
+  if (isUnbounded === true)
+    return tagged("txn", transactionToSexp(transaction), tagged("unbounded"));
+  const { compare, success, failure } = transaction;
   const always = compare.kind === "and" && compare.operands.length === 0;
   if (always && failure.length === 0) return tagged("do", ...success.map(operationToSexp));
   const last = failure.length === 0 ? [] : [branchToSexp(failure)];
@@ -505,7 +523,12 @@ function compareToSexp(compare: Compare): Sexp {
       return tagged("exists", selectionToSexp(compare.keys));
     case "number": {
       const { relation, field, keys, operand } = compare;
-      return tagged(relation, tagged(field, selectionToSexp(keys)), operand);
+      return tagged(
+        relation,
+        tagged(field, selectionToSexp(keys)),
+        operand,
+        ...formatFields(compare, tagSyntax),
+      );
     }
     case "value": {
       const { relation, keys, value } = compare;
@@ -555,10 +578,10 @@ const numberFields = (value: object, names: readonly string[]): readonly Sexp[] 
     const number = (value as Readonly<Record<string, unknown>>)[name];
     const isLeftOut = number === 0 && ["created", "version", "lease"].includes(name);
     if (typeof number !== "number" || isLeftOut) return [];
-    return [tagged(name === "ttlMs" ? "ttl" : name, number)];
+    return [tagged(name === "ttlMs" ? "ttl" : name === "leaseTag" ? "tag" : name, number)];
   });
 
-const metadataFields = ["revision", "created", "version", "lease"] as const;
+const metadataFields = ["revision", "created", "version", "lease", "leaseTag"] as const;
 
 export function replyToSexp(reply: Reply): Sexp {
   const { kind } = reply;
@@ -614,7 +637,7 @@ const listedLeaseToSexp = ({ lease: id, origin, ...fields }: ListedLease): Sexp 
     "lease",
     tagged("id", id),
     tagged(origin),
-    ...numberFields(fields, ["ttlMs", "deadline", "keys"]),
+    ...numberFields(fields, ["leaseTag", "ttlMs", "deadline", "keys"]),
   );
 
 /** `(item (key "k") (revision 7) (created 3) (version 2) (value "v"))`. */

@@ -17,19 +17,26 @@
  *
  * CLIENT URLS BLOCK (kind 22): one if a member has client URLs, from feature level 2 on; `memberUrlsSchema` of encoding.ts
  *
+ * RETENTION BLOCK (kind 24): one if the store keeps its history for a time (retention.ts), from feature level 2 on
+ *    0  u48  duration in milliseconds     6  marks, each: u48 cluster time, u48 revision
+ *
  * LEASES BLOCK (kind 18): leases, in the order in which they were created. Their ids are unique.
  *    0  u48  id     6  u8  origin: 0 grant, 1 put     7  u48  TTL     13  u48  deadline, both in milliseconds
  *    The deadline is at most one TTL after the time of the store.
  *
+ * LEASE TAGS BLOCK (kind 23): one if a lease has a tag (lease-tags.ts), from feature level 2 on
+ *    0  u48  id of a lease     6  u16  its tag, at least 1
+ *
  * KEYS BLOCK (kind 16): versions of keys, in the order of `KeyTable.readScan`. Lengths are within the limits of
  * command.ts.
- *    0  u16  length of the key, at least 1
+ *    0  u16  length of the key; 0: see 28
  *    2  u32  length of the value; 2^32 - 1: the key was deleted
  *    6  u48  revision, at least 1
  *   12  u48  revision at which the key was created; 0 for a deletion
  *   18  u32  number of writes since then; 0 for a deletion
  *   22  u48  lease of the key, which must exist if this is the newest version; 0: none
- *   28       key, value
+ *   28       from feature level 2 on, if the key is too long for 16 bits or the lease has a tag: u32 length of the key, u16 tag
+ *            key, value
  *
  * SESSIONS BLOCK (kind 17): see machine/session-blocks.ts. The replies are encoded as in encoding.ts.
  *
@@ -51,6 +58,7 @@ import type {
 import { type KeyVersion, storeLimits } from "./command.ts";
 import { memberUrlsSchema, replySchema } from "./encoding.ts";
 import { emptyRevision, type VersionView } from "./key-table.ts";
+import { withLeaseTag } from "./lease-tags.ts";
 import { attachKey, type Lease, restoreLease } from "./leases.ts";
 import { createStore, type Store, setLevel, setQuota } from "./store.ts";
 import { isValidTtl } from "./validation.ts";
@@ -140,6 +148,31 @@ function deserializeUrls(store: Store, block: Uint8Array): boolean {
   return store.clientUrls.length > 0;
 }
 
+// Retention.
+
+const markBytes = 12;
+
+function serializeRetention({ retention }: Store): Iterator<Uint8Array> {
+  if (retention === null) return [].values();
+  const block = new Uint8Array(6 + markBytes * retention.marks.length);
+  writeU48(block, 0, retention.durationMs);
+  for (const [at, { time, revision }] of retention.marks.entries()) {
+    writeU48(block, 6 + markBytes * at, time);
+    writeU48(block, 12 + markBytes * at, revision);
+  }
+  return [block].values();
+}
+
+function deserializeRetention(store: Store, block: Uint8Array): boolean {
+  if (block.length % markBytes !== 6 || store.retention !== null) return false;
+  const marks = Array.from({ length: (block.length - 6) / markBytes }, (_, at) => ({
+    time: millis(readU48(block, 6 + markBytes * at)),
+    revision: toRevision(readU48(block, 12 + markBytes * at)),
+  }));
+  store.retention = { durationMs: readU48(block, 0), marks };
+  return store.retention.durationMs > 0;
+}
+
 // Leases.
 
 const leaseItemBytes = 19;
@@ -178,9 +211,33 @@ const readLeases = (block: Uint8Array, add: (lease: Lease) => boolean): boolean 
     return add(lease) ? end : null;
   });
 
+const tagItemBytes = 8;
+
+function serializeLeaseTags({ leases }: Store): Iterator<Uint8Array> {
+  const tagged = [...leases.byId.values()].filter(({ tag }) => tag !== undefined);
+  const block = new Uint8Array(tagItemBytes * tagged.length);
+  for (const [at, { id, tag }] of tagged.entries()) {
+    writeU48(block, tagItemBytes * at, id);
+    writeU16(block, tagItemBytes * at + 6, tag!);
+  }
+  return (tagged.length === 0 ? [] : [block]).values();
+}
+
+const deserializeLeaseTags = ({ leases }: Store, block: Uint8Array): boolean =>
+  readItems(block, (at) => {
+    if (at + tagItemBytes > block.length) return null;
+    const lease = leases.byId.get(readU48(block, at));
+    if (lease === undefined) return null;
+    lease.tag = readU16(block, at + 6);
+    return lease.tag === 0 ? null : at + tagItemBytes;
+  });
+
 // Keys.
 
 const versionHeaderBytes = 28;
+const extensionBytes = 6;
+const isExtended = ({ keyLength, leaseTag }: VersionView): boolean =>
+  keyLength > 0xffff || leaseTag !== undefined;
 const deletedLength = 2 ** 32 - 1;
 
 function serializeKeys({ keys }: Store, blockBytes: number): Iterator<Uint8Array, unknown> {
@@ -191,7 +248,8 @@ function serializeKeys({ keys }: Store, blockBytes: number): Iterator<Uint8Array
   let contentBytes = 0;
   const add = (version: VersionView): void => {
     const itemBytes = version.keyLength + (version.valueLength ?? 0);
-    const end = length + versionHeaderBytes + itemBytes;
+    const end =
+      length + versionHeaderBytes + (isExtended(version) ? extensionBytes : 0) + itemBytes;
     if (end > buffer.length) buffer = concat([buffer, new Uint8Array(end)]);
     writeVersion(version, buffer, length);
     contentBytes += itemBytes;
@@ -219,14 +277,18 @@ function serializeKeys({ keys }: Store, blockBytes: number): Iterator<Uint8Array
 
 function writeVersion(view: VersionView, target: Uint8Array, at: number): void {
   const { bytes, keyFrom, keyLength, valueLength } = view;
-  writeU16(target, at, keyLength);
+  writeU16(target, at, isExtended(view) ? 0 : keyLength);
   writeU32(target, at + 2, valueLength ?? deletedLength);
   writeU48(target, at + 6, view.revision);
   writeU48(target, at + 12, view.created);
   writeU32(target, at + 18, view.version);
   writeU48(target, at + 22, view.lease);
   const keyAndValue = { bytes, from: keyFrom, to: keyFrom + keyLength + (valueLength ?? 0) };
-  copyRange(keyAndValue, target, at + versionHeaderBytes);
+  const restAt = at + versionHeaderBytes;
+  if (!isExtended(view)) return copyRange(keyAndValue, target, restAt);
+  writeU32(target, restAt, keyLength);
+  writeU16(target, restAt + 4, view.leaseTag ?? 0);
+  copyRange(keyAndValue, target, restAt + extensionBytes);
 }
 
 const deserializeKeys = (store: Store, block: Uint8Array): boolean =>
@@ -239,9 +301,11 @@ const deserializeKeys = (store: Store, block: Uint8Array): boolean =>
 
 const readVersions = (block: Uint8Array, add: (version: KeyVersion) => boolean): boolean =>
   readItems(block, (at) => {
-    const keyAt = at + versionHeaderBytes;
+    const restAt = at + versionHeaderBytes;
+    const hasExtension = restAt <= block.length && readU16(block, at) === 0;
+    const keyAt = hasExtension ? restAt + extensionBytes : restAt;
     if (keyAt > block.length) return null;
-    const keyBytes = readU16(block, at);
+    const keyBytes = hasExtension ? readU32(block, restAt) : readU16(block, at);
     const valueBytes = readU32(block, at + 2);
     const revision = readU48(block, at + 6);
     const isDeleted = valueBytes === deletedLength;
@@ -249,15 +313,15 @@ const readVersions = (block: Uint8Array, add: (version: KeyVersion) => boolean):
     const end = isDeleted ? valueAt : valueAt + valueBytes;
     if (keyBytes === 0 || keyBytes > storeLimits.keyBytesMax || revision === 0) return null;
     if ((valueBytes > storeLimits.valueBytesMax && !isDeleted) || end > block.length) return null;
-    const isAdded = add({
+    const version = {
       key: toBinaryString(block.subarray(keyAt, valueAt)),
       value: isDeleted ? null : block.subarray(valueAt, end),
       revision: toRevision(revision),
       created: toRevision(readU48(block, at + 12)),
       version: readU32(block, at + 18),
       lease: readU48(block, at + 22),
-    });
-    return isAdded ? end : null;
+    };
+    return add(withLeaseTag(version, hasExtension ? readU16(block, restAt + 4) : 0)) ? end : null;
   });
 
 // The complete store.
@@ -268,7 +332,14 @@ const sections: readonly SnapshotSection[] = [
   { kind: 20, name: "jump", serialize: serializeJump, deserialize: deserializeJump },
   { kind: 21, name: "quota", serialize: serializeQuota, deserialize: deserializeQuota },
   { kind: 22, name: "client-urls", serialize: serializeUrls, deserialize: deserializeUrls },
+  { kind: 24, name: "retention", serialize: serializeRetention, deserialize: deserializeRetention },
   { kind: 18, name: "leases", serialize: serializeLeases, deserialize: deserializeLeases },
+  {
+    kind: 23,
+    name: "lease-tags",
+    serialize: serializeLeaseTags,
+    deserialize: deserializeLeaseTags,
+  },
   { kind: 16, name: "keys", serialize: serializeKeys, deserialize: deserializeKeys },
   {
     kind: 17,

@@ -48,6 +48,7 @@ import type { KeyTable } from "./key-table.ts";
 import {
   createKeyspace,
   deleteKey,
+  deleteKeys,
   getKey,
   type Keyspace,
   keysToDelete,
@@ -67,12 +68,14 @@ import { listLeaseKeys, listLeases } from "./leases.ts";
 import { limitsAt } from "./levels.ts";
 import { refuseGrowth } from "./quota.ts";
 import { replyBytes } from "./reply-bytes.ts";
+import { keepHistory, limitHistory, type Retention } from "./retention.ts";
 import { applyTransaction } from "./transaction.ts";
 
 export type Store = Keyspace & {
   readonly sessions: Sessions<Reply>;
   /** Cluster time of the last applied command. */
   time: Millis;
+  retention: Retention | null;
   /** The feature level at which the next command is applied. */
   level: FeatureLevel;
   /** The limits of that level. The quota can lower some. */
@@ -89,6 +92,7 @@ export function createStore(changedLimits: Partial<StoreLimits> = {}, hashSeed?:
     ...keyspace,
     sessions,
     time: millis(0),
+    retention: null,
     level: firstLevel,
     levelLimits: limits,
     clientUrls: [],
@@ -125,13 +129,20 @@ function updateLimits(store: Store): void {
   store.sessions.limits = limits;
 }
 
-export function applyCommand(
+export function applyCommand(store: Store, at: EntryPosition, command: StoreCommand): Reply {
+  const reply = beginCommand(store, at, command);
+  while (store.slices.hasWork) store.slices.advance();
+  return reply;
+}
+
+/** Like `applyCommand`, but can leave work in `store.slices`. */
+export function beginCommand(
   store: Store,
   { index, time }: EntryPosition,
   command: StoreCommand,
 ): Reply {
   store.time = time;
-  store.keys.limitHistory();
+  limitHistory(store);
   // `revision` is used only if the command changes a key.
   const context = { index, time, revision: nextRevision(store.keys.revision) };
   switch (command.kind) {
@@ -180,9 +191,9 @@ function applyWrite(store: Store, context: EntryContext, operation: WriteOperati
         ? { kind: "deleted", revision }
         : { kind: "absent" };
     case "delete-range": {
-      const deleted = keysToDelete(keys, operation);
+      const deleted = keysToDelete(keys, operation, operation.isUnbounded === true);
       if (deleted === null) return { kind: "range-too-large" };
-      for (const key of deleted) deleteKey(store, key, revision);
+      deleteKeys(store, deleted, revision);
       return { kind: "range-deleted", revision: keys.revision, keys: deleted.length };
     }
     case "cas": {
@@ -221,6 +232,11 @@ function applyWrite(store: Store, context: EntryContext, operation: WriteOperati
       return applyTransaction(store, context, operation);
     case "noop":
       return { kind: "done" };
+    case "abort":
+      return { kind: "txn-refused", reason: "aborted", operationIndex: 0 };
+    case "keep-history":
+      keepHistory(store, operation.durationMs);
+      return { kind: "history-kept" };
     case "compact": {
       const requested = operation.revision;
       if (requested < keys.compactRevision || requested > keys.revision)
@@ -305,7 +321,7 @@ function readHistory(
   let hasMore = false;
   const last = before === noRevision ? keys.revision : previousRevision(before);
   for (const version of keys.versionsOf(key, last)) {
-    bytes += version.value?.length ?? 0;
+    bytes += key.length + (version.value?.length ?? 0);
     hasMore = items.length > 0 && (items.length >= limit || bytes > keys.limits.listBytesMax);
     if (hasMore) break;
     items.push({ ...version, value: version.value?.slice() ?? null });

@@ -3,15 +3,18 @@
  * collect their writes, so each one sees the writes before it. If no operation fails, the writes are applied to the
  * store. A key that a transaction writes several times gets one new version.
  */
+
 import { must, unreachable } from "../base/assert.ts";
 import { bytesEqual } from "../base/bytes.ts";
-import { nextRevision, type Revision } from "../base/ids.ts";
+import { nextRevision, noRevision, type Revision } from "../base/ids.ts";
 import {
   type Compare,
   type ComparisonOperator,
   type KeyExpiry,
+  type KeyMetadata,
   type KeyRange,
   type LeaseId,
+  type ListOperation,
   noLease,
   type Operation,
   type Reply,
@@ -34,6 +37,7 @@ import {
   putValue,
 } from "./keyspace.ts";
 import type { EntryContext } from "./lease-commands.ts";
+import { joinLeaseId, withLeaseTag } from "./lease-tags.ts";
 import { attachKey, createLease, hasRoomForKeys, type Leases, unusedLeaseId } from "./leases.ts";
 import { mergeKeys, OrderedKeys } from "./ordered-keys.ts";
 import { refuseWrites } from "./quota.ts";
@@ -55,10 +59,10 @@ export function applyTransaction(
   entry: EntryContext,
   transaction: Transaction,
 ): Reply {
-  const view = new TransactionView(store.keys);
+  const view = new TransactionView(store.keys, store.leases, transaction.isUnbounded === true);
   const leases = new TransactionLeases(store.leases, entry);
   const reply = runBranch(leases, view, selectBranch(view, transaction));
-  if (view.isRangeTooLarge || changeBytes(view) > view.limits.changeBytesMax)
+  if (view.isRangeTooLarge || (!view.isUnbounded && changeBytes(view) > view.limits.changeBytesMax))
     return { kind: "range-too-large" };
   if (reply.kind === "txn-refused" || !view.hasWritten) return reply;
   const attached = attachedKeys(view.writes);
@@ -117,6 +121,8 @@ class TransactionLeases {
 /** The store with the writes of the transaction so far. */
 class TransactionView implements KeyView {
   readonly #keys: KeyTable;
+  readonly #leases: Leases;
+  readonly isUnbounded: boolean;
   /** null: the key is deleted. */
   readonly writes = new Map<string, StoredValue | null>();
   /** Written keys that do not exist in the store. */
@@ -127,9 +133,13 @@ class TransactionView implements KeyView {
   isRangeTooLarge = false;
   /** Approximate size of the replies so far. */
   replyBytes = 0;
+  /** The share of the lists in it. */
+  listBytes = 0;
 
-  constructor(keys: KeyTable) {
+  constructor(keys: KeyTable, leases: Leases, isUnbounded: boolean) {
     this.#keys = keys;
+    this.#leases = leases;
+    this.isUnbounded = isUnbounded;
   }
 
   get limits(): StoreLimits {
@@ -152,7 +162,7 @@ class TransactionView implements KeyView {
   *keysFrom(from: string): Generator<string, undefined> {
     for (const key of mergeKeys(this.#keys.keysFrom(from), this.#newKeys.keysFrom(from))) {
       this.#rangeKeys += 1;
-      this.isRangeTooLarge ||= this.#rangeKeys > this.limits.txnRangeKeysMax;
+      this.isRangeTooLarge ||= !this.isUnbounded && this.#rangeKeys > this.limits.txnRangeKeysMax;
       if (this.isRangeTooLarge) return;
       yield key;
     }
@@ -163,7 +173,8 @@ class TransactionView implements KeyView {
     if (stored === undefined && !this.writes.has(key)) this.#newKeys.add(key);
     const revision = this.writeRevision;
     const { created, version } = stored ?? { created: revision, version: 0 };
-    this.writes.set(key, { value, revision, created, version: nextVersion(version), lease });
+    const written = { value, revision, created, version: nextVersion(version), lease };
+    this.writes.set(key, withLeaseTag(written, this.#leases.byId.get(lease)?.tag));
     this.hasWritten = true;
   }
 
@@ -215,7 +226,9 @@ function runOperation(
     case "get":
       return getKey(view, operation.key);
     case "list":
-      return listKeys(view, operation);
+      return view.isUnbounded ? listWithinReply(view, operation) : listKeys(view, operation);
+    case "abort":
+      return "aborted";
     case "put": {
       const { key, value, expiry } = operation;
       const lease = leases.idFor(expiry);
@@ -239,7 +252,7 @@ function runOperation(
       view.delete(operation.key);
       return { kind: "deleted", revision };
     case "delete-range": {
-      const keys = keysToDelete(view, operation);
+      const keys = keysToDelete(view, operation, view.isUnbounded);
       if (keys === null) view.isRangeTooLarge = true;
       else for (const key of keys) view.delete(key);
       return { kind: "range-deleted", revision: view.revision, keys: keys?.length ?? 0 };
@@ -256,6 +269,15 @@ function runOperation(
     default:
       return unreachable(operation);
   }
+}
+
+function listWithinReply(view: TransactionView, operation: ListOperation): TxnOperationReply {
+  const page = listKeys(view, operation);
+  const bytes = replyBytes(page) + (page.continueAfter?.length ?? 0);
+  if (view.listBytes + bytes > view.limits.valueBytesMax)
+    return { ...page, items: [], continueAfter: "" };
+  view.listBytes += bytes;
+  return page;
 }
 
 type Writes = ReadonlyMap<string, StoredValue | null>;
@@ -287,11 +309,13 @@ function commit(
     const lease = must(store.leases.byId.get(id), "the lease of a put was checked");
     for (const key of keys) attachKey(lease, key);
   }
-  for (const [key, write] of writes) {
+  store.keys.advanceTo(writeRevision);
+  const remaining = writes.entries();
+  store.slices.add(writes.size, () => {
+    const [key, write] = remaining.next().value!;
     if (write === null) deleteKey(store, key, writeRevision);
     else putValue(store, key, write.value, { revision: writeRevision, lease: write.lease });
-  }
-  store.keys.advanceTo(writeRevision);
+  });
 }
 
 function isCompareTrue(view: KeyView, compare: Compare): boolean {
@@ -300,9 +324,11 @@ function isCompareTrue(view: KeyView, compare: Compare): boolean {
       return !valuesIn(view, compare.keys).next().done;
     case "number": {
       const { field, relation, operand } = compare;
-      const numbers = Array.from(valuesIn(view, compare.keys), (stored) => stored[field]);
-      if (numbers.length === 0) numbers.push(0);
-      return numbers.every((number) => satisfies(number - operand, relation));
+      const orderOf = (stored: KeyMetadata): number =>
+        field === "lease" ? compareLeases(stored, compare) : stored[field] - operand;
+      const orders = Array.from(valuesIn(view, compare.keys), orderOf);
+      if (orders.length === 0) orders.push(orderOf(noKey));
+      return orders.every((order) => satisfies(order, relation));
     }
     case "value": {
       const { relation, value } = compare;
@@ -322,6 +348,22 @@ function isCompareTrue(view: KeyView, compare: Compare): boolean {
     default:
       return unreachable(compare);
   }
+}
+
+const noKey: KeyMetadata = {
+  revision: noRevision,
+  created: noRevision,
+  version: 0,
+  lease: noLease,
+};
+
+/** Leases with the same id in the store are equal. Others are in the order of their ids in etcd's API. */
+function compareLeases(
+  stored: KeyMetadata,
+  { operand, leaseTag }: Extract<Compare, { kind: "number" }>,
+): number {
+  if (stored.lease === operand) return 0;
+  return Number(joinLeaseId(stored) - joinLeaseId({ lease: operand, leaseTag }));
 }
 
 /** The existing keys: at most one, or those of a range. */

@@ -4,22 +4,24 @@ import { formatDuration } from "../base/duration.ts";
 import { isUint48 } from "../base/ids.ts";
 import {
   type Compare,
+  firstLevelLimits,
   isTxnOperation,
+  type KeyRange,
+  noLease,
   type Operation,
+  type StoreLimits,
   storeLimits,
   type TxnOperation,
 } from "./command.ts";
 
-const { keyBytesMax, valueBytesMax, listKeysMax, txnOperationsMax, incrementMax } = storeLimits;
+const { keyBytesMax, valueBytesMax, requestBytesMax, listKeysMax, txnOperationsMax, incrementMax } =
+  storeLimits;
 
-/**
- * Why an operation is invalid. Clients and servers make the same checks. All keys and values of a `cas` or of a
- * transaction share one log entry, so their total length is limited like one value.
- */
+/** Why an operation is invalid. Clients and servers make the same checks. */
 export const invalidOperationReasons = {
   "key-empty": "a key must have at least 1 byte",
   "key-too-long": `a key can have at most ${keyBytesMax} bytes`,
-  "value-too-long": `a value can have at most ${valueBytesMax} bytes (for cas, both values together)`,
+  "value-too-long": `a value can have at most ${valueBytesMax} bytes`,
   "limit-out-of-range": `a list can return at most ${listKeysMax} keys at a time`,
   "count-out-of-range": `an increment is an integer of at most ${incrementMax}`,
   "number-out-of-range":
@@ -27,7 +29,8 @@ export const invalidOperationReasons = {
   "not-in-transaction": "an operation of a transaction cannot have a condition or a revision",
   "transaction-too-large":
     `a transaction can have at most ${txnOperationsMax} operations, ${storeLimits.compareNodesMax} comparisons ` +
-    `nested ${storeLimits.compareDepthMax} deep, and ${valueBytesMax} bytes of keys and values`,
+    `nested ${storeLimits.compareDepthMax} deep, and ${requestBytesMax} bytes of keys and values`,
+  "request-too-large": `the keys and values of a request can have at most ${requestBytesMax} bytes together`,
   "too-many-leases": `one request can renew at most ${storeLimits.renewedLeasesMax} leases`,
   "ttl-out-of-range": `the TTL of a lease must be between ${formatDuration(storeLimits.leaseMsMin)} and ${formatDuration(storeLimits.leaseMsMax)}`,
 } as const;
@@ -38,15 +41,18 @@ export function assertValid(toEncode: Operation): void {
   assert(validateOperation(toEncode) === null, "an operation is validated before it is encoded");
 }
 
-export function validateOperation(operation: Operation): InvalidOperationReason | null {
+export function validateOperation(
+  operation: Operation,
+  limits: StoreLimits = storeLimits,
+): InvalidOperationReason | null {
   switch (operation.kind) {
     case "put":
     case "update": {
       const { key, value, condition, expiry } = operation;
-      const ttlProblem = expiry?.kind === "ttl" ? validateTtl(expiry.ttlMs) : null;
+      const ttlProblem = expiry?.kind === "ttl" ? validateTtl(expiry.ttlMs, limits) : null;
       return (
-        validateKey(key) ??
-        validateValueLength(value?.length ?? 0) ??
+        validateKey(key, limits) ??
+        validateValue(value, limits) ??
         validateNumber(condition.kind === "revision" ? condition.revision : 0) ??
         validateNumber(expiry?.kind === "lease" ? expiry.lease : 0) ??
         ttlProblem
@@ -54,34 +60,38 @@ export function validateOperation(operation: Operation): InvalidOperationReason 
     }
     case "cas": {
       const { key, expected, value } = operation;
-      return validateKey(key) ?? validateValueLength(expected.length + value.length);
-    }
-    case "get":
-      return validateKey(operation.key) ?? validateNumber(operation.revision);
-    case "delete":
-      return validateKey(operation.key);
-    case "list": {
-      const { prefix, from, to, after, limit, revision: at } = operation;
+      const keyBytes = limits === firstLevelLimits ? 0 : key.length;
       return (
-        validateKeyLengths([prefix, from, to, after]) ?? validateLimit(limit) ?? validateNumber(at)
+        validateKey(key, limits) ??
+        validateValue(expected, limits) ??
+        validateValue(value, limits) ??
+        validateTotal(keyBytes + expected.length + value.length, limits)
       );
     }
-    case "count": {
-      const { prefix, from, to, after, revision: at } = operation;
-      return validateKeyLengths([prefix, from, to, after]) ?? validateNumber(at);
-    }
+    case "get":
+      return validateKey(operation.key, limits) ?? validateNumber(operation.revision);
+    case "delete":
+      return validateKey(operation.key, limits);
+    case "list":
+    case "count":
+      return (
+        validateRange(operation, limits) ??
+        validateKeyLength(operation.after, limits) ??
+        (operation.kind === "list" ? validateLimit(operation.limit) : null) ??
+        validateNumber(operation.revision)
+      );
     case "delete-range":
-      return validateKeyLengths([operation.prefix, operation.from, operation.to]);
+      return validateRange(operation, limits);
     case "incr": {
       const { key, by, ttlMs } = operation;
-      const ttlProblem = ttlMs === undefined ? null : validateTtl(ttlMs);
-      return validateKey(key) ?? (isValidIncrement(by) ? ttlProblem : "count-out-of-range");
+      const ttlProblem = ttlMs === undefined ? null : validateTtl(ttlMs, limits);
+      return validateKey(key, limits) ?? (isValidIncrement(by) ? ttlProblem : "count-out-of-range");
     }
     case "txn":
-      return validateTransaction(operation);
+      return validateTransaction(operation, limits);
     case "history":
       return (
-        validateKey(operation.key) ??
+        validateKey(operation.key, limits) ??
         validateLimit(operation.limit) ??
         validateNumber(operation.before)
       );
@@ -90,9 +100,14 @@ export function validateOperation(operation: Operation): InvalidOperationReason 
     case "leases":
       return validateLimit(operation.limit) ?? validateNumber(operation.after);
     case "lease-grant":
-      return validateTtl(operation.ttlMs) ?? validateNumber(operation.lease);
+      if (operation.leaseTag !== undefined && operation.lease === noLease)
+        return "number-out-of-range";
+      return validateTtl(operation.ttlMs, limits) ?? validateNumber(operation.lease);
     case "noop":
+    case "abort":
       return null;
+    case "keep-history":
+      return validateNumber(operation.durationMs);
     case "compact":
       return validateNumber(operation.revision);
     case "jump":
@@ -110,38 +125,49 @@ export function validateOperation(operation: Operation): InvalidOperationReason 
 }
 
 type Transaction = Extract<Operation, { kind: "txn" }>;
+type Part = Compare | TxnOperation;
 
 /** The limits apply to the transaction with all nested ones. */
-function validateTransaction(transaction: Transaction): InvalidOperationReason | null {
-  if (isTxnDeeperThan(storeLimits.txnDepthMax, transaction)) return "transaction-too-large";
-  const transactions = nestedTransactions(transaction);
-  const compares = transactions.map(({ compare }) => compare);
-  if (compares.some((compare) => isDeeperThan(storeLimits.compareDepthMax, compare)))
-    return "transaction-too-large";
-  const comparisons = compares.flatMap(nodesOf);
-  const operations = transactions.flatMap(operationsOf);
-  if (comparisons.length > storeLimits.compareNodesMax) return "transaction-too-large";
-  if (operations.length > txnOperationsMax) return "transaction-too-large";
+function validateTransaction(
+  transaction: Transaction,
+  limits: StoreLimits,
+): InvalidOperationReason | null {
+  const comparisons: Compare[] = [];
+  const operations: TxnOperation[] = [];
+  // Both return false at the limit of the depth, so deep nesting cannot overflow the stack.
+  const addCompare = (compare: Compare, depth: number): boolean =>
+    depth <= limits.compareDepthMax &&
+    comparisons.push(compare) <= limits.compareNodesMax &&
+    operandsOf(compare).every((operand) => addCompare(operand, depth + 1));
+  const addTransaction = ({ compare, success, failure }: Transaction, depth: number): boolean =>
+    depth <= limits.txnDepthMax &&
+    addCompare(compare, 1) &&
+    [...success, ...failure].every(
+      (operation) =>
+        operations.push(operation) <= limits.txnOperationsMax &&
+        (operation.kind !== "txn" || addTransaction(operation, depth + 1)),
+    );
+  if (!addTransaction(transaction, 1)) return "transaction-too-large";
   let totalBytes = 0;
   for (const part of [...comparisons, ...operations]) {
-    const problem = validatePart(part);
+    const problem = validatePart(part, limits);
     if (problem !== null) return problem;
-    totalBytes += payloadBytes(part);
+    totalBytes += payloadBytes(part, limits);
   }
-  return totalBytes > valueBytesMax ? "transaction-too-large" : null;
+  return totalBytes > limits.requestBytesMax ? "transaction-too-large" : null;
 }
 
-function validatePart(part: Compare | TxnOperation): InvalidOperationReason | null {
+function validatePart(part: Part, limits: StoreLimits): InvalidOperationReason | null {
   switch (part.kind) {
     case "exists":
     case "number":
     case "value": {
       const { keys } = part;
-      const keyProblem =
-        typeof keys === "string"
-          ? validateKey(keys)
-          : validateKeyLengths([keys.prefix, keys.from, keys.to]);
-      return keyProblem ?? validateNumber(part.kind === "number" ? part.operand : 0);
+      return (
+        (typeof keys === "string" ? validateKey(keys, limits) : validateRange(keys, limits)) ??
+        validateValue(part.kind === "value" ? part.value : null, limits) ??
+        validateNumber(part.kind === "number" ? part.operand : 0)
+      );
     }
     case "and":
     case "or":
@@ -149,61 +175,48 @@ function validatePart(part: Compare | TxnOperation): InvalidOperationReason | nu
     case "txn":
       return null;
     default:
-      return isTxnOperation(part) ? validateOperation(part) : "not-in-transaction";
+      return isTxnOperation(part) ? validateOperation(part, limits) : "not-in-transaction";
   }
 }
 
-function payloadBytes(part: Compare | TxnOperation): number {
+function payloadBytes(part: Part, limits: StoreLimits): number {
   const keys = "keys" in part ? part.keys : "key" in part ? part.key : "prefix" in part ? part : "";
-  const keyBytes =
-    typeof keys === "string" ? keys.length : keys.prefix.length + keys.from.length + keys.to.length;
-  return keyBytes + ("value" in part ? (part.value?.length ?? 0) : 0);
+  const afterBytes = "after" in part && limits !== firstLevelLimits ? part.after.length : 0;
+  const keyBytes = typeof keys === "string" ? keys.length : rangeBytes(keys);
+  return keyBytes + afterBytes + ("value" in part ? (part.value?.length ?? 0) : 0);
 }
 
-const operationsOf = ({ success, failure }: Transaction): readonly TxnOperation[] => [
-  ...success,
-  ...failure,
-];
-
-const innerTransactions = (transaction: Transaction): readonly Transaction[] =>
-  operationsOf(transaction).filter((operation) => operation.kind === "txn");
-
-/** Checked first: the other functions recurse without a limit, so deep nesting would overflow the stack. */
-const isTxnDeeperThan = (depth: number, transaction: Transaction): boolean =>
-  depth === 0 || innerTransactions(transaction).some((inner) => isTxnDeeperThan(depth - 1, inner));
-
-const nestedTransactions = (transaction: Transaction): readonly Transaction[] => [
-  transaction,
-  ...innerTransactions(transaction).flatMap(nestedTransactions),
-];
-
-function operandsOf(compare: Compare): readonly Compare[] {
+export function operandsOf(compare: Compare): readonly Compare[] {
   if (compare.kind === "not") return [compare.operand];
   return compare.kind === "and" || compare.kind === "or" ? compare.operands : [];
 }
 
-const isDeeperThan = (depth: number, compare: Compare): boolean =>
-  depth === 0 || operandsOf(compare).some((operand) => isDeeperThan(depth - 1, operand));
-
-/** The comparison and all its operands. */
-const nodesOf = (compare: Compare): readonly Compare[] => [
-  compare,
-  ...operandsOf(compare).flatMap(nodesOf),
-];
-
 const validateNumber = (number: number): InvalidOperationReason | null =>
   isUint48(number) ? null : "number-out-of-range";
 
-function validateKey(key: string): InvalidOperationReason | null {
-  if (key.length === 0) return "key-empty";
-  return key.length > keyBytesMax ? "key-too-long" : null;
-}
+const validateKey = (key: string, limits: StoreLimits): InvalidOperationReason | null =>
+  key.length === 0 ? "key-empty" : validateKeyLength(key, limits);
 
-const validateKeyLengths = (keys: readonly string[]): InvalidOperationReason | null =>
-  keys.some((key) => key.length > keyBytesMax) ? "key-too-long" : null;
+const validateKeyLength = (key: string, limits: StoreLimits): InvalidOperationReason | null =>
+  key.length > limits.keyBytesMax ? "key-too-long" : null;
 
-const validateValueLength = (length: number): InvalidOperationReason | null =>
-  length > valueBytesMax ? "value-too-long" : null;
+const rangeBytes = ({ prefix, from, to }: KeyRange): number =>
+  prefix.length + from.length + to.length;
+
+const validateRange = (range: KeyRange, limits: StoreLimits): InvalidOperationReason | null =>
+  validateKeyLength(range.prefix, limits) ??
+  validateKeyLength(range.from, limits) ??
+  validateKeyLength(range.to, limits) ??
+  validateTotal(rangeBytes(range), limits);
+
+const validateValue = (
+  value: Uint8Array | null,
+  limits: StoreLimits,
+): InvalidOperationReason | null =>
+  value !== null && value.length > limits.valueBytesMax ? "value-too-long" : null;
+
+const validateTotal = (bytes: number, limits: StoreLimits): InvalidOperationReason | null =>
+  bytes > limits.requestBytesMax ? "request-too-large" : null;
 
 const validateLimit = (limit: number): InvalidOperationReason | null =>
   Number.isInteger(limit) && limit >= 1 && limit <= listKeysMax ? null : "limit-out-of-range";
@@ -211,8 +224,8 @@ const validateLimit = (limit: number): InvalidOperationReason | null =>
 export const isValidIncrement = (by: number): boolean =>
   Number.isInteger(by) && Math.abs(by) <= incrementMax;
 
-export const isValidTtl = (ttlMs: number): boolean =>
-  Number.isInteger(ttlMs) && ttlMs >= storeLimits.leaseMsMin && ttlMs <= storeLimits.leaseMsMax;
+export const isValidTtl = (ttlMs: number, limits: StoreLimits = storeLimits): boolean =>
+  Number.isInteger(ttlMs) && ttlMs >= limits.leaseMsMin && ttlMs <= limits.leaseMsMax;
 
-const validateTtl = (ttlMs: number): InvalidOperationReason | null =>
-  isValidTtl(ttlMs) ? null : "ttl-out-of-range";
+const validateTtl = (ttlMs: number, limits: StoreLimits): InvalidOperationReason | null =>
+  isValidTtl(ttlMs, limits) ? null : "ttl-out-of-range";

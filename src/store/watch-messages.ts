@@ -15,7 +15,7 @@ import {
   uint,
   type ValueOf,
 } from "../protocol/schema.ts";
-import { type KeyVersion, storeLimits } from "./command.ts";
+import { firstLevelLimits, type KeyVersion, storeLimits } from "./command.ts";
 import { key, keyVersion } from "./encoding.ts";
 
 const positiveRevision = integer<Revision>(1, idLimits.uint48Max);
@@ -58,6 +58,18 @@ export const watchEventsSchema = struct({
 });
 export type WatchEvents = ValueOf<typeof watchEventsSchema>;
 
+/**
+ * A batch with one large revision travels through the stream in parts. A part covers its changes from `position` to before `next`;
+ * null: to the last one. The client delivers them when all have arrived, because a watch can only continue at the next revision.
+ */
+export const watchPartSchema = struct({
+  revision,
+  position: uint,
+  next: nullable(uint),
+  batch: watchEventsSchema,
+});
+export type WatchPart = ValueOf<typeof watchPartSchema>;
+
 export const watchEndSchema = struct({
   id: uint,
   reason: oneOf({ compacted: 0, busy: 1 }),
@@ -74,13 +86,13 @@ export const watchEventBytesMax = ({ key, value }: Pick<KeyVersion, "key" | "val
   eventHeaderBytesMax + key.length + (value?.length ?? 0);
 
 const eventHeaderBytesMax =
-  headerBytesMax.array + 4 * headerBytesMax.number + 2 * headerBytesMax.binary;
+  headerBytesMax.array + 5 * headerBytesMax.number + 2 * headerBytesMax.binary;
 
-// All changes of a revision are sent in one message, because a watch can only continue at the next revision.
 assert(
   eventHeaderBytesMax <= storeLimits.changeHeaderBytes &&
     watchHeaderBytesMax + storeLimits.changeBytesMax <= transferLimits.messageBytesMax &&
+    watchHeaderBytesMax + firstLevelLimits.changeBytesMax <= transferLimits.firstReleaseBytesMax &&
     storeLimits.rangeKeysMax * storeLimits.changeHeaderBytes + storeLimits.deletedKeyBytesMax <=
-      storeLimits.changeBytesMax,
-  "the changes of an entry fit into a message",
+      firstLevelLimits.changeBytesMax,
+  "the changes of an entry that is not unbounded fit into a message",
 );

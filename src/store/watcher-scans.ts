@@ -4,8 +4,7 @@
  * furthest behind, and takes the others along as it passes them. A watcher costs nothing unless a key matches it.
  */
 import { maxRevision, minRevision, nextRevision, noRevision, type Revision } from "../base/ids.ts";
-import { ChangeLog } from "./change-log.ts";
-import type { KeyVersion } from "./command.ts";
+import { ChangeLog, type PartRequest, type RevisionPart } from "./change-log.ts";
 import { FilterIndex, type KeyFilter } from "./key-filter.ts";
 import type { KeyTable } from "./key-table.ts";
 import { type Watcher, watcherLimits } from "./watcher.ts";
@@ -90,8 +89,13 @@ export class WatcherScans {
     return this.#firstNeeded(watcher) < this.#log.first;
   }
 
-  changesFor(watcher: Watcher, revision: Revision, onRead: () => void): readonly KeyVersion[] {
-    return this.#log.changesAt(revision, (key) => {
+  changesFor(
+    watcher: Watcher,
+    revision: Revision,
+    part: PartRequest,
+    onRead: () => void,
+  ): RevisionPart {
+    return this.#log.changesAt(revision, part, (key) => {
       onRead();
       return this.#index.find(key).some((group) => group.has(watcher));
     });
@@ -154,7 +158,9 @@ export class WatcherScans {
       if (revision >= end || readers.size === 0) break;
       if (steps >= watcherLimits.scanStepsPerTurn) return revision;
       steps += keys.length;
-      for (const group of new Set(keys.flatMap((key) => this.#index.find(key)))) {
+      const groups = new Set<ReadonlySet<Watcher>>();
+      for (const key of keys) for (const group of this.#index.find(key)) groups.add(group);
+      for (const group of groups) {
         const [fewer, more] = group.size < readers.size ? [group, readers] : [readers, group];
         steps += fewer.size;
         for (const watcher of fewer) {

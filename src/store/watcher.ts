@@ -24,6 +24,9 @@ export const watcherLimits = {
   windowBatchesMax: 64,
   /** Maximum size of a batch, except for a single revision. */
   batchBytesMax: 8 << 10,
+  /** A revision with more changes or bytes is sent in parts. The stream holds about `windowBytesMax` of them at a time. */
+  partChangesMax: 4096,
+  partBytesMax: 128 << 10,
   /** Compacted changes that are kept for watchers. */
   keptBytesMax: 64 << 20,
   /** Limit per turn for each scan: changes that are read, and watchers that they are offered to. */
@@ -80,6 +83,8 @@ export class Watcher {
   nextToScan: Revision;
   /** Whether the watcher waits for a batch, even one without events. */
   isResponseDue = true;
+  /** While the first unsent revision is sent in parts: where the next one begins. */
+  part: { readonly revision: Revision; readonly position: number } | null = null;
   #queue: Revision[] = [];
   /** Revisions at the beginning of the queue that are in flight. */
   #sentCount = 0;

@@ -10,26 +10,31 @@ import {
   type Millis,
   millis,
   minTime,
+  nextRevision,
   noDeadline,
   noRevision,
   previousRevision,
+  type Revision,
 } from "../base/ids.ts";
 import { type Sexp, tagged } from "../base/sexpr.ts";
-import type { TransferMessage } from "../protocol/reliable-transfer.ts";
+import { type TransferMessage, transferLimits } from "../protocol/reliable-transfer.ts";
 import type { MachineService, ServiceHost } from "../replica/machine-definition.ts";
+import type { PartRequest } from "./change-log.ts";
 import type { KeyVersion } from "./command.ts";
+import { isLargeVersion, withoutTag } from "./first-release.ts";
 import type { KeyFilter } from "./key-filter.ts";
 import type { KeyTable } from "./key-table.ts";
 import type { Store } from "./store.ts";
 import {
   type WatchEnd,
+  type WatchEvents,
   type WatchRequest,
   watchCancelSchema,
   watchEndSchema,
-  watchEventBytesMax,
   watchEventsSchema,
   watchFiltersSchema,
   watchHeaderBytesMax,
+  watchPartSchema,
   watchRequestSchema,
 } from "./watch-messages.ts";
 import { Watcher, watcherLimits } from "./watcher.ts";
@@ -38,11 +43,15 @@ import { WatcherScans } from "./watcher-scans.ts";
 /** `count`: revisions of the watcher's queue. `isFull`: the batch ended at its own limit, not at that of the watcher. */
 type Batch = { events: KeyVersion[]; bytes: number; count: number; isFull: boolean };
 
+/** The first unsent revision does not fit a batch. "unreadable": the client cannot get it in parts, or cannot decode it. */
+type LargeRevision = "in-parts" | "unreadable";
+
 type Host = ServiceHost<{ readonly store: Store }>;
 
 export class WatcherGroup implements MachineService {
   readonly #host: Host;
   readonly #keptBytesMax: number;
+  readonly #firstPart: PartRequest;
   readonly #watchers = new Map<string, Watcher>();
   /** null while there is no watcher. */
   #scans: WatcherScans | null = null;
@@ -57,8 +66,17 @@ export class WatcherGroup implements MachineService {
   #checkedAt: Millis = millis(0);
   #checkAt: Millis = millis(0);
 
-  constructor(host: Host, keptBytesMax: number = watcherLimits.keptBytesMax) {
+  constructor(
+    host: Host,
+    keptBytesMax: number = watcherLimits.keptBytesMax,
+    partChangesMax: number = watcherLimits.partChangesMax,
+  ) {
     this.#host = host;
+    this.#firstPart = {
+      position: 0,
+      changesMax: partChangesMax,
+      bytesMax: watcherLimits.partBytesMax,
+    };
     this.#keptBytesMax = keptBytesMax;
   }
 
@@ -205,19 +223,25 @@ export class WatcherGroup implements MachineService {
       this.#end(watcher, "compacted");
       return false;
     }
-    const { transport, counters, ageMs } = this.#host;
-    const hasStream = transport.clientStream(watcher.address) !== null;
-    const { events, bytes, count, isFull } = this.#readBatch(scans, watcher, hasStream);
+    const { transport, counters } = this.#host;
+    const stream = transport.clientStream(watcher.address);
+    const hasStream = stream !== null;
+    const batch = this.#readBatch(scans, watcher, hasStream);
+    if (batch === "unreadable" && watcher.isWindowEmpty) {
+      // The first releases know no better reason. Their programs list the keys again, and get an error if those are too large.
+      this.#end(watcher, "compacted", nextRevision(watcher.unsent(0)!));
+      return false;
+    }
+    // The client answers each part, which is the occasion for the next one.
+    if (batch === "in-parts" && stream!.pendingBytes < watcherLimits.windowBytesMax) {
+      this.#sendPart(now, scans, watcher);
+      return false;
+    }
+    const { events, bytes, count, isFull } = typeof batch === "string" ? emptyBatch() : batch;
     if (count === 0 && !watcher.isResponseDue) return false;
-    const lastRevision = previousRevision(watcher.unsent(count) ?? scans.nextToScan(watcher));
-    const body = watchEventsSchema.encode({
-      id: watcher.id,
-      from: watcher.nextToSend,
-      to: lastRevision,
-      events,
-      current: this.#table.revision,
-      ageMs: ageMs(now),
-    });
+    const message = this.#message(now, scans, watcher, { events, count });
+    const lastRevision = message.to;
+    const body = watchEventsSchema.encode(message);
     // A batch without events shows that this server is alive, so it must not wait in the stream.
     const isStreamed = hasStream && count > 0;
     if (isStreamed) transport.streamToClient(watcher.address, "watch-events", body);
@@ -234,32 +258,84 @@ export class WatcherGroup implements MachineService {
     return isFull;
   }
 
-  #readBatch(scans: WatcherScans, watcher: Watcher, hasStream: boolean): Batch {
+  /** The events of the next `count` revisions of the watcher's queue. */
+  #message(
+    now: Millis,
+    scans: WatcherScans,
+    watcher: Watcher,
+    { events, count }: Pick<WatchEvents, "events"> & { readonly count: number },
+  ): WatchEvents {
+    return {
+      id: watcher.id,
+      from: watcher.nextToSend,
+      to: previousRevision(watcher.unsent(count) ?? scans.nextToScan(watcher)),
+      events,
+      current: this.#table.revision,
+      ageMs: this.#host.ageMs(now),
+    };
+  }
+
+  #sendPart(now: Millis, scans: WatcherScans, watcher: Watcher): void {
+    const revision = watcher.unsent(0)!;
+    const position = watcher.part?.revision === revision ? watcher.part.position : 0;
+    const part = { ...this.#firstPart, position };
+    const { changes, bytes, next } = scans.changesFor(watcher, revision, part, this.#onRead);
+    const batch = this.#message(now, scans, watcher, { events: changes, count: 1 });
+    const body = watchPartSchema.encode({ revision, position, next, batch });
+    this.#host.transport.streamToClient(watcher.address, "watch-part", body);
+    this.#host.counters.add("watch-parts");
+    this.#used.batches += 1;
+    this.#used.bytes += body.length;
+    watcher.isResponseDue = false;
+    watcher.part = next === null ? null : { revision, position: next };
+    if (next !== null) return;
+    watcher.onSent({ lastRevision: batch.to, bytes, sentAs: "stream" }, 1, now);
+    this.#checkBy(watcher.resendAt);
+  }
+
+  readonly #onRead = (): void => void this.#used.changes++;
+
+  #readBatch(scans: WatcherScans, watcher: Watcher, hasStream: boolean): Batch | LargeRevision {
+    const { transport } = this.#host;
     const datagramBytesMax = hasStream
       ? Number.POSITIVE_INFINITY
-      : this.#host.transport.bodyBytesMax - watchHeaderBytesMax;
+      : transport.bodyBytesMax - watchHeaderBytesMax;
     const bytesMax = Math.min(watcherLimits.batchBytesMax, datagramBytesMax);
-    const batch: Batch = { events: [], bytes: 0, count: 0, isFull: false };
-    const onRead = (): void => void this.#used.changes++;
+    const isFirstRelease = !hasStream && transport.isFirstRelease(watcher.address);
+    const { messageBytesMax, firstReleaseBytesMax } = transferLimits;
+    const wholeBytesMax =
+      (isFirstRelease ? firstReleaseBytesMax : messageBytesMax) - watchHeaderBytesMax;
+    const part = hasStream
+      ? this.#firstPart
+      : { position: 0, changesMax: Number.POSITIVE_INFINITY, bytesMax: wholeBytesMax };
+    const batch = emptyBatch();
     for (; batch.bytes < watcher.sendWindowBytes(); batch.count++) {
       const revision = watcher.unsent(batch.count);
       if (revision === undefined) break;
+      if (hasStream && batch.count === 0 && watcher.part?.revision === revision) return "in-parts";
       if (this.#isLimitReached()) return { ...batch, isFull: true };
-      const changes = scans.changesFor(watcher, revision, onRead);
-      const bytes = changes.reduce((sum, change) => sum + watchEventBytesMax(change), 0);
-      if (batch.count > 0 && batch.bytes + bytes > bytesMax) return { ...batch, isFull: true };
+      const { changes, bytes, next } = scans.changesFor(watcher, revision, part, this.#onRead);
+      const isLarge =
+        next !== null || bytes > wholeBytesMax || (isFirstRelease && changes.some(isLargeVersion));
+      if (batch.count > 0 && (isLarge || batch.bytes + bytes > bytesMax))
+        return { ...batch, isFull: true };
+      if (isLarge) return hasStream ? "in-parts" : "unreadable";
       // Without a stream, events that do not fit a datagram are sent in chunks, alone.
       if (bytes > datagramBytesMax && !watcher.isWindowEmpty) break;
-      batch.events.push(...changes);
+      for (const change of changes) batch.events.push(isFirstRelease ? withoutTag(change) : change);
       batch.bytes += bytes;
     }
     return batch;
   }
 
-  #end(watcher: Watcher, reason: WatchEnd["reason"]): void {
+  #end(
+    watcher: Watcher,
+    reason: WatchEnd["reason"],
+    first: Revision = this.#table.firstKnownRevision,
+  ): void {
     const { counters, transport } = this.#host;
     counters.add(reason === "busy" ? "watchers-refused" : "watches-compacted");
-    const firstAvailable = reason === "busy" ? noRevision : this.#table.firstKnownRevision;
+    const firstAvailable = reason === "busy" ? noRevision : first;
     const body = watchEndSchema.encode({ id: watcher.id, reason, firstAvailable });
     transport.sendToClient(watcher.address, "watch-end", body);
     this.#remove(watcher);
@@ -275,5 +351,7 @@ export class WatcherGroup implements MachineService {
     this.#limitReachedAt = null;
   }
 }
+
+const emptyBatch = (): Batch => ({ events: [], bytes: 0, count: 0, isFull: false });
 
 const watcherKey = (from: Address, id: number): string => `${formatAddress(from)} ${id}`;

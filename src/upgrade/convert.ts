@@ -27,7 +27,7 @@ import type { Disk } from "../storage/disk.ts";
 import { unrecoverableReasons } from "../storage/errors.ts";
 import { fileSource } from "../storage/record-reader.ts";
 import { encodeSnapshot, loadSnapshot } from "../storage/snapshot.ts";
-import { storeLimits } from "../store/command.ts";
+import { firstLevelLimits } from "../store/command.ts";
 import { restoreStore, storeSections } from "../store/snapshot-sections.ts";
 import type { Store } from "../store/store.ts";
 import { detectFormat, filesOf, nodesInFolder } from "./detect-format.ts";
@@ -200,7 +200,7 @@ function selectLog(
 
 /** A watcher gets the deletions of all keys of a lease in one message. Format 1 had no limit for their size. */
 function checkLeases(folder: string, { leases }: Store): void {
-  const { changeBytesMax: bytesMax, changeHeaderBytes } = storeLimits;
+  const { changeBytesMax: bytesMax, changeHeaderBytes } = firstLevelLimits;
   for (const { id, keys, keyBytes } of leases.byId.values()) {
     const bytes = keyBytes + keys.size * changeHeaderBytes;
     if (bytes > bytesMax) throw leaseTooLargeError(folder, { lease: id, bytes, bytesMax });

@@ -131,7 +131,9 @@ export function describeOperation(operation: Operation): string {
     case "txn":
       return "the transaction";
     case "noop":
-      return "noop";
+    case "abort":
+    case "keep-history":
+      return operation.kind;
     case "compact":
       return `compact ${operation.revision}`;
     case "jump":

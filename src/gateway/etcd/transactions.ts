@@ -95,6 +95,7 @@ function refusalError(reason: TxnRefusal, past: PastRanges): EtcdError {
     case "no-such-key":
     case "not-an-integer":
       return etcdError("keyNotFound");
+    case "aborted":
     case "out-of-range":
       return [...past.values()].find((response) => response instanceof EtcdError)!;
     case "reply-too-large":

@@ -14,7 +14,7 @@ import { readU32, readU48, writeU32, writeU48 } from "../../base/little-endian.t
 
 export const streamLimits = {
   /** The largest entry (entry.ts) or list of keys, with headers. */
-  messageBytesMax: (1 << 20) + (1 << 17),
+  messageBytesMax: 5 << 20,
   /** A sender is at most this far ahead of the first byte that has not arrived. */
   windowBytes: 8 << 20,
   ackRangesMax: 16,

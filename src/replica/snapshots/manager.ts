@@ -476,7 +476,7 @@ export class SnapshotManager {
     const isRequested = this.#requestedIndex > last;
     if (!isRequested && entries < settings.everyEntries && bytes < settings.everyBytes)
       return false;
-    if (this.#loader !== null) return false;
+    if (this.#loader !== null || !applier.isSettled) return false;
     // A snapshot needs the time of its last entry. After a replay, the log lacks that entry until the next one is applied.
     if (applier.applied <= state.log.base.index) return false;
     if (entries <= 0 || this.#activation !== null || this.#incoming !== null) return false;

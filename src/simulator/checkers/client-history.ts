@@ -57,6 +57,8 @@ function toRegisterOperations(request: RequestRecord): readonly RegisterOperatio
     case "noop":
     case "compact":
     case "jump":
+    case "abort":
+    case "keep-history":
     case "delete-range":
     case "list":
     case "count":

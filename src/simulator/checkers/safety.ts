@@ -255,7 +255,7 @@ export class SafetyChecker implements CommittedLog {
 
   /** Servers that applied the same entries must have the same store hash. */
   #checkHash(id: NodeId, { applied, machine, applier }: Replica): void {
-    if (applier.isLoading) return;
+    if (!applier.isSettled) return;
     if (this.corruptedStores.has(id)) return;
     const known = this.#hashes.get(applied);
     if (known === undefined) this.#hashes.set(applied, machine.hash);

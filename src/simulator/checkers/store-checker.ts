@@ -18,12 +18,21 @@ import { repliesEqual, StoreModel, valuesEqual } from "./store-model.ts";
 
 /** Its own list of the commands of level 2, so that it shares no code with store/. */
 const needsLevel2 = (operation: Operation, isInTransaction = false): boolean => {
+  if ("isUnbounded" in operation || "leaseTag" in operation) return true;
   if (operation.kind === "txn")
     return [...operation.success, ...operation.failure].some((step) => needsLevel2(step, true));
   if (operation.kind === "put") return isInTransaction && operation.expiry?.kind === "ttl";
   if (operation.kind === "list") return operation.isReversed === true;
   if (operation.kind === "incr") return operation.ttlMs !== undefined;
-  return ["update", "leases-keep-alive", "lease-keys", "count", "jump"].includes(operation.kind);
+  return [
+    "update",
+    "leases-keep-alive",
+    "lease-keys",
+    "count",
+    "jump",
+    "abort",
+    "keep-history",
+  ].includes(operation.kind);
 };
 
 export class StoreChecker implements MachineModel {
@@ -74,6 +83,8 @@ export function storeDifference(store: Store, model: StoreModel): string | null 
   if (usedBytes(store) !== model.size)
     return `has size ${usedBytes(store)} instead of ${model.size}`;
   if (!valuesEqual(store.quota, model.quota)) return "has another quota";
+  if (keys.compactRevision !== model.compactedRevision)
+    return `is compacted at ${keys.compactRevision} instead of ${model.compactedRevision}`;
   if (keys.revision !== model.revision)
     return `has revision ${keys.revision} instead of ${model.revision}`;
   for (const { index: _, key, ...expected } of versions) {

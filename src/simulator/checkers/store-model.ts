@@ -26,6 +26,7 @@ import {
   type KeyRange,
   type KeyVersion,
   type LeaseId,
+  type LeaseTag,
   type ListedLease,
   type ListOperation,
   type Operation,
@@ -103,6 +104,9 @@ export class StoreModel {
   readonly #history: { readonly revision: Revision; readonly bytes: number }[] = [];
   /** The lowest revision that can be read, from each entry on at which it changed. */
   readonly #compactions: { readonly at: LogIndex; readonly revision: Revision }[] = [];
+  /** The duration of "keep-history", and the revisions that the store had at some times since then. */
+  #retainedMs = 0;
+  readonly #marks: { readonly time: Millis; readonly revision: Revision }[] = [];
   readonly #coverage: Coverage;
   /** Requests whose reply does not exist any more, with the reason. */
   readonly #lostReplies = new Set<string>();
@@ -161,10 +165,7 @@ export class StoreModel {
   }
 
   apply(at: CommitPoint, command: StoreCommand): void {
-    const { historyBytesMax, historyChangesMax } = this.#limits;
-    const historyBytes = () => sum(this.#history.map(({ bytes }) => bytes));
-    while (this.#history.length > historyChangesMax || historyBytes() > historyBytesMax)
-      this.#compact(at.index, must(this.#history[0], "there are changes").revision);
+    this.#limitHistory(at);
     const before = this.#changes.length;
     this.#leftLeases.clear();
     this.#outcomes.set(at.index, { command, execute: this.#reply(at, command), at });
@@ -180,6 +181,36 @@ export class StoreModel {
       const bytes = replaced === null ? overhead : size(replaced.value);
       this.#history.push({ revision, bytes: value === null ? bytes + size(emptyBytes) : bytes });
     }
+  }
+
+  #limitHistory({ index, time }: CommitPoint): void {
+    const { historyBytesMax, historyChangesMax, retainedBytesMax } = this.#limits;
+    const durationMs = this.#retainedMs;
+    const marks = this.#marks;
+    if (durationMs > 0 && time >= (marks.at(-1)?.time ?? -Infinity) + durationMs / 32)
+      marks.push({ time, revision: this.revision });
+    marks.splice(
+      0,
+      Math.max(
+        0,
+        marks.findLastIndex((mark) => time - mark.time >= durationMs),
+      ),
+    );
+    const expired = marks.find((mark) => time - mark.time >= durationMs)?.revision ?? 0;
+    const { memoryBytes = Infinity, diskBytes = Infinity } = this.quota ?? {};
+    const roomBytes = () => Math.max(0, Math.min(memoryBytes, diskBytes) - this.size) / 2;
+    for (let first = this.#history[0]; first !== undefined; first = this.#history[0]) {
+      const bytes = sum(this.#history.map((change) => change.bytes));
+      if (this.#history.length <= historyChangesMax && bytes <= historyBytesMax) return;
+      const isRetained = durationMs > 0 && first.revision > expired;
+      if (isRetained && bytes <= Math.min(retainedBytesMax, historyBytesMax + roomBytes()))
+        return this.#coverage.add("history-retained");
+      this.#compact(index, first.revision);
+    }
+  }
+
+  get compactedRevision(): Revision {
+    return this.#compactedAt(Number.POSITIVE_INFINITY);
   }
 
   #compact(at: LogIndex, revision: Revision): void {
@@ -326,7 +357,7 @@ export class StoreModel {
       .toReversed();
     let bytes = 0;
     const end = readable.findIndex(({ value }, at) => {
-      bytes += value?.length ?? 0;
+      bytes += key.length + (value?.length ?? 0);
       return at > 0 && (at >= limit || bytes > storeLimits.listBytesMax);
     });
     const items = (end < 0 ? readable : readable.slice(0, end)).map(withoutIndex);
@@ -441,6 +472,12 @@ export class StoreModel {
     switch (operation.kind) {
       case "noop":
         return { kind: "done" };
+      case "abort":
+        return { kind: "txn-refused", reason: "aborted", operationIndex: 0 };
+      case "keep-history":
+        this.#retainedMs = operation.durationMs;
+        if (operation.durationMs === 0) this.#marks.length = 0;
+        return { kind: "history-kept" };
       case "compact": {
         const { revision } = operation;
         if (!this.#isReadable(revision, index)) return { kind: "revision-unavailable", revision };
@@ -556,7 +593,10 @@ export class StoreModel {
       return {
         kind: "lease-granted",
         revision: this.revision,
-        lease: this.leases.grant({ id: lease, origin: "grant", ttlMs }, at),
+        lease: this.leases.grant(
+          { id: lease, origin: "grant", ttlMs, tag: operation.leaseTag },
+          at,
+        ),
       };
     }
     if (known === null) return { kind: "lease-unknown", lease };
@@ -594,7 +634,16 @@ export class StoreModel {
     const created = content === null ? noRevision : (before?.created ?? revision);
     const version = content === null ? 0 : (before?.version ?? 0) + 1;
     const { value, lease } = content ?? { value: null, lease: 0 };
-    const changed = { value, lease, index, key, revision, created, version };
+    const changed = {
+      value,
+      lease,
+      index,
+      key,
+      revision,
+      created,
+      version,
+      ...this.leases.tagOf(lease),
+    };
     this.#changes.push(changed);
     this.#versions.set(key, [...(this.#versions.get(key) ?? []), changed]);
     if (before !== null) this.#leftLeases.add(before.lease);
@@ -609,6 +658,7 @@ export class StoreModel {
       keys: this.keys,
       read: (key) => this.#valueAt(key, index),
       hasLease: (id) => this.leases.findOpen(id) !== null,
+      tagOf: (id) => this.leases.tagOf(id),
     });
     const reply = transaction.execute(operation);
     if (reply.kind === "txn-refused") return reply;
@@ -630,6 +680,7 @@ const withoutIndex = ({ index: _, ...version }: Version): KeyVersion => version;
 
 const onlyReads = (operation: Operation): boolean =>
   isReadOperation(operation) ||
+  operation.kind === "abort" ||
   (operation.kind === "txn" && [...operation.success, ...operation.failure].every(onlyReads));
 
 const isIn = ({ prefix, from, to }: KeyRange, key: string): boolean =>
@@ -707,6 +758,7 @@ function addInteger(
 type TransactionStart = View & {
   readonly firstLeaseId: LeaseId;
   readonly hasLease: (id: LeaseId) => boolean;
+  readonly tagOf: (id: LeaseId) => LeaseTag;
 };
 
 /** Evaluates a transaction without changing the model of the store. */
@@ -756,7 +808,13 @@ class TransactionModel {
     if (write === null) return null;
     const revision = toRevision(this.#store.revision + 1);
     const created = before?.created ?? revision;
-    return { ...write, revision, created, version: (before?.version ?? 0) + 1 };
+    return {
+      ...write,
+      ...this.#store.tagOf(write.lease),
+      revision,
+      created,
+      version: (before?.version ?? 0) + 1,
+    };
   }
 
   #leaseFor(ttlMs: number): LeaseId {
@@ -769,6 +827,7 @@ class TransactionModel {
 
   #apply(operation: Exclude<TxnOperation, Transaction>): TxnOperationReply | Refused["reason"] {
     const revision = toRevision(this.#store.revision + 1);
+    if (operation.kind === "abort") return "aborted";
     if (operation.kind === "list") return list(this.#view, operation);
     if (operation.kind === "delete-range") {
       const { keys, read } = this.#view;
@@ -835,8 +894,22 @@ function compareHolds(compare: Compare, store: View): boolean {
     if (held.length === 0) return relation === "!=";
     return held.every(({ value }) => relationHolds(relation, Buffer.compare(value, compare.value)));
   }
+  if (compare.field === "lease") {
+    const operand = { lease: compare.operand, leaseTag: compare.leaseTag };
+    return (held.length === 0 ? [{ lease: 0 }] : held).every((one) =>
+      relationHolds(
+        relation,
+        one.lease === operand.lease ? 0 : Number(etcdId(one) - etcdId(operand)),
+      ),
+    );
+  }
   const numbers = held.length === 0 ? [0] : held.map((stored) => stored[compare.field]);
   return numbers.every((number) => relationHolds(relation, number - compare.operand));
+}
+
+function etcdId({ lease, leaseTag = 0 }: { readonly lease: LeaseId } & LeaseTag): bigint {
+  const low = (BigInt(lease) + BigInt(leaseTag) * (2n ** 48n - 0x9e3779b97f4bn)) % 2n ** 48n;
+  return BigInt(leaseTag < 2 ** 15 ? leaseTag : leaseTag - 2 ** 16) * 2n ** 48n + low;
 }
 
 /** `order` is negative, zero or positive, like the result of a comparison function. */
@@ -849,8 +922,12 @@ function relationHolds(relation: string, order: number): boolean {
 /** Index, time and term of a committed entry. */
 type CommitPoint = { readonly index: LogIndex; readonly time: Millis; readonly term: Term };
 
+const tagField = (leaseTag: number | undefined): LeaseTag =>
+  leaseTag === undefined ? {} : { leaseTag };
+
 type LeaseRecord = {
   readonly id: LeaseId;
+  readonly tag?: number | undefined;
   readonly origin: "grant" | "put";
   readonly ttlMs: number;
   /** The entries that granted and renewed the lease. */
@@ -872,7 +949,7 @@ class LeaseModel {
   }
 
   /** Id 0: the log index plus `idOffset`, or if that is in use, an id far above all log indexes. */
-  grant(parts: Pick<LeaseRecord, "id" | "origin" | "ttlMs">, at: CommitPoint): LeaseId {
+  grant(parts: Pick<LeaseRecord, "id" | "tag" | "origin" | "ttlMs">, at: CommitPoint): LeaseId {
     let { id } = parts;
     if (id === 0)
       for (id = at.index + this.idOffset; this.findOpen(id) !== null; ) id += 2 ** 40 + 1;
@@ -884,6 +961,10 @@ class LeaseModel {
   /** Returns the lease if it has not ended. */
   findOpen(id: LeaseId): LeaseRecord | null {
     return this.#leases.findLast((one) => one.id === id && one.endedAt === null) ?? null;
+  }
+
+  tagOf(id: LeaseId): LeaseTag {
+    return tagField(this.findOpen(id)?.tag);
   }
 
   renew(id: LeaseId, at: CommitPoint): void {
@@ -917,10 +998,17 @@ class LeaseModel {
         return isGranted && id > asked.after && (endedAt === null || endedAt > index);
       })
       .sort((a, b) => a.id - b.id);
-    const items = all.slice(0, asked.limit).map(({ id, origin, ttlMs, renewals }) => {
+    const items = all.slice(0, asked.limit).map(({ id, tag, origin, ttlMs, renewals }) => {
       const renewed = renewals.findLast((one) => one.index <= index);
       const { time } = must(renewed, "a listed lease was granted before");
-      return { lease: id, origin, ttlMs, deadline: addMs(time, ttlMs), keys: keysOf(id) };
+      return {
+        lease: id,
+        origin,
+        ttlMs,
+        deadline: addMs(time, ttlMs),
+        keys: keysOf(id),
+        ...tagField(tag),
+      };
     });
     return { items, hasMore: all.length > items.length };
   }

@@ -11,6 +11,7 @@ import {
   getOperation,
   type KeyExpiry,
   type LeaseId,
+  type LeaseTag,
   type ListOperation,
   listAllKeys,
   noLease,
@@ -61,11 +62,14 @@ export class RequestGenerator {
   #valueCount = 0;
   /** Decides which requests need feature level 2. */
   readonly #updateRandom: Random;
+  /** Decides which ones use what the store has for etcd's API. */
+  readonly #etcdRandom: Random;
 
   constructor(world: StoreWorld, random: Random) {
     this.#world = world;
     this.#random = random;
     this.#updateRandom = world.randomStream("updates");
+    this.#etcdRandom = world.randomStream("etcd");
   }
 
   learn(client: ClientKnowledge, { operation, consistency, reply }: RequestRecord): void {
@@ -141,6 +145,8 @@ export class RequestGenerator {
   /** A jump can also aim below the current revision, or beyond 32 bits. */
   #noopOrJump(): Operation {
     const random = this.#updateRandom;
+    if (this.#etcdRandom.below(3) === 0)
+      return { kind: "keep-history", durationMs: pick(this.#etcdRandom, [0, 300, 3000]) };
     if (random.below(4) === 0) return { kind: "noop" };
     const revision = toRevision(this.#world.storeModel.revision + pick(random, [-1, 7, 2 ** 33]));
     return { kind: "jump", revision, compactsAlways: random.below(4) === 0 };
@@ -206,7 +212,16 @@ export class RequestGenerator {
   #transaction(client: ClientKnowledge): TxnOperation {
     const branch = () =>
       Array.from({ length: this.#random.below(5) }, () => this.#txnOperation(client));
-    return { kind: "txn", compare: this.#compare(client, 1), success: branch(), failure: branch() };
+    const parts = { compare: this.#compare(client, 1), success: branch(), failure: branch() };
+    const drawn = this.#etcdRandom.below(20);
+    if (drawn === 0) parts.failure.push({ kind: "abort" });
+    return drawn === 1 ? { kind: "txn", ...parts, isUnbounded: true } : { kind: "txn", ...parts };
+  }
+
+  /** A client without streams stands for an old release, from which the nodes hide tags. */
+  #leaseTag(): LeaseTag {
+    if (this.#world.plan.hasOldClients || this.#etcdRandom.below(3) > 0) return {};
+    return { leaseTag: pick(this.#etcdRandom, [1, 0x7fff, 0xffff]) };
   }
 
   #txnOperation(client: ClientKnowledge): TxnOperation {
@@ -281,7 +296,13 @@ export class RequestGenerator {
       case 0:
       case 1: {
         const ids = [noLease, lease, random.below(200)];
-        return { kind: "lease-grant", ttlMs, lease: pick(random, ids) };
+        const id = pick(random, ids);
+        return {
+          kind: "lease-grant",
+          ttlMs,
+          lease: id,
+          ...(id === noLease ? {} : this.#leaseTag()),
+        };
       }
       case 2:
         if (random.below(3) > 0) return { kind: "lease-revoke", lease };

@@ -4,11 +4,11 @@ import { OperatorError } from "../../../base/error.ts";
 import type { SavedLease } from "../../../client/export-format.ts";
 import {
   type Compare,
+  firstLevelLimits,
   type LeaseId,
   noLease,
   type Operation,
   putOperation,
-  storeLimits,
   type TxnOperation,
 } from "../../../store/command.ts";
 import { chooseJump } from "../../../store/jump.ts";
@@ -39,7 +39,7 @@ export class Batches {
     const bytes = change.key.length + (change.value?.length ?? 0);
     const { length } = this.#changes;
     const isFull =
-      length === storeLimits.txnOperationsMax ||
+      length === firstLevelLimits.txnOperationsMax ||
       (length > 0 && this.#bytes + bytes > batchBytesMax);
     const previous = isFull ? this.take() : null;
     this.#changes.push(change);

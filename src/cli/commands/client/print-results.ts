@@ -126,6 +126,10 @@ function effectOf(operation: Operation, reply: Reply, colors: Colors): Effect | 
     }
     case "noop":
       return reply.kind === "done" ? { lines: ["noop"], data: {} } : null;
+    case "keep-history":
+      return reply.kind === "history-kept" ? { lines: ["history kept"], data: {} } : null;
+    case "abort":
+      return null;
     case "compact":
       return reply.kind === "compacted"
         ? { lines: ["compacted"], data: {}, isKnownFromReply }

@@ -371,6 +371,7 @@ const suggestions: Readonly<Record<InvalidOperationReason, string>> = {
   "key-empty": "pass a key that is not empty",
   "key-too-long": "use a shorter key",
   "value-too-long": "split the value over several keys",
+  "request-too-large": "use shorter keys or values",
   "count-out-of-range": "use a smaller increment",
   "number-out-of-range": "use a number that a command has printed",
   "not-in-transaction": 'use a comparison: (if (absent "k") (put "k" "v"))',
