@@ -96,7 +96,7 @@ export function validateOperation(
         validateNumber(operation.before)
       );
     case "lease-keys":
-      return validateKeyLengths([operation.after]) ?? validateNumber(operation.lease);
+      return validateKeyLength(operation.after, limits) ?? validateNumber(operation.lease);
     case "leases":
       return validateLimit(operation.limit) ?? validateNumber(operation.after);
     case "lease-grant":

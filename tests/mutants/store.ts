@@ -326,7 +326,7 @@ export const storeMutants: readonly Mutant[] = [
   {
     name: "range-compared-by-its-first-key",
     why: "A comparison of a range is true if its first key fulfils it.",
-    file: "store/transaction.ts",
+    file: "simulator/checkers/store-model.ts",
     before: `return numbers.every((number)`,
     after: `return numbers.slice(0, 1).every((number)`,
   },

@@ -1,11 +1,11 @@
 /** Checks the requests of etcd's KV service, in etcd's order, so that an invalid request gets the same error. */
 
-import { isUint48 } from "../../base/ids.ts";
-import { type KeyRange, storeLimits } from "../../store/command.ts";
+import type { KeyRange } from "../../store/command.ts";
 import { isInRange } from "../../store/keyspace.ts";
 import { etcdError } from "./errors.ts";
 import type { PutRequest, RangeRequest, RequestOp, TxnRequest } from "./messages.ts";
-import { toKeyRange } from "./store.ts";
+import type { Message } from "./protobuf.ts";
+import { type Keys, toKeyRange } from "./store.ts";
 
 /** Comparisons or operations in a branch of a transaction, together with those around it. */
 export const operationsMax = 128;
@@ -23,8 +23,32 @@ export function checkPut({ key, value, lease, ignoreValue, ignoreLease }: PutReq
   checkKey(key);
   if (ignoreValue && value.length > 0) throw etcdError("valueProvided");
   if (ignoreLease && lease !== 0) throw etcdError("leaseProvided");
-  if (key.length > storeLimits.keyBytesMax) throw etcdError("requestTooLarge");
-  if (!isUint48(lease)) throw etcdError("leaseNotFound");
+}
+
+/** etcd's `--max-request-bytes`, less what it adds to a request for its log. */
+const writeBytesMax = (3 << 19) - 17;
+
+/** `contentBytes`: about the size of the keys and values. Only a request near the limit is encoded. */
+export function checkSize<Request>(
+  type: Message<Request>,
+  request: Request,
+  contentBytes: number,
+): void {
+  if (2 * contentBytes > writeBytesMax && type.encode(request).length > writeBytesMax)
+    throw etcdError("requestTooLarge");
+}
+
+/** With 32 bytes for each part. */
+export const contentBytesOf = ({ compare, success, failure }: TxnRequest): number =>
+  compare.reduce((sum, one) => sum + 32 + keyBytes(one) + one.value.length, 0) +
+  [...success, ...failure].reduce((sum, one) => sum + 32 + operationBytes(one), 0);
+
+const keyBytes = ({ key, rangeEnd }: Keys): number => key.length + rangeEnd.length;
+
+function operationBytes({ requestRange, requestPut, requestDeleteRange, requestTxn }: RequestOp): number {
+  if (requestTxn !== null) return contentBytesOf(requestTxn);
+  if (requestPut !== null) return requestPut.key.length + requestPut.value.length;
+  return keyBytes((requestRange ?? requestDeleteRange)!);
 }
 
 export function checkTxn({ compare, success, failure }: TxnRequest, max: number): void {
@@ -53,7 +77,7 @@ export function checkWrites(operations: readonly RequestOp[]): Writes {
     const added = writesOf(operation);
     if (
       added.puts.some((key) => puts.has(key) || isInSome(deletes, key)) ||
-      [...puts].some((key) => isInSome(added.deletes, key))
+      (added.deletes.length > 0 && [...puts].some((key) => isInSome(added.deletes, key)))
     )
       throw etcdError("duplicateKey");
     for (const key of added.puts) puts.add(key);

@@ -1,6 +1,6 @@
 /** etcd's Lease service. TTLs are in seconds. */
 
-import { isUint48 } from "../../base/ids.ts";
+import { type EtcdLeaseId, toEtcdLease, toStoreLease } from "./lease-ids.ts";
 import type { ListedReply } from "../../client/pages.ts";
 import { readPages } from "../../platform/pages.ts";
 import {
@@ -10,7 +10,7 @@ import {
   listAllKeys,
   storeLimits,
 } from "../../store/command.ts";
-import { EtcdError, etcdError, LevelTooLowError } from "./errors.ts";
+import { etcdError, LevelTooLowError } from "./errors.ts";
 import type {
   Header,
   leaseGrantResponse,
@@ -27,21 +27,19 @@ const ttlMax = storeLimits.leaseMsMax / 1000;
 
 export async function grantLease(
   store: EtcdStore,
-  { TTL: requested, ID: lease }: { readonly TTL: number; readonly ID: number },
+  { TTL: requested, ID }: { readonly TTL: number; readonly ID: EtcdLeaseId },
 ): Promise<MessageOf<typeof leaseGrantResponse>> {
   const TTL = Math.max(requested, ttlMin);
   if (TTL > ttlMax) throw etcdError("leaseTtlTooLarge");
-  if (!isUint48(lease))
-    throw new EtcdError("invalidArgument", "etcdserver: the ID of a lease must be less than 2^48");
-  const reply = await store.request({ kind: "lease-grant", ttlMs: TTL * 1000, lease });
+  const reply = await store.request({ kind: "lease-grant", ttlMs: TTL * 1000, ...toStoreLease(ID) });
   if (reply.kind === "lease-exists") throw etcdError("leaseExists");
   if (reply.kind === "lease-limit") throw etcdError("tooManyRequests");
   if (reply.kind !== "lease-granted") throw unexpected(reply);
-  return { header: store.header(reply.revision), ID: reply.lease, TTL, error: "" };
+  return { header: store.header(reply.revision), ID: ID || reply.lease, TTL, error: "" };
 }
 
-export async function revokeLease(store: EtcdStore, lease: LeaseId): Promise<Header> {
-  if (!isUint48(lease)) throw etcdError("leaseNotFound");
+export async function revokeLease(store: EtcdStore, ID: EtcdLeaseId): Promise<Header> {
+  const { lease } = toStoreLease(ID);
   store.renewals.flush();
   const reply = await store.request({ kind: "lease-revoke", lease });
   if (reply.kind === "lease-unknown") throw etcdError("leaseNotFound");
@@ -52,11 +50,11 @@ export async function revokeLease(store: EtcdStore, lease: LeaseId): Promise<Hea
 type KeepAliveResponse = MessageOf<typeof leaseKeepAliveResponse>;
 
 /** A TTL of 0 means that the lease does not exist. */
-export async function keepAlive(store: EtcdStore, lease: LeaseId): Promise<KeepAliveResponse> {
+export async function keepAlive(store: EtcdStore, ID: EtcdLeaseId): Promise<KeepAliveResponse> {
   // As in etcd, the revision is not later than the renewal: the lease can be revoked at the next one.
   const { revision } = store;
-  const ttlMs = isUint48(lease) ? await store.renewals.renew(lease) : 0;
-  return { header: store.header(revision || undefined), ID: lease, TTL: Math.ceil(ttlMs / 1000) };
+  const ttlMs = await store.renewals.renew(toStoreLease(ID).lease);
+  return { header: store.header(revision || undefined), ID, TTL: Math.ceil(ttlMs / 1000) };
 }
 
 /** Requests of one stream without a response. Go's client repeats those that have none after half a second. */
@@ -66,7 +64,7 @@ const unansweredMax = 2 * storeLimits.leasesMax;
 export function openKeepAlive(
   store: EtcdStore,
   writer: ResponseWriter<KeepAliveResponse>,
-): { receive(request: { readonly ID: LeaseId }): void; finish(): void } {
+): { receive(request: { readonly ID: EtcdLeaseId }): void; finish(): void } {
   let last = Promise.resolve();
   let unanswered = 0;
   let hasEnded = false;
@@ -93,14 +91,15 @@ export function openKeepAlive(
 /** A TTL of -1 means that the lease does not exist. */
 export async function timeToLive(
   store: EtcdStore,
-  { ID, keys }: { readonly ID: number; readonly keys: boolean },
+  { ID, keys }: { readonly ID: EtcdLeaseId; readonly keys: boolean },
 ): Promise<MessageOf<typeof leaseTimeToLiveResponse>> {
   const header = store.header();
-  const { now, items } = isUint48(ID) && ID > 0 ? await listLeases(store, ID - 1, 1) : noLeases;
+  const id = toStoreLease(ID).lease;
+  const { now, items } = id > 0 ? await listLeases(store, id - 1, 1) : noLeases;
   const [lease] = items;
-  if (lease?.lease !== ID) return { header, ID, TTL: -1, grantedTTL: 0, keys: [] };
+  if (lease?.lease !== id) return { header, ID, TTL: -1, grantedTTL: 0, keys: [] };
   const { deadline, ttlMs } = lease;
-  const attached = keys && lease.keys > 0 ? await keysOf(store, ID) : [];
+  const attached = keys && lease.keys > 0 ? await keysOf(store, id) : [];
   const TTL = Math.max(0, Math.floor((deadline - now) / 1000));
   return { header, ID, TTL, grantedTTL: ttlMs / 1000, keys: attached };
 }
@@ -145,11 +144,12 @@ async function listLeases(
   return reply;
 }
 
-export async function allLeases(store: EtcdStore): Promise<readonly LeaseId[]> {
-  const ids: LeaseId[] = [];
+export async function allLeases(store: EtcdStore): Promise<readonly EtcdLeaseId[]> {
+  const leases: ListedLease[] = [];
   for (;;) {
-    const { items, hasMore } = await listLeases(store, ids.at(-1) ?? 0, storeLimits.listKeysMax);
-    ids.push(...items.map(({ lease }) => lease));
-    if (!hasMore) return ids;
+    const after = leases.at(-1)?.lease ?? 0;
+    const { items, hasMore } = await listLeases(store, after, storeLimits.listKeysMax);
+    leases.push(...items);
+    if (!hasMore) return leases.map(toEtcdLease);
   }
 }

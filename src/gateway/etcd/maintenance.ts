@@ -29,7 +29,7 @@ function spaceAlarms(statuses: readonly NodeStatus[]): Alarm[] {
   const space = clusterSpace(statuses);
   if (space === null || !space.isEnforced || !space.isNearlyFull) return [];
   if (
-    space.usedBytes + itemBytes(storeLimits.keyBytesMax, storeLimits.valueBytesMax) <=
+    space.usedBytes + itemBytes(0, storeLimits.valueBytesMax) <=
     space.quotaBytes
   )
     return [];

@@ -1,4 +1,5 @@
 /** The messages of etcd's v3 API: https://etcd.io/docs/v3.6/dev-guide/api_reference_v3. */
+import { leaseId } from "./lease-ids.ts";
 import {
   binaryString,
   bool,
@@ -33,7 +34,7 @@ export const keyValue = message({
   modRevision: field(3, int64),
   version: field(4, int64),
   value: field(5, bytes),
-  lease: field(6, int64),
+  lease: field(6, leaseId),
 });
 export type KeyValue = MessageOf<typeof keyValue>;
 
@@ -66,7 +67,7 @@ export const rangeStreamResponse = message({ rangeResponse: field(1, rangeRespon
 export const putRequest = message({
   key: field(1, binaryString),
   value: field(2, bytes),
-  lease: field(3, int64),
+  lease: field(3, leaseId),
   prevKv: field(4, bool),
   ignoreValue: field(5, bool),
   ignoreLease: field(6, bool),
@@ -92,7 +93,7 @@ export const compare = message({
   createRevision: field(5, int64),
   modRevision: field(6, int64),
   value: field(7, bytes),
-  lease: field(8, int64),
+  lease: field(8, leaseId),
   rangeEnd: field(64, binaryString),
 });
 export type Compare = MessageOf<typeof compare>;
@@ -187,25 +188,25 @@ export type WatchResponse = MessageOf<typeof watchResponse>;
 
 // Leases
 
-const leaseId = { ID: field(1, int64) };
-export const leaseRequest = message(leaseId, "asDeclared");
+const withLease = { ID: field(1, leaseId) };
+export const leaseRequest = message(withLease, "asDeclared");
 export const leaseGrantRequest = message(
-  { TTL: field(1, int64), ID: field(2, int64) },
+  { TTL: field(1, int64), ID: field(2, leaseId) },
   "asDeclared",
 );
 export const leaseGrantResponse = message(
-  { ...withHeader, ID: field(2, int64), TTL: field(3, int64), error: field(4, text) },
+  { ...withHeader, ID: field(2, leaseId), TTL: field(3, int64), error: field(4, text) },
   "asDeclared",
 );
 export const leaseKeepAliveResponse = message(
-  { ...withHeader, ID: field(2, int64), TTL: field(3, int64) },
+  { ...withHeader, ID: field(2, leaseId), TTL: field(3, int64) },
   "asDeclared",
 );
-export const leaseTimeToLiveRequest = message({ ...leaseId, keys: field(2, bool) }, "asDeclared");
+export const leaseTimeToLiveRequest = message({ ...withLease, keys: field(2, bool) }, "asDeclared");
 export const leaseTimeToLiveResponse = message(
   {
     ...withHeader,
-    ID: field(2, int64),
+    ID: field(2, leaseId),
     TTL: field(3, int64),
     grantedTTL: field(4, int64),
     keys: repeated(5, binaryString),
@@ -286,7 +287,7 @@ export const authStatusResponse = message(
 
 // Locks and elections
 
-export const lockRequest = message({ name: field(1, binaryString), lease: field(2, int64) });
+export const lockRequest = message({ name: field(1, binaryString), lease: field(2, leaseId) });
 export const lockResponse = message({ ...withHeader, key: field(2, binaryString) });
 export const unlockRequest = message({ key: field(1, binaryString) });
 
@@ -294,12 +295,12 @@ const leaderKey = message({
   name: field(1, binaryString),
   key: field(2, binaryString),
   rev: field(3, int64),
-  lease: field(4, int64),
+  lease: field(4, leaseId),
 });
 export type LeaderKey = MessageOf<typeof leaderKey>;
 export const campaignRequest = message({
   name: field(1, binaryString),
-  lease: field(2, int64),
+  lease: field(2, leaseId),
   value: field(3, bytes),
 });
 export const campaignResponse = message({ ...withHeader, leader: field(2, leaderKey) });

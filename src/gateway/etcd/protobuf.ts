@@ -5,7 +5,7 @@
  *     const point = message({ x: field(1, int64), label: field(2, text) });
  *     type Point = MessageOf<typeof point>;    // { x: number; label: string }
  *
- * Differences to generated code: 64-bit integers are numbers, so those beyond 2^53 are rounded, and unknown fields are dropped.
+ * Differences to generated code: 64-bit integers are numbers, so those beyond 2^53 are rounded (except for lease-ids.ts), and unknown fields are dropped.
  * https://protobuf.dev/programming-guides/encoding, https://protobuf.dev/programming-guides/json
  */
 import protobuf from "protobufjs/light.js";
@@ -23,7 +23,7 @@ export class NestingError extends DecodeError {
 }
 
 /** "Wire" is the form in which `protobufjs` takes and returns a value. */
-type FieldType<Value> = {
+export type FieldType<Value> = {
   /** The type in a .proto file. */
   readonly protoType: string;
   /** The value of a field that is not sent. */

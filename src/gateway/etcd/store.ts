@@ -1,5 +1,6 @@
 /** The cluster as the store of etcd's API. Every request is that of a normal client with a session, so a retry is applied once. */
 
+import { toEtcdLease } from "./lease-ids.ts";
 import { emptyBytes } from "../../base/bytes.ts";
 import { addMs, maxRevision, noRevision, type Revision } from "../../base/ids.ts";
 import type { ListedReply } from "../../client/pages.ts";
@@ -208,5 +209,5 @@ export const toKeyValue = (stored: KeyVersion): KeyValue => ({
   modRevision: stored.revision,
   version: stored.version,
   value: stored.value ?? emptyBytes,
-  lease: stored.lease,
+  lease: toEtcdLease(stored),
 });

@@ -2,78 +2,77 @@
 
 import { isUint48, revision as toRevision } from "../../base/ids.ts";
 import type { ChangeFeed } from "./change-feed.ts";
-import { checkKey, checkPut } from "./checks.ts";
-import { etcdError } from "./errors.ts";
+import { checkKey, checkPut, checkSize } from "./checks.ts";
+import { etcdError, LevelTooLowError } from "./errors.ts";
+import { deleteInParts } from "./first-level.ts";
 import {
   type DeleteRangeRequest,
   type DeleteRangeResponse,
+  deleteRangeRequest,
   type Header,
-  type KeyValue,
   type PutRequest,
   type PutResponse,
+  putRequest,
+  type RequestOp,
+  type ResponseOp,
   requestOp,
   txnRequest,
 } from "./messages.ts";
-import { deleteResponse, readPrevious } from "./previous-values.ts";
 import { type EtcdStore, toKeyRange, unexpected } from "./store.ts";
-import { putWithLease, transact } from "./transactions.ts";
+import { executeTransaction } from "./transactions.ts";
+import { toPut } from "./txn-operations.ts";
 
-/** Also if they have the maximum length, one log entry can delete so many keys. */
-const deletedPartKeys = 500;
-
-export const put = (store: EtcdStore, request: PutRequest): Promise<PutResponse> =>
-  request.prevKv ? store.delayCompaction(applyPut(store, request)) : applyPut(store, request);
-
-export const deleteRange = (
-  store: EtcdStore,
-  request: DeleteRangeRequest,
-): Promise<DeleteRangeResponse> => store.delayCompaction(applyDeleteRange(store, request));
-
-async function applyPut(store: EtcdStore, request: PutRequest): Promise<PutResponse> {
+export async function put(store: EtcdStore, request: PutRequest): Promise<PutResponse> {
   checkPut(request);
-  const { key, value, lease, prevKv, ignoreValue, ignoreLease } = request;
-  if (ignoreValue || ignoreLease) {
-    const success = [requestOp.create({ requestPut: request })];
-    const { responses } = await transact(store, txnRequest.create({ success }));
-    return responses[0]!.responsePut!;
+  const { key, value, prevKv, ignoreValue, ignoreLease } = request;
+  checkSize(putRequest, request, key.length + value.length);
+  if (prevKv || ignoreValue || ignoreLease) {
+    const response = await executeAlone(store, { requestPut: request });
+    if (response === null) throw etcdError("requestTooLarge");
+    return response.responsePut!;
   }
-  const reply = await store.request(putWithLease(key, value, lease));
+  const reply = await store.request(toPut(request));
   if (reply.kind === "lease-unknown") throw etcdError("leaseNotFound");
   if (reply.kind === "lease-limit") throw etcdError("requestTooLarge");
   if (reply.kind !== "written") throw unexpected(reply);
-  const previous = prevKv ? await readPrevious(store, { key, rangeEnd: "" }, reply.revision) : [];
-  return { header: store.header(reply.revision), prevKv: previous[0] ?? null };
+  return { header: store.header(reply.revision), prevKv: null };
 }
 
-async function applyDeleteRange(
+async function executeAlone(store: EtcdStore, operation: Partial<RequestOp>): Promise<ResponseOp | null> {
+  const request = txnRequest.create({ success: [requestOp.create(operation)] });
+  return (await executeTransaction(store, request))?.responses[0] ?? null;
+}
+
+export async function deleteRange(
   store: EtcdStore,
   request: DeleteRangeRequest,
 ): Promise<DeleteRangeResponse> {
   checkKey(request.key);
-  const reply = await store.request({ kind: "delete-range", ...toKeyRange(request) });
-  if (reply.kind === "range-too-large") return deleteInParts(store, request);
-  if (reply.kind !== "range-deleted") throw unexpected(reply);
-  return deleteResponse(store, request, reply);
+  checkSize(deleteRangeRequest, request, request.key.length + request.rangeEnd.length);
+  const deleteAtOnce = async (part: DeleteRangeRequest): Promise<DeleteRangeResponse | null> =>
+    part.prevKv
+      ? ((await executeAlone(store, { requestDeleteRange: part }))?.responseDeleteRange ?? null)
+      : deleteKeys(store, part);
+  const deletePart = async (part: DeleteRangeRequest): Promise<DeleteRangeResponse> => {
+    const response = await deleteAtOnce(part);
+    if (response === null) throw etcdError("requestTooLarge");
+    return response;
+  };
+  return (await deleteAtOnce(request)) ?? deleteInParts(store, request, deletePart);
 }
 
-/** Deletes a range in parts, because one log entry deletes a limited number of keys. Each part gets its own revision. */
-async function deleteInParts(
-  store: EtcdStore,
-  request: DeleteRangeRequest,
-): Promise<DeleteRangeResponse> {
-  let deleted = 0;
-  const prevKvs: KeyValue[] = [];
-  for (let { key } = request; ; ) {
-    const rest = toKeyRange({ key, rangeEnd: request.rangeEnd });
-    const part = await store.list(rest, { limit: deletedPartKeys, includeValues: false });
-    const next = part.hasMore ? `${part.items.at(-1)!.key}\0` : null;
-    const rangeEnd = next ?? request.rangeEnd;
-    const response = await deleteRange(store, { ...request, key, rangeEnd });
-    deleted += response.deleted;
-    prevKvs.push(...response.prevKvs);
-    if (next === null) return { header: response.header, deleted, prevKvs };
-    key = next;
+/** Returns null if they are too many for the feature level of the cluster. */
+async function deleteKeys(store: EtcdStore, request: DeleteRangeRequest): Promise<DeleteRangeResponse | null> {
+  const operation = { kind: "delete-range", ...toKeyRange(request) } as const;
+  let reply = await store.request(operation);
+  try {
+    if (reply.kind === "range-too-large") reply = await store.request({ ...operation, isUnbounded: true });
+  } catch (error) {
+    if (error instanceof LevelTooLowError) return null;
+    throw error;
   }
+  if (reply.kind !== "range-deleted") throw unexpected(reply);
+  return { header: store.header(reply.revision), deleted: reply.keys, prevKvs: [] };
 }
 
 export async function compact(

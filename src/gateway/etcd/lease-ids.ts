@@ -1,0 +1,34 @@
+/** The ids of leases in etcd's API: signed integers of 64 bits, which a client may choose (store/lease-tags.ts). */
+import protobuf from "protobufjs/light.js";
+import { isUint48 } from "../../base/ids.ts";
+import { joinLeaseId, splitLeaseId, type TaggedLease } from "../../store/lease-tags.ts";
+import { DecodeError, type FieldType, int64 } from "./protobuf.ts";
+
+/** A number from 0 to 2^48 - 1, otherwise a bigint. So equal ids are `===`. */
+export type EtcdLeaseId = number | bigint;
+
+export const toStoreLease = (id: EtcdLeaseId): TaggedLease =>
+  typeof id === "number" ? { lease: id } : splitLeaseId(id);
+
+export const toEtcdLease = (lease: TaggedLease): EtcdLeaseId =>
+  lease.leaseTag === undefined ? lease.lease : joinLeaseId(lease);
+
+const narrow = (id: bigint): EtcdLeaseId => (isUint48(Number(id)) ? Number(id) : id);
+
+export const leaseId: FieldType<EtcdLeaseId> = {
+  ...int64,
+  isMissing: (value) => value === 0,
+  fromWire: (wire) => {
+    const { lo, hi } = protobuf.util.LongBits.from(wire as protobuf.Long);
+    return hi <= 0xffff ? hi * 2 ** 32 + lo : BigInt.asIntN(64, (BigInt(hi) << 32n) | BigInt(lo));
+  },
+  toWire: (id: EtcdLeaseId) =>
+    typeof id === "number" ? id : { low: Number(id & 0xffff_ffffn) | 0, high: Number(id >> 32n) },
+  toJson: String,
+  fromJson: (json) => {
+    const isDigits = typeof json === "string" && /^-?\d+$/.test(json);
+    const id = BigInt(isDigits ? json : int64.fromJson(json));
+    if (id !== BigInt.asIntN(64, id)) throw new DecodeError(`${id} has more than 64 bits`);
+    return narrow(id);
+  },
+};

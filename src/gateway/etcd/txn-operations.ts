@@ -1,0 +1,81 @@
+/** Translates etcd's Txn to one transaction of the store. A write with `prev_kv` becomes two operations: a list, and the write. */
+import { assert } from "../../base/assert.ts";
+import {
+  firstLevelLimits,
+  listAllKeys,
+  noLease,
+  type PutOperation,
+  putOperation,
+  type TxnOperation,
+} from "../../store/command.ts";
+import { toCondition } from "./comparisons.ts";
+import { EtcdError } from "./errors.ts";
+import { toStoreLease } from "./lease-ids.ts";
+import type { PutRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest } from "./messages.ts";
+import { needsValues } from "./ranges.ts";
+import { type Keys, noKeys, toKeyRange } from "./store.ts";
+
+export type Transaction = Extract<TxnOperation, { kind: "txn" }>;
+
+/** The response to each range at a revision, or its error. These do not depend on the transaction, and are read before it. */
+export type PastRanges = ReadonlyMap<RangeRequest, RangeResponse | EtcdError>;
+
+export type Translation = {
+  readonly past: PastRanges;
+  /** For a transaction that the store has refused as too large. */
+  readonly isUnbounded: boolean;
+};
+
+export function toPut({ key, value, lease: id }: PutRequest): PutOperation {
+  const { lease } = toStoreLease(id);
+  return putOperation(key, value, { expiry: lease === noLease ? null : { kind: "lease", lease } });
+}
+
+export function toTransaction(request: TxnRequest, translation: Translation): Transaction {
+  const transaction = toNested(request, translation);
+  return translation.isUnbounded ? { ...transaction, isUnbounded: true } : transaction;
+}
+
+const toNested = ({ compare, success, failure }: TxnRequest, translation: Translation): Transaction => ({
+  kind: "txn",
+  compare: { kind: "and", operands: compare.map(toCondition) },
+  success: success.flatMap((operation) => toOperations(operation, translation)),
+  failure: failure.flatMap((operation) => toOperations(operation, translation)),
+});
+
+/** A list repeats its key. So that the request stays small enough, long ones are read after the transaction. */
+export const isReadLater = ({ key, rangeEnd }: Keys, { isUnbounded }: Translation): boolean =>
+  isUnbounded && key.length + rangeEnd.length > firstLevelLimits.keyBytesMax;
+
+export const keyOfPut = ({ key }: PutRequest): Keys => ({ key, rangeEnd: "" });
+
+function toOperations(
+  { requestRange, requestPut, requestDeleteRange, requestTxn }: RequestOp,
+  translation: Translation,
+): readonly TxnOperation[] {
+  const list = (keys: Keys | null, includeValues = true): TxnOperation => ({
+    ...listAllKeys,
+    ...(keys === null || isReadLater(keys, translation) ? noKeys : toKeyRange(keys)),
+    includeValues,
+  });
+  if (requestRange !== null) {
+    const past = translation.past.get(requestRange);
+    if (past instanceof EtcdError) return [{ kind: "abort" }];
+    // For a range that was read before, the transaction tells only the present revision.
+    return [list(past === undefined ? requestRange : null, needsValues(requestRange))];
+  }
+  if (requestPut !== null) {
+    const { prevKv, ignoreValue, ignoreLease } = requestPut;
+    const put = toPut(requestPut);
+    const value = ignoreValue ? null : put.value;
+    const expiry = ignoreLease ? ({ kind: "keep" } as const) : put.expiry;
+    const write = ignoreValue || ignoreLease ? ({ ...put, kind: "update", value, expiry } as const) : put;
+    return prevKv ? [list(keyOfPut(requestPut)), write] : [write];
+  }
+  if (requestDeleteRange !== null) {
+    const write = { kind: "delete-range", ...toKeyRange(requestDeleteRange) } as const;
+    return requestDeleteRange.prevKv ? [list(requestDeleteRange), write] : [write];
+  }
+  assert(requestTxn !== null, "checkTxn has refused an empty operation");
+  return [toNested(requestTxn, translation)];
+}
