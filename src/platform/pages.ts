@@ -150,8 +150,15 @@ export async function countPages(
   return count;
 }
 
-/** One request can delete this many keys, however long they are. */
-const partKeysMax = storeLimits.deletedKeyBytesMax / storeLimits.keyBytesMax;
+/** Returns the key before which a part ends, so that one request can delete it; null: the end of the range. */
+function endOfPart({ items, continueAfter }: ListedReply): string | null {
+  let bytes = 0;
+  const next = items.find(({ key }, at) => {
+    bytes += key.length;
+    return at > 0 && bytes > storeLimits.deletedKeyBytesMax;
+  });
+  return next?.key ?? continueAfter;
+}
 
 /**
  * Deletes a range in one request if that is possible, otherwise part by part in the order of the keys. Yields the number of
@@ -175,7 +182,11 @@ export async function* deleteInParts(
       if (to === range.to) return;
       from = to;
     }
-    const page = await source.list({ ...listAllKeys, ...range, from, limit: partKeysMax });
-    to = page.continueAfter ?? range.to;
+    const page = await source.list({ ...listAllKeys, ...range, from });
+    // The page has only one key if that or the next one is very long. Then the next one ends the part.
+    const { items, continueAfter: after } = page;
+    const isSingle = items.length === 1 && after !== null;
+    const next = isSingle ? await source.list({ ...listAllKeys, ...range, after, limit: 1 }) : null;
+    to = (next === null ? endOfPart(page) : next.items[0]?.key) ?? range.to;
   }
 }

@@ -153,8 +153,8 @@ export function keysToDelete(
     if (!isInRange(range, key)) break;
     if (!isCurrent && view.peek(key) === undefined) continue;
     keys.push(key);
-    if (isUnbounded) continue;
     bytes += key.length;
+    if (isUnbounded || keys.length === 1) continue;
     if (keys.length > view.limits.rangeKeysMax || bytes > view.limits.deletedKeyBytesMax)
       return null;
   }

@@ -13,7 +13,7 @@ export const backupMutants: readonly Mutant[] = [
     name: "backup-page-splits-a-revision",
     why: "A page of changes has a part of the next revision.",
     file: "store/change-pages.ts",
-    before: "while (items.at(-1)?.revision === change.revision) items.pop();",
+    before: "while (!isPart && items.at(-1)?.revision === change.revision) items.pop();",
     after: "",
   },
   {

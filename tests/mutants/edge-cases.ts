@@ -6,8 +6,8 @@ export const edgeCaseMutants: readonly Mutant[] = [
     name: "transaction-bytes-not-summed",
     why: "A transaction is valid if its last part is small enough.",
     file: "store/validation.ts",
-    before: "totalBytes += payloadBytes(part);",
-    after: "totalBytes = payloadBytes(part);",
+    before: "totalBytes += payloadBytes(part, limits);",
+    after: "totalBytes = payloadBytes(part, limits);",
   },
   {
     name: "transaction-replies-not-summed",
@@ -75,9 +75,9 @@ export const edgeCaseMutants: readonly Mutant[] = [
   {
     name: "kept-keys-checked-singly",
     why: "A transaction at level 1 runs if only one of the keys that it keeps is unchanged.",
-    file: "gateway/etcd/transactions.ts",
-    before: '{ kind: "and", operands: isUnchanged }',
-    after: '{ kind: "or", operands: isUnchanged }',
+    file: "gateway/etcd/first-level.ts",
+    before: 'compare: { kind: "and", operands },',
+    after: 'compare: { kind: operands.length > 1 ? "or" : "and", operands },',
   },
   {
     name: "transfer-ids-repeat-after-restart",

@@ -13,8 +13,8 @@ export const keyCallMutants: readonly Mutant[] = [
     name: "ttl-in-a-transaction-at-level-1",
     why: "The leader proposes a transaction that the old members cannot decode (I28).",
     file: "store/levels.ts",
-    before: "inner.some((one) => ttlOf(one) !== undefined)",
-    after: "false",
+    before: "ttlOf(inner) === undefined ? levelOfParts(inner) : 2",
+    after: "levelOfParts(inner)",
   },
   {
     name: "key-between-two-pages-counted-twice",

@@ -57,7 +57,7 @@ export const leaseMutants: readonly Mutant[] = [
     name: "keys-of-an-expired-lease-stay-attached",
     why: "A lock is free, but its holder is still recorded.",
     file: "store/lease-commands.ts",
-    before: "  for (const key of keys) deleteKey(store, key, revision);\n",
+    before: "  deleteKeys(store, keys, revision);\n",
     after: "",
   },
   {
@@ -202,7 +202,7 @@ export const leaseMutants: readonly Mutant[] = [
     name: "lease-without-a-limit-of-bytes",
     why: "The end of a lease with long keys does not fit into a message, and its watchers never continue.",
     file: "store/leases.ts",
-    before: `lease.keyBytes + addedBytes <= leases.limits.deletedKeyBytesMax`,
+    before: "lease.keyBytes + addedBytes <= leases.limits.leaseKeyBytesMax",
     after: `lease.keyBytes >= 0`,
   },
   {

@@ -153,15 +153,15 @@ export const memoryMutants: readonly Mutant[] = [
     name: "loading-server-answers-reads",
     why: "A stale read finds no keys while a snapshot is loaded.",
     file: "replica/client-service.ts",
-    before: "if (this.#applier.isLoading) return this.answer(origin, busy);",
+    before: "if (!this.#applier.isSettled) return this.answer(origin, busy);",
     after: "",
   },
   {
     name: "loading-server-applies-entries",
     why: "Entries are applied to an empty store, and lost (I5).",
     file: "replica/applier.ts",
-    before: "&& !this.#isLoading",
-    after: "",
+    before: "commitIndex && this.isSettled",
+    after: "commitIndex && this.#incomplete === null",
   },
   {
     name: "slow-transfer-holds-the-log",

@@ -143,17 +143,17 @@ export const protocolMutants: readonly Mutant[] = [
     name: "extra-fields-accepted",
     why: "A message with more fields than declared is accepted, although its sender means something else (I22).",
     file: "protocol/schema.ts",
-    before: "fields.length !== from + members.length",
-    after: "fields.length < from + members.length",
+    before:
+      "count !== members.length && !lacksOptional) return undefined;\n  for (let at = 0; at < count; at++)",
+    after:
+      "count < members.length && !lacksOptional) return undefined;\n  for (let at = 0; at < Math.min(count, members.length); at++)",
   },
   {
     name: "comparison-depth-not-limited",
     why: "A deeply nested comparison overflows the stack, or one server accepts what others reject (I22, I24).",
     file: "store/validation.ts",
-    before: `  if (compares.some((compare) => isDeeperThan(storeLimits.compareDepthMax, compare)))
-    return "transaction-too-large";
-`,
-    after: ``,
+    before: "depth <= limits.compareDepthMax &&",
+    after: "",
   },
   {
     name: "first-missing-chunk-counts-as-acknowledged",
@@ -238,8 +238,8 @@ export const protocolMutants: readonly Mutant[] = [
     name: "operations-of-nested-transactions-not-counted",
     why: "A transaction can contain thousands of operations, and blocks all servers while it is applied.",
     file: "store/validation.ts",
-    before: "if (operations.length > txnOperationsMax) return",
-    after: "if (operationsOf(transaction).length > txnOperationsMax) return",
+    before: "operations.push(operation) <= limits.txnOperationsMax",
+    after: "(operations.push(operation) <= limits.txnOperationsMax || depth > 1)",
   },
   {
     name: "incomplete-messages-never-removed",

@@ -48,8 +48,8 @@ export const quotaMutants: readonly Mutant[] = [
     name: "store-full-sent-as-new-reply",
     why: "A client of the first release drops the refusal, and times out.",
     file: "store/messages.ts",
-    before: "responses.map(encodeStoreFull)",
-    after: "responses",
+    before: ": encodeStoreFull(response);",
+    after: ": response;",
   },
   {
     name: "quota-forgets-a-silent-member",

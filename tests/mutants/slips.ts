@@ -111,14 +111,14 @@ export const slipMutants: readonly Mutant[] = [
     name: "etcd-leases-first-page",
     why: "LeaseLeases returns only the first page of leases.",
     file: "gateway/etcd/leases.ts",
-    before: "if (!hasMore) return ids;",
-    after: "return ids;",
+    before: "if (!hasMore) return leases.map(toEtcdLease);",
+    after: "return leases.map(toEtcdLease);",
   },
   {
     name: "etcd-ttl-of-next-lease",
     why: "LeaseTimeToLive of an unknown lease describes the next one.",
     file: "gateway/etcd/leases.ts",
-    before: "if (lease?.lease !== ID)",
+    before: "if (lease?.lease !== id)",
     after: "if (lease === undefined)",
   },
   {
@@ -131,7 +131,7 @@ export const slipMutants: readonly Mutant[] = [
   {
     name: "etcd-delete-counts-last-part",
     why: "A large DeleteRange reports only the keys of its last part.",
-    file: "gateway/etcd/writes.ts",
+    file: "gateway/etcd/first-level.ts",
     before: "deleted += response.deleted;",
     after: "deleted = response.deleted;",
   },

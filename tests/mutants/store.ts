@@ -349,16 +349,15 @@ export const storeMutants: readonly Mutant[] = [
     name: "puts-do-not-limit-the-history",
     why: "While clients only put values, old versions fill the memory.",
     file: "store/plain-put.ts",
-    before: `  store.keys.limitHistory();
-  const lookup = lookupRequest(store.sessions, put, time);`,
-    after: "  const lookup = lookupRequest(store.sessions, put, time);",
+    before: "  limitHistory(store);\n",
+    after: "",
   },
   {
     name: "transaction-with-a-truncated-range-takes-effect",
     why: "A transaction decides with a part of a range, because the rest exceeds a limit.",
     file: "store/transaction.ts",
-    before: "view.isRangeTooLarge || changeBytes(view)",
-    after: "changeBytes(view)",
+    before: "    view.isRangeTooLarge ||\n",
+    after: "",
   },
   {
     name: "small-reply-deleted-after-large-ones",
@@ -410,22 +409,8 @@ export const storeMutants: readonly Mutant[] = [
     name: "lease-ends-during-a-transaction",
     why: "A transaction that moves the lease of a put to another key stops all nodes.",
     file: "store/transaction.ts",
-    before: `for (const [id, keys] of attached) {
-    const lease = must(store.leases.byId.get(id), "the lease of a put was checked");
-    for (const key of keys) attachKey(lease, key);
-  }
-  for (const [key, write] of writes) {
-    if (write === null) deleteKey(store, key, writeRevision);
-    else putValue(store, key, write.value, { revision: writeRevision, lease: write.lease });
-  }`,
-    after: `for (const [key, write] of writes) {
-    if (write === null) deleteKey(store, key, writeRevision);
-    else putValue(store, key, write.value, { revision: writeRevision, lease: write.lease });
-  }
-  for (const [id, keys] of attached) {
-    const lease = must(store.leases.byId.get(id), "the lease of a put was checked");
-    for (const key of keys) attachKey(lease, key);
-  }`,
+    before: "    for (const key of keys) attachKey(lease, key);\n",
+    after: "",
   },
   {
     name: "etcd-compaction-overtakes-previous-values",

@@ -45,7 +45,12 @@ export const contentBytesOf = ({ compare, success, failure }: TxnRequest): numbe
 
 const keyBytes = ({ key, rangeEnd }: Keys): number => key.length + rangeEnd.length;
 
-function operationBytes({ requestRange, requestPut, requestDeleteRange, requestTxn }: RequestOp): number {
+function operationBytes({
+  requestRange,
+  requestPut,
+  requestDeleteRange,
+  requestTxn,
+}: RequestOp): number {
   if (requestTxn !== null) return contentBytesOf(requestTxn);
   if (requestPut !== null) return requestPut.key.length + requestPut.value.length;
   return keyBytes((requestRange ?? requestDeleteRange)!);

@@ -13,7 +13,10 @@ const mirrored = { "=": "=", ">": "<", "<": ">", "!=": "!=" } as const;
 type NumberCondition = Extract<Condition, { kind: "number" }>;
 
 export function toCondition(compare: Compare): Condition {
-  const keys = compare.rangeEnd === "" && compare.key.length <= storeLimits.keyBytesMax ? compare.key : toKeyRange(compare);
+  const keys =
+    compare.rangeEnd === "" && compare.key.length <= storeLimits.keyBytesMax
+      ? compare.key
+      : toKeyRange(compare);
   const { target, result } = compare;
   if (target === null || result === null) throw etcdError("invalidSortOption");
   const relation = relations[result];
@@ -45,4 +48,3 @@ export function toCondition(compare: Compare): Condition {
       return unreachable(target);
   }
 }
-

@@ -19,33 +19,55 @@ import type { Transaction } from "./txn-operations.ts";
 const always: Compare = { kind: "and", operands: [] };
 
 /** An operation that fails with `reason`, which no other operation of the gateway causes. */
-function failWith(reason: "not-an-integer" | "out-of-range", expiry: KeyExpiry | null): Transaction {
+function failWith(
+  reason: "not-an-integer" | "out-of-range",
+  expiry: KeyExpiry | null,
+): Transaction {
   const value = reason === "out-of-range" ? encodeInteger(Number.MAX_SAFE_INTEGER) : emptyBytes;
-  const success = [putOperation("\0", value, { expiry }), { kind: "incr", key: "\0", by: 1 } as const];
+  const success = [
+    putOperation("\0", value, { expiry }),
+    { kind: "incr", key: "\0", by: 1 } as const,
+  ];
   return { kind: "txn", compare: always, success, failure: [] };
 }
 
 const updatedKeys = (operation: TxnOperation): readonly string[] => {
   if (operation.kind === "update") return [operation.key];
-  return operation.kind === "txn" ? [...operation.success, ...operation.failure].flatMap(updatedKeys) : [];
+  return operation.kind === "txn"
+    ? [...operation.success, ...operation.failure].flatMap(updatedKeys)
+    : [];
 };
 
-function withoutUpdates(operation: TxnOperation, stored: ReadonlyMap<string, StoredValue>): TxnOperation {
+function withoutUpdates(
+  operation: TxnOperation,
+  stored: ReadonlyMap<string, StoredValue>,
+): TxnOperation {
   if (operation.kind === "abort") return failWith("out-of-range", null);
   if (operation.kind === "txn") {
     const replace = (one: TxnOperation): TxnOperation => withoutUpdates(one, stored);
-    return { ...operation, success: operation.success.map(replace), failure: operation.failure.map(replace) };
+    return {
+      ...operation,
+      success: operation.success.map(replace),
+      failure: operation.failure.map(replace),
+    };
   }
   if (operation.kind !== "update") return operation;
   const { key, value, expiry } = operation;
   const present = stored.get(key);
-  if (present === undefined) return failWith("not-an-integer", expiry?.kind === "keep" ? null : expiry);
-  const kept = present.lease === noLease ? null : ({ kind: "lease", lease: present.lease } as const);
-  return putOperation(key, value ?? present.value, { expiry: expiry?.kind === "keep" ? kept : expiry });
+  if (present === undefined)
+    return failWith("not-an-integer", expiry?.kind === "keep" ? null : expiry);
+  const kept =
+    present.lease === noLease ? null : ({ kind: "lease", lease: present.lease } as const);
+  return putOperation(key, value ?? present.value, {
+    expiry: expiry?.kind === "keep" ? kept : expiry,
+  });
 }
 
 /** Has the reply of the transaction. Reads the values and leases that it keeps, and writes them again if they have not changed. */
-export async function transactAtFirstLevel(store: EtcdStore, transaction: Transaction): Promise<Reply> {
+export async function transactAtFirstLevel(
+  store: EtcdStore,
+  transaction: Transaction,
+): Promise<Reply> {
   const keys = updatedKeys(transaction);
   for (;;) {
     const stored = new Map<string, StoredValue>();
@@ -58,9 +80,16 @@ export async function transactAtFirstLevel(store: EtcdStore, transaction: Transa
       return { kind: "number", field: "revision", keys: key, relation: "=", operand };
     });
     const success = [withoutUpdates(transaction, stored)];
-    const reply = await store.request({ kind: "txn", compare: { kind: "and", operands }, success, failure: [] });
-    if (reply.kind === "txn-refused" && reply.reason === "out-of-range") return { ...reply, reason: "aborted" };
-    if (reply.kind === "txn-refused" && reply.reason === "not-an-integer") return { ...reply, reason: "no-such-key" };
+    const reply = await store.request({
+      kind: "txn",
+      compare: { kind: "and", operands },
+      success,
+      failure: [],
+    });
+    if (reply.kind === "txn-refused" && reply.reason === "out-of-range")
+      return { ...reply, reason: "aborted" };
+    if (reply.kind === "txn-refused" && reply.reason === "not-an-integer")
+      return { ...reply, reason: "no-such-key" };
     if (reply.kind !== "transacted") return reply;
     if (reply.branch === "then") return reply.replies[0]!;
   }

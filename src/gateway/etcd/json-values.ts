@@ -59,9 +59,19 @@ export class JsonValueReader {
   }
 }
 
+/** The id of a lease can have more digits than a number holds. Fields of 64 bits also take them as a string. */
+const keepDigits = (
+  _name: string,
+  value: unknown,
+  context?: { readonly source?: string },
+): unknown =>
+  typeof value === "number" && !Number.isSafeInteger(value) && /^-?\d+$/.test(context?.source ?? "")
+    ? context!.source
+    : value;
+
 function parse(text: string): unknown {
   try {
-    return JSON.parse(text);
+    return /\d{16}/.test(text) ? JSON.parse(text, keepDigits) : JSON.parse(text);
   } catch (error) {
     throw new DecodeError((error as SyntaxError).message);
   }

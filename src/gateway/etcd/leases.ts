@@ -1,6 +1,5 @@
 /** etcd's Lease service. TTLs are in seconds. */
 
-import { type EtcdLeaseId, toEtcdLease, toStoreLease } from "./lease-ids.ts";
 import type { ListedReply } from "../../client/pages.ts";
 import { readPages } from "../../platform/pages.ts";
 import {
@@ -11,6 +10,7 @@ import {
   storeLimits,
 } from "../../store/command.ts";
 import { etcdError, LevelTooLowError } from "./errors.ts";
+import { type EtcdLeaseId, toEtcdLease, toStoreLease } from "./lease-ids.ts";
 import type {
   Header,
   leaseGrantResponse,
@@ -31,7 +31,11 @@ export async function grantLease(
 ): Promise<MessageOf<typeof leaseGrantResponse>> {
   const TTL = Math.max(requested, ttlMin);
   if (TTL > ttlMax) throw etcdError("leaseTtlTooLarge");
-  const reply = await store.request({ kind: "lease-grant", ttlMs: TTL * 1000, ...toStoreLease(ID) });
+  const reply = await store.request({
+    kind: "lease-grant",
+    ttlMs: TTL * 1000,
+    ...toStoreLease(ID),
+  });
   if (reply.kind === "lease-exists") throw etcdError("leaseExists");
   if (reply.kind === "lease-limit") throw etcdError("tooManyRequests");
   if (reply.kind !== "lease-granted") throw unexpected(reply);

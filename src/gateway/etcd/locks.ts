@@ -2,10 +2,11 @@
  * etcd's Lock and Election services. Each waiting client has a key `NAME/LEASE`. The client with the oldest key holds the lock, or
  * leads. etcd's client libraries use the same keys, so both can compete for one lock.
  */
-import type { EtcdLeaseId } from "./lease-ids.ts";
+
 import { maxRevision, nextRevision, revision as toRevision } from "../../base/ids.ts";
 import type { ChangeFeed } from "./change-feed.ts";
 import { EtcdError, etcdError } from "./errors.ts";
+import type { EtcdLeaseId } from "./lease-ids.ts";
 import { grantLease } from "./leases.ts";
 import {
   compare,

@@ -28,11 +28,7 @@ type Alarm = { readonly memberID: number; readonly alarm: "NOSPACE" };
 function spaceAlarms(statuses: readonly NodeStatus[]): Alarm[] {
   const space = clusterSpace(statuses);
   if (space === null || !space.isEnforced || !space.isNearlyFull) return [];
-  if (
-    space.usedBytes + itemBytes(0, storeLimits.valueBytesMax) <=
-    space.quotaBytes
-  )
-    return [];
+  if (space.usedBytes + itemBytes(0, storeLimits.valueBytesMax) <= space.quotaBytes) return [];
   const ids = space.limitedBy.length === 0 ? [0] : space.limitedBy;
   return ids.map((memberID) => ({ memberID, alarm: "NOSPACE" }));
 }

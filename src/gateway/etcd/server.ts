@@ -14,6 +14,7 @@ import { stopTiming } from "../stop-timing.ts";
 import { OpenCalls } from "./calls.ts";
 import { ChangeFeed } from "./change-feed.ts";
 import { serveGrpc } from "./grpc.ts";
+import { HistoryKeeper } from "./history-keeper.ts";
 import type { Http2Connection } from "./http2.ts";
 import { serveJson } from "./json-api.ts";
 import { MemberView, type ServerIdentity } from "./members.ts";
@@ -124,7 +125,11 @@ export class EtcdServer {
       feed: new ChangeFeed(client),
     };
     const server = new EtcdServer(services, client, options);
-    void server.#stopped.promise.then(() => members.close());
+    const history = new HistoryKeeper(store);
+    void server.#stopped.promise.then(() => {
+      history.close();
+      members.close();
+    });
     await new Promise<void>((resolve, reject) => {
       server.#server.once("error", reject);
       server.#server.listen(listen.port, listen.host, resolve);

@@ -1,6 +1,5 @@
 /** The cluster as the store of etcd's API. Every request is that of a normal client with a session, so a retry is applied once. */
 
-import { toEtcdLease } from "./lease-ids.ts";
 import { emptyBytes } from "../../base/bytes.ts";
 import { addMs, maxRevision, noRevision, type Revision } from "../../base/ids.ts";
 import type { ListedReply } from "../../client/pages.ts";
@@ -18,6 +17,7 @@ import {
   storeLimits,
 } from "../../store/command.ts";
 import { type EtcdError, etcdError, requestError } from "./errors.ts";
+import { toEtcdLease } from "./lease-ids.ts";
 import { LeaseRenewals } from "./lease-renewals.ts";
 import type { Header, KeyValue } from "./messages.ts";
 import { RequestBatches } from "./request-batches.ts";

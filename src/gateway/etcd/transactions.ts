@@ -31,8 +31,10 @@ export async function transact(store: EtcdStore, request: TxnRequest): Promise<T
 }
 
 /** For a request that was checked. Returns null if it is too large for the feature level of the cluster. */
-export const executeTransaction = (store: EtcdStore, request: TxnRequest): Promise<TxnResponse | null> =>
-  store.delayCompaction(execute(store, request));
+export const executeTransaction = (
+  store: EtcdStore,
+  request: TxnRequest,
+): Promise<TxnResponse | null> => store.delayCompaction(execute(store, request));
 
 /** Most transactions stay within the usual limits, and so work at every feature level. */
 async function execute(store: EtcdStore, request: TxnRequest): Promise<TxnResponse | null> {
@@ -89,4 +91,3 @@ async function readPast(store: EtcdStore, request: TxnRequest): Promise<PastRang
   }
   return past;
 }
-

@@ -36,7 +36,10 @@ export function toTransaction(request: TxnRequest, translation: Translation): Tr
   return translation.isUnbounded ? { ...transaction, isUnbounded: true } : transaction;
 }
 
-const toNested = ({ compare, success, failure }: TxnRequest, translation: Translation): Transaction => ({
+const toNested = (
+  { compare, success, failure }: TxnRequest,
+  translation: Translation,
+): Transaction => ({
   kind: "txn",
   compare: { kind: "and", operands: compare.map(toCondition) },
   success: success.flatMap((operation) => toOperations(operation, translation)),
@@ -69,7 +72,8 @@ function toOperations(
     const put = toPut(requestPut);
     const value = ignoreValue ? null : put.value;
     const expiry = ignoreLease ? ({ kind: "keep" } as const) : put.expiry;
-    const write = ignoreValue || ignoreLease ? ({ ...put, kind: "update", value, expiry } as const) : put;
+    const write =
+      ignoreValue || ignoreLease ? ({ ...put, kind: "update", value, expiry } as const) : put;
     return prevKv ? [list(keyOfPut(requestPut)), write] : [write];
   }
   if (requestDeleteRange !== null) {

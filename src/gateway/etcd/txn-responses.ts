@@ -31,10 +31,14 @@ export class TxnResponder {
     this.#translation = translation;
   }
 
-  async respond(request: TxnRequest, { revision, branch, replies }: Transacted): Promise<TxnResponse> {
+  async respond(
+    request: TxnRequest,
+    { revision, branch, replies }: Transacted,
+  ): Promise<TxnResponse> {
     const succeeded = branch === "then";
     const remaining = replies.values();
-    const next = (): TxnOperationReply => must(remaining.next().value, "each operation has a reply");
+    const next = (): TxnOperationReply =>
+      must(remaining.next().value, "each operation has a reply");
     const responses: ResponseOp[] = [];
     for (const operation of succeeded ? request.success : request.failure)
       responses.push(await this.#toResponse(operation, next));
@@ -58,7 +62,9 @@ export class TxnResponder {
     }
     if (requestPut !== null) {
       const keys = keyOfPut(requestPut);
-      const [previous] = requestPut.prevKv ? await this.#itemsOf(keys, expect(next(), "listed")) : [];
+      const [previous] = requestPut.prevKv
+        ? await this.#itemsOf(keys, expect(next(), "listed"))
+        : [];
       const header = store.header(expect(next(), "written").revision);
       this.#written.push(toKeyRange(keys));
       const prevKv = previous === undefined ? null : toKeyValue(previous);
@@ -66,10 +72,16 @@ export class TxnResponder {
     }
     if (requestDeleteRange !== null) {
       const { prevKv } = requestDeleteRange;
-      const previous = prevKv ? await this.#itemsOf(requestDeleteRange, expect(next(), "listed")) : [];
+      const previous = prevKv
+        ? await this.#itemsOf(requestDeleteRange, expect(next(), "listed"))
+        : [];
       const { revision, keys: deleted } = expect(next(), "range-deleted");
       if (deleted > 0) this.#written.push(toKeyRange(requestDeleteRange));
-      const response = { header: store.header(revision), deleted, prevKvs: previous.map(toKeyValue) };
+      const response = {
+        header: store.header(revision),
+        deleted,
+        prevKvs: previous.map(toKeyValue),
+      };
       return responseOp.create({ responseDeleteRange: response });
     }
     assert(requestTxn !== null, "checkTxn has refused an empty operation");

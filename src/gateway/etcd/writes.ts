@@ -38,7 +38,10 @@ export async function put(store: EtcdStore, request: PutRequest): Promise<PutRes
   return { header: store.header(reply.revision), prevKv: null };
 }
 
-async function executeAlone(store: EtcdStore, operation: Partial<RequestOp>): Promise<ResponseOp | null> {
+async function executeAlone(
+  store: EtcdStore,
+  operation: Partial<RequestOp>,
+): Promise<ResponseOp | null> {
   const request = txnRequest.create({ success: [requestOp.create(operation)] });
   return (await executeTransaction(store, request))?.responses[0] ?? null;
 }
@@ -62,11 +65,15 @@ export async function deleteRange(
 }
 
 /** Returns null if they are too many for the feature level of the cluster. */
-async function deleteKeys(store: EtcdStore, request: DeleteRangeRequest): Promise<DeleteRangeResponse | null> {
+async function deleteKeys(
+  store: EtcdStore,
+  request: DeleteRangeRequest,
+): Promise<DeleteRangeResponse | null> {
   const operation = { kind: "delete-range", ...toKeyRange(request) } as const;
   let reply = await store.request(operation);
   try {
-    if (reply.kind === "range-too-large") reply = await store.request({ ...operation, isUnbounded: true });
+    if (reply.kind === "range-too-large")
+      reply = await store.request({ ...operation, isUnbounded: true });
   } catch (error) {
     if (error instanceof LevelTooLowError) return null;
     throw error;

@@ -237,9 +237,9 @@ describe("an invalid command line sends nothing", () => {
   test.each([
     [["put", "", "v"], 2, "key-empty"],
     [["get", ""], 2, "key-empty"],
-    [["put", "k".repeat(1025), "v"], 2, "key-too-long"],
+    [["put", "k".repeat(storeLimits.keyBytesMax + 1), "v"], 2, "key-too-long"],
     [["get", "é".repeat(513)], 2, "key-too-long"],
-    [["ls", "k".repeat(1025)], 2, "key-too-long"],
+    [["ls", "k".repeat(storeLimits.keyBytesMax + 1)], 2, "key-too-long"],
     [["put", "k", "--file", large], 2, "value-too-long"],
     [["put", "k", "--stdin"], 2, "value-too-long"],
     [["put", "k", "--file", join(folder, "none")], 7, "unreadable-value"],

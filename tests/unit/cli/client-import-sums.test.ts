@@ -1,11 +1,11 @@
 /** `client import` with lines that are small, but together larger than a log entry. */
 import { expect, test } from "bun:test";
 import { writeFileSync } from "node:fs";
-import { storeLimits } from "../../../src/store/command.ts";
+import { firstLevelLimits } from "../../../src/store/command.ts";
 import { client, FakeCluster } from "./client-support.ts";
 import { Folder } from "./inspect-support.ts";
 
-const { keyBytesMax, valueBytesMax } = storeLimits;
+const { keyBytesMax, valueBytesMax } = firstLevelLimits;
 
 test.each([
   ["values", { lines: 24, keyBytes: 10, valueBytes: valueBytesMax / 16 }],

@@ -29,7 +29,7 @@ test("a first put and get find the leader from any node", () => {
 
 test("an operation that exceeds a limit is rejected immediately and not sent", () => {
   const cluster = new FakeCluster({ size: 3 });
-  const tooLong = cluster.submit({ operation: put("v", "k".repeat(1025)) });
+  const tooLong = cluster.submit({ operation: put("v", "k".repeat(2 << 20)) });
   expect(outcome(cluster, tooLong)).toBe("rejected invalid");
   cluster.advance(100);
   expect(cluster.bytesSent).toBe(0);

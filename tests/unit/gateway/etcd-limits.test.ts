@@ -10,7 +10,7 @@ import {
   txnRequest,
 } from "../../../src/gateway/etcd/messages.ts";
 import { deleteRange } from "../../../src/gateway/etcd/writes.ts";
-import { putOperation, storeLimits } from "../../../src/store/command.ts";
+import { firstLevelLimits, putOperation } from "../../../src/store/command.ts";
 import { simulatedEtcd } from "./simulated-etcd.ts";
 
 const upTo = (count: number) => Array.from({ length: count }, (_, at) => at + 1);
@@ -28,7 +28,7 @@ test("the operations of a nested transaction count together with those around it
 
 test("a deletion of more keys than one entry deletes counts and returns all of them", async () => {
   const { store } = await simulatedEtcd();
-  const { keyBytesMax, deletedKeyBytesMax } = storeLimits;
+  const { keyBytesMax, deletedKeyBytesMax } = firstLevelLimits;
   const keys = upTo(deletedKeyBytesMax / keyBytesMax + 1).map((at) =>
     `${at}`.padStart(keyBytesMax, "0"),
   );
@@ -41,7 +41,7 @@ test("a deletion of more keys than one entry deletes counts and returns all of t
 
 test("the list of leases is complete if it has more than one page", async () => {
   const { store } = await simulatedEtcd();
-  const ids = upTo(storeLimits.listKeysMax + 1);
+  const ids = upTo(firstLevelLimits.listKeysMax + 1);
   await Promise.all(ids.map((ID) => grantLease(store, { ID, TTL: 60 })));
   expect(await allLeases(store)).toEqual(ids);
 });

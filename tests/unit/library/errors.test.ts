@@ -77,7 +77,7 @@ test("an argument that would be ignored or misread is an error, and nothing is s
     const error = { code: "invalid-argument", applied: "no" };
     await expect((async () => call())(), `${call}`).rejects.toMatchObject(error);
   }
-  expect(() => boat.watch({ prefix: "x".repeat(66_000) })).toThrow("at most 1024 bytes");
+  expect(() => boat.watch({ prefix: "x".repeat(2 << 20) })).toThrow("at most 1572864 bytes");
   expect(() => boat.watch({ after: 2 ** 48 - 1 })).toThrow(BoatError);
   boat.close();
 });

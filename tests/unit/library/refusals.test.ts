@@ -46,7 +46,7 @@ test("a call gives the limit and the size that exceeds it", async () => {
   await using cluster = await testCluster({ nodes: 1 });
   const boat = await cluster.connect();
   await expect(boat.put("k", new Uint8Array(2 << 20))).rejects.toThrow(
-    /at most 1048576 bytes.* 2097152/,
+    /at most 1572864 bytes.* 2097152/,
   );
   await boat.put("k", "text");
   await expect(boat.increment("k")).rejects.toThrow("the value is not a decimal integer");

@@ -4,11 +4,11 @@ import fc from "fast-check";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { logIndex, millis, noDeadline, revision } from "../../../src/base/ids.ts";
 import {
+  firstLevelLimits,
   type Operation,
   putOperation,
   type Reply,
   type StoreCommand,
-  storeLimits,
 } from "../../../src/store/command.ts";
 import { ExpiryHeap } from "../../../src/store/expiry-heap.ts";
 import { createLease, createLeases, expiredLeases } from "../../../src/store/leases.ts";
@@ -144,8 +144,8 @@ describe("a key", () => {
   test("that is detached from a lease makes room for others there", () => {
     const bench = new Bench();
     const lease = bench.grant(0, 500);
-    const key = "k".repeat(storeLimits.keyBytesMax);
-    const timesMax = storeLimits.deletedKeyBytesMax / key.length;
+    const key = "k".repeat(firstLevelLimits.keyBytesMax);
+    const timesMax = firstLevelLimits.deletedKeyBytesMax / key.length;
     for (let times = 0; times <= timesMax; times++) {
       expect(bench.put(0, key, lease).kind).toBe("written");
       bench.put(0, key, null);
@@ -268,17 +268,17 @@ test("the number of leases and the number of keys per lease are limited", () => 
 
 test("one expiry names a limited number of leases, and the rest follows later", () => {
   const leases = createLeases();
-  const many = storeLimits.expiryLeasesMax + 10;
+  const many = firstLevelLimits.expiryLeasesMax + 10;
   for (let id = 1; id <= many; id++) {
     createLease(leases, { id, origin: "grant", ttlMs: 500, now: millis(0) });
   }
   expect(expiredLeases(leases, millis(499))).toEqual([]);
-  expect(expiredLeases(leases, millis(500))).toHaveLength(storeLimits.expiryLeasesMax);
+  expect(expiredLeases(leases, millis(500))).toHaveLength(firstLevelLimits.expiryLeasesMax);
 });
 
 test.each([
-  { keysPerLease: 0.6 * storeLimits.expiryKeysMax, keyBytes: 10 },
-  { keysPerLease: 300, keyBytes: storeLimits.keyBytesMax },
+  { keysPerLease: 0.6 * firstLevelLimits.expiryKeysMax, keyBytes: 10 },
+  { keysPerLease: 300, keyBytes: firstLevelLimits.keyBytesMax },
 ])(
   "one expiry deletes a limited number and size of keys, even if they were attached after it was proposed",
   ({ keysPerLease, keyBytes }) => {

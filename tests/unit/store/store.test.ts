@@ -6,6 +6,7 @@ import { seededRandom } from "../../../src/base/random.ts";
 import { storeDifference } from "../../../src/simulator/checkers/store-checker.ts";
 import { StoreModel } from "../../../src/simulator/checkers/store-model.ts";
 import {
+  firstLevelLimits,
   getOperation,
   isReadOperation,
   listAllKeys,
@@ -13,7 +14,6 @@ import {
   putOperation,
   type Reply,
   type StoreCommand,
-  storeLimits,
   type TxnOperation,
 } from "../../../src/store/command.ts";
 import { putValue } from "../../../src/store/keyspace.ts";
@@ -22,7 +22,7 @@ import { applyCommand, createStore, readStore, type Store } from "../../../src/s
 import { anyOperation } from "./arbitrary.ts";
 
 /** Low limits, so that a short run reaches all of them. */
-const tight = { ...storeLimits, sessionsMax: 3, sessionWindow: 3, sessionIdleMs: 50 };
+const tight = { ...firstLevelLimits, sessionsMax: 3, sessionWindow: 3, sessionIdleMs: 50 };
 
 const anyCommand: fc.Arbitrary<StoreCommand> = fc.oneof(
   { weight: 1, arbitrary: fc.record({ kind: fc.constant("register" as const), nonce: fc.nat() }) },
@@ -57,7 +57,7 @@ test("the store gives the same replies as the model of the simulator, and has th
   fc.assert(
     fc.property(anyLog, anyOperation, (log, read) => {
       const store = createStore(tight);
-      const model = new StoreModel({ ...storeLimits, ...tight });
+      const model = new StoreModel({ ...firstLevelLimits, ...tight });
       let time = 0;
       log.forEach(([command, pause], at) => {
         time += pause;
@@ -167,7 +167,7 @@ test("the pages of a list together contain all keys, for any page size", () => {
 
 test("a page ends before the byte limit, but has at least one key", () => {
   const client = clientOf(createStore());
-  const large = new Uint8Array(storeLimits.valueBytesMax);
+  const large = new Uint8Array(firstLevelLimits.valueBytesMax);
   client(put("a", "small"));
   client(putOperation("b", large));
   client(put("c", "small"));
@@ -181,10 +181,10 @@ test("a page ends before the byte limit, but has at least one key", () => {
 
 test("a page never exceeds the key limit", () => {
   const client = clientOf(createStore());
-  for (let at = 0; at <= storeLimits.listKeysMax; at++) client(put(`k${at}`, ""));
+  for (let at = 0; at <= firstLevelLimits.listKeysMax; at++) client(put(`k${at}`, ""));
   const reply = client(listAllKeys);
   if (reply.kind !== "listed") throw new Error(reply.kind);
-  expect(reply.items.length).toBe(storeLimits.listKeysMax);
+  expect(reply.items.length).toBe(firstLevelLimits.listKeysMax);
   expect(reply.continueAfter).toBe(reply.items.at(-1)?.key ?? null);
 });
 
@@ -192,7 +192,7 @@ test.each<[string, (number: number) => string]>([
   ["short keys", String],
   [
     "keys of all lengths",
-    (number) => `${number}`.padEnd(number % (storeLimits.keyBytesMax + 1), "\xff\0"),
+    (number) => `${number}`.padEnd(number % (firstLevelLimits.keyBytesMax + 1), "\xff\0"),
   ],
 ])("%s remain sorted while many are added and removed", (_, keyOf) => {
   const random = seededRandom(7);
@@ -217,7 +217,7 @@ test.each<[string, (number: number) => string]>([
 });
 
 test("a range is deleted completely, or not at all if it has too many keys or bytes", () => {
-  const { rangeKeysMax, deletedKeyBytesMax, keyBytesMax } = storeLimits;
+  const { rangeKeysMax, deletedKeyBytesMax, keyBytesMax } = firstLevelLimits;
   const deleted = (count: number, keyBytes: number) => {
     const store = createStore();
     const stamp = (index: number) => ({ index: logIndex(index), time: millis(0) });

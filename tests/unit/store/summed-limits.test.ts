@@ -113,7 +113,7 @@ describe("a transaction changes nothing if it exceeds a limit by the sum of", ()
 
 describe.each([
   ["number", { leaseKeysMax: 3 }],
-  ["total length", { deletedKeyBytesMax: 6 }],
+  ["total length", { leaseKeyBytesMax: 6 }],
 ])("the %s of the keys of a lease", (_, limits) => {
   const full = { kind: "lease-limit", of: "keys" } as const;
 

@@ -5,10 +5,10 @@ import { decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
 import { logIndex, millis, revision as toRevision } from "../../../src/base/ids.ts";
 import { parseSexp } from "../../../src/base/sexpr.ts";
 import {
+  firstLevelLimits,
   type Operation,
   putOperation,
   type Reply,
-  storeLimits,
 } from "../../../src/store/command.ts";
 import { parseOperation } from "../../../src/store/sexpr.ts";
 import { applyCommand, createStore } from "../../../src/store/store.ts";
@@ -131,7 +131,7 @@ describe("a transaction", () => {
 
   test("has no effect if it deletes a range with too many keys", () => {
     const { say, operate, store } = newClient();
-    for (let at = 0; at <= storeLimits.rangeKeysMax; at++)
+    for (let at = 0; at <= firstLevelLimits.rangeKeysMax; at++)
       operate(putOperation(`p${at}`, new Uint8Array(0)));
     expect(say('(do (put "a" "1") (delete-range "p"))')).toEqual({ kind: "range-too-large" });
     expect(store.keys.has("a")).toBe(false);
@@ -141,7 +141,7 @@ describe("a transaction", () => {
 
   test("has no effect if its reply would be too large", () => {
     const { say, operate, store } = newClient();
-    const half = new Uint8Array(storeLimits.txnReplyBytesMax / 2 - 100);
+    const half = new Uint8Array(firstLevelLimits.txnReplyBytesMax / 2 - 100);
     operate(putOperation("half", half));
     expect(say('(do (get "half") (get "half"))')).toMatchObject({ kind: "transacted" });
     operate(putOperation("one", new Uint8Array(1)));

@@ -8,9 +8,9 @@ import { senderLimits } from "../../../src/protocol/reliable-transfer.ts";
 import type { Message } from "../../../src/raft/message.ts";
 import type { Entry } from "../../../src/raft/types.ts";
 import {
+  firstLevelLimits,
   type Operation,
   putOperation,
-  storeLimits,
   type TxnOperation,
 } from "../../../src/store/command.ts";
 import { encodeCommand } from "../../../src/store/encoding.ts";
@@ -240,7 +240,7 @@ test("an event larger than a datagram is sent in chunks, alone", () => {
 
 test("the largest deletion of a range is sent in one message, and the watch continues after it", () => {
   const follower = new Follower();
-  const { rangeKeysMax, deletedKeyBytesMax, txnOperationsMax } = storeLimits;
+  const { rangeKeysMax, deletedKeyBytesMax, txnOperationsMax } = firstLevelLimits;
   const keyBytes = Math.floor(deletedKeyBytesMax / rangeKeysMax);
   const condition = { kind: "always" } as const;
   const puts = Array.from({ length: rangeKeysMax }, (_, at): TxnOperation => {
@@ -267,7 +267,7 @@ test("the end of a lease is sent in one message, however large its keys are", ()
   const expiry = { kind: "lease", lease: 2 } as const;
   const keys = 1200;
   for (let at = 0; at < keys; at++) {
-    const key = `${at}`.padStart(storeLimits.keyBytesMax, "k");
+    const key = `${at}`.padStart(firstLevelLimits.keyBytesMax, "k");
     follower.addRequest(putOperation(key, encodeUtf8(""), { expiry }));
   }
   follower.addRequest({ kind: "lease-revoke", lease: 2 });
