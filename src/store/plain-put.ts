@@ -18,7 +18,7 @@ import { limitHistory } from "./retention.ts";
 import type { Store } from "./store.ts";
 import { assertValid } from "./validation.ts";
 
-/** A larger put needs a higher feature level, which the general path checks. */
+/** A larger put needs a higher feature level, and has the general encoding. */
 const { keyBytesMax, valueBytesMax } = firstLevelLimits;
 
 export type PlainPut = Extract<StoreCommand, { readonly kind: "request" }> & {
@@ -37,7 +37,9 @@ export const isPlainPut = (some: StoreCommand): some is PlainPut =>
   some.kind === "request" &&
   some.operation.kind === "put" &&
   some.operation.condition.kind === "always" &&
-  some.operation.expiry === null;
+  some.operation.expiry === null &&
+  some.operation.key.length <= keyBytesMax &&
+  some.operation.value.length <= valueBytesMax;
 
 /** Writes the command with `packer` (messagepack.ts). */
 export function writePut({ session, sequence, acknowledged, operation }: PlainPut): void {

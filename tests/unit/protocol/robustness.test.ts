@@ -32,6 +32,7 @@ import {
   watchEndSchema,
   watchEventsSchema,
   watchFiltersSchema,
+  watchPartSchema,
   watchRequestSchema,
 } from "../../../src/store/watch-messages.ts";
 import { endpoints, put, samples } from "./samples.ts";
@@ -62,6 +63,7 @@ const schemas: Partial<Record<DatagramKind, Pick<Schema<unknown>, "decode">>> = 
   "watch-end": watchEndSchema,
   "watch-cancel": watchCancelSchema,
   "watch-filters": watchFiltersSchema,
+  "watch-part": watchPartSchema,
   "admin-request": adminRequestSchema,
   "admin-response": adminResponseSchema,
   "activity-request": activityRequestSchema,

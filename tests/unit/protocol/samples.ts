@@ -52,6 +52,7 @@ import {
   watchEndSchema,
   watchEventsSchema,
   watchFiltersSchema,
+  watchPartSchema,
   watchRequestSchema,
 } from "../../../src/store/watch-messages.ts";
 import { encodeRequestBatch, encodeResponseBatch } from "../../harness/batches.ts";
@@ -285,6 +286,16 @@ export const samples: readonly Sample[] = [
     body: watchEventsSchema.encode({
       ...{ id: 5, from: toRevision(42), to: toRevision(44), current: toRevision(50), ageMs: 35 },
       events: [keyVersion("color", 42, "blue"), keyVersion("color", 44, null)],
+    }),
+  },
+  {
+    kind: "watch-part",
+    body: watchPartSchema.encode({
+      ...{ revision: toRevision(44), position: 0, next: 1 },
+      batch: {
+        ...{ id: 5, from: toRevision(42), to: toRevision(44), current: toRevision(50), ageMs: 35 },
+        events: [keyVersion("color", 44, null)],
+      },
     }),
   },
   {

@@ -71,9 +71,9 @@ const table: readonly (readonly [string, Operation, InvalidOperationReason | nul
     null,
   ],
   [
-    "two values that are one byte too long together",
-    { kind: "cas", key: "k", expected: longValue, value: new Uint8Array(1) },
-    "value-too-long",
+    "two values and a key that are one byte too long together",
+    { kind: "cas", key: "k", expected: longValue, value: longValue },
+    "request-too-large",
   ],
   ["a list with the largest limit", list(storeLimits.listKeysMax), null],
   [
@@ -123,13 +123,13 @@ const table: readonly (readonly [string, Operation, InvalidOperationReason | nul
   ],
   [
     "a transaction with nested values that are too large together",
-    txn([putOperation("k", longValue.subarray(1)), txn([putOperation("k", empty)])]),
+    txn([putOperation(longKey, longValue), txn([putOperation("k", empty)])]),
     "transaction-too-large",
   ],
-  ["the largest transaction", txn([putOperation("k", longValue.subarray(1))]), null],
+  ["the largest transaction", txn([putOperation(longKey, longValue)]), null],
   [
     "a transaction that is one byte too large",
-    txn([putOperation("k", longValue)]),
+    txn([putOperation(longKey, longValue), getOperation("k")]),
     "transaction-too-large",
   ],
   ["an operation in a transaction with an empty key", txn([getOperation("")]), "key-empty"],
@@ -305,7 +305,7 @@ const malformed: readonly (readonly [string, unknown])[] = [
   ],
   [
     "too many operations",
-    request("txn", isTrue, new Array(513).fill(operation("delete", key)), []),
+    request("txn", isTrue, new Array(storeLimits.txnOperationsMax + 1).fill(operation("delete", key)), []),
   ],
   ["a noop with an extra field", request("noop", key)],
   ["a key that is a string", request("get", "k", 0)],

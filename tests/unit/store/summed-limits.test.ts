@@ -1,4 +1,5 @@
 /** Limits that no single item reaches, only the sum of several. Each is tested at the limit and one beyond it. */
+import { limitsAt } from "../../../src/store/levels.ts";
 import { describe, expect, test } from "bun:test";
 import { logIndex, millis } from "../../../src/base/ids.ts";
 import {
@@ -41,13 +42,14 @@ function storeWith(limits: Partial<StoreLimits>) {
   return { store, apply, run, grant };
 }
 
-describe("a transaction is too large by the sum of", () => {
-  const { valueBytesMax, txnOperationsMax, compareNodesMax } = storeLimits;
+describe.each([1, 2])("at level %d, a transaction is too large by the sum of", (level) => {
+  const limits = limitsAt(level);
+  const { requestBytesMax, txnOperationsMax, compareNodesMax } = limits;
   const exists: Compare = { kind: "exists", keys: "k" };
   /** A condition of this many comparisons and operators. */
   const nodes = (count: number): Compare => ({ kind: "and", operands: times(count - 1, exists) });
   /** With a key of one byte, half of the limit. */
-  const half = valueBytesMax / 2 - 1;
+  const half = requestBytesMax / 2 - 1;
 
   const sums: Record<string, (excess: number) => Operation> = {
     "its values": (excess) => txn([put("a", half), put("b", half + excess)]),
@@ -62,7 +64,8 @@ describe("a transaction is too large by the sum of", () => {
       }),
     "a value and the bounds of a range": (excess) =>
       txn([
-        put("a", valueBytesMax - 4 + excess),
+        put("a", half),
+        put("b", half - 3 + excess),
         { kind: "delete-range", prefix: "p", from: "p", to: "q" },
       ]),
     "the operations of both branches": (excess) =>
@@ -74,8 +77,8 @@ describe("a transaction is too large by the sum of", () => {
   };
 
   test.each(Object.entries(sums))("%s", (_, create) => {
-    expect(validateOperation(create(0))).toBeNull();
-    expect(validateOperation(create(1))).toBe("transaction-too-large");
+    expect(validateOperation(create(0), limits)).toBeNull();
+    expect(validateOperation(create(1), limits)).toBe("transaction-too-large");
   });
 });
 
