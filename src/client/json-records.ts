@@ -14,7 +14,7 @@ export type JsonRecord = {
 };
 
 /** Enough for a value of 1 MiB whose bytes are all escaped: `\u0001`. */
-export const recordCharactersMax = 8 << 20;
+export const recordCharactersMax = 20 << 20;
 
 /** A response of etcd up to its list of keys. `jq --sort-keys` moves `count` to the front. */
 const beforeKvs =

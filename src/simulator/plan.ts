@@ -219,7 +219,7 @@ export function drawPlan(seed: number, options: PlanOptions = {}) {
     /** The runs do not reach the limits that differ between the levels. In some runs another one differs, so that the change is tested. */
     raisedLimits: workload.storeLimits === storeLimits ? {} : { historyChangesMax: 30 },
     /** With 1, a command that changes several keys is applied in slices, and reaches watchers in parts. */
-    sliceKeys: pick(seededRandom(seed + 2 ** 44), [1, undefined]),
+    sliceKeys: seededRandom(seed + 2 ** 44).below(2) === 0 ? 1 : undefined,
     /** The memory of each server; empty if there is no quota. */
     capacities: drawCapacities(seededRandom(seed + 2 ** 40), faultRates["disk-fill"] > 0),
     snapshots: drawSnapshots(seed, workload.largeValueFraction > 0),

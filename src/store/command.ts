@@ -205,8 +205,8 @@ export type Operation =
   /**
    * Executes all operations of `success` if `compare` is true, otherwise all of `failure`. If one operation fails, none
    * takes effect. All conditions, also those of nested transactions, are evaluated before the first operation. A batch is
-   * a transaction whose condition is an empty "and". If it is `isUnbounded`, a list for which the reply has no room is
-   * empty, and continues after "".
+   * a transaction whose condition is an empty "and". If it is `isUnbounded`, a list for which the reply, or the reply
+   * to a retry, has no room is empty, and continues after "".
    */
   | ({
       readonly kind: "txn";

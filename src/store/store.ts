@@ -69,7 +69,7 @@ import { limitsAt } from "./levels.ts";
 import { refuseGrowth } from "./quota.ts";
 import { replyBytes } from "./reply-bytes.ts";
 import { keepHistory, limitHistory, type Retention } from "./retention.ts";
-import { applyTransaction } from "./transaction.ts";
+import { applyTransaction, replyToCache } from "./transaction.ts";
 
 export type Store = Keyspace & {
   readonly sessions: Sessions<Reply>;
@@ -174,7 +174,8 @@ function applyRequest(
   // The reply to a read is not cached: it can be large, and a retry can safely read again.
   if (isReadOperation(operation)) return readStore(store, operation);
   const reply = applyWrite(store, context, operation);
-  if (canChangeStore(operation)) cacheReply(store.sessions, lookup, sequence, reply);
+  if (canChangeStore(operation))
+    cacheReply(store.sessions, lookup, sequence, replyToCache(operation, reply));
   return reply;
 }
 

@@ -280,6 +280,21 @@ function listWithinReply(view: TransactionView, operation: ListOperation): TxnOp
   return page;
 }
 
+/** A session has room for a full window of such replies. */
+const cachedReplyBytesMax = 2048;
+
+/** The client of an unbounded transaction can read a list again. So a retry gets a large reply without them, instead of no reply. */
+export function replyToCache(operation: Operation, reply: Reply): Reply {
+  const isUnbounded = operation.kind === "txn" && operation.isUnbounded === true;
+  if (!isUnbounded || reply.kind !== "transacted") return reply;
+  return replyBytes(reply) > cachedReplyBytesMax ? withoutLists(reply) : reply;
+}
+
+function withoutLists(reply: TxnOperationReply): TxnOperationReply {
+  if (reply.kind === "transacted") return { ...reply, replies: reply.replies.map(withoutLists) };
+  return reply.kind === "listed" ? { ...reply, items: [], continueAfter: "" } : reply;
+}
+
 type Writes = ReadonlyMap<string, StoredValue | null>;
 
 function changeBytes({ writes, limits }: TransactionView): number {

@@ -27,7 +27,7 @@ export const keyCallMutants: readonly Mutant[] = [
     name: "last-part-deletes-beyond-the-range",
     why: "A deletion in parts deletes the keys after the end of its range.",
     file: "platform/pages.ts",
-    before: "to = page.continueAfter ?? range.to;",
-    after: 'to = page.continueAfter ?? "";',
+    before: "next.items[0]?.key) ?? range.to;",
+    after: "next.items[0]?.key) ?? \"\";",
   },
 ];

@@ -5,7 +5,7 @@ import type { LineRunner } from "./line-runner.ts";
 import { endsWithBracket, invalidLineError } from "./parse-line.ts";
 
 /** Enough for a value of 1 MiB whose bytes are all escaped: `\u{1}`. */
-const lineCharactersMax = 8 << 20;
+const lineCharactersMax = 20 << 20;
 
 /** Stops at the first error and returns its exit code. */
 export async function runScript(

@@ -1,20 +1,46 @@
 /** What the gateway does in several requests if the cluster has feature level 1, whose store lacks the operation. */
+
 import { emptyBytes } from "../../base/bytes.ts";
+import { levelRetryMs } from "../../client/lease-scheduler.ts";
+import { firstLevel } from "../../machine/feature-level.ts";
 import {
   type Compare,
   firstLevelLimits,
   getOperation,
   type KeyExpiry,
   noLease,
+  type Operation,
   putOperation,
   type Reply,
   type StoredValue,
   type TxnOperation,
 } from "../../store/command.ts";
 import { encodeInteger } from "../../store/increment.ts";
+import { levelOfOperation } from "../../store/levels.ts";
+import { LevelTooLowError } from "./errors.ts";
 import type { DeleteRangeRequest, DeleteRangeResponse, KeyValue } from "./messages.ts";
 import { type EtcdStore, toKeyRange } from "./store.ts";
 import type { Transaction } from "./txn-operations.ts";
+
+/** Until this time, the cluster of a store is taken to have level 1. */
+const firstLevelUntil = new WeakMap<EtcdStore, number>();
+
+/** Returns null if the cluster has level 1. */
+export async function requestAboveFirstLevel(
+  store: EtcdStore,
+  operation: Operation,
+): Promise<Reply | null> {
+  if (store.nodes.now < (firstLevelUntil.get(store) ?? 0)) return null;
+  const reply = await requestIfKnown(store, operation);
+  if (reply === null) firstLevelUntil.set(store, store.nodes.now + levelRetryMs);
+  return reply;
+}
+
+const requestIfKnown = (store: EtcdStore, operation: Operation): Promise<Reply | null> =>
+  store.request(operation).catch((error) => {
+    if (error instanceof LevelTooLowError) return null;
+    throw error;
+  });
 
 const always: Compare = { kind: "and", operands: [] };
 
@@ -63,29 +89,34 @@ function withoutUpdates(
   });
 }
 
-/** Has the reply of the transaction. Reads the values and leases that it keeps, and writes them again if they have not changed. */
+/**
+ * Reads the values and leases that the transaction keeps, and writes them again if they have not changed. Returns null if it is
+ * too large for this level.
+ */
 export async function transactAtFirstLevel(
   store: EtcdStore,
   transaction: Transaction,
-): Promise<Reply> {
+): Promise<Reply | null> {
+  if (levelOfOperation(transaction) === firstLevel) return store.request(transaction);
   const keys = updatedKeys(transaction);
   for (;;) {
     const stored = new Map<string, StoredValue>();
     for (const key of keys) {
-      const reply = await store.request(getOperation(key));
-      if (reply.kind === "found") stored.set(key, reply);
+      const reply = await requestIfKnown(store, getOperation(key));
+      if (reply?.kind === "found") stored.set(key, reply);
     }
     const operands = keys.map((key): Compare => {
       const operand = stored.get(key)?.revision ?? 0;
       return { kind: "number", field: "revision", keys: key, relation: "=", operand };
     });
     const success = [withoutUpdates(transaction, stored)];
-    const reply = await store.request({
+    const reply = await requestIfKnown(store, {
       kind: "txn",
       compare: { kind: "and", operands },
       success,
       failure: [],
     });
+    if (reply === null) return null;
     if (reply.kind === "txn-refused" && reply.reason === "out-of-range")
       return { ...reply, reason: "aborted" };
     if (reply.kind === "txn-refused" && reply.reason === "not-an-integer")

@@ -1,10 +1,10 @@
 /** Txn of etcd's KV service. */
 import { assert } from "../../base/assert.ts";
-import type { Reply, TxnRefusal } from "../../store/command.ts";
+import type { TxnRefusal } from "../../store/command.ts";
 import { validateOperation } from "../../store/validation.ts";
 import { checkSize, checkTxn, checkWrites, contentBytesOf, operationsMax } from "./checks.ts";
-import { EtcdError, etcdError, LevelTooLowError } from "./errors.ts";
-import { transactAtFirstLevel } from "./first-level.ts";
+import { EtcdError, etcdError } from "./errors.ts";
+import { requestAboveFirstLevel, transactAtFirstLevel } from "./first-level.ts";
 import {
   type RangeRequest,
   type RangeResponse,
@@ -15,7 +15,7 @@ import {
 } from "./messages.ts";
 import { range } from "./ranges.ts";
 import { type EtcdStore, unexpected } from "./store.ts";
-import { type PastRanges, type Transaction, toTransaction } from "./txn-operations.ts";
+import { type PastRanges, toTransaction } from "./txn-operations.ts";
 import { TxnResponder } from "./txn-responses.ts";
 
 export async function transact(store: EtcdStore, request: TxnRequest): Promise<TxnResponse> {
@@ -36,15 +36,17 @@ export const executeTransaction = (
   request: TxnRequest,
 ): Promise<TxnResponse | null> => store.delayCompaction(execute(store, request));
 
-/** Most transactions stay within the usual limits, and so work at every feature level. */
 async function execute(store: EtcdStore, request: TxnRequest): Promise<TxnResponse | null> {
   const past = await readPast(store, request);
-  for (const isUnbounded of [false, true]) {
+  for (const isUnbounded of [true, false]) {
     const translation = { past, isUnbounded };
-    const reply = await send(store, toTransaction(request, translation));
-    if (reply === null || reply.kind === "range-too-large") continue;
-    if (reply.kind === "txn-refused" && reply.reason === "reply-too-large") continue;
-    if (reply.kind === "lease-limit") return null;
+    const transaction = toTransaction(request, translation);
+    if (validateOperation(transaction) !== null) return null;
+    const reply = await (isUnbounded
+      ? requestAboveFirstLevel(store, transaction)
+      : transactAtFirstLevel(store, transaction));
+    if (reply === null) continue;
+    if (reply.kind === "range-too-large" || reply.kind === "lease-limit") return null;
     if (reply.kind === "txn-refused") throw refusalError(reply.reason, past);
     if (reply.kind !== "transacted") throw unexpected(reply);
     return new TxnResponder(store, translation).respond(request, reply);
@@ -52,21 +54,10 @@ async function execute(store: EtcdStore, request: TxnRequest): Promise<TxnRespon
   return null;
 }
 
-/** Returns null if the transaction is too large. */
-async function send(store: EtcdStore, transaction: Transaction): Promise<Reply | null> {
-  if (validateOperation(transaction) !== null) return null;
-  const orNull = (error: unknown): null => {
-    if (error instanceof LevelTooLowError) return null;
-    throw error;
-  };
-  const reply = await store.request(transaction).catch(orNull);
-  if (reply !== null || transaction.isUnbounded === true) return reply;
-  return transactAtFirstLevel(store, transaction).catch(orNull);
-}
-
 function refusalError(reason: TxnRefusal, past: PastRanges): EtcdError {
   if (reason === "no-such-lease") return etcdError("leaseNotFound");
   if (reason === "no-such-key") return etcdError("keyNotFound");
+  if (reason === "reply-too-large") return etcdError("requestTooLarge");
   assert(reason === "aborted", "the gateway sends no increments");
   return [...past.values()].find((response) => response instanceof EtcdError)!;
 }

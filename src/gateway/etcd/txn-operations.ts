@@ -22,7 +22,7 @@ export type PastRanges = ReadonlyMap<RangeRequest, RangeResponse | EtcdError>;
 
 export type Translation = {
   readonly past: PastRanges;
-  /** For a transaction that the store has refused as too large. */
+  /** False at feature level 1. */
   readonly isUnbounded: boolean;
 };
 
@@ -46,9 +46,14 @@ const toNested = (
   failure: failure.flatMap((operation) => toOperations(operation, translation)),
 });
 
-/** A list repeats its key. So that the request stays small enough, long ones are read after the transaction. */
-export const isReadLater = ({ key, rangeEnd }: Keys, { isUnbounded }: Translation): boolean =>
-  isUnbounded && key.length + rangeEnd.length > firstLevelLimits.keyBytesMax;
+/**
+ * Whether the keys are read after the transaction. A list repeats its key, so a long one could make the request too large. At level 1,
+ * a session could not cache the previous values of many writes, and their retries would have unknown outcomes.
+ */
+export const isReadLater = (keys: Keys | RangeRequest, { isUnbounded }: Translation): boolean =>
+  isUnbounded
+    ? keys.key.length + keys.rangeEnd.length > firstLevelLimits.keyBytesMax
+    : !("limit" in keys);
 
 export const keyOfPut = ({ key }: PutRequest): Keys => ({ key, rangeEnd: "" });
 

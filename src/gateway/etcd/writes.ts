@@ -3,8 +3,8 @@
 import { isUint48, revision as toRevision } from "../../base/ids.ts";
 import type { ChangeFeed } from "./change-feed.ts";
 import { checkKey, checkPut, checkSize } from "./checks.ts";
-import { etcdError, LevelTooLowError } from "./errors.ts";
-import { deleteInParts } from "./first-level.ts";
+import { etcdError } from "./errors.ts";
+import { deleteInParts, requestAboveFirstLevel } from "./first-level.ts";
 import {
   type DeleteRangeRequest,
   type DeleteRangeResponse,
@@ -70,14 +70,10 @@ async function deleteKeys(
   request: DeleteRangeRequest,
 ): Promise<DeleteRangeResponse | null> {
   const operation = { kind: "delete-range", ...toKeyRange(request) } as const;
-  let reply = await store.request(operation);
-  try {
-    if (reply.kind === "range-too-large")
-      reply = await store.request({ ...operation, isUnbounded: true });
-  } catch (error) {
-    if (error instanceof LevelTooLowError) return null;
-    throw error;
-  }
+  const reply =
+    (await requestAboveFirstLevel(store, { ...operation, isUnbounded: true })) ??
+    (await store.request(operation));
+  if (reply.kind === "range-too-large") return null;
   if (reply.kind !== "range-deleted") throw unexpected(reply);
   return { header: store.header(reply.revision), deleted: reply.keys, prevKvs: [] };
 }

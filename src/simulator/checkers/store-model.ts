@@ -76,6 +76,11 @@ function replySize(reply: Reply): number {
   return sum([64, ...reply.items.map(({ key, value }) => 64 + key.length + (value?.length ?? 0))]);
 }
 
+function emptyLists<One extends Reply>(reply: One): One {
+  if (reply.kind === "listed") return { ...reply, items: [], continueAfter: "" };
+  return reply.kind === "transacted" ? { ...reply, replies: reply.replies.map(emptyLists) } : reply;
+}
+
 const sum = (numbers: readonly number[]): number => numbers.reduce((a, b) => a + b, 0);
 
 const repliesSize = ({ replies }: Session): number => sum([...replies.values()].map(replySize));
@@ -439,9 +444,11 @@ export class StoreModel {
     if (isReadOperation(operation)) return this.read(operation, index, at.time);
     const reply = this.#write(at, operation);
     if (onlyReads(operation)) return reply;
-    const size = replySize(reply);
+    const dropsLists = "isUnbounded" in operation && replySize(reply) > 2048;
+    const cached = dropsLists ? emptyLists(reply) : reply;
+    const size = replySize(cached);
     const isTooLarge = size > 64 && repliesSize(session) + size > this.#limits.sessionReplyBytesMax;
-    session.replies.set(sequence, isTooLarge ? deletedReply : reply);
+    session.replies.set(sequence, isTooLarge ? deletedReply : cached);
     if (isTooLarge) this.#coverage.add("replies-deleted");
     this.#effects.set(formatRequestId(command), index);
     this.#deleteOldReplies(session);

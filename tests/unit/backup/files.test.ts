@@ -132,6 +132,7 @@ test("a page of changes ends between two revisions", () => {
       kind: "changes",
       from: revision(from),
       to: revision(to),
+      skip: 0,
     });
     const page = answer.kind === "data" ? changePageSchema.decode(answer.bytes) : null;
     return page === null ? answer.kind : `${page.items.map((item) => item.revision)} to ${page.to}`;

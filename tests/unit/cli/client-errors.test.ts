@@ -238,7 +238,7 @@ describe("an invalid command line sends nothing", () => {
     [["put", "", "v"], 2, "key-empty"],
     [["get", ""], 2, "key-empty"],
     [["put", "k".repeat(storeLimits.keyBytesMax + 1), "v"], 2, "key-too-long"],
-    [["get", "é".repeat(513)], 2, "key-too-long"],
+    [["get", "é".repeat(storeLimits.keyBytesMax / 2 + 1)], 2, "key-too-long"],
     [["ls", "k".repeat(storeLimits.keyBytesMax + 1)], 2, "key-too-long"],
     [["put", "k", "--file", large], 2, "value-too-long"],
     [["put", "k", "--stdin"], 2, "value-too-long"],

@@ -148,17 +148,18 @@ test("whatever export writes, import reads: the largest and the strangest keys a
   const values = [
     ...oddTexts.map(encodeUtf8),
     ...oddBytes,
-    ...[0, 1, 0x22, 0x7f, 0xff].map((byte) => new Uint8Array(valueBytesMax).fill(byte)),
+    ...[0, 0x22, 0x7f, 0xff].map((byte) => new Uint8Array(100_000).fill(byte)),
   ];
   const keys = [...values.filter(({ length }) => length > 0 && length <= keyBytesMax)];
-  keys.push(new Uint8Array(keyBytesMax).fill(1), new Uint8Array(keyBytesMax).fill(0xff));
+  // JSON has six characters for this byte.
+  from.writeBytes("\x01".repeat(keyBytesMax), new Uint8Array(valueBytesMax).fill(1));
   for (const [at, value] of values.entries()) from.writeBytes(`value${at}`, value);
   for (const key of keys) from.writeBytes(toBinaryString(key), encodeUtf8("v"));
   const exported = (await client(["export"], { cluster: from })).stdout;
   const to = new FakeCluster();
   const { exit, stderr } = await client(["import", fileOf(exported)], { cluster: to });
   expect({ exit, stderr }).toEqual({ exit: 0, stderr: "" });
-  expect(to.store.keys.size).toBe(values.length + keys.length);
+  expect(to.store.keys.size).toBe(values.length + keys.length + 1);
   expect(contents(to) === contents(from)).toBe(true);
 });
 

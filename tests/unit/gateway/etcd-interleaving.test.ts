@@ -76,12 +76,12 @@ describe("at level 1, a write between the read and the transaction", () => {
 
   test("that deletes the key and creates it again is noticed, although the version is the same", async () => {
     const { store, other, interleave, stored } = await startGateway(1);
-    const list = store.list.bind(store);
-    store.list = async (...read) => {
-      store.list = list;
-      const listed = await list(...read);
+    const request = store.request.bind(store);
+    store.request = async (operation) => {
+      const reply = await request(operation);
+      store.request = request;
       await other(write("k", 2));
-      return listed;
+      return reply;
     };
     interleave({ kind: "delete", key: "k" });
     await put(store, keepValue);

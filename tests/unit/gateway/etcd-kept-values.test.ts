@@ -30,7 +30,7 @@ describe.each([1, 2])("at level %d", (level) => {
   test("a put keeps the lease or the value", async () => {
     const { store, sent, stored } = await withLeasedKey();
     await put(store, putRequest.create({ key: "k", value: Uint8Array.of(2), ignoreLease: true }));
-    expect(sent).toEqual(level === 1 ? ["list", "txn"] : ["txn"]);
+    expect(sent).toEqual(level === 1 ? ["get", "txn"] : ["txn"]);
     expect(await stored()).toMatchObject({ lease: 7, value: Uint8Array.of(2), version: 2 });
     await put(store, putRequest.create({ key: "k", ignoreValue: true }));
     expect(await stored()).toMatchObject({ lease: 0, value: Uint8Array.of(2), version: 3 });

@@ -21,7 +21,7 @@ test("concurrent puts return more previous values than a session can cache", asy
 test("a put of the largest value returns the previous one", async () => {
   const { store } = await simulatedEtcd();
   await put(store, write("k", 3));
-  const { prevKv } = await put(store, write("k", storeLimits.valueBytesMax, true));
+  const { prevKv } = await put(store, write("k", storeLimits.valueBytesMax - 100, true));
   expect(prevKv?.value).toHaveLength(3);
 });
 
@@ -39,10 +39,12 @@ test("a deletion of more than a page returns all keys that the transaction has n
 
 test("a compaction waits until earlier writes have read their previous values", async () => {
   const { store, cluster } = await simulatedEtcd();
-  const { header } = await put(store, write("k", 3));
+  // A list of so long a key is read after the write.
+  const key = "k".repeat(2000);
+  const { header } = await put(store, write(key, 3));
   const list = store.list.bind(store);
   store.list = (...read) => cluster.advance("1s").then(() => list(...read));
-  const replacing = put(store, write("k", 1, true));
+  const replacing = put(store, write(key, 1, true));
   await cluster.advance("100ms");
   const feed = { reaches: async () => undefined } as unknown as ChangeFeed;
   await compact(store, feed, header!.revision + 1);

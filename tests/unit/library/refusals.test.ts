@@ -27,7 +27,7 @@ test.each([
     { kind: "txn-refused", reason: "reply-too-large", operationIndex: 1 },
     "reply-too-large",
     "reply-too-large",
-    "operation 2: a transaction can read at most 1114112 bytes",
+    "operation 2: a transaction can read at most 2359296 bytes",
   ],
   [
     { kind: "txn-refused", reason: "no-such-lease", operationIndex: 0 },

@@ -305,7 +305,12 @@ const malformed: readonly (readonly [string, unknown])[] = [
   ],
   [
     "too many operations",
-    request("txn", isTrue, new Array(storeLimits.txnOperationsMax + 1).fill(operation("delete", key)), []),
+    request(
+      "txn",
+      isTrue,
+      new Array(storeLimits.txnOperationsMax + 1).fill(operation("delete", key)),
+      [],
+    ),
   ],
   ["a noop with an extra field", request("noop", key)],
   ["a key that is a string", request("get", "k", 0)],

@@ -1,5 +1,5 @@
 /** Limits that no single item reaches, only the sum of several. Each is tested at the limit and one beyond it. */
-import { limitsAt } from "../../../src/store/levels.ts";
+
 import { describe, expect, test } from "bun:test";
 import { logIndex, millis } from "../../../src/base/ids.ts";
 import {
@@ -13,6 +13,7 @@ import {
   storeLimits,
   type TxnOperation,
 } from "../../../src/store/command.ts";
+import { limitsAt } from "../../../src/store/levels.ts";
 import { applyCommand, createStore } from "../../../src/store/store.ts";
 import { validateOperation } from "../../../src/store/validation.ts";
 

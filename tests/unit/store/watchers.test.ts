@@ -255,6 +255,7 @@ test("the largest deletion of a range is sent in one message, and the watch cont
   follower.addRequest({ kind: "delete-range", prefix: "", from: "", to: "" });
   follower.put("last", new Uint8Array(1));
   follower.append();
+  while (follower.replica.applied < follower.replica.state.commitIndex) follower.handle();
   expect(follower.replica.describe()).toContain("(keys 1)");
   follower.watch(watch(index + 1));
   expect(follower.replica.counters.get("watch-batches-chunked")).toBe(1);
