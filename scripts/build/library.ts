@@ -40,19 +40,32 @@ const adapted: Readonly<Record<string, string>> = {
 /** The packages whose code is part of the modules. */
 const bundled = ["@noble/ciphers", "@noble/hashes", "msgpackr"];
 
-/** Files that use functions of Bun, and what replaces them. */
+/** Files that use functions of Bun, and what replaces them. A module of the other runtime is not loaded. */
 const replacements: Readonly<Record<string, string>> = {
-  "platform/udp-socket.ts": `export * from ${JSON.stringify(join(root, "src/platform/dgram-socket.ts"))};`,
   "base/checksum.ts": `
-    import { crc32 as crc } from "node:zlib";
+    const crc = process.versions.bun === undefined ? require("node:zlib").crc32 : Bun.hash.crc32;
     export const crc32 = (bytes, seed = 0) => crc(bytes, seed);
     export const crc32OfRange = ({ bytes, from, to }, seed) => crc(bytes.subarray(from, to), seed);
     export const crc32OfText = crc32;`,
 };
 
+/** On Bun, `node:dgram` loses the datagram that follows one to a closed port. So one dead node would cut off the others. */
+const socketChoice = `
+  import { openUdpSocket as openOnBun } from ${JSON.stringify(join(root, "src/platform/udp-socket.ts"))};
+  export const openUdpSocket = (listen, events) =>
+    process.versions.bun === undefined
+      ? require(${JSON.stringify(join(root, "src/platform/dgram-socket.ts"))}).openUdpSocket(listen, events)
+      : openOnBun(listen, events);`;
+
 const portable: BunPlugin = {
   name: "portable",
   setup(build) {
+    const choice = { path: "udp-socket", namespace: "choice" };
+    build.onResolve({ filter: /^\.\/udp-socket\.ts$/ }, () => choice);
+    build.onLoad({ filter: /./, namespace: choice.namespace }, () => ({
+      contents: socketChoice,
+      loader: "ts",
+    }));
     build.onLoad({ filter: /\.ts$/ }, ({ path }) => {
       const contents = replacements[relative(join(root, "src"), path).replaceAll("\\", "/")];
       return contents === undefined ? undefined : { contents, loader: "ts" };

@@ -13,6 +13,7 @@ await runSubcommand({
     restore: "a restore in turns with the import of release 0.1.0, and the memory of an export",
     locks: "how fast a contended lock changes hands",
     watches: "what idle watches cost a node, and how fast many watches resume",
+    embedded: "the time of `open`, and the memory of an idle embedded node",
     "page-cost": "what the live page and /metrics cost the writers",
     "etcd-perf": "`etcdctl check perf` against etcd and against rusty-boat",
     "figure-16": "time without a leader, as in figure 16 of the Raft paper",

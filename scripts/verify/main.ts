@@ -10,6 +10,7 @@ await runSubcommand({
     spec: "the TLA+ specification, with TLC (also `bun run spec`)",
     mutants: "whether the tests detect seeded bugs",
     linearizable: "recorded histories (also `bun run linearizable`)",
+    embedded: "embedded nodes of the packed library, on Node.js and Bun, with crashes",
     "etcd-commands": "the outputs of etcdctl, compared with etcd",
     "etcd-kubernetes": "the API server of Kubernetes, while leaders fail",
     "etcd-kubernetes-storage": "the storage tests of Kubernetes, compared with etcd",

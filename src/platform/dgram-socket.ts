@@ -1,6 +1,6 @@
 /**
- * The UDP socket of the npm package, for its clients and its embedded nodes. It is udp-socket.ts without the options that need
- * the C library. The build of the library replaces that file by this one (scripts/build/library.ts).
+ * The UDP socket of the npm package on Node.js and Deno, for its clients and its embedded nodes. It is udp-socket.ts without the
+ * options that need the C library. The build of the library adds the choice between the two (scripts/build/library.ts).
  */
 import { createSocket, type Socket, type SocketOptions } from "node:dgram";
 import { lookup } from "node:dns";

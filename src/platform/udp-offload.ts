@@ -3,7 +3,6 @@
  * and joins those that arrive, and a datagram can be sent that IP must not fragment. `RUSTY_BOAT_UDP_OFFLOAD=off` turns
  * the first two off, for drivers that get them wrong.
  */
-import { ptr } from "bun:ffi";
 import { libc } from "./libc.ts";
 
 type SocketOption = { readonly level: number; readonly name: number };
@@ -33,7 +32,7 @@ export class UdpOffload {
     const buffer = new Int32Array(new ArrayBuffer(4));
     return new UdpOffload(({ level, name }, value) => {
       buffer[0] = value;
-      return library.setsockopt(descriptor, level, name, ptr(buffer), 4) === 0;
+      return library.setsockopt(descriptor, level, name, buffer, 4) === 0;
     }, isIpv6);
   }
 

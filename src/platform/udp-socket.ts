@@ -3,7 +3,6 @@
  * datagram arrives. Datagrams that the kernel rejects are counted.
  */
 
-import { ptr } from "bun:ffi";
 import { type Address, isLoopback } from "../base/address.ts";
 import { errorCode } from "../base/error.ts";
 import {
@@ -237,9 +236,8 @@ function enlargeBuffers(socket: object): ReceiveBuffer {
   const value = new Int32Array([bufferBytes]);
   const length = new Uint32Array([4]);
   const { level, receive, send } = options;
-  for (const option of [receive, send])
-    library.setsockopt(descriptor, level, option, ptr(value), 4);
-  const status = library.getsockopt(descriptor, level, receive, ptr(value), ptr(length));
+  for (const option of [receive, send]) library.setsockopt(descriptor, level, option, value, 4);
+  const status = library.getsockopt(descriptor, level, receive, value, length);
   if (status !== 0) return { kind: "default", reason: "getsockopt failed" };
   return { kind: "enlarged", bytes: value[0] ?? 0 };
 }
@@ -257,6 +255,6 @@ function isSendBufferFilling(socket: object): boolean {
   const { level, option, sendBytes, sendBytesMax, count } = memoryInfo;
   const values = new Uint32Array(count);
   const length = new Uint32Array([values.byteLength]);
-  const status = library.getsockopt(descriptorOf(socket), level, option, ptr(values), ptr(length));
+  const status = library.getsockopt(descriptorOf(socket), level, option, values, length);
   return status === 0 && values[sendBytes]! > values[sendBytesMax]! / 4;
 }

@@ -1,0 +1,47 @@
+/** An empty folder with only the packed library, in which scripts run programs as a user does. */
+import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { temporaryFolder } from "./cluster.ts";
+import { buildLibrary, output, root, say } from "./programs.ts";
+
+export type Runtime = { readonly name: string; readonly path: string };
+
+/** Node.js if it is installed, and Bun. */
+export async function findRuntimes(): Promise<readonly Runtime[]> {
+  const bun = { name: `Bun ${Bun.version}`, path: process.execPath };
+  const node = Bun.which("node");
+  if (node !== null) {
+    const version = (await output([node, "--version"])).trim().slice(1);
+    return [{ name: `Node.js ${version}`, path: node }, bun];
+  }
+  say("Node.js is skipped: it is not installed");
+  return [bun];
+}
+
+/** Builds and packs the library. Returns the path of the package. */
+export async function packLibrary(): Promise<string> {
+  await buildLibrary();
+  const words = ["pm", "pack", "--quiet", "--destination", temporaryFolder()];
+  return (
+    await output([process.execPath, ...words, "--cwd", join(root, "dist", "library")])
+  ).trim();
+}
+
+/** Returns a new folder that has the package and these programs. */
+export async function createApplication(
+  tarball: string,
+  programs: Readonly<Record<string, string>>,
+): Promise<string> {
+  const folder = temporaryFolder();
+  const installed = join(folder, "node_modules", "rusty-boat");
+  mkdirSync(installed, { recursive: true });
+  await output(["tar", "-xzf", tarball, "-C", installed, "--strip-components=1"]);
+  for (const [name, code] of Object.entries(programs)) writeFileSync(join(folder, name), code);
+  return folder;
+}
+
+/** The programs in docs/embedded.md. */
+export const embeddedExamples = (): readonly string[] =>
+  [...readFileSync(join(root, "docs", "embedded.md"), "utf8").matchAll(/```js\n(.*?)```/gs)].map(
+    ([, code = ""]) => code,
+  );

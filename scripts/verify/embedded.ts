@@ -1,0 +1,285 @@
+/** `bun run verify embedded`: embedded nodes of the packed library in real processes, on Node.js and on Bun. */
+import assert from "node:assert/strict";
+import { readdirSync, readFileSync, readlinkSync } from "node:fs";
+import { join } from "node:path";
+import { ensureSecretFile } from "../../src/platform/secret-file.ts";
+import {
+  createApplication,
+  embeddedExamples,
+  findRuntimes,
+  packLibrary,
+} from "../shared/application.ts";
+import { integer, parseCommandLine, pattern } from "../shared/command-line.ts";
+import { buildExecutable, executable, say, stopAtExit } from "../shared/programs.ts";
+import { buildRelease, hasRelease } from "../shared/releases.ts";
+
+const { flags } = parseCommandLine({
+  name: "verify embedded",
+  description: `Runs the examples of docs/embedded.md and other programs in a folder that has only the packed library: with kill -9,
+with several openers at once, in containers, and beside executables. It needs Linux. Exit code 1: a check has failed.`,
+  flags: {
+    only: pattern("the checks whose runtime and name match"),
+    "base-port": integer("first of three UDP ports", { default: 35_910 }),
+  },
+});
+
+const [firstExample = "", jobExample = ""] = embeddedExamples();
+const programs = {
+  "first.mjs": firstExample,
+  "job.mjs": jobExample,
+  "count.cjs": `require("rusty-boat/embedded").open({ data: "state" }).then(async (boat) => {
+    for (;;) console.log(await boat.increment("starts"));
+  });`,
+  // With SIGUSR2, it fills the thread pool and blocks its event loop.
+  "hold.mjs": `import { pbkdf2 } from "node:crypto";
+    import { open } from "rusty-boat/embedded";
+    const log = ({ message }) => console.log(message);
+    const boat = await open({ ...JSON.parse(process.argv[2]), log }).catch((error) => {
+      console.log("refused", error.code, error.message);
+      process.exit();
+    });
+    process.once("SIGTERM", () => boat.dispose());
+    process.once("SIGUSR2", () => {
+      let isBusy = true;
+      const hash = () => isBusy && pbkdf2("a", "b", 3_000_000, 64, "sha512", hash);
+      for (let thread = 0; thread < 4; thread++) hash();
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 4000);
+      isBusy = false;
+      console.log("idle again");
+    });
+    console.log("opened");`,
+};
+
+const waitMs = 60_000;
+const running = new Set<Program>();
+stopAtExit(() => {
+  for (const program of running) program.child.kill("SIGKILL");
+});
+
+class Program {
+  readonly child: Bun.Subprocess<"ignore", "pipe", "pipe">;
+  /** stdout and stderr. */
+  text = "";
+  readonly ended: Promise<number>;
+
+  constructor(folder: string, words: readonly string[], variables: object = {}) {
+    const env = { ...process.env, ...variables };
+    this.child = Bun.spawn([...words], { cwd: folder, env, stdin: "ignore", stderr: "pipe" });
+    running.add(this);
+    const read = async (stream: ReadableStream<Uint8Array>): Promise<void> => {
+      for await (const chunk of stream) this.text += Buffer.from(chunk).toString();
+    };
+    const { stdout, stderr, exited } = this.child;
+    this.ended = Promise.all([exited, read(stdout), read(stderr)]).then(([code]) => code);
+    void this.ended.then(() => running.delete(this));
+  }
+
+  async printed(expected: RegExp): Promise<this> {
+    await until(() => expected.test(this.text) || !running.has(this), `${expected}`);
+    assert.match(this.text, expected);
+    return this;
+  }
+
+  async exit(signal?: NodeJS.Signals): Promise<number> {
+    if (signal !== undefined) this.child.kill(signal);
+    await until(() => !running.has(this), "the end of a process");
+    return this.ended;
+  }
+
+  /** The output of a program that must succeed. */
+  async output(): Promise<string> {
+    assert.equal(await this.exit(), 0, this.text);
+    return this.text;
+  }
+}
+
+async function until(holds: () => boolean, what: string): Promise<void> {
+  const deadline = performance.now() + waitMs;
+  while (!holds()) {
+    assert.ok(performance.now() < deadline, `waited in vain for ${what}`);
+    await Bun.sleep(10);
+  }
+}
+
+type Place = {
+  readonly folder: string;
+  readonly run: (program: string, variables?: object) => Program;
+  readonly hold: (options: object, prefix?: readonly string[]) => Program;
+  readonly command: (line: string, program?: string) => Program;
+};
+
+const address = (id: number): string => `127.0.0.1:${flags["base-port"] + id - 1}`;
+const peers = [1, 2, 3].map((id) => `${id}=${address(id)}`).join(",");
+const target = (id: number): string => `--nodes ${address(id)} --secret-file secret --timeout 30s`;
+
+/** The TCP and UDP sockets of a process. */
+function portsOf(pid: number): readonly string[] {
+  const files = readdirSync(`/proc/${pid}/fd`).flatMap((name) => {
+    try {
+      return readlinkSync(`/proc/${pid}/fd/${name}`);
+    } catch {
+      return [];
+    }
+  });
+  return ["tcp", "tcp6", "udp", "udp6"]
+    .flatMap((table) => readFileSync(`/proc/${pid}/net/${table}`, "utf8").split("\n"))
+    .filter((line) => files.includes(`socket:[${line.trim().split(/\s+/)[9]}]`));
+}
+
+const checks: Readonly<Record<string, (place: Place) => Promise<unknown>>> = {
+  async "a single node has no port, and keeps its data over kill -9"({ run }) {
+    assert.equal(await run("first.mjs").output(), "start number 1\n");
+    for (let round = 0; round < 3; round++) {
+      const counter = await run("count.cjs").printed(/(\d+\n){200}/);
+      assert.deepEqual(portsOf(counter.child.pid), []);
+      await counter.exit("SIGKILL");
+      const acknowledged = Number(counter.text.trim().split("\n").at(-1));
+      const next = Number(/\d+/.exec(await run("first.mjs").output()));
+      assert.ok([1, 2].includes(next - acknowledged), `${next} follows ${acknowledged}`);
+    }
+  },
+
+  async "one of six openers gets the folder, also after kill -9"({ hold }) {
+    for (let round = 0; round < 2; round++) {
+      const openers = Array.from({ length: 6 }, () => hold({ data: "state" }));
+      for (const opener of openers) await opener.printed(/^opened|^refused folder-locked/m);
+      const winners = openers.filter(({ text }) => /^opened/m.test(text));
+      assert.equal(winners.length, 1);
+      await winners[0]!.exit("SIGKILL");
+    }
+  },
+
+  async "two containers, each with pid 1, exclude each other"({ folder, hold }) {
+    const container = ["unshare", "-Urnp", "--fork", "--kill-child"];
+    if (Bun.which("unshare") === null || (await new Program(folder, [...container, "true"]).exit()))
+      return say("  skipped: this user cannot create namespaces");
+    const first = await hold({ data: "state" }, container).printed(/^opened/m);
+    await hold({ data: "state" }, container).printed(/^refused folder-locked.* process 1 /m);
+    await first.exit("SIGKILL");
+    return hold({ data: "state" }, container).printed(/^opened/m);
+  },
+
+  async "three instances run a job once while each is killed in turn"({ run }) {
+    const all: Program[] = [];
+    const start = (id: number): Program => {
+      all.push(run("job.mjs", { ID: `${id}`, PEERS: peers }));
+      return all.at(-1)!;
+    };
+    const jobs = (): number[] =>
+      all.flatMap(({ text }) => [...text.matchAll(/^job (\d+)/gm)].map(([, at]) => Number(at)));
+    const moreJobs = (): Promise<void> => {
+      const wanted = Math.floor(Date.now() / 1000) + 2;
+      return until(() => jobs().includes(wanted), "further jobs");
+    };
+    const instances = [1, 2, 3].map(start);
+    await until(() => jobs().length > 0, "the first job");
+    const since = Math.ceil(Date.now() / 1000);
+    for (const at of [0, 1, 2]) {
+      await instances[at]!.exit("SIGKILL");
+      await moreJobs();
+      instances[at] = start(at + 1);
+      await moreJobs();
+    }
+    const seconds = jobs().filter((second) => second >= since);
+    assert.equal(new Set(jobs()).size, jobs().length, "a job ran twice");
+    // An instance can be killed between its claim and its work.
+    const missing = Math.max(...seconds) - since + 1 - seconds.length;
+    assert.ok(missing <= 3, `${missing} jobs did not run`);
+    say(`  ${seconds.length} jobs ran once, ${missing} did not run`);
+    for (const instance of instances) assert.equal(await instance.exit("SIGTERM"), 0);
+  },
+
+  async "a busy application causes no election"({ hold, command }) {
+    const options = (id: number): object => ({ data: "state", id, peers, secretFile: "secret" });
+    const nodes = [1, 2, 3].map((id) => hold(options(id)));
+    await command(`client put k v ${target(1)}`).output();
+    const status = async () =>
+      JSON.parse(await command(`cluster status --json ${target(1)}`).output());
+    const before = await status();
+    const leader = nodes[before.leader - 1]!;
+    leader.child.kill("SIGUSR2");
+    while (!leader.text.includes("idle again"))
+      await command(`client put k v ${target(1)}`).output();
+    assert.equal((await status()).term, before.term);
+    assert.equal(await leader.exit("SIGTERM"), 0);
+    assert.match(leader.text, /transfers leadership/);
+  },
+
+  async "an embedded node and executables join each other"({ hold, command }) {
+    const node = (id: number, more = ""): Program =>
+      command(`node --id ${id} --data n${id} --listen ${address(id)} --secret-file secret${more}`);
+    const first = await node(1).printed(/is leader/);
+    await command(`client put k before ${target(1)}`).output();
+    const options = { id: 2, listen: address(2), join: address(1), secretFile: "secret" };
+    const second = await hold({ ...options, data: "n2" }).printed(/is a voter now/);
+    await node(3, ` --join ${address(2)}`).printed(/is a voter now/);
+    await first.exit("SIGKILL");
+    await command(`client put other after ${target(2)}`).output();
+    assert.equal((await command(`client get k ${target(2)}`).output()).trim(), "before");
+    // The folder of the killed executable is free for an embedded node.
+    await hold({ data: "n1", listen: address(1), secretFile: "secret" }).printed(/^opened/m);
+    await second.exit("SIGKILL");
+    await command(`client put third again ${target(1)}`).output();
+    const again = { ...options, data: "lost", join: address(1) };
+    await hold(again).printed(/^refused join-refused/m);
+  },
+
+  async "the executable reads the files, and takes them over"({ run, hold, command }) {
+    await run("first.mjs").output();
+    const holder = await hold({ data: "state" }).printed(/^opened/m);
+    assert.match(await command("inspect state/node1.log --key starts").output(), /starts/);
+    const line = `node --id 1 --data state --listen ${address(1)} --secret-file secret`;
+    await command(line).printed(/already running/);
+    await holder.exit("SIGKILL");
+    const node = await command(line).printed(/is leader/);
+    assert.equal((await command(`client get starts ${target(1)}`).output()).trim(), "1");
+    await hold({ data: "state" }).printed(/^refused folder-locked/m);
+    await node.exit("SIGKILL");
+    assert.equal(await run("first.mjs").output(), "start number 2\n");
+  },
+
+  async "an earlier release never shares a folder"({ hold, command }) {
+    if (!hasRelease("f6f3598a")) return say("  skipped: this clone has no history");
+    const old = (await buildRelease("f6f3598a")).executable;
+    const line = (data: string, port = 1): string =>
+      `node --id 1 --data ${data} --listen ${address(port)} --peers 1=${address(1)} --secret-file secret`;
+    await hold({ data: "state" }).printed(/^opened/m);
+    assert.equal(await command(line("state"), old).exit(), 7);
+    const released = await command(line("old"), old).printed(/is leader/);
+    await hold({ data: "old" }).printed(/^refused level-too-low/m);
+    await command(line("old", 2)).printed(/already running/);
+    await released.exit("SIGKILL");
+    const current = await command(line("old")).printed(/is leader/);
+    await command(line("old", 2), old).printed(/already running/);
+    await command(`cluster upgrade ${target(1)}`).output();
+    await current.exit("SIGKILL");
+    await hold({ data: "old" }).printed(/^opened/m);
+    return assert.equal(await command(line("old"), old).exit(), 7);
+  },
+};
+
+await buildExecutable();
+const tarball = await packLibrary();
+for (const { name: runtimeName, path: runtime } of await findRuntimes()) {
+  for (const [name, check] of Object.entries(checks)) {
+    const title = `${runtimeName}: ${name}`;
+    if (flags.only?.test(title) === false) continue;
+    const folder = await createApplication(tarball, programs);
+    ensureSecretFile(join(folder, "secret"));
+    try {
+      await check({
+        folder,
+        run: (program, variables) => new Program(folder, [runtime, program], variables),
+        hold: (options, prefix = []) =>
+          new Program(folder, [...prefix, runtime, "hold.mjs", JSON.stringify(options)]),
+        command: (line, program = executable) => new Program(folder, [program, ...line.split(" ")]),
+      });
+      process.stdout.write(`ok      ${title}\n`);
+    } catch (error) {
+      process.exitCode = 1;
+      process.stdout.write(`FAILED  ${title}\n${(error as Error).stack}\n`);
+      for (const { text } of running) say(text.slice(-2000));
+    }
+    await Promise.all([...running].map((program) => program.exit("SIGKILL")));
+  }
+}
