@@ -9,6 +9,7 @@ export type Task = { readonly call: "open" | "acceptCopiedData"; readonly settin
 /** How a client reaches the node. */
 export type Access = {
   readonly nodes: readonly NodeAddress[];
+  readonly cluster: number;
   readonly hasPort: boolean;
   readonly secretFile: string | null;
   readonly datagramBytesMax: number;

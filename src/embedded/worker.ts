@@ -40,17 +40,28 @@ async function serve(config: NodeConfig): Promise<void> {
     if (message.kind === "datagrams") network.receive(message);
     else node.stop().catch(() => undefined);
   });
-  const members = await Promise.race([node.admitted, node.stopped]);
-  if (members === undefined) return;
-  if (!hasPort && members.join() !== `${config.id}`) {
+  const admission = await Promise.race([node.admitted, node.stopped]);
+  if (admission === undefined) return;
+  const { cluster, members } = admission;
+  const isAlone = members.join() === `${config.id}`;
+  if (isAlone && config.join !== null)
+    log.warn(`n${config.id} is a cluster of its own and does not join; only an empty folder can`);
+  if (!hasPort && !isAlone) {
     await node.stop({ transfersLeadership: false });
     throw portNeededError(config.id, members);
   }
-  post({ kind: "ready", result: accessTo(config) });
+  post({ kind: "ready", result: { ...accessTo(config), cluster } });
   await node.stopped;
 }
 
-function accessTo({ id, listen, peers, join, secretFile, datagramBytesMax }: NodeConfig): Access {
+function accessTo({
+  id,
+  listen,
+  peers,
+  join,
+  secretFile,
+  datagramBytesMax,
+}: NodeConfig): Omit<Access, "cluster"> {
   const loopback = listen.host === "::" ? "::1" : "127.0.0.1";
   const nodes = [
     { id, address: isWildcard(listen.host) ? { ...listen, host: loopback } : listen },

@@ -10,6 +10,7 @@ import type { BoatError } from "./errors.ts";
 export type EmbeddedNode = {
   /** The node itself and the members that it was given. Hosts can be names. */
   readonly nodes: readonly NodeAddress[];
+  readonly cluster: number;
   readonly secretFile: string | null;
   readonly datagramBytesMax: number;
   /** The way to a node without a port. null: UDP. */
@@ -25,7 +26,7 @@ export async function targetOfEmbedded(node: EmbeddedNode): Promise<ClientTarget
   const { secretFile, datagramBytesMax, openSocket } = node;
   const keys = secretFile === null ? wellKnownKeys : followSecretFile(secretFile);
   const nodes = node.nodes.map((address) => ({ ...address, pid: null }));
-  const target = await resolveCluster({ nodes, gateways: [], clusterId: 0, keys });
+  const target = await resolveCluster({ nodes, gateways: [], clusterId: node.cluster, keys });
   const machine = openSocket === null ? realMachine : { ...realMachine, openSocket };
   return { ...target, datagramBytesMax, machine };
 }

@@ -61,11 +61,14 @@ export type NodeHost = {
   readonly lockJournal: (config: NodeConfig, log: Logger) => Promise<FileLock>;
 };
 
+/** The id of the cluster, and the members that the node knows. */
+export type Admission = { readonly cluster: number; readonly members: readonly NodeId[] };
+
 export type NodeHandle = {
   /** Resolves when the node listens: with its address, or with null if it has ended before. */
   readonly listening: Promise<Address | null>;
-  /** Resolves with the members that the node knows when it listens and, if it is new, has been added. Never, if it ends before. */
-  readonly admitted: Promise<readonly NodeId[]>;
+  /** Resolves when the node listens and, if it is new, has been added. Never, if it ends before. */
+  readonly admitted: Promise<Admission>;
   /** Resolves when the node has stopped and released its files and its socket. Rejects if it has failed. */
   readonly stopped: Promise<void>;
   /** Stops the node in order. By default, a leader first transfers its leadership. Returns `stopped`. */
@@ -84,13 +87,13 @@ type NodeControl = {
   readonly stopRequested: Promise<"transfer" | "no-transfer">;
   readonly host: NodeHost;
   readonly onListening: (address: Address) => void;
-  readonly onAdmitted: (members: readonly NodeId[]) => void;
+  readonly onAdmitted: (admission: Admission) => void;
 };
 
 export function startNode(config: NodeConfig, log: Logger, host: NodeHost): NodeHandle {
   const stopRequest = deferred<"transfer" | "no-transfer">();
   const listening = deferred<Address | null>();
-  const admitted = deferred<readonly NodeId[]>();
+  const admitted = deferred<Admission>();
   const control: NodeControl = {
     host,
     onAdmitted: admitted.resolve,
@@ -204,7 +207,11 @@ async function serve(
 
   const aborter = new AbortController();
   const { signal } = aborter;
-  const onMember = (): void => control.onAdmitted(memberIds(replica.state.membership.current));
+  const onMember = (): void =>
+    control.onAdmitted({
+      cluster: replica.cluster,
+      members: memberIds(replica.state.membership.current),
+    });
   updateMembership({ config, identity, start, replica, log, keys, signal, onMember }).catch(
     failed.reject,
   );

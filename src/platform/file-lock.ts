@@ -52,9 +52,7 @@ export async function lockJournal(folder: string, node: NodeId): Promise<FileLoc
 /** null: the journal is sealed, so no earlier release can use it. */
 function lockUnlessSealed(folder: string, node: NodeId): FileLock | null {
   try {
-    return acquireLock(join(folder, `node${node}.lock`), (pid) =>
-      nodeLockedError(folder, node, { kind: "running", pid }),
-    );
+    return acquireLock(join(folder, `node${node}.lock`), (pid) => heldByError(folder, node, pid));
   } catch (error) {
     if (existsSync(databasePath(folder, node)) && isSealed(folder, node)) return null;
     throw error;
@@ -120,7 +118,7 @@ export function flockJournals(folder: string, nodes: readonly NodeId[]): FileLoc
       const descriptor = openSync(path, "r");
       descriptors.push(descriptor);
       if ((libc()?.flock(descriptor, exclusiveWithoutWaiting) ?? 0) !== 0)
-        throw nodeLockedError(folder, node, { kind: "running", pid: readHolder(path) });
+        throw heldByError(folder, node, readHolder(path));
     }
     return { release };
   } catch (error) {
@@ -180,6 +178,9 @@ function readHolder(path: string): number | null {
     return null;
   }
 }
+
+const heldByError = (folder: string, node: NodeId, pid: number | null): OperatorError =>
+  nodeLockedError(folder, node, { kind: "running", pid }, `node${node}.lock`);
 
 const clusterLockedError = (folder: string, holder: number | null): OperatorError =>
   new OperatorError({

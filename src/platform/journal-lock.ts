@@ -53,7 +53,13 @@ export function seal(
   }
 }
 
-export function nodeLockedError(folder: string, node: NodeId, holder: LockHolder): OperatorError {
+export function nodeLockedError(
+  folder: string,
+  node: NodeId,
+  holder: LockHolder,
+  name = socketLockName(node),
+): OperatorError {
+  const lock = join(folder, name);
   const details = {
     code: "folder-locked",
     exitCode: exitCodes.environment,
@@ -64,14 +70,13 @@ export function nodeLockedError(folder: string, node: NodeId, holder: LockHolder
     return new OperatorError({
       ...details,
       message: `node ${node} is already running on ${folder}`,
-      reason: `${pid === null ? "another process" : `process ${pid}`} holds ${join(folder, `node${node}.lock`)}`,
+      reason: `${pid === null ? "another process" : `process ${pid}`} holds ${lock}`,
       suggestions: [
         pid === null ? "stop the other process" : `stop it: kill ${pid}`,
         "run this node on its own folder: --data FOLDER",
       ].slice(pid === process.pid ? 1 : 0),
     });
   }
-  const lock = join(folder, socketLockName(node));
   return new OperatorError({
     ...details,
     message: `node ${node} may be running on ${folder}`,
@@ -85,7 +90,7 @@ export function nodeLockedError(folder: string, node: NodeId, holder: LockHolder
 
 export const cannotLockError = (path: string, error: unknown): OperatorError =>
   new OperatorError({
-    code: "permission",
+    code: errorCode(error) === "ENOSPC" ? "disk-full" : "permission",
     message: `cannot lock the file ${path}`,
     reason: errorMessage(error),
     suggestions: [

@@ -6,6 +6,7 @@ import { afterAll, beforeAll, expect, test } from "bun:test";
 import { rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { entryPoints } from "../../scripts/build/declarations.ts";
+import { embeddedExamples } from "../../scripts/shared/application.ts";
 import { examplesIn, libraryProgram } from "../harness/examples.ts";
 import { buildExecutable, RealCluster, temporaryFolder } from "../harness/real-cluster.ts";
 
@@ -173,6 +174,33 @@ test.skipIf(esbuild === null)(
     expect(await run([node!, "bundled.js"])).toContain("only this process deploys now");
   },
 );
+
+test.skipIf(esbuild === null)(
+  `an embedded node keeps its data between Node.js, Bun and a bundle${skipped(esbuild)}`,
+  async () => {
+    const program = "embedded.js";
+    writeFileSync(join(folder, program), embeddedExamples()[0]!);
+    const flags = ["--bundle", "--platform=node", "--format=esm", "--outfile=bundled/app.js"];
+    await run([esbuild!, ...flags, program]);
+    expect(await run([node!, program])).toBe("start number 1\n");
+    expect(await run([process.execPath, program])).toBe("start number 2\n");
+    expect(await run([node!, "bundled/app.js"])).toBe("start number 3\n");
+  },
+);
+
+test("on Bun, two embedded nodes elect a leader while the port of the third is closed", async () => {
+  const program = `const { open } = require("rusty-boat/embedded");
+    const peers = [1, 2, 3].map((id) => id + "=127.0.0.1:" + (${basePort + 20} + id)).join();
+    const options = { data: "three", peers, insecure: true, heartbeatMs: 20, electionMs: 200, timeoutMs: 30000 };
+    const start = (id) => open({ ...options, id });
+    const first = await Promise.all([1, 2, 3].map(start));
+    await first[0].put("key", "value");
+    await Promise.all(first.map((boat) => boat.dispose()));
+    const again = await Promise.all([2, 3].map(start));
+    console.log((await again[0].get("key")).text());
+    for (const boat of again) boat.close();`;
+  expect(await run([process.execPath, "-e", program])).toBe("value\n");
+});
 
 const runners = [
   { name: "node --test", module: "node:test", command: node === null ? null : [node, "--test"] },

@@ -61,7 +61,10 @@ export class UserFolder {
       await this.call(...command, "client", "put", "greeting", "hello");
       expect((await this.call(...command, "client", "get", "greeting")).trim()).toBe("hello");
       const readme = await Bun.file(join(root, "README.md")).text();
-      await Bun.write(join(this.path, "example.mjs"), /```js\n([\s\S]*?)```/.exec(readme)![1]!);
+      const [embedded, connected] = [...readme.matchAll(/```js\n([\s\S]*?)```/g)];
+      await Bun.write(join(this.path, "embedded.mjs"), embedded![1]!);
+      expect(await this.call(runtime, "embedded.mjs")).toContain("only this process");
+      await Bun.write(join(this.path, "example.mjs"), connected![1]!);
       const example = this.#start(runtime, "example.mjs");
       await printed(example, "fencing token");
       await this.call(...command, "cluster", "kill", "leader");

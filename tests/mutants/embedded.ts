@@ -55,8 +55,15 @@ export const embeddedMutants: readonly Mutant[] = [
     name: "member-runs-without-a-port",
     why: "A member of a cluster starts without a port, and no call ever succeeds.",
     file: "embedded/worker.ts",
-    before: "!hasPort && members.join()",
-    after: "hasPort && !hasPort && members.join()",
+    before: "!hasPort && !isAlone",
+    after: "hasPort && !hasPort",
+  },
+  {
+    name: "embedded-client-adopts-any-cluster",
+    why: "With an address of another cluster in its options, the application can write to that one.",
+    file: "library/embedded-node.ts",
+    before: "clusterId: node.cluster",
+    after: "clusterId: 0",
   },
   {
     name: "embedded-leader-does-not-hand-over",

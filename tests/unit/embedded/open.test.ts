@@ -67,6 +67,20 @@ test("a single node grows by `join`, and hands over its leadership when it is di
   await expect(open({ data: at("one") })).rejects.toMatchObject({ code: "listen-required" });
 });
 
+test("a node with data does not join, says so, and its client ignores the other cluster", async () => {
+  const [own, other] = ["127.0.0.1:35903", "127.0.0.1:35904"];
+  const common = { insecure: true, timeoutMs, data: at("own"), listen: own };
+  await using _ = await open({ ...common, data: at("other"), listen: other, id: 2 });
+  await (await open(common)).dispose();
+  const lines: string[] = [];
+  const log = ({ message }: LogEntry): void => void lines.push(message);
+  await using boat = await open({ ...common, id: 1, join: other, log });
+  expect(lines).toContainEqual(expect.stringContaining("does not join"));
+  expect((await boat.status()).nodes.filter(({ role }) => role !== null)).toMatchObject([
+    { id: 1 },
+  ]);
+});
+
 test("a failure of the node fails calls, watches and locks, and frees the folder", async () => {
   const data = at("failing");
   const failures: BoatError[] = [];
