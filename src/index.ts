@@ -19,15 +19,37 @@ export type { Lease } from "./library/lease.ts";
 export type { Held, Lock, LockOptions } from "./library/lock.ts";
 export type { Range } from "./library/range.ts";
 export type { HistoryOptions, ListOptions, Version } from "./library/reads.ts";
+export type { JobOptions } from "./library/recipes/jobs.ts";
+export type { Mirror, MirrorOptions, MirrorUpdate } from "./library/recipes/mirror.ts";
+export type { Queue } from "./library/recipes/queue.ts";
+export type {
+  FailedJob,
+  FailedOptions,
+  FailedSelection,
+  QueueCounts,
+} from "./library/recipes/queue-admin.ts";
+export type { RateLimitOptions } from "./library/recipes/rate-limit.ts";
+export type {
+  SchemaIssue,
+  SchemaResult,
+  StandardSchema,
+  TypedEntry,
+} from "./library/recipes/schema.ts";
+export type { Tx } from "./library/recipes/tx.ts";
+export type { Job, JobHandler, Worker, WorkOptions } from "./library/recipes/worker.ts";
 export type { ClusterStatus, NodeStatus } from "./library/status.ts";
 export type { ConnectOptions } from "./library/target.ts";
 export type { CallMessage } from "./library/tracing.ts";
 export type {
+  Admission,
+  Rate,
+  Scheduled,
   Transaction,
   TxnCondition,
   TxnListStep,
   TxnResult,
   TxnStep,
+  TxnTimedStep,
 } from "./library/transaction.ts";
 export type { ChangeBatch, Watch, WatchedChange, WatchOptions } from "./library/watch.ts";
 export type { DeleteOptions, IncrementOptions, PutOptions } from "./library/writes.ts";

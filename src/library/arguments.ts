@@ -109,6 +109,13 @@ export function checkTtl(ttlMs: number | undefined, argument: Argument): number 
   throw fieldError(argument, rule, "ttl-out-of-range");
 }
 
+/** @internal Rounded up, as for `date - Date.now()` or a delay with jitter. A negative time has passed. */
+export function checkDelay(ms: number, argument: Argument): number {
+  const msMax = 100 * 365 * 24 * 60 * 60 * 1000;
+  if (typeof ms === "number" && ms <= msMax) return Math.max(0, Math.ceil(ms));
+  throw fieldError(argument, `milliseconds, at most 100 years, not ${describeValue(ms)}`);
+}
+
 /** @internal */
 export function checkIncrement(by: number, argument: Argument): number {
   if (isValidIncrement(by)) return by + 0;

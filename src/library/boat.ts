@@ -4,23 +4,51 @@ import { addMs } from "../base/ids.ts";
 import { Client, type ClientTarget } from "../platform/client.ts";
 import { untilAborted } from "./abort.ts";
 import { checkFields, checkLimits, checkOptions, checkRevision } from "./arguments.ts";
-import { abortError, type CallOptions, Calls, callOptions, type ReadOptions } from "./calls.ts";
+import {
+  abortError,
+  type CallOptions,
+  Calls,
+  callOptions,
+  type ReadOptions,
+  type Requests,
+} from "./calls.ts";
 import { leader, type ObserveOptions, observe } from "./election.ts";
 import { type EmbeddedNode, targetOfEmbedded } from "./embedded-node.ts";
-import type { Entry, Listed, ListedKey, Value } from "./entry.ts";
+import {
+  checkedKey,
+  type Entry,
+  encodeKey,
+  type Listed,
+  type ListedKey,
+  type Value,
+} from "./entry.ts";
 import { replyError } from "./errors.ts";
 import { type HoldArguments, Holdings } from "./holdings.ts";
 import type { Lease } from "./lease.ts";
 import type { Held, Lock, LockOptions } from "./lock.ts";
+import { requestsBelow } from "./namespace.ts";
 import type { Range } from "./range.ts";
 import type { HistoryOptions, ListOptions, Version } from "./reads.ts";
 import * as reads from "./reads.ts";
+import type { Host } from "./recipes/host.ts";
+import { Mirror, type MirrorOptions } from "./recipes/mirror.ts";
+import { Queue } from "./recipes/queue.ts";
+import { queueNames } from "./recipes/queue-admin.ts";
+import { type RateLimitOptions, rateLimit } from "./recipes/rate-limit.ts";
+import { transact as runTransaction } from "./recipes/transact.ts";
+import { Turns } from "./recipes/turns.ts";
+import type { Tx } from "./recipes/tx.ts";
 import { type ClusterStatus, queryStatus } from "./status.ts";
 import {
+  type Admission,
+  type AnyTxnResult,
+  type AnyTxnStep,
+  type Scheduled,
   type Transaction,
   type TxnListStep,
   type TxnResult,
   type TxnStep,
+  type TxnTimedStep,
   transact,
 } from "./transaction.ts";
 import { type Watch, Watches, type WatchOptions } from "./watch.ts";
@@ -34,11 +62,33 @@ export class Boat {
   readonly #calls: Calls;
   readonly #holdings: Holdings;
   readonly #watches: Watches;
+  /** The client of which this is a namespace, or this one. */
+  readonly #root: Boat;
+  /** Those of `#calls`, below the prefix. */
+  readonly #requests: Requests;
+  readonly #host: Host;
 
-  private constructor(calls: Calls) {
+  private constructor(calls: Calls, namespace?: { readonly root: Boat; readonly prefix: string }) {
     this.#calls = calls;
-    this.#holdings = new Holdings(calls);
-    this.#watches = new Watches(calls);
+    if (namespace === undefined) {
+      this.#root = this;
+      this.#requests = calls;
+      this.#holdings = new Holdings(calls);
+      this.#watches = new Watches(calls);
+      const { machine, timeoutMs, closed } = calls;
+      this.#host = {
+        ...{ boat: this, root: this, prefix: "", timeoutMs, closed },
+        ...{ clock: machine.clock, random: machine.random(), wait: machine.wait },
+        ...{ turns: new Turns(), workers: new Set() },
+      };
+      return;
+    }
+    const { root, prefix } = namespace;
+    this.#root = root;
+    this.#requests = requestsBelow(calls, encodeKey(prefix));
+    this.#holdings = root.#holdings;
+    this.#watches = root.#watches;
+    this.#host = { ...root.#host, boat: this, prefix };
   }
 
   /** @internal For testing.ts: in the package, it can import only what index.ts exports. */
@@ -64,12 +114,12 @@ export class Boat {
 
   /** Returns the key and its value, or null if the key does not exist. */
   get(key: string, options: ReadOptions = {}): Promise<Entry | null> {
-    return reads.get(this.#calls, key, options);
+    return reads.get(this.#requests, key, options);
   }
 
   /** Writes a key. Throws a ConditionFailedError if a condition is given and does not hold. */
   put(key: string, value: Value, options: PutOptions = {}): Promise<{ revision: number }> {
-    return writes.put(this.#calls, { key, value }, options);
+    return writes.put(this.#requests, { key, value }, options);
   }
 
   /**
@@ -77,7 +127,7 @@ export class Boat {
    * Throws a ConditionFailedError if `ifRevision` does not hold.
    */
   delete(keys: string | Range, options: DeleteOptions = {}): Promise<number> {
-    return writes.deleteKeys(this.#calls, keys, options);
+    return writes.deleteKeys(this.#requests, keys, options);
   }
 
   /** Returns the entries in the range at one moment, sorted by the bytes of their keys. */
@@ -87,7 +137,7 @@ export class Boat {
   ): Promise<Listed<ListedKey>>;
   list(range?: Range, options?: ListOptions): Promise<Listed>;
   list(range: Range = {}, options: ListOptions = {}): Promise<Listed<ListedKey>> {
-    return reads.list(this.#calls, range, options);
+    return reads.list(this.#requests, range, options);
   }
 
   /** Like `list`, in pages of at most 1,000 keys, which all show one revision. There is at least one page, and a page can be empty. */
@@ -97,27 +147,27 @@ export class Boat {
   ): AsyncGenerator<Listed<ListedKey>, void>;
   pages(range?: Range, options?: ListOptions): AsyncGenerator<Listed, void>;
   pages(range: Range = {}, options: ListOptions = {}): AsyncGenerator<Listed<ListedKey>, void> {
-    return reads.pages(this.#calls, range, options);
+    return reads.pages(this.#requests, range, options);
   }
 
   /** Returns the number of keys in the range at one moment. */
   count(range: Range = {}, options: ReadOptions = {}): Promise<number> {
-    return reads.count(this.#calls, range, options);
+    return reads.count(this.#requests, range, options);
   }
 
   /** Returns the versions of a key that are not compacted yet, the newest first. */
   history(key: string, options: HistoryOptions = {}): Promise<Version[]> {
-    return reads.history(this.#calls, key, options);
+    return reads.history(this.#requests, key, options);
   }
 
   /** Returns the milliseconds until the key expires: Infinity if it has no TTL or lease, null if it does not exist. */
   ttl(key: string, options: CallOptions = {}): Promise<number | null> {
-    return reads.remainingTtl(this.#calls, key, options);
+    return reads.remainingTtl(this.#requests, key, options);
   }
 
   /** Adds `by` to a number, which is stored as text. A missing key counts as 0. Returns the sum. */
   increment(key: string, by = 1, options: IncrementOptions = {}): Promise<number> {
-    return writes.increment(this.#calls, { key, by }, options);
+    return writes.increment(this.#requests, { key, by }, options);
   }
 
   /** Executes all steps of `do` if all conditions hold, otherwise all of `else`: either all take effect, or none. */
@@ -127,10 +177,57 @@ export class Boat {
     options?: CallOptions,
   ): Promise<TxnResult<Listed>>;
   txn(
-    transaction: Transaction<TxnStep | TxnListStep>,
-    options: CallOptions = {},
-  ): Promise<TxnResult<Listed<ListedKey>>> {
-    return transact(this.#calls, transaction, options);
+    transaction: Transaction<TxnStep | TxnListStep | TxnTimedStep>,
+    options?: CallOptions,
+  ): Promise<TxnResult<Listed | Scheduled | Admission>>;
+  txn(transaction: Transaction<AnyTxnStep>, options: CallOptions = {}): Promise<AnyTxnResult> {
+    return transact(this.#requests, transaction, options);
+  }
+
+  /** Returns the time of a key that the steps `schedule` and `take` use as their `clock`, in milliseconds. */
+  readClock(key: string, options: CallOptions = {}): Promise<number> {
+    return reads.readClock(this.#requests, key, options);
+  }
+
+  /**
+   * Runs `work` as a serializable transaction, and returns its result. After a conflict, `work` runs again. If it throws, nothing is
+   * written. `timeoutMs` limits the whole call; without it, each request has the timeout of the client.
+   */
+  transact<T>(work: (tx: Tx) => T | Promise<T>, options: CallOptions = {}): Promise<T> {
+    return runTransaction(this.#host, work, options);
+  }
+
+  /** Returns a local copy of the keys with a prefix, which follows the store. */
+  mirror<T = unknown>(options: MirrorOptions<T> = {}): Promise<Mirror<T>> {
+    return Mirror.open(this.#host, options);
+  }
+
+  /** Returns the queue with this name, which must not contain `/:`. Sends nothing: a queue exists from its first job on. */
+  queue<Data = unknown>(name: string): Queue<Data> {
+    return new Queue(this.#host, this.#named(name));
+  }
+
+  /** Returns the names of the queues that have had a job. */
+  async queues(options: CallOptions = {}): Promise<string[]> {
+    const { root, prefix } = this.#host;
+    return (await queueNames(root, prefix, options)).map((name) => name.slice(prefix.length));
+  }
+
+  /** Counts a call, unless there have been `limit` calls with this name in the last `windowMs`. Needs feature level 2. */
+  rateLimit(name: string, options: RateLimitOptions): Promise<Admission> {
+    return rateLimit(this.#host, name, options);
+  }
+
+  /**
+   * Returns the same calls below a prefix: it comes before each key, and before the name of each lock, election, queue and rate
+   * limit. The namespace shares this client, so closing one closes both.
+   */
+  namespace(prefix: string): Boat {
+    const argument = { call: "namespace", name: "prefix" };
+    checkedKey(prefix, argument);
+    const whole = this.#host.prefix + prefix;
+    checkedKey(whole, argument);
+    return new Boat(this.#calls, { root: this.#root, prefix: whole });
   }
 
   /**
@@ -138,7 +235,7 @@ export class Boat {
    * loop waits.
    */
   watch(options: WatchOptions = {}): Watch {
-    return this.#watches.watch(options);
+    return this.#watches.watch(options, encodeKey(this.#host.prefix));
   }
 
   /** Waits for the lock. Release it, or use `await using`. */
@@ -151,7 +248,7 @@ export class Boat {
   lock<T>(name: string, options: LockOptions, work: (held: Held) => T | Promise<T>): Promise<T>;
   lock<T>(name: string, work: (held: Held) => T | Promise<T>, options: LockOptions): Promise<T>;
   lock<T>(name: string, ...rest: HoldArguments<T>): Promise<T | Lock> {
-    return this.#holdings.lock(name, rest);
+    return this.#holdings.lock(this.#named(name), rest);
   }
 
   /**
@@ -173,7 +270,7 @@ export class Boat {
     options: LockOptions,
   ): Promise<T>;
   semaphore<T>(name: string, limit: number, ...rest: HoldArguments<T>): Promise<T | Lock> {
-    return this.#holdings.semaphore(name, limit, rest);
+    return this.#holdings.semaphore(this.#named(name), limit, rest);
   }
 
   /** Like `lock`, for a job that one process does as long as it lives. `leader` returns the `candidate` that does it. */
@@ -190,17 +287,17 @@ export class Boat {
     work: (held: Held) => T | Promise<T>,
   ): Promise<T>;
   elect<T>(name: string, candidate: string, ...rest: HoldArguments<T>): Promise<T> {
-    return this.#holdings.elect(name, candidate, rest);
+    return this.#holdings.elect(this.#named(name), candidate, rest);
   }
 
   /** Returns the candidate that leads an election, or null. */
   leader(name: string, options: ReadOptions = {}): Promise<string | null> {
-    return leader(this.#calls, name, options);
+    return leader(this.#calls, this.#named(name), options);
   }
 
   /** Yields the candidate that leads an election, or null: first the current one, then each change. */
   observe(name: string, options: ObserveOptions = {}): AsyncGenerator<string | null, void> {
-    return observe(this.#calls, name, options);
+    return observe(this.#calls, this.#named(name), options);
   }
 
   /**
@@ -241,15 +338,20 @@ export class Boat {
 
   /** Ends all watches and pending calls. An embedded node stops in the background. */
   close(): void {
-    this.#calls.close();
+    if (this.#root === this) this.#calls.close();
+    else this.#root.close();
   }
 
   /**
-   * The orderly end, as with `await using`: aborts the work under the locks of this client and waits for it, releases its locks and
+   * The orderly end, as with `await using`: stops the workers of queues, aborts the work under the locks of this client and waits for it, releases its locks and
    * leases, and closes it. Keys with `ttlMs` stay. An embedded node hands over its leadership, and stops.
    */
   async dispose(): Promise<void> {
+    if (this.#root !== this) return await this.#root.dispose();
     try {
+      // Their jobs can still need locks and leases.
+      const { workers } = this.#host;
+      if (workers.size > 0) await Promise.all([...workers].map((worker) => worker.stop()));
       await this.#holdings.releaseAll();
     } finally {
       this.close();
@@ -259,5 +361,10 @@ export class Boat {
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.dispose();
+  }
+
+  /** A name that is invalid stays so. */
+  #named(name: string): string {
+    return typeof name === "string" && name !== "" ? this.#host.prefix + name : name;
   }
 }

@@ -48,6 +48,9 @@ type SendOptions = {
 export const callOptions: readonly (keyof CallOptions)[] = ["signal", "timeoutMs"];
 export const readOptions: readonly (keyof ReadOptions)[] = ["at", "linearizable", ...callOptions];
 
+/** @internal What the calls for keys need. A namespace and the command line have their own. */
+export type Requests = Pick<Calls, "read" | "send">;
+
 /** @internal */
 export class Calls {
   /** After `close`: resolves when the embedded node has stopped. */
@@ -167,7 +170,7 @@ export class Calls {
   async #outcomeOf(response: Promise<Committed>, isApplied: IsApplied): Promise<SettledOutcome> {
     try {
       const { reply } = await this.machine.wait(response);
-      return { applied: isApplied(reply) };
+      return settledBy(reply, isApplied);
     } catch (error) {
       if (error instanceof BoatError) return error.settle();
       throw error;
@@ -199,7 +202,7 @@ export class Calls {
   async #settle(retryOf: RequestId, isApplied: IsApplied): Promise<SettledOutcome> {
     try {
       const { reply } = await this.send({ kind: "noop" }, {}, { retryOf, isApplied });
-      return { applied: isApplied(reply) };
+      return settledBy(reply, isApplied);
     } catch (error) {
       if (!(error instanceof BoatError) || error.applied === "unknown") throw error;
       // The no-op had no effect. That says nothing about the request.
@@ -211,6 +214,13 @@ export class Calls {
       });
     }
   }
+}
+
+/** `succeeded` is not enumerable: programs compare the outcome with `{ applied }`. */
+function settledBy(reply: Reply, isApplied: IsApplied): SettledOutcome {
+  const outcome = { applied: isApplied(reply) };
+  if (reply.kind !== "transacted") return outcome;
+  return Object.defineProperty(outcome, "succeeded", { value: reply.branch === "then" });
 }
 
 /** An error is created where its response arrives. This replaces its stack, so that it names the line that made the call. */

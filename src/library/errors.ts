@@ -17,6 +17,8 @@ export type Applied = "no" | "unknown";
 export type SettledOutcome = {
   /** If it was not applied, it never will be. */
   readonly applied: boolean;
+  /** For a `txn` that was applied: whether its conditions held. */
+  readonly succeeded?: boolean;
 };
 
 /** @internal */

@@ -23,6 +23,7 @@ import {
   replyError,
   TimeoutError,
 } from "./errors.ts";
+import { markAbsolute } from "./namespace.ts";
 import type { TxnCondition } from "./transaction.ts";
 
 /** What the holder of a lock gets. */
@@ -125,7 +126,7 @@ export class Lock implements Held {
   /** A condition for `txn` that is true while the cluster knows this holder. */
   get isHeld(): TxnCondition {
     const { key, token } = must(this.#held, "the lock was acquired");
-    return { key: decodeKey(key), revision: token };
+    return markAbsolute({ key: decodeKey(key), revision: token });
   }
 
   /** Aborted when the lock may be lost. */

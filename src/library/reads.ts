@@ -1,4 +1,5 @@
 /** The calls that read keys. */
+import { idLimits } from "../base/ids.ts";
 import { countPages, joinPages, type Page, readHistory, readPages } from "../platform/pages.ts";
 import {
   getOperation,
@@ -8,12 +9,13 @@ import {
   type Operation,
   type Reply,
 } from "../store/command.ts";
+import { readClock as clockReading } from "../store/schedule.ts";
 import { checkCount, checkFlag, checkOptions, checkRevision } from "./arguments.ts";
 import {
   type CallOptions,
-  type Calls,
   callOptions,
   type ReadOptions,
+  type Requests,
   readOptions,
 } from "./calls.ts";
 import {
@@ -60,7 +62,11 @@ const listOptions: readonly (keyof ListOptions)[] = [
 const attemptsMax = 3;
 
 /** @internal */
-export async function get(calls: Calls, key: string, options: ReadOptions): Promise<Entry | null> {
+export async function get(
+  calls: Requests,
+  key: string,
+  options: ReadOptions,
+): Promise<Entry | null> {
   const revision = checkRead(options, readOptions, "get");
   const operation = getOperation(checkedKey(key, { call: "get", name: "key" }), revision);
   const { reply } = await calls.read(operation, options);
@@ -71,7 +77,7 @@ export async function get(calls: Calls, key: string, options: ReadOptions): Prom
 
 /** @internal */
 export async function list(
-  calls: Calls,
+  calls: Requests,
   range: Range,
   options: ListOptions,
 ): Promise<Listed<ListedKey>> {
@@ -81,7 +87,7 @@ export async function list(
 
 /** @internal */
 export function pages(
-  calls: Calls,
+  calls: Requests,
   range: Range,
   options: ListOptions,
 ): AsyncGenerator<Listed<ListedKey>, void> {
@@ -93,7 +99,7 @@ export function pages(
 
 /** Checks the arguments. The result reads the pages. */
 function prepareList(
-  calls: Calls,
+  calls: Requests,
   range: Range,
   options: ListOptions,
   call: string,
@@ -109,7 +115,7 @@ function prepareList(
 }
 
 /** @internal */
-export async function count(calls: Calls, range: Range, options: ReadOptions): Promise<number> {
+export async function count(calls: Requests, range: Range, options: ReadOptions): Promise<number> {
   const keys: KeyRange = encodeRange(range, "count");
   const revision = checkRead(options, readOptions, "count");
   const source = {
@@ -122,7 +128,7 @@ export async function count(calls: Calls, range: Range, options: ReadOptions): P
 
 /** @internal */
 export async function history(
-  calls: Calls,
+  calls: Requests,
   key: string,
   options: HistoryOptions,
 ): Promise<Version[]> {
@@ -140,7 +146,7 @@ export async function history(
 
 /** @internal */
 export async function remainingTtl(
-  calls: Calls,
+  calls: Requests,
   key: string,
   options: CallOptions,
 ): Promise<number | null> {
@@ -159,9 +165,25 @@ export async function remainingTtl(
   }
 }
 
+/** @internal */
+export async function readClock(
+  calls: Requests,
+  key: string,
+  options: CallOptions,
+): Promise<number> {
+  const operation = getOperation(checkedKey(key, { call: "readClock", name: "key" }));
+  checkOptions(options, callOptions, "readClock");
+  const { reply } = await calls.read(operation, options);
+  if (reply.kind !== "found" && reply.kind !== "absent") throw replyError(reply);
+  // The one read that tells the cluster time. It comes second, because an earlier time than the clock's means a restore.
+  const leases = { kind: "leases", after: idLimits.uint48Max, limit: 1 } as const;
+  const { now } = await reader(calls, options, "leases-listed")(leases);
+  return clockReading(reply.kind === "found" ? reply : undefined, now).now;
+}
+
 /** @internal Returns a function that sends a read, and throws unless the reply is of this kind. */
 export const reader =
-  <Kind extends Reply["kind"]>(calls: Calls, options: ReadOptions, kind: Kind) =>
+  <Kind extends Reply["kind"]>(calls: Requests, options: ReadOptions, kind: Kind) =>
   async (operation: Operation): Promise<Extract<Reply, { kind: Kind }>> => {
     const { reply } = await calls.read(operation, options);
     if (reply.kind !== kind) throw replyError(reply, operation);
@@ -176,7 +198,11 @@ function checkRead(options: ReadOptions, fields: readonly string[], call: string
   return checkRevision(at, { call, name: "at" });
 }
 
-async function atOneRevision<T>({ at = 0 }: ReadOptions, read: () => Promise<T>): Promise<T> {
+/** @internal Reads again if the revision is compacted meanwhile. */
+export async function atOneRevision<T>(
+  { at = 0 }: ReadOptions,
+  read: () => Promise<T>,
+): Promise<T> {
   for (let attempt = 1; ; attempt++) {
     try {
       return await read();

@@ -1,4 +1,7 @@
 /** Transactions as the library's users write them. */
+
+import { emptyBytes } from "../base/bytes.ts";
+import { idLimits } from "../base/ids.ts";
 import {
   type Compare,
   getOperation,
@@ -16,14 +19,16 @@ import {
   argumentError,
   checkArgument,
   checkCount,
+  checkDelay,
   checkFields,
   checkFlag,
   checkIncrement,
   checkOptions,
   checkRevision,
   checkTtl,
+  fieldError,
 } from "./arguments.ts";
-import { type CallOptions, type Calls, callOptions } from "./calls.ts";
+import { type CallOptions, callOptions, type Requests } from "./calls.ts";
 import {
   checkedKey,
   type Entry,
@@ -36,6 +41,7 @@ import {
 } from "./entry.ts";
 import { replyError } from "./errors.ts";
 import type { Lease } from "./lease.ts";
+import { isAbsolute, markAbsolute } from "./namespace.ts";
 import { encodeExplicitRange, encodeRange, type Range, rangeFields } from "./range.ts";
 import { encodeExpiry } from "./writes.ts";
 
@@ -50,6 +56,8 @@ export type TxnCondition = ({ readonly key: string } | Range) &
     | { readonly revision: number }
     /** No existing key was written after this revision. */
     | { readonly maxRevision: number }
+    /** The number of keys that exist. Needs feature level 2. */
+    | { readonly count: number }
   );
 
 /** A step of a transaction. `ttlMs` needs feature level 2. */
@@ -61,6 +69,54 @@ export type TxnStep =
 
 /** A step that reads one page of a range: at most 1,000 keys and 1 MiB. `hasMore` of its result says whether there are more. */
 export type TxnListStep = { readonly list: Range; readonly limit?: number };
+
+/** At most `limit` in any `windowMs`. A call counts as `cost`, by default 1. */
+export type Rate = { readonly limit: number; readonly windowMs: number; readonly cost?: number };
+
+/** The steps on which queues and rate limits are built. They use the time of the cluster, and need feature level 2. */
+export type TxnTimedStep =
+  /** Creates a key with the prefix `schedule` that is due after `delayMs`, and the key `unique`; nothing if that one exists. */
+  | {
+      readonly schedule: string;
+      readonly clock: string;
+      readonly value: Value;
+      readonly delayMs?: number;
+      readonly unique?: string;
+    }
+  /** Deletes the first `limit` (default: 1) keys with the prefix `take` that are due, and schedules their values with the prefix `into`. */
+  | {
+      readonly take: string;
+      readonly clock: string;
+      readonly into: string;
+      readonly delayMs?: number;
+      readonly limit?: number;
+    }
+  /** Counts a call in the key `admit`, unless it exceeds the rate. */
+  | ({ readonly admit: string } & Rate);
+
+/** The result of `schedule` and `take`. */
+export type Scheduled = {
+  /** The keys that the step has created with its prefix. */
+  readonly entries: readonly Entry[];
+  /** After `take`: the time until the first remaining key is due; null if there is none. */
+  readonly nextMs: number | null;
+};
+
+/** The result of `rateLimit` and `admit`. */
+export type Admission = {
+  /** A call that is not allowed does not count. */
+  readonly allowed: boolean;
+  /** What is left of the limit. */
+  readonly remaining: number;
+  /** The time after which the same call is allowed, unless others come first; 0 if it was. */
+  readonly retryAfterMs: number;
+};
+
+/** @internal */
+export type AnyTxnStep = TxnStep | TxnListStep | TxnTimedStep;
+
+/** @internal */
+export type AnyTxnResult = TxnResult<Listed<ListedKey> | Scheduled | Admission>;
 
 /** What a transaction has done. */
 export type TxnResult<List = never> = {
@@ -75,7 +131,7 @@ export type TxnResult<List = never> = {
 };
 
 /** What `txn` executes. */
-export type Transaction<Step extends TxnStep | TxnListStep = TxnStep> = {
+export type Transaction<Step extends TxnStep | TxnListStep | TxnTimedStep = TxnStep> = {
   /** Default: no condition, so that `do` is executed. */
   readonly if?: readonly TxnCondition[];
   readonly do: readonly Step[];
@@ -86,10 +142,10 @@ const call = "txn";
 
 /** @internal */
 export async function transact(
-  calls: Calls,
-  transaction: Transaction<TxnStep | TxnListStep>,
+  calls: Requests,
+  transaction: Transaction<AnyTxnStep>,
   options: CallOptions,
-): Promise<TxnResult<Listed<ListedKey>>> {
+): Promise<AnyTxnResult> {
   checkOptions(options, callOptions, call);
   checkFields(transaction, ["if", "do", "else"], call, "the transaction");
   const { if: conditions = [], do: steps, else: otherwise = [] } = transaction;
@@ -109,7 +165,7 @@ export async function transact(
   return { succeeded, revision: reply.revision, results };
 }
 
-function encodeEach<Part, Encoded>(
+function encodeEach<Part, Encoded extends object>(
   parts: readonly Part[],
   name: string,
   encode: (part: Part, path: string) => Encoded,
@@ -121,13 +177,26 @@ function encodeEach<Part, Encoded>(
       `\`${name}[${at}]\` must be an object`,
       call,
     );
-    return encode(part, `${name}[${at}]`);
+    const encoded = encode(part, `${name}[${at}]`);
+    return isAbsolute(part) ? markAbsolute(encoded) : encoded;
   });
 }
 
 function toResult(step: TxnOperation, reply: TxnOperationReply) {
   if (reply.kind === "found" && step.kind === "get") return entryOf({ ...reply, key: step.key });
   if (reply.kind === "listed") return toListed({ ...reply, hasMore: reply.continueAfter !== null });
+  if (reply.kind === "admitted") {
+    const { remaining, retryAfterMs } = reply;
+    return { allowed: retryAfterMs === 0, remaining, retryAfterMs };
+  }
+  if (reply.kind === "scheduled") {
+    const { items, revision, nextMs } = reply;
+    const given = step.kind === "schedule" ? step.value : emptyBytes;
+    return {
+      entries: items.map(({ key, value }) => entryOf({ key, revision, value: value ?? given })),
+      nextMs,
+    };
+  }
   if (reply.kind === "incremented") return reply.value;
   if (reply.kind === "range-deleted") return reply.keys;
   return step.kind === "delete" ? reply.kind === "deleted" : null;
@@ -136,10 +205,12 @@ function toResult(step: TxnOperation, reply: TxnOperationReply) {
 const fieldOf = (path: string, name: string): Argument => ({ call, name: `${path}.${name}` });
 
 function toCompare(condition: TxnCondition, path: string): Compare {
-  const test = ["exists", "value", "revision", "maxRevision"].find((name) => name in condition);
+  const test = ["exists", "value", "revision", "maxRevision", "count"].find(
+    (name) => name in condition,
+  );
   checkArgument(
     test !== undefined,
-    `\`${path}\` must have one of: exists, value, revision, maxRevision`,
+    `\`${path}\` must have one of: exists, value, revision, maxRevision, count`,
     call,
   );
   checkFields(
@@ -159,6 +230,13 @@ function toCompare(condition: TxnCondition, path: string): Compare {
   }
   if ("value" in condition)
     return { kind: "value", keys, relation: "=", value: encodeValue(condition.value, field) };
+  if ("count" in condition) {
+    const operand =
+      condition.count === 0
+        ? 0
+        : checkCount(condition.count ?? Number.NaN, field, idLimits.uint48Max);
+    return { kind: "number", field: "count", keys, relation: "=", operand };
+  }
   const isExact = "revision" in condition;
   const operand = checkRevision(isExact ? condition.revision : condition.maxRevision, field);
   return { kind: "number", field: "revision", keys, relation: isExact ? "=" : "<=", operand };
@@ -173,7 +251,58 @@ function keysOf(condition: TxnCondition, path: string): string | KeyRange {
   return encodeExplicitRange(Object.fromEntries(bounds), call, path);
 }
 
-function toOperation(step: TxnStep | TxnListStep, path: string): TxnOperation {
+/** @internal `path` comes before the names of the fields in errors. */
+export function checkRate(
+  { limit, windowMs, cost = 1 }: Rate,
+  call: string,
+  path = "",
+): Required<Rate> {
+  const field = (name: string): Argument => ({ call, name: path + name });
+  if (limit === undefined) throw fieldError(field("limit"), "given");
+  if (checkTtl(windowMs, field("windowMs")) === undefined)
+    throw fieldError(field("windowMs"), "given");
+  checkCount(limit, field("limit"), idLimits.uint48Max);
+  return { limit, windowMs, cost: checkCount(cost, field("cost"), limit) };
+}
+
+function toTimedStep(step: TxnTimedStep, path: string): TxnOperation {
+  const allow = (...fields: string[]): void => checkFields(step, fields, call, `\`${path}\``);
+  const key = (text: string, name: string): string => checkedKey(text, fieldOf(path, name));
+  if ("admit" in step) {
+    allow("admit", "limit", "windowMs", "cost");
+    return { kind: "admit", key: key(step.admit, "admit"), ...checkRate(step, call, `${path}.`) };
+  }
+  const clock = key(step.clock, "clock");
+  const delayMs = checkDelay(step.delayMs ?? 0, fieldOf(path, "delayMs"));
+  if ("take" in step) {
+    allow("take", "clock", "into", "delayMs", "limit");
+    const { listKeysMax } = storeLimits;
+    const limit =
+      step.limit === 0 ? 0 : checkCount(step.limit ?? 1, fieldOf(path, "limit"), listKeysMax);
+    return {
+      kind: "take",
+      prefix: key(step.take, "take"),
+      clock,
+      into: key(step.into, "into"),
+      delayMs,
+      limit,
+    };
+  }
+  allow("schedule", "clock", "value", "delayMs", "unique");
+  const unique = step.unique === undefined ? "" : key(step.unique, "unique");
+  const value = encodeValue(step.value, fieldOf(path, "value"));
+  return {
+    kind: "schedule",
+    prefix: key(step.schedule, "schedule"),
+    clock,
+    unique,
+    delayMs,
+    value,
+  };
+}
+
+function toOperation(step: AnyTxnStep, path: string): TxnOperation {
+  if ("schedule" in step || "take" in step || "admit" in step) return toTimedStep(step, path);
   const allow = (...fields: string[]): void => checkFields(step, fields, call, `\`${path}\``);
   if ("put" in step) {
     allow("put", "value", "ttlMs", "lease");
@@ -203,7 +332,7 @@ function toOperation(step: TxnStep | TxnListStep, path: string): TxnOperation {
   }
   checkArgument(
     "increment" in step,
-    `\`${path}\` must have one of: put, delete, get, list, increment`,
+    `\`${path}\` must have one of: put, delete, get, list, increment, schedule, take, admit`,
     call,
   );
   allow("increment", "by", "ttlMs");

@@ -78,14 +78,15 @@ export class Watches {
     this.#calls = calls;
   }
 
-  watch(options: WatchOptions): Watch {
+  /** `namespace` is the prefix of one, as a binary string. */
+  watch(options: WatchOptions, namespace: string): Watch {
     checkFields(options, ["prefix", "key", "after", "previous", "signal"], "watch");
     checkLimits(options, "watch");
     const { after, previous = false, signal } = options;
     checkArgument(typeof previous === "boolean", "`previous` must be true or false", "watch");
-    const filter = filterOf(options);
+    const filter = filterOf(options, namespace);
     const start = after === undefined ? this.#startNow() : Promise.resolve(startAfter(after));
-    const reader = new WatchReader(this.#calls, { filter, start, previous, signal });
+    const reader = new WatchReader(this.#calls, { filter, namespace, start, previous, signal });
     return Object.defineProperties(stoppable(reader.changes(), reader), {
       ready: { get: () => reader.ready() },
       connected: { get: () => reader.isConnected },
@@ -109,7 +110,7 @@ export class Watches {
   }
 }
 
-function filterOf({ prefix, key }: WatchOptions): KeyFilter {
+function filterOf({ prefix, key }: WatchOptions, namespace: string): KeyFilter {
   checkArgument(
     prefix === undefined || key === undefined,
     "`prefix` and `key` exclude each other",
@@ -119,7 +120,7 @@ function filterOf({ prefix, key }: WatchOptions): KeyFilter {
   const field = key === undefined ? "prefix" : "key";
   checkArgument(typeof text === "string" && key !== null, `\`${field}\` must be a string`, "watch");
   if (key === "") throw invalidOperationError("key-empty");
-  const encoded = encodeKey(text);
+  const encoded = namespace + encodeKey(text);
   if (encoded.length > storeLimits.keyBytesMax) throw invalidOperationError("key-too-long");
   return { prefix: encoded, isExact: key !== undefined };
 }
@@ -152,6 +153,7 @@ function stoppable<T>(
 
 type ReaderOptions = {
   readonly filter: KeyFilter;
+  readonly namespace: string;
   readonly start: Promise<WatchStart>;
   readonly previous: boolean;
   readonly signal: AbortSignal | undefined;
@@ -219,6 +221,8 @@ class WatchReader {
       const stream = await this.#open();
       if (stream === null) return;
       const start = await this.#options.start;
+      // The key that equals the prefix of a namespace has no name in it.
+      const isNamed = ({ key }: { key: string }): boolean => key !== this.#options.namespace;
       let silentMs = Math.max(1, timeoutMs);
       while (!this.#hasEnded) {
         const update = await machine.wait(stream.next(silentMs), () => stream.nextRevision);
@@ -230,7 +234,9 @@ class WatchReader {
         }
         if (update.kind !== "events") throw endError(update);
         silentMs = Number.POSITIVE_INFINITY;
-        for (const batch of await this.#toBatches(toRevisions(update.events, start))) {
+        for (const batch of await this.#toBatches(
+          toRevisions(update.events.filter(isNamed), start),
+        )) {
           if (this.#hasEnded) return;
           yield batch;
         }
@@ -285,7 +291,8 @@ class WatchReader {
     let at = 0;
     return revisions.map((changes) => ({
       revision: changes[0]!.revision,
-      changes: changes.map((change) => {
+      changes: changes.map((stored) => {
+        const change = { ...stored, key: stored.key.slice(this.#options.namespace.length) };
         if (previous === null) return toChange(change);
         const replaced = previous[at++];
         if (replaced === undefined) throw compactedError(previousRevision(change.revision));

@@ -17,7 +17,7 @@ import {
   checkRevision,
   checkTtl,
 } from "./arguments.ts";
-import { type CallOptions, type Calls, callOptions } from "./calls.ts";
+import { type CallOptions, callOptions, type Requests } from "./calls.ts";
 import { checkedKey, encodeValue, type Value } from "./entry.ts";
 import { BoatError, conditionFailedError, replyError } from "./errors.ts";
 import type { Lease } from "./lease.ts";
@@ -63,7 +63,7 @@ const putOptions: readonly (keyof PutOptions)[] = [
 
 /** @internal */
 export async function put(
-  calls: Calls,
+  calls: Requests,
   { key, value }: { readonly key: string; readonly value: Value },
   options: PutOptions,
 ): Promise<{ revision: number }> {
@@ -128,7 +128,7 @@ export function encodeExpiry(
 
 /** @internal */
 export async function deleteKeys(
-  calls: Calls,
+  calls: Requests,
   keys: string | Range,
   options: DeleteOptions,
 ): Promise<number> {
@@ -158,7 +158,7 @@ export async function deleteKeys(
 }
 
 async function deleteIfRevision(
-  calls: Calls,
+  calls: Requests,
   name: string,
   options: CallOptions & { readonly ifRevision: number },
 ): Promise<number> {
@@ -182,7 +182,7 @@ async function deleteIfRevision(
 }
 
 async function deleteLargeRange(
-  calls: Calls,
+  calls: Requests,
   range: KeyRange,
   options: CallOptions,
 ): Promise<number> {
@@ -217,7 +217,7 @@ async function deleteLargeRange(
 
 /** @internal */
 export async function increment(
-  calls: Calls,
+  calls: Requests,
   { key, by }: { readonly key: string; readonly by: number },
   options: IncrementOptions,
 ): Promise<number> {

@@ -12,6 +12,7 @@ import type { ClientUrls } from "../machine/client-urls.ts";
 import type { Capacity, Resource } from "../machine/quota.ts";
 import type { SessionId, SessionReply } from "../machine/sessions.ts";
 import type { IncrementError } from "./increment.ts";
+import { isTimedStep, type TimedReply, type TimedStep } from "./timed-command.ts";
 
 /** The limits of the latest feature level. `apply` uses those of the level of its store (levels.ts). */
 export const storeLimits = {
@@ -218,6 +219,7 @@ export type Operation =
   | { readonly kind: "abort" }
   /** From now on, the store keeps the revisions of this time, as far as it has room (retention.ts). 0 ends that. */
   | { readonly kind: "keep-history"; readonly durationMs: number }
+  | TimedStep
   | { readonly kind: "noop" }
   /** Deletes the versions that only earlier revisions than this one show. */
   | { readonly kind: "compact"; readonly revision: Revision }
@@ -330,7 +332,8 @@ export type Compare =
   | { readonly kind: "exists"; readonly keys: string | KeyRange }
   | ({
       readonly kind: "number";
-      readonly field: ComparedField;
+      /** "count": the number of keys that exist. */
+      readonly field: ComparedField | "count";
       readonly keys: string | KeyRange;
       readonly relation: ComparisonOperator;
       readonly operand: number;
@@ -363,7 +366,8 @@ export type TxnOperation = Extract<
       | "get"
       | "list"
       | "txn"
-      | "abort";
+      | "abort"
+      | TimedStep["kind"];
   }
 >;
 
@@ -390,7 +394,7 @@ export const isTxnOperation = (operation: Operation): operation is TxnOperation 
     case "abort":
       return true;
     default:
-      return false;
+      return isTimedStep(operation);
   }
 };
 
@@ -563,6 +567,7 @@ export type Reply =
   | { readonly kind: "expired"; readonly leases: readonly LeaseId[]; readonly keys: number }
   /** Nothing was written. `revision` is the current revision of the key, 0 if it does not exist. */
   | { readonly kind: "condition-failed"; readonly revision: Revision }
+  | TimedReply
   | SessionReply;
 
 export const txnRefusals = [
@@ -586,6 +591,7 @@ export type TxnOperationReply = Extract<
       | "found"
       | "listed"
       | "incremented"
-      | "transacted";
+      | "transacted"
+      | TimedReply["kind"];
   }
 >;

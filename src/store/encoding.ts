@@ -95,7 +95,13 @@ const keySelection: Schema<string | KeyRange> = union({
 );
 
 const relation = oneOf<ComparisonOperator>({ "=": 0, "!=": 1, "<": 2, "<=": 3, ">": 4, ">=": 5 });
-const comparedField = oneOf<ComparedField>({ revision: 0, created: 1, version: 2, lease: 3 });
+const comparedField = oneOf<ComparedField | "count">({
+  revision: 0,
+  created: 1,
+  version: 2,
+  lease: 3,
+  count: 4,
+});
 const compares = array(
   recursive(() => compare),
   storeLimits.compareNodesMax,
@@ -142,6 +148,9 @@ const operationFields = {
   "lease-keys": [21, { lease, after: key }],
   abort: [30, {}],
   "keep-history": [31, { durationMs: uint }],
+  schedule: [40, { prefix: key, clock: key, unique: key, delayMs: uint, value }],
+  take: [41, { prefix: key, clock: key, into: key, delayMs: uint, limit: uint }],
+  admit: [42, { key, limit: uint, windowMs: uint, cost: uint }],
 } as const;
 
 export const operationKinds: readonly string[] = Object.keys(operationFields);
@@ -216,6 +225,15 @@ const operationReplies = {
   found: [4, { ...metadata, value, leaseTag }],
   listed: [5, { revision, items: versions, continueAfter: nullable(key) }],
   incremented: [6, { revision, value: safeInteger }],
+  scheduled: [
+    40,
+    {
+      revision,
+      items: array(struct({ key, value: nullable(value) }), listKeysMax),
+      nextMs: nullable(uint),
+    },
+  ],
+  admitted: [41, { remaining: uint, retryAfterMs: uint }],
   transacted: [
     7,
     {

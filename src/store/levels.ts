@@ -4,7 +4,7 @@
  *    1  the store of the first releases
  *    2  adds "update", "leases-keep-alive", "lease-keys", "count", "jump", "abort", "keep-history", a reversed "list",
  *       `isUnbounded`, tags of leases, and a TTL in "incr" and in transactions; the quota; the client URLs of the members;
- *       the limits of `storeLimits`
+ *       the limits of `storeLimits`; the steps of timed-command.ts, and the comparison of a count
  */
 
 import { must } from "../base/assert.ts";
@@ -44,6 +44,9 @@ const operationLevels: Readonly<Record<Operation["kind"], number>> = {
   jump: 2,
   abort: 2,
   "keep-history": 2,
+  schedule: 2,
+  take: 2,
+  admit: 2,
   "leases-keep-alive": 2,
 };
 
@@ -58,7 +61,7 @@ function levelOfParts(operation: Operation): number {
     ("isUnbounded" in operation && operation.isUnbounded === true) ||
     (operation.kind === "incr" && operation.ttlMs !== undefined) ||
     (operation.kind === "lease-grant" && operation.leaseTag !== undefined) ||
-    (operation.kind === "txn" && hasLeaseTag(operation.compare)) ||
+    (operation.kind === "txn" && needsLevel2(operation.compare)) ||
     isReversedList(operation);
   let level = isExtended ? 2 : operationLevels[operation.kind];
   if (operation.kind !== "txn") return level;
@@ -67,10 +70,10 @@ function levelOfParts(operation: Operation): number {
   return level;
 }
 
-const hasLeaseTag = (compare: Compare): boolean =>
+const needsLevel2 = (compare: Compare): boolean =>
   compare.kind === "number"
-    ? compare.leaseTag !== undefined
-    : operandsOf(compare).some(hasLeaseTag);
+    ? compare.leaseTag !== undefined || compare.field === "count"
+    : operandsOf(compare).some(needsLevel2);
 
 export function levelOfCommand(command: StoreCommand): FeatureLevel {
   if (command.kind === "request") return levelOfOperation(command.operation);

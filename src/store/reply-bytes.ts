@@ -9,7 +9,7 @@ export function replyBytes(reply: Reply): number {
   else if (reply.kind === "leases-renewed")
     bytes += 8 * (reply.unknown.length + reply.ttlsMs.length);
   else if (reply.kind === "transacted") for (const one of reply.replies) bytes += replyBytes(one);
-  else if (reply.kind === "listed") {
+  else if (reply.kind === "listed" || reply.kind === "scheduled") {
     for (const { key, value } of reply.items)
       bytes += replyBytesMin + key.length + (value?.length ?? 0);
   }

@@ -7,7 +7,7 @@
  *   (do (put "k" "v") (delete-range "prefix"))
  *   (register (nonce 7))  (request (session 12) (sequence 3) (acknowledged 2) (put …))  (expire 12 15)
  *
- * A condition compares with = != < <= > >=, the `revision`, `created`, `version`, `lease` or `value` of a key or of
+ * A condition compares with = != < <= > >=, the `revision`, `created`, `version`, `lease`, `count` or `value` of a key or of
  * `(range "prefix" (from "a") (to "m"))`. Further conditions are `(exists "k")`, `(absent "k")`, `(not C)`, `(and C …)` and
  * `(or C …)`.
  *
@@ -218,6 +218,24 @@ const syntaxes: Readonly<
     values: { key, by: integerField("whole number", Number.MIN_SAFE_INTEGER) },
     options: { ttl: ["ttlMs", ttlMs] },
     defaults: { by: 1 },
+  },
+  schedule: {
+    usage: '(schedule "prefix" "clock" "value" (delay 5000) (unique "key"))',
+    values: { prefix, clock: keyField("the clock"), value: bytesField("the value") },
+    options: { delay: ["delayMs", integerField("delay")], unique: ["unique", key] },
+    defaults: { delayMs: 0, unique: "" },
+  },
+  take: {
+    usage: '(take "prefix" "clock" "new prefix" (delay 5000) (limit 10))',
+    values: { prefix, clock: keyField("the clock"), into: keyField("the new prefix") },
+    options: { delay: ["delayMs", integerField("delay")], limit: ["limit", integerField("limit")] },
+    defaults: { delayMs: 0, limit: 1 },
+  },
+  admit: {
+    usage: '(admit "key" 100 60000)  (admit "key" 100 60000 (cost 5))',
+    values: { key, limit: integerField("limit", 1), windowMs: ttlMs },
+    options: { cost: ["cost", integerField("cost", 1)] },
+    defaults: { cost: 1 },
   },
   noop: { usage: "(noop)", values: {}, options: {}, defaults: {} },
   abort: { usage: '(if (absent "key") (abort))', values: {}, options: {}, defaults: {} },
@@ -478,7 +496,7 @@ function parseComparison(value: Sexp, relation: ComparisonOperator): Compare {
   const name = headSymbol(left);
   if (name === "value")
     return { kind: "value", keys, relation, value: parseBytes(right, `the value${where}`) };
-  const field = comparedFields.find((known) => known === name);
+  const field = [...comparedFields, "count" as const].find((known) => known === name);
   if (field !== undefined) {
     const operand = integerField(field).parse(right, where);
     return { kind: "number", field, keys, relation, operand, ...parseFields(rest, tagSyntax) };
@@ -608,6 +626,12 @@ export function replyToSexp(reply: Reply): Sexp {
       const branch = tagged(reply.branch, ...reply.replies.map(replyToSexp));
       return tagged(kind, tagged("revision", reply.revision), branch);
     }
+    case "scheduled": {
+      const items = reply.items.map((item) => tagged("key", keyToSexp(item.key)));
+      return tagged(kind, ...numberFields(reply, ["revision", "nextMs"]), ...items);
+    }
+    case "admitted":
+      return tagged(kind, ...numberFields(reply, ["remaining", "retryAfterMs"]));
     case "revision-unavailable":
       return tagged(kind, reply.revision);
     case "not-incremented":

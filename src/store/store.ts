@@ -231,6 +231,17 @@ function applyWrite(store: Store, context: EntryContext, operation: WriteOperati
     }
     case "txn":
       return applyTransaction(store, context, operation);
+    case "schedule":
+    case "take":
+    case "admit": {
+      const compare = { kind: "and", operands: [] } as const;
+      return applyWrite(store, context, {
+        kind: "txn",
+        compare,
+        success: [operation],
+        failure: [],
+      });
+    }
     case "noop":
       return { kind: "done" };
     case "abort":

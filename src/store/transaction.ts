@@ -41,7 +41,9 @@ import { joinLeaseId, withLeaseTag } from "./lease-tags.ts";
 import { attachKey, createLease, hasRoomForKeys, type Leases, unusedLeaseId } from "./leases.ts";
 import { mergeKeys, OrderedKeys } from "./ordered-keys.ts";
 import { refuseWrites } from "./quota.ts";
+import { admit } from "./rate-window.ts";
 import { replyBytes } from "./reply-bytes.ts";
+import { applyScheduleStep } from "./schedule.ts";
 
 type Transaction = Extract<Operation, { kind: "txn" }>;
 type Refused = Extract<Reply, { kind: "txn-refused" }>;
@@ -89,6 +91,16 @@ class TransactionLeases {
   constructor(leases: Leases, entry: EntryContext) {
     this.#leases = leases;
     this.#entry = entry;
+  }
+
+  get time(): number {
+    return this.#entry.time;
+  }
+
+  /** The time since the lease was created or renewed; 0 for one that this transaction creates. */
+  elapsedMs(id: LeaseId): number {
+    const lease = this.#leases.byId.get(id);
+    return lease === undefined ? 0 : Math.max(0, this.time - (lease.deadline - lease.ttlMs));
   }
 
   /** Returns null if the lease does not exist. */
@@ -266,6 +278,16 @@ function runOperation(
       view.put(operation.key, encodeInteger(result.value), lease);
       return { kind: "incremented", revision, value: result.value };
     }
+    case "schedule":
+    case "take":
+      return applyScheduleStep(view, operation, leases.time);
+    case "admit": {
+      const stored = view.peek(operation.key);
+      const window = stored && { value: stored.value, elapsedMs: leases.elapsedMs(stored.lease) };
+      const { reply, value } = admit(operation, window ?? null);
+      if (value !== null) view.put(operation.key, value, leases.idForTtl(operation.windowMs));
+      return reply;
+    }
     default:
       return unreachable(operation);
   }
@@ -339,6 +361,8 @@ function isCompareTrue(view: KeyView, compare: Compare): boolean {
       return !valuesIn(view, compare.keys).next().done;
     case "number": {
       const { field, relation, operand } = compare;
+      if (field === "count")
+        return satisfies([...valuesIn(view, compare.keys)].length - operand, relation);
       const orderOf = (stored: KeyMetadata): number =>
         field === "lease" ? compareLeases(stored, compare) : stored[field] - operand;
       const orders = Array.from(valuesIn(view, compare.keys), orderOf);

@@ -13,6 +13,7 @@ import {
   storeLimits,
   type TxnOperation,
 } from "./command.ts";
+import { isTimedStep, keysOfTimedStep, stampBytesMax, type TimedStep } from "./timed-command.ts";
 
 const { keyBytesMax, valueBytesMax, requestBytesMax, listKeysMax, txnOperationsMax, incrementMax } =
   storeLimits;
@@ -103,6 +104,10 @@ export function validateOperation(
       if (operation.leaseTag !== undefined && operation.lease === noLease)
         return "number-out-of-range";
       return validateTtl(operation.ttlMs, limits) ?? validateNumber(operation.lease);
+    case "schedule":
+    case "take":
+    case "admit":
+      return validateTimedStep(operation, limits);
     case "noop":
     case "abort":
       return null;
@@ -122,6 +127,22 @@ export function validateOperation(
     default:
       return unreachable(operation);
   }
+}
+
+function validateTimedStep(step: TimedStep, limits: StoreLimits): InvalidOperationReason | null {
+  const { keys, prefixes } = keysOfTimedStep(step);
+  if (keys.includes("")) return "key-empty";
+  if (keys.some((key) => key.length > limits.keyBytesMax)) return "key-too-long";
+  if (prefixes.some((prefix) => prefix.length + stampBytesMax > limits.keyBytesMax))
+    return "key-too-long";
+  if (payloadBytes(step, limits) > limits.requestBytesMax) return "request-too-large";
+  if (step.kind === "admit") {
+    const isValid = [step.limit, step.cost].every((count) => isUint48(count) && count >= 1);
+    return isValid ? validateTtl(step.windowMs, limits) : "count-out-of-range";
+  }
+  if (!isUint48(step.delayMs)) return "number-out-of-range";
+  if (step.kind === "schedule") return validateValue(step.value, limits);
+  return step.limit === 0 ? null : validateLimit(step.limit);
 }
 
 type Transaction = Extract<Operation, { kind: "txn" }>;
@@ -180,6 +201,10 @@ function validatePart(part: Part, limits: StoreLimits): InvalidOperationReason |
 }
 
 function payloadBytes(part: Part, limits: StoreLimits): number {
+  if (isTimedStep(part)) {
+    const { keys, prefixes } = keysOfTimedStep(part);
+    return [...keys, ...prefixes].reduce((sum, { length }) => sum + length, "value" in part ? part.value.length : 0);
+  }
   const keys = "keys" in part ? part.keys : "key" in part ? part.key : "prefix" in part ? part : "";
   const afterBytes = "after" in part && limits !== firstLevelLimits ? part.after.length : 0;
   const keyBytes = typeof keys === "string" ? keys.length : rangeBytes(keys);

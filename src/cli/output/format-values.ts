@@ -128,6 +128,11 @@ export function describeOperation(operation: Operation): string {
       return operation.prefix === "" ? "ls" : `ls ${quoteKey(operation.prefix)}`;
     case "count":
       return `ls ${quoteKey(operation.prefix)} --count-only`;
+    case "schedule":
+    case "take":
+      return `${operation.kind} ${quoteKey(operation.prefix)}`;
+    case "admit":
+      return `admit ${quoteKey(operation.key)}`;
     case "txn":
       return "the transaction";
     case "noop":

@@ -59,6 +59,9 @@ function toRegisterOperations(request: RequestRecord): readonly RegisterOperatio
     case "jump":
     case "abort":
     case "keep-history":
+    case "schedule":
+    case "take":
+    case "admit":
     case "delete-range":
     case "list":
     case "count":

@@ -3,7 +3,7 @@
  * correct reply at any index. Shares no code with store/: integers are bigints, and a transaction
  * collects a list of changes.
  */
-import { must } from "../../base/assert.ts";
+import { assert, must } from "../../base/assert.ts";
 import { bytesEqual, emptyBytes, encodeUtf8 } from "../../base/bytes.ts";
 import {
   addMs,
@@ -39,6 +39,7 @@ import {
   type TxnOperationReply,
   type WriteOperation,
 } from "../../store/command.ts";
+import { isTimedStep } from "../../store/timed-command.ts";
 import { Coverage } from "../coverage.ts";
 
 type Request = Extract<StoreCommand, { kind: "request" }>;
@@ -522,6 +523,7 @@ export class StoreModel {
       }
       default:
     }
+    assert(!isTimedStep(operation), "timed steps have a simulation of their own");
     const { key } = operation;
     const held = this.#valueAt(key, index);
     const revision = held?.revision ?? noRevision;
@@ -842,6 +844,7 @@ class TransactionModel {
       for (const key of deleted) this.writes.set(key, null);
       return { kind: "range-deleted", revision: this.#revision, keys: deleted.length };
     }
+    assert(!isTimedStep(operation), "timed steps have a simulation of their own");
     const { key } = operation;
     const held = this.#read(key);
     switch (operation.kind) {
@@ -910,7 +913,9 @@ function compareHolds(compare: Compare, store: View): boolean {
       ),
     );
   }
-  const numbers = held.length === 0 ? [0] : held.map((stored) => stored[compare.field]);
+  const { field } = compare;
+  if (field === "count") return relationHolds(relation, held.length - compare.operand);
+  const numbers = held.length === 0 ? [0] : held.map((stored) => stored[field]);
   return numbers.every((number) => relationHolds(relation, number - compare.operand));
 }
 

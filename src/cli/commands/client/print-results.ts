@@ -203,6 +203,22 @@ function effectOf(operation: Operation, reply: Reply, colors: Colors): Effect | 
       if (reply.hasMore) lines.push(colors.dim('there are more keys; continue with (after "KEY")'));
       return { lines, data: { keys: reply.keys.map(keyJson), more: reply.hasMore } };
     }
+    case "schedule":
+    case "take":
+    case "admit": {
+      // On its own, such a step is executed as a transaction.
+      const result = reply.kind === "transacted" ? reply.replies[0] : reply;
+      if (result?.kind === "admitted") {
+        const { remaining, retryAfterMs } = result;
+        const outcome =
+          retryAfterMs === 0 ? `${remaining} left` : `retry after ${formatDuration(retryAfterMs)}`;
+        return { lines: [`${name}: ${outcome}`], data: { key, remaining, retryAfterMs } };
+      }
+      if (result?.kind !== "scheduled") return null;
+      const keys = result.items.map((item) => item.key);
+      const lines = [`${pluralize(keys.length, "key")} scheduled`, ...keys.map(formatKey)];
+      return { lines, data: { keys: keys.map(keyJson), nextMs: result.nextMs } };
+    }
     case "history":
     case "leases":
       return null;

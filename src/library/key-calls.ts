@@ -1,0 +1,26 @@
+/** The public calls of `Boat` that the recipes use for keys. The command line makes them with its own requests. */
+import type { CallOptions, ReadOptions, Requests } from "./calls.ts";
+import type { Entry, Listed, ListedKey } from "./entry.ts";
+import type { Range } from "./range.ts";
+import { count, get, type ListOptions, list, readClock } from "./reads.ts";
+import { type AnyTxnResult, type AnyTxnStep, type Transaction, transact } from "./transaction.ts";
+
+/** @internal */
+export type KeyCalls = {
+  get(key: string, options?: ReadOptions): Promise<Entry | null>;
+  list(range: Range, options: ListOptions & { keysOnly: true }): Promise<Listed<ListedKey>>;
+  list(range: Range, options?: ListOptions): Promise<Listed>;
+  count(range: Range, options?: ReadOptions): Promise<number>;
+  txn(transaction: Transaction<AnyTxnStep>, options?: CallOptions): Promise<AnyTxnResult>;
+  readClock(key: string, options?: CallOptions): Promise<number>;
+};
+
+/** @internal */
+export const keyCallsOf = (requests: Requests): KeyCalls => ({
+  get: (key, options = {}) => get(requests, key, options),
+  list: (range: Range, options: ListOptions = {}) =>
+    list(requests, range, options) as Promise<Listed>,
+  count: (range, options = {}) => count(requests, range, options),
+  txn: (transaction, options = {}) => transact(requests, transaction, options),
+  readClock: (key, options = {}) => readClock(requests, key, options),
+});

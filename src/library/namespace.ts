@@ -1,0 +1,116 @@
+/**
+ * The requests of a namespace: adds its prefix to the keys of each operation, and removes it from those of the reply. The key that
+ * equals the prefix would have an empty name, so no range contains it.
+ */
+import { unreachable } from "../base/assert.ts";
+import type { Committed } from "../platform/connection.ts";
+import type { Compare, KeyRange, Operation, Reply } from "../store/command.ts";
+import type { Requests } from "./calls.ts";
+
+const absolute = Symbol("absolute");
+
+/** @internal Marks a condition or a step whose keys are those of the whole store, also in a namespace: keys of locks and of queues. */
+export const markAbsolute = <Part extends object>(part: Part): Part => ({
+  ...part,
+  [absolute]: true,
+});
+
+/** @internal */
+export const isAbsolute = (part: object): boolean => absolute in part;
+
+/** @internal `prefix` is a binary string. */
+export function requestsBelow(requests: Requests, prefix: string): Requests {
+  const strip = (committed: Committed): Committed => ({
+    ...committed,
+    reply: removePrefix(prefix, committed.reply),
+  });
+  return {
+    read: (operation, options) => requests.read(addPrefix(prefix, operation), options).then(strip),
+    send: (operation, options, how) =>
+      requests.send(addPrefix(prefix, operation), options, how).then(strip),
+  };
+}
+
+function addPrefix<Kind extends Operation>(prefix: string, operation: Kind): Kind {
+  return isAbsolute(operation) ? operation : { ...operation, ...fieldsBelow(prefix, operation) };
+}
+
+/** "" stands for no key. */
+const optionalBelow = (prefix: string, key: string): string => (key === "" ? "" : prefix + key);
+
+/** The fields of the operation that contain keys. */
+function fieldsBelow(prefix: string, operation: Operation): object {
+  switch (operation.kind) {
+    case "put":
+    case "update":
+    case "delete":
+    case "cas":
+    case "get":
+    case "history":
+    case "incr":
+    case "admit":
+      return { key: prefix + operation.key };
+    case "delete-range":
+      return rangeBelow(prefix, operation);
+    case "list":
+    case "count":
+      return { ...rangeBelow(prefix, operation), after: optionalBelow(prefix, operation.after) };
+    case "schedule": {
+      const unique = optionalBelow(prefix, operation.unique);
+      return { prefix: prefix + operation.prefix, clock: prefix + operation.clock, unique };
+    }
+    case "take": {
+      const into = prefix + operation.into;
+      return { prefix: prefix + operation.prefix, clock: prefix + operation.clock, into };
+    }
+    case "txn":
+      return {
+        compare: compareBelow(prefix, operation.compare),
+        success: operation.success.map((step) => addPrefix(prefix, step)),
+        failure: operation.failure.map((step) => addPrefix(prefix, step)),
+      };
+    case "noop":
+    case "compact":
+    case "jump":
+    case "abort":
+    case "keep-history":
+    case "lease-grant":
+    case "lease-revoke":
+    case "lease-keep-alive":
+    case "leases-keep-alive":
+    case "lease-keys":
+    case "leases":
+      return {};
+    default:
+      return unreachable(operation);
+  }
+}
+
+const rangeBelow = (prefix: string, range: KeyRange): KeyRange => ({
+  prefix: prefix + range.prefix,
+  from: optionalBelow(prefix, range.from === "" && range.prefix === "" ? "\0" : range.from),
+  to: optionalBelow(prefix, range.to),
+});
+
+function compareBelow(prefix: string, compare: Compare): Compare {
+  if (isAbsolute(compare)) return compare;
+  if (compare.kind === "not") return { ...compare, operand: compareBelow(prefix, compare.operand) };
+  if ("operands" in compare)
+    return { ...compare, operands: compare.operands.map((one) => compareBelow(prefix, one)) };
+  const { keys } = compare;
+  return { ...compare, keys: typeof keys === "string" ? prefix + keys : rangeBelow(prefix, keys) };
+}
+
+/** The keys in the reply to an absolute step are not usable afterwards. */
+function removePrefix<Kind extends Reply>(prefix: string, reply: Kind): Kind {
+  const strip = (key: string): string => key.slice(prefix.length);
+  const known: Reply = reply;
+  if (known.kind === "transacted")
+    return { ...reply, replies: known.replies.map((one) => removePrefix(prefix, one)) };
+  const fields: { items?: readonly object[]; continueAfter?: string } = {};
+  if (known.kind === "listed" || known.kind === "history" || known.kind === "scheduled")
+    fields.items = known.items.map((item) => ({ ...item, key: strip(item.key) }));
+  if ("continueAfter" in known && known.continueAfter !== null)
+    fields.continueAfter = strip(known.continueAfter);
+  return { ...reply, ...fields };
+}

@@ -1,0 +1,87 @@
+/** What a recipe uses of its client: the public calls, and the time and the random numbers of its machine, which tests simulate. */
+import type { Clock } from "../../base/clock.ts";
+import { millis } from "../../base/ids.ts";
+import type { Random } from "../../base/random.ts";
+import { addAbortListener } from "../abort.ts";
+import type { KeyCalls } from "../key-calls.ts";
+import type { Watch, WatchOptions } from "../watch.ts";
+import type { Turns } from "./turns.ts";
+
+type PublicCalls = KeyCalls & { watch(options: WatchOptions): Watch };
+
+/** @internal */
+export type Host = {
+  /** The calls in the namespace, and those for the whole store. */
+  readonly boat: PublicCalls;
+  readonly root: PublicCalls;
+  /** Of the namespace. */
+  readonly prefix: string;
+  readonly clock: Clock;
+  readonly random: Random;
+  /** See `ClientMachine.wait`. */
+  readonly wait: <T>(promise: Promise<T>) => Promise<T>;
+  readonly timeoutMs: number;
+  /** Aborted when the client is closed. */
+  readonly closed: AbortSignal;
+  readonly turns: Turns;
+  /** `dispose` of the client stops them. */
+  readonly workers: Set<{ stop(): Promise<void> }>;
+};
+
+/** @internal Pause before background work is tried again after an error. */
+export const retryMs = 1000;
+
+/** @internal Calls the function after this time, unless the returned one is called before. */
+export const callAfter = (
+  { clock }: Pick<Host, "clock">,
+  ms: number,
+  call: () => void,
+): (() => void) =>
+  Number.isFinite(ms)
+    ? clock.scheduleAt(millis(clock.now() + Math.max(0, ms)), call)
+    : () => undefined;
+
+/** @internal Calls the function when one of the signals is aborted, or has been, unless the returned one is called before. */
+export function callOnAbort(
+  signals: readonly (AbortSignal | undefined)[],
+  call: () => void,
+): () => void {
+  for (const signal of signals) addAbortListener(signal, call);
+  if (signals.some((signal) => signal?.aborted)) call();
+  return () => {
+    for (const signal of signals) signal?.removeEventListener("abort", call);
+  };
+}
+
+/** @internal Waits for this time, or until the signal is aborted or the promise has settled. Returns whether the promise has. */
+export async function sleep(
+  host: Host,
+  ms: number,
+  {
+    signal,
+    until,
+  }: { readonly signal?: AbortSignal | undefined; readonly until?: Promise<unknown> },
+): Promise<boolean> {
+  const cancels: (() => void)[] = [];
+  const hasSettled = await new Promise<boolean>((resolve) => {
+    const end = (): void => resolve(false);
+    cancels.push(callAfter(host, ms, end), callOnAbort([signal, host.closed], end));
+    until?.then(
+      () => resolve(true),
+      () => resolve(true),
+    );
+  });
+  for (const cancel of cancels) cancel();
+  return hasSettled;
+}
+
+/** @internal An error of a listener does not end the recipe. It is uncaught, as with an `EventTarget`. */
+export function notify<T>(listener: ((argument: T) => void) | undefined, argument: T): void {
+  try {
+    listener?.(argument);
+  } catch (error) {
+    queueMicrotask(() => {
+      throw error;
+    });
+  }
+}

@@ -1,0 +1,181 @@
+/** What an operator does with queues: list them, count their jobs, and retry or discard failed ones. `Queue` and `client queue` both use it. */
+import { formatDue } from "../../store/schedule.ts";
+import { checkArgument, checkCount, checkOptions } from "../arguments.ts";
+import { type CallOptions, callOptions } from "../calls.ts";
+import type { Entry } from "../entry.ts";
+import { BoatError } from "../errors.ts";
+import type { KeyCalls } from "../key-calls.ts";
+import { atOneRevision } from "../reads.ts";
+import type { AnyTxnStep } from "../transaction.ts";
+import {
+  checkJobId,
+  type JobRecord,
+  malformedJob,
+  nameEnd,
+  parseJob,
+  type QueueKeys,
+  queuesPrefix,
+} from "./jobs.ts";
+
+/** The jobs of a queue at one moment. */
+export type QueueCounts = {
+  /** Jobs that can start now. */
+  readonly waiting: number;
+  /** Jobs whose delay or backoff has not passed. */
+  readonly delayed: number;
+  /** Jobs that a worker has taken. Those of a dead worker count until another one returns them. */
+  readonly running: number;
+  readonly failed: number;
+};
+
+/** A job that has no attempt left. */
+export type FailedJob<Data = unknown> = {
+  readonly id: string;
+  readonly data: Data;
+  readonly attempts: number;
+  /** The message of the last error, at most 1,000 characters. */
+  readonly error: string;
+};
+
+/** Options of `failed`. */
+export type FailedOptions = CallOptions & {
+  /** Return at most this many jobs. Default: all. */
+  readonly limit?: number;
+  /** Return the jobs after the one with this id. */
+  readonly after?: string;
+};
+
+/** Options of `retry` and `discard`. */
+export type FailedSelection = CallOptions & {
+  /** Called after each part with the number of jobs so far. */
+  readonly onProgress?: (jobs: number) => void;
+};
+
+const namePattern = /^(.+?)\/:(?:clock$|(?:waiting|running|failed|id|done)\/)/s;
+const partJobsMax = 500;
+
+/** @internal The names that begin with the prefix. Reads one page of keys for a queue, however many jobs it has. */
+export async function queueNames(
+  boat: KeyCalls,
+  prefix: string,
+  options: CallOptions,
+): Promise<string[]> {
+  checkOptions(options, callOptions, "queues");
+  const names = new Set<string>();
+  for (let from = ""; ; ) {
+    const range = { prefix: queuesPrefix + prefix, from };
+    const page = await boat.list(range, { ...options, keysOnly: true, limit: 200 });
+    const found = page.map(({ key }) => namePattern.exec(key.slice(queuesPrefix.length))?.[1]);
+    for (const name of found)
+      if (name?.startsWith(prefix) && name !== prefix && !name.includes(nameEnd)) names.add(name);
+    if (!page.hasMore) return [...names].sort();
+    // ";" follows the ":" of `nameEnd`.
+    const next =
+      found.at(-1) === undefined ? `${page.at(-1)!.key}\0` : `${queuesPrefix}${found.at(-1)}/;`;
+    // Keys that are not UTF-8 cannot be the start of a range.
+    if (next === from) return [...names].sort();
+    from = next;
+  }
+}
+
+/** @internal */
+export async function countJobs(
+  boat: KeyCalls,
+  keys: QueueKeys,
+  options: CallOptions,
+): Promise<QueueCounts> {
+  checkOptions(options, callOptions, "counts");
+  return await atOneRevision({}, async () => {
+    const { revision: at } = await boat.list({ prefix: keys.clock }, { ...options, limit: 1 });
+    // After the revision is chosen, so that no job without a delay is later than this time.
+    const later = keys.waiting + formatDue((await boat.readClock(keys.clock, options)) + 1);
+    const ranges = [
+      { prefix: keys.waiting, to: later },
+      { prefix: keys.waiting, from: later },
+      { prefix: keys.running },
+      { prefix: keys.failed },
+    ];
+    const counts = await Promise.all(ranges.map((range) => boat.count(range, { ...options, at })));
+    const [waiting = 0, delayed = 0, running = 0, failed = 0] = counts;
+    return { waiting, delayed, running, failed };
+  });
+}
+
+const recordOf = (keys: QueueKeys, entry: Entry): JobRecord =>
+  parseJob(entry) ?? malformedJob(entry.key.slice(keys.failed.length), entry);
+
+/** @internal In the order of their ids. */
+export async function failedJobs(
+  boat: KeyCalls,
+  keys: QueueKeys,
+  options: FailedOptions,
+): Promise<FailedJob[]> {
+  checkOptions(options, ["limit", "after", ...callOptions], "failed");
+  const { after, limit, ...limits } = options;
+  const count = checkCount(limit, { call: "failed", name: "limit" });
+  if (after !== undefined) checkJobId(keys, after, "failed");
+  const from = keys.failed + (after ?? "");
+  const entries = await boat.list({ prefix: keys.failed, from }, { ...limits, limit: count + 1 });
+  return entries
+    .filter(({ key }) => key !== from)
+    .slice(0, count)
+    .map((entry) => {
+      const { id, data, failures, error = "" } = recordOf(keys, entry);
+      return { id, data, attempts: failures, error };
+    });
+}
+
+/** @internal Takes one failed job or all from the list, and returns their number. A retry gives a job all its attempts again. */
+export async function resolveFailed(
+  boat: KeyCalls,
+  keys: QueueKeys,
+  { call, id }: { readonly call: "retry" | "discard"; readonly id: string | null },
+  options: FailedSelection,
+): Promise<number> {
+  checkOptions(options, ["onProgress", ...callOptions], call);
+  const { onProgress = () => undefined, ...limits } = options;
+  checkArgument(typeof onProgress === "function", "`onProgress` must be a function", call);
+  let count = 0;
+  const resolve = async (entry: Entry): Promise<void> => {
+    const record = recordOf(keys, entry);
+    const steps: AnyTxnStep[] = [{ delete: entry.key }];
+    const value = { ...record, failures: 0, expiries: 0, error: undefined };
+    if (call === "retry") steps.push({ schedule: keys.waiting, clock: keys.clock, value });
+    else if (record.keepIdMs !== undefined) steps.push({ delete: keys.id + record.id });
+    const isUnchanged = { key: entry.key, revision: entry.revision };
+    if ((await boat.txn({ if: [isUnchanged], do: steps }, limits)).succeeded) count += 1;
+  };
+  if (id !== null) {
+    checkJobId(keys, id, call);
+    const entry = await boat.get(keys.failed + id, limits);
+    if (entry !== null) await resolve(entry);
+    return count;
+  }
+  let outcomes: PromiseSettledResult<void>[] = [];
+  try {
+    // A job that fails again meanwhile is before `from`, so the loop ends.
+    for (let from = ""; ; ) {
+      const part = await boat.list(
+        { prefix: keys.failed, from },
+        { ...limits, limit: partJobsMax },
+      );
+      outcomes = await Promise.allSettled(part.filter(({ key }) => key !== from).map(resolve));
+      for (const outcome of outcomes) if (outcome.status === "rejected") throw outcome.reason;
+      onProgress(count);
+      if (!part.hasMore) return count;
+      from = part.at(-1)!.key;
+    }
+  } catch (error) {
+    const isUnknown = outcomes.some(
+      (one) => one.status === "rejected" && one.reason.applied === "unknown",
+    );
+    if (!(error instanceof BoatError) || (count === 0 && !isUnknown)) throw error;
+    // The error of one request would say that the call had no effect.
+    const text = `${call}: at least ${count} jobs are done, and a new call does the rest: ${error.message}`;
+    throw new (error.constructor as typeof BoatError)(text, {
+      code: error.code,
+      applied: "unknown",
+      cause: error,
+    });
+  }
+}

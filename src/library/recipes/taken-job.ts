@@ -1,0 +1,172 @@
+/**
+ * A job that a worker has taken: its key below `running/`, which is due when its lease ends. A renewal replaces the key by a later
+ * one. Every change requires that the key is still there, so only one worker can complete the job, and only once.
+ */
+import type { Entry } from "../entry.ts";
+import { BoatError } from "../errors.ts";
+import { markAbsolute } from "../namespace.ts";
+import type { AnyTxnResult, AnyTxnStep, Scheduled, TxnCondition } from "../transaction.ts";
+import { callAfter, type Host } from "./host.ts";
+import { type JobRecord, malformedJob, parseJob, type QueueKeys } from "./jobs.ts";
+
+/** @internal The client repeats such a request until the cluster answers, and the cluster applies it once. */
+export const untilAnswered = { timeoutMs: Number.POSITIVE_INFINITY };
+
+const errorLengthMax = 1000;
+
+/** @internal */
+export class TakenJob {
+  /** Has an `error` if the value is no job. */
+  readonly record: JobRecord;
+  readonly #host: Host;
+  readonly #keys: QueueKeys;
+  readonly #aborted = new AbortController();
+  readonly #original: Entry;
+  /** null: the job has left this worker. */
+  #entry: Entry | null;
+  /** The last change. They are sent one after the other, because each replaces the key. */
+  #change: Promise<unknown> = Promise.resolve();
+  #cancelTimer = (): void => undefined;
+
+  constructor(host: Host, keys: QueueKeys, entry: Entry) {
+    this.#host = host;
+    this.#keys = keys;
+    this.#original = entry;
+    this.#entry = entry;
+    this.record = parseJob(entry) ?? malformedJob(entry.key.slice(keys.running.length), entry);
+  }
+
+  get signal(): AbortSignal {
+    return this.#aborted.signal;
+  }
+
+  copyOfData(): unknown {
+    return this.#original.json<JobRecord>().data;
+  }
+
+  /** Renews the lease, which has begun no earlier than `since`, until the job leaves. Resolves when most of a lease is left. */
+  async hold(ttlMs: number, since: number): Promise<void> {
+    const host = this.#host;
+    let renewedAt = since;
+    while (this.#entry !== null && host.clock.now() >= renewedAt + ttlMs / 2) {
+      renewedAt = host.clock.now();
+      await this.#renew(ttlMs);
+    }
+    if (this.#entry === null) return;
+    const leftMs = (): number => renewedAt + ttlMs - host.clock.now();
+    this.#cancelTimer = callAfter(host, leftMs() - (2 * ttlMs) / 3, () => {
+      const cancel = callAfter(host, leftMs(), () =>
+        this.abort("its lease was not renewed in time"),
+      );
+      this.#cancelTimer = cancel;
+      const sentAt = host.clock.now();
+      void this.#renew(ttlMs)
+        .then(() => this.hold(ttlMs, sentAt))
+        .finally(cancel);
+    });
+  }
+
+  abort(reason: string): void {
+    const text = `job ${JSON.stringify(this.record.id)} may run elsewhere: ${reason}`;
+    this.#aborted.abort(new BoatError(text, { code: "job-lost", applied: "no" }));
+  }
+
+  /** Ends the renewals. If the job has not left this worker yet, it returns when its lease ends. */
+  drop(): void {
+    this.#entry = null;
+    this.#cancelTimer();
+  }
+
+  /** Commits the handler's steps with the completion. Returns false after a conflict; true also if another worker has the job. */
+  async complete(conditions: TxnCondition[], steps: AnyTxnStep[]): Promise<boolean> {
+    const { id, keepIdMs } = this.record;
+    const { done, clock } = this.#keys;
+    const forget: AnyTxnStep[] = [];
+    if (keepIdMs === 0) forget.push({ delete: this.#keys.id + id });
+    else if (keepIdMs !== undefined)
+      forget.push({ schedule: done, clock, value: id, delayMs: keepIdMs });
+    await this.#replace([...steps, ...forget.map(markAbsolute)], { conditions });
+    return this.#entry === null;
+  }
+
+  /** Puts the job at the front of the queue: no key has an earlier time than 0. */
+  async giveBack(record: JobRecord = this.record): Promise<void> {
+    const { waiting, running } = this.#keys;
+    const stamp = this.#entry?.key.slice(running.length);
+    if (stamp === undefined) return;
+    const put = waiting + stamp.replace(/^\w+/, (due) => "0".repeat(due.length));
+    await this.#replace([markAbsolute({ put, value: record })]);
+  }
+
+  async retryAfter(delayMs: number, record: JobRecord): Promise<void> {
+    const { waiting, clock } = this.#keys;
+    await this.#replace([markAbsolute({ schedule: waiting, clock, value: record, delayMs })]);
+  }
+
+  async fail(record: JobRecord, error: string): Promise<void> {
+    const put = this.#keys.failed + record.id;
+    const failWith = (text: string) =>
+      this.#replace([markAbsolute({ put, value: { ...record, error: text } })]);
+    await failWith(error.slice(0, errorLengthMax)).catch((refusal: unknown) => {
+      if (!(refusal instanceof BoatError && refusal.code === "store-full")) throw refusal;
+      // In a full store, the record must not grow.
+      return this.#replace([markAbsolute({ put, value: { ...record, error: undefined } })]);
+    });
+  }
+
+  async #renew(delayMs: number): Promise<void> {
+    const { running, clock } = this.#keys;
+    const value = this.#original.bytes;
+    await this.#replace([markAbsolute({ schedule: running, clock, value, delayMs })], {
+      isRenewal: true,
+    }).catch(() => {
+      this.abort("its lease could not be renewed");
+      this.drop();
+    });
+  }
+
+  /** Deletes the key of the job and executes the steps, if this worker still has the job and the conditions hold. */
+  #replace(
+    steps: AnyTxnStep[],
+    {
+      conditions = [],
+      isRenewal = false,
+    }: { conditions?: TxnCondition[]; isRenewal?: boolean } = {},
+  ): Promise<void> {
+    const replace = async (): Promise<void> => {
+      if (this.#entry === null) return;
+      const { key, revision } = this.#entry;
+      const { succeeded, results } = await this.#send(isRenewal, {
+        if: [markAbsolute({ key, revision }), ...conditions],
+        do: [markAbsolute({ delete: key }), ...steps],
+        else: conditions.length === 0 ? [] : [markAbsolute({ get: key })],
+      });
+      if (this.#entry === null) return;
+      if (succeeded && isRenewal) this.#entry = (results[1] as Scheduled).entries[0]!;
+      else if (succeeded) this.drop();
+      else if ((results[0] as Entry | null | undefined)?.revision !== revision) {
+        this.abort("its lease has ended");
+        this.drop();
+      }
+    };
+    const change = this.#change.then(replace);
+    this.#change = change.catch(() => undefined);
+    return change;
+  }
+
+  /** If the outcome is unknown, the same transaction is safe: the first one that is applied deletes the key that both require. */
+  async #send(
+    isRenewal: boolean,
+    transaction: Parameters<Host["boat"]["txn"]>[0],
+  ): Promise<AnyTxnResult> {
+    // A renewal needs the whole key of its reply.
+    const boat = isRenewal ? this.#host.root : this.#host.boat;
+    for (;;) {
+      try {
+        return await boat.txn(transaction, untilAnswered);
+      } catch (error) {
+        if (!(error instanceof BoatError && error.applied === "unknown")) throw error;
+      }
+    }
+  }
+}
