@@ -156,3 +156,11 @@ export function targetOf({ folder }: Cluster): ClientTarget {
     datagramBytesMax: 60_000,
   };
 }
+
+/** For `connect` of the library. */
+export const connectOptionsOf = async (
+  cluster: Cluster,
+): Promise<{ nodes: string; secretFile: string }> => ({
+  nodes: (await nodesOf(cluster)).map(({ address }) => address).join(","),
+  secretFile: secretPath(cluster.folder),
+});

@@ -7,6 +7,7 @@ await runSubcommand({
   subcommands: {
     tests: "all tests, or some suites (also `bun run test`)",
     simulate: "simulated clusters with faults (also `bun run simulate`)",
+    recipes: "transactions, queues, mirrors and rate limits on simulated clusters with faults",
     spec: "the TLA+ specification, with TLC (also `bun run spec`)",
     mutants: "whether the tests detect seeded bugs",
     linearizable: "recorded histories (also `bun run linearizable`)",

@@ -24,6 +24,9 @@ const longUnitTests = [
   "tests/unit/replica/network.test.ts",
   "tests/unit/gateway/grpc.test.ts",
   "tests/unit/gateway/certificates.test.ts",
+  "tests/unit/library/queue.test.ts",
+  "tests/unit/library/recipes.test.ts",
+  "tests/unit/library/transact.test.ts",
   "tests/unit/embedded/lock.test.ts",
   "tests/unit/embedded/open.test.ts",
 ];

@@ -210,7 +210,8 @@ export class Boat {
   /** Returns the names of the queues that have had a job. */
   async queues(options: CallOptions = {}): Promise<string[]> {
     const { root, prefix } = this.#host;
-    return (await queueNames(root, prefix, options)).map((name) => name.slice(prefix.length));
+    const names = await queueNames(root, prefix, options);
+    return names.filter((name) => name !== prefix).map((name) => name.slice(prefix.length));
   }
 
   /** Counts a call, unless there have been `limit` calls with this name in the last `windowMs`. Needs feature level 2. */

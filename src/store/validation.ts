@@ -203,7 +203,10 @@ function validatePart(part: Part, limits: StoreLimits): InvalidOperationReason |
 function payloadBytes(part: Part, limits: StoreLimits): number {
   if (isTimedStep(part)) {
     const { keys, prefixes } = keysOfTimedStep(part);
-    return [...keys, ...prefixes].reduce((sum, { length }) => sum + length, "value" in part ? part.value.length : 0);
+    return [...keys, ...prefixes].reduce(
+      (sum, { length }) => sum + length,
+      "value" in part ? part.value.length : 0,
+    );
   }
   const keys = "keys" in part ? part.keys : "key" in part ? part.key : "prefix" in part ? part : "";
   const afterBytes = "after" in part && limits !== firstLevelLimits ? part.after.length : 0;

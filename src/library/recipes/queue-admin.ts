@@ -67,7 +67,7 @@ export async function queueNames(
     const page = await boat.list(range, { ...options, keysOnly: true, limit: 200 });
     const found = page.map(({ key }) => namePattern.exec(key.slice(queuesPrefix.length))?.[1]);
     for (const name of found)
-      if (name?.startsWith(prefix) && name !== prefix && !name.includes(nameEnd)) names.add(name);
+      if (name?.startsWith(prefix) && !name.includes(nameEnd)) names.add(name);
     if (!page.hasMore) return [...names].sort();
     // ";" follows the ":" of `nameEnd`.
     const next =
@@ -160,8 +160,8 @@ export async function resolveFailed(
         { ...limits, limit: partJobsMax },
       );
       outcomes = await Promise.allSettled(part.filter(({ key }) => key !== from).map(resolve));
-      for (const outcome of outcomes) if (outcome.status === "rejected") throw outcome.reason;
       onProgress(count);
+      for (const outcome of outcomes) if (outcome.status === "rejected") throw outcome.reason;
       if (!part.hasMore) return count;
       from = part.at(-1)!.key;
     }

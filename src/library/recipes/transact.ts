@@ -65,7 +65,7 @@ export async function runUntilCommitted<T>(
   });
   let conflicts = 0;
   const checkGoesOn = (): void => {
-    if (host.closed.aborted) throw closedError();
+    if (host.closed.aborted) throw closedError(host.closed);
     if (signal?.aborted === true) throw abortError(signal);
     if (host.clock.now() >= deadline) throw timeoutError(conflicts);
   };
@@ -122,7 +122,8 @@ async function run<T>(
   signal: AbortSignal | undefined,
 ): Promise<{ readonly result: T } | null> {
   try {
-    const running = Promise.resolve(work(tx));
+    // In a later microtask, so that a function that aborts the signal is noticed.
+    const running = Promise.resolve(tx).then(work);
     const result = await (signal === undefined
       ? running
       : untilAborted(running, signal, () => abortError(signal)));

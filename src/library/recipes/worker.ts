@@ -155,11 +155,17 @@ export class Worker {
     const ended = this.#taking.then(() => Promise.all(this.#jobs.values()));
     if (timeoutMs > 0 && (await host.wait(sleep(host, timeoutMs, { signal, until: ended }))))
       return;
-    const jobs = [...this.#jobs.keys()];
-    for (const job of jobs) job.abort("its worker is stopped");
-    const until = Promise.allSettled([this.#taking, ...jobs.map((job) => job.giveBack())]);
+    const giveBack = (): Promise<unknown> =>
+      Promise.allSettled(
+        Array.from(this.#jobs.keys(), (job) => {
+          job.abort("its worker is stopped");
+          return job.giveBack();
+        }),
+      );
+    // The last step can still bring jobs.
+    const until = Promise.all([giveBack(), this.#taking.then(giveBack)]);
     await host.wait(sleep(host, host.timeoutMs, { until }));
-    for (const job of jobs) job.drop();
+    for (const job of this.#jobs.keys()) job.drop();
     host.workers.delete(this);
   }
 

@@ -28,6 +28,7 @@ export const invariants = {
   I26: "cluster time does not advance faster than the clocks, so no lease expires early",
   I27: "a lock has at most one holder, and fencing tokens increase from holder to holder",
   I28: "a command is appended only at its feature level, and a level only if all members have supported it; no server takes a level that it does not support",
+  I29: "transactions of the library are serializable, a job completes once, a mirror equals the store, and a rate limit holds",
   L1: "a healed quorum elects one leader in time",
   L2: "a healed quorum answers every request in time",
   L3: "a healed quorum converges to one log and one store",

@@ -1,0 +1,71 @@
+/**
+ * The program of `measure queue`, for Node.js and Bun. For each line of its input, it fills a queue, lets workers empty it, and prints
+ * the jobs per second from the start of the first job to the completion of the last one. Each worker has its own connection.
+ */
+import { createRequire } from "node:module";
+import { createInterface } from "node:readline";
+
+const { system, module, connection } = JSON.parse(process.argv[2]);
+const library = createRequire(module)(system === "bullmq" ? "bullmq" : module);
+const data = { to: "a@example.org" };
+const partJobs = 500;
+const times = (count, make) => Array.from({ length: count }, make);
+
+/** Each returns the time of the last completion. */
+const systems = {
+  async "rusty-boat"({ jobs, workers, concurrency }, onJob) {
+    const boats = await Promise.all(times(workers, () => library.connect(connection)));
+    const queue = boats[0].queue("jobs");
+    for (let added = 0; added < jobs; added += partJobs)
+      await boats[0].transact((tx) =>
+        times(Math.min(partJobs, jobs - added), () => tx.add(queue, data)),
+      );
+    let started;
+    await new Promise((resolve, onError) => {
+      const handler = () => onJob() === jobs && resolve();
+      started = Promise.all(
+        boats.map((boat) => boat.queue("jobs").work(handler, { concurrency, onError })),
+      );
+    });
+    // A worker stops when its jobs are completed.
+    await Promise.all((await started).map((worker) => worker.stop()));
+    const endedAt = performance.now();
+    const left = Object.values(await queue.counts());
+    for (const boat of boats) boat.close();
+    return { endedAt, left };
+  },
+
+  async bullmq({ jobs, workers, concurrency }, onJob) {
+    const queue = new library.Queue("jobs", { connection });
+    // As in rusty-boat, a completed job is deleted.
+    const job = { name: "job", data, opts: { removeOnComplete: true } };
+    for (let added = 0; added < jobs; added += partJobs)
+      await queue.addBulk(times(Math.min(partJobs, jobs - added), () => job));
+    const handler = async () => void onJob();
+    const all = times(
+      workers,
+      () => new library.Worker("jobs", handler, { connection, concurrency }),
+    );
+    let completed = 0;
+    await new Promise((resolve, reject) => {
+      for (const worker of all)
+        worker.on("completed", () => ++completed === jobs && resolve()).on("error", reject);
+    });
+    const endedAt = performance.now();
+    const left = Object.values(await queue.getJobCounts("waiting", "active", "failed"));
+    await Promise.all([queue, ...all].map((one) => one.close()));
+    return { endedAt, left };
+  },
+};
+
+for await (const line of createInterface({ input: process.stdin })) {
+  const load = JSON.parse(line);
+  let [runs, startedAt] = [0, 0];
+  const { endedAt, left } = await systems[system](load, () => {
+    if (runs === 0) startedAt = performance.now();
+    return ++runs;
+  });
+  if (runs !== load.jobs || left.some((count) => count > 0))
+    throw new Error(`${runs} runs of ${load.jobs} jobs; left: ${left}`);
+  process.stdout.write(`${(1000 * load.jobs) / (endedAt - startedAt)}\n`);
+}

@@ -1,0 +1,33 @@
+/** `bun run verify recipes`: the recipes of the library in the simulator (tests/simulation/recipes-world.ts), on many seeds. */
+import { runRecipes } from "../../tests/simulation/recipes-world.ts";
+import { integer, parseCommandLine } from "../shared/command-line.ts";
+import { say } from "../shared/programs.ts";
+
+const { flags } = parseCommandLine({
+  name: "verify recipes",
+  description: `Runs transactions, queues, mirrors and rate limits on simulated clusters with faults, and checks them against the
+committed log. Exit code 1: a seed fails.`,
+  flags: {
+    first: integer("first seed (default: a random one)"),
+    seeds: integer("number of seeds", { default: 200 }),
+  },
+});
+
+const first = flags.first ?? 1 + Math.floor(Math.random() * 2 ** 30);
+const totals: Record<string, number> = {};
+let failures = 0;
+for (let seed = first; seed < first + flags.seeds; seed++) {
+  const { failure, counts } = runRecipes(seed);
+  for (const [name, count] of Object.entries(counts)) totals[name] = (totals[name] ?? 0) + count;
+  if ((seed - first) % 50 === 49) say(`${seed - first + 1} of ${flags.seeds} seeds`);
+  if (failure === null) continue;
+  failures += 1;
+  process.stdout.write(
+    `seed ${seed}: ${failure.invariant}: ${failure.description}\n${failure.stack}`,
+  );
+}
+const counted = Object.entries(totals).map(([name, count]) => `${name} ${count}`);
+process.stdout.write(
+  `${counted.join(", ")}\n${failures} of ${flags.seeds} seeds from ${first} on failed\n`,
+);
+process.exit(failures === 0 ? 0 : 1);

@@ -1,0 +1,103 @@
+/**
+ * What the committed log of a run with recipes (recipes-world.ts) must show. It applies the log to a store, and checks the promises of
+ * the recipes on the keys after each entry, with the entry's time. It knows the values of jobs, but no code of the recipes.
+ */
+import type { Entry } from "../../src/raft/types.ts";
+import type { MachineModel } from "../../src/simulator/checkers/committed-log.ts";
+import { Violation } from "../../src/simulator/checkers/invariants.ts";
+import type { SimulationPlan } from "../../src/simulator/plan.ts";
+import { limitsOf } from "../../src/simulator/server.ts";
+import { StoreMachine } from "../../src/store/machine.ts";
+import { createStore } from "../../src/store/store.ts";
+
+export const rate = { limit: 3, windowMs: 700 };
+
+export const check = (isTrue: boolean, problem: string): void => {
+  if (!isTrue) throw new Violation("I29", problem);
+};
+
+export class RecipesModel implements MachineModel {
+  /** The accounts as text, from each revision on. */
+  readonly banks = [{ revision: 0, text: "" }];
+  /** The ids of the calls of `transact` that have committed. */
+  readonly commits = new Set<string>();
+  /** The time at which each job may start. */
+  readonly jobs = new Map<string, number>();
+  readonly completed = new Set<string>();
+  readonly admissions: number[] = [];
+  readonly counts = { audits: 0, expiries: 0, retries: 0, failed: 0 };
+  readonly #machine: StoreMachine;
+  readonly #hashes = [{ index: 0, hash: 0 }];
+
+  constructor(plan: SimulationPlan) {
+    this.#machine = new StoreMachine(createStore(plan.storeLimits), limitsOf(plan));
+    this.#hashes[0]!.hash = this.#machine.hash;
+  }
+
+  onCommitted(entry: Entry): void {
+    const { keys } = this.#machine.store;
+    const before = keys.revision;
+    if (entry.kind === "level") this.#machine.setLevel(entry.body);
+    if (entry.kind === "command") this.#machine.apply(entry.body, entry, null);
+    if (keys.revision === before) return;
+    this.#hashes.push({ index: entry.index, hash: this.#machine.hash });
+    const accounts = this.keys("app/bank/").map((key) => [key.slice(4), this.#text(key)]);
+    const text = accounts.map((account) => account.join("=")).join();
+    check(
+      accounts.reduce((sum, [, value]) => sum + Number(value), 0) === 0,
+      `the sum of ${text} is not 0`,
+    );
+    this.banks.push({ revision: keys.revision, text });
+    for (const key of this.keys(""))
+      if (keys.revisionOf(key) === keys.revision) this.#onWrite(key, this.#text(key), entry.time);
+  }
+
+  differenceOf({ hash }: StoreMachine, index: number): string | null {
+    return this.#hashes.findLast((one) => one.index <= index)!.hash === hash
+      ? null
+      : "has other keys";
+  }
+
+  keys(prefix: string): string[] {
+    return [...this.#machine.store.keys.keysFrom(prefix)].filter((key) => key.startsWith(prefix));
+  }
+
+  bankAt(revision: number): string {
+    return this.banks.findLast((bank) => bank.revision <= revision)!.text;
+  }
+
+  #text(key: string): string {
+    return new TextDecoder().decode(this.#machine.store.keys.peek(key)!.value);
+  }
+
+  #onWrite(key: string, value: string, time: number): void {
+    if (key === "app/commit") {
+      check(!this.commits.has(value), `transaction ${value} is committed twice`);
+      this.commits.add(value);
+    } else if (key === "app/audit") {
+      this.counts.audits += 1;
+      check(
+        value === this.banks.at(-1)!.text,
+        `an audit has seen ${value}, but commits at ${this.banks.at(-1)!.text}`,
+      );
+    } else if (key === "app/completed") {
+      check(!this.completed.has(value), `job ${value} is completed twice`);
+      this.completed.add(value);
+    } else if (key === "rate-limit/app/calls") {
+      this.admissions.push(time);
+      const inWindow = this.admissions.filter((at) => at > time - rate.windowMs).length;
+      check(inWindow <= rate.limit, `${inWindow} calls are allowed in one window`);
+    } else if (/:(waiting|running|failed)\//.test(key)) {
+      const { data, failures, expiries } = JSON.parse(value);
+      if (!this.jobs.has(data.name)) this.jobs.set(data.name, time + data.delayMs);
+      if (key.includes(":failed/")) this.counts.failed += 1;
+      if (!key.includes(":running/")) return;
+      check(
+        time >= this.jobs.get(data.name)!,
+        `job ${data.name} starts before its delay has passed`,
+      );
+      if (failures > 0) this.counts.retries += 1;
+      if (expiries > 0) this.counts.expiries += 1;
+    }
+  }
+}

@@ -1,0 +1,48 @@
+/** `client queue`. */
+import { expect, test } from "bun:test";
+import { client, FakeCluster } from "./client-support.ts";
+
+function clusterWithJobs(): FakeCluster {
+  const cluster = new FakeCluster();
+  for (const id of ["a", "b", "c"]) {
+    const job = { id, failures: 3, expiries: 0, error: "no\x1broute", data: { to: id } };
+    cluster.write(`queue/mail/:failed/${id}`, JSON.stringify(job));
+  }
+  cluster.write("queue/billing/pdf/:waiting/00000000ffff-1", "{}");
+  return cluster;
+}
+
+test("queue lists the queues with their counts, and the failed jobs in parts", async () => {
+  const cluster = clusterWithJobs();
+  expect((await client(["queue"], { cluster })).stdout).toBe(
+    " waiting  delayed  running   failed  queue\n" +
+      "       0        1        0        0  billing/pdf\n" +
+      "       0        0        0        3  mail\n",
+  );
+  const { stdout, stderr } = await client(
+    ["queue", "failed", "mail", "--after", "a", "--limit", "1"],
+    { cluster },
+  );
+  expect(stdout).toMatch(/^b {2}3 attempts {2}no\\\w+route {2}\{"to":"b"\}\n$/);
+  expect(stderr).toContain("continue with --after b");
+});
+
+test("retry and discard need an id or --all, which the environment cannot give", async () => {
+  const cluster = clusterWithJobs();
+  const run = (...words: string[]) =>
+    client(["queue", ...words], { cluster, environment: { RUSTY_BOAT_ALL: "true" } });
+  const refused = [
+    ["discard", "mail"],
+    ["retry", "mail", "a", "--all"],
+    ["retry", "a/:b", "a"],
+    ["retry", "mail", "x"],
+  ];
+  expect(await Promise.all(refused.map(async (words) => (await run(...words)).exit))).toEqual([
+    2, 2, 2, 1,
+  ]);
+  expect((await run("discard", "mail", "a")).stdout).toBe("ok  1 job discarded\n");
+  expect((await run("retry", "mail", "--all")).stdout).toBe("ok  2 jobs retried\n");
+  expect(JSON.parse((await run("ls", "mail", "--json")).stdout).queues).toEqual([
+    { name: "mail", waiting: 2, delayed: 0, running: 0, failed: 0 },
+  ]);
+});

@@ -1,0 +1,263 @@
+/** Queues, on a simulated cluster. */
+import { expect, test } from "bun:test";
+import type { Job, Queue } from "../../../src/index.ts";
+import { errorOf, gate, requestsOf, times, useBench } from "./recipe-support.ts";
+
+const t = useBench();
+const none = { waiting: 0, delayed: 0, running: 0, failed: 0 };
+
+/** Starts a worker, and returns the data of the jobs that it has run so far. */
+async function collect(queue: Queue, options = {}): Promise<unknown[]> {
+  const seen: unknown[] = [];
+  await queue.work(({ data }) => void seen.push(data), options);
+  return seen;
+}
+
+test("jobs run in the order of their arrival, and leave only the clock of the queue", async () => {
+  const queue = t.boat.queue<number>("q");
+  await Promise.all(times(20, (at) => queue.add(at)));
+  await t.other.transact((tx) => times(20, (at) => tx.add(queue, 20 + at)));
+  expect(await queue.counts()).toEqual({ ...none, waiting: 40 });
+  const seen = await collect(queue);
+  await t.cluster.advance("1s");
+  expect(seen).toEqual(times(40, (at) => at));
+  expect((await t.boat.list()).map(({ key }) => key)).toEqual(["queue/q/:clock"]);
+});
+
+test("workers take different jobs, at most `concurrency` at a time", async () => {
+  await t.boat.transact((tx) => times(60, (at) => tx.add(t.boat.queue("q"), at)));
+  const seen: unknown[] = [];
+  let [running, most] = [0, 0];
+  const handler = async ({ data }: Job) => {
+    most = Math.max(most, ++running);
+    seen.push(data);
+    await t.cluster.advance(50);
+    running -= 1;
+  };
+  for (const boat of [t.boat, t.other]) await boat.queue("q").work(handler, { concurrency: 3 });
+  await t.cluster.advance("2s");
+  expect([seen.length, new Set(seen).size, most]).toEqual([60, 60, 6]);
+});
+
+test("an idle worker sends no request, and a new job wakes it, also after a long backlog", async () => {
+  const seen = await collect(t.boat.queue("q"), { concurrency: 50 });
+  await t.other.transact((tx) => times(300, (at) => tx.add(t.other.queue("q"), at)));
+  await t.cluster.advance("11s");
+  expect(await requestsOf(() => t.cluster.advance("70s"))).toEqual([]);
+  await t.other.queue("q").add("last");
+  await t.cluster.advance(20);
+  expect(seen.slice(299)).toEqual([299, "last"]);
+});
+
+test("a delayed job waits by the time of the cluster, and lets later jobs pass", async () => {
+  const queue = t.boat.queue("q");
+  await queue.add("late", { delayMs: 5000 });
+  await queue.add("soon", { delayMs: 300 });
+  expect(await queue.counts()).toEqual({ ...none, delayed: 2 });
+  await t.cluster.advance(300);
+  expect(await queue.counts()).toEqual({ ...none, waiting: 1, delayed: 1 });
+  const seen = await collect(t.other.queue("q"));
+  await queue.add("now");
+  await t.cluster.advance(4500);
+  expect(seen).toEqual(["soon", "now"]);
+  await t.cluster.advance(250);
+  expect(seen).toEqual(["soon", "now", "late"]);
+});
+
+test.each([0, 60])(
+  "jobs that are copied into a cluster of the age of %d s keep their order and their delay",
+  async (age) => {
+    await t.cluster.advance("30s");
+    await t.boat.queue("q").add("old");
+    await t.boat.queue("q").add("delayed", { delayMs: 3000 });
+    const backup = await t.boat.list();
+    await t.restart({});
+    await t.cluster.advance(age * 1000);
+    await t.boat.txn({ do: backup.map(({ key, bytes }) => ({ put: key, value: bytes })) });
+    await t.boat.queue("q").add("new");
+    const seen = await collect(t.boat.queue("q"));
+    await t.cluster.advance(2800);
+    expect(seen).toEqual(["old", "new"]);
+    await t.cluster.advance(300);
+    expect(seen).toEqual(["old", "new", "delayed"]);
+  },
+);
+
+test("an id adds one job, also for `keepIdMs` after its completion", async () => {
+  const queue = t.boat.queue("q");
+  const add = async (id: string, keepIdMs: number) => (await queue.add(id, { id, keepIdMs })).added;
+  expect(await Promise.all([add("a", 3000), add("a", 3000), add("b", 0)])).toEqual([
+    true,
+    false,
+    true,
+  ]);
+  const seen = await collect(queue, { ttlMs: 1000 });
+  await t.cluster.advance(2900);
+  expect([await add("a", 0), await add("b", 0)]).toEqual([false, true]);
+  await t.cluster.advance(1300);
+  expect([seen, await t.boat.count()]).toEqual([["a", "b", "b"], 1]);
+});
+
+test("a job that throws is retried with backoff, is failed, and can be retried or discarded", async () => {
+  const queue = t.boat.queue("q");
+  const [starts, errors]: [number[], unknown[]] = [[], []];
+  await queue.work(
+    ({ id, attempt }, { tx }) => {
+      if (id === "a") starts.push(t.cluster.now);
+      tx.put("written", "");
+      throw new Error(`attempt ${attempt}`);
+    },
+    { attempts: 3, backoffMs: 500, onError: (_, job) => errors.push(job?.id) },
+  );
+  for (const id of ["a", "b", "c"]) await queue.add({ id }, { id });
+  await t.cluster.advance("2s");
+  expect(starts.map((at) => Math.round((at - starts[0]!) / 100))).toEqual([0, 5, 15]);
+  expect([errors.length, await t.boat.get("written"), await queue.counts()]).toEqual([
+    9,
+    null,
+    { ...none, failed: 3 },
+  ]);
+  expect(await queue.failed({ after: "a", limit: 1 })).toEqual([
+    { id: "b", data: { id: "b" }, attempts: 3, error: "attempt 3" },
+  ]);
+  expect([
+    (await queue.add(0, { id: "b" })).added,
+    await queue.discard("b"),
+    await queue.retry("b"),
+  ]).toEqual([false, 1, 0]);
+  expect(await queue.retry({ all: true })).toBe(2);
+  expect((await queue.add(0, { id: "b" })).added).toBe(true);
+  await t.cluster.advance("2s");
+  expect(starts.length).toBe(6);
+});
+
+test("the job of a paused worker returns after its lease, and only one of its runs commits", async () => {
+  const [started, resumed] = [gate(), gate()];
+  let signal!: AbortSignal;
+  const work = (name: string, wait?: () => Promise<void>) =>
+    (name === "first" ? t.boat : t.other).queue("q").work(
+      async (_, context) => {
+        context.tx.put(`by/${name}`, "");
+        context.tx.add(t.boat.queue("next"), name);
+        signal ??= context.signal;
+        await wait?.();
+      },
+      { ttlMs: 2000, attempts: 1 },
+    );
+  await work("first", () => {
+    started.open();
+    return resumed.opened;
+  });
+  await t.boat.queue("q").add(0);
+  await started.opened;
+  await work("second");
+  // The lease is renewed while the worker lives.
+  await t.cluster.advance("7s");
+  expect([await t.other.queue("q").counts(), signal.aborted]).toEqual([
+    { ...none, running: 1 },
+    false,
+  ]);
+  t.cluster.pause(t.boat);
+  await t.cluster.advance(2100);
+  resumed.open();
+  t.cluster.resume(t.boat);
+  await t.cluster.advance(100);
+  expect((await t.boat.list({ prefix: "by/" })).map(({ key }) => key)).toEqual(["by/second"]);
+  expect([signal.aborted, (await t.boat.queue("next").counts()).waiting]).toEqual([true, 1]);
+});
+
+test("a worker that is cut off aborts its job before the lease ends", async () => {
+  let signal!: AbortSignal;
+  await t.boat.queue("q").add(0);
+  await t.boat.queue("q").work(
+    (_, context) => {
+      signal = context.signal;
+      return gate().opened;
+    },
+    { ttlMs: 2000 },
+  );
+  await t.cluster.advance(50);
+  t.cluster.partition([t.boat], [1]);
+  await t.cluster.advance(1960);
+  expect(signal.reason.code).toBe("job-lost");
+});
+
+test("a job that ends each of its workers is failed", async () => {
+  await t.boat.queue("q").add(0, { id: "poison" });
+  for (let death = 0; death < 11; death++) {
+    const boat = await t.cluster.connect();
+    await boat.queue("q").work(() => boat.close(), { ttlMs: 200 });
+    await t.cluster.advance(300);
+  }
+  expect(await t.boat.queue("q").failed()).toMatchObject([
+    { id: "poison", error: "its worker died or lost the lease 10 times" },
+  ]);
+});
+
+test("handlers that change the same key are serializable, and a conflict is no attempt", async () => {
+  await t.boat.transact((tx) => times(40, (at) => tx.add(t.boat.queue("q"), at)));
+  for (const boat of [t.boat, t.other])
+    await boat
+      .queue("q")
+      .work(async (_, { tx }) => tx.put("n", ((await tx.get("n"))?.json<number>() ?? 0) + 1), {
+        concurrency: 4,
+        attempts: 1,
+      });
+  await t.cluster.advance("2s");
+  expect([(await t.boat.get("n"))?.text(), await t.boat.queue("q").counts()]).toEqual(["40", none]);
+});
+
+test("`dispose` lets running jobs complete; `stop` puts those that take too long back at the front", async () => {
+  const queue = t.other.queue("q");
+  for (const data of [1, 2, 3]) await queue.add(data);
+  await t.boat.queue("q").work(() => t.cluster.advance(500));
+  await t.cluster.advance(50);
+  await t.boat.dispose();
+  expect(await queue.counts()).toEqual({ ...none, waiting: 2 });
+  const worker = await queue.work(() => gate().opened, { attempts: 1 });
+  await t.cluster.advance(50);
+  await worker.stop({ timeoutMs: 100 });
+  const seen = await collect(queue);
+  await t.cluster.advance(100);
+  expect(seen).toEqual([2, 3]);
+});
+
+test("a worker that starts in a full store empties the queue", async () => {
+  const capacity = { memoryBytes: 6000, diskBytes: 6000, historyBytes: 1 << 20 };
+  await t.restart({ prepare: (server) => (server.capacity = capacity) });
+  await t.cluster.advance("4s");
+  const queue = t.boat.queue<number>("q");
+  const adds = await Promise.allSettled(times(30, (at) => queue.add(at, { id: `${at}` })));
+  expect(adds.at(-1)).toMatchObject({ reason: { code: "store-full", applied: "no" } });
+  capacity.memoryBytes = 1000;
+  await t.cluster.advance("4s");
+  await queue.work(
+    ({ data }) => (data === 0 ? Promise.reject(new Error("x".repeat(500))) : undefined),
+    { attempts: 2, backoffMs: 0 },
+  );
+  await t.cluster.advance("1s");
+  expect(await queue.counts()).toEqual({ ...none, failed: 1 });
+});
+
+test("queues with similar names are separate, and a value that is no job is failed", async () => {
+  const names = ["a", "a/", "a/waiting", "a/waiting/0", "a:", "a\0\n😀", ":a", "x".repeat(976)];
+  for (const name of names) await t.boat.queue(name).add(name, { id: "/:id/é" });
+  await t.boat.txn({ do: times(250, (at) => ({ put: `queue/0${at}`, value: "not a queue" })) });
+  await t.boat.put("queue/a/:waiting/junk", "text");
+  expect(await t.boat.queues()).toEqual(names.toSorted());
+  const seen = await Promise.all(names.map((name) => collect(t.boat.queue(name))));
+  await t.cluster.advance(100);
+  expect(seen).toEqual(names.map((name) => [name]));
+  expect(await t.boat.queue("a").failed()).toMatchObject([
+    { data: "text", error: "the value of the key is no job" },
+  ]);
+});
+
+test("the largest jobs run, also several at a time", async () => {
+  const queue = t.boat.queue<string>("q");
+  for (const letter of "ab") await queue.add(letter.repeat(999_900));
+  const seen = await collect(queue, { concurrency: 2 });
+  await t.cluster.advance("1s");
+  expect([seen.length, await queue.counts()]).toEqual([2, none]);
+  expect((await errorOf(queue.add("a".repeat(1_000_000)))).code).toBe("value-too-long");
+});

@@ -1,0 +1,228 @@
+/** `transact`, on a simulated cluster. */
+import { expect, test } from "bun:test";
+import type { Tx } from "../../../src/index.ts";
+import { firstLevel } from "../../../src/machine/feature-level.ts";
+import { errorOf, gate, requestsOf, times, useBench } from "./recipe-support.ts";
+
+const t = useBench();
+
+async function increment(tx: Tx, key = "n"): Promise<number> {
+  const next = ((await tx.get(key))?.json<number>() ?? 0) + 1;
+  tx.put(key, next);
+  return next;
+}
+
+/** How often a transaction runs if `change` happens between its first reads and its commit. */
+async function runsWith(
+  read: (tx: Tx) => Promise<unknown>,
+  change: () => Promise<unknown>,
+): Promise<number> {
+  let runs = 0;
+  await t.boat.transact(async (tx) => {
+    await read(tx);
+    if (++runs === 1) await change();
+    tx.put("out", "");
+  });
+  return runs;
+}
+
+test("callers of one client take turns: no commit fails, and a function runs at most twice", async () => {
+  let [runs, results] = [0, [] as number[]];
+  const requests = await requestsOf(async () => {
+    results = await Promise.all(
+      times(60, () =>
+        t.boat.transact((tx) => {
+          runs += 1;
+          return increment(tx);
+        }),
+      ),
+    );
+  });
+  expect(results).toEqual(times(60, (at) => at + 1));
+  expect([requests.filter((name) => name === "txn").length, runs]).toEqual([60, 119]);
+});
+
+test("callers of two clients, with keys in any order, lose no update", async () => {
+  const both = (at: number) => async (tx: Tx) => {
+    for (const key of at % 3 === 0 ? ["a", "b"] : ["b", "a"]) await increment(tx, key);
+  };
+  await Promise.all(times(30, (at) => (at % 2 === 0 ? t.boat : t.other).transact(both(at))));
+  expect((await t.boat.list()).map((entry) => entry.text())).toEqual(["30", "30"]);
+});
+
+test("all reads show one revision, and a transaction that only reads commits nothing", async () => {
+  await t.boat.put("b", "old");
+  const seen = await t.boat.transact(async (tx) => {
+    await tx.get("a");
+    await t.other.txn({
+      do: [
+        { put: "b", value: "new" },
+        { put: "c", value: "" },
+      ],
+    });
+    return [(await tx.get("b"))?.text(), (await tx.list()).length];
+  });
+  expect(seen).toEqual(["old", 1]);
+});
+
+test("reads show the earlier writes of the transaction", async () => {
+  for (const key of ["k/a", "k/b", "k/c", "k/\uffff"]) await t.boat.put(key, "stored");
+  await t.boat.transact(async (tx) => {
+    tx.delete("k/a");
+    tx.put("k/c", "own");
+    tx.put("k/😀", "own");
+    tx.put("l", "own");
+    expect([await tx.get("k/a"), (await tx.get("k/c"))?.text()]).toEqual([null, "own"]);
+    const listed = async (options = {}) =>
+      (await tx.list({ prefix: "k/" }, options)).map((entry) => `${entry.key} ${entry.text()}`);
+    expect(await listed()).toEqual(["k/b stored", "k/c own", "k/\uffff stored", "k/😀 own"]);
+    expect(await listed({ limit: 1 })).toEqual(["k/b stored"]);
+  });
+});
+
+test.each([3, 300])(
+  "a key that enters, leaves or changes in a range of %d keys is a conflict",
+  async (count) => {
+    await t.boat.txn({ do: times(count, (at) => ({ put: `k/${at}`, value: "" })) });
+    const list = (tx: Tx) => tx.list({ prefix: "k/" });
+    expect(await runsWith(list, () => t.other.put("k/new", ""))).toBe(2);
+    expect(await runsWith(list, () => t.other.put("k/1", "changed"))).toBe(2);
+    expect(await runsWith(list, () => t.other.delete("k/2"))).toBe(2);
+    expect(await runsWith(list, () => t.other.put("l", ""))).toBe(1);
+  },
+);
+
+test("a limited list conflicts only up to its last key, and an absent key when it appears", async () => {
+  for (const key of ["b", "d", "f"]) await t.boat.put(key, "");
+  const list = (tx: Tx) => tx.list({ to: "g" }, { limit: 2 });
+  expect(await runsWith(list, () => t.other.put("e", ""))).toBe(1);
+  expect(await runsWith(list, () => t.other.put("d", "changed"))).toBe(2);
+  expect(await runsWith(list, () => t.other.put("c", ""))).toBe(2);
+  expect(
+    await runsWith(
+      (tx) => tx.get("x"),
+      () => t.other.put("x", ""),
+    ),
+  ).toBe(2);
+  expect(
+    await runsWith(
+      (tx) => tx.get("y"),
+      () => t.other.put("yy", ""),
+    ),
+  ).toBe(1);
+});
+
+test("a compacted revision runs the function again, also if it catches the error", async () => {
+  const read = async (tx: Tx) => {
+    await tx.get("a");
+    if (!(await t.boat.get("compacted")))
+      await t.other.compact((await t.other.put("compacted", "")).revision);
+    await tx.get("b").catch(() => undefined);
+  };
+  expect(await runsWith(read, async () => undefined)).toBe(2);
+});
+
+test("a throw, an abort and a timeout write nothing, and `tx` ends with its function", async () => {
+  const [aborter, never] = [new AbortController(), gate()];
+  let kept!: Tx;
+  const writing = (then: () => unknown) => (tx: Tx) => {
+    kept = tx;
+    tx.put("a", "");
+    return then();
+  };
+  expect(await errorOf(t.boat.transact(writing(() => Promise.reject("no"))))).toBe("no");
+  const aborted = t.boat.transact(
+    writing(() => {
+      aborter.abort();
+      return never.opened;
+    }),
+    { signal: aborter.signal },
+  );
+  expect(await errorOf(aborted)).toMatchObject({ code: "aborted", applied: "no" });
+  const late = t.boat.transact(
+    writing(() => t.cluster.advance(200)),
+    { timeoutMs: 100 },
+  );
+  expect(await errorOf(late)).toMatchObject({ name: "TimeoutError", applied: "no" });
+  expect((await errorOf(() => kept.put("a", ""))).message).toContain("the transaction has ended");
+  expect(await t.boat.count()).toBe(0);
+});
+
+test("endless conflicts end at the timeout", async () => {
+  const call = t.boat.transact(
+    async (tx) => {
+      await increment(tx);
+      await t.other.increment("n");
+    },
+    { timeoutMs: 200 },
+  );
+  expect(await errorOf(call)).toMatchObject({ name: "TimeoutError" });
+});
+
+test.each([false, true])(
+  "a commit without a reply is not repeated, and `settle` tells its outcome (conflict: %p)",
+  async (hasConflict) => {
+    await t.boat.put("session", "");
+    let runs = 0;
+    const error = await errorOf(
+      t.boat.transact(async (tx) => {
+        runs += 1;
+        await increment(tx);
+        if (hasConflict) await t.other.put("n", "10");
+        t.cluster.pause(1);
+      }),
+    );
+    t.cluster.resume(1);
+    await t.cluster.advance(100);
+    expect([error.applied, runs, await error.settle()]).toEqual([
+      "unknown",
+      1,
+      { applied: !hasConflict },
+    ]);
+    expect((await t.boat.get("n"))?.text()).toBe(hasConflict ? "10" : "1");
+  },
+);
+
+test("if the cluster stops answering, callers in line do not time out one after the other", async () => {
+  const calls = times(50, () => t.boat.transact(increment));
+  await calls[2];
+  t.cluster.kill(1);
+  const killedAt = t.cluster.now;
+  await Promise.allSettled(calls);
+  expect(t.cluster.now - killedAt).toBeLessThan(11_000);
+});
+
+test("a function that hangs in its turn does not block the others for ever", async () => {
+  let runs = 0;
+  const first = t.boat.transact(increment);
+  void t.boat.transact((tx) => (++runs === 2 ? gate().opened : increment(tx)));
+  const third = t.boat.transact(increment);
+  await t.cluster.advance("11s");
+  expect([await first, await third]).toEqual([1, 2]);
+});
+
+test("at feature level 1, transactions and mirrors work, and the rest says what it needs", async () => {
+  await t.restart({ prepare: (server) => server.changeRelease(firstLevel) });
+  await t.boat.txn({ do: times(200, (at) => ({ put: `k/${at}`, value: "" })) });
+  expect(
+    await runsWith(
+      (tx) => tx.list({ prefix: "k/19" }),
+      () => t.other.delete("k/190"),
+    ),
+  ).toBe(2);
+  expect((await t.boat.namespace("k/").mirror()).size).toBe(199);
+  const queue = t.boat.queue("q");
+  expect(await queue.counts()).toEqual({ waiting: 0, delayed: 0, running: 0, failed: 0 });
+  const calls = [
+    () =>
+      runsWith(
+        (tx) => tx.list({ prefix: "k/" }),
+        async () => undefined,
+      ),
+    () => queue.add(1),
+    () => queue.work(() => undefined),
+    () => t.boat.rateLimit("r", { limit: 1, windowMs: 1000 }),
+  ];
+  for (const call of calls)
+    expect(await errorOf(call)).toMatchObject({ code: "level-too-low", applied: "no" });
+});

@@ -1,0 +1,46 @@
+/** The steps "schedule", "take" and "admit": their encoding, their text, their level, and the bounds of the sliding window. */
+import { expect, test } from "bun:test";
+import { formatSexp, parseSexp } from "../../../src/base/sexpr.ts";
+import { operationSchema } from "../../../src/store/encoding.ts";
+import { levelOfOperation } from "../../../src/store/levels.ts";
+import { admissionsMax, admit } from "../../../src/store/rate-window.ts";
+import { operationToSexp, parseOperation } from "../../../src/store/sexpr.ts";
+import { validateOperation } from "../../../src/store/validation.ts";
+
+const parse = (text: string) => parseOperation(parseSexp(text)).operation;
+
+test.each([
+  '(schedule "w/" "clock" "v" (delay 5) (unique "id"))',
+  '(do (take "w/" "clock" "r/" (delay 5) (limit 0)))',
+  '(admit "k" 100 60000 (cost 2))',
+  '(if (not (or (= (count (range "a")) 2))) (get "k"))',
+])("%s keeps its form as bytes, and needs level 2", (text) => {
+  const operation = operationSchema.decode(operationSchema.encode(parse(text)))!;
+  expect([formatSexp(operationToSexp(operation)), levelOfOperation(operation)]).toEqual([text, 2]);
+});
+
+test.each([
+  ['(schedule "w/" "" "v")', "key-empty"],
+  [`(take "w/" "clock" "${"r".repeat((3 << 19) - 20)}")`, "key-too-long"],
+  ['(do (take "w/" "clock" "r/" (limit 1001)))', "limit-out-of-range"],
+])("the invalid step %# is refused", (text, reason) => {
+  expect(validateOperation(parse(text))).toBe(reason);
+});
+
+test("a window with more calls than records is never exceeded, and loses at most 1/63 of its length", () => {
+  const step = { kind: "admit", key: "k", limit: 300, windowMs: 1000, cost: 1 } as const;
+  const admitted: number[] = [];
+  let value: Uint8Array | null = null;
+  for (let now = 0; now < 2500; now += 2) {
+    const result = admit(step, value && { value, elapsedMs: now - admitted.at(-1)! });
+    const ageMs = now - (admitted.at(-step.limit) ?? Number.NEGATIVE_INFINITY);
+    if (result.value === null) {
+      expect(ageMs).toBeLessThan((step.windowMs * 64) / 63);
+      continue;
+    }
+    expect(ageMs).toBeGreaterThanOrEqual(step.windowMs);
+    admitted.push(now);
+    value = result.value;
+  }
+  expect(new TextDecoder().decode(value!).split(" ").length).toBe(admissionsMax);
+});
