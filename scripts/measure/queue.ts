@@ -49,13 +49,14 @@ const shapes = [
   { name: `1 worker, concurrency ${flags.workers}`, workers: 1, concurrency: flags.workers },
 ].map((shape) => ({ ...shape, rates: [[], []] as [number[], number[]] }));
 
+// Node.js 20 reads no TypeScript.
+const program = join(temporaryFolder(), "queue-load.mjs");
+const source = await Bun.file(join(import.meta.dir, "queue-load.ts")).text();
+await Bun.write(program, new Bun.Transpiler({ loader: "ts" }).transformSync(source));
+
 /** The process stays for all turns, so that its code is warm. Returns a function that measures once. */
 function startLoad(settings: object): (load: object) => Promise<number> {
-  const words = [
-    flags.node ? "node" : process.execPath,
-    join(import.meta.dir, "queue-load.js"),
-    JSON.stringify(settings),
-  ];
+  const words = [flags.node ? "node" : process.execPath, program, JSON.stringify(settings)];
   const child = Bun.spawn(words, { stdin: "pipe", stdout: "pipe", stderr: "inherit" });
   stopAtExit(() => child.kill());
   const reader = child.stdout.getReader();

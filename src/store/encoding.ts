@@ -226,14 +226,14 @@ const operationReplies = {
   listed: [5, { revision, items: versions, continueAfter: nullable(key) }],
   incremented: [6, { revision, value: safeInteger }],
   scheduled: [
-    40,
+    50,
     {
       revision,
       items: array(struct({ key, value: nullable(value) }), listKeysMax),
       nextMs: nullable(uint),
     },
   ],
-  admitted: [41, { remaining: uint, retryAfterMs: uint }],
+  admitted: [51, { remaining: uint, retryAfterMs: uint }],
   transacted: [
     7,
     {

@@ -4,24 +4,29 @@
  */
 import { createRequire } from "node:module";
 import { createInterface } from "node:readline";
+import type { Boat, Worker } from "../../src/index.ts";
 
-const { system, module, connection } = JSON.parse(process.argv[2]);
+type Load = { readonly jobs: number; readonly workers: number; readonly concurrency: number };
+
+/** `onJob` returns the number of jobs that have started. `left`: the counts of the queue at the end. */
+type System = (load: Load, onJob: () => number) => Promise<{ endedAt: number; left: number[] }>;
+
+const { system, module, connection } = JSON.parse(process.argv[2]!);
 const library = createRequire(module)(system === "bullmq" ? "bullmq" : module);
 const data = { to: "a@example.org" };
 const partJobs = 500;
-const times = (count, make) => Array.from({ length: count }, make);
+const times = <T>(count: number, make: () => T): T[] => Array.from({ length: count }, make);
 
-/** Each returns the time of the last completion. */
-const systems = {
+const systems: Record<string, System> = {
   async "rusty-boat"({ jobs, workers, concurrency }, onJob) {
-    const boats = await Promise.all(times(workers, () => library.connect(connection)));
-    const queue = boats[0].queue("jobs");
+    const boats: Boat[] = await Promise.all(times(workers, () => library.connect(connection)));
+    const queue = boats[0]!.queue("jobs");
     for (let added = 0; added < jobs; added += partJobs)
-      await boats[0].transact((tx) =>
+      await boats[0]!.transact((tx) =>
         times(Math.min(partJobs, jobs - added), () => tx.add(queue, data)),
       );
-    let started;
-    await new Promise((resolve, onError) => {
+    let started!: Promise<Worker[]>;
+    await new Promise<void>((resolve, onError) => {
       const handler = () => onJob() === jobs && resolve();
       started = Promise.all(
         boats.map((boat) => boat.queue("jobs").work(handler, { concurrency, onError })),
@@ -47,12 +52,12 @@ const systems = {
       () => new library.Worker("jobs", handler, { connection, concurrency }),
     );
     let completed = 0;
-    await new Promise((resolve, reject) => {
+    await new Promise<void>((resolve, reject) => {
       for (const worker of all)
         worker.on("completed", () => ++completed === jobs && resolve()).on("error", reject);
     });
     const endedAt = performance.now();
-    const left = Object.values(await queue.getJobCounts("waiting", "active", "failed"));
+    const left = Object.values<number>(await queue.getJobCounts("waiting", "active", "failed"));
     await Promise.all([queue, ...all].map((one) => one.close()));
     return { endedAt, left };
   },
@@ -61,7 +66,7 @@ const systems = {
 for await (const line of createInterface({ input: process.stdin })) {
   const load = JSON.parse(line);
   let [runs, startedAt] = [0, 0];
-  const { endedAt, left } = await systems[system](load, () => {
+  const { endedAt, left } = await systems[system]!(load, () => {
     if (runs === 0) startedAt = performance.now();
     return ++runs;
   });
