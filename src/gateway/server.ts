@@ -221,11 +221,11 @@ export class Gateway {
     const pathname = `${whole}/`.startsWith(`${path}/`) ? whole.slice(path.length) || "/" : whole;
     const isHead = request.method === "HEAD";
     const route = `${isHead ? "GET" : request.method} ${pathname}`;
-    // Other routes need a key in a header or have no effect, and no page of another site can read their responses.
+    // A browser sends a key only for the page of this server, also if a proxy has replaced the host.
     const isPermittedSite =
       route === "GET /client"
         ? isClientOrigin(origin, { ...this.#options, isLocal: this.#isLocal })
-        : origins.includes(origin ?? "");
+        : origins.includes(origin ?? "") && request.headers.has("authorization");
     if (!isOwnOrigin(request.headers, origins) && !isPermittedSite)
       return errorResponse(
         403,

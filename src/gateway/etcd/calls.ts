@@ -29,19 +29,21 @@ const timing = {
   searchMsMax: 60_000,
 } as const;
 
-const unitMs: Readonly<Record<string, number>> = {
-  H: 3_600_000,
-  M: 60_000,
-  S: 1000,
-  m: 1,
-  u: 1e-3,
-  n: 1e-6,
-};
+const units = "HMSmun";
+const unitMs = [3_600_000, 60_000, 1000, 1, 1e-3, 1e-6] as const;
 
 /** Returns the deadline for a `grpc-timeout` such as "250m", on the clock of `performance.now`; null if it is malformed. */
 export function parseDeadline(timeout: string): number | null {
-  if (!/^\d{1,8}[HMSmun]$/.test(timeout)) return null;
-  return performance.now() + Number.parseInt(timeout, 10) * unitMs[timeout.at(-1)!]!;
+  const digits = timeout.length - 1;
+  const ms = digits < 1 || digits > 8 ? undefined : unitMs[units.indexOf(timeout[digits]!)];
+  if (ms === undefined) return null;
+  let count = 0;
+  for (let at = 0; at < digits; at++) {
+    const digit = timeout.charCodeAt(at) - 0x30;
+    if (digit < 0 || digit > 9) return null;
+    count = 10 * count + digit;
+  }
+  return performance.now() + count * ms;
 }
 
 export const noDeadline = Number.POSITIVE_INFINITY;
@@ -55,6 +57,9 @@ export type OpenCall = {
   readonly deadline: number;
   /** "some": the client may send more. */
   requests: "none" | "some" | "all";
+  /** Set by `OpenCalls`: when the call has begun, and its place in the list; -1: it is not open. */
+  startedAt: number;
+  place: number;
   /** Ends the response, also if the client does not read it. The method learns nothing. */
   interrupt(error: EtcdError): void;
 };
@@ -68,27 +73,30 @@ export function checkDeadline({ deadline }: OpenCall): void {
 /** One timer serves all deadlines, because most clients send one with every call. */
 export class OpenCalls {
   readonly counters = new CallCounters(hasManyRequests);
-  /** With the time at which each has begun. */
-  readonly #calls = new Map<OpenCall, number>();
+  /** In no order. A set would have to hash every call. */
+  readonly #calls: OpenCall[] = [];
   #timer: ReturnType<typeof setTimeout> | undefined;
   #searchAt = noDeadline;
 
   get count(): number {
-    return this.#calls.size;
+    return this.#calls.length;
   }
 
   add(open: OpenCall): void {
-    this.#calls.set(open, performance.now());
+    open.startedAt = performance.now();
+    open.place = this.#calls.push(open) - 1;
     this.counters.onStarted(open.method);
     if (open.deadline < this.#searchAt) this.#scheduleSearch(open.deadline);
   }
 
   /** The method has ended. `code`: null for success. */
   remove(open: OpenCall, code: GrpcCode | null): void {
-    const startedAt = this.#calls.get(open);
-    if (startedAt === undefined) return;
-    this.#calls.delete(open);
-    this.counters.onEnded(open.method, code, performance.now() - startedAt);
+    if (open.place < 0) return;
+    const last = this.#calls.pop()!;
+    if (last !== open) this.#calls[open.place] = last;
+    last.place = open.place;
+    open.place = -1;
+    this.counters.onEnded(open.method, code, performance.now() - open.startedAt);
   }
 
   /** The client has left. A queued call stays open until it has deleted its key. */
@@ -105,7 +113,7 @@ export class OpenCalls {
 
   /** Ends the calls that would not end by themselves, with an error after which clients try another server. */
   stopWaiting(): void {
-    for (const open of this.#calls.keys()) {
+    for (const open of [...this.#calls]) {
       const { method, call, requests } = open;
       // It responds after it has deleted its key. Otherwise it could delete the key of the client's next attempt.
       if (isQueued(open)) call.cancel(etcdError("stopped"));
@@ -115,7 +123,7 @@ export class OpenCalls {
   }
 
   close(): void {
-    for (const open of this.#calls.keys()) this.abort(open, etcdError("stopped"));
+    for (const open of [...this.#calls]) this.abort(open, etcdError("stopped"));
     clearTimeout(this.#timer);
   }
 
@@ -131,7 +139,7 @@ export class OpenCalls {
   #abortLate(): void {
     const now = performance.now();
     let next = noDeadline;
-    for (const open of this.#calls.keys()) {
+    for (const open of [...this.#calls]) {
       if (open.deadline > now) next = Math.min(next, open.deadline);
       else this.abort(open, deadlineError());
     }

@@ -233,6 +233,8 @@ class GrpcWriter implements ResponseWriter<unknown>, OpenCall {
   readonly call: Call;
   readonly deadline: number;
   requests: OpenCall["requests"] = "none";
+  startedAt = 0;
+  place = -1;
   hasEnded = false;
 
   constructor(

@@ -99,6 +99,7 @@ export class Http2Connection {
   #received = emptyBytes;
   #hasPreface = false;
   #lastStream = 0;
+  #validHeaders: Headers = [];
   /** A block of headers whose continuation has not arrived. */
   #openBlock: { readonly stream: number; readonly flags: number; bytes: Uint8Array } | null = null;
   #unacknowledgedBytes = 0;
@@ -383,7 +384,8 @@ export class Http2Connection {
     this.#lastStream = id;
     if (id > this.#lastServedStream) return;
     if (decodedBytes(headers) > limits.headerBytesMax) return this.reset(id, errors.frameSize);
-    if (!areRequestHeaders(headers)) return this.reset(id, errors.protocol);
+    if (!areRequestHeaders(headers, this.#validHeaders)) return this.reset(id, errors.protocol);
+    this.#validHeaders = headers;
     if (this.#streams.size >= limits.streamsMax) return this.reset(id, errors.refusedStream);
     const stream = new Http2Stream(this, id);
     this.#streams.set(id, stream);
@@ -578,11 +580,15 @@ function decodedBytes(headers: Headers): number {
   return bytes;
 }
 
-/** RFC 9113, section 8.2 and 8.3. */
-function areRequestHeaders(headers: Headers): boolean {
-  let seen = 0;
-  let hasRegular = false;
-  for (const { 0: name, 1: value } of headers) {
+/** RFC 9113, section 8.2 and 8.3. `earlier`: those of a valid request. Most headers are the same entries of the table again. */
+function areRequestHeaders(headers: Headers, earlier: Headers): boolean {
+  let from = 0;
+  while (from < headers.length && headers[from] === earlier[from]) from += 1;
+  // After a regular header, all pseudo-headers have been checked.
+  let hasRegular = from > 0 && headers[from - 1]![0][0] !== ":";
+  let seen = hasRegular ? requiredPseudoHeaders : 0;
+  for (let at = hasRegular ? from : 0; at < headers.length; at++) {
+    const { 0: name, 1: value } = headers[at]!;
     if (name[0] === ":") {
       const bit = pseudoHeaders.get(name);
       if (hasRegular || bit === undefined || (seen & bit) !== 0) return false;

@@ -112,6 +112,8 @@ class JsonWriter implements ResponseWriter<unknown>, OpenCall {
   readonly call: Call;
   readonly deadline: number;
   requests: OpenCall["requests"] = "none";
+  startedAt = 0;
+  place = -1;
   hasEnded = false;
 
   constructor(

@@ -155,6 +155,16 @@ describe("a connection", () => {
     expect(await send(headersFrame(`${valid} te=trailers`))).toEqual(frame(1, 5, 1, []));
   });
 
+  test("checks the headers after those that an earlier request had, too", async () => {
+    const send = await open();
+    // Entries of the static table: POST, http, /, accept-encoding; then GET.
+    const known = [0x83, 0x86, 0x84, 0x90];
+    expect(await send(frame(1, 5, 1, known))).toEqual(frame(1, 5, 1, []));
+    expect(await send(frame(1, 5, 3, known))).toEqual(frame(1, 5, 3, []));
+    expect(await send(frame(1, 5, 5, [...known, 0x82]))).toEqual(frame(3, 0, 5, [0, 0, 0, 1]));
+    expect(await send(frame(1, 5, 7, known.slice(0, 2)))).toEqual(frame(3, 0, 7, [0, 0, 0, 1]));
+  });
+
   test.each([
     ":method=POST :path=/",
     ":method=POST :scheme=http :path=",
