@@ -160,6 +160,10 @@ export class Subscription implements Progress {
     if (this.#advertisedWindow < watchWindowBytes / 2) this.#nextRequestAt = now;
   }
 
+  askForProgress(now: Millis): void {
+    if (this.#connection.lastResponseAt !== null) this.#nextRequestAt = now;
+  }
+
   /** A part of a large message has arrived. */
   onChunk(node: Node, now: Millis): void {
     if (node !== this.node) return;

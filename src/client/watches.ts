@@ -80,6 +80,10 @@ export class Watches {
     return events;
   }
 
+  askForProgress(watch: Watch, now: Millis): void {
+    for (const subscription of this.#subscriptionsOf(watch)) subscription.askForProgress(now);
+  }
+
   /** Returns the watches that have new events, were accepted, or have ended. */
   drainUpdated(): Iterable<Watch> {
     if (this.#updated.size === 0) return [];

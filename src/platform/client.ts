@@ -123,6 +123,10 @@ export class Client {
         this.#loop.schedule();
         return watches.drainEvents(watch, this.now);
       },
+      askForProgress: () => {
+        watches.askForProgress(watch, this.now);
+        this.#loop.schedule();
+      },
       onClose: () => {
         this.#streams.delete(watch);
         watches.remove(watch);

@@ -5,7 +5,7 @@
 import type { Clock } from "../base/clock.ts";
 import { addMs, type Millis, millis, type Revision } from "../base/ids.ts";
 import type { NodeReport } from "../client/request.ts";
-import type { Watch, WatchEnded } from "../client/watch.ts";
+import { type Watch, type WatchEnded, watchWindowBytes } from "../client/watch.ts";
 import type { KeyVersion } from "../store/command.ts";
 
 /** Why a watch has nothing to report. */
@@ -29,6 +29,7 @@ export type StreamHost = {
   readonly clock: Clock;
   readonly drainEvents: () => readonly KeyVersion[];
   readonly report: () => readonly NodeReport[];
+  readonly askForProgress: () => void;
   readonly onClose: () => void;
 };
 
@@ -60,9 +61,15 @@ export class WatchStream {
     return !this.#isClosed && this.#watch.isConnected(this.#host.clock.now());
   }
 
-  /** Whether no node has served the watch for this time. */
-  isSilentFor(ms: number): boolean {
-    return this.#host.clock.now() >= addMs(this.#watch.servedAt, ms);
+  /** For a consumer that has handled the updates up to `next`: the first revision that may have further changes for it. */
+  progressSince(next: Revision): Revision {
+    const hasNothingNew = next === this.#deliveredNext && this.#watch.room === watchWindowBytes;
+    return hasNothingNew ? this.#watch.next : next;
+  }
+
+  /** Asks the node for its revision now. Otherwise a watch without events learns it with its next keep-alive. */
+  askForProgress(): void {
+    this.#host.askForProgress();
   }
 
   /** Returns the next update as soon as there is one. */

@@ -144,8 +144,8 @@ export const lockMutants: readonly Mutant[] = [
     name: "etcd-waiters-ordered-by-modification",
     why: "An etcd leader that proclaims a value moves to the end of the queue.",
     file: "gateway/etcd/locks.ts",
-    before: 'sortTarget: "CREATE"',
-    after: 'sortTarget: "MOD"',
+    before: "a.created - b.created",
+    after: "a.revision - b.revision",
   },
   {
     name: "etcd-second-campaign-gets-wrong-revision",
@@ -158,8 +158,8 @@ export const lockMutants: readonly Mutant[] = [
     name: "etcd-waiter-misses-immediate-release",
     why: "An etcd waiter misses a release in the revision right after its listing.",
     file: "gateway/etcd/locks.ts",
-    before: "let next = nextRevision(toRevision(revision));",
-    after: "let next = nextRevision(toRevision(revision + 1));",
+    before: "toKeyRange(keys), nextRevision(revision))",
+    after: "toKeyRange(keys), nextRevision(nextRevision(revision)))",
   },
   {
     name: "etcd-queue-includes-longer-names",
@@ -193,8 +193,8 @@ export const lockMutants: readonly Mutant[] = [
     name: "etcd-lock-waits-for-own-key",
     why: "A waiter is not woken when the holder releases the lock.",
     file: "gateway/etcd/locks.ts",
-    before: "changeBelow(feed, prefix, header!, signal)",
-    after: "changeBelow(feed, key, header!, signal)",
+    before: "[queue[place - 1]!.key, key]",
+    after: "[key]",
   },
   {
     name: "new-entry-taken-for-gone",

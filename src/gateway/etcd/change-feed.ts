@@ -1,157 +1,230 @@
 /**
- * One watch at a node that serves the watches of all etcd clients. The most recent changes stay in memory, for watches that start a
- * little earlier and for clients that are slow for a moment.
+ * The changes of the store for the watches, locks and elections of all etcd clients. Each consumer has a reader with a position of its
+ * own, which is one of the shared watches of the client (client/watches.ts). So a node sends only the changes that a consumer needs,
+ * and a consumer that is slow delays no other one.
  */
-import { nextRevision, type Revision } from "../../base/ids.ts";
+import { addMs, maxRevision, nextRevision, noRevision, type Revision } from "../../base/ids.ts";
 import type { Client } from "../../platform/client.ts";
+import { sendRequest } from "../../platform/connection.ts";
 import type { WatchStream } from "../../platform/watch-stream.ts";
-import type { KeyVersion } from "../../store/command.ts";
+import type { KeyRange, KeyVersion } from "../../store/command.ts";
+import type { KeyFilter } from "../../store/key-filter.ts";
+import { isInRange } from "../../store/keyspace.ts";
+import { etcdError } from "./errors.ts";
+import { readRevisions } from "./store.ts";
 
 const limits = {
-  /** If one of these is exceeded, the older half of the changes is removed. */
-  changesMax: 20_000,
-  bytesMax: 32 << 20,
-  /** A watch gets about this much at a time, because clients limit the size of a message. */
-  partChanges: 1000,
-  partBytes: 1 << 20,
-  /** The feed continues for this time after the last watch. */
-  unusedMs: 10_000,
+  /** Longest time between two questions to the nodes about the progress of readers. */
+  pollMsMax: 100,
+  /** A compaction waits this long for readers that are behind. */
+  compactionWaitMs: 1000,
+  /** Interval and timeout of the checks for a leader, and how many in a row must fail. */
+  leaderCheckMs: 1000,
+  leaderChecksMax: 2,
+  /** A node gets only this much of a prefix. */
+  filterBytesMax: 1024,
 } as const;
 
-/** After this time without a response of a node that is up to date, the cluster counts as having no leader. */
-export const silentMs = 3000;
+export type FeedUpdate =
+  /** All changes of the range since the last update and before `next`: whole revisions, at least one. */
+  | { readonly kind: "changes"; readonly changes: readonly KeyVersion[]; readonly next: Revision }
+  /** The reader has ended. `first`: the first revision whose changes are known. */
+  | { readonly kind: "compacted"; readonly first: Revision }
+  | { readonly kind: "closed" };
 
-export type Change = {
-  readonly version: KeyVersion;
-  /** The change of the same key before it; undefined: not known here. */
-  readonly previous: KeyVersion | undefined;
-};
-
-/** All changes from a revision to before `next`. */
-export type Changes = { readonly changes: readonly Change[]; readonly next: Revision };
+type KeptRevision = { readonly revision: Revision; readonly changes: readonly KeyVersion[] };
 
 export class ChangeFeed {
-  readonly #client: Pick<Client, "watch">;
-  #stream: WatchStream | null = null;
-  /** null: the feed does not run. */
-  #known: { readonly first: Revision; readonly next: Revision } | null = null;
-  /** The changes from `first` to before `next`, in order. */
-  #changes: Change[] = [];
-  #bytes = 0;
-  /** The last change of each key in `#changes`. */
-  readonly #newest = new Map<string, KeyVersion>();
-  #waiting: (() => void)[] = [];
-  #users = 0;
-  #stopTimer: ReturnType<typeof setTimeout> | undefined;
+  readonly client: Client;
+  readonly readers = new Set<FeedReader>();
+  /** The changes at the revision of the last compaction here. A watch of etcd can start there, but the store forgets them. */
+  kept: KeptRevision = { revision: noRevision, changes: [] };
+  readonly #leaderListeners = new Set<() => void>();
+  #isCheckingLeader = false;
 
-  constructor(client: Pick<Client, "watch">) {
-    this.#client = client;
+  constructor(client: Client) {
+    this.client = client;
   }
 
-  /** Whether no node with a recent state has responded for some time. */
-  get isSilent(): boolean {
-    return this.#stream?.isSilentFor(silentMs) ?? false;
+  /** Reads the changes from a revision on, which is at most the one after the current one. Close the reader afterwards. */
+  open(range: KeyRange, from: Revision): FeedReader {
+    return new FeedReader(this, range, from);
   }
 
-  /** Begins to use the feed. If it does not run, it starts with the changes from `from` on. Returns a function that ends the use. */
-  use(from: Revision): () => void {
-    clearTimeout(this.#stopTimer);
-    this.#users += 1;
-    if (this.#known === null) void this.#follow(from);
-    return () => {
-      this.#users -= 1;
-      if (this.#users > 0) return;
-      this.#stopTimer = setTimeout(() => this.close(), limits.unusedMs);
-    };
-  }
-
-  /** Returns the first changes from the revision on, or null if the feed does not have all of them. */
-  since(from: Revision): Changes | null {
-    if (this.#known === null || from < this.#known.first) return null;
-    let begin = this.#changes.length;
-    while (begin > 0 && this.#changes[begin - 1]!.version.revision >= from) begin -= 1;
-    let bytes = 0;
-    for (let end = begin; end < this.#changes.length; end++) {
-      const { version } = this.#changes[end]!;
-      const isFull = end - begin >= limits.partChanges || bytes >= limits.partBytes;
-      // The changes of one revision stay together.
-      if (isFull && version.revision !== this.#changes[end - 1]!.version.revision)
-        return { changes: this.#changes.slice(begin, end), next: version.revision };
-      bytes += sizeOf(version);
+  /** Resolves when the readers have handled all changes up to the revision, or have ended; with false after `timeoutMs`. */
+  async waitFor(
+    readers: Iterable<FeedReader>,
+    revision: Revision,
+    timeoutMs = Number.POSITIVE_INFINITY,
+  ): Promise<boolean> {
+    const deadline = this.client.now + timeoutMs;
+    let behind = [...readers];
+    for (let pollMs = 1; ; pollMs = Math.min(2 * pollMs, limits.pollMsMax)) {
+      behind = behind.filter((reader) => !reader.isClosed && reader.position <= revision);
+      if (behind.length === 0) return true;
+      if (this.client.now >= deadline) return false;
+      for (const reader of behind) reader.askForProgress();
+      await this.sleep(pollMs);
     }
-    return { changes: this.#changes.slice(begin), next: this.#known.next };
   }
 
-  /** Resolves when there may be new changes, or the feed is silent. Call `since` before, in the same turn. */
-  update(): Promise<void> {
-    return new Promise((resolve) => this.#waiting.push(resolve));
+  /** A compaction must not take changes or their previous values away from readers that are up to date. */
+  async prepareCompaction(revision: Revision): Promise<void> {
+    if (revision === noRevision) return;
+    const stream = this.client.watch({
+      prefix: "",
+      from: revision,
+      atLeader: true,
+      reportsProgress: true,
+    });
+    const [update] = await Promise.all([
+      stream.next(limits.compactionWaitMs).finally(() => stream.close()),
+      this.waitFor(this.readers, revision, limits.compactionWaitMs),
+    ]);
+    if (update.kind === "events" && revision > this.kept.revision)
+      this.kept = { revision, changes: update.events.filter((one) => one.revision === revision) };
   }
 
-  /**
-   * Resolves when the feed has all changes up to the revision, or does not run. A compaction waits for it, because it would take the
-   * changes away from watches that are up to date.
-   */
-  async reaches(revision: Revision): Promise<void> {
-    while (this.#known !== null && this.#known.next <= revision) await this.update();
+  /** Calls `listener` when the cluster has had no leader for some seconds. Returns a function that ends this. */
+  onLeaderLost(listener: () => void): () => void {
+    this.#leaderListeners.add(listener);
+    if (!this.#isCheckingLeader) void this.#checkLeader();
+    return () => this.#leaderListeners.delete(listener);
   }
 
   close(): void {
-    clearTimeout(this.#stopTimer);
-    this.#stream?.close();
+    this.#leaderListeners.clear();
+    for (const reader of this.readers) reader.close();
   }
 
-  async #follow(from: Revision): Promise<void> {
-    let next: Revision | null = from;
-    while (next !== null) {
-      this.#known = { first: next, next };
-      this.wake();
-      const stream = this.#client.watch({ prefix: "", from: next, requiresLeader: true });
-      this.#stream = stream;
-      next = await this.#read(stream);
-      stream.close();
-      this.#stream = null;
-      this.#changes = [];
-      this.#bytes = 0;
-      this.#newest.clear();
+  /** Readers are also silent while they wait for their turn, or after a pause of this process. So only failed reads count. */
+  async #checkLeader(): Promise<void> {
+    this.#isCheckingLeader = true;
+    for (let failures = 0; this.#leaderListeners.size > 0; ) {
+      const [hasLeader] = await Promise.all([this.#hasLeader(), this.sleep(limits.leaderCheckMs)]);
+      failures = hasLeader ? 0 : failures + 1;
+      if (failures >= limits.leaderChecksMax)
+        for (const listener of this.#leaderListeners) listener();
     }
-    this.#known = null;
-    this.wake();
+    this.#isCheckingLeader = false;
   }
 
-  /** Returns the revision from which the changes are available, if some were compacted before they arrived; null: the feed has ended. */
-  async #read(stream: WatchStream): Promise<Revision | null> {
-    for (;;) {
-      const update = await stream.next(silentMs);
-      if (update.kind === "events") this.#add(update.events, update.next);
-      else if (update.kind !== "silence") return update.kind === "compacted" ? update.first : null;
-      this.wake();
-    }
+  async #hasLeader(): Promise<boolean> {
+    if (this.readers.values().some(({ isConnected }) => isConnected)) return true;
+    const read = await sendRequest(this.client, { operation: readRevisions }, limits.leaderCheckMs);
+    return read.kind === "committed" || read.failure.kind === "busy";
   }
 
-  #add(versions: readonly KeyVersion[], next: Revision): void {
-    for (const version of versions) {
-      this.#changes.push({ version, previous: this.#newest.get(version.key) });
-      this.#newest.set(version.key, version);
-      this.#bytes += sizeOf(version);
-    }
-    let { first } = this.#known!;
-    if (this.#changes.length > limits.changesMax || this.#bytes > limits.bytesMax) {
-      const removed = this.#changes.splice(0, Math.ceil(this.#changes.length / 2));
-      for (const { version } of removed) {
-        this.#bytes -= sizeOf(version);
-        if (this.#newest.get(version.key) === version) this.#newest.delete(version.key);
-        first = nextRevision(version.revision);
-      }
-    }
-    this.#known = { first, next };
-  }
-
-  /** Makes all callers of `update` continue. */
-  wake(): void {
-    const waiting = this.#waiting;
-    this.#waiting = [];
-    for (const resolve of waiting) resolve();
+  sleep(ms: number): Promise<void> {
+    const { clock } = this.client;
+    return new Promise((resolve) => clock.scheduleAt(addMs(clock.now(), ms), resolve));
   }
 }
 
-const sizeOf = ({ key, value }: KeyVersion): number => 100 + key.length + (value?.length ?? 0);
+export class FeedReader implements Disposable {
+  readonly #feed: ChangeFeed;
+  readonly #range: KeyRange;
+  #stream: WatchStream;
+  /** `next` of the last update. */
+  #next: Revision;
+  /** While the consumer handles an update: the first revision that it has not handled. */
+  #handling: Revision | null = null;
+  /** The consumer does not need earlier changes, so their compaction does not end the reader. */
+  neededFrom = noRevision;
+
+  constructor(feed: ChangeFeed, range: KeyRange, from: Revision) {
+    this.#feed = feed;
+    this.#range = range;
+    this.#next = from;
+    this.#stream = this.#watch();
+    feed.readers.add(this);
+  }
+
+  /** The consumer has handled all changes before this revision. */
+  get position(): Revision {
+    return this.#handling ?? this.#stream.progressSince(this.#next);
+  }
+
+  get isClosed(): boolean {
+    return !this.#feed.readers.has(this);
+  }
+
+  get isConnected(): boolean {
+    return this.#stream.isConnected;
+  }
+
+  askForProgress(): void {
+    this.#stream.askForProgress();
+  }
+
+  /** The consumer has handled a part of the last update: the changes before this revision. */
+  onHandled(next: Revision): void {
+    this.#handling = next;
+  }
+
+  /** Call it when the last update is handled. Throws if no node serves the reader any more. */
+  async read(): Promise<FeedUpdate> {
+    this.#handling = null;
+    for (;;) {
+      const update = await this.#stream.next(Number.POSITIVE_INFINITY);
+      if (this.isClosed || update.kind === "closed") return { kind: "closed" };
+      if (update.kind === "refused") throw etcdError("tooManyRequests");
+      if (update.kind === "replaced") throw etcdError("noLeader");
+      if (update.kind === "silence") continue;
+      const versions = update.kind === "events" ? update.events : this.#compactedChanges(update);
+      const next = update.kind === "events" ? update.next : update.first;
+      if (versions === null) {
+        this.close();
+        return { kind: "compacted", first: next };
+      }
+      this.#next = next;
+      if (update.kind === "compacted") {
+        this.#stream.close();
+        this.#stream = this.#watch();
+      }
+      const changes = versions.filter(
+        ({ key, revision }) => revision >= this.neededFrom && isInRange(this.#range, key),
+      );
+      if (changes.length === 0) continue;
+      this.#handling = changes[0]!.revision;
+      return { kind: "changes", changes, next };
+    }
+  }
+
+  close(): void {
+    this.#feed.readers.delete(this);
+    this.#stream.close();
+  }
+
+  [Symbol.dispose](): void {
+    this.close();
+  }
+
+  /** The needed changes from `next` to before `first`; null if they are lost. */
+  #compactedChanges({
+    next,
+    first,
+  }: Record<"next" | "first", Revision>): readonly KeyVersion[] | null {
+    const needed = maxRevision(next, this.neededFrom);
+    if (needed >= first) return [];
+    const { revision, changes } = this.#feed.kept;
+    return needed === revision && first === nextRevision(revision) ? changes : null;
+  }
+
+  /** A follower learns of a commit only with the leader's next message. */
+  #watch(): WatchStream {
+    return this.#feed.client.watch({ ...filterOf(this.#range), from: this.#next, atLeader: true });
+  }
+}
+
+/** Selects at least the keys of the range. */
+function filterOf({ from, to }: KeyRange): KeyFilter {
+  if (to === `${from}\0` && from.length <= limits.filterBytesMax)
+    return { prefix: from, isExact: true };
+  // The last key before `to` can begin with the predecessor of its last character, as in the range of a prefix.
+  const last = to.slice(0, -1) + String.fromCharCode(Math.max(0, to.charCodeAt(to.length - 1) - 1));
+  const lengthMax = to === "" ? 0 : Math.min(from.length, limits.filterBytesMax);
+  let length = 0;
+  while (length < lengthMax && from[length] === last[length]) length += 1;
+  return { prefix: from.slice(0, length), isExact: false };
+}

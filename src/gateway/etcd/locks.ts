@@ -2,8 +2,8 @@
  * etcd's Lock and Election services. Each waiting client has a key `NAME/LEASE`. The client with the oldest key holds the lock, or
  * leads. etcd's client libraries use the same keys, so both can compete for one lock.
  */
-
-import { maxRevision, nextRevision, revision as toRevision } from "../../base/ids.ts";
+import { nextRevision, type Revision, revision as toRevision } from "../../base/ids.ts";
+import type { KeyVersion } from "../../store/command.ts";
 import type { ChangeFeed } from "./change-feed.ts";
 import { EtcdError, etcdError } from "./errors.ts";
 import type { EtcdLeaseId } from "./lease-ids.ts";
@@ -22,7 +22,7 @@ import {
   txnRequest,
 } from "./messages.ts";
 import { range } from "./ranges.ts";
-import type { EtcdStore } from "./store.ts";
+import { type EtcdStore, type Keys, toKeyRange, toKeyValue } from "./store.ts";
 import { transact } from "./transactions.ts";
 import type { ResponseWriter } from "./watches.ts";
 
@@ -43,58 +43,74 @@ export async function acquire(
   signal: AbortSignal,
 ): Promise<{ readonly header: Header; readonly leader: LeaderKey }> {
   const lease = requestedLease || (await grantLease(store, { TTL: defaultTtl, ID: 0 })).ID;
-  const prefix = `${name}/`;
-  const key = `${prefix}${lease.toString(16)}`;
+  const key = `${name}/${lease.toString(16)}`;
   const put = requestOp.create({ requestPut: putRequest.create({ key, value, lease }) });
   const get = requestOp.create({ requestRange: rangeRequest.create({ key }) });
   const entered = await ifCreatedAt(store, { key, rev: 0 }, { success: [put], failure: [get] });
   const existing = entered.responses[0]?.responseRange?.kvs[0];
   const leader = { name, key, lease, rev: existing?.createRevision ?? entered.header!.revision };
-  const endUse = feed.use(nextRevision(toRevision(entered.header!.revision)));
   try {
     if (existing !== undefined && value.length > 0) await proclaim(store, leader, value);
     for (;;) {
-      const { header, kvs } = await listWaiters(store, name);
+      const { revision, items } = await store.list(toKeyRange(queueOf(name)), {
+        includeValues: false,
+      });
       if (signal.aborted) throw new EtcdError("cancelled", "the request was cancelled");
-      if (kvs.every(({ key: other }) => other !== key))
-        throw new EtcdError("unknown", "etcdserver: session is expired");
-      if (kvs[0]?.key === key) return { header: header!, leader };
-      await changeBelow(feed, prefix, header!, signal);
+      const queue = items.toSorted((a, b) => a.created - b.created);
+      const place = queue.findIndex((waiter) => waiter.key === key);
+      if (place < 0) throw new EtcdError("unknown", "etcdserver: session is expired");
+      if (place === 0) return { header: store.header(revision), leader };
+      // A release wakes one waiter, not all of them.
+      await waitForDeletion(feed, [queue[place - 1]!.key, key], revision, signal);
     }
   } catch (error) {
     // An earlier call with this lease may hold the lock already. If the key cannot be deleted, it ends with its lease.
     if (existing === undefined) await resign(store, leader).catch(() => undefined);
     throw error;
-  } finally {
-    endUse();
   }
 }
 
-/** Resolves when a key with the prefix has changed after the revision of the header, or the caller gives up. */
-async function changeBelow(
+const queueOf = (name: string): Keys => ({ key: `${name}/`, rangeEnd: `${name}0` });
+
+/** Yields the changes of the keys after the revision. Ends if the caller gives up, or if changes were compacted. */
+async function* changesAfter(
   feed: ChangeFeed,
-  prefix: string,
-  { revision }: Header,
+  keys: Keys,
+  revision: Revision,
+  signal: AbortSignal,
+): AsyncGenerator<KeyVersion, void> {
+  if (signal.aborted) return;
+  const reader = feed.open(toKeyRange(keys), nextRevision(revision));
+  const close = (): void => reader.close();
+  signal.addEventListener("abort", close);
+  try {
+    for (;;) {
+      const update = await reader.read();
+      if (update.kind === "closed" && !signal.aborted) throw etcdError("noLeader");
+      if (update.kind !== "changes") return;
+      yield* update.changes;
+    }
+  } finally {
+    signal.removeEventListener("abort", close);
+    close();
+  }
+}
+
+/** Resolves when one of the keys may have been deleted after the revision, or the caller gives up. */
+async function waitForDeletion(
+  feed: ChangeFeed,
+  keys: readonly string[],
+  revision: Revision,
   signal: AbortSignal,
 ): Promise<void> {
-  const wake = (): void => feed.wake();
-  signal.addEventListener("abort", wake);
-  let next = nextRevision(toRevision(revision));
-  while (!signal.aborted) {
-    const changes = feed.since(next);
-    if (changes === null) throw etcdError("noLeader");
-    if (changes.changes.some(({ version }) => version.key.startsWith(prefix))) break;
-    next = maxRevision(next, changes.next);
-    await feed.update();
-  }
-  signal.removeEventListener("abort", wake);
+  const done = new AbortController();
+  const either = AbortSignal.any([signal, done.signal]);
+  const deletions = keys.map(async (key) => {
+    for await (const { value } of changesAfter(feed, { key, rangeEnd: "" }, revision, either))
+      if (value === null) return;
+  });
+  await Promise.race(deletions).finally(() => done.abort());
 }
-
-const listWaiters = (store: EtcdStore, name: string) =>
-  range(
-    store,
-    rangeRequest.create({ key: `${name}/`, rangeEnd: `${name}0`, sortTarget: "CREATE" }),
-  );
 
 /** Executes a branch, depending on whether the key was created at the revision; 0: it does not exist. */
 const ifCreatedAt = (
@@ -133,27 +149,35 @@ export async function findLeader(
   store: EtcdStore,
   name: string,
 ): Promise<{ readonly header: Header; readonly kv: KeyValue | null }> {
-  const { header, kvs } = await listWaiters(store, name);
+  const oldest = { sortTarget: "CREATE", sortOrder: "ASCEND", limit: 1 } as const;
+  const { header, kvs } = await range(store, rangeRequest.create({ ...queueOf(name), ...oldest }));
   return { header: header!, kv: kvs[0] ?? null };
 }
 
-/** Sends the key of the leader whenever it or its value changes, until the caller gives up. */
+/** Sends the key of each new leader, and each value that it proclaims, until the caller gives up. */
 export async function observeLeader(
   { store, feed }: { readonly store: EtcdStore; readonly feed: ChangeFeed },
   name: string,
   writer: ResponseWriter<{ readonly header: Header; readonly kv: KeyValue }>,
   signal: AbortSignal,
 ): Promise<void> {
-  const endUse = feed.use(nextRevision(await store.currentRevision()));
-  let sent = 0;
-  try {
-    while (!signal.aborted) {
-      const { header, kv } = await findLeader(store, name);
-      if (kv !== null && kv.modRevision !== sent) await writer.send({ header, kv });
-      sent = kv?.modRevision ?? 0;
-      await changeBelow(feed, `${name}/`, header, signal);
+  let sent: KeyValue | null = null;
+  const send = (header: Header, kv: KeyValue): Promise<void> => {
+    sent = kv;
+    return writer.send({ header, kv });
+  };
+  const isSent = ({ key, modRevision }: KeyValue): boolean =>
+    key === sent?.key && modRevision === sent.modRevision;
+  while (!signal.aborted) {
+    const { header, kv } = await findLeader(store, name);
+    if (kv !== null && !isSent(kv)) await send(header, kv);
+    let leader = kv?.key;
+    const keys = leader === undefined ? queueOf(name) : { key: leader, rangeEnd: "" };
+    for await (const change of changesAfter(feed, keys, toRevision(header.revision), signal)) {
+      leader ??= change.key;
+      if (change.key !== leader) continue;
+      if (change.value === null) break;
+      await send(store.header(change.revision), toKeyValue(change));
     }
-  } finally {
-    endUse();
   }
 }

@@ -7,6 +7,7 @@ import type { Client } from "../../platform/client.ts";
 import { toOutcome } from "../../platform/connection.ts";
 import { joinPages, readPages } from "../../platform/pages.ts";
 import {
+  type GetOperation,
   isReadOperation,
   type KeyRange,
   type KeyVersion,
@@ -16,6 +17,7 @@ import {
   type Reply,
   storeLimits,
 } from "../../store/command.ts";
+import { emptyRevision } from "../../store/key-table.ts";
 import { type EtcdError, etcdError, requestError } from "./errors.ts";
 import { toEtcdLease } from "./lease-ids.ts";
 import { LeaseRenewals } from "./lease-renewals.ts";
@@ -24,6 +26,15 @@ import { RequestBatches } from "./request-batches.ts";
 
 /** That of etcd with its default settings: 5 s, and two election timeouts of 1 s. */
 const requestMs = 7000;
+const recentMs = 100;
+
+/** Nodes of every release answer it with the current and the compacted revision. No version is before the first revision. */
+export const readRevisions: Operation = {
+  kind: "history",
+  key: "\0",
+  before: emptyRevision,
+  limit: 1,
+};
 
 export type Listed = {
   /** The revision that the list shows. */
@@ -49,12 +60,13 @@ export class EtcdStore {
   readonly #client: Client;
   readonly #reads = new RequestBatches();
   readonly #writes = new RequestBatches();
+  readonly #sharedGets = new Map<string, Promise<Reply>>();
   readonly #writesBeforeCompaction = new Set<Promise<unknown>>();
   /** The highest revision and term in a response so far. */
   #revision = noRevision;
   #term = 0;
-  /** Earlier revisions than this one were compacted by a request here. */
   #compacted = noRevision;
+  #recent: { readonly until: number; readonly revision: Promise<Revision> } | null = null;
   /** In the headers of responses. `MemberView` keeps both up to date. */
   clusterId: number;
   memberId = 0;
@@ -104,6 +116,16 @@ export class EtcdStore {
       this.#revision = maxRevision(this.#revision, reply.revision);
     // Every header has a revision, also that of the first response.
     else if (this.#revision === noRevision) await this.revisions();
+    return reply;
+  }
+
+  /** Reads a key at a past revision. All watches of a key ask for the same previous value at once, so they share the request. */
+  sharedGet(operation: GetOperation): Promise<Reply> {
+    const id = `${operation.revision} ${operation.key}`;
+    const reply =
+      this.#sharedGets.get(id) ??
+      this.request(operation).finally(() => this.#sharedGets.delete(id));
+    this.#sharedGets.set(id, reply);
     return reply;
   }
 
@@ -169,9 +191,29 @@ export class EtcdStore {
 
   /** The current revision, and the lowest one that can be read. */
   async revisions(): Promise<{ readonly current: Revision; readonly compacted: Revision }> {
-    const reply = await this.request({ kind: "history", key: "\0", before: noRevision, limit: 1 });
+    const reply = await this.request(readRevisions);
     if (reply.kind !== "history") throw unexpected(reply);
+    this.#compacted = maxRevision(this.#compacted, reply.compacted);
     return { current: reply.revision, compacted: reply.compacted };
+  }
+
+  /** Like `currentRevision`, but it can miss what was written in the last moment. Calls in quick succession share a read. */
+  recentRevision(): Promise<Revision> {
+    const { now } = this.#client;
+    if (this.#recent === null || now >= this.#recent.until) {
+      const recent = { until: Number.POSITIVE_INFINITY, revision: this.currentRevision() };
+      recent.revision.then(
+        () => (recent.until = this.#client.now + recentMs),
+        () => (recent.until = now),
+      );
+      this.#recent = recent;
+    }
+    return this.#recent.revision;
+  }
+
+  /** Earlier revisions than this one are known to be compacted. */
+  get compacted(): Revision {
+    return this.#compacted;
   }
 }
 

@@ -1,18 +1,21 @@
 /** etcd's Watch service. A stream carries any number of watches, each of which sends its changes in order and once. */
+
 import {
+  addMs,
   idLimits,
   maxRevision,
+  minRevision,
   nextRevision,
+  noRevision,
   previousRevision,
   type Revision,
   revision as toRevision,
 } from "../../base/ids.ts";
-import type { Client } from "../../platform/client.ts";
-import type { WatchStream } from "../../platform/watch-stream.ts";
-import type { KeyRange, KeyVersion } from "../../store/command.ts";
-import { isInRange } from "../../store/keyspace.ts";
-import { type Change, type ChangeFeed, type Changes, silentMs } from "./change-feed.ts";
-import { etcdError } from "./errors.ts";
+import { PreviousValues } from "../../platform/previous-values.ts";
+import type { KeyVersion } from "../../store/command.ts";
+import { watcherLimits } from "../../store/watcher.ts";
+import type { ChangeFeed, FeedReader } from "./change-feed.ts";
+import { EtcdError, etcdError } from "./errors.ts";
 import {
   type Event,
   type KeyValue,
@@ -28,13 +31,18 @@ import { type EtcdStore, toKeyRange, toKeyValue } from "./store.ts";
 const noWatch = -1;
 
 const limits = {
-  /** A client that asks for fragments gets a response in parts of about this size. */
-  fragmentBytes: 1 << 20,
+  /** A response has about this much, because clients limit the size of a message. Only a fragment ends inside a revision. */
+  responseEvents: 1000,
+  responseBytes: 1 << 20,
   /** Requests of a client that wait for those before them. */
-  waitingRequestsMax: 10_000,
-  /** A watch with `progress_notify` sends its revision after this time without a change. */
-  progressMs: 600_000,
+  waitingRequestsMax: watcherLimits.filtersMax,
+  /** For a progress response, the watches of a stream wait for each other this long. */
+  holdMsMax: 1000,
+  retryMs: 100,
 } as const;
+
+/** As in etcd: a watch with `progress_notify` sends its revision after this time without a change. */
+export const progressMsDefault = 600_000;
 
 /** How the responses of a stream reach the client. */
 export type ResponseWriter<Response> = {
@@ -46,91 +54,138 @@ export type ResponseWriter<Response> = {
 
 export type WatchSource = {
   readonly store: EtcdStore;
-  readonly client: Pick<Client, "watch">;
   readonly feed: ChangeFeed;
+  readonly progressMs?: number | undefined;
 };
+
+/** The responses of one stream, in order. Each is encoded only when the client can receive it. */
+class Responses {
+  readonly #writer: ResponseWriter<WatchResponse>;
+  #last: Promise<void> = Promise.resolve();
+  /** No events of a later revision were sent. */
+  revision = noRevision;
+  /** Set while such events must wait. */
+  hold: PromiseWithResolvers<void> | null = null;
+  isClosed = false;
+
+  constructor(writer: ResponseWriter<WatchResponse>) {
+    this.#writer = writer;
+  }
+
+  send(fields: Partial<WatchResponse>): Promise<void> {
+    this.#last = this.#last.then(() =>
+      this.isClosed ? undefined : this.#writer.send(watchResponse.create(fields)),
+    );
+    return this.#last;
+  }
+}
+
+type PatientRead = <Result>(read: () => Promise<Result>) => Promise<Result>;
 
 /** One stream of a client. */
 export class WatchSession {
   readonly #source: WatchSource;
   readonly #writer: ResponseWriter<WatchResponse>;
-  readonly #requiresLeader: boolean;
+  readonly #responses: Responses;
   readonly #watches = new Map<number, Watch>();
   #nextId = 0;
-  #isClosed = false;
-  #isReporting = false;
-  /** Requests are processed one after the other. */
+  /** Requests take effect in their order. Their reads do not wait for each other. */
   #last: Promise<void> = Promise.resolve();
   #waitingRequests = 0;
-  #progressTimer: ReturnType<typeof setInterval> | undefined;
+  #isReporting = false;
+  #isProgressRequested = false;
+  #cancelNotifications: (() => void) | null = null;
+  readonly #cancelLeaderCheck: (() => void) | null;
 
   constructor(source: WatchSource, writer: ResponseWriter<WatchResponse>, requiresLeader: boolean) {
     this.#source = source;
     this.#writer = writer;
-    this.#requiresLeader = requiresLeader;
+    this.#responses = new Responses(writer);
+    this.#cancelLeaderCheck = requiresLeader
+      ? source.feed.onLeaderLost(() => this.#fail(etcdError("noLeader")))
+      : null;
   }
 
-  receive(request: WatchRequest): void {
+  receive({ createRequest, cancelRequest, progressRequest }: WatchRequest): void {
+    if (this.#responses.isClosed) return;
     this.#waitingRequests += 1;
     if (this.#waitingRequests > limits.waitingRequestsMax)
       return this.#fail(etcdError("tooManyRequests"));
-    this.#last = this.#last
-      .then(() => (this.#isClosed ? undefined : this.#process(request)))
-      .catch((error) => this.#fail(error))
-      .finally(() => {
+    const reading = createRequest === null ? noRevision : this.#revisionFor(createRequest);
+    this.#last = Promise.all([reading, this.#last])
+      .then(([current]) => {
         this.#waitingRequests -= 1;
-      });
+        if (this.#responses.isClosed) return;
+        if (createRequest !== null) return this.#create(createRequest, current);
+        if (cancelRequest !== null) return this.#cancel(cancelRequest.watchId);
+        if (progressRequest !== null) this.#reportProgress().catch(this.#fail);
+        return;
+      })
+      .catch(this.#fail);
   }
 
   close(): void {
-    this.#isClosed = true;
-    clearInterval(this.#progressTimer);
-    for (const watch of this.#watches.values()) watch.close();
+    this.#responses.isClosed = true;
+    this.#cancelNotifications?.();
+    this.#cancelLeaderCheck?.();
+    for (const watch of this.#watches.values()) watch.reader.close();
     this.#watches.clear();
   }
 
-  #fail(error: Error): void {
+  readonly #fail = (error: Error): void => {
+    if (this.#responses.isClosed) return;
     this.close();
     this.#writer.end(error);
-  }
+  };
 
-  async #process({ createRequest, cancelRequest, progressRequest }: WatchRequest): Promise<void> {
-    if (createRequest !== null) await this.#create(createRequest);
-    else if (cancelRequest !== null) await this.#cancel(cancelRequest.watchId);
-    else if (progressRequest !== null)
-      void this.#reportProgress().catch((error) => this.#fail(error));
-  }
-
-  async #create(request: WatchCreateRequest): Promise<void> {
+  /**
+   * A watch without a start must not miss or repeat a change. One with a start needs the revision only for its header, and Go's
+   * client resumes its watches one after the other.
+   */
+  #revisionFor({ startRevision }: WatchCreateRequest): Promise<Revision> {
     const { store } = this.#source;
-    const { current, compacted } = await store.revisions();
-    if (this.#isClosed) return;
-    const refusal = this.#findProblem(request);
-    const startRevision = Math.min(request.startRevision, idLimits.uint48Max);
-    const id = refusal === null ? request.watchId || this.#unusedId() : noWatch;
-    const header = store.header(current);
-    await this.#writer.send(
-      watchResponse.create({
-        header,
-        watchId: id,
-        created: true,
-        canceled: refusal !== null,
-        cancelReason: refusal ?? "",
-      }),
+    return this.#read(() =>
+      startRevision === 0 ? store.currentRevision() : store.recentRevision(),
     );
-    if (refusal !== null || this.#isClosed) return;
-    if (request.progressNotify)
-      this.#progressTimer ??= setInterval(() => this.#notify(), limits.progressMs);
+  }
+
+  /** Repeats a read until the cluster answers. Go's client would give up all watches of a stream that ends with "no leader". */
+  readonly #read: PatientRead = async (read) => {
+    for (;;) {
+      try {
+        return await read();
+      } catch (error) {
+        const isTemporary =
+          error instanceof EtcdError && ["unavailable", "resourceExhausted"].includes(error.code);
+        if (!isTemporary || this.#responses.isClosed) throw error;
+        await this.#source.feed.sleep(limits.retryMs);
+      }
+    }
+  };
+
+  #create(request: WatchCreateRequest, createdAt: Revision): Promise<void> {
+    const { store } = this.#source;
+    const refusal = this.#findProblem(request);
+    const id = refusal === null ? request.watchId || this.#unusedId() : noWatch;
+    const sent = this.#responses.send({
+      header: request.startRevision === 0 ? store.header(createdAt) : store.header(),
+      watchId: id,
+      created: true,
+      canceled: refusal !== null,
+      cancelReason: refusal ?? "",
+    });
+    if (refusal !== null) return sent;
+    if (request.progressNotify && this.#cancelNotifications === null) this.#scheduleNotifications();
     const watch = new Watch(this.#source, request, {
       id,
-      next: toRevision(startRevision || current + 1),
-      current,
-      writer: this.#writer,
-      requiresLeader: this.#requiresLeader,
+      createdAt,
+      read: this.#read,
+      responses: this.#responses,
     });
     // As in etcd, the id stays in use until the client cancels the watch, even if the watch has ended before.
     this.#watches.set(id, watch);
-    void watch.run(compacted).catch((error) => this.#fail(error));
+    watch.run().catch(this.#fail);
+    return sent;
   }
 
   #findProblem({ key, rangeEnd, startRevision, watchId }: WatchCreateRequest): string | null {
@@ -150,235 +205,192 @@ export class WatchSession {
   async #cancel(watchId: number): Promise<void> {
     const watch = this.#watches.get(watchId);
     if (watch === undefined) return;
-    watch.close();
+    watch.reader.close();
     this.#watches.delete(watchId);
-    const header = this.#source.store.header();
-    await this.#writer.send(watchResponse.create({ header, watchId, canceled: true }));
+    await this.#responses.send({ header: this.#source.store.header(), watchId, canceled: true });
+  }
+
+  get #openWatches(): readonly Watch[] {
+    return [...this.#watches.values()].filter(({ reader }) => !reader.isClosed);
+  }
+
+  /** Requests that arrive while one is answered share the next response. */
+  async #reportProgress(): Promise<void> {
+    this.#isProgressRequested = true;
+    if (this.#isReporting) return;
+    this.#isReporting = true;
+    while (this.#isProgressRequested && !this.#responses.isClosed) {
+      this.#isProgressRequested = false;
+      await this.#sendCommonRevision();
+    }
+    this.#isReporting = false;
   }
 
   /**
-   * Announces the revision up to which all watches have sent all changes, and none a later one: after a lost connection, clients
-   * continue all of them there. Without effect while an earlier request is in progress.
+   * Announces a revision up to which all watches have sent all changes, and none a later one: after a lost connection, clients
+   * continue all of them there. As in etcd, there is no response if there is no watch, if one starts later, or if one falls behind.
    */
-  async #reportProgress(): Promise<void> {
-    if (this.#isReporting) return;
-    this.#isReporting = true;
-    const revision = await this.#commonRevision();
-    this.#isReporting = false;
-    if (revision === null) return;
-    const header = this.#source.store.header(revision);
-    await this.#writer.send(watchResponse.create({ header, watchId: noWatch }));
+  async #sendCommonRevision(): Promise<void> {
+    const { store, feed } = this.#source;
+    const responses = this.#responses;
+    const readers = (): readonly FeedReader[] => this.#openWatches.map(({ reader }) => reader);
+    const current = await this.#read(() => store.currentRevision());
+    await feed.waitFor(readers(), current);
+    // Under constant writes, the watches are never at the same revision unless those that are ahead wait.
+    const revision = maxRevision(responses.revision, current);
+    const hold = Promise.withResolvers<void>();
+    [responses.revision, responses.hold] = [revision, hold];
+    await feed.waitFor(readers(), revision, limits.holdMsMax);
+    const watches = this.#openWatches;
+    const isCommon = watches.length > 0 && watches.every((watch) => watch.canReport(revision));
+    const sent = isCommon && responses.send({ header: store.header(revision), watchId: noWatch });
+    responses.hold = null;
+    hold.resolve();
+    await sent;
   }
 
-  /** Returns null if there is no watch, or one starts in the future. As etcd, the server does not answer the request then. */
-  async #commonRevision(): Promise<Revision | null> {
-    let target = await this.#source.store.currentRevision();
-    for (;;) {
-      const watches = [...this.#watches.values()].filter(({ isClosed }) => !isClosed);
-      if (watches.length === 0 || watches.some(({ start }) => start > target)) return null;
-      const sent = watches.map(({ next }) => previousRevision(next));
-      target = sent.reduce(maxRevision, target);
-      if (sent.every((revision) => revision === target)) return target;
-      await Promise.all(watches.map((watch) => watch.hasSent(target)));
-    }
+  #scheduleNotifications(): void {
+    const { feed, progressMs = progressMsDefault } = this.#source;
+    const { clock } = feed.client;
+    this.#cancelNotifications = clock.scheduleAt(addMs(clock.now(), progressMs), () => {
+      this.#notify().catch(this.#fail);
+    });
   }
 
-  /** Sends their revision to watches that have asked for it and had no changes for some time. */
-  #notify(): void {
-    for (const watch of this.#watches.values())
-      watch.notify().catch((error: Error) => this.#fail(error));
+  /** Sends their revision to the watches that have asked for it, and had no changes since the last time. */
+  async #notify(): Promise<void> {
+    const { store, feed } = this.#source;
+    const idle = this.#openWatches.filter((watch) => watch.isNotificationDue());
+    await feed.waitFor(
+      idle.map(({ reader }) => reader),
+      store.revision,
+      limits.holdMsMax,
+    );
+    await Promise.all(idle.map((watch) => watch.notify()));
+    if (!this.#responses.isClosed) this.#scheduleNotifications();
   }
 }
 
 type WatchOptions = {
   readonly id: number;
-  readonly next: Revision;
-  readonly current: Revision;
-  readonly writer: ResponseWriter<WatchResponse>;
-  readonly requiresLeader: boolean;
+  /** A revision that the store has had. For a watch without a start, the current one. */
+  readonly createdAt: Revision;
+  readonly read: PatientRead;
+  readonly responses: Responses;
 };
 
 class Watch {
-  /** All changes before this revision were sent. */
-  #next: Revision;
-  #isClosed = false;
-  /** Whether changes were sent since the last call of `notify`. */
-  #isActive = true;
-  readonly #waiting: { readonly revision: Revision; readonly resolve: () => void }[] = [];
-  readonly #source: WatchSource;
+  readonly reader: FeedReader;
+  readonly #store: EtcdStore;
   readonly #request: WatchCreateRequest;
-  readonly #range: KeyRange;
   readonly #options: WatchOptions;
-  /** Set while changes are read that the feed does not have. */
-  #stream: WatchStream | null = null;
+  /** The first revision whose changes the client wants. */
+  readonly #first: Revision;
+  readonly #previousValues: PreviousValues | null;
+  /** Whether changes were sent since the last call of `isNotificationDue`. */
+  #isActive = false;
 
-  constructor(source: WatchSource, request: WatchCreateRequest, options: WatchOptions) {
-    this.#source = source;
+  constructor({ store, feed }: WatchSource, request: WatchCreateRequest, options: WatchOptions) {
+    this.#store = store;
     this.#request = request;
     this.#options = options;
-    this.#range = toKeyRange({ ...request, key: request.key || "\0" });
-    this.#next = options.next;
+    const next = nextRevision(options.createdAt);
+    this.#first = toRevision(Math.min(request.startRevision, idLimits.uint48Max) || next);
+    const range = toKeyRange({ ...request, key: request.key || "\0" });
+    this.reader = feed.open(range, minRevision(this.#first, next));
+    this.reader.neededFrom = this.#first;
+    this.#previousValues = request.prevKv
+      ? new PreviousValues((get) => options.read(() => store.sharedGet(get)))
+      : null;
   }
 
-  get next(): Revision {
-    return this.#next;
+  /** Whether the watch has started at the revision, and has sent all changes up to it. */
+  canReport(revision: Revision): boolean {
+    const start = this.#request.startRevision || this.#options.createdAt;
+    return start <= revision && revision < this.reader.position;
   }
 
-  /** The revision that the client has asked for; 0: the one after the current one. */
-  get start(): number {
-    return this.#request.startRevision;
-  }
-
-  get isClosed(): boolean {
-    return this.#isClosed;
-  }
-
-  close(): void {
-    this.#isClosed = true;
-    this.#stream?.close();
-    this.#source.feed.wake();
-    for (const { resolve } of this.#waiting) resolve();
-  }
-
-  /** Resolves when all changes up to the revision were sent, or the watch has ended. */
-  hasSent(revision: Revision): Promise<void> {
-    if (this.#isClosed || revision < this.#next) return Promise.resolve();
-    return new Promise((resolve) => this.#waiting.push({ revision, resolve }));
-  }
-
-  /** Sends the revision of the watch if the client has asked for it, and there was no change since the last call. */
-  async notify(): Promise<void> {
-    const isDue = this.#request.progressNotify && !this.#isActive && !this.#isClosed;
+  isNotificationDue(): boolean {
+    const isDue = this.#request.progressNotify && !this.#isActive;
     this.#isActive = false;
-    // The watch can start in the future.
-    if (!isDue || this.#next <= this.start) return;
-    const header = this.#source.store.header(previousRevision(this.#next));
-    const { id, writer } = this.#options;
-    await writer.send(watchResponse.create({ header, watchId: id }));
+    return isDue;
   }
 
-  /** Resolves when the watch was cancelled. Rejects if the stream cannot continue. */
-  async run(compacted: Revision): Promise<void> {
-    if (this.#next < compacted) return await this.#endAsCompacted(compacted);
-    const { feed } = this.#source;
-    const endUse = feed.use(nextRevision(this.#options.current));
-    try {
-      while (!this.#isClosed) {
-        const changes = feed.since(this.#next);
-        if (changes === null) await this.#readOlder();
-        else if (changes.next > this.#next) await this.#send(changes);
-        else await this.#waitForFeed();
+  async notify(): Promise<void> {
+    const { id, responses } = this.#options;
+    const revision = previousRevision(this.reader.position);
+    if (this.reader.isClosed || this.#isActive || !this.canReport(revision)) return;
+    if (responses.hold !== null && revision > responses.revision) return;
+    responses.revision = maxRevision(responses.revision, revision);
+    await responses.send({ header: this.#store.header(revision), watchId: id });
+  }
+
+  /** Resolves when the watch has ended. Rejects if the stream cannot continue. */
+  async run(): Promise<void> {
+    // A node that is behind would still serve it.
+    if (this.#first < this.#store.compacted) return this.#endAsCompacted(this.#store.compacted);
+    for (;;) {
+      const update = await this.reader.read();
+      if (update.kind === "closed") return;
+      if (update.kind === "compacted") {
+        // A client may try again at the revision of this response, so it must be a later one.
+        const compacted = previousRevision(update.first);
+        return this.#endAsCompacted(compacted > this.#first ? compacted : update.first);
       }
-    } finally {
-      endUse();
+      await this.#send(await this.#toEvents(update.changes), update.next);
     }
   }
 
-  /** Checks for a leader only afterwards: a new watch can start before the feed has noticed that there is one again. */
-  async #waitForFeed(): Promise<void> {
-    const { feed } = this.#source;
-    await feed.update();
-    if (!this.#isClosed && this.#options.requiresLeader && feed.isSilent)
-      throw etcdError("noLeader");
+  #endAsCompacted(compactRevision: Revision): Promise<void> {
+    this.reader.close();
+    const { id: watchId, responses } = this.#options;
+    const header = this.#store.header(0);
+    return responses.send({ header, watchId, canceled: true, compactRevision });
   }
 
-  /** Reads older changes from a node, until the feed has the following ones. */
-  async #readOlder(): Promise<void> {
-    const prefix = commonPrefix(this.#range);
-    const { client, feed } = this.#source;
-    const { requiresLeader } = this.#options;
-    const stream = client.watch({
-      prefix,
-      from: this.#next,
-      requiresLeader,
-      reportsProgress: true,
+  async #toEvents(changes: readonly KeyVersion[]): Promise<readonly Event[]> {
+    const previous = (await this.#previousValues?.of(changes)) ?? [];
+    const events = changes.map((change, at): Event => {
+      const { key, revision, value } = change;
+      const replaced = previous[at] ?? null;
+      const prevKv = replaced === null ? null : toKeyValue({ ...replaced, key });
+      return value === null
+        ? { type: "DELETE", kv: keyValue.create({ key, modRevision: revision }), prevKv }
+        : { type: "PUT", kv: toKeyValue(change), prevKv };
     });
-    this.#stream = stream;
-    try {
-      while (!this.#isClosed && feed.since(this.#next) === null) {
-        const update = await stream.next(silentMs);
-        if (update.kind === "silence" && requiresLeader) throw etcdError("noLeader");
-        if (update.kind === "closed") return;
-        if (update.kind === "compacted")
-          return await this.#endAsCompacted(previousRevision(update.first));
-        if (update.kind === "replaced") throw etcdError("noLeader");
-        if (update.kind === "refused") throw etcdError("tooManyRequests");
-        if (update.kind !== "events") continue;
-        const changes = update.events.map((version) => ({ version, previous: undefined }));
-        await this.#send({ changes, next: update.next });
-      }
-    } finally {
-      this.#stream = null;
-      stream.close();
-    }
-  }
-
-  async #endAsCompacted(compacted: Revision): Promise<void> {
-    this.close();
-    const { id, writer } = this.#options;
-    const header = this.#source.store.header(0);
-    await writer.send(
-      watchResponse.create({ header, watchId: id, canceled: true, compactRevision: compacted }),
-    );
-  }
-
-  async #send({ changes, next }: Changes): Promise<void> {
-    const matching = changes.filter((change) => this.#isWatched(change));
-    const events = await Promise.all(matching.map((change) => this.#toEvent(change)));
-    if (this.#isClosed) return;
-    if (events.length > 0) {
-      this.#isActive = true;
-      await this.#sendEvents(events, previousRevision(next));
-    }
-    this.#next = next;
-    while (this.#waiting[0] !== undefined && this.#waiting[0].revision < next)
-      this.#waiting.shift()!.resolve();
-  }
-
-  #isWatched({ version: { key, value, revision } }: Change): boolean {
     const { filters } = this.#request;
-    return (
-      revision >= this.#next &&
-      isInRange(this.#range, key) &&
-      !filters.includes(value === null ? "NODELETE" : "NOPUT")
-    );
+    return events.filter(({ type }) => !filters.includes(type === "PUT" ? "NOPUT" : "NODELETE"));
   }
 
-  async #toEvent({ version, previous }: Change): Promise<Event> {
-    const { key, revision, created, value } = version;
-    const isCreated = value !== null && created === revision;
-    const prevKv =
-      isCreated || !this.#request.prevKv ? null : await this.#previousOf(version, previous);
-    return value === null
-      ? { type: "DELETE", kv: keyValue.create({ key, modRevision: revision }), prevKv }
-      : { type: "PUT", kv: toKeyValue(version), prevKv };
-  }
-
-  /** Returns null if the version before the change is compacted. */
-  async #previousOf(
-    { key, revision }: KeyVersion,
-    previous: KeyVersion | undefined,
-  ): Promise<KeyValue | null> {
-    if (previous !== undefined) return toKeyValue(previous);
-    const { store } = this.#source;
-    const range = toKeyRange({ key, rangeEnd: "" });
-    const { items } = await store
-      .list(range, { revision: revision - 1, isStale: true })
-      .catch((error) => {
-        if (error.code === "outOfRange") return { items: [] };
-        throw error;
-      });
-    return items[0] === undefined ? null : toKeyValue(items[0]);
-  }
-
-  async #sendEvents(events: readonly Event[], revision: Revision): Promise<void> {
-    const { id, writer } = this.#options;
-    const parts = this.#request.fragment ? toFragments(events) : [events];
-    for (const [at, part] of parts.entries()) {
-      if (this.#isClosed) return;
-      const fragment = at < parts.length - 1;
-      const header = this.#source.store.header(revision);
-      await writer.send(watchResponse.create({ header, watchId: id, events: part, fragment }));
+  /** `events`: all before the revision `next`. */
+  async #send(events: readonly Event[], next: Revision): Promise<void> {
+    const { id: watchId, responses } = this.#options;
+    const revisionAt = (at: number): Revision => toRevision(events[at]?.kv?.modRevision ?? next);
+    for (let begin = 0; begin < events.length && !this.reader.isClosed; ) {
+      this.reader.onHandled(revisionAt(begin));
+      const last = responses.hold === null ? previousRevision(next) : responses.revision;
+      if (revisionAt(begin) > last) {
+        await responses.hold?.promise;
+        continue;
+      }
+      let end = begin;
+      for (let bytes = 0; end < events.length && revisionAt(end) <= last; end++) {
+        const isFull = end - begin >= limits.responseEvents || bytes >= limits.responseBytes;
+        if (isFull && revisionAt(end) !== revisionAt(end - 1)) break;
+        bytes += sizeOf(events[end]!);
+      }
+      const revision = minRevision(last, previousRevision(revisionAt(end)));
+      responses.revision = maxRevision(responses.revision, revision);
+      this.#isActive = true;
+      const header = this.#store.header(revision);
+      const whole = events.slice(begin, end);
+      const parts = this.#request.fragment ? toFragments(whole) : [whole];
+      // All fragments are queued at once, because a client joins those that follow each other.
+      const sent = parts.map((part, at) =>
+        responses.send({ header, watchId, events: part, fragment: at < parts.length - 1 }),
+      );
+      await Promise.all(sent);
+      begin = end;
     }
   }
 }
@@ -387,8 +399,8 @@ function toFragments(events: readonly Event[]): readonly (readonly Event[])[] {
   const parts: Event[][] = [];
   let bytes = Number.POSITIVE_INFINITY;
   for (const event of events) {
-    const size = sizeOf(event.kv) + sizeOf(event.prevKv);
-    if (bytes + size > limits.fragmentBytes) {
+    const size = sizeOf(event);
+    if (bytes + size > limits.responseBytes) {
       parts.push([]);
       bytes = 0;
     }
@@ -398,14 +410,7 @@ function toFragments(events: readonly Event[]): readonly (readonly Event[])[] {
   return parts;
 }
 
-const sizeOf = (kv: KeyValue | null): number =>
-  kv === null ? 0 : kv.key.length + kv.value.length + 50;
+const sizeOf = ({ kv, prevKv }: Event): number => keyValueBytes(kv) + keyValueBytes(prevKv);
 
-/** The prefix of all keys in the range. */
-function commonPrefix({ from, to }: KeyRange): string {
-  // The last key before `to` can begin with the predecessor of its last character, as in the range of a prefix.
-  const last = to.slice(0, -1) + String.fromCharCode(Math.max(0, to.charCodeAt(to.length - 1) - 1));
-  let length = 0;
-  while (length < from.length && from[length] === last[length]) length += 1;
-  return to === "" ? "" : from.slice(0, length);
-}
+const keyValueBytes = (kv: KeyValue | null): number =>
+  kv === null ? 0 : kv.key.length + kv.value.length + 50;

@@ -89,7 +89,7 @@ export async function compact(
   if (revision < 0 || isRepeated) throw etcdError("compacted");
   if (!isUint48(revision)) throw etcdError("futureRevision");
   await store.waitForWrites();
-  if (revision <= current) await feed.reaches(toRevision(revision));
+  if (revision <= current) await feed.prepareCompaction(toRevision(revision));
   const reply = await store.request({ kind: "compact", revision: toRevision(revision) });
   if (reply.kind === "revision-unavailable") throw await store.revisionError(revision);
   return store.header();
