@@ -13,6 +13,8 @@ type Suite = { readonly name: string; readonly words: readonly string[] };
 
 /** Unit tests that simulate thousands of runs. They stay in their folders, where `bun run verify mutants` finds them. */
 const longUnitTests = [
+  "tests/unit/gateway/etcd-ranges.test.ts",
+  "tests/unit/gateway/etcd-watches.test.ts",
   "tests/unit/replica/client-url-keeper.test.ts",
   "tests/unit/storage/crash.test.ts",
   "tests/unit/storage/full-disk.test.ts",

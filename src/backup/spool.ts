@@ -11,10 +11,14 @@ export const spoolBufferBytes = 4 << 20;
 const chunkBytes = 1 << 20;
 
 export class Spool implements Disposable {
-  readonly #buffer = new Uint8Array(spoolBufferBytes);
+  readonly #buffer: Uint8Array;
   #buffered = 0;
   #descriptor: number | null = null;
   #fileBytes = 0;
+
+  constructor(bufferBytes = spoolBufferBytes) {
+    this.#buffer = new Uint8Array(bufferBytes);
+  }
 
   get bytes(): number {
     return this.#fileBytes + this.#buffered;
@@ -22,11 +26,11 @@ export class Spool implements Disposable {
 
   /** After a `TemporaryFileError`, the earlier bytes can still be read, but no more may be appended. */
   append(bytes: Uint8Array): void {
-    if (this.#buffered + bytes.length > spoolBufferBytes) {
+    if (this.#buffered + bytes.length > this.#buffer.length) {
       this.#write(this.#buffer.subarray(0, this.#buffered));
       this.#buffered = 0;
     }
-    if (bytes.length > spoolBufferBytes) return this.#write(bytes);
+    if (bytes.length > this.#buffer.length) return this.#write(bytes);
     this.#buffer.set(bytes, this.#buffered);
     this.#buffered += bytes.length;
   }

@@ -138,9 +138,9 @@ export const slipMutants: readonly Mutant[] = [
   {
     name: "etcd-count-at-later-revision",
     why: "The count of a limited Range includes keys that were written after its revision.",
-    file: "gateway/etcd/ranges.ts",
-    before: "{ isStale, revision: listed.revision, includeValues: false }",
-    after: "{ isStale, includeValues: false }",
+    file: "gateway/etcd/range-source.ts",
+    before: "guess?.revision === listed.revision ? guess : await countAt(listed.revision)",
+    after: "await countAt(revision)",
   },
   {
     name: "etcd-json-body-not-summed",

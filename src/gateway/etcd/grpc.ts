@@ -258,6 +258,20 @@ class GrpcWriter implements ResponseWriter<unknown>, OpenCall {
     if (!this.#stream.send(framed)) await this.#stream.drained();
   }
 
+  async sendInPieces(bytes: number, pieces: Iterable<Uint8Array>): Promise<void> {
+    if (this.hasEnded) return;
+    const prefix = new Uint8Array(prefixBytes);
+    writeUint32(prefix, 1, bytes);
+    this.#stream.sendHeaders(responseHeaders);
+    this.#stream.send(prefix);
+    for (const piece of pieces) {
+      if (this.hasEnded || this.call.cancelReason !== null) return;
+      // Frames are written at the end of a turn, and only then can the socket refuse more.
+      if (this.#stream.send(piece)) await new Promise(setImmediate);
+      else await this.#stream.drained();
+    }
+  }
+
   end(error: Error | null): void {
     const reason = error === null ? null : (this.call.cancelReason ?? toEtcdError(error));
     this.#calls.remove(this, reason?.code ?? null);

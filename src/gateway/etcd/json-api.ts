@@ -132,13 +132,40 @@ class JsonWriter implements ResponseWriter<unknown>, OpenCall {
     if (this.hasEnded || this.#response.destroyed) return;
     const json = this.method.response.messageToJson(message);
     if (!this.#write(200, this.method.hasManyResponses ? { result: json } : json))
-      await new Promise<void>((resolve) => {
-        const resume = (): void => {
-          this.#response.off("drain", resume).off("close", resume);
-          resolve();
-        };
-        this.#response.on("drain", resume).on("close", resume);
-      });
+      await this.#drained();
+  }
+
+  /** The lists of consecutive pieces with the same field are joined. */
+  async sendInPieces(_: number, pieces: Iterable<Uint8Array>): Promise<void> {
+    const { response } = this.method;
+    let last = { name: "", end: "" };
+    for (const piece of pieces) {
+      if (this.hasEnded || this.#response.destroyed) return;
+      let text = "";
+      for (const [name, value] of Object.entries(
+        response.messageToJson(response.decode(piece)) as object,
+      )) {
+        const end = Array.isArray(value) ? "]" : "";
+        const json = JSON.stringify(value).slice(0, end === "" ? undefined : -1);
+        if (name === last.name) text += `,${json.slice(1)}`;
+        else text += `${last.name === "" ? "{" : `${last.end},`}"${name}":${json}`;
+        last = { name, end };
+      }
+      if (!this.#response.headersSent)
+        this.#response.writeHead(200, { "content-type": "application/json" });
+      await (this.#response.write(text) ? new Promise(setImmediate) : this.#drained());
+    }
+    if (!this.hasEnded) this.#response.write(`${last.end}}`);
+  }
+
+  #drained(): Promise<void> {
+    return new Promise((resolve) => {
+      const resume = (): void => {
+        this.#response.off("drain", resume).off("close", resume);
+        resolve();
+      };
+      this.#response.on("drain", resume).on("close", resume);
+    });
   }
 
   end(error: Error | null): void {

@@ -64,6 +64,9 @@ export const rangeResponse = message({
 export type RangeResponse = MessageOf<typeof rangeResponse>;
 export const rangeStreamResponse = message({ rangeResponse: field(1, rangeResponse) });
 
+/** The same bytes, from a response that is encoded already. */
+export const encodedRangeStreamResponse = message({ encodedResponse: field(1, bytes) });
+
 export const putRequest = message({
   key: field(1, binaryString),
   value: field(2, bytes),

@@ -1,43 +1,232 @@
 /** Range and RangeStream of etcd's KV service: reads keys, and filters, sorts and limits them as etcd does. */
 
 import { emptyBytes } from "../../base/bytes.ts";
-import { idLimits } from "../../base/ids.ts";
-import type { KeyVersion } from "../../store/command.ts";
+import { idLimits, noRevision, type Revision } from "../../base/ids.ts";
+import type { KeyVersion, ListOperation } from "../../store/command.ts";
 import { checkRange } from "./checks.ts";
 import { EtcdError } from "./errors.ts";
-import type { Header, KeyValue, RangeRequest, RangeResponse } from "./messages.ts";
-import { type EtcdStore, toKeyRange, toKeyValue } from "./store.ts";
+import {
+  type Header,
+  type KeyValue,
+  type RangeRequest,
+  type RangeResponse,
+  rangeResponse as responseMessage,
+} from "./messages.ts";
+import { explainFileError, type Piece, RangeBuffer, tooLarge } from "./range-buffers.ts";
+import { orderOf, type Pages, sortPages } from "./range-order.ts";
+import {
+  type Caller,
+  copiedSource,
+  listedSource,
+  type RangeSource,
+  type SourceOptions,
+  throwIfCancelled,
+} from "./range-source.ts";
+import { type EtcdStore, OutdatedList, toKeyRange, toKeyValue, unexpected } from "./store.ts";
+import type { ResponseWriter } from "./watches.ts";
 
+/** After so many lists were compacted, the range is copied. */
+const listAttemptsMax = 2;
+/** As in etcd. It leaves room for the header and the last page. */
+const responseBytesMax = 2 ** 31 - (8 << 20);
+
+/** A response whose keys begin with those in `pieces`, which are encoded responses, and end with those in `last`. */
+type Collected = {
+  readonly pieces: readonly Piece[];
+  readonly last: RangeResponse;
+  readonly buffer: RangeBuffer;
+};
+
+/** Returns the whole response in memory. */
 export async function range(store: EtcdStore, request: RangeRequest): Promise<RangeResponse> {
-  checkRange(request);
-  const keys = toKeyRange(request);
-  const { revision, serializable: isStale, countOnly } = request;
-  const listed = await store.list(keys, {
-    revision: toReadRevision(revision),
-    isStale,
-    limit: countOnly ? undefined : readLimit(request),
-    includeValues: needsValues(request),
+  const { pieces, last, buffer } = await collect(store, request, {
+    caller: { cancelReason: null },
+    bytesMax: responseBytesMax,
   });
-  const count = listed.hasMore
-    ? (await store.list(keys, { isStale, revision: listed.revision, includeValues: false })).items
-        .length
-    : listed.items.length;
-  const header = store.header(revision === 0 ? listed.revision : undefined);
-  return rangeResponse(request, header, { items: listed.items, count });
+  using _ = buffer;
+  const earlier = pieces.flatMap((piece) => responseMessage.decode(piece()).kvs);
+  return { ...last, kvs: [...earlier, ...last.kvs] };
 }
 
-/** For large ranges. etcd supports only the order of the keys there. */
-export async function rangeStream(store: EtcdStore, request: RangeRequest) {
+export async function sendRange(
+  store: EtcdStore,
+  request: RangeRequest,
+  caller: Caller,
+  writer: ResponseWriter<RangeResponse>,
+): Promise<void> {
+  if (request.rangeEnd === "" && request.revision === 0 && !request.serializable)
+    return writer.send(await readKey(store, request));
+  const { pieces, last, buffer } = await collect(store, request, {
+    caller,
+    bytesMax: responseBytesMax,
+  });
+  using _ = buffer;
+  if (pieces.length === 0) return await writer.send(last);
+  const head = responseMessage.encode(responseMessage.create({ header: last.header }));
+  const tail = responseMessage.encode({ ...last, header: null });
+  const all = [() => head, ...pieces, () => tail];
+  await writer.sendInPieces!(
+    head.length + buffer.bytes + tail.length,
+    all.values().map((piece) => piece()),
+  );
+}
+
+/** For large ranges. etcd supports only the order of the keys there. The last response has the header and the count. */
+export async function sendRangeStream(
+  store: EtcdStore,
+  request: RangeRequest,
+  caller: Caller,
+  writer: ResponseWriter<{ readonly encodedResponse: Uint8Array }>,
+): Promise<void> {
   checkRange(request);
   if (!isInKeyOrder(request))
     throw new EtcdError("unimplemented", "RangeStream does not support custom sort orders");
   if (hasRevisionFilters(request))
     throw new EtcdError("unimplemented", "RangeStream does not support revision filters");
-  return { rangeResponse: await range(store, request) };
+  const { pieces, last, buffer } = await collect(store, request, {
+    caller,
+    bytesMax: Number.POSITIVE_INFINITY,
+  });
+  using _ = buffer;
+  for (const piece of [...pieces, () => responseMessage.encode(last)]) {
+    throwIfCancelled(caller);
+    await writer.send({ encodedResponse: piece() });
+  }
 }
 
-const toReadRevision = (revision: number): number =>
-  Math.min(Math.max(0, revision), idLimits.uint48Max);
+/** The most frequent request, without the cost of pages. */
+async function readKey(store: EtcdStore, request: RangeRequest): Promise<RangeResponse> {
+  checkRange(request);
+  const { prefix, from, to } = toKeyRange(request);
+  const includeValues = needsValues(request);
+  const operation: ListOperation = {
+    kind: "list",
+    prefix,
+    from,
+    to,
+    after: "",
+    limit: 1,
+    includeValues,
+    revision: noRevision,
+  };
+  const reply = await store.request(operation);
+  if (reply.kind !== "listed") throw unexpected(reply);
+  const { items, revision } = reply;
+  return rangeResponse(request, store.header(revision), { items, count: items.length });
+}
+
+/** Too many large ranges are being read. */
+class MustWait extends Error {}
+
+async function collect(
+  store: EtcdStore,
+  request: RangeRequest,
+  { caller, bytesMax }: { readonly caller: Caller; readonly bytesMax: number },
+): Promise<Collected> {
+  checkRange(request);
+  let options = toSourceOptions(request, caller);
+  let isReader = false;
+  let hasEnded = false;
+  // A range that waits for its turn holds no page.
+  const onFurtherPage = (): void => {
+    isReader ||= !hasEnded && store.ranges.tryBeginReading();
+    if (!isReader || hasEnded) throw new MustWait();
+  };
+  try {
+    for (let lists = 0; ; ) {
+      try {
+        if (lists < listAttemptsMax)
+          return await collectFrom(store, request, listedSource(store, options, onFurtherPage), {
+            caller,
+            bytesMax,
+          });
+        onFurtherPage();
+        using source = await copiedSource(store, options);
+        return await collectFrom(store, request, source, { caller, bytesMax });
+      } catch (error) {
+        if (error instanceof OutdatedList) {
+          if (!options.isStale) lists += 1;
+          options = { ...options, isStale: false };
+        } else if (!(error instanceof MustWait)) throw explainFileError(error);
+        else if (!isReader) {
+          await store.ranges.beginReading();
+          if (isReader) store.ranges.endReading();
+          isReader = true;
+        }
+      }
+    }
+  } finally {
+    hasEnded = true;
+    if (isReader) store.ranges.endReading();
+  }
+}
+
+function toSourceOptions(request: RangeRequest, caller: Caller): SourceOptions {
+  const { limit, sortTarget, sortOrder } = request;
+  const isLimited = sortTarget === "KEY" && limit > 0 && !hasRevisionFilters(request);
+  return {
+    range: toKeyRange(request),
+    revision: Math.min(Math.max(0, request.revision), idLimits.uint48Max) as Revision,
+    isStale: request.serializable,
+    includeValues: needsValues(request),
+    keysMax: isLimited ? limit : readLimit(request),
+    isReversed: sortTarget === "KEY" && sortOrder === "DESCEND",
+    caller,
+  };
+}
+
+async function collectFrom(
+  store: EtcdStore,
+  request: RangeRequest,
+  source: RangeSource,
+  { caller, bytesMax }: { readonly caller: Caller; readonly bytesMax: number },
+): Promise<Collected> {
+  const limit = request.limit > 0 ? request.limit : Number.POSITIVE_INFINITY;
+  const buffer = new RangeBuffer(store.ranges);
+  const pieces: Piece[] = [];
+  let kvs: readonly KeyValue[] = [];
+  let selected = 0;
+  try {
+    for await (const items of request.countOnly
+      ? []
+      : selectedPages(store, request, source, limit + 1)) {
+      throwIfCancelled(caller);
+      const wanted = items.slice(0, limit - selected);
+      selected += items.length;
+      if (wanted.length > 0) {
+        if (kvs.length > 0)
+          pieces.push(buffer.add(responseMessage.encode(responseMessage.create({ kvs }))));
+        kvs = toKeyValues(request, wanted);
+      }
+      if (buffer.bytes > bytesMax) throw tooLarge("a response can have 2 GiB");
+      if (selected > limit) break;
+    }
+    const { keys: count, revision } = await source.count();
+    const current = request.revision > 0 ? undefined : revision;
+    const more = !request.countOnly && (hasRevisionFilters(request) ? selected : count) > limit;
+    return { pieces, last: { header: store.header(current), kvs, more, count }, buffer };
+  } catch (error) {
+    buffer[Symbol.dispose]();
+    throw error;
+  }
+}
+
+/** The keys that pass the filters, in the requested order: at least the first `limit`. */
+function selectedPages(
+  store: EtcdStore,
+  request: RangeRequest,
+  source: RangeSource,
+  limit: number,
+): Pages {
+  async function* filtered(): Pages {
+    for await (const items of source.pages())
+      yield items.filter((item) => isSelected(request, item));
+  }
+  const order = source.isReversed ? null : orderOf(request);
+  return order === null
+    ? filtered()
+    : sortPages(filtered(), { order, limit, shared: store.ranges });
+}
 
 /** If the order of the keys decides which ones are returned, etcd reads one more than the limit before it sorts them. */
 function readLimit(request: RangeRequest): number {
@@ -66,17 +255,18 @@ export function rangeResponse(
   { items, count }: { readonly items: readonly KeyVersion[]; readonly count: number },
 ): RangeResponse {
   if (request.countOnly) return { header, kvs: [], more: false, count };
-  const { limit, keysOnly } = request;
+  const { limit } = request;
   const read = items.slice(0, readLimit(request)).filter((item) => isSelected(request, item));
-  const selected = sortItems(request, read);
-  const kvs = (limit > 0 ? selected.slice(0, limit) : selected).map(toKeyValue);
-  return {
-    header,
-    kvs: keysOnly ? kvs.map((kv) => withoutValue(kv, request)) : kvs,
-    more: limit > 0 && selected.length > limit,
-    count,
-  };
+  const order = orderOf(request);
+  const selected = order === null ? read : read.sort(order);
+  const kvs = toKeyValues(request, limit > 0 ? selected.slice(0, limit) : selected);
+  return { header, kvs, more: limit > 0 && selected.length > limit, count };
 }
+
+const toKeyValues = (request: RangeRequest, items: readonly KeyVersion[]): readonly KeyValue[] =>
+  request.keysOnly
+    ? items.map((item) => withoutValue(toKeyValue(item), request))
+    : items.map(toKeyValue);
 
 /** etcd reads the lease together with the value. */
 const withoutValue = (kv: KeyValue, { sortTarget }: RangeRequest): KeyValue => ({
@@ -90,22 +280,3 @@ const isSelected = (request: RangeRequest, { revision, created }: KeyVersion): b
   created >= request.minCreateRevision &&
   (request.maxModRevision === 0 || revision <= request.maxModRevision) &&
   (request.maxCreateRevision === 0 || created <= request.maxCreateRevision);
-
-const orders: Readonly<
-  Record<Exclude<RangeRequest["sortTarget"], null>, (a: KeyVersion, b: KeyVersion) => number>
-> = {
-  KEY: (a, b) => (a.key < b.key ? -1 : 1),
-  VERSION: (a, b) => a.version - b.version,
-  CREATE: (a, b) => a.created - b.created,
-  MOD: (a, b) => a.revision - b.revision,
-  VALUE: (a, b) => Buffer.compare(a.value ?? emptyBytes, b.value ?? emptyBytes),
-};
-
-function sortItems(
-  { sortTarget, sortOrder }: RangeRequest,
-  items: readonly KeyVersion[],
-): readonly KeyVersion[] {
-  if (sortTarget === null || (sortTarget === "KEY" && sortOrder !== "DESCEND")) return items;
-  const order = orders[sortTarget];
-  return items.toSorted(sortOrder === "DESCEND" ? (a, b) => order(b, a) : order);
-}

@@ -27,6 +27,8 @@ export type EtcdServerOptions = {
   /** Further names under which the JSON API is asked. */
   readonly hostNames?: readonly string[];
   readonly target: ClientTarget;
+  /** Interval of the progress notifications of watches. */
+  readonly progressMs?: number | undefined;
   readonly identity: ServerIdentity;
   /** `members`: those that the server has learned. */
   readonly observe: (members: readonly NodeAddress[]) => Promise<readonly FeedMessage[]>;
@@ -116,6 +118,7 @@ export class EtcdServer {
     // The headers of responses name the cluster and the member.
     await view.own().catch(() => undefined);
     const services = {
+      progressMs: options.progressMs,
       store,
       view,
       client,

@@ -13,7 +13,7 @@ import { describeStatus, readAlarms, sendSnapshot } from "./maintenance.ts";
 import { type MemberView, memberIds } from "./members.ts";
 import * as m from "./messages.ts";
 import type { Message } from "./protobuf.ts";
-import { range, rangeStream } from "./ranges.ts";
+import { sendRange, sendRangeStream } from "./ranges.ts";
 import { transact } from "./transactions.ts";
 import { type ResponseWriter, WatchSession, type WatchSource } from "./watches.ts";
 import { compact, deleteRange, put } from "./writes.ts";
@@ -110,6 +110,26 @@ const unary = <Request, Response>(
   }),
 });
 
+/** A method with one request that writes its response itself. */
+const sending = <Request, Response>(
+  request: Message<Request>,
+  response: Message<Response>,
+  send: (
+    store: EtcdServices["store"],
+    request: Request,
+    call: Call,
+    writer: ResponseWriter<Response>,
+  ) => Promise<void>,
+): Method<Request, Response> => ({
+  request,
+  response,
+  hasManyResponses: false,
+  open: ({ store }, call, writer) => ({
+    receive: (received) => endAfter(send(store, received, call, writer), writer),
+    finish: () => undefined,
+  }),
+});
+
 /** A method that only reports success. */
 const command = <Request>(
   request: Message<Request>,
@@ -180,11 +200,8 @@ const services: Readonly<
   Record<string, Readonly<Record<string, readonly [jsonPath: string | null, Method]>>>
 > = {
   "etcdserverpb.KV": {
-    Range: ["kv/range", unary(m.rangeRequest, m.rangeResponse, ({ store }, r) => range(store, r))],
-    RangeStream: [
-      null,
-      unary(m.rangeRequest, m.rangeStreamResponse, ({ store }, r) => rangeStream(store, r)),
-    ],
+    Range: ["kv/range", sending(m.rangeRequest, m.rangeResponse, sendRange)],
+    RangeStream: [null, sending(m.rangeRequest, m.encodedRangeStreamResponse, sendRangeStream)],
     Put: ["kv/put", unary(m.putRequest, m.putResponse, ({ store }, r) => put(store, r))],
     DeleteRange: [
       "kv/deleterange",

@@ -2,11 +2,11 @@
 
 import { emptyBytes } from "../../base/bytes.ts";
 import { addMs, maxRevision, noRevision, type Revision } from "../../base/ids.ts";
-import type { ListedReply } from "../../client/pages.ts";
 import type { Client } from "../../platform/client.ts";
 import { toOutcome } from "../../platform/connection.ts";
 import { joinPages, readPages } from "../../platform/pages.ts";
 import {
+  type CountOperation,
   type GetOperation,
   isReadOperation,
   type KeyRange,
@@ -22,6 +22,7 @@ import { type EtcdError, etcdError, requestError } from "./errors.ts";
 import { toEtcdLease } from "./lease-ids.ts";
 import { LeaseRenewals } from "./lease-renewals.ts";
 import type { Header, KeyValue } from "./messages.ts";
+import { RangeResources } from "./range-buffers.ts";
 import { RequestBatches } from "./request-batches.ts";
 
 /** That of etcd with its default settings: 5 s, and two election timeouts of 1 s. */
@@ -54,7 +55,31 @@ type ListOptions = {
 };
 
 /** The list must begin again, at the leader. */
-class OutdatedList extends Error {}
+export class OutdatedList extends Error {}
+
+type PageReader = <Paged extends ListOperation | CountOperation>(
+  operation: Paged,
+) => Promise<Extract<Reply, { kind: Paged extends ListOperation ? "listed" : "counted" }>>;
+
+/**
+ * How many keys follow the pages that clients have read last. Each page reports that number, and a node needs time for it if very
+ * many keys have changed since the revision, or if it is of the first release.
+ */
+class RemainingKeys {
+  static readonly #limits = { countsMax: 256, keyBytesMax: 4096 } as const;
+  readonly #counts = new Map<string, number>();
+
+  get({ from, to }: KeyRange, revision: Revision): number | undefined {
+    return this.#counts.get(`${revision} ${from.length} ${from}${to}`);
+  }
+
+  set({ from, to }: KeyRange, revision: Revision, keys: number): void {
+    const { countsMax, keyBytesMax } = RemainingKeys.#limits;
+    if (from.length + to.length > keyBytesMax) return;
+    this.#counts.set(`${revision} ${from.length} ${from}${to}`, keys);
+    if (this.#counts.size > countsMax) this.#counts.delete(this.#counts.keys().next().value!);
+  }
+}
 
 export class EtcdStore {
   readonly #client: Client;
@@ -72,6 +97,8 @@ export class EtcdStore {
   memberId = 0;
   /** The calls of `sendSnapshot` that have not ended. */
   snapshotCalls = 0;
+  ranges = new RangeResources();
+  readonly remainingKeys = new RemainingKeys();
   readonly renewals = new LeaseRenewals({
     now: () => this.#client.now,
     request: (operation) => this.request(operation),
@@ -151,18 +178,7 @@ export class EtcdStore {
     }: ListOptions = {},
   ): Promise<Listed> {
     const { prefix, from, to } = range;
-    const [reported, compacted] = [this.#revision, this.#compacted];
-    const read = async (operation: ListOperation): Promise<ListedReply> => {
-      const reply = await this.request(operation, isStale);
-      if (reply.kind === "revision-unavailable") {
-        // Without a revision: that of the first page was compacted before the next one.
-        throw isStale || revision === 0 ? new OutdatedList() : await this.revisionError(revision);
-      }
-      if (reply.kind !== "listed") throw unexpected(reply);
-      const isBehind = revision === 0 ? reply.revision < reported : revision < compacted;
-      if (isStale && isBehind) throw new OutdatedList();
-      return reply;
-    };
+    const read = this.pageReader({ revision, isStale });
     const first = {
       ...listAllKeys,
       prefix,
@@ -178,6 +194,28 @@ export class EtcdStore {
       if (!(error instanceof OutdatedList)) throw error;
       return this.list(range, { revision, limit, includeValues });
     }
+  }
+
+  /** Returns the function that reads the pages of one list or count. `revision`: the one that the client has asked for. */
+  pageReader({
+    revision,
+    isStale,
+  }: {
+    readonly revision: number;
+    readonly isStale: boolean;
+  }): PageReader {
+    const [reported, compacted] = [this.#revision, this.#compacted];
+    return async (operation) => {
+      const reply = await this.request(operation, isStale);
+      if (reply.kind === "revision-unavailable") {
+        // Without a revision: that of the first page was compacted before the next one.
+        throw isStale || revision === 0 ? new OutdatedList() : await this.revisionError(revision);
+      }
+      if (reply.kind !== "listed" && reply.kind !== "counted") throw unexpected(reply);
+      const isBehind = revision === 0 ? reply.revision < reported : revision < compacted;
+      if (isStale && isBehind) throw new OutdatedList();
+      return reply as never;
+    };
   }
 
   /** Why a revision cannot be read. */

@@ -42,12 +42,14 @@ const limits = {
 } as const;
 
 /** As in etcd: a watch with `progress_notify` sends its revision after this time without a change. */
-export const progressMsDefault = 600_000;
+const progressMsDefault = 600_000;
 
 /** How the responses of a stream reach the client. */
 export type ResponseWriter<Response> = {
   /** Resolves when the client can receive more. */
   send(response: Response): Promise<void>;
+  /** Sends one response of this length. Each piece is an encoded response with a part of its fields, or of a repeated one. */
+  sendInPieces?(bytes: number, pieces: Iterable<Uint8Array>): Promise<void>;
   /** Ends the stream, with an error unless it is null. */
   end(error: Error | null): void;
 };

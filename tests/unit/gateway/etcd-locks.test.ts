@@ -1,8 +1,8 @@
 /** etcd's Lock and Election services, on a simulated cluster. */
 import { expect, onTestFinished, test } from "bun:test";
-import { encodeUtf8 } from "../../../src/base/bytes.ts";
+import { decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
 import { ChangeFeed } from "../../../src/gateway/etcd/change-feed.ts";
-import { acquire, proclaim, resign } from "../../../src/gateway/etcd/locks.ts";
+import { acquire, observeLeader, proclaim, resign } from "../../../src/gateway/etcd/locks.ts";
 import type { LeaderKey } from "../../../src/gateway/etcd/messages.ts";
 import { simulatedEtcd } from "./simulated-etcd.ts";
 
@@ -20,7 +20,7 @@ async function startElections() {
     await cluster.advance("1s");
     return candidate;
   };
-  return { cluster, store, campaign };
+  return { cluster, store, feed, campaign };
 }
 
 test("the next candidate leads when the leader resigns, and not when it proclaims a value", async () => {
@@ -54,4 +54,26 @@ test("a leader that campaigns again with its lease keeps its key", async () => {
 test("a lock does not wait for locks whose names begin with its name", async () => {
   const { campaign } = await startElections();
   for (const name of ["job-1", "jobs", "job"]) expect((await campaign(name)).key).toBeDefined();
+});
+
+test("a slow observer gets each proclaimed value, and then the next leader, as from etcd", async () => {
+  const { cluster, store, feed, campaign } = await startElections();
+  const values: (string | null)[] = [];
+  const stall = Promise.withResolvers<void>();
+  const send = ({ kv }: { kv: { value: Uint8Array } }) => {
+    values.push(decodeUtf8(kv.value));
+    return stall.promise;
+  };
+  const caller = new AbortController();
+  const observed = observeLeader({ store, feed }, "job", { send, end: () => {} }, caller.signal);
+  await cluster.advance("100ms");
+  const first = await campaign("job");
+  await campaign("job");
+  for (const value of "abc") await proclaim(store, first.key!, encodeUtf8(value));
+  await resign(store, first.key!);
+  stall.resolve();
+  await cluster.advance("1s");
+  caller.abort();
+  await observed;
+  expect(values).toEqual(["first", "a", "b", "c", "first"]);
 });

@@ -46,7 +46,7 @@ test("a compaction waits until earlier writes have read their previous values", 
   store.list = (...read) => cluster.advance("1s").then(() => list(...read));
   const replacing = put(store, write(key, 1, true));
   await cluster.advance("100ms");
-  const feed = { reaches: async () => undefined } as unknown as ChangeFeed;
+  const feed = { prepareCompaction: async () => undefined } as unknown as ChangeFeed;
   await compact(store, feed, header!.revision + 1);
   expect((await replacing).prevKv?.value).toHaveLength(3);
 });

@@ -5,10 +5,10 @@ import { Boat } from "../../../src/library/boat.ts";
 import { Client, machineOf } from "../../../src/platform/client.ts";
 import { testCluster } from "../../../src/testing.ts";
 
-export async function simulatedEtcd() {
-  const cluster = await testCluster({ nodes: 1 });
+export async function simulatedEtcd(nodes = 1) {
+  const cluster = await testCluster({ nodes });
   const open = spyOn(Boat, "open");
-  await cluster.connect();
+  const boat = await cluster.connect();
   const [target] = open.mock.calls[0]!;
   open.mockRestore();
   const client = await Client.open(target);
@@ -25,5 +25,5 @@ export async function simulatedEtcd() {
     if (isPending) await cluster.advance("200ms");
     return result;
   };
-  return { cluster, target, client, store: new EtcdStore(client, target.cluster) };
+  return { cluster, boat, target, client, store: new EtcdStore(client, target.cluster) };
 }

@@ -121,6 +121,7 @@ export const etcdCommand = command({
           hostNames: args["etcd-host"] ?? [],
           observe: (members) => observer.observe(members),
           target: endpoint,
+          progressMs: args["etcd-progress-interval"],
           identity: {
             node: args.local === true ? (endpoint.nodes[0] ?? null) : null,
             urls: args["etcd-advertise"] ?? [],

@@ -8,7 +8,7 @@ import {
   readCertificates,
 } from "../../../gateway/certificates.ts";
 import type { GatewayConfig } from "../../../node/config.ts";
-import { address, flag, option, text, type ValueType } from "../../args/flag-values.ts";
+import { address, durationIn, flag, option, text, type ValueType } from "../../args/flag-values.ts";
 import type { ArgValues, CommandContext } from "../../command.ts";
 import { clientUrlsType } from "./client-urls.ts";
 
@@ -57,6 +57,10 @@ export const etcdArgs = {
     "URLs at which etcd clients reach the server, for `member list`. Default: the address of --etcd; for 0.0.0.0, with the host of the node",
     clientUrlsType,
   ),
+  "etcd-progress-interval": option(
+    "An etcd watch with progress notifications gets one after this time without a change. Default: 10m",
+    durationIn({ min: 100, max: 24 * 60 * 60 * 1000 }),
+  ),
   "etcd-cert": option("File with the certificate for --etcd, in PEM format", text("file")),
   "etcd-key": option("File with the private key of the certificate", text("file")),
   "etcd-ca": option(
@@ -91,9 +95,11 @@ export function httpConfig(
 
 export function etcdConfig(args: EtcdFlags): GatewayConfig | null {
   if (args.etcd === undefined) return null;
+  const progressMs = args["etcd-progress-interval"];
   const flags = {
     etcd: formatAddress(args.etcd),
     "etcd-advertise": args["etcd-advertise"]?.join(","),
+    "etcd-progress-interval": progressMs === undefined ? undefined : `${progressMs}ms`,
     "etcd-cert": args["etcd-cert"],
     "etcd-key": args["etcd-key"],
     "etcd-ca": args["etcd-ca"],

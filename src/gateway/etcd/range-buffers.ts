@@ -1,0 +1,113 @@
+/**
+ * Bounds the memory that large ranges take. A response of gRPC begins with its length, and must show one revision however slow the
+ * client is. So it is collected completely before it is sent: in memory that all ranges share, and beyond that in a temporary file.
+ */
+import { Spool, TemporaryFileError } from "../../backup/spool.ts";
+import { EtcdError } from "./errors.ts";
+
+export const rangeLimits = {
+  /** For all ranges together. */
+  memoryBytesMax: 64 << 20,
+  fileBytesMax: 8 * 2 ** 30,
+  /** Ranges of more than one page that are read at a time. */
+  readersMax: 8,
+  /** What one range sorts in memory. */
+  sortBytesMax: 16 << 20,
+} as const;
+
+export type RangeLimits = { readonly [Name in keyof typeof rangeLimits]: number };
+
+const writeBufferBytes = 64 << 10;
+
+/** What the ranges of a server share. */
+export class RangeResources {
+  readonly limits: RangeLimits;
+  memoryBytes = 0;
+  fileBytes = 0;
+  #readers = 0;
+  readonly #waiting: (() => void)[] = [];
+
+  constructor(limits: RangeLimits = rangeLimits) {
+    this.limits = limits;
+  }
+
+  /** Returns false if there are too many readers. Otherwise call `endReading` afterwards. */
+  tryBeginReading(): boolean {
+    if (this.#readers >= this.limits.readersMax) return false;
+    this.#readers += 1;
+    return true;
+  }
+
+  async beginReading(): Promise<void> {
+    if (!this.tryBeginReading()) await new Promise<void>((resolve) => this.#waiting.push(resolve));
+  }
+
+  endReading(): void {
+    const next = this.#waiting.shift();
+    if (next === undefined) this.#readers -= 1;
+    else next();
+  }
+}
+
+/** Returns the bytes of one `add`. */
+export type Piece = () => Uint8Array;
+
+export class RangeBuffer implements Disposable {
+  readonly #shared: RangeResources;
+  #memoryBytes = 0;
+  #fileBytes = 0;
+  #spool: Spool | null = null;
+
+  constructor(shared: RangeResources) {
+    this.#shared = shared;
+  }
+
+  get bytes(): number {
+    return this.#memoryBytes + this.#fileBytes;
+  }
+
+  add(bytes: Uint8Array): Piece {
+    const shared = this.#shared;
+    const { memoryBytesMax, fileBytesMax } = shared.limits;
+    const { length } = bytes;
+    if (shared.memoryBytes + length > memoryBytesMax) {
+      if (shared.fileBytes + length > fileBytesMax)
+        throw tooLarge(`ranges in progress can have ${fileBytesMax} bytes together`);
+      return this.#addToFile(bytes);
+    }
+    shared.memoryBytes += length;
+    this.#memoryBytes += length;
+    return () => bytes;
+  }
+
+  [Symbol.dispose](): void {
+    this.#shared.memoryBytes -= this.#memoryBytes;
+    this.#shared.fileBytes -= this.#fileBytes;
+    [this.#memoryBytes, this.#fileBytes] = [0, 0];
+    this.#spool?.[Symbol.dispose]();
+  }
+
+  #addToFile(bytes: Uint8Array): Piece {
+    this.#spool ??= new Spool(writeBufferBytes);
+    const offset = this.#fileBytes;
+    this.#spool.append(bytes);
+    this.#shared.fileBytes += bytes.length;
+    this.#fileBytes += bytes.length;
+    return spooledPiece(this.#spool, offset, bytes.length);
+  }
+}
+
+/** A function of its own, so that the closure does not keep the bytes in memory. */
+const spooledPiece =
+  (spool: Spool, offset: number, length: number): Piece =>
+  () =>
+    spool.reader(0)(offset, length);
+
+export const tooLarge = (reason: string): EtcdError =>
+  new EtcdError(
+    "resourceExhausted",
+    `the range is too large: ${reason}; read it in pages, with a limit`,
+  );
+
+export const explainFileError = (error: unknown): unknown =>
+  error instanceof TemporaryFileError ? tooLarge(`the server ${error.message} (TMPDIR)`) : error;
