@@ -1,0 +1,206 @@
+/** Ranges of several pages, on a simulated cluster. `expected` follows server/etcdserver/txn/range.go of etcd 3.7.4. */
+import { beforeAll, expect, test } from "bun:test";
+import { concat, emptyBytes } from "../../../src/base/bytes.ts";
+import { EtcdError } from "../../../src/gateway/etcd/errors.ts";
+import {
+  type KeyValue,
+  type RangeRequest,
+  rangeRequest,
+  rangeResponse,
+} from "../../../src/gateway/etcd/messages.ts";
+import { RangeResources, rangeLimits } from "../../../src/gateway/etcd/range-buffers.ts";
+import { range, sendRange, sendRangeStream } from "../../../src/gateway/etcd/ranges.ts";
+import { EtcdStore } from "../../../src/gateway/etcd/store.ts";
+import { type Operation, putOperation, type Reply } from "../../../src/store/command.ts";
+import { simulatedEtcd } from "./simulated-etcd.ts";
+
+const count = 2400;
+const all: KeyValue[] = [];
+let simulated: Awaited<ReturnType<typeof simulatedEtcd>>;
+
+// The revisions are not in the order of the keys.
+beforeAll(async () => {
+  simulated = await simulatedEtcd();
+  for (let part = 0; part < 8; part++) {
+    const numbers = Array.from({ length: count / 8 }, (_, at) => 8 * at + ((3 * part) % 8));
+    const success = numbers.map((at) =>
+      putOperation(`k${1000 + at}`, Uint8Array.of((at * 37) % 251, at % 256)),
+    );
+    await simulated.store.request({
+      kind: "txn",
+      compare: { kind: "and", operands: [] },
+      success,
+      failure: [],
+    });
+    const { revision } = simulated.store;
+    for (const { key, value } of success)
+      all.push({
+        key,
+        value,
+        createRevision: revision,
+        modRevision: revision,
+        version: 1,
+        lease: 0,
+      });
+  }
+  all.sort((a, b) => (a.key < b.key ? -1 : 1));
+});
+
+/** A gateway with little memory. `onReply` runs before the gateway gets a reply. */
+function startGateway(onReply: (operation: Operation) => unknown = () => {}, limits = {}) {
+  const store = new EtcdStore(simulated.client, 1);
+  store.ranges = new RangeResources({
+    ...rangeLimits,
+    memoryBytesMax: 30_000,
+    sortBytesMax: 100_000,
+    ...limits,
+  });
+  const replies: Reply[] = [];
+  const request = store.request.bind(store);
+  store.request = async (operation, isStale) => {
+    const reply = await request(operation, isStale);
+    replies.push(reply);
+    await onReply(operation);
+    return reply;
+  };
+  const listedKeys = () =>
+    replies.reduce((sum, reply) => sum + (reply.kind === "listed" ? reply.items.length : 0), 0);
+  return { store, replies, listedKeys };
+}
+
+const request = (fields: Partial<RangeRequest> = {}) =>
+  rangeRequest.create({ key: "k", rangeEnd: "l", ...fields });
+
+function expected({
+  limit,
+  sortOrder,
+  sortTarget,
+  minModRevision,
+  countOnly,
+  keysOnly,
+}: RangeRequest) {
+  if (countOnly) return { kvs: [], more: false, count };
+  const isLimitedFirst = limit > 0 && sortOrder === "NONE" && minModRevision === 0;
+  const sign = sortOrder === "DESCEND" ? -1 : 1;
+  const kvs = all
+    .slice(0, isLimitedFirst ? limit + 1 : count)
+    .filter(({ modRevision }) => modRevision >= minModRevision)
+    .sort((a, b) => {
+      if (sortTarget === "KEY") return a.key < b.key ? -sign : sign;
+      return (
+        sign *
+        (sortTarget === "VALUE" ? Buffer.compare(a.value, b.value) : a.modRevision - b.modRevision)
+      );
+    })
+    .map((kv) => (keysOnly ? { ...kv, value: emptyBytes } : kv));
+  return { kvs: kvs.slice(0, limit || count), more: limit > 0 && kvs.length > limit, count };
+}
+
+const requests: readonly Partial<RangeRequest>[] = [
+  {},
+  { limit: count },
+  { limit: 1500, keysOnly: true },
+  { sortOrder: "DESCEND" },
+  { sortOrder: "DESCEND", limit: 1200, minModRevision: 4 },
+  { limit: 1800, minModRevision: 4 },
+  { sortTarget: "MOD", sortOrder: "DESCEND" },
+  { sortTarget: "MOD", limit: 1100 },
+  { sortTarget: "VALUE", sortOrder: "ASCEND", limit: 3 },
+  { sortTarget: "VALUE", sortOrder: "DESCEND", limit: 2000, minModRevision: 3 },
+];
+
+test.each(requests.map((fields) => [fields]))(
+  "the range %j is that of etcd, and frees its memory",
+  async (fields) => {
+    const { store } = startGateway();
+    const { header: _, ...response } = await range(store, request(fields));
+    expect(response).toEqual(expected(request(fields)));
+    expect(store.ranges).toMatchObject({ memoryBytes: 0, fileBytes: 0 });
+  },
+);
+
+test.each([
+  [{ limit: 1 }, 1],
+  [{ limit: 2, sortOrder: "DESCEND" }, 2],
+  [{ limit: 2, minModRevision: 3 }, 1000],
+  [{ countOnly: true }, 0],
+] as const)("the range %j has its count, although only %d keys are read", async (fields, keys) => {
+  const { store, listedKeys } = startGateway();
+  expect(await range(store, request(fields))).toMatchObject(expected(request(fields)));
+  expect(listedKeys()).toBe(keys);
+});
+
+test("paging reads each key once, and counts once", async () => {
+  const { store, replies, listedKeys } = startGateway();
+  const counts: number[] = [];
+  for (let key = "k", revision = 0, more = true; more; ) {
+    const page = await range(store, request({ key, revision, limit: 1000 }));
+    counts.push(page.count);
+    [key, revision, more] = [`${page.kvs.at(-1)!.key}\0`, page.header!.revision, page.more];
+  }
+  expect(counts).toEqual([2400, 1400, 400]);
+  expect(listedKeys()).toBe(count);
+  expect(replies.filter(({ kind }) => kind === "counted")).toHaveLength(1);
+});
+
+const waiting = { cancelReason: null };
+const unused = { send: async () => {}, end: () => {} };
+
+test("the pieces of a response have the announced length, and together are the response", async () => {
+  const pieces: Uint8Array[] = [];
+  let announced = 0;
+  const sendInPieces = async (bytes: number, sent: Iterable<Uint8Array>) => {
+    announced = bytes;
+    pieces.push(...sent);
+  };
+  await sendRange(startGateway().store, request(), waiting, { ...unused, sendInPieces });
+  expect(concat(pieces)).toHaveLength(announced);
+  expect(rangeResponse.decode(concat(pieces))).toMatchObject(expected(request()));
+});
+
+test("a RangeStream has several responses, and only the last one has a header and a count", async () => {
+  const responses: ReturnType<typeof rangeResponse.decode>[] = [];
+  const send = async (sent: { encodedResponse: Uint8Array }) =>
+    void responses.push(rangeResponse.decode(sent.encodedResponse));
+  await sendRangeStream(startGateway().store, request({ limit: 2200 }), waiting, {
+    ...unused,
+    send,
+  });
+  expect(responses.flatMap(({ kvs }) => kvs)).toEqual(all.slice(0, 2200));
+  const inner = { header: null, more: false, count: 0 };
+  expect(responses).toMatchObject([inner, inner, { header: {}, more: true, count }]);
+});
+
+test("no page is read after the caller has left", async () => {
+  const caller: { cancelReason: EtcdError | null } = { cancelReason: null };
+  const { store, listedKeys } = startGateway(
+    () => (caller.cancelReason = new EtcdError("cancelled", "left")),
+  );
+  await expect(sendRange(store, request(), caller, unused)).rejects.toThrow("left");
+  expect(listedKeys()).toBe(1000);
+});
+
+test("large ranges take turns", async () => {
+  const { store } = startGateway(undefined, { readersMax: 1 });
+  const responses = await Promise.all([1, 2, 3].map(() => range(store, request())));
+  expect(responses.map(({ kvs }) => kvs.length)).toEqual([count, count, count]);
+  expect([store.ranges.tryBeginReading(), store.ranges.tryBeginReading()]).toEqual([true, false]);
+});
+
+test("a range above the limit of the temporary files gets an error that names it", async () => {
+  const { store } = startGateway(undefined, { fileBytesMax: 1000 });
+  await expect(range(store, request())).rejects.toThrow("can have 1000 bytes together");
+  expect(store.ranges).toMatchObject({ memoryBytes: 0, fileBytes: 0 });
+});
+
+test.each([[{}], [{ limit: 1 }], [{ limit: 1500, sortOrder: "DESCEND" }]] as const)(
+  "the range %j succeeds although each of its revisions is compacted at once",
+  async (fields) => {
+    const other = simulated.store;
+    const { store } = startGateway(async () => {
+      await other.request(putOperation("other", emptyBytes));
+      await other.request({ kind: "compact", revision: other.revision });
+    });
+    expect(await range(store, request(fields))).toMatchObject(expected(request(fields)));
+  },
+);

@@ -1,0 +1,179 @@
+/** Streams of etcd's Watch service, on a simulated cluster. The right values are the responses of etcd 3.7.4. */
+import { expect, onTestFinished, test } from "bun:test";
+import { ChangeFeed } from "../../../src/gateway/etcd/change-feed.ts";
+import {
+  type WatchCreateRequest,
+  type WatchResponse,
+  watchCreateRequest,
+  watchRequest,
+} from "../../../src/gateway/etcd/messages.ts";
+import { WatchSession } from "../../../src/gateway/etcd/watches.ts";
+import { compact } from "../../../src/gateway/etcd/writes.ts";
+import { putOperation } from "../../../src/store/command.ts";
+import { simulatedEtcd } from "./simulated-etcd.ts";
+
+const upTo = (count: number) => Array.from({ length: count }, (_, at) => at);
+
+async function startGateway(nodes = 1) {
+  const { cluster, boat, store, client } = await simulatedEtcd(nodes);
+  const feed = new ChangeFeed(client);
+  onTestFinished(() => feed.close());
+  const put = (key: string, bytes = 1) => store.request(putOperation(key, new Uint8Array(bytes)));
+  const open = ({ requiresLeader = false, onSend = async (): Promise<void> => {} } = {}) => {
+    const responses: WatchResponse[] = [];
+    const errors: unknown[] = [];
+    const send = (response: WatchResponse) => {
+      responses.push(response);
+      return onSend();
+    };
+    const writer = { send, end: (error: Error | null) => void errors.push(error?.message) };
+    const session = new WatchSession({ store, feed, progressMs: 5000 }, writer, requiresLeader);
+    onTestFinished(() => session.close());
+    return {
+      responses,
+      errors,
+      create: (fields: Partial<WatchCreateRequest>) =>
+        session.receive(watchRequest.create({ createRequest: watchCreateRequest.create(fields) })),
+      askForProgress: () => session.receive(watchRequest.create({ progressRequest: {} })),
+      revisions: () => responses.flatMap(({ events }) => events.map(({ kv }) => kv!.modRevision)),
+    };
+  };
+  return { cluster, boat, store, feed, put, open };
+}
+
+test("watches that resume one after the other share a read, and each gets its event", async () => {
+  const { cluster, store, put, open } = await startGateway();
+  await Promise.all(upTo(300).map((at) => put(`w/${at}`)));
+  let reads = 0;
+  const request = store.request.bind(store);
+  store.request = (operation) => {
+    reads += 1;
+    return request(operation);
+  };
+  // As Go's client: the next one after each response.
+  let created = 0;
+  const resume = async () => {
+    if (created < 300) stream.create({ key: `w/${created++}`, startRevision: 2 });
+  };
+  const stream = open({ requiresLeader: true, onSend: resume });
+  await resume();
+  await cluster.advance("1s");
+  const keys = stream.responses.flatMap(({ watchId, events }) =>
+    events.map(({ kv }) => [watchId, kv!.key] as const),
+  );
+  expect(keys.sort(([a], [b]) => a - b)).toEqual(upTo(300).map((at) => [at, `w/${at}`]));
+  expect({ reads, errors: stream.errors }).toEqual({ reads: 1, errors: [] });
+});
+
+test("a watch gets each change once, with its previous value, while leaders fail", async () => {
+  const { cluster, put, open } = await startGateway(3);
+  const stream = open({ requiresLeader: true });
+  stream.create({ key: "k", prevKv: true });
+  await cluster.advance("100ms");
+  for (const at of upTo(9)) {
+    await put("k");
+    if (at % 3 > 0) continue;
+    const node = await cluster.killLeader();
+    await cluster.advance("2s");
+    cluster.restart(node);
+  }
+  await cluster.advance("3s");
+  const previous = stream.responses.flatMap(({ events }) =>
+    events.map(({ prevKv }) => prevKv?.modRevision),
+  );
+  expect(stream.revisions()).toEqual(upTo(9).map((at) => at + 2));
+  expect(previous).toEqual([undefined, ...upTo(8).map((at) => at + 2)]);
+  expect(stream.errors).toEqual([]);
+});
+
+test("without a leader, only a stream with RequireLeader ends; a pause of the server ends none", async () => {
+  const { cluster, boat, put, open } = await startGateway();
+  const [strict, patient] = [open({ requiresLeader: true }), open()];
+  strict.create({ key: "k" });
+  await cluster.advance("1s");
+  cluster.pause(boat);
+  await cluster.advance("20s");
+  cluster.resume(boat);
+  await cluster.advance("3s");
+  expect(strict.errors).toEqual([]);
+  cluster.kill(1);
+  patient.create({ key: "k", startRevision: 2 });
+  await cluster.advance("10s");
+  cluster.restart(1);
+  await put("k");
+  await cluster.advance("3s");
+  expect([strict.errors, patient.errors]).toEqual([["etcdserver: no leader"], []]);
+  expect(patient.revisions()).toEqual([2]);
+});
+
+test("a client that stalls during a burst delays no other one, and then gets everything", async () => {
+  const { cluster, put, open } = await startGateway();
+  const stall = Promise.withResolvers<void>();
+  const [slow, fast] = [open({ onSend: () => stall.promise }), open()];
+  for (const stream of [slow, fast]) stream.create({ key: "k" });
+  await cluster.advance("100ms");
+  for (const _ of upTo(12)) await put("k", 200_000);
+  await cluster.advance("1s");
+  expect([slow.revisions().length, fast.revisions().length]).toEqual([0, 12]);
+  stall.resolve();
+  await cluster.advance("2s");
+  expect(slow.revisions()).toEqual(fast.revisions());
+});
+
+test("under constant writes, a progress response comes at once, between the events before and after it", async () => {
+  const { cluster, store, put, open } = await startGateway();
+  const stream = open();
+  for (const key of ["busy", "idle"]) {
+    stream.create({ key });
+    await cluster.advance("50ms");
+  }
+  for (const at of upTo(30)) {
+    await put("busy");
+    if (at === 5) stream.askForProgress();
+  }
+  await cluster.advance("50ms");
+  const at = stream.responses.findIndex(({ watchId }) => watchId === -1);
+  const revision = stream.responses[at]!.header!.revision;
+  const before = stream.responses.slice(0, at).flatMap(({ events }) => events);
+  expect(before.at(-1)!.kv!.modRevision).toBe(revision);
+  expect(revision).toBeWithin(7, store.revision);
+  expect(stream.revisions()).toEqual(upTo(30).map((one) => one + 2));
+});
+
+test("an idle watch that asks for it gets the current revision at each interval", async () => {
+  const { cluster, put, open } = await startGateway();
+  const stream = open();
+  for (const key of ["idle", "busy"]) stream.create({ key, progressNotify: true });
+  stream.create({ key: "idle" });
+  await cluster.advance("4900ms");
+  await put("busy");
+  await cluster.advance("1s");
+  const notifications = stream.responses.filter(
+    ({ created, events }) => !created && events.length === 0,
+  );
+  expect(notifications).toMatchObject([{ watchId: 0, header: { revision: 2 } }]);
+});
+
+test("a watch can start at the revision of a compaction, but not before it", async () => {
+  const { cluster, store, feed, put, open } = await startGateway();
+  await put("k");
+  await store.request({ kind: "delete", key: "k" });
+  await put("k");
+  await Promise.all([compact(store, feed, 3), cluster.advance("1s")]);
+  const [atIt, before] = [open(), open()];
+  atIt.create({ key: "k", startRevision: 3 });
+  before.create({ key: "k", startRevision: 2 });
+  await cluster.advance("1s");
+  expect(atIt.revisions()).toEqual([3, 4]);
+  expect(before.responses.at(-1)).toMatchObject({ canceled: true, compactRevision: 3 });
+});
+
+test("if another server has compacted its first revision, a watch is told one at which it can start", async () => {
+  const { cluster, store, put, open } = await startGateway();
+  for (const _ of upTo(2)) await put("k");
+  await store.request({ kind: "compact", revision: store.revision });
+  const stream = open();
+  stream.create({ key: "k", startRevision: 3 });
+  await cluster.advance("1s");
+  expect(stream.responses.at(-1)).toMatchObject({ canceled: true, compactRevision: 4 });
+});
