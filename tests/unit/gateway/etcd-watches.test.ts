@@ -140,11 +140,12 @@ test("under constant writes, a progress response comes at once, between the even
   expect(stream.revisions()).toEqual(upTo(30).map((one) => one + 2));
 });
 
-test("an idle watch that asks for it gets the current revision at each interval", async () => {
+test("an idle watch that asks for it gets the current revision at each interval, unless it starts in the future", async () => {
   const { cluster, put, open } = await startGateway();
   const stream = open();
   for (const key of ["idle", "busy"]) stream.create({ key, progressNotify: true });
   stream.create({ key: "idle" });
+  stream.create({ key: "idle", progressNotify: true, startRevision: 100 });
   await cluster.advance("4900ms");
   await put("busy");
   await cluster.advance("1s");
