@@ -21,8 +21,6 @@ const limits = {
   /** Interval and timeout of the checks for a leader, and how many in a row must fail. */
   leaderCheckMs: 1000,
   leaderChecksMax: 2,
-  /** A node gets only this much of a prefix. */
-  filterBytesMax: 1024,
 } as const;
 
 export type FeedUpdate =
@@ -219,11 +217,10 @@ export class FeedReader implements Disposable {
 
 /** Selects at least the keys of the range. */
 function filterOf({ from, to }: KeyRange): KeyFilter {
-  if (to === `${from}\0` && from.length <= limits.filterBytesMax)
-    return { prefix: from, isExact: true };
+  if (to === `${from}\0`) return { prefix: from, isExact: true };
   // The last key before `to` can begin with the predecessor of its last character, as in the range of a prefix.
   const last = to.slice(0, -1) + String.fromCharCode(Math.max(0, to.charCodeAt(to.length - 1) - 1));
-  const lengthMax = to === "" ? 0 : Math.min(from.length, limits.filterBytesMax);
+  const lengthMax = to === "" ? 0 : from.length;
   let length = 0;
   while (length < lengthMax && from[length] === last[length]) length += 1;
   return { prefix: from.slice(0, length), isExact: false };
