@@ -7,7 +7,7 @@
 import { assert, must } from "../base/assert.ts";
 import { emptyBytes, toBinaryString } from "../base/bytes.ts";
 
-/** A block is split if its keys are longer in total. Several times the length of the longest key. */
+/** A block is split if its keys are longer in total, unless it has only one. */
 const blockBytesMax = 8192;
 
 export class OrderedKeys {
@@ -23,7 +23,8 @@ export class OrderedKeys {
     const blockAt = this.#findBlock(key);
     const block = this.#blocks[blockAt]!;
     block.add(key);
-    if (block.usedBytes > blockBytesMax) this.#blocks.splice(blockAt + 1, 0, block.split());
+    if (block.usedBytes > blockBytesMax && block.count > 1)
+      this.#blocks.splice(blockAt + 1, 0, block.split());
   }
 
   remove(key: string): void {
@@ -140,9 +141,10 @@ class KeyBlock {
     if (4 * this.usedBytes < this.#bytes.length) this.#keepFirst(this.count);
   }
 
-  /** Moves the second half of the bytes to a new block. */
+  /** Moves the second half of the bytes to a new block. Both keep at least one key. */
   split(): KeyBlock {
-    const at = this.#offsets.findIndex((offset) => offset >= blockBytesMax / 2);
+    const half = this.#offsets.findIndex((offset) => offset >= blockBytesMax / 2);
+    const at = Math.min(half, this.count - 1);
     const from = this.#offsets[at]!;
     const second = new KeyBlock();
     second.#bytes = this.#bytes.slice(from, this.usedBytes);

@@ -3,14 +3,8 @@ import { expect, test } from "bun:test";
 import { checkTxn, operationsMax } from "../../../src/gateway/etcd/checks.ts";
 import { JsonValueReader } from "../../../src/gateway/etcd/json-values.ts";
 import { allLeases, grantLease, timeToLive } from "../../../src/gateway/etcd/leases.ts";
-import {
-  deleteRangeRequest,
-  rangeRequest,
-  requestOp,
-  txnRequest,
-} from "../../../src/gateway/etcd/messages.ts";
-import { deleteRange } from "../../../src/gateway/etcd/writes.ts";
-import { firstLevelLimits, putOperation } from "../../../src/store/command.ts";
+import { rangeRequest, requestOp, txnRequest } from "../../../src/gateway/etcd/messages.ts";
+import { firstLevelLimits } from "../../../src/store/command.ts";
 import { simulatedEtcd } from "./simulated-etcd.ts";
 
 const upTo = (count: number) => Array.from({ length: count }, (_, at) => at + 1);
@@ -24,19 +18,6 @@ test("the operations of a nested transaction count together with those around it
   };
   expect(check(28)).not.toThrow();
   expect(check(29)).toThrow("too many operations");
-});
-
-test("a deletion of more keys than one entry deletes counts and returns all of them", async () => {
-  const { store } = await simulatedEtcd();
-  const { keyBytesMax, deletedKeyBytesMax } = firstLevelLimits;
-  const keys = upTo(deletedKeyBytesMax / keyBytesMax + 1).map((at) =>
-    `${at}`.padStart(keyBytesMax, "0"),
-  );
-  await Promise.all(keys.map((key) => store.request(putOperation(key, new Uint8Array(0)))));
-  const request = deleteRangeRequest.create({ key: "0", rangeEnd: "1", prevKv: true });
-  const { deleted, prevKvs } = await deleteRange(store, request);
-  expect(deleted).toBe(keys.length);
-  expect(prevKvs.map(({ key }) => key)).toEqual(keys);
 });
 
 test("the list of leases is complete if it has more than one page", async () => {

@@ -1,0 +1,252 @@
+/** What feature level 2 has for the sizes of etcd: long keys, unbounded changes, tags of leases, and history for a time. */
+import { describe, expect, test } from "bun:test";
+import fc from "fast-check";
+import { featureLevel, logIndex, millis } from "../../../src/base/ids.ts";
+import { changePageSchema, readChangePage } from "../../../src/store/change-pages.ts";
+import {
+  firstLevelLimits,
+  getOperation,
+  listAllKeys,
+  putOperation,
+  storeLimits,
+} from "../../../src/store/command.ts";
+import { replySchema } from "../../../src/store/encoding.ts";
+import { joinLeaseId, splitLeaseId } from "../../../src/store/lease-tags.ts";
+import { levelOfOperation } from "../../../src/store/levels.ts";
+import { storeCodec } from "../../../src/store/messages.ts";
+import { OrderedKeys } from "../../../src/store/ordered-keys.ts";
+import { restoreStore, storeSections } from "../../../src/store/snapshot-sections.ts";
+import { applyCommand, createStore, readStore, setLevel } from "../../../src/store/store.ts";
+
+const bytes = (length) => new Uint8Array(length);
+const all = { prefix: "", from: "", to: "" };
+const txn = (success, more = {}) => ({
+  ...{ kind: "txn", compare: { kind: "and", operands: [] }, success, failure: [] },
+  ...more,
+});
+
+function bench(limits = {}) {
+  const state = { store: createStore(), index: 0, time: 0 };
+  setLevel(state.store, featureLevel(2), { ...storeLimits, ...limits });
+  const apply = (command) =>
+    applyCommand(
+      state.store,
+      { index: logIndex(++state.index), time: millis(state.time) },
+      command,
+    );
+  apply({ kind: "register", nonce: 1 });
+  const run = (operation, sequence = state.index) =>
+    apply({ kind: "request", session: 1, sequence, acknowledged: sequence, operation });
+  /** Replaces the store by its snapshot. */
+  const restart = () => {
+    const [reader, loader] = [storeSections(state.store), restoreStore(featureLevel(2))];
+    for (let block = reader.next(); block !== null; block = reader.next())
+      if (block.bytes.length > 0) expect(loader.add(block)).toBe("added");
+    state.store = loader.finish();
+    setLevel(state.store, featureLevel(2), { ...storeLimits, ...limits });
+  };
+  return { state, apply, run, restart, read: (operation) => readStore(state.store, operation) };
+}
+
+test("keys that are longer than a block of the index stay sorted", () => {
+  const key = fc.tuple(fc.nat(9), fc.constantFrom(1, 3000, 5000, 9000));
+  fc.assert(
+    fc.property(fc.array(key, { maxLength: 30, size: "max" }), (drawn) => {
+      const [index, expected] = [new OrderedKeys(), new Set<string>()];
+      for (const one of drawn.map(([digit, length]) => `${digit}`.padEnd(length))) {
+        if (expected.delete(one)) index.remove(one);
+        else {
+          expected.add(one);
+          index.add(one);
+        }
+      }
+      expect([...index.keysFrom("")].join() === [...expected].sort().join()).toBe(true);
+    }),
+    { numRuns: 30 },
+  );
+});
+
+test("a snapshot keeps keys of any length, and the tags of leases that have ended", () => {
+  const { run, read, restart } = bench();
+  const keys = [65_535, 65_536, 100_000].map((length) => "k".repeat(length));
+  for (const key of keys) run(putOperation(key, bytes(1)));
+  for (const lease of [7, 8]) {
+    run({ kind: "lease-grant", ttlMs: 1000, lease, leaseTag: 0xff00 + lease });
+    run(putOperation(`l${lease}`, bytes(1), { expiry: { kind: "lease", lease } }));
+  }
+  const { revision } = run({ kind: "lease-revoke", lease: 7 });
+  restart();
+  run(putOperation("m", bytes(1), { expiry: { kind: "lease", lease: 8 } }));
+  expect(keys.map((key) => read(getOperation(key)).kind)).toEqual(["found", "found", "found"]);
+  expect(read(getOperation("l7", revision - 1))).toMatchObject({ lease: 7, leaseTag: 0xff07 });
+  expect(read(getOperation("m"))).toMatchObject({ lease: 8, leaseTag: 0xff08 });
+});
+
+test("an id of 64 bits is split and joined without loss, and ids that differ in their highest bits are other leases", () => {
+  const ids = [
+    1n,
+    2n ** 48n - 1n,
+    2n ** 48n,
+    2n ** 48n + 1n,
+    2n ** 62n,
+    2n ** 63n - 1n,
+    -1n,
+    -(2n ** 63n),
+  ];
+  expect(ids.map(splitLeaseId).map(joinLeaseId)).toEqual(ids);
+  expect(new Set([0, ...ids.map((id) => splitLeaseId(id).lease)]).size).toBe(ids.length + 1);
+});
+
+test.each([
+  ["a key", putOperation("k".repeat(1025), bytes(1))],
+  ["a value", putOperation("k", bytes(firstLevelLimits.valueBytesMax + 1))],
+  ["a cas", { kind: "cas", key: "k", expected: bytes(600_000), value: bytes(600_000) }],
+  ["a TTL", { kind: "lease-grant", ttlMs: firstLevelLimits.leaseMsMax + 1, lease: 0 }],
+  ["a tag", { kind: "lease-grant", ttlMs: 1000, lease: 1, leaseTag: 1 }],
+  ["a transaction", txn(Array(513).fill(getOperation("k")))],
+  ["a nested flag", txn([{ kind: "delete-range", ...all, isUnbounded: true }])],
+  [
+    "a compared tag",
+    txn([], {
+      compare: {
+        kind: "not",
+        operand: {
+          kind: "number",
+          field: "lease",
+          keys: "k",
+          relation: "=",
+          operand: 1,
+          leaseTag: 1,
+        },
+      },
+    }),
+  ],
+])("%s that the first releases cannot decode needs level 2", (_, operation) => {
+  expect(levelOfOperation(operation)).toBe(2);
+});
+
+test.each([
+  ["a deletion", (more) => ({ kind: "delete-range", ...all, ...more })],
+  ["a transaction", (more) => txn([{ kind: "delete-range", ...all }], more)],
+])("%s exceeds the limits only if it is unbounded, and then has one revision", (_, operation) => {
+  const { run, state } = bench({ rangeKeysMax: 2, txnRangeKeysMax: 2, changeBytesMax: 100 });
+  for (const key of "abc") run(putOperation(key, bytes(1)));
+  expect(run(operation({}))).toEqual({ kind: "range-too-large" });
+  expect(run(operation({ isUnbounded: true }))).toMatchObject({ revision: 5 });
+  expect(state.store.keys.size).toBe(0);
+});
+
+test("the lists of an unbounded transaction give way to the size of its reply, and of the cached one", () => {
+  const { run } = bench();
+  run(putOperation("k", bytes(1_000_000)));
+  const list = { ...listAllKeys, includeValues: true };
+  const operation = txn([list, list, putOperation("l", bytes(1))], { isUnbounded: true });
+  const pages = ({ replies }) =>
+    replies.slice(0, 2).map((one) => [one.items.length, one.continueAfter]);
+  expect(pages(run(operation, 9))).toEqual([
+    [1, null],
+    [0, ""],
+  ]);
+  expect(pages(run(operation, 9))).toEqual([
+    [0, ""],
+    [0, ""],
+  ]);
+});
+
+test("a backup reads a large revision in parts, of which only the last one ends it", () => {
+  const { run, state } = bench();
+  const { revision } = run(txn([..."abc"].map((key) => putOperation(key, bytes(400_000)))));
+  const page = (skip) => {
+    const answer = readChangePage(state.store, {
+      kind: "changes",
+      from: revision,
+      to: revision,
+      skip,
+    });
+    const { to, items } = changePageSchema.decode(answer.bytes);
+    return [to, items.map(({ key }) => key).join("")];
+  };
+  expect([page(0), page(2)]).toEqual([
+    [revision - 1, "ab"],
+    [revision, "c"],
+  ]);
+});
+
+describe("with keep-history", () => {
+  function retaining() {
+    const parts = bench({ historyChangesMax: 2, historyBytesMax: 1000, retainedBytesMax: 100_000 });
+    parts.run({ kind: "keep-history", durationMs: 32_000 });
+    const write = (length = 1) => parts.run(putOperation("k", bytes(length))).revision;
+    return { ...parts, write, first: () => parts.state.store.keys.compactRevision };
+  }
+
+  test("a revision stays for the time, also over a restart, and is compacted a little later", () => {
+    const { state, write, first, restart } = retaining();
+    const current = [];
+    for (let second = 0; second < 80; second++) {
+      state.time = 1000 * second;
+      current.push(write());
+      if (second === 50) restart();
+      expect(first()).toBeLessThanOrEqual(current[second - 32] ?? 1);
+      expect(first()).toBeGreaterThanOrEqual(current[second - 34] ?? 1);
+    }
+  });
+
+  test("the history has a limit, and gives way to the keys within the quota", () => {
+    const { state, apply, run, write } = retaining();
+    const settledBytes = () => run({ kind: "noop" }) && state.store.keys.historyBytes;
+    for (let count = 0; count < 200; count++) write(1000);
+    expect(settledBytes()).toBeWithin(98_000, 100_001);
+    apply({
+      kind: "quota",
+      quota: { memoryBytes: 100_000, diskBytes: 100_000, historyBytes: 1000 },
+    });
+    expect(settledBytes()).toBeWithin(48_000, 51_000);
+    run(putOperation("large", bytes(90_000)));
+    expect(settledBytes()).toBeWithin(3000, 6000);
+  });
+});
+
+describe("a client of the first releases", () => {
+  const received = (reply, isFirstRelease = true) => {
+    const outcome = { kind: "replied", reply, index: 1, term: 1 };
+    const [body] = storeCodec.packResponses([{ id: 1, outcome }], 1200, () => isFirstRelease);
+    const [{ outcome: decoded }] = storeCodec.decodeResponses(body);
+    return decoded.reply ?? decoded;
+  };
+  const metadata = { revision: 2, created: 2, version: 1, lease: 7 };
+  const found = (length, more = {}) => ({
+    kind: "found",
+    ...metadata,
+    value: bytes(length),
+    ...more,
+  });
+  const listed = (key) => ({
+    ...{ kind: "listed", revision: 2, continueAfter: null },
+    items: [{ key, ...metadata, value: null }],
+  });
+  const transacted = (...replies) => ({ kind: "transacted", revision: 2, branch: "then", replies });
+  const [large, half] = [found((1 << 20) + 1), found(700_000)];
+
+  test.each([
+    ["a value", large],
+    ["a key", listed("k".repeat(1025))],
+    ["a value in a transaction", transacted(transacted(large))],
+    ["several values", transacted(half, half)],
+  ])("is refused %s that it cannot decode", (_, reply) => {
+    expect(received(reply)).toEqual({ kind: "refused", reason: "malformed" });
+    expect(replySchema.encode(received(reply, false)).length).toBe(
+      replySchema.encode(reply).length,
+    );
+  });
+
+  test("is not told that a transaction was refused if it has written", () => {
+    const reply = transacted(large, { kind: "written", revision: 2, lease: 0 });
+    expect(received(reply)).toEqual({ kind: "already-acknowledged" });
+  });
+
+  test("sees a lease without its tag", () => {
+    const tagged = found(1, { leaseTag: 5 });
+    expect([received(tagged), received(tagged, false)]).toEqual([found(1), tagged]);
+  });
+});
