@@ -1,6 +1,6 @@
 /** `bun run verify embedded`: embedded nodes of the packed library in real processes, on Node.js and on Bun. */
 import assert from "node:assert/strict";
-import { readdirSync, readFileSync, readlinkSync } from "node:fs";
+import { readdirSync, readFileSync, readlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { ensureSecretFile } from "../../src/platform/secret-file.ts";
 import {
@@ -30,6 +30,10 @@ const programs = {
   "count.cjs": `require("rusty-boat/embedded").open({ data: "state" }).then(async (boat) => {
     for (;;) console.log(await boat.increment("starts"));
   });`,
+  "fill.mjs": `import { connect } from "rusty-boat";
+    const boat = await connect({ nodes: process.env.NODES, secretFile: "secret", timeoutMs: 30000 });
+    for (let at = 0; at < 60; at++) await boat.put("large/" + (at % 4), new Uint8Array(500_000).fill(at));
+    boat.close();`,
   // With SIGUSR2, it fills the thread pool and blocks its event loop.
   "hold.mjs": `import { pbkdf2 } from "node:crypto";
     import { open } from "rusty-boat/embedded";
@@ -141,7 +145,8 @@ const checks: Readonly<Record<string, (place: Place) => Promise<unknown>>> = {
 
   async "one of six openers gets the folder, also after kill -9"({ hold }) {
     for (let round = 0; round < 2; round++) {
-      const openers = Array.from({ length: 6 }, () => hold({ data: "state" }));
+      // The path is too long for the address of a socket.
+      const openers = Array.from({ length: 6 }, () => hold({ data: "state".repeat(40) }));
       for (const opener of openers) await opener.printed(/^opened|^refused folder-locked/m);
       const winners = openers.filter(({ text }) => /^opened/m.test(text));
       assert.equal(winners.length, 1);
@@ -222,6 +227,32 @@ const checks: Readonly<Record<string, (place: Place) => Promise<unknown>>> = {
     await command(`client put third again ${target(1)}`).output();
     const again = { ...options, data: "lost", join: address(1) };
     await hold(again).printed(/^refused join-refused/m);
+  },
+
+  async "nodes send snapshots, serve an export, and repair a journal"({
+    folder,
+    run,
+    hold,
+    command,
+  }) {
+    const options = (id: number): object => ({
+      ...{ data: `n${id}`, id, listen: address(id), secretFile: "secret", memoryBytes: 128 << 20 },
+      ...(id === 1 ? {} : { join: address(1) }),
+    });
+    await hold(options(1)).printed(/^opened/m);
+    await run("fill.mjs", { NODES: address(1) }).output();
+    await hold(options(2)).printed(/is a voter now/);
+    const third = await hold(options(3)).printed(/is a voter now/);
+    assert.match(third.text, /snapshot/);
+    assert.match(await command(`client export ${target(1)}`).output(), /large\/3/);
+    assert.equal(await third.exit("SIGTERM"), 0);
+    const snapshot = readdirSync(join(folder, "n3")).find((name) => name.endsWith(".snap"));
+    const file = join(folder, "n3", snapshot!);
+    writeFileSync(file, readFileSync(file).fill(255, 5000, 5010));
+    await hold(options(3)).printed(/^refused [\w-]+-damaged/m);
+    await hold({ ...options(3), repair: true }).printed(
+      /the damaged files were renamed.*^opened/ms,
+    );
   },
 
   async "the executable reads the files, and takes them over"({ run, hold, command }) {

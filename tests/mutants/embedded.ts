@@ -24,13 +24,6 @@ export const embeddedMutants: readonly Mutant[] = [
     after: "isShared && boot === bootId()",
   },
   {
-    name: "long-lock-path-is-not-shortened",
-    why: "A folder with a long path cannot be locked.",
-    file: "platform/socket-lock.ts",
-    before: "<= pathBytesMax) return",
-    after: "<= 4096) return",
-  },
-  {
     name: "executable-ignores-the-socket-lock",
     why: "The executable starts on the folder of a running embedded node.",
     file: "platform/file-lock.ts",

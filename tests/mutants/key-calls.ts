@@ -28,6 +28,6 @@ export const keyCallMutants: readonly Mutant[] = [
     why: "A deletion in parts deletes the keys after the end of its range.",
     file: "platform/pages.ts",
     before: "next.items[0]?.key) ?? range.to;",
-    after: "next.items[0]?.key) ?? \"\";",
+    after: 'next.items[0]?.key) ?? "";',
   },
 ];
