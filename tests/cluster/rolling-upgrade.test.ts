@@ -193,6 +193,46 @@ describe.skipIf(!hasRelease("f6f3598a"))(
       );
     });
 
+    test("tells the old clients of data that they cannot decode, which the new ones read, watch and back up", async () => {
+      await using boat = await connect({ nodes: url, secretFile, timeoutMs: 30_000 });
+      await using old = await oldLibrary.connect({ nodes: url, secretFile, timeoutMs: 30_000 });
+      const { revision: after } = await boat.put("big/start", "");
+      const [long, value] = [`big/${"k".repeat(70_000)}`, new Uint8Array(3 << 19).fill(1)];
+      await boat.put("big/small", "");
+      await boat.put(long, "1");
+      await boat.put("big/value", value);
+      for (const read of [() => old.get("big/value"), () => old.list({ prefix: "big/k" })])
+        await expect(read()).rejects.toThrow("client and node versions probably differ");
+      const seenByOld: string[] = [];
+      const follow = async () => {
+        for await (const { key } of old.watch({ prefix: "big/", after })) seenByOld.push(key);
+      };
+      await expect(follow()).rejects.toMatchObject({ code: "compacted" });
+      expect(seenByOld).toEqual(["big/small"]);
+
+      // The end of this lease is one revision of 2 MB.
+      const lease = await boat.lease({ ttlMs: 60_000 });
+      const keys = Array.from({ length: 12_000 }, (_, at) => `many/${at}`.padEnd(160, "-"));
+      for (let at = 0; at < keys.length; at += 6000)
+        await boat.txn({ do: keys.slice(at, at + 6000).map((put) => ({ put, value: "", lease })) });
+      const { revision } = await boat.put("before-the-end", "");
+      await lease.revoke();
+      for await (const { changes } of boat.watch({ prefix: "many/", after: revision }).batches()) {
+        expect(changes.map(({ key }) => key).join() === keys.sort().join()).toBe(true);
+        break;
+      }
+      for await (const { key } of boat.watch({ key: long, after })) {
+        expect(key.length).toBe(long.length);
+        break;
+      }
+      const file = join(folder, "export");
+      await Bun.write(file, (await run(executable, "client", "export", "big/")).stdout);
+      expect(await boat.delete({ prefix: "big/" })).toBe(4);
+      expect((await run(executable, "client", "import", file)).exit).toBe(0);
+      expect(Bun.hash((await boat.get("big/value")).value)).toBe(Bun.hash(value));
+      expect((await boat.get(long)).text()).toBe("1");
+    });
+
     test("is not opened by the old executable afterwards, which changes nothing", async () => {
       await using boat = await connect({ nodes: url, secretFile, timeoutMs: 30_000 });
       for (const entries of [0, 3000]) {

@@ -32,6 +32,7 @@ import { readMutants } from "./reads.ts";
 import { repairMutants } from "./repair.ts";
 import { replicaMutants } from "./replica.ts";
 import { simulatorMutants } from "./simulator.ts";
+import { sizeMutants } from "./sizes.ts";
 import { slipMutants } from "./slips.ts";
 import { snapshotMutants } from "./snapshots.ts";
 import { storageMutants } from "./storage.ts";
@@ -79,6 +80,7 @@ export const mutants: readonly Mutant[] = [
   ...connectionMutants,
   ...commandLineMutants,
   ...textInputMutants,
+  ...sizeMutants,
   ...aliasMutants,
   ...edgeCaseMutants,
   ...slipMutants,

@@ -4,7 +4,7 @@ import type { CommandContext, CommandExit } from "../command.ts";
 import type { LineRunner } from "./line-runner.ts";
 import { endsWithBracket, invalidLineError } from "./parse-line.ts";
 
-/** Enough for a value of 1 MiB whose bytes are all escaped: `\u{1}`. */
+/** Enough for a key and a value of 1.5 MiB whose bytes are all escaped: `\u{1}`. */
 const lineCharactersMax = 20 << 20;
 
 /** Stops at the first error and returns its exit code. */

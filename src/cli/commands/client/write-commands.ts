@@ -45,7 +45,7 @@ export const putCommand = command({
   description: "Write a key.",
   args: {
     key: argument(keyDescription, keyType),
-    value: optionalArgument("Value of up to 1 MiB", valueType),
+    value: optionalArgument("Value of up to 1.5 MiB", valueType),
     stdin: flag("Read the value from standard input"),
     file: option("Read the value from a file", text("file")),
     "if-absent": flag("Write only if the key does not exist"),

@@ -1,0 +1,96 @@
+/** Seeded bugs in what the store has for the sizes of etcd. */
+import type { Mutant } from "./mutant.ts";
+
+export const sizeMutants: readonly Mutant[] = [
+  {
+    name: "empty-block-of-a-long-key",
+    why: "A long key leaves an empty block in the sorted index, and a later delete stops every node.",
+    file: "store/ordered-keys.ts",
+    before: "Math.min(half, this.count - 1)",
+    after: "half",
+  },
+  {
+    name: "large-request-at-level-1",
+    why: "A key that the first releases cannot decode is written at level 1.",
+    file: "store/levels.ts",
+    before: "isLarge ? 2 : levelOfParts(operation)",
+    after: "isLarge ? 1 : levelOfParts(operation)",
+  },
+  {
+    name: "tag-lost-in-a-snapshot",
+    why: "After a restart, a lease of etcd has another id.",
+    file: "store/snapshot-sections.ts",
+    before: "lease.tag = readU16(block, at + 6);",
+    after: "lease.tag = 1;",
+  },
+  {
+    name: "tag-not-mixed-into-the-id",
+    why: "Ids of etcd that differ in their highest bits are one lease.",
+    file: "store/lease-tags.ts",
+    before: "0x9e37_79b9_7f4bn",
+    after: "0n",
+  },
+  {
+    name: "retained-revision-compacted",
+    why: "A revision of the last minutes is compacted although there is room.",
+    file: "store/retention.ts",
+    before: "keys.limitHistory(first.revision)",
+    after: "keys.limitHistory()",
+  },
+  {
+    name: "retained-history-ignores-the-quota",
+    why: "The history and the keys together exceed the memory of a node.",
+    file: "store/retention.ts",
+    before: "Math.min(retainedBytesMax, historyBytesMax + freeBytes / 2)",
+    after: "Math.max(retainedBytesMax, historyBytesMax)",
+  },
+  {
+    name: "large-reply-cached-whole",
+    why: "A retry of a transaction with a large list has an unknown outcome.",
+    file: "store/transaction.ts",
+    before: "> cachedReplyBytesMax ? withoutLists(reply) : reply",
+    after: "> cachedReplyBytesMax ? reply : reply",
+  },
+  {
+    name: "written-transaction-refused-to-an-old-client",
+    why: "An old client repeats a transaction that was applied.",
+    file: "store/first-release.ts",
+    before: "return hasWritten(outcome.reply)",
+    after: "return hasWritten(outcome.reply) && bytes < 0",
+  },
+  {
+    name: "entry-applied-after-its-first-slice",
+    why: "The next entry is applied, and reads are served, before all keys are deleted.",
+    file: "replica/applier.ts",
+    before: "this.#machine.slices?.hasWork === true ? { entry, reply } : null",
+    after: "null",
+  },
+  {
+    name: "watchers-served-between-slices",
+    why: "A watcher gets a revision without its later slices.",
+    file: "replica/replica.ts",
+    before: "if (applier.isSettled) this.#service?.serve",
+    after: "this.#service?.serve",
+  },
+  {
+    name: "earlier-parts-dropped",
+    why: "A watch gets only the last part of a large revision.",
+    file: "client/subscription.ts",
+    before: "{ ...batch, events: parts.events }",
+    after: "batch",
+  },
+  {
+    name: "later-page-shows-later-operations",
+    why: "A long range in a transaction shows what the operations after it have written.",
+    file: "gateway/etcd/txn-responses.ts",
+    before: "(await read(previousRevision(revision)))",
+    after: "(await read(revision))",
+  },
+  {
+    name: "backup-repeats-the-first-part",
+    why: "A backup never gets beyond a large revision.",
+    file: "store/change-pages.ts",
+    before: " + query.skip",
+    after: "",
+  },
+];
