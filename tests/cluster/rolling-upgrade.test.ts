@@ -202,7 +202,7 @@ describe.skipIf(!hasRelease("f6f3598a"))(
       await boat.put(long, "1");
       await boat.put("big/value", value);
       for (const read of [() => old.get("big/value"), () => old.list({ prefix: "big/k" })])
-        await expect(read()).rejects.toThrow("client and node versions probably differ");
+        await expect(read()).rejects.toThrow("versions of client and nodes probably differ");
       const seenByOld: string[] = [];
       const follow = async () => {
         for await (const { key } of old.watch({ prefix: "big/", after })) seenByOld.push(key);
