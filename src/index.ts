@@ -29,6 +29,7 @@ export type {
   QueueCounts,
 } from "./library/recipes/queue-admin.ts";
 export type { RateLimitOptions } from "./library/recipes/rate-limit.ts";
+export type { Job, JobHandler } from "./library/recipes/run-job.ts";
 export type {
   SchemaIssue,
   SchemaResult,
@@ -36,7 +37,7 @@ export type {
   TypedEntry,
 } from "./library/recipes/schema.ts";
 export type { Tx } from "./library/recipes/tx.ts";
-export type { Job, JobHandler, Worker, WorkOptions } from "./library/recipes/worker.ts";
+export type { Worker, WorkOptions } from "./library/recipes/worker.ts";
 export type { ClusterStatus, NodeStatus } from "./library/status.ts";
 export type { ConnectOptions } from "./library/target.ts";
 export type { CallMessage } from "./library/tracing.ts";

@@ -45,7 +45,7 @@ async function work(boat: Boat): Promise<number> {
       if (count === 0) startedAt = performance.now();
       if (count++ === flags.jobs) resolve((1000 * (performance.now() - startedAt)) / flags.jobs);
     },
-    { onError: reject },
+    { prefetch: 0, onError: reject },
   );
   return await promise;
 }

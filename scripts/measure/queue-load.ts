@@ -6,7 +6,12 @@ import { createRequire } from "node:module";
 import { createInterface } from "node:readline";
 import type { Boat, Worker } from "../../src/index.ts";
 
-type Load = { readonly jobs: number; readonly workers: number; readonly concurrency: number };
+type Load = {
+  readonly jobs: number;
+  readonly workers: number;
+  readonly concurrency: number;
+  readonly prefetch?: number;
+};
 
 /** `onJob` returns the number of jobs that have started. `left`: the counts of the queue at the end. */
 type System = (load: Load, onJob: () => number) => Promise<{ endedAt: number; left: number[] }>;
@@ -18,7 +23,7 @@ const partJobs = 500;
 const times = <T>(count: number, make: () => T): T[] => Array.from({ length: count }, make);
 
 const systems: Record<string, System> = {
-  async "rusty-boat"({ jobs, workers, concurrency }, onJob) {
+  async "rusty-boat"({ jobs, workers, ...options }, onJob) {
     const boats: Boat[] = await Promise.all(times(workers, () => library.connect(connection)));
     const queue = boats[0]!.queue("jobs");
     for (let added = 0; added < jobs; added += partJobs)
@@ -29,7 +34,7 @@ const systems: Record<string, System> = {
     await new Promise<void>((resolve, onError) => {
       const handler = () => onJob() === jobs && resolve();
       started = Promise.all(
-        boats.map((boat) => boat.queue("jobs").work(handler, { concurrency, onError })),
+        boats.map((boat) => boat.queue("jobs").work(handler, { ...options, onError })),
       );
     });
     // A worker stops when its jobs are completed.

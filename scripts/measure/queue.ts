@@ -29,6 +29,7 @@ BullMQ is faster.`,
     workers: integer("jobs at the same time", { default: 8 }),
     jobs: integer("jobs in each measurement", { default: 10_000 }),
     turns: integer("turns, after one to warm up", { default: 3 }),
+    "no-prefetch": toggle("the workers of rusty-boat take no jobs ahead"),
     node: toggle("run the workers of both systems on Node.js instead of Bun"),
     "base-port": integer("first port of the cluster", { default: 17_800 }),
   },
@@ -99,7 +100,12 @@ await withCluster({ nodes: 3, basePort: flags["base-port"] }, async (cluster) =>
     say(turn === 0 ? "warming up" : `turn ${turn} of ${flags.turns}`);
     for (const { workers, concurrency, rates } of shapes) {
       for (const [at, measure] of loads.entries()) {
-        const rate = await measure({ jobs: flags.jobs, workers, concurrency });
+        const rate = await measure({
+          jobs: flags.jobs,
+          workers,
+          concurrency,
+          ...(flags["no-prefetch"] ? { prefetch: 0 } : {}),
+        });
         if (turn > 0) rates[at]!.push(rate);
       }
     }

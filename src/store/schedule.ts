@@ -1,7 +1,7 @@
 /**
  * Keys in the order in which they are due: the steps "schedule" and "take". All numbers are hexadecimal, with a fixed width.
  *
- *    scheduled key    PREFIX due-revision-position     `position` orders the keys of one transaction
+ *    scheduled key    PREFIX due-revision-position     `position` orders the keys of one transaction; "take" changes only `due`
  *    clock value      now clusterTime revision         as of the last write of the clock
  *
  * `due` is a time of the clock key, which runs with cluster time. Cluster time itself would not do: a backup can be restored into a
@@ -28,6 +28,7 @@ const digits = 12;
 const clockBytes = 3 * digits + 2;
 const clockPattern = /^[0-9a-f]{12} [0-9a-f]{12} [0-9a-f]{12}$/;
 const duePattern = /^[0-9a-f]{12}/;
+const arrivalPattern = /^-[0-9a-f]{12}-[0-9a-f]{4}$/;
 
 export const formatDue = (time: number): string =>
   Math.min(time, idLimits.uint48Max).toString(16).padStart(digits, "0");
@@ -58,7 +59,11 @@ export function applyScheduleStep(
   if (step.kind === "take") {
     for (const [key, value] of dueEntries(view, step, now)) {
       view.delete(key);
-      items.push({ key: putDue(view, step.into, { due: now + step.delayMs, value }), value });
+      const arrival = arrivalPattern.exec(key.slice(step.prefix.length + digits))?.[0];
+      items.push({
+        key: putDue(view, step.into, { due: now + step.delayMs, value, arrival }),
+        value,
+      });
     }
     const [next] = entriesBelow(view, step.prefix);
     if (next !== undefined) nextMs = Math.max(0, next.due - now);
@@ -104,14 +109,17 @@ function dueEntries(
 function putDue(
   view: WritableView,
   prefix: string,
-  { due, value }: { readonly due: number; readonly value: Uint8Array },
+  {
+    due,
+    value,
+    arrival,
+  }: { readonly due: number; readonly value: Uint8Array; readonly arrival?: string | undefined },
 ): string {
-  const start = `${prefix}${formatDue(due)}-${formatDue(view.writeRevision)}-`;
+  const start = prefix + formatDue(due);
+  let key = arrival === undefined ? null : start + arrival;
   // An import from another cluster can contain the same key.
-  for (let position = view.writes.size; ; position++) {
-    const key = start + position.toString(16).padStart(4, "0");
-    if (view.peek(key) !== undefined) continue;
-    view.put(key, value, noLease);
-    return key;
-  }
+  for (let position = view.writes.size; key === null || view.peek(key) !== undefined; position++)
+    key = `${start}-${formatDue(view.writeRevision)}-${position.toString(16).padStart(4, "0")}`;
+  view.put(key, value, noLease);
+  return key;
 }

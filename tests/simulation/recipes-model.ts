@@ -80,7 +80,7 @@ export class RecipesModel implements MachineModel {
         value === this.banks.at(-1)!.text,
         `an audit has seen ${value}, but commits at ${this.banks.at(-1)!.text}`,
       );
-    } else if (key === "app/completed") {
+    } else if (key.startsWith("app/completed/")) {
       check(!this.completed.has(value), `job ${value} is completed twice`);
       this.completed.add(value);
     } else if (key === "rate-limit/app/calls") {

@@ -187,7 +187,7 @@ class Process {
     const ttlMs = this.#world.plan.leases.lockTtlMs;
     return queue.work(
       async ({ data, attempt }, { tx }) => {
-        tx.put("completed", data.name);
+        tx.put(`completed/${data.name.at(-1)}`, data.name);
         if (data.transfers) await this.#transfer(tx);
         if (data.addsJob)
           tx.add(queue, { ...data, name: `${data.name}+`, addsJob: false, delayMs: 0 });
@@ -213,6 +213,7 @@ class Process {
       () => this.#readBank(),
       () => this.#addJob(),
       () => this.#addJob(),
+      () => Promise.all([1, 2, 3, 4].map(() => this.#addJob())),
       () => this.#callLimited(),
       () => this.#callLimited(),
       () => this.#boat.queue("jobs").retry({ all: true }),

@@ -76,9 +76,9 @@ export async function sleep(
 }
 
 /** @internal An error of a listener does not end the recipe. It is uncaught, as with an `EventTarget`. */
-export function notify<T>(listener: ((argument: T) => void) | undefined, argument: T): void {
+export function notify(listener: () => void): void {
   try {
-    listener?.(argument);
+    listener();
   } catch (error) {
     queueMicrotask(() => {
       throw error;

@@ -176,7 +176,7 @@ export class Mirror<T = unknown> {
     });
     this.#revision = revision;
     if (changes.length === 0) return;
-    for (const listener of [...this.#listeners]) notify(listener, { revision, changes });
+    for (const listener of [...this.#listeners]) notify(() => listener({ revision, changes }));
   }
 }
 

@@ -13,7 +13,8 @@ import {
   type QueueCounts,
   resolveFailed,
 } from "./queue-admin.ts";
-import { type JobHandler, Worker, type WorkOptions } from "./worker.ts";
+import type { JobHandler } from "./run-job.ts";
+import { Worker, type WorkOptions } from "./worker.ts";
 
 /** A queue of jobs whose data is JSON, from `queue`. Adding and working need feature level 2. */
 export class Queue<Data = unknown> {

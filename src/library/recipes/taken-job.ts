@@ -6,13 +6,19 @@ import type { Entry } from "../entry.ts";
 import { BoatError } from "../errors.ts";
 import { markAbsolute } from "../namespace.ts";
 import type { AnyTxnResult, AnyTxnStep, Scheduled, TxnCondition } from "../transaction.ts";
+import { type Change, sendChange } from "./completions.ts";
 import { callAfter, type Host } from "./host.ts";
 import { type JobRecord, malformedJob, parseJob, type QueueKeys } from "./jobs.ts";
 
-/** @internal The client repeats such a request until the cluster answers, and the cluster applies it once. */
-export const untilAnswered = { timeoutMs: Number.POSITIVE_INFINITY };
-
 const errorLengthMax = 1000;
+
+type Send = (change: Change) => Promise<AnyTxnResult>;
+
+type Replacement = {
+  readonly conditions?: TxnCondition[];
+  readonly isRenewal?: boolean;
+  readonly send?: Send;
+};
 
 /** @internal */
 export class TakenJob {
@@ -78,46 +84,45 @@ export class TakenJob {
   }
 
   /** Commits the handler's steps with the completion. Returns false after a conflict; true also if another worker has the job. */
-  async complete(conditions: TxnCondition[], steps: AnyTxnStep[]): Promise<boolean> {
+  async complete(conditions: TxnCondition[], steps: AnyTxnStep[], send: Send): Promise<boolean> {
     const { id, keepIdMs } = this.record;
     const { done, clock } = this.#keys;
     const forget: AnyTxnStep[] = [];
     if (keepIdMs === 0) forget.push({ delete: this.#keys.id + id });
     else if (keepIdMs !== undefined)
       forget.push({ schedule: done, clock, value: id, delayMs: keepIdMs });
-    await this.#replace([...steps, ...forget.map(markAbsolute)], { conditions });
+    await this.#replace([...steps, ...forget.map(markAbsolute)], { conditions, send });
     return this.#entry === null;
   }
 
-  /** Puts the job at the front of the queue: no key has an earlier time than 0. */
+  /** Puts the job at the front of the queue: no key has an earlier time than 0. The rest of the stamp keeps the order of arrival. */
   async giveBack(record: JobRecord = this.record): Promise<void> {
     const { waiting, running } = this.#keys;
     const stamp = this.#entry?.key.slice(running.length);
     if (stamp === undefined) return;
     const put = waiting + stamp.replace(/^\w+/, (due) => "0".repeat(due.length));
-    await this.#replace([markAbsolute({ put, value: record })]);
+    await this.#replace([{ put, value: record }]);
   }
 
   async retryAfter(delayMs: number, record: JobRecord): Promise<void> {
     const { waiting, clock } = this.#keys;
-    await this.#replace([markAbsolute({ schedule: waiting, clock, value: record, delayMs })]);
+    await this.#replace([{ schedule: waiting, clock, value: record, delayMs }]);
   }
 
   async fail(record: JobRecord, error: string): Promise<void> {
     const put = this.#keys.failed + record.id;
-    const failWith = (text: string) =>
-      this.#replace([markAbsolute({ put, value: { ...record, error: text } })]);
+    const failWith = (text: string) => this.#replace([{ put, value: { ...record, error: text } }]);
     await failWith(error.slice(0, errorLengthMax)).catch((refusal: unknown) => {
       if (!(refusal instanceof BoatError && refusal.code === "store-full")) throw refusal;
       // In a full store, the record must not grow.
-      return this.#replace([markAbsolute({ put, value: { ...record, error: undefined } })]);
+      return this.#replace([{ put, value: { ...record, error: undefined } }]);
     });
   }
 
   async #renew(delayMs: number): Promise<void> {
     const { running, clock } = this.#keys;
     const value = this.#original.bytes;
-    await this.#replace([markAbsolute({ schedule: running, clock, value, delayMs })], {
+    await this.#replace([{ schedule: running, clock, value, delayMs }], {
       isRenewal: true,
     }).catch(() => {
       this.abort("its lease could not be renewed");
@@ -126,17 +131,16 @@ export class TakenJob {
   }
 
   /** Deletes the key of the job and executes the steps, if this worker still has the job and the conditions hold. */
-  #replace(
-    steps: AnyTxnStep[],
-    {
+  #replace(steps: AnyTxnStep[], how: Replacement = {}): Promise<void> {
+    const {
       conditions = [],
       isRenewal = false,
-    }: { conditions?: TxnCondition[]; isRenewal?: boolean } = {},
-  ): Promise<void> {
+      send = (one) => sendChange(this.#host.root, one),
+    } = how;
     const replace = async (): Promise<void> => {
       if (this.#entry === null) return;
       const { key, revision } = this.#entry;
-      const { succeeded, results } = await this.#send(isRenewal, {
+      const { succeeded, results } = await send({
         if: [markAbsolute({ key, revision }), ...conditions],
         do: [markAbsolute({ delete: key }), ...steps],
         else: conditions.length === 0 ? [] : [markAbsolute({ get: key })],
@@ -152,21 +156,5 @@ export class TakenJob {
     const change = this.#change.then(replace);
     this.#change = change.catch(() => undefined);
     return change;
-  }
-
-  /** If the outcome is unknown, the same transaction is safe: the first one that is applied deletes the key that both require. */
-  async #send(
-    isRenewal: boolean,
-    transaction: Parameters<Host["boat"]["txn"]>[0],
-  ): Promise<AnyTxnResult> {
-    // A renewal needs the whole key of its reply.
-    const boat = isRenewal ? this.#host.root : this.#host.boat;
-    for (;;) {
-      try {
-        return await boat.txn(transaction, untilAnswered);
-      } catch (error) {
-        if (!(error instanceof BoatError && error.applied === "unknown")) throw error;
-      }
-    }
   }
 }

@@ -18,6 +18,13 @@ export type Commit = (
   options: CallOptions,
 ) => Promise<boolean>;
 
+type Parts<T> = {
+  readonly work: (tx: Tx) => T | Promise<T>;
+  readonly commit: Commit;
+  /** Writes that the reads must show. */
+  readonly readsAfter?: Promise<unknown>;
+};
+
 /** A function that hangs keeps the others waiting for this time, or for two timeouts of the client if that is longer. */
 const turnMsMax = 10_000;
 
@@ -55,7 +62,7 @@ function commitError(error: BoatError): BoatError {
 /** @internal An error of `commit` ends the call: if its outcome is unknown, another run could apply the writes twice. */
 export async function runUntilCommitted<T>(
   host: Host,
-  { work, commit }: { readonly work: (tx: Tx) => T | Promise<T>; readonly commit: Commit },
+  { work, commit, readsAfter }: Parts<T>,
   { signal, timeoutMs }: CallOptions,
 ): Promise<T> {
   const deadline = host.clock.now() + (timeoutMs ?? Number.POSITIVE_INFINITY);
@@ -74,7 +81,7 @@ export async function runUntilCommitted<T>(
   try {
     for (; ; conflicts++) {
       checkGoesOn();
-      const tx = new Tx(host, limits);
+      const tx = new Tx(host, limits, readsAfter);
       const outcome = await run(tx, work, signal);
       if (outcome === null) continue;
       const steps = tx.steps();

@@ -40,6 +40,7 @@ export class Tx {
   hasEnded = false;
   readonly #host: Host;
   readonly #options: () => CallOptions;
+  readonly #readsAfter: Promise<unknown> | undefined;
   /** Resolves when the first read has chosen it; to 0 if that has failed. */
   #revision: Promise<number> | null = null;
   /** The revisions of the keys that were read; 0: absent. */
@@ -49,7 +50,8 @@ export class Tx {
   readonly #jobs: AnyTxnStep[] = [];
 
   /** @internal */
-  constructor(host: Host, options: () => CallOptions) {
+  constructor(host: Host, options: () => CallOptions, readsAfter?: Promise<unknown>) {
+    this.#readsAfter = readsAfter;
     this.#host = host;
     this.#options = options;
   }
@@ -192,7 +194,7 @@ export class Tx {
     const read = (at: number): Promise<Listed> =>
       this.#host.boat.list(range, { ...this.#options(), limit, at });
     // A read waits for the one before it only until the revision is chosen.
-    const before = this.#revision ?? Promise.resolve(0);
+    const before = this.#revision ?? Promise.resolve(this.#readsAfter).then(() => 0);
     const listed = before.then(read);
     this.#revision = before.then(
       (at) =>

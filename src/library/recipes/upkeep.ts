@@ -6,9 +6,10 @@ import { clockAgeMsMax } from "../../store/schedule.ts";
 import type { Entry } from "../entry.ts";
 import type { Scheduled } from "../transaction.ts";
 import { Alarm } from "./alarm.ts";
+import { untilAnswered } from "./completions.ts";
 import { type Host, retryMs } from "./host.ts";
 import type { QueueKeys } from "./jobs.ts";
-import { TakenJob, untilAnswered } from "./taken-job.ts";
+import { TakenJob } from "./taken-job.ts";
 
 /** A job whose lease has ended this often is failed: it may be what ends its workers. */
 const expiriesMax = 10;
@@ -97,16 +98,12 @@ export class Upkeep {
   async #deleteIds(): Promise<void> {
     const { entries, nextMs } = await this.#takeDue(this.#keys.done);
     if (nextMs !== null) this.#lookAfter(nextMs === 0 ? 0 : nextMs + idBatchMs);
-    const [first] = entries;
-    if (first === undefined) return;
+    if (entries.length === 0) return;
     const steps = entries.flatMap((entry) => [
       { delete: entry.key },
       { delete: this.#keys.id + entry.text() },
     ]);
-    // Another worker that takes these keys over begins with the first one.
-    await this.#host.root.txn(
-      { if: [{ key: first.key, revision: first.revision }], do: steps },
-      untilAnswered,
-    );
+    const conditions = entries.map(({ key, revision }) => ({ key, revision }));
+    await this.#host.root.txn({ if: conditions, do: steps }, untilAnswered);
   }
 }

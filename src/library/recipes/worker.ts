@@ -1,34 +1,20 @@
 /**
- * A worker of a queue. One step of a transaction takes the first jobs that are due, so workers never conflict. When no job is due, a
- * watch or the time of the next delayed job wakes the worker. upkeep.ts returns the jobs of dead workers.
+ * A worker of a queue. One step of a transaction takes the first jobs that are due, so workers never conflict. due-jobs.ts wakes it,
+ * run-job.ts runs a job, and upkeep.ts returns the jobs of dead workers.
  */
-import { errorMessage } from "../../base/error.ts";
-import { clockAgeMsMax } from "../../store/schedule.ts";
+import { deferred } from "../../platform/deferred.ts";
 import { checkArgument, checkCount, checkDelay, checkOptions, checkTtl } from "../arguments.ts";
 import { type CallOptions, callOptions } from "../calls.ts";
-import { BoatError } from "../errors.ts";
 import type { Scheduled } from "../transaction.ts";
 import { Alarm } from "./alarm.ts";
-import { callOnAbort, type Host, notify, retryMs, sleep } from "./host.ts";
+import { Completions, untilAnswered } from "./completions.ts";
+import { DueJobs } from "./due-jobs.ts";
+import { callAfter, callOnAbort, type Host, notify, retryMs, sleep } from "./host.ts";
 import type { QueueKeys } from "./jobs.ts";
-import { TakenJob, untilAnswered } from "./taken-job.ts";
-import { type Commit, runUntilCommitted } from "./transact.ts";
-import type { Tx } from "./tx.ts";
+import { Prefetch, prefetchedMsMax } from "./prefetch.ts";
+import { type Job, type JobHandler, type Runner, runJob } from "./run-job.ts";
+import { TakenJob } from "./taken-job.ts";
 import { Upkeep } from "./upkeep.ts";
-
-/** A job as its handler gets it. */
-export type Job<Data = unknown> = {
-  readonly id: string;
-  readonly data: Data;
-  /** 1, and one more for each earlier attempt that has thrown. */
-  readonly attempt: number;
-};
-
-/** Runs a job. `signal` is aborted when another worker may get the job. If the handler throws, nothing of `tx` is written. */
-export type JobHandler<Data = unknown> = (
-  job: Job<Data>,
-  context: { readonly signal: AbortSignal; readonly tx: Tx },
-) => unknown;
 
 /** Options of `work`. `timeoutMs` applies to the start; `signal` also stops the worker, without waiting for its jobs. */
 export type WorkOptions<Data = unknown> = CallOptions & {
@@ -40,52 +26,60 @@ export type WorkOptions<Data = unknown> = CallOptions & {
   readonly backoffMs?: number;
   /** The lease of a job: the time after which it returns if this process dies. The worker renews it. Default: 10000. */
   readonly ttlMs?: number;
+  /** The most jobs that are taken ahead, while jobs are shorter than a request. 0: none. Default: 100. */
+  readonly prefetch?: number;
   /** Called with each error of a handler, and without a job for errors of the worker itself, which goes on. */
   readonly onError?: (error: unknown, job?: Job<Data>) => void;
 };
 
 type Settings = Required<Omit<WorkOptions, keyof CallOptions>>;
 
-const backoffMsMax = 3_600_000;
-const takenJobsMax = 200;
+const takenJobsMax = 500;
 const stopMsDefault = 10_000;
-/** After so many changes without an empty queue, the worker needs no watch: each step tells it that more jobs wait. */
-const watchedChangesMax = 200;
+
+/** A job that has not begun. `decide` tells it whether to run or to go back. */
+type Prefetched = { readonly job: TakenJob; readonly decide: (runs: boolean) => void };
 
 /** Takes jobs from a queue and runs them, from `work`. */
 export class Worker {
   readonly #host: Host;
   readonly #keys: QueueKeys;
-  readonly #handler: JobHandler;
   readonly #settings: Settings;
+  readonly #runner: Runner;
   readonly #stopping = new AbortController();
   readonly #alarm: Alarm;
+  readonly #due: DueJobs;
   readonly #upkeep: Upkeep;
-  /** Each with the end of its run. */
+  readonly #prefetch: Prefetch;
+  /** All jobs that this worker has, each with its end. */
   readonly #jobs = new Map<TakenJob, Promise<void>>();
-  /** The jobs that count for the concurrency: their handler runs, or may run again. */
-  readonly #busy = new Set<TakenJob>();
-  /** When the next job is due, by the local clock. */
-  #dueAt = 0;
-  /** The revision of the last step, and that of the last job that the watch has reported. */
-  #takenRevision = 0;
-  #addedRevision = 0;
-  #isWatching = false;
-  #watchedChanges = 0;
+  readonly #prefetched: Prefetched[] = [];
+  /** The jobs that count for the concurrency, with their start: their handler runs, or may run again. */
+  readonly #busy = new Map<TakenJob, number>();
+  #returningCount = 0;
+  /** Whether jobs were returned since the last request for jobs was sent. Those that it brings are later ones. */
+  #hasReturned = false;
   #taking: Promise<void> = Promise.resolve();
 
   private constructor(host: Host, keys: QueueKeys, handler: JobHandler, settings: Settings) {
     this.#host = host;
     this.#keys = keys;
-    this.#handler = handler;
     this.#settings = settings;
     const { signal } = this.#stopping;
+    const onError = (error: unknown, job?: Job): void => {
+      if (!host.closed.aborted) notify(() => settings.onError(error, job));
+    };
+    const completions = new Completions(host.boat, { keepsOrder: settings.concurrency === 1 });
+    this.#runner = { ...settings, host, handler, completions, onError };
     this.#alarm = new Alarm(host, signal);
-    this.#upkeep = new Upkeep(host, keys, {
-      ttlMs: settings.ttlMs,
+    this.#due = new DueJobs(host, {
+      prefix: keys.waiting,
       signal,
-      onError: (error) => this.#report(error),
+      onDue: () => this.#alarm.ring(),
+      onError,
     });
+    this.#upkeep = new Upkeep(host, keys, { ttlMs: settings.ttlMs, signal, onError });
+    this.#prefetch = new Prefetch(settings);
   }
 
   /** @internal */
@@ -95,38 +89,14 @@ export class Worker {
     handler: JobHandler,
     options: WorkOptions,
   ): Promise<Worker> {
-    const call = "work";
-    checkArgument(typeof handler === "function", "`handler` must be a function", call);
-    checkOptions(
-      options,
-      ["concurrency", "attempts", "backoffMs", "ttlMs", "onError", ...callOptions],
-      call,
-    );
-    const {
-      concurrency = 1,
-      attempts = 3,
-      backoffMs = 1000,
-      ttlMs = 10_000,
-      onError = () => undefined,
-      ...limits
-    } = options;
-    checkCount(concurrency, { call, name: "concurrency" }, 10_000);
-    checkCount(attempts, { call, name: "attempts" });
-    checkDelay(backoffMs, { call, name: "backoffMs" });
-    checkTtl(ttlMs, { call, name: "ttlMs" });
-    checkArgument(typeof onError === "function", "`onError` must be a function", call);
+    checkArgument(typeof handler === "function", "`handler` must be a function", "work");
+    const { settings, limits } = checkWorkOptions(options);
     // Takes no job. It fails if the cluster does not answer, has too low a level, or permits this client only to read.
     await host.root.txn(
       { do: [{ take: keys.waiting, clock: keys.clock, into: keys.running, limit: 0 }] },
       limits,
     );
-    const worker = new Worker(host, keys, handler, {
-      concurrency,
-      attempts,
-      backoffMs,
-      ttlMs,
-      onError,
-    });
+    const worker = new Worker(host, keys, handler, settings);
     host.workers.add(worker);
     worker.#taking = worker.#takeJobs();
     void worker.#upkeep.run();
@@ -152,6 +122,7 @@ export class Worker {
     const host = this.#host;
     const { timeoutMs = stopMsDefault, signal } = options;
     this.#stopping.abort();
+    this.#returnPrefetched();
     const ended = this.#taking.then(() => Promise.all(this.#jobs.values()));
     if (timeoutMs > 0 && (await host.wait(sleep(host, timeoutMs, { signal, until: ended }))))
       return;
@@ -175,115 +146,133 @@ export class Worker {
 
   async #takeJobs(): Promise<void> {
     const host = this.#host;
-    const { signal } = this.#stopping;
-    while (!signal.aborted) {
-      const room = this.#settings.concurrency - this.#busy.size;
-      if (room > 0 && this.#dueAt <= host.clock.now()) {
+    while (!this.#stopping.signal.aborted) {
+      const [room, { dueAt }] = [this.#room(), this.#due];
+      if (room > 0 && dueAt <= host.clock.now()) {
         await this.#take(Math.min(room, takenJobsMax)).catch((error: unknown) => {
-          this.#report(error);
-          this.#dueAt = host.clock.now() + retryMs;
+          this.#runner.onError(error);
+          this.#due.dueAt = host.clock.now() + retryMs;
         });
-      } else if (room > 0 && Number.isFinite(this.#dueAt))
-        await host.wait(this.#alarm.wait(this.#dueAt));
+      } else if (room > 0 && Number.isFinite(dueAt)) await host.wait(this.#alarm.wait(dueAt));
       else await this.#alarm.wait(Number.POSITIVE_INFINITY);
     }
   }
 
+  /** The number of jobs to take now. As many again can wait for their completion. */
+  #room(): number {
+    const { count } = this.#prefetch;
+    // Later jobs must not pass those that are on their way back.
+    if (this.#returningCount > 0) return 0;
+    const wanted = this.#settings.concurrency + count;
+    const room = Math.min(
+      wanted - this.#busy.size - this.#prefetched.length,
+      2 * wanted - this.#jobs.size,
+    );
+    return room > count / 2 ? room : 0;
+  }
+
   async #take(limit: number): Promise<void> {
-    const { root, clock: localClock } = this.#host;
+    const host = this.#host;
     const { waiting, running, clock } = this.#keys;
-    const { ttlMs } = this.#settings;
-    const completing = [...this.#jobs].flatMap(([job, end]) => (this.#busy.has(job) ? [] : [end]));
-    const sentAt = localClock.now();
-    const step = { take: waiting, clock, into: running, delayMs: ttlMs, limit };
-    const { results, revision } = await root.txn({ do: [step] }, untilAnswered);
+    const sentAt = host.clock.now();
+    this.#hasReturned = false;
+    const step = { take: waiting, clock, into: running, delayMs: this.#settings.ttlMs, limit };
+    const { results, revision } = await host.root.txn({ do: [step] }, untilAnswered);
     const { entries, nextMs } = results[0] as Scheduled;
-    // While jobs are delayed, the step also keeps the clock of the queue recent, for backups.
-    const waitMs = nextMs === null ? Number.POSITIVE_INFINITY : Math.min(nextMs, 2 * clockAgeMsMax);
-    this.#takenRevision = revision;
-    this.#dueAt = this.#addedRevision > revision ? 0 : localClock.now() + waitMs;
-    if (nextMs !== 0) {
-      this.#watchedChanges = 0;
-      if (!this.#isWatching) void this.#watch(revision);
-    }
+    this.#due.onTaken(revision, nextMs);
     this.#upkeep.onTake();
-    // A job sees what the jobs before it have written.
-    const ready = Promise.all(completing);
+    // Without a backlog, jobs that are taken ahead would be missing at idle workers.
+    if (nextMs !== 0) this.#prefetch.count = 0;
+    else
+      this.#prefetch.onTaken({
+        requestMs: host.clock.now() - sentAt,
+        unsent: this.#runner.completions.waitingCount,
+      });
     for (const entry of entries) {
-      const job = new TakenJob(this.#host, this.#keys, entry);
-      this.#busy.add(job);
-      const end = Promise.all([job.hold(ttlMs, sentAt), ready])
-        .then(() => this.#run(job))
-        .catch((error: unknown) => this.#report(error))
-        .then(() => {
-          job.drop();
-          this.#jobs.delete(job);
-          this.#makeRoom(job);
-        });
-      this.#jobs.set(job, end);
+      const job = new TakenJob(host, this.#keys, entry);
+      const { promise, resolve: decide } = deferred<boolean>();
+      this.#prefetched.push({ job, decide });
+      this.#jobs.set(
+        job,
+        promise.then((runs) => this.#finish(job, { runs, takenAt: sentAt })),
+      );
+    }
+    if (this.#stopping.signal.aborted || this.#hasReturned) return this.#returnPrefetched();
+    this.#beginJobs();
+    const last = this.#prefetched.at(-1);
+    if (last === undefined || entries.length === 0) return;
+    const cancel = callAfter(host, prefetchedMsMax, () => {
+      if (this.#prefetched.includes(last)) this.#returnPrefetched();
+    });
+    void this.#jobs.get(last.job)?.then(cancel);
+  }
+
+  #beginJobs(): void {
+    while (this.#busy.size < this.#settings.concurrency && this.#prefetched.length > 0) {
+      const { job, decide } = this.#prefetched.shift()!;
+      this.#busy.set(job, this.#host.clock.now());
+      decide(true);
     }
   }
 
-  async #watch(after: number): Promise<void> {
-    const { signal } = this.#stopping;
-    this.#isWatching = true;
+  #returnPrefetched(): void {
+    this.#returningCount += this.#prefetched.length;
+    for (const { decide } of this.#prefetched.splice(0)) decide(false);
+    this.#hasReturned = true;
+    this.#prefetch.reset();
+  }
+
+  async #finish(
+    job: TakenJob,
+    { runs, takenAt }: { readonly runs: boolean; readonly takenAt: number },
+  ): Promise<void> {
     try {
-      for await (const { revision, changes } of this.#host.root
-        .watch({ prefix: this.#keys.waiting, after, signal })
-        .batches()) {
-        this.#watchedChanges += changes.length;
-        if (this.#watchedChanges > watchedChangesMax) break;
-        if (revision > this.#takenRevision && changes.some(({ type }) => type === "put"))
-          this.#wake(revision);
-      }
+      if (!runs) return await job.giveBack();
+      await job.hold(this.#settings.ttlMs, takenAt);
+      await runJob(this.#runner, job, () => this.#makeRoom(job));
     } catch (error) {
-      if (!(error instanceof BoatError && error.code === "compacted")) {
-        this.#report(error);
-        await sleep(this.#host, retryMs, { signal });
-      }
+      this.#runner.onError(error);
+    } finally {
+      if (!runs) this.#returningCount -= 1;
+      job.drop();
+      this.#jobs.delete(job);
+      this.#makeRoom(job);
     }
-    // The next step that leaves no job begins another watch.
-    this.#isWatching = false;
-    this.#wake(0);
-  }
-
-  #wake(revision: number): void {
-    this.#addedRevision = revision;
-    this.#dueAt = 0;
-    this.#alarm.ring();
   }
 
   #makeRoom(job: TakenJob): void {
-    if (this.#busy.delete(job)) this.#alarm.ring();
+    const startedAt = this.#busy.get(job);
+    if (startedAt !== undefined) this.#prefetch.onJobEnded(this.#host.clock.now() - startedAt);
+    this.#busy.delete(job);
+    this.#beginJobs();
+    if (this.#room() > 0) this.#alarm.ring();
   }
+}
 
-  async #run(taken: TakenJob): Promise<void> {
-    const { record, signal } = taken;
-    if (record.error !== undefined) return await taken.fail(record, record.error);
-    if (this.#stopping.signal.aborted || signal.aborted) return await taken.giveBack();
-    const job = { id: record.id, data: record.data, attempt: record.failures + 1 };
-    // Each run gets its own data, because the handler can change it.
-    const work = (tx: Tx): unknown =>
-      this.#handler({ ...job, data: taken.copyOfData() }, { signal, tx });
-    const commit: Commit = (conditions, steps) => {
-      // Without conditions there is no conflict. So the request for the next job can travel with this one.
-      if (conditions.length === 0) this.#makeRoom(taken);
-      return taken.complete(conditions, steps);
-    };
-    try {
-      await runUntilCommitted(this.#host, { work, commit }, {});
-    } catch (error) {
-      if (signal.aborted) return await taken.giveBack();
-      this.#report(error, job);
-      const { attempts, backoffMs } = this.#settings;
-      const next = { ...record, failures: job.attempt };
-      if (job.attempt >= attempts) return await taken.fail(next, errorMessage(error));
-      const delayMs = backoffMs * 2 ** Math.min(record.failures, 32);
-      await taken.retryAfter(Math.min(delayMs, Math.max(backoffMs, backoffMsMax)), next);
-    }
-  }
-
-  #report(error: unknown, job?: Job): void {
-    if (!this.#host.closed.aborted) notify(() => this.#settings.onError(error, job), undefined);
-  }
+function checkWorkOptions(options: WorkOptions): {
+  readonly settings: Settings;
+  readonly limits: CallOptions;
+} {
+  const call = "work";
+  checkOptions(
+    options,
+    ["concurrency", "attempts", "backoffMs", "ttlMs", "prefetch", "onError", ...callOptions],
+    call,
+  );
+  const {
+    concurrency = 1,
+    attempts = 3,
+    backoffMs = 1000,
+    ttlMs = 10_000,
+    prefetch = 100,
+    onError = () => undefined,
+    ...limits
+  } = options;
+  checkCount(concurrency, { call, name: "concurrency" }, 10_000);
+  checkCount(attempts, { call, name: "attempts" });
+  checkDelay(backoffMs, { call, name: "backoffMs" });
+  checkTtl(ttlMs, { call, name: "ttlMs" });
+  if (prefetch !== 0) checkCount(prefetch, { call, name: "prefetch" }, 10_000);
+  checkArgument(typeof onError === "function", "`onError` must be a function", call);
+  return { settings: { concurrency, attempts, backoffMs, ttlMs, prefetch, onError }, limits };
 }

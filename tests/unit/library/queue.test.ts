@@ -39,6 +39,59 @@ test("workers take different jobs, at most `concurrency` at a time", async () =>
   expect([seen.length, new Set(seen).size, most]).toEqual([60, 60, 6]);
 });
 
+test("short jobs share their requests, keep their order, and see the writes of earlier ones", async () => {
+  const queue = t.boat.queue<number>("q");
+  await t.boat.transact((tx) => times(400, (at) => tx.add(queue, at)));
+  const seen: unknown[] = [];
+  const requests = await requestsOf(async () => {
+    await queue.work(async ({ data }, { tx }) => {
+      if (data === 300) seen.push((await tx.get("done/299"))?.text());
+      else tx.put(data > 390 ? "last" : `done/${data}`, data);
+    });
+    await t.cluster.advance("2s");
+  });
+  const history = (await t.boat.history("last")).map(
+    (version) => version.type === "put" && version.json(),
+  );
+  expect([seen, history]).toEqual([["299"], times(9, (at) => 399 - at)]);
+  expect([await t.boat.count({ prefix: "done/" }), requests.length < 100]).toEqual([390, true]);
+});
+
+test.each([100, 0])(
+  "jobs that were taken ahead (at most %d) do not wait for a long one, and keep their order",
+  async (prefetch) => {
+    const queue = t.boat.queue<number>("q");
+    await t.boat.transact((tx) => times(200, (at) => tx.add(queue, at)));
+    const [seen, running]: [number[], number[]] = [[], []];
+    await queue.work(
+      async ({ data }) => {
+        seen.push(data);
+        if (data < 100 || data % 20 !== 0) return;
+        await t.cluster.advance(200);
+        running.push((await queue.counts()).running);
+      },
+      { prefetch },
+    );
+    await t.cluster.advance("3s");
+    expect([seen, running]).toEqual([times(200, (at) => at), [1, 1, 1, 1, 1]]);
+  },
+);
+
+test("a completion that is refused does not affect those that share its transaction", async () => {
+  const [queue, lease] = [t.boat.queue<number>("q"), await t.boat.lease({ ttlMs: 1000 })];
+  await lease.revoke();
+  await t.boat.transact((tx) => times(10, (at) => tx.add(queue, at)));
+  await queue.work(({ data }, { tx }) => tx.put(`done/${data}`, "", data === 5 ? { lease } : {}), {
+    concurrency: 10,
+    attempts: 1,
+  });
+  await t.cluster.advance(200);
+  expect([await t.boat.count({ prefix: "done/" }), await queue.failed()]).toMatchObject([
+    9,
+    [{ data: 5 }],
+  ]);
+});
+
 test("an idle worker sends no request, and a new job wakes it, also after a long backlog", async () => {
   const seen = await collect(t.boat.queue("q"), { concurrency: 50 });
   await t.other.transact((tx) => times(300, (at) => tx.add(t.other.queue("q"), at)));

@@ -1,0 +1,72 @@
+/** Tells a worker when its queue has a job that is due: from the result of its last request, and then from a watch. */
+import { clockAgeMsMax } from "../../store/schedule.ts";
+import { BoatError } from "../errors.ts";
+import { type Host, retryMs, sleep } from "./host.ts";
+
+/** After so many changes without an empty queue, the worker needs no watch: each request tells it that more jobs wait. */
+const watchedChangesMax = 200;
+
+type DueJobsOptions = {
+  readonly prefix: string;
+  readonly signal: AbortSignal;
+  readonly onDue: () => void;
+  readonly onError: (error: unknown) => void;
+};
+
+/** @internal */
+export class DueJobs {
+  /** When the next job is due, by the local clock. */
+  dueAt = 0;
+  readonly #host: Host;
+  readonly #options: DueJobsOptions;
+  /** The revision of the last request, and that of the last job that the watch has reported. */
+  #takenRevision = 0;
+  #addedRevision = 0;
+  #isWatching = false;
+  #watchedChanges = 0;
+
+  constructor(host: Host, options: DueJobsOptions) {
+    this.#host = host;
+    this.#options = options;
+  }
+
+  /** At this revision, the next job was due after `nextMs`; null: there was none. */
+  onTaken(revision: number, nextMs: number | null): void {
+    // While jobs are delayed, the request also keeps the clock of the queue recent, for backups.
+    const waitMs = nextMs === null ? Number.POSITIVE_INFINITY : Math.min(nextMs, 2 * clockAgeMsMax);
+    this.#takenRevision = revision;
+    this.dueAt = this.#addedRevision > revision ? 0 : this.#host.clock.now() + waitMs;
+    if (nextMs === 0) return;
+    this.#watchedChanges = 0;
+    if (!this.#isWatching) void this.#watch(revision);
+  }
+
+  async #watch(after: number): Promise<void> {
+    const { prefix, signal, onError } = this.#options;
+    this.#isWatching = true;
+    try {
+      for await (const { revision, changes } of this.#host.root
+        .watch({ prefix, after, signal })
+        .batches()) {
+        this.#watchedChanges += changes.length;
+        if (this.#watchedChanges > watchedChangesMax) break;
+        if (revision > this.#takenRevision && changes.some(({ type }) => type === "put"))
+          this.#wake(revision);
+      }
+    } catch (error) {
+      if (!(error instanceof BoatError && error.code === "compacted")) {
+        onError(error);
+        await sleep(this.#host, retryMs, { signal });
+      }
+    }
+    // The next request that leaves no job begins another watch.
+    this.#isWatching = false;
+    this.#wake(0);
+  }
+
+  #wake(revision: number): void {
+    this.#addedRevision = revision;
+    this.dueAt = 0;
+    this.#options.onDue();
+  }
+}
