@@ -1,6 +1,6 @@
 /** `bun run verify recipes`: the recipes of the library in the simulator (tests/simulation/recipes-world.ts), on many seeds. */
 import { runRecipes } from "../../tests/simulation/recipes-world.ts";
-import { integer, parseCommandLine } from "../shared/command-line.ts";
+import { integer, parseCommandLine, toggle } from "../shared/command-line.ts";
 import { say } from "../shared/programs.ts";
 
 const { flags } = parseCommandLine({
@@ -10,6 +10,7 @@ committed log. Exit code 1: a seed fails.`,
   flags: {
     first: integer("first seed (default: a random one)"),
     seeds: integer("number of seeds", { default: 200 }),
+    bail: toggle("stop at the first seed that fails"),
   },
 });
 
@@ -25,6 +26,7 @@ for (let seed = first; seed < first + flags.seeds; seed++) {
   process.stdout.write(
     `seed ${seed}: ${failure.invariant}: ${failure.description}\n${failure.stack}`,
   );
+  if (flags.bail) process.exit(1);
 }
 const counted = Object.entries(totals).map(([name, count]) => `${name} ${count}`);
 process.stdout.write(

@@ -91,6 +91,11 @@ for (const [name, command] of runtimes) {
       expect(output).toContain("worker-1 false");
       expect(output).toContain("condition-failed");
       expect(output).toContain("put config/color");
+      expect(output).toContain("seats left: 99");
+      expect(output).toMatch(/^(blue|green) \d+ true$/m);
+      expect(output).toContain('{"waiting":0,"delayed":1,"running":0,"failed":0}');
+      expect(output).toContain("allowed: true 99 0");
+      expect(output).toContain("red color");
     },
   );
 }

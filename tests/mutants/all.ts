@@ -29,6 +29,7 @@ import { raftElectionMutants } from "./raft-elections.ts";
 import { raftMembershipMutants } from "./raft-membership.ts";
 import { raftReplicationMutants } from "./raft-replication.ts";
 import { readMutants } from "./reads.ts";
+import { recipeMutants } from "./recipes.ts";
 import { repairMutants } from "./repair.ts";
 import { replicaMutants } from "./replica.ts";
 import { simulatorMutants } from "./simulator.ts";
@@ -74,6 +75,7 @@ export const mutants: readonly Mutant[] = [
   ...embeddedMutants,
   ...lockMutants,
   ...libraryMutants,
+  ...recipeMutants,
   ...adapterMutants,
   ...lockedCommandMutants,
   ...clientMutants,

@@ -7,6 +7,7 @@ import { areaOf, type Mutant } from "./mutant.ts";
  * "units": unit and contract tests. "scenarios": Raft over time, as text. "explorer": random runs
  * of one part (Raft, the client, the simulator's checkers). "simulator": whole clusters with all
  * faults. "specification": the steps of simulated servers, compared with docs/spec/raft.tla.
+ * "recipes": the library on such clusters.
  */
 export const detectorKinds = [
   "units",
@@ -14,6 +15,7 @@ export const detectorKinds = [
   "explorer",
   "simulator",
   "specification",
+  "recipes",
 ] as const;
 export type DetectorKind = (typeof detectorKinds)[number];
 
@@ -29,6 +31,7 @@ export type Detector = {
 
 /** Number of simulator seeds per mutant. */
 const simulatorSeeds = 150;
+const recipeSeeds = 60;
 const specificationSeeds = 25;
 
 const explorers = [
@@ -77,6 +80,12 @@ export function findDetectors(root: string): readonly Detector[] {
       area: "",
       name: "simulator",
       words: ["tests/mutants/simulate.ts", "1", `${simulatorSeeds}`],
+    },
+    {
+      kind: "recipes",
+      area: "",
+      name: "recipes",
+      words: ["scripts/verify/recipes.ts", "--first", "1", "--seeds", `${recipeSeeds}`, "--bail"],
     },
     {
       kind: "specification",

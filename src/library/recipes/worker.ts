@@ -199,6 +199,8 @@ export class Worker {
     }
     if (this.#stopping.signal.aborted || this.#hasReturned) return this.#returnPrefetched();
     this.#beginJobs();
+    // One of these may have ended its last worker. The others must not lose their lease with it again.
+    if (this.#prefetched.some(({ job }) => job.record.expiries > 0)) this.#returnPrefetched();
     const last = this.#prefetched.at(-1);
     if (last === undefined || entries.length === 0) return;
     const cancel = callAfter(host, prefetchedMsMax, () => {

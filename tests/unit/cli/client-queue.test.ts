@@ -2,10 +2,10 @@
 import { expect, test } from "bun:test";
 import { client, FakeCluster } from "./client-support.ts";
 
-function clusterWithJobs(): FakeCluster {
+function clusterWithJobs(error = "no\x1broute"): FakeCluster {
   const cluster = new FakeCluster();
   for (const id of ["a", "b", "c"]) {
-    const job = { id, failures: 3, expiries: 0, error: "no\x1broute", data: { to: id } };
+    const job = { id, failures: 3, expiries: 0, error, data: { to: id } };
     cluster.write(`queue/mail/:failed/${id}`, JSON.stringify(job));
   }
   cluster.write("queue/billing/pdf/:waiting/00000000ffff-1", "{}");
@@ -25,6 +25,17 @@ test("queue lists the queues with their counts, and the failed jobs in parts", a
   );
   expect(stdout).toMatch(/^b {2}3 attempts {2}no\\\w+route {2}\{"to":"b"\}\n$/);
   expect(stderr).toContain("continue with --after b");
+});
+
+test("docs/cli.md shows the real output", async () => {
+  const document = await Bun.file(`${import.meta.dir}/../../../docs/cli.md`).text();
+  const cluster = clusterWithJobs("no route");
+  let transcript = "";
+  for (const [line, words = ""] of document.matchAll(/^\$ rusty-boat client (queue.*)\n/gm)) {
+    const { stdout, stderr } = await client(words.split(" "), { cluster });
+    transcript += line + stdout + stderr;
+  }
+  expect(document).toContain(`\`\`\`console\n${transcript}\`\`\``);
 });
 
 test("retry and discard need an id or --all, which the environment cannot give", async () => {

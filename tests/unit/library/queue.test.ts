@@ -92,6 +92,22 @@ test("a completion that is refused does not affect those that share its transact
   ]);
 });
 
+test("a job that has left its worker is not completed together with others", async () => {
+  const [queue, done] = [t.boat.queue<number>("q"), gate()];
+  await t.boat.transact((tx) => times(3, (at) => tx.add(queue, at)));
+  await queue.work(({ data }, { tx }) => done.opened.then(() => tx.put(`done/${data}`, "")), {
+    concurrency: 3,
+  });
+  await t.cluster.advance(50);
+  await t.other.delete((await t.other.list({ prefix: "queue/q/:running/" }))[2]!.key);
+  done.open();
+  await t.cluster.advance(100);
+  expect((await t.boat.list({ prefix: "done/" })).map(({ key }) => key)).toEqual([
+    "done/0",
+    "done/1",
+  ]);
+});
+
 test("an idle worker sends no request, and a new job wakes it, also after a long backlog", async () => {
   const seen = await collect(t.boat.queue("q"), { concurrency: 50 });
   await t.other.transact((tx) => times(300, (at) => tx.add(t.other.queue("q"), at)));
