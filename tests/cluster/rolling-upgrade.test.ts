@@ -229,7 +229,7 @@ describe.skipIf(!hasRelease("f6f3598a"))(
       await Bun.write(file, (await run(executable, "client", "export", "big/")).stdout);
       expect(await boat.delete({ prefix: "big/" })).toBe(4);
       expect((await run(executable, "client", "import", file)).exit).toBe(0);
-      expect(Bun.hash((await boat.get("big/value")).value)).toBe(Bun.hash(value));
+      expect(Bun.hash((await boat.get("big/value")).bytes())).toBe(Bun.hash(value));
       expect((await boat.get(long)).text()).toBe("1");
     });
 
