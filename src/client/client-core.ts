@@ -15,6 +15,7 @@ import { addMs, type Millis, millis, minTime, noDeadline } from "../base/ids.ts"
 import type { Random } from "../base/random.ts";
 import { firstLevel } from "../machine/feature-level.ts";
 import type { DatagramToSend, ReceivedDatagram } from "../protocol/datagram.ts";
+import { entryLimits } from "../protocol/entry.ts";
 import type { RequestRefusalReason } from "../protocol/requests.ts";
 import { RoundTrip } from "../protocol/round-trip.ts";
 import { smallBatchBytes } from "../protocol/stream/status.ts";
@@ -319,11 +320,25 @@ export class ClientCore {
     pending.body ??= bodyOf(pending, this.#random);
     const bytes = commandBytes(pending);
     if (!this.#transport.needsChunks(bytes)) return true;
+    if (bytes > entryLimits.firstLevelBytesMax && !this.#canLeaderDecode(pending)) return false;
     if (!this.#transport.hasRoom(this.#leaderFinder.target, batch.largeBytes))
       // The acknowledgements of a stream do not wake the client.
       return this.#hasPassed(addMs(this.#now, clientTiming.timeoutCheckMsMin));
     batch.largeBytes += bytes;
     return true;
+  }
+
+  /** A node of the first releases drops a command that is too large for it, without a response. So this asks for its level first. */
+  #canLeaderDecode(pending: PendingRequest): boolean {
+    const { target } = this.#leaderFinder;
+    if ((target.supportedLevel ?? firstLevel) > firstLevel) return true;
+    if (target.statusAt >= pending.submittedAt) {
+      if (hasUnknownOutcome(pending)) return true;
+      this.#reject(pending, rejectionOf(pending.spec, "level-too-low"));
+      return false;
+    }
+    this.#transport.requestMembers(target);
+    return this.#hasPassed(addMs(this.#now, clientTiming.timeoutMsMin));
   }
 
   /** Starts the internal request unless it is already pending. Always returns false, as the result of #prepareCommand. */

@@ -66,12 +66,12 @@ async function lockSocket(
   { hasDatabase }: { readonly hasDatabase: boolean },
 ): Promise<LockResult> {
   const name = socketLockName(node);
-  const options = { isShared: !hasDatabase && isOnSharedFileSystem(folder) };
+  const options = { isShared: !hasDatabase && isOnSharedFileSystem(folder), hasDatabase };
   try {
     return await acquireSocketLock(folder, name, options);
   } catch (error) {
     if (!hasDatabase) throw error;
-    // The file system has no sockets, or is full. An embedded node cannot get its lock there.
+    // The file system is full. An embedded node cannot get its lock there.
     return (await findHolder(folder, name, options)) ?? { kind: "acquired", release: () => {} };
   }
 }

@@ -83,7 +83,7 @@ export function nodeLockedError(
     reason:
       holder.kind === "other-user"
         ? `${lock} belongs to another user`
-        : `the folder is on a network file system, and ${lock} is from another machine, or from before a reboot`,
+        : `${lock} is from the executable in another container, or the folder is on a network file system and it is from another machine, or from before a reboot`,
     suggestions: [`if the node runs nowhere, remove its lock: rm -r ${lock}`],
   });
 }

@@ -8,12 +8,17 @@
  * folder is empty or missing, so one of several processes wins. Any process may remove a socket that refuses connections: its name
  * is never used again, so it cannot be that of a later holder. The pid is only for error messages.
  *
+ * `fs.cp` and the like fail on a socket, and scripts copy the folders of the executable. So a holder that the SQLite lock protects as well
+ * has a plain file instead, which identifies its process (process-identity.ts). Among such holders, that lock decides.
+ *
  * On Windows the lock is a named pipe, whose name only one process can have.
  */
+
 import { createHash, randomBytes } from "node:crypto";
 import {
   closeSync,
   existsSync,
+  lstatSync,
   mkdirSync,
   openSync,
   readdirSync,
@@ -25,17 +30,19 @@ import {
   statfsSync,
   symlinkSync,
   unlinkSync,
+  writeFileSync,
 } from "node:fs";
 import { connect, createServer, type Server } from "node:net";
 import { join, resolve } from "node:path";
 import { errorCode } from "../base/error.ts";
 import { isUnixSocketBound } from "./libc.ts";
+import { ownIdentity, stateOfProcess } from "./process-identity.ts";
 
 export type FileLock = { readonly release: () => void };
 
 export type LockHolder =
   | { readonly kind: "running"; readonly pid: number | null }
-  /** The socket belongs to another kernel, which may still run, and a connection cannot tell. */
+  /** The holder is on another machine, or an executable in another container. Nothing here tells whether it still runs. */
   | { readonly kind: "elsewhere" }
   /** This user may not connect to the socket. */
   | { readonly kind: "other-user" };
@@ -45,6 +52,8 @@ export type LockResult = ({ readonly kind: "acquired" } & FileLock) | LockHolder
 export type LockOptions = {
   /** Whether a process on another machine may hold the lock. */
   readonly isShared: boolean;
+  /** This process holds the SQLite lock of the journal (file-lock.ts). */
+  readonly hasDatabase?: boolean;
 };
 
 /** Throws system errors, for example if the file system has no sockets. */
@@ -59,7 +68,8 @@ export async function acquireSocketLock(
   let server: Server | null = null;
   mkdirSync(join(folder, own), { mode: 0o700 });
   try {
-    server = await withShortPath(folder, join(own, socket), listen);
+    if (options.hasDatabase === true) writeFileSync(join(folder, own, socket), ownIdentity());
+    else server = await withShortPath(folder, join(own, socket), listen);
     while (!tryRename(join(folder, own), join(folder, name))) {
       const holder = await findHolder(folder, name, options);
       if (holder !== null) return holder;
@@ -77,16 +87,25 @@ export async function acquireSocketLock(
 export async function findHolder(
   folder: string,
   name: string,
-  { isShared }: LockOptions,
+  { isShared, hasDatabase = false }: LockOptions,
 ): Promise<LockHolder | null> {
   try {
     for (const socket of readdirSync(join(folder, name))) {
       const [, pid, boot] = /^(\d+)-(\w+)-\w+$/.exec(socket) ?? [];
       // Any other file was left by a program such as a file manager.
-      if (pid !== undefined && (await withShortPath(folder, join(name, socket), isListening)))
+      const path = join(folder, name, socket);
+      if (pid !== undefined && lstatSync(path, { throwIfNoEntry: false })?.isFile() === true) {
+        const isOver = hasDatabase || boot !== bootId();
+        const state = isOver ? "ended" : stateOfProcess(Number(pid), readFileSync(path, "latin1"));
+        if (state === "running") return { kind: "running", pid: Number(pid) };
+        if (state === "hidden") return { kind: "elsewhere" };
+      } else if (
+        pid !== undefined &&
+        (await withShortPath(folder, join(name, socket), isListening))
+      )
         return { kind: "running", pid: Number(pid) };
       if (pid !== undefined && isShared && boot !== bootId()) return { kind: "elsewhere" };
-      rmSync(join(folder, name, socket), { recursive: true, force: true });
+      rmSync(path, { recursive: true, force: true });
     }
   } catch (error) {
     if (errorCode(error) === "EACCES") return { kind: "other-user" };
@@ -106,14 +125,14 @@ function tryRename(from: string, to: string): boolean {
   }
 }
 
-function release(server: Server, folder: string, socket: string): void {
+function release(server: Server | null, folder: string, socket: string): void {
   try {
     unlinkSync(join(folder, socket));
     rmdirSync(folder);
   } catch {
     // The next holder has the folder already, or will remove the socket.
   }
-  server.close();
+  server?.close();
 }
 
 /** Keeps the servers reachable: garbage collection could close them. */

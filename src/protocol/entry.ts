@@ -35,8 +35,9 @@ import { firstLevel } from "../machine/feature-level.ts";
 import type { Configuration, Entry, MemberInfo } from "../raft/types.ts";
 
 export const entryLimits = {
-  /** The largest command: 3 MiB of keys and values, and their headers. At feature level 1, entries have at most 1,088 KiB. */
+  /** The largest command: 3 MiB of keys and values, and their headers. */
   bodyBytesMax: 9 << 19,
+  firstLevelBytesMax: (1 << 20) + (1 << 16),
 } as const;
 
 const entryHeaderBytes = 24;

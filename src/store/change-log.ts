@@ -32,6 +32,8 @@ export type RevisionPart = {
 export type ChangeLogOptions = {
   /** Whether a watcher has yet to receive this change. */
   readonly isNeeded: (key: string, revision: Revision) => boolean;
+  /** Called while the changes up to this revision can still be read. */
+  readonly beforeCompaction?: (last: Revision) => void;
   /** Size of the copies. Beyond it, the oldest ones are lost. */
   readonly keptBytesMax: number;
 };
@@ -122,6 +124,7 @@ export class ChangeLog {
   /** The table is about to lose the changes up to this revision. */
   #keep(last: Revision): void {
     if (this.#neededFrom === null || last < this.#neededFrom) return;
+    this.#options.beforeCompaction?.(last);
     const { table } = this;
     let at = table.findChange(previousRevision(this.#neededFrom));
     for (let first = at; at < table.changesEnd && table.revisionAt(at) <= last; at++) {

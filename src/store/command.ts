@@ -45,6 +45,8 @@ export const storeLimits = {
   compareDepthMax: 8,
   /** Keys that the ranges of one transaction contain together, unless it is `isUnbounded`. */
   txnRangeKeysMax: 20_000,
+  /** Keys that the comparisons of an unbounded one pass together, in about 300 ms. */
+  comparedKeysMax: 200_000,
   /** Nesting depth of transactions. */
   txnDepthMax: 130,
   /** Approximate size of the replies of one transaction (`replyBytes`). It can read the largest value. */

@@ -82,6 +82,8 @@ export function storeDefinition(options: StoreOptions = {}): MachineDefinition<S
 
 export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, Reply> {
   readonly store: Store;
+  /** For the status, while a command is applied in slices. */
+  #summaryBefore: Summary | null = null;
   readonly #limitsAt: (level: FeatureLevel) => StoreLimits;
 
   constructor(store: Store, limits = limitsAt) {
@@ -110,6 +112,7 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
     if (put !== null) return applyPlainPut(this.store, position.time, put);
     const command = decoded ?? decodeCommand(bytes);
     if (command === null || levelOfCommand(command) > this.store.level) return null;
+    this.#summaryBefore = this.#summary();
     return beginCommand(this.store, position, command);
   }
 
@@ -187,19 +190,28 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
   }
 
   describe(): readonly Sexp[] {
-    const { keys, sessions, leases } = this.store;
+    const { revision, keys, sessions, hash, leases } =
+      (this.store.slices.hasWork ? this.#summaryBefore : null) ?? this.#summary();
     return [
       tagged(
         "store",
-        tagged("revision", keys.revision),
-        tagged("keys", keys.size),
-        tagged("sessions", sessions.byId.size),
-        tagged("hash", formatHash(keys.contentHash)),
-        tagged("leases", leases.byId.size),
+        tagged("revision", revision),
+        tagged("keys", keys),
+        tagged("sessions", sessions),
+        tagged("hash", formatHash(hash)),
+        tagged("leases", leases),
       ),
     ];
   }
+
+  #summary(): Summary {
+    const { keys, sessions, leases } = this.store;
+    const { revision, size, contentHash: hash } = keys;
+    return { revision, keys: size, sessions: sessions.byId.size, hash, leases: leases.byId.size };
+  }
 }
+
+type Summary = Readonly<Record<"revision" | "keys" | "sessions" | "hash" | "leases", number>>;
 
 /** Approximate size of one lease in a response. */
 const leaseItemBytes = 32;

@@ -36,8 +36,8 @@ export function limitHistory(store: RetainingStore): void {
   while (marks.length > 1 && marks[1]!.time + durationMs <= time) marks.shift();
   const first = marks[0]!;
   if (first.time + durationMs <= time) keys.limitHistory(first.revision);
-  // An old version takes up to twice the memory that it counts.
+  // What a delete frees is room for its old versions, so watches and `prev_kv` can still read them.
   const freeBytes = quota === null ? Infinity : Math.max(0, quotaBytesOf(quota) - usedBytes(store));
   const { historyBytesMax, retainedBytesMax } = keys.limits;
-  keys.limitHistoryBytes(Math.min(retainedBytesMax, historyBytesMax + freeBytes / 2));
+  keys.limitHistoryBytes(Math.min(retainedBytesMax, historyBytesMax + freeBytes));
 }

@@ -63,7 +63,9 @@ export function applyTransaction(
 ): Reply {
   const view = new TransactionView(store.keys, store.leases, transaction.isUnbounded === true);
   const leases = new TransactionLeases(store.leases, entry);
-  const reply = runBranch(leases, view, selectBranch(view, transaction));
+  const selected = selectBranch(view, transaction);
+  if (view.isUnbounded) view.rangeKeysMax = Number.POSITIVE_INFINITY;
+  const reply = runBranch(leases, view, selected);
   if (view.isRangeTooLarge || (!view.isUnbounded && changeBytes(view) > view.limits.changeBytesMax))
     return { kind: "range-too-large" };
   if (reply.kind === "txn-refused" || !view.hasWritten) return reply;
@@ -74,7 +76,7 @@ export function applyTransaction(
     if (lease !== undefined && !hasRoomForKeys(store.leases, lease, keys))
       return { kind: "lease-limit", of: "keys" };
   }
-  const full = refuseWrites(store, view.writes);
+  const full = view.hasPut ? refuseWrites(store, view.writes) : null;
   if (full !== null) return full;
   if (!leases.create(attached)) return { kind: "lease-limit", of: "leases" };
   commit(store, view, attached);
@@ -140,6 +142,9 @@ class TransactionView implements KeyView {
   /** Written keys that do not exist in the store. */
   readonly #newKeys = new OrderedKeys();
   hasWritten = false;
+  hasPut = false;
+  /** The limit for `#rangeKeys`. */
+  rangeKeysMax: number;
   /** Number of keys that were visited in ranges. */
   #rangeKeys = 0;
   isRangeTooLarge = false;
@@ -152,6 +157,7 @@ class TransactionView implements KeyView {
     this.#keys = keys;
     this.#leases = leases;
     this.isUnbounded = isUnbounded;
+    this.rangeKeysMax = isUnbounded ? keys.limits.comparedKeysMax : keys.limits.txnRangeKeysMax;
   }
 
   get limits(): StoreLimits {
@@ -174,7 +180,7 @@ class TransactionView implements KeyView {
   *keysFrom(from: string): Generator<string, undefined> {
     for (const key of mergeKeys(this.#keys.keysFrom(from), this.#newKeys.keysFrom(from))) {
       this.#rangeKeys += 1;
-      this.isRangeTooLarge ||= !this.isUnbounded && this.#rangeKeys > this.limits.txnRangeKeysMax;
+      this.isRangeTooLarge ||= this.#rangeKeys > this.rangeKeysMax;
       if (this.isRangeTooLarge) return;
       yield key;
     }
@@ -187,6 +193,7 @@ class TransactionView implements KeyView {
     const { created, version } = stored ?? { created: revision, version: 0 };
     const written = { value, revision, created, version: nextVersion(version), lease };
     this.writes.set(key, withLeaseTag(written, this.#leases.byId.get(lease)?.tag));
+    this.hasPut = true;
     this.hasWritten = true;
   }
 
@@ -196,7 +203,10 @@ class TransactionView implements KeyView {
   }
 }
 
-function selectBranch(view: KeyView, { compare, success, failure }: Transaction): SelectedBranch {
+function selectBranch(
+  view: TransactionView,
+  { compare, success, failure }: Transaction,
+): SelectedBranch {
   const branch = isCompareTrue(view, compare) ? "then" : "else";
   const operations = (branch === "then" ? success : failure).map((operation) =>
     operation.kind === "txn" ? selectBranch(view, operation) : operation,
@@ -355,7 +365,7 @@ function commit(
   });
 }
 
-function isCompareTrue(view: KeyView, compare: Compare): boolean {
+function isCompareTrue(view: TransactionView, compare: Compare): boolean {
   switch (compare.kind) {
     case "exists":
       return !valuesIn(view, compare.keys).next().done;
@@ -365,9 +375,14 @@ function isCompareTrue(view: KeyView, compare: Compare): boolean {
         return satisfies([...valuesIn(view, compare.keys)].length - operand, relation);
       const orderOf = (stored: KeyMetadata): number =>
         field === "lease" ? compareLeases(stored, compare) : stored[field] - operand;
-      const orders = Array.from(valuesIn(view, compare.keys), orderOf);
-      if (orders.length === 0) orders.push(orderOf(noKey));
-      return orders.every((order) => satisfies(order, relation));
+      // A bounded transaction passes all keys, because their number decides whether it is too large.
+      let [isEmpty, isTrue] = [true, true];
+      for (const stored of valuesIn(view, compare.keys)) {
+        isEmpty = false;
+        isTrue &&= satisfies(orderOf(stored), relation);
+        if (!isTrue && view.isUnbounded) break;
+      }
+      return isEmpty ? satisfies(orderOf(noKey), relation) : isTrue;
     }
     case "value": {
       const { relation, value } = compare;

@@ -185,6 +185,11 @@ export class WatcherScans {
         for (const watcher of group) if (this.#firstNeeded(watcher) <= revision) return true;
         return false;
       });
-    return new ChangeLog(table, { isNeeded, keptBytesMax: this.#keptBytesMax });
+    // If the copies of these revisions do not fit, only the watchers that need them lose changes.
+    const beforeCompaction = (last: Revision): void => {
+      while (this.#current.size > 0 && this.#head >= table.firstKnownRevision && this.#head <= last)
+        this.#head = this.#scan(this.#current, this.#head, nextRevision(last));
+    };
+    return new ChangeLog(table, { isNeeded, beforeCompaction, keptBytesMax: this.#keptBytesMax });
   }
 }

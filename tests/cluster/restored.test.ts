@@ -56,8 +56,7 @@ function startNode1(...flags: readonly string[]): Promise<ExecutableResult> {
 
 test("a node whose files were overwritten by an older copy does not start, exit 6", async () => {
   await cluster.runClusterCommand("stop", "1");
-  // The other nodes run, and their locks are sockets.
-  cpSync(cluster.folder, backup, { recursive: true, filter: (path) => !path.endsWith(".lock") });
+  cpSync(cluster.folder, backup, { recursive: true });
   expect((await cluster.runClusterCommand("restart", "1")).exit).toBe(0);
   for (let at = 0; at < 20; at++) await putText(client, `later-${at}`, `value-${at}`);
   // The copy is outdated only if node 1 has acknowledged entries since.

@@ -119,6 +119,8 @@ describe.skipIf(!hasRelease("f6f3598a"))(
       await using boat = await connect({ nodes: url, secretFile, timeoutMs: 30_000 });
       const error = await boat.put("k", "v", { keepLease: true }).catch((thrown) => thrown);
       expect(error).toMatchObject({ code: "level-too-low", applied: "no" });
+      const large = await boat.put("k", new Uint8Array(1_400_000)).catch((thrown) => thrown);
+      expect(large).toMatchObject({ code: "level-too-low", applied: "no" });
       const { exit, stderr } = await run(executable, "client", "put", "k", "v", "--keep-lease");
       expect([exit, stderr]).toEqual([4, expect.stringContaining("needs feature level 2")]);
     }
@@ -229,7 +231,7 @@ describe.skipIf(!hasRelease("f6f3598a"))(
       await Bun.write(file, (await run(executable, "client", "export", "big/")).stdout);
       expect(await boat.delete({ prefix: "big/" })).toBe(4);
       expect((await run(executable, "client", "import", file)).exit).toBe(0);
-      expect(Bun.hash((await boat.get("big/value")).bytes())).toBe(Bun.hash(value));
+      expect(Bun.hash((await boat.get("big/value")).bytes)).toBe(Bun.hash(value));
       expect((await boat.get(long)).text()).toBe("1");
     });
 

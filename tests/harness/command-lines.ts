@@ -237,10 +237,7 @@ const fileSteps: readonly Step[] = [
   }),
   ({ folder }) => {
     for (const copy of ["moved", "accepted", "damaged", "torn"])
-      cpSync(join(folder, "data"), join(folder, copy), {
-        recursive: true,
-        filter: (path) => !/\.node\d+\.lock$/.test(path),
-      });
+      cpSync(join(folder, "data"), join(folder, copy), { recursive: true });
     const bytes = readFileSync(join(folder, "data", "node1.log"));
     truncateSync(join(folder, "torn", "node1.log"), bytes.length - 5);
     writeFileSync(join(folder, "damaged", "node1.log"), bytes.fill(0x55, 2000, 2004));

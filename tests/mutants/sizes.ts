@@ -41,7 +41,7 @@ export const sizeMutants: readonly Mutant[] = [
     name: "retained-history-ignores-the-quota",
     why: "The history and the keys together exceed the memory of a node.",
     file: "store/retention.ts",
-    before: "Math.min(retainedBytesMax, historyBytesMax + freeBytes / 2)",
+    before: "Math.min(retainedBytesMax, historyBytesMax + freeBytes)",
     after: "Math.max(retainedBytesMax, historyBytesMax)",
   },
   {

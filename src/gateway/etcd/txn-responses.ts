@@ -12,7 +12,7 @@ import {
   type TxnRequest,
   type TxnResponse,
 } from "./messages.ts";
-import { needsValues, rangeResponse } from "./ranges.ts";
+import { needsValues, range, rangeResponse } from "./ranges.ts";
 import { type EtcdStore, type Keys, toKeyRange, toKeyValue, unexpected } from "./store.ts";
 import { isReadLater, keyOfPut, type Translation } from "./txn-operations.ts";
 
@@ -56,6 +56,15 @@ export class TxnResponder {
       const past = this.#translation.past.get(requestRange);
       assert(!(past instanceof EtcdError), "the transaction would have failed");
       if (past !== undefined) return responseOp.create({ responseRange: { ...past, header } });
+      const isWhole = reply.continueAfter === null && !isReadLater(requestRange, this.#translation);
+      if (!isWhole && !this.#written.some((keys) => overlap(keys, toKeyRange(requestRange)))) {
+        const revision =
+          this.#written.length === 0 ? reply.revision : previousRevision(reply.revision);
+        const read = await range(store, { ...requestRange, revision, serializable: false }).catch(
+          asApplied,
+        );
+        return responseOp.create({ responseRange: { ...read, header } });
+      }
       const items = await this.#itemsOf(requestRange, reply, needsValues(requestRange));
       const responseRange = rangeResponse(requestRange, header, { items, count: items.length });
       return responseOp.create({ responseRange });
@@ -98,22 +107,26 @@ export class TxnResponder {
   ): Promise<readonly KeyVersion[]> {
     if (continueAfter === null && !isReadLater(keys, this.#translation)) return items;
     const read = (at: Revision): Promise<readonly KeyVersion[]> =>
-      this.#store.list(toKeyRange(keys), { revision: at, includeValues }).then(
-        (listed) => listed.items,
-        () => {
-          // The transaction was applied, so the error must not say that it was not.
-          throw etcdError("timeout");
-        },
-      );
+      this.#store
+        .list(toKeyRange(keys), { revision: at, includeValues })
+        .then((listed) => listed.items, asApplied);
     // Before the first change, the revision of a list is the one before the transaction.
     if (this.#written.length === 0) return read(revision);
     const isWritten = ({ key }: KeyVersion): boolean =>
-      this.#written.some((range) => isInRange(range, key));
+      this.#written.some((keys) => isInRange(keys, key));
     const unchanged = (await read(previousRevision(revision))).filter((item) => !isWritten(item));
     const changed = (await read(revision)).filter(isWritten);
     return unchanged.concat(changed).sort((a, b) => (a.key < b.key ? -1 : 1));
   }
 }
+
+/** The transaction was applied, so the error of a later read must not say that it was not. */
+function asApplied(): never {
+  throw etcdError("timeout");
+}
+
+const overlap = (a: KeyRange, b: KeyRange): boolean =>
+  (a.to === "" || b.from < a.to) && (b.to === "" || a.from < b.to);
 
 function expect<Kind extends TxnOperationReply["kind"]>(
   reply: TxnOperationReply,

@@ -204,7 +204,7 @@ export class StoreModel {
     );
     const expired = marks.find((mark) => time - mark.time >= durationMs)?.revision ?? 0;
     const { memoryBytes = Infinity, diskBytes = Infinity } = this.quota ?? {};
-    const roomBytes = () => Math.max(0, Math.min(memoryBytes, diskBytes) - this.size) / 2;
+    const roomBytes = () => Math.max(0, Math.min(memoryBytes, diskBytes) - this.size);
     for (let first = this.#history[0]; first !== undefined; first = this.#history[0]) {
       const bytes = sum(this.#history.map((change) => change.bytes));
       if (this.#history.length <= historyChangesMax && bytes <= historyBytesMax) return;

@@ -152,3 +152,22 @@ test("a file that another program has left in the folder of the lock does not ho
   (await lockEmbeddedJournal(folder, node)).release();
   expect(readdirSync(folder)).toEqual(["node1.lock.sqlite"]);
 });
+
+test("the folder of a running executable can be copied, and its lock ends with its process", async () => {
+  const lock = await lockJournal(folder, node);
+  const [file = ""] = readdirSync(join(folder, name));
+  const identity = await Bun.file(join(folder, name, file)).text();
+  const copy = `${folder}-copy`;
+  cpSync(folder, copy, { recursive: true });
+  (await lockJournal(copy, node)).release();
+  rmSync(copy, { recursive: true });
+  const holderWith = (text: string) => {
+    writeFileSync(join(folder, name, file), text);
+    return findHolder(folder, name, local);
+  };
+  expect(await holderWith(identity)).toEqual({ kind: "running", pid: process.pid });
+  expect(await holderWith(`other-${identity}`)).toEqual({ kind: "elsewhere" });
+  // Another process has the pid now.
+  if (process.platform === "linux") expect(await holderWith(`${identity}0`)).toBeNull();
+  lock.release();
+});

@@ -197,13 +197,15 @@ describe("with keep-history", () => {
     const settledBytes = () => run({ kind: "noop" }) && state.store.keys.historyBytes;
     for (let count = 0; count < 200; count++) write(1000);
     expect(settledBytes()).toBeWithin(98_000, 100_001);
-    apply({
-      kind: "quota",
-      quota: { memoryBytes: 100_000, diskBytes: 100_000, historyBytes: 1000 },
-    });
+    apply({ kind: "quota", quota: { memoryBytes: 50_000, diskBytes: 50_000, historyBytes: 1000 } });
     expect(settledBytes()).toBeWithin(48_000, 51_000);
-    run(putOperation("large", bytes(90_000)));
+    run(putOperation("large", bytes(45_000)));
     expect(settledBytes()).toBeWithin(3000, 6000);
+    const { revision } = run({ kind: "delete-range", ...all });
+    expect([settledBytes() > 45_000, state.store.keys.compactRevision < revision]).toEqual([
+      true,
+      true,
+    ]);
   });
 });
 

@@ -39,7 +39,7 @@ import { clientArgs, type OperationScope, stdinOf, withConnection, writeArgs } f
 import { replyError } from "./request-errors.ts";
 import { execute, executeExpecting, runOperation } from "./run-operation.ts";
 
-const keyDescription = "Key of 1 to 1024 bytes";
+const keyDescription = "Key of 1 byte to 1.5 MiB";
 
 export const putCommand = command({
   description: "Write a key.",
