@@ -21,7 +21,7 @@ import {
 import type { KeyFilter } from "../store/key-filter.ts";
 import { watcherLimits } from "../store/watcher.ts";
 import { addAbortListener } from "./abort.ts";
-import { checkArgument, checkFields, checkLimits } from "./arguments.ts";
+import { checkArgument, checkFields, checkFlag, checkLimits } from "./arguments.ts";
 import type { Calls } from "./calls.ts";
 import { type Change, decodeKey, type Entry, encodeKey, entryOf } from "./entry.ts";
 import {
@@ -43,6 +43,8 @@ export type WatchOptions = {
   readonly after?: number | string;
   /** Give each change the entry that it has replaced. */
   readonly previous?: boolean;
+  /** Prefer the leader as the node that serves the watch. On an idle cluster, it reports a change up to a heartbeat earlier. */
+  readonly atLeader?: boolean;
   /** Ends the loop. */
   readonly signal?: AbortSignal;
 };
@@ -80,13 +82,21 @@ export class Watches {
 
   /** `namespace` is the prefix of one, as a binary string. */
   watch(options: WatchOptions, namespace: string): Watch {
-    checkFields(options, ["prefix", "key", "after", "previous", "signal"], "watch");
+    checkFields(options, ["prefix", "key", "after", "previous", "atLeader", "signal"], "watch");
     checkLimits(options, "watch");
     const { after, previous = false, signal } = options;
     checkArgument(typeof previous === "boolean", "`previous` must be true or false", "watch");
+    const atLeader = checkFlag(options.atLeader, { call: "watch", name: "atLeader" }) === true;
     const filter = filterOf(options, namespace);
     const start = after === undefined ? this.#startNow() : Promise.resolve(startAfter(after));
-    const reader = new WatchReader(this.#calls, { filter, namespace, start, previous, signal });
+    const reader = new WatchReader(this.#calls, {
+      filter,
+      namespace,
+      start,
+      previous,
+      atLeader,
+      signal,
+    });
     return Object.defineProperties(stoppable(reader.changes(), reader), {
       ready: { get: () => reader.ready() },
       connected: { get: () => reader.isConnected },
@@ -156,6 +166,7 @@ type ReaderOptions = {
   readonly namespace: string;
   readonly start: Promise<WatchStart>;
   readonly previous: boolean;
+  readonly atLeader: boolean;
   readonly signal: AbortSignal | undefined;
 };
 
@@ -261,7 +272,8 @@ class WatchReader {
       addAbortListener(this.#options.signal, this.stop);
       const start = await Promise.race([this.#options.start, this.#stopped]);
       if (start === null || this.#hasEnded) return null;
-      this.#stream = this.#calls.client.watch({ ...this.#options.filter, from: start.from });
+      const { filter, atLeader } = this.#options;
+      this.#stream = this.#calls.client.watch({ ...filter, atLeader, from: start.from });
       return this.#stream;
     };
     this.#opening ??= open();

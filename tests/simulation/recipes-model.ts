@@ -58,6 +58,13 @@ export class RecipesModel implements MachineModel {
       : "has other keys";
   }
 
+  /** A member that is down keeps the quota at its last size. */
+  get hasLowQuota(): boolean {
+    const { memoryBytes = Number.POSITIVE_INFINITY, diskBytes = memoryBytes } =
+      this.#machine.store.quota ?? {};
+    return Math.min(memoryBytes, diskBytes) < 1e6;
+  }
+
   keys(prefix: string): string[] {
     return [...this.#machine.store.keys.keysFrom(prefix)].filter((key) => key.startsWith(prefix));
   }

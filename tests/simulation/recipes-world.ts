@@ -293,10 +293,17 @@ function recipeClients(world: World<RecipesModel>, claims: Claims): SimulatedCli
   const { model, plan } = world;
   const processes: Process[] = [];
   const progressProblem = (): string | null => {
-    if (model.keys("queue/app/jobs/:failed/").length > 0 && processes[0]!.pending === 0)
+    // In a full store, a job that writes more than it frees stays failed.
+    const { hasLowQuota } = model;
+    if (
+      !hasLowQuota &&
+      model.keys("queue/app/jobs/:failed/").length > 0 &&
+      processes[0]!.pending === 0
+    )
       processes[0]!.call((boat) => boat.queue("jobs").retry({ all: true }));
     const open = [...model.jobs.keys()].filter((name) => !model.completed.has(name));
-    if (open.length > 0) return `the jobs ${open.join(", ")} are not completed`;
+    if (open.length > (hasLowQuota ? model.keys("queue/app/jobs/:failed/").length : 0))
+      return `the jobs ${open.join(", ")} are not completed`;
     const [left] = [...model.keys("rate-limit/"), ...model.keys("queue/app/jobs/:running/")];
     if (left !== undefined) return `the key ${left} is left`;
     const isBehind = ({ mirror }: Process) =>

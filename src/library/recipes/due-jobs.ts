@@ -46,7 +46,7 @@ export class DueJobs {
     this.#isWatching = true;
     try {
       for await (const { revision, changes } of this.#host.root
-        .watch({ prefix, after, signal })
+        .watch({ prefix, after, signal, atLeader: true })
         .batches()) {
         this.#watchedChanges += changes.length;
         if (this.#watchedChanges > watchedChangesMax) break;

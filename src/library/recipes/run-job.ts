@@ -56,8 +56,8 @@ export async function runJob(
   try {
     await runUntilCommitted(host, { work, commit, readsAfter: completions.ended }, {});
   } catch (error) {
-    if (signal.aborted) return await taken.giveBack();
     runner.onError(error, job);
+    if (signal.aborted) return await taken.giveBack();
     const next = { ...record, failures: job.attempt };
     if (job.attempt >= attempts) return await taken.fail(next, errorMessage(error));
     const delayMs = backoffMs * 2 ** Math.min(record.failures, 32);

@@ -50,25 +50,25 @@ export class TakenJob {
     return this.#original.json<JobRecord>().data;
   }
 
-  /** Renews the lease, which has begun no earlier than `since`, until the job leaves. Resolves when most of a lease is left. */
+  /** Renews the lease, which has begun no earlier than `since`, until the job leaves. If it is old, resolves after a first renewal. */
   async hold(ttlMs: number, since: number): Promise<void> {
-    const host = this.#host;
-    let renewedAt = since;
-    while (this.#entry !== null && host.clock.now() >= renewedAt + ttlMs / 2) {
-      renewedAt = host.clock.now();
-      await this.#renew(ttlMs);
-    }
+    const now = this.#host.clock.now();
+    const isOld = now >= since + ttlMs / 2;
+    // Only once: on a cluster that is slower than that, the job would never begin.
+    if (isOld) await this.#renew(ttlMs);
+    this.#renewLater(ttlMs, isOld ? now : since);
+  }
+
+  #renewLater(ttlMs: number, renewedAt: number): void {
     if (this.#entry === null) return;
-    const leftMs = (): number => renewedAt + ttlMs - host.clock.now();
-    this.#cancelTimer = callAfter(host, leftMs() - (2 * ttlMs) / 3, () => {
-      const cancel = callAfter(host, leftMs(), () =>
-        this.abort("its lease was not renewed in time"),
-      );
-      this.#cancelTimer = cancel;
+    const host = this.#host;
+    this.#cancelTimer = callAfter(host, renewedAt + ttlMs / 3 - host.clock.now(), async () => {
       const sentAt = host.clock.now();
-      void this.#renew(ttlMs)
-        .then(() => this.hold(ttlMs, sentAt))
-        .finally(cancel);
+      const onLate = (): void => this.abort("its lease was not renewed in time");
+      this.#cancelTimer = callAfter(host, renewedAt + ttlMs - sentAt, onLate);
+      await this.#renew(ttlMs);
+      this.#cancelTimer();
+      this.#renewLater(ttlMs, sentAt);
     });
   }
 

@@ -118,6 +118,34 @@ test("an idle worker sends no request, and a new job wakes it, also after a long
   expect(seen.slice(299)).toEqual([299, "last"]);
 });
 
+test("an idle worker does not wait for a follower to learn of a job", async () => {
+  await t.restart({ nodes: 3 });
+  const queues = await Promise.all(
+    times(4, async (at) => (await t.cluster.connect()).queue(`q${at}`)),
+  );
+  const seen = await Promise.all(queues.map((queue) => collect(queue)));
+  for (const [at, queue] of queues.entries()) {
+    await t.cluster.advance(310);
+    await queue.add(at);
+    await t.cluster.advance(25);
+    expect(seen[at]).toEqual([at]);
+  }
+});
+
+test("a job begins also if each request takes more than half of its lease", async () => {
+  await t.boat.queue("q").add(0);
+  const seen = await collect(t.boat.queue("q"), { ttlMs: 100 });
+  for (let round = 0; round < 3; round++) {
+    t.cluster.pause(1);
+    await t.cluster.advance(60);
+    t.cluster.pause(t.boat);
+    t.cluster.resume(1);
+    await t.cluster.advance(10);
+    t.cluster.resume(t.boat);
+  }
+  expect(seen).toEqual([0]);
+});
+
 test("a delayed job waits by the time of the cluster, and lets later jobs pass", async () => {
   const queue = t.boat.queue("q");
   await queue.add("late", { delayMs: 5000 });
