@@ -393,25 +393,28 @@ test("the changes of a watcher outlast their compaction, unchanged, and are free
   expect(follower.replica.describe()).toMatch(/kept-bytes 0/);
 });
 
-test("a watcher that needs more than the limit of compacted changes ends, and the others continue", () => {
-  const follower = withPuts(0);
-  follower.append();
-  const [stalled, other] = [
-    watch(2, { prefix: "k", receiveWindow: 0 }),
-    watch(2, { id: 6, prefix: "o" }),
-  ];
-  follower.watch(stalled, other);
-  const { keys } = follower.replica.machine.store;
-  const value = new Uint8Array(1 << 20);
-  for (let bytes = 0; bytes <= watcherLimits.keptBytesMax; bytes += value.length) {
-    keys.put("k", value, { revision: toRevision(keys.revision + 1), lease: 0 });
-    follower.wait(0);
-    keys.compact(keys.revision);
-  }
-  expect(follower.watch(stalled).ends).toMatchObject([{ id: 5, reason: "compacted" }]);
-  follower.put("o", new Uint8Array(1));
-  expect(eventRevisions(follower.append())).toEqual([keys.revision]);
-});
+test.each(["in several turns", "in one turn"])(
+  "a watcher that needs more than the limit of changes that are compacted %s ends, and the others continue",
+  (when) => {
+    const follower = withPuts(0);
+    follower.append();
+    const [stalled, other] = [
+      watch(2, { prefix: "k", receiveWindow: 0 }),
+      watch(2, { id: 6, prefix: "o" }),
+    ];
+    follower.watch(stalled, other);
+    const { keys } = follower.replica.machine.store;
+    const value = new Uint8Array(1 << 20);
+    for (let bytes = 0; bytes <= watcherLimits.keptBytesMax; bytes += value.length) {
+      keys.put("k", value, { revision: toRevision(keys.revision + 1), lease: 0 });
+      follower.wait(0);
+      keys.compact(keys.revision);
+    }
+    expect(follower.watch(stalled).ends).toMatchObject([{ id: 5, reason: "compacted" }]);
+    follower.put("o", new Uint8Array(1));
+    expect(eventRevisions(follower.append())).toEqual([keys.revision]);
+  },
+);
 
 test("batches contain their staleness, which is unknown before the first read index", () => {
   const follower = withPuts(1);
