@@ -52,6 +52,10 @@ export const packer = {
     for (let at = 0; at < numbers.length; at++) writeNumber(numbers[at]!);
   },
   number: writeNumber,
+  nil(): void {
+    ensureCapacity(1);
+    buffer[end++] = nilToken;
+  },
   binary(bytes: Uint8Array): void {
     writeBinaryHeader(bytes.length);
     buffer.set(bytes, end);

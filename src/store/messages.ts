@@ -193,8 +193,38 @@ function writeResponse({ id, outcome }: ClientResponse): boolean {
   ) {
     packer.array(5, [id, outcome.index, outcome.term, reply.revision]);
     writeItems(reply.items);
+  } else if (outcome.kind === "replied" && reply?.kind === "listed") {
+    writePage(id, outcome, reply);
   } else return false;
   return true;
+}
+
+/** The bytes of the general form. Its encoder would take twice as long as the store needs to read the page. */
+function writePage(
+  id: number,
+  { index, term }: { readonly index: number; readonly term: number },
+  { revision, items, continueAfter }: Extract<Reply, { kind: "listed" }>,
+): void {
+  const codes = { replied: 0, listed: 5 } as const;
+  packer.array(2, [id]);
+  packer.array(4, [codes.replied]);
+  packer.array(4, [codes.listed, revision]);
+  packer.array(items.length, []);
+  for (const item of items) {
+    packer.array(item.leaseTag === undefined ? 6 : 7, []);
+    packer.byteString(item.key);
+    packer.number(item.revision);
+    packer.number(item.created);
+    packer.number(item.version);
+    packer.number(item.lease);
+    if (item.value === null) packer.nil();
+    else packer.binary(item.value);
+    if (item.leaseTag !== undefined) packer.number(item.leaseTag);
+  }
+  if (continueAfter === null) packer.nil();
+  else packer.byteString(continueAfter);
+  packer.number(index);
+  packer.number(term);
 }
 
 const isLastPageWithValues = (page: Extract<Reply, { kind: "listed" }>): boolean =>

@@ -3,7 +3,7 @@ import { setImmediate as nextTurn } from "node:timers/promises";
 import type { KeyCopy } from "../../backup/key-copy.ts";
 import { BackupSource, CompactedError } from "../../backup/source.ts";
 import { noRevision, type Revision } from "../../base/ids.ts";
-import { countPages, readPages } from "../../platform/pages.ts";
+import { countPages, type Page, readPages } from "../../platform/pages.ts";
 import {
   type CountOperation,
   type KeyRange,
@@ -73,7 +73,7 @@ export function listedSource(
       // In the same message as the first page, so a node nearly always answers both at one revision.
       if (Number.isFinite(keysMax)) early = countAt(revision).catch(() => null);
       const first = { ...listAllKeys, ...range, includeValues, revision };
-      for await (const page of readPages(read, first, { keysMax, isReversed, isLevelTooLow })) {
+      for await (const page of readAhead(readPages(read, first, { keysMax, isReversed, isLevelTooLow }), keysMax)) {
         listed.keys += page.items.length;
         listed.revision = page.revision;
         listed.lastKey = page.items.at(-1)?.key ?? listed.lastKey;
@@ -92,6 +92,28 @@ export function listedSource(
       return count;
     },
   };
+}
+
+/** From the second page on, the node reads the next page while the caller handles one. */
+async function* readAhead(pages: AsyncGenerator<Page, void>, keysMax: number): AsyncGenerator<Page, void> {
+  let keys = 0;
+  for (let next = pages.next(); ; ) {
+    const { done, value: page } = await next;
+    if (done) return;
+    const isFirst = keys === 0;
+    keys += page.items.length;
+    if (isFirst || !page.hasMore || keys >= keysMax) {
+      yield page;
+      next = pages.next();
+      continue;
+    }
+    next = pages.next();
+    // The caller may stop before it needs that page.
+    next.catch(() => undefined);
+    await nextTurn();
+    await nextTurn();
+    yield page;
+  }
 }
 
 /** For a range that takes longer to list than the history lasts: a copy as for a backup, which needs no history. */
