@@ -13,6 +13,7 @@ import { divergenceCheckMutants } from "./divergence-check.ts";
 import { edgeCaseMutants } from "./edge-cases.ts";
 import { embeddedMutants } from "./embedded.ts";
 import { etcdMemberMutants } from "./etcd-members.ts";
+import { etcdStreamMutants } from "./etcd-streams.ts";
 import { gatewayServerMutants } from "./gateway-servers.ts";
 import { keyCallMutants } from "./key-calls.ts";
 import { keyTableMutants } from "./key-table.ts";
@@ -74,6 +75,7 @@ export const mutants: readonly Mutant[] = [
   ...gatewayServerMutants,
   ...embeddedMutants,
   ...lockMutants,
+  ...etcdStreamMutants,
   ...libraryMutants,
   ...recipeMutants,
   ...adapterMutants,

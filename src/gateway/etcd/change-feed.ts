@@ -10,12 +10,13 @@ import type { WatchStream } from "../../platform/watch-stream.ts";
 import type { KeyRange, KeyVersion } from "../../store/command.ts";
 import type { KeyFilter } from "../../store/key-filter.ts";
 import { isInRange } from "../../store/keyspace.ts";
-import { etcdError } from "./errors.ts";
+import { EtcdError, etcdError } from "./errors.ts";
 import { readRevisions } from "./store.ts";
 
 const limits = {
   /** Longest time between two questions to the nodes about the progress of readers. */
   pollMsMax: 100,
+  retryMs: 100,
   /** A compaction waits this long for readers that are behind. */
   compactionWaitMs: 1000,
   /** Interval and timeout of the checks for a leader, and how many in a row must fail. */
@@ -62,7 +63,7 @@ export class ChangeFeed {
       if (behind.length === 0) return true;
       if (this.client.now >= deadline) return false;
       for (const reader of behind) reader.askForProgress();
-      await this.sleep(pollMs);
+      await this.#sleep(pollMs);
     }
   }
 
@@ -90,6 +91,20 @@ export class ChangeFeed {
     return () => this.#leaderListeners.delete(listener);
   }
 
+  /** Repeats a read while the cluster has no leader or is busy, as long as its result is wanted. */
+  async repeat<Result>(read: () => Promise<Result>, isWanted: () => boolean): Promise<Result> {
+    for (;;) {
+      try {
+        return await read();
+      } catch (error) {
+        const isTemporary =
+          error instanceof EtcdError && ["unavailable", "resourceExhausted"].includes(error.code);
+        if (!isTemporary || !isWanted()) throw error;
+        await this.#sleep(limits.retryMs);
+      }
+    }
+  }
+
   close(): void {
     this.#leaderListeners.clear();
     for (const reader of this.readers) reader.close();
@@ -99,7 +114,7 @@ export class ChangeFeed {
   async #checkLeader(): Promise<void> {
     this.#isCheckingLeader = true;
     for (let failures = 0; this.#leaderListeners.size > 0; ) {
-      const [hasLeader] = await Promise.all([this.#hasLeader(), this.sleep(limits.leaderCheckMs)]);
+      const [hasLeader] = await Promise.all([this.#hasLeader(), this.#sleep(limits.leaderCheckMs)]);
       failures = hasLeader ? 0 : failures + 1;
       if (failures >= limits.leaderChecksMax)
         for (const listener of this.#leaderListeners) listener();
@@ -113,7 +128,7 @@ export class ChangeFeed {
     return read.kind === "committed" || read.failure.kind === "busy";
   }
 
-  sleep(ms: number): Promise<void> {
+  #sleep(ms: number): Promise<void> {
     const { clock } = this.client;
     return new Promise((resolve) => clock.scheduleAt(addMs(clock.now(), ms), resolve));
   }

@@ -52,11 +52,11 @@ export async function acquire(
   try {
     if (existing !== undefined && value.length > 0) await proclaim(store, leader, value);
     for (;;) {
-      const { revision, items } = await store.list(toKeyRange(queueOf(name)), {
-        includeValues: false,
-      });
+      const { revision, queue } = await feed.repeat(
+        () => readQueue(store, name),
+        () => !signal.aborted,
+      );
       if (signal.aborted) throw new EtcdError("cancelled", "the request was cancelled");
-      const queue = items.toSorted((a, b) => a.created - b.created);
       const place = queue.findIndex((waiter) => waiter.key === key);
       if (place < 0) throw new EtcdError("unknown", "etcdserver: session is expired");
       if (place === 0) return { header: store.header(revision), leader };
@@ -71,6 +71,15 @@ export async function acquire(
 }
 
 const queueOf = (name: string): Keys => ({ key: `${name}/`, rangeEnd: `${name}0` });
+
+/** The oldest waiter comes first. Waiters that arrive together share a list. */
+const readQueue = (store: EtcdStore, name: string) =>
+  store.lockReads.read(`queue ${name}`, async () => {
+    const { revision, items } = await store.list(toKeyRange(queueOf(name)), {
+      includeValues: false,
+    });
+    return { revision, queue: items.toSorted((a, b) => a.created - b.created) };
+  });
 
 /** Yields the changes of the keys after the revision. Ends if the caller gives up, or if changes were compacted. */
 async function* changesAfter(
@@ -150,7 +159,9 @@ export async function findLeader(
   name: string,
 ): Promise<{ readonly header: Header; readonly kv: KeyValue | null }> {
   const oldest = { sortTarget: "CREATE", sortOrder: "ASCEND", limit: 1 } as const;
-  const { header, kvs } = await range(store, rangeRequest.create({ ...queueOf(name), ...oldest }));
+  const { header, kvs } = await store.lockReads.read(`leader ${name}`, () =>
+    range(store, rangeRequest.create({ ...queueOf(name), ...oldest })),
+  );
   return { header: header!, kv: kvs[0] ?? null };
 }
 
@@ -169,7 +180,10 @@ export async function observeLeader(
   const isSent = ({ key, modRevision }: KeyValue): boolean =>
     key === sent?.key && modRevision === sent.modRevision;
   while (!signal.aborted) {
-    const { header, kv } = await findLeader(store, name);
+    const { header, kv } = await feed.repeat(
+      () => findLeader(store, name),
+      () => !signal.aborted,
+    );
     if (kv !== null && !isSent(kv)) await send(header, kv);
     let leader = kv?.key;
     const keys = leader === undefined ? queueOf(name) : { key: leader, rangeEnd: "" };

@@ -11,6 +11,8 @@ export const rangeLimits = {
   fileBytesMax: 8 * 2 ** 30,
   /** Ranges of more than one page that are read at a time. */
   readersMax: 8,
+  /** Pages in flight. A node answers about one large page in a turn, and the others would be refused until they time out. */
+  pagesMax: 64,
   /** What one range sorts in memory. */
   sortBytesMax: 16 << 20,
 } as const;
@@ -19,33 +21,45 @@ export type RangeLimits = { readonly [Name in keyof typeof rangeLimits]: number 
 
 const writeBufferBytes = 64 << 10;
 
-/** What the ranges of a server share. */
-export class RangeResources {
-  readonly limits: RangeLimits;
-  memoryBytes = 0;
-  fileBytes = 0;
-  #readers = 0;
+/** A limited number of turns at a time, in the order in which they were asked for. */
+class Turns {
   readonly #waiting: (() => void)[] = [];
+  #free: number;
 
-  constructor(limits: RangeLimits = rangeLimits) {
-    this.limits = limits;
+  constructor(count: number) {
+    this.#free = count;
   }
 
-  /** Returns false if there are too many readers. Otherwise call `endReading` afterwards. */
-  tryBeginReading(): boolean {
-    if (this.#readers >= this.limits.readersMax) return false;
-    this.#readers += 1;
+  /** Returns false if none is free. Otherwise call `end` afterwards. */
+  tryBegin(): boolean {
+    if (this.#free === 0) return false;
+    this.#free -= 1;
     return true;
   }
 
-  async beginReading(): Promise<void> {
-    if (!this.tryBeginReading()) await new Promise<void>((resolve) => this.#waiting.push(resolve));
+  async begin(): Promise<void> {
+    if (!this.tryBegin()) await new Promise<void>((resolve) => this.#waiting.push(resolve));
   }
 
-  endReading(): void {
+  end(): void {
     const next = this.#waiting.shift();
-    if (next === undefined) this.#readers -= 1;
+    if (next === undefined) this.#free += 1;
     else next();
+  }
+}
+
+/** What the ranges of a server share. */
+export class RangeResources {
+  readonly limits: RangeLimits;
+  readonly readers: Turns;
+  readonly pages: Turns;
+  memoryBytes = 0;
+  fileBytes = 0;
+
+  constructor(limits: RangeLimits = rangeLimits) {
+    this.limits = limits;
+    this.readers = new Turns(limits.readersMax);
+    this.pages = new Turns(limits.pagesMax);
   }
 }
 

@@ -52,10 +52,16 @@ export function listedSource(
   onFurtherPage: () => void,
 ): RangeSource {
   const readPage = store.pageReader({ revision, isStale });
-  const read = <Paged extends ListOperation | CountOperation>(operation: Paged) => {
-    throwIfCancelled(caller);
+  const read = async <Paged extends ListOperation | CountOperation>(operation: Paged) => {
     if (operation.after !== "") onFurtherPage();
-    return readPage(operation);
+    const { pages } = store.ranges;
+    if (!pages.tryBegin()) await pages.begin();
+    try {
+      throwIfCancelled(caller);
+      return await readPage(operation);
+    } finally {
+      pages.end();
+    }
   };
   let isListing = false;
   const countAt = (at: Revision): Promise<Count> => {
@@ -73,7 +79,9 @@ export function listedSource(
       // In the same message as the first page, so a node nearly always answers both at one revision.
       if (Number.isFinite(keysMax)) early = countAt(revision).catch(() => null);
       const first = { ...listAllKeys, ...range, includeValues, revision };
-      for await (const page of readAhead(readPages(read, first, { keysMax, isReversed, isLevelTooLow }), keysMax)) {
+      for await (const page of readAhead(
+        readPages(read, first, { keysMax, isReversed, isLevelTooLow }),
+      )) {
         listed.keys += page.items.length;
         listed.revision = page.revision;
         listed.lastKey = page.items.at(-1)?.key ?? listed.lastKey;
@@ -94,25 +102,17 @@ export function listedSource(
   };
 }
 
-/** From the second page on, the node reads the next page while the caller handles one. */
-async function* readAhead(pages: AsyncGenerator<Page, void>, keysMax: number): AsyncGenerator<Page, void> {
-  let keys = 0;
-  for (let next = pages.next(); ; ) {
-    const { done, value: page } = await next;
-    if (done) return;
-    const isFirst = keys === 0;
-    keys += page.items.length;
-    if (isFirst || !page.hasMore || keys >= keysMax) {
-      yield page;
-      next = pages.next();
-      continue;
-    }
-    next = pages.next();
-    // The caller may stop before it needs that page.
-    next.catch(() => undefined);
-    await nextTurn();
-    await nextTurn();
-    yield page;
+/** From the second page on, the node reads the next page while the caller handles one. Most callers need only the first. */
+async function* readAhead(pages: AsyncGenerator<Page, void>): AsyncGenerator<Page, void> {
+  const first = await pages.next();
+  if (first.done) return;
+  yield first.value;
+  for (let next = await pages.next(); !next.done; ) {
+    const following = pages.next();
+    // The client sends the request in its next turn. If the caller stops, the result does not matter.
+    await Promise.race([following, nextTurn().then(() => nextTurn())]);
+    yield next.value;
+    next = await following;
   }
 }
 

@@ -129,7 +129,7 @@ async function collect(
   let hasEnded = false;
   // A range that waits for its turn holds no page.
   const onFurtherPage = (): void => {
-    isReader ||= !hasEnded && store.ranges.tryBeginReading();
+    isReader ||= !hasEnded && store.ranges.readers.tryBegin();
     if (!isReader || hasEnded) throw new MustWait();
   };
   try {
@@ -149,15 +149,15 @@ async function collect(
           options = { ...options, isStale: false };
         } else if (!(error instanceof MustWait)) throw explainFileError(error);
         else if (!isReader) {
-          await store.ranges.beginReading();
-          if (isReader) store.ranges.endReading();
+          await store.ranges.readers.begin();
+          if (isReader) store.ranges.readers.end();
           isReader = true;
         }
       }
     }
   } finally {
     hasEnded = true;
-    if (isReader) store.ranges.endReading();
+    if (isReader) store.ranges.readers.end();
   }
 }
 

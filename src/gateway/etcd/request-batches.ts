@@ -52,3 +52,27 @@ export class RequestBatches {
     this.#nextBatch = null;
   }
 }
+
+/** Callers that ask for the same read while it is in flight share the next one. So each gets a state from after its call. */
+export class SharedReads {
+  /** The read in flight, and the one that begins after it. */
+  readonly #reads = new Map<
+    string,
+    { readonly running: Promise<unknown>; next?: Promise<unknown> }
+  >();
+
+  /** All calls with one id must pass the same read. */
+  read<Result>(id: string, read: () => Promise<Result>): Promise<Result> {
+    const begin = (): Promise<Result> => {
+      const running = read().finally(() => {
+        if (this.#reads.get(id)?.next === undefined) this.#reads.delete(id);
+      });
+      this.#reads.set(id, { running });
+      return running;
+    };
+    const shared = this.#reads.get(id);
+    if (shared === undefined) return begin();
+    shared.next ??= shared.running.then(begin, begin);
+    return shared.next as Promise<Result>;
+  }
+}

@@ -23,7 +23,7 @@ import { toEtcdLease } from "./lease-ids.ts";
 import { LeaseRenewals } from "./lease-renewals.ts";
 import type { Header, KeyValue } from "./messages.ts";
 import { RangeResources } from "./range-buffers.ts";
-import { RequestBatches } from "./request-batches.ts";
+import { RequestBatches, SharedReads } from "./request-batches.ts";
 
 /** That of etcd with its default settings: 5 s, and two election timeouts of 1 s. */
 const requestMs = 7000;
@@ -98,6 +98,7 @@ export class EtcdStore {
   /** The calls of `sendSnapshot` that have not ended. */
   snapshotCalls = 0;
   ranges = new RangeResources();
+  readonly lockReads = new SharedReads();
   readonly remainingKeys = new RemainingKeys();
   readonly renewals = new LeaseRenewals({
     now: () => this.#client.now,

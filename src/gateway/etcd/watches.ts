@@ -15,7 +15,7 @@ import { PreviousValues } from "../../platform/previous-values.ts";
 import type { KeyVersion } from "../../store/command.ts";
 import { watcherLimits } from "../../store/watcher.ts";
 import type { ChangeFeed, FeedReader } from "./change-feed.ts";
-import { EtcdError, etcdError } from "./errors.ts";
+import { etcdError } from "./errors.ts";
 import {
   type Event,
   type KeyValue,
@@ -38,7 +38,6 @@ const limits = {
   waitingRequestsMax: watcherLimits.filtersMax,
   /** For a progress response, the watches of a stream wait for each other this long. */
   holdMsMax: 1000,
-  retryMs: 100,
 } as const;
 
 /** As in etcd: a watch with `progress_notify` sends its revision after this time without a change. */
@@ -152,18 +151,8 @@ export class WatchSession {
   }
 
   /** Repeats a read until the cluster answers. Go's client would give up all watches of a stream that ends with "no leader". */
-  readonly #read: PatientRead = async (read) => {
-    for (;;) {
-      try {
-        return await read();
-      } catch (error) {
-        const isTemporary =
-          error instanceof EtcdError && ["unavailable", "resourceExhausted"].includes(error.code);
-        if (!isTemporary || this.#responses.isClosed) throw error;
-        await this.#source.feed.sleep(limits.retryMs);
-      }
-    }
-  };
+  readonly #read: PatientRead = (read) =>
+    this.#source.feed.repeat(read, () => !this.#responses.isClosed);
 
   #create(request: WatchCreateRequest, createdAt: Revision): Promise<void> {
     const { store } = this.#source;

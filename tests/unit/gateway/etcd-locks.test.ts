@@ -1,7 +1,8 @@
 /** etcd's Lock and Election services, on a simulated cluster. */
-import { expect, onTestFinished, test } from "bun:test";
+import { expect, onTestFinished, spyOn, test } from "bun:test";
 import { decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
 import { ChangeFeed } from "../../../src/gateway/etcd/change-feed.ts";
+import { etcdError } from "../../../src/gateway/etcd/errors.ts";
 import { acquire, observeLeader, proclaim, resign } from "../../../src/gateway/etcd/locks.ts";
 import type { LeaderKey } from "../../../src/gateway/etcd/messages.ts";
 import { simulatedEtcd } from "./simulated-etcd.ts";
@@ -10,13 +11,16 @@ async function startElections() {
   const { cluster, store, client } = await simulatedEtcd();
   const feed = new ChangeFeed(client);
   onTestFinished(() => feed.close());
-  /** Returns after a simulated second. `key` is set when the candidate leads. */
+  /** Returns after a simulated second. `key` is set when the candidate leads. The others fail at the end of the test. */
   const campaign = async (name: string, lease = 0) => {
     const candidate: { key?: LeaderKey } = {};
     const waiter = { name, lease, value: encodeUtf8("first") };
-    void acquire({ store, feed }, waiter, new AbortController().signal).then(({ leader }) => {
-      candidate.key = leader;
-    });
+    void acquire({ store, feed }, waiter, new AbortController().signal).then(
+      ({ leader }) => {
+        candidate.key = leader;
+      },
+      () => undefined,
+    );
     await cluster.advance("1s");
     return candidate;
   };
@@ -76,4 +80,22 @@ test("a slow observer gets each proclaimed value, and then the next leader, as f
   caller.abort();
   await observed;
   expect(values).toEqual(["first", "a", "b", "c", "first"]);
+});
+
+test("waiters that arrive together share their lists, and one of them leads", async () => {
+  const { store, campaign } = await startElections();
+  const list = spyOn(store, "list");
+  const candidates = await Promise.all(Array.from({ length: 40 }, () => campaign("job")));
+  expect(candidates.filter(({ key }) => key !== undefined)).toHaveLength(1);
+  expect(list.mock.calls.length).toBeWithin(1, 10);
+});
+
+test("a waiter keeps its place if the cluster does not answer for some time", async () => {
+  const { cluster, store, campaign } = await startElections();
+  const first = await campaign("job");
+  const second = await campaign("job");
+  spyOn(store, "list").mockRejectedValueOnce(etcdError("noLeader"));
+  await resign(store, first.key!);
+  await cluster.advance("1s");
+  expect(second.key).toBeDefined();
 });

@@ -184,7 +184,19 @@ test("large ranges take turns", async () => {
   const { store } = startGateway(undefined, { readersMax: 1 });
   const responses = await Promise.all([1, 2, 3].map(() => range(store, request())));
   expect(responses.map(({ kvs }) => kvs.length)).toEqual([count, count, count]);
-  expect([store.ranges.tryBeginReading(), store.ranges.tryBeginReading()]).toEqual([true, false]);
+  expect([store.ranges.readers.tryBegin(), store.ranges.readers.tryBegin()]).toEqual([true, false]);
+});
+
+test("a limited number of pages is in flight", async () => {
+  const { store } = startGateway(undefined, { pagesMax: 2 });
+  const send = store.request;
+  const inFlight = { now: 0, most: 0 };
+  store.request = (operation) => {
+    inFlight.most = Math.max(inFlight.most, ++inFlight.now);
+    return send(operation).finally(() => inFlight.now--);
+  };
+  await Promise.all([1, 2, 3, 4, 5].map(() => range(store, request({ rangeEnd: "k11" }))));
+  expect(inFlight.most).toBe(2);
 });
 
 test("a range above the limit of the temporary files gets an error that names it", async () => {

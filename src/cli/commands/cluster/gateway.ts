@@ -16,7 +16,9 @@ import {
 import type { ControlAction } from "../../../gateway/control-action.ts";
 import type { GatewayMessage } from "../../../gateway/gateway-process.ts";
 import { ClusterObserver } from "../../../platform/cluster-observer.ts";
+import { garbageCollector } from "../../../platform/garbage-collector.ts";
 import { runAdminRequest } from "../../../platform/node-client.ts";
+import { memoryLimitBytes } from "../../../platform/resources.ts";
 import { address, flag, option } from "../../args/flag-values.ts";
 import { resolveTarget, type Target, targetArgs } from "../../args/target.ts";
 import { type CommandContext, command } from "../../command.ts";
@@ -112,6 +114,8 @@ export const etcdCommand = command({
         nodes: endpoint.nodes,
         timeoutMs: observeMs,
       });
+      // It shares the machine with a node. With ample memory, it spends less time on collections.
+      garbageCollector.setMemoryMax(memoryLimitBytes() / 2);
       // The process of the HTTP server does not need this code.
       const { EtcdServer } = await import("../../../gateway/etcd/server.ts");
       const server = await listenOn("--etcd", listen, () =>
