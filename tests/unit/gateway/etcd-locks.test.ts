@@ -51,6 +51,7 @@ test("a waiter notices a release that is the next change after its arrival", asy
 test("a leader that campaigns again with its lease keeps its key", async () => {
   const { store, campaign } = await startElections();
   const { key } = await campaign("job");
+  await campaign("job");
   await proclaim(store, key!, encodeUtf8("second"));
   expect((await campaign("job", key!.lease)).key).toEqual(key!);
 });

@@ -120,24 +120,30 @@ test("a client that stalls during a burst delays no other one, and then gets eve
   expect(slow.revisions()).toEqual(fast.revisions());
 });
 
-test("under constant writes, a progress response comes at once, between the events before and after it", async () => {
+test("under constant writes, a progress response comes between the events before and after it", async () => {
   const { cluster, store, put, open } = await startGateway();
+  await Promise.all(upTo(30).map((at) => put(`slow${at}`)));
+  // One watch is always behind, because it waits for its previous values. Another one has no events.
+  const get = store.sharedGet.bind(store);
+  store.sharedGet = (operation) => cluster.advance("50ms").then(() => get(operation));
   const stream = open();
-  for (const key of ["busy", "idle"]) {
-    stream.create({ key });
+  for (const key of ["busy", "idle", "slow"]) {
+    stream.create({ key, rangeEnd: `${key}z`, prevKv: true });
     await cluster.advance("50ms");
   }
   for (const at of upTo(30)) {
-    await put("busy");
+    await Promise.all([put(`slow${at}`), put("busy"), cluster.advance("10ms")]);
     if (at === 5) stream.askForProgress();
   }
-  await cluster.advance("50ms");
+  await cluster.advance("1s");
   const at = stream.responses.findIndex(({ watchId }) => watchId === -1);
   const revision = stream.responses[at]!.header!.revision;
-  const before = stream.responses.slice(0, at).flatMap(({ events }) => events);
-  expect(before.at(-1)!.kv!.modRevision).toBe(revision);
-  expect(revision).toBeWithin(7, store.revision);
-  expect(stream.revisions()).toEqual(upTo(30).map((one) => one + 2));
+  const before = stream.responses
+    .slice(0, at)
+    .flatMap(({ events }) => events.map(({ kv }) => kv!.modRevision));
+  expect(before).toEqual(stream.revisions().filter((one) => one <= revision));
+  expect(before.length).toBeWithin(12, 60);
+  expect(stream.revisions()).toHaveLength(60);
 });
 
 test("an idle watch that asks for it gets the current revision at each interval, unless it starts in the future", async () => {
