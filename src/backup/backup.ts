@@ -32,6 +32,8 @@ export const backupLimits = {
   /** Changes that wait for the target. Further ones wait in the history of the nodes. */
   queueBytesMax: 64 << 20,
   retryMs: 1000,
+  /** Interval at which the nodes are told what is stored. */
+  reportMs: 2000,
   checkMs: 60_000,
   /** A new full copy is due if the store has changed and the last one has this age, */
   fullMs: 24 * 60 * 60 * 1000,
@@ -144,7 +146,9 @@ export class Backup {
   /** Writes one full copy. */
   async once(): Promise<void> {
     await this.#open();
+    const startedAtMs = Date.now();
     await this.#writeFull();
+    await this.#options.source.reportStored(this.#lastFull.revision, startedAtMs);
     await this.#removeObsolete(await this.#options.target.list());
   }
 
@@ -155,7 +159,8 @@ export class Backup {
     this.#options.report({ kind: "following", from: nextRevision(this.#fetched) });
     let checkedAt = Number.NEGATIVE_INFINITY;
     let storedAt = Number.NEGATIVE_INFINITY;
-    const { storeMs, fileBytes, checkMs, changeBytesMin } = this.#limits;
+    let reportedAt = Number.NEGATIVE_INFINITY;
+    const { storeMs, fileBytes, checkMs, changeBytesMin, reportMs } = this.#limits;
     const intervalMs = Math.min(checkMs, (this.#options.keepMs ?? checkMs) / 2);
     const loops = await Promise.allSettled([
       this.#repeat("changes", () => this.#fetch()),
@@ -164,6 +169,11 @@ export class Backup {
         const startedAt = performance.now();
         await this.#store();
         storedAt = startedAt;
+        const { lagMs, revision } = this.status();
+        if (!Number.isFinite(lagMs) || startedAt < reportedAt + reportMs) return;
+        reportedAt = startedAt;
+        // A node that does not respond must not delay the next file.
+        void this.#options.source.reportStored(revision, Date.now() - lagMs);
       }),
       this.#repeat("full", async () => {
         const isUrgent = this.#uncoveredSinceMs !== null || this.#bytesSinceCheck > changeBytesMin;

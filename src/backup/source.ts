@@ -292,6 +292,17 @@ export class BackupSource {
     });
   }
 
+  /** Tells the nodes that every write before this time is stored, for their status. A node that does not respond is left out. */
+  async reportStored(revision: Revision, timeMs: number): Promise<void> {
+    const reports = this.#askAll().map(async (asked) => {
+      const node = await asked;
+      if (node === null || node.status.supportedLevel < servingLevel) return;
+      const ageMs = Math.max(0, Math.ceil(Date.now() - timeMs));
+      await this.#query(node, { kind: "stored", revision, ageMs }, sourceLimits.statusMs);
+    });
+    await Promise.all(reports);
+  }
+
   /** The nodes that respond, and whose release serves backups. */
   async servingNodes(): Promise<Node[]> {
     const nodes = await Promise.all(this.#askAll());

@@ -60,6 +60,8 @@ export type NodeStatus = {
   readonly supportedLevel: number;
   /** null: the node does not report it. */
   readonly space: NodeSpace | null;
+  /** The newest backup that has reported to the node since it started. */
+  readonly backup: { readonly revision: number; readonly ageMs: number } | null;
 };
 
 export type NodeSpace = {
@@ -132,7 +134,16 @@ export function parseNodeStatus(text: string): NodeStatus | null {
     level: getIntegerField(value, "level") ?? firstLevel,
     supportedLevel: supportedLevel ?? firstLevel,
     space: spaceOf(getListField(value, "space")),
+    backup: backupOf(getListField(value, "backup")),
   };
+}
+
+function backupOf(backup: Sexp): NodeStatus["backup"] {
+  const [revision, ageMs] = [
+    getIntegerField(backup, "revision"),
+    getIntegerField(backup, "age-ms"),
+  ];
+  return revision === null || ageMs === null ? null : { revision, ageMs };
 }
 
 function spaceOf(space: Sexp): NodeSpace | null {

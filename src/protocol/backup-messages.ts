@@ -14,6 +14,8 @@ const backupQuery = union({
   chunk: [1, { index, offset: uint }],
   /** The node returns the first of these revisions, as many as fit. `skip`: changes of the first one that have arrived before. */
   changes: [2, { from: revision, to: revision, skip: uint }],
+  /** A backup has stored this revision, and with it every write that is older than `ageMs`. */
+  stored: [3, { revision, ageMs: uint }],
 });
 export type BackupQuery = ValueOf<typeof backupQuery>;
 
@@ -25,6 +27,7 @@ const backupAnswer = union({
   snapshot: [2, { index, bytes: uint }],
   /** A chunk, or changes as the state machine encodes them. */
   data: [3, { bytes: bytes(Number.POSITIVE_INFINITY) }],
+  noted: [4, {}],
 });
 export type BackupAnswer = ValueOf<typeof backupAnswer>;
 

@@ -2,10 +2,14 @@
  * Answers the requests of backups (protocol/backup-messages.ts). A snapshot file is the only consistent copy that no compaction
  * takes away, and serving it needs no memory. Every role may fetch it, although it has more than a read shows: cached replies,
  * and values that were deleted or compacted after it was taken. The server keeps no state per client.
+ *
+ * A node cannot tell a backup from other reads, nor whether its files were written. So a backup reports what it has stored. A reader
+ * cannot write to the log, so the newest report is only in memory.
  */
 import type { Address } from "../base/address.ts";
 import { unreachable } from "../base/assert.ts";
 import { addMs, distantPast, type LogIndex, type Millis, millis } from "../base/ids.ts";
+import { type Sexp, tagged } from "../base/sexpr.ts";
 import {
   type BackupAnswer,
   type BackupQuery,
@@ -39,6 +43,7 @@ export class BackupServer {
   /** By the index of the last entry. */
   readonly #kept = new Map<LogIndex, { readonly snapshot: SnapshotFile; readonly until: Millis }>();
   #turn = { at: distantPast, reads: 0 };
+  #stored: { readonly revision: number; readonly at: number } | null = null;
 
   constructor(options: BackupServerOptions) {
     this.#options = options;
@@ -69,9 +74,21 @@ export class BackupServer {
       }
       case "changes":
         return respond(readChanges(query));
+      case "stored":
+        if (this.#stored === null || now - query.ageMs >= this.#stored.at)
+          this.#stored = { revision: query.revision, at: now - query.ageMs };
+        return respond({ kind: "noted" });
       default:
         return unreachable(query);
     }
+  }
+
+  /** `(backup (revision 40) (age-ms 2500))` */
+  describe(now: Millis): readonly Sexp[] {
+    if (this.#stored === null) return [];
+    const { revision, at } = this.#stored;
+    const ageMs = Math.max(0, Math.round(now - at));
+    return [tagged("backup", tagged("revision", revision), tagged("age-ms", ageMs))];
   }
 
   /** Called once per turn. The quota reserves no room for replaced snapshots, so they go before they can fill the disk. */

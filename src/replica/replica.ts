@@ -410,6 +410,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
         ...(this.#service?.describe() ?? []),
         ...this.#quota.describe(),
         ...this.#clientUrls.describe(),
+        ...this.#backupServer.describe(this.#now),
       ],
       isDiskStalled: this.persister.isStalled(this.#now),
       unconfirmed: this.#identityHandshake.unconfirmed,

@@ -1,6 +1,7 @@
 /** How long a node keeps snapshots for backups, and how much it reads for them. */
 import { expect, mock, test } from "bun:test";
-import { logIndex, millis } from "../../../src/base/ids.ts";
+import { logIndex, millis, revision } from "../../../src/base/ids.ts";
+import { formatSexp } from "../../../src/base/sexpr.ts";
 import { type BackupQuery, backupResponseSchema } from "../../../src/protocol/backup-messages.ts";
 import { BackupServer, backupServerLimits } from "../../../src/replica/backup-server.ts";
 import { ChunkReader, type SnapshotFile } from "../../../src/replica/snapshots/snapshot-file.ts";
@@ -83,4 +84,13 @@ test("if the next snapshot would not fit on the disk, only the current one is ke
   expect([ask(2, chunk(1)), ask(2, chunk(2))]).toEqual(["gone", "read"]);
   expect<number>(server.pinnedUntil("s1")).toBe(0);
   expect(snapshots.onUnpinned).toHaveBeenCalledTimes(1);
+});
+
+test("the status has the report with the newest moment, and its age grows", () => {
+  const { server, ask } = createServer();
+  const status = (now: number) => server.describe(millis(now)).map((field) => formatSexp(field));
+  expect(status(0)).toEqual([]);
+  expect(ask(1000, { kind: "stored", revision: revision(9), ageMs: 300 })).toBe("noted");
+  ask(2000, { kind: "stored", revision: revision(4), ageMs: 5000 });
+  expect(status(3000)).toEqual(["(backup (revision 9) (age-ms 2300))"]);
 });
