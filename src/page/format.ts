@@ -6,6 +6,16 @@ export function formatMs(ms: number): string {
   return `${ms < 10 && !Number.isInteger(ms) ? ms.toFixed(1) : Math.round(ms)} ms`;
 }
 
+/** Rounded down to one unit: `12 s`, `5 min`, `3 h`, `89 days` */
+export function formatSpan(ms: number): string {
+  const [seconds, minutes, hours, days] = [1, 60, 3600, 86_400].map((unit) =>
+    Math.floor(ms / 1000 / unit),
+  );
+  if (days! >= 2) return `${formatNumber(days!)} days`;
+  if (hours! >= 2) return `${hours} h`;
+  return minutes! >= 2 ? `${minutes} min` : `${seconds} s`;
+}
+
 export const formatNumber = (value: number): string => value.toLocaleString("en");
 
 /** `1 key`, `1,200 keys` */
@@ -35,6 +45,9 @@ export function formatKey(key: string): string {
   return formatValue(bytes);
 }
 
-export const formatValue = (bytes: Uint8Array): string => new TextDecoder().decode(bytes);
+/** Keeps a byte order mark, which belongs to the key or the value. */
+const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
+
+export const formatValue = (bytes: Uint8Array): string => decoder.decode(bytes);
 
 export const upperFirst = (text: string): string => text.charAt(0).toUpperCase() + text.slice(1);

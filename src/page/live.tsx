@@ -1,16 +1,19 @@
 /** The page of a real cluster, served by a node. */
 import { signal } from "@preact/signals";
 import { render } from "preact";
-import { App } from "./components/app.tsx";
+import { errorMessage } from "../base/error.ts";
+import { Console } from "./console/console.tsx";
+import { readAddress } from "./console/route.ts";
+import { upperFirst } from "./format.ts";
 import { LiveCluster } from "./live/live-cluster.ts";
 import { isRunning, startFrames } from "./playback.ts";
 import { chosenTime, revision, source } from "./state.ts";
 
 const keyName = "rusty-boat key";
-const parameters = new URLSearchParams(location.hash.slice(1));
 
-/** `rejected`: the server does not accept the key. */
-const access = signal<"opening" | "rejected" | "open">("opening");
+const access = signal<"opening" | "needs-key" | "open">("opening");
+/** Why the last key did not open the page. */
+const refusal = signal<string | null>(null);
 /** The nodes answer one after the other, so their answers are shown together. */
 const collectMs = { min: 100, max: 1000 } as const;
 /**
@@ -39,53 +42,77 @@ function onUpdate(): void {
 }
 
 async function open(key: string): Promise<void> {
-  const cluster = key === "" ? null : await LiveCluster.open(key, onUpdate).catch(() => null);
-  if (cluster === null) {
-    access.value = "rejected";
-    return;
+  try {
+    source.value = await LiveCluster.open(key, onUpdate);
+    sessionStorage.setItem(keyName, key);
+    access.value = "open";
+  } catch (error) {
+    refusal.value = key === "" ? null : errorMessage(error);
+    access.value = "needs-key";
   }
-  sessionStorage.setItem(keyName, key);
-  source.value = cluster;
-  if (parameters.has("at")) {
-    chosenTime.value = Number(parameters.get("at"));
-    isRunning.value = false;
-  }
-  access.value = "open";
+}
+
+function signOut(): void {
+  sessionStorage.removeItem(keyName);
+  location.reload();
 }
 
 function KeyForm() {
   const submit = (event: SubmitEvent): void => {
     event.preventDefault();
     const form = new FormData(event.currentTarget as HTMLFormElement);
-    open(`${form.get("key")}`.trim());
+    open(`${form.get("key")}`.trim().split(/\s/)[0]!);
   };
   return (
     <form class="key-form" onSubmit={submit}>
       <h1>This page needs a key.</h1>
       <p>
         Open the address that <code>cluster up</code> has printed, or print a key with{" "}
-        <code>rusty-boat cluster client-secret --role reader</code>.
+        <code>rusty-boat cluster client-secret --role reader</code>. The page shows and permits what
+        the key may see and do.
       </p>
       <label>
         Key
-        <input type="text" name="key" autocomplete="off" spellcheck={false} />
+        <input type="password" name="key" autocomplete="off" autofocus required />
       </label>
       <button type="submit">Open</button>
+      <p class="error" role="alert">
+        {refusal.value === null ? null : `${upperFirst(refusal.value)}.`}
+      </p>
     </form>
   );
 }
 
 function Page() {
   if (access.value === "opening") return <p class="key-form">Connecting …</p>;
-  return access.value === "rejected" ? <KeyForm /> : <App title="live" />;
+  return access.value === "needs-key" ? <KeyForm /> : <Console onSignOut={signOut} />;
 }
 
-// The key does not stay in the address, which people copy.
-const key = parameters.get("key");
-if (key !== null) {
-  parameters.delete("key");
-  history.replaceState(null, "", parameters.size === 0 ? location.pathname : `#${parameters}`);
+/** Returns the key of the address. It does not stay there, because people copy addresses. */
+function openAddress(): string | null {
+  const parameters = new URLSearchParams(location.hash.slice(1));
+  if (parameters.has("key")) {
+    const rest = location.hash
+      .slice(1)
+      .split("&")
+      .filter((part) => !part.startsWith("key="));
+    history.replaceState(null, "", rest.length === 0 ? location.pathname : `#${rest.join("&")}`);
+  }
+  if (parameters.has("at")) {
+    chosenTime.value = Number(parameters.get("at"));
+    isRunning.value = false;
+  }
+  readAddress();
+  return parameters.get("key");
 }
+
+const key = openAddress() ?? sessionStorage.getItem(keyName) ?? "";
+addEventListener("popstate", () => {
+  const other = openAddress();
+  if (other === null) return;
+  sessionStorage.setItem(keyName, other);
+  location.reload();
+});
 render(<Page />, document.getElementById("page")!);
-open(key ?? sessionStorage.getItem(keyName) ?? "");
+open(key);
 startFrames();

@@ -3,6 +3,8 @@ import { signal } from "@preact/signals";
 import { render } from "preact";
 import { faultKinds, stepsDefault } from "../simulator/plan.ts";
 import { App } from "./components/app.tsx";
+import { Keys } from "./components/keys.tsx";
+import { Locks } from "./components/locks.tsx";
 import { isRunning, startFrames } from "./playback.ts";
 import { Replay } from "./simulation/replay.ts";
 import {
@@ -155,5 +157,8 @@ function Title() {
 
 openAddress();
 addEventListener("hashchange", openAddress);
-render(<App title={<Title />} settings={<Settings />} />, document.getElementById("page")!);
+render(
+  <App title={<Title />} settings={<Settings />} keys={<Keys />} locks={<Locks />} />,
+  document.getElementById("page")!,
+);
 startFrames();

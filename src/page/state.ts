@@ -1,7 +1,5 @@
 /** What the page shows now: the cluster, the time, and what is selected. */
 import { computed, effect, signal } from "@preact/signals";
-import { useEffect, useState } from "preact/hooks";
-import type { ReadOperation, Reply } from "../store/command.ts";
 import { toKey } from "./format.ts";
 import { type ClusterView, clusterAt } from "./model/cluster-view.ts";
 import { type Leadership, leaderships } from "./model/leaderships.ts";
@@ -72,27 +70,4 @@ export async function perform(control: Control): Promise<void> {
   const error = (await source.value?.control(control)) ?? null;
   lastCommand.value = { command: commandFor(control), error };
   revision.value += 1;
-}
-
-const readIntervalMs = 1000;
-
-/** Reads from the cluster repeatedly, because its keys change. null: there is no reply yet, or no node can answer. */
-export function useReply(operation: ReadOperation | null): Reply | null {
-  const [reply, setReply] = useState<Reply | null>(null);
-  const { value } = source;
-  const text = JSON.stringify(operation);
-  useEffect(() => {
-    let isCurrent = true;
-    const read = async (): Promise<void> => {
-      const next = operation === null ? null : ((await value?.read(operation)) ?? null);
-      if (isCurrent) setReply(next);
-    };
-    read();
-    const timer = setInterval(read, readIntervalMs);
-    return () => {
-      isCurrent = false;
-      clearInterval(timer);
-    };
-  }, [text, value]);
-  return reply;
 }

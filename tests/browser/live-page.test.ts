@@ -1,7 +1,6 @@
 /** The page of a real cluster: a new user kills the leader and follows a write. */
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { readClusterFile } from "../../src/devcluster/cluster-file.ts";
-import { connect } from "../../src/index.ts";
 import { buildExecutable, RealCluster } from "../harness/real-cluster.ts";
 import { button, hasChromium, headline, skipped, TestBrowser } from "./browser.ts";
 
@@ -31,7 +30,15 @@ describe.skipIf(!hasChromium)(`the page of a real cluster${skipped}`, () => {
     await headline(page, /^Node \d leads, and nodes \d and \d follow\.$/);
     expect(page.url()).toBe(address);
     await button(page, "Kill the leader").click();
+    await button(page, "Kill it").click();
     await headline(page, /^Node \d leads, but node \d does not respond/);
+    expect(await page.locator(".headline .badge").textContent()).toBe("Degraded");
+    expect(await page.locator(".link", { hasText: "×" }).count()).toBe(4);
+    await button(page, /^Pause node \d$/)
+      .and(page.locator(":enabled"))
+      .first()
+      .click();
+    await page.getByRole("dialog", { name: "Give up the quorum?" }).press("Escape");
     await page
       .locator(".cluster-events li", { hasText: /leads term \d+Its election timeout ended after/ })
       .first()
@@ -59,11 +66,11 @@ describe.skipIf(!hasChromium)(`the page of a real cluster${skipped}`, () => {
     await headline(moment, /^Node \d leads/);
     await button(moment, "Now").click();
     expect(moment.url()).not.toContain("key");
-    expect(await button(moment, /^(Kill|Stop|Put)/).count()).toBe(0);
+    expect(await button(moment, /^(Kill|Stop|Put|Elect)/).count()).toBe(0);
 
     const withoutKey = await open("");
     await withoutKey
-      .getByRole("textbox", { name: "Key" })
+      .getByLabel("Key")
       .fill(`${readClusterFile(cluster.folder)?.supervisor?.token}`);
     await button(withoutKey, "Open").click();
     await headline(withoutKey, /^Node \d leads/);
@@ -98,27 +105,5 @@ describe.skipIf(!hasChromium)(`the page of a real cluster${skipped}`, () => {
       await headline(page, result);
     }
     await page.close();
-  });
-
-  test("a key is found, shown with its history and deleted; a lock is shown with its waiter", async () => {
-    await using boat = await connect({
-      nodes: `127.0.0.1:${basePort}`,
-      secretFile: cluster.secretFile,
-    });
-    for (const value of ["red", "green"]) await boat.put("color", value);
-    const lock = await boat.lock("deploy");
-    const waiting = boat.lock("deploy", async () => undefined);
-    const page = await openAsOperator();
-    await page.getByText(`holds it with token ${lock.token}`).waitFor();
-    await page.getByText("waits, position 1").waitFor();
-    await page.getByRole("searchbox").fill("col");
-    await page.getByText(/^1 key at/).waitFor();
-    await button(page, "color").click();
-    await page.locator(".history", { hasText: /green.*red/ }).waitFor();
-    await button(page, "Delete").click();
-    await page.getByText(/^0 keys at/).waitFor();
-    await lock.release();
-    await waiting;
-    expect(browser.problems).toEqual([]);
   });
 });

@@ -134,15 +134,20 @@ describe.skipIf(nginx === null)(
 
     test.skipIf(!hasChromium)(`the page shows the cluster and writes a key${skipped}`, async () => {
       const browser = await TestBrowser.launch();
-      for (const path of ["/boat/", "/kept"]) {
+      // The last one has no WebSocket.
+      for (const path of ["/boat/", "/kept", "/default/"]) {
+        expect(browser.problems).toEqual([]);
         const allowed = new RegExp(`^(data:|http://${site}${path})`);
         const page = await browser.open(`http://${site}${path}#key=${secret}`, { allowed });
         await headline(page, /^Node 1 leads/);
-        const written = page.waitForResponse(/\/request$/);
-        await button(page, "Put").click();
-        expect((await written).status()).toBe(200);
+        expect(await button(page, /^(Kill|Stop|Pause|Isolate) /).count()).toBe(0);
+        await page.getByRole("link", { name: "Keys" }).click();
+        await button(page, "New key").click();
+        await page.getByLabel("Name", { exact: true }).fill(`written${path}key`);
+        await button(page, "Save").click();
+        await page.getByText(/^Saved at revision/).waitFor();
+        await page.close();
       }
-      expect(browser.problems).toEqual([]);
       await browser.close();
     });
   },

@@ -24,6 +24,7 @@ import { lockedCommandMutants } from "./locked-command.ts";
 import { lockMutants } from "./locks.ts";
 import { memoryMutants } from "./memory.ts";
 import type { Mutant } from "./mutant.ts";
+import { pageMutants } from "./page.ts";
 import { protocolMutants } from "./protocol.ts";
 import { quotaMutants } from "./quota.ts";
 import { raftElectionMutants } from "./raft-elections.ts";
@@ -73,6 +74,7 @@ export const mutants: readonly Mutant[] = [
   ...quotaMutants,
   ...etcdMemberMutants,
   ...gatewayServerMutants,
+  ...pageMutants,
   ...embeddedMutants,
   ...lockMutants,
   ...etcdStreamMutants,

@@ -1,35 +1,34 @@
-/** The page without its source: the same for a real cluster and for the simulator. */
+/** The nodes at work: the view "Cluster" of a real cluster, and the whole page of the simulator. */
 import type { ComponentChildren } from "preact";
 import { type Diagnosis, diagnoseCluster } from "../../client/diagnosis.ts";
 import type { ClusterView } from "../model/cluster-view.ts";
 import { messagesAt, type Recording } from "../model/recording.ts";
-import { currentSource, lastCommand, perform, view } from "../state.ts";
+import { currentSource, lastCommand, view } from "../state.ts";
 import { Charts } from "./charts.tsx";
 import { ClusterEvents } from "./cluster-events.tsx";
 import { Write } from "./journey.tsx";
-import { Keys } from "./keys.tsx";
 import { Links } from "./links.tsx";
-import { Locks } from "./locks.tsx";
 import { Nodes } from "./nodes.tsx";
 import { TimeBar } from "./time-bar.tsx";
 
 export function App(props: {
-  readonly title: ComponentChildren;
+  readonly title?: ComponentChildren;
   readonly settings?: ComponentChildren;
+  readonly keys: ComponentChildren;
+  readonly locks?: ComponentChildren;
 }) {
   const { permissions } = currentSource();
   return (
     <>
       <header class="top">
-        <p class="title">
-          <strong>rusty-boat</strong> {props.title}
-        </p>
+        {props.title === undefined ? null : (
+          <p class="title">
+            <strong>rusty-boat</strong> {props.title}
+          </p>
+        )}
         <Headline />
-        <div class="settings">
-          {permissions.processes ? <KillLeader /> : null}
-          {props.settings}
-        </div>
-        {permissions.writes ? <Command /> : null}
+        {props.settings === undefined ? null : <div class="settings">{props.settings}</div>}
+        {permissions.members ? <Command /> : null}
       </header>
       <main>
         <Nodes />
@@ -39,11 +38,11 @@ export function App(props: {
         </div>
         <div class="column">
           <Write />
-          <Keys />
+          {props.locks}
         </div>
         <div class="column">
           <Links />
-          <Locks />
+          {props.keys}
         </div>
       </main>
       <TimeBar />
@@ -67,28 +66,31 @@ function diagnosisAt(recording: Recording, { at, leader }: ClusterView): Diagnos
     : { state: "well", text: `Node ${leader.id} leads.` };
 }
 
-/** Who leads, why there is no leader, or which node needs attention. */
-function Headline() {
+export function diagnose(cluster: ClusterView): Diagnosis {
   const { recording, problem } = currentSource();
-  const { text, state } = diagnosisAt(recording, view.value);
+  if (problem === null) return diagnosisAt(recording, cluster);
+  return { state: "broken", text: `No news from the cluster: ${problem}.` };
+}
+
+const stateNames = { well: "Healthy", degraded: "Degraded", broken: "Unavailable" } as const;
+
+/** Each state has a colour, a shape and a word. */
+export function StateBadge({ state }: Pick<Diagnosis, "state">) {
   return (
-    <h1 data-state={problem === null ? state : "broken"} aria-live="polite">
-      {problem === null ? text : `No news from the cluster: ${problem}.`}
-    </h1>
+    <span class="badge" data-state={state}>
+      {stateNames[state]}
+    </span>
   );
 }
 
-function KillLeader() {
-  const { leader } = view.value;
+/** Who leads, why there is no leader, or which node needs attention. */
+function Headline() {
+  const { text, state } = diagnose(view.value);
   return (
-    <button
-      type="button"
-      class="primary"
-      disabled={leader === null}
-      onClick={() => leader !== null && perform({ kind: "kill", node: leader.id })}
-    >
-      Kill the leader
-    </button>
+    <div class="headline" data-state={state}>
+      <StateBadge state={state} />
+      <h1 aria-live="polite">{text}</h1>
+    </div>
   );
 }
 

@@ -1,11 +1,12 @@
 /** One write on its way: request, append, each disk, commit, answer, with times. */
 import { progressLimits } from "../../replica/activity-recorder.ts";
-import { formatKey, formatMs, formatNodes, upperFirst } from "../format.ts";
+import { formatMs, formatNodes, upperFirst } from "../format.ts";
 import { majorityOf } from "../model/cluster-view.ts";
 import { type Journey, journeyOf } from "../model/journey.ts";
 import { columnSize } from "../model/log-window.ts";
 import type { Recording } from "../model/recording.ts";
 import { currentSource, selectedIndex, view } from "../state.ts";
+import { Name } from "./stored-text.tsx";
 
 /** The newest put that a majority of the nodes has applied, or the newest entry whose steps busy nodes record. */
 function newestComplete(recording: Recording): number {
@@ -62,7 +63,8 @@ function Way({ journey }: { readonly journey: Journey }) {
   return (
     <>
       <p class="entry">
-        Entry {index}, term {term ?? "?"}: <code>{describe(operation, key)}</code>
+        Entry {index}, term {term ?? "?"}: <code>{operation ?? "one of many writes"}</code>{" "}
+        {key === null ? null : <Name name={key} />}
       </p>
       <p class="summary">{summary(journey)}</p>
       <table class="way">
@@ -130,11 +132,6 @@ function Way({ journey }: { readonly journey: Journey }) {
       </table>
     </>
   );
-}
-
-function describe(operation: string | null, key: string | null): string {
-  if (operation === null) return "one of many writes";
-  return key === null ? operation : `${operation} ${formatKey(key)}`;
 }
 
 function summary({ nodes, quorum, write, start, isExact }: Journey): string {

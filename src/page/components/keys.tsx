@@ -1,14 +1,21 @@
-/** The keys at the chosen time, with search, history and changes. */
+/** The first keys at the chosen time, beside the logs that have written them. */
+import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 import { noRevision } from "../../base/ids.ts";
-import { listAllKeys } from "../../store/command.ts";
-import { formatCount, formatKey, formatNumber, formatValue, toKey } from "../format.ts";
+import { formatCount, formatKey, formatNumber, toKey, upperFirst } from "../format.ts";
+import { useLoaded } from "../loading.ts";
+import { previewOf } from "../model/folders.ts";
+import { expectReply, listPage } from "../model/reader.ts";
 import { revisionAt } from "../model/recording.ts";
-import { chosenTime, currentSource, perform, selectedIndex, useReply, viewTime } from "../state.ts";
+import { chosenTime, currentSource, perform, selectedIndex, viewTime } from "../state.ts";
+import { Name, ValuePreview } from "./stored-text.tsx";
 
-const shownMax = 100;
+const shownMax = 20;
 
-export function Keys() {
+/** `linkTo`: a link to the whole value and its editor. Without it, this panel can delete a key. */
+type Props = { readonly linkTo?: (name: string) => ComponentChildren };
+
+export function Keys({ linkTo }: Props) {
   const [prefix, setPrefix] = useState("");
   const [selected, setSelected] = useState<string | null>(null);
   // The current one, or that of the chosen time.
@@ -16,17 +23,15 @@ export function Keys() {
     chosenTime.value === null
       ? noRevision
       : (revisionAt(currentSource().recording, viewTime.value) ?? noRevision);
-  const reply = useReply({
-    ...listAllKeys,
-    prefix: toKey(prefix),
-    limit: shownMax,
-    includeValues: true,
-    revision,
-  });
+  const { value: page, error } = useLoaded(
+    (read) =>
+      listPage(read, { prefix: toKey(prefix), limit: shownMax, includeValues: true, revision }),
+    [prefix, revision],
+  );
   return (
     <section class="panel keys" aria-labelledby="keys-title">
       <header>
-        <h2 id="keys-title">Keys</h2>
+        <h2 id="keys-title">Keys at this time</h2>
         <input
           type="search"
           placeholder="Keys that begin with"
@@ -35,35 +40,35 @@ export function Keys() {
           onInput={(event) => setPrefix(event.currentTarget.value)}
         />
       </header>
-      {currentSource().permissions.writes ? <PutForm /> : null}
-      {reply?.kind !== "listed" ? (
-        <p class="note">{reply === null ? "No node can answer." : "This revision is compacted."}</p>
+      {currentSource().permissions.processes ? <PutForm /> : null}
+      {page === null || error !== null ? (
+        <p class="note">{error === null ? "Reading …" : `${upperFirst(error)}.`}</p>
       ) : (
         <>
           <p class="note">
-            {reply.continueAfter !== null
-              ? `The first ${shownMax} keys`
-              : formatCount(reply.items.length, "key")}{" "}
-            at revision {formatNumber(reply.revision)}
+            {page.continueAfter === null ? "" : "The first "}
+            {formatCount(page.items.length, "key")} at revision {formatNumber(page.revision)}
           </p>
           <table class="scrolled">
             <tbody>
-              {reply.items.map(({ key, value, revision: changedAt }) => (
+              {page.items.map(({ key, value, revision: changedAt }) => (
                 <tr key={key} data-selected={key === selected}>
-                  <td>
+                  <td colSpan={key === selected ? 2 : 1}>
                     <button
                       type="button"
                       class="plain"
                       aria-expanded={key === selected}
                       onClick={() => setSelected(key === selected ? null : key)}
                     >
-                      <code>{formatKey(key)}</code>
+                      <Name name={key} />
                     </button>
-                    {key === selected ? <History name={key} /> : null}
+                    {key === selected ? <History name={key} link={linkTo?.(key)} /> : null}
                   </td>
-                  <td class="value">
-                    <code>{value === null ? "" : formatValue(value).slice(0, 200)}</code>
-                  </td>
+                  {key === selected ? null : (
+                    <td class="value">
+                      <ValuePreview preview={value && previewOf(value)} />
+                    </td>
+                  )}
                   <td class="note time">{changedAt}</td>
                 </tr>
               ))}
@@ -76,19 +81,24 @@ export function Keys() {
 }
 
 /** Versions of one key, and the way of its last write. */
-function History({ name }: { readonly name: string }) {
-  const reply = useReply({ kind: "history", key: name, before: noRevision, limit: 10 });
+function History({ name, link }: { readonly name: string; readonly link: ComponentChildren }) {
+  const { value: history } = useLoaded(
+    async (read) =>
+      expectReply(
+        await read({ kind: "history", key: name, before: noRevision, limit: 10 }),
+        "history",
+      ),
+    [name],
+  );
   const written = currentSource().recording.lastWriteOf(name);
   return (
     <div class="history">
-      {reply?.kind !== "history"
-        ? null
-        : reply.items.map(({ revision, value }) => (
-            <p key={revision}>
-              <span class="note">{revision}</span>{" "}
-              {value === null ? "deleted" : <code>{formatValue(value).slice(0, 80)}</code>}
-            </p>
-          ))}
+      {history?.items.map(({ revision, value }) => (
+        <p key={revision}>
+          <span class="note">{revision}</span>{" "}
+          {value === null ? "deleted" : <ValuePreview preview={previewOf(value)} />}
+        </p>
+      ))}
       <button
         type="button"
         disabled={written === null}
@@ -98,11 +108,12 @@ function History({ name }: { readonly name: string }) {
       >
         Follow its last write
       </button>
-      {!currentSource().permissions.writes ? null : (
-        <button type="button" onClick={() => perform({ kind: "delete", key: formatKey(name) })}>
-          Delete
-        </button>
-      )}
+      {link ??
+        (!currentSource().permissions.writes ? null : (
+          <button type="button" onClick={() => perform({ kind: "delete", key: formatKey(name) })}>
+            Delete
+          </button>
+        ))}
     </div>
   );
 }

@@ -13,7 +13,9 @@ import {
   type Stage,
 } from "../model/log-window.ts";
 import { messagesAt } from "../model/recording.ts";
-import { currentSource, perform, selectedIndex, view } from "../state.ts";
+import { currentSource, selectedIndex, view } from "../state.ts";
+import { killLeader, performAsking } from "./risky-controls.ts";
+import { WithCommands } from "./stored-text.tsx";
 
 const stageNames: Readonly<Record<Stage, string>> = {
   missing: "not here",
@@ -50,8 +52,16 @@ export function Nodes() {
       <header>
         <h2 id="nodes-title">Nodes and their logs</h2>
         <Legend />
+        {!permissions.processes ? null : (
+          <button type="button" disabled={cluster.leader === null} onClick={killLeader}>
+            Kill the leader
+          </button>
+        )}
       </header>
-      <div class="rows">
+      <div
+        class="rows"
+        data-controls={permissions.processes ? "all" : permissions.members ? "elect" : "none"}
+      >
         <div class="node-row head">
           <span class="note">
             {size === 1 ? "log index" : `each column: ${formatNumber(size)} entries`}
@@ -93,7 +103,7 @@ function Releases() {
     <p class="note releases">
       <span>{groups.join(" ")}</span>{" "}
       <span>
-        {note.split("`").map((part, at) => (at % 2 === 0 ? part : <code key={at}>{part}</code>))}
+        <WithCommands text={note} />
       </span>
     </p>
   );
@@ -254,62 +264,68 @@ function RoleIcon({ state }: { readonly state: string }) {
   );
 }
 
+function NodeControls({ node }: { readonly node: NodeView }) {
+  const { id, error, role } = node;
+  return (
+    <fieldset class="controls" aria-label={`Controls of node ${id}`}>
+      {currentSource().permissions.processes ? <FailureControls node={node} /> : null}
+      <button
+        type="button"
+        disabled={error !== null || role === "leader" || view.value.leader === null}
+        aria-label={`Elect node ${id}`}
+        onClick={() => performAsking({ kind: "transfer", node: id })}
+      >
+        Elect
+      </button>
+    </fieldset>
+  );
+}
+
 /** Each button stays in its place when its meaning changes. */
-function NodeControls({ node: { id, error, role } }: { readonly node: NodeView }) {
+function FailureControls({ node: { id, error } }: { readonly node: NodeView }) {
   const hasStopped = error === "stopped";
   // A process that is paused does not respond, but still exists.
   const isPaused = error !== null && !hasStopped;
   const cuts = currentSource().cutLinks(view.value.at);
   const others = view.value.nodes.map((node) => node.id).filter((other) => other !== id);
   const isIsolated = others.every((other) => cuts.has(`${id}>${other}`));
-  const { processes } = currentSource().permissions;
   const name = `node ${id}`;
   return (
-    <fieldset class="controls" aria-label={`Controls of ${name}`}>
+    <>
       <button
         type="button"
-        disabled={!processes}
         aria-label={`${hasStopped ? "Start" : "Stop"} ${name}`}
         title={hasStopped ? undefined : "A leader hands over first (SIGTERM)"}
-        onClick={() => perform({ kind: hasStopped ? "restart" : "stop", node: id })}
+        onClick={() => performAsking({ kind: hasStopped ? "restart" : "stop", node: id })}
       >
         {hasStopped ? "Start" : "Stop"}
       </button>
       <button
         type="button"
-        disabled={!processes || hasStopped}
+        disabled={hasStopped}
         aria-label={`Kill ${name}`}
         title="Like a crash (SIGKILL)"
-        onClick={() => perform({ kind: "kill", node: id })}
+        onClick={() => performAsking({ kind: "kill", node: id })}
       >
         Kill
       </button>
       <button
         type="button"
-        disabled={!processes || hasStopped}
+        disabled={hasStopped}
         aria-label={`${isPaused ? "Resume" : "Pause"} ${name}`}
-        onClick={() => perform({ kind: isPaused ? "resume" : "pause", node: id })}
+        onClick={() => performAsking({ kind: isPaused ? "resume" : "pause", node: id })}
       >
         {isPaused ? "Resume" : "Pause"}
       </button>
       <button
         type="button"
-        disabled={!processes}
         aria-label={`${isIsolated ? "Rejoin" : "Isolate"} ${name}`}
         onClick={() =>
-          perform(isIsolated ? { kind: "heal" } : { kind: "partition", groups: [[id]] })
+          performAsking(isIsolated ? { kind: "heal" } : { kind: "partition", groups: [[id]] })
         }
       >
         {isIsolated ? "Rejoin" : "Isolate"}
       </button>
-      <button
-        type="button"
-        disabled={error !== null || role === "leader" || view.value.leader === null}
-        aria-label={`Elect ${name}`}
-        onClick={() => perform({ kind: "transfer", node: id })}
-      >
-        Elect
-      </button>
-    </fieldset>
+    </>
   );
 }

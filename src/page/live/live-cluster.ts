@@ -1,14 +1,12 @@
 /** A real cluster, through the HTTP server of a node (gateway/server.ts). */
 
+import { errorMessage } from "../../base/error.ts";
 import type { PageSession } from "../../gateway/access.ts";
-import {
-  type Operation,
-  putOperation,
-  type ReadOperation,
-  type Reply,
-} from "../../store/command.ts";
-import { operationSchema, replySchema } from "../../store/encoding.ts";
+import type { Requests } from "../../library/calls.ts";
+import { BoatError } from "../../library/errors.ts";
+import { putOperation, type ReadOperation, type Reply } from "../../store/command.ts";
 import { toKey } from "../format.ts";
+import { expectReply } from "../model/reader.ts";
 import { Recording } from "../model/recording.ts";
 import {
   type ClusterSource,
@@ -18,8 +16,12 @@ import {
   noteOf,
   type Permissions,
 } from "../model/source.ts";
+import { connectToStore, errorOf, headersFor, urlOf } from "./store-connection.ts";
 
 const reconnectMs = 1000;
+/** If a read gets no answer from a leader in this time, any node answers the reads of the next `staleMs`. */
+const leaderMs = 2000;
+const staleMs = 3000;
 
 export class LiveCluster implements ClusterSource {
   recording = new Recording();
@@ -28,6 +30,12 @@ export class LiveCluster implements ClusterSource {
   readonly permissions: Permissions;
   /** Why there are no news; null if there are. */
   problem: string | null = null;
+  readonly requests: Requests;
+  /** The role of the key in use. */
+  readonly role: string;
+  /** Whether the last read was answered without a leader. */
+  isStale = false;
+  #staleUntil = 0;
   readonly #key: string;
   /** For links to this page; null: a visitor needs a key. */
   readonly #linkKey: string | null;
@@ -37,9 +45,15 @@ export class LiveCluster implements ClusterSource {
   /** Links that were cut through this page. */
   readonly #cuts: { readonly at: number; readonly links: ReadonlySet<string> }[] = [];
 
-  private constructor(key: string, session: PageSession, onUpdate: () => void) {
+  private constructor(
+    key: string,
+    session: PageSession & { readonly requests: Requests },
+    onUpdate: () => void,
+  ) {
     const { role, controlsProcesses, linkKey } = session;
     const isOperator = role === "operator";
+    this.requests = session.requests;
+    this.role = role ?? "reader";
     this.#key = key;
     this.#linkKey = linkKey;
     this.permissions = {
@@ -51,11 +65,19 @@ export class LiveCluster implements ClusterSource {
     this.#readFeed();
   }
 
-  /** Returns null if the server does not accept the key. */
-  static async open(key: string, onUpdate: () => void): Promise<LiveCluster | null> {
-    const response = await fetch(urlOf("session"), { headers: headersFor(key) });
-    if (!response.ok) return null;
-    return new LiveCluster(key, (await response.json()) as PageSession, onUpdate);
+  /** Throws an error with the reason if the server does not accept the key. */
+  static async open(key: string, onUpdate: () => void): Promise<LiveCluster> {
+    if (!/^[!-~]+$/.test(key)) throw new Error("this is not a key: paste one line of a key file");
+    const response = await fetch(urlOf("session"), { headers: headersFor(key) }).catch(() => {
+      throw new Error("the server does not respond");
+    });
+    if (response.status === 401)
+      throw new Error(
+        "the cluster does not accept this key: it is incomplete, has ended, or is of another cluster",
+      );
+    if (!response.ok) throw new Error(await errorOf(response));
+    const session = (await response.json()) as PageSession;
+    return new LiveCluster(key, { ...session, requests: await connectToStore(key) }, onUpdate);
   }
 
   readonly now = (): number =>
@@ -71,7 +93,8 @@ export class LiveCluster implements ClusterSource {
         await this.#readLines(response.body);
         this.problem = "the connection has ended";
       } catch (error) {
-        this.problem = error instanceof Error ? error.message : String(error);
+        this.problem =
+          error instanceof TypeError ? "the server does not respond" : errorMessage(error);
       }
       this.#onUpdate();
       await new Promise((resolve) => setTimeout(resolve, reconnectMs));
@@ -101,19 +124,23 @@ export class LiveCluster implements ClusterSource {
     this.notes.push(noteOf(this.now(), control));
     if (control.kind === "put" || control.kind === "delete") {
       const key = toKey(control.key);
-      const response = await this.#request(
+      const operation =
         control.kind === "delete"
-          ? { kind: "delete", key }
-          : putOperation(key, new TextEncoder().encode(control.value)),
-      );
-      return response.ok ? null : errorOf(response);
+          ? ({ kind: "delete", key } as const)
+          : putOperation(key, new TextEncoder().encode(control.value));
+      return this.requests
+        .send(operation, {})
+        .then(({ reply }) => expectReply(reply, "written", "deleted", "absent"))
+        .then(() => null, errorMessage);
     }
     const response = await fetch(urlOf("control"), {
       method: "POST",
       headers: headersFor(this.#key),
       body: JSON.stringify(toAction(control)),
-    });
+    }).catch(() => null);
+    if (response === null) return "the server does not respond";
     if (!response.ok) return errorOf(response);
+    if ("node" in control) return null;
     this.#cuts.push({
       at: this.now(),
       links: cutsAfter(control, { cuts: new Set(), nodes: [...this.recording.tracks.keys()] }),
@@ -121,35 +148,24 @@ export class LiveCluster implements ClusterSource {
     return null;
   };
 
-  readonly read = async (operation: ReadOperation): Promise<Reply | null> => {
-    if (this.problem !== null) return null;
-    // Without a leader, the newest node answers.
-    const response = await this.#request(operation, "?stale").catch(() => null);
-    if (!response?.ok) return null;
-    return replySchema.decode(new Uint8Array(await response.arrayBuffer()));
+  readonly read = async (operation: ReadOperation, signal: AbortSignal): Promise<Reply> => {
+    if (performance.now() >= this.#staleUntil) {
+      try {
+        const { reply } = await this.requests.read(operation, { signal, timeoutMs: leaderMs });
+        this.isStale = false;
+        return reply;
+      } catch (error) {
+        if (signal.aborted || !(error instanceof BoatError)) throw error;
+        this.#staleUntil = performance.now() + staleMs;
+      }
+    }
+    const { reply } = await this.requests.read(operation, { signal, linearizable: false });
+    this.isStale = true;
+    return reply;
   };
-
-  #request(operation: Operation, parameters = ""): Promise<Response> {
-    return fetch(urlOf(`request${parameters}`), {
-      method: "POST",
-      headers: headersFor(this.#key),
-      body: operationSchema.encode(operation).slice(),
-    });
-  }
 
   readonly linkTo = (at: number): string =>
     `#at=${Math.round(at)}${this.#linkKey === null ? "" : `&key=${this.#linkKey}`}`;
-}
-
-/** Below the path of the page, which a reverse proxy may serve with or without a final slash. */
-const urlOf = (route: string): string =>
-  `${location.origin}${location.pathname.replace(/\/$/, "")}/${route}`;
-
-const headersFor = (key: string) => ({ authorization: `Bearer ${key}` });
-
-async function errorOf(response: Response): Promise<string> {
-  const { error } = (await response.json().catch(() => ({}))) as { readonly error?: string };
-  return error ?? `the server responds with status ${response.status}`;
 }
 
 /** The supervisor of a local cluster has one partition at a time (devcluster/control.ts). */

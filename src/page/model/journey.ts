@@ -1,5 +1,4 @@
 /** The way of one log entry: when each node received it, had it on disk, and knew that it was committed. */
-import { majorityOf } from "./cluster-view.ts";
 import type { ProgressEvent, Recording } from "./recording.ts";
 import type { ClientWrite } from "./source.ts";
 
@@ -35,7 +34,7 @@ export function journeyOf(
   index: number,
   { at, writes }: { readonly at: number; readonly writes: readonly ClientWrite[] },
 ): Journey | null {
-  const nodes = recording.nodes.map(({ id, progress, entries }): NodeSteps => {
+  const recorded = recording.nodes.map(({ id, progress, entries }): NodeSteps => {
     const removedAt = Math.max(
       Number.NEGATIVE_INFINITY,
       ...(entries.get(index) ?? []).map((entry) => entry.removedAt ?? Number.NEGATIVE_INFINITY),
@@ -54,6 +53,14 @@ export function journeyOf(
       applied: reached("applied"),
     };
   });
+  const commit = recording.nodes
+    .map(({ progress }) => progress.find((event) => event.commit >= index))
+    .find((event) => (event?.followers.length ?? 0) > 0);
+  const confirmed = (commit?.followers ?? []).filter(({ acknowledged }) => acknowledged >= index);
+  const { nodes, quorum } = inCausalOrder(
+    recorded,
+    confirmed.map(({ node }) => node),
+  );
   const times = nodes.flatMap(({ received, durable, applied }) =>
     [received, durable, applied].filter((time) => time !== null),
   );
@@ -74,23 +81,40 @@ export function journeyOf(
     isExact: nodes.length === 1 || committedAt === null || leader?.received !== committedAt,
     start: Math.min(write?.sentAt ?? Number.POSITIVE_INFINITY, ...times),
     end: Math.max(write?.answeredAt ?? 0, ...times),
-    quorum: committedAt === null ? [] : firstOnDisk(nodes, committedAt),
+    quorum,
   };
 }
 
 /**
- * The nodes whose disks had the entry at this time, at least a majority: the clocks of the nodes are compared with an error of some
- * milliseconds.
+ * The clocks of the nodes are compared with an error of some milliseconds, which could put an effect before its cause. So the times
+ * of the followers are moved within the bounds that the leader's own clock gives. `confirmed`: the followers whose disks the leader
+ * counted for the commit.
  */
-function firstOnDisk(nodes: readonly NodeSteps[], time: number): readonly number[] {
-  const inOrder = nodes
-    .flatMap(({ node, durable }) => (durable === null ? [] : [{ node, durable }]))
-    .sort((a, b) => a.durable - b.durable);
-  const count = inOrder.filter(({ durable }) => durable <= time).length;
-  return inOrder
-    .slice(0, Math.max(count, majorityOf(nodes.length)))
-    .map(({ node }) => node)
-    .sort((a, b) => a - b);
+export function inCausalOrder(
+  recorded: readonly NodeSteps[],
+  confirmed: readonly number[],
+): Pick<Journey, "nodes" | "quorum"> {
+  const leader =
+    recorded.find(({ isLeader }) => isLeader) ?? (recorded.length === 1 ? recorded[0] : undefined);
+  if (leader?.committed == null) return { nodes: recorded, quorum: [] };
+  const [sentAt, committedAt] = [leader.received ?? Number.NEGATIVE_INFINITY, leader.committed];
+  const within = (time: number | null, min: number, max = Number.POSITIVE_INFINITY) =>
+    time === null ? null : Math.min(Math.max(time, min), max);
+  const nodes = recorded.map((steps): NodeSteps => {
+    if (steps === leader) return steps;
+    const latest = confirmed.includes(steps.node) ? committedAt : undefined;
+    return {
+      ...steps,
+      received: within(steps.received, sentAt, latest),
+      durable: within(steps.durable, sentAt, latest),
+      committed: within(steps.committed, committedAt),
+      applied: within(steps.applied, committedAt),
+    };
+  });
+  const quorum = nodes.filter(({ node, durable }) =>
+    durable === null ? confirmed.includes(node) : durable <= committedAt,
+  );
+  return { nodes, quorum: quorum.map(({ node }) => node) };
 }
 
 /** Searches from the end, because recent entries are looked at most. */

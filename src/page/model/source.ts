@@ -51,8 +51,8 @@ export type ClusterSource = {
   readonly notes: readonly Note[];
   /** Returns an error message, or null. */
   readonly control: (control: Control) => Promise<string | null>;
-  /** Returns null if no node can answer. */
-  readonly read: (operation: ReadOperation) => Promise<Reply | null>;
+  /** Throws if no node can answer. */
+  readonly read: (operation: ReadOperation, signal: AbortSignal) => Promise<Reply>;
   /** Address of the page at this time. */
   readonly linkTo: (at: number) => string;
   /** Only for a simulation: lets this much time pass, or less if that takes too long. */

@@ -69,10 +69,11 @@ export class Replay implements ClusterSource {
   readonly control = async (): Promise<string> => "a recorded run cannot be changed";
 
   /** The store at the end of the run. */
-  readonly read = async (operation: ReadOperation): Promise<Reply | null> => {
+  readonly read = async (operation: ReadOperation): Promise<Reply> => {
     const replicas = this.#world?.servers.flatMap(({ replica }) => replica ?? []) ?? [];
     const [newest] = replicas.toSorted((a, b) => b.applied - a.applied);
-    return newest === undefined ? null : readStore(storeOf(newest), operation);
+    if (newest === undefined) throw new Error("no node can answer");
+    return readStore(storeOf(newest), operation);
   };
 
   readonly linkTo = (at: number): string => {

@@ -231,10 +231,10 @@ export class Simulation implements ClusterSource {
   }
 
   /** Without a leader, the node that has applied most answers. */
-  readonly read = async (operation: ReadOperation): Promise<Reply | null> => {
+  readonly read = async (operation: ReadOperation): Promise<Reply> => {
     const running = [...this.#cluster.servers.values()].flatMap(({ replica }) => replica ?? []);
     const replica = this.#leader()?.replica ?? running.toSorted((a, b) => b.applied - a.applied)[0];
-    if (replica === undefined) return null;
+    if (replica === undefined) throw new Error("no node can answer");
     const { role } = replica.state;
     const time = role.kind === "leader" ? role.clusterTime : storeOf(replica).time;
     return readStore(storeOf(replica), operation, time);

@@ -1,0 +1,46 @@
+/** The question before an action that costs the quorum or deletes data. Enter and Escape both cancel it. */
+import { signal } from "@preact/signals";
+import type { ComponentChildren } from "preact";
+import { useLayoutEffect, useRef } from "preact/hooks";
+
+export type Question = {
+  readonly title: ComponentChildren;
+  /** What follows from the action. */
+  readonly text: ComponentChildren;
+  /** The label of the button that confirms. */
+  readonly action: string;
+};
+
+const open = signal<(Question & { readonly answer: (isConfirmed: boolean) => void }) | null>(null);
+
+export const askFirst = (question: Question): Promise<boolean> =>
+  new Promise((answer) => {
+    open.value?.answer(false);
+    open.value = { ...question, answer };
+  });
+
+export function Confirmation() {
+  const dialog = useRef<HTMLDialogElement>(null);
+  const question = open.value;
+  useLayoutEffect(() => dialog.current?.showModal(), [question]);
+  if (question === null) return null;
+  const close = (isConfirmed: boolean): void => {
+    dialog.current?.close();
+    open.value = null;
+    question.answer(isConfirmed);
+  };
+  return (
+    <dialog ref={dialog} aria-labelledby="question-title" onCancel={() => close(false)}>
+      <h2 id="question-title">{question.title}</h2>
+      <p>{question.text}</p>
+      <div class="actions">
+        <button type="button" onClick={() => close(false)}>
+          Cancel
+        </button>
+        <button type="button" class="danger" onClick={() => close(true)}>
+          {question.action}
+        </button>
+      </div>
+    </dialog>
+  );
+}

@@ -1,0 +1,54 @@
+/** The controls that inject failures. On a real cluster, the page asks before one that costs the quorum, and before it kills the leader. */
+import { statusOf } from "../../client/cluster-activity.ts";
+import { mostUpToDate } from "../../client/cluster-status.ts";
+import { clusterAt, majorityOf } from "../model/cluster-view.ts";
+import { hasQuorum, linkState } from "../model/link-state.ts";
+import { messagesAt } from "../model/recording.ts";
+import { type ClusterSource, type Control, cutsAfter, linkName } from "../model/source.ts";
+import { perform, source } from "../state.ts";
+import { askFirst, type Question } from "./confirmation.tsx";
+
+/** About the present, also while the page shows an earlier time. */
+function questionBefore(control: Control, cluster: ClusterSource): Question | null {
+  const now = cluster.now();
+  const { nodes, leader } = clusterAt(cluster.recording, now);
+  const ids = nodes.map(({ id }) => id);
+  const statuses = messagesAt(cluster.recording, now).flatMap((message) => statusOf(message) ?? []);
+  const voters = mostUpToDate(statuses)?.members.voters ?? ids;
+  const stopped = nodes.filter(({ error }) => error !== null).map(({ id }) => id);
+  const down = ids.flatMap((from) =>
+    ids
+      .filter((to) => ["cut", "silent"].includes(linkState(cluster, { from, to }, now).state))
+      .map((to) => linkName(from, to)),
+  );
+  const before = { voters, stopped, cuts: new Set(down) };
+  const stops = control.kind === "kill" || control.kind === "stop" || control.kind === "pause";
+  // A local cluster has one partition at a time.
+  const after = stops
+    ? { ...before, stopped: [...stopped, control.node] }
+    : { ...before, cuts: cutsAfter(control, { cuts: new Set(), nodes: ids }) };
+  if (hasQuorum(before) && !hasQuorum(after))
+    return {
+      title: "Give up the quorum?",
+      text: `A majority is ${majorityOf(voters.length)} of ${voters.length} voters, and fewer would reach each other. The cluster would accept no writes until you undo this. No data is lost.`,
+      action: "Give up the quorum",
+    };
+  if (control.kind !== "kill" || control.node !== leader?.id) return null;
+  return {
+    title: `Kill node ${leader.id}, the leader?`,
+    text: "Writes wait until the other nodes have elected a new one, which usually takes a second or two. No data is lost.",
+    action: "Kill it",
+  };
+}
+
+export async function performAsking(control: Control): Promise<void> {
+  const cluster = source.value!;
+  const question = cluster.simulate === undefined ? questionBefore(control, cluster) : null;
+  if (question === null || (await askFirst(question))) await perform(control);
+}
+
+export function killLeader(): void {
+  const { recording, now } = source.value!;
+  const { leader } = clusterAt(recording, now());
+  if (leader !== null) performAsking({ kind: "kill", node: leader.id });
+}

@@ -1,0 +1,75 @@
+/** Names and values of the store on the page. They are always text nodes, and whatever is escaped or left out has a mark. */
+import { formatBytes } from "../../base/byte-size.ts";
+import type { Preview } from "../model/folders.ts";
+import {
+  formatHex,
+  keyPieces,
+  type Piece,
+  startOfKey,
+  textOf,
+  textPieces,
+} from "../model/value-text.ts";
+
+export function Pieces({ pieces }: { readonly pieces: readonly Piece[] }) {
+  return (
+    <>
+      {pieces.map(({ text, isEscape }, at) =>
+        isEscape ? (
+          <span key={at} class="escape" title="A byte or a character that cannot be shown">
+            {text}
+          </span>
+        ) : (
+          text
+        ),
+      )}
+    </>
+  );
+}
+
+/** A key, or a part of one. A long one keeps its end, in which neighbours differ. */
+export function Name({
+  name,
+  bytesMax = 120,
+}: {
+  readonly name: string;
+  readonly bytesMax?: number;
+}) {
+  const isCut = name.length > bytesMax;
+  const start = isCut ? startOfKey(name, bytesMax - 40) : name;
+  const end = isCut ? name.slice(startOfKey(name, name.length - 20).length) : "";
+  return (
+    <code class="stored">
+      <Pieces pieces={keyPieces(start)} />
+      {isCut ? (
+        <span class="escape">… {formatBytes(name.length - start.length - end.length)} more …</span>
+      ) : null}
+      <Pieces pieces={keyPieces(end)} />
+    </code>
+  );
+}
+
+/** One line. If it is too long for its place, the style sheet ends it with an ellipsis. */
+export function ValuePreview({ preview }: { readonly preview: Preview | null }) {
+  if (preview === null) return <span class="preview note">not read yet</span>;
+  const { start, bytes } = preview;
+  if (bytes === 0) return <span class="preview note">empty</span>;
+  const text = textOf(start, { isCut: start.length < bytes });
+  return (
+    <code class="preview stored">
+      {text === null ? <span class="escape">binary</span> : null}
+      {text === null ? (
+        ` ${formatHex(start).replaceAll("\n", " ")}`
+      ) : (
+        <Pieces pieces={textPieces(text.replace(/\s*\n\s*/g, " "))} />
+      )}
+      {start.length < bytes ? <span class="escape">…</span> : null}
+    </code>
+  );
+}
+
+/** A message of the program, with `commands` in it. */
+export function WithCommands({ text }: { readonly text: string }) {
+  return (
+    <>{text.split("`").map((part, at) => (at % 2 === 0 ? part : <code key={at}>{part}</code>))}</>
+  );
+}

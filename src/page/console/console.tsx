@@ -1,0 +1,82 @@
+/** The page of a real cluster: its views, the state of the cluster, and the key in use. */
+import { useEffect } from "preact/hooks";
+import { App, diagnose, StateBadge } from "../components/app.tsx";
+import { Confirmation } from "../components/confirmation.tsx";
+import { Keys } from "../components/keys.tsx";
+import { clusterAt } from "../model/cluster-view.ts";
+import { currentSource } from "../state.ts";
+import { Link, Message, useShortcuts } from "./controls.tsx";
+import { KeysView } from "./keys-view.tsx";
+import { LocksView } from "./locks-view.tsx";
+import { OperationView } from "./operation-view.tsx";
+import { navigate, type Route, route, routeTo, routeToKey, views } from "./route.ts";
+import { liveCluster } from "./store.ts";
+
+const titles: Readonly<Record<Route["view"], string>> = {
+  cluster: "Cluster",
+  keys: "Keys",
+  locks: "Locks, leases and queues",
+  operation: "Operation",
+};
+
+/** A view opens where the user has left it. */
+const lastPlaces = new Map<Route["view"], Route>();
+
+export function Console({ onSignOut }: { readonly onSignOut: () => void }) {
+  const { view } = route.value;
+  lastPlaces.set(view, route.value);
+  const placeOf = (other: Route["view"]): Route =>
+    (other === view ? undefined : lastPlaces.get(other)) ?? routeTo({ view: other });
+  useShortcuts(
+    Object.fromEntries(views.map((other, at) => [at + 1, () => navigate(placeOf(other))])),
+  );
+  useEffect(() => {
+    document.title = `${titles[view]} · rusty-boat`;
+  }, [view]);
+  return (
+    <>
+      <header class="masthead">
+        <strong>rusty-boat</strong>
+        <nav aria-label="Views">
+          {views.map((other) => (
+            <Link key={other} to={placeOf(other)} isCurrent={other === view}>
+              {titles[other].replace(/,.*/, "")}
+              <span class="wide">{/,.*/.exec(titles[other])?.[0]}</span>
+            </Link>
+          ))}
+        </nav>
+        <span class="identity">
+          <span class="note" title="The key in use">
+            {liveCluster().role}
+          </span>
+          <button type="button" class="quiet" onClick={onSignOut}>
+            Sign out
+          </button>
+        </span>
+      </header>
+      {view === "cluster" ? <App keys={<Keys linkTo={linkToKey} />} /> : <Trouble />}
+      {view === "keys" ? <KeysView /> : null}
+      {view === "locks" ? <LocksView /> : null}
+      {view === "operation" ? <OperationView /> : null}
+      <Message />
+      <Confirmation />
+    </>
+  );
+}
+
+const linkToKey = (name: string) => <Link to={routeToKey(name)}>Open the key</Link>;
+
+/** In the other views, the state of the cluster appears only if it needs attention. */
+function Trouble() {
+  const { recording, now, problem } = currentSource();
+  const { state, text } = diagnose(clusterAt(recording, now()));
+  if (state === "well" || (recording.tracks.size === 0 && problem === null)) return null;
+  return (
+    <p class="notice trouble" data-state={state} role="status">
+      <StateBadge state={state} /> {text}
+      {liveCluster().isStale
+        ? " One node answers from its own copy, which may be out of date."
+        : ""}
+    </p>
+  );
+}

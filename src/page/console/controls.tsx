@@ -1,0 +1,151 @@
+/** The parts that all views of the console have: links, paging, states of a reading, messages and keyboard shortcuts. */
+import { signal } from "@preact/signals";
+import type { ComponentChildren } from "preact";
+import { useEffect, useRef, useState } from "preact/hooks";
+import { errorMessage } from "../../base/error.ts";
+import { BoatError } from "../../library/errors.ts";
+import { upperFirst } from "../format.ts";
+import { type Loaded, ownWrites } from "../loading.ts";
+import { formatRoute, navigate, type Route } from "./route.ts";
+
+export function Link(props: {
+  readonly to: Route;
+  readonly class?: string;
+  readonly isCurrent?: boolean;
+  readonly children: ComponentChildren;
+}) {
+  const open = (event: MouseEvent): void => {
+    if (event.ctrlKey || event.metaKey || event.shiftKey) return;
+    event.preventDefault();
+    navigate(props.to);
+  };
+  return (
+    <a
+      href={formatRoute(props.to)}
+      class={props.class}
+      aria-current={props.isCurrent ? "true" : undefined}
+      onClick={open}
+    >
+      {props.children}
+    </a>
+  );
+}
+
+/** A position in a list that is read forwards only. */
+export type Paging<Position> = { readonly from: Position; readonly earlier: readonly Position[] };
+
+export function Pager<Position>(props: {
+  readonly paging: Paging<Position>;
+  readonly first: Position;
+  readonly next: Position | null;
+  readonly onChange: (paging: Paging<Position>) => void;
+}) {
+  const { paging, first, next, onChange } = props;
+  const { from, earlier } = paging;
+  if (from === first && next === null) return null;
+  return (
+    <span class="actions">
+      <button
+        type="button"
+        disabled={from === first}
+        onClick={() => onChange({ from: earlier.at(-1) ?? first, earlier: earlier.slice(0, -1) })}
+      >
+        {from !== first && earlier.length === 0 ? "First page" : "Previous"}
+      </button>
+      <button
+        type="button"
+        disabled={next === null}
+        onClick={() => next !== null && onChange({ from: next, earlier: [...earlier, from] })}
+      >
+        Next
+      </button>
+    </span>
+  );
+}
+
+/** Nothing while the reading is current. */
+export function ReadingState({ loaded }: { readonly loaded: Loaded<unknown> }) {
+  const { value, error } = loaded;
+  if (error === null) return value === null ? <p class="empty">Reading …</p> : null;
+  return (
+    <p class="notice" data-state="broken" role="alert">
+      <strong>{value === null ? "This cannot be read." : "This may be out of date."}</strong>{" "}
+      {upperFirst(error)}. The page keeps trying.
+    </p>
+  );
+}
+
+// Messages.
+
+const message = signal<{ readonly text: string; readonly isError: boolean } | null>(null);
+const messageMs = 5000;
+
+export function report(text: string, { isError = false } = {}): void {
+  const shown = { text, isError };
+  message.value = shown;
+  if (isError) return;
+  setTimeout(() => {
+    if (message.value === shown) message.value = null;
+  }, messageMs);
+}
+
+/** The result of the last action. An error stays until it is closed. */
+export function Message() {
+  const { value } = message;
+  const close = (): void => {
+    message.value = null;
+  };
+  return (
+    <div class="message" role="status">
+      {value === null ? null : (
+        <p class="notice" data-state={value.isError ? "broken" : "well"}>
+          {value.text}
+          {value.isError ? (
+            <button type="button" onClick={close}>
+              Close
+            </button>
+          ) : null}
+        </p>
+      )}
+    </div>
+  );
+}
+
+/** Runs one action at a time, and reports the text that it returns, or its error. */
+export function useAction() {
+  const [isBusy, setIsBusy] = useState(false);
+  const run = async (action: () => Promise<string | null>): Promise<void> => {
+    if (isBusy) return;
+    setIsBusy(true);
+    try {
+      const text = await action();
+      if (text !== null) report(text);
+    } catch (error) {
+      const isUnknown = error instanceof BoatError && error.applied === "unknown";
+      const effect = isUnknown
+        ? "Look at the result before you try again."
+        : "Nothing was changed.";
+      report(`${upperFirst(errorMessage(error))}. ${effect}`, { isError: true });
+    }
+    setIsBusy(false);
+    ownWrites.value += 1;
+  };
+  return { isBusy, run };
+}
+
+/** Single keys, which count outside fields and dialogs. */
+export function useShortcuts(shortcuts: Readonly<Record<string, (() => void) | undefined>>): void {
+  const current = useRef(shortcuts);
+  current.current = shortcuts;
+  useEffect(() => {
+    const onKeyDown = (event: KeyboardEvent): void => {
+      const action = current.current[event.key];
+      const isTyped = (event.target as Element).closest("input, textarea, select, dialog") !== null;
+      if (action === undefined || isTyped || event.ctrlKey || event.metaKey || event.altKey) return;
+      event.preventDefault();
+      action();
+    };
+    addEventListener("keydown", onKeyDown);
+    return () => removeEventListener("keydown", onKeyDown);
+  }, []);
+}

@@ -1,0 +1,320 @@
+/** One key: its whole value, its editor, and its history. */
+import { useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
+import { formatBytes } from "../../base/byte-size.ts";
+import { bytesEqual } from "../../base/bytes.ts";
+import { noRevision, type Revision } from "../../base/ids.ts";
+import { getOperation, type KeyVersion, noLease, type StoredValue } from "../../store/command.ts";
+import { askFirst } from "../components/confirmation.tsx";
+import { Name } from "../components/stored-text.tsx";
+import { formatCount, formatKey, formatNumber, formatSpan, toKey } from "../format.ts";
+import { useLoaded } from "../loading.ts";
+import { remainingMsOf } from "../model/lock-list.ts";
+import { expectReply, listPage, type Read } from "../model/reader.ts";
+import { textOf } from "../model/value-text.ts";
+import {
+  Link,
+  Pager,
+  type Paging,
+  ReadingState,
+  report,
+  useAction,
+  useShortcuts,
+} from "./controls.tsx";
+import { drafts, Editor } from "./editor.tsx";
+import { navigate, route, routeToKey } from "./route.ts";
+import { canWrite, changedMeanwhile, deleteVersion, replaceValue } from "./store.ts";
+import { Difference, kindOf, Value } from "./value.tsx";
+
+type KeyState = { readonly current: StoredValue | null; readonly remainingMs: number | null };
+
+/** Downloads the value only if it has changed. */
+async function readKey(read: Read, name: string, previous: KeyState | null): Promise<KeyState> {
+  const known = previous?.current ?? null;
+  const [listed] = known === null ? [] : (await listPage(read, { prefix: name, limit: 1 })).items;
+  let current = known;
+  if (listed?.key !== name || listed.revision !== known?.revision) {
+    const reply = expectReply(await read(getOperation(name)), "found", "absent");
+    current = reply.kind === "found" ? reply : null;
+  }
+  return { current, remainingMs: await remainingMsOf(read, current?.lease ?? noLease) };
+}
+
+export function KeyDetail({ name }: { readonly name: string }) {
+  const loaded = useLoaded<KeyState>((read, previous) => readKey(read, name, previous), [name]);
+  const [isEditing, setIsEditing] = useState(drafts.has(name));
+  const [isAsStored, setIsAsStored] = useState(false);
+  const { isBusy, run } = useAction();
+  const current = loaded.value?.current ?? null;
+  const kind = useMemo(() => current && kindOf(current.value), [current]);
+  const isWritable = loaded.value !== null && canWrite(name);
+  useShortcuts({ e: isWritable ? () => setIsEditing(true) : undefined });
+  const remove = async ({ revision }: StoredValue): Promise<void> => {
+    const title = (
+      <>
+        Delete <Name name={name} />?
+      </>
+    );
+    const text =
+      "You can restore its value from the history, until the cluster compacts that revision.";
+    if (!(await askFirst({ title, text, action: "Delete the key" }))) return;
+    await run(async () => {
+      if (!(await deleteVersion(name, revision))) throw changedMeanwhile();
+      return "The key is deleted.";
+    });
+  };
+  return (
+    <section class="panel detail" aria-labelledby="key-title">
+      <Link class="back" to={{ ...route.value, name: "" }}>
+        ‹ Back to the list
+      </Link>
+      <KeyTitle name={name} />
+      <ReadingState loaded={loaded} />
+      {loaded.value === null ? null : (
+        <>
+          <p class="note facts">
+            {current === null ? "This key does not exist." : describeKey(loaded.value, `${kind}`)}
+          </p>
+          {isEditing ? (
+            <Editor name={name} current={current} onClose={() => setIsEditing(false)} />
+          ) : (
+            <>
+              <div class="actions">
+                {isWritable ? (
+                  <button type="button" class="primary" onClick={() => setIsEditing(true)}>
+                    {current === null ? "Create" : "Edit"}
+                  </button>
+                ) : null}
+                {current === null ? null : <Export name={name} value={current.value} />}
+                {kind !== "JSON" ? null : (
+                  <button
+                    type="button"
+                    aria-pressed={isAsStored}
+                    onClick={() => setIsAsStored(!isAsStored)}
+                  >
+                    As stored
+                  </button>
+                )}
+                {isWritable && current !== null ? (
+                  <button
+                    type="button"
+                    class="last"
+                    disabled={isBusy}
+                    onClick={() => remove(current)}
+                  >
+                    Delete
+                  </button>
+                ) : null}
+              </div>
+              {current === null ? null : <Value value={current.value} isAsStored={isAsStored} />}
+            </>
+          )}
+          <History name={name} current={current} canRestore={isWritable && !isEditing} />
+        </>
+      )}
+    </section>
+  );
+}
+
+const titleBytesMax = 400;
+
+function KeyTitle({ name }: { readonly name: string }) {
+  const [isWhole, setIsWhole] = useState(false);
+  return (
+    <header>
+      <h2 id="key-title">
+        <Name name={name} bytesMax={isWhole ? name.length : titleBytesMax} />
+      </h2>
+      {name.length <= titleBytesMax ? null : (
+        <button type="button" aria-pressed={isWhole} onClick={() => setIsWhole(!isWhole)}>
+          Whole name ({formatBytes(name.length)})
+        </button>
+      )}
+    </header>
+  );
+}
+
+function describeKey({ current, remainingMs }: KeyState, kind: string): string {
+  const { value, revision, version, lease } = current!;
+  const facts = [`${formatBytes(value.length)} of ${kind === "binary" ? "binary data" : kind}`];
+  facts.push(`revision ${formatNumber(revision)}`, formatCount(version, "write"));
+  if (lease !== noLease)
+    facts.push(`expires in ${formatSpan(remainingMs ?? 0)} unless lease ${lease} is renewed`);
+  return facts.join(" · ");
+}
+
+/** Both give the value as it is stored. */
+function Export({ name, value }: { readonly name: string; readonly value: Uint8Array }) {
+  const text = useMemo(() => textOf(value), [value]);
+  const copy = (): Promise<void> =>
+    navigator.clipboard.writeText(text!).then(
+      () => report("The value is copied."),
+      () =>
+        report("The browser does not permit copying. Select the text, or download it.", {
+          isError: true,
+        }),
+    );
+  const download = (): void => {
+    const href = URL.createObjectURL(
+      new Blob([value.slice()], { type: "application/octet-stream" }),
+    );
+    const file = formatKey(name.slice(name.lastIndexOf("/") + 1).slice(0, 100)) || "value";
+    Object.assign(document.createElement("a"), { href, download: file }).click();
+    URL.revokeObjectURL(href);
+  };
+  return (
+    <>
+      {text === null ? null : (
+        <button type="button" onClick={copy}>
+          Copy
+        </button>
+      )}
+      <button type="button" onClick={download}>
+        Download
+      </button>
+    </>
+  );
+}
+
+export function NewKey({
+  folder,
+  onClose,
+}: {
+  readonly folder: string;
+  readonly onClose: () => void;
+}) {
+  const start = formatKey(folder);
+  const [typed, setTyped] = useState(start);
+  // The bytes of the folder need not be text.
+  const name = typed.startsWith(start) ? folder + toKey(typed.slice(start.length)) : toKey(typed);
+  const field = useRef<HTMLInputElement>(null);
+  useLayoutEffect(() => field.current!.focus(), []);
+  const close = (isSaved: boolean): void => {
+    onClose();
+    if (isSaved) navigate(routeToKey(name));
+  };
+  return (
+    <section class="panel detail" aria-labelledby="key-title">
+      <header>
+        <h2 id="key-title">New key</h2>
+      </header>
+      <input
+        ref={field}
+        type="text"
+        class="name-field"
+        aria-label="Name"
+        placeholder="config/color"
+        autocapitalize="off"
+        spellcheck={false}
+        value={typed}
+        onInput={(event) => setTyped(event.currentTarget.value)}
+        onKeyDown={(event) => event.key === "Escape" && onClose()}
+      />
+      <Editor isNew name={name === folder ? "" : name} current={null} onClose={close} />
+    </section>
+  );
+}
+
+// History.
+
+const versionsMax = 10;
+
+type HistoryPage = {
+  /** With `hasMore`, the last one only serves for the difference of the one before it. */
+  readonly items: readonly KeyVersion[];
+  readonly hasMore: boolean;
+  readonly compacted: Revision;
+};
+
+async function readVersions(read: Read, key: string, before: Revision): Promise<HistoryPage> {
+  const page = expectReply(
+    await read({ kind: "history", key, before, limit: versionsMax + 1 }),
+    "history",
+  );
+  if (page.items.length !== 1 || !page.hasMore) return page;
+  // A reply has room for only one large value.
+  const next = expectReply(
+    await read({ kind: "history", key, before: page.items[0]!.revision, limit: 1 }),
+    "history",
+  );
+  return { ...next, items: [...page.items, ...next.items] };
+}
+
+function History(props: {
+  readonly name: string;
+  readonly current: StoredValue | null;
+  readonly canRestore: boolean;
+}) {
+  const { name, current, canRestore } = props;
+  const [paging, setPaging] = useState<Paging<Revision>>({ from: noRevision, earlier: [] });
+  const loaded = useLoaded<HistoryPage>(
+    async (read, previous) => previous ?? readVersions(read, name, paging.from),
+    [name, current?.revision, paging.from],
+  );
+  const { isBusy, run } = useAction();
+  const { items = [], hasMore = false, compacted = 0 } = loaded.value ?? {};
+  const shown = hasMore ? items.slice(0, -1) : items;
+  const restore = ({ value, revision }: KeyVersion): Promise<void> =>
+    run(async () => {
+      if ((await replaceValue(name, value!, current)) === null) throw changedMeanwhile();
+      return `The key has the value of revision ${formatNumber(revision)} again.`;
+    });
+  const canRestoreTo = (version: KeyVersion | undefined): version is KeyVersion =>
+    canRestore &&
+    version?.value != null &&
+    (current === null || !bytesEqual(version.value, current.value));
+  return (
+    <section class="versions" aria-labelledby="history-title">
+      <header>
+        <h3 id="history-title">History</h3>
+        <Pager
+          paging={paging}
+          first={noRevision}
+          next={hasMore ? shown.at(-1)!.revision : null}
+          onChange={setPaging}
+        />
+      </header>
+      <ReadingState loaded={loaded} />
+      <ol>
+        {shown.map((version, at) => {
+          const earlier = items[at + 1];
+          const isNewest = at === 0 && paging.from === noRevision;
+          const restored = isNewest ? earlier : version;
+          const isFirstKnown = earlier === undefined && version.version > 1;
+          const verb =
+            version.value === null ? "deleted" : version.version === 1 ? "created" : "changed";
+          return (
+            <li key={version.revision}>
+              <header>
+                <span>
+                  <strong>Revision {formatNumber(version.revision)}</strong> {verb}
+                  {isFirstKnown ? (
+                    <span class="note">; the value before it is compacted</span>
+                  ) : null}
+                </span>
+                {canRestoreTo(restored) ? (
+                  <button
+                    type="button"
+                    disabled={isBusy || !loaded.isCurrent}
+                    onClick={() => restore(restored)}
+                  >
+                    {isNewest ? "Undo this change" : "Restore this value"}
+                  </button>
+                ) : null}
+              </header>
+              {version.value === null && earlier === undefined ? null : (
+                <Difference before={earlier?.value ?? null} after={version.value} />
+              )}
+            </li>
+          );
+        })}
+      </ol>
+      {loaded.value === null || hasMore || (compacted <= 1 && items.length > 0) ? null : (
+        <p class="note">
+          {compacted > 1
+            ? `The cluster keeps no other versions from before revision ${formatNumber(compacted)}.`
+            : "This key has never existed."}
+        </p>
+      )}
+    </section>
+  );
+}

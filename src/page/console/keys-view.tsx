@@ -1,0 +1,362 @@
+/** The view "Keys": folders and search on one side, the chosen key on the other. */
+import { useEffect, useRef, useState } from "preact/hooks";
+import { formatBytes } from "../../base/byte-size.ts";
+import { errorMessage } from "../../base/error.ts";
+import { noLease } from "../../store/command.ts";
+import { Name, ValuePreview } from "../components/stored-text.tsx";
+import { formatCount, formatKey, formatNumber, toKey, upperFirst } from "../format.ts";
+import { readUntil, useLoaded } from "../loading.ts";
+import { type FolderPage, parentOf, type Row, readFolder } from "../model/folders.ts";
+import {
+  newSearch,
+  type Search,
+  type SearchQuery,
+  searchLimits,
+  searchNames,
+} from "../model/name-search.ts";
+import { countKeys } from "../model/reader.ts";
+import { Link, Pager, ReadingState, useShortcuts } from "./controls.tsx";
+import { KeyDetail, NewKey } from "./key-detail.tsx";
+import { navigate, type Route, route, routeTo } from "./route.ts";
+import { canWrite, liveCluster } from "./store.ts";
+
+/** The search begins after this pause in typing. */
+const typingMs = 150;
+
+const folderRoute = (folder: string, find = ""): Route =>
+  routeTo({ view: "keys", folder, find, name: isNarrow() ? "" : route.value.name });
+
+/** Whether the key takes the place of the list, as in console.css. */
+const isNarrow = (): boolean => matchMedia("(max-width: 899px)").matches;
+
+/** A text that begins with the folder is a whole name. */
+const prefixOf = ({ folder, find }: Route): string =>
+  find.startsWith(folder) ? find : folder + find;
+
+export function KeysView() {
+  const place = route.value;
+  const [isNew, setIsNew] = useState(false);
+  useEffect(() => setIsNew(false), [place.name]);
+  const browser = useRef<HTMLElement>(null);
+  const move = (step: 1 | -1): void => {
+    const stops = [...browser.current!.querySelectorAll<HTMLElement>("input, a.row")];
+    const at = stops.indexOf(document.activeElement as HTMLElement);
+    const chosen = stops.findIndex((stop) => stop.ariaCurrent === "true");
+    stops[at < 0 ? Math.max(1, chosen) : at + step]?.focus();
+  };
+  const up = (): void =>
+    navigate(folderRoute(place.find === "" ? parentOf(place.folder) : place.folder));
+  const create = liveCluster().permissions.writes ? () => setIsNew(true) : undefined;
+  useShortcuts({
+    ...{ j: () => move(1), k: () => move(-1), Backspace: up, n: create },
+    "/": () => browser.current!.querySelector("input")?.select(),
+  });
+  const onKeyDown = (event: KeyboardEvent): void => {
+    const step = ({ ArrowDown: 1, ArrowUp: -1 } as const)[event.key];
+    if (step === undefined) return;
+    event.preventDefault();
+    move(step);
+  };
+  return (
+    <main class="keys-view" data-has-key={isNew || place.name !== ""}>
+      <section
+        class="panel browser"
+        aria-label="Folders and keys"
+        ref={browser}
+        onKeyDown={onKeyDown}
+      >
+        <header>
+          <Path folder={place.folder} />
+          {create === undefined ? null : (
+            <button type="button" onClick={create}>
+              New key
+            </button>
+          )}
+        </header>
+        <SearchField place={place} />
+        <Listing place={place} />
+      </section>
+      {isNew ? (
+        <NewKey folder={place.folder} onClose={() => setIsNew(false)} />
+      ) : place.name === "" ? (
+        <Shortcuts />
+      ) : (
+        <KeyDetail key={place.name} name={place.name} />
+      )}
+    </main>
+  );
+}
+
+function Path({ folder }: { readonly folder: string }) {
+  const folders: string[] = [];
+  for (let above = folder; above !== ""; above = parentOf(above)) folders.unshift(above);
+  return (
+    <nav class="path" aria-label="Folder">
+      <Link to={folderRoute("")} isCurrent={folder === ""}>
+        All keys
+      </Link>
+      {folders.map((one) => (
+        <Link key={one} to={folderRoute(one)} isCurrent={one === folder}>
+          <Name name={one.slice(parentOf(one).length)} />
+        </Link>
+      ))}
+    </nav>
+  );
+}
+
+function SearchField({ place }: { readonly place: Route }) {
+  const { folder, find } = place;
+  const [typed, setTyped] = useState<string | null>(null);
+  const apply = (): void => {
+    if (typed === null) return;
+    const next = { ...route.value, find: toKey(typed), from: "", earlier: [] };
+    navigate(next, { replaces: find !== "" });
+    setTyped(null);
+  };
+  useEffect(() => {
+    const timer = setTimeout(apply, typingMs);
+    return () => clearTimeout(timer);
+  }, [typed]);
+  const label = folder === "" ? "Search all keys" : "Search this folder";
+  return (
+    <input
+      type="search"
+      aria-label={label}
+      placeholder={`${label} by name`}
+      autocomplete="off"
+      autocapitalize="off"
+      spellcheck={false}
+      value={typed ?? formatKey(find)}
+      onInput={(event) => setTyped(event.currentTarget.value)}
+      onKeyDown={(event) => {
+        if (event.key === "Escape" && event.currentTarget.value === "") event.currentTarget.blur();
+        if (event.key !== "Enter") return;
+        if (typed !== null) return apply();
+        const results = event.currentTarget.parentElement!;
+        results.querySelector<HTMLElement>("[data-is-current=true] :is(a.row, .further)")?.click();
+      }}
+    />
+  );
+}
+
+function Listing({ place }: { readonly place: Route }) {
+  const { folder, find, from, earlier } = place;
+  const prefix = prefixOf(place);
+  const loaded = useLoaded<FolderPage & { readonly folder: string }>(
+    async (read, previous) => ({ ...(await readFolder(read, { prefix, from }, previous)), folder }),
+    [prefix, from, folder],
+  );
+  const { value: page, isCurrent } = loaded;
+  const list = useRef<HTMLDivElement>(null);
+  // The row that had the focus is gone, so the keyboard continues in the new list.
+  useEffect(() => {
+    if (!isCurrent) return;
+    list.current!.scrollTop = 0;
+    if (document.activeElement === document.body && find === "")
+      list
+        .current!.querySelector<HTMLElement>(place.name === "" ? "a.row" : "a.row[aria-current]")
+        ?.focus();
+  }, [isCurrent, page === null, prefix, from]);
+  const isEmpty = page?.rows.length === 0 && page.next === null && from === "";
+  return (
+    <>
+      <div class="listing" ref={list} data-is-current={isCurrent}>
+        <ReadingState loaded={loaded} />
+        {find === "" || page === null ? null : (
+          <h3>
+            {isEmpty ? "No name begins with" : "Names that begin with"} <Name name={prefix} />
+          </h3>
+        )}
+        {page === null ? null : <Rows rows={page.rows} folder={page.folder} />}
+        {isEmpty && find === "" && isCurrent ? <NoKeys folder={folder} /> : null}
+        {find === "" || page === null ? null : (
+          <Matches
+            key={`${folder}\u0100${find}`}
+            query={{
+              folder,
+              text: find.startsWith(folder) ? find.slice(folder.length) : find,
+              listed: prefix,
+            }}
+          />
+        )}
+        {find === "" || !isEmpty ? null : (
+          <p class="note other-places">
+            {folder === "" ? null : <Link to={folderRoute("", find)}>Search all keys</Link>}
+            <Link to={{ ...place, name: prefix }}>Look for a deleted key with this name</Link>
+          </p>
+        )}
+      </div>
+      {page === null || isEmpty ? null : (
+        <footer>
+          <span class="note">{describePage(page)}</span>
+          <Pager
+            paging={{ from, earlier }}
+            first=""
+            next={isCurrent ? page.next : from}
+            onChange={(paging) => paging.from !== from && navigate({ ...place, ...paging })}
+          />
+        </footer>
+      )}
+    </>
+  );
+}
+
+function describePage({ rows, total, before }: FolderPage): string {
+  if (total === null || before === null) return formatCount(rows.length, "row");
+  const shown = rows.reduce((sum, row) => sum + (row.kind === "key" ? 1 : (row.keys ?? 0)), 0);
+  if (before === 0 && shown >= total) return formatCount(total, "key");
+  if (shown === 0) return `None of ${formatCount(total, "key")} is on this page`;
+  return `${formatNumber(before + 1)} to ${formatNumber(before + shown)} of ${formatCount(total, "key")}`;
+}
+
+function NoKeys({ folder }: { readonly folder: string }) {
+  return (
+    <div class="empty">
+      <strong>{folder === "" ? "There are no keys yet." : "This folder has no keys."}</strong>
+      {canWrite(folder) ? (
+        <p>
+          Choose “New key”, or run <code>rusty-boat client put config/color blue</code>. A slash in
+          a name makes a folder.
+        </p>
+      ) : (
+        <p>Keys appear here as soon as a program writes them.</p>
+      )}
+    </div>
+  );
+}
+
+/** `hasValues` false: the rows have only names. */
+function Rows(props: {
+  readonly rows: readonly Row[];
+  readonly folder: string;
+  readonly hasValues?: boolean;
+}) {
+  const { rows, folder, hasValues = true } = props;
+  const place = route.value;
+  return (
+    <ul>
+      {rows.map((row) => {
+        const label = <Name name={row.name.slice(folder.length) || row.name} />;
+        return (
+          <li key={row.name}>
+            {row.kind === "folder" ? (
+              <Link class="row folder" to={folderRoute(row.name)}>
+                {label}
+                <span class="note size">
+                  {row.keys === null ? "" : formatCount(row.keys, "key")}
+                </span>
+              </Link>
+            ) : (
+              <Link
+                class="row"
+                to={{ ...place, name: row.name }}
+                isCurrent={row.name === place.name}
+              >
+                {label}
+                {hasValues ? <ValuePreview preview={row.preview} /> : null}
+                <span class="note size">
+                  {row.lease === noLease ? "" : "expires "}
+                  {row.preview === null
+                    ? ""
+                    : formatBytes(row.preview.bytes).replace(" bytes", " B")}
+                </span>
+              </Link>
+            )}
+          </li>
+        );
+      })}
+    </ul>
+  );
+}
+
+/** The keys that have the text elsewhere in their name, and how many names the search has covered. */
+function Matches({ query }: { readonly query: SearchQuery }) {
+  const [search, setSearch] = useState<Search>(newSearch);
+  const [total, setTotal] = useState<number | null>(null);
+  const [error, setError] = useState<string | null>(null);
+  /** null: the search stands still. */
+  const [namesMax, setNamesMax] = useState<number | null>(searchLimits.firstNames);
+  useEffect(() => {
+    if (namesMax === null) return;
+    const controller = new AbortController();
+    const read = readUntil(controller.signal);
+    const run = async (): Promise<void> => {
+      setError(null);
+      setTotal(await countKeys(read, { prefix: query.folder }));
+      for await (const state of searchNames(read, query, { from: search, namesMax }))
+        setSearch(state);
+    };
+    run()
+      .catch((reason) => controller.signal.aborted || setError(errorMessage(reason)))
+      .then(() => controller.signal.aborted || setNamesMax(null));
+    return () => controller.abort();
+  }, [namesMax]);
+  const { matches, names, after } = search;
+  const ofTotal = total === null ? "" : ` of ${formatNumber(total)}`;
+  const where = query.folder === "" ? "" : " in this folder";
+  return (
+    <section class="matches">
+      <h3>
+        {matches.length === 0 && after === null
+          ? "No other name contains"
+          : "Other names that contain"}{" "}
+        <Name name={query.text} />
+      </h3>
+      <p class="coverage">
+        <span class="note" role="status">
+          {after === null
+            ? `Searched all ${formatCount(names, "name")}${where}.`
+            : `Searched the first ${formatNumber(names)}${ofTotal} names${where}${matches.length === 0 ? ": no match so far" : ""}.`}{" "}
+          Values are not searched.
+        </span>
+        {after === null ? null : (
+          <button
+            type="button"
+            class={namesMax === null && matches.length === 0 ? "further" : undefined}
+            onClick={() => setNamesMax(namesMax === null ? searchLimits.furtherNames : null)}
+          >
+            {namesMax === null ? "Search further" : "Stop"}
+          </button>
+        )}
+      </p>
+      {error === null ? null : <p class="error">{upperFirst(error)}.</p>}
+      <Rows rows={matches} folder={query.folder} hasValues={false} />
+    </section>
+  );
+}
+
+const shortcuts = [
+  ["/", "search"],
+  ["↓ ↑", "next and previous row; also j and k"],
+  ["Enter", "open the key or the folder"],
+  ["Backspace", "go to the folder above"],
+  ["1 2 3 4", "change the view"],
+] as const;
+
+const writingShortcuts = [
+  ["n", "new key"],
+  ["e", "edit the value"],
+  ["Ctrl Enter", "save"],
+] as const;
+
+function Shortcuts() {
+  return (
+    <section class="panel detail placeholder">
+      <p>Choose a key to see its value and its history.</p>
+      <dl class="shortcuts">
+        {[...shortcuts, ...(liveCluster().permissions.writes ? writingShortcuts : [])].map(
+          ([keys, effect]) => (
+            <div key={keys}>
+              <dt>
+                {keys.split(" ").map((key) => (
+                  <kbd key={key}>{key}</kbd>
+                ))}
+              </dt>
+              <dd>{effect}</dd>
+            </div>
+          ),
+        )}
+      </dl>
+    </section>
+  );
+}

@@ -1,0 +1,304 @@
+/** The view "Locks, leases and queues": who holds what, who waits, and when a lease ends. */
+import { useState } from "preact/hooks";
+import { toBinaryString } from "../../base/bytes.ts";
+import { type LeaseId, type ListedLease, noLease } from "../../store/command.ts";
+import { askFirst } from "../components/confirmation.tsx";
+import { Name } from "../components/stored-text.tsx";
+import { formatCount, formatKey, formatNumber, formatSpan, toKey } from "../format.ts";
+import { useLoaded } from "../loading.ts";
+import { type ListedLock, readLocks } from "../model/lock-list.ts";
+import { expectReply } from "../model/reader.ts";
+import { Link, Pager, type Paging, ReadingState, useAction, useShortcuts } from "./controls.tsx";
+import { Queues } from "./queues.tsx";
+import { navigate, route, routeToKey } from "./route.ts";
+import { canWrite, liveCluster, send } from "./store.ts";
+
+const kinds = [
+  {
+    prefix: "lock/",
+    title: "Locks",
+    empty: "No program holds a lock.",
+    example: "rusty-boat client lock deploy -- sleep 60",
+  },
+  {
+    prefix: "elect/",
+    title: "Elections",
+    empty: "No program takes part in an election.",
+    example: 'boat.elect("scheduler", "host-1", work)',
+  },
+  {
+    prefix: "semaphore/",
+    title: "Semaphores",
+    empty: "No program uses a semaphore.",
+    example: 'boat.semaphore("uploads", 3, work)',
+  },
+] as const;
+
+type Kind = (typeof kinds)[number];
+
+export function LocksView() {
+  const { find } = route.value;
+  useShortcuts({
+    "/": () => document.querySelector<HTMLInputElement>(".locks-view input")?.select(),
+  });
+  return (
+    <main class="locks-view">
+      <input
+        type="search"
+        aria-label="Names that begin with"
+        placeholder="Locks and queues whose names begin with"
+        autocapitalize="off"
+        spellcheck={false}
+        value={formatKey(find)}
+        onInput={(event) =>
+          navigate({ ...route.value, find: toKey(event.currentTarget.value) }, { replaces: true })
+        }
+      />
+      <div class="stack">
+        {kinds.map((kind) => (
+          <Locks key={kind.prefix} kind={kind} find={find} />
+        ))}
+      </div>
+      <div class="stack">
+        <Queues find={find} />
+        <Leases />
+      </div>
+    </main>
+  );
+}
+
+function Locks({ kind, find }: { readonly kind: Kind; readonly find: string }) {
+  const first = { from: "", earlier: [], find };
+  const [chosen, setChosen] = useState<Paging<string> & { readonly find: string }>(first);
+  const paging = chosen.find === find ? chosen : first;
+  const loaded = useLoaded(
+    (read) => readLocks(read, { prefix: kind.prefix + find, from: paging.from }),
+    [find, paging.from],
+  );
+  const { value: page } = loaded;
+  return (
+    <section class="panel" aria-label={kind.title}>
+      <header>
+        <h2>{kind.title}</h2>
+        <Pager
+          paging={paging}
+          first=""
+          next={page?.next ?? null}
+          onChange={(next) => setChosen({ ...next, find })}
+        />
+      </header>
+      <ReadingState loaded={loaded} />
+      {page?.locks.length !== 0 ? null : (
+        <p class="note">
+          {find === "" && paging.from === "" && page.next === null ? (
+            <>
+              {kind.empty} Try <code>{kind.example}</code>.
+            </>
+          ) : (
+            "None on this page has such a name."
+          )}
+        </p>
+      )}
+      {page?.locks.map((lock) => (
+        <Lock key={lock.name} kind={kind} lock={lock} />
+      ))}
+      {kind.prefix === "semaphore/" && page !== null && page.locks.length > 0 ? (
+        <p class="note">The first entries hold a semaphore. Only the programs know how many.</p>
+      ) : null}
+    </section>
+  );
+}
+
+function describeEntry({ prefix }: Kind, position: number, token: number): string {
+  if (prefix === "semaphore/") return `position ${position + 1}, token ${token}`;
+  if (position > 0) return `waits, position ${position}`;
+  return `${prefix === "lock/" ? "holds it" : "leads"} with token ${token}`;
+}
+
+function Lock({ kind, lock }: { readonly kind: Kind; readonly lock: ListedLock }) {
+  const { entries, length, isComplete } = lock;
+  const name = lock.name.slice(kind.prefix.length);
+  const { isBusy, run } = useAction();
+  const release = async (lease: LeaseId): Promise<void> => {
+    const title = (
+      <>
+        Take <Name name={name} /> from its holder?
+      </>
+    );
+    const text =
+      "This revokes the holder's lease, with all its keys, and the next waiter gets its turn at once. The holder may work on until it notices; only its fencing token protects from that.";
+    if (await askFirst({ title, text, action: "Revoke its lease" })) await run(() => revoke(lease));
+  };
+  return (
+    <div class="lock">
+      <h3>
+        <Name name={name} />
+      </h3>
+      <ol>
+        {entries.map(({ key, value, revision, lease, remainingMs }, position) => (
+          <li key={key} data-holds={position === 0}>
+            <span>
+              <Link to={routeToKey(key)}>
+                <Name
+                  name={value?.length ? toBinaryString(value) : key.slice(lock.name.length + 1)}
+                />
+              </Link>{" "}
+              {describeEntry(kind, position, revision)}
+            </span>
+            <span class="note">
+              {remainingMs === null ? "no lease" : `lease ends in ${formatSpan(remainingMs)}`}
+            </span>
+            {position === 0 && lease !== noLease && canWrite(key) ? (
+              <button type="button" disabled={isBusy} onClick={() => release(lease)}>
+                Release
+              </button>
+            ) : null}
+          </li>
+        ))}
+      </ol>
+      {length === entries.length ? null : (
+        <p class="note">
+          {isComplete
+            ? `and ${formatNumber(length - entries.length)} more`
+            : `About ${formatNumber(length)} wait, too many for the page to find the holder.`}
+        </p>
+      )}
+    </div>
+  );
+}
+
+async function revoke(lease: LeaseId): Promise<string> {
+  const reply = expectReply(
+    await send({ kind: "lease-revoke", lease }),
+    "lease-revoked",
+    "lease-unknown",
+  );
+  if (reply.kind === "lease-unknown") return `Lease ${lease} had ended already.`;
+  return `Lease ${lease} is revoked, with ${formatCount(reply.keys, "key")}.`;
+}
+
+const leasesMax = 10;
+const leaseKeysMax = 20;
+
+function Leases() {
+  const [paging, setPaging] = useState<Paging<LeaseId>>({ from: noLease, earlier: [] });
+  const loaded = useLoaded(
+    async (read) =>
+      expectReply(
+        await read({ kind: "leases", after: paging.from, limit: leasesMax }),
+        "leases-listed",
+      ),
+    [paging.from],
+  );
+  const { value: page } = loaded;
+  return (
+    <section class="panel" aria-label="Leases">
+      <header>
+        <h2>Leases</h2>
+        <Pager
+          paging={paging}
+          first={noLease}
+          next={page?.hasMore ? (page.items.at(-1)?.lease ?? null) : null}
+          onChange={setPaging}
+        />
+      </header>
+      <ReadingState loaded={loaded} />
+      {page === null ? null : page.items.length === 0 ? (
+        <p class="note">
+          There are no leases. Locks have one, and keys that expire:{" "}
+          <code>rusty-boat client put session/1 on --ttl 60s</code>.
+        </p>
+      ) : (
+        <table class="grid">
+          <thead>
+            <tr>
+              <th scope="col">Lease</th>
+              <th scope="col">Ends in</th>
+              <th scope="col">Keys</th>
+              <td />
+            </tr>
+          </thead>
+          <tbody>
+            {page.items.map((lease) => (
+              <Lease key={lease.lease} listed={lease} now={page.now} />
+            ))}
+          </tbody>
+        </table>
+      )}
+    </section>
+  );
+}
+
+function Lease({ listed, now }: { readonly listed: ListedLease; readonly now: number }) {
+  const { lease, ttlMs, deadline, keys } = listed;
+  const [isOpen, setIsOpen] = useState(false);
+  const { isBusy, run } = useAction();
+  const end = async (): Promise<void> => {
+    const text = `This deletes its ${formatCount(keys, "key")}, and releases the locks that depend on it.`;
+    if (await askFirst({ title: `Revoke lease ${lease}?`, text, action: "Revoke the lease" }))
+      await run(() => revoke(lease));
+  };
+  return (
+    <>
+      <tr>
+        <th scope="row">{lease}</th>
+        <td>
+          {formatSpan(Math.max(0, deadline - now))} <span class="note">of {formatSpan(ttlMs)}</span>
+        </td>
+        <td>
+          <button
+            type="button"
+            class="quiet"
+            disabled={keys === 0}
+            aria-expanded={isOpen}
+            onClick={() => setIsOpen(!isOpen)}
+          >
+            {formatCount(keys, "key")}
+          </button>
+        </td>
+        <td class="end">
+          {liveCluster().permissions.writes ? (
+            <button
+              type="button"
+              aria-label={`Revoke lease ${lease}`}
+              disabled={isBusy}
+              onClick={end}
+            >
+              Revoke
+            </button>
+          ) : null}
+        </td>
+      </tr>
+      {isOpen ? <LeaseKeys lease={lease} count={keys} /> : null}
+    </>
+  );
+}
+
+function LeaseKeys({ lease, count }: { readonly lease: LeaseId; readonly count: number }) {
+  const loaded = useLoaded<readonly string[]>(
+    async (read, previous) =>
+      previous ??
+      expectReply(
+        await read({ kind: "lease-keys", lease, after: "" }),
+        "lease-keys-listed",
+      ).keys.slice(0, leaseKeysMax),
+    [lease, count],
+  );
+  return (
+    <tr class="nested">
+      <td colSpan={4}>
+        <ReadingState loaded={loaded} />
+        {loaded.value?.map((key) => (
+          <p key={key}>
+            <Link to={routeToKey(key)}>
+              <Name name={key} />
+            </Link>
+          </p>
+        ))}
+        {count > leaseKeysMax ? (
+          <p class="note">and {formatNumber(count - leaseKeysMax)} more</p>
+        ) : null}
+      </td>
+    </tr>
+  );
+}

@@ -1,0 +1,224 @@
+/** The view "Operation": the members, the room that is left, the last backup, and the named keys. */
+import { formatAddress } from "../../base/address.ts";
+import { formatBytes } from "../../base/byte-size.ts";
+import { type FeedMessage, statusOf } from "../../client/cluster-activity.ts";
+import { clusterLevel, formatLevelNote } from "../../client/cluster-level.ts";
+import { clusterSpace, formatUsage } from "../../client/cluster-space.ts";
+import { mostUpToDate, type NodeStatus } from "../../client/cluster-status.ts";
+import { formatSpaceAdvice } from "../../client/diagnosis.ts";
+import { quotaWarningShare } from "../../machine/quota.ts";
+import { WithCommands } from "../components/stored-text.tsx";
+import { formatCount, formatNodes, formatNumber, formatSpan } from "../format.ts";
+import { messagesAt } from "../model/recording.ts";
+import { currentSource } from "../state.ts";
+
+export function OperationView() {
+  return (
+    <main class="operation-view">
+      <Nodes />
+    </main>
+  );
+}
+
+function Nodes() {
+  const { recording, now } = currentSource();
+  const messages = messagesAt(recording, now());
+  const statuses = messages.flatMap((message) => statusOf(message) ?? []);
+  return (
+    <>
+      <Members messages={messages} statuses={statuses} />
+      <Space statuses={statuses} />
+      <LastBackup messages={messages} statuses={statuses} />
+    </>
+  );
+}
+
+type Reports = {
+  readonly messages: readonly FeedMessage[];
+  readonly statuses: readonly NodeStatus[];
+};
+
+const uptimeMs = ({ activity }: FeedMessage): number =>
+  activity === null ? 0 : activity.now - activity.startedAt;
+
+function Members({ messages, statuses }: Reports) {
+  const newest = mostUpToDate(statuses);
+  const { voters = [], outgoing = [], learners = [] } = newest?.members ?? {};
+  const members = [...new Set([...voters, ...outgoing, ...learners])].sort((a, b) => a - b);
+  const ids = members.length > 0 ? members : messages.flatMap(({ node }) => node ?? []);
+  const level = clusterLevel(statuses);
+  return (
+    <section class="panel members" aria-labelledby="members-title">
+      <header>
+        <h2 id="members-title">Members</h2>
+        {level === null ? null : (
+          <span class="note">
+            <WithCommands text={formatLevelNote(level) ?? `The feature level is ${level.level}.`} />
+          </span>
+        )}
+      </header>
+      {ids.length === 0 ? <p class="note">No node has answered yet.</p> : null}
+      <table class="grid cards">
+        <thead>
+          <tr>
+            {[
+              "Node",
+              "Address",
+              "Release",
+              "Running for",
+              "Log",
+              "Room in memory",
+              "Room on disk",
+            ].map((title) => (
+              <th key={title} scope="col">
+                {title}
+              </th>
+            ))}
+          </tr>
+        </thead>
+        <tbody>
+          {ids.map((id) => {
+            const message = messages.find(({ node }) => node === id);
+            const status = statuses.find((one) => one.id === id);
+            const address = newest?.addresses.find((one) => one.id === id)?.address;
+            const role = learners.includes(id) ? "learner" : status?.role;
+            return (
+              <tr key={id} data-state={status === undefined ? "silent" : status.role}>
+                <th scope="row">
+                  Node {id} <span class="role">{status === undefined ? "down" : role}</span>
+                </th>
+                <td data-title="Address">
+                  <code>{address === undefined ? message?.address : formatAddress(address)}</code>
+                </td>
+                {status === undefined || message === undefined ? (
+                  <td colSpan={5} class="error">
+                    It does not respond{message?.error == null ? "" : ` (${message.error})`}.{" "}
+                    <code>rusty-boat cluster doctor</code> says what to do.
+                  </td>
+                ) : (
+                  <MemberCells message={message} status={status} commit={newest?.commit ?? 0} />
+                )}
+              </tr>
+            );
+          })}
+        </tbody>
+      </table>
+      <p class="note">
+        Room is the size of the store that a node can hold, besides its log and its snapshots. The
+        smallest room is the quota.
+      </p>
+    </section>
+  );
+}
+
+/** The statuses are not of the same moment. */
+const lagEntriesMin = 100;
+
+function MemberCells(props: {
+  readonly message: FeedMessage;
+  readonly status: NodeStatus;
+  readonly commit: number;
+}) {
+  const { release, applied, space } = props.status;
+  const lag = props.commit - applied;
+  const { memoryBytes = 0, diskBytes = 0 } = space?.capacity ?? {};
+  const room = (bytes: number, isLowerBound: boolean) =>
+    space === null ? (
+      <span class="note">not reported</span>
+    ) : (
+      <>
+        <Meter used={space.usedBytes} of={bytes} />
+        {formatBytes(space.usedBytes)}{" "}
+        <span class="note">
+          of {isLowerBound ? "at least " : ""}
+          {formatBytes(bytes)}
+        </span>
+      </>
+    );
+  return (
+    <>
+      <td data-title="Release">{release}</td>
+      <td data-title="Running for">{formatSpan(uptimeMs(props.message))}</td>
+      <td data-title="Log">
+        {lag < lagEntriesMin ? "up to date" : `${formatNumber(lag)} entries behind`}
+      </td>
+      <td data-title="Room in memory">{room(memoryBytes, false)}</td>
+      {/* A node reports no more room on its disk than in its memory. */}
+      <td data-title="Room on disk">{room(diskBytes, diskBytes >= memoryBytes)}</td>
+    </>
+  );
+}
+
+function Meter({ used, of }: { readonly used: number; readonly of: number }) {
+  return (
+    <span class="meter" data-is-high={used >= quotaWarningShare * of} aria-hidden="true">
+      <span style={{ width: `${Math.min(100, (100 * used) / Math.max(1, of))}%` }} />
+    </span>
+  );
+}
+
+function Space({ statuses }: Pick<Reports, "statuses">) {
+  const space = clusterSpace(statuses);
+  return (
+    <section class="panel" aria-labelledby="space-title">
+      <header>
+        <h2 id="space-title">Store</h2>
+      </header>
+      {space === null ? (
+        <p class="note">No node reports its size.</p>
+      ) : (
+        <>
+          <p class="figure">{formatUsage(space)}</p>
+          <Meter used={space.usedBytes} of={space.quotaBytes} />
+          <p class={space.isNearlyFull ? "error" : "note"}>
+            {space.limitedBy.length === 0
+              ? ""
+              : `The ${space.resource} of ${formatNodes(space.limitedBy)} sets the quota. `}
+            <WithCommands text={formatSpaceAdvice(space)} />
+          </p>
+        </>
+      )}
+    </section>
+  );
+}
+
+/** The nodes know only what `cluster backup` has told them since they started (replica/backup-server.ts). */
+function LastBackup({ messages, statuses }: Reports) {
+  const [last] = statuses.flatMap(({ backup }) => backup ?? []).sort((a, b) => a.ageMs - b.ageMs);
+  const later = Math.max(
+    0,
+    ...statuses.map(({ revision }) => (revision ?? 0) - (last?.revision ?? 0)),
+  );
+  return (
+    <section class="panel backup" aria-labelledby="backup-title">
+      <header>
+        <h2 id="backup-title">Last backup</h2>
+      </header>
+      {last === undefined ? (
+        <>
+          <p class="figure">Unknown</p>
+          <p>
+            {statuses.length === 0
+              ? "No node responds."
+              : `No backup has reported to these nodes in the ${formatSpan(Math.max(...messages.map(uptimeMs)))} for which they have been running.`}{" "}
+            Make one with <code>rusty-boat cluster backup FOLDER</code>.
+          </p>
+        </>
+      ) : (
+        <>
+          <p class="figure">{formatSpan(last.ageMs)} old</p>
+          <p>
+            It has revision {formatNumber(last.revision)}.{" "}
+            {later === 0
+              ? "No key has changed since."
+              : `The store is ${formatCount(later, "revision")} ahead.`}
+          </p>
+        </>
+      )}
+      <p class="note">
+        A backup tells the nodes what it has stored. A node forgets that when it restarts, and does
+        not check the files.
+      </p>
+    </section>
+  );
+}

@@ -1,0 +1,86 @@
+/** Locks, elections and semaphores, from the keys of their waiters (client/lock-queue.ts). */
+import { isWaiterKey } from "../../client/lock-queue.ts";
+import { type KeyVersion, type LeaseId, noLease } from "../../store/command.ts";
+import { endOfFolder } from "./folders.ts";
+import { countKeys, expectReply, listPage, type Read } from "./reader.ts";
+
+export const lockLimits = { locksMax: 20, shownEntriesMax: 5, listsMax: 5 } as const;
+
+export type ListedLock = {
+  /** With its kind: `lock/deploy`. */
+  readonly name: string;
+  /** The first ones, in the order of the queue. `remainingMs`: of the lease. */
+  readonly entries: readonly (KeyVersion & { readonly remainingMs: number | null })[];
+  readonly length: number;
+  /** False if the queue is too long to be read, so that its order and its holder are unknown. `entries` is then empty. */
+  readonly isComplete: boolean;
+};
+
+/** `next`: `from` of the next page. */
+export type LockPage = { readonly locks: readonly ListedLock[]; readonly next: string | null };
+
+const folderOf = (key: string): string => key.slice(0, key.lastIndexOf("/") + 1);
+
+/** Returns null if the lease has ended. */
+export async function remainingMsOf(read: Read, lease: LeaseId): Promise<number | null> {
+  if (lease === noLease) return null;
+  const reply = await read({ kind: "leases", after: lease - 1, limit: 1 });
+  const { now, items } = expectReply(reply, "leases-listed");
+  return items[0]?.lease === lease ? Math.max(0, items[0].deadline - now) : null;
+}
+
+export async function readLocks(
+  read: Read,
+  range: { readonly prefix: string; readonly from: string },
+): Promise<LockPage> {
+  const { locksMax } = lockLimits;
+  const { items, continueAfter, revision } = await listPage(read, {
+    ...range,
+    includeValues: true,
+  });
+  const waiters = items.filter(({ key }) => isWaiterKey(folderOf(key), key));
+  const queues = [...Map.groupBy(waiters, ({ key }) => folderOf(key))];
+  // The waiters of `lock/a` can stand before and after those of `lock/a/b`, so a page can have only some of them.
+  const isWhole = (prefix: string): boolean =>
+    prefix >= range.from && prefix.startsWith(range.prefix) && !continueAfter?.startsWith(prefix);
+  const locks = queues.slice(0, locksMax).map(async ([prefix, listed]): Promise<ListedLock> => {
+    const name = prefix.slice(0, -1);
+    const all = isWhole(prefix) ? listed : await readQueue(read, { prefix, revision });
+    if (all === null)
+      return {
+        name,
+        entries: [],
+        length: (await countKeys(read, { prefix })) ?? 0,
+        isComplete: false,
+      };
+    const entries = all
+      .toSorted((a, b) => a.revision - b.revision)
+      .slice(0, lockLimits.shownEntriesMax)
+      .map(async (entry) => ({ ...entry, remainingMs: await remainingMsOf(read, entry.lease) }));
+    return { name, entries: await Promise.all(entries), length: all.length, isComplete: true };
+  });
+  const last = queues.at(-1)?.[0];
+  const rest =
+    last !== undefined && continueAfter?.startsWith(last) ? endOfFolder(last) : continueAfter;
+  const hasRest =
+    rest !== null && (await listPage(read, { ...range, from: rest, limit: 1 })).items.length > 0;
+  return {
+    locks: await Promise.all(locks),
+    next: queues[locksMax]?.[0] ?? (hasRest ? rest : null),
+  };
+}
+
+/** Returns null if the queue is too long. */
+async function readQueue(
+  read: Read,
+  range: Pick<KeyVersion, "revision"> & { readonly prefix: string },
+): Promise<readonly KeyVersion[] | null> {
+  const entries: KeyVersion[] = [];
+  for (let [lists, after] = [0, ""]; lists < lockLimits.listsMax; lists++) {
+    const { items, continueAfter } = await listPage(read, { ...range, after, includeValues: true });
+    entries.push(...items.filter(({ key }) => isWaiterKey(range.prefix, key)));
+    if (continueAfter === null) return entries;
+    after = continueAfter;
+  }
+  return null;
+}

@@ -1,0 +1,140 @@
+/** Keys and values as text, without loss: what is shown can be told from any other bytes, and an editor changes only what was typed. */
+import { replaceInvisible } from "../../base/printable.ts";
+import { formatKey } from "../format.ts";
+
+/** `isEscape`: the text stands for a byte or a character that cannot be shown. */
+export type Piece = { readonly text: string; readonly isEscape: boolean };
+
+const hexOf = (code: number, digits = 2): string => code.toString(16).padStart(digits, "0");
+
+const escapeOf = (code: number): string =>
+  ({ 9: "\\t", 10: "\\n", 13: "\\r" })[code] ??
+  (code < 0x80 ? `\\x${hexOf(code)}` : `\\u{${hexOf(code)}}`);
+
+/** With `hasLines`, line feeds and tabs stay. */
+export function textPieces(text: string, hasLines = false): readonly Piece[] {
+  // The separator is invisible itself, so the text has no other one.
+  const marked = replaceInvisible(text, (found) =>
+    hasLines && "\n\t".includes(found) ? found : `\0${escapeOf(found.codePointAt(0)!)}\0`,
+  );
+  return marked
+    .split("\0")
+    .map((part, at) => ({ text: part, isEscape: at % 2 === 1 }))
+    .filter((piece) => piece.text !== "");
+}
+
+/** Well-formed UTF-8 (table 3-7 of the Unicode standard), or one other byte. */
+const utf8 =
+  /((?:[^\x80-\xff]|[\xc2-\xdf][\x80-\xbf]|(?:\xe0[\xa0-\xbf]|[\xe1-\xec\xee\xef][\x80-\xbf]|\xed[\x80-\x9f]|(?:\xf0[\x90-\xbf]|[\xf1-\xf3][\x80-\xbf]|\xf4[\x80-\x8f])[\x80-\xbf])[\x80-\xbf]){1,4096})|./gs;
+
+export const keyPieces = (key: string): readonly Piece[] =>
+  [...key.matchAll(utf8)].flatMap(([all, valid]) =>
+    valid === undefined
+      ? { text: `\\x${hexOf(all.charCodeAt(0))}`, isEscape: true }
+      : textPieces(formatKey(valid)),
+  );
+
+/** At most this many bytes of a key, without half a character. */
+export function startOfKey(key: string, bytesMax: number): string {
+  let end = bytesMax;
+  while (end > bytesMax - 3 && /[\x80-\xbf]/.test(key.charAt(end))) end -= 1;
+  return key.slice(0, end);
+}
+
+/** Returns null for binary data: bytes that are not UTF-8, or control characters other than those of lines, tabs and colours. */
+export function textOf(bytes: Uint8Array, { isCut = false } = {}): string | null {
+  try {
+    const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
+    const text = decoder.decode(bytes, { stream: isCut });
+    return bytes.some((byte) => byte < 32 && ![9, 10, 13, 27].includes(byte)) ? null : text;
+  } catch {
+    return null;
+  }
+}
+
+// JSON. The tokens are kept as they are, because `JSON.parse` rounds large numbers and drops repeated names.
+
+/** Returns why the text is not JSON, or null. */
+export function jsonError(text: string): string | null {
+  try {
+    JSON.parse(text);
+    return null;
+  } catch (error) {
+    return (error as SyntaxError).message;
+  }
+}
+
+/** Only objects and arrays count. */
+export const isJson = (text: string): boolean => /^\s*[{[]/.test(text) && jsonError(text) === null;
+
+export const jsonToken = /"[^"\\]*(?:\\.[^"\\]*)*"|[{}[\],:]|[^\s{}[\],:"]+/g;
+
+export const compactJson = (text: string): string => (text.match(jsonToken) ?? []).join("");
+
+const indentsMax = 20;
+
+export function indentJson(text: string): string {
+  const tokens = text.match(jsonToken) ?? [];
+  const opens = (token?: string): boolean => token === "{" || token === "[";
+  const closes = (token?: string): boolean => token === "}" || token === "]";
+  let depth = 0;
+  const newLine = (): string => `\n${"  ".repeat(Math.min(depth, indentsMax))}`;
+  const parts = tokens.map((token, at) => {
+    if (opens(token)) depth += 1;
+    if (closes(token)) depth -= 1;
+    if (closes(token)) return opens(tokens[at - 1]) ? token : newLine() + token;
+    if (token === "," || (opens(token) && !closes(tokens[at + 1]))) return token + newLine();
+    return token === ":" ? ": " : token;
+  });
+  return parts.join("");
+}
+
+// Binary data.
+
+export const bytesPerLine = 16;
+
+/** Lines of pairs of digits. */
+export const formatHex = (bytes: Uint8Array): string =>
+  Array.from(bytes, (byte, at) => `${at % bytesPerLine === 0 ? "\n" : " "}${hexOf(byte)}`)
+    .join("")
+    .slice(1);
+
+/** As `hexdump -C` prints it. */
+export function formatDump(bytes: Uint8Array): string {
+  return Array.from({ length: Math.ceil(bytes.length / bytesPerLine) }, (_, line) => {
+    const part = bytes.subarray(line * bytesPerLine, (line + 1) * bytesPerLine);
+    const letters = String.fromCharCode(...part).replace(/[^ -~]/g, ".");
+    return `${hexOf(line * bytesPerLine, 6)}  ${formatHex(part).padEnd(3 * bytesPerLine)} ${letters}`;
+  }).join("\n");
+}
+
+// Editing.
+
+/**
+ * How the text of an editor becomes bytes. A browser's editor has only line feeds, so "crlf" puts the carriage returns back.
+ * "compact-json" is edited with indentation and stored without it.
+ */
+export type Notation = "text" | "crlf" | "compact-json" | "hex";
+
+export type Editable = { readonly text: string; readonly notation: Notation };
+
+export function toEditable(bytes: Uint8Array): Editable {
+  const text = textOf(bytes);
+  if (text === null) return { text: formatHex(bytes), notation: "hex" };
+  if (isJson(text) && compactJson(text) === text)
+    return { text: indentJson(text), notation: "compact-json" };
+  if (!text.includes("\r")) return { text, notation: "text" };
+  if (/\r(?!\n)|(?<!\r)\n/.test(text)) return { text: formatHex(bytes), notation: "hex" };
+  return { text: text.replaceAll("\r\n", "\n"), notation: "crlf" };
+}
+
+/** Returns null if the notation is "hex" and the text is not pairs of digits. */
+export function fromEditable({ text, notation }: Editable): Uint8Array | null {
+  const encode = (stored: string): Uint8Array => new TextEncoder().encode(stored);
+  if (notation === "crlf") return encode(text.replaceAll("\n", "\r\n"));
+  if (notation === "compact-json" && isJson(text)) return encode(compactJson(text));
+  if (notation !== "hex") return encode(text);
+  const digits = text.replace(/\s/g, "");
+  if (digits.length % 2 === 1 || /[^0-9a-f]/i.test(digits)) return null;
+  return Uint8Array.from(digits.match(/../g) ?? [], (pair) => Number.parseInt(pair, 16));
+}

@@ -1,0 +1,171 @@
+/** The console of a real cluster with 100,000 keys: daily work with keys, locks, queues and backups. */
+import { afterAll, afterEach, beforeAll, describe, expect, test } from "bun:test";
+import { join } from "node:path";
+import type { Page } from "playwright-core";
+import { readClusterFile } from "../../src/devcluster/cluster-file.ts";
+import { type Boat, connect } from "../../src/index.ts";
+import { putOperation } from "../../src/store/command.ts";
+import { buildExecutable, eventually, RealCluster, request } from "../harness/real-cluster.ts";
+import { button, hasChromium, skipped, TestBrowser } from "./browser.ts";
+
+const basePort = 38_901;
+const address = `http://127.0.0.1:${basePort - 1}/`;
+
+describe.skipIf(!hasChromium)(`the console${skipped}`, () => {
+  let cluster: RealCluster;
+  let browser: TestBrowser;
+  let boat: Boat;
+  /** With the link of `cluster up`. */
+  let page: Page;
+
+  const open = (fragment: string) =>
+    browser.open(`${address}${fragment}`, { allowed: new RegExp(`^(data:|${address})`) });
+  const show = (fragment: string) => page.goto(`${address}${fragment}`);
+  const link = (name: string | RegExp, on = page) => on.getByRole("link", { name });
+  const textOf = async (key: string) => (await boat.get(key))?.text();
+
+  beforeAll(async () => {
+    await buildExecutable();
+    [cluster, browser] = await Promise.all([
+      RealCluster.up({ size: 1, basePort }),
+      TestBrowser.launch(),
+    ]);
+    boat = await connect({
+      nodes: `127.0.0.1:${basePort}`,
+      secretFile: cluster.secretFile,
+      timeoutMs: 60_000,
+    });
+    const opening = open(`#key=${readClusterFile(cluster.folder)?.supervisor?.token}`);
+    for (let from = 100_000; from < 200_000; from += 10_000)
+      await boat.txn({
+        do: Array.from({ length: 10_000 }, (_, at) => ({
+          put: `customers/${from + at}`,
+          value: "",
+        })),
+      });
+    page = await opening;
+  });
+
+  afterEach(() => expect(browser.problems.splice(0)).toEqual([]));
+
+  afterAll(async () => {
+    boat?.close();
+    await browser?.close();
+    await cluster?.destroy();
+  });
+
+  test("the keyboard leads through folders and pages, and a link leads back there", async () => {
+    await show("#view=keys");
+    await link(/^customers\/.*100,000 keys/)
+      .and(page.locator(":focus"))
+      .waitFor();
+    await page.keyboard.press("Enter");
+    await link(/^100000/)
+      .and(page.locator(":focus"))
+      .waitFor();
+    for (const key of ["ArrowDown", "j", "Enter"]) await page.keyboard.press(key);
+    await page.getByRole("heading", { name: "customers/100002" }).waitFor();
+    await button(page, "Next").press("Enter");
+    await page.getByText("51 to 100 of 100,000 keys").waitFor();
+    expect(page.url()).toBe(
+      `${address}#view=keys&folder=customers/&from=customers/100050&name=customers/100002`,
+    );
+    await page.goBack();
+    await page.getByText("1 to 50 of 100,000 keys", { exact: true }).waitFor();
+  });
+
+  test("the editor does not overwrite a newer change unless asked to, and keeps the lease", async () => {
+    await boat.put("config/color", "red", { ttlMs: 600_000 });
+    await show("#view=keys&name=config/color");
+    await button(page, "Edit").click();
+    await page.getByLabel("Value").fill("blue");
+    // The other write arrives between the user's last look and the save.
+    await page.route(/\/request$/, async (route) => {
+      if (route.request().postDataBuffer()?.includes("blue"))
+        await boat.put("config/color", "green", { keepLease: true });
+      await route.continue();
+    });
+    await page.keyboard.press("Control+Enter");
+    await page.getByRole("alert").locator("ins", { hasText: "green" }).waitFor();
+    await page.unrouteAll({ behavior: "wait" });
+    expect(await textOf("config/color")).toBe("green");
+    await button(page, "Overwrite that change").click();
+    await page.locator(".value-text", { hasText: "blue" }).waitFor();
+    expect(await boat.ttl("config/color")).toBeLessThan(600_000);
+  });
+
+  test("markup and bytes in a key stay text; a delete asks first, and can be undone", async () => {
+    const markup = "<img src=x onerror=alert(1)>";
+    const client = await cluster.client();
+    await request(client, putOperation(`odd/${markup}\xff`, new TextEncoder().encode(markup)));
+    client.close();
+    await show("#view=keys&folder=odd/");
+    await link(/^<img.*\\xff/).click();
+    await button(page, "Delete").click();
+    await page.keyboard.press("Enter");
+    expect([
+      await page.locator("img, dialog").count(),
+      await boat.count({ prefix: "odd/" }),
+    ]).toEqual([0, 1]);
+    await button(page, "Delete").click();
+    await button(page, "Delete the key").click();
+    await page.getByText("This key does not exist.").waitFor();
+    await button(page, "Undo this change").click();
+    await page.locator(".value-text", { hasText: markup }).waitFor();
+  });
+
+  test("a lock is taken from its holder, and a failed job is retried", async () => {
+    const lock = await boat.lock("deploy");
+    const waiting = boat.lock("deploy", async () => undefined);
+    const queue = boat.queue("mail");
+    await queue.add({ to: "a" });
+    const stop = new AbortController();
+    const working = queue.work(() => Promise.reject(new Error("<b>no route</b>")), {
+      attempts: 1,
+      signal: stop.signal,
+    });
+    await eventually("a failed job", async () =>
+      (await queue.counts()).failed === 1 ? true : null,
+    );
+    stop.abort();
+    await working;
+    await show("#view=locks");
+    await page.getByText(`holds it with token ${lock.token}`).waitFor();
+    await page.getByText("waits, position 1").waitFor();
+    await button(page, "Release").click();
+    await button(page, "Revoke its lease").click();
+    await waiting;
+    await link("1 failed").click();
+    await page.getByText("<b>no route</b>").waitFor();
+    await button(page, "Retry").click();
+    await page.getByText("No failed job is left.").waitFor();
+    expect(await queue.counts()).toMatchObject({ waiting: 1, failed: 0 });
+  });
+
+  test("Operation has the members, and the last backup once it has reported", async () => {
+    await show("#view=operation");
+    await page
+      .getByRole("row", { name: new RegExp(`Node 1 leader.*127.0.0.1:${basePort}.*MiB of`) })
+      .waitFor();
+    await page.locator(".backup", { hasText: "Unknown" }).waitFor();
+    await cluster.runClusterCommand("backup", join(cluster.folder, "backup"));
+    await page.locator(".backup", { hasText: /\d s old.*No key has changed since/ }).waitFor();
+  });
+
+  test("each view fits in 390 pixels", async () => {
+    await page.setViewportSize({ width: 390, height: 800 });
+    for (const [view, text] of [
+      ["keys&name=config/color", "History"],
+      ["locks", "mail"],
+      ["operation", "Node 1"],
+      ["cluster", "Node 1 leads"],
+    ] as const) {
+      await show(`#view=${view}`);
+      await page.getByText(text).first().waitFor();
+      expect([view, await page.evaluate("document.documentElement.scrollWidth")]).toEqual([
+        view,
+        390,
+      ]);
+    }
+  });
+});
