@@ -54,6 +54,7 @@ describe("a node's description", () => {
       revision: null,
       contentHash: null,
       space: null,
+      backup: null,
       snapshotBytes: 0,
       snapshot: 0,
       leader: 1,
