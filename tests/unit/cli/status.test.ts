@@ -55,6 +55,7 @@ describe("a node's description", () => {
       contentHash: null,
       space: null,
       backup: null,
+      clientUrls: new Map(),
       snapshotBytes: 0,
       snapshot: 0,
       leader: 1,
