@@ -17,6 +17,7 @@ export {
 } from "./library/errors.ts";
 export type { Lease } from "./library/lease.ts";
 export type { Held, Lock, LockOptions } from "./library/lock.ts";
+export type { Identity, KeyOptions, KeyRights, NamedKey } from "./library/named-keys.ts";
 export type { Range } from "./library/range.ts";
 export type { HistoryOptions, ListOptions, Version } from "./library/reads.ts";
 export type { JobOptions } from "./library/recipes/jobs.ts";

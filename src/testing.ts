@@ -16,6 +16,7 @@ import type { ClientMachine, ClientTarget } from "./platform/client.ts";
 import { wellKnownKeys } from "./protocol/encryption.ts";
 import { defaultPacking } from "./raft/log.ts";
 import { defaultRaftTiming, type RaftTiming } from "./raft/state.ts";
+import { simulatedEpochMs } from "./simulator/clock.ts";
 import { SimCluster } from "./simulator/cluster.ts";
 import { randomDelays, type SimNetwork } from "./simulator/network.ts";
 import { PlainChannels } from "./simulator/plain-channels.ts";
@@ -70,9 +71,15 @@ export class TestCluster {
     this.#cluster.start();
   }
 
-  /** Opens a client. Use one for each process that the test simulates. */
-  async connect(options: Pick<ConnectOptions, "timeoutMs"> = {}): Promise<Boat> {
-    Boat.checkFields(options, ["timeoutMs"], "connect");
+  /** Opens a client. Use one for each process that the test simulates. It is an operator, unless `secret` is from `createKey` or `childKey`. */
+  async connect(options: Pick<ConnectOptions, "timeoutMs" | "secret"> = {}): Promise<Boat> {
+    Boat.checkFields(options, ["timeoutMs", "secret"], "connect");
+    const keys = options.secret === undefined ? wellKnownKeys : Boat.keysOfSecret(options.secret);
+    if (keys !== wellKnownKeys && keys.of("named").length === 0)
+      throw new BoatError("a test cluster has no role keys: pass a key from `createKey`", {
+        code: "bad-secret",
+        applied: "no",
+      });
     const { servers, clusterId, network, random } = this.#cluster;
     this.#clientCount += 1;
     const host = `127.0.1.${this.#clientCount}`;
@@ -80,7 +87,7 @@ export class TestCluster {
     const target: ClientTarget = {
       nodes: [...servers.keys()].map((id) => ({ id, address: this.#cluster.addressOf(id) })),
       cluster: clusterId,
-      keys: wellKnownKeys,
+      keys,
       datagramBytesMax: 60_000,
       machine,
     };
@@ -312,6 +319,8 @@ class SimulatedMachine implements ClientMachine {
   }
 
   readonly openChannels = openChannels;
+
+  readonly unixMs = (): number => simulatedEpochMs + this.#time.now();
 
   readonly random = (): Random => this.#random;
 

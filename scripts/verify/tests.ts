@@ -26,6 +26,7 @@ const longUnitTests = [
   "tests/unit/replica/network.test.ts",
   "tests/unit/gateway/grpc.test.ts",
   "tests/unit/gateway/certificates.test.ts",
+  "tests/unit/library/named-keys.test.ts",
   "tests/unit/library/queue.test.ts",
   "tests/unit/library/recipes.test.ts",
   "tests/unit/library/transact.test.ts",

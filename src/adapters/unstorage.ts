@@ -98,8 +98,9 @@ export function boatDriver(options: DriverOptions = {}): BoatDriver {
 /** Nitro uses the default export. */
 export { boatDriver as default };
 
+/** The range is empty, so a named key needs no right to it. */
 const currentRevision = async (boat: Boat): Promise<number> =>
-  (await boat.list({}, { limit: 1, keysOnly: true })).revision;
+  (await boat.list({ from: "\0", to: "\0" }, { limit: 1, keysOnly: true })).revision;
 
 /**
  * Reports the changes after a revision. If the client was disconnected for so long that the cluster has compacted some of

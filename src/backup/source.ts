@@ -19,10 +19,10 @@ import {
   type KeyVersion,
   type LeaseId,
   type ListOperation,
-  listAllKeys,
   noLease,
   type ReadOperation,
   type Reply,
+  readRevisionOperation,
   storeLimits,
 } from "../store/command.ts";
 import { isInRange } from "../store/keyspace.ts";
@@ -100,7 +100,7 @@ export class BackupSource {
   }
 
   async currentRevision(): Promise<Revision> {
-    const page = await this.read({ ...listAllKeys, limit: 1 }, "listed");
+    const page = await this.read(readRevisionOperation, "listed");
     return must(page, "the current revision can be read").revision;
   }
 

@@ -1,5 +1,13 @@
 /** A UDP address. */
-export type Address = { readonly host: string; readonly port: number };
+export type Address = {
+  readonly host: string;
+  readonly port: number;
+  /**
+   * On a server, the address of a client also names its key (protocol/secure-channels.ts). What is sent to it reaches no holder of
+   * another key, although that one may use the same port later, or forge it.
+   */
+  readonly holder?: string;
+};
 
 export const formatAddress = (address: Address): string =>
   address.host.includes(":")

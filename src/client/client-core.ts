@@ -13,6 +13,7 @@ import type { Address } from "../base/address.ts";
 import { must, unreachable } from "../base/assert.ts";
 import { addMs, type Millis, millis, minTime, noDeadline } from "../base/ids.ts";
 import type { Random } from "../base/random.ts";
+import type { Denial } from "../machine/access.ts";
 import { firstLevel } from "../machine/feature-level.ts";
 import type { DatagramToSend, ReceivedDatagram } from "../protocol/datagram.ts";
 import { entryLimits } from "../protocol/entry.ts";
@@ -56,7 +57,12 @@ import type {
 import { ClientSession, type ClientSessionLimits } from "./session.ts";
 import { timeoutReason } from "./timeout-reason.ts";
 import { clientLimits, clientTiming, exponentialBackoff, responseTimeoutBounds } from "./timing.ts";
-import { ClientTransport, type ClientTransportOptions, type ServerMessage } from "./transport.ts";
+import {
+  ClientTransport,
+  type ClientTransportOptions,
+  membersRequestId,
+  type ServerMessage,
+} from "./transport.ts";
 import { Watches } from "./watches.ts";
 
 type ClientCoreOptions = ClientTransportOptions & {
@@ -143,8 +149,11 @@ export class ClientCore {
    */
   submit(request: Request, now: Millis): RequestHandle {
     this.#advanceTo(now);
-    const { operation, deadline, retryOf } = request;
-    const pending = this.#requests.add({ spec: specOf(request), deadline, retryOf }, this.#now);
+    const { operation, deadline, retryOf, onBehalfOf } = request;
+    const pending = this.#requests.add(
+      { spec: specOf(request), deadline, retryOf, onBehalfOf },
+      this.#now,
+    );
     const problem = validateOperation(operation);
     if (problem !== null) this.#reject(pending, { kind: "invalid", problem });
     return pending.handle;
@@ -195,8 +204,8 @@ export class ClientCore {
    * The handshake with the node at `from` failed, because that node has a different cluster secret. Error messages
    * report this.
    */
-  onOtherSecret(from: Address): void {
-    this.#nodes.onOtherSecret(from);
+  onOtherSecret(from: Address, lacksNamedKeys = false): void {
+    this.#nodes.onOtherSecret(from, lacksNamedKeys);
   }
 
   #retrySoon(node: Node): void {
@@ -375,8 +384,10 @@ export class ClientCore {
       return this.#transport.requestMembers(node);
     }
     const requests = batch.requests.get(node);
-    if (requests === undefined) batch.requests.set(node, [{ id, body }]);
-    else requests.push({ id, body });
+    const { onBehalfOf } = pending;
+    const request = onBehalfOf === undefined ? { id, body } : { id, body, onBehalfOf };
+    if (requests === undefined) batch.requests.set(node, [request]);
+    else requests.push(request);
   }
 
   #onMessage(node: Node, message: ServerMessage): void {
@@ -411,6 +422,11 @@ export class ClientCore {
   }
 
   #onResponse(node: Node, { id, outcome }: ClientResponse): void {
+    if (id === membersRequestId && outcome.kind === "denied") {
+      for (const pending of this.#waitingForLevel)
+        if (pending.state !== "completed") this.#reject(pending, outcome);
+      return;
+    }
     const attempt = this.#requests.finishAttempt(id);
     if (attempt === null) return;
     if (outcome.kind === "replied" || outcome.kind === "stale-read") {
@@ -443,7 +459,9 @@ export class ClientCore {
         if (isLastAttempt) this.#requests.enqueue(pending);
         return;
       case "refused":
-        return this.#onRefused(pending, outcome.reason, isLastAttempt);
+        return this.#onRefused(pending, rejectionOf(pending.spec, outcome.reason), isLastAttempt);
+      case "denied":
+        return this.#onDenied(pending, outcome.denial, isLastAttempt);
       default:
         return unreachable(outcome);
     }
@@ -497,9 +515,22 @@ export class ClientCore {
     }
   }
 
-  #onRefused(pending: PendingRequest, refusal: RequestRefusalReason, isLastAttempt: boolean): void {
+  /** This attempt had no effect, and the store has not looked for the reply to an earlier one. */
+  #onDenied(pending: PendingRequest, denial: Denial, isLastAttempt: boolean): void {
+    const isForOtherKey = denial.kind === "session" && pending.session !== null;
+    // The key file has changed since the session began.
+    if (isForOtherKey && this.#session === pending.session) this.#session = null;
+    const mayBeApplied = isWrite(pending.spec) && hasUnknownOutcome(pending);
+    if (isForOtherKey && !mayBeApplied) return this.#restart(pending);
+    const mayAskForReply =
+      denial.kind === "keys" || denial.kind === "lease" || denial.kind === "role";
+    if (mayAskForReply || !mayBeApplied)
+      this.#onRefused(pending, { kind: "denied", denial }, isLastAttempt);
+    else if (isLastAttempt) this.#completeUnknown(pending, "session-expired", denial);
+  }
+
+  #onRefused(pending: PendingRequest, rejection: Rejection, isLastAttempt: boolean): void {
     const { spec } = pending;
-    const rejection = rejectionOf(spec, refusal);
     switch (spec.kind) {
       case "register":
         // The writes that wait for the session are rejected too.
@@ -551,12 +582,14 @@ export class ClientCore {
       this.#completeInternal(probe, "probe");
     switch (spec.kind) {
       case "register":
+        if (outcome.reply.kind === "denied") return this.#onRefused(pending, outcome.reply, true);
         if (outcome.reply.kind !== "registered") return;
         this.#session = new ClientSession(outcome.reply.session, this.#now, this.#sessionLimits);
         return this.#completeInternal(pending, "register");
       case "command":
         return this.#onCommandReply(attempt, outcome);
       case "read":
+        if (outcome.reply.kind === "denied") return this.#reject(pending, outcome.reply);
         return this.#completeWithReply(pending, outcome);
       case "probe":
       case "node-query":
@@ -566,7 +599,8 @@ export class ClientCore {
     }
   }
 
-  #onCommandReply({ pending, requestId }: Attempt, outcome: Replied): void {
+  #onCommandReply(attempt: Attempt, outcome: Replied): void {
+    const { pending, requestId } = attempt;
     const { reply } = outcome;
     if (reply.kind === "session-unknown" && this.#session?.id === requestId?.session)
       this.#session = null;
@@ -578,6 +612,11 @@ export class ClientCore {
       // The sequence number is beyond the session window. This happens only with `retryOf`. The request is repeated
       // until the session's owner has acknowledged enough replies.
       if (pending.state === "waiting") this.#retryLater(pending);
+    } else if (reply.kind === "denied") {
+      // The store caches the denial of a right like any reply, so that one is final.
+      const { kind } = reply.denial;
+      if (kind !== "unknown" && kind !== "session") this.#reject(pending, reply);
+      else this.#onDenied(pending, reply.denial, pending.lastAttempt === attempt);
     } else if (reply.kind === "done" && pending.refusal !== null) {
       // The no-op of `#cancelRefused` was applied, so the refused write never was.
       this.#reject(pending, pending.refusal);
@@ -591,6 +630,11 @@ export class ClientCore {
    */
   #onReplyLost(pending: PendingRequest, reason: "session-expired" | "reply-deleted"): void {
     if (isWrite(pending.spec)) return this.#completeUnknown(pending, reason);
+    this.#restart(pending);
+  }
+
+  /** No attempt has had an effect, or can have one. The request gets a new id. */
+  #restart(pending: PendingRequest): void {
     acknowledgeSequence(pending);
     pending.session = null;
     pending.requestId = null;
@@ -699,12 +743,13 @@ export class ClientCore {
    * If the deadline has passed, the sequence number is not acknowledged. So the store keeps the cached reply, and the
    * caller can retry the write with the same request id.
    */
-  #completeUnknown(pending: PendingRequest, reason: UnknownReason): void {
+  #completeUnknown(pending: PendingRequest, reason: UnknownReason, denial?: Denial): void {
     const { session, requestId } = pending;
     if (reason !== "deadline") acknowledgeSequence(pending);
     else if (session !== null && requestId !== null) session.markUnknown(requestId.sequence);
     const nodes = this.#nodes.reports(this.#now);
-    this.#requests.complete(pending, { kind: "unknown", reason, requestId, nodes });
+    const result = { kind: "unknown", reason, requestId, nodes } as const;
+    this.#requests.complete(pending, denial === undefined ? result : { ...result, denial });
   }
 
   #completeInternal(pending: PendingRequest, kind: "register" | "probe"): void {

@@ -2,6 +2,7 @@
  * Why a request has failed: the one classification of results, and the one table of errors. The library, the command
  * line and the gateways turn a `Failure` into an error of their own kind.
  */
+
 import { formatAddress } from "../base/address.ts";
 import { unreachable } from "../base/assert.ts";
 import { formatBytes } from "../base/byte-size.ts";
@@ -14,6 +15,7 @@ import {
   type TxnRefusal,
 } from "../store/command.ts";
 import { type InvalidOperationReason, invalidOperationReasons } from "../store/validation.ts";
+import { explainDenial } from "./denial.ts";
 import {
   formatNodeReports,
   formatRequestId,
@@ -64,6 +66,7 @@ export const errorTable = {
     exitCode: notApplied,
     advice: "use a key that permits writes",
   },
+  denied: { library: "not-permitted", commandLine: "not-permitted", exitCode: notApplied },
   "level-too-low": {
     library: "level-too-low",
     commandLine: "level-too-low",
@@ -133,6 +136,8 @@ export function classifyResult(result: FailedResult, operation?: Operation): Req
         reason.kind,
         `the request needs feature level ${reason.level}, and the cluster has a lower one`,
       );
+    case "denied":
+      return refusal(reason.kind, explainDenial(reason.denial));
     case "refused":
       return reason.refusal === "not-permitted"
         ? refusal(reason.refusal, "the key of this client permits only reads")
@@ -211,7 +216,12 @@ function classifyUnknown({
   reason,
   requestId,
   nodes,
+  denial,
 }: Extract<RequestResult, { kind: "unknown" }>): RequestFailure {
+  if (denial !== undefined) {
+    const text = `${explainDenial(denial)}; an earlier attempt may have been applied`;
+    return { ...refusal("outcome-expired", text), applied: "unknown" };
+  }
   const failure =
     reason === "deadline"
       ? timeout("outcome-unknown", formatNodeReports(nodes))

@@ -50,6 +50,8 @@ export type Node = {
   otherCluster: number | null;
   /** Whether the handshake failed because the node has a different cluster secret. */
   hasOtherSecret: boolean;
+  /** Because its release has no named keys. */
+  lacksNamedKeys: boolean;
   /**
    * Whether this address is missing from the last list of members. That list may be outdated, so the address is still
    * tried.
@@ -75,6 +77,7 @@ const initialNodeState: Omit<Node, "index" | "address" | "id"> = {
   statusAt: distantPast,
   otherCluster: null,
   hasOtherSecret: false,
+  lacksNamedKeys: false,
   isFormer: false,
 };
 
@@ -183,9 +186,11 @@ export class Nodes {
     node.hasOtherSecret = false;
   }
 
-  onOtherSecret(from: Address): void {
+  onOtherSecret(from: Address, lacksNamedKeys = false): void {
     const node = this.findByAddress(from);
-    if (node !== null) node.hasOtherSecret = true;
+    if (node === null) return;
+    node.hasOtherSecret = true;
+    node.lacksNamedKeys = lacksNamedKeys;
   }
 
   onRequestSent(node: Node, now: Millis): void {
@@ -253,6 +258,8 @@ export const isSuspect = (node: Node, now: Millis): boolean => node.suspectUntil
 
 function reachabilityOf(node: Node, now: Millis): Reachability {
   if (node.otherCluster !== null) return { kind: "other-cluster", cluster: node.otherCluster };
+  if (node.hasOtherSecret && node.lacksNamedKeys)
+    return { kind: "other-secret", lacksNamedKeys: true };
   if (node.hasOtherSecret) return { kind: "other-secret" };
   if (node.waitingSince !== null && node.refusedAt >= node.waitingSince) return { kind: "refused" };
   if (node.waitingSince !== null && now - node.waitingSince >= clientTiming.silentMs) {

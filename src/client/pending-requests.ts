@@ -64,6 +64,7 @@ export type PendingRequest = {
   readonly handle: RequestHandle;
   /** A refused write that may have been applied becomes a no-op, see ClientCore.#cancelRefused(). */
   spec: RequestSpec;
+  readonly onBehalfOf: string | undefined;
   readonly submittedAt: Millis;
   deadline: Millis;
   /** Set when a new write is first sent. Null for a retry by request id (`retryOf`): its session may belong to another client. */
@@ -98,6 +99,7 @@ export type PendingRequest = {
 type NewRequest = Pick<PendingRequest, "spec" | "deadline"> & {
   /** Id of an earlier write that this request retries; null for a new request. */
   readonly retryOf: RequestId | null;
+  readonly onBehalfOf?: string | undefined;
 };
 
 const noAttempts: readonly Attempt[] = [];
@@ -128,10 +130,11 @@ export class PendingRequests {
     this.#nextAttemptId = random.below(firstAttemptIdMax) + 1;
   }
 
-  add({ spec, deadline, retryOf }: NewRequest, now: Millis): PendingRequest {
+  add({ spec, deadline, retryOf, onBehalfOf }: NewRequest, now: Millis): PendingRequest {
     const pending: PendingRequest = {
       handle: this.#nextHandle++,
       spec,
+      onBehalfOf,
       submittedAt: now,
       deadline,
       session: null,

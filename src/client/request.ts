@@ -2,6 +2,7 @@
  * Requests, their results, and the text that says which nodes responded. The result of a request is "committed" (the
  * store has replied, also to a read), "rejected" (it had no effect and never will), or "unknown".
  */
+
 import { type Address, formatAddress } from "../base/address.ts";
 import { unreachable } from "../base/assert.ts";
 import {
@@ -13,6 +14,7 @@ import {
   type NodeId,
   type Term,
 } from "../base/ids.ts";
+import type { Denial } from "../machine/access.ts";
 import type { ActivityRequest, NodeActivity } from "../protocol/activity.ts";
 import type { AdminCommand, AdminOutcome } from "../protocol/admin-messages.ts";
 import type { BackupAnswer, BackupQuery } from "../protocol/backup-messages.ts";
@@ -70,6 +72,12 @@ export type Request = {
    * To retry an earlier write of this or another process: its request id. null for a new request.
    */
   readonly retryOf: RequestId | null;
+  /**
+   * For a client with an operator key that serves others, such as the etcd gateway: the name of a principal (store/access-commands.ts).
+   * The node checks the request against the rights of that principal, which is the author of its writes. Requests for different
+   * principals share the session. A shared watch has the client's own rights: check a range with a list of one key on behalf of each watcher.
+   */
+  readonly onBehalfOf?: string | undefined;
 };
 
 /** Why a request had no effect. */
@@ -78,6 +86,8 @@ export type Rejection =
   | { readonly kind: "invalid"; readonly problem: InvalidOperationReason }
   /** A node cannot decode the request, or the role of the client does not permit it. */
   | { readonly kind: "refused"; readonly refusal: Exclude<RequestRefusalReason, "level-too-low"> }
+  /** The key is not valid, or lacks a right. */
+  | { readonly kind: "denied"; readonly denial: Denial }
   /** The operation needs this feature level, and the cluster has a lower one. */
   | { readonly kind: "level-too-low"; readonly level: FeatureLevel }
   /** No node has responded since the request was submitted. */
@@ -133,6 +143,8 @@ export type RequestResult =
   | {
       readonly kind: "unknown";
       readonly reason: UnknownReason;
+      /** Why the key may not ask for the reply, although the session may still have it. */
+      readonly denial?: Denial;
       readonly requestId: RequestId | null;
       readonly nodes: readonly NodeReport[];
     }
@@ -182,7 +194,7 @@ export type Reachability =
   /** A node of another cluster responds at its address. */
   | { readonly kind: "other-cluster"; readonly cluster: number }
   /** A node responds, but its secret is not the one of this client. */
-  | { readonly kind: "other-secret" };
+  | { readonly kind: "other-secret"; readonly lacksNamedKeys?: true };
 
 export type NodeReport = {
   readonly id: NodeId | null;
@@ -192,7 +204,14 @@ export type NodeReport = {
 
 const appliedReplies: readonly Reply["kind"][] = [
   ...(["written", "deleted", "range-deleted", "incremented", "transacted", "compacted"] as const),
-  ...(["lease-granted", "lease-renewed", "leases-renewed", "lease-revoked", "jumped"] as const),
+  ...([
+    "lease-granted",
+    "lease-renewed",
+    "leases-renewed",
+    "lease-revoked",
+    "jumped",
+    "access",
+  ] as const),
 ];
 
 /**
@@ -248,6 +267,7 @@ export function formatReachability(reachability: Reachability): string {
     case "other-cluster":
       return `belongs to cluster ${formatClusterId(reachability.cluster)}`;
     case "other-secret":
+      if (reachability.lacksNamedKeys === true) return "has a release without named keys";
       return "has another secret";
     default:
       return unreachable(reachability);

@@ -10,6 +10,7 @@
  * the other events, so nothing is missed if they are lost, or if the node's release does not know them. Watches can
  * leave a subscription, but none joins it later.
  */
+
 import {
   addMs,
   distantPast,
@@ -23,8 +24,9 @@ import {
   previousRevision,
   type Revision,
 } from "../base/ids.ts";
+import type { Denial } from "../machine/access.ts";
 import type { KeyVersion } from "../store/command.ts";
-import { commonPrefixOf, FilterIndex, toShortFilter } from "../store/key-filter.ts";
+import { commonPrefixOf, FilterIndex, filterInterval, toShortFilter } from "../store/key-filter.ts";
 import type { WatchEnd, WatchEvents, WatchPart } from "../store/watch-messages.ts";
 import type { Node, Nodes } from "./nodes.ts";
 import type { ClientTransport } from "./transport.ts";
@@ -285,8 +287,9 @@ export class Subscription implements Progress {
     this.#otherStore = null;
   }
 
-  onEnd(node: Node, { reason, firstAvailable }: WatchEnd, now: Millis): void {
+  onEnd(node: Node, { reason, firstAvailable, denial }: WatchEnd, now: Millis): void {
     if (node !== this.node) return;
+    if (denial !== undefined) return this.#onDenied(denial, now);
     const isCompacted = reason === "compacted" && firstAvailable > this.next;
     if (isCompacted || reason === "busy") {
       this.#refusal ??= { since: now, first: null, tried: new Set() };
@@ -298,6 +301,29 @@ export class Subscription implements Progress {
     }
     this.cancel();
     this.#connect(now);
+  }
+
+  /**
+   * Ends the watches that the denial names. If it names none, the common prefix is wider than the rights. In both cases the others
+   * continue with filters, which a node with named keys knows.
+   */
+  #onDenied(denial: Denial, now: Millis): void {
+    if (denial.kind !== "keys") {
+      this.ended ??= { kind: "denied", next: this.next, denial };
+      return;
+    }
+    for (const watch of this.watches) {
+      const { from, to } = filterInterval(toShortFilter(watch.filter));
+      if (from !== denial.from || to !== denial.to) continue;
+      this.remove(watch);
+      watch.ended = { kind: "denied", next: watch.next, denial };
+      this.#host.onUpdate(watch);
+    }
+    this.node.supportedLevel ??= filtersLevel;
+    this.#needsFilters = true;
+    this.#connection.filtersSentAt = null;
+    this.#connection.lastResponseAt = now;
+    this.#nextRequestAt = now;
   }
 
   /**

@@ -77,7 +77,7 @@ export type ServerMessage =
   | { readonly kind: "dropped" };
 
 /** Id of the status requests for the list of members. Other requests have ids above 0. */
-const membersRequestId = 0;
+export const membersRequestId = 0;
 
 /** Bytes reserved in a batch for the fields around one request. */
 const requestHeaderBytes = 64;

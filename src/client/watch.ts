@@ -2,6 +2,7 @@
 
 import { assert } from "../base/assert.ts";
 import { distantPast, type Millis, maxRevision, millis, type Revision } from "../base/ids.ts";
+import type { Denial } from "../machine/access.ts";
 import type { KeyVersion } from "../store/command.ts";
 import type { KeyFilter } from "../store/key-filter.ts";
 import { toShortFilter } from "../store/key-filter.ts";
@@ -53,6 +54,8 @@ export type WatchEnded =
   | { readonly kind: "compacted"; readonly next: Revision; readonly first: Revision }
   /** The nodes have another store than the one that was watched. */
   | { readonly kind: "replaced"; readonly next: Revision; readonly by: OtherStore }
+  /** The key may not read these keys, or has ended. */
+  | { readonly kind: "denied"; readonly next: Revision; readonly denial: Denial }
   /** Every node that answers has reached its limit of watchers. */
   | { readonly kind: "refused"; readonly next: Revision };
 

@@ -33,6 +33,7 @@ import { activityLimits } from "../protocol/activity.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
 import { isReadOperation, storeLimits } from "../store/command.ts";
 import { operationSchema, replySchema } from "../store/encoding.ts";
+import { needsOperator } from "../store/permissions.ts";
 import {
   type HttpRole,
   includesRole,
@@ -326,6 +327,8 @@ export class Gateway {
     if (operation === null) return errorResponse(400, "the body is not an operation");
     if (!isReadOperation(operation) && !includesRole(role, "client"))
       return errorResponse(403, "a reader cannot write");
+    if (needsOperator(operation) && role !== "operator")
+      return errorResponse(403, "only an operator key may manage named keys");
     const { client } = await this.#connection;
     const consistency = isStale ? "stale" : "linearizable";
     const outcome = await sendRequest(client, { operation, consistency }, limits.requestMs);

@@ -26,6 +26,8 @@ import { replyError } from "./errors.ts";
 import { type HoldArguments, Holdings } from "./holdings.ts";
 import type { Lease } from "./lease.ts";
 import type { Held, Lock, LockOptions } from "./lock.ts";
+import type { Identity, KeyOptions, NamedKey } from "./named-keys.ts";
+import * as namedKeys from "./named-keys.ts";
 import { requestsBelow } from "./namespace.ts";
 import type { Range } from "./range.ts";
 import type { HistoryOptions, ListOptions, Version } from "./reads.ts";
@@ -39,6 +41,7 @@ import { transact as runTransaction } from "./recipes/transact.ts";
 import { Turns } from "./recipes/turns.ts";
 import type { Tx } from "./recipes/tx.ts";
 import { type ClusterStatus, queryStatus } from "./status.ts";
+import { keysOfSecret } from "./target.ts";
 import {
   type Admission,
   type AnyTxnResult,
@@ -93,6 +96,8 @@ export class Boat {
 
   /** @internal For testing.ts: in the package, it can import only what index.ts exports. */
   static readonly checkFields = checkFields;
+  /** @internal */
+  static readonly keysOfSecret = keysOfSecret;
 
   /** @internal */
   static async open(target: ClientTarget, timeoutMs = defaultTimeoutMs, hint = ""): Promise<Boat> {
@@ -324,6 +329,38 @@ export class Boat {
     } as const;
     const { reply } = await this.#calls.send(operation, options);
     if (reply.kind !== "compacted") throw replyError(reply);
+  }
+
+  /**
+   * Creates a named key, and returns the content of its key file. The cluster does not keep that. Needs an operator key.
+   *
+   *     const secret = await boat.createKey("billing", { write: "billing/", read: "config/" });
+   */
+  createKey(name: string, options: KeyOptions): Promise<string> {
+    return namedKeys.createKey({ calls: this.#calls, prefix: this.#host.prefix }, name, options);
+  }
+
+  /** Ends a named key and its children. Returns false if no key has this name. Needs an operator key. */
+  revokeKey(name: string, options: CallOptions = {}): Promise<boolean> {
+    return namedKeys.revokeKey(this.#calls, name, options);
+  }
+
+  /** Returns the named keys, sorted by name, also those that have expired. Needs an operator key. */
+  namedKeys(options: CallOptions = {}): Promise<NamedKey[]> {
+    return namedKeys.namedKeys(this.#calls, options);
+  }
+
+  /**
+   * Makes a short-lived key with some of the rights of this client's named key, for example for a browser. Nothing is written: it ends
+   * after `ttlMs`, or with its parent.
+   */
+  childKey(options: KeyOptions & { readonly ttlMs: number }): Promise<string> {
+    return namedKeys.childKey({ calls: this.#calls, prefix: this.#host.prefix }, options);
+  }
+
+  /** Returns the name and the rights of this client's key. */
+  identity(options: CallOptions = {}): Promise<Identity> {
+    return namedKeys.identity(this.#calls, options);
   }
 
   /** Asks every node for its state. Does not fail if nodes do not answer. */

@@ -69,6 +69,8 @@ function fieldsBelow(prefix: string, operation: Operation): object {
         success: operation.success.map((step) => addPrefix(prefix, step)),
         failure: operation.failure.map((step) => addPrefix(prefix, step)),
       };
+    case "access":
+    case "access-read":
     case "noop":
     case "compact":
     case "jump":

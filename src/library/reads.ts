@@ -47,9 +47,13 @@ export type HistoryOptions = Omit<ReadOptions, "at"> & {
 };
 
 /** A value that a key has had, or its deletion. */
-export type Version =
+export type Version = (
   | (Entry & { readonly type: "put" })
-  | (ListedKey & { readonly type: "delete" });
+  | (ListedKey & { readonly type: "delete" })
+) & {
+  /** The named key that has made the change. Missing for a role key, and for an expiry. */
+  readonly author?: string;
+};
 
 const listOptions: readonly (keyof ListOptions)[] = [
   "limit",
@@ -137,11 +141,12 @@ export async function history(
   checkRead(options, ["limit", "linearizable", ...callOptions], call);
   const limit = checkCount(options.limit, { call, name: "limit" });
   const { items } = await readHistory(reader(calls, options, "history"), encoded, limit);
-  return items.map(({ revision, value }) =>
-    value === null
+  return items.map(({ revision, value, author }) => ({
+    ...(value === null
       ? { type: "delete", key: decodeKey(encoded), revision }
-      : { type: "put", ...entryOf({ key: encoded, revision, value }) },
-  );
+      : { type: "put", ...entryOf({ key: encoded, revision, value }) }),
+    ...(author === undefined ? {} : { author }),
+  }));
 }
 
 /** @internal */

@@ -114,10 +114,15 @@ Start a cluster with: npx rusty-boat cluster up 3`;
 /** Returns null if the program has no key. */
 function findKeys({ secret }: ConnectOptions, { secretFile }: FoundCluster): RoleKeys | null {
   if (secret === undefined) return secretFile === null ? null : followSecretFile(secretFile);
-  const secrets = parseSecrets(secret);
+  return keysOfSecret(secret);
+}
+
+/** @internal */
+export function keysOfSecret(secret: string): RoleKeys {
+  const secrets = typeof secret === "string" ? parseSecrets(secret) : null;
   if (secrets !== null) return keysOf(...secrets);
   throw new BoatError(
-    "the option secret is not a key: pass the text that `rusty-boat cluster client-secret` prints",
+    "the option secret is not a key: pass the text that `rusty-boat cluster key create` or `cluster client-secret` prints",
     { code: "bad-secret", applied: "no" },
   );
 }

@@ -13,8 +13,8 @@ import { PreviousValues } from "../platform/previous-values.ts";
 import type { WatchStream } from "../platform/watch-stream.ts";
 import {
   type GetOperation,
-  listAllKeys,
   type Reply,
+  readRevisionOperation,
   type StoredValue,
   storeLimits,
 } from "../store/command.ts";
@@ -114,7 +114,7 @@ export class Watches {
   }
 
   async #readRevision(): Promise<Revision> {
-    const { reply } = await this.#calls.read({ ...listAllKeys, limit: 1 }, {});
+    const { reply } = await this.#calls.read(readRevisionOperation, {});
     if (reply.kind === "listed") return reply.revision;
     throw replyError(reply);
   }
@@ -346,7 +346,9 @@ const compactedError = (last: Revision, code = "compacted"): BoatError =>
   });
 
 /** @internal */
-export function endError({ kind, next }: WatchEnded): BoatError {
+export function endError(ended: WatchEnded): BoatError {
+  if (ended.kind === "denied") return rejectionError({ reason: ended, nodes: [] });
+  const { kind, next } = ended;
   if (kind !== "refused") return compactedError(previousRevision(next), kind);
   const { watchersMax, filtersMax } = watcherLimits;
   return new BoatError(

@@ -40,6 +40,8 @@ export type Session<Reply extends object> = {
   readonly replies: SequentialMap<Reply | SessionReply>;
   /** Approximate size of `replies`, see `sizeOf`. */
   replyBytes: number;
+  /** The named key that has registered it. No other named key may use it. */
+  owner?: string;
 };
 
 export type SessionLimits = {

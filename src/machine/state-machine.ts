@@ -4,9 +4,11 @@
  *
  * The key-value store is one state machine (store/machine.ts), the counter in docs/architecture.md another.
  */
+
 import type { FeatureLevel, LogIndex, Millis } from "../base/ids.ts";
 import type { Sexp } from "../base/sexpr.ts";
 import type { Entry } from "../raft/types.ts";
+import type { MachineAccess } from "./access.ts";
 import type { MachineClientUrls } from "./client-urls.ts";
 import type { MachineQuota } from "./quota.ts";
 import type { SessionId } from "./sessions.ts";
@@ -36,6 +38,8 @@ export interface StateMachine<Command = unknown, Query = unknown, Reply = unknow
   readonly quota?: MachineQuota;
   /** For a machine that keeps the client URLs of the members. */
   readonly clientUrls?: MachineClientUrls;
+  /** For a machine that has named keys. */
+  readonly access?: MachineAccess<Command, Query, Reply>;
   /** For a machine whose state can be large. */
   readonly memory?: MachineMemory;
   /** These entries are applied next. The machine may load its data for them into the processor's cache. */

@@ -257,7 +257,13 @@ async function openReplica(
   logRecovery(config, recovered, log, systemClock.now() - startedAt);
 
   const secretIds = () => keys.of("peer").map(formatKeyId);
-  const settings = { ...replicaSettings(config, options, recovered), secretIds, streamTo };
+  const settings = {
+    ...replicaSettings(config, options, recovered),
+    secretIds,
+    streamTo,
+    keys,
+    unixMs: Date.now,
+  };
   const random = systemRandom();
   const replica = new Replica({
     settings,

@@ -33,6 +33,8 @@ export type ClientMachine = Machine & {
    * it waits for; its promise advances simulated time only after the store has reached that revision.
    */
   readonly wait: <T>(promise: Promise<T>, nextChange?: () => Revision) => Promise<T>;
+  /** The time of day, by which named keys expire. Default: `Date.now`. */
+  readonly unixMs?: () => number;
 };
 
 export const realMachine: ClientMachine = { ...thisMachine, wait: (promise) => promise };
@@ -230,6 +232,7 @@ const openSocket = (
     },
     onDropped: (reason, from) => {
       if (reason === "wrong-key") core.onOtherSecret(from);
+      if (reason === "no-named-keys") core.onOtherSecret(from, true);
     },
     onConnectionRefused: () => {
       core.onConnectionRefused(null, machine.clock.now());

@@ -38,10 +38,10 @@ export function sendRequest(
   request: Pick<Request, "operation"> & Partial<Omit<Request, "deadline">>,
   timeoutMs: number,
 ): Promise<Outcome> {
-  const { operation, consistency = "linearizable", retryOf = null, ageMsMax } = request;
+  const { operation, consistency = "linearizable", retryOf = null, ageMsMax, onBehalfOf } = request;
   const deadline = addMs(client.now, timeoutMs);
   return new Promise((resolve) =>
-    client.submit({ operation, consistency, retryOf, deadline, ageMsMax }, (result) =>
+    client.submit({ operation, consistency, retryOf, deadline, ageMsMax, onBehalfOf }, (result) =>
       resolve(toOutcome(result, operation)),
     ),
   );

@@ -112,7 +112,7 @@ export async function readHistory(
   key: string,
   versionsMax: number,
 ): Promise<HistoryReply> {
-  const items: KeyVersion[] = [];
+  const items: HistoryReply["items"][number][] = [];
   for (let before = noRevision; ; ) {
     const limit = Math.min(versionsMax - items.length, storeLimits.listKeysMax);
     const reply = await read({ kind: "history", key, before, limit });

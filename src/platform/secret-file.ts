@@ -72,7 +72,7 @@ export function writeSecrets(path: string, secrets: readonly Secret[]): void {
 /** Reads the secrets for a node. Rejects a client's file, because a node needs the keys of all roles. */
 export const readPeerSecrets = (path: string): readonly Secret[] => readSecretsOf("peer", path);
 
-function readSecretsOf(expected: Role, path: string): readonly Secret[] {
+function readSecretsOf(expected: Secret["kind"], path: string): readonly Secret[] {
   const secrets = readSecrets(path);
   const other = secrets.find(({ kind }) => kind !== expected);
   if (other === undefined) return secrets;
@@ -80,17 +80,24 @@ function readSecretsOf(expected: Role, path: string): readonly Secret[] {
   throw new OperatorError({
     code: "wrong-secret",
     message: `${path} does not hold the secret of the cluster`,
-    reason: `it holds the key of a ${other.kind}, which is derived from the secret and cannot replace it`,
+    reason: `it holds ${describeKind(other.kind)}, which is derived from the secret and cannot replace it`,
     suggestions: ["pass the file whose line begins with peer: to --secret-file"],
     exitCode: exitCodes.usage,
   });
 }
 
-const otherKindError = (path: string, expected: Role, found: Role): OperatorError =>
+const describeKind = (kind: Secret["kind"]): string =>
+  kind === "named" ? "a named key" : `the key of a ${kind}`;
+
+const otherKindError = (
+  path: string,
+  expected: Secret["kind"],
+  found: Secret["kind"],
+): OperatorError =>
   new OperatorError({
     code: "wrong-secret",
-    message: `${path} now holds the key of a ${found}`,
-    reason: `this process has started with the key of a ${expected}`,
+    message: `${path} now holds ${describeKind(found)}`,
+    reason: `this process has started with ${describeKind(expected)}`,
     suggestions: ["restart the program to use the new key"],
     exitCode: exitCodes.usage,
   });
@@ -106,7 +113,7 @@ export function readSecrets(path: string): readonly Secret[] {
   const invalid = text
     .split(/\r\n?|\n/)
     .findIndex((line) => line.trim() !== "" && parseSecret(line) === null);
-  const rule = `the file must contain one line: ${roles.join(":, ")}: and 64 hex digits`;
+  const rule = `the file must contain one line: ${roles.join(":, ")}: and 64 hex digits, or a named key`;
   const reason = invalid < 0 ? rule : `line ${invalid + 1} is invalid; ${rule}`;
   throw badSecretError(path, reason, createSecretAdvice);
 }

@@ -1,19 +1,42 @@
-/** A secret or a key as text: the role, a colon and 64 hex digits. Secret files, HTTP headers and `connect` use this form. */
+/**
+ * A secret or a key as text. Secret files, HTTP headers and `connect` use this form. KEY is 64 hex digits.
+ *
+ *    ROLE:KEY     named:NAME:ID:KEY     child:NAME:ID:RIGHTS:KEY
+ */
 import { fromHex, toHex } from "../base/bytes.ts";
 import { acceptedSecretsMax, roles, type Secret } from "../protocol/encryption.ts";
+import { isKeyName } from "../protocol/named-keys.ts";
+import { isChildSize } from "../store/access-commands.ts";
 
-export const formatSecret = (secret: Secret): string => `${secret.kind}:${toHex(secret.bytes)}`;
+export const formatSecret = (secret: Secret): string =>
+  `${holderOf(secret)}:${toHex(secret.bytes)}`;
+
+function holderOf(secret: Secret): string {
+  if (secret.kind !== "named") return secret.kind;
+  const { name, id, child } = secret.claim;
+  return child === null ? `named:${name}:${id}` : `child:${name}:${id}:${toHex(child)}`;
+}
 
 export function parseSecret(text: string): Secret | null {
-  const [, name = "", digits = ""] = /^(\w+):([0-9a-f]{64})$/i.exec(text.trim()) ?? [];
-  const kind = roles.find((role) => role === name.toLowerCase());
+  const [, holder = "", digits = ""] = /^(\S+):([0-9a-f]{64})$/i.exec(text.trim()) ?? [];
+  const kind = roles.find((role) => role === holder.toLowerCase());
   const bytes = fromHex(digits);
-  return kind === undefined || bytes === null ? null : { kind, bytes };
+  if (bytes === null) return null;
+  if (kind !== undefined) return { kind, bytes };
+  const [, form, name = "", id = "", rights] =
+    /^(named|child):([^:]+):([0-9a-f]{32})(?::([0-9a-f]+))?$/.exec(holder) ?? [];
+  const child = rights === undefined ? null : fromHex(rights);
+  const isValid = form === "named" ? rights === undefined : child !== null && isChildSize(child);
+  return isValid && isKeyName(name) ? { kind: "named", bytes, claim: { id, name, child } } : null;
 }
 
 /** Parses the content of a secret file, one secret per line. Returns null if it is not valid. */
 export function parseSecrets(text: string): readonly Secret[] | null {
   const lines = text.trim().split(/[\r\n]\s*/);
   const secrets = lines.map(parseSecret).filter((secret) => secret !== null);
-  return secrets.length === lines.length && lines.length <= acceptedSecretsMax ? secrets : null;
+  // A handshake has room for one ticket.
+  const isMixed =
+    secrets.some(({ kind }) => kind === "named") && new Set(secrets.map(holderOf)).size > 1;
+  const isValid = secrets.length === lines.length && lines.length <= acceptedSecretsMax;
+  return isValid && !isMixed ? secrets : null;
 }

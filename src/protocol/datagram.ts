@@ -14,10 +14,12 @@
  * processes. So a datagram needs no cluster id, sender or receiver.
  * The first three bytes have the same meaning in every version.
  */
+
 import type { Address } from "../base/address.ts";
 import { assert } from "../base/assert.ts";
 import type { Millis, NodeId } from "../base/ids.ts";
 import { readU16, writeU16, writeU32, writeU48 } from "../base/little-endian.ts";
+import type { KeyClaim } from "../machine/access.ts";
 import { cipherNonceBytes, cipherTagBytes, type Role } from "./encryption.ts";
 
 export const datagramVersion = 1;
@@ -143,10 +145,18 @@ export type Endpoint = {
   readonly incarnation: number;
 };
 
+/** The other process of a channel, and the key that the channel was opened with. */
+export type Sender = Endpoint &
+  (
+    | { readonly role: "peer" }
+    | { readonly role: Exclude<Role, "peer"> }
+    | { readonly role: "named"; readonly claim: KeyClaim }
+  );
+
 /** A decrypted datagram, or a message of a stream. The channel proves who has sent it. */
 export type ReceivedDatagram = {
   readonly from: Address;
-  readonly sender: Endpoint & { readonly role: Role };
+  readonly sender: Sender;
   readonly kind: DatagramKind;
   readonly body: Uint8Array;
   /** It came through the stream of the channel. */

@@ -4,8 +4,10 @@
  * KEY HIERARCHY. All keys are derived from the secret of the cluster:
  *    secret       32 random bytes that only nodes and operators have
  *    role key     HMAC-SHA-256(secret, label of the role): proves what its holder may do, and can be given out alone
- *    channel keys HKDF-SHA-256(role key) over the nonces and identities of both processes: one key per direction
+ *    named key    for one program, with the rights that the cluster has recorded for it (named-keys.ts)
+ *    channel keys HKDF-SHA-256(role key or named key) over the nonces and identities of both processes: one key per direction
  */
+
 import {
   createCipheriv,
   createDecipheriv,
@@ -18,6 +20,7 @@ import {
 import { assert } from "../base/assert.ts";
 import { encodeUtf8 } from "../base/bytes.ts";
 import { readU32, readU48 } from "../base/little-endian.ts";
+import type { KeyClaim } from "../machine/access.ts";
 import { asUint8Array } from "./messagepack.ts";
 
 /** What the holder of a key may do. An operator may do all that a client may do, and a client all that a reader may do. */
@@ -32,12 +35,20 @@ export const roles = ["peer", "operator", "client", "reader"] as const;
 export type Role = (typeof roles)[number];
 
 /** The secret of a cluster ("peer"), or a key that was derived from it. */
-export type Secret = { readonly kind: Role; readonly bytes: Uint8Array };
+export type Secret = { readonly kind: Role; readonly bytes: Uint8Array } | NamedSecret;
+
+export type NamedSecret = {
+  readonly kind: "named";
+  readonly bytes: Uint8Array;
+  readonly claim: KeyClaim;
+};
 
 export type RoleKey = {
   readonly bytes: Uint8Array;
   /** Names the key in a handshake without revealing it. */
   readonly id: number;
+  /** Only of a named key. */
+  readonly claim?: KeyClaim;
 };
 
 /** While the secret of a cluster is replaced, its processes accept the new one and the old one. */
@@ -46,7 +57,7 @@ export const acceptedSecretsMax = 2;
 /** Nodes have keys of all roles, clients only of their role. */
 export type RoleKeys = {
   /** The first key is preferred. The keys can change while the process runs. */
-  readonly of: (role: Role) => readonly RoleKey[];
+  readonly of: (role: Secret["kind"]) => readonly RoleKey[];
 };
 
 export const macBytes = 16;
@@ -55,25 +66,42 @@ export const cipherNonceBytes = 12;
 
 export function deriveRoleKey(secret: Uint8Array, role: Role): Uint8Array {
   assert(secret.length > 0, "the secret is not empty");
-  const label = `rusty-boat ${role} key, version 1`;
-  return asUint8Array(createHmac("sha256", secret).update(label).digest());
+  return deriveSubkey(secret, encodeUtf8(`rusty-boat ${role} key, version 1`));
+}
+
+/** HMAC-SHA-256. The first part is a label that no other use of the key begins with. */
+export function deriveSubkey(key: Uint8Array, ...parts: readonly Uint8Array[]): Uint8Array {
+  const hmac = createHmac("sha256", key);
+  for (const part of parts) hmac.update(part);
+  return asUint8Array(hmac.digest());
 }
 
 /** All keys that the holder of the secrets has. */
 export function keysOf(...secrets: readonly Secret[]): RoleKeys {
   const keysByRole = new Map(
-    roles.map((role) => [role, secrets.flatMap((secret) => keysForRole(secret, role))]),
+    [...roles, "named" as const].map((role) => [
+      role,
+      secrets.flatMap((secret) => keysForRole(secret, role)),
+    ]),
   );
   return { of: (role) => keysByRole.get(role) ?? [] };
 }
 
-function keysForRole({ kind, bytes }: Secret, role: Role): readonly RoleKey[] {
+function keysForRole(secret: Secret, role: Secret["kind"]): readonly RoleKey[] {
+  const { kind, bytes } = secret;
+  if (role === "named")
+    return kind === "named" ? [{ ...toRoleKey(bytes), claim: secret.claim }] : [];
   if (kind !== "peer" && kind !== role) return [];
-  const key = kind === "peer" ? deriveRoleKey(bytes, role) : bytes;
-  return [{ bytes: key, id: readU32(computeMac(key, encodeUtf8("id")), 0) }];
+  return [toRoleKey(kind === "peer" ? deriveRoleKey(bytes, role) : bytes)];
 }
 
-export const formatKeyId = ({ id }: RoleKey): string => id.toString(16).padStart(8, "0");
+export const toRoleKey = (bytes: Uint8Array): RoleKey => ({
+  bytes,
+  id: readU32(computeMac(bytes, encodeUtf8("id")), 0),
+});
+
+export const formatKeyId = ({ id }: Pick<RoleKey, "id">): string =>
+  id.toString(16).padStart(8, "0");
 
 /** For clusters without a secret. Everybody can compute these keys, so such nodes listen on loopback only. */
 export const wellKnownKeys: RoleKeys = keysOf({
@@ -83,9 +111,7 @@ export const wellKnownKeys: RoleKeys = keysOf({
 
 /** The first 16 bytes of HMAC-SHA-256. */
 export function computeMac(key: Uint8Array, ...parts: readonly Uint8Array[]): Uint8Array {
-  const hmac = createHmac("sha256", key);
-  for (const part of parts) hmac.update(part);
-  return asUint8Array(hmac.digest()).subarray(0, macBytes);
+  return deriveSubkey(key, ...parts).subarray(0, macBytes);
 }
 
 /** Compares in constant time. */

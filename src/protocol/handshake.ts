@@ -1,20 +1,27 @@
 /**
  * The messages that open a channel (secure-channels.ts). Magic and version as in datagram.ts, then u8 code, and these
  * fields (a bare number counts bytes):
- *    f0 hello      u8 role, 16 nonce, u32 ids of up to two keys (0: none), u8 features, zeros up to 68 bytes
+ *    f0 hello      u8 role, 16 nonce, u32 ids of up to two keys (0: none), u8 features, 32 ticket or zeros, zeros up to 68 bytes
  *    f1 challenge  16 nonce, 16 cookie, u48 cluster, u16 node, u48 incarnation, 16 MAC over all bytes before it
  *    f5            the same, if the hello has announced streams and the responder has them too
  *    f2 open       u48 channel id, u32 features, u8 role, 16 nonce, 16 cookie, u16 node, u48 incarnation, 16 tag of an empty body
+ *    f8            the same for a named key, with these before the tag: 32 ticket, and as the encrypted body u8 length of the
+ *                  name, u16 length of the child, 64 name, 768 child, both filled with zeros
  *    f3 accepted   a datagram of the channel with an empty body
  *    f4 unknown    u48 channel id
  *
  * Bit 0 of the features announces streams. A release without them sends 0 and ignores the field. The MAC covers the code of
  * the challenge, and the tag covers the features of the open, so both processes agree on them.
+ *
+ * Bit 1 in a hello announces the ticket of a named key (named-keys.ts). Its role is then "reader", so that a release without named
+ * keys answers too, and the client can report that.
  */
+
 import { type Address, formatAddress } from "../base/address.ts";
-import { emptyBytes, encodeUtf8 } from "../base/bytes.ts";
+import { bytesEqual, emptyBytes, encodeUtf8, toBinaryString } from "../base/bytes.ts";
 import type { NodeId } from "../base/ids.ts";
 import { readU16, readU32, readU48, writeU16, writeU48 } from "../base/little-endian.ts";
+import type { KeyClaim } from "../machine/access.ts";
 import {
   datagramLimits,
   datagramMagic,
@@ -27,6 +34,7 @@ import {
   acceptedSecretsMax,
   type ChannelKeys,
   computeMac,
+  decrypt,
   deriveChannelKeys,
   encrypt,
   macBytes,
@@ -34,6 +42,7 @@ import {
   type RoleKey,
   roles,
 } from "./encryption.ts";
+import { idInTicket, isKeyName, namedKeyLimits, ticketBytes, ticketOf } from "./named-keys.ts";
 
 const { headerBytes, tagBytes } = datagramLimits;
 export const nonceBytes = 16;
@@ -41,6 +50,7 @@ export const nonceBytes = 16;
 export const handshakeAt = 4;
 export const keyIdsAt = handshakeAt + 1 + nonceBytes;
 export const helloFeaturesAt = keyIdsAt + 4 * acceptedSecretsMax;
+export const helloTicketAt = helloFeaturesAt + 1;
 export const codes = {
   hello: 0xf0,
   challenge: 0xf1,
@@ -48,15 +58,23 @@ export const codes = {
   accepted: 0xf3,
   unknown: 0xf4,
   challengeWithStream: 0xf5,
+  openNamed: 0xf8,
 } as const;
 /** A bit of the features in `hello` and `open`. */
 export const streamFeature = 1;
+export const namedKeyFeature = 2;
 
 export const identityBytes = 14;
 export const challengeBytes = handshakeAt + nonceBytes + macBytes + identityBytes + macBytes;
 /** A hello is longer than its answer, so that a forged source address cannot amplify traffic. */
 export const helloBytes = challengeBytes + 2;
 export const openBytes = headerBytes + 1 + nonceBytes + macBytes + 8 + tagBytes;
+/** Where the fields end that every `open` has. */
+const openFieldsEnd = openBytes - tagBytes;
+const claimNameAt = 3;
+const claimChildAt = claimNameAt + namedKeyLimits.nameBytesMax;
+const claimBytes = claimChildAt + namedKeyLimits.childBytesMax;
+export const openNamedBytes = openBytes + ticketBytes + claimBytes;
 export const unknownBytes = handshakeAt + 6;
 
 /** The length of the handshake message with this code; undefined for a datagram of a channel. */
@@ -67,6 +85,7 @@ const lengthsByCode: ReadonlyMap<number, number> = new Map([
   [codes.challenge, challengeBytes],
   [codes.challengeWithStream, challengeBytes],
   [codes.open, openBytes],
+  [codes.openNamed, openNamedBytes],
   [codes.unknown, unknownBytes],
 ]);
 
@@ -122,16 +141,53 @@ export function encodeOpen(
   { id, toResponder }: ChannelKeys,
   { role, nonce, cookie, hasStream }: OpenProof,
   { node, incarnation }: Endpoint,
+  claim?: KeyClaim,
 ): Uint8Array {
-  const bytes = new Uint8Array(openBytes);
-  writeHeader(bytes, codes.open, id, hasStream ? streamFeature : 0);
+  const bytes = new Uint8Array(claim === undefined ? openBytes : openNamedBytes);
+  const code = claim === undefined ? codes.open : codes.openNamed;
+  writeHeader(bytes, code, id, hasStream ? streamFeature : 0);
   bytes[headerBytes] = roles.indexOf(role);
   bytes.set(nonce, headerBytes + 1);
   bytes.set(cookie, headerBytes + 1 + nonceBytes);
   writeU16(bytes, openBytes - tagBytes - 8, node);
   writeU48(bytes, openBytes - tagBytes - 6, incarnation);
-  bytes.set(encrypt(toResponder, nonceIn(bytes), emptyBytes).tag, openBytes - tagBytes);
+  const body = claim === undefined ? emptyBytes : encodeClaim(claim);
+  const { ciphertext, tag } = encrypt(toResponder, nonceIn(bytes), body);
+  if (claim !== undefined) bytes.set(ticketOf(claim), openFieldsEnd);
+  bytes.set(ciphertext, bytes.length - tagBytes - body.length);
+  bytes.set(tag, bytes.length - tagBytes);
   return bytes;
+}
+
+function encodeClaim({ name, child }: KeyClaim): Uint8Array {
+  const bytes = new Uint8Array(claimBytes);
+  bytes[0] = name.length;
+  writeU16(bytes, 1, child?.length ?? 0);
+  bytes.set(encodeUtf8(name), claimNameAt);
+  bytes.set(child ?? emptyBytes, claimChildAt);
+  return bytes;
+}
+
+/** Returns null for the `open` of a role key. */
+export const ticketInOpen = (bytes: Uint8Array): Uint8Array | null =>
+  bytes[3] === codes.openNamed ? bytes.subarray(openFieldsEnd, openFieldsEnd + ticketBytes) : null;
+
+/** Returns null unless the sender has these keys, and its claim is the one from whose ticket they were derived. */
+export function verifyOpen(
+  { id, toResponder }: ChannelKeys,
+  bytes: Uint8Array,
+): { readonly claim: KeyClaim | null } | null {
+  if (id !== readU48(bytes, 4)) return null;
+  const ticket = ticketInOpen(bytes);
+  const tagAt = bytes.length - tagBytes;
+  const ciphertext = bytes.subarray(openFieldsEnd + (ticket?.length ?? 0), tagAt);
+  const body = decrypt(toResponder, nonceIn(bytes), { ciphertext, tag: bytes.subarray(tagAt) });
+  if (body === null || ticket === null) return body && { claim: null };
+  const name = toBinaryString(body, claimNameAt, claimNameAt + body[0]!);
+  const childBytes = readU16(body, 1);
+  const child = childBytes === 0 ? null : body.slice(claimChildAt, claimChildAt + childBytes);
+  const claim = { id: idInTicket(ticket), name, child };
+  return isKeyName(name) && bytesEqual(ticketOf(claim), ticket) ? { claim } : null;
 }
 
 export function decodeOpen(bytes: Uint8Array, cluster: number) {

@@ -189,9 +189,9 @@ let offset = 0;
 /** Reads one body, value by value. Every method returns null if the next value has a different type. */
 export const unpacker = {
   /** Starts a body, which is an array. Returns the number of its elements. */
-  begin(bytes: Uint8Array): number | null {
+  begin(bytes: Uint8Array, from = 0): number | null {
     source = asUint8Array(bytes);
-    offset = 0;
+    offset = from;
     return readArrayLength();
   },
   arrayLength: readArrayLength,

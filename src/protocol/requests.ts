@@ -6,6 +6,7 @@
  *
  *    request    id, 0, command      a write; the command goes unchanged into the log
  *               id, body            a read
+ *               id, 0, name, request     that request, with the same id, on behalf of a principal
  *    response   id, outcome
  *
  * `index` and `term` in an outcome identify the write's log entry, or for a read the last applied entry.
@@ -21,6 +22,7 @@ import type { OnUnknown } from "./batch.ts";
 import { decodeBatch, packBatch } from "./batch.ts";
 import { entryLimits } from "./entry.ts";
 import { packer, unpacker } from "./messagepack.ts";
+import { denialSchema } from "./named-keys.ts";
 import {
   addressText,
   index,
@@ -29,6 +31,7 @@ import {
   oneOf,
   type Schema,
   term,
+  text,
   uint,
   union,
   type ValueOf,
@@ -58,7 +61,12 @@ export type RequestBodyOf<Query> =
   | ReadBody<Query>;
 
 /** `id` identifies the attempt, so a retry has a new one. The client chooses it: an integer below 2^48. */
-export type RequestOf<Query> = { readonly id: number; readonly body: RequestBodyOf<Query> };
+export type RequestOf<Query> = {
+  readonly id: number;
+  readonly body: RequestBodyOf<Query>;
+  /** See `Caller` (machine/access.ts). */
+  readonly onBehalfOf?: string | undefined;
+};
 
 /** The outcome of one attempt. */
 const outcomeSchema = <Reply>(reply: Schema<Reply>) =>
@@ -81,6 +89,8 @@ const outcomeSchema = <Reply>(reply: Schema<Reply>) =>
      * response. `ageMs` is null if the node has not completed a read index request since it started.
      */
     "stale-read": [5, { reply, index, term, ageMs: nullable(uint) }],
+    /** The rights of the caller do not permit the request. This attempt had no effect. */
+    denied: [6, { denial: denialSchema }],
   });
 
 export type OutcomeOf<Reply> = ValueOf<ReturnType<typeof outcomeSchema<Reply>>>;
@@ -104,6 +114,12 @@ type RequestEncoding<Query, Reply> = {
 
 export const writeRequestCode = 0;
 
+/** The request follows. */
+export function writeOnBehalfHeader(id: number, name: string): void {
+  packer.array(4, [id, writeRequestCode]);
+  packer.value(name);
+}
+
 export class RequestCodec<Query, Reply> {
   readonly #read: Schema<ReadBody<Query>>;
   readonly #outcome: Schema<OutcomeOf<Reply>>;
@@ -116,7 +132,8 @@ export class RequestCodec<Query, Reply> {
   }
 
   /** For `packBatch`. */
-  readonly writeRequest = ({ id, body }: RequestOf<Query>): void => {
+  readonly writeRequest = ({ id, body, onBehalfOf }: RequestOf<Query>): void => {
+    if (onBehalfOf !== undefined) writeOnBehalfHeader(id, onBehalfOf);
     if (body.kind === "write") {
       packer.array(3, [id, writeRequestCode]);
       packer.binary(body.command);
@@ -131,7 +148,7 @@ export class RequestCodec<Query, Reply> {
     return decodeBatch(body, this.#readRequest, onUnknown);
   }
 
-  readonly #readRequest = (): RequestOf<Query> | null => {
+  readonly #readRequest = (isNested = false): RequestOf<Query> | null => {
     const fieldCount = unpacker.arrayLength();
     const id = unpacker.uint48();
     if (id === null) return null;
@@ -141,6 +158,11 @@ export class RequestCodec<Query, Reply> {
     }
     const code = unpacker.uint48();
     if (code === null) return null;
+    if (fieldCount === 4 && code === writeRequestCode && !isNested) {
+      const onBehalfOf = text.fromField(unpacker.value());
+      const request = onBehalfOf === undefined ? null : this.#readRequest(true);
+      return request?.id === id ? { ...request, onBehalfOf } : null;
+    }
     if (fieldCount !== 3 || code !== writeRequestCode)
       return this.#shortForms?.readRequest(id, code, fieldCount) ?? null;
     const from = unpacker.skipBinary();

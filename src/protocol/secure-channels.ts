@@ -14,6 +14,7 @@
  *   (`open` omits the cluster). A tag is the cipher's authentication tag.
  * - Both processes have the key of the role (encryption.ts). The responder proves that with the MAC, the initiator with the
  *   tag. The nonce and the cookie give each channel fresh keys, so a recorded handshake cannot be replayed.
+ * - With a named key, hello and open also contain its ticket, from which the responder derives the key (named-keys.ts).
  * - A hello names the role keys that the initiator has, and the responder chooses one that both have. So the secret can be
  *   replaced while the cluster runs.
  * - The cookie is a MAC over the initiator's address and nonce. So the responder keeps no state until the initiator has
@@ -30,7 +31,13 @@
 import { type Address, addressesEqual } from "../base/address.ts";
 import { AddressMap } from "../base/address-map.ts";
 import { assert } from "../base/assert.ts";
-import { type ByteRange, emptyBytes, sliceForReading, toBinaryString } from "../base/bytes.ts";
+import {
+  type ByteRange,
+  emptyBytes,
+  sliceForReading,
+  toBinaryString,
+  toHex,
+} from "../base/bytes.ts";
 import { addMs, distantPast, type Millis, type NodeId } from "../base/ids.ts";
 import { readU16, readU32, readU48, writeU32, writeU48 } from "../base/little-endian.ts";
 import { type OutgoingDatagram, splitSegments } from "../base/network.ts";
@@ -47,6 +54,7 @@ import {
   nonceIn,
   type ReceivedDatagram,
   SendBuffer,
+  type Sender,
   streamCodes,
   writeHeader,
 } from "./datagram.ts";
@@ -59,10 +67,10 @@ import {
   encrypt,
   isSameMac,
   macBytes,
-  type Role,
   type RoleKey,
   type RoleKeys,
   roles,
+  type Secret,
 } from "./encryption.ts";
 import {
   challengeBytes,
@@ -76,15 +84,19 @@ import {
   handshakeMessage,
   helloBytes,
   helloFeaturesAt,
+  helloTicketAt,
   keyIdsAt,
+  namedKeyFeature,
   nonceBytes,
-  openBytes,
   readEndpoint,
   streamFeature,
+  ticketInOpen,
   unknownBytes,
+  verifyOpen,
   writeEndpoint,
 } from "./handshake.ts";
 import { addSegments, joinedDatagramBytes } from "./joined-datagrams.ts";
+import { keyOfTicket, ticketBytes, ticketOf } from "./named-keys.ts";
 import { ReplayWindow } from "./replay-window.ts";
 import { SourceBudget } from "./source-budget.ts";
 import {
@@ -109,6 +121,7 @@ export const dropReasons = [
   "repeated",
   "wrong-tag",
   "wrong-key",
+  "no-named-keys",
   "wrong-cookie",
   "wrong-cluster",
   "wrong-sender",
@@ -118,6 +131,7 @@ export const dropReasons = [
   "too-many-from-source",
   "unsent-no-channel",
   "unsent-other-cluster",
+  "unsent-other-key",
   "unsent-no-stream",
   "unsent-stream-full",
   "stream-failed",
@@ -153,8 +167,12 @@ type Channel = {
   readonly id: number;
   /** Channels are numbered in the order in which they began. */
   readonly order: number;
-  readonly remote: Endpoint & { readonly role: Role };
+  readonly remote: Sender;
+  /** The channel ends with this key. At the responder, that of a named key is the key of the peers from which it was derived. */
   readonly roleKey: RoleKey;
+  /** On a server, for the channel of a client: `Address.holder`, and the last source of its datagrams with it. */
+  readonly holder: string | null;
+  source: Address | null;
   readonly sendKey: CipherKey;
   readonly receiveKey: CipherKey;
   /** The numbers of the received datagrams, to drop duplicates. */
@@ -213,12 +231,14 @@ export type Channels = Pick<
   "send" | "receive" | "streamTo" | "nextDeadline" | "prepareClose"
 >;
 
+const keyKinds = [...roles, "named"] as const;
+
 const noMessages: readonly ReceivedDatagram[] = [];
 
 export class SecureChannels {
   readonly #options: SecureChannelsOptions;
   /** The role in channels that this process initiates. */
-  readonly #role: Role;
+  readonly #role: Secret["kind"];
   readonly #channels = new Map<number, Channel>();
   readonly #links = new AddressMap<Link>();
   /** Links with a handshake in progress, by nonce. */
@@ -240,7 +260,7 @@ export class SecureChannels {
   constructor(options: SecureChannelsOptions) {
     this.#options = options;
     const isServer = options.me.node !== 0;
-    const role = roles.find(
+    const role = keyKinds.find(
       (role) => (role === "peer") === isServer && options.keys.of(role).length > 0,
     );
     assert(role !== undefined, "a process has a key for the channels that it initiates");
@@ -328,7 +348,7 @@ export class SecureChannels {
   #checkKeys(): void {
     this.#keysCheckedAt = this.#now;
     const { keys } = this.#options;
-    const accepted = new Set(roles.flatMap((role) => keys.of(role)).map(({ id }) => id));
+    const accepted = new Set(keyKinds.flatMap((role) => keys.of(role)).map(({ id }) => id));
     for (const channel of this.#channels.values()) {
       if (accepted.has(channel.roleKey.id)) continue;
       this.#channels.delete(channel.id);
@@ -402,6 +422,11 @@ export class SecureChannels {
   #sendIn(channel: Channel, { to, cluster = 0, kind, body, streamedAt }: DatagramToSend): void {
     if (cluster !== 0 && cluster !== channel.remote.cluster)
       return this.#options.onDropped?.("unsent-other-cluster", to);
+    const isForHolder =
+      to.holder === undefined
+        ? channel.holder === null || channel.remote.role !== "named"
+        : to.holder === channel.holder;
+    if (!isForHolder) return this.#options.onDropped?.("unsent-other-key", to);
     // A late datagram may have come from an old address, and the other process may now send in another channel.
     channel.address = to;
     if (channel.openMessage !== null) this.#outgoing.push({ to, bytes: channel.openMessage });
@@ -457,11 +482,16 @@ export class SecureChannels {
     }
     link.helloAt = this.#now;
     const bytes = handshakeMessage(codes.hello, helloBytes);
-    bytes[handshakeAt] = roles.indexOf(this.#role);
+    bytes[handshakeAt] = roles.indexOf(roleInHandshake(this.#role));
     bytes.set(link.nonce, handshakeAt + 1);
     const keys = this.#options.keys.of(this.#role).slice(0, acceptedSecretsMax);
     for (const [at, { id }] of keys.entries()) writeU32(bytes, keyIdsAt + 4 * at, id);
     if (this.#options.streams !== undefined) bytes[helloFeaturesAt] = streamFeature;
+    const claim = keys[0]?.claim;
+    if (claim !== undefined) {
+      bytes[helloFeaturesAt]! |= namedKeyFeature;
+      bytes.set(ticketOf(claim), helloTicketAt);
+    }
     this.#outgoing.push({ to: link.to, bytes });
   }
 
@@ -484,6 +514,7 @@ export class SecureChannels {
       case codes.challengeWithStream:
         return this.#onChallenge(bytes);
       case codes.open:
+      case codes.openNamed:
         return this.#mayAnswer(from) ? this.#onOpen(from, bytes) : "too-many-from-source";
       case codes.unknown:
         return this.#onUnknownChannel(bytes);
@@ -530,7 +561,7 @@ export class SecureChannels {
     this.#onAuthentic(channel, from, number);
     if (isAck && channel.stream !== null) this.#streams.onAck(this.#now, channel.stream, body);
     if (kind === null) return null;
-    return this.#deliver({ from, sender: channel.remote, kind, body });
+    return this.#deliver({ from: sourceOf(channel, from), sender: channel.remote, kind, body });
   }
 
   #onPartOfBurst(from: Address, { bytes, from: at, to }: ByteRange): DropReason | null {
@@ -547,12 +578,13 @@ export class SecureChannels {
     const packet = decryptSealed(channel.receiveKey, nonceIn(bytes, at), sealed, 0);
     if (packet === null) return "wrong-tag";
     this.#onAuthentic(channel, from, number);
+    const source = sourceOf(channel, from);
     this.#streams.onPacket(this.#now, this.#streamOf(channel), packet, (code, body) => {
       const kind = kindOfCode(code);
       const dropped =
         kind === null
           ? "unknown-kind"
-          : this.#deliver({ from, sender: channel.remote, kind, body, isStreamed: true });
+          : this.#deliver({ from: source, sender: channel.remote, kind, body, isStreamed: true });
       if (dropped !== null) this.#options.onDropped?.(dropped, from);
     });
     return null;
@@ -623,7 +655,9 @@ export class SecureChannels {
   #onHello(from: Address, bytes: Uint8Array): DropReason | null {
     const { me, keys } = this.#options;
     const role = roles[bytes[handshakeAt]!];
-    const known = role === undefined ? [] : keys.of(role);
+    const hasTicket = (bytes[helloFeaturesAt]! & namedKeyFeature) !== 0;
+    const ticket = hasTicket ? bytes.subarray(helloTicketAt, helloTicketAt + ticketBytes) : null;
+    const known = role === undefined ? [] : acceptedKeys(keys, role, ticket).map(({ key }) => key);
     const named = [readU32(bytes, keyIdsAt), readU32(bytes, keyIdsAt + 4)];
     // Without a common key, any key is used: the initiator then cannot verify the MAC, and reports "wrong-key".
     const key = known.find(({ id }) => named.includes(id)) ?? known[0];
@@ -653,21 +687,26 @@ export class SecureChannels {
       .find((key) =>
         isSameMac(computeMac(key.bytes, bytes.subarray(0, macAt)), bytes.subarray(macAt)),
       );
-    if (roleKey === undefined) return "wrong-key";
+    // The releases without named keys have no streams either.
+    const isOld = this.#options.streams !== undefined && bytes[3] === codes.challenge;
+    if (roleKey === undefined)
+      return isOld && this.#role === "named" ? "no-named-keys" : "wrong-key";
     const cookieAt = handshakeAt + nonceBytes;
     const responder = readEndpoint(bytes, cookieAt + macBytes);
     if (link.receiver !== 0 && responder.cluster !== me.cluster) return "wrong-cluster";
     if (link.receiver !== 0 && responder.node !== link.receiver) return "wrong-receiver";
     const cookie = bytes.slice(cookieAt, cookieAt + macBytes);
     const hasStream = this.#options.streams !== undefined && bytes[3] === codes.challengeWithStream;
-    const proof = { role: this.#role, nonce, cookie, hasStream };
+    const [role, { claim }] = [roleInHandshake(this.#role), roleKey];
+    const proof = { role, nonce, cookie, hasStream };
     const keys = deriveKeys(roleKey, proof, { initiator: me, responder });
     const channel = this.#addChannel(keys, {
-      remote: { ...responder, role: this.#role },
+      remote: claim === undefined ? { ...responder, role } : { ...responder, role: "named", claim },
       roleKey,
+      holder: null,
       sendKey: keys.toResponder,
       receiveKey: keys.toInitiator,
-      openMessage: encodeOpen(keys, proof, me),
+      openMessage: encodeOpen(keys, proof, me, claim),
       address: link.to,
       hasStream,
     });
@@ -686,26 +725,21 @@ export class SecureChannels {
       isSameMac(cookieFor(key, from, nonce), cookie),
     );
     if (!isValid) return "wrong-cookie";
-    const tag = bytes.subarray(openBytes - tagBytes);
-    const proven = roleKeys
-      .of(role)
-      .map((roleKey) => {
-        const keys = deriveKeys(roleKey, { nonce, cookie }, { initiator, responder: me });
-        return { roleKey, keys };
-      })
-      .find(
-        ({ keys }) =>
-          keys.id === readU48(bytes, 4) &&
-          decrypt(keys.toResponder, nonceIn(bytes), { ciphertext: emptyBytes, tag }) !== null,
-      );
+    const ticket = ticketInOpen(bytes);
+    const [proven] = acceptedKeys(roleKeys, role, ticket).flatMap(({ key, roleKey }) => {
+      const keys = deriveKeys(key, { nonce, cookie }, { initiator, responder: me });
+      const verified = verifyOpen(keys, bytes);
+      return verified === null ? [] : [{ roleKey, keys, claim: verified.claim }];
+    });
     if (proven === undefined) return "wrong-key";
-    const { roleKey, keys } = proven;
+    const { roleKey, keys, claim } = proven;
     let channel = this.#channels.get(keys.id);
     if (channel === undefined) {
       if (role !== "peer" && !this.#makeRoom()) return "too-many-channels";
       channel = this.#addChannel(keys, {
-        remote: { ...initiator, role },
+        remote: claim === null ? { ...initiator, role } : { ...initiator, role: "named", claim },
         roleKey,
+        holder: isServer ? null : ticket === null ? role : toHex(ticket),
         sendKey: keys.toInitiator,
         receiveKey: keys.toResponder,
         openMessage: null,
@@ -743,7 +777,14 @@ export class SecureChannels {
     { id }: ChannelKeys,
     parts: Pick<
       Channel,
-      "remote" | "roleKey" | "sendKey" | "receiveKey" | "openMessage" | "address" | "hasStream"
+      | "remote"
+      | "roleKey"
+      | "holder"
+      | "sendKey"
+      | "receiveKey"
+      | "openMessage"
+      | "address"
+      | "hasStream"
     >,
   ): Channel {
     this.#makeRoom();
@@ -757,6 +798,7 @@ export class SecureChannels {
       usedAt: this.#now,
       sentCount: 0,
       link: null,
+      source: null,
       stream: null,
       isClosed: false,
     };
@@ -810,6 +852,29 @@ export class SecureChannels {
     for (let at = 0; at < length; at += 4) writeU32(bytes, at, this.#options.random.below(2 ** 32));
     return bytes;
   }
+}
+
+const roleInHandshake = (kind: Secret["kind"]): (typeof roles)[number] =>
+  kind === "named" ? "reader" : kind;
+
+/** The keys that the initiator may have, each with the key of this process that it depends on. */
+function acceptedKeys(
+  keys: RoleKeys,
+  role: (typeof roles)[number],
+  ticket: Uint8Array | null,
+): readonly { readonly key: RoleKey; readonly roleKey: RoleKey }[] {
+  if (ticket === null) return keys.of(role).map((key) => ({ key, roleKey: key }));
+  if (role !== roleInHandshake("named")) return [];
+  return keys.of("peer").map((roleKey) => ({ key: keyOfTicket(roleKey, ticket), roleKey }));
+}
+
+/** Returns the same object while the address stays, as a socket does. */
+function sourceOf(channel: Channel, from: Address): Address {
+  const { holder, source } = channel;
+  if (holder === null) return from;
+  if (source !== null && addressesEqual(source, from)) return source;
+  channel.source = { host: from.host, port: from.port, holder };
+  return channel.source;
 }
 
 /** Decrypts the bytes from `at` on, which end with their tag. */

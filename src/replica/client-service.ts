@@ -8,10 +8,13 @@ import type { Address } from "../base/address.ts";
 import { assert } from "../base/assert.ts";
 import type { LogIndex, Millis } from "../base/ids.ts";
 import { addToIndex } from "../base/ids.ts";
+import { type Caller, isRestricted } from "../machine/access.ts";
+import { entryLimits } from "../protocol/entry.ts";
 import type { OutcomeOf, RequestBodyOf, RequestOf } from "../protocol/requests.ts";
 import { proposalRefusal, type step } from "../raft/raft.ts";
 import { knownLeader, type RaftState, type ReadId } from "../raft/state.ts";
 import type { EntryId } from "../raft/types.ts";
+import type { AccessGate } from "./access-gate.ts";
 import type { Applier, ApplyListener } from "./applier.ts";
 import type { Counters } from "./counters.ts";
 import type { LevelKeeper } from "./level-keeper.ts";
@@ -29,6 +32,7 @@ type ConfirmedRead = { readonly readId: ReadId; readonly index: LogIndex };
 /** `withAge`: the response reports the age (staleness) of the store, see `ageMs`. */
 type PendingRead = {
   readonly origin: RequestOrigin;
+  readonly caller: Caller;
   readonly operation: unknown;
   readonly withAge: boolean;
 };
@@ -43,6 +47,8 @@ type ReadBatch = {
 
 type ResponseTransport = Pick<ReplicaTransport, "addressText" | "respond">;
 
+type Gate = Pick<AccessGate, "admitWrite" | "mayReadLocally" | "query">;
+
 export class ClientService implements ApplyListener {
   readonly pendingWrites: PendingWrites;
   readonly #state: RaftState;
@@ -51,6 +57,7 @@ export class ClientService implements ApplyListener {
   readonly #definition: Pick<MachineDefinition, "payloadBytes">;
   readonly #transport: ResponseTransport;
   readonly #levels: Pick<LevelKeeper, "admitsCommand">;
+  readonly #gate: Gate;
   /** Reads that wait for the next read index request. */
   #newReads: PendingRead[] = [];
   readonly #readBatches = new Map<ReadId, ReadBatch>();
@@ -68,7 +75,11 @@ export class ClientService implements ApplyListener {
   readonly #counters: Counters;
   readonly #throttle: LogThrottle;
   /** Requests of this turn that `handleRequests` has not handled yet. */
-  #received: { readonly from: Address; readonly requests: readonly ClientRequest[] }[] = [];
+  #received: {
+    readonly from: Address;
+    readonly caller: Caller;
+    readonly requests: readonly ClientRequest[];
+  }[] = [];
   /** Commands to propose, in order. Their entries follow the last entry of the log. */
   #commands: Uint8Array[] = [];
   #readBytes = 0;
@@ -79,6 +90,7 @@ export class ClientService implements ApplyListener {
     definition: Pick<MachineDefinition, "payloadBytes">;
     transport: ResponseTransport;
     levels: Pick<LevelKeeper, "admitsCommand">;
+    gate: Gate;
     counters: Counters;
     step: typeof step;
     pendingBytesMax?: number | undefined;
@@ -92,44 +104,52 @@ export class ClientService implements ApplyListener {
     this.#definition = options.definition;
     this.#transport = options.transport;
     this.#levels = options.levels;
+    this.#gate = options.gate;
     this.#counters = options.counters;
   }
 
-  receive(from: Address, requests: readonly ClientRequest[]): void {
-    this.#received.push({ from, requests });
+  receive(from: Address, caller: Caller, requests: readonly ClientRequest[]): void {
+    this.#received.push({ from, caller, requests });
   }
 
   /** Handles the requests of all datagrams of a turn. Their writes are proposed in one Raft step. */
   handleRequests(now: Millis): void {
-    for (const { from, requests } of this.#received)
-      for (const request of requests) this.handleOne(now, from, request);
+    for (const { from, caller, requests } of this.#received)
+      for (const request of requests) this.handleOne(now, from, caller, request);
     this.#received = [];
     if (this.#commands.length === 0) return;
     this.#step(this.#state, now, { kind: "propose", commands: this.#commands });
     this.#commands = [];
   }
 
-  handleOne(now: Millis, from: Address, request: ClientRequest): void {
+  handleOne(now: Millis, from: Address, sender: Caller, request: ClientRequest): void {
     const origin: RequestOrigin = { from, id: request.id };
-    const { body } = request;
+    const { body, onBehalfOf } = request;
+    if (onBehalfOf !== undefined && sender.role === "named")
+      return this.answer(origin, notPermitted);
+    const caller = onBehalfOf === undefined ? sender : { ...sender, onBehalfOf };
     if (body.kind === "read" && body.consistency === "stale") {
+      if (!this.#gate.mayReadLocally(caller))
+        return this.#handleBoundedRead(now, { origin, caller }, { ...body, ageMsMax: 0 });
       this.requestReadIndexIfOlder(now, this.#state.settings.timing.heartbeatMs);
-      return this.answerRead(now, { origin, operation: body.operation, withAge: true });
+      return this.answerRead(now, { origin, caller, operation: body.operation, withAge: true });
     }
-    if (body.kind === "bounded-staleness-read") return this.#handleBoundedRead(now, origin, body);
+    if (body.kind === "bounded-staleness-read")
+      return this.#handleBoundedRead(now, { origin, caller }, body);
     if (this.#state.role.kind !== "leader") return this.answer(origin, this.#notLeader());
-    if (body.kind === "write") return this.#proposeWrite(origin, body.command);
-    this.#addRead({ origin, operation: body.operation, withAge: false });
+    if (body.kind === "write") return this.#proposeWrite(origin, caller, body.command);
+    this.#addRead({ origin, caller, operation: body.operation, withAge: false });
   }
 
   #handleBoundedRead(
     now: Millis,
-    origin: RequestOrigin,
-    { operation, ageMsMax }: BoundedRead,
+    { origin, caller }: Pick<PendingRead, "origin" | "caller">,
+    { operation, ageMsMax }: Omit<BoundedRead, "kind">,
   ): void {
-    const read = { origin, operation, withAge: true };
+    const read = { origin, caller, operation, withAge: true };
     const ageMs = this.ageMs(now);
-    if (ageMsMax > 0 && ageMs !== null && ageMs <= ageMsMax) return this.answerRead(now, read);
+    const isRecent = ageMsMax > 0 && ageMs !== null && ageMs <= ageMsMax;
+    if (isRecent && this.#gate.mayReadLocally(caller)) return this.answerRead(now, read);
     if (knownLeader(this.#state) === null) return this.answer(origin, this.#notLeader());
     this.#addRead(read);
   }
@@ -141,20 +161,30 @@ export class ClientService implements ApplyListener {
   }
 
   /** Decodes the command before proposing it: an entry that cannot be decoded, or that needs a higher feature level, would stop every server. */
-  #proposeWrite(origin: RequestOrigin, bytes: Uint8Array): void {
+  #proposeWrite(origin: RequestOrigin, caller: Caller, sent: Uint8Array): void {
     const { pendingWrites } = this;
     const state = this.#state;
-    const id = this.#applier.machine.validate(bytes);
+    const id = this.#applier.machine.validate(sent);
     if (id === null) return this.answer(origin, malformed);
     const admitted = this.#levels.admitsCommand(id.level);
     if (admitted !== "yes") return this.answer(origin, admitted === "no" ? levelTooLow : busy);
+    const bytes = this.#gate.admitWrite(caller, sent, id);
+    if (!(bytes instanceof Uint8Array)) {
+      // A new leader may not have applied the entry that gives the right.
+      const { role } = state;
+      const isBehind = role.kind === "leader" && this.#applier.applied < role.firstIndexOfTerm;
+      if (bytes === "wait" || (isBehind && isRestricted(caller))) return this.answer(origin, busy);
+      return this.answer(origin, { kind: "denied", denial: bytes });
+    }
+    if (bytes.length > entryLimits.bodyBytesMax) return this.answer(origin, malformed);
     if (pendingWrites.attachRetry(origin, id, state.term)) return;
     if (proposalRefusal(state) !== null) return this.#failWrite(origin, busy);
     if (!pendingWrites.hasRoomForWrite()) return this.#failWrite(origin, busy);
     if (!this.#throttle.admit(bytes.length, id.isUpkeep)) return this.#failWrite(origin, busy);
     this.#commands.push(bytes);
     const index = addToIndex(state.log.lastIndex, this.#commands.length);
-    const { session, sequence, decoded: command } = id;
+    const { session, sequence } = id;
+    const command = bytes === sent ? id.decoded : null;
     const { term } = state;
     pendingWrites.addWrite({
       origin,
@@ -183,6 +213,10 @@ export class ClientService implements ApplyListener {
 
   get pendingReadCount(): number {
     return this.#readCount;
+  }
+
+  get upToDateAt(): Millis | null {
+    return this.#upToDateAt;
   }
 
   /** Upper bound of the staleness of the store in milliseconds; null if unknown. */
@@ -260,12 +294,13 @@ export class ClientService implements ApplyListener {
     this.#readBytes = 0;
   }
 
-  answerRead(now: Millis, { origin, operation, withAge }: PendingRead): void {
+  answerRead(now: Millis, { origin, caller, operation, withAge }: PendingRead): void {
     if (!this.#applier.isSettled) return this.answer(origin, busy);
     if (this.#readBytes >= requestLimits.readBytesMax) return this.answer(origin, busy);
     const { applied } = this.#applier;
     const term = this.#state.log.termAt(applied) ?? this.#state.term;
-    const reply = this.#read(operation);
+    const reply = this.#read(caller, operation);
+    if (reply === null) return this.answer(origin, notPermitted);
     this.#readBytes += this.#definition.payloadBytes?.(reply) ?? 0;
     if (!withAge) {
       return this.answer(origin, { kind: "replied", reply, index: applied, term });
@@ -274,12 +309,9 @@ export class ClientService implements ApplyListener {
     this.answer(origin, { kind: "stale-read", reply, index: applied, term, ageMs });
   }
 
-  #read(operation: unknown): unknown {
+  #read(caller: Caller, operation: unknown): unknown {
     const { role } = this.#state;
-    return this.#applier.machine.query(
-      operation,
-      role.kind === "leader" ? clusterTime(role) : null,
-    );
+    return this.#gate.query(caller, operation, role.kind === "leader" ? clusterTime(role) : null);
   }
 }
 
@@ -287,4 +319,5 @@ const busy: RequestOutcome = { kind: "busy" };
 /** Another entry was committed at the index of the write, so this attempt had no effect. */
 const replaced: RequestOutcome = { kind: "replaced" };
 const malformed: RequestOutcome = { kind: "refused", reason: "malformed" };
+const notPermitted: RequestOutcome = { kind: "refused", reason: "not-permitted" };
 const levelTooLow: RequestOutcome = { kind: "refused", reason: "level-too-low" };

@@ -3,6 +3,7 @@
 import type { Address } from "../base/address.ts";
 import type { Millis } from "../base/ids.ts";
 import type { Sexp } from "../base/sexpr.ts";
+import type { Caller, KeyInterval, Verdict } from "../machine/access.ts";
 import type { Restore, StateMachine } from "../machine/state-machine.ts";
 import type { BackupAnswer, BackupQuery } from "../protocol/backup-messages.ts";
 import type { OnUnknown } from "../protocol/batch.ts";
@@ -41,6 +42,7 @@ export type MachineService = {
     now: Millis,
     from: Address,
     message: TransferMessage,
+    caller: Caller,
   ): "malformed" | "not-for-servers" | null;
   /** Called in every turn, after the committed entries are applied. */
   serve(now: Millis): void;
@@ -61,6 +63,8 @@ export type ServiceHost<Machine> = {
   readonly now: () => Millis;
   /** Upper bound of the staleness of the machine; null if unknown. */
   readonly ageMs: (now: Millis) => number | null;
+  /** Whether the caller may be sent these keys now. The service asks before each message that it sends. */
+  readonly checkReads: (caller: Caller, reads: readonly KeyInterval[]) => Verdict;
   readonly transport: {
     /** Maximum size of a message that fits one datagram. */
     readonly bodyBytesMax: number;

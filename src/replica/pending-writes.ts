@@ -70,6 +70,8 @@ export class PendingWrites {
     if (write === null || write.term !== term) return false;
     const isSame = write.session === session && write.sequence === sequence;
     assert(isSame, "writeIndexes refers to the pending write");
+    // Only `apply` can tell whether the holder of another key may have the reply.
+    if (write.origin.from.holder !== origin.from.holder) return false;
     write.origin = origin;
     return true;
   }

@@ -27,6 +27,7 @@ import {
 } from "../base/ids.ts";
 import type { NodeEvent } from "../base/node-event.ts";
 import type { Random } from "../base/random.ts";
+import type { Caller } from "../machine/access.ts";
 import { latestLevel } from "../machine/feature-level.ts";
 import type { Capacity } from "../machine/quota.ts";
 import type { StateMachine } from "../machine/state-machine.ts";
@@ -51,6 +52,7 @@ import type { Configuration, Entry, MemberInfo } from "../raft/types.ts";
 import type { DiskEffect, DiskError, ReadCompleted, SyncCompleted } from "../storage/disk.ts";
 import type { Journal } from "../storage/journal.ts";
 import type { RecoveredJournal } from "../storage/open-journal.ts";
+import { AccessGate, type AccessSettings } from "./access-gate.ts";
 import { ActivityRecorder, recentEntries } from "./activity-recorder.ts";
 import { AdminHandler } from "./admin-handler.ts";
 import { Applier, recoveredState } from "./applier.ts";
@@ -83,8 +85,10 @@ import {
 } from "./snapshots/snapshot-file.ts";
 import { TimerProposer } from "./timer-proposer.ts";
 import {
+  type ClientMessage,
   type IncomingMessage,
   largeAppends,
+  type PeerMessage,
   ReplicaTransport,
   type ReplicaTransportSettings,
 } from "./transport.ts";
@@ -148,24 +152,25 @@ const needsMachine = (message: IncomingMessage): boolean =>
   message.kind === "store-hash" ||
   (message.kind === "backup-request" && message.request.query.kind === "changes");
 
-export type ReplicaSettings = ReplicaTransportSettings & {
-  readonly timing: RaftTiming;
-  readonly preVote: boolean;
-  /** Default: `defaultSnapshotSettings`. */
-  readonly snapshots?: Partial<SnapshotSettings>;
-  /** Size of the writes that may wait for their commit. Default: that of `requestLimits`. */
-  readonly pendingBytesMax?: number;
-  /** Above this size of its log in memory, a leader slows the writes of clients. Default: never. */
-  readonly logBytesMax?: number;
-  /** The size of the state for which this server has room now. Default, or null: any size. */
-  readonly capacity?: () => Capacity | null;
-  /** The free space of the disk that a snapshot may use. Default: unlimited. */
-  readonly spareDiskBytes?: () => number;
-  /** Where this server's gateway serves clients of etcd. Default: nowhere. */
-  readonly clientUrls?: readonly string[];
-  /** How old log entries are packed in memory. Only tests change it. */
-  readonly packing?: PackingOptions;
-};
+export type ReplicaSettings = ReplicaTransportSettings &
+  AccessSettings & {
+    readonly timing: RaftTiming;
+    readonly preVote: boolean;
+    /** Default: `defaultSnapshotSettings`. */
+    readonly snapshots?: Partial<SnapshotSettings>;
+    /** Size of the writes that may wait for their commit. Default: that of `requestLimits`. */
+    readonly pendingBytesMax?: number;
+    /** Above this size of its log in memory, a leader slows the writes of clients. Default: never. */
+    readonly logBytesMax?: number;
+    /** The size of the state for which this server has room now. Default, or null: any size. */
+    readonly capacity?: () => Capacity | null;
+    /** The free space of the disk that a snapshot may use. Default: unlimited. */
+    readonly spareDiskBytes?: () => number;
+    /** Where this server's gateway serves clients of etcd. Default: nowhere. */
+    readonly clientUrls?: readonly string[];
+    /** How old log entries are packed in memory. Only tests change it. */
+    readonly packing?: PackingOptions;
+  };
 
 export class Replica<Machine extends StateMachine = StateMachine> {
   readonly state: RaftState;
@@ -179,6 +184,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   readonly #plausibilityCheck: PlausibilityCheck;
   readonly applier: Applier<Machine>;
   readonly clientService: ClientService;
+  readonly #gate: AccessGate;
   readonly #createService: () => MachineService | null;
   #service: MachineService | null;
   readonly #timerProposer: TimerProposer;
@@ -263,7 +269,13 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       supportedLevel,
     });
     this.#levels = levels;
+    this.#gate = new AccessGate({
+      ...{ settings, applier, transport, counters },
+      upToDateAt: () => this.clientService.upToDateAt,
+      refresh: () => this.clientService.requestReadIndexIfOlder(this.#now, -1),
+    });
     this.clientService = new ClientService({
+      gate: this.#gate,
       levels,
       definition,
       state,
@@ -304,6 +316,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
         machine: () => applier.machine,
         now: () => state.now,
         ageMs: (at) => this.clientService.ageMs(at),
+        checkReads: (caller, reads) => this.#gate.checkReads(caller, reads),
         transport,
         counters,
       }) ?? null;
@@ -449,6 +462,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
 
   handle(now: Millis, inputs: readonly ReplicaInput[]): ReplicaEffects {
     if (now > this.#now) this.#now = now;
+    this.#gate.advanceTo(this.#now);
     this.clientService.resetReadBudget();
     const defersApply = this.#canDeferApply(inputs);
     for (const input of inputs) {
@@ -508,13 +522,51 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   }
 
   #onDatagram(datagram: ReceivedDatagram): void {
-    for (const message of this.#transport.receive(this.#now, datagram))
-      this.#onMessage(datagram.from, message);
+    const { from, sender } = datagram;
+    if (sender.role === "peer") {
+      for (const message of this.#transport.receiveFromPeer(this.#now, datagram))
+        if (this.#canHandle(message)) this.#onPeerMessage(message);
+      return;
+    }
+    const caller = this.#gate.callerOf(sender);
+    for (const message of this.#transport.receiveFromClient(this.#now, datagram)) {
+      const admitted = this.#gate.admit(from, caller, message);
+      if (admitted !== null && this.#canHandle(admitted))
+        this.#onClientMessage(from, caller, admitted);
+    }
   }
 
-  #onMessage(from: Address, message: IncomingMessage): void {
-    if (!this.applier.isSettled && needsMachine(message))
-      return this.counters.add("ignored-while-loading");
+  #canHandle(message: IncomingMessage): boolean {
+    if (this.applier.isSettled || !needsMachine(message)) return true;
+    this.counters.add("ignored-while-loading");
+    return false;
+  }
+
+  #onClientMessage(from: Address, caller: Caller, message: ClientMessage): void {
+    switch (message.kind) {
+      case "requests":
+        return this.clientService.receive(from, caller, message.requests);
+      case "service":
+        return this.#onServiceMessage(from, caller, message.message);
+      case "status-request":
+        return this.#transport.sendStatus({ to: from, id: message.id, text: this.describe() });
+      case "activity-request": {
+        const activity = this.#gate.redact(caller, this.activity(message.request));
+        return this.#transport.sendActivity(from, activity);
+      }
+      case "admin-request": {
+        const { id, command } = message.request;
+        const outcome = this.adminHandler.handle(this.#now, command);
+        return this.#transport.sendAdminResponse(from, { id, outcome });
+      }
+      case "backup-request":
+        return this.#backupServer.onRequest(this.#now, from, message.request);
+      default:
+        return unreachable(message);
+    }
+  }
+
+  #onPeerMessage(message: PeerMessage): void {
     switch (message.kind) {
       case "message":
         return this.#onRaftMessage(message);
@@ -529,10 +581,6 @@ export class Replica<Machine extends StateMachine = StateMachine> {
         return this.#identityHandshake.refresh(this.#now);
       case "identity":
         return this.#identityHandshake.onIdentityMessage(this.#now, message.from, message.identity);
-      case "requests":
-        return this.clientService.receive(from, message.requests);
-      case "service":
-        return this.#onServiceMessage(from, message.message);
       case "store-hash": {
         const { applied, machine } = this.applier;
         return this.#divergenceCheck.onPeerHash(message.from, message.hash, {
@@ -540,19 +588,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
           ours: machine.hash,
         });
       }
-      case "status-request":
-        return this.#transport.sendStatus({ to: from, id: message.id, text: this.describe() });
-      case "activity-request":
-        return this.#transport.sendActivity(from, this.activity(message.request));
       case "link-probe":
         return this.#onLinkProbe(message.from, message.probe);
-      case "admin-request": {
-        const { id, command } = message.request;
-        const outcome = this.adminHandler.handle(this.#now, command);
-        return this.#transport.sendAdminResponse(from, { id, outcome });
-      }
-      case "backup-request":
-        return this.#backupServer.onRequest(this.#now, from, message.request);
       case "repair-request":
         return this.#onRepairRequest(message.from, message.request);
       case "repair-response":
@@ -582,10 +619,10 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     this.repairServer.onRequest(from, request);
   }
 
-  #onServiceMessage(from: Address, message: TransferMessage): void {
+  #onServiceMessage(from: Address, caller: Caller, message: TransferMessage): void {
     const service = this.#service;
     const problem =
-      service === null ? "not-for-servers" : service.onMessage(this.#now, from, message);
+      service === null ? "not-for-servers" : service.onMessage(this.#now, from, message, caller);
     if (problem !== null) this.counters.add(`dropped-${problem}`);
   }
 

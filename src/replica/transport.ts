@@ -1,7 +1,7 @@
 /**
  * Decodes received messages and encodes messages to peers and clients. Drops and counts messages that are malformed or
- * from a peer with a changed incarnation (it has lost its data), and refuses requests that the role of a client does
- * not permit. Appends, snapshots, and all messages that are larger than a datagram go through the stream of their channel. If the
+ * from a peer with a changed incarnation (it has lost its data).
+ * Appends, snapshots, and all messages that are larger than a datagram go through the stream of their channel. If the
  * other process has a release without streams, large messages are sent in chunks.
  */
 
@@ -38,7 +38,6 @@ import {
   groupOfKind,
   type ReceivedDatagram,
 } from "../protocol/datagram.ts";
-import type { Role } from "../protocol/encryption.ts";
 import {
   AppendCache,
   clientAddressSchema,
@@ -96,18 +95,22 @@ export type ReplicaTransportSettings = AddressSettings & {
   readonly supportedLevel?: FeatureLevel;
 };
 
-/** A decoded message. */
-export type IncomingMessage =
-  | { readonly kind: "message"; readonly message: Message }
-  /** Not sent by the peer: its first datagram has revealed its incarnation, which the journal must record. */
-  | { readonly kind: "new-peer"; readonly peer: NodeId; readonly incarnation: number }
+/** A decoded message of a client. The replica handles it only as far as its `AccessGate` admits it. */
+export type ClientMessage =
   | { readonly kind: "requests"; readonly requests: readonly RequestOf<unknown>[] }
   | { readonly kind: "status-request"; readonly id: number }
   | { readonly kind: "activity-request"; readonly request: ActivityRequest }
   | { readonly kind: "admin-request"; readonly request: AdminRequest }
   | { readonly kind: "backup-request"; readonly request: BackupRequest }
   /** Any other message of a client. It is for the state machine's service. */
-  | { readonly kind: "service"; readonly message: TransferMessage }
+  | { readonly kind: "service"; readonly message: TransferMessage };
+
+export type IncomingMessage = ClientMessage | PeerMessage;
+
+export type PeerMessage =
+  | { readonly kind: "message"; readonly message: Message }
+  /** Not sent by the peer: its first datagram has revealed its incarnation, which the journal must record. */
+  | { readonly kind: "new-peer"; readonly peer: NodeId; readonly incarnation: number }
   | { readonly kind: "identity"; readonly from: NodeId; readonly identity: IdentityMessage }
   | { readonly kind: "level-exchange"; readonly from: NodeId; readonly message: LevelMessage }
   | { readonly kind: "store-hash"; readonly from: NodeId; readonly hash: StoreHash }
@@ -115,7 +118,7 @@ export type IncomingMessage =
   | { readonly kind: "repair-request"; readonly from: NodeId; readonly request: RepairRequest }
   | { readonly kind: "repair-response"; readonly from: NodeId; readonly response: RepairResponse };
 
-const nothing: readonly IncomingMessage[] = [];
+const nothing: readonly never[] = [];
 
 /** Messages of clients that a server handles while it repairs its journal. */
 const kindsWhileRepairing: readonly DatagramKind[] = [
@@ -245,13 +248,13 @@ export class ReplicaTransport {
   // Receiving.
 
   receive(now: Millis, datagram: ReceivedDatagram): readonly IncomingMessage[] {
-    this.peers.addresses.advanceTo(now);
     return groupOfKind(datagram.kind) === "peer"
-      ? this.#receiveFromPeer(now, datagram)
-      : this.#receiveFromClient(now, datagram);
+      ? this.receiveFromPeer(now, datagram)
+      : this.receiveFromClient(now, datagram);
   }
 
-  #receiveFromPeer(now: Millis, datagram: ReceivedDatagram): readonly IncomingMessage[] {
+  receiveFromPeer(now: Millis, datagram: ReceivedDatagram): readonly PeerMessage[] {
+    this.peers.addresses.advanceTo(now);
     const { from, sender, kind, body } = datagram;
     const peer = sender.node as NodeId; // Only servers can send peer messages, so it is not 0.
     const check = this.peers.validateSender(peer, sender.incarnation, from);
@@ -282,12 +285,12 @@ export class ReplicaTransport {
     kind: DatagramKind,
     body: Uint8Array,
     from: NodeId,
-  ): readonly IncomingMessage[] {
+  ): readonly PeerMessage[] {
     const identity = kind === "identity-exchange" ? identityMessageSchema.decode(body) : null;
     return identity?.kind === "request" ? [{ kind: "identity", from, identity }] : nothing;
   }
 
-  #decodePeerMessage({ kind, body }: TransferMessage, from: NodeId): readonly IncomingMessage[] {
+  #decodePeerMessage({ kind, body }: TransferMessage, from: NodeId): readonly PeerMessage[] {
     if (kind === "identity-exchange") {
       const identity = identityMessageSchema.decode(body);
       return identity === null ? this.#drop("malformed") : [{ kind: "identity", from, identity }];
@@ -322,34 +325,21 @@ export class ReplicaTransport {
     return message === null ? this.#drop("malformed") : [{ kind: "message", message }];
   }
 
-  #receiveFromClient(now: Millis, datagram: ReceivedDatagram): readonly IncomingMessage[] {
+  receiveFromClient(now: Millis, datagram: ReceivedDatagram): readonly ClientMessage[] {
+    this.peers.addresses.advanceTo(now);
     const { from, sender, kind, body } = datagram;
-    if (!this.#servesClients && !kindsWhileRepairing.includes(kind)) {
+    // Without its state, a server cannot tell whether a named key is valid.
+    if (!this.#servesClients && (sender.role === "named" || !kindsWhileRepairing.includes(kind))) {
       this.#counters.add("ignored-while-repairing");
       return nothing;
     }
     const received = this.#clientTransfers.receive(clientKey(from), { kind, body }, now);
     if (received.kind !== "message") return nothing;
-    return this.#decodeClientMessage(received.message, from).map((message) =>
-      this.#refuseForbidden(message, sender.role, from),
-    );
-  }
-
-  /** Returns the requests that the role of the client permits. The client gets refusals for the others. */
-  #refuseForbidden(message: IncomingMessage, role: Role, from: Address): IncomingMessage {
-    const outcome = { kind: "refused", reason: "not-permitted" } as const;
-    if (message.kind === "admin-request" && role !== "operator") {
-      this.sendAdminResponse(from, { id: message.request.id, outcome });
-      return { kind: "requests", requests: [] };
-    }
-    if (message.kind !== "requests" || role !== "reader") return message;
-    const isWrite = ({ body }: RequestOf<unknown>): boolean => body.kind === "write";
-    for (const { id } of message.requests.filter(isWrite)) this.respond(from, { id, outcome });
-    return { ...message, requests: message.requests.filter((request) => !isWrite(request)) };
+    return this.#decodeClientMessage(received.message, from);
   }
 
   /** A request of a later release is refused, so that its client does not wait for a timeout. */
-  #decodeClientMessage({ kind, body }: TransferMessage, from: Address): readonly IncomingMessage[] {
+  #decodeClientMessage({ kind, body }: TransferMessage, from: Address): readonly ClientMessage[] {
     if (kind === "request-batch") {
       const requests = this.#codec.decodeRequests(body, (id) => {
         this.#counters.add("requests-unknown");
@@ -378,7 +368,7 @@ export class ReplicaTransport {
     return request === null ? this.#drop("malformed") : [{ kind, id: request.id }];
   }
 
-  #drop(reason: string): readonly IncomingMessage[] {
+  #drop(reason: string): readonly never[] {
     this.#counters.add(`dropped-${reason}`);
     return nothing;
   }
@@ -540,9 +530,9 @@ export class ReplicaTransport {
  * Identifies a client in chunked transfers. `addressOfClientKey` converts the key back, so the transport needs no table of
  * addresses, whose entries could be evicted during a transfer.
  */
-const clientKey = ({ host, port }: Address): string => `${port} ${host}`;
+const clientKey = ({ host, port, holder = "" }: Address): string => `${port} ${host} ${holder}`;
 
 function addressOfClientKey(key: string): Address {
-  const end = key.indexOf(" ");
-  return { host: key.slice(end + 1), port: Number(key.slice(0, end)) };
+  const [port, host = "", holder = ""] = key.split(" ");
+  return holder === "" ? { host, port: Number(port) } : { host, port: Number(port), holder };
 }

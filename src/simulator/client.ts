@@ -112,6 +112,7 @@ export type SimRequestOptions = {
   readonly timeoutMs?: number;
   /** Id of an earlier attempt whose outcome is unknown. */
   readonly retryOf?: RequestId | null;
+  readonly onBehalfOf?: string | undefined;
   /** For an invalid operation, it is called before `submit` returns. */
   readonly onResult?: SimRequest["onResult"];
 };
@@ -155,12 +156,12 @@ export class SimClient {
   /** Submits a request. `result` is set when the outcome is known, at the latest at the deadline. */
   submit(operation: Operation, options: SimRequestOptions = {}): SimRequest {
     const { consistency = "linearizable", timeoutMs = 10_000, retryOf = null, ageMsMax } = options;
-    const { onResult = () => {} } = options;
+    const { onResult = () => {}, onBehalfOf } = options;
     const startedAt = this.#clock.now();
     const request = { operation, startedAt, onResult, completedAt: null, result: null };
     const deadline = addMs(startedAt, timeoutMs);
     const handle = this.#core.submit(
-      { operation, consistency, deadline, retryOf, ageMsMax },
+      { operation, consistency, deadline, retryOf, ageMsMax, onBehalfOf },
       startedAt,
     );
     this.#pending.set(handle, request);

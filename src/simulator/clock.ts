@@ -8,6 +8,9 @@ import { addMs, type Millis, millis, noDeadline } from "../base/ids.ts";
 
 type Alarm = { readonly at: Millis; callback: (() => void) | null };
 
+/** The time of day at which every simulation begins: 2030-01-01T00:00:00Z. */
+export const simulatedEpochMs = 1_893_456_000_000;
+
 export class SimClock implements Clock {
   #time: Millis = millis(0);
   /** The next alarm is the last one. */

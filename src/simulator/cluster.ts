@@ -6,7 +6,7 @@ import { type Address, formatAddress } from "../base/address.ts";
 import { must } from "../base/assert.ts";
 import { addMs, type Millis, millis, type NodeId, nodeId, noIndex, noTerm } from "../base/ids.ts";
 import { type Random, seededRandom } from "../base/random.ts";
-import { wellKnownKeys } from "../protocol/encryption.ts";
+import { type RoleKeys, wellKnownKeys } from "../protocol/encryption.ts";
 import { emptyConfiguration, memberIds } from "../raft/membership.ts";
 import { defaultRaftTiming } from "../raft/state.ts";
 import type { EntryId } from "../raft/types.ts";
@@ -168,8 +168,10 @@ export class SimCluster {
     this.network.rules.add(dropOneWay(names(other), names(one)));
   }
 
-  client(): SimClient {
-    return new SimClient(this.#newClientOptions());
+  /** `keys`: instead of the secret of the cluster. Such a client has this release. */
+  client(keys?: RoleKeys): SimClient {
+    const options = this.#newClientOptions();
+    return new SimClient(keys === undefined ? options : { ...options, keys, isOld: false });
   }
 
   /**

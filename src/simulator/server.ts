@@ -40,7 +40,7 @@ import { type OpenOrSalvageResult, openOrSalvage } from "../storage/salvage.ts";
 import type { StoreLimits } from "../store/command.ts";
 import { StoreMachine, storeDefinition } from "../store/machine.ts";
 import type { Store } from "../store/store.ts";
-import { LocalClock, type SimClock } from "./clock.ts";
+import { LocalClock, type SimClock, simulatedEpochMs } from "./clock.ts";
 import { PowerCut, SimDisk } from "./disk.ts";
 import { type SimNetwork, simStreams } from "./network.ts";
 
@@ -302,6 +302,7 @@ export class SimServer {
       ...recovered.identity,
       capacity: () => this.capacity,
       clientUrls: this.clientUrls,
+      unixMs: () => simulatedEpochMs + this.#clock.now(),
     };
     const step = this.runRaftStep;
     const replica = new Replica({ settings, definition, journal, recovered, random, now, step });

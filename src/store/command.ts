@@ -8,9 +8,12 @@
 
 import { unreachable } from "../base/assert.ts";
 import { type Millis, noRevision, type Revision } from "../base/ids.ts";
+import type { Denial } from "../machine/access.ts";
 import type { ClientUrls } from "../machine/client-urls.ts";
 import type { Capacity, Resource } from "../machine/quota.ts";
 import type { SessionId, SessionReply } from "../machine/sessions.ts";
+import type { AccessAnswer, AccessChange, AccessQuery } from "./access-commands.ts";
+import type { Author } from "./authored.ts";
 import type { IncrementError } from "./increment.ts";
 import { isTimedStep, type TimedReply, type TimedStep } from "./timed-command.ts";
 
@@ -222,6 +225,9 @@ export type Operation =
   /** From now on, the store keeps the revisions of this time, as far as it has room (retention.ts). 0 ends that. */
   | { readonly kind: "keep-history"; readonly durationMs: number }
   | TimedStep
+  /** Changes or reads the table of principals. */
+  | { readonly kind: "access"; readonly change: AccessChange }
+  | { readonly kind: "access-read"; readonly query: AccessQuery }
   | { readonly kind: "noop" }
   /** Deletes the versions that only earlier revisions than this one show. */
   | { readonly kind: "compact"; readonly revision: Revision }
@@ -262,7 +268,7 @@ export const getOperation = (key: string, revision: Revision = noRevision): GetO
 /** Operations that change nothing. They do not need a log entry. */
 export type ReadOperation = Extract<
   Operation,
-  { readonly kind: "get" | "list" | "count" | "history" | "lease-keys" | "leases" }
+  { readonly kind: "get" | "list" | "count" | "history" | "lease-keys" | "leases" | "access-read" }
 >;
 export type WriteOperation = Exclude<Operation, ReadOperation>;
 
@@ -272,7 +278,8 @@ export const isReadOperation = (operation: Operation): operation is ReadOperatio
   operation.kind === "count" ||
   operation.kind === "history" ||
   operation.kind === "lease-keys" ||
-  operation.kind === "leases";
+  operation.kind === "leases" ||
+  operation.kind === "access-read";
 
 /** False for reads, and for transactions that only read in all branches. They can be repeated safely. */
 export const canChangeStore = (operation: Operation): boolean =>
@@ -288,6 +295,7 @@ export function isUpkeep(operation: Operation): boolean {
 }
 
 const upkeepKinds: ReadonlySet<Operation["kind"]> = new Set([
+  "access",
   "lease-keep-alive",
   "leases-keep-alive",
   "lease-revoke",
@@ -316,6 +324,14 @@ export const listAllKeys: ListOperation = {
   limit: storeLimits.listKeysMax,
   includeValues: false,
   revision: noRevision,
+};
+
+/** Its reply has the current revision. Its range is empty, so it needs no right. */
+export const readRevisionOperation: ListOperation = {
+  ...listAllKeys,
+  from: "\0",
+  to: "\0",
+  limit: 1,
 };
 
 export const comparisonOperators = ["=", "!=", "<", "<=", ">", ">="] as const;
@@ -406,13 +422,15 @@ export const isTxnOperation = (operation: Operation): operation is TxnOperation 
  */
 export type StoreCommand =
   /** `nonce` is a random number that distinguishes the registrations in a log. The store ignores it: each one creates a session. */
-  | { readonly kind: "register"; readonly nonce: number }
+  | { readonly kind: "register"; readonly nonce: number; readonly author?: Author }
   | {
       readonly kind: "request";
       readonly session: SessionId;
       readonly sequence: number;
       readonly acknowledged: number;
       readonly operation: Operation;
+      /** Set by the leader, unless the client has a role key. */
+      readonly author?: Author;
     }
   /**
    * Proposed by the leader, never by a client: ends these leases if they have expired at the time of this entry.
@@ -458,6 +476,9 @@ export type StoredValue = KeyMetadata & { readonly value: Uint8Array };
  */
 export type KeyVersion = KeyMetadata & { readonly key: string; readonly value: Uint8Array | null };
 
+/** `author`: the named key, or other principal, that has written or deleted the key. Missing for a role key and for an expiry. */
+export type HistoryItem = KeyVersion & { readonly author?: string | undefined };
+
 /**
  * The result of an operation. It is the same on every replica. In the reply to a write, `revision` is that of the store
  * after the write.
@@ -497,7 +518,7 @@ export type Reply =
       readonly kind: "history";
       readonly compacted: Revision;
       readonly revision: Revision;
-      readonly items: readonly KeyVersion[];
+      readonly items: readonly HistoryItem[];
       readonly hasMore: boolean;
     }
   /** The revision is compacted, or the server has not applied it yet. */
@@ -570,6 +591,9 @@ export type Reply =
   /** Nothing was written. `revision` is the current revision of the key, 0 if it does not exist. */
   | { readonly kind: "condition-failed"; readonly revision: Revision }
   | TimedReply
+  | { readonly kind: "access"; readonly answer: AccessAnswer }
+  /** Nothing was changed. A client reports it as a rejection. */
+  | { readonly kind: "denied"; readonly denial: Denial }
   | SessionReply;
 
 export const txnRefusals = [

@@ -9,6 +9,7 @@ import { assert } from "../base/assert.ts";
 import { idLimits, type Millis } from "../base/ids.ts";
 import { entryLimits } from "../protocol/entry.ts";
 import { packer } from "../protocol/messagepack.ts";
+import { denialSchema } from "../protocol/named-keys.ts";
 import { clientUrlsSchema } from "../protocol/peer-messages.ts";
 import {
   array,
@@ -23,16 +24,20 @@ import {
   positive,
   recursive,
   revision,
-  type Schema,
+  Schema,
   struct,
+  text,
   uint,
   uint32,
   union,
 } from "../protocol/schema.ts";
+import { accessAnswerSchema, accessChangeSchema, accessQuerySchema } from "./access-commands.ts";
+import { commandOffset, decodeAuthor, encodeAuthor, hasAuthor, withAuthor } from "./authored.ts";
 import {
   type Compare,
   type ComparedField,
   type ComparisonOperator,
+  type HistoryItem,
   isReversedList,
   isTxnOperation,
   type KeyRange,
@@ -151,6 +156,8 @@ const operationFields = {
   schedule: [40, { prefix: key, clock: key, unique: key, delayMs: uint, value }],
   take: [41, { prefix: key, clock: key, into: key, delayMs: uint, limit: uint }],
   admit: [42, { key, limit: uint, windowMs: uint, cost: uint }],
+  access: [60, { change: accessChangeSchema }],
+  "access-read": [61, { query: accessQuerySchema }],
 } as const;
 
 export const operationKinds: readonly string[] = Object.keys(operationFields);
@@ -210,6 +217,18 @@ export const keyVersion: Schema<KeyVersion> = struct({
   leaseTag,
 });
 const versions = array(keyVersion, listKeysMax);
+const authoredVersion = struct({ version: keyVersion, author: text });
+const historyItem = new Schema<HistoryItem>(
+  (version) =>
+    version.author === undefined
+      ? keyVersion.toField(version)
+      : authoredVersion.toField({ version, author: version.author }),
+  (field) => {
+    const authored = authoredVersion.fromField(field);
+    if (authored === undefined) return keyVersion.fromField(field);
+    return { ...authored.version, author: authored.author };
+  },
+);
 const safeInteger = integer(-Number.MAX_SAFE_INTEGER, Number.MAX_SAFE_INTEGER);
 
 const branch = integer(0, 1).convert<"then" | "else">(
@@ -261,7 +280,10 @@ const txnRefusal = oneOf<TxnRefusal>({
 export const replySchema: Schema<Reply> = union({
   ...operationReplies,
   registered: [8, { session: uint }],
-  history: [9, { compacted: revision, revision, items: versions, hasMore: boolean }],
+  history: [
+    9,
+    { compacted: revision, revision, items: array(historyItem, listKeysMax), hasMore: boolean },
+  ],
   done: [10, {}],
   compacted: [11, { revision }],
   "condition-failed": [12, { revision }],
@@ -304,6 +326,8 @@ export const replySchema: Schema<Reply> = union({
   counted: [29, { revision, keys: uint, continueAfter: nullable(key) }],
   jumped: [30, { revision }],
   "history-kept": [40, {}],
+  access: [60, { answer: accessAnswerSchema }],
+  denied: [61, { denial: denialSchema }],
   "lease-keys-listed": [32, { keys: array(key, Number.POSITIVE_INFINITY), hasMore: boolean }],
   // Only in snapshots. A response has another form (messages.ts).
   "store-full": [31, { resource: oneOf({ memory: 0, disk: 1 }), quotaBytes: uint }],
@@ -311,6 +335,10 @@ export const replySchema: Schema<Reply> = union({
 
 /** Asserts that the operation is valid (validateOperation). */
 export function encodeCommand(toEncode: StoreCommand): Uint8Array {
+  if ("author" in toEncode && toEncode.author !== undefined) {
+    const { author, ...sent } = toEncode;
+    return withAuthor(encodeAuthor(author), encodeCommand(sent));
+  }
   if (isPlainPut(toEncode)) {
     packer.begin();
     writePut(toEncode);
@@ -322,6 +350,15 @@ export function encodeCommand(toEncode: StoreCommand): Uint8Array {
 
 /** Returns null if the bytes are malformed. Never throws. The result does not refer to `encoded`. */
 export function decodeCommand(encoded: Uint8Array): StoreCommand | null {
+  if (!hasAuthor(encoded)) return decodeSent(encoded);
+  const author = decodeAuthor(encoded);
+  const sent = author && decodeSent(encoded.subarray(commandOffset(encoded)));
+  const isOfClient = sent?.kind === "register" || sent?.kind === "request";
+  return author !== null && isOfClient ? { ...sent, author } : null;
+}
+
+/** A command without an author. */
+export function decodeSent(encoded: Uint8Array): StoreCommand | null {
   const put = viewPlainPut(encoded);
   if (put === null) return command.decode(encoded);
   const { session, sequence, acknowledged } = put;

@@ -1,11 +1,17 @@
 /**
  * What the clients of the first releases get instead of data that they cannot decode. They would drop it, and time out without a reason.
- * They see a lease with a tag by its id in the store.
+ * They see a lease with a tag by its id in the store, and no authors.
  */
 
 import { transferLimits } from "../protocol/reliable-transfer.ts";
 import type { OutcomeOf } from "../protocol/requests.ts";
-import { firstLevelLimits, type KeyVersion, type LeaseTag, type Reply } from "./command.ts";
+import {
+  firstLevelLimits,
+  type HistoryItem,
+  type KeyVersion,
+  type LeaseTag,
+  type Reply,
+} from "./command.ts";
 import { replySchema } from "./encoding.ts";
 
 const { keyBytesMax, valueBytesMax } = firstLevelLimits;
@@ -28,7 +34,8 @@ function toFirstRelease<One extends Reply>(reply: One): One | null {
     case "history": {
       const isLarge = reply.kind === "listed" && (reply.continueAfter?.length ?? 0) > keyBytesMax;
       if (isLarge || reply.items.some(isLargeVersion)) return null;
-      return { ...reply, items: reply.items.map(withoutTag) };
+      const withoutAuthor = ({ author: _, ...item }: HistoryItem): KeyVersion => item;
+      return { ...reply, items: reply.items.map(withoutAuthor).map(withoutTag) };
     }
     case "leases-listed":
       return { ...reply, items: reply.items.map(withoutTag) };

@@ -1,6 +1,8 @@
 /** The keys that a watch is interested in, and an index that finds all watches of a key without looking at the others. */
 
+import type { KeyInterval } from "../machine/access.ts";
 import { firstLevelLimits } from "./command.ts";
+import { keyInterval, prefixInterval } from "./rights.ts";
 
 export type KeyFilter = {
   readonly prefix: string;
@@ -13,6 +15,9 @@ export const toShortFilter = (filter: KeyFilter): KeyFilter =>
   filter.prefix.length <= firstLevelLimits.keyBytesMax
     ? filter
     : { prefix: filter.prefix.slice(0, firstLevelLimits.keyBytesMax), isExact: false };
+
+export const filterInterval = ({ prefix, isExact }: KeyFilter): KeyInterval =>
+  isExact ? keyInterval(prefix) : prefixInterval(prefix);
 
 export class FilterIndex<Item> {
   readonly #byKey = new Map<string, Set<Item>>();

@@ -25,7 +25,8 @@
  *               `milestoneDistance`; 0: none
  *   56  number  revision of the milestone
  *   64  word    position in `#changes` of the change that wrote this version, modulo 2^32
- *   68          key, value; or instead of the value its handle in `ExternalValues`
+ *   68  word    author (access-table.ts); 0: none
+ *   72          key, value; or instead of the value its handle in `ExternalValues`
  */
 
 import { assert } from "../base/assert.ts";
@@ -97,12 +98,16 @@ export type VersionScan = {
 
 /** A version whose key and value lie in `bytes`, one after the other. It is valid until the table changes. */
 export type VersionView = KeyMetadata & {
+  readonly authorNumber: number;
   readonly bytes: Uint8Array;
   readonly keyFrom: number;
   readonly keyLength: number;
   /** null: a deletion. */
   readonly valueLength: number | null;
 };
+
+/** `authorNumber`: see `KeyTable.author`; missing if it is 0. */
+export type AuthoredVersion = KeyVersion & { readonly authorNumber?: number };
 
 /** Keeps large values outside of the table. A tool that reads a store from files needs no copy of them. */
 export type ExternalValues = {
@@ -118,7 +123,7 @@ const handleBytes = 6;
 /** The revision of an empty store, as in etcd. */
 export const emptyRevision = toRevision(1);
 
-const headerBytes = 68;
+const headerBytes = 72;
 /** Offsets in a record, in words. */
 const atKeyHash = 0;
 const atItemHash = 1;
@@ -133,6 +138,7 @@ const atOrdinal = 12;
 const atMilestone = 13;
 const atMilestoneRevision = 14;
 const atChange = 16;
+const atAuthor = 17;
 
 /** Columns of `#changes`, in the order in which `#recordChange` writes them. They contain all that compaction needs, so it does not read the versions. */
 const columns = {
@@ -181,6 +187,8 @@ export class KeyTable {
   /** Approximate size of the keys that exist now, with their values. It depends only on the contents. */
   liveBytes = 0;
   limits: StoreLimits;
+  /** The following writes and deletions get this number (access-table.ts). It is set for each command. */
+  author = 0;
   /** Called while the changes up to the revision can still be read. It must not change the table. */
   beforeCompaction: ((revision: Revision) => void) | null = null;
   readonly #slabs = new SlabAllocator();
@@ -310,7 +318,7 @@ export class KeyTable {
   }
 
   /** Returns the versions of the key that can be read, up to `revision`, the newest first. Their values are views. */
-  *versionsOf(key: string, revision: Revision): Generator<KeyVersion> {
+  *versionsOf(key: string, revision: Revision): Generator<AuthoredVersion> {
     // Older versions than the one at `compactRevision` cannot be read, but may still be in memory.
     const start = maxRevision(revision, this.#compactRevision);
     let record = this.#versionAt(this.#newest.find(toScratchKey(key)), start);
@@ -318,7 +326,9 @@ export class KeyTable {
       const version = this.#versionOf(record);
       const isCompacted = version.revision <= this.#compactRevision;
       const isReadable = !isCompacted || version.value !== null;
-      if (isReadable && version.revision <= revision) yield version;
+      const authorNumber = this.#wordOf(record, atAuthor);
+      if (isReadable && version.revision <= revision)
+        yield authorNumber === 0 ? version : { ...version, authorNumber };
       record = isCompacted ? noRecord : this.#previousOf(record);
     }
   }
@@ -694,7 +704,8 @@ export class KeyTable {
   }
 
   /** Adds a version in the order of `readScan`. Returns false if it is invalid. */
-  restore(version: KeyVersion): boolean {
+  restore(version: AuthoredVersion): boolean {
+    this.author = version.authorNumber ?? 0;
     const { key, value, revision } = version;
     const range = toScratchKey(key);
     const newest = this.#newest.find(range);
@@ -780,6 +791,7 @@ export class KeyTable {
     this.#setNumber(record, atRevision, revision);
     this.#setNumber(record, atCreated, created);
     this.#setWord(record, atVersion, version);
+    this.#setWord(record, atAuthor, this.author);
     this.#setWord(record, atLease, lease);
     this.#setWord(record, atLease + 1, (leaseTag << 16) | (lease / uint32Range));
   }
@@ -906,6 +918,7 @@ export class KeyTable {
     const keyLength = to - from;
     const view = {
       bytes,
+      authorNumber: this.#wordOf(record, atAuthor),
       keyFrom: from,
       keyLength,
       valueLength,

@@ -20,6 +20,8 @@ export type EntryContext = {
   readonly time: Millis;
   /** Revision of the keys that the entry changes. */
   readonly revision: Revision;
+  /** `Actor.owner`, unless a role key has sent the command. */
+  readonly owner?: string | undefined;
 };
 
 type LeaseCommand = Extract<
@@ -29,7 +31,7 @@ type LeaseCommand = Extract<
 
 export function applyLeaseCommand(
   store: Keyspace,
-  { index, time, revision }: EntryContext,
+  { index, time, revision, owner }: EntryContext,
   operation: LeaseCommand,
 ): Reply {
   const { leases, keys } = store;
@@ -42,6 +44,7 @@ export function applyLeaseCommand(
     if (full !== null) return full;
     const id = operation.lease === noLease ? unusedLeaseId(leases, index) : operation.lease;
     createLease(leases, { id, tag: operation.leaseTag, origin: "grant", ttlMs, now: time });
+    if (owner !== undefined) leases.byId.get(id)!.owner = owner;
     return { kind: "lease-granted", revision: keys.revision, lease: id };
   }
   if (lease === undefined) return { kind: "lease-unknown", lease: operation.lease };

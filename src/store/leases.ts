@@ -22,6 +22,8 @@ export type Lease = {
   /** See lease-tags.ts. */
   tag?: number | undefined;
   readonly origin: LeaseOrigin;
+  /** The principal that has granted it (`Actor.owner`). */
+  owner?: string;
   readonly ttlMs: number;
   /** In cluster time. Never decreases. */
   deadline: Millis;
@@ -142,13 +144,16 @@ export function expiredLeases(leases: Leases, now: Millis): readonly LeaseId[] {
 export function listLeases(
   leases: Leases,
   { after, limit }: { readonly after: LeaseId; readonly limit: number },
+  isVisible?: (lease: Lease) => boolean,
 ): { readonly items: readonly ListedLease[]; readonly hasMore: boolean } {
   const later: LeaseId[] = [];
   // A client asks for one lease by the id before it. That needs no sorting; a second id shows that there are more.
-  const isLookup = limit === 1 && leases.byId.has(after + 1);
+  const next = limit === 1 ? leases.byId.get(after + 1) : undefined;
+  const isLookup = next !== undefined && isVisible?.(next) !== false;
   if (isLookup) later.push(after + 1);
-  for (const id of leases.byId.keys()) {
-    if (id > (isLookup ? after + 1 : after)) later.push(id);
+  for (const lease of leases.byId.values()) {
+    const { id } = lease;
+    if (id > (isLookup ? after + 1 : after) && isVisible?.(lease) !== false) later.push(id);
     if (isLookup && later.length > 1) break;
   }
   const ids = Float64Array.from(later).sort();

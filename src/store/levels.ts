@@ -4,7 +4,7 @@
  *    1  the store of the first releases
  *    2  adds "update", "leases-keep-alive", "lease-keys", "count", "jump", "abort", "keep-history", a reversed "list",
  *       `isUnbounded`, tags of leases, and a TTL in "incr" and in transactions; the quota; the client URLs of the members;
- *       the limits of `storeLimits`; the steps of timed-command.ts, and the comparison of a count
+ *       the limits of `storeLimits`; principals, and the authors of commands; the steps of timed-command.ts, and the comparison of a count
  */
 
 import { must } from "../base/assert.ts";
@@ -38,6 +38,8 @@ const operationLevels: Readonly<Record<Operation["kind"], number>> = {
   "lease-revoke": 1,
   "lease-keep-alive": 1,
   leases: 1,
+  access: 2,
+  "access-read": 2,
   update: 2,
   count: 2,
   "lease-keys": 2,
@@ -76,6 +78,7 @@ const needsLevel2 = (compare: Compare): boolean =>
     : operandsOf(compare).some(needsLevel2);
 
 export function levelOfCommand(command: StoreCommand): FeatureLevel {
+  if ("author" in command) return featureLevel(2);
   if (command.kind === "request") return levelOfOperation(command.operation);
   if (command.kind === "client-urls") return featureLevel(2);
   return command.kind === "quota" ? featureLevel(2) : firstLevel;

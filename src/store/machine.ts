@@ -20,6 +20,7 @@ import type {
 } from "../machine/state-machine.ts";
 import type { Entry } from "../raft/types.ts";
 import type { MachineDefinition } from "../replica/machine-definition.ts";
+import { commandOffset, directSerial } from "./authored.ts";
 import { readChangePage } from "./change-pages.ts";
 import {
   isUpkeep,
@@ -28,16 +29,17 @@ import {
   type StoreCommand,
   type StoreLimits,
 } from "./command.ts";
-import { decodeCommand, encodeCommand } from "./encoding.ts";
+import { decodeCommand, decodeSent, encodeCommand } from "./encoding.ts";
 import { expiredLeases } from "./leases.ts";
 import { levelOfCommand, limitsAt } from "./levels.ts";
 import { storeCodec } from "./messages.ts";
-import { applyPlainPut, decodePutKey, viewPlainPut } from "./plain-put.ts";
+import { applyNamedPut, applyPlainPut, decodePutKey, viewPlainPut } from "./plain-put.ts";
 import { usedBytes } from "./quota.ts";
 import { Slices } from "./slices.ts";
 import { StoreDeserializer, StoreSerializer } from "./snapshot-sections.ts";
 import type { Store } from "./store.ts";
 import { beginCommand, createStore, readStore, setLevel } from "./store.ts";
+import { StoreAccess } from "./store-access.ts";
 import { WatcherGroup } from "./watchers.ts";
 
 /**
@@ -84,19 +86,21 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
   readonly store: Store;
   /** For the status, while a command is applied in slices. */
   #summaryBefore: Summary | null = null;
+  readonly access: StoreAccess;
   readonly #limitsAt: (level: FeatureLevel) => StoreLimits;
 
   constructor(store: Store, limits = limitsAt) {
     this.store = store;
+    this.access = new StoreAccess(store);
     this.#limitsAt = limits;
   }
 
-  /** Clients may not send an "expire", a "quota" or "client-urls": only the leader decides on them. */
+  /** Clients may not send an "expire", a "quota" or "client-urls", or name an author: only the leader decides on them. */
   validate(bytes: Uint8Array): Proposal<StoreCommand> | null {
     const put = viewPlainPut(bytes);
     if (put !== null)
       return { session: put.session, sequence: put.sequence, level: firstLevel, decoded: null };
-    const decoded = decodeCommand(bytes);
+    const decoded = decodeSent(bytes);
     if (decoded === null || decoded.kind === "expire" || decoded.kind === "quota") return null;
     if (decoded.kind === "client-urls") return null;
     const level = levelOfCommand(decoded);
@@ -104,12 +108,17 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
     if (decoded.kind === "register")
       return { session: null, sequence: 0, level, decoded, isUpkeep: true };
     const { session, sequence, operation } = decoded;
+    // Its answer depends on the caller, and a seed must not be in the log.
+    if (operation.kind === "access-read") return null;
     return { session, sequence, level, decoded, isUpkeep: isUpkeep(operation) };
   }
 
   apply(bytes: Uint8Array, position: EntryPosition, decoded: StoreCommand | null): Reply | null {
-    const put = decoded === null ? viewPlainPut(bytes) : null;
-    if (put !== null) return applyPlainPut(this.store, position.time, put);
+    const from = commandOffset(bytes);
+    const put = decoded === null ? viewPlainPut(bytes, from) : null;
+    if (put !== null && from === 0) return applyPlainPut(this.store, position.time, put);
+    const reply = put && applyNamedPut(this.store, position.time, put, directSerial(bytes));
+    if (reply !== null) return reply;
     const command = decoded ?? decodeCommand(bytes);
     if (command === null || levelOfCommand(command) > this.store.level) return null;
     this.#summaryBefore = this.#summary();
@@ -172,7 +181,8 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
     const { keys } = this.store;
     const hashes: number[] = [];
     for (const entry of entries) {
-      const put = entry.kind === "command" ? viewPlainPut(entry.body) : null;
+      const put =
+        entry.kind === "command" ? viewPlainPut(entry.body, commandOffset(entry.body)) : null;
       if (put !== null)
         hashes.push(keys.bucketHash({ bytes: put.bytes, from: put.keyFrom, to: put.keyTo }));
     }
@@ -180,7 +190,7 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
   }
 
   summarize(bytes: Uint8Array): CommandSummary | null {
-    const put = viewPlainPut(bytes);
+    const put = viewPlainPut(bytes, commandOffset(bytes));
     if (put !== null) return { operation: "put", key: decodePutKey(put) };
     const command = decodeCommand(bytes);
     if (command === null) return null;

@@ -22,7 +22,7 @@ import { noRevision } from "../base/ids.ts";
 import { type OnUnknown, packBatch } from "../protocol/batch.ts";
 import { packer, unpacker } from "../protocol/messagepack.ts";
 import type { OutcomeOf, RequestBodyOf, RequestOf, ResponseOf } from "../protocol/requests.ts";
-import { RequestCodec, writeRequestCode } from "../protocol/requests.ts";
+import { RequestCodec, writeOnBehalfHeader, writeRequestCode } from "../protocol/requests.ts";
 import {
   type GetOperation,
   getOperation,
@@ -49,6 +49,7 @@ export type OutgoingRequest = {
   readonly id: number;
   /** A plain put is not encoded yet. It is encoded directly into the batch, which saves one buffer. */
   readonly body: RequestBody | { readonly kind: "plain-put"; readonly put: PlainPut };
+  readonly onBehalfOf?: string | undefined;
 };
 
 class StoreCodec extends RequestCodec<ReadOperation, Reply> {
@@ -108,7 +109,8 @@ export const packRequests = (
 
 const getCodes = { linearizable: 1, stale: 2 } as const;
 
-function writeRequest({ id, body }: OutgoingRequest): void {
+function writeRequest({ id, body, onBehalfOf }: OutgoingRequest): void {
+  if (onBehalfOf !== undefined) writeOnBehalfHeader(id, onBehalfOf);
   if (body.kind === "plain-put") {
     packer.array(3, [id, writeRequestCode]);
     const from = packer.beginBinary();

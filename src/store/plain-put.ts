@@ -11,10 +11,12 @@ import { nextRevision } from "../base/ids.ts";
 import type { SessionId } from "../machine/sessions.ts";
 import { cacheReply, lookupRequest } from "../machine/sessions.ts";
 import { packer, unpacker } from "../protocol/messagepack.ts";
+import type { Actor } from "./access-table.ts";
 import { firstLevelLimits, noLease, type Reply, type StoreCommand } from "./command.ts";
 import { detachKey } from "./leases.ts";
 import { itemBytes, refuseGrowth, refuseWrites } from "./quota.ts";
 import { limitHistory } from "./retention.ts";
+import { coversKeyBytes } from "./rights.ts";
 import type { Store } from "./store.ts";
 import { assertValid } from "./validation.ts";
 
@@ -59,8 +61,9 @@ export function writePut({ session, sequence, acknowledged, operation }: PlainPu
  * Returns the positions of key and value in an encoded put, without copying them, or null if the bytes are not a
  * plain put. The result is a shared object, valid until the next call.
  */
-export function viewPlainPut(encoded: Uint8Array): EncodedPut | null {
-  if (unpacker.begin(encoded) !== putFieldCount || unpacker.uint48() !== requestCode) return null;
+export function viewPlainPut(encoded: Uint8Array, from = 0): EncodedPut | null {
+  if (unpacker.begin(encoded, from) !== putFieldCount || unpacker.uint48() !== requestCode)
+    return null;
   const session = unpacker.uint48();
   const sequence = unpacker.uint48();
   const acknowledged = unpacker.uint48();
@@ -116,9 +119,26 @@ export const decodePutKey = ({ bytes, keyFrom, keyTo }: EncodedPut): string =>
 export const decodePutValue = ({ bytes, valueFrom, valueTo }: EncodedPut): Uint8Array =>
   bytes.slice(valueFrom, valueTo);
 
+export const mayWritePlainPut = ({ rights }: Actor, put: EncodedPut): boolean =>
+  coversKeyBytes(rights.write, { bytes: put.bytes, from: put.keyFrom, to: put.keyTo });
+
+/** Like `applyPlainPut`, for the holder of a named key. Returns null, and changes nothing, unless the put is permitted. */
+export function applyNamedPut(
+  store: Store,
+  time: Millis,
+  put: EncodedPut,
+  serial: number,
+): Reply | null {
+  const actor = store.access.bySerial.get(serial);
+  if (actor === undefined || !mayWritePlainPut(actor, put)) return null;
+  if (store.sessions.byId.get(put.session)?.owner !== actor.owner) return null;
+  return applyPlainPut(store, time, put, actor.author);
+}
+
 /** Fast path of `applyCommand` for a plain put (no condition, TTL or lease). The result is the same. */
-export function applyPlainPut(store: Store, time: Millis, put: EncodedPut): Reply {
+export function applyPlainPut(store: Store, time: Millis, put: EncodedPut, author = 0): Reply {
   store.time = time;
+  store.keys.author = author;
   limitHistory(store);
   const lookup = lookupRequest(store.sessions, put, time);
   if (lookup.kind === "reply") return lookup.reply;

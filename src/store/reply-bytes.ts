@@ -8,6 +8,8 @@ export function replyBytes(reply: Reply): number {
   if (reply.kind === "found") bytes += reply.value.length;
   else if (reply.kind === "leases-renewed")
     bytes += 8 * (reply.unknown.length + reply.ttlsMs.length);
+  else if (reply.kind === "denied" && reply.denial.kind === "keys")
+    bytes += reply.denial.from.length + reply.denial.to.length;
   else if (reply.kind === "transacted") for (const one of reply.replies) bytes += replyBytes(one);
   else if (reply.kind === "listed" || reply.kind === "scheduled") {
     for (const { key, value } of reply.items)

@@ -27,14 +27,16 @@ import {
   symbol,
   tagged,
 } from "../base/sexpr.ts";
+import type { AccessChange } from "./access-commands.ts";
+import type { Author } from "./authored.ts";
 import {
   type Compare,
   type ComparisonOperator,
   comparedFields,
   comparisonOperators,
+  type HistoryItem,
   isTxnOperation,
   type KeyRange,
-  type KeyVersion,
   type ListedLease,
   listAllKeys,
   noLease,
@@ -152,7 +154,10 @@ const putOptions: Syntax["options"] = {
 };
 
 const syntaxes: Readonly<
-  Record<Exclude<Operation["kind"], "txn">, Syntax & { readonly usage: string }>
+  Record<
+    Exclude<Operation["kind"], "txn" | "access" | "access-read">,
+    Syntax & { readonly usage: string }
+  >
 > = {
   put: {
     usage:
@@ -511,10 +516,12 @@ const parseSelection = (value: Sexp | undefined, whole: Sexp): string | KeyRange
     ? (parseFields(argumentsOf(value), range) as KeyRange)
     : key.parse(value, ` in ${formatSexp(whole)}`);
 
-export const operationToSexp = (operation: Operation): Sexp =>
-  operation.kind === "txn"
-    ? transactionToSexp(operation)
-    : tagged(operation.kind, ...formatFields(operation, syntaxes[operation.kind]));
+export function operationToSexp(operation: Operation): Sexp {
+  if (operation.kind === "txn") return transactionToSexp(operation);
+  if (operation.kind === "access") return accessToSexp(operation.change);
+  if (operation.kind === "access-read") return tagged(operation.kind, symbol(operation.query.kind));
+  return tagged(operation.kind, ...formatFields(operation, syntaxes[operation.kind]));
+}
 
 /** Uses the short form `(do …)` if there is no condition. */
 function transactionToSexp({ isUnbounded, ...transaction }: Transaction): Sexp {
@@ -568,10 +575,15 @@ const selectionToSexp = (keys: string | KeyRange): Sexp =>
 export function commandToSexp(command: StoreCommand): Sexp {
   switch (command.kind) {
     case "register":
-      return tagged("register", tagged("nonce", command.nonce));
+      return tagged("register", tagged("nonce", command.nonce), ...authorToSexp(command.author));
     case "request": {
       const ids = numberFields(command, ["session", "sequence", "acknowledged"]);
-      return tagged("request", ...ids, operationToSexp(command.operation));
+      return tagged(
+        "request",
+        ...ids,
+        ...authorToSexp(command.author),
+        operationToSexp(command.operation),
+      );
     }
     case "expire":
       return tagged("expire", ...command.leases);
@@ -588,6 +600,21 @@ export function commandToSexp(command: StoreCommand): Sexp {
     default:
       return unreachable(command);
   }
+}
+
+function authorToSexp(author: Author | undefined): readonly Sexp[] {
+  if (author === undefined) return [];
+  const how = author.isOnBehalf ? ["on-behalf"] : author.child === null ? [] : ["child"];
+  return [tagged("author", author.name, ...how.map(symbol))];
+}
+
+/** `(create-key "billing" (readwrite "billing/" "billing0"))`. It cannot be parsed: a key needs a secret. */
+function accessToSexp(change: AccessChange): Sexp {
+  const name = "name" in change ? [change.name] : "id" in change ? [change.id] : [];
+  const grants = ("grants" in change ? change.grants : []).map(({ access, from, to }) =>
+    tagged(access, keyToSexp(from), keyToSexp(to)),
+  );
+  return tagged(change.kind, ...name, ...grants);
 }
 
 /** `(session 12) (revision 3)`: those of the fields that the object has. */
@@ -632,6 +659,10 @@ export function replyToSexp(reply: Reply): Sexp {
     }
     case "admitted":
       return tagged(kind, ...numberFields(reply, ["remaining", "retryAfterMs"]));
+    case "access":
+      return tagged(kind, symbol(reply.answer.kind));
+    case "denied":
+      return tagged(kind, reply.denial.name, symbol(reply.denial.kind));
     case "revision-unavailable":
       return tagged(kind, reply.revision);
     case "not-incremented":
@@ -665,8 +696,14 @@ const listedLeaseToSexp = ({ lease: id, origin, ...fields }: ListedLease): Sexp 
   );
 
 /** `(item (key "k") (revision 7) (created 3) (version 2) (value "v"))`. */
-function versionToSexp({ key: name, value, ...metadata }: KeyVersion): Sexp {
+function versionToSexp({ key: name, value, author, ...metadata }: HistoryItem): Sexp {
   const values = value === null ? [] : [tagged("value", stringOrBytes(value))];
   const fields = numberFields(metadata, metadataFields);
-  return tagged("item", tagged("key", keyToSexp(name)), ...fields, ...values);
+  return tagged(
+    "item",
+    tagged("key", keyToSexp(name)),
+    ...fields,
+    ...(author === undefined ? [] : [tagged("author", author)]),
+    ...values,
+  );
 }

@@ -20,6 +20,8 @@
  * RETENTION BLOCK (kind 24): one if the store keeps its history for a time (retention.ts), from feature level 2 on
  *    0  u48  duration in milliseconds     6  marks, each: u48 cluster time, u48 revision
  *
+ * ACCESS BLOCK (kind 25): if a principal was ever created, from feature level 2 on; see access-table.ts
+ *
  * LEASES BLOCK (kind 18): leases, in the order in which they were created. Their ids are unique.
  *    0  u48  id     6  u8  origin: 0 grant, 1 put     7  u48  TTL     13  u48  deadline, both in milliseconds
  *    The deadline is at most one TTL after the time of the store.
@@ -35,10 +37,13 @@
  *   12  u48  revision at which the key was created; 0 for a deletion
  *   18  u32  number of writes since then; 0 for a deletion
  *   22  u48  lease of the key, which must exist if this is the newest version; 0: none
- *   28       from feature level 2 on, if the key is too long for 16 bits or the lease has a tag: u32 length of the key, u16 tag
+ *   28       from feature level 2 on, if the key is too long for 16 bits, the lease has a tag, or the version an author:
+ *            u32 length of the key, u16 tag, u32 number of the author
  *            key, value
  *
  * SESSIONS BLOCK (kind 17): see machine/session-blocks.ts. The replies are encoded as in encoding.ts.
+ *
+ * OWNERS BLOCK (kind 26): the leases and sessions that principals have created, from feature level 2 on; `ownersSchema`
  *
  * To add a part to the store's state, append a section to the list, with a kind that was never used. `serialize` runs
  * between two log entries and must not copy large data. A reader rejects unknown kinds.
@@ -55,9 +60,11 @@ import type {
   SectionLoader,
   SectionReader,
 } from "../machine/state-machine.ts";
+import { array, oneOf, positive, struct, text } from "../protocol/schema.ts";
+import { deserializeAccess, encodeInBlocks, serializeAccess } from "./access-table.ts";
 import { type KeyVersion, storeLimits } from "./command.ts";
 import { memberUrlsSchema, replySchema } from "./encoding.ts";
-import { emptyRevision, type VersionView } from "./key-table.ts";
+import { type AuthoredVersion, emptyRevision, type VersionView } from "./key-table.ts";
 import { withLeaseTag } from "./lease-tags.ts";
 import { attachKey, type Lease, restoreLease } from "./leases.ts";
 import { createStore, type Store, setLevel, setQuota } from "./store.ts";
@@ -235,9 +242,9 @@ const deserializeLeaseTags = ({ leases }: Store, block: Uint8Array): boolean =>
 // Keys.
 
 const versionHeaderBytes = 28;
-const extensionBytes = 6;
-const isExtended = ({ keyLength, leaseTag }: VersionView): boolean =>
-  keyLength > 0xffff || leaseTag !== undefined;
+const extensionBytes = 10;
+const isExtended = ({ keyLength, leaseTag, authorNumber }: VersionView): boolean =>
+  keyLength > 0xffff || leaseTag !== undefined || authorNumber !== 0;
 const deletedLength = 2 ** 32 - 1;
 
 function serializeKeys({ keys }: Store, blockBytes: number): Iterator<Uint8Array, unknown> {
@@ -288,6 +295,7 @@ function writeVersion(view: VersionView, target: Uint8Array, at: number): void {
   if (!isExtended(view)) return copyRange(keyAndValue, target, restAt);
   writeU32(target, restAt, keyLength);
   writeU16(target, restAt + 4, view.leaseTag ?? 0);
+  writeU32(target, restAt + 6, view.authorNumber);
   copyRange(keyAndValue, target, restAt + extensionBytes);
 }
 
@@ -299,7 +307,7 @@ const deserializeKeys = (store: Store, block: Uint8Array): boolean =>
     return isAdded;
   });
 
-const readVersions = (block: Uint8Array, add: (version: KeyVersion) => boolean): boolean =>
+const readVersions = (block: Uint8Array, add: (version: AuthoredVersion) => boolean): boolean =>
   readItems(block, (at) => {
     const restAt = at + versionHeaderBytes;
     const hasExtension = restAt <= block.length && readU16(block, at) === 0;
@@ -321,8 +329,33 @@ const readVersions = (block: Uint8Array, add: (version: KeyVersion) => boolean):
       version: readU32(block, at + 18),
       lease: readU48(block, at + 22),
     };
-    return add(withLeaseTag(version, hasExtension ? readU16(block, restAt + 4) : 0)) ? end : null;
+    if (!hasExtension) return add(version) ? end : null;
+    const tagged = withLeaseTag(version, readU16(block, restAt + 4));
+    const authorNumber = readU32(block, restAt + 6);
+    return add(authorNumber === 0 ? tagged : { ...tagged, authorNumber }) ? end : null;
   });
+
+// Owners.
+
+const ownersSchema = array(
+  struct({ of: oneOf({ leases: 0, sessions: 1 }), id: positive, owner: text }),
+  Number.POSITIVE_INFINITY,
+);
+
+function serializeOwners(store: Store): Iterator<Uint8Array> {
+  const items = [];
+  for (const of of ["leases", "sessions"] as const)
+    for (const { id, owner } of store[of].byId.values())
+      if (owner !== undefined) items.push({ of, id, owner });
+  return encodeInBlocks(ownersSchema, items);
+}
+
+const deserializeOwners = (store: Store, block: Uint8Array): boolean =>
+  ownersSchema.decode(block)?.every(({ of, id, owner }) => {
+    const owned = store[of].byId.get(id);
+    if (owned !== undefined) owned.owner = owner;
+    return owned !== undefined;
+  }) ?? false;
 
 // The complete store.
 
@@ -333,6 +366,12 @@ const sections: readonly SnapshotSection[] = [
   { kind: 21, name: "quota", serialize: serializeQuota, deserialize: deserializeQuota },
   { kind: 22, name: "client-urls", serialize: serializeUrls, deserialize: deserializeUrls },
   { kind: 24, name: "retention", serialize: serializeRetention, deserialize: deserializeRetention },
+  {
+    kind: 25,
+    name: "access",
+    serialize: ({ access }) => serializeAccess(access),
+    deserialize: ({ access }, block) => deserializeAccess(access, block),
+  },
   { kind: 18, name: "leases", serialize: serializeLeases, deserialize: deserializeLeases },
   {
     kind: 23,
@@ -347,6 +386,7 @@ const sections: readonly SnapshotSection[] = [
     serialize: ({ sessions }, blockBytes) => serializeSessions(sessions, replySchema, blockBytes),
     deserialize: ({ sessions }, block) => deserializeSessions(sessions, replySchema, block),
   },
+  { kind: 26, name: "owners", serialize: serializeOwners, deserialize: deserializeOwners },
 ];
 
 /** Serializes the state that the store has now, while the store continues to change. */

@@ -24,13 +24,15 @@ import {
   type Sessions,
 } from "../machine/sessions.ts";
 import type { EntryPosition } from "../machine/state-machine.ts";
+import { AccessTable, type Actor, applyAccessChange, listPrincipals } from "./access-table.ts";
+import { actorOfAuthor, isDenial } from "./actors.ts";
 import {
   canChangeStore,
+  type HistoryItem,
   isConditionMet,
   isReadOperation,
   isReversedList,
   type KeyExpiry,
-  type KeyVersion,
   type LeaseId,
   noLease,
   type Operation,
@@ -44,7 +46,6 @@ import {
 import { countKeys } from "./count.ts";
 import { encodeInteger, incrementValue } from "./increment.ts";
 import { applyJump } from "./jump.ts";
-import type { KeyTable } from "./key-table.ts";
 import {
   createKeyspace,
   deleteKey,
@@ -64,8 +65,9 @@ import {
   leaseForPut,
   renewLeases,
 } from "./lease-commands.ts";
-import { listLeaseKeys, listLeases } from "./leases.ts";
+import { type Lease, listLeaseKeys, listLeases } from "./leases.ts";
 import { limitsAt } from "./levels.ts";
+import { authorize, isLeaseVisible } from "./permissions.ts";
 import { refuseGrowth } from "./quota.ts";
 import { replyBytes } from "./reply-bytes.ts";
 import { keepHistory, limitHistory, type Retention } from "./retention.ts";
@@ -81,6 +83,7 @@ export type Store = Keyspace & {
   /** The limits of that level. The quota can lower some. */
   levelLimits: StoreLimits;
   clientUrls: ClientUrls;
+  readonly access: AccessTable;
 };
 
 /** `hashSeed`: see `HashIndex`. */
@@ -96,6 +99,7 @@ export function createStore(changedLimits: Partial<StoreLimits> = {}, hashSeed?:
     level: firstLevel,
     levelLimits: limits,
     clientUrls: [],
+    access: new AccessTable(),
   };
 }
 
@@ -143,13 +147,20 @@ export function beginCommand(
 ): Reply {
   store.time = time;
   limitHistory(store);
+  const author = "author" in command ? command.author : undefined;
+  const actor = author === undefined ? null : actorOfAuthor(store.access, author);
+  if (actor !== null && isDenial(actor)) return { kind: "denied", denial: actor };
+  store.keys.author = actor?.author ?? 0;
   // `revision` is used only if the command changes a key.
-  const context = { index, time, revision: nextRevision(store.keys.revision) };
+  const context = { index, time, revision: nextRevision(store.keys.revision), owner: actor?.owner };
   switch (command.kind) {
-    case "register":
-      return { kind: "registered", session: registerSession(store.sessions, index, time) };
+    case "register": {
+      const session = registerSession(store.sessions, index, time);
+      if (actor !== null) store.sessions.byId.get(session)!.owner = actor.owner;
+      return { kind: "registered", session };
+    }
     case "request":
-      return applyRequest(store, context, command);
+      return applyRequest(store, context, command, actor);
     case "expire":
       return expireLeases(store, context, command.leases);
     case "client-urls":
@@ -167,13 +178,22 @@ function applyRequest(
   store: Store,
   context: EntryContext,
   command: Extract<StoreCommand, { kind: "request" }>,
+  actor: Actor | null,
 ): Reply {
+  const isOnBehalf = command.author?.isOnBehalf === true;
+  if (actor !== null && !isOnBehalf) {
+    const session = store.sessions.byId.get(command.session);
+    if (session !== undefined && session.owner !== actor.owner)
+      return { kind: "denied", denial: { kind: "session", name: actor.name } };
+  }
   const lookup = lookupRequest(store.sessions, command, context.time);
   if (lookup.kind === "reply") return lookup.reply;
   const { operation, sequence } = command;
+  const denial = actor && authorize({ actor, isOnBehalf, leases: store.leases }, operation);
+  const denied: Reply | null = denial && { kind: "denied", denial };
   // The reply to a read is not cached: it can be large, and a retry can safely read again.
-  if (isReadOperation(operation)) return readStore(store, operation);
-  const reply = applyWrite(store, context, operation);
+  if (isReadOperation(operation)) return denied ?? readStore(store, operation, store.time, actor);
+  const reply = denied ?? applyWrite(store, context, operation);
   if (canChangeStore(operation))
     cacheReply(store.sessions, lookup, sequence, replyToCache(operation, reply));
   return reply;
@@ -242,6 +262,11 @@ function applyWrite(store: Store, context: EntryContext, operation: WriteOperati
         failure: [],
       });
     }
+    case "access":
+      return {
+        kind: "access",
+        answer: applyAccessChange(store.access, context.index, operation.change),
+      };
     case "noop":
       return { kind: "done" };
     case "abort":
@@ -305,18 +330,28 @@ function applyUpdate(store: Store, context: EntryContext, operation: UpdateOpera
 
 /**
  * Executes a read. `now` is the current cluster time; the default is the time of the last applied command. The reply
- * contains copies of the values.
+ * contains copies of the values. The caller has checked the rights of `actor`, which sees only some leases.
  */
 export function readStore(
-  { keys, leases, time }: Store,
+  store: Store,
   operation: ReadOperation,
-  now: Millis = time,
+  now: Millis = store.time,
+  actor: Actor | null = null,
 ): Reply {
-  if (operation.kind === "leases")
-    return { kind: "leases-listed", now, ...listLeases(leases, operation) };
+  const { keys, leases } = store;
+  if (operation.kind === "leases") {
+    const isVisible = actor === null ? undefined : (lease: Lease) => isLeaseVisible(actor, lease);
+    return { kind: "leases-listed", now, ...listLeases(leases, operation, isVisible) };
+  }
+  if (operation.kind === "access-read") {
+    // The other queries depend on the caller (store-access.ts).
+    const { query } = operation;
+    if (query.kind !== "principals") return { kind: "access", answer: { kind: "missing" } };
+    return { kind: "access", answer: listPrincipals(store.access, query.after) };
+  }
   if (operation.kind === "lease-keys")
     return { kind: "lease-keys-listed", ...listLeaseKeys(leases, operation) };
-  if (operation.kind === "history") return readHistory(keys, operation);
+  if (operation.kind === "history") return readHistory(store, operation);
   const view = viewAt(keys, operation.revision);
   if (view === null) return { kind: "revision-unavailable", revision: operation.revision };
   if (operation.kind === "count") return countKeys(keys, view, operation);
@@ -325,18 +360,20 @@ export function readStore(
 }
 
 function readHistory(
-  keys: KeyTable,
+  { keys, access }: Store,
   { key, before, limit }: Extract<ReadOperation, { kind: "history" }>,
 ): Reply {
-  const items: KeyVersion[] = [];
+  const items: HistoryItem[] = [];
   let bytes = 0;
   let hasMore = false;
   const last = before === noRevision ? keys.revision : previousRevision(before);
-  for (const version of keys.versionsOf(key, last)) {
+  for (const { authorNumber, ...version } of keys.versionsOf(key, last)) {
     bytes += key.length + (version.value?.length ?? 0);
     hasMore = items.length > 0 && (items.length >= limit || bytes > keys.limits.listBytesMax);
     if (hasMore) break;
-    items.push({ ...version, value: version.value?.slice() ?? null });
+    const item = { ...version, value: version.value?.slice() ?? null };
+    const author = authorNumber === undefined ? undefined : access.authors[authorNumber - 1];
+    items.push(author === undefined ? item : { ...item, author });
   }
   const { compactRevision: compacted, revision } = keys;
   return { kind: "history", compacted, revision, items, hasMore };

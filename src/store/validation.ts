@@ -1,7 +1,11 @@
 /** The limits of operations. They are checked before an operation is encoded, and after it is decoded. */
+
 import { assert, unreachable } from "../base/assert.ts";
 import { formatDuration } from "../base/duration.ts";
 import { isUint48 } from "../base/ids.ts";
+import { keyNameRule } from "../protocol/named-keys.ts";
+import type { Schema } from "../protocol/schema.ts";
+import { accessChangeSchema, accessLimits, accessQuerySchema } from "./access-commands.ts";
 import {
   type Compare,
   firstLevelLimits,
@@ -32,6 +36,7 @@ export const invalidOperationReasons = {
     `a transaction can have at most ${txnOperationsMax} operations, ${storeLimits.compareNodesMax} comparisons ` +
     `nested ${storeLimits.compareDepthMax} deep, and ${requestBytesMax} bytes of keys and values`,
   "request-too-large": `the keys and values of a request can have at most ${requestBytesMax} bytes together`,
+  "invalid-access": `${keyNameRule}; a named key has at most ${accessLimits.grantsMax} prefixes, with ${accessLimits.grantBytesMax / 2} bytes together`,
   "too-many-leases": `one request can renew at most ${storeLimits.renewedLeasesMax} leases`,
   "ttl-out-of-range": `the TTL of a lease must be between ${formatDuration(storeLimits.leaseMsMin)} and ${formatDuration(storeLimits.leaseMsMax)}`,
 } as const;
@@ -108,6 +113,10 @@ export function validateOperation(
     case "take":
     case "admit":
       return validateTimedStep(operation, limits);
+    case "access":
+      return isEncodable(accessChangeSchema, operation.change) ? null : "invalid-access";
+    case "access-read":
+      return isEncodable(accessQuerySchema, operation.query) ? null : "invalid-access";
     case "noop":
     case "abort":
       return null;
@@ -144,6 +153,9 @@ function validateTimedStep(step: TimedStep, limits: StoreLimits): InvalidOperati
   if (step.kind === "schedule") return validateValue(step.value, limits);
   return step.limit === 0 ? null : validateLimit(step.limit);
 }
+
+const isEncodable = <Value>(schema: Schema<Value>, value: Value): boolean =>
+  schema.fromField(schema.toField(value)) !== undefined;
 
 type Transaction = Extract<Operation, { kind: "txn" }>;
 type Part = Compare | TxnOperation;

@@ -3,6 +3,7 @@
 import { assert } from "../base/assert.ts";
 import { idLimits, type Revision } from "../base/ids.ts";
 import { headerBytesMax } from "../protocol/messagepack.ts";
+import { denialSchema } from "../protocol/named-keys.ts";
 import { transferLimits } from "../protocol/reliable-transfer.ts";
 import {
   array,
@@ -10,6 +11,7 @@ import {
   integer,
   nullable,
   oneOf,
+  optional,
   revision,
   struct,
   uint,
@@ -72,9 +74,11 @@ export type WatchPart = ValueOf<typeof watchPartSchema>;
 
 export const watchEndSchema = struct({
   id: uint,
-  reason: oneOf({ compacted: 0, busy: 1 }),
-  /** First revision whose changes the node still has; 0 if it is busy. */
+  reason: oneOf({ compacted: 0, busy: 1, denied: 2 }),
+  /** First revision whose changes the node still has; 0 for the other reasons. */
   firstAvailable: revision,
+  /** If it is denied: the first filter, or the prefix, that the key may not read; or why the key is not valid. */
+  denial: optional(denialSchema),
 });
 export type WatchEnd = ValueOf<typeof watchEndSchema>;
 

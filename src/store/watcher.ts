@@ -9,6 +9,7 @@ import {
   noDeadline,
   type Revision,
 } from "../base/ids.ts";
+import type { Caller } from "../machine/access.ts";
 import type { SentAs } from "../replica/machine-definition.ts";
 import type { KeyFilter } from "./key-filter.ts";
 import type { WatchRequest } from "./watch-messages.ts";
@@ -75,6 +76,7 @@ type InflightBatch = {
  */
 export class Watcher {
   readonly address: Address;
+  readonly caller: Caller;
   readonly id: number;
   readonly prefix: string;
   /** A part of the keys with the prefix, if the client has named one. */
@@ -95,8 +97,9 @@ export class Watcher {
   #resendMs: number = watcherLimits.resendMsMin;
   #lastRequestAt: Millis;
 
-  constructor(address: Address, request: WatchRequest, now: Millis) {
+  constructor(address: Address, caller: Caller, request: WatchRequest, now: Millis) {
     this.address = address;
+    this.caller = caller;
     this.id = request.id;
     this.prefix = request.prefix;
     this.#firstUnacked = request.next;

@@ -17,12 +17,13 @@ import {
   type Revision,
 } from "../base/ids.ts";
 import { type Sexp, tagged } from "../base/sexpr.ts";
+import { type Caller, isRestricted } from "../machine/access.ts";
 import { type TransferMessage, transferLimits } from "../protocol/reliable-transfer.ts";
 import type { MachineService, ServiceHost } from "../replica/machine-definition.ts";
 import type { PartRequest } from "./change-log.ts";
 import type { KeyVersion } from "./command.ts";
 import { isLargeVersion, withoutTag } from "./first-release.ts";
-import type { KeyFilter } from "./key-filter.ts";
+import { filterInterval, type KeyFilter } from "./key-filter.ts";
 import type { KeyTable } from "./key-table.ts";
 import type { Store } from "./store.ts";
 import {
@@ -101,15 +102,16 @@ export class WatcherGroup implements MachineService {
     now: Millis,
     from: Address,
     { kind, body }: TransferMessage,
+    caller: Caller,
   ): "malformed" | "not-for-servers" | null {
     if (kind === "watch-request") {
       const request = watchRequestSchema.decode(body);
       if (request === null) return "malformed";
-      this.#onRequest(now, from, request, null);
+      this.#onRequest(now, { from, caller }, request, null);
     } else if (kind === "watch-filters") {
       const message = watchFiltersSchema.decode(body);
       if (message === null) return "malformed";
-      this.#onRequest(now, from, message.request, message.filters);
+      this.#onRequest(now, { from, caller }, message.request, message.filters);
     } else if (kind === "watch-cancel") {
       const cancel = watchCancelSchema.decode(body);
       if (cancel === null) return "malformed";
@@ -157,7 +159,7 @@ export class WatcherGroup implements MachineService {
   /** `filters` null: a new watcher gets all keys with the prefix, and an existing one keeps its filters. */
   #onRequest(
     now: Millis,
-    from: Address,
+    { from, caller }: { readonly from: Address; readonly caller: Caller },
     request: WatchRequest,
     filters: readonly KeyFilter[] | null,
   ): void {
@@ -165,8 +167,9 @@ export class WatcherGroup implements MachineService {
     const existing = this.#watchers.get(watcherKey(from, id));
     if (existing !== undefined && existing.prefix !== prefix) this.#remove(existing);
     const isNew = existing?.prefix !== prefix;
-    const watcher = isNew ? new Watcher(from, request, now) : existing;
+    const watcher = isNew ? new Watcher(from, caller, request, now) : existing;
     const wanted = filters ?? (isNew ? [{ prefix, isExact: false }] : watcher.filters);
+    if (wanted !== watcher.filters && !this.#mayRead(watcher, wanted)) return;
     const filterCount = (this.#scans?.filterCount ?? 0) - watcher.filters.length + wanted.length;
     const isFull = isNew && this.#watchers.size >= watcherLimits.watchersMax;
     if (isFull || filterCount > watcherLimits.filtersMax) return this.#end(watcher, "busy");
@@ -186,6 +189,20 @@ export class WatcherGroup implements MachineService {
       this.#checkBy(watcher.resendAt);
     }
     this.#due.add(watcher);
+  }
+
+  /** Otherwise the watcher is removed. If the server cannot tell, the client's next request creates it again. */
+  #mayRead(watcher: Watcher, filters: readonly KeyFilter[]): boolean {
+    const { caller, id, address } = watcher;
+    if (!isRestricted(caller)) return true;
+    const verdict = this.#host.checkReads(caller, filters.map(filterInterval));
+    if (verdict === "permitted") return true;
+    if (verdict !== "wait") {
+      const end = { id, reason: "denied", firstAvailable: noRevision, denial: verdict } as const;
+      this.#host.transport.sendToClient(address, "watch-end", watchEndSchema.encode(end));
+    }
+    this.#remove(watcher);
+    return false;
   }
 
   #checkAll(now: Millis, scans: WatcherScans): void {
@@ -219,6 +236,8 @@ export class WatcherGroup implements MachineService {
 
   /** Sends at most one batch. Returns whether more can be sent now. */
   #serveWatcher(now: Millis, scans: WatcherScans, watcher: Watcher): boolean {
+    // The rights of a key never change, so its filters need no second check. But it can have ended.
+    if (!this.#mayRead(watcher, [])) return false;
     if (scans.hasLostChanges(watcher)) {
       this.#end(watcher, "compacted");
       return false;
@@ -354,4 +373,5 @@ export class WatcherGroup implements MachineService {
 
 const emptyBatch = (): Batch => ({ events: [], bytes: 0, count: 0, isFull: false });
 
-const watcherKey = (from: Address, id: number): string => `${formatAddress(from)} ${id}`;
+const watcherKey = (from: Address, id: number): string =>
+  `${formatAddress(from)} ${id} ${from.holder}`;

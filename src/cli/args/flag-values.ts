@@ -21,7 +21,22 @@ export type ValueType<Value> = {
   readonly example: string;
   /** For invalid text, the closest of these words replaces the example. */
   readonly words?: readonly string[];
+  /** See `repeated`. */
+  readonly isRepeated?: true;
 };
+
+/** No argument can contain it. */
+export const repeatSeparator = "\0";
+
+/** For a flag that can be given several times. The parser joins its texts. */
+export const repeated = <Value>(type: ValueType<Value>): ValueType<readonly Value[]> => ({
+  ...type,
+  isRepeated: true,
+  parse: (joined) => {
+    const values = joined.split(repeatSeparator).map(type.parse);
+    return values.includes(null) ? null : (values as Value[]);
+  },
+});
 
 type Definition<Type extends string, Extras> = Extras & {
   readonly type: Type;

@@ -22,7 +22,7 @@ import {
   named,
   positionalNames,
 } from "../command.ts";
-import { hasValueType, parseValue } from "./flag-values.ts";
+import { hasValueType, parseValue, repeatSeparator } from "./flag-values.ts";
 import * as syntaxErrors from "./syntax-errors.ts";
 import { conflictingFlags } from "./usage-errors.ts";
 
@@ -46,7 +46,11 @@ export async function parseCommandLine(
     else if (acceptsFlags && isFlag(word)) {
       const flag = collectErrors(errors, () => parseFlag(word, argv[at + 1], command));
       if (flag?.usesNextWord === true) at += 1;
-      if (flag !== null) commandLineFlags.set(flag.name, flag.value);
+      if (flag === null) continue;
+      const isRepeated = "isRepeated" in (command.args[flag.name] ?? {});
+      const earlier = isRepeated ? commandLineFlags.get(flag.name) : undefined;
+      const joined = earlier === undefined ? flag.value : earlier + repeatSeparator + flag.value;
+      commandLineFlags.set(flag.name, joined);
     } else if (command.commands === null) positionals.push(word);
     else if (Object.hasOwn(command.subcommands, word))
       command = await enter(word, command.subcommands[word]!);

@@ -155,6 +155,9 @@ export function describeOperation(operation: Operation): string {
       return `the keys of lease ${operation.lease}`;
     case "leases":
       return "lease ls";
+    case "access":
+    case "access-read":
+      return "the request for named keys";
     default:
       return unreachable(operation);
   }
@@ -182,3 +185,16 @@ export const escapeControl = (text: string): string =>
     const code = character.codePointAt(0) ?? 0;
     return code < 0x100 ? `\\x${code.toString(16).padStart(2, "0")}` : `\\u{${code.toString(16)}}`;
   });
+
+/** One line for each row, with the cells below each other. */
+export function formatColumns(rows: readonly (readonly string[])[]): readonly string[] {
+  const widths = (rows[0] ?? []).map((_, column) =>
+    Math.max(...rows.map((row) => row[column]?.length ?? 0)),
+  );
+  return rows.map((row) =>
+    row
+      .map((cell, column) => cell.padEnd(widths[column] ?? 0))
+      .join("  ")
+      .trimEnd(),
+  );
+}

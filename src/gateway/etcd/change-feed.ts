@@ -182,7 +182,7 @@ export class FeedReader implements Disposable {
       const update = await this.#stream.next(Number.POSITIVE_INFINITY);
       if (this.isClosed || update.kind === "closed") return { kind: "closed" };
       if (update.kind === "refused") throw etcdError("tooManyRequests");
-      if (update.kind === "replaced") throw etcdError("noLeader");
+      if (update.kind === "replaced" || update.kind === "denied") throw etcdError("noLeader");
       if (update.kind === "silence") continue;
       const versions = update.kind === "events" ? update.events : this.#compactedChanges(update);
       const next = update.kind === "events" ? update.next : update.first;

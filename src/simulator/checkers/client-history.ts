@@ -54,6 +54,8 @@ const withNested = (operation: Operation): readonly Operation[] =>
 function toRegisterOperations(request: RequestRecord): readonly RegisterOperation[] {
   const { operation, reply } = request;
   switch (operation.kind) {
+    case "access":
+    case "access-read":
     case "noop":
     case "compact":
     case "jump":

@@ -328,6 +328,7 @@ export class StoreModel {
       const keys = all.filter((key) => key > operation.after);
       return { kind: "lease-keys-listed", keys, hasMore: false };
     }
+    assert(operation.kind !== "access-read", "named keys have a simulation of their own");
     if (operation.kind === "history") return this.#versionsOf(operation, index);
     const { revision } = operation;
     if (revision !== 0 && !this.#isReadable(revision, index))
@@ -523,6 +524,7 @@ export class StoreModel {
       }
       default:
     }
+    assert(operation.kind !== "access", "named keys have a simulation of their own");
     assert(!isTimedStep(operation), "timed steps have a simulation of their own");
     const { key } = operation;
     const held = this.#valueAt(key, index);

@@ -1,6 +1,7 @@
 /**
  * Prints replies as text and JSON. docs/cli.md documents the formats; scripts rely on them.
  */
+
 import { unreachable } from "../../../base/assert.ts";
 import { bytesJson, keyJson } from "../../../base/bytes.ts";
 import { formatDuration } from "../../../base/duration.ts";
@@ -18,6 +19,7 @@ import {
 } from "../../../store/command.ts";
 import { keyToSexp } from "../../../store/sexpr.ts";
 import {
+  escapeControl,
   formatForTerminal,
   formatKey,
   formatValue,
@@ -221,6 +223,8 @@ function effectOf(operation: Operation, reply: Reply, colors: Colors): Effect | 
     }
     case "history":
     case "leases":
+    case "access":
+    case "access-read":
       return null;
     default:
       return unreachable(operation);
@@ -350,12 +354,14 @@ export async function printHistory(
   { items, hasMore, compacted, revision }: Omit<Extract<Reply, { kind: "history" }>, "kind">,
 ): Promise<void> {
   const { dim } = output.colors;
+  const authorWidth = items.reduce((width, { author }) => Math.max(width, author?.length ?? 0), 0);
   await output.print({
     text: () =>
       items
-        .map(({ revision: at, value }) => {
+        .map(({ revision: at, value, author = "-" }) => {
           const text = value === null ? dim("(deleted)") : formatValue(value);
-          return `${dim(String(at))}  ${text}`;
+          const by = authorWidth === 0 ? "" : `${dim(escapeControl(author).padEnd(authorWidth))}  `;
+          return `${dim(String(at))}  ${by}${text}`;
         })
         .join("\n"),
     json: () => ({
@@ -364,11 +370,12 @@ export async function printHistory(
       compacted,
       revision,
       more: hasMore,
-      versions: items.map(({ value, ...metadata }) =>
-        value === null
+      versions: items.map(({ value, author, ...metadata }) => ({
+        ...(value === null
           ? { revision: metadata.revision, value: null }
-          : storedJson({ ...metadata, value }),
-      ),
+          : storedJson({ ...metadata, value })),
+        ...(author === undefined ? {} : { author }),
+      })),
     }),
   });
   if (output.format === "text" && hasMore && messages.isTerminal)

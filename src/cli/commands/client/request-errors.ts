@@ -85,6 +85,11 @@ export function requestError(request: FailedRequest, failed: Failed): OperatorEr
       });
     case "not-permitted":
       return notAccepted(`${advice}: --secret-file FILE`);
+    case "denied":
+      return notAccepted({
+        purpose: "as an operator, see the rights",
+        command: "cluster key list",
+      });
     case "refused":
       return notAccepted(advice);
     case "outcome-unknown":
@@ -378,6 +383,7 @@ const suggestions: Readonly<Record<InvalidOperationReason, string>> = {
   "transaction-too-large":
     "split it into several transactions, if they need not be atomic together",
   "limit-out-of-range": "continue the list after its last key",
+  "invalid-access": "use fewer or shorter prefixes",
   "too-many-leases": "renew the leases in several requests",
   "ttl-out-of-range": "use another TTL, like 30s",
 };

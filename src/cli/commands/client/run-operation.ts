@@ -6,7 +6,7 @@
 import type { Revision } from "../../../base/ids.ts";
 import type { RequestId } from "../../../client/request.ts";
 import { sendRequest } from "../../../platform/connection.ts";
-import { listAllKeys, type Reply } from "../../../store/command.ts";
+import { type Reply, readRevisionOperation } from "../../../store/command.ts";
 import type { CommandContext } from "../../command.ts";
 import { Interrupted } from "../../signals.ts";
 import type { Committed, OperationRequest } from "./context.ts";
@@ -36,7 +36,7 @@ async function readRevision({
   timeoutMs,
 }: OperationScope): Promise<Revision | undefined> {
   if (connection.interruptedBy() !== null) return undefined;
-  const operation = { ...listAllKeys, limit: 1 };
+  const operation = readRevisionOperation;
   const result = await sendRequest(connection.client, { operation }, timeoutMs);
   const isListed = result.kind === "committed" && result.reply.kind === "listed";
   return isListed ? result.reply.revision : undefined;

@@ -14,7 +14,12 @@ import {
 } from "../../../client/watch-cursor.ts";
 import { type PreviousValue, PreviousValues } from "../../../platform/previous-values.ts";
 import type { WatchUpdate } from "../../../platform/watch-stream.ts";
-import { getOperation, listAllKeys, storeLimits } from "../../../store/command.ts";
+import {
+  getOperation,
+  listAllKeys,
+  readRevisionOperation,
+  storeLimits,
+} from "../../../store/command.ts";
 import { emptyRevision } from "../../../store/key-table.ts";
 import { watcherLimits } from "../../../store/watcher.ts";
 import type { ValueType } from "../../args/flag-values.ts";
@@ -31,7 +36,7 @@ import { type CommandInput, command } from "../../command.ts";
 import { formatKey, formatValue } from "../../output/format-values.ts";
 import type { Output } from "../../output/output.ts";
 import { clientArgs, type OperationScope, throwIfInterrupted, withConnection } from "./context.ts";
-import { invalidOperationError, noNodeAnswersError } from "./request-errors.ts";
+import { invalidOperationError, noNodeAnswersError, rejectedError } from "./request-errors.ts";
 import { execute, executeExpecting } from "./run-operation.ts";
 
 const watchCommandLimits = {
@@ -147,7 +152,7 @@ const firstRevision = async (
 
 /** Returns the current revision of the store. */
 async function readRevision(scope: OperationScope): Promise<Revision> {
-  const request = { name: "watch", operation: { ...listAllKeys, limit: 1 } };
+  const request = { name: "watch", operation: readRevisionOperation };
   return (await executeExpecting(scope, request, "listed")).reply.revision;
 }
 
@@ -175,6 +180,11 @@ export async function* readChanges(
           throw storeReplacedError(update);
         case "refused":
           throw tooManyWatchesError();
+        case "denied":
+          throw rejectedError(
+            { ...scope, name: "the watch", operation: readRevisionOperation },
+            { kind: "rejected", reason: update, requestId: null, nodes: [] },
+          );
         case "silence":
           if (remainingMs !== null && remainingMs <= 0)
             throw noNodeAnswersError(scope, update.nodes);

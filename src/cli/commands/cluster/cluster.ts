@@ -37,6 +37,7 @@ export const clusterCommand = group({
     transfer: async () => (await import("./members.ts")).transferCommand,
     upgrade: async () => (await import("./upgrade.ts")).upgradeCommand,
     down: async () => (await import("./control-commands.ts")).downCommand,
+    key: async () => (await import("./key-commands.ts")).keyCommand,
     "client-secret": async () => (await import("./secret-commands.ts")).clientSecretCommand,
     "rotate-secret": async () => (await import("./secret-commands.ts")).rotateSecretCommand,
   },

@@ -95,7 +95,7 @@ export const rotateSecretCommand = command({
 const printOutcome = (context: CommandContext, id: string, text: string): Promise<void> =>
   context.output.print({ text: () => text, json: () => ({ ok: true, secret: id, outcome: text }) });
 
-const secretFileOf = (args: TargetFlags): string =>
+export const secretFileOf = (args: TargetFlags): string =>
   resolveTarget(args).secretFile ?? secretPath(resolve(args.data));
 
 const idOf = (secret: Secret): string => keysOf(secret).of("peer").map(formatKeyId).join();

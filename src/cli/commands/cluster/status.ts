@@ -20,7 +20,7 @@ import { queryCluster } from "../../../platform/node-client.ts";
 import { duration, option } from "../../args/flag-values.ts";
 import { resolveTarget, type Target, targetArgs } from "../../args/target.ts";
 import { command } from "../../command.ts";
-import { escapeControl } from "../../output/format-values.ts";
+import { escapeControl, formatColumns } from "../../output/format-values.ts";
 import type { Colors, CommandResult } from "../../output/output.ts";
 import { clientOf } from "../client/context.ts";
 
@@ -180,15 +180,7 @@ const columns = [
 
 function statusText({ status, clusterId, colors }: StatusView): string {
   const rows = [columns, ...status.nodes.map((node) => cellsOf(node, status.members))];
-  const widths = columns.map((_, column) =>
-    Math.max(...rows.map((row) => row[column]?.length ?? 0)),
-  );
-  const [titles = "", ...lines] = rows.map((row) =>
-    row
-      .map((cell, column) => cell.padEnd(widths[column] ?? 0))
-      .join("  ")
-      .trimEnd(),
-  );
+  const [titles = "", ...lines] = formatColumns(rows);
   const body = status.nodes.map((node, index) => {
     const line = lines[index] ?? "";
     if (node.status === null) return colors.yellow(`${line}  ${escapeControl(node.error ?? "")}`);

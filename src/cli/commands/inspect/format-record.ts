@@ -116,7 +116,8 @@ function entryParameters(entry: Entry): object {
 function commandParameters(command: StoreCommand | null): object {
   const op = operationOf(command);
   if (command === null) return { op };
-  const { kind: _, ...fields } = command;
+  const { kind: _, ...all } = command;
+  const fields = "author" in all ? { ...all, author: all.author?.name } : all;
   if (!("operation" in fields)) return { op, ...fields };
   const { operation, ...request } = fields;
   const { kind: __, ...parameters } = operation;

@@ -1,0 +1,250 @@
+/** `cluster key`: the named keys of a cluster (docs/security.md). */
+import { keyJson } from "../../../base/bytes.ts";
+import { exitCodes, OperatorError, type Suggestion } from "../../../base/error.ts";
+import {
+  createNamedKey,
+  readPrincipals,
+  revokeNamedKey,
+  type SendAccess,
+} from "../../../platform/named-keys.ts";
+import { queryCluster } from "../../../platform/node-client.ts";
+import { readPeerSecrets } from "../../../platform/secret-file.ts";
+import { formatSecret } from "../../../platform/secret-text.ts";
+import { systemRandom } from "../../../platform/system.ts";
+import { formatKeyId, keysOf } from "../../../protocol/encryption.ts";
+import { deriveNamedKey, isKeyName, keyNameRule } from "../../../protocol/named-keys.ts";
+import { accessLimits, type NamedKey } from "../../../store/access-commands.ts";
+import { storeLimits } from "../../../store/command.ts";
+import { type Grant, prefixGrants } from "../../../store/rights.ts";
+import {
+  argument,
+  durationIn,
+  keyType,
+  option,
+  repeated,
+  text,
+  type ValueType,
+} from "../../args/flag-values.ts";
+import { resolveTarget } from "../../args/target.ts";
+import { usageError } from "../../args/usage-errors.ts";
+import { command, group } from "../../command.ts";
+import { formatColumns, formatKey } from "../../output/format-values.ts";
+import { clientArgs, type OperationScope, withConnection } from "../client/context.ts";
+import { execute } from "../client/run-operation.ts";
+import { secretFileOf } from "./secret-commands.ts";
+
+const keyName: ValueType<string> = {
+  ...text("name"),
+  parse: (name) => (isKeyName(name) ? name : null),
+  expected: `a name: ${keyNameRule}`,
+  example: "billing",
+};
+
+/** `--write "$UNSET"` must not give the right to all keys. */
+const prefixes = repeated({
+  valueHint: "prefix",
+  parse: (word) => (word === "*" ? "" : keyType.parse(word) || null),
+  expected: "a prefix, or '*' for all keys",
+  example: "billing/",
+});
+
+const nameArgs = { name: argument("Name of the key", keyName), ...clientArgs } as const;
+
+const sender =
+  (scope: OperationScope, name: string): SendAccess =>
+  async (operation) =>
+    (await execute(scope, { name, operation })).reply;
+
+const createCommand = command({
+  description: "Create a key with rights to some prefixes, and print it. It is shown only once.",
+  args: {
+    ...nameArgs,
+    write: option("May read and write these keys; can be repeated", prefixes),
+    read: option("May read and watch these keys; can be repeated", prefixes),
+    ttl: option(
+      "The key expires after this time (default: never)",
+      durationIn({ min: 1000, max: storeLimits.leaseMsMax, example: 90 * 86_400_000 }),
+    ),
+  },
+  examples: {
+    "(umask 077; rusty-boat cluster key create billing --write billing/ --read config/ --ttl 90d > billing.key)":
+      "also for the locks and queues whose names begin with billing/",
+    "(umask 077; rusty-boat cluster key create dashboard --read '*' > dashboard.key)":
+      "may read all keys",
+  },
+  run(call) {
+    const { name, read = [], write = [], ttl = null } = call.args;
+    const grants = prefixGrants({ read, write });
+    if (grants.length === 0) throw noRightsError();
+    return withConnection(call, async (scope) => {
+      const key = { name, grants, ttlMs: ttl, unixMs: Date.now(), random: systemRandom() };
+      const result = await createNamedKey(sender(scope, `the creation of the key "${name}"`), key);
+      if (result.kind !== "created") throw notCreatedError(name, result.kind);
+      await printKey(scope, name, result.text);
+    });
+  },
+});
+
+const printKey = ({ context }: OperationScope, name: string, secret: string): Promise<void> =>
+  context.output.print({ text: () => secret, json: () => ({ ok: true, name, secret }) });
+
+/** After this time, the list does without the secrets of a node. */
+const statusMs = 500;
+
+const listCommand = command({
+  description: "List the named keys with their rights.",
+  args: clientArgs,
+  examples: { "rusty-boat cluster key list": "" },
+  run: (call) =>
+    withConnection(call, async (scope) => {
+      const principals = await readPrincipals(sender(scope, "the list of named keys"));
+      const { nodes } = await queryCluster(resolveTarget(call.args), statusMs);
+      const secrets = nodes.flatMap(({ status }) => status?.secrets ?? []);
+      const keys = principals.flatMap(({ name, grants, key }) =>
+        key === null ? [] : [{ name, grants, key, state: stateOf(key, secrets) }],
+      );
+      const rows = keys.map(({ name, grants, key, state }) => [
+        name,
+        ...[false, true].map((isRead) => formatPrefixes(prefixesOf(grants, isRead))),
+        formatTime(key.createdAt),
+        key.expiresAt === null ? "never" : formatTime(key.expiresAt),
+        state,
+      ]);
+      const titles = ["NAME", "WRITE", "READ", "CREATED", "EXPIRES", "STATE"];
+      const { output, messages } = call.context;
+      await output.print({
+        text: () => (keys.length === 0 ? "" : formatColumns([titles, ...rows]).join("\n")),
+        json: () => ({
+          ok: true,
+          keys: keys.map(({ name, grants, key, state }) => ({
+            name,
+            write: prefixesOf(grants, false).map(keyJson),
+            read: prefixesOf(grants, true).map(keyJson),
+            created: new Date(key.createdAt).toISOString(),
+            expires: key.expiresAt === null ? null : new Date(key.expiresAt).toISOString(),
+            state,
+          })),
+        }),
+      });
+      if (keys.length === 0 && output.format === "text")
+        await messages.printLine("the cluster has no named keys");
+    }),
+});
+
+/** `secrets`: the ids of those that the nodes accept. */
+function stateOf({ expiresAt, secret }: NamedKey, secrets: readonly string[]): string {
+  if (expiresAt !== null && expiresAt <= Date.now()) return "expired";
+  const id = formatKeyId({ id: secret });
+  if (secrets.length === 0 || id === secrets[0]) return "valid";
+  return secrets.includes(id) ? "old-secret" : "secret-replaced";
+}
+
+const prefixesOf = (grants: readonly Grant[], isRead: boolean): readonly string[] =>
+  grants.filter(({ access }) => (access === "read") === isRead).map(({ from }) => from);
+
+const formatPrefixes = (some: readonly string[]): string =>
+  some.map((prefix) => (prefix === "" ? "*" : formatKey(prefix))).join(" ") || "-";
+
+const formatTime = (unixMs: number): string => `${new Date(unixMs).toISOString().slice(0, 16)}Z`;
+
+const revokeCommand = command({
+  description: "End a named key and its children. Exit 1 if it does not exist.",
+  args: nameArgs,
+  examples: { "rusty-boat cluster key revoke billing": "" },
+  run: (call) =>
+    withConnection(call, async (scope) => {
+      const { name } = call.args;
+      const send = sender(scope, `the revocation of the key "${name}"`);
+      if (!(await revokeNamedKey(send, name))) throw missingError(name);
+      await call.context.output.print({
+        text: () => `revoked the key "${name}"`,
+        json: () => ({ ok: true, name }),
+      });
+    }),
+});
+
+const reissueCommand = command({
+  description:
+    "Print a named key again, derived from the present secret of the cluster. Needs that secret.",
+  args: nameArgs,
+  examples: {
+    "(umask 077; rusty-boat cluster key reissue billing > billing.key)":
+      "between the two steps of rotate-secret, or after it",
+  },
+  run(call) {
+    const { name } = call.args;
+    const peerKeys = keysOf(...readPeerSecrets(secretFileOf(call.args))).of("peer");
+    return withConnection(call, async (scope) => {
+      const send = sender(scope, `the new issue of the key "${name}"`);
+      const id = (await readPrincipals(send)).find((one) => one.name === name)?.key?.id;
+      if (id === undefined) throw missingError(name);
+      const change = { kind: "reissue-key", id, secret: peerKeys[0]!.id } as const;
+      const reply = await send({ kind: "access", change });
+      if (reply.kind !== "access" || reply.answer.kind !== "changed") throw missingError(name);
+      const claim = { id, name, child: null };
+      const lines = peerKeys.map((key) =>
+        formatSecret({ kind: "named", bytes: deriveNamedKey(key, id), claim }),
+      );
+      await printKey(scope, name, lines.join("\n"));
+    });
+  },
+});
+
+export const keyCommand = group({
+  description: "Give each program a key of its own, with rights to some prefixes.",
+  examples: {
+    "(umask 077; rusty-boat cluster key create billing --write billing/ > billing.key)":
+      "use the file with --secret-file",
+    "rusty-boat cluster key list": "",
+    "rusty-boat cluster key revoke billing": "",
+  },
+  commands: {
+    create: async () => createCommand,
+    list: async () => listCommand,
+    revoke: async () => revokeCommand,
+    reissue: async () => reissueCommand,
+  },
+});
+
+const noRightsError = (): OperatorError =>
+  usageError({
+    code: "missing-argument",
+    message: "the key would have no rights",
+    reason: "neither --write nor --read names a prefix",
+    suggestions: ["add --write PREFIX or --read PREFIX; '*' is all keys"],
+  });
+
+const negativeError = (
+  details: Record<"code" | "message" | "reason", string>,
+  suggestion: Suggestion,
+): OperatorError =>
+  new OperatorError({
+    ...details,
+    suggestions: [suggestion],
+    exitCode: exitCodes.negative,
+    effect: "nothing was changed",
+  });
+
+function notCreatedError(name: string, kind: "exists" | "full"): OperatorError {
+  const message = `cannot create the key "${name}"`;
+  if (kind === "exists")
+    return negativeError(
+      { code: "key-exists", message, reason: "this name is in use" },
+      { purpose: "choose another name, or first", command: "cluster key revoke", args: [name] },
+    );
+  const reason = `the cluster has the maximum of ${accessLimits.principalsMax} named keys`;
+  return negativeError(
+    { code: "too-many-named-keys", message, reason },
+    { purpose: "revoke those that have expired", command: "cluster key list" },
+  );
+}
+
+const missingError = (name: string): OperatorError =>
+  negativeError(
+    {
+      code: "no-such-named-key",
+      message: `the key "${name}" does not exist`,
+      reason: "it was revoked, or never created",
+    },
+    { command: "cluster key list" },
+  );

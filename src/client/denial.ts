@@ -1,0 +1,45 @@
+/** Denials and rights in words. */
+import { unreachable } from "../base/assert.ts";
+import { fromBinaryString } from "../base/bytes.ts";
+import { formatSexp, stringOrBytes } from "../base/sexpr.ts";
+import type { Denial, KeyInterval } from "../machine/access.ts";
+import { prefixOfInterval } from "../store/rights.ts";
+
+/** Names the key and the right that it lacks. */
+export function explainDenial(denial: Denial): string {
+  const key =
+    denial.name === "" ? "the key of this client" : `the key ${JSON.stringify(denial.name)}`;
+  switch (denial.kind) {
+    case "unknown":
+      return `${key} was revoked, or this cluster has not created it`;
+    case "expired":
+      return `${key} expired at ${new Date(denial.at).toISOString()}`;
+    case "keys":
+      return `${key} has no right to ${denial.right} ${formatInterval(denial)}`;
+    case "child":
+      return `this child of ${key} is not valid: its parent has no right to ${denial.right} ${formatInterval(denial)}`;
+    case "lease":
+      return `${key} has no right to lease ${denial.lease}: it needs the right to all keys of that lease`;
+    case "session":
+      return `${key} has no right to this request id, which belongs to another key`;
+    case "role":
+      return `${key} has no right to ${denial.action}: that needs the role "${denial.needs}"`;
+    default:
+      return unreachable(denial);
+  }
+}
+
+const quotedBytesMax = 200;
+
+const quote = (key: string): string =>
+  formatSexp(stringOrBytes(fromBinaryString(key.slice(0, quotedBytesMax)))) +
+  (key.length > quotedBytesMax ? "…" : "");
+
+export function formatInterval(interval: KeyInterval): string {
+  const { from, to } = interval;
+  // Both bounds of a long key were cut to the same text.
+  if (to === `${from}\0` || (to === from && from !== "")) return quote(from);
+  const prefix = prefixOfInterval(interval);
+  if (prefix !== null) return prefix === "" ? "all keys" : `the keys below ${quote(prefix)}`;
+  return `the keys from ${quote(from)}${to === "" ? " on" : ` to ${quote(to)}`}`;
+}

@@ -1,0 +1,147 @@
+/** The calls for named keys (docs/security.md). */
+import { explainDenial } from "../client/denial.ts";
+import * as keys from "../platform/named-keys.ts";
+import { isKeyName, keyNameRule } from "../protocol/named-keys.ts";
+import { accessLimits, areKeyGrants } from "../store/access-commands.ts";
+import { keysDenial } from "../store/permissions.ts";
+import { findExcess, type Grant, prefixGrants, rightsOf } from "../store/rights.ts";
+import {
+  argumentError,
+  checkArgument,
+  checkOptions,
+  checkTtl,
+  describeValue,
+  fieldError,
+} from "./arguments.ts";
+import { type CallOptions, type Calls, callOptions } from "./calls.ts";
+import { decodeKey, encodeBound } from "./entry.ts";
+import { invalidOperationError } from "./errors.ts";
+
+/** Options of `createKey` and `childKey`. A prefix also covers the locks, elections, semaphores, queues and rate limits whose names begin with it. */
+export type KeyOptions = CallOptions & {
+  /** Prefixes of the keys that it may read and watch. `""`: all keys. */
+  readonly read?: string | readonly string[];
+  /** Prefixes of the keys that it may read and write. */
+  readonly write?: string | readonly string[];
+  /** The key expires after this time. */
+  readonly ttlMs?: number;
+};
+
+/** What a key may do. */
+export type KeyRights = {
+  /** Prefixes that it may only read. */
+  readonly read: string[];
+  /** Prefixes that it may read and write. */
+  readonly write: string[];
+  /** null: it does not expire. */
+  readonly expiresAt: Date | null;
+};
+
+/** An item of `namedKeys`. */
+export type NamedKey = KeyRights & { readonly name: string; readonly createdAt: Date };
+
+/** The result of `identity`. */
+export type Identity = KeyRights & {
+  /** The secret of the cluster counts as an operator key. */
+  readonly role: "operator" | "client" | "reader" | "named" | "child";
+  /** Of the named key, or of the parent of a child key. null for a role key. */
+  readonly name: string | null;
+};
+
+/** `prefix` is that of the namespace. */
+type Scope = { readonly calls: Calls; readonly prefix: string };
+
+const sender =
+  (calls: Calls, { signal, timeoutMs }: CallOptions): keys.SendAccess =>
+  async (operation) => {
+    const limits = { ...(signal && { signal }), ...(timeoutMs !== undefined && { timeoutMs }) };
+    return (await calls.send(operation, limits)).reply;
+  };
+
+function toRights(grants: readonly Grant[], expiresAt: number | null): KeyRights {
+  const prefixes = (isRead: boolean): string[] =>
+    grants
+      .filter(({ access }) => (access === "read") === isRead)
+      .map(({ from }) => decodeKey(from));
+  const expiry = expiresAt === null ? null : new Date(expiresAt);
+  return { read: prefixes(true), write: prefixes(false), expiresAt: expiry };
+}
+
+function checkKeyOptions({ calls, prefix }: Scope, options: KeyOptions, call: string) {
+  checkOptions(options, ["read", "write", "ttlMs", ...callOptions], call);
+  const prefixesOf = (name: "read" | "write"): readonly string[] =>
+    [options[name] ?? []]
+      .flat()
+      .map((one) => encodeBound(prefix, { call, name }) + encodeBound(one, { call, name }));
+  const grants = prefixGrants({ read: prefixesOf("read"), write: prefixesOf("write") });
+  checkArgument(grants.length > 0, '`read` or `write` must name a prefix; "" is all keys', call);
+  if (!areKeyGrants(grants)) throw invalidOperationError("invalid-access");
+  const ttlMs = checkTtl(options.ttlMs, { call, name: "ttlMs" }) ?? null;
+  const { unixMs = Date.now, random } = calls.machine;
+  return { grants, ttlMs, unixMs: unixMs(), random: random() };
+}
+
+function checkName(name: string, call: string): void {
+  if (typeof name !== "string" || !isKeyName(name))
+    throw fieldError({ call, name: "name" }, `a name, not ${describeValue(name)}: ${keyNameRule}`);
+}
+
+/** @internal */
+export async function createKey(scope: Scope, name: string, options: KeyOptions): Promise<string> {
+  const call = "createKey";
+  checkName(name, call);
+  const key = { name, ...checkKeyOptions(scope, options, call) };
+  const result = await keys.createNamedKey(sender(scope.calls, options), key);
+  if (result.kind === "created") return result.text;
+  if (result.kind === "exists")
+    throw argumentError(`the key "${name}" exists; revoke it first`, call, "key-exists");
+  const limit = `the cluster has the maximum of ${accessLimits.principalsMax} named keys`;
+  throw argumentError(limit, call, "too-many-named-keys");
+}
+
+/** @internal */
+export async function revokeKey(
+  calls: Calls,
+  name: string,
+  options: CallOptions,
+): Promise<boolean> {
+  checkName(name, "revokeKey");
+  checkOptions(options, callOptions, "revokeKey");
+  return keys.revokeNamedKey(sender(calls, options), name);
+}
+
+/** @internal */
+export async function namedKeys(calls: Calls, options: CallOptions): Promise<NamedKey[]> {
+  checkOptions(options, callOptions, "namedKeys");
+  return (await keys.readPrincipals(sender(calls, options))).flatMap(({ name, grants, key }) =>
+    key === null
+      ? []
+      : [{ name, ...toRights(grants, key.expiresAt), createdAt: new Date(key.createdAt) }],
+  );
+}
+
+/** @internal */
+export async function identity(calls: Calls, options: CallOptions): Promise<Identity> {
+  checkOptions(options, callOptions, "identity");
+  const { role, name, grants, expiresAt } = await keys.readSelf(sender(calls, options));
+  return { role, name, ...toRights(grants, expiresAt) };
+}
+
+/** @internal */
+export async function childKey(scope: Scope, options: KeyOptions): Promise<string> {
+  const call = "childKey";
+  const { ttlMs, ...child } = checkKeyOptions(scope, options, call);
+  checkArgument(ttlMs !== null, "`ttlMs` is required", call);
+  const parents = scope.calls.currentTarget().keys.of("named");
+  if (parents[0]?.claim?.child !== null) {
+    const rule = "only a named key has children: connect with one from `cluster key create`";
+    throw argumentError(rule, call, "not-permitted");
+  }
+  const { name, grants } = await keys.readSelf(sender(scope.calls, options));
+  const excess = findExcess(rightsOf(grants), child.grants);
+  if (excess !== null)
+    throw argumentError(explainDenial(keysDenial(name ?? "", excess)), call, "not-permitted");
+  const text = keys.makeChildKey(parents, { ...child, ttlMs });
+  checkArgument(text !== null, "the prefixes are too long: use about 350 bytes in all", call);
+  return text;
+}

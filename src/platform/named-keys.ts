@@ -1,0 +1,103 @@
+/**
+ * Creates, lists and revokes named keys, and makes child keys: for the library, the command line and the page. Each of them passes
+ * its own function that sends an operation, and throws its own error if the request fails or is denied.
+ */
+import { must } from "../base/assert.ts";
+import type { Random } from "../base/random.ts";
+import type { NamedSecret, RoleKey } from "../protocol/encryption.ts";
+import { deriveChildKey, seedBytes } from "../protocol/named-keys.ts";
+import {
+  type AccessAnswer,
+  childSchema,
+  isChildSize,
+  type PrincipalRecord,
+} from "../store/access-commands.ts";
+import type { Operation, Reply } from "../store/command.ts";
+import type { Grant } from "../store/rights.ts";
+import { formatSecret } from "./secret-text.ts";
+
+export type SendAccess = (
+  operation: Extract<Operation, { kind: "access" | "access-read" }>,
+) => Promise<Reply>;
+
+/** Who the caller is. `rightsOf(grants)` and `covers` (store/rights.ts) tell whether it may read or write a key. */
+export type Self = Extract<AccessAnswer, { kind: "self" }>;
+
+function expect<Kind extends AccessAnswer["kind"]>(reply: Reply, ...kinds: readonly Kind[]) {
+  const answer = reply.kind === "access" ? reply.answer : undefined;
+  const isExpected = kinds.some((kind) => kind === answer?.kind);
+  return must(isExpected ? answer : undefined, "the answer belongs to the operation") as Extract<
+    AccessAnswer,
+    { kind: Kind }
+  >;
+}
+
+export const readSelf = async (send: SendAccess): Promise<Self> =>
+  expect(await send({ kind: "access-read", query: { kind: "self" } }), "self");
+
+/** All principals, by name. Those with a `key` are the named keys. For operators. */
+export async function readPrincipals(send: SendAccess): Promise<readonly PrincipalRecord[]> {
+  const all: PrincipalRecord[] = [];
+  for (;;) {
+    const query = { kind: "principals", after: all.at(-1)?.name ?? "" } as const;
+    const { items, hasMore } = expect(await send({ kind: "access-read", query }), "principals");
+    all.push(...items);
+    if (!hasMore) return all;
+  }
+}
+
+export type NewKey = {
+  readonly name: string;
+  /** See `prefixGrants` (store/rights.ts). */
+  readonly grants: readonly Grant[];
+  /** null: it does not expire. */
+  readonly ttlMs: number | null;
+  /** The time of day. */
+  readonly unixMs: number;
+  /** It must be unpredictable. */
+  readonly random: Random;
+};
+
+/** Returns the content of the key file, which nobody can ask for again; or why no key was created. For operators. */
+export async function createNamedKey(
+  send: SendAccess,
+  { name, grants, ttlMs, unixMs, random }: NewKey,
+): Promise<
+  { readonly kind: "created"; readonly text: string } | { readonly kind: "exists" | "full" }
+> {
+  const seed = Uint8Array.from({ length: seedBytes }, () => random.below(256));
+  const issued = await send({ kind: "access-read", query: { kind: "issue", seed } });
+  const { id, bytes, secret } = expect(issued, "issued");
+  const createdAt = Math.floor(unixMs);
+  const key = { id, secret, createdAt, expiresAt: ttlMs === null ? null : createdAt + ttlMs };
+  const reply = await send({ kind: "access", change: { kind: "create-key", name, grants, key } });
+  const { kind } = expect(reply, "changed", "exists", "full");
+  if (kind !== "changed") return { kind };
+  const text = formatSecret({ kind: "named", bytes, claim: { id, name, child: null } });
+  return { kind: "created", text };
+}
+
+/** Returns false if no key has this name. For operators. */
+export async function revokeNamedKey(send: SendAccess, name: string): Promise<boolean> {
+  const reply = await send({ kind: "access", change: { kind: "revoke-key", name } });
+  return expect(reply, "changed", "missing").kind === "changed";
+}
+
+/**
+ * `parents`: the named key, from each secret that it has. Returns the text of the child, or null if its rights are too long. A node
+ * refuses a child with a right that its parent lacks (`findExcess`).
+ */
+export function makeChildKey(
+  parents: readonly RoleKey[],
+  { grants, ttlMs, unixMs, random }: Omit<NewKey, "name"> & { readonly ttlMs: number },
+): string | null {
+  const expiresAt = Math.floor(unixMs) + ttlMs;
+  const child = childSchema.encode({ nonce: random.below(2 ** 48), expiresAt, grants });
+  if (!isChildSize(child)) return null;
+  const toChild = ({ bytes, claim }: RoleKey): NamedSecret => ({
+    kind: "named",
+    bytes: deriveChildKey(bytes, child),
+    claim: { ...must(claim, "the parent is a named key"), child },
+  });
+  return parents.map(toChild).map(formatSecret).join("\n");
+}

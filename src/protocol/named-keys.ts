@@ -1,0 +1,81 @@
+/**
+ * How named keys are derived. MAC is HMAC-SHA-256; each use has a label of its own.
+ *
+ *    id          MAC(seed, label), 16 bytes. The creator of a key chooses the seed at random, and forgets it.
+ *    named key   MAC(peer key, label, id). Only nodes can compute it. They give it to an operator who shows the seed.
+ *    digest      MAC(label, rights and expiry of a child key), 16 bytes
+ *    child key   MAC(named key, label, digest). The holder of the named key computes it, without the cluster.
+ *
+ * Id and digest are public: the log has the id, and a handshake has both (its *ticket*). Neither leads back to the seed. A node
+ * derives the key from the ticket, so a handshake needs no replicated state. Rights are checked afterwards (replica/access-gate.ts).
+ */
+import { concat, encodeUtf8, fromHex, toHex } from "../base/bytes.ts";
+import type { Denial, IssuedKey, KeyClaim } from "../machine/access.ts";
+import { computeMac, deriveSubkey, macBytes, type RoleKey, toRoleKey } from "./encryption.ts";
+import { byteString, oneOf, type Schema, text, uint, union } from "./schema.ts";
+
+export const namedKeyLimits = {
+  nameBytesMax: 64,
+  /** The rights of a child key are part of its handshake, which must fit the smallest datagram. */
+  childBytesMax: 768,
+  /** Of the bounds in a denial. It is above the length of the prefix of a subscription. */
+  deniedBytesMax: 1100,
+} as const;
+
+export const seedBytes = 32;
+export const ticketBytes = 2 * macBytes;
+
+export const keyNameRule = `a name has 1 to ${namedKeyLimits.nameBytesMax} letters, digits, ".", "_" or "-", and begins with a letter or digit`;
+
+export const isKeyName = (name: string): boolean =>
+  name.length <= namedKeyLimits.nameBytesMax && /^[a-z0-9][\w.-]*$/i.test(name);
+
+export const isKeyId = (id: string): boolean => /^[0-9a-f]{32}$/.test(id);
+
+const labels = {
+  id: encodeUtf8("rusty-boat named key id, version 1"),
+  key: encodeUtf8("rusty-boat named key, version 1"),
+  digest: encodeUtf8("rusty-boat child digest, version 1"),
+  child: encodeUtf8("rusty-boat child key, version 1"),
+} as const;
+
+export function issueKey(peerKey: RoleKey, seed: Uint8Array): IssuedKey {
+  const id = toHex(computeMac(seed, labels.id));
+  return { id, bytes: deriveNamedKey(peerKey, id), secret: peerKey.id };
+}
+
+export const deriveNamedKey = (peerKey: RoleKey, id: string): Uint8Array =>
+  deriveSubkey(peerKey.bytes, labels.key, fromHex(id)!);
+
+export const childDigest = (child: Uint8Array): Uint8Array => computeMac(labels.digest, child);
+
+export const deriveChildKey = (namedKey: Uint8Array, child: Uint8Array): Uint8Array =>
+  deriveSubkey(namedKey, labels.child, childDigest(child));
+
+/** The id, and the digest or zeros. */
+export const ticketOf = ({ id, child }: KeyClaim): Uint8Array =>
+  concat([fromHex(id)!, child === null ? new Uint8Array(macBytes) : childDigest(child)]);
+
+export const idInTicket = (ticket: Uint8Array): string => toHex(ticket.subarray(0, macBytes));
+
+/** The key that the sender of the ticket must have. */
+export function keyOfTicket(peerKey: RoleKey, ticket: Uint8Array): RoleKey {
+  const namedKey = deriveNamedKey(peerKey, idInTicket(ticket));
+  const digest = ticket.subarray(macBytes);
+  const isChild = digest.some((byte) => byte !== 0);
+  return toRoleKey(isChild ? deriveSubkey(namedKey, labels.child, digest) : namedKey);
+}
+
+const bound = byteString(namedKeyLimits.deniedBytesMax);
+
+const missingRight = { name: text, right: oneOf({ read: 0, write: 1 }), from: bound, to: bound };
+
+export const denialSchema: Schema<Denial> = union({
+  unknown: [0, { name: text }],
+  expired: [1, { name: text, at: uint }],
+  keys: [2, missingRight],
+  child: [6, missingRight],
+  lease: [3, { name: text, lease: uint }],
+  session: [4, { name: text }],
+  role: [5, { name: text, action: text, needs: oneOf({ operator: 0, client: 1, reader: 2 }) }],
+});

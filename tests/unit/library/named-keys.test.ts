@@ -1,0 +1,120 @@
+/** Named keys as a program uses them. tests/unit/replica/access.test.ts has the cases for each kind of request. */
+import { expect, test } from "bun:test";
+import type { Boat } from "../../../src/index.ts";
+import { testCluster } from "../../../src/testing.ts";
+
+async function setUp() {
+  const cluster = await testCluster();
+  const operator = await cluster.connect();
+  const secret = await operator.createKey("billing", { write: "billing/", read: "config/" });
+  const billing = await cluster.connect({ secret });
+  return { cluster, operator, billing, secret };
+}
+
+const refusal = (message: string) => ({
+  code: "not-permitted",
+  applied: "no",
+  message: expect.stringContaining(message),
+});
+
+const firstChange = async (boat: Boat, prefix: string) => {
+  for await (const change of boat.watch({ prefix, after: 1 })) return change.key;
+};
+
+test("a refusal names the key and the right, and history names the author", async () => {
+  const { operator, billing } = await setUp();
+  await operator.put("billing/a", "1");
+  await billing.put("billing/a", "2");
+  await billing.delete("billing/a");
+  const authors = (await billing.history("billing/a")).map(({ author }) => author);
+  expect(authors).toEqual(["billing", "billing", undefined]);
+  await expect(billing.put("config/a", "1")).rejects.toMatchObject(
+    refusal('the key "billing" has no right to write "config/a"'),
+  );
+  await expect(billing.list()).rejects.toMatchObject(refusal("no right to read all keys"));
+  await expect(billing.namedKeys()).rejects.toMatchObject(refusal("manage named keys"));
+  const rights = { write: ["billing/"], read: ["config/"], expiresAt: null };
+  expect(await billing.identity()).toEqual({ role: "named", name: "billing", ...rights });
+  expect(await operator.namedKeys()).toMatchObject([{ name: "billing", ...rights }]);
+  expect(await operator.identity()).toMatchObject({ role: "operator", name: null, write: [""] });
+});
+
+test("a prefix covers the locks, queues and rate limits whose names begin with it, also in a namespace", async () => {
+  const { billing } = await setUp();
+  const calls = {
+    lock: (boat: Boat, name: string) => boat.lock(name, () => true),
+    semaphore: (boat: Boat, name: string) => boat.semaphore(name, 2, () => true),
+    elect: (boat: Boat, name: string) => boat.elect(name, "me", () => true),
+    queue: (boat: Boat, name: string) => boat.queue(name).add("job"),
+    rateLimit: (boat: Boat, name: string) => boat.rateLimit(name, { limit: 5, windowMs: 1000 }),
+  };
+  for (const [kind, call] of Object.entries(calls)) {
+    expect(await call(billing, "billing/x"), kind).toBeTruthy();
+    expect(await call(billing.namespace("billing/"), "y"), kind).toBeTruthy();
+    await expect(call(billing, "shop/x"), kind).rejects.toMatchObject({ code: "not-permitted" });
+  }
+});
+
+test("watches that share a subscription end one by one", async () => {
+  const { operator, billing } = await setUp();
+  for (const key of ["secret/a", "billing/a", "config/a"]) await operator.put(key, "1");
+  const results = await Promise.allSettled(
+    ["billing/", "secret/", "config/", ""].map((prefix) => firstChange(billing, prefix)),
+  );
+  expect(results).toMatchObject([
+    { value: "billing/a" },
+    { reason: refusal('no right to read the keys below "secret/"') },
+    { value: "config/a" },
+    { reason: refusal("no right to read all keys") },
+  ]);
+});
+
+test("a revocation ends a watch and the children within a second, and a new key of that name revives none", async () => {
+  const { cluster, operator, billing } = await setUp();
+  const secret = await billing.childKey({ read: "billing/7/", ttlMs: 60_000 });
+  const child = await cluster.connect({ secret });
+  const watch = child.watch({ prefix: "billing/7/" });
+  await watch.ready;
+  let ended: unknown = null;
+  watch[Symbol.asyncIterator]()
+    .next()
+    .catch((error) => (ended = error));
+  expect(await operator.revokeKey("billing")).toBe(true);
+  await cluster.advance("1s");
+  expect(ended).toMatchObject(refusal('the key "billing" was revoked'));
+  await operator.createKey("billing", { write: "" });
+  for (const boat of [billing, child]) {
+    await expect(boat.get("billing/7/a")).rejects.toMatchObject(refusal("was revoked"));
+    await expect(boat.put("billing/7/a", "1")).rejects.toMatchObject(refusal("was revoked"));
+    await expect(boat.count({ prefix: "billing/7/" })).rejects.toMatchObject(refusal("revoked"));
+  }
+});
+
+test("a child has only its own rights, needs no write, and expires", async () => {
+  const { cluster, operator, billing } = await setUp();
+  const commits = async () => (await operator.status()).nodes.map((node) => node.commit);
+  await cluster.advance("2s");
+  const before = await commits();
+  const secret = await billing.namespace("billing/").childKey({ write: "7/", ttlMs: 10_000 });
+  expect(await commits()).toEqual(before);
+  const child = await cluster.connect({ secret });
+  await child.put("billing/7/a", "1");
+  await expect(child.get("billing/8/a")).rejects.toMatchObject(refusal('read "billing/8/a"'));
+  await expect(child.childKey({ read: "billing/7/", ttlMs: 1000 })).rejects.toThrow("only a named");
+  await expect(billing.childKey({ write: "config/", ttlMs: 1000 })).rejects.toMatchObject(
+    refusal('no right to write the keys below "config/"'),
+  );
+  await cluster.advance("10s");
+  await expect(child.get("billing/7/a")).rejects.toMatchObject(refusal("expired at 2030-01-01"));
+});
+
+test("the arguments are checked, and a name is used once", async () => {
+  const { operator } = await setUp();
+  const create = (name: string, options: object) => operator.createKey(name, options);
+  await expect(create("a b", { read: "" })).rejects.toThrow("a name has 1 to 64");
+  await expect(create("a", {})).rejects.toThrow("must name a prefix");
+  await expect(create("a", { read: [undefined] })).rejects.toThrow("`read` must be a string");
+  await expect(create("a", { read: Array(65).fill("x") })).rejects.toThrow("at most 64 prefixes");
+  await expect(create("billing", { read: "" })).rejects.toMatchObject({ code: "key-exists" });
+  expect(await operator.revokeKey("other")).toBe(false);
+});
