@@ -13,7 +13,7 @@ export function explainDenial(denial: Denial): string {
     case "unknown":
       return `${key} was revoked, or this cluster has not created it`;
     case "expired":
-      return `${key} expired at ${new Date(denial.at).toISOString()}`;
+      return `${key} has expired`;
     case "keys":
       return `${key} has no right to ${denial.right} ${formatInterval(denial)}`;
     case "child":

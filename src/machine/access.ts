@@ -28,9 +28,7 @@ export type KeyInterval = { readonly from: string; readonly to: string };
 
 /** `name` is that of the principal; "" for a role key. */
 export type Denial = { readonly name: string } & (
-  | { readonly kind: "unknown" }
-  /** `at` is a time of day, in milliseconds since 1970. */
-  | { readonly kind: "expired"; readonly at: number }
+  | { readonly kind: "unknown" | "expired" }
   /** "child": a child key claims this right, which its parent lacks, so it has none. Long bounds are cut. */
   | ({ readonly kind: "keys" | "child"; readonly right: "read" | "write" } & KeyInterval)
   | { readonly kind: "lease"; readonly lease: number }

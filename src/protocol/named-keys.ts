@@ -72,7 +72,7 @@ const missingRight = { name: text, right: oneOf({ read: 0, write: 1 }), from: bo
 
 export const denialSchema: Schema<Denial> = union({
   unknown: [0, { name: text }],
-  expired: [1, { name: text, at: uint }],
+  expired: [1, { name: text }],
   keys: [2, missingRight],
   child: [6, missingRight],
   lease: [3, { name: text, lease: uint }],

@@ -33,7 +33,7 @@ export const actorOfAuthor = (table: AccessTable, author: Author): Actor | Denia
 
 function unlessExpired(actor: Actor | Denial, unixMs: number): Actor | Denial {
   if (isDenial(actor) || actor.expiresAt === null || unixMs < actor.expiresAt) return actor;
-  return { kind: "expired", name: actor.name, at: actor.expiresAt };
+  return { kind: "expired", name: actor.name };
 }
 
 /** The children that were used last. It only saves decoding them again. */
@@ -59,7 +59,7 @@ function actorOf(
 function decodeChild(parent: Principal, bytes: Uint8Array): Actor | Denial {
   const { name, serial, author } = parent;
   const child = childSchema.decode(bytes);
-  if (child === null) return { kind: "expired", name, at: 0 };
+  if (child === null) return { kind: "expired", name };
   const { grants } = child;
   const excess = findExcess(parent.rights, grants);
   if (excess !== null) return keysDenial(name, excess, "child");

@@ -78,8 +78,8 @@ export const channelMutants: readonly Mutant[] = [
     name: "role-keys-are-equal",
     why: "Every client can impersonate a server (I22).",
     file: "protocol/encryption.ts",
-    before: `createHmac("sha256", secret).update(label)`,
-    after: `createHmac("sha256", secret).update(label.slice(0, 11))`,
+    before: "key, version 1`));",
+    after: "`.slice(0, 11)));",
   },
   {
     name: "client-sends-messages-of-servers",
@@ -185,16 +185,16 @@ export const channelMutants: readonly Mutant[] = [
   {
     name: "reader-may-write",
     why: "A key that was given out for reads permits writes.",
-    file: "replica/transport.ts",
-    before: `if (message.kind !== "requests" || role !== "reader") return message;`,
-    after: `if (message.kind !== "requests" || role !== "peer") return message;`,
+    file: "replica/access-gate.ts",
+    before: `if (caller.role !== "reader") return message;`,
+    after: `if (caller.role !== undefined) return message;`,
   },
   {
     name: "client-may-change-members",
     why: "Every client can remove the members of the cluster.",
-    file: "replica/transport.ts",
-    before: `message.kind === "admin-request" && role !== "operator"`,
-    after: `message.kind === "admin-request" && role === "reader"`,
+    file: "replica/access-gate.ts",
+    before: `if (caller.role === "operator") return message;`,
+    after: `if (caller.role !== "reader") return message;`,
   },
   {
     name: "replay-window-keeps-old-bits",

@@ -158,15 +158,15 @@ export const replicaMutants: readonly Mutant[] = [
     name: "linearizable-read-without-confirmation",
     why: "A linearizable read is answered from the current store without confirming the leader (I19).",
     file: "replica/client-service.ts",
-    before: `    this.#addRead({ origin, operation: body.operation, withAge: false });`,
-    after: `    this.answerRead(now, { origin, operation: body.operation, withAge: false });`,
+    before: `    this.#addRead({ origin, caller, operation: body.operation, withAge: false });`,
+    after: `    this.answerRead(now, { origin, caller, operation: body.operation, withAge: false });`,
   },
   {
     name: "undecodable-command-reaches-the-log",
     why: "A command that cannot be applied is replicated and stops every server (I22).",
     file: "replica/client-service.ts",
     before: "if (id === null) return this.answer(origin, malformed);",
-    after: "if (id === null) return void this.#commands.push(bytes);",
+    after: "if (id === null) return void this.#commands.push(sent);",
   },
   {
     name: "pending-writes-without-limit",

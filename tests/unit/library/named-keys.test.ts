@@ -105,7 +105,7 @@ test("a child has only its own rights, needs no write, and expires", async () =>
     refusal('no right to write the keys below "config/"'),
   );
   await cluster.advance("10s");
-  await expect(child.get("billing/7/a")).rejects.toMatchObject(refusal("expired at 2030-01-01"));
+  await expect(child.get("billing/7/a")).rejects.toMatchObject(refusal("has expired"));
 });
 
 test("the arguments are checked, and a name is used once", async () => {

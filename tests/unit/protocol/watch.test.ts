@@ -102,7 +102,7 @@ describe("the decoder rejects", () => {
     ],
     ["an event with an extra field", watchEventsSchema, [5, 4, 6, 9, 1, [[5, color, null, 1]]]],
     ["an age that is not a number", watchEventsSchema, [5, 4, 6, 9, color, []]],
-    ["an unknown reason for the end", watchEndSchema, [5, 2, 9]],
+    ["an unknown reason for the end", watchEndSchema, [5, 3, 9]],
     ["an end without the first available revision", watchEndSchema, [5, 0]],
     ["a cancellation with an extra field", watchCancelSchema, [5, 6]],
     ["a hash at index 0", storeHashSchema, [0, 7]],

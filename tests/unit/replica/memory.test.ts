@@ -147,7 +147,7 @@ test("a follower keeps its store until a large snapshot is complete, and answers
   const readStale = (): string => {
     using answer = spyOn(replica.clientService, "answer").mockReturnValue();
     const body = { kind: "read", consistency: "stale", operation: getOperation("k0") } as const;
-    replica.clientService.handleOne(replica.state.now, cluster.addressOf(follower.id), {
+    replica.clientService.handleOne(replica.state.now, cluster.addressOf(follower.id), { role: "client" }, {
       id: 1,
       body,
     });
