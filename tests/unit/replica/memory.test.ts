@@ -147,10 +147,15 @@ test("a follower keeps its store until a large snapshot is complete, and answers
   const readStale = (): string => {
     using answer = spyOn(replica.clientService, "answer").mockReturnValue();
     const body = { kind: "read", consistency: "stale", operation: getOperation("k0") } as const;
-    replica.clientService.handleOne(replica.state.now, cluster.addressOf(follower.id), { role: "client" }, {
-      id: 1,
-      body,
-    });
+    replica.clientService.handleOne(
+      replica.state.now,
+      cluster.addressOf(follower.id),
+      { role: "client" },
+      {
+        id: 1,
+        body,
+      },
+    );
     const [, outcome] = answer.mock.calls[0]!;
     return "reply" in outcome ? (outcome.reply as { kind: string }).kind : outcome.kind;
   };

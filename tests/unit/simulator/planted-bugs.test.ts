@@ -108,9 +108,9 @@ describe("the checkers detect", () => {
       withEveryReplica((replica) => {
         const service = replica.clientService;
         const handleOne = service.handleOne.bind(service);
-        service.handleOne = (now, from, request) => {
+        service.handleOne = (now, from, caller, request) => {
           const { body } = request;
-          if (body.kind === "write") return handleOne(now, from, request);
+          if (body.kind === "write") return handleOne(now, from, caller, request);
           const withAge = body.kind !== "read";
           const read = {
             origin: { from, id: request.id },
