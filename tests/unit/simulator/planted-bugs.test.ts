@@ -114,6 +114,7 @@ describe("the checkers detect", () => {
           const withAge = body.kind !== "read";
           const read = {
             origin: { from, id: request.id },
+            caller,
             operation: body.operation,
             withAge,
           } as const;
