@@ -58,7 +58,7 @@ async function runTests(
   const all: Results[] = [];
   // Some tests wait for a progress notification.
   const withFirst = withEtcd(etcdFolder, { flags: ["--watch-progress-notify-interval=1s"] });
-  const withSecond = withRustyBoat(flags.nodes, { nodeFlags: [] });
+  const withSecond = withRustyBoat(flags.nodes, { nodeFlags: ["--etcd-progress-interval=1s"] });
   await withFirst((first) =>
     withSecond(async (second) => {
       for (const name of names) {
