@@ -15,6 +15,7 @@ committed log. Exit code 1: a seed fails.`,
 });
 
 const first = flags.first ?? 1 + Math.floor(Math.random() * 2 ** 30);
+say(`${flags.seeds} seeds from ${first} on`);
 const totals: Record<string, number> = {};
 let failures = 0;
 for (let seed = first; seed < first + flags.seeds; seed++) {

@@ -170,7 +170,7 @@ const work = (): void => undefined;
 test.each<[call: string, field: string, args: unknown[]]>([
   ["lock", "name", [7]],
   ["lock", "name", [""]],
-  ["lock", "name", ["n".repeat(1024)]],
+  ["lock", "name", ["n".repeat(3 << 19)]],
   ["lock", "work", ["a", work, work]],
   ["lock", "work", ["a", {}, "work"]],
   ["lock", "work", ["a", Promise.resolve()]],

@@ -189,7 +189,7 @@ test("the error for a wrong argument names the call and the field, and nothing i
     ["get: `at`", () => boat.get("k", { at: -1 })],
     ["get: `linearizable`", () => boat.get("k", { linearizable: wrong("false") })],
     ["put: `key`", () => boat.put("", "v")],
-    ["put: `value`", () => boat.put("k", new Uint8Array(2 ** 20 + 1))],
+    ["put: `value`", () => boat.put("k", new Uint8Array((3 << 19) + 1))],
     ["put: `ttlMs`", () => boat.put("k", "v", { ttlMs: wrong("5s") })],
     ["put: `ttl`", () => boat.put("k", "v", wrong({ ttl: 500 }))],
     ["put: `lease`", () => boat.put("k", "v", { lease: wrong(Promise.resolve()) })],
@@ -212,7 +212,7 @@ test("the error for a wrong argument names the call and the field, and nothing i
       "txn: `if[0].exists`",
       () => boat.txn({ if: [{ key: "k", exists: wrong(undefined) }], do: [] }),
     ],
-    ["txn: a transaction can have", () => boat.txn({ do: Array(513).fill({ get: "k" }) })],
+    ["txn: a transaction can have", () => boat.txn({ do: Array(10_001).fill({ get: "k" }) })],
   ];
   const { now } = cluster;
   for (const [start, call] of calls) expect((await errorOf(call())).message).toStartWith(start);
