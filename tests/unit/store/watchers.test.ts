@@ -407,7 +407,7 @@ test.each(["in several turns", "in one turn"])(
     const value = new Uint8Array(1 << 20);
     for (let bytes = 0; bytes <= watcherLimits.keptBytesMax; bytes += value.length) {
       keys.put("k", value, { revision: toRevision(keys.revision + 1), lease: 0 });
-      follower.wait(0);
+      if (when === "in several turns") follower.wait(0);
       keys.compact(keys.revision);
     }
     expect(follower.watch(stalled).ends).toMatchObject([{ id: 5, reason: "compacted" }]);
