@@ -198,7 +198,7 @@ test("the error for a wrong argument names the call and the field, and nothing i
     ["delete: `ifRevision`", () => boat.delete({ prefix: "k" }, { ifRevision: 2 })],
     ["delete: `keys`", () => boat.delete(wrong(undefined))],
     ["list: `limit`", () => boat.list({}, { limit: 0 })],
-    ["list: `prefix`", () => boat.list({ prefix: long + long })],
+    ["list: `prefix`", () => boat.list({ prefix: "k".repeat(2 << 20) })],
     ["list: the range", () => boat.list(wrong("k/"))],
     ["increment: `by`", () => boat.increment("k", wrong({ ttlMs: 500 }))],
     ["compact: `revision`", () => boat.compact(1.5)],
