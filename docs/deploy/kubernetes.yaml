@@ -81,7 +81,10 @@ spec:
             - { name: data, mountPath: /data }
             - { name: secret, mountPath: /etc/rusty-boat, readOnly: true }
             - { name: replacements, mountPath: /etc/rusty-boat-replacements, readOnly: true }
+            - { name: temporary, mountPath: /var/tmp }
       volumes:
+        # For large ranges and snapshots of etcd's API.
+        - { name: temporary, emptyDir: {} }
         - name: replacements
           configMap: { name: rusty-boat-replacements, optional: true }
         # With the default mode, 0644, the node would refuse the file.

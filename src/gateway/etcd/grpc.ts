@@ -192,10 +192,7 @@ class MessageReader {
     if (this.#parts.length > 1) this.#parts = [concat(this.#parts)];
     const received = this.#parts[0]!;
     const length = readUint32(received, 1);
-    if (length > messageBytesMax) {
-      const text = `grpc: received message larger than max (${length} vs. ${messageBytesMax})`;
-      throw new EtcdError("resourceExhausted", text);
-    }
+    checkMessageLength(length);
     const end = prefixBytes + length;
     this.#neededBytes = end > received.length ? end : prefixBytes;
     if (end > received.length) return null;
@@ -303,4 +300,10 @@ function encodeStatus({ code, message }: EtcdError): Uint8Array {
     "grpc-status": `${grpcCodes[code].code}`,
     "grpc-message": text.replaceAll(/[^ -$&-~]/gu, encodeURIComponent),
   });
+}
+
+export function checkMessageLength(length: number): void {
+  if (length <= messageBytesMax) return;
+  const text = `grpc: received message larger than max (${length} vs. ${messageBytesMax})`;
+  throw new EtcdError("resourceExhausted", text);
 }

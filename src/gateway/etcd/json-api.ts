@@ -1,4 +1,5 @@
 /** The same methods as JSON over HTTP/1.1, and `GET /version`. */
+
 import type { IncomingMessage, ServerResponse } from "node:http";
 import { type EtcdSite, isEtcdRequestPermitted, unbufferedHeaders } from "../access.ts";
 import {
@@ -10,6 +11,7 @@ import {
   parseDeadline,
 } from "./calls.ts";
 import { type EtcdError, grpcCodes, toEtcdError } from "./errors.ts";
+import { checkMessageLength } from "./grpc.ts";
 import { JsonValueReader } from "./json-values.ts";
 import { etcdClusterVersion, etcdVersion } from "./maintenance.ts";
 import { serveProbe } from "./probes.ts";
@@ -76,6 +78,8 @@ async function readRequests(
     for (const json of all) {
       if (writer.requests === "none") checkDeadline(writer);
       const message = method.request.messageFromJson(json);
+      // etcd passes the request on to its gRPC server.
+      if (values.lastBytes > 1 << 20) checkMessageLength(method.request.encode(message).length);
       writer.requests = "some";
       receive(message);
       if (!isReading()) return;

@@ -11,6 +11,8 @@ const jsonDepthMax = 2 * depthMax;
 const [quote, backslash] = [0x22, 0x5c];
 
 export class JsonValueReader {
+  /** The length of the value that was returned last. */
+  lastBytes = 0;
   #parts: Uint8Array[] = [];
   #bytes = 0;
   #depth = 0;
@@ -52,6 +54,7 @@ export class JsonValueReader {
 
   #take(): string {
     const text = decodeUtf8(concat(this.#parts));
+    this.lastBytes = this.#bytes;
     this.#parts = [];
     this.#bytes = 0;
     if (text === null) throw new DecodeError("the request is not in UTF-8");

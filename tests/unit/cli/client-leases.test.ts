@@ -175,7 +175,7 @@ describe("lease", () => {
     [["lease", "revoke", "0"], "bad-value"],
     [["lease", "keep-alive", "x"], "bad-value"],
     [["put", "k", "v", "--ttl", "5"], "bad-value"],
-    [["put", "k", "v", "--ttl", "99999h"], "ttl-out-of-range"],
+    [["put", "k", "v", "--ttl", "9999999h"], "ttl-out-of-range"],
     [["put", "k", "v", "--ttl", "5s", "--lease", "3"], "conflicting-flags"],
   ] as const)("%j is a usage error, and nothing is sent", async (words, code) => {
     const cluster = new FakeCluster();

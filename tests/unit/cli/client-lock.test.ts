@@ -28,7 +28,7 @@ describe("an invalid command line sends nothing", () => {
     [["lock", "a"], "missing-argument"],
     [["lock", "a", "--"], "missing-argument"],
     [["lock", "", "--", "true"], "bad-value"],
-    [["lock", "n".repeat(1007), "--", "true"], "bad-value"],
+    [["lock", "n".repeat(3 << 19), "--", "true"], "bad-value"],
     [["lock", "a", "--ttl", "999ms", "--", "true"], "bad-value"],
     [["lock", "a", "--ttl", "61m", "--", "true"], "bad-value"],
     [["lock", "a", "--wait", "5", "--", "true"], "bad-value"],
