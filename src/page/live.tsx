@@ -6,6 +6,7 @@ import { Console } from "./console/console.tsx";
 import { readAddress } from "./console/route.ts";
 import { upperFirst } from "./format.ts";
 import { LiveCluster } from "./live/live-cluster.ts";
+import { openSession } from "./live/session.ts";
 import { isRunning, startFrames } from "./playback.ts";
 import { chosenTime, revision, source } from "./state.ts";
 
@@ -41,9 +42,16 @@ function onUpdate(): void {
   }, waitMs);
 }
 
+function onEnded(reason: string): void {
+  sessionStorage.removeItem(keyName);
+  refusal.value = reason;
+  access.value = "needs-key";
+}
+
 async function open(key: string): Promise<void> {
+  access.value = "opening";
   try {
-    source.value = await LiveCluster.open(key, onUpdate);
+    source.value = new LiveCluster(await openSession(key), { onUpdate, onEnded });
     sessionStorage.setItem(keyName, key);
     access.value = "open";
   } catch (error) {

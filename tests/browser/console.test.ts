@@ -54,6 +54,71 @@ describe.skipIf(!hasChromium)(`the console${skipped}`, () => {
     await cluster?.destroy();
   });
 
+  test("a new user finds a key among 100,000, changes it, sees who changed it before, undoes the change, and revokes that program's key", async () => {
+    const secret = await boat.createKey("billing", { write: "customers/" });
+    await using billing = await connect({ nodes: `127.0.0.1:${basePort}`, secret });
+    const key = "customers/187654-acme";
+    await billing.put(key, { plan: "free", seats: 5 });
+    await link("Keys").click();
+    await page.getByRole("searchbox").fill("Acme");
+    await page.getByText(/^Searched the first 5,000 of 100,001 names: no match so far/).waitFor();
+    await button(page, "Search further").click();
+    await link(key).click();
+    await button(page, "Edit").click();
+    const editor = page.getByLabel("Value");
+    await editor.fill((await editor.inputValue()).replace("free", "team"));
+    await button(page, "Save").click();
+    await page.locator(".versions ins", { hasText: '"plan": "team"' }).waitFor();
+    expect(await textOf(key)).toBe('{"plan":"team","seats":5}');
+    await button(page, "Undo this change").click();
+    await page.locator(".value-text", { hasText: '"plan": "free"' }).waitFor();
+    expect(await textOf(key)).toBe('{"plan":"free","seats":5}');
+    await page
+      .locator(".versions header", { hasText: "created by" })
+      .getByRole("link", { name: "billing" })
+      .click();
+    await button(page, "Revoke billing").click();
+    await button(page, "Revoke the key").click();
+    await page.getByText("The key “billing” is revoked.").waitFor();
+    expect(await billing.put(key, "again").catch(({ code }) => code)).toBe("not-permitted");
+    await boat.delete(key);
+  });
+
+  test("a named key sees and may change only its part, in every view, until it is revoked", async () => {
+    const secret = await boat.createKey("shop", { write: "shop/", read: "prices/" });
+    for (const key of ["shop/open", "prices/tea", "hidden/hidden"])
+      await boat.put(key, key, { ttlMs: 600_000 });
+    await using _lock = await boat.lock("hidden");
+    const own = await open(`#key=${secret}`);
+    const routes: string[] = [];
+    own.on("request", (sent) => routes.push(sent.url()));
+    const shown = async (text: string | RegExp) => {
+      await own.getByText(text).first().waitFor();
+      expect(await own.locator("#page").innerHTML()).not.toMatch(/hidden\/|>hidden<|customers/);
+    };
+    await shown("The feature level is");
+    await shown(/^2 keys at revision/);
+    await own.keyboard.press("2");
+    await link(/^prices\/tea/, own).click();
+    await shown("History");
+    expect(await button(own, /^(Edit|Delete)$/).count()).toBe(0);
+    await link(/^shop\/open/, own).click();
+    await button(own, "Edit").waitFor();
+    await own.keyboard.press("3");
+    await shown("No program holds a lock.");
+    await button(own, /^Revoke lease/).waitFor();
+    expect([
+      await button(own, "1 key").count(),
+      await button(own, /^Revoke lease/).count(),
+    ]).toEqual([2, 1]);
+    await own.keyboard.press("4");
+    await shown("Your key: shop");
+    await boat.revokeKey("shop");
+    await shown('The key "shop" was revoked');
+    expect(routes).toEqual([]);
+    await own.close();
+  });
+
   test("the keyboard leads through folders and pages, and a link leads back there", async () => {
     await show("#view=keys");
     await link(/^customers\/.*100,000 keys/)

@@ -24,6 +24,13 @@ export const pageMutants: readonly Mutant[] = [
     after: "",
   },
   {
+    name: "list-ends-with-the-first-right",
+    why: "A named key does not see the keys of its second prefix.",
+    file: "page/model/visible-keys.ts",
+    before: "at === parts.length - 1",
+    after: "at === 0",
+  },
+  {
     name: "holder-from-a-part-of-the-queue",
     why: "The console names a waiter as the holder of a lock.",
     file: "page/model/lock-list.ts",

@@ -47,7 +47,7 @@ export function Console({ onSignOut }: { readonly onSignOut: () => void }) {
         </nav>
         <span class="identity">
           <span class="note" title="The key in use">
-            {liveCluster().role}
+            {liveCluster().self.name ?? liveCluster().self.role}
           </span>
           <button type="button" class="quiet" onClick={onSignOut}>
             Sign out

@@ -34,6 +34,13 @@ export function Link(props: {
 /** A position in a list that is read forwards only. */
 export type Paging<Position> = { readonly from: Position; readonly earlier: readonly Position[] };
 
+/** Returns to the first page when the filter changes. */
+export function usePaging(filter: string): [Paging<string>, (paging: Paging<string>) => void] {
+  const first = { from: "", earlier: [], filter };
+  const [chosen, setChosen] = useState<Paging<string> & { readonly filter: string }>(first);
+  return [chosen.filter === filter ? chosen : first, (paging) => setChosen({ ...paging, filter })];
+}
+
 export function Pager<Position>(props: {
   readonly paging: Paging<Position>;
   readonly first: Position;

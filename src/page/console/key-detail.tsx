@@ -3,7 +3,13 @@ import { useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { formatBytes } from "../../base/byte-size.ts";
 import { bytesEqual } from "../../base/bytes.ts";
 import { noRevision, type Revision } from "../../base/ids.ts";
-import { getOperation, type KeyVersion, noLease, type StoredValue } from "../../store/command.ts";
+import {
+  getOperation,
+  type HistoryItem,
+  type KeyVersion,
+  noLease,
+  type StoredValue,
+} from "../../store/command.ts";
 import { askFirst } from "../components/confirmation.tsx";
 import { Name } from "../components/stored-text.tsx";
 import { formatCount, formatKey, formatNumber, formatSpan, toKey } from "../format.ts";
@@ -21,8 +27,8 @@ import {
   useShortcuts,
 } from "./controls.tsx";
 import { drafts, Editor } from "./editor.tsx";
-import { navigate, route, routeToKey } from "./route.ts";
-import { canWrite, changedMeanwhile, deleteVersion, replaceValue } from "./store.ts";
+import { navigate, route, routeTo, routeToKey } from "./route.ts";
+import { canWrite, changedMeanwhile, deleteVersion, liveCluster, replaceValue } from "./store.ts";
 import { Difference, kindOf, Value } from "./value.tsx";
 
 type KeyState = { readonly current: StoredValue | null; readonly remainingMs: number | null };
@@ -220,7 +226,7 @@ const versionsMax = 10;
 
 type HistoryPage = {
   /** With `hasMore`, the last one only serves for the difference of the one before it. */
-  readonly items: readonly KeyVersion[];
+  readonly items: readonly HistoryItem[];
   readonly hasMore: boolean;
   readonly compacted: Revision;
 };
@@ -286,7 +292,8 @@ function History(props: {
             <li key={version.revision}>
               <header>
                 <span>
-                  <strong>Revision {formatNumber(version.revision)}</strong> {verb}
+                  <strong>Revision {formatNumber(version.revision)}</strong> {verb}{" "}
+                  <Author version={version} />
                   {isFirstKnown ? (
                     <span class="note">; the value before it is compacted</span>
                   ) : null}
@@ -316,5 +323,25 @@ function History(props: {
         </p>
       )}
     </section>
+  );
+}
+
+/** The store knows the author only for a named key. */
+function Author({ version: { author, value } }: { readonly version: HistoryItem }) {
+  if (author === undefined)
+    return (
+      <span
+        class="note"
+        title="The secret, an operator key, a client key, or the link of cluster up"
+      >
+        {value === null ? "by an expiry or a role key" : "by a role key"}
+      </span>
+    );
+  const name = <Name name={toKey(author)} />;
+  if (!liveCluster().permissions.members) return <>by {name}</>;
+  return (
+    <>
+      by <Link to={routeTo({ view: "operation", find: toKey(author) })}>{name}</Link>
+    </>
   );
 }

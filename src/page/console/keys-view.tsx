@@ -17,6 +17,7 @@ import {
 import { countKeys } from "../model/reader.ts";
 import { Link, Pager, ReadingState, useShortcuts } from "./controls.tsx";
 import { KeyDetail, NewKey } from "./key-detail.tsx";
+import { Prefixes } from "./named-keys.tsx";
 import { navigate, type Route, route, routeTo } from "./route.ts";
 import { canWrite, liveCluster } from "./store.ts";
 
@@ -74,6 +75,7 @@ export function KeysView() {
           )}
         </header>
         <SearchField place={place} />
+        <Scope />
         <Listing place={place} />
       </section>
       {isNew ? (
@@ -84,6 +86,16 @@ export function KeysView() {
         <KeyDetail key={place.name} name={place.name} />
       )}
     </main>
+  );
+}
+
+function Scope() {
+  const { name, grants } = liveCluster().self;
+  if (name === null || grants.some(({ from, to }) => from === "" && to === "")) return null;
+  return (
+    <p class="note scope">
+      Your key shows only <Prefixes grants={grants} />
+    </p>
   );
 }
 

@@ -7,8 +7,16 @@ import { Name } from "../components/stored-text.tsx";
 import { formatCount, formatKey, formatNumber, formatSpan, toKey } from "../format.ts";
 import { useLoaded } from "../loading.ts";
 import { type ListedLock, readLocks } from "../model/lock-list.ts";
-import { expectReply } from "../model/reader.ts";
-import { Link, Pager, type Paging, ReadingState, useAction, useShortcuts } from "./controls.tsx";
+import { expectReply, hasCode, type Read } from "../model/reader.ts";
+import {
+  Link,
+  Pager,
+  type Paging,
+  ReadingState,
+  useAction,
+  usePaging,
+  useShortcuts,
+} from "./controls.tsx";
 import { Queues } from "./queues.tsx";
 import { navigate, route, routeToKey } from "./route.ts";
 import { canWrite, liveCluster, send } from "./store.ts";
@@ -68,9 +76,7 @@ export function LocksView() {
 }
 
 function Locks({ kind, find }: { readonly kind: Kind; readonly find: string }) {
-  const first = { from: "", earlier: [], find };
-  const [chosen, setChosen] = useState<Paging<string> & { readonly find: string }>(first);
-  const paging = chosen.find === find ? chosen : first;
+  const [paging, setPaging] = usePaging(find);
   const loaded = useLoaded(
     (read) => readLocks(read, { prefix: kind.prefix + find, from: paging.from }),
     [find, paging.from],
@@ -80,12 +86,7 @@ function Locks({ kind, find }: { readonly kind: Kind; readonly find: string }) {
     <section class="panel" aria-label={kind.title}>
       <header>
         <h2>{kind.title}</h2>
-        <Pager
-          paging={paging}
-          first=""
-          next={page?.next ?? null}
-          onChange={(next) => setChosen({ ...next, find })}
-        />
+        <Pager paging={paging} first="" next={page?.next ?? null} onChange={setPaging} />
       </header>
       <ReadingState loaded={loaded} />
       {page?.locks.length !== 0 ? null : (
@@ -143,6 +144,11 @@ function Lock({ kind, lock }: { readonly kind: Kind; readonly lock: ListedLock }
                   name={value?.length ? toBinaryString(value) : key.slice(lock.name.length + 1)}
                 />
               </Link>{" "}
+              {position === 0 && lock.author !== undefined ? (
+                <>
+                  (<Name name={toKey(lock.author)} />){" "}
+                </>
+              ) : null}
               {describeEntry(kind, position, revision)}
             </span>
             <span class="note">
@@ -229,10 +235,24 @@ function Leases() {
   );
 }
 
+/** A named key needs the right to all keys of the lease. */
+async function mayRevoke(read: Read, lease: LeaseId): Promise<boolean> {
+  const { self, permissions } = liveCluster();
+  if (self.name === null || !permissions.writes) return permissions.writes;
+  const reply = await read({ kind: "lease-keys", lease, after: "" }).catch((error) =>
+    hasCode(error, "not-permitted") ? null : Promise.reject(error),
+  );
+  return reply !== null && expectReply(reply, "lease-keys-listed").keys.every(canWrite);
+}
+
 function Lease({ listed, now }: { readonly listed: ListedLease; readonly now: number }) {
   const { lease, ttlMs, deadline, keys } = listed;
   const [isOpen, setIsOpen] = useState(false);
   const { isBusy, run } = useAction();
+  const { value: canRevoke } = useLoaded<boolean>(
+    async (read, previous) => previous ?? mayRevoke(read, lease),
+    [lease, keys],
+  );
   const end = async (): Promise<void> => {
     const text = `This deletes its ${formatCount(keys, "key")}, and releases the locks that depend on it.`;
     if (await askFirst({ title: `Revoke lease ${lease}?`, text, action: "Revoke the lease" }))
@@ -257,7 +277,7 @@ function Lease({ listed, now }: { readonly listed: ListedLease; readonly now: nu
           </button>
         </td>
         <td class="end">
-          {liveCluster().permissions.writes ? (
+          {canRevoke === true ? (
             <button
               type="button"
               aria-label={`Revoke lease ${lease}`}

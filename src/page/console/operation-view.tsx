@@ -11,11 +11,14 @@ import { WithCommands } from "../components/stored-text.tsx";
 import { formatCount, formatNodes, formatNumber, formatSpan } from "../format.ts";
 import { messagesAt } from "../model/recording.ts";
 import { currentSource } from "../state.ts";
+import { NamedKeys, OwnKey } from "./named-keys.tsx";
+import { liveCluster } from "./store.ts";
 
 export function OperationView() {
   return (
     <main class="operation-view">
       <Nodes />
+      {liveCluster().permissions.members ? <NamedKeys /> : <OwnKey />}
     </main>
   );
 }

@@ -14,7 +14,15 @@ import { useLoaded } from "../loading.ts";
 import { previewOf } from "../model/folders.ts";
 import { listPage, type Read, type ReplyOf } from "../model/reader.ts";
 import { textPieces } from "../model/value-text.ts";
-import { Link, Pager, type Paging, ReadingState, report, useAction } from "./controls.tsx";
+import {
+  Link,
+  Pager,
+  type Paging,
+  ReadingState,
+  report,
+  useAction,
+  usePaging,
+} from "./controls.tsx";
 import { route, routeToKey } from "./route.ts";
 import { canWrite, liveCluster } from "./store.ts";
 
@@ -58,9 +66,7 @@ async function readQueues(read: Read, range: { readonly prefix: string; readonly
 }
 
 export function Queues({ find }: { readonly find: string }) {
-  const first = { from: "", earlier: [], find };
-  const [chosen, setChosen] = useState<Paging<string> & { readonly find: string }>(first);
-  const paging = chosen.find === find ? chosen : first;
+  const [paging, setPaging] = usePaging(find);
   const loaded = useLoaded<QueuePage>(
     (read) => readQueues(read, { prefix: queuesPrefix + find, from: paging.from }),
     [find, paging.from],
@@ -72,12 +78,7 @@ export function Queues({ find }: { readonly find: string }) {
       <section class="panel" aria-label="Queues">
         <header>
           <h2>Queues</h2>
-          <Pager
-            paging={paging}
-            first=""
-            next={page?.next ?? null}
-            onChange={(next) => setChosen({ ...next, find })}
-          />
+          <Pager paging={paging} first="" next={page?.next ?? null} onChange={setPaging} />
         </header>
         <ReadingState loaded={loaded} />
         {page === null ? null : page.queues.length === 0 ? (
@@ -143,7 +144,7 @@ function FailedJobs({ name }: { readonly name: string }) {
   const { isBusy, run } = useAction();
   const jobs = loaded.value?.slice(0, jobsMax) ?? [];
   const next = (loaded.value?.length ?? 0) > jobsMax ? jobs.at(-1)!.id : null;
-  const isWritable = canWrite(toKey(`${queuesPrefix}${name}/`));
+  const isWritable = canWrite(toKey(queuesPrefix + name + nameEnd));
   const resolve = async (call: "retry" | "discard", id: string | null): Promise<void> => {
     const title =
       id === null ? (

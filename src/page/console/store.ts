@@ -7,6 +7,7 @@ import {
   putOperation,
   type Reply,
 } from "../../store/command.ts";
+import { covers, keyInterval } from "../../store/rights.ts";
 import type { LiveCluster } from "../live/live-cluster.ts";
 import { expectReply, hasCode } from "../model/reader.ts";
 import { source } from "../state.ts";
@@ -14,7 +15,9 @@ import { source } from "../state.ts";
 /** Unlike `currentSource`, it does not render a component again for each message of the nodes. */
 export const liveCluster = (): LiveCluster => source.value as LiveCluster;
 
-export const canWrite = (_key: string): boolean => liveCluster().permissions.writes;
+/** Only decides which controls appear. The nodes check every write. */
+export const canWrite = (key: string): boolean =>
+  covers(liveCluster().rights.write, keyInterval(key));
 
 export const send = async (operation: Operation): Promise<Reply> =>
   (await liveCluster().requests.send(operation, {})).reply;

@@ -1,12 +1,16 @@
 /** A real cluster, through the HTTP server of a node (gateway/server.ts). */
 
 import { errorMessage } from "../../base/error.ts";
-import type { PageSession } from "../../gateway/access.ts";
+import type { FeedMessage } from "../../client/cluster-activity.ts";
 import type { Requests } from "../../library/calls.ts";
 import { BoatError } from "../../library/errors.ts";
+import type { ClientTarget } from "../../platform/client.ts";
+import { ClusterObserver } from "../../platform/cluster-observer.ts";
+import { activityLimits } from "../../protocol/activity.ts";
 import { putOperation, type ReadOperation, type Reply } from "../../store/command.ts";
+import { type Rights, rightsOf } from "../../store/rights.ts";
 import { toKey } from "../format.ts";
-import { expectReply } from "../model/reader.ts";
+import { expectReply, hasCode } from "../model/reader.ts";
 import { Recording } from "../model/recording.ts";
 import {
   type ClusterSource,
@@ -16,9 +20,19 @@ import {
   noteOf,
   type Permissions,
 } from "../model/source.ts";
-import { connectToStore, errorOf, headersFor, urlOf } from "./store-connection.ts";
+import { withinRights } from "../model/visible-keys.ts";
+import { askSelf, type Session } from "./session.ts";
+import { errorOf, headersFor, urlOf } from "./store-connection.ts";
+
+type Listeners = {
+  readonly onUpdate: () => void;
+  /** The named key was revoked or has expired. */
+  readonly onEnded: (reason: string) => void;
+};
 
 const reconnectMs = 1000;
+/** With a named key: the time between two questions to the nodes, and for their answers. */
+const observing = { pauseMs: 500, responseMs: 2000 } as const;
 /** If a read gets no answer from a leader in this time, any node answers the reads of the next `staleMs`. */
 const leaderMs = 2000;
 const staleMs = 3000;
@@ -31,8 +45,9 @@ export class LiveCluster implements ClusterSource {
   /** Why there are no news; null if there are. */
   problem: string | null = null;
   readonly requests: Requests;
-  /** The role of the key in use. */
-  readonly role: string;
+  /** The key in use. */
+  readonly self: Session["self"];
+  readonly rights: Rights;
   /** Whether the last read was answered without a leader. */
   isStale = false;
   #staleUntil = 0;
@@ -45,43 +60,63 @@ export class LiveCluster implements ClusterSource {
   /** Links that were cut through this page. */
   readonly #cuts: { readonly at: number; readonly links: ReadonlySet<string> }[] = [];
 
-  private constructor(
-    key: string,
-    session: PageSession & { readonly requests: Requests },
-    onUpdate: () => void,
-  ) {
-    const { role, controlsProcesses, linkKey } = session;
-    const isOperator = role === "operator";
-    this.requests = session.requests;
-    this.role = role ?? "reader";
+  constructor(session: Session, { onUpdate, onEnded }: Listeners) {
+    const { key, self, requests, nodes, controlsProcesses, linkKey } = session;
+    const isOperator = self.role === "operator";
+    this.requests = requests;
+    this.self = self;
+    this.rights = rightsOf(self.grants);
     this.#key = key;
     this.#linkKey = linkKey;
     this.permissions = {
-      writes: role !== "reader",
+      writes: this.rights.write.length > 0,
       members: isOperator,
       processes: isOperator && controlsProcesses,
     };
     this.#onUpdate = onUpdate;
-    this.#readFeed();
-  }
-
-  /** Throws an error with the reason if the server does not accept the key. */
-  static async open(key: string, onUpdate: () => void): Promise<LiveCluster> {
-    if (!/^[!-~]+$/.test(key)) throw new Error("this is not a key: paste one line of a key file");
-    const response = await fetch(urlOf("session"), { headers: headersFor(key) }).catch(() => {
-      throw new Error("the server does not respond");
-    });
-    if (response.status === 401)
-      throw new Error(
-        "the cluster does not accept this key: it is incomplete, has ended, or is of another cluster",
-      );
-    if (!response.ok) throw new Error(await errorOf(response));
-    const session = (await response.json()) as PageSession;
-    return new LiveCluster(key, { ...session, requests: await connectToStore(key) }, onUpdate);
+    if (nodes === null) this.#readFeed();
+    else this.#observe(nodes, onEnded);
   }
 
   readonly now = (): number =>
     Number.isFinite(this.#clockOffsetMs) ? performance.now() + this.#clockOffsetMs : 0;
+
+  #add(message: FeedMessage): void {
+    this.#clockOffsetMs = Math.max(this.#clockOffsetMs, message.at - performance.now());
+    this.recording.add(message);
+  }
+
+  /** Asks the nodes with the key in use, so they leave out the names that it may not read. */
+  async #observe(
+    { nodes, cluster, keys, machine }: ClientTarget,
+    onEnded: Listeners["onEnded"],
+  ): Promise<void> {
+    const onMessage = (message: FeedMessage): void => {
+      // The node has more events, also older than the present.
+      if (message.activity?.events.length === activityLimits.eventsMax) setTimeout(ask);
+      this.#add(message);
+      this.#onUpdate();
+    };
+    const observer = new ClusterObserver({
+      ...{ nodes, clusterId: cluster, keys, ...(machine && { machine }) },
+      ...{ timeoutMs: observing.responseMs, wantsEvents: true, onMessage },
+    });
+    const ask = (): void => void observer.observe();
+    const timer = setInterval(ask, observing.pauseMs);
+    ask();
+    for (;;) {
+      const error = await askSelf(this.requests).then(
+        () => null,
+        (reason: unknown) => reason,
+      );
+      if (hasCode(error, "not-permitted")) {
+        clearInterval(timer);
+        observer.close();
+        return onEnded(errorMessage(error));
+      }
+      await new Promise((resolve) => setTimeout(resolve, observing.pauseMs));
+    }
+  }
 
   async #readFeed(): Promise<void> {
     for (;;) {
@@ -107,11 +142,7 @@ export class LiveCluster implements ClusterSource {
     for await (const chunk of body) {
       const lines = (incomplete + decoder.decode(chunk, { stream: true })).split("\n");
       incomplete = lines.pop() ?? "";
-      for (const line of lines) {
-        const message = JSON.parse(line);
-        this.#clockOffsetMs = Math.max(this.#clockOffsetMs, message.at - performance.now());
-        this.recording.add(message);
-      }
+      for (const line of lines) this.#add(JSON.parse(line));
       this.problem = null;
       this.#onUpdate();
     }
@@ -148,21 +179,25 @@ export class LiveCluster implements ClusterSource {
     return null;
   };
 
-  readonly read = async (operation: ReadOperation, signal: AbortSignal): Promise<Reply> => {
+  readonly read = (operation: ReadOperation, signal: AbortSignal): Promise<Reply> =>
+    withinRights((part) => this.#read(part, signal), this.rights.read)(operation);
+
+  async #read(operation: ReadOperation, signal: AbortSignal): Promise<Reply> {
     if (performance.now() >= this.#staleUntil) {
       try {
         const { reply } = await this.requests.read(operation, { signal, timeoutMs: leaderMs });
         this.isStale = false;
         return reply;
       } catch (error) {
-        if (signal.aborted || !(error instanceof BoatError)) throw error;
+        const isRefused = hasCode(error, "not-permitted") || hasCode(error, "level-too-low");
+        if (signal.aborted || isRefused || !(error instanceof BoatError)) throw error;
         this.#staleUntil = performance.now() + staleMs;
       }
     }
     const { reply } = await this.requests.read(operation, { signal, linearizable: false });
     this.isStale = true;
     return reply;
-  };
+  }
 
   readonly linkTo = (at: number): string =>
     `#at=${Math.round(at)}${this.#linkKey === null ? "" : `&key=${this.#linkKey}`}`;

@@ -1,12 +1,8 @@
-/**
- * The page's way to the store. With a key of the cluster, the page is a client like any other: it has its own channels through the
- * WebSocket, and the nodes check its rights. The link of `cluster up` has no such key, and some proxies pass on no WebSocket. Then
- * the gateway executes the operations.
- */
+/** The page's two ways to the store: as a client like any other, with its own channels through the WebSocket; or by asking the gateway. */
 import { Calls, type Requests } from "../../library/calls.ts";
 import { BoatError } from "../../library/errors.ts";
 import { findTarget } from "../../library/target.ts";
-import { Client } from "../../platform/client.ts";
+import { Client, type ClientTarget } from "../../platform/client.ts";
 import type { Committed } from "../../platform/connection.ts";
 import { canChangeStore, type Operation } from "../../store/command.ts";
 import { operationSchema, replySchema } from "../../store/encoding.ts";
@@ -24,18 +20,18 @@ export async function errorOf(response: Response): Promise<string> {
   return error ?? `the server responds with status ${response.status}`;
 }
 
-export async function connectToStore(key: string): Promise<Requests> {
-  try {
-    const nodes = urlOf("client").replace(/^http/, "ws");
-    const { target } = await findTarget({ nodes, secret: key });
-    return new Calls(await Client.open(target), target, timeoutMs, "");
-  } catch (error) {
-    if (!(error instanceof BoatError)) throw error;
-    return throughGateway(key);
-  }
+/** Throws a BoatError if the text is no key of a cluster, or if the WebSocket does not open. */
+export async function connectToNodes(
+  key: string,
+): Promise<{ readonly calls: Calls; readonly target: ClientTarget }> {
+  const { target } = await findTarget({
+    nodes: urlOf("client").replace(/^http/, "ws"),
+    secret: key,
+  });
+  return { calls: new Calls(await Client.open(target), target, timeoutMs, ""), target };
 }
 
-function throughGateway(key: string): Requests {
+export function throughGateway(key: string): Requests {
   const read: Requests["read"] = async (operation: Operation, options) => {
     const timeout = AbortSignal.timeout(options.timeoutMs ?? timeoutMs);
     const failure = (message: string, isRefused: boolean): BoatError =>

@@ -1,4 +1,5 @@
 /** Locks, elections and semaphores, from the keys of their waiters (client/lock-queue.ts). */
+import { nextRevision } from "../../base/ids.ts";
 import { isWaiterKey } from "../../client/lock-queue.ts";
 import { type KeyVersion, type LeaseId, noLease } from "../../store/command.ts";
 import { endOfFolder } from "./folders.ts";
@@ -11,6 +12,8 @@ export type ListedLock = {
   readonly name: string;
   /** The first ones, in the order of the queue. `remainingMs`: of the lease. */
   readonly entries: readonly (KeyVersion & { readonly remainingMs: number | null })[];
+  /** The named key of the first entry, if it has one. */
+  readonly author?: string | undefined;
   readonly length: number;
   /** False if the queue is too long to be read, so that its order and its holder are unknown. `entries` is then empty. */
   readonly isComplete: boolean;
@@ -53,11 +56,18 @@ export async function readLocks(
         length: (await countKeys(read, { prefix })) ?? 0,
         isComplete: false,
       };
-    const entries = all
+    const shown = all
       .toSorted((a, b) => a.revision - b.revision)
-      .slice(0, lockLimits.shownEntriesMax)
-      .map(async (entry) => ({ ...entry, remainingMs: await remainingMsOf(read, entry.lease) }));
-    return { name, entries: await Promise.all(entries), length: all.length, isComplete: true };
+      .slice(0, lockLimits.shownEntriesMax);
+    const withLease = async (entry: KeyVersion) => ({
+      ...entry,
+      remainingMs: await remainingMsOf(read, entry.lease),
+    });
+    const [author, entries] = await Promise.all([
+      shown[0] && authorOf(read, shown[0]),
+      Promise.all(shown.map(withLease)),
+    ]);
+    return { name, entries, author, length: all.length, isComplete: true };
   });
   const last = queues.at(-1)?.[0];
   const rest =
@@ -68,6 +78,11 @@ export async function readLocks(
     locks: await Promise.all(locks),
     next: queues[locksMax]?.[0] ?? (hasRest ? rest : null),
   };
+}
+
+async function authorOf(read: Read, { key, revision }: KeyVersion): Promise<string | undefined> {
+  const reply = await read({ kind: "history", key, before: nextRevision(revision), limit: 1 });
+  return expectReply(reply, "history").items[0]?.author;
 }
 
 /** Returns null if the queue is too long. */

@@ -16,7 +16,9 @@ import {
   keyPieces,
   toEditable,
 } from "../../../src/page/model/value-text.ts";
+import { withinRights } from "../../../src/page/model/visible-keys.ts";
 import { putValue } from "../../../src/store/keyspace.ts";
+import { covers, prefixGrants, rangeInterval, rightsOf } from "../../../src/store/rights.ts";
 import { createStore, readStore } from "../../../src/store/store.ts";
 
 /** Each key has a revision of its own. `cost` counts what the page has asked for. */
@@ -104,6 +106,26 @@ describe("a folder", () => {
       "/",
     ]);
   });
+});
+
+test("with a named key, the page asks only for what the key may read, and gets all of that", async () => {
+  const visible = [...numbered(70, (n) => `a${n}`), "c/1", "c/2", "lock/a/1", "\xff\xff"];
+  const { read } = storeWith([...visible, "b", "c", "lock/b/1", "z"]);
+  const readable = rightsOf(prefixGrants({ read: ["c/", "\xff"], write: ["a"] })).read;
+  const checked: Read = (operation) =>
+    "prefix" in operation && !covers(readable, rangeInterval(operation))
+      ? Promise.reject(new Error("refused"))
+      : read(operation);
+  const scoped = withinRights(checked, readable);
+  const first = await readFolder(scoped, top);
+  const second = await readFolder(scoped, { prefix: "", from: first.next! });
+  expect([...first.rows, ...second.rows].map(({ name }) => name)).toEqual([
+    ...visible.slice(0, 70),
+    "c/",
+    ...visible.slice(72),
+  ]);
+  expect(second).toMatchObject({ total: 74, before: 50, next: null });
+  expect(await readFolder(scoped, { prefix: "b", from: "" })).toMatchObject({ rows: [], total: 0 });
 });
 
 test("a search reads the names of one step, and the next step continues behind them", async () => {

@@ -1,0 +1,217 @@
+/** The named keys of the cluster, for an operator; for every other key, its own rights. */
+import { useEffect, useRef, useState } from "preact/hooks";
+import { statusOf } from "../../client/cluster-activity.ts";
+import { formatInterval } from "../../client/denial.ts";
+import { revokeNamedKey } from "../../platform/named-keys.ts";
+import { formatKeyId } from "../../protocol/encryption.ts";
+import type { NamedKey, PrincipalRecord } from "../../store/access-commands.ts";
+import { type Grant, prefixOfInterval } from "../../store/rights.ts";
+import { askFirst } from "../components/confirmation.tsx";
+import { Name } from "../components/stored-text.tsx";
+import { formatKey, formatSpan, toKey } from "../format.ts";
+import { useLoaded } from "../loading.ts";
+import { parentOf } from "../model/folders.ts";
+import { expectReply, type Read } from "../model/reader.ts";
+import { messagesAt } from "../model/recording.ts";
+import { Link, Pager, ReadingState, useAction, usePaging, useShortcuts } from "./controls.tsx";
+import { navigate, route, routeTo } from "./route.ts";
+import { liveCluster, send } from "./store.ts";
+
+const shownMax = 20;
+
+/** `from`: the last name of the page before. */
+async function readNamedKeys(
+  read: Read,
+  { prefix, from }: { readonly prefix: string; readonly from: string },
+) {
+  // The nodes list the names after a given one. Those of keys have only characters below "~".
+  const before =
+    prefix === ""
+      ? ""
+      : `${prefix.slice(0, -1)}${String.fromCharCode(prefix.charCodeAt(prefix.length - 1) - 1)}~`;
+  const query = { kind: "principals", after: from || before.toWellFormed() } as const;
+  const { answer } = expectReply(await read({ kind: "access-read", query }), "access");
+  const { items, hasMore } = answer.kind === "principals" ? answer : { items: [], hasMore: false };
+  const keys = items.flatMap(({ key, ...rest }) =>
+    key !== null && rest.name.startsWith(prefix) ? { ...rest, key } : [],
+  );
+  const last = items.at(-1)?.name;
+  const rest = hasMore && last?.startsWith(prefix) ? last : null;
+  return {
+    keys: keys.slice(0, shownMax),
+    next: keys.length > shownMax ? keys[shownMax - 1]!.name : rest,
+  };
+}
+
+export function NamedKeys() {
+  const find = formatKey(route.value.find);
+  const [paging, setPaging] = usePaging(find);
+  const loaded = useLoaded(
+    (read) => readNamedKeys(read, { prefix: find, from: paging.from }),
+    [find, paging.from],
+  );
+  const { value: page } = loaded;
+  const panel = useRef<HTMLElement>(null);
+  const [isLinked] = useState(find !== "");
+  useEffect(
+    () => void (isLinked && panel.current!.scrollIntoView({ block: "nearest" })),
+    [page === null],
+  );
+  useShortcuts({ "/": () => panel.current!.querySelector("input")?.select() });
+  return (
+    <section class="panel named-keys" aria-labelledby="named-keys-title" ref={panel}>
+      <header>
+        <h2 id="named-keys-title">Named keys</h2>
+        <span class="actions">
+          <input
+            type="search"
+            aria-label="Named keys that begin with"
+            placeholder="Names that begin with"
+            autocapitalize="off"
+            spellcheck={false}
+            value={find}
+            onInput={(event) =>
+              navigate(
+                { ...route.value, find: toKey(event.currentTarget.value) },
+                { replaces: true },
+              )
+            }
+          />
+          <Pager paging={paging} first="" next={page?.next ?? null} onChange={setPaging} />
+        </span>
+      </header>
+      <ReadingState loaded={loaded} />
+      {page === null ? null : page.keys.length > 0 ? (
+        <table class="grid cards">
+          <thead>
+            <tr>
+              {["Name", "Writes", "Only reads", "Created", "Expires"].map((title) => (
+                <th key={title} scope="col">
+                  {title}
+                </th>
+              ))}
+              <td />
+            </tr>
+          </thead>
+          <tbody>
+            {page.keys.map((record) => (
+              <NamedKeyRow key={record.name} record={record} />
+            ))}
+          </tbody>
+        </table>
+      ) : (
+        <p>
+          {find === ""
+            ? "There are no named keys."
+            : "No key has such a name. A revoked key is not listed."}
+        </p>
+      )}
+      <p class="note">
+        Give each program its own key:{" "}
+        <code>rusty-boat cluster key create billing --write billing/ &gt; billing.key</code>
+      </p>
+    </section>
+  );
+}
+
+function NamedKeyRow({
+  record,
+}: {
+  readonly record: PrincipalRecord & { readonly key: NamedKey };
+}) {
+  const { name, grants, key } = record;
+  const { isBusy, run } = useAction();
+  const revoke = async (): Promise<void> => {
+    const text =
+      "Programs that use this key, or a child of it, lose their access within a second. This cannot be undone. What they have written stays.";
+    if (!(await askFirst({ title: `Revoke the key “${name}”?`, text, action: "Revoke the key" })))
+      return;
+    await run(
+      async () =>
+        `The key “${name}” ${(await revokeNamedKey(send, name)) ? "is revoked" : "was revoked already"}.`,
+    );
+  };
+  const { recording, now } = liveCluster();
+  const secrets = messagesAt(recording, now())
+    .slice(0, 1)
+    .flatMap((message) => statusOf(message)?.secrets ?? []);
+  const hasOldSecret = secrets.length > 0 && !secrets.includes(formatKeyId({ id: key.secret }));
+  return (
+    <tr>
+      <th scope="row">{name}</th>
+      <td data-title="Writes">
+        <Prefixes grants={grants.filter(({ access }) => access !== "read")} />
+      </td>
+      <td data-title="Only reads">
+        <Prefixes grants={grants.filter(({ access }) => access === "read")} />
+      </td>
+      <td data-title="Created">{new Date(key.createdAt).toLocaleDateString("sv")}</td>
+      <td data-title="Expires">
+        {hasOldSecret ? (
+          <span class="error">ended with its secret</span>
+        ) : (
+          <Expiry at={key.expiresAt} />
+        )}
+      </td>
+      <td class="end">
+        <button type="button" aria-label={`Revoke ${name}`} disabled={isBusy} onClick={revoke}>
+          Revoke
+        </button>
+      </td>
+    </tr>
+  );
+}
+
+function Expiry({ at }: { readonly at: number | null }) {
+  if (at === null) return <>never</>;
+  const ms = at - Date.now();
+  return ms > 0 ? (
+    <>in {formatSpan(ms)}</>
+  ) : (
+    <span class="error">expired {formatSpan(-ms)} ago</span>
+  );
+}
+
+export function Prefixes({ grants }: { readonly grants: readonly Grant[] }) {
+  if (grants.length === 0) return <span class="note">–</span>;
+  return (
+    <span class="prefixes">
+      {grants.map((grant, at) => {
+        const prefix = prefixOfInterval(grant);
+        if (prefix === null || prefix === "") return <span key={at}>{formatInterval(grant)}</span>;
+        const place = prefix.endsWith("/")
+          ? { folder: prefix }
+          : { folder: parentOf(prefix), find: prefix };
+        return (
+          <Link key={at} to={routeTo({ view: "keys", ...place })}>
+            <Name name={prefix} />
+          </Link>
+        );
+      })}
+    </span>
+  );
+}
+
+export function OwnKey() {
+  const { role, name, grants, expiresAt } = liveCluster().self;
+  return (
+    <section class="panel named-keys" aria-labelledby="own-key-title">
+      <header>
+        <h2 id="own-key-title">
+          Your key: {role === "child" ? "a child of " : ""}
+          {name ?? role}
+        </h2>
+      </header>
+      <p>
+        Writes: <Prefixes grants={grants.filter(({ access }) => access !== "read")} />
+      </p>
+      <p>
+        Only reads: <Prefixes grants={grants.filter(({ access }) => access === "read")} />
+      </p>
+      <p>
+        Expires: <Expiry at={expiresAt} />
+      </p>
+      <p class="note">The list of named keys needs an operator key.</p>
+    </section>
+  );
+}

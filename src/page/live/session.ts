@@ -1,0 +1,72 @@
+/**
+ * What the key in use may do, and the page's way to the cluster with it. The gateway knows only role keys and the link of
+ * `cluster up`. With a named key, the page uses nothing but the WebSocket, so all that it shows has passed the check of a node.
+ */
+import type { PageSession } from "../../gateway/access.ts";
+import type { Requests } from "../../library/calls.ts";
+import { BoatError } from "../../library/errors.ts";
+import type { ClientTarget } from "../../platform/client.ts";
+import { readSelf, type Self } from "../../platform/named-keys.ts";
+import { parseSecret } from "../../platform/secret-text.ts";
+import { prefixGrants } from "../../store/rights.ts";
+import { connectToNodes, errorOf, headersFor, throughGateway, urlOf } from "./store-connection.ts";
+
+export type Session = Omit<PageSession, "role"> & {
+  readonly key: string;
+  readonly self: Omit<Self, "kind">;
+  readonly requests: Requests;
+  /** Only for a named key: the page asks these nodes for their activity itself. */
+  readonly nodes: ClientTarget | null;
+};
+
+/** Throws an error with the reason if the cluster does not accept the key. */
+export async function openSession(key: string): Promise<Session> {
+  if (!/^[!-~]+$/.test(key)) throw new Error("this is not a key: paste one line of a key file");
+  return parseSecret(key)?.kind === "named" ? openNamed(key) : openRole(key);
+}
+
+export const askSelf = (requests: Requests): Promise<Self> =>
+  readSelf(async (operation) => (await requests.read(operation, {})).reply);
+
+async function openNamed(key: string): Promise<Session> {
+  const { calls, target } = await connectToNodes(key).catch(() => {
+    throw new Error(
+      "a named key needs the WebSocket of this server, which does not open: if there is a reverse proxy, let it pass on WebSockets",
+    );
+  });
+  try {
+    const self = await askSelf(calls);
+    return { key, self, requests: calls, nodes: target, controlsProcesses: false, linkKey: null };
+  } catch (error) {
+    calls.close();
+    throw error;
+  }
+}
+
+async function openRole(key: string): Promise<Session> {
+  const response = await fetch(urlOf("session"), { headers: headersFor(key) }).catch(() => {
+    throw new Error("the server does not respond");
+  });
+  if (response.status === 401)
+    throw new Error(
+      "the cluster does not accept this key: it is incomplete, has ended, or is of another cluster",
+    );
+  if (!response.ok) throw new Error(await errorOf(response));
+  const { role: given, ...session } = (await response.json()) as PageSession;
+  const role = given ?? "reader";
+  const grants = prefixGrants(
+    role === "reader" ? { read: [""], write: [] } : { read: [], write: [""] },
+  );
+  // The link of `cluster up` is no key of the cluster, and some proxies pass on no WebSocket.
+  const requests = await connectToNodes(key).then(
+    ({ calls }) => calls,
+    (error) => (error instanceof BoatError ? throughGateway(key) : Promise.reject(error)),
+  );
+  return {
+    ...session,
+    key,
+    self: { role, name: null, grants, expiresAt: null },
+    requests,
+    nodes: null,
+  };
+}
