@@ -1,38 +1,59 @@
-/** `bun run build screenshots`: pictures of the simulator page. */
+/** `bun run build screenshots`: pictures of the page, with a cluster that has some keys. */
 
 import { join } from "node:path";
-import { pathToFileURL } from "node:url";
 import { chromium } from "playwright-core";
-import { parseCommandLine } from "../shared/command-line.ts";
-import { root } from "../shared/programs.ts";
-import { buildSimulatorPage, simulatorPage } from "./pages.ts";
+import { readClusterFile } from "../../src/devcluster/cluster-file.ts";
+import { connect } from "../../src/index.ts";
+import { withCluster } from "../shared/cluster.ts";
+import { integer, parseCommandLine } from "../shared/command-line.ts";
+import { buildExecutable, root } from "../shared/programs.ts";
 
-parseCommandLine({
+const { flags } = parseCommandLine({
   name: "build screenshots",
-  description:
-    "Takes the pictures of the page for README.md, in both themes. Needs Chromium on the PATH.",
+  description: "Takes the pictures of the page for README.md, in both themes. Needs Chromium on the PATH.",
+  flags: { "base-port": integer("first port of the cluster", { default: 17_700 }) },
 });
+const basePort = flags["base-port"];
+const nodes = `127.0.0.1:${basePort}`;
 
-/** The leader was cut off from the others, which have elected another one and replaced its last entry. */
-const scenario = [
-  ...["10 load 0", "1000 put color red", "2500 partition 0", "2510 put color green"],
-  ...["2600 put color blue", "2800 put size 7", "5000 heal", "6200 put color yellow"],
-]
-  .map((action) => `do=${action.replaceAll(" ", "+")}`)
-  .concat("at=6700")
-  .join("&");
-
-const docs = join(root, "docs");
-await buildSimulatorPage();
-const browser = await chromium.launch({ executablePath: Bun.which("chromium") ?? "chromium" });
-for (const colorScheme of ["light", "dark"] as const) {
-  const page = await browser.newPage({ viewport: { width: 1280, height: 800 }, colorScheme });
-  await page.goto(`${pathToFileURL(simulatorPage)}#${scenario}`);
-  await page.emulateMedia({ reducedMotion: "reduce" });
-  // The keys are read a moment later than the rest.
-  await page.locator(".keys tbody").waitFor();
-  const session = await page.context().newCDPSession(page);
-  const { data } = await session.send("Page.captureScreenshot", { format: "webp", quality: 75 });
-  await Bun.write(join(docs, `page-${colorScheme}.webp`), Buffer.from(data, "base64"));
+/** Two programs have changed one key. */
+async function writeExample(secretFile: string): Promise<void> {
+  await using boat = await connect({ nodes, secretFile });
+  await using deploy = await connect({ nodes, secret: await boat.createKey("deploy", { write: "config/" }) });
+  await using billing = await connect({ nodes, secret: await boat.createKey("billing", { write: "config/billing" }) });
+  const folders = { features: 24, regions: 6, routes: 318, tenants: 9500 };
+  for (const [folder, length] of Object.entries(folders))
+    await deploy.txn({ do: Array.from({ length }, (_, at) => ({ put: `config/${folder}/${at}`, value: "on" })) });
+  const values = {
+    color: "blue",
+    database: { host: "db.internal", port: 5432, pool: 20 },
+    "log-level": "info",
+    mail: { from: "shop@example.com", perMinute: 120 },
+    maintenance: "off",
+    release: "4.12.1",
+    search: { shards: 4, replicas: 2 },
+    timeouts: { connectMs: 500, requestMs: 5000 },
+  };
+  for (const [name, value] of Object.entries(values)) await deploy.put(`config/${name}`, value);
+  const settings = { currency: "EUR", retries: 3, perMinute: 600, sandbox: false };
+  await deploy.put("config/billing", settings);
+  await billing.put("config/billing", { ...settings, perMinute: 6000 });
 }
-await browser.close();
+
+await buildExecutable();
+await withCluster({ nodes: 3, basePort }, async ({ folder }) => {
+  await writeExample(join(folder, "secret"));
+  const browser = await chromium.launch({ executablePath: Bun.which("chromium") ?? "chromium" });
+  const place = `key=${readClusterFile(folder)?.supervisor?.token}&view=keys&folder=config/&name=config/billing`;
+  for (const colorScheme of ["light", "dark"] as const) {
+    const page = await browser.newPage({ viewport: { width: 1280, height: 740 }, colorScheme });
+    await page.goto(`http://127.0.0.1:${basePort - 1}/#${place}`);
+    await page.getByRole("button", { name: "Undo this change" }).waitFor();
+    await page.locator(".row[aria-current]").blur();
+    await page.locator(".trouble").waitFor({ state: "detached" });
+    const session = await page.context().newCDPSession(page);
+    const { data } = await session.send("Page.captureScreenshot", { format: "webp", quality: 80 });
+    await Bun.write(join(root, "docs", `page-${colorScheme}.webp`), Buffer.from(data, "base64"));
+  }
+  await browser.close();
+});
