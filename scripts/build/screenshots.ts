@@ -10,7 +10,8 @@ import { buildExecutable, root } from "../shared/programs.ts";
 
 const { flags } = parseCommandLine({
   name: "build screenshots",
-  description: "Takes the pictures of the page for README.md, in both themes. Needs Chromium on the PATH.",
+  description:
+    "Takes the pictures of the page for README.md, in both themes. Needs Chromium on the PATH.",
   flags: { "base-port": integer("first port of the cluster", { default: 17_700 }) },
 });
 const basePort = flags["base-port"];
@@ -19,11 +20,19 @@ const nodes = `127.0.0.1:${basePort}`;
 /** Two programs have changed one key. */
 async function writeExample(secretFile: string): Promise<void> {
   await using boat = await connect({ nodes, secretFile });
-  await using deploy = await connect({ nodes, secret: await boat.createKey("deploy", { write: "config/" }) });
-  await using billing = await connect({ nodes, secret: await boat.createKey("billing", { write: "config/billing" }) });
+  await using deploy = await connect({
+    nodes,
+    secret: await boat.createKey("deploy", { write: "config/" }),
+  });
+  await using billing = await connect({
+    nodes,
+    secret: await boat.createKey("billing", { write: "config/billing" }),
+  });
   const folders = { features: 24, regions: 6, routes: 318, tenants: 9500 };
   for (const [folder, length] of Object.entries(folders))
-    await deploy.txn({ do: Array.from({ length }, (_, at) => ({ put: `config/${folder}/${at}`, value: "on" })) });
+    await deploy.txn({
+      do: Array.from({ length }, (_, at) => ({ put: `config/${folder}/${at}`, value: "on" })),
+    });
   const values = {
     color: "blue",
     database: { host: "db.internal", port: 5432, pool: 20 },
@@ -50,7 +59,7 @@ await withCluster({ nodes: 3, basePort }, async ({ folder }) => {
     await page.goto(`http://127.0.0.1:${basePort - 1}/#${place}`);
     await page.getByRole("button", { name: "Undo this change" }).waitFor();
     await page.locator(".row[aria-current]").blur();
-    await page.locator(".trouble").waitFor({ state: "detached" });
+    await page.getByText("Healthy").waitFor();
     const session = await page.context().newCDPSession(page);
     const { data } = await session.send("Page.captureScreenshot", { format: "webp", quality: 80 });
     await Bun.write(join(root, "docs", `page-${colorScheme}.webp`), Buffer.from(data, "base64"));

@@ -56,7 +56,11 @@ export function useLoaded<Value>(
         render({});
       }
       const pauseMs = timing.pausePerReading * (performance.now() - startedAt);
-      const pauseMsMax = last.current.error === null ? timing.pauseMsMax : timing.pauseMsMin;
+      // A reading that has waited for a leader says nothing about its cost.
+      const pauseMsMax =
+        last.current.error === null && source.value?.isStale !== true
+          ? timing.pauseMsMax
+          : timing.pauseMsMin;
       timer = setTimeout(run, Math.min(Math.max(timing.pauseMsMin, pauseMs), pauseMsMax), true);
     };
     run(false);

@@ -8,7 +8,8 @@ import { putOperation } from "../../src/store/command.ts";
 import { buildExecutable, eventually, RealCluster, request } from "../harness/real-cluster.ts";
 import { button, hasChromium, skipped, TestBrowser } from "./browser.ts";
 
-const basePort = 38_901;
+/** The port of the page is odd, because Linux gives even ones of this range to outgoing connections. */
+const basePort = 38_902;
 const address = `http://127.0.0.1:${basePort - 1}/`;
 
 describe.skipIf(!hasChromium)(`the console${skipped}`, () => {

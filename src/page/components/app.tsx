@@ -34,11 +34,11 @@ export function App(props: {
         <Nodes />
         <div class="column">
           <ClusterEvents />
-          <Charts />
+          {props.locks}
         </div>
         <div class="column">
           <Write />
-          {props.locks}
+          <Charts />
         </div>
         <div class="column">
           <Links />

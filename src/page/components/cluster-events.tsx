@@ -1,6 +1,6 @@
 /** What happened, the newest first. Each line leads to its moment. */
 import { useRef } from "preact/hooks";
-import { formatMs, formatNodes, formatTime } from "../format.ts";
+import { formatMs, formatNodes, formatTime, upperFirst } from "../format.ts";
 import {
   type Election,
   type ElectionPart,
@@ -86,7 +86,7 @@ function Reason({ election }: { readonly election: Election }) {
           : `Its election timeout ended after ${formatMs(silence.ms)} without a message from ${from}. `}
         {losers.length === 0
           ? null
-          : `${losers.map(({ node }) => `Node ${node}`).join(" and ")} did not get a majority. `}
+          : `${upperFirst(formatNodes([...new Set(losers.map(({ node }) => node))].sort((a, b) => a - b)))} did not get a majority. `}
         {`Votes: ${formatNodes(voters)}. No writes for ${formatMs(totalMs)}.`}
       </p>
       <div class="parts" role="img" aria-label={parts.map(describePart).join(", ")}>

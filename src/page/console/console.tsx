@@ -1,5 +1,6 @@
 /** The page of a real cluster: its views, the state of the cluster, and the key in use. */
 import { useEffect } from "preact/hooks";
+import type { Diagnosis } from "../../client/diagnosis.ts";
 import { App, diagnose, StateBadge } from "../components/app.tsx";
 import { Confirmation } from "../components/confirmation.tsx";
 import { Keys } from "../components/keys.tsx";
@@ -46,6 +47,7 @@ export function Console({ onSignOut }: { readonly onSignOut: () => void }) {
           ))}
         </nav>
         <span class="identity">
+          {view === "cluster" ? null : <State />}
           <span class="note" title="The key in use">
             {liveCluster().self.name ?? liveCluster().self.role}
           </span>
@@ -54,7 +56,7 @@ export function Console({ onSignOut }: { readonly onSignOut: () => void }) {
           </button>
         </span>
       </header>
-      {view === "cluster" ? <App keys={<Keys linkTo={linkToKey} />} /> : <Trouble />}
+      {view === "cluster" ? <App keys={<Keys linkTo={linkToKey} />} /> : <Trouble view={view} />}
       {view === "keys" ? <KeysView /> : null}
       {view === "locks" ? <LocksView /> : null}
       {view === "operation" ? <OperationView /> : null}
@@ -66,17 +68,35 @@ export function Console({ onSignOut }: { readonly onSignOut: () => void }) {
 
 const linkToKey = (name: string) => <Link to={routeToKey(name)}>Open the key</Link>;
 
-/** In the other views, the state of the cluster appears only if it needs attention. */
-function Trouble() {
+/** Returns null until the first node has answered. */
+function diagnoseNow(): Diagnosis | null {
   const { recording, now, problem } = currentSource();
-  const { state, text } = diagnose(clusterAt(recording, now()));
-  if (state === "well" || (recording.tracks.size === 0 && problem === null)) return null;
+  return recording.tracks.size === 0 && problem === null
+    ? null
+    : diagnose(clusterAt(recording, now()));
+}
+
+function State() {
+  const diagnosis = diagnoseNow();
+  if (diagnosis === null) return null;
+  return (
+    <span title={diagnosis.text}>
+      <Link to={routeTo({ view: "cluster" })}>
+        <StateBadge state={diagnosis.state} />
+      </Link>
+    </span>
+  );
+}
+
+/** It moves the view down, so it appears only if the trouble concerns that view. */
+function Trouble({ view }: Pick<Route, "view">) {
+  const { state = "well", text } = diagnoseNow() ?? {};
+  if (state === "well" || (state === "degraded" && view !== "operation")) return null;
+  const isStale = state === "broken" && view !== "operation";
   return (
     <p class="notice trouble" data-state={state} role="status">
-      <StateBadge state={state} /> {text}
-      {liveCluster().isStale
-        ? " One node answers from its own copy, which may be out of date."
-        : ""}
+      {text}
+      {isStale ? " What you see here may be out of date." : ""}
     </p>
   );
 }

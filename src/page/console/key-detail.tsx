@@ -10,6 +10,7 @@ import {
   noLease,
   type StoredValue,
 } from "../../store/command.ts";
+import { namePrefixes } from "../../store/rights.ts";
 import { askFirst } from "../components/confirmation.tsx";
 import { Name } from "../components/stored-text.tsx";
 import { formatCount, formatKey, formatNumber, formatSpan, toKey } from "../format.ts";
@@ -80,6 +81,12 @@ export function KeyDetail({ name }: { readonly name: string }) {
           <p class="note facts">
             {current === null ? "This key does not exist." : describeKey(loaded.value, `${kind}`)}
           </p>
+          {isEditing && namePrefixes.some((prefix) => name.startsWith(prefix)) ? (
+            <p class="notice" data-state="degraded">
+              The library keeps locks, queues and rate limits in such keys. A change by hand can
+              disturb them.
+            </p>
+          ) : null}
           {isEditing ? (
             <Editor name={name} current={current} onClose={() => setIsEditing(false)} />
           ) : (
@@ -259,11 +266,19 @@ function History(props: {
   const { isBusy, run } = useAction();
   const { items = [], hasMore = false, compacted = 0 } = loaded.value ?? {};
   const shown = hasMore ? items.slice(0, -1) : items;
-  const restore = ({ value, revision }: KeyVersion): Promise<void> =>
-    run(async () => {
+  const restore = async ({ value, revision, lease }: KeyVersion): Promise<void> => {
+    const question = {
+      title: "Restore it without a lease?",
+      text: "This value had a lease, so it would have expired. The restored key stays until it is deleted. If it belonged to a lock, it blocks that lock.",
+      action: "Restore it",
+    };
+    const losesLease = lease !== noLease && (current?.lease ?? noLease) === noLease;
+    if (losesLease && !(await askFirst(question))) return;
+    await run(async () => {
       if ((await replaceValue(name, value!, current)) === null) throw changedMeanwhile();
       return `The key has the value of revision ${formatNumber(revision)} again.`;
     });
+  };
   const canRestoreTo = (version: KeyVersion | undefined): version is KeyVersion =>
     canRestore &&
     version?.value != null &&
@@ -318,7 +333,7 @@ function History(props: {
       {loaded.value === null || hasMore || (compacted <= 1 && items.length > 0) ? null : (
         <p class="note">
           {compacted > 1
-            ? `The cluster keeps no other versions from before revision ${formatNumber(compacted)}.`
+            ? `Values that were replaced or deleted before revision ${formatNumber(compacted)} are no longer kept.`
             : "This key has never existed."}
         </p>
       )}

@@ -17,7 +17,7 @@ import {
 import { countKeys } from "../model/reader.ts";
 import { Link, Pager, ReadingState, useShortcuts } from "./controls.tsx";
 import { KeyDetail, NewKey } from "./key-detail.tsx";
-import { Prefixes } from "./named-keys.tsx";
+import { Scope } from "./named-keys.tsx";
 import { navigate, type Route, route, routeTo } from "./route.ts";
 import { canWrite, liveCluster } from "./store.ts";
 
@@ -86,16 +86,6 @@ export function KeysView() {
         <KeyDetail key={place.name} name={place.name} />
       )}
     </main>
-  );
-}
-
-function Scope() {
-  const { name, grants } = liveCluster().self;
-  if (name === null || grants.some(({ from, to }) => from === "" && to === "")) return null;
-  return (
-    <p class="note scope">
-      Your key shows only <Prefixes grants={grants} />
-    </p>
   );
 }
 
@@ -267,7 +257,7 @@ function Rows(props: {
                 {label}
                 {hasValues ? <ValuePreview preview={row.preview} /> : null}
                 <span class="note size">
-                  {row.lease === noLease ? "" : "expires "}
+                  {row.lease === noLease ? "" : row.preview === null ? "expires" : "expires · "}
                   {row.preview === null
                     ? ""
                     : formatBytes(row.preview.bytes).replace(" bytes", " B")}

@@ -17,6 +17,7 @@ import {
   usePaging,
   useShortcuts,
 } from "./controls.tsx";
+import { Scope } from "./named-keys.tsx";
 import { Queues } from "./queues.tsx";
 import { navigate, route, routeToKey } from "./route.ts";
 import { canWrite, liveCluster, send } from "./store.ts";
@@ -62,6 +63,7 @@ export function LocksView() {
           navigate({ ...route.value, find: toKey(event.currentTarget.value) }, { replaces: true })
         }
       />
+      <Scope />
       <div class="stack">
         {kinds.map((kind) => (
           <Locks key={kind.prefix} kind={kind} find={find} />

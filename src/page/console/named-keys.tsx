@@ -215,3 +215,14 @@ export function OwnKey() {
     </section>
   );
 }
+
+/** Nothing if the key may read all keys. */
+export function Scope() {
+  const { name, grants } = liveCluster().self;
+  if (name === null || grants.some(({ from, to }) => from === "" && to === "")) return null;
+  return (
+    <p class="note scope">
+      Your key shows only <Prefixes grants={grants} />
+    </p>
+  );
+}

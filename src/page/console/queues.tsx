@@ -1,5 +1,5 @@
 /** Queues with their numbers of jobs, and failed jobs, by the code that `client queue` uses (library/recipes/queue-admin.ts). */
-import { useState } from "preact/hooks";
+import { useEffect, useRef, useState } from "preact/hooks";
 import { encodeUtf8 } from "../../base/bytes.ts";
 import type { Requests } from "../../library/calls.ts";
 import { type KeyCalls, keyCallsOf } from "../../library/key-calls.ts";
@@ -142,6 +142,8 @@ function FailedJobs({ name }: { readonly name: string }) {
     [paging.from],
   );
   const { isBusy, run } = useAction();
+  const panel = useRef<HTMLElement>(null);
+  useEffect(() => void panel.current!.scrollIntoView({ block: "start" }), [loaded.value === null]);
   const jobs = loaded.value?.slice(0, jobsMax) ?? [];
   const next = (loaded.value?.length ?? 0) > jobsMax ? jobs.at(-1)!.id : null;
   const isWritable = canWrite(toKey(queuesPrefix + name + nameEnd));
@@ -181,7 +183,7 @@ function FailedJobs({ name }: { readonly name: string }) {
       </span>
     );
   return (
-    <section class="panel jobs" aria-label="Failed jobs">
+    <section class="panel jobs" aria-label="Failed jobs" ref={panel}>
       <header>
         <h2>
           Failed jobs of <Name name={toKey(name)} />

@@ -48,7 +48,6 @@ export class LiveCluster implements ClusterSource {
   /** The key in use. */
   readonly self: Session["self"];
   readonly rights: Rights;
-  /** Whether the last read was answered without a leader. */
   isStale = false;
   #staleUntil = 0;
   readonly #key: string;

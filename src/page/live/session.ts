@@ -2,6 +2,7 @@
  * What the key in use may do, and the page's way to the cluster with it. The gateway knows only role keys and the link of
  * `cluster up`. With a named key, the page uses nothing but the WebSocket, so all that it shows has passed the check of a node.
  */
+import { errorMessage } from "../../base/error.ts";
 import type { PageSession } from "../../gateway/access.ts";
 import type { Requests } from "../../library/calls.ts";
 import { BoatError } from "../../library/errors.ts";
@@ -19,6 +20,10 @@ export type Session = Omit<PageSession, "role"> & {
   readonly nodes: ClientTarget | null;
 };
 
+const notAccepted =
+  "the cluster does not accept this key: it is incomplete, has ended, or is of another cluster";
+const selfMs = 5000;
+
 /** Throws an error with the reason if the cluster does not accept the key. */
 export async function openSession(key: string): Promise<Session> {
   if (!/^[!-~]+$/.test(key)) throw new Error("this is not a key: paste one line of a key file");
@@ -26,7 +31,7 @@ export async function openSession(key: string): Promise<Session> {
 }
 
 export const askSelf = (requests: Requests): Promise<Self> =>
-  readSelf(async (operation) => (await requests.read(operation, {})).reply);
+  readSelf(async (operation) => (await requests.read(operation, { timeoutMs: selfMs })).reply);
 
 async function openNamed(key: string): Promise<Session> {
   const { calls, target } = await connectToNodes(key).catch(() => {
@@ -39,7 +44,7 @@ async function openNamed(key: string): Promise<Session> {
     return { key, self, requests: calls, nodes: target, controlsProcesses: false, linkKey: null };
   } catch (error) {
     calls.close();
-    throw error;
+    throw errorMessage(error).includes("another secret") ? new Error(notAccepted) : error;
   }
 }
 
@@ -47,10 +52,7 @@ async function openRole(key: string): Promise<Session> {
   const response = await fetch(urlOf("session"), { headers: headersFor(key) }).catch(() => {
     throw new Error("the server does not respond");
   });
-  if (response.status === 401)
-    throw new Error(
-      "the cluster does not accept this key: it is incomplete, has ended, or is of another cluster",
-    );
+  if (response.status === 401) throw new Error(notAccepted);
   if (!response.ok) throw new Error(await errorOf(response));
   const { role: given, ...session } = (await response.json()) as PageSession;
   const role = given ?? "reader";

@@ -36,7 +36,7 @@ export function throughGateway(key: string): Requests {
     const timeout = AbortSignal.timeout(options.timeoutMs ?? timeoutMs);
     const failure = (message: string, isRefused: boolean): BoatError =>
       new BoatError(message, {
-        code: "unreachable",
+        code: message.includes("needs feature level") ? "level-too-low" : "unreachable",
         applied: isRefused || !canChangeStore(operation) ? "no" : "unknown",
       });
     const response = await fetch(

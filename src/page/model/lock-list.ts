@@ -5,7 +5,12 @@ import { type KeyVersion, type LeaseId, noLease } from "../../store/command.ts";
 import { endOfFolder } from "./folders.ts";
 import { countKeys, expectReply, listPage, type Read } from "./reader.ts";
 
-export const lockLimits = { locksMax: 20, shownEntriesMax: 5, listsMax: 5 } as const;
+export const lockLimits = {
+  locksMax: 10,
+  firstKeysMax: 200,
+  shownEntriesMax: 5,
+  listsMax: 5,
+} as const;
 
 export type ListedLock = {
   /** With its kind: `lock/deploy`. */
@@ -39,6 +44,7 @@ export async function readLocks(
   const { locksMax } = lockLimits;
   const { items, continueAfter, revision } = await listPage(read, {
     ...range,
+    limit: lockLimits.firstKeysMax,
     includeValues: true,
   });
   const waiters = items.filter(({ key }) => isWaiterKey(folderOf(key), key));

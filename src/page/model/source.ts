@@ -49,6 +49,8 @@ export type ClusterSource = {
   readonly problem: string | null;
   /** What was done to the cluster from outside, the oldest first: commands, or faults of a test. */
   readonly notes: readonly Note[];
+  /** Whether the last read was answered without a leader. */
+  readonly isStale?: boolean;
   /** Returns an error message, or null. */
   readonly control: (control: Control) => Promise<string | null>;
   /** Throws if no node can answer. */
