@@ -1,6 +1,8 @@
 /** The files with the certificate and the key of a gateway: read, checked, and read again when they change. */
+
 import { createPrivateKey, type KeyObject, X509Certificate } from "node:crypto";
 import { readFileSync } from "node:fs";
+import { createSecureContext } from "node:tls";
 import { errorMessage, exitCodes, OperatorError } from "../base/error.ts";
 import { decodeTextFile } from "../base/text-file.ts";
 
@@ -53,7 +55,8 @@ function check({ certificate, key, clientCa }: Certificates, files: CertificateF
   const [own] = parseCertificates(certificate, { name: `--${flag}-cert`, path: files.certificate });
   if (clientCa !== null)
     parseCertificates(clientCa, { name: `--${flag}-ca`, path: files.clientCa });
-  if (own!.checkPrivateKey(parseKey(key, { name: `--${flag}-key`, path: files.key }))) return;
+  if (own!.checkPrivateKey(parseKey(key, { name: `--${flag}-key`, path: files.key })))
+    return checkUsable({ certificate, key }, files);
   throw new OperatorError({
     code: "certificate-invalid",
     message: `the key of --${flag}-key does not belong to the certificate of --${flag}-cert`,
@@ -64,6 +67,23 @@ function check({ certificate, key, clientCa }: Certificates, files: CertificateF
     ],
     exitCode: exitCodes.usage,
   });
+}
+
+/** The TLS library supports fewer kinds of keys than the parser. */
+function checkUsable(
+  { certificate, key }: Pick<Certificates, "certificate" | "key">,
+  files: CertificateFiles,
+): void {
+  try {
+    createSecureContext({ cert: certificate, key });
+  } catch (error) {
+    const file = { name: `--${files.flag}-cert`, path: files.certificate };
+    throw invalidFileError(
+      file,
+      `cannot be used for TLS: ${errorMessage(error)}`,
+      "use a key of RSA, P-256 or Ed25519",
+    );
+  }
 }
 
 type NamedFile = { readonly name: string; readonly path: string | undefined };

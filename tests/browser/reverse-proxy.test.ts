@@ -85,7 +85,8 @@ describe.skipIf(nginx === null)(
       expect(await statuses("boat.example")).toEqual([200, 403]);
       expect(await statuses("etcd.example")).toEqual([421, 200]);
       expect(await statuses("other.example")).toEqual([421, 403]);
-      expect((await ask("/boat/metrics", "boat.example")).status).toBe(403);
+      for (const path of ["/boat/metrics", "/boat/.%5Cmetrics"])
+        expect((await ask(path, "boat.example")).status).toBe(403);
     });
 
     test("a page of a listed site can write, whichever host the proxy passes on", async () => {

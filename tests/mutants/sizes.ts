@@ -83,8 +83,8 @@ export const sizeMutants: readonly Mutant[] = [
     name: "later-page-shows-later-operations",
     why: "A long range in a transaction shows what the operations after it have written.",
     file: "gateway/etcd/txn-responses.ts",
-    before: "(await read(previousRevision(revision)))",
-    after: "(await read(revision))",
+    before: "(await read(allOf(request), before))",
+    after: "(await read(allOf(request), revision))",
   },
   {
     name: "backup-repeats-the-first-part",

@@ -46,8 +46,6 @@ export async function serveJson(
     pathname.replace(/^\/v3(alpha|beta)?\/(kv(?=\/lease\/)\/)?/, "/v3/"),
   );
   if (method === undefined) return reply(response, 404, { code: 5, message: "Not Found" });
-  if (request.method !== "POST")
-    return reply(response, 501, { code: 12, message: "Method Not Allowed" });
   const { "grpc-timeout": timeout, "grpc-metadata-hasleader": hasLeader } = request.headers;
   const deadline = timeout === undefined ? noDeadline : parseDeadline(`${timeout}`);
   if (deadline === null)

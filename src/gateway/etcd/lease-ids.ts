@@ -15,7 +15,8 @@ export const toEtcdLease = (lease: TaggedLease): EtcdLeaseId =>
 
 const narrow = (id: bigint): EtcdLeaseId => (isUint48(Number(id)) ? Number(id) : id);
 
-export const leaseId: FieldType<EtcdLeaseId> = {
+/** Also for the ids of watches. */
+export const exactInt64: FieldType<EtcdLeaseId> = {
   ...int64,
   isMissing: (value) => value === 0,
   fromWire: (wire) => {

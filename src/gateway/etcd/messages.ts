@@ -1,5 +1,5 @@
 /** The messages of etcd's v3 API: https://etcd.io/docs/v3.6/dev-guide/api_reference_v3. */
-import { leaseId } from "./lease-ids.ts";
+import { exactInt64 } from "./lease-ids.ts";
 import {
   binaryString,
   bool,
@@ -34,7 +34,7 @@ export const keyValue = message({
   modRevision: field(3, int64),
   version: field(4, int64),
   value: field(5, bytes),
-  lease: field(6, leaseId),
+  lease: field(6, exactInt64),
 });
 export type KeyValue = MessageOf<typeof keyValue>;
 
@@ -70,7 +70,7 @@ export const encodedRangeStreamResponse = message({ encodedResponse: field(1, by
 export const putRequest = message({
   key: field(1, binaryString),
   value: field(2, bytes),
-  lease: field(3, leaseId),
+  lease: field(3, exactInt64),
   prevKv: field(4, bool),
   ignoreValue: field(5, bool),
   ignoreLease: field(6, bool),
@@ -96,7 +96,7 @@ export const compare = message({
   createRevision: field(5, int64),
   modRevision: field(6, int64),
   value: field(7, bytes),
-  lease: field(8, leaseId),
+  lease: field(8, exactInt64),
   rangeEnd: field(64, binaryString),
 });
 export type Compare = MessageOf<typeof compare>;
@@ -160,13 +160,13 @@ export const watchCreateRequest = message({
   progressNotify: field(4, bool),
   filters: repeated(5, enumeration("NOPUT", "NODELETE")),
   prevKv: field(6, bool),
-  watchId: field(7, int64),
+  watchId: field(7, exactInt64),
   fragment: field(8, bool),
 });
 export type WatchCreateRequest = MessageOf<typeof watchCreateRequest>;
 export const watchRequest = message({
   createRequest: field(1, watchCreateRequest),
-  cancelRequest: field(2, message({ watchId: field(1, int64) })),
+  cancelRequest: field(2, message({ watchId: field(1, exactInt64) })),
   progressRequest: field(3, message({})),
 });
 export type WatchRequest = MessageOf<typeof watchRequest>;
@@ -179,7 +179,7 @@ const event = message({
 export type Event = MessageOf<typeof event>;
 export const watchResponse = message({
   ...withHeader,
-  watchId: field(2, int64),
+  watchId: field(2, exactInt64),
   created: field(3, bool),
   canceled: field(4, bool),
   compactRevision: field(5, int64),
@@ -191,25 +191,25 @@ export type WatchResponse = MessageOf<typeof watchResponse>;
 
 // Leases
 
-const withLease = { ID: field(1, leaseId) };
+const withLease = { ID: field(1, exactInt64) };
 export const leaseRequest = message(withLease, "asDeclared");
 export const leaseGrantRequest = message(
-  { TTL: field(1, int64), ID: field(2, leaseId) },
+  { TTL: field(1, int64), ID: field(2, exactInt64) },
   "asDeclared",
 );
 export const leaseGrantResponse = message(
-  { ...withHeader, ID: field(2, leaseId), TTL: field(3, int64), error: field(4, text) },
+  { ...withHeader, ID: field(2, exactInt64), TTL: field(3, int64), error: field(4, text) },
   "asDeclared",
 );
 export const leaseKeepAliveResponse = message(
-  { ...withHeader, ID: field(2, leaseId), TTL: field(3, int64) },
+  { ...withHeader, ID: field(2, exactInt64), TTL: field(3, int64) },
   "asDeclared",
 );
 export const leaseTimeToLiveRequest = message({ ...withLease, keys: field(2, bool) }, "asDeclared");
 export const leaseTimeToLiveResponse = message(
   {
     ...withHeader,
-    ID: field(2, leaseId),
+    ID: field(2, exactInt64),
     TTL: field(3, int64),
     grantedTTL: field(4, int64),
     keys: repeated(5, binaryString),
@@ -290,7 +290,7 @@ export const authStatusResponse = message(
 
 // Locks and elections
 
-export const lockRequest = message({ name: field(1, binaryString), lease: field(2, leaseId) });
+export const lockRequest = message({ name: field(1, binaryString), lease: field(2, exactInt64) });
 export const lockResponse = message({ ...withHeader, key: field(2, binaryString) });
 export const unlockRequest = message({ key: field(1, binaryString) });
 
@@ -298,12 +298,12 @@ const leaderKey = message({
   name: field(1, binaryString),
   key: field(2, binaryString),
   rev: field(3, int64),
-  lease: field(4, leaseId),
+  lease: field(4, exactInt64),
 });
 export type LeaderKey = MessageOf<typeof leaderKey>;
 export const campaignRequest = message({
   name: field(1, binaryString),
-  lease: field(2, leaseId),
+  lease: field(2, exactInt64),
   value: field(3, bytes),
 });
 export const campaignResponse = message({ ...withHeader, leader: field(2, leaderKey) });

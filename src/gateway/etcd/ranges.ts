@@ -37,13 +37,24 @@ type Collected = {
   readonly buffer: RangeBuffer;
 };
 
+/** What the ranges of one call can have in memory together. */
+export class RangeAllowance {
+  bytesLeft = 64 << 20;
+
+  constructor(readonly caller: Caller = { cancelReason: null }) {}
+}
+
 /** Returns the whole response in memory. */
-export async function range(store: EtcdStore, request: RangeRequest): Promise<RangeResponse> {
-  const { pieces, last, buffer } = await collect(store, request, {
-    caller: { cancelReason: null },
-    bytesMax: responseBytesMax,
-  });
+export async function range(
+  store: EtcdStore,
+  request: RangeRequest,
+  allowance = new RangeAllowance(),
+): Promise<RangeResponse> {
+  const { caller, bytesLeft: bytesMax } = allowance;
+  const { pieces, last, buffer } = await collect(store, request, { caller, bytesMax });
   using _ = buffer;
+  allowance.bytesLeft -= buffer.bytes;
+  for (const { key, value } of last.kvs) allowance.bytesLeft -= key.length + value.length;
   const earlier = pieces.flatMap((piece) => responseMessage.decode(piece()).kvs);
   return { ...last, kvs: [...earlier, ...last.kvs] };
 }
@@ -65,10 +76,36 @@ export async function sendRange(
   const head = responseMessage.encode(responseMessage.create({ header: last.header }));
   const tail = responseMessage.encode({ ...last, header: null });
   const all = [() => head, ...pieces, () => tail];
-  await writer.sendInPieces!(
-    head.length + buffer.bytes + tail.length,
-    all.values().map((piece) => piece()),
+  const bytes = head.length + buffer.bytes + tail.length;
+  await sendUnlessStalled(all, (read) => writer.sendInPieces!(bytes, read));
+}
+
+/** A client that takes nothing of a response for this long loses it, so that its memory and its file are free for others. */
+const stalledMs = 5 * 60 * 1000;
+
+async function sendUnlessStalled(
+  pieces: readonly Piece[],
+  send: (read: Iterable<Uint8Array>) => Promise<void>,
+): Promise<void> {
+  const stalled = Promise.withResolvers<never>();
+  let hasEnded = false;
+  const timer = setTimeout(
+    () => stalled.reject(new EtcdError("deadlineExceeded", "the client does not read the range")),
+    stalledMs,
   );
+  function* read(): Generator<Uint8Array> {
+    for (const piece of pieces) {
+      if (hasEnded) return;
+      timer.refresh();
+      yield piece();
+    }
+  }
+  try {
+    await Promise.race([send(read()), stalled.promise]);
+  } finally {
+    hasEnded = true;
+    clearTimeout(timer);
+  }
 }
 
 /** For large ranges. etcd supports only the order of the keys there. The last response has the header and the count. */
@@ -88,10 +125,12 @@ export async function sendRangeStream(
     bytesMax: Number.POSITIVE_INFINITY,
   });
   using _ = buffer;
-  for (const piece of [...pieces, () => responseMessage.encode(last)]) {
-    throwIfCancelled(caller);
-    await writer.send({ encodedResponse: piece() });
-  }
+  await sendUnlessStalled([...pieces, () => responseMessage.encode(last)], async (read) => {
+    for (const encodedResponse of read) {
+      throwIfCancelled(caller);
+      await writer.send({ encodedResponse });
+    }
+  });
 }
 
 /** The most frequent request, without the cost of pages. */
@@ -198,7 +237,8 @@ async function collectFrom(
           pieces.push(buffer.add(responseMessage.encode(responseMessage.create({ kvs }))));
         kvs = toKeyValues(request, wanted);
       }
-      if (buffer.bytes > bytesMax) throw tooLarge("a response can have 2 GiB");
+      if (buffer.bytes > bytesMax)
+        throw tooLarge("a response can have 2 GiB, and the ranges of a transaction 64 MiB");
       if (selected > limit) break;
     }
     const { keys: count, revision } = await source.count();

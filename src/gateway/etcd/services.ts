@@ -205,9 +205,14 @@ const services: Readonly<
     Put: ["kv/put", unary(m.putRequest, m.putResponse, ({ store }, r) => put(store, r))],
     DeleteRange: [
       "kv/deleterange",
-      unary(m.deleteRangeRequest, m.deleteRangeResponse, ({ store }, r) => deleteRange(store, r)),
+      unary(m.deleteRangeRequest, m.deleteRangeResponse, ({ store }, r, call) =>
+        deleteRange(store, r, call),
+      ),
     ],
-    Txn: ["kv/txn", unary(m.txnRequest, m.txnResponse, ({ store }, r) => transact(store, r))],
+    Txn: [
+      "kv/txn",
+      unary(m.txnRequest, m.txnResponse, ({ store }, r, call) => transact(store, r, call)),
+    ],
     Compact: [
       "kv/compaction",
       command(m.compactionRequest, ({ store, feed }, r) => compact(store, feed, r.revision)),

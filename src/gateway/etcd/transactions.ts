@@ -13,19 +13,24 @@ import {
   type TxnResponse,
   txnRequest,
 } from "./messages.ts";
-import { range } from "./ranges.ts";
+import type { Caller } from "./range-source.ts";
+import { RangeAllowance, range } from "./ranges.ts";
 import { type EtcdStore, unexpected } from "./store.ts";
 import { type PastRanges, toTransaction } from "./txn-operations.ts";
 import { TxnResponder } from "./txn-responses.ts";
 
-export async function transact(store: EtcdStore, request: TxnRequest): Promise<TxnResponse> {
+export async function transact(
+  store: EtcdStore,
+  request: TxnRequest,
+  caller?: Caller,
+): Promise<TxnResponse> {
   checkTxn(request, operationsMax);
   checkWrites(request.success);
   checkWrites(request.failure);
   // etcd answers a transaction of ranges without its log.
   if ([...request.success, ...request.failure].some(({ requestRange }) => requestRange === null))
     checkSize(txnRequest, request, contentBytesOf(request));
-  const response = await executeTransaction(store, request);
+  const response = await executeTransaction(store, request, caller);
   if (response === null) throw etcdError("requestTooLarge");
   return response;
 }
@@ -34,10 +39,16 @@ export async function transact(store: EtcdStore, request: TxnRequest): Promise<T
 export const executeTransaction = (
   store: EtcdStore,
   request: TxnRequest,
-): Promise<TxnResponse | null> => store.delayCompaction(execute(store, request));
+  caller?: Caller,
+): Promise<TxnResponse | null> =>
+  store.delayCompaction(execute(store, request, new RangeAllowance(caller)));
 
-async function execute(store: EtcdStore, request: TxnRequest): Promise<TxnResponse | null> {
-  const past = await readPast(store, request);
+async function execute(
+  store: EtcdStore,
+  request: TxnRequest,
+  allowance: RangeAllowance,
+): Promise<TxnResponse | null> {
+  const past = await readPast(store, request, allowance);
   for (const isUnbounded of [true, false]) {
     const translation = { past, isUnbounded };
     const transaction = toTransaction(request, translation);
@@ -49,7 +60,11 @@ async function execute(store: EtcdStore, request: TxnRequest): Promise<TxnRespon
     if (reply.kind === "range-too-large" || reply.kind === "lease-limit") return null;
     if (reply.kind === "txn-refused") throw refusalError(reply.reason, past);
     if (reply.kind !== "transacted") throw unexpected(reply);
-    return new TxnResponder(store, translation).respond(request, reply);
+    return new TxnResponder(store, {
+      translation,
+      allowance,
+      operations: allOperations(request),
+    }).respond(request, reply);
   }
   return null;
 }
@@ -69,11 +84,15 @@ const allOperations = ({ success, failure }: TxnRequest): readonly RequestOp[] =
     ...(operation.requestTxn === null ? [] : allOperations(operation.requestTxn)),
   ]);
 
-async function readPast(store: EtcdStore, request: TxnRequest): Promise<PastRanges> {
+async function readPast(
+  store: EtcdStore,
+  request: TxnRequest,
+  allowance: RangeAllowance,
+): Promise<PastRanges> {
   const past = new Map<RangeRequest, RangeResponse | EtcdError>();
   for (const { requestRange } of allOperations(request)) {
     if (requestRange === null || requestRange.revision <= 0) continue;
-    const response = await range(store, requestRange).catch((error) => {
+    const response = await range(store, requestRange, allowance).catch((error) => {
       // An operation that is not executed may fail.
       if (error instanceof EtcdError && error.code === "outOfRange") return error;
       throw error;

@@ -4,31 +4,55 @@ import { previousRevision, type Revision } from "../../base/ids.ts";
 import type { KeyRange, KeyVersion, Reply, TxnOperationReply } from "../../store/command.ts";
 import { isInRange } from "../../store/keyspace.ts";
 import { EtcdError, etcdError } from "./errors.ts";
+import { toStoreLease } from "./lease-ids.ts";
 import {
   type Header,
+  type KeyValue,
+  type RangeRequest,
+  type RangeResponse,
   type RequestOp,
   type ResponseOp,
+  rangeRequest,
   responseOp,
   type TxnRequest,
   type TxnResponse,
 } from "./messages.ts";
-import { needsValues, range, rangeResponse } from "./ranges.ts";
-import { type EtcdStore, type Keys, toKeyRange, toKeyValue, unexpected } from "./store.ts";
+import { type RangeAllowance, range, rangeResponse } from "./ranges.ts";
+import { type EtcdStore, type Keys, toKeyRange, unexpected } from "./store.ts";
 import { isReadLater, keyOfPut, type Translation } from "./txn-operations.ts";
 
 export type Transacted = Extract<Reply, { kind: "transacted" }>;
 
 const noHeader: Header = { clusterId: 0, memberId: 0, revision: 0, raftTerm: 0 };
 
+type Listed = Extract<Reply, { kind: "listed" }>;
+
 export class TxnResponder {
   readonly #store: EtcdStore;
   readonly #translation: Translation;
+  readonly #allowance: RangeAllowance;
   /** What the operations so far have changed. */
   readonly #written: KeyRange[] = [];
+  /** The writes that may follow. */
+  readonly #laterWrites = new Map<RequestOp, KeyRange>();
 
-  constructor(store: EtcdStore, translation: Translation) {
+  /** `operations`: all of the transaction, and of those in it. */
+  constructor(
+    store: EtcdStore,
+    parts: {
+      readonly translation: Translation;
+      readonly allowance: RangeAllowance;
+      readonly operations: readonly RequestOp[];
+    },
+  ) {
     this.#store = store;
-    this.#translation = translation;
+    this.#translation = parts.translation;
+    this.#allowance = parts.allowance;
+    for (const operation of parts.operations) {
+      const { requestPut, requestDeleteRange } = operation;
+      const keys = requestPut === null ? requestDeleteRange : keyOfPut(requestPut);
+      if (keys !== null) this.#laterWrites.set(operation, toKeyRange(keys));
+    }
   }
 
   async respond(
@@ -40,8 +64,10 @@ export class TxnResponder {
     const next = (): TxnOperationReply =>
       must(remaining.next().value, "each operation has a reply");
     const responses: ResponseOp[] = [];
-    for (const operation of succeeded ? request.success : request.failure)
+    for (const operation of succeeded ? request.success : request.failure) {
       responses.push(await this.#toResponse(operation, next));
+      this.#laterWrites.delete(operation);
+    }
     return { header: this.#store.header(revision), succeeded, responses };
   }
 
@@ -55,41 +81,27 @@ export class TxnResponder {
       const header = store.header(reply.revision);
       const past = this.#translation.past.get(requestRange);
       assert(!(past instanceof EtcdError), "the transaction would have failed");
-      if (past !== undefined) return responseOp.create({ responseRange: { ...past, header } });
-      const isWhole = reply.continueAfter === null && !isReadLater(requestRange, this.#translation);
-      if (!isWhole && !this.#written.some((keys) => overlap(keys, toKeyRange(requestRange)))) {
-        const revision =
-          this.#written.length === 0 ? reply.revision : previousRevision(reply.revision);
-        const read = await range(store, { ...requestRange, revision, serializable: false }).catch(
-          asApplied,
-        );
-        return responseOp.create({ responseRange: { ...read, header } });
-      }
-      const items = await this.#itemsOf(requestRange, reply, needsValues(requestRange));
-      const responseRange = rangeResponse(requestRange, header, { items, count: items.length });
-      return responseOp.create({ responseRange });
+      const read =
+        past ??
+        (await this.#rangeOf(requestRange, reply, isReadLater(requestRange, this.#translation)));
+      return responseOp.create({ responseRange: { ...read, header } });
     }
     if (requestPut !== null) {
       const keys = keyOfPut(requestPut);
-      const [previous] = requestPut.prevKv
-        ? await this.#itemsOf(keys, expect(next(), "listed"))
-        : [];
+      const [prevKv = null] = requestPut.prevKv ? await this.#previous(keys, next()) : [];
       const header = store.header(expect(next(), "written").revision);
       this.#written.push(toKeyRange(keys));
-      const prevKv = previous === undefined ? null : toKeyValue(previous);
       return responseOp.create({ responsePut: { header, prevKv } });
     }
     if (requestDeleteRange !== null) {
       const { prevKv } = requestDeleteRange;
-      const previous = prevKv
-        ? await this.#itemsOf(requestDeleteRange, expect(next(), "listed"))
-        : [];
+      const prevKvs = prevKv ? await this.#previous(requestDeleteRange, next()) : [];
       const { revision, keys: deleted } = expect(next(), "range-deleted");
       if (deleted > 0) this.#written.push(toKeyRange(requestDeleteRange));
       const response = {
         header: store.header(revision),
         deleted,
-        prevKvs: previous.map(toKeyValue),
+        prevKvs,
       };
       return responseOp.create({ responseDeleteRange: response });
     }
@@ -99,30 +111,48 @@ export class TxnResponder {
     return responseOp.create({ responseTxn: { ...response, header: noHeader } });
   }
 
+  async #previous(keys: Keys, reply: TxnOperationReply): Promise<readonly KeyValue[]> {
+    const isLater = isReadLater(keys, this.#translation);
+    return (await this.#rangeOf(allOf(keys), expect(reply, "listed"), isLater)).kvs;
+  }
+
   /** The keys as the list has seen them: with the changes of the operations before it. A transaction changes each key once. */
-  async #itemsOf(
-    keys: Keys,
-    { revision, items, continueAfter }: Extract<Reply, { kind: "listed" }>,
-    includeValues = true,
-  ): Promise<readonly KeyVersion[]> {
-    if (continueAfter === null && !isReadLater(keys, this.#translation)) return items;
-    const read = (at: Revision): Promise<readonly KeyVersion[]> =>
-      this.#store
-        .list(toKeyRange(keys), { revision: at, includeValues })
-        .then((listed) => listed.items, asApplied);
+  async #rangeOf(request: RangeRequest, reply: Listed, isLater: boolean): Promise<RangeResponse> {
+    const { revision, items, continueAfter } = reply;
+    if (continueAfter === null && !isLater)
+      return rangeResponse(request, noHeader, { items, count: items.length });
+    const read = (wanted: RangeRequest, at: Revision): Promise<RangeResponse> =>
+      range(this.#store, { ...wanted, revision: at, serializable: false }, this.#allowance).catch(
+        asApplied,
+      );
+    const keys = toKeyRange(request);
+    const isTouched = (other: KeyRange): boolean => overlap(keys, other);
     // Before the first change, the revision of a list is the one before the transaction.
-    if (this.#written.length === 0) return read(revision);
-    const isWritten = ({ key }: KeyVersion): boolean =>
-      this.#written.some((keys) => isInRange(keys, key));
-    const unchanged = (await read(previousRevision(revision))).filter((item) => !isWritten(item));
-    const changed = (await read(revision)).filter(isWritten);
-    return unchanged.concat(changed).sort((a, b) => (a.key < b.key ? -1 : 1));
+    if (this.#written.length === 0 || !this.#laterWrites.values().some(isTouched))
+      return read(request, revision);
+    const before = previousRevision(revision);
+    if (!this.#written.some(isTouched)) return read(request, before);
+    const isWritten = ({ key }: KeyValue): boolean =>
+      this.#written.some((written) => isInRange(written, key));
+    const unchanged = (await read(allOf(request), before)).kvs.filter((kv) => !isWritten(kv));
+    const changed = (await read(allOf(request), revision)).kvs.filter(isWritten);
+    const seen = unchanged.concat(changed).sort((a, b) => (a.key < b.key ? -1 : 1));
+    return rangeResponse(request, noHeader, { items: seen.map(toKeyVersion), count: seen.length });
   }
 }
 
+const allOf = ({ key, rangeEnd }: Keys): RangeRequest => rangeRequest.create({ key, rangeEnd });
+
+const toKeyVersion = ({ key, value, version, ...rest }: KeyValue): KeyVersion => ({
+  ...{ key, value, version, ...toStoreLease(rest.lease) },
+  ...{ revision: rest.modRevision as Revision, created: rest.createRevision as Revision },
+});
+
 /** The transaction was applied, so the error of a later read must not say that it was not. */
-function asApplied(): never {
-  throw etcdError("timeout");
+function asApplied(error: unknown): never {
+  if (!(error instanceof EtcdError) || error.code !== "resourceExhausted")
+    throw etcdError("timeout");
+  throw new EtcdError(error.code, `the request was applied, but ${error.message}`);
 }
 
 const overlap = (a: KeyRange, b: KeyRange): boolean =>

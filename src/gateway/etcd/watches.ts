@@ -83,12 +83,14 @@ class Responses {
 
 type PatientRead = <Result>(read: () => Promise<Result>) => Promise<Result>;
 
+type WatchId = WatchCreateRequest["watchId"];
+
 /** One stream of a client. */
 export class WatchSession {
   readonly #source: WatchSource;
   readonly #writer: ResponseWriter<WatchResponse>;
   readonly #responses: Responses;
-  readonly #watches = new Map<number, Watch>();
+  readonly #watches = new Map<WatchId, Watch>();
   #nextId = 0;
   /** Requests take effect in their order. Their reads do not wait for each other. */
   #last: Promise<void> = Promise.resolve();
@@ -193,7 +195,7 @@ export class WatchSession {
     return this.#nextId++;
   }
 
-  async #cancel(watchId: number): Promise<void> {
+  async #cancel(watchId: WatchId): Promise<void> {
     const watch = this.#watches.get(watchId);
     if (watch === undefined) return;
     watch.reader.close();
@@ -263,7 +265,7 @@ export class WatchSession {
 }
 
 type WatchOptions = {
-  readonly id: number;
+  readonly id: WatchId;
   /** A revision that the store has had. For a watch without a start, the current one. */
   readonly createdAt: Revision;
   readonly read: PatientRead;

@@ -18,6 +18,7 @@ import {
   requestOp,
   txnRequest,
 } from "./messages.ts";
+import type { Caller } from "./range-source.ts";
 import { type EtcdStore, toKeyRange, unexpected } from "./store.ts";
 import { executeTransaction } from "./transactions.ts";
 import { toPut } from "./txn-operations.ts";
@@ -41,20 +42,23 @@ export async function put(store: EtcdStore, request: PutRequest): Promise<PutRes
 async function executeAlone(
   store: EtcdStore,
   operation: Partial<RequestOp>,
+  caller?: Caller,
 ): Promise<ResponseOp | null> {
   const request = txnRequest.create({ success: [requestOp.create(operation)] });
-  return (await executeTransaction(store, request))?.responses[0] ?? null;
+  return (await executeTransaction(store, request, caller))?.responses[0] ?? null;
 }
 
 export async function deleteRange(
   store: EtcdStore,
   request: DeleteRangeRequest,
+  caller?: Caller,
 ): Promise<DeleteRangeResponse> {
   checkKey(request.key);
   checkSize(deleteRangeRequest, request, request.key.length + request.rangeEnd.length);
   const deleteAtOnce = async (part: DeleteRangeRequest): Promise<DeleteRangeResponse | null> =>
     part.prevKv
-      ? ((await executeAlone(store, { requestDeleteRange: part }))?.responseDeleteRange ?? null)
+      ? ((await executeAlone(store, { requestDeleteRange: part }, caller))?.responseDeleteRange ??
+        null)
       : deleteKeys(store, part);
   const deletePart = async (part: DeleteRangeRequest): Promise<DeleteRangeResponse> => {
     const response = await deleteAtOnce(part);

@@ -42,8 +42,11 @@ test("a compaction waits until earlier writes have read their previous values", 
   // A list of so long a key is read after the write.
   const key = "k".repeat(2000);
   const { header } = await put(store, write(key, 3));
-  const list = store.list.bind(store);
-  store.list = (...read) => cluster.advance("1s").then(() => list(...read));
+  const request = store.request.bind(store);
+  store.request = async (operation, isStale) => {
+    if (operation.kind === "list") await cluster.advance("1s");
+    return request(operation, isStale);
+  };
   const replacing = put(store, write(key, 1, true));
   await cluster.advance("100ms");
   const feed = { prepareCompaction: async () => undefined } as unknown as ChangeFeed;

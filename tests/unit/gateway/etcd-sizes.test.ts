@@ -145,3 +145,29 @@ test("the gateway asks for ten minutes of history until the store agrees", async
   expect(await agreed.promise).toEqual({ kind: "keep-history", durationMs: 600_000 });
   keeper.close();
 });
+
+test("the id of a watch keeps all its 64 bits", () => {
+  const cancel = m.watchRequest.create({ cancelRequest: { watchId: 2n ** 53n + 1n } });
+  expect(m.watchRequest.decode(m.watchRequest.encode(cancel))).toEqual(cancel);
+});
+
+test("a range with a limit after a put reads no further keys, and ranges stop with their caller", async () => {
+  const { store } = await simulatedEtcd();
+  for (const key of "abcdefgh") await put(store, putOf(key, { value: bytes(600_000) }));
+  const request = store.request.bind(store);
+  let listed = 0;
+  store.request = async (...sent) => {
+    const reply = await request(...sent);
+    listed += reply.items?.length ?? 0;
+    return reply;
+  };
+  const first = rangeOp({ key: "a", rangeEnd: "z", limit: 1 });
+  const { responses } = await transact(store, txn([putOp("a"), first]));
+  expect(responses[1].responseRange).toMatchObject({ kvs: [{ version: 2 }], count: 8, more: true });
+  expect(listed).toBeLessThan(3);
+  const caller = { cancelReason: new Error("left") };
+  await expect(
+    transact(store, txn([rangeOp({ key: "a", rangeEnd: "z" })]), caller),
+  ).rejects.toThrow();
+  expect(listed).toBeLessThan(6);
+});
