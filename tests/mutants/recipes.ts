@@ -151,4 +151,11 @@ export const recipeMutants: readonly Mutant[] = [
     before: 'typeof keys === "string" ? prefix + keys',
     after: 'typeof keys === "string" ? keys',
   },
+  {
+    name: "transaction-keeps-its-turn-before-its-first-read",
+    why: "A function that waits for another transaction on its keys waits for its own turn to end.",
+    file: "library/recipes/transact.ts",
+    before: "if (!tx.hasRead) endTurn();",
+    after: "",
+  },
 ];

@@ -2,7 +2,6 @@
  * Serializable transactions: runs a function, and commits its writes if what it has read is unchanged (tx.ts). Otherwise it runs the
  * function again. Transactions of one client that would conflict take turns (turns.ts).
  */
-import { untilAborted } from "../abort.ts";
 import { checkArgument, checkOptions } from "../arguments.ts";
 import { abortError, type CallOptions, callOptions } from "../calls.ts";
 import { BoatError, closedError, TimeoutError } from "../errors.ts";
@@ -27,6 +26,8 @@ type Parts<T> = {
 
 /** A function that hangs keeps the others waiting for this time, or for two timeouts of the client if that is longer. */
 const turnMsMax = 10_000;
+/** A read that fails at the deadline tells why the cluster does not answer. So a function is abandoned only this much later. */
+const graceMs = 20;
 
 /** @internal */
 export async function transact<T>(
@@ -76,13 +77,36 @@ export async function runUntilCommitted<T>(
     if (signal?.aborted === true) throw abortError(signal);
     if (host.clock.now() >= deadline) throw timeoutError(conflicts);
   };
-  let turn: Turn | null = null;
-  let cancelTurnLimit = (): void => undefined;
+  /** What a run after a conflict waits for, at its first read. What the function does before that cannot conflict. */
+  let turnNames: ReadonlySet<string> = new Set();
+  let turn = null as Turn | null;
+  const endTurn = (): void => {
+    turn?.end();
+    turn = null;
+  };
+  const beforeReads = async (): Promise<void> => {
+    if (turnNames.size > 0) turn ??= takeTurn(host, turnNames);
+    await readsAfter;
+    await turn?.ready;
+  };
+  /** Only a function that reads at once keeps the turn of its last run. */
+  const begin = (tx: Tx): T | Promise<T> => {
+    const result = work(tx);
+    if (!tx.hasRead) endTurn();
+    return result;
+  };
   try {
     for (; ; conflicts++) {
       checkGoesOn();
-      const tx = new Tx(host, limits, readsAfter);
-      const outcome = await run(tx, work, signal);
+      const tx = new Tx(host, limits, beforeReads);
+      const outcome = await run(tx, async () => {
+        // In a later microtask, so that a function that aborts the signal is noticed.
+        const running = Promise.resolve(tx).then(begin);
+        if (signal === undefined && timeoutMs === undefined) return await running;
+        const ms = deadline + graceMs - host.clock.now();
+        if (!(await sleep(host, ms, { signal, until: running }))) checkGoesOn();
+        return await running;
+      });
       if (outcome === null) continue;
       const steps = tx.steps();
       // Reads of one revision are serializable as they are.
@@ -103,37 +127,40 @@ export async function runUntilCommitted<T>(
         if (isCommitted) return outcome.result;
         names = tx.readNames("all");
       }
-      if (turn !== null && names.every((name) => turn?.names.has(name))) continue;
-      cancelTurnLimit();
-      turn?.end();
-      const next: Turn = host.turns.join(new Set([...(turn?.names ?? []), ...names]));
-      turn = next;
-      if (signal === undefined && timeoutMs === undefined) await next.ready;
-      else await sleep(host, deadline - host.clock.now(), { signal, until: next.ready });
-      cancelTurnLimit = callAfter(host, Math.max(turnMsMax, 2 * host.timeoutMs), () => next.end());
+      if (names.every((name) => turnNames.has(name))) continue;
+      endTurn();
+      turnNames = new Set([...turnNames, ...names]);
     }
   } catch (error) {
     // If the cluster does not answer, the others would wait for one timeout after the other.
     if (error instanceof TimeoutError && timeoutMs === undefined) turn?.end(true);
     throw error;
   } finally {
-    cancelTurnLimit();
-    turn?.end();
+    endTurn();
   }
 }
 
+/** The turn ends by itself after `turnMsMax`. */
+function takeTurn(host: Host, names: ReadonlySet<string>): Turn {
+  const turn = host.turns.join(names);
+  let hasEnded = false;
+  let cancelLimit = (): void => undefined;
+  const ready = turn.ready.then(() => {
+    if (!hasEnded)
+      cancelLimit = callAfter(host, Math.max(turnMsMax, 2 * host.timeoutMs), () => turn.end());
+  });
+  const end = (releasesAll?: boolean): void => {
+    hasEnded = true;
+    cancelLimit();
+    turn.end(releasesAll);
+  };
+  return { names, ready, end };
+}
+
 /** Returns null if a read has found its revision compacted, whatever the function has made of that error. */
-async function run<T>(
-  tx: Tx,
-  work: (tx: Tx) => T | Promise<T>,
-  signal: AbortSignal | undefined,
-): Promise<{ readonly result: T } | null> {
+async function run<T>(tx: Tx, work: () => Promise<T>): Promise<{ readonly result: T } | null> {
   try {
-    // In a later microtask, so that a function that aborts the signal is noticed.
-    const running = Promise.resolve(tx).then(work);
-    const result = await (signal === undefined
-      ? running
-      : untilAborted(running, signal, () => abortError(signal)));
+    const result = await work();
     return tx.isOutdated ? null : { result };
   } catch (error) {
     if (tx.isOutdated) return null;

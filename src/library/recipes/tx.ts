@@ -40,7 +40,7 @@ export class Tx {
   hasEnded = false;
   readonly #host: Host;
   readonly #options: () => CallOptions;
-  readonly #readsAfter: Promise<unknown> | undefined;
+  readonly #beforeReads: () => Promise<void>;
   /** Resolves when the first read has chosen it; to 0 if that has failed. */
   #revision: Promise<number> | null = null;
   /** The revisions of the keys that were read; 0: absent. */
@@ -50,8 +50,8 @@ export class Tx {
   readonly #jobs: AnyTxnStep[] = [];
 
   /** @internal */
-  constructor(host: Host, options: () => CallOptions, readsAfter?: Promise<unknown>) {
-    this.#readsAfter = readsAfter;
+  constructor(host: Host, options: () => CallOptions, beforeReads: () => Promise<void>) {
+    this.#beforeReads = beforeReads;
     this.#host = host;
     this.#options = options;
   }
@@ -139,6 +139,11 @@ export class Tx {
   }
 
   /** @internal */
+  get hasRead(): boolean {
+    return this.#revision !== null;
+  }
+
+  /** @internal */
   steps(): AnyTxnStep[] {
     return [...Array.from(this.#writes.values(), ({ step }) => step), ...this.#jobs];
   }
@@ -194,7 +199,7 @@ export class Tx {
     const read = (at: number): Promise<Listed> =>
       this.#host.boat.list(range, { ...this.#options(), limit, at });
     // A read waits for the one before it only until the revision is chosen.
-    const before = this.#revision ?? Promise.resolve(this.#readsAfter).then(() => 0);
+    const before = this.#revision ?? this.#beforeReads().then(() => 0);
     const listed = before.then(read);
     this.#revision = before.then(
       (at) =>

@@ -148,6 +148,40 @@ test("a throw, an abort and a timeout write nothing, and `tx` ends with its func
   expect(await t.boat.count()).toBe(0);
 });
 
+test("`timeoutMs` ends a call whose function hangs", async () => {
+  let error: unknown;
+  t.boat.transact(() => gate().opened, { timeoutMs: 100 }).catch((thrown) => (error = thrown));
+  await t.cluster.advance(150);
+  expect(error).toMatchObject({ name: "TimeoutError", applied: "no" });
+});
+
+test("a function has no turn before its first read, so it can wait for another transaction there", async () => {
+  const startedAt = t.cluster.now;
+  let runs = 0;
+  await t.boat.transact(async (tx) => {
+    await t.boat.transact(increment);
+    await increment(tx);
+    if (++runs < 3) await t.other.increment("n");
+  });
+  expect([runs, (await t.boat.get("n"))?.text()]).toEqual([3, "6"]);
+  expect(t.cluster.now - startedAt).toBeLessThan(1000);
+});
+
+test("handlers that end with a write of one key do their slow part at the same time", async () => {
+  const queue = t.boat.queue("q");
+  await Promise.all(times(8, (at) => queue.add(at)));
+  let slow = gate();
+  const handler = (_: unknown, { tx }: { tx: Tx }) => slow.opened.then(() => increment(tx));
+  await queue.work(handler, { concurrency: 8 });
+  for (const _run of [1, 2]) {
+    await t.cluster.advance(500);
+    slow.open();
+    slow = gate();
+  }
+  await t.cluster.advance(500);
+  expect((await t.boat.get("n"))?.text()).toBe("8");
+});
+
 test("endless conflicts end at the timeout", async () => {
   const call = t.boat.transact(
     async (tx) => {
@@ -195,7 +229,7 @@ test("if the cluster stops answering, callers in line do not time out one after 
 test("a function that hangs in its turn does not block the others for ever", async () => {
   let runs = 0;
   const first = t.boat.transact(increment);
-  void t.boat.transact((tx) => (++runs === 2 ? gate().opened : increment(tx)));
+  void t.boat.transact((tx) => increment(tx).then(() => ++runs === 2 && gate().opened));
   const third = t.boat.transact(increment);
   await t.cluster.advance("11s");
   expect([await first, await third]).toEqual([1, 2]);
