@@ -41,6 +41,7 @@ import { transact as runTransaction } from "./recipes/transact.ts";
 import { Turns } from "./recipes/turns.ts";
 import type { Tx } from "./recipes/tx.ts";
 import { type ClusterStatus, queryStatus } from "./status.ts";
+import { type FindAgain, Successor } from "./successor.ts";
 import { keysOfSecret } from "./target.ts";
 import {
   type Admission,
@@ -60,6 +61,10 @@ import * as writes from "./writes.ts";
 
 const defaultTimeoutMs = 5000;
 
+type Origin =
+  | { readonly findAgain: FindAgain | null }
+  | { readonly root: Boat; readonly prefix: string };
+
 /** A client of the cluster, from `connect`. One per process is enough: calls at the same time share datagrams. */
 export class Boat {
   readonly #calls: Calls;
@@ -70,28 +75,32 @@ export class Boat {
   /** Those of `#calls`, below the prefix. */
   readonly #requests: Requests;
   readonly #host: Host;
+  readonly #successor: Successor;
 
-  private constructor(calls: Calls, namespace?: { readonly root: Boat; readonly prefix: string }) {
+  private constructor(calls: Calls, origin: Origin) {
     this.#calls = calls;
-    if (namespace === undefined) {
+    const callsForMirrors = (): Promise<Boat> => this.#forMirrors();
+    if ("findAgain" in origin) {
+      this.#successor = new Successor(calls, origin.findAgain);
       this.#root = this;
       this.#requests = calls;
       this.#holdings = new Holdings(calls);
       this.#watches = new Watches(calls);
       const { machine, timeoutMs, closed } = calls;
       this.#host = {
-        ...{ boat: this, root: this, prefix: "", timeoutMs, closed },
+        ...{ boat: this, root: this, prefix: "", timeoutMs, closed, callsForMirrors },
         ...{ clock: machine.clock, random: machine.random(), wait: machine.wait },
         ...{ turns: new Turns(), workers: new Set() },
       };
       return;
     }
-    const { root, prefix } = namespace;
+    const { root, prefix } = origin;
+    this.#successor = root.#successor;
     this.#root = root;
     this.#requests = requestsBelow(calls, encodeKey(prefix));
     this.#holdings = root.#holdings;
     this.#watches = root.#watches;
-    this.#host = { ...root.#host, boat: this, prefix };
+    this.#host = { ...root.#host, boat: this, prefix, callsForMirrors };
   }
 
   /** @internal For testing.ts: in the package, it can import only what index.ts exports. */
@@ -100,14 +109,19 @@ export class Boat {
   static readonly keysOfSecret = keysOfSecret;
 
   /** @internal */
-  static async open(target: ClientTarget, timeoutMs = defaultTimeoutMs, hint = ""): Promise<Boat> {
+  static async open(
+    target: ClientTarget,
+    timeoutMs = defaultTimeoutMs,
+    hint = "",
+    findAgain: FindAgain | null = null,
+  ): Promise<Boat> {
     checkLimits({ timeoutMs }, "connect");
     const client = await Client.open(target);
     const deadline = addMs(client.now, timeoutMs);
     // A node names all members. So the client can continue if the nodes that it was given fail.
     for (const { address } of target.nodes)
       void client.submitToNode({ address, deadline, query: { kind: "status" } });
-    return new Boat(new Calls(client, target, timeoutMs, hint));
+    return new Boat(new Calls(client, target, timeoutMs, hint), { findAgain });
   }
 
   /** @internal The client and the node end together. */
@@ -226,7 +240,7 @@ export class Boat {
 
   /**
    * Returns the same calls below a prefix: it comes before each key, and before the name of each lock, election, queue and rate
-   * limit. The namespace shares this client, so closing one closes both.
+   * limit. The namespace uses this client and ends with it; its own `close` and `dispose` do nothing.
    */
   namespace(prefix: string): Boat {
     const argument = { call: "namespace", name: "prefix" };
@@ -377,7 +391,6 @@ export class Boat {
   /** Ends all watches and pending calls. An embedded node stops in the background. */
   close(): void {
     if (this.#root === this) this.#calls.close();
-    else this.#root.close();
   }
 
   /**
@@ -385,7 +398,7 @@ export class Boat {
    * leases, and closes it. Keys with `ttlMs` stay. An embedded node hands over its leadership, and stops.
    */
   async dispose(): Promise<void> {
-    if (this.#root !== this) return await this.#root.dispose();
+    if (this.#root !== this) return;
     try {
       // Their jobs can still need locks and leases.
       const { workers } = this.#host;
@@ -399,6 +412,13 @@ export class Boat {
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.dispose();
+  }
+
+  async #forMirrors(): Promise<Boat> {
+    const calls = await this.#successor.calls();
+    if (calls === this.#calls) return this;
+    const root = new Boat(calls, { findAgain: null });
+    return this.#root === this ? root : root.namespace(this.#host.prefix);
   }
 
   /** A name that is invalid stays so. */

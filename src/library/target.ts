@@ -22,6 +22,7 @@ import {
   readVariables,
 } from "./environment.ts";
 import { BoatError } from "./errors.ts";
+import type { FindAgain } from "./successor.ts";
 
 /** Options of `connect`. */
 export type ConnectOptions = {
@@ -39,13 +40,18 @@ export type ConnectOptions = {
   readonly timeoutMs?: number;
 };
 
-type FoundTarget = { readonly target: ClientTarget; readonly hint: string };
+type FoundTarget = {
+  readonly target: ClientTarget;
+  readonly hint: string;
+  readonly findAgain: FindAgain | null;
+};
 
 /** @internal `hint` is for the error if no node answers. */
 export async function findTarget(options: ConnectOptions): Promise<FoundTarget> {
   checkOptions(options);
   try {
-    const found = search(options);
+    const dataFolder = variable("RUSTY_BOAT_DATA") ?? "data";
+    const found = search(options, dataFolder);
     if (!hasUdp && found.gateways.length === 0) {
       throw invalidAddress(
         'a browser cannot use UDP: pass the HTTP server of a node, as in connect("wss://boat.example")',
@@ -53,7 +59,13 @@ export async function findTarget(options: ConnectOptions): Promise<FoundTarget> 
     }
     const keys = findKeys(options, found);
     const target = await resolveCluster({ ...found, keys: keys ?? wellKnownKeys });
-    return { target, hint: hintFor(found, keys) };
+    // An id from cluster.json is not the user's choice. A new cluster in that folder writes its own.
+    const isBound = clusterIdOf(options) !== undefined;
+    const findAgain: FindAgain = async () => {
+      const { clusterId } = (found.isLocalCluster ? readClusterFile(dataFolder) : null) ?? found;
+      return await resolveCluster({ ...found, clusterId, keys: target.keys });
+    };
+    return { target, hint: hintFor(found, keys), findAgain: isBound ? null : findAgain };
   } catch (error) {
     throw error instanceof OperatorError ? toBoatError(error) : error;
   }
@@ -74,8 +86,10 @@ function checkOptions(options: ConnectOptions): void {
 const invalidAddress = (message: string): BoatError =>
   new BoatError(message, { code: "invalid-address", applied: "no" });
 
-function search({ nodes, secretFile }: ConnectOptions): FoundCluster {
-  const variable = (name: string): string | undefined => readVariable(readVariables(), name);
+const variable = (name: string): string | undefined => readVariable(readVariables(), name);
+
+function search(options: ConnectOptions, dataFolder: string): FoundCluster {
+  const { nodes, secretFile } = options;
   const given = nodes ?? undefined;
   return findCluster({
     lists: [
@@ -85,17 +99,18 @@ function search({ nodes, secretFile }: ConnectOptions): FoundCluster {
         list: variable(source),
       })),
     ],
-    dataFolder: variable("RUSTY_BOAT_DATA") ?? "data",
+    dataFolder,
     secretFile: secretFile ?? variable("RUSTY_BOAT_SECRET_FILE"),
-    // A program that names its nodes may use another cluster than that of its environment.
-    clusterId: given === undefined ? toClusterId(variable("RUSTY_BOAT_CLUSTER_ID")) : undefined,
+    clusterId: clusterIdOf(options),
     ...{ readClusterFile, findSecretFile },
     invalidAddress: (text, source) =>
       invalidAddress(`"${text}" in ${source} is not an address: use ${addressForms}`),
   });
 }
 
-function toClusterId(text: string | undefined): number | undefined {
+/** A program that names its nodes may use another cluster than that of its environment. */
+function clusterIdOf({ nodes }: ConnectOptions): number | undefined {
+  const text = (nodes ?? null) === null ? variable("RUSTY_BOAT_CLUSTER_ID") : undefined;
   if (text === undefined) return undefined;
   checkArgument(
     /^[0-9a-f]{12}$/i.test(text),

@@ -7,13 +7,16 @@ import type { KeyCalls } from "../key-calls.ts";
 import type { Watch, WatchOptions } from "../watch.ts";
 import type { Turns } from "./turns.ts";
 
-type PublicCalls = KeyCalls & { watch(options: WatchOptions): Watch };
+/** @internal */
+export type PublicCalls = KeyCalls & { watch(options: WatchOptions): Watch };
 
 /** @internal */
 export type Host = {
   /** The calls in the namespace, and those for the whole store. */
   readonly boat: PublicCalls;
   readonly root: PublicCalls;
+  /** `boat`; if another cluster has taken over the addresses, the same calls of a client of that cluster. */
+  readonly callsForMirrors: () => Promise<PublicCalls>;
   /** Of the namespace. */
   readonly prefix: string;
   readonly clock: Clock;

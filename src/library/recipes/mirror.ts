@@ -4,9 +4,9 @@ import { untilAborted } from "../abort.ts";
 import { checkArgument, checkOptions } from "../arguments.ts";
 import { abortError, type CallOptions, callOptions } from "../calls.ts";
 import { type Change, type Entry, encodeBound, encodeKey } from "../entry.ts";
-import { BoatError } from "../errors.ts";
+import { BoatError, closedError } from "../errors.ts";
 import type { Watch } from "../watch.ts";
-import { callOnAbort, type Host, notify, retryMs, sleep } from "./host.ts";
+import { callOnAbort, type Host, notify, type PublicCalls, retryMs, sleep } from "./host.ts";
 import { type StandardSchema, type TypedEntry, toTypedEntry } from "./schema.ts";
 
 /** Options of `mirror`. `timeoutMs` applies to the first list; `signal` also closes the mirror. */
@@ -55,15 +55,16 @@ export class Mirror<T = unknown> {
       "mirror",
     );
     const mirror = new Mirror(host, options);
+    const { signal } = limits;
+    const endedError = (): Error =>
+      signal?.aborted === true ? abortError(signal) : closedError(host.closed);
     try {
-      const { ready } = await mirror.#list(limits);
-      const { signal } = limits;
-      const served = ready.catch((error: unknown) => {
-        if (!isCompacted(error)) throw error;
-      });
-      await (signal === undefined
-        ? served
-        : untilAborted(served, signal, () => abortError(signal)));
+      const served = mirror.#list(host.boat, limits).then(({ ready }) =>
+        ready.catch((error: unknown) => {
+          if (!isCompacted(error)) throw error;
+        }),
+      );
+      await untilAborted(served, mirror.#closed.signal, endedError);
     } catch (error) {
       mirror.close();
       throw error;
@@ -133,8 +134,11 @@ export class Mirror<T = unknown> {
     const { signal } = this.#closed;
     while (!signal.aborted) {
       try {
-        const watch = this.#watch ?? (await this.#list({ signal }));
+        const watch =
+          this.#watch ?? (await this.#list(await this.#host.callsForMirrors(), { signal }));
         for await (const update of watch.batches()) await this.#apply(update);
+        // The client of the watch has been closed.
+        this.#watch = null;
       } catch (error) {
         const wasFollowing = this.#watch !== null;
         this.#watch = null;
@@ -145,8 +149,7 @@ export class Mirror<T = unknown> {
   }
 
   /** Makes the copy equal to a new list, and returns the watch that follows it. */
-  async #list(limits: CallOptions): Promise<Watch> {
-    const { boat } = this.#host;
+  async #list(boat: PublicCalls, limits: CallOptions): Promise<Watch> {
     const prefix = this.#prefix;
     const listed = await boat.list({ prefix }, limits);
     const { revision } = listed;

@@ -1,7 +1,7 @@
 /** Mirrors, rate limits, namespaces, and the arguments of all recipes, on a simulated cluster. */
 import { expect, test } from "bun:test";
 import type { MirrorUpdate, StandardSchema } from "../../../src/index.ts";
-import { errorOf, requestsOf, times, useBench } from "./recipe-support.ts";
+import { errorOf, gate, requestsOf, times, useBench } from "./recipe-support.ts";
 
 const t = useBench();
 const keysOf = (items: readonly { key: string }[]) => items.map(({ key }) => key);
@@ -61,6 +61,21 @@ test("a mirror says when it is out of date, and lists again after a failover and
     ["c/changed", "c/same"],
   ]);
 });
+
+test.each(["aborted", "closed"])(
+  "`mirror` fails if it is %s while its first values are validated",
+  async (code) => {
+    await t.boat.put("a", "");
+    const aborter = new AbortController();
+    const validate = () => {
+      if (code === "aborted") aborter.abort();
+      else t.boat.close();
+      return gate().opened.then(() => ({ value: 0 }));
+    };
+    const call = t.boat.mirror({ schema: { "~standard": { validate } }, signal: aborter.signal });
+    expect((await errorOf(call)).code).toBe(code);
+  },
+);
 
 test("a schema gets JSON or text, and an invalid value is an error of its key alone", async () => {
   const text: StandardSchema<string> = {
@@ -177,10 +192,21 @@ test("the prefix of a namespace begins the names of its locks, elections, queues
     await t.boat.queues(),
     (await app.mirror()).get("listed")?.value,
   ]).toEqual([["q"], ["app/q"], 0]);
-  await app.dispose();
-  expect([(await errorOf(t.boat.get("a"))).code, await t.other.count({ prefix: "lock/" })]).toEqual(
-    ["closed", 0],
-  );
+  await t.boat.dispose();
+  expect([(await errorOf(app.get("a"))).code, await t.other.count({ prefix: "lock/" })]).toEqual([
+    "closed",
+    0,
+  ]);
+});
+
+test("the end of a namespace does not end its client", async () => {
+  const lock = await t.boat.lock("l");
+  {
+    await using app = t.boat.namespace("app/");
+    await app.put("a", "1");
+  }
+  t.boat.namespace("app/").close();
+  expect([(await t.boat.get("app/a"))?.text(), lock.signal.aborted]).toEqual(["1", false]);
 });
 
 test("bad arguments are refused before anything is sent", async () => {
