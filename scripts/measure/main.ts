@@ -11,6 +11,7 @@ await runSubcommand({
     footprint: "memory, files, start time, and the gap after a leader fails",
     watchers: "what watchers that are far behind cost the writers",
     restore: "a restore in turns with the import of release 0.1.0, and the memory of an export",
+    "named-keys": "puts with 1,000 named keys, in turns with role keys alone",
     locks: "how fast a contended lock changes hands",
     transact: "transactions on one key, with one caller and with many",
     queue: "completed jobs per second, in turns with BullMQ on Valkey",

@@ -23,6 +23,7 @@ const longUnitTests = [
   "tests/unit/simulator/planted-bugs.test.ts",
   "tests/unit/linearizability/large.test.ts",
   "tests/unit/protocol/stream.test.ts",
+  "tests/unit/replica/access.test.ts",
   "tests/unit/replica/network.test.ts",
   "tests/unit/gateway/grpc.test.ts",
   "tests/unit/gateway/certificates.test.ts",

@@ -1,10 +1,13 @@
 /** Reads a running cluster for exports and backups: a copy of its keys at one revision, and its changes. */
+
 import type { Address } from "../base/address.ts";
 import { must } from "../base/assert.ts";
 import { exitCodes, OperatorError } from "../base/error.ts";
 import { addMs, type LogIndex, logIndex, noRevision, type Revision } from "../base/ids.ts";
 import { type NodeStatus, parseNodeStatus } from "../client/cluster-status.ts";
+import { explainDenial } from "../client/denial.ts";
 import type { NodeQuery, NodeResponse } from "../client/request.ts";
+import { denialIn } from "../client/request.ts";
 import type { Client } from "../platform/client.ts";
 import { readPages } from "../platform/pages.ts";
 import {
@@ -328,9 +331,22 @@ export class BackupSource {
     const nodes = must(this.#options.nodes, "an address comes from the nodes");
     const deadline = addMs(nodes.now, timeoutMs);
     const result = await nodes.submitToNode({ address, deadline, query });
+    const denial = denialIn(result);
+    // Without a report, a backup is complete too.
+    const isForData = query.kind === "backup" && query.query.kind !== "stored";
+    if (denial !== null && isForData) throw deniedError(explainDenial(denial));
     return result.kind === "node-response" ? result.response : null;
   }
 }
+
+const deniedError = (reason: string): OperatorError =>
+  new OperatorError({
+    code: "not-permitted",
+    message: "cannot fetch a snapshot or the changes from a node",
+    reason,
+    suggestions: [{ purpose: "use this key", command: "cluster client-secret --role reader" }],
+    exitCode: exitCodes.notApplied,
+  });
 
 /** The node has failed, or its file is damaged. */
 class FetchFailed extends Error {}

@@ -222,6 +222,8 @@ export type StatusResult =
   /** No process listens at the address. */
   | { readonly kind: "refused" }
   | { readonly kind: "other-secret" }
+  /** The named key of the client is not valid. */
+  | { readonly kind: "denied"; readonly reason: string }
   | { readonly kind: "silent"; readonly ms: number }
   /** The host name has no address. */
   | { readonly kind: "unresolved" };
@@ -247,6 +249,7 @@ export function toNodeStatusReport(
     return { ...failed, error: "connection refused" };
   }
   if (result.kind === "other-secret") return { ...failed, error: "it has another secret" };
+  if (result.kind === "denied") return { ...failed, error: result.reason };
   if (result.kind === "unresolved") return { ...failed, error: "the host name has no address" };
   if (result.kind === "silent") return { ...failed, error: `silent for ${result.ms} ms` };
   if (clusterId !== 0 && result.cluster !== clusterId) {

@@ -11,7 +11,7 @@
 import { assert } from "../base/assert.ts";
 import { addMs, type Millis, millis, noDeadline } from "../base/ids.ts";
 import type { LeaseId } from "../store/command.ts";
-import type { RequestResult } from "./request.ts";
+import { denialIn, type RequestResult } from "./request.ts";
 
 /** Fractions of the TTL, counted from when the last successful renewal request was sent. */
 export const leaseFractions = {
@@ -36,6 +36,10 @@ assert(leaseFractions.stop < 1, "the work under a lease stops before the lease c
 
 /** `unknown-lease`: the lease has expired or was revoked. */
 export type RenewalResult = "renewed" | "unknown-lease" | { readonly failure: RequestResult };
+
+/** After the key file has changed, only the session is foreign, and the next request has another one. */
+const isFinal = (failure: RequestResult): boolean =>
+  (denialIn(failure)?.kind ?? "session") !== "session";
 
 export class LeaseRenewer {
   readonly lease: LeaseId;
@@ -66,7 +70,7 @@ export class LeaseRenewer {
     return this.#atFraction(leaseFractions.stop);
   }
 
-  /** Whether the cluster has reported that the lease does not exist. */
+  /** Whether the cluster has reported that the lease does not exist, or that this key may not renew it. */
   get isLost(): boolean {
     return this.#isLost;
   }
@@ -103,7 +107,7 @@ export class LeaseRenewer {
     this.#lastFailure = typeof result === "string" ? null : result.failure;
     if (result === "renewed") {
       this.#renewedAt = millis(Math.max(this.#renewedAt, requestedAt));
-    } else if (result === "unknown-lease") {
+    } else if (result === "unknown-lease" || isFinal(result.failure)) {
       this.#isLost = true;
     } else this.#retryAt = addMs(now, this.#ttlMs * leaseFractions.retry);
   }

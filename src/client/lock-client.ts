@@ -12,7 +12,7 @@ import { LeaseRenewer } from "./lease-renewer.ts";
 import { LeaseScheduler } from "./lease-scheduler.ts";
 import { enqueueOperation, lockTiming, waiterKey } from "./lock-queue.ts";
 import { type ClusterAccess, QueueFollowers, type QueuePosition } from "./queue-follower.ts";
-import type { Request, RequestId, RequestResult } from "./request.ts";
+import { denialIn, type Request, type RequestId, type RequestResult } from "./request.ts";
 
 /** What the locks and leases of one client share. */
 export type LockServices = {
@@ -153,7 +153,8 @@ export class LockClient {
     this.#nextRequestAt = addMs(now, lockTiming.retryMs);
     if (this.#state.kind === "ended") return;
     if (request.operation.kind === "put") return this.#onEnqueued(result, now);
-    if (result.kind !== "committed") return;
+    // If the key has ended, the entry expires with its lease.
+    if (result.kind !== "committed" && denialIn(result) === null) return;
     this.#state = { kind: "ended", reason: this.#releaseReason, result: null };
   }
 
@@ -207,7 +208,7 @@ export class LockClient {
     this.#enqueuedAt = null;
     if (this.#state.kind === "releasing") {
       this.#state = { kind: "ended", reason: "released", result: null };
-    } else if (result.reason.kind === "invalid" || result.reason.kind === "refused") {
+    } else if (["invalid", "refused", "denied"].includes(result.reason.kind)) {
       this.#state = { kind: "ended", reason: "refused", result };
     }
   }

@@ -293,3 +293,11 @@ function formatReportedRole(role: ReportedRole): string {
 
 const formatRoundedDuration = (ms: number): string =>
   ms < 1_000 ? `${Math.round(ms)} ms` : `${Math.round(ms / 1_000)} s`;
+
+/** Why the key of the client may not do this, also if an earlier attempt may have been applied. A retry cannot change that. */
+export function denialIn(result: RequestResult): Denial | null {
+  if (result.kind === "unknown") return result.denial ?? null;
+  return result.kind === "rejected" && result.reason.kind === "denied"
+    ? result.reason.denial
+    : null;
+}

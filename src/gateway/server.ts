@@ -243,7 +243,7 @@ export class Gateway {
     const isPublic = needed === "none" || (needed === "none-on-loopback" && this.#isLocal);
     const neededRole = needed === "operator" ? needed : "reader";
     if (!isPublic && !includesRole(role, neededRole))
-      return errorResponse(401, `${route} needs a key: Authorization: Bearer ${neededRole}:…`);
+      return errorResponse(401, explainMissingKey(route, neededRole, request.headers));
     if (
       this.#isStopping &&
       (route === "GET /client" || route === "GET /feed" || route === "GET /readyz")
@@ -382,6 +382,13 @@ const feedHeaders = {
   "cache-control": "no-store",
   ...unbufferedHeaders,
 };
+
+/** This server would answer with its own key. So a named key uses the WebSocket, where the nodes check it. */
+function explainMissingKey(route: string, role: HttpRole, headers: Headers): string {
+  const isNamed = /^Bearer +(named|child):/i.test(headers.get("authorization") ?? "");
+  const needs = `${route} needs a key: Authorization: Bearer ${role}:…`;
+  return isNamed ? `${needs}; a named key works only through the WebSocket, GET /client` : needs;
+}
 
 const isBusy = ({ pendingRequests, pendingWebSockets }: Server<RelayedClient>): boolean =>
   pendingRequests + pendingWebSockets > 0;

@@ -168,7 +168,7 @@ class ObservedNode {
       const { reachability } = this.#client;
       // Nothing listens at the address.
       if (reachability.kind === "refused") return { error: "stopped" };
-      return { error: formatReachability(reachability) };
+      return { error: this.#client.refusal ?? formatReachability(reachability) };
     }
     const { activity } = response;
     const times = { sentAt, receivedAt: wallClock() };

@@ -12,7 +12,13 @@ import {
   toNodeStatusReport,
   unaskedMembers,
 } from "../client/cluster-status.ts";
-import type { NodeQuery, NodeResponse, Reachability } from "../client/request.ts";
+import { explainDenial } from "../client/denial.ts";
+import {
+  denialIn,
+  type NodeQuery,
+  type NodeResponse,
+  type Reachability,
+} from "../client/request.ts";
 import type {
   AdminCommand,
   AdminOutcome,
@@ -33,6 +39,8 @@ const datagramBytesMax = datagramBytesDefault.network;
 
 /** A client that knows only one node, because the kernel does not report which node has refused a datagram. */
 export class NodeClient {
+  /** Why the node has refused the last query of this key; otherwise null. */
+  refusal: string | null = null;
   readonly #client: Client;
   readonly #address: Address;
 
@@ -55,6 +63,8 @@ export class NodeClient {
   async ask(query: NodeQuery, timeoutMs: number): Promise<NodeResponse | null> {
     const deadline = addMs(this.#client.now, timeoutMs);
     const result = await this.#client.submitToNode({ address: this.#address, deadline, query });
+    const denial = denialIn(result);
+    this.refusal = denial && explainDenial(denial);
     return result.kind === "node-response" ? result.response : null;
   }
 
@@ -86,6 +96,7 @@ export const queryStatus: QueryStatus = ({ nodes, keys, machine, timeoutMs }) =>
       const { kind } = node.reachability;
       node.close();
       if (response?.kind === "status") return { ...response, kind: "answered" };
+      if (node.refusal !== null) return { kind: "denied", reason: node.refusal };
       if (kind === "refused" || kind === "other-secret") return { kind };
       return { kind: "silent", ms: timeoutMs };
     }),

@@ -1,16 +1,28 @@
 /** The jump (jump.ts) of a recovered cluster. It is written into the log, so no client can see the store before it. */
+
 import { must } from "../base/assert.ts";
 import { addToIndex } from "../base/ids.ts";
 import { latestLevel } from "../machine/feature-level.ts";
 import type { Entry } from "../raft/types.ts";
+import { hasAuthor } from "./authored.ts";
+import type { Operation } from "./command.ts";
 import { decodeCommand, encodeCommand } from "./encoding.ts";
 import { chooseJump } from "./jump.ts";
 import { viewPlainPut } from "./plain-put.ts";
 
-/** Returns the entries to append to `entries`: the feature level that has the jump, a session, and the jump. */
+type Recovery = {
+  readonly snapshotRevision: number;
+  readonly snapshotHasKeys?: boolean;
+  readonly unixMs: number;
+};
+
+/**
+ * Returns the entries to append to `entries`: the feature level that has the jump, a session, and the jump. If the cluster has had
+ * named keys, a last one revokes them all: the entries that were lost may have revoked any of them.
+ */
 export function recoveryJumpEntries(
   entries: readonly Entry[],
-  { snapshotRevision, unixMs }: { readonly snapshotRevision: number; readonly unixMs: number },
+  { snapshotRevision, snapshotHasKeys = false, unixMs }: Recovery,
 ): readonly Entry[] {
   const { index, term, time } = must(entries.at(-1), "a recovered log ends with its members");
   const highest = entries.reduce(
@@ -23,17 +35,45 @@ export function recoveryJumpEntries(
   const session = addToIndex(index, 2);
   const register = encodeCommand({ kind: "register", nonce: 0 });
   const jump = encodeCommand({ kind: "request", session, sequence: 1, acknowledged: 1, operation });
+  const revocation = encodeCommand({
+    kind: "request",
+    ...{ session, sequence: 2, acknowledged: 1 },
+    operation: { kind: "access", change: { kind: "revoke-all-keys" } },
+  });
+  const last: Entry = {
+    index: addToIndex(index, 4),
+    term,
+    time,
+    kind: "command",
+    body: revocation,
+  };
   return [
     { index: addToIndex(index, 1), term, time, kind: "level", body: latestLevel },
     { index: session, term, time, kind: "command", body: register },
     { index: addToIndex(index, 3), term, time, kind: "command", body: jump },
+    ...(snapshotHasKeys || entries.some(createsKey) ? [last] : []),
   ];
+}
+
+/** Whether the last of the entries from `recoveryJumpEntries` revokes the named keys. */
+export const revokesKeys = (entries: readonly Entry[]): boolean =>
+  entries.slice(-1).some((entry) => operationIn(entry)?.kind === "access");
+
+/** Only those of role keys, and no plain put. */
+function operationIn(entry: Entry): Operation | null {
+  if (entry.kind !== "command" || hasAuthor(entry.body) || viewPlainPut(entry.body) !== null)
+    return null;
+  const command = decodeCommand(entry.body);
+  return command?.kind === "request" ? command.operation : null;
+}
+
+function createsKey(entry: Entry): boolean {
+  const operation = operationIn(entry);
+  return operation?.kind === "access" && operation.change.kind === "create-key";
 }
 
 /** 0 if the entry is no jump. */
 function jumpTarget(entry: Entry): number {
-  if (entry.kind !== "command" || viewPlainPut(entry.body) !== null) return 0;
-  const command = decodeCommand(entry.body);
-  if (command?.kind !== "request" || command.operation.kind !== "jump") return 0;
-  return command.operation.revision;
+  const operation = operationIn(entry);
+  return operation?.kind === "jump" ? operation.revision : 0;
 }

@@ -1,5 +1,6 @@
 /** All seeded bugs, in the order in which they are tested. */
 
+import { accessMutants } from "./access.ts";
 import { adapterMutants } from "./adapters.ts";
 import { addressMutants } from "./addresses.ts";
 import { aliasMutants } from "./aliases.ts";
@@ -72,6 +73,7 @@ export const mutants: readonly Mutant[] = [
   ...leaseMutants,
   ...levelMutants,
   ...quotaMutants,
+  ...accessMutants,
   ...etcdMemberMutants,
   ...gatewayServerMutants,
   ...pageMutants,

@@ -63,6 +63,7 @@ export function findDetectors(root: string): readonly Detector[] {
   const files = areas.flatMap((area) => {
     const folder = area === "contract" ? area : `unit/${area}`;
     const paths = [...new Glob(`${folder}/*.test.ts`).scanSync(join(root, "tests"))].sort();
+    if (area === "replica") paths.push("simulation/access.test.ts");
     if (area === "backup") paths.push("simulation/backup.test.ts");
     return paths.map(
       (file): Detector => ({

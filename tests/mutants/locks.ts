@@ -135,7 +135,7 @@ export const lockMutants: readonly Mutant[] = [
     name: "failed-release-taken-for-a-release",
     why: "A lock whose release request failed stays taken until its lease expires.",
     file: "client/lock-client.ts",
-    before: `if (result.kind !== "committed") return;
+    before: `if (result.kind !== "committed" && denialIn(result) === null) return;
     this.#state = { kind: "ended"`,
     after: `if (result.kind === "rejected") return;
     this.#state = { kind: "ended"`,

@@ -81,6 +81,7 @@ export function etcdError(name: EtcdErrorName): EtcdError {
 const failureNames: Readonly<Partial<Record<RequestFailure["kind"], EtcdErrorName>>> = {
   invalid: "requestTooLarge",
   "not-permitted": "permissionDenied",
+  denied: "permissionDenied",
   unreachable: "noLeader",
   "no-leader": "noLeader",
   "no-quorum": "noLeader",

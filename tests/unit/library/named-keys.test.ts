@@ -118,3 +118,28 @@ test("the arguments are checked, and a name is used once", async () => {
   await expect(create("billing", { read: "" })).rejects.toMatchObject({ code: "key-exists" });
   expect(await operator.revokeKey("other")).toBe(false);
 });
+
+test("a revocation ends a wait for a lock, the lock of a holder, and a lease", async () => {
+  const { cluster, operator, billing } = await setUp();
+  await operator.lock("billing/taken");
+  const waiting = billing.lock("billing/taken").catch((error) => error);
+  const [lock, lease] = [await billing.lock("billing/own"), await billing.lease({ ttlMs: 3000 })];
+  await operator.revokeKey("billing");
+  expect(await waiting).toMatchObject({ message: expect.stringContaining("was revoked") });
+  await cluster.advance("1s");
+  expect([lock.signal.aborted, lease.signal.aborted]).toEqual([true, true]);
+  await billing.dispose();
+});
+
+test("a worker, a mirror and a transaction work within the rights", async () => {
+  const { cluster, billing } = await setUp();
+  const boat = billing.namespace("billing/");
+  const queue = boat.queue("mail");
+  await queue.add("job");
+  const mirror = await boat.mirror({ prefix: "" });
+  await queue.work((_job, { tx }) => tx.put("done", "1"));
+  await boat.transact(async (tx) => tx.put("copy", `${(await tx.get("missing")) === null}`));
+  await cluster.advance("2s");
+  expect(["done", "copy"].map((key) => mirror.get(key)?.text())).toEqual(["1", "true"]);
+  cluster.close();
+});

@@ -27,7 +27,7 @@ import { unrecoverableReasons } from "../../../storage/errors.ts";
 import { installRepairedJournal } from "../../../storage/install-repaired.ts";
 import { salvageJournal } from "../../../storage/salvage.ts";
 import { emptyRevision } from "../../../store/key-table.ts";
-import { recoveryJumpEntries } from "../../../store/recovery-jump.ts";
+import { recoveryJumpEntries, revokesKeys } from "../../../store/recovery-jump.ts";
 import { restoreStore, storeSections } from "../../../store/snapshot-sections.ts";
 import { isFormat1, nodesInFolder } from "../../../upgrade/detect-format.ts";
 import {
@@ -75,8 +75,8 @@ export const recoverCommand = command({
       });
     }
     const plan = planRecoveredCluster(args, source);
-    await writeRecoveredCluster(args.data, source.node, plan);
-    return printReport(context, { ...report, created: plan });
+    const hasRevokedKeys = await writeRecoveredCluster(args.data, source.node, plan);
+    return printReport(context, { ...report, created: plan, hasRevokedKeys });
   },
 });
 
@@ -135,12 +135,12 @@ function planRecoveredCluster(
   });
 }
 
-/** Writes the files of the new cluster. Every node gets a copy of the log and the snapshot of `from`. */
+/** Writes the files of the new cluster. Every node gets a copy of the log and the snapshot of `from`. Returns whether named keys were revoked. */
 async function writeRecoveredCluster(
   folder: string,
   from: NodeId,
   plan: ClusterPlan,
-): Promise<void> {
+): Promise<boolean> {
   const { dataFolder, file } = plan;
   const { clusterId: cluster } = file;
   const nodes = file.nodes.map(({ id }) => id);
@@ -155,7 +155,12 @@ async function writeRecoveredCluster(
     if (result.kind !== "salvaged") throw new TypeError("the journal has become unreadable");
     const { salvage } = result;
     const planned = planRecoveredJournal(salvage, { cluster, configuration }, storeSections);
-    return withJump(planned, salvage.snapshot?.content.keys.revision ?? emptyRevision);
+    const store = salvage.snapshot?.content;
+    return withJump(
+      planned,
+      store?.keys.revision ?? emptyRevision,
+      (store?.access.byKeyId.size ?? 0) > 0,
+    );
   });
   await withLockedJournals(dataFolder, nodes, (disk) => {
     for (const node of nodes) {
@@ -166,14 +171,23 @@ async function writeRecoveredCluster(
     }
   });
   writeClusterFile(dataFolder, file);
+  return revokesKeys(journal.entries);
 }
 
 type PlannedJournal = ReturnType<typeof planRecoveredJournal>;
 
 /** The lost nodes may have given out further revisions and lease ids. */
-function withJump(journal: PlannedJournal, snapshotRevision: number): PlannedJournal {
+function withJump(
+  journal: PlannedJournal,
+  snapshotRevision: number,
+  snapshotHasKeys = false,
+): PlannedJournal {
   const { entries } = journal;
-  const jump = recoveryJumpEntries(entries, { snapshotRevision, unixMs: Date.now() });
+  const jump = recoveryJumpEntries(entries, {
+    snapshotRevision,
+    snapshotHasKeys,
+    unixMs: Date.now(),
+  });
   return { ...journal, entries: [...entries, ...jump] };
 }
 
@@ -186,6 +200,7 @@ type RecoveryReport = {
   readonly loss: DataLoss;
   /** null: dry run. */
   readonly created: ClusterPlan | null;
+  readonly hasRevokedKeys?: boolean;
 };
 
 function printReport(context: CommandContext, report: RecoveryReport): Promise<void> {
@@ -200,6 +215,7 @@ function printReport(context: CommandContext, report: RecoveryReport): Promise<v
       last: source.last,
       candidates: candidates.map(candidateJson),
       ...loss,
+      ...(report.hasRevokedKeys === true ? { namedKeysRevoked: true } : {}),
       cluster: created === null ? null : formatClusterId(created.file.clusterId),
       out: created?.dataFolder ?? null,
       nodes: created === null ? null : created.file.nodes.map(({ id }) => id),
@@ -214,6 +230,7 @@ function formatReport({
   source,
   loss,
   created,
+  hasRevokedKeys = false,
 }: RecoveryReport): readonly string[] {
   const { index, term } = source.last;
   const lines = candidates.map(formatCandidate);
@@ -234,6 +251,9 @@ function formatReport({
   lines.push(
     `created cluster ${formatClusterId(file.clusterId)} with ${pluralize(file.nodes.length, "node")} in ${dataFolder}`,
     "revisions and fencing tokens continue far above the old ones, which count as compacted",
+    ...(hasRevokedKeys
+      ? ["all named keys are revoked, because a revocation may be lost: create them again"]
+      : []),
     `next: rusty-boat cluster up --data ${dataFolder}`,
   );
   return lines;

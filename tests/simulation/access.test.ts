@@ -1,0 +1,17 @@
+/** Named keys under all faults. `ACCESS_SEEDS=1..500 bun test --timeout 0 tests/simulation/access.test.ts` runs more seeds. */
+import { expect, test } from "bun:test";
+import { runAccess } from "./access-world.ts";
+
+const [first, last] = (process.env["ACCESS_SEEDS"] ?? "1..12").split("..").map(Number);
+
+test(`keys that are created and revoked under faults keep their rights, for the seeds ${first} to ${last}`, () => {
+  const totals: Record<string, number> = {};
+  const failures: string[] = [];
+  for (let seed = first; seed <= last; seed++) {
+    const { failure, counts } = runAccess(seed);
+    if (failure !== null) failures.push(`seed ${seed}: ${failure.description} ${failure.stack}`);
+    for (const [name, count] of Object.entries(counts)) totals[name] = (totals[name] ?? 0) + count;
+  }
+  expect(failures).toEqual([]);
+  for (const [name, count] of Object.entries(totals)) expect(count, name).toBeGreaterThan(0);
+});
