@@ -9,7 +9,7 @@ import { buildExecutable, eventually, RealCluster, request } from "../harness/re
 import { button, hasChromium, skipped, TestBrowser } from "./browser.ts";
 
 /** The port of the page is odd, because Linux gives even ones of this range to outgoing connections. */
-const basePort = 38_902;
+const basePort = 26_902;
 const address = `http://127.0.0.1:${basePort - 1}/`;
 
 describe.skipIf(!hasChromium)(`the console${skipped}`, () => {

@@ -50,7 +50,7 @@ test("a single node grows by `join`, and hands over its leadership when it is di
   const log = ({ message }: LogEntry): void => void lines.push(message);
   const promoted = Promise.withResolvers<void>();
   const common = { insecure: true, timeoutMs };
-  const [one, two] = ["127.0.0.1:35901", "127.0.0.1:35902"];
+  const [one, two] = ["127.0.0.1:26911", "127.0.0.1:26912"];
   const alone = await open({ data: at("one"), timeoutMs });
   await alone.put("k", "v");
   await alone.dispose();
@@ -68,7 +68,7 @@ test("a single node grows by `join`, and hands over its leadership when it is di
 });
 
 test("a node with data does not join, says so, and its client ignores the other cluster", async () => {
-  const [own, other] = ["127.0.0.1:35903", "127.0.0.1:35904"];
+  const [own, other] = ["127.0.0.1:26913", "127.0.0.1:26914"];
   const common = { insecure: true, timeoutMs, data: at("own"), listen: own };
   await using _ = await open({ ...common, data: at("other"), listen: other, id: 2 });
   await (await open(common)).dispose();
