@@ -1,5 +1,5 @@
 /** One attempt of a job: its handler as a transaction that also completes the job; after an error, a retry or the list of failed jobs. */
-import { errorMessage } from "../../base/error.ts";
+import { describeValue } from "../arguments.ts";
 import { type Change, type Completions, sendChange } from "./completions.ts";
 import type { Host } from "./host.ts";
 import type { TakenJob } from "./taken-job.ts";
@@ -59,8 +59,18 @@ export async function runJob(
     runner.onError(error, job);
     if (signal.aborted) return await taken.giveBack();
     const next = { ...record, failures: job.attempt };
-    if (job.attempt >= attempts) return await taken.fail(next, errorMessage(error));
+    if (job.attempt >= attempts) return await taken.fail(next, describeThrown(error));
     const delayMs = backoffMs * 2 ** Math.min(record.failures, 32);
     await taken.retryAfter(Math.min(delayMs, Math.max(backoffMs, backoffMsMax)), next);
+  }
+}
+
+/** A handler can throw any value, also one that has no text. */
+function describeThrown(thrown: unknown): string {
+  try {
+    const { message } = Object(thrown);
+    return typeof message === "string" ? message : String(thrown);
+  } catch {
+    return describeValue(thrown);
   }
 }

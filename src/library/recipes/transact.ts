@@ -77,6 +77,10 @@ export async function runUntilCommitted<T>(
     if (signal?.aborted === true) throw abortError(signal);
     if (host.clock.now() >= deadline) throw timeoutError(conflicts);
   };
+  const limitsOfRead = (): CallOptions => {
+    checkGoesOn();
+    return limits();
+  };
   /** What a run after a conflict waits for, at its first read. What the function does before that cannot conflict. */
   let turnNames: ReadonlySet<string> = new Set();
   let turn = null as Turn | null;
@@ -98,7 +102,7 @@ export async function runUntilCommitted<T>(
   try {
     for (; ; conflicts++) {
       checkGoesOn();
-      const tx = new Tx(host, limits, beforeReads);
+      const tx = new Tx(host, limitsOfRead, beforeReads);
       const outcome = await run(tx, async () => {
         // In a later microtask, so that a function that aborts the signal is noticed.
         const running = Promise.resolve(tx).then(begin);

@@ -228,6 +228,23 @@ test("a job that throws is retried with backoff, is failed, and can be retried o
   expect(starts.length).toBe(6);
 });
 
+test("a job is failed whatever its handler throws", async () => {
+  const queue = t.boat.queue<number>("odd");
+  const thrown = [
+    Object.create(null),
+    Object.assign(new Error(), { message: undefined }),
+    { message: "from another realm" },
+  ];
+  for (const at of thrown.keys()) await queue.add(at, { id: `${at}` });
+  await queue.work(({ data }) => Promise.reject(thrown[data]), { attempts: 1 });
+  await t.cluster.advance(500);
+  expect((await queue.failed()).map(({ error }) => error)).toEqual([
+    "an object",
+    "Error",
+    "from another realm",
+  ]);
+});
+
 test("the job of a paused worker returns after its lease, and only one of its runs commits", async () => {
   const [started, resumed] = [gate(), gate()];
   let signal!: AbortSignal;

@@ -182,6 +182,15 @@ test("handlers that end with a write of one key do their slow part at the same t
   expect((await t.boat.get("n"))?.text()).toBe("8");
 });
 
+test("callers whose time runs out in the line are told of the conflicts", async () => {
+  const slow = (tx: Tx) => increment(tx).then(() => t.cluster.advance(30));
+  const outcomes = await Promise.allSettled(
+    times(20, () => t.boat.transact(slow, { timeoutMs: 100 })),
+  );
+  const codes = outcomes.flatMap((one) => (one.status === "rejected" ? [one.reason.code] : []));
+  expect(new Set(codes)).toEqual(new Set(["conflict"]));
+});
+
 test("endless conflicts end at the timeout", async () => {
   const call = t.boat.transact(
     async (tx) => {
