@@ -76,13 +76,25 @@ const portable: BunPlugin = {
 /** The program of an embedded node is a string in a module. A bundler needs no rule for workers to keep that. */
 const workerModule = "embedded-worker.cjs";
 
+/**
+ * Bun keeps several copies of such a string. So it runs the same program from a file that needs no transpiler, if that file is at
+ * its place. The hash keeps the bundle of an application from finding the file of another release.
+ */
+const bunWorker = await bundleWorker("bun");
+const bunWorkerFile = `embedded-worker-${Bun.hash(bunWorker).toString(36)}.cjs`;
+
 const inlinesWorker: BunPlugin = {
   name: "inlines-worker",
   setup(build) {
     build.onLoad({ filter: /[\\/]embedded[\\/]start-worker\.ts$/ }, () => ({
       loader: "ts",
-      contents: `import { Worker } from "node:worker_threads";
-        export const startWorker = (options) => new Worker(require("./${workerModule}"), { ...options, eval: true });`,
+      contents: `import { existsSync } from "node:fs";
+        import { Worker } from "node:worker_threads";
+        export function startWorker(options) {
+          const file = process.versions.bun === undefined ? "" : FOLDER_OF_MODULE + "/${bunWorkerFile}";
+          if (existsSync(file)) return new Worker(file, options);
+          return new Worker(require("./${workerModule}"), { ...options, eval: true });
+        }`,
     }));
     build.onResolve({ filter: /embedded-worker\.cjs$/ }, ({ path }) => ({ path, external: true }));
   },
@@ -111,6 +123,7 @@ try {
   writeManifest();
   writeDocuments();
   write(workerModule, `module.exports = ${await workerLiteral()};\n`);
+  write(bunWorkerFile, bunWorker);
   for (const path of Object.values(entryPoints)) await writeEntryPoint(path);
   write("launcher.js", await bundle("launcher", { target: "node" }));
   const plugins = [browserRuntime({ "./environment.ts": "library/browser-environment.ts" })];
@@ -136,12 +149,17 @@ async function bundle(path: string, options: Partial<BuildConfig>): Promise<stri
   return outputs[0]!.text();
 }
 
-/** Names remain, for the stack of a failure. Only ASCII: with one other character, the runtime needs two bytes for each. */
-async function workerLiteral(): Promise<string> {
-  const code = await bundle("embedded/worker", {
-    ...{ target: "node", format: "cjs", banner: '"use strict";', plugins: [portable] },
+/** Names remain, for the stack of a failure. */
+function bundleWorker(target: "node" | "bun"): Promise<string> {
+  return bundle("embedded/worker", {
+    ...{ target, format: "cjs", banner: '"use strict";', plugins: [portable] },
     minify: { syntax: true, whitespace: true },
   });
+}
+
+/** Only ASCII: with one other character, the runtime needs two bytes for each. */
+async function workerLiteral(): Promise<string> {
+  const code = await bundleWorker("node");
   const escaped = (unit: string): string =>
     `\\u${unit.charCodeAt(0).toString(16).padStart(4, "0")}`;
   return JSON.stringify(code.replaceAll(/[\u0080-\uffff]/g, escaped));
@@ -156,10 +174,10 @@ async function writeEntryPoint(path: string): Promise<void> {
   };
   const code = await bundle(path, { ...options, format: "cjs", banner: '"use strict";' });
   // An application that esbuild bundles as an ES module has no `require` for the modules of Node.js.
-  const commonJs = code.replaceAll(
-    /\brequire\(("node:[\w/]+")\)/g,
-    "(process.getBuiltinModule?.($1) ?? $&)",
-  );
+  const commonJs = code
+    .replaceAll(/\brequire\(("node:[\w/]+")\)/g, "(process.getBuiltinModule?.($1) ?? $&)")
+    // The bundler would replace `__dirname` by the folder of the source.
+    .replace("FOLDER_OF_MODULE", '(typeof __dirname === "string" ? __dirname : "")');
   write(`${path}.cjs`, commonJs);
   if (path.startsWith("adapters/")) {
     // Adapters are small and also run in browsers, so they are ES modules of their own.

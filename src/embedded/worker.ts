@@ -9,6 +9,7 @@ import type { NodeConfig } from "../node/config.ts";
 import type { Logger } from "../node/logger.ts";
 import { startNode } from "../node/start-node.ts";
 import { FileDisk } from "../platform/disk.ts";
+import { freeStartupMemory } from "../platform/garbage-collector.ts";
 import { thisMachine } from "../platform/secure-socket.ts";
 import { acceptCopy } from "../storage/copy-detection.ts";
 import { toNodeConfig } from "./config.ts";
@@ -51,6 +52,7 @@ async function serve(config: NodeConfig): Promise<void> {
     throw portNeededError(config.id, members);
   }
   post({ kind: "ready", result: { ...accessTo(config), cluster } });
+  freeStartupMemory();
   await node.stopped;
 }
 

@@ -94,3 +94,13 @@ export const garbageCollector = new GarbageCollector({
     return must(loadJsc(), "the executable is Bun").heapSize();
   },
 });
+
+/** On Bun: frees the compiled code and the garbage of this thread's start, once, a second from now. */
+export function freeStartupMemory(): void {
+  if (process.versions.bun === undefined) return;
+  setTimeout(() => {
+    // Deprecated, so a later Bun may lack it.
+    Bun.shrink?.();
+    Bun.gc(true);
+  }, 1000).unref();
+}

@@ -190,8 +190,16 @@ test.skipIf(esbuild === null)(
     expect(await run([node!, program])).toBe("start number 1\n");
     expect(await run([process.execPath, program])).toBe("start number 2\n");
     expect(await run([node!, "bundled/app.js"])).toBe("start number 3\n");
+    expect(await run([process.execPath, "bundled/app.js"])).toBe("start number 4\n");
   },
 );
+
+test("on Bun, the application does not load the program of an embedded node as a string", async () => {
+  const program = `const boat = await require("rusty-boat/embedded").open({ data: "from-file" });
+    await boat.dispose();
+    console.log(Object.keys(require.cache).filter((path) => path.includes("embedded-worker")).length);`;
+  expect(await run([process.execPath, "-e", program])).toBe("0\n");
+});
 
 test("on Bun, two embedded nodes elect a leader while the port of the third is closed", async () => {
   const program = `const { open } = require("rusty-boat/embedded");
