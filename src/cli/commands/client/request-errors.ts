@@ -135,13 +135,19 @@ export function noNodeAnswersError(
 
 function notAcceptedError(
   request: FailedRequest,
-  failure: Failure,
+  failure: Failed["failure"],
   suggestions: readonly Suggestion[],
 ): OperatorError {
   const isRead = isReadOperation(request.operation);
+  const details = { ...detailsOf(failure), suggestions };
+  if (failure.kind === "denied")
+    return new OperatorError({
+      ...details,
+      message: `${nameOf(request)} is not permitted`,
+      effect: "nothing was changed",
+    });
   return new OperatorError({
-    ...detailsOf(failure),
-    suggestions,
+    ...details,
     message: `${nameOf(request)} was not ${isRead ? "answered" : "accepted"}`,
     effect: `nothing was ${isRead ? "read" : "written"}, a retry is safe`,
   });
