@@ -66,7 +66,13 @@ async function beginRequest(
   await once(socket, "data");
   return async () => {
     socket.write(body.slice(-1));
-    return `${(await once(socket, "data"))[0]}`;
+    let response = "";
+    for await (const chunk of socket) {
+      response += chunk;
+      // Each body is a JSON object.
+      if (response.includes("}")) break;
+    }
+    return response;
   };
 }
 
@@ -217,7 +223,8 @@ test("with --etcd-insecure, plain HTTP is served on a network, with a warning; J
   expect((await put({ host: "etcd:2379" }))?.status).toBe(200);
   expect((await put({ host: "other.example", origin: "http://other.example" }))?.status).toBe(403);
   expect((await put({ "grpc-timeout": "1n" }))?.status).toBe(504);
-  expect((await ask(`http://${etcd}/v3/kv/put`))?.status).toBe(501);
+  // etcd accepts only POST. The first release took any method.
+  expect((await ask(`http://${etcd}/v3/maintenance/status`))?.status).toBe(200);
   const body = '{"create_request":{"key":"YQ=="}}\n'.repeat(2);
   const watch = await ask(`http://${etcd}/v3/watch`, { method: "POST", body });
   let lines = "";

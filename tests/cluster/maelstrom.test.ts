@@ -64,7 +64,7 @@ describe("a single node", () => {
   test("responds to unknown requests with error 10, to malformed ones with 12, and ignores invalid lines", async () => {
     expect(await ask({ type: "dance" })).toMatchObject({ type: "error", code: 10 });
     expect(await ask({ type: "write", key: 1 })).toMatchObject({ type: "error", code: 12 });
-    expect(await ask({ type: "read", key: "x".repeat(2000) })).toMatchObject({ code: 12 });
+    expect(await ask({ type: "read", key: "x".repeat(2 << 20) })).toMatchObject({ code: 12 });
     network.writeLine("n0", "{ this is not JSON");
     network.writeLine("n0", '{"src": "n7", "dest": "n0", "body": {"type": "datagram"}}');
     expect(await ask({ type: "read", key: "none" })).toMatchObject({ code: 20 });
