@@ -6,7 +6,7 @@ import { choice, integer, parseCommandLine, text } from "../shared/command-line.
 import { withEtcd, withRustyBoat } from "../shared/etcd-servers.ts";
 import { prepareEtcd } from "../shared/go-programs.ts";
 import { buildExecutable } from "../shared/programs.ts";
-import { type CommandLine, commandList } from "./etcd/command-list.ts";
+import { type CommandLine, commandList, userLines } from "./etcd/command-list.ts";
 import { describeDifference } from "./etcd/describe-difference.ts";
 import { EtcdctlShell, type OutputFormat } from "./etcd/shell.ts";
 
@@ -17,6 +17,7 @@ outputs. Ids, times, sizes, terms and addresses may differ. Comparing etcd with 
 deterministic. Needs Go. Exit code 1: an output differs, or a documented difference no longer exists.`,
   flags: {
     only: text("REGEXP", "also print the outputs of the lines that match; all lines run", ""),
+    part: choice(["users"], "only the lines on users and roles"),
     format: choice(["simple", "json"], "only this output format (default: both)"),
     against: choice(["rusty-boat", "etcd"], "what etcd is compared with", "rusty-boat"),
     nodes: integer("nodes of rusty-boat", { default: 1 }),
@@ -58,7 +59,7 @@ async function compare(programs: string): Promise<void> {
               format,
             }),
         );
-        for (const line of commandList)
+        for (const line of flags.part === "users" ? userLines : commandList)
           verify(line, format, await Promise.all(shells.map((shell) => shell.run(line))));
       }),
     );

@@ -2,15 +2,16 @@
 
 import { cpSync, existsSync, mkdirSync } from "node:fs";
 import { dirname, join } from "node:path";
-import { parseCommandLine } from "../shared/command-line.ts";
+import { parseCommandLine, text } from "../shared/command-line.ts";
 import { type TlsFiles, withRustyBoat } from "../shared/etcd-servers.ts";
 import { cache, etcdVersion } from "../shared/go-programs.ts";
 import { buildExecutable, output, say } from "../shared/programs.ts";
 
-parseCommandLine({
+const { flags } = parseCommandLine({
   name: "verify etcd-node-client",
   description: `Runs the tests of the npm package etcd3, a client of etcd, on a cluster of three nodes with TLS. Needs Node.js,
 npm and OpenSSL. Exit code 1: a test fails.`,
+  flags: { only: text("REGEXP", "only the tests whose names match", ".") },
 });
 
 /** The last version whose package contains the tests. */
@@ -19,12 +20,6 @@ const packages = [
   ...[`etcd3@${version}`, "@grpc/grpc-js@1.8.22", "mocha@10.2.0", "sinon@9.2.4"],
   ...["chai@4.3.7", "chai-as-promised@7.1.1", "chai-subset@1.6.0"],
 ];
-
-/** Reasons, by a part of the name of a test or a group. */
-const skipped = {
-  "roles and auth": "needs users and roles",
-  "emits an error if a watcher is cancelled upon creation": "needs users and roles",
-};
 
 const folder = join(cache, `etcd3-${version}`);
 const mocha = join(folder, "node_modules", ".bin", "mocha");
@@ -60,13 +55,12 @@ async function main(): Promise<void> {
   await installTests();
   const words = [
     ...[mocha, "--require", "./_setup.js", "--timeout", "10s", "--exit", "*.test.js"],
-    ...["--invert", "--grep", Object.keys(skipped).join("|")],
+    ...["--grep", flags.only],
   ];
   const exit = await withRustyBoat(3, { tls: await createCertificate() })((address) => {
     const env = { ...process.env, ETCD_ADDR: address, ETCD_VERSION: etcdVersion };
     return Bun.spawn(words, { cwd: tests, env, stdout: "inherit", stderr: "inherit" }).exited;
   });
-  for (const [name, reason] of Object.entries(skipped)) say(`skipped "${name}": ${reason}`);
   process.exitCode = exit === 0 ? 0 : 1;
 }
 

@@ -26,6 +26,7 @@ const longUnitTests = [
   "tests/unit/replica/access.test.ts",
   "tests/unit/replica/network.test.ts",
   "tests/unit/gateway/grpc.test.ts",
+  "tests/unit/gateway/etcd-auth.test.ts",
   "tests/unit/gateway/certificates.test.ts",
   "tests/unit/library/named-keys.test.ts",
   "tests/unit/library/queue.test.ts",

@@ -13,7 +13,7 @@ import type { Address } from "../base/address.ts";
 import { must, unreachable } from "../base/assert.ts";
 import { addMs, type Millis, millis, minTime, noDeadline } from "../base/ids.ts";
 import type { Random } from "../base/random.ts";
-import type { Denial } from "../machine/access.ts";
+import { type Denial, isEtcdCaller } from "../machine/access.ts";
 import { firstLevel } from "../machine/feature-level.ts";
 import type { DatagramToSend, ReceivedDatagram } from "../protocol/datagram.ts";
 import { entryLimits } from "../protocol/entry.ts";
@@ -379,12 +379,15 @@ export class ClientCore {
     const { id } = this.#requests.addAttempt(pending, { node, sentAt: this.#now, epoch });
     if (spec.kind === "node-query") this.#transport.sendNodeQuery(node, id, spec.query);
     if (body === null) return;
-    if (!isKnown) {
+    // An old release has no users, and cannot decode their names. But it can have been replaced since its last status.
+    const lacksUsers =
+      (node.supportedLevel ?? firstLevel) === firstLevel && isEtcdCaller(pending.onBehalfOf);
+    if (!isKnown || (lacksUsers && this.#now - node.statusAt > clientTiming.oldReleaseMs)) {
       this.#waitingForLevel.add(pending);
       return this.#transport.requestMembers(node);
     }
     const requests = batch.requests.get(node);
-    const { onBehalfOf } = pending;
+    const onBehalfOf = lacksUsers ? undefined : pending.onBehalfOf;
     const request = onBehalfOf === undefined ? { id, body } : { id, body, onBehalfOf };
     if (requests === undefined) batch.requests.set(node, [request]);
     else requests.push(request);

@@ -3,6 +3,8 @@ import { assert } from "../base/assert.ts";
 import { storeLimits } from "../store/command.ts";
 
 export const clientTiming = {
+  /** For this time after its status, a node of an old release is taken to still have that release. */
+  oldReleaseMs: 1000,
   /** Interval at which the host names of nodes are resolved again. */
   namesMs: 500,
   /** Response timeout before any round trip has been measured. */

@@ -19,6 +19,12 @@ export type Caller =
     }
   | { readonly role: "named"; readonly claim: KeyClaim };
 
+/** `onBehalfOf` begins with it for a client of etcd (store/user-table.ts). No name of a key does. */
+export const etcdCallerPrefix = "/";
+
+export const isEtcdCaller = (onBehalfOf: string | undefined): boolean =>
+  onBehalfOf !== undefined && onBehalfOf[0] === etcdCallerPrefix;
+
 /** Whether the caller has only the rights of a principal. */
 export const isRestricted = (caller: Caller): boolean =>
   caller.role === "named" || caller.onBehalfOf !== undefined;
@@ -63,6 +69,8 @@ export type QueryContext = {
 export type MachineAccess<Command = unknown, Query = unknown, Reply = unknown> = {
   /** Returns null if the caller is valid, and may read all these keys. */
   check(caller: Caller, unixMs: number, reads: readonly KeyInterval[]): Denial | null;
+  /** Whether the caller has the rights of its role key, although it names another one. */
+  isUnrestricted(caller: Caller): boolean;
   /** On the leader. Returns the bytes for the log, which name the author, so that `apply` checks the command again. `decoded`: see `Proposal`. */
   admit(
     caller: Caller,

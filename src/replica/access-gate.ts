@@ -137,6 +137,7 @@ export class AccessGate {
   mayReadLocally(caller: Caller): boolean {
     if (!isRestricted(caller)) return true;
     const { access } = this.#options.applier.machine;
+    if (access?.isUnrestricted(caller) === true) return true;
     return this.#isCurrent() && access?.check(caller, this.#unixMs, [])?.kind !== "unknown";
   }
 

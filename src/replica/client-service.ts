@@ -169,10 +169,12 @@ export class ClientService implements ApplyListener {
     const admitted = this.#levels.admitsCommand(id.level);
     if (admitted !== "yes") return this.answer(origin, admitted === "no" ? levelTooLow : busy);
     const bytes = this.#gate.admitWrite(caller, sent, id);
+    // A new leader may not have applied the entry that gives the right, enables authentication, or changes a password.
+    const { role } = state;
+    const isBehind = role.kind === "leader" && this.#applier.applied < role.firstIndexOfTerm;
+    if (isBehind && caller.role !== "named" && isRestricted(caller))
+      return this.answer(origin, busy);
     if (!(bytes instanceof Uint8Array)) {
-      // A new leader may not have applied the entry that gives the right.
-      const { role } = state;
-      const isBehind = role.kind === "leader" && this.#applier.applied < role.firstIndexOfTerm;
       if (bytes === "wait" || (isBehind && isRestricted(caller))) return this.answer(origin, busy);
       return this.answer(origin, { kind: "denied", denial: bytes });
     }

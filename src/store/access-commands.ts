@@ -22,6 +22,7 @@ import {
   type ValueOf,
 } from "../protocol/schema.ts";
 import type { Grant } from "./rights.ts";
+import { userAnswerSchema, userChangeSchema, userQuerySchema } from "./user-commands.ts";
 
 export const accessLimits = {
   principalsMax: 10_000,
@@ -74,6 +75,8 @@ export const accessChangeSchema = union({
   /** Notes that the key was derived again, from a new secret. "changed" or "missing". */
   "reissue-key": [2, { id: keyId, secret: uint32 }],
   "revoke-all-keys": [3, {}],
+  /** Also for a user with the role "root". */
+  users: [20, { change: userChangeSchema }],
 });
 export type AccessChange = ValueOf<typeof accessChangeSchema>;
 
@@ -84,6 +87,7 @@ export const accessQuerySchema = union({
   principals: [1, { after: text }],
   /** The named key for a seed (protocol/named-keys.ts). Only for operators, and never through the log. */
   issue: [2, { seed: bytes(seedBytes).where(({ length }) => length === seedBytes) }],
+  users: [20, { query: userQuerySchema }],
 });
 export type AccessQuery = ValueOf<typeof accessQuerySchema>;
 
@@ -105,6 +109,7 @@ export const accessAnswerSchema = union({
   ],
   principals: [5, { items: array(principal, accessLimits.pageLength), hasMore: boolean }],
   issued: [6, { id: keyId, bytes: bytes(32), secret: uint32 }],
+  users: [20, { answer: userAnswerSchema }],
 });
 export type AccessAnswer = ValueOf<typeof accessAnswerSchema>;
 

@@ -14,6 +14,7 @@ import {
   principalFields,
 } from "./access-commands.ts";
 import { type Rights, rightsOf } from "./rights.ts";
+import { type UserRights, UserTable } from "./user-table.ts";
 
 /** A principal, or a child of a named key. */
 export type Actor = Pick<PrincipalRecord, "name" | "grants"> & {
@@ -25,6 +26,8 @@ export type Actor = Pick<PrincipalRecord, "name" | "grants"> & {
   /** Marks the versions that it has written: its position in `AccessTable.authors`, from 1. */
   readonly author: number;
   readonly expiresAt: number | null;
+  /** Only for a user of etcd's API. */
+  readonly user?: UserRights["user"];
 };
 
 /** Never changed, only replaced. */
@@ -34,6 +37,7 @@ export class AccessTable {
   readonly byName = new Map<string, Principal>();
   readonly bySerial = new Map<number, Principal>();
   readonly byKeyId = new Map<string, Principal>();
+  readonly users = new UserTable();
   /** Every name that a principal has had, because versions outlive their authors. */
   readonly authors: string[] = [];
   readonly #authorNumbers = new Map<string, number>();
@@ -71,7 +75,7 @@ export class AccessTable {
 export function applyAccessChange(
   table: AccessTable,
   index: LogIndex,
-  change: AccessChange,
+  change: Exclude<AccessChange, { kind: "users" }>,
 ): AccessAnswer {
   switch (change.kind) {
     case "create-key":

@@ -1,14 +1,20 @@
 /** Finds the principal, or the child key, that a caller or the header of a command names. */
 import { toBinaryString, toHex } from "../base/bytes.ts";
-import type { Caller, Denial } from "../machine/access.ts";
+import { type Caller, type Denial, isEtcdCaller } from "../machine/access.ts";
 import { childDigest } from "../protocol/named-keys.ts";
 import { childSchema } from "./access-commands.ts";
 import type { AccessTable, Actor, Principal } from "./access-table.ts";
 import type { Author } from "./authored.ts";
 import { keysDenial } from "./permissions.ts";
 import { findExcess, rightsOf } from "./rights.ts";
+import type { UserRights } from "./user-table.ts";
 
 export const isDenial = (found: Actor | Denial): found is Denial => "kind" in found;
+
+/** While authentication is disabled, the clients of etcd have the rights of their gateway. */
+export const isUnrestricted = ({ users }: AccessTable, caller: Caller): boolean =>
+  caller.role !== "named" &&
+  (caller.onBehalfOf === undefined || (!users.isEnabled && isEtcdCaller(caller.onBehalfOf)));
 
 /** Returns null for a role key, which has no principal. `unixMs`: the time of day. */
 export function actorOfCaller(
@@ -21,15 +27,29 @@ export function actorOfCaller(
     return unlessExpired(actorOf(table.byKeyId.get(id), name, child), unixMs);
   }
   const { role, onBehalfOf } = caller;
-  if (onBehalfOf === undefined) return null;
+  if (onBehalfOf === undefined || isUnrestricted(table, caller)) return null;
   if (role !== "operator")
     return { kind: "role", name: "", action: "act on behalf of others", needs: "operator" };
-  return unlessExpired(actorOf(table.byName.get(onBehalfOf), onBehalfOf, null), unixMs);
+  const name = isEtcdCaller(onBehalfOf) ? (table.users.nameOf(onBehalfOf) ?? "") : onBehalfOf;
+  return unlessExpired(actorOf(withRoles(table, table.byName.get(name)), name, null), unixMs);
 }
 
 /** The leader has checked the expiry. `apply` cannot, because the clocks of the servers differ. */
 export const actorOfAuthor = (table: AccessTable, author: Author): Actor | Denial =>
-  actorOf(table.bySerial.get(author.serial), author.name, author.child);
+  actorOf(withRoles(table, table.bySerial.get(author.serial)), author.name, author.child);
+
+const userActors = new WeakMap<UserRights, Principal>();
+
+/** The rights of a user are those that its roles have now. */
+function withRoles(
+  { users }: AccessTable,
+  principal: Principal | undefined,
+): Principal | undefined {
+  if (principal?.key !== null) return principal;
+  const rights = users.rightsOf(principal.name);
+  if (!userActors.has(rights)) userActors.set(rights, { ...principal, ...rights });
+  return userActors.get(rights);
+}
 
 function unlessExpired(actor: Actor | Denial, unixMs: number): Actor | Denial {
   if (isDenial(actor) || actor.expiresAt === null || unixMs < actor.expiresAt) return actor;

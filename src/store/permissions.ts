@@ -8,6 +8,7 @@
 import { unreachable } from "../base/assert.ts";
 import type { Denial, KeyInterval } from "../machine/access.ts";
 import { namedKeyLimits } from "../protocol/named-keys.ts";
+import type { AccessQuery } from "./access-commands.ts";
 import type { Actor } from "./access-table.ts";
 import { type Compare, type LeaseId, noLease, type Operation } from "./command.ts";
 import type { Lease, Leases } from "./leases.ts";
@@ -87,19 +88,41 @@ export function authorize(check: Check, operation: Operation): Denial | null {
     case "compact":
     case "jump":
     case "keep-history":
+      if (operation.kind === "compact" && actor.user?.isRoot === true) return null;
       return needsRole(actor, `change the history of all keys (${operation.kind})`, "client");
     case "access":
     case "access-read":
-      return needsOperator(operation) ? operatorDenial(actor.name) : null;
+      if (mayManageUsers(actor, operation)) return null;
+      return needsOperator(operation) || isForUsers(operation) ? operatorDenial(actor.name) : null;
     default:
       return unreachable(operation);
   }
 }
 
+type AccessOperation = Extract<Operation, { kind: "access" | "access-read" }>;
+
+const isForUsers = (operation: AccessOperation): boolean =>
+  (operation.kind === "access" ? operation.change : operation.query).kind === "users";
+
+/** As in etcd, a user may read itself and its roles. Root may do everything but read the hashes of passwords. */
+function mayManageUsers({ name, user }: Actor, operation: AccessOperation): boolean {
+  if (user === undefined) return false;
+  if (operation.kind === "access") return user.isRoot && isForUsers(operation);
+  if (operation.query.kind !== "users") return false;
+  const { query } = operation.query;
+  if (user.isRoot) return query.kind !== "password";
+  if (query.kind === "status") return !query.needsRoot;
+  if (query.kind === "user") return query.name === name;
+  return query.kind === "role" && user.roles.includes(query.role);
+}
+
 /** The one thing that the role "client" may not do in the store. */
 export const needsOperator = (operation: Operation): boolean =>
   operation.kind === "access" ||
-  (operation.kind === "access-read" && operation.query.kind !== "self");
+  (operation.kind === "access-read" && isOperatorQuery(operation.query));
+
+const isOperatorQuery = (query: AccessQuery): boolean =>
+  query.kind === "users" ? query.query.kind === "password" : query.kind !== "self";
 
 export const operatorDenial = (name: string): Denial =>
   needsRole({ name }, "manage named keys", "operator");
@@ -151,8 +174,11 @@ function checkCompare(actor: Actor, compare: Compare): Denial | null {
 function checkLease(check: Check, id: LeaseId): Denial | null {
   const { actor } = check;
   const lease = check.leases.byId.get(id);
-  if (lease === undefined || lease.owner === actor.owner || check.usable?.has(lease)) return null;
-  if (lease.keys.size === 0 || !coversLease(actor, "write", lease))
+  if (lease === undefined || actor.user?.isRoot === true || check.usable?.has(lease)) return null;
+  const isOwn = lease.owner === actor.owner;
+  // A user can lose the right to the keys of its lease.
+  if (isOwn && actor.user === undefined) return null;
+  if ((lease.keys.size === 0 && !isOwn) || !coversLease(actor, "write", lease))
     return { kind: "lease", name: actor.name, lease: id };
   check.usable ??= new Set();
   check.usable.add(lease);
@@ -163,5 +189,7 @@ const coversLease = ({ rights }: Actor, right: keyof Rights, { keys }: Lease): b
   keys.values().every((key) => covers(rights[right], keyInterval(key)));
 
 /** One readable key is enough, because the lease determines the TTL of that key. */
-export const isLeaseVisible = ({ owner, rights }: Actor, lease: Lease): boolean =>
-  lease.owner === owner || lease.keys.values().some((key) => covers(rights.read, keyInterval(key)));
+export const isLeaseVisible = ({ owner, rights, user }: Actor, lease: Lease): boolean =>
+  lease.owner === owner ||
+  user?.isRoot === true ||
+  lease.keys.values().some((key) => covers(rights.read, keyInterval(key)));

@@ -47,6 +47,7 @@ import {
   type TxnOperation,
 } from "./command.ts";
 import { leaseTagMax } from "./lease-tags.ts";
+import type { UserChange } from "./user-commands.ts";
 
 /** How the value of a field is written. */
 type Field<Value = unknown> = {
@@ -609,7 +610,20 @@ function authorToSexp(author: Author | undefined): readonly Sexp[] {
 }
 
 /** `(create-key "billing" (readwrite "billing/" "billing0"))`. It cannot be parsed: a key needs a secret. */
+/** Without the hash of a password. */
+function userChangeToSexp(change: UserChange): Sexp {
+  const names = [
+    ...("name" in change ? [change.name] : []),
+    ...("role" in change ? [change.role] : []),
+  ];
+  const keys = "permission" in change ? change.permission : "key" in change ? change : null;
+  const bounds = keys === null ? [] : [keyToSexp(keys.key), keyToSexp(keys.rangeEnd)];
+  const access = "permission" in change ? [symbol(change.permission.access)] : [];
+  return tagged(change.kind, ...names, ...access, ...bounds);
+}
+
 function accessToSexp(change: AccessChange): Sexp {
+  if (change.kind === "users") return userChangeToSexp(change.change);
   const name = "name" in change ? [change.name] : "id" in change ? [change.id] : [];
   const grants = ("grants" in change ? change.grants : []).map(({ access, from, to }) =>
     tagged(access, keyToSexp(from), keyToSexp(to)),

@@ -22,6 +22,8 @@
  *
  * ACCESS BLOCK (kind 25): if a principal was ever created, from feature level 2 on; see access-table.ts
  *
+ * USERS BLOCK (kind 30): if a user or a role was ever added, from feature level 2 on; see user-operations.ts
+ *
  * LEASES BLOCK (kind 18): leases, in the order in which they were created. Their ids are unique.
  *    0  u48  id     6  u8  origin: 0 grant, 1 put     7  u48  TTL     13  u48  deadline, both in milliseconds
  *    The deadline is at most one TTL after the time of the store.
@@ -68,6 +70,7 @@ import { type AuthoredVersion, emptyRevision, type VersionView } from "./key-tab
 import { withLeaseTag } from "./lease-tags.ts";
 import { attachKey, type Lease, restoreLease } from "./leases.ts";
 import { createStore, type Store, setLevel, setQuota } from "./store.ts";
+import { deserializeUsers, serializeUsers } from "./user-operations.ts";
 import { isValidTtl } from "./validation.ts";
 
 /** Approximate length of a block. One block is encoded at a time. */
@@ -371,6 +374,12 @@ const sections: readonly SnapshotSection[] = [
     name: "access",
     serialize: ({ access }) => serializeAccess(access),
     deserialize: ({ access }, block) => deserializeAccess(access, block),
+  },
+  {
+    kind: 30,
+    name: "users",
+    serialize: ({ access }) => serializeUsers(access.users),
+    deserialize: ({ access }, block) => deserializeUsers(access, block),
   },
   { kind: 18, name: "leases", serialize: serializeLeases, deserialize: deserializeLeases },
   {

@@ -8,7 +8,7 @@ import type {
 } from "../machine/access.ts";
 import type { AccessAnswer } from "./access-commands.ts";
 import type { Actor } from "./access-table.ts";
-import { actorOfCaller, isDenial } from "./actors.ts";
+import { actorOfCaller, isDenial, isUnrestricted } from "./actors.ts";
 import { encodeAuthor, withAuthor } from "./authored.ts";
 import type { ReadOperation, Reply, StoreCommand } from "./command.ts";
 import { authorize, checkKeys, findDenial, needsOperator, operatorDenial } from "./permissions.ts";
@@ -29,6 +29,10 @@ export class StoreAccess implements MachineAccess<StoreCommand, ReadOperation, R
     const actor = actorOfCaller(this.#store.access, caller, unixMs);
     if (actor === null || isDenial(actor)) return actor;
     return findDenial(reads, (keys) => checkKeys(actor, "read", keys));
+  }
+
+  isUnrestricted(caller: Caller): boolean {
+    return isUnrestricted(this.#store.access, caller);
   }
 
   admit(
@@ -76,7 +80,7 @@ export class StoreAccess implements MachineAccess<StoreCommand, ReadOperation, R
       const isOnBehalf = caller.role !== "named";
       const denial = authorize({ actor, leases: store.leases, isOnBehalf }, operation);
       if (denial !== null) return { kind: "denied", denial };
-      if (operation.kind === "access-read")
+      if (operation.kind === "access-read" && operation.query.kind === "self")
         return { kind: "access", answer: describeActor(caller, actor) };
       return readStore(store, operation, now, actor);
     }

@@ -72,6 +72,8 @@ import { refuseGrowth } from "./quota.ts";
 import { replyBytes } from "./reply-bytes.ts";
 import { keepHistory, limitHistory, type Retention } from "./retention.ts";
 import { applyTransaction, replyToCache } from "./transaction.ts";
+import type { UserAnswer } from "./user-commands.ts";
+import { answerUserQuery, applyUserChange } from "./user-operations.ts";
 
 export type Store = Keyspace & {
   readonly sessions: Sessions<Reply>;
@@ -262,11 +264,12 @@ function applyWrite(store: Store, context: EntryContext, operation: WriteOperati
         failure: [],
       });
     }
-    case "access":
-      return {
-        kind: "access",
-        answer: applyAccessChange(store.access, context.index, operation.change),
-      };
+    case "access": {
+      const { change } = operation;
+      if (change.kind !== "users")
+        return { kind: "access", answer: applyAccessChange(store.access, context.index, change) };
+      return usersReply(applyUserChange(store.access, context.index, change.change));
+    }
     case "noop":
       return { kind: "done" };
     case "abort":
@@ -293,6 +296,11 @@ function applyWrite(store: Store, context: EntryContext, operation: WriteOperati
       return unreachable(operation);
   }
 }
+
+const usersReply = (answer: UserAnswer): Reply => ({
+  kind: "access",
+  answer: { kind: "users", answer },
+});
 
 function applyConditionalPut(
   store: Store,
@@ -346,6 +354,8 @@ export function readStore(
   if (operation.kind === "access-read") {
     // The other queries depend on the caller (store-access.ts).
     const { query } = operation;
+    if (query.kind === "users")
+      return usersReply(answerUserQuery(store.access.users, query.query, actor));
     if (query.kind !== "principals") return { kind: "access", answer: { kind: "missing" } };
     return { kind: "access", answer: listPrincipals(store.access, query.after) };
   }

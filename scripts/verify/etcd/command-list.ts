@@ -403,8 +403,6 @@ const differences: readonly CommandLine[] = [
     line: `post lock/lock '{"name": "bG9jaw==", "lease": 99}'`,
     differs: "etcd's Lock service reports all errors as unknown ones",
   },
-  { line: "etcdctl user add one --no-password", differs: "there are no users and roles" },
-  { line: "etcdctl role add one", differs: "there are no users and roles" },
   { line: "etcdctl downgrade validate 3.6", differs: "a downgrade concerns files of etcd" },
   { line: "etcdctl downgrade validate 1.0", differs: "a downgrade concerns files of etcd" },
   { line: "etcdctl downgrade enable 1.0", differs: "a downgrade concerns files of etcd" },
@@ -416,6 +414,152 @@ const mirror: readonly CommandLine[] = lines(`
   etcdctl put mirror/2 2
   etcdctl make-mirror --prefix=mirror/ --dest-prefix=copy/ $ENDPOINTS & until etcdctl get copy/2 -w simple | grep -q 2; do sleep 0.1; done; kill $!
   etcdctl get --prefix copy/
+`);
+
+const [root, alice] = ["etcdctl --user=root:secret", "etcdctl --user=alice:wonder"];
+const postAs = (path: string, body: string): string =>
+  `curl -s -w '\\n%{http_code}' -H "Authorization: $(cat token)" $ENDPOINTS/v3/${path} -d '${body}'`;
+
+/** They leave authentication disabled. Alice may write below `a/`, read below `r/`, and only write `w`. */
+export const userLines = lines(String.raw`
+    etcdctl user add root:secret
+    etcdctl user add root:other
+    etcdctl auth status
+    post auth/enable '{}'
+    post auth/user/add '{"password": "x"}'
+    post auth/role/add '{}'
+    etcdctl user add alice --new-user-password=wonder
+    etcdctl user add machine --no-password
+    etcdctl user add long:$(printf %073d 0)
+    etcdctl role add team
+    etcdctl role add team
+    etcdctl role add other
+    etcdctl role grant-permission team read a/ --prefix
+    etcdctl role grant-permission team readwrite a/ --prefix
+    etcdctl role grant-permission team write w
+    etcdctl role grant-permission team read r/ r0
+    etcdctl role grant-permission other read x --from-key
+    etcdctl role grant-permission other read "" --prefix
+    etcdctl role grant-permission other read z a
+    post auth/role/grant '{"name": "other"}'
+    post auth/role/grant '{"name": "other", "perm": {"permType": "WRITE", "key": "bQ==", "rangeEnd": "bg=="}}'
+    post auth/role/get '{"role": "other"}'
+    etcdctl role get team
+    etcdctl role get other
+    etcdctl role revoke-permission other x
+    etcdctl role revoke-permission other x --from-key
+    etcdctl role list
+    etcdctl user grant-role alice team
+    etcdctl user grant-role alice team
+    etcdctl user grant-role alice none
+    etcdctl user revoke-role alice other
+    etcdctl user get alice --detail
+    etcdctl user list
+    post auth/user/list '{}'
+    etcdctl put b/1 hidden
+    etcdctl put r/1 readable
+    etcdctl auth enable
+    etcdctl auth status
+    ${root} auth enable
+    ${root} role get root
+    ${root} user get root
+    ${root} user delete root
+    ${root} user revoke-role root root
+    ${root} role delete root
+    etcdctl get a/1
+    etcdctl get a/1 --consistency=s
+    etcdctl put a/1 1
+    etcdctl lease grant 100
+    etcdctl lease list
+    etcdctl member list
+    etcdctl alarm list
+    etcdctl user list
+    etcdctl auth disable
+    etcdctl watch a/1
+    post kv/put '{"key": "YS8x"}'
+    post maintenance/status '{}'
+    etcdctl --user=alice:wrong get a/1
+    etcdctl --user=none:wrong get a/1
+    etcdctl --user=machine:wrong get a/1
+    ${alice} put a/1 1
+    ${alice} put a/1 2 --prev-kv
+    ${alice} get a/ --prefix
+    ${alice} get r/1
+    ${alice} put r/1 2
+    ${alice} put w 1
+    ${alice} put w 2 --prev-kv
+    ${alice} put w --ignore-value
+    ${alice} get w
+    ${alice} del w --prev-kv
+    ${alice} del w
+    ${alice} get b/1
+    ${alice} get a/ c
+    ${alice} get "" --prefix
+    ${alice} del b/ --prefix
+    printf 'value("b/1") = "x"
+
+
+
+' | ${alice} txn
+    printf '
+put a/2 1
+
+get b/1
+
+' | ${alice} txn
+    printf 'value("r/1") = "readable"
+
+put a/2 1
+
+get a/1
+
+' | ${alice} txn
+    ${alice} watch b/1
+    ${alice} lock a/lock echo locked
+    ${alice} lock b/lock echo locked
+    ${alice} compaction 1
+    ${alice} defrag 2>&1 | grep -o 'etcdserver: permission denied' | sort -u
+    ${alice} snapshot save denied.db 2>&1 | grep -o 'etcdserver: permission denied' | sort -u
+    ${alice} alarm list
+    ${alice} user get alice
+    ${alice} user get root
+    ${alice} role get team
+    ${alice} role get other
+    ${alice} user list
+    ${alice} role list
+    ${alice} user add eve:x
+    ${alice} user grant-role alice root
+    ${alice} auth status
+    ${alice} auth disable
+    post auth/authenticate '{"name": "alice", "password": "wrong"}'
+    post auth/authenticate '{"name": "root", "password": "secret"}' | sed -n 's/.*"token":"\([^"]*\)".*//p' > token
+    ${postAs("lease/grant", '{"ID": 77, "TTL": 600}')}
+    ${root} put b/leased 1 --lease=4d
+    ${alice} put a/leased 1 --lease=4d
+    ${alice} lease revoke 4d
+    ${alice} lease timetolive 4d --keys
+    ${alice} lease keep-alive 4d --once
+    ${root} lease revoke 4d
+    post auth/authenticate '{"name": "alice", "password": "wonder"}' | sed -n 's/.*"token":"\([^"]*\)".*//p' > token
+    ${postAs("kv/range", '{"key": "YS8x"}')}
+    ${postAs("kv/range", '{"key": "Yi8x"}')}
+    ${root} user revoke-role alice team
+    ${postAs("kv/range", '{"key": "YS8x"}')}
+    ${root} user grant-role alice team
+    echo changed | ${root} user passwd alice --interactive=false
+    ${postAs("kv/range", '{"key": "YS8x"}')}
+    ${postAs("auth/status", "{}")}
+    ${alice} get a/1
+    etcdctl --user=alice:changed get a/1
+    ${root} role delete team
+    ${root} user get alice
+    etcdctl --user=alice:changed get a/1
+    ${root} user delete alice
+    etcdctl --user=alice:changed get a/1
+    ${root} auth disable
+    ${postAs("kv/range", '{"key": "YS8x"}')}
+    etcdctl auth status
+    etcdctl user delete root
 `);
 
 export const commandList: readonly CommandLine[] = [
@@ -430,5 +574,6 @@ export const commandList: readonly CommandLine[] = [
   ...jsonApi,
   ...maintenance,
   ...differences,
+  ...userLines,
   ...compaction,
 ];

@@ -17,6 +17,7 @@ export const grpcCodes = {
   unimplemented: { code: 12, http: 501 },
   internal: { code: 13, http: 500 },
   unavailable: { code: 14, http: 503 },
+  unauthenticated: { code: 16, http: 401 },
 } as const;
 
 export type GrpcCode = keyof typeof grpcCodes;
@@ -39,6 +40,16 @@ const texts = {
   memberNotLearner: ["failedPrecondition", "can only promote a learner member"],
   badLeaderTransferee: ["failedPrecondition", "bad leader transferee"],
   rootUserNotFound: ["failedPrecondition", "root user does not exist"],
+  rootRoleNotFound: ["failedPrecondition", "root user does not have root role"],
+  userExists: ["failedPrecondition", "user name already exists"],
+  userEmpty: ["invalidArgument", "user name is empty"],
+  roleExists: ["failedPrecondition", "role name already exists"],
+  roleEmpty: ["invalidArgument", "role name is empty"],
+  roleNotGranted: ["failedPrecondition", "role is not granted to the user"],
+  permissionNotGranted: ["failedPrecondition", "permission is not granted to the role"],
+  authFailed: ["invalidArgument", "authentication failed, invalid user ID or password"],
+  invalidToken: ["unauthenticated", "invalid auth token"],
+  invalidAuthManagement: ["invalidArgument", "invalid auth management"],
   userNotFound: ["failedPrecondition", "user name not found"],
   roleNotFound: ["failedPrecondition", "role name not found"],
   authNotEnabled: ["failedPrecondition", "authentication is not enabled"],
@@ -61,6 +72,20 @@ export class EtcdError extends Error {
 
 /** The cluster does not have the feature level of a request. */
 export class LevelTooLowError extends EtcdError {}
+
+/** The node has refused the caller: its credentials, or its rights. */
+export class DeniedError extends EtcdError {
+  constructor(name: EtcdErrorName) {
+    const { code, message } = etcdError(name);
+    super(code, message);
+  }
+
+  /** As Go prints it. Clients compare the reason of a cancelled watch with this text. */
+  get cancelReason(): string {
+    const code = this.code[0]!.toUpperCase() + this.code.slice(1);
+    return `rpc error: code = ${code} desc = ${this.message}`;
+  }
+}
 
 export type EtcdErrorName = keyof typeof texts;
 

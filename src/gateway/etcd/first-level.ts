@@ -30,9 +30,9 @@ export async function requestAboveFirstLevel(
   store: EtcdStore,
   operation: Operation,
 ): Promise<Reply | null> {
-  if (store.nodes.now < (firstLevelUntil.get(store) ?? 0)) return null;
+  if (store.nodes.now < (firstLevelUntil.get(store.own) ?? 0)) return null;
   const reply = await requestIfKnown(store, operation);
-  if (reply === null) firstLevelUntil.set(store, store.nodes.now + levelRetryMs);
+  if (reply === null) firstLevelUntil.set(store.own, store.nodes.now + levelRetryMs);
   return reply;
 }
 

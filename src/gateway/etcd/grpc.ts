@@ -8,6 +8,7 @@ import { gunzipSync } from "node:zlib";
 import { concat, sliceForReading } from "../../base/bytes.ts";
 import { errorCode, errorMessage } from "../../base/error.ts";
 import { asUint8Array } from "../../protocol/messagepack.ts";
+import type { Callers } from "./callers.ts";
 import {
   checkDeadline,
   hasManyRequests,
@@ -34,14 +35,18 @@ const messageBytesMax = 2 << 20;
 const prefixBytes = 5;
 
 export type GrpcServerOptions = {
-  readonly services: EtcdServices;
+  readonly callers: Pick<Callers, "servicesOf">;
   readonly calls: OpenCalls;
   /** That of the addresses in `member list`. */
   readonly scheme: "http" | "https";
 };
 
 /** Serves the calls of one connection. */
-export const serveGrpc = (socket: Duplex, server: GrpcServerOptions): Http2Connection =>
+export const serveGrpc = (
+  socket: Duplex,
+  server: GrpcServerOptions,
+  commonName = "",
+): Http2Connection =>
   new Http2Connection(socket, (stream, list) => {
     const headers = readHeaders(list);
     const method = methodsByGrpcPath.get(headers.path);
@@ -65,7 +70,8 @@ export const serveGrpc = (socket: Duplex, server: GrpcServerOptions): Http2Conne
     }
     const call = new Call({ url: `${server.scheme}://${authority}`, requiresLeader });
     const writer = new GrpcWriter(stream, server.calls, { method, call, deadline });
-    return serveCall(server, writer, new MessageReader(encoding));
+    const services = server.callers.servicesOf(headers.token, commonName);
+    return serveCall({ services, calls: server.calls }, writer, new MessageReader(encoding));
   });
 
 function readHeaders(list: readonly Header[]) {
@@ -77,6 +83,7 @@ function readHeaders(list: readonly Header[]) {
     encoding: "identity",
     timeout: null as string | null,
     requiresLeader: false,
+    token: null as string | null,
   };
   for (const { 0: name, 1: value } of list) {
     if (name === ":method") headers.verb = value;
@@ -86,6 +93,8 @@ function readHeaders(list: readonly Header[]) {
     else if (name === "grpc-timeout") headers.timeout = value;
     else if (name === "grpc-encoding") headers.encoding = value || "identity";
     else if (name === "hasleader") headers.requiresLeader = value === "true";
+    else if (name === "token") headers.token = value;
+    else if (name === "authorization") headers.token ??= value;
   }
   return headers;
 }
@@ -103,7 +112,7 @@ function refuse(stream: Http2Stream, httpStatus: number, error: EtcdError): Stre
 }
 
 function serveCall(
-  { services, calls }: GrpcServerOptions,
+  { services, calls }: { readonly services: EtcdServices; readonly calls: OpenCalls },
   writer: GrpcWriter,
   messages: MessageReader,
 ): StreamHandler {

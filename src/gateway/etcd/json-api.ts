@@ -2,6 +2,7 @@
 
 import type { IncomingMessage, ServerResponse } from "node:http";
 import { type EtcdSite, isEtcdRequestPermitted, unbufferedHeaders } from "../access.ts";
+import { type Callers, commonNameOf } from "./callers.ts";
 import {
   checkDeadline,
   hasManyRequests,
@@ -20,6 +21,7 @@ import type { ResponseWriter } from "./watches.ts";
 
 type JsonServerOptions = {
   readonly services: EtcdServices;
+  readonly callers: Pick<Callers, "servicesOf">;
   readonly calls: OpenCalls;
   readonly scheme: "http" | "https";
   readonly site: EtcdSite;
@@ -28,7 +30,7 @@ type JsonServerOptions = {
 export async function serveJson(
   request: IncomingMessage,
   response: ServerResponse,
-  { services, calls, scheme, site }: JsonServerOptions,
+  { services, callers, calls, scheme, site }: JsonServerOptions,
 ): Promise<void> {
   const [pathname = ""] = (request.url ?? "/").split("?");
   const { host = null, origin = null } = request.headers;
@@ -55,7 +57,9 @@ export async function serveJson(
   calls.add(writer);
   response.on("close", () => writer.hasEnded || calls.cancel(writer));
   try {
-    await readRequests(request, services, writer);
+    const token = request.headers["grpc-metadata-token"] ?? request.headers.authorization;
+    const commonName = commonNameOf(request.socket);
+    await readRequests(request, callers.servicesOf(token?.toString() ?? null, commonName), writer);
   } catch (error) {
     writer.fail(error as Error);
   }

@@ -1,10 +1,10 @@
 /**
- * Renews leases for all keep-alive streams. The renewals of one turn of the event loop share a request and a log entry, and so do
+ * Renews leases for all keep-alive streams of a caller. The renewals of one turn of the event loop share a request and a log entry, and so do
  * those that arrive while several requests are in flight. Below feature level 2, each lease needs a request of its own.
  */
 import { levelRetryMs } from "../../client/lease-scheduler.ts";
 import { type LeaseId, type Operation, type Reply, storeLimits } from "../../store/command.ts";
-import { LevelTooLowError } from "./errors.ts";
+import { DeniedError, LevelTooLowError } from "./errors.ts";
 
 const requestsInFlightMax = 8;
 
@@ -47,10 +47,17 @@ export class LeaseRenewals {
       const ttls = await this.#renewAll([...batch.keys()]);
       for (const [lease, { resolve }] of batch) resolve(ttls.get(lease) ?? 0);
     } catch (error) {
-      for (const { reject } of batch.values()) reject(error);
+      // One lease that the caller may not renew must not end the streams of its other leases.
+      if (error instanceof DeniedError && batch.size > 1) await this.#sendHalves([...batch]);
+      else for (const { reject } of batch.values()) reject(error);
     }
     this.#inFlight -= 1;
     this.flush(requestsInFlightMax);
+  }
+
+  async #sendHalves(batch: readonly [LeaseId, PromiseWithResolvers<number>][]): Promise<void> {
+    const halves = [batch.slice(0, batch.length >> 1), batch.slice(batch.length >> 1)];
+    await Promise.all(halves.map((half) => this.#send(new Map(half))));
   }
 
   /** Returns the TTLs of the leases that exist. */

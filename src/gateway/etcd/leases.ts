@@ -10,6 +10,7 @@ import {
   storeLimits,
 } from "../../store/command.ts";
 import { etcdError, LevelTooLowError } from "./errors.ts";
+import { requestAboveFirstLevel } from "./first-level.ts";
 import { type EtcdLeaseId, toEtcdLease, toStoreLease } from "./lease-ids.ts";
 import type {
   Header,
@@ -101,7 +102,12 @@ export async function timeToLive(
   const id = toStoreLease(ID).lease;
   const { now, items } = id > 0 ? await listLeases(store, id - 1, 1) : noLeases;
   const [lease] = items;
-  if (lease?.lease !== id) return { header, ID, TTL: -1, grantedTTL: 0, keys: [] };
+  if (lease?.lease !== id) {
+    // The list omits the leases of other users. As in etcd, the question for their keys is refused.
+    if (keys && id > 0 && store.caller !== null)
+      await requestAboveFirstLevel(store, { kind: "lease-keys", lease: id, after: "" });
+    return { header, ID, TTL: -1, grantedTTL: 0, keys: [] };
+  }
   const { deadline, ttlMs } = lease;
   const attached = keys && lease.keys > 0 ? await keysOf(store, id) : [];
   const TTL = Math.max(0, Math.floor((deadline - now) / 1000));

@@ -5,7 +5,7 @@
 import { nextRevision, type Revision, revision as toRevision } from "../../base/ids.ts";
 import type { KeyVersion } from "../../store/command.ts";
 import type { ChangeFeed } from "./change-feed.ts";
-import { EtcdError, etcdError } from "./errors.ts";
+import { DeniedError, EtcdError, etcdError } from "./errors.ts";
 import type { EtcdLeaseId } from "./lease-ids.ts";
 import { grantLease } from "./leases.ts";
 import {
@@ -24,7 +24,7 @@ import {
 import { range } from "./ranges.ts";
 import { type EtcdStore, type Keys, toKeyRange, toKeyValue } from "./store.ts";
 import { transact } from "./transactions.ts";
-import type { ResponseWriter } from "./watches.ts";
+import type { ResponseWriter, WatchSource } from "./watches.ts";
 
 /** TTL of the lease for a request without one, in seconds. */
 const defaultTtl = 60;
@@ -167,15 +167,21 @@ export async function findLeader(
 
 /** Sends the key of each new leader, and each value that it proclaims, until the caller gives up. */
 export async function observeLeader(
-  { store, feed }: { readonly store: EtcdStore; readonly feed: ChangeFeed },
+  { store, feed, guard }: WatchSource,
   name: string,
   writer: ResponseWriter<{ readonly header: Header; readonly kv: KeyValue }>,
   signal: AbortSignal,
 ): Promise<void> {
+  const admit = async () => guard?.admit(store, toKeyRange(queueOf(name)));
+  const permit = await feed.repeat(admit, () => !signal.aborted);
+  if (permit instanceof DeniedError) throw permit;
+  // The end of the call aborts the signal.
+  using _ = permit?.hold((error) => writer.end(error));
   let sent: KeyValue | null = null;
-  const send = (header: Header, kv: KeyValue): Promise<void> => {
+  const send = async (header: Header, kv: KeyValue): Promise<void> => {
     sent = kv;
-    return writer.send({ header, kv });
+    if (permit?.isCurrent === false) await permit.confirm(() => !signal.aborted);
+    if (!signal.aborted) await writer.send({ header, kv });
   };
   const isSent = ({ key, modRevision }: KeyValue): boolean =>
     key === sent?.key && modRevision === sent.modRevision;

@@ -94,7 +94,7 @@ export async function sendSnapshot(
 ): Promise<void> {
   const { signal, stallMsMax = snapshotCallLimits.stallMsMax } = options;
   const { callsMax } = snapshotCallLimits;
-  if (store.snapshotCalls >= callsMax)
+  if (store.own.snapshotCalls >= callsMax)
     throw new EtcdError(
       "resourceExhausted",
       `this server sends at most ${callsMax} snapshots at a time`,
@@ -105,11 +105,11 @@ export async function sendSnapshot(
     writer.send(response).then(resolve, reject);
     return promise.finally(() => clearTimeout(timer));
   };
-  store.snapshotCalls += 1;
+  store.own.snapshotCalls += 1;
   try {
     await sendExport(store, { send }, signal);
   } finally {
-    store.snapshotCalls -= 1;
+    store.own.snapshotCalls -= 1;
   }
 }
 

@@ -288,6 +288,49 @@ export const authStatusResponse = message(
   "asDeclared",
 );
 
+// Users and roles
+
+const name = field(1, text);
+const password = field(2, text);
+export const authenticateRequest = message({ name, password });
+export const authenticateResponse = message({ ...withHeader, token: field(2, text) });
+export const userAddRequest = message(
+  {
+    name,
+    password,
+    options: field(3, message({ noPassword: field(1, bool) })),
+    hashedPassword: field(4, text),
+  },
+  "asDeclared",
+);
+export const changePasswordRequest = message(
+  { name, password, hashedPassword: field(3, text) },
+  "asDeclared",
+);
+export const nameRequest = message({ name });
+export const roleRequest = message({ role: field(1, text) });
+export const grantRoleRequest = message({ user: field(1, text), role: field(2, text) });
+export const revokeRoleRequest = message({ name, role: field(2, text) });
+export const rolesResponse = message({ ...withHeader, roles: repeated(2, text) });
+export const usersResponse = message({ ...withHeader, users: repeated(2, text) });
+
+const permission = message(
+  {
+    permType: field(1, enumeration("READ", "WRITE", "READWRITE")),
+    key: field(2, binaryString),
+    range_end: field(3, binaryString),
+  },
+  "asDeclared",
+);
+export type Permission = MessageOf<typeof permission>;
+export const grantPermissionRequest = message({ name, perm: field(2, permission) });
+export const revokePermissionRequest = message({
+  role: field(1, text),
+  key: field(2, binaryString),
+  rangeEnd: field(3, binaryString),
+});
+export const roleResponse = message({ ...withHeader, perm: repeated(2, permission) });
+
 // Locks and elections
 
 export const lockRequest = message({ name: field(1, binaryString), lease: field(2, exactInt64) });

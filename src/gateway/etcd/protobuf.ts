@@ -227,6 +227,7 @@ export function message<F extends Fields>(
     entries.flatMap(([name]) => [
       [name, name],
       [protoName(name), name],
+      [name.replace(/_(.)/g, (_, first: string) => first.toUpperCase()), name],
     ]),
   );
   let emptyMessage: Value | undefined;

@@ -22,12 +22,16 @@ export type RangeLimits = { readonly [Name in keyof typeof rangeLimits]: number 
 const writeBufferBytes = 64 << 10;
 
 /** A limited number of turns at a time, in the order in which they were asked for. */
-class Turns {
+export class Turns {
   readonly #waiting: (() => void)[] = [];
   #free: number;
 
   constructor(count: number) {
     this.#free = count;
+  }
+
+  get waitingCount(): number {
+    return this.#waiting.length;
   }
 
   /** Returns false if none is free. Otherwise call `end` afterwards. */

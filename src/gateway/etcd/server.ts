@@ -11,6 +11,7 @@ import { Members } from "../../platform/connection.ts";
 import type { Certificates } from "../certificates.ts";
 import type { ControlAction } from "../control-action.ts";
 import { stopTiming } from "../stop-timing.ts";
+import { Callers, commonNameOf } from "./callers.ts";
 import { OpenCalls } from "./calls.ts";
 import { ChangeFeed } from "./change-feed.ts";
 import { serveGrpc } from "./grpc.ts";
@@ -18,8 +19,11 @@ import { HistoryKeeper } from "./history-keeper.ts";
 import type { Http2Connection } from "./http2.ts";
 import { serveJson } from "./json-api.ts";
 import { MemberView, type ServerIdentity } from "./members.ts";
+import { Passwords } from "./passwords.ts";
 import type { EtcdServices } from "./services.ts";
 import { EtcdStore } from "./store.ts";
+import { Tokens } from "./tokens.ts";
+import { WatchGuard } from "./watch-guard.ts";
 
 export type EtcdServerOptions = {
   readonly listen: Address;
@@ -57,6 +61,7 @@ export class EtcdServer {
     this.#services = services;
     this.#client = client;
     const calls = this.#calls;
+    const callers = new Callers(services);
     const hasCertificate = options.tls !== null;
     const scheme = hasCertificate ? "https" : "http";
     const isLocal = isLoopback(options.listen.host);
@@ -68,7 +73,7 @@ export class EtcdServer {
         this.#responses.set(response, request.socket);
         response.on("close", () => this.#responses.delete(response));
         if (this.#isStopping) closeAfter(response);
-        void serveJson(request, response, { services, calls, scheme, site });
+        void serveJson(request, response, { services, callers, calls, scheme, site });
       },
     );
     const onConnection = (socket: net.Socket): void => {
@@ -79,7 +84,7 @@ export class EtcdServer {
       socket.once("data", (first: Uint8Array) => {
         // HTTP/2 begins with "PRI".
         if (first[0] === 0x50 && first[1] === 0x52) {
-          const connection = serveGrpc(socket, { services, calls, scheme });
+          const connection = serveGrpc(socket, { callers, calls, scheme }, commonNameOf(socket));
           this.#sockets.set(socket, connection);
           if (this.#isStopping) connection.drain();
           return connection.receive(first);
@@ -126,6 +131,9 @@ export class EtcdServer {
       observe,
       control,
       feed: new ChangeFeed(client),
+      guard: new WatchGuard(store),
+      tokens: new Tokens(target.keys, Date.now),
+      passwords: new Passwords(),
     };
     const server = new EtcdServer(services, client, options);
     const history = new HistoryKeeper(store);
@@ -183,6 +191,7 @@ export class EtcdServer {
     for (const socket of this.#sockets.keys()) socket.destroy();
     this.#calls.close();
     this.#services.feed.close();
+    this.#services.guard.close();
     this.#stopped.resolve();
     this.#client.close();
   }

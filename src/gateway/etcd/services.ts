@@ -4,22 +4,31 @@ import { emptyBytes } from "../../base/bytes.ts";
 import { isNodeId } from "../../base/ids.ts";
 import type { FeedMessage } from "../../client/cluster-activity.ts";
 import type { NodeStatus } from "../../client/cluster-status.ts";
+import type { UserChange } from "../../store/user-commands.ts";
 import type { ControlAction } from "../control-action.ts";
-import { EtcdError, type EtcdErrorName, etcdError } from "./errors.ts";
+import * as auth from "./auth.ts";
+import { EtcdError, etcdError } from "./errors.ts";
 import * as health from "./grpc-health.ts";
 import { allLeases, grantLease, openKeepAlive, revokeLease, timeToLive } from "./leases.ts";
 import { acquire, findLeader, observeLeader, proclaim, resign } from "./locks.ts";
 import { describeStatus, readAlarms, sendSnapshot } from "./maintenance.ts";
 import { type MemberView, memberIds } from "./members.ts";
 import * as m from "./messages.ts";
+import type { Passwords } from "./passwords.ts";
 import type { Message } from "./protobuf.ts";
 import { sendRange, sendRangeStream } from "./ranges.ts";
+import type { Tokens } from "./tokens.ts";
 import { transact } from "./transactions.ts";
+import { changeUsers, checkCaller } from "./user-requests.ts";
+import type { WatchGuard } from "./watch-guard.ts";
 import { type ResponseWriter, WatchSession, type WatchSource } from "./watches.ts";
 import { compact, deleteRange, put } from "./writes.ts";
 
-/** What the methods use. */
+/** What the methods use. Their `store` is that of the caller (callers.ts). */
 export type EtcdServices = WatchSource & {
+  readonly guard: WatchGuard;
+  readonly tokens: Tokens;
+  readonly passwords: Passwords;
   readonly view: MemberView;
   /** Asks the nodes for their status. */
   readonly observe: () => Promise<readonly FeedMessage[]>;
@@ -140,18 +149,43 @@ const command = <Request>(
     return { header: header ?? services.store.header() };
   });
 
-/** A method that etcd refuses, too, if there are no users, no roles, or no such member. */
-const refused = (error: EtcdErrorName) =>
-  command(m.emptyMessage, async () => {
-    throw etcdError(error);
+/**
+ * For a method that sends no request of its own on behalf of the caller, or that begins its work before. If authentication is
+ * enabled, only a user, or only root, may call it.
+ */
+const onlyFor = (needed: "user" | "root", method: Method): Method => ({
+  ...method,
+  open: (services, call, writer) => {
+    const opened = checkCaller(services.store, needed).then(() => {
+      if (call.cancelReason !== null) throw call.cancelReason;
+      return method.open(services, call, writer);
+    });
+    const fail = (error: Error): void => writer.end(error);
+    opened.catch(fail);
+    const ignore = (): void => undefined;
+    return {
+      receive: (request) => void opened.then((open) => open.receive(request), ignore).catch(fail),
+      finish: () => void opened.then((open) => open.finish(), ignore).catch(fail),
+    };
+  },
+});
+
+/** A method that changes the users or roles. */
+const userChange = <Request>(
+  request: Message<Request>,
+  toChange: (
+    request: Request,
+    passwords: Passwords,
+    call: Call,
+  ) => UserChange | Promise<UserChange>,
+) =>
+  unary(request, m.headerResponse, async ({ store, passwords }, received, call) => {
+    await changeUsers(store, await toChange(received, passwords, call));
+    return { header: store.header() };
   });
 
 /** A method that has nothing to do here. */
 const ignored = command(m.emptyMessage, async () => undefined);
-
-const noUsers = command(m.emptyMessage, async () => {
-  throw new EtcdError("unimplemented", "users and roles are not supported");
-});
 
 /** Changes of members need the secret of the cluster. */
 const membersFixed = () => new EtcdError("unimplemented", "etcd clients cannot change the members");
@@ -215,7 +249,10 @@ const services: Readonly<
     ],
     Compact: [
       "kv/compaction",
-      command(m.compactionRequest, ({ store, feed }, r) => compact(store, feed, r.revision)),
+      onlyFor(
+        "root",
+        command(m.compactionRequest, ({ store, feed }, r) => compact(store, feed, r.revision)),
+      ),
     ],
   },
   "etcdserverpb.Watch": { Watch: ["watch", watch] },
@@ -246,89 +283,147 @@ const services: Readonly<
   "etcdserverpb.Cluster": {
     MemberList: [
       "cluster/member/list",
-      unary(m.memberListRequest, m.memberListResponse, async (services, request, { url }) => {
-        const members = await services.view.list(url, request.linearizable);
-        return { header: services.store.header(), members };
-      }),
+      onlyFor(
+        "user",
+        unary(m.memberListRequest, m.memberListResponse, async (services, request, { url }) => {
+          const members = await services.view.list(url, request.linearizable);
+          return { header: services.store.header(), members };
+        }),
+      ),
     ],
-    MemberAdd: ["cluster/member/add", memberAddition],
-    MemberRemove: ["cluster/member/remove", memberChange],
-    MemberUpdate: ["cluster/member/update", memberChange],
+    MemberAdd: ["cluster/member/add", onlyFor("root", memberAddition)],
+    MemberRemove: ["cluster/member/remove", onlyFor("root", memberChange)],
+    MemberUpdate: ["cluster/member/update", onlyFor("root", memberChange)],
     MemberPromote: [
       "cluster/member/promote",
-      command(m.memberRequest, async (services, { ID }) => {
-        const status = await services.view.leading();
-        needMember(status, ID);
-        if (!status.members.learners.includes(ID)) throw etcdError("memberNotLearner");
-        throw membersFixed();
-      }),
+      onlyFor(
+        "root",
+        command(m.memberRequest, async (services, { ID }) => {
+          const status = await services.view.leading();
+          needMember(status, ID);
+          if (!status.members.learners.includes(ID)) throw etcdError("memberNotLearner");
+          throw membersFixed();
+        }),
+      ),
     ],
   },
   "etcdserverpb.Maintenance": {
     Status: [
       "maintenance/status",
-      unary(m.emptyMessage, m.statusResponse, async ({ store, view, observe }) => {
-        const status = await view.own();
-        return describeStatus(store, status, await readAlarms(status, observe));
-      }),
+      onlyFor(
+        "user",
+        unary(m.emptyMessage, m.statusResponse, async ({ store, view, observe }) => {
+          const status = await view.own();
+          return describeStatus(store, status, await readAlarms(status, observe));
+        }),
+      ),
     ],
     Alarm: [
       "maintenance/alarm",
       unary(m.alarmRequest, m.alarmResponse, async ({ store, view, observe }, { action }) => {
+        await checkCaller(store, action === "GET" ? "user" : "root");
         if (action === "ACTIVATE") throw new EtcdError("unimplemented", "alarms cannot be raised");
         const alarms = action === "GET" ? await readAlarms(await view.own(), observe) : [];
         return { header: store.header(), alarms };
       }),
     ],
     // The journal is compacted without requests.
-    Defragment: ["maintenance/defragment", ignored],
-    Hash: ["maintenance/hash", unary(m.emptyMessage, m.hashResponse, readHash)],
+    Defragment: ["maintenance/defragment", onlyFor("root", ignored)],
+    Hash: ["maintenance/hash", onlyFor("root", unary(m.emptyMessage, m.hashResponse, readHash))],
     HashKV: [
       "maintenance/hashkv",
-      unary(m.hashKvRequest, m.hashKvResponse, async (services, { revision }) => {
-        const { header, hash } = await readHash(services);
-        if (revision > header.revision) throw etcdError("futureRevision");
-        if (revision > 0 && revision !== header.revision)
-          throw new EtcdError("unimplemented", "only the current revision has a hash");
-        return { header, hash, compactRevision: 0, hashRevision: header.revision };
-      }),
+      onlyFor(
+        "root",
+        unary(m.hashKvRequest, m.hashKvResponse, async (services, { revision }) => {
+          const { header, hash } = await readHash(services);
+          if (revision > header.revision) throw etcdError("futureRevision");
+          if (revision > 0 && revision !== header.revision)
+            throw new EtcdError("unimplemented", "only the current revision has a hash");
+          return { header, hash, compactRevision: 0, hashRevision: header.revision };
+        }),
+      ),
     ],
-    Snapshot: ["maintenance/snapshot", snapshot],
+    Snapshot: ["maintenance/snapshot", onlyFor("root", snapshot)],
     MoveLeader: [
       "maintenance/transfer-leadership",
-      command(m.moveLeaderRequest, async (services, { targetID: node }) => {
-        const { members } = await services.view.leading();
-        if (!isNodeId(node) || !members.voters.includes(node))
-          throw etcdError("badLeaderTransferee");
-        await services.control({ kind: "transfer", node });
-      }),
+      onlyFor(
+        "root",
+        command(m.moveLeaderRequest, async (services, { targetID: node }) => {
+          const { members } = await services.view.leading();
+          if (!isNodeId(node) || !members.voters.includes(node))
+            throw etcdError("badLeaderTransferee");
+          await services.control({ kind: "transfer", node });
+        }),
+      ),
     ],
   },
   "etcdserverpb.Auth": {
     AuthStatus: [
       "auth/status",
-      unary(m.emptyMessage, m.authStatusResponse, async ({ store }) => ({
-        header: store.header(),
-        enabled: false,
-        authRevision: 1,
+      unary(m.emptyMessage, m.authStatusResponse, ({ store }) => auth.describeAuth(store)),
+    ],
+    AuthEnable: ["auth/enable", userChange(m.emptyMessage, () => ({ kind: "enable-auth" }))],
+    AuthDisable: ["auth/disable", userChange(m.emptyMessage, () => ({ kind: "disable-auth" }))],
+    Authenticate: [
+      "auth/authenticate",
+      unary(m.authenticateRequest, m.authenticateResponse, auth.authenticate),
+    ],
+    UserAdd: ["auth/user/add", userChange(m.userAddRequest, auth.toNewUser)],
+    UserList: [
+      "auth/user/list",
+      unary(m.emptyMessage, m.usersResponse, async ({ store }) => {
+        const users = await auth.listNames(store, "users");
+        return { header: store.header(), users };
+      }),
+    ],
+    UserGet: [
+      "auth/user/get",
+      unary(m.nameRequest, m.rolesResponse, ({ store }, r) => auth.readUser(store, r.name)),
+    ],
+    UserDelete: [
+      "auth/user/delete",
+      userChange(m.nameRequest, ({ name }) => ({ kind: "delete-user", name })),
+    ],
+    UserChangePassword: [
+      "auth/user/changepw",
+      userChange(m.changePasswordRequest, auth.toNewPassword),
+    ],
+    UserGrantRole: [
+      "auth/user/grant",
+      userChange(m.grantRoleRequest, ({ user, role }) => ({
+        kind: "grant-role",
+        name: user,
+        role,
       })),
     ],
-    AuthEnable: ["auth/enable", refused("rootUserNotFound")],
-    AuthDisable: ["auth/disable", ignored],
-    Authenticate: ["auth/authenticate", refused("authNotEnabled")],
-    UserAdd: ["auth/user/add", noUsers],
-    UserList: ["auth/user/list", ignored],
-    UserGet: ["auth/user/get", refused("userNotFound")],
-    UserDelete: ["auth/user/delete", refused("userNotFound")],
-    UserChangePassword: ["auth/user/changepw", refused("userNotFound")],
-    UserGrantRole: ["auth/user/grant", refused("userNotFound")],
-    UserRevokeRole: ["auth/user/revoke", refused("userNotFound")],
-    RoleAdd: ["auth/role/add", noUsers],
-    RoleList: ["auth/role/list", ignored],
-    RoleGet: ["auth/role/get", refused("roleNotFound")],
-    RoleDelete: ["auth/role/delete", refused("roleNotFound")],
-    RoleGrantPermission: ["auth/role/grant", refused("roleNotFound")],
-    RoleRevokePermission: ["auth/role/revoke", refused("roleNotFound")],
+    UserRevokeRole: [
+      "auth/user/revoke",
+      userChange(m.revokeRoleRequest, ({ name, role }) => ({ kind: "revoke-role", name, role })),
+    ],
+    RoleAdd: [
+      "auth/role/add",
+      userChange(m.nameRequest, ({ name }) => ({ kind: "add-role", role: name })),
+    ],
+    RoleList: [
+      "auth/role/list",
+      unary(m.emptyMessage, m.rolesResponse, async ({ store }) => {
+        const roles = await auth.listNames(store, "roles");
+        return { header: store.header(), roles };
+      }),
+    ],
+    RoleGet: [
+      "auth/role/get",
+      unary(m.roleRequest, m.roleResponse, ({ store }, r) => auth.readRole(store, r.role)),
+    ],
+    RoleDelete: [
+      "auth/role/delete",
+      userChange(m.roleRequest, ({ role }) => ({ kind: "delete-role", role })),
+    ],
+    RoleGrantPermission: ["auth/role/grant", userChange(m.grantPermissionRequest, auth.toGrant)],
+    RoleRevokePermission: [
+      "auth/role/revoke",
+      userChange(m.revokePermissionRequest, (r) => ({ kind: "revoke-permission", ...r })),
+    ],
   },
   "grpc.health.v1.Health": {
     Check: [

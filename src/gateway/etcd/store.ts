@@ -2,6 +2,7 @@
 
 import { emptyBytes } from "../../base/bytes.ts";
 import { addMs, maxRevision, noRevision, type Revision } from "../../base/ids.ts";
+import type { Denial } from "../../machine/access.ts";
 import type { Client } from "../../platform/client.ts";
 import { toOutcome } from "../../platform/connection.ts";
 import { joinPages, readPages } from "../../platform/pages.ts";
@@ -18,7 +19,13 @@ import {
   storeLimits,
 } from "../../store/command.ts";
 import { emptyRevision } from "../../store/key-table.ts";
-import { type EtcdError, etcdError, requestError } from "./errors.ts";
+import {
+  DeniedError,
+  type EtcdError,
+  type EtcdErrorName,
+  etcdError,
+  requestError,
+} from "./errors.ts";
 import { toEtcdLease } from "./lease-ids.ts";
 import { LeaseRenewals } from "./lease-renewals.ts";
 import type { Header, KeyValue } from "./messages.ts";
@@ -81,38 +88,70 @@ class RemainingKeys {
   }
 }
 
+/** The client of etcd for which requests are sent. */
+export type StoreCaller = {
+  /** See store/user-table.ts. */
+  readonly onBehalfOf: string;
+  /** The error if the node knows no such user. */
+  readonly unknown: EtcdErrorName;
+};
+
+/** What the stores of all callers share. It contains no value, and no name of a key that a caller has not read itself. */
+class Shared {
+  readonly reads = new RequestBatches();
+  readonly writes = new RequestBatches();
+  readonly writesBeforeCompaction = new Set<Promise<unknown>>();
+  readonly remainingKeys = new RemainingKeys();
+  /** The highest revision and term in a response so far. */
+  revision = noRevision;
+  term = 0;
+  compacted = noRevision;
+  recent: { readonly until: number; readonly revision: Promise<Revision> } | null = null;
+}
+
+/** The server has one with its own rights, and one for each caller (`onBehalfOf`). */
 export class EtcdStore {
   readonly #client: Client;
-  readonly #reads = new RequestBatches();
-  readonly #writes = new RequestBatches();
+  readonly #shared: Shared;
   readonly #sharedGets = new Map<string, Promise<Reply>>();
-  readonly #writesBeforeCompaction = new Set<Promise<unknown>>();
-  /** The highest revision and term in a response so far. */
-  #revision = noRevision;
-  #term = 0;
-  #compacted = noRevision;
-  #recent: { readonly until: number; readonly revision: Promise<Revision> } | null = null;
-  /** In the headers of responses. `MemberView` keeps both up to date. */
+  /** The store with the rights of the server. */
+  readonly own: EtcdStore;
+  /** null: this is `own`. */
+  readonly caller: StoreCaller | null;
+  /** Of `own`: in the headers of responses. `MemberView` keeps both up to date. */
   clusterId: number;
   memberId = 0;
-  /** The calls of `sendSnapshot` that have not ended. */
+  /** Of `own`: the calls of `sendSnapshot` that have not ended. */
   snapshotCalls = 0;
-  ranges = new RangeResources();
+  ranges: RangeResources;
   readonly lockReads = new SharedReads();
-  readonly remainingKeys = new RemainingKeys();
   readonly renewals = new LeaseRenewals({
     now: () => this.#client.now,
     request: (operation) => this.request(operation),
   });
 
-  constructor(client: Client, clusterId: number) {
+  constructor(client: Client, clusterId: number, of?: { own: EtcdStore; caller: StoreCaller }) {
     this.#client = client;
     this.clusterId = clusterId;
+    this.own = of?.own ?? this;
+    this.caller = of?.caller ?? null;
+    this.#shared = of === undefined ? new Shared() : of.own.#shared;
+    this.ranges = of?.own.ranges ?? new RangeResources();
+  }
+
+  /** The nodes check its requests against the rights of the caller. */
+  onBehalfOf(caller: StoreCaller): EtcdStore {
+    return new EtcdStore(this.#client, this.clusterId, { own: this.own, caller });
+  }
+
+  get remainingKeys(): RemainingKeys {
+    return this.#shared.remainingKeys;
   }
 
   /** The revision of responses that have none of their own is the last one known here. */
-  header(revision: number = this.#revision): Header {
-    return { clusterId: this.clusterId, memberId: this.memberId, revision, raftTerm: this.#term };
+  header(revision: number = this.#shared.revision): Header {
+    const { clusterId, memberId } = this.own;
+    return { clusterId, memberId, revision, raftTerm: this.#shared.term };
   }
 
   /** For requests to single nodes. */
@@ -122,7 +161,7 @@ export class EtcdStore {
 
   /** The highest revision in a response so far. */
   get revision(): Revision {
-    return this.#revision;
+    return this.#shared.revision;
   }
 
   /** Throws an EtcdError if the request has no reply, or if the store is full. */
@@ -130,21 +169,29 @@ export class EtcdStore {
     const isRead = isReadOperation(operation);
     const consistency = isStale && isRead ? "stale" : "linearizable";
     const deadline = addMs(this.#client.now, requestMs);
+    const onBehalfOf = this.caller?.onBehalfOf;
     // Separate, because a read does not wait for a disk.
-    const sent = await (isRead ? this.#reads : this.#writes).send(() =>
-      this.#client.request({ operation, deadline, retryOf: null, consistency }),
+    const sent = await (isRead ? this.#shared.reads : this.#shared.writes).send(() =>
+      this.#client.request({ operation, deadline, retryOf: null, consistency, onBehalfOf }),
     );
+    if (sent.kind === "rejected" && sent.reason.kind === "denied")
+      throw this.#deniedError(sent.reason.denial);
     const result = toOutcome(sent, operation);
     if (result.kind === "failed") throw requestError(result.failure);
     const { reply, term } = result;
-    this.#term = Math.max(this.#term, term);
+    this.#shared.term = Math.max(this.#shared.term, term);
     if (reply.kind === "store-full") throw etcdError("noSpace");
-    if (reply.kind === "compacted") this.#compacted = maxRevision(this.#compacted, reply.revision);
+    if (reply.kind === "compacted")
+      this.#shared.compacted = maxRevision(this.#shared.compacted, reply.revision);
     if ("revision" in reply && reply.kind !== "revision-unavailable" && reply.kind !== "found")
-      this.#revision = maxRevision(this.#revision, reply.revision);
+      this.#shared.revision = maxRevision(this.#shared.revision, reply.revision);
     // Every header has a revision, also that of the first response.
-    else if (this.#revision === noRevision) await this.revisions();
+    else if (this.#shared.revision === noRevision) await this.revisions();
     return reply;
+  }
+
+  #deniedError({ kind }: Denial): DeniedError {
+    return new DeniedError((kind === "unknown" && this.caller?.unknown) || "permissionDenied");
   }
 
   /** Reads a key at a past revision. All watches of a key ask for the same previous value at once, so they share the request. */
@@ -159,13 +206,13 @@ export class EtcdStore {
 
   /** For a write that reads a past revision after it is applied. `waitForWrites` waits until it has ended. */
   delayCompaction<Response>(write: Promise<Response>): Promise<Response> {
-    this.#writesBeforeCompaction.add(write);
-    return write.finally(() => this.#writesBeforeCompaction.delete(write));
+    this.#shared.writesBeforeCompaction.add(write);
+    return write.finally(() => this.#shared.writesBeforeCompaction.delete(write));
   }
 
   /** Call it before a compaction. Writes that start later get later revisions, so it does not wait for them. */
   async waitForWrites(): Promise<void> {
-    await Promise.allSettled(this.#writesBeforeCompaction);
+    await Promise.allSettled(this.#shared.writesBeforeCompaction);
   }
 
   /** Returns the keys of the range at one revision, also if they need several pages. */
@@ -205,7 +252,7 @@ export class EtcdStore {
     readonly revision: number;
     readonly isStale: boolean;
   }): PageReader {
-    const [reported, compacted] = [this.#revision, this.#compacted];
+    const [reported, compacted] = [this.#shared.revision, this.#shared.compacted];
     return async (operation) => {
       const reply = await this.request(operation, isStale);
       if (reply.kind === "revision-unavailable") {
@@ -230,34 +277,34 @@ export class EtcdStore {
 
   /** The current revision, and the lowest one that can be read. */
   async revisions(): Promise<{ readonly current: Revision; readonly compacted: Revision }> {
-    const reply = await this.request(readRevisions);
+    const reply = await this.own.request(readRevisions);
     if (reply.kind !== "history") throw unexpected(reply);
-    this.#compacted = maxRevision(this.#compacted, reply.compacted);
+    this.#shared.compacted = maxRevision(this.#shared.compacted, reply.compacted);
     return { current: reply.revision, compacted: reply.compacted };
   }
 
   /** Like `currentRevision`, but it can miss what was written in the last moment. Calls in quick succession share a read. */
   recentRevision(): Promise<Revision> {
     const { now } = this.#client;
-    if (this.#recent === null || now >= this.#recent.until) {
+    if (this.#shared.recent === null || now >= this.#shared.recent.until) {
       const recent = { until: Number.POSITIVE_INFINITY, revision: this.currentRevision() };
       recent.revision.then(
         () => (recent.until = this.#client.now + recentMs),
         () => (recent.until = now),
       );
-      this.#recent = recent;
+      this.#shared.recent = recent;
     }
-    return this.#recent.revision;
+    return this.#shared.recent.revision;
   }
 
   /** Earlier revisions than this one are known to be compacted. */
   get compacted(): Revision {
-    return this.#compacted;
+    return this.#shared.compacted;
   }
 }
 
-/** No key is less than the first one. */
-export const noKeys: KeyRange = { prefix: "", from: "", to: "\0" };
+/** It is empty, so it needs no right. */
+export const noKeys: KeyRange = { prefix: "", from: "\0", to: "\0" };
 
 export const unexpected = (reply: Reply): Error => new Error(`unexpected reply: ${reply.kind}`);
 

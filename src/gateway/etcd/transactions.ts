@@ -1,9 +1,9 @@
 /** Txn of etcd's KV service. */
 import { assert } from "../../base/assert.ts";
-import type { TxnRefusal } from "../../store/command.ts";
+import type { KeyRange, TxnRefusal } from "../../store/command.ts";
 import { validateOperation } from "../../store/validation.ts";
 import { checkSize, checkTxn, checkWrites, contentBytesOf, operationsMax } from "./checks.ts";
-import { EtcdError, etcdError } from "./errors.ts";
+import { DeniedError, EtcdError, etcdError } from "./errors.ts";
 import { requestAboveFirstLevel, transactAtFirstLevel } from "./first-level.ts";
 import {
   type RangeRequest,
@@ -15,9 +15,10 @@ import {
 } from "./messages.ts";
 import type { Caller } from "./range-source.ts";
 import { RangeAllowance, range } from "./ranges.ts";
-import { type EtcdStore, unexpected } from "./store.ts";
-import { type PastRanges, toTransaction } from "./txn-operations.ts";
+import { type EtcdStore, toKeyRange, unexpected } from "./store.ts";
+import { isLong, keyOfPut, type PastRanges, toTransaction } from "./txn-operations.ts";
 import { TxnResponder } from "./txn-responses.ts";
+import { readStatus } from "./user-requests.ts";
 
 export async function transact(
   store: EtcdStore,
@@ -48,6 +49,10 @@ async function execute(
   request: TxnRequest,
   allowance: RangeAllowance,
 ): Promise<TxnResponse | null> {
+  const later = store.caller === null ? [] : rangesReadLater(request);
+  // The transaction does not name these ranges, and a refusal after it would be too late.
+  if (later.length > 0 && (await readStatus(store, later)).mayRead.includes(false))
+    throw new DeniedError("permissionDenied");
   const past = await readPast(store, request, allowance);
   for (const isUnbounded of [true, false]) {
     const translation = { past, isUnbounded };
@@ -83,6 +88,16 @@ const allOperations = ({ success, failure }: TxnRequest): readonly RequestOp[] =
     operation,
     ...(operation.requestTxn === null ? [] : allOperations(operation.requestTxn)),
   ]);
+
+function rangesReadLater(request: TxnRequest): readonly KeyRange[] {
+  const ranges: KeyRange[] = [];
+  for (const { requestRange, requestPut, requestDeleteRange } of allOperations(request)) {
+    const written = requestPut?.prevKv ? keyOfPut(requestPut) : null;
+    const keys = requestRange ?? (requestDeleteRange?.prevKv ? requestDeleteRange : written);
+    if (keys !== null && isLong(keys)) ranges.push(toKeyRange(keys));
+  }
+  return ranges;
+}
 
 async function readPast(
   store: EtcdStore,

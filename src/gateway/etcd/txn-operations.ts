@@ -51,9 +51,10 @@ const toNested = (
  * a session could not cache the previous values of many writes, and their retries would have unknown outcomes.
  */
 export const isReadLater = (keys: Keys | RangeRequest, { isUnbounded }: Translation): boolean =>
-  isUnbounded
-    ? keys.key.length + keys.rangeEnd.length > firstLevelLimits.keyBytesMax
-    : !("limit" in keys);
+  isUnbounded ? isLong(keys) : !("limit" in keys);
+
+export const isLong = ({ key, rangeEnd }: Keys): boolean =>
+  key.length + rangeEnd.length > firstLevelLimits.keyBytesMax;
 
 export const keyOfPut = ({ key }: PutRequest): Keys => ({ key, rangeEnd: "" });
 

@@ -12,10 +12,10 @@ import {
   revision as toRevision,
 } from "../../base/ids.ts";
 import { PreviousValues } from "../../platform/previous-values.ts";
-import type { KeyVersion } from "../../store/command.ts";
+import type { KeyRange, KeyVersion } from "../../store/command.ts";
 import { watcherLimits } from "../../store/watcher.ts";
 import type { ChangeFeed, FeedReader } from "./change-feed.ts";
-import { etcdError } from "./errors.ts";
+import { DeniedError, etcdError } from "./errors.ts";
 import {
   type Event,
   type KeyValue,
@@ -26,6 +26,7 @@ import {
   watchResponse,
 } from "./messages.ts";
 import { type EtcdStore, toKeyRange, toKeyValue } from "./store.ts";
+import type { Permit, WatchGuard } from "./watch-guard.ts";
 
 /** The id in responses that do not concern one watch. */
 const noWatch = -1;
@@ -56,6 +57,8 @@ export type ResponseWriter<Response> = {
 export type WatchSource = {
   readonly store: EtcdStore;
   readonly feed: ChangeFeed;
+  /** Missing: the watches have the rights of the server. */
+  readonly guard?: WatchGuard;
   readonly progressMs?: number | undefined;
 };
 
@@ -115,11 +118,12 @@ export class WatchSession {
     if (this.#waitingRequests > limits.waitingRequestsMax)
       return this.#fail(etcdError("tooManyRequests"));
     const reading = createRequest === null ? noRevision : this.#revisionFor(createRequest);
-    this.#last = Promise.all([reading, this.#last])
-      .then(([current]) => {
+    const asking = createRequest === null ? null : this.#permitFor(createRequest);
+    this.#last = Promise.all([reading, asking, this.#last])
+      .then(([current, permit]) => {
         this.#waitingRequests -= 1;
         if (this.#responses.isClosed) return;
-        if (createRequest !== null) return this.#create(createRequest, current);
+        if (createRequest !== null) return this.#create(createRequest, current, permit);
         if (cancelRequest !== null) return this.#cancel(cancelRequest.watchId);
         if (progressRequest !== null) this.#reportProgress().catch(this.#fail);
         return;
@@ -152,13 +156,24 @@ export class WatchSession {
     );
   }
 
+  async #permitFor(request: WatchCreateRequest): Promise<Permit | DeniedError | null> {
+    const { guard, store } = this.#source;
+    if (guard === undefined) return null;
+    return this.#read(() => guard.admit(store, rangeOf(request), request.startRevision !== 0));
+  }
+
   /** Repeats a read until the cluster answers. Go's client would give up all watches of a stream that ends with "no leader". */
   readonly #read: PatientRead = (read) =>
     this.#source.feed.repeat(read, () => !this.#responses.isClosed);
 
-  #create(request: WatchCreateRequest, createdAt: Revision): Promise<void> {
+  #create(
+    request: WatchCreateRequest,
+    createdAt: Revision,
+    permit: Permit | DeniedError | null,
+  ): Promise<void> {
     const { store } = this.#source;
-    const refusal = this.#findProblem(request);
+    const refusal =
+      permit instanceof DeniedError ? permit.cancelReason : this.#findProblem(request);
     const id = refusal === null ? request.watchId || this.#unusedId() : noWatch;
     const sent = this.#responses.send({
       header: request.startRevision === 0 ? store.header(createdAt) : store.header(),
@@ -167,11 +182,12 @@ export class WatchSession {
       canceled: refusal !== null,
       cancelReason: refusal ?? "",
     });
-    if (refusal !== null) return sent;
+    if (refusal !== null || permit instanceof DeniedError) return sent;
     if (request.progressNotify && this.#cancelNotifications === null) this.#scheduleNotifications();
     const watch = new Watch(this.#source, request, {
       id,
       createdAt,
+      permit,
       read: this.#read,
       responses: this.#responses,
     });
@@ -264,10 +280,14 @@ export class WatchSession {
   }
 }
 
+const rangeOf = (request: WatchCreateRequest): KeyRange =>
+  toKeyRange({ ...request, key: request.key || "\0" });
+
 type WatchOptions = {
   readonly id: WatchId;
   /** A revision that the store has had. For a watch without a start, the current one. */
   readonly createdAt: Revision;
+  readonly permit: Permit | null;
   readonly read: PatientRead;
   readonly responses: Responses;
 };
@@ -289,11 +309,11 @@ class Watch {
     this.#options = options;
     const next = nextRevision(options.createdAt);
     this.#first = toRevision(Math.min(request.startRevision, idLimits.uint48Max) || next);
-    const range = toKeyRange({ ...request, key: request.key || "\0" });
+    const range = rangeOf(request);
     this.reader = feed.open(range, minRevision(this.#first, next));
     this.reader.neededFrom = this.#first;
     this.#previousValues = request.prevKv
-      ? new PreviousValues((get) => options.read(() => store.sharedGet(get)))
+      ? new PreviousValues((get) => options.read(() => store.own.sharedGet(get)))
       : null;
   }
 
@@ -322,6 +342,8 @@ class Watch {
   async run(): Promise<void> {
     // A node that is behind would still serve it.
     if (this.#first < this.#store.compacted) return this.#endAsCompacted(this.#store.compacted);
+    const { permit } = this.#options;
+    using _ = permit?.hold((error) => this.#endAsDenied(error));
     for (;;) {
       const update = await this.reader.read();
       if (update.kind === "closed") return;
@@ -330,8 +352,17 @@ class Watch {
         const compacted = previousRevision(update.first);
         return this.#endAsCompacted(compacted > this.#first ? compacted : update.first);
       }
-      await this.#send(await this.#toEvents(update.changes), update.next);
+      const events = await this.#toEvents(update.changes);
+      if (permit?.isCurrent === false) await permit.confirm(() => !this.reader.isClosed);
+      await this.#send(events, update.next);
     }
+  }
+
+  #endAsDenied({ cancelReason }: DeniedError): void {
+    if (this.reader.isClosed) return;
+    this.reader.close();
+    const { id: watchId, responses } = this.#options;
+    void responses.send({ header: this.#store.header(), watchId, canceled: true, cancelReason });
   }
 
   #endAsCompacted(compactRevision: Revision): Promise<void> {

@@ -48,7 +48,11 @@ function connect({ responds }: { readonly responds: boolean }) {
     });
   const [client, server]: [Duplex, Duplex] = [toward(() => server), toward(() => client)];
   const calls = new OpenCalls();
-  const connection = serveGrpc(server, { services: {} as never, calls, scheme: "http" });
+  const connection = serveGrpc(server, {
+    callers: { servicesOf: () => ({}) as never },
+    calls,
+    scheme: "http",
+  });
   const peer = new GrpcPeer(client);
   const start = (path: string, headers = {}, isLast = true): number => {
     const stream = peer.open(path, headers);

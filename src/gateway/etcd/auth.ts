@@ -1,0 +1,107 @@
+/** etcd's Auth service. The nodes have the users and roles, and decide who may change them (store/user-table.ts). */
+import { isUserName, type UserChange } from "../../store/user-commands.ts";
+import { etcdCaller } from "../../store/user-table.ts";
+import { EtcdError, etcdError } from "./errors.ts";
+import type * as m from "./messages.ts";
+import type { Passwords } from "./passwords.ts";
+import type { MessageOf } from "./protobuf.ts";
+import type { Caller } from "./range-source.ts";
+import type { EtcdStore } from "./store.ts";
+import type { Tokens } from "./tokens.ts";
+import { queryUsers, readStatus } from "./user-requests.ts";
+
+/** As in etcd, it needs no credentials, but a token must be valid. */
+export async function describeAuth(
+  store: EtcdStore,
+): Promise<MessageOf<typeof m.authStatusResponse>> {
+  const hasToken = store.caller?.unknown === "invalidToken";
+  const { isEnabled, revision } = await readStatus(hasToken ? store : store.own);
+  return { header: store.header(), enabled: isEnabled, authRevision: revision };
+}
+
+type Authenticator = {
+  readonly store: EtcdStore;
+  readonly tokens: Tokens;
+  readonly passwords: Passwords;
+};
+
+/** It writes nothing. If the password is changed meanwhile, the token has the old stamp, and is not valid. */
+export async function authenticate(
+  { store, tokens, passwords }: Authenticator,
+  { name, password }: MessageOf<typeof m.authenticateRequest>,
+  caller: Caller,
+): Promise<MessageOf<typeof m.authenticateResponse>> {
+  if (!tokens.canIssue) {
+    // Clients ask also if it is disabled.
+    if (!(await readStatus(store.own)).isEnabled) throw etcdError("authNotEnabled");
+    throw new EtcdError("permissionDenied", "this server needs an operator key to serve users");
+  }
+  const query = { kind: "password", name: isUserName(name) ? name : "" } as const;
+  const { hash, stamp } = await queryUsers(store.own, query);
+  if (!(await passwords.matches(password, hash, caller))) throw etcdError("authFailed");
+  return { header: store.header(), token: tokens.issue(etcdCaller(name, stamp)) };
+}
+
+export async function toNewUser(
+  request: MessageOf<typeof m.userAddRequest>,
+  passwords: Passwords,
+  caller: Caller,
+): Promise<UserChange> {
+  const passwordHash = request.options?.noPassword ? null : await passwords.hash(request, caller);
+  return { kind: "add-user", name: request.name, passwordHash };
+}
+
+export async function toNewPassword(
+  request: MessageOf<typeof m.changePasswordRequest>,
+  passwords: Passwords,
+  caller: Caller,
+): Promise<UserChange> {
+  const passwordHash = await passwords.hash(request, caller);
+  return { kind: "change-password", name: request.name, passwordHash };
+}
+
+const accessByType = { READ: "read", WRITE: "write", READWRITE: "readwrite" } as const;
+const typeByAccess = { read: "READ", write: "WRITE", readwrite: "READWRITE" } as const;
+
+export function toGrant({ name, perm }: MessageOf<typeof m.grantPermissionRequest>): UserChange {
+  if (perm === null) throw new EtcdError("unknown", "auth: permission not given");
+  if (perm.permType === null) throw etcdError("invalidAuthManagement");
+  const { permType, key, range_end: rangeEnd } = perm;
+  const permission = { access: accessByType[permType], key, rangeEnd };
+  return { kind: "grant-permission", role: name, permission };
+}
+
+export async function readUser(
+  store: EtcdStore,
+  name: string,
+): Promise<MessageOf<typeof m.rolesResponse>> {
+  const { roles } = await queryUsers(store, { kind: "user", name });
+  return { header: store.header(), roles };
+}
+
+export async function readRole(
+  store: EtcdStore,
+  role: string,
+): Promise<MessageOf<typeof m.roleResponse>> {
+  const { permissions } = await queryUsers(store, { kind: "role", role });
+  const perm = permissions.map(
+    ({ access, key, rangeEnd }): m.Permission => ({
+      permType: typeByAccess[access],
+      key,
+      range_end: rangeEnd,
+    }),
+  );
+  return { header: store.header(), perm };
+}
+
+export async function listNames(
+  store: EtcdStore,
+  kind: "users" | "roles",
+): Promise<readonly string[]> {
+  const names: string[] = [];
+  for (;;) {
+    const { items, hasMore } = await queryUsers(store, { kind, after: names.at(-1) ?? "" });
+    names.push(...items.map(({ name }) => name));
+    if (!hasMore) return names;
+  }
+}

@@ -1,0 +1,59 @@
+/** Hashes and checks passwords with bcrypt, as etcd does. That takes about 50 ms on another thread, so only a few run at a time. */
+import { encodeUtf8 } from "../../base/bytes.ts";
+import { EtcdError, etcdError } from "./errors.ts";
+import { Turns } from "./range-buffers.ts";
+import { type Caller, throwIfCancelled } from "./range-source.ts";
+
+export const passwordLimits = {
+  runningMax: 2,
+  waitingMax: 1000,
+  /** That of bcrypt. */
+  bytesMax: 72,
+  /** etcd's default, and the highest one in a hash that a client has made. Each step doubles the time. */
+  cost: 10,
+  costMax: 14,
+} as const;
+
+/** The fields of a request that sets a password. `hashedPassword` is a hash of bcrypt, in base64. */
+export type NewPassword = { readonly password: string; readonly hashedPassword: string };
+
+export class Passwords {
+  readonly #turns = new Turns(passwordLimits.runningMax);
+
+  /** Returns "" for an empty password, which matches nothing. */
+  async hash({ password, hashedPassword }: NewPassword, caller: Caller): Promise<string> {
+    if (password === "") return hashedPassword === "" ? "" : decodeHash(hashedPassword);
+    if (encodeUtf8(password).length > passwordLimits.bytesMax)
+      throw new EtcdError("unknown", "bcrypt: password length exceeds 72 bytes");
+    const { cost } = passwordLimits;
+    return this.#inTurn(caller, () => Bun.password.hash(password, { algorithm: "bcrypt", cost }));
+  }
+
+  async matches(password: string, hash: string, caller: Caller): Promise<boolean> {
+    if (password === "" || hash === "") return false;
+    // As in Go. Bun would hash a longer one first.
+    const bytes = encodeUtf8(password).subarray(0, passwordLimits.bytesMax);
+    return this.#inTurn(caller, () => Bun.password.verify(bytes, hash).catch(() => false));
+  }
+
+  async #inTurn<Result>(caller: Caller, work: () => Promise<Result>): Promise<Result> {
+    if (this.#turns.waitingCount >= passwordLimits.waitingMax) throw etcdError("tooManyRequests");
+    await this.#turns.begin();
+    try {
+      throwIfCancelled(caller);
+      return await work();
+    } finally {
+      this.#turns.end();
+    }
+  }
+}
+
+function decodeHash(encoded: string): string {
+  const hash = Buffer.from(encoded, "base64").toString("latin1");
+  const cost = Number(/^\$2[aby]\$(\d\d)\$[./A-Za-z0-9]{53}$/.exec(hash)?.[1]);
+  if (cost >= 4 && cost <= passwordLimits.costMax) return hash;
+  throw new EtcdError(
+    "invalidArgument",
+    `hashedPassword must be a hash of bcrypt with a cost from 4 to ${passwordLimits.costMax}, in base64`,
+  );
+}

@@ -1,0 +1,61 @@
+/**
+ * The tokens of etcd's Auth API: `CALLER.ISSUED.MAC`, with the etcd caller (store/user-table.ts) in base64url and the time of day in
+ * seconds. The MAC is from the operator key, so every gateway of the cluster can verify it, and neither the log nor a backup is enough
+ * to make one. The node checks the stamp in the caller, so a token ends with its password.
+ */
+import { encodeUtf8, toHex } from "../../base/bytes.ts";
+import { computeMac, isSameMac, type RoleKey, type RoleKeys } from "../../protocol/encryption.ts";
+
+export const tokenLimits = {
+  /** After it was issued, and at one gateway after its last use there. */
+  validMs: 60 * 60 * 1000,
+  /** A token in use is verified again after this time, because the secret can be replaced. */
+  verifiedMs: 1000,
+  knownMax: 50_000,
+} as const;
+
+const label = encodeUtf8("rusty-boat etcd token, version 1");
+const macOf = ({ bytes }: RoleKey, body: string): string =>
+  toHex(computeMac(bytes, label, encodeUtf8(body)));
+
+export class Tokens {
+  readonly #keys: RoleKeys;
+  readonly #unixMs: () => number;
+  /** The one that was verified last comes last. */
+  readonly #known = new Map<string, { readonly caller: string; readonly verifiedAt: number }>();
+
+  constructor(keys: RoleKeys, unixMs: () => number) {
+    this.#keys = keys;
+    this.#unixMs = unixMs;
+  }
+
+  get canIssue(): boolean {
+    return this.#keys.of("operator").length > 0;
+  }
+
+  issue(caller: string): string {
+    const body = `${Buffer.from(caller).toString("base64url")}.${Math.floor(this.#unixMs() / 1000)}`;
+    return `${body}.${macOf(this.#keys.of("operator")[0]!, body)}`;
+  }
+
+  /** Returns the etcd caller, or null if the token is forged or has expired. */
+  verify(token: string): string | null {
+    const now = this.#unixMs();
+    const known = this.#known.get(token);
+    if (known !== undefined && Math.abs(now - known.verifiedAt) < tokenLimits.verifiedMs)
+      return known.caller;
+    this.#known.delete(token);
+    const [, body = "", encoded = "", issued = "", mac = ""] =
+      /^(([\w-]+)\.(\d+))\.(\w+)$/.exec(token) ?? [];
+    const isSigned = (key: RoleKey): boolean =>
+      isSameMac(encodeUtf8(macOf(key, body)), encodeUtf8(mac));
+    const usedAt = known?.verifiedAt ?? Number(issued) * 1000;
+    if (now - usedAt > tokenLimits.validMs || !this.#keys.of("operator").some(isSigned))
+      return null;
+    const caller = Buffer.from(encoded, "base64url").toString();
+    this.#known.set(token, { caller, verifiedAt: now });
+    if (this.#known.size > tokenLimits.knownMax)
+      this.#known.delete(this.#known.keys().next().value!);
+    return caller;
+  }
+}

@@ -1,0 +1,115 @@
+/** Sends the operations on users and roles (store/user-commands.ts), and turns their refusals into etcd's errors. */
+import type { KeyInterval } from "../../machine/access.ts";
+import { accessLimits } from "../../store/access-commands.ts";
+import type { Operation } from "../../store/command.ts";
+import {
+  type UserAnswer,
+  type UserChange,
+  type UserQuery,
+  type UserRefusal,
+  userLimits,
+} from "../../store/user-commands.ts";
+import { answerUserQuery } from "../../store/user-operations.ts";
+import { UserTable } from "../../store/user-table.ts";
+import { validateOperation } from "../../store/validation.ts";
+import { DeniedError, EtcdError, etcdError, LevelTooLowError } from "./errors.ts";
+import { type EtcdStore, unexpected } from "./store.ts";
+
+const tooMany = (limit: string): EtcdError => new EtcdError("resourceExhausted", limit);
+
+function refusalError(refusal: UserRefusal): EtcdError {
+  const { rolesMax, userRolesMax, roleBytesMax, permissionBytesMax } = userLimits;
+  if (refusal === "tooManyUsers")
+    return tooMany(`a cluster can have ${accessLimits.principalsMax} users and named keys`);
+  if (refusal === "tooManyRoles")
+    return tooMany(`a cluster can have ${rolesMax} roles, and a user ${userRolesMax}`);
+  if (refusal === "tooManyPermissions")
+    return tooMany(
+      `the permissions of a role can have ${roleBytesMax} bytes, and those of all roles ${permissionBytesMax}`,
+    );
+  if (refusal !== "noPasswordUser") return etcdError(refusal);
+  return new EtcdError(
+    "unknown",
+    "auth: authentication failed, password was given for no password user",
+  );
+}
+
+async function send(store: EtcdStore, operation: Operation, isStale = false): Promise<UserAnswer> {
+  if (validateOperation(operation) !== null) {
+    const { nameBytesMax, boundBytesMax } = userLimits;
+    const limits = `a name can have ${nameBytesMax} bytes, and a key of a permission ${boundBytesMax}`;
+    throw new EtcdError("invalidArgument", limits);
+  }
+  const reply = await store.request(operation, isStale);
+  if (reply.kind !== "access" || reply.answer.kind !== "users") throw unexpected(reply);
+  return reply.answer.answer;
+}
+
+export async function changeUsers(store: EtcdStore, change: UserChange): Promise<void> {
+  try {
+    const answer = await send(store, { kind: "access", change: { kind: "users", change } });
+    if (answer.kind === "refused") throw refusalError(answer.refusal);
+  } catch (error) {
+    if (!(error instanceof LevelTooLowError)) throw error;
+    if (change.kind === "disable-auth") return;
+    const text = 'users and roles need feature level 2; see "rusty-boat cluster status"';
+    throw new LevelTooLowError(error.code, text);
+  }
+}
+
+export async function queryUsers<Query extends UserQuery>(
+  store: EtcdStore,
+  query: Query,
+  isStale = false,
+): Promise<Extract<UserAnswer, { kind: Query["kind"] }>> {
+  const operation = { kind: "access-read", query: { kind: "users", query } } as const;
+  const answer = await send(store, operation, isStale).catch((error) => {
+    // A node of an old release has no users.
+    if (error instanceof LevelTooLowError) return answerUserQuery(new UserTable(), query, null);
+    throw error;
+  });
+  if (answer.kind === "refused") throw refusalError(answer.refusal);
+  return answer as never;
+}
+
+export type AuthStatus = Extract<UserAnswer, { kind: "status" }>;
+
+/** The bounds of the ranges in one query, unless it has only one. */
+const queryBytesMax = 64 << 10;
+
+/** Asks the leader whether the caller may read the ranges. The state is that of the first query. Throws if the caller is not valid. */
+export async function readStatus(
+  store: EtcdStore,
+  ranges: readonly KeyInterval[] = [],
+): Promise<AuthStatus> {
+  const queries: KeyInterval[][] = [[]];
+  let bytes = 0;
+  for (const { from, to } of ranges) {
+    const { length } = queries.at(-1)!;
+    bytes += from.length + to.length;
+    if (length === userLimits.pageLength || (length > 0 && bytes > queryBytesMax)) {
+      queries.push([]);
+      bytes = from.length + to.length;
+    }
+    queries.at(-1)!.push({ from, to });
+  }
+  const answers: AuthStatus[] = [];
+  for (const reads of queries)
+    answers.push(await queryUsers(store, { kind: "status", needsRoot: false, reads }));
+  return { ...answers[0]!, mayRead: answers.flatMap(({ mayRead }) => mayRead) };
+}
+
+/**
+ * Throws unless authentication is disabled, or the caller is a user, or root. Without a leader, the state of any node decides, so
+ * that the members can be examined.
+ */
+export async function checkCaller(store: EtcdStore, needed: "user" | "root"): Promise<void> {
+  if (store.caller === null) return;
+  const query = { kind: "status", needsRoot: needed === "root", reads: [] } as const;
+  try {
+    await queryUsers(store, query, needed === "user");
+  } catch (error) {
+    if (error instanceof DeniedError || needed === "user") throw error;
+    await queryUsers(store, query, true);
+  }
+}

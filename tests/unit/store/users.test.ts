@@ -1,0 +1,56 @@
+/** The users and roles of etcd's Auth API in the store. tests/unit/gateway/etcd-auth.test.ts has their rights. */
+import { expect, test } from "bun:test";
+import { formatSexp } from "../../../src/base/sexpr.ts";
+import { AccessTable } from "../../../src/store/access-table.ts";
+import { operationToSexp } from "../../../src/store/sexpr.ts";
+import { StoreDeserializer, StoreSerializer } from "../../../src/store/snapshot-sections.ts";
+import { createStore, setLevel } from "../../../src/store/store.ts";
+import { type UserChange, userLimits } from "../../../src/store/user-commands.ts";
+import { applyUserChange } from "../../../src/store/user-operations.ts";
+
+const grant = (key: string): UserChange => ({
+  kind: "grant-permission",
+  role: "team",
+  permission: { access: "read", key, rangeEnd: "" },
+});
+
+function applyAll(table: AccessTable, changes: readonly UserChange[]) {
+  return changes.map((change, at) => applyUserChange(table, at + 1, change));
+}
+
+test("a snapshot has the users, the roles, and what keeps tokens valid", () => {
+  const [store, loaded] = [createStore(), createStore()];
+  for (const one of [store, loaded]) setLevel(one, 2);
+  applyAll(store.access, [
+    { kind: "add-user", name: "root", passwordHash: "hash" },
+    { kind: "add-user", name: "machine", passwordHash: null },
+    { kind: "add-role", role: "team" },
+    ...Array.from({ length: 300 }, (_, at) => grant(`\xff${at}`)),
+    { kind: "grant-role", name: "root", role: "root" },
+    { kind: "grant-role", name: "machine", role: "team" },
+    ...(["enable-auth", "disable-auth", "enable-auth"] as const).map((kind) => ({ kind })),
+  ]);
+  const [reader, loader] = [new StoreSerializer(store, 4096), new StoreDeserializer(loaded)];
+  for (let block = reader.next(); block !== null; block = reader.next())
+    expect(loader.add(block)).toBe(true);
+  expect(loaded.access.users.isEnabled).toBe(true);
+  expect(loaded.access).toEqual(store.access);
+});
+
+test("the permissions of a role are limited, and a deleted role frees their room", () => {
+  const table = new AccessTable();
+  const keys = Array.from({ length: 64 }, (_, at) => `${at}`.padEnd(userLimits.boundBytesMax));
+  const answers = applyAll(table, [{ kind: "add-role", role: "team" }, ...keys.map(grant)]);
+  expect(answers.slice(-2)).toEqual([
+    { kind: "changed" },
+    { kind: "refused", refusal: "tooManyPermissions" },
+  ]);
+  applyAll(table, [{ kind: "delete-role", role: "team" }]);
+  expect(table.users.permissionBytes).toBe(0);
+});
+
+test("a log is printed without the hashes of passwords", () => {
+  const change = { kind: "add-user", name: "alice", passwordHash: "hash" } as const;
+  const printed = operationToSexp({ kind: "access", change: { kind: "users", change } });
+  expect(formatSexp(printed)).toBe('(add-user "alice")');
+});
