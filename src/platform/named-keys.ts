@@ -2,7 +2,7 @@
  * Creates, lists and revokes named keys, and makes child keys: for the library, the command line and the page. Each of them passes
  * its own function that sends an operation, and throws its own error if the request fails or is denied.
  */
-import { must } from "../base/assert.ts";
+import { assert, must } from "../base/assert.ts";
 import type { Random } from "../base/random.ts";
 import type { NamedSecret, RoleKey } from "../protocol/encryption.ts";
 import { deriveChildKey, seedBytes } from "../protocol/named-keys.ts";
@@ -14,6 +14,7 @@ import {
 } from "../store/access-commands.ts";
 import type { Operation, Reply } from "../store/command.ts";
 import type { Grant } from "../store/rights.ts";
+import type { ListedUser } from "../store/user-commands.ts";
 import { formatSecret } from "./secret-text.ts";
 
 export type SendAccess = (
@@ -43,6 +44,19 @@ export async function readPrincipals(send: SendAccess): Promise<readonly Princip
     const { items, hasMore } = expect(await send({ kind: "access-read", query }), "principals");
     all.push(...items);
     if (!hasMore) return all;
+  }
+}
+
+/** The users of etcd's API, by name. */
+export async function readUsers(send: SendAccess): Promise<readonly ListedUser[]> {
+  const all: ListedUser[] = [];
+  for (;;) {
+    const query = { kind: "users", after: all.at(-1)?.name ?? "" } as const;
+    const reply = await send({ kind: "access-read", query: { kind: "users", query } });
+    const { answer } = expect(reply, "users");
+    assert(answer.kind === "users", "the answer belongs to the query");
+    all.push(...answer.items);
+    if (!answer.hasMore) return all;
   }
 }
 

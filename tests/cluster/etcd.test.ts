@@ -298,7 +298,7 @@ function createCertificates(folder: string): void {
 }
 
 test.skipIf(Bun.which("openssl") === null)(
-  "with a certificate authority, only clients with a certificate get an answer (needs openssl)",
+  "with a certificate authority, only clients with a certificate get an answer, as the user in its name (needs openssl)",
   async () => {
     const folder = temporaryFolder();
     createCertificates(folder);
@@ -314,6 +314,28 @@ test.skipIf(Bun.which("openssl") === null)(
     await eventually("the server responds", () => ask(certificate).catch(() => null));
     expect(await (await ask(certificate)).json()).toMatchObject({ health: "true" });
     expect(await ask({}).catch(() => "refused")).toBe("refused");
+    const tls = { ca: read("ca.pem"), ...certificate };
+    const send = async (path: string, request: object) => {
+      const init = { method: "POST", body: JSON.stringify(request), tls };
+      return (await fetch(`https://${address}/v3/${path}`, init)).status;
+    };
+    for (const name of ["root", "client"]) {
+      await send("auth/user/add", { name, options: { no_password: true } });
+      await send("auth/user/grant", { user: name, role: "root" });
+    }
+    expect(await send("auth/enable", {})).toBe(200);
+    expect(await (await post("kv/put", { key: base64("user") })).json()).toMatchObject({
+      message: "etcdserver: user name is empty",
+    });
+    const session = connect(`https://${address}`, tls);
+    const headers = { ":method": "POST", "content-type": "application/grpc" };
+    const stream = session.request({ ...headers, ":path": "/etcdserverpb.Auth/UserList" });
+    const listed = Buffer.concat(await stream.end(new Uint8Array(5)).toArray());
+    session.close();
+    expect(m.usersResponse.decode(listed.subarray(5)).users).toEqual(["client", "root"]);
+    const keys = Bun.spawn([executable, "cluster", "key", "list", `--data=${cluster.folder}`]);
+    expect(await keys.stdout.text()).toMatch(/^ETCD USER +ROLES +PASSWORD\nclient +root +no\n/);
+    expect(await send("auth/disable", {})).toBe(200);
     server.kill();
     await server.exited;
   },

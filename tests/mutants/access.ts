@@ -118,7 +118,7 @@ export const accessMutants: readonly Mutant[] = [
     name: "empty-lease-has-no-owner",
     why: "A key revokes the new lease of another.",
     file: "store/permissions.ts",
-    before: "lease.keys.size === 0 ||",
+    before: "(lease.keys.size === 0 && !isOwn) ||",
     after: "",
   },
   {
@@ -139,14 +139,15 @@ export const accessMutants: readonly Mutant[] = [
     name: "named-key-compacts",
     why: "A key deletes the history of all keys.",
     file: "store/permissions.ts",
-    before: 'case "keep-history": return needsRole(',
-    after: 'case "keep-history": return null && needsRole(',
+    before: "actor.user?.isRoot === true) return null; return needsRole(",
+    after: "true) return null; return needsRole(",
   },
   {
     name: "named-key-manages-keys",
     why: "A key creates a key with more rights.",
     file: "store/permissions.ts",
-    before: "return needsOperator(operation) ? operatorDenial(actor.name) : null;",
+    before:
+      "return needsOperator(operation) || isForUsers(operation) ? operatorDenial(actor.name) : null;",
     after: "return null;",
   },
   {
@@ -209,9 +210,10 @@ export const accessMutants: readonly Mutant[] = [
     name: "revocation-unchecked-at-apply",
     why: "A write behind a revocation takes effect (I30).",
     file: "store/actors.ts",
-    before: "actorOf(table.bySerial.get(author.serial), author.name, author.child)",
+    before:
+      "actorOf(withRoles(table, table.bySerial.get(author.serial)), author.name, author.child)",
     after:
-      'actorOf(table.bySerial.get(author.serial) ?? { ...author, rights: rightsOf([{ access: "readwrite", from: "", to: "" }]), owner: String(author.serial) }, author.name, author.child)',
+      'actorOf(withRoles(table, table.bySerial.get(author.serial)) ?? { ...author, rights: rightsOf([{ access: "readwrite", from: "", to: "" }]), owner: String(author.serial) }, author.name, author.child)',
   },
   {
     name: "keys-never-expire",

@@ -13,6 +13,7 @@ import { copyDetectionMutants } from "./copy-detection.ts";
 import { divergenceCheckMutants } from "./divergence-check.ts";
 import { edgeCaseMutants } from "./edge-cases.ts";
 import { embeddedMutants } from "./embedded.ts";
+import { etcdAuthMutants } from "./etcd-auth.ts";
 import { etcdMemberMutants } from "./etcd-members.ts";
 import { etcdStreamMutants } from "./etcd-streams.ts";
 import { gatewayServerMutants } from "./gateway-servers.ts";
@@ -74,6 +75,7 @@ export const mutants: readonly Mutant[] = [
   ...levelMutants,
   ...quotaMutants,
   ...accessMutants,
+  ...etcdAuthMutants,
   ...etcdMemberMutants,
   ...gatewayServerMutants,
   ...pageMutants,

@@ -496,24 +496,9 @@ export const userLines = lines(String.raw`
     ${alice} get a/ c
     ${alice} get "" --prefix
     ${alice} del b/ --prefix
-    printf 'value("b/1") = "x"
-
-
-
-' | ${alice} txn
-    printf '
-put a/2 1
-
-get b/1
-
-' | ${alice} txn
-    printf 'value("r/1") = "readable"
-
-put a/2 1
-
-get a/1
-
-' | ${alice} txn
+    printf 'value("b/1") = "x"\n\n\n\n' | ${alice} txn
+    printf '\nput a/2 1\n\nget b/1\n\n' | ${alice} txn
+    printf 'value("r/1") = "readable"\n\nput a/2 1\n\nget a/1\n\n' | ${alice} txn
     ${alice} watch b/1
     ${alice} lock a/lock echo locked
     ${alice} lock b/lock echo locked
@@ -532,7 +517,7 @@ get a/1
     ${alice} auth status
     ${alice} auth disable
     post auth/authenticate '{"name": "alice", "password": "wrong"}'
-    post auth/authenticate '{"name": "root", "password": "secret"}' | sed -n 's/.*"token":"\([^"]*\)".*//p' > token
+    post auth/authenticate '{"name": "root", "password": "secret"}' | sed -n 's/.*"token":"\([^"]*\)".*/\1/p' > token
     ${postAs("lease/grant", '{"ID": 77, "TTL": 600}')}
     ${root} put b/leased 1 --lease=4d
     ${alice} put a/leased 1 --lease=4d
@@ -540,7 +525,7 @@ get a/1
     ${alice} lease timetolive 4d --keys
     ${alice} lease keep-alive 4d --once
     ${root} lease revoke 4d
-    post auth/authenticate '{"name": "alice", "password": "wonder"}' | sed -n 's/.*"token":"\([^"]*\)".*//p' > token
+    post auth/authenticate '{"name": "alice", "password": "wonder"}' | sed -n 's/.*"token":"\([^"]*\)".*/\1/p' > token
     ${postAs("kv/range", '{"key": "YS8x"}')}
     ${postAs("kv/range", '{"key": "Yi8x"}')}
     ${root} user revoke-role alice team

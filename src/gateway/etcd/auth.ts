@@ -64,7 +64,7 @@ const accessByType = { READ: "read", WRITE: "write", READWRITE: "readwrite" } as
 const typeByAccess = { read: "READ", write: "WRITE", readwrite: "READWRITE" } as const;
 
 export function toGrant({ name, perm }: MessageOf<typeof m.grantPermissionRequest>): UserChange {
-  if (perm === null) throw new EtcdError("unknown", "auth: permission not given");
+  if (perm === null) throw etcdError("permissionNotGiven");
   if (perm.permType === null) throw etcdError("invalidAuthManagement");
   const { permType, key, range_end: rangeEnd } = perm;
   const permission = { access: accessByType[permType], key, rangeEnd };

@@ -46,6 +46,7 @@ const texts = {
   roleExists: ["failedPrecondition", "role name already exists"],
   roleEmpty: ["invalidArgument", "role name is empty"],
   roleNotGranted: ["failedPrecondition", "role is not granted to the user"],
+  permissionNotGiven: ["invalidArgument", "permission not given"],
   permissionNotGranted: ["failedPrecondition", "permission is not granted to the role"],
   authFailed: ["invalidArgument", "authentication failed, invalid user ID or password"],
   invalidToken: ["unauthenticated", "invalid auth token"],

@@ -32,6 +32,7 @@ class Harness {
     this.now,
   );
   readonly sent: DatagramKind[] = [];
+  lastBody: Uint8Array = new Uint8Array();
   readonly subscriptions = new Set<number>();
   filters: readonly string[] = [];
   readonly #changes: KeyVersion[] = [];
@@ -66,6 +67,7 @@ class Harness {
 
   #serve(kind: DatagramKind, body: Uint8Array): void {
     this.sent.push(kind);
+    this.lastBody = body;
     if (kind === "watch-cancel") this.subscriptions.delete(watchCancelSchema.decode(body)!.id);
     if (kind === "watch-request") this.#answer(watchRequestSchema.decode(body)!);
     if (kind === "watch-filters") {
@@ -176,4 +178,20 @@ test("a read of a later level goes only to a node whose status has shown it, als
   harness.supportedLevel = 2;
   count();
   expect(harness.sent.slice(1)).toEqual(["status-request", "request-batch"]);
+});
+
+test("an old release is not sent the caller of etcd's API, but the same node is after an upgrade", () => {
+  const harness = new Harness(null);
+  const isCallerSent = () => {
+    const deadline = addMs(harness.now, 100);
+    const request = { operation: listAllKeys, deadline, retryOf: null, onBehalfOf: "//alice" };
+    harness.core.submit({ ...request, consistency: "linearizable" }, harness.now);
+    harness.advance(20);
+    expect(harness.sent.at(-1)).toBe("request-batch");
+    return Buffer.from(harness.lastBody).includes("alice");
+  };
+  expect(isCallerSent()).toBe(false);
+  harness.supportedLevel = 2;
+  harness.advance(1100);
+  expect(isCallerSent()).toBe(true);
 });

@@ -221,7 +221,7 @@ function* trespasses(request: object): Generator<object> {
 }
 
 test("a user for a/ sees no name or value of b/, and changes nothing there", async () => {
-  const { must, ask, enable, logIn, store, boat } = await startCluster();
+  const { cluster, must, ask, enable, logIn, store, boat } = await startCluster();
   expect(Object.keys(decisions).sort()).toEqual([...methods.keys()].sort());
   await enable();
   const user = await logIn("alice", "wonder");
@@ -266,7 +266,7 @@ test("a user for a/ sees no name or value of b/, and changes nothing there", asy
   expect(await stateOfOthers()).toEqual(before);
   expect(textOf((await ask(root, "Maintenance/Snapshot")).responses)).toContain("HIDDEN");
   await must(root, "Lease/LeaseRevoke", { ID: 4 });
-  await must(root, "KV/Compact", { revision: 3 });
+  await Promise.all([must(root, "KV/Compact", { revision: 3 }), cluster.advance("2s")]);
 });
 
 test("a user that may only write gets no previous value, and its write has no effect", async () => {

@@ -32,7 +32,7 @@ test("a snapshot has the users, the roles, and what keeps tokens valid", () => {
   ]);
   const [reader, loader] = [new StoreSerializer(store, 4096), new StoreDeserializer(loaded)];
   for (let block = reader.next(); block !== null; block = reader.next())
-    expect(loader.add(block)).toBe(true);
+    expect(loader.add(block)).toBe("added");
   expect(loaded.access.users.isEnabled).toBe(true);
   expect(loaded.access).toEqual(store.access);
 });

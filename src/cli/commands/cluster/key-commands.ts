@@ -1,9 +1,10 @@
 /** `cluster key`: the named keys of a cluster (docs/security.md). */
-import { keyJson } from "../../../base/bytes.ts";
+import { encodeUtf8, keyJson, toBinaryString } from "../../../base/bytes.ts";
 import { exitCodes, OperatorError, type Suggestion } from "../../../base/error.ts";
 import {
   createNamedKey,
   readPrincipals,
+  readUsers,
   revokeNamedKey,
   type SendAccess,
 } from "../../../platform/named-keys.ts";
@@ -92,7 +93,8 @@ const printKey = ({ context }: OperationScope, name: string, secret: string): Pr
 const statusMs = 500;
 
 const listCommand = command({
-  description: "List the named keys with their rights.",
+  description:
+    "List the named keys with their rights, and the users of etcd's API with their roles.",
   args: clientArgs,
   examples: { "rusty-boat cluster key list": "" },
   run: (call) =>
@@ -111,9 +113,20 @@ const listCommand = command({
         state,
       ]);
       const titles = ["NAME", "WRITE", "READ", "CREATED", "EXPIRES", "STATE"];
+      const hasUsers = principals.length > keys.length;
+      const users = hasUsers ? await readUsers(sender(scope, "the list of users")) : [];
+      const userRows = users.map(({ name, roles, hasPassword }) => [
+        formatName(name),
+        roles.map(formatName).join(" ") || "-",
+        hasPassword ? "yes" : "no",
+      ]);
+      const tables = [
+        [titles, ...rows],
+        [["ETCD USER", "ROLES", "PASSWORD"], ...userRows],
+      ].filter(({ length }) => length > 1);
       const { output, messages } = call.context;
       await output.print({
-        text: () => (keys.length === 0 ? "" : formatColumns([titles, ...rows]).join("\n")),
+        text: () => tables.map((table) => formatColumns(table).join("\n")).join("\n\n"),
         json: () => ({
           ok: true,
           keys: keys.map(({ name, grants, key, state }) => ({
@@ -124,9 +137,10 @@ const listCommand = command({
             expires: key.expiresAt === null ? null : new Date(key.expiresAt).toISOString(),
             state,
           })),
+          users,
         }),
       });
-      if (keys.length === 0 && output.format === "text")
+      if (tables.length === 0 && output.format === "text")
         await messages.printLine("the cluster has no named keys");
     }),
 });
@@ -144,6 +158,9 @@ const prefixesOf = (grants: readonly Grant[], isRead: boolean): readonly string[
 
 const formatPrefixes = (some: readonly string[]): string =>
   some.map((prefix) => (prefix === "" ? "*" : formatKey(prefix))).join(" ") || "-";
+
+/** That of a user or a role can have any characters. */
+const formatName = (name: string): string => formatKey(toBinaryString(encodeUtf8(name)));
 
 const formatTime = (unixMs: number): string => `${new Date(unixMs).toISOString().slice(0, 16)}Z`;
 
