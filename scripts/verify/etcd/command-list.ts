@@ -558,7 +558,7 @@ export const commandList: readonly CommandLine[] = [
   ...mirror,
   ...jsonApi,
   ...maintenance,
-  ...differences,
   ...userLines,
+  ...differences,
   ...compaction,
 ];

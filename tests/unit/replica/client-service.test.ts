@@ -100,6 +100,14 @@ describe("writes", () => {
     expect(outcomes(leaderWithSession().request(request))).toEqual([[7, "refused"]]);
   });
 
+  test("of etcd's clients wait until a new leader has applied its log, which may enable authentication", () => {
+    const replica = new LoneReplica();
+    replica.winElection();
+    const request = { ...put(1, 1), onBehalfOf: "/" };
+    expect(outcomes(replica.request(request))).toEqual([[1, "busy"]]);
+    expect(leaderWithSession().request(request).responses).toEqual([]);
+  });
+
   test("are answered when a quorum has stored them, and not before", () => {
     const replica = leaderWithSession();
     expect(replica.request(put(1, 1)).responses).toEqual([]);
