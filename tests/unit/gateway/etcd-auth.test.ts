@@ -404,12 +404,13 @@ test("users and named keys share their names, and a certificate cannot name a ke
   expect((await ask(root, "Auth/RoleAdd", { name: long })).error).toContain("128 bytes");
 });
 
-test("a write without a user is refused by a cluster that has just restarted", async () => {
+test("a request without a user is refused by a cluster that has just restarted", async () => {
   const { cluster, ask, enable } = await startCluster(3);
   await enable();
   for (const node of [1, 2, 3]) cluster.kill(node);
   for (const node of [1, 2, 3]) cluster.restart(node);
-  expect((await ask(nobody, "KV/Put", { key: "a/key" })).error).toBe(noUser);
+  for (const name of ["KV/Range", "KV/Put"])
+    expect((await ask(nobody, name, { key: "a/key" })).error).toBe(noUser);
 });
 
 test("while authentication is disabled, a serializable read needs no leader", async () => {
