@@ -4,12 +4,13 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { parseCommandLine } from "../shared/command-line.ts";
-import { root } from "../shared/programs.ts";
+import { output, root } from "../shared/programs.ts";
 
 /** Ends a test that hangs. No test depends on the speed of the machine. */
 const testMsMax = 600_000;
 
-type Suite = { readonly name: string; readonly words: readonly string[] };
+/** Each list of arguments is one `bun test`. They run at the same time. */
+type Suite = { readonly name: string; readonly lanes: readonly (readonly string[])[] };
 
 /** Unit tests that simulate thousands of runs. They stay in their folders, where `bun run verify mutants` finds them. */
 const longUnitTests = [
@@ -36,23 +37,58 @@ const longUnitTests = [
   "tests/unit/embedded/open.test.ts",
 ];
 
+/** Tests with real processes wait most of the time. These share no port with the others, and do not use dist/library. */
+const secondLane = [
+  "backup",
+  "deploy",
+  "doctor",
+  "etcd-client",
+  "etcd-compared",
+  "etcd-members",
+  "etcd",
+  "format1-rules",
+  "gateway-lifecycle",
+  "gateway",
+  "hosts",
+  "kill-leader",
+  "learned-members",
+  "lock-sigterm",
+  "maelstrom",
+  "moved-nodes",
+  "named-keys",
+  "operations",
+  "quota",
+  "relay",
+  "released-data",
+  "restored",
+  "rolling-upgrade",
+].map((name) => `tests/cluster/${name}.test.ts`);
+
 const suites: readonly Suite[] = [
   {
     name: "quick",
-    words: [
-      "--parallel=2",
-      ...longUnitTests.map((file) => `--path-ignore-patterns=${file}`),
-      "tests/tidy.test.ts",
-      "tests/documents.test.ts",
-      "tests/unit/",
-      "tests/contract/",
-      "tests/scenarios/",
-      "tests/mutants/",
+    lanes: [
+      [
+        "--parallel=2",
+        ...longUnitTests.map((file) => `--path-ignore-patterns=${file}`),
+        "tests/tidy.test.ts",
+        "tests/documents.test.ts",
+        "tests/unit/",
+        "tests/contract/",
+        "tests/scenarios/",
+        "tests/mutants/",
+      ],
     ],
   },
-  { name: "browser", words: ["tests/browser/"] },
-  { name: "simulation", words: ["--parallel=2", "tests/simulation/", ...longUnitTests] },
-  { name: "cluster", words: ["tests/cluster/"] },
+  { name: "browser", lanes: [["tests/browser/"]] },
+  { name: "simulation", lanes: [["--parallel=2", "tests/simulation/", ...longUnitTests]] },
+  {
+    name: "cluster",
+    lanes: [
+      [...secondLane.map((file) => `--path-ignore-patterns=${file}`), "tests/cluster/"],
+      secondLane.map((file) => `./${file}`),
+    ],
+  },
 ];
 
 type Counts = { passed: number; failed: number; skipped: number };
@@ -70,15 +106,20 @@ function countsIn(report: string): Counts | null {
   return { passed: tests - failures - skipped, failed: failures, skipped };
 }
 
-async function runSuite(suite: Suite, folder: string): Promise<Counts> {
-  const outfile = join(folder, `${suite.name}.xml`);
+async function runLane(words: readonly string[], outfile: string): Promise<Counts> {
   const child = Bun.spawn(
     [
       ...[process.execPath, "test", "--only-failures"],
       ...["--reporter=junit", `--reporter-outfile=${outfile}`, `--timeout=${testMsMax}`],
-      ...suite.words,
+      ...words,
     ],
-    { cwd: root, stdin: "ignore", stdout: "inherit", stderr: "inherit" },
+    {
+      cwd: root,
+      env: { VERIFY_BASE_PORT: "29000", ...process.env },
+      stdin: "ignore",
+      stdout: "inherit",
+      stderr: "inherit",
+    },
   );
   const code = await child.exited;
   const counts = await Bun.file(outfile)
@@ -92,8 +133,8 @@ async function runSuite(suite: Suite, folder: string): Promise<Counts> {
 
 const { operands: wanted } = parseCommandLine({
   name: "verify tests",
-  description: `Runs the tests (default: all suites). Tests in one process run in parallel. Tests with real processes follow, one
-file at a time, because they measure times. The last line is the total.`,
+  description: `Runs the tests (default: all suites). Tests in one process run in parallel. Tests with real processes follow, two
+files at a time. The last line is the total.`,
   operands: { placeholder: "[SUITE…]", choices: suites.map(({ name }) => name) },
 });
 
@@ -102,10 +143,21 @@ const total: Counts = { passed: 0, failed: 0, skipped: 0 };
 try {
   for (const suite of suites.filter(({ name }) => wanted.length === 0 || wanted.includes(name))) {
     const began = performance.now();
-    const counts = await runSuite(suite, folder);
-    total.passed += counts.passed;
-    total.failed += counts.failed;
-    total.skipped += counts.skipped;
+    // Otherwise two lanes would build it at the same time.
+    if (suite.lanes.length > 1)
+      await output([
+        process.execPath,
+        join(root, "scripts", "build", "executable.ts"),
+        "--if-stale",
+      ]);
+    const runs = suite.lanes.map((words, at) =>
+      runLane(words, join(folder, `${suite.name}-${at}.xml`)),
+    );
+    for (const counts of await Promise.all(runs)) {
+      total.passed += counts.passed;
+      total.failed += counts.failed;
+      total.skipped += counts.skipped;
+    }
     const seconds = ((performance.now() - began) / 1000).toFixed(1);
     process.stdout.write(`${suite.name} tests took ${seconds} s\n`);
   }

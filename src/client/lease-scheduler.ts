@@ -3,11 +3,13 @@
  * When one lease is due, those that are more than halfway there are renewed with it, so leases of the
  * same TTL fall in step. Below feature level 2, each lease needs a request of its own.
  */
+
 import type { Clock } from "../base/clock.ts";
 import { addMs, type Millis, millis, minTime, noDeadline } from "../base/ids.ts";
 import { type Operation, storeLimits } from "../store/command.ts";
 import type { LeaseRenewer, RenewalResult } from "./lease-renewer.ts";
 import type { Request, RequestResult } from "./request.ts";
+import { denialIn } from "./request.ts";
 
 /** After the cluster has refused a shared renewal, the next one is tried this much later. */
 export const levelRetryMs = 30_000;
@@ -87,6 +89,19 @@ export class LeaseScheduler {
       // These count from the time of the first request, which is earlier and therefore safe.
       for (const renewer of batch) if (this.#listeners.has(renewer)) this.#send([renewer], now);
       return;
+    }
+    const denial = denialIn(result);
+    const permitted = batch.filter(
+      ({ lease }) => denial?.kind === "lease" && denial.lease !== lease,
+    );
+    // One lease that this key may not renew denies the whole request.
+    if (permitted.length > 0 && permitted.length < batch.length) {
+      this.#send(permitted, now);
+      return this.#onResult(
+        batch.filter((renewer) => !permitted.includes(renewer)),
+        result,
+        now,
+      );
     }
     const resultOf = renewalResults(result);
     for (const renewer of batch) renewer.onResult(resultOf(renewer.lease), now);

@@ -5,6 +5,7 @@
  * A *principal* is a name with rights. A named key is a principal with a credential of its own. Any other one acts only through an
  * operator (`Request.onBehalfOf`). Another kind of principal, or a change of the table, is a further variant of the unions below.
  */
+
 import { isKeyId, isKeyName, namedKeyLimits, seedBytes } from "../protocol/named-keys.ts";
 import {
   array,
@@ -22,6 +23,7 @@ import {
   type ValueOf,
 } from "../protocol/schema.ts";
 import type { Grant } from "./rights.ts";
+import { namePrefixes } from "./rights.ts";
 import { userAnswerSchema, userChangeSchema, userQuerySchema } from "./user-commands.ts";
 
 export const accessLimits = {
@@ -42,7 +44,12 @@ const grant: Schema<Grant> = struct({
 });
 const grants = array(grant, Number.POSITIVE_INFINITY);
 
+/** A right to "q" would include all queues. */
+const isStartOfNamePrefix = ({ from }: Grant): boolean =>
+  from !== "" && namePrefixes.some((prefix) => prefix !== from && prefix.startsWith(from));
+
 export const areKeyGrants = (some: readonly Grant[]): boolean =>
+  !some.some(isStartOfNamePrefix) &&
   some.length <= accessLimits.grantsMax &&
   some.reduce((sum, { from, to }) => sum + from.length + to.length, 0) <=
     accessLimits.grantBytesMax;

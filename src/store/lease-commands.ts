@@ -43,8 +43,7 @@ export function applyLeaseCommand(
     const full = refuseGrowth(store, leaseBytes);
     if (full !== null) return full;
     const id = operation.lease === noLease ? unusedLeaseId(leases, index) : operation.lease;
-    createLease(leases, { id, tag: operation.leaseTag, origin: "grant", ttlMs, now: time });
-    if (owner !== undefined) leases.byId.get(id)!.owner = owner;
+    createLease(leases, { id, tag: operation.leaseTag, owner, origin: "grant", ttlMs, now: time });
     return { kind: "lease-granted", revision: keys.revision, lease: id };
   }
   if (lease === undefined) return { kind: "lease-unknown", lease: operation.lease };
@@ -80,7 +79,7 @@ export function renewLeases(
  */
 export function leaseForPut(
   store: Keyspace,
-  { index, time }: EntryContext,
+  { index, time, owner }: EntryContext,
   put: { readonly key: string; readonly value: Uint8Array; readonly expiry: KeyExpiry | null },
 ): LeaseId | Extract<Reply, { kind: "lease-unknown" | "lease-limit" | "store-full" }> {
   const { leases } = store;
@@ -91,7 +90,7 @@ export function leaseForPut(
     if (!hasRoomForLease(leases)) return { kind: "lease-limit", of: "leases" };
     const id = unusedLeaseId(leases, index);
     const { ttlMs } = expiry;
-    return refuseWith(id) ?? createLease(leases, { id, origin: "put", ttlMs, now: time }).id;
+    return refuseWith(id) ?? createLease(leases, { id, owner, origin: "put", ttlMs, now: time }).id;
   }
   const lease = leases.byId.get(expiry.lease);
   if (lease === undefined) return { kind: "lease-unknown", lease: expiry.lease };

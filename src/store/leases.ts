@@ -22,8 +22,8 @@ export type Lease = {
   /** See lease-tags.ts. */
   tag?: number | undefined;
   readonly origin: LeaseOrigin;
-  /** The principal that has granted it (`Actor.owner`). */
-  owner?: string;
+  /** The principal that has created it (`Actor.owner`). */
+  owner?: string | undefined;
   readonly ttlMs: number;
   /** In cluster time. Never decreases. */
   deadline: Millis;
@@ -48,7 +48,9 @@ export const createLeases = (limits: Partial<StoreLimits> = {}): Leases => ({
   idOffset: 0,
 });
 
-export type NewLease = Pick<Lease, "id" | "tag" | "origin" | "ttlMs"> & { readonly now: Millis };
+export type NewLease = Pick<Lease, "id" | "tag" | "owner" | "origin" | "ttlMs"> & {
+  readonly now: Millis;
+};
 
 export function hasRoomForLease(leases: Leases): boolean {
   return leases.byId.size < leases.limits.leasesMax;
@@ -68,12 +70,16 @@ export function unusedLeaseId(leases: Leases, index: LogIndex, previous?: LeaseI
   return id;
 }
 
-export function createLease(leases: Leases, { id, tag, origin, ttlMs, now }: NewLease): Lease {
+export function createLease(
+  leases: Leases,
+  { id, tag, owner, origin, ttlMs, now }: NewLease,
+): Lease {
   assert(hasRoomForLease(leases), "the limit for leases is not reached");
   assert(!leases.byId.has(id), "the id of a new lease is not in use");
   const lease: Lease = {
     id,
     tag,
+    owner,
     origin,
     ttlMs,
     deadline: addMs(now, ttlMs),

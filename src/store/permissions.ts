@@ -185,11 +185,17 @@ function checkLease(check: Check, id: LeaseId): Denial | null {
   return null;
 }
 
-const coversLease = ({ rights }: Actor, right: keyof Rights, { keys }: Lease): boolean =>
-  keys.values().every((key) => covers(rights[right], keyInterval(key)));
+/** Node.js 20 has no `some` for iterators, and a copy of the keys could be large. */
+function hasKey({ keys }: Lease, isWanted: (key: string) => boolean): boolean {
+  for (const key of keys) if (isWanted(key)) return true;
+  return false;
+}
+
+const coversLease = ({ rights }: Actor, right: keyof Rights, lease: Lease): boolean =>
+  !hasKey(lease, (key) => !covers(rights[right], keyInterval(key)));
 
 /** One readable key is enough, because the lease determines the TTL of that key. */
 export const isLeaseVisible = ({ owner, rights, user }: Actor, lease: Lease): boolean =>
   lease.owner === owner ||
   user?.isRoot === true ||
-  lease.keys.values().some((key) => covers(rights.read, keyInterval(key)));
+  hasKey(lease, (key) => covers(rights.read, keyInterval(key)));

@@ -127,7 +127,13 @@ class TransactionLeases {
     if (needed.length > 0 && leases.byId.size + needed.length > leases.limits.leasesMax)
       return false;
     for (const [ttlMs, id] of needed)
-      createLease(leases, { id, origin: "put", ttlMs, now: this.#entry.time });
+      createLease(leases, {
+        id,
+        owner: this.#entry.owner,
+        origin: "put",
+        ttlMs,
+        now: this.#entry.time,
+      });
     return true;
   }
 }

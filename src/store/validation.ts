@@ -17,6 +17,7 @@ import {
   storeLimits,
   type TxnOperation,
 } from "./command.ts";
+import { namePrefixes } from "./rights.ts";
 import { isTimedStep, keysOfTimedStep, stampBytesMax, type TimedStep } from "./timed-command.ts";
 
 const { keyBytesMax, valueBytesMax, requestBytesMax, listKeysMax, txnOperationsMax, incrementMax } =
@@ -36,7 +37,7 @@ export const invalidOperationReasons = {
     `a transaction can have at most ${txnOperationsMax} operations, ${storeLimits.compareNodesMax} comparisons ` +
     `nested ${storeLimits.compareDepthMax} deep, and ${requestBytesMax} bytes of keys and values`,
   "request-too-large": `the keys and values of a request can have at most ${requestBytesMax} bytes together`,
-  "invalid-access": `${keyNameRule}; a named key has at most ${accessLimits.grantsMax} prefixes, with ${accessLimits.grantBytesMax / 2} bytes together`,
+  "invalid-access": `${keyNameRule}; a named key has at most ${accessLimits.grantsMax} prefixes, with ${accessLimits.grantBytesMax / 2} bytes together, none of which is only the beginning of ${namePrefixes.join(", ")}`,
   "too-many-leases": `one request can renew at most ${storeLimits.renewedLeasesMax} leases`,
   "ttl-out-of-range": `the TTL of a lease must be between ${formatDuration(storeLimits.leaseMsMin)} and ${formatDuration(storeLimits.leaseMsMax)}`,
 } as const;

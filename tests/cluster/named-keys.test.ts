@@ -13,7 +13,7 @@ import {
   runExecutable,
 } from "../harness/real-cluster.ts";
 
-const basePort = 37_101;
+const basePort = 27_101;
 const gateway = `127.0.0.1:${basePort - 1}`;
 let cluster: RealCluster;
 

@@ -72,9 +72,9 @@ function createUser(name: string, options: { runtime: string; registry: URL }): 
 
 const isOurName = (name: string): boolean => name.includes("rusty-boat");
 
-test("the library is smaller than 600 KB", () => {
+test("the library is smaller than 1.2 MB, of which the embedded node is almost half", () => {
   expect(readdirSync(release).sort()).toEqual(["SHA256SUMS", libraryFile, executableFile]);
-  expect(Bun.file(join(release, libraryFile)).size).toBeLessThan(600_000);
+  expect(Bun.file(join(release, libraryFile)).size).toBeLessThan(1_200_000);
 });
 
 const users = [

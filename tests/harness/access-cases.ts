@@ -109,7 +109,7 @@ const permitted = {
   ],
   schedule: [{ prefix: "a/due/", clock: "a/clock", unique: "a/id", delayMs: 0, value }],
   take: [{ prefix: "a/due/", clock: "a/clock", into: "a/run/", delayMs: 0, limit: 1 }],
-  admit: [{ key: "a/rate", limit: 5, windowMs: 1000, cost: 1 }],
+  admit: [{ key: "a/rate", limit: 5, windowMs: 60_000, cost: 1 }],
   "lease-grant": [{ ttlMs: 60_000, lease: 0 }],
   "lease-keep-alive": [{ lease }],
   "leases-keep-alive": [{ leases: [lease] }],

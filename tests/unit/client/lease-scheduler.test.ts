@@ -115,3 +115,12 @@ describe("the leases of a client", () => {
     expect(harness.at(400 + levelRetryMs).pendingKinds).toEqual(["leases-keep-alive"]);
   });
 });
+
+test("a lease that the key may not renew does not fail the others of its request", () => {
+  const harness = new Harness().at(100);
+  const [denied, other] = [harness.add(7), harness.add(8)];
+  const denial = { kind: "lease", name: "billing", lease: 7 };
+  harness.at(500).respond("leases-keep-alive", { ...rejected, reason: { kind: "denied", denial } });
+  expect(harness.operations).toEqual([{ kind: "lease-keep-alive", lease: 8 }]);
+  expect([denied.lastFailure === null, other.lastFailure === null]).toEqual([false, true]);
+});

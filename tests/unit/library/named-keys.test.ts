@@ -143,3 +143,19 @@ test("a worker, a mirror and a transaction work within the rights", async () => 
   expect(["done", "copy"].map((key) => mirror.get(key)?.text())).toEqual(["1", "true"]);
   cluster.close();
 });
+
+test("a prefix that would cover all queues or locks by accident is refused", async () => {
+  const { operator } = await setUp();
+  for (const read of ["q", "lock"])
+    await expect(operator.createKey("short", { read })).rejects.toThrow("only the beginning of");
+  expect(await operator.createKey("queues", { read: "queue/" })).toBeString();
+});
+
+test("a key that another client attaches to a lease does not end the lock that has created it", async () => {
+  const { cluster, operator, billing } = await setUp();
+  const lock = await billing.lock("billing/own", { ttlMs: 3000 });
+  const [waiter] = await operator.list({ prefix: "lock/billing/own/" });
+  await operator.put("shop/x", "", { lease: waiter.lease });
+  await cluster.advance("10s");
+  expect(lock.signal.aborted).toBe(false);
+});

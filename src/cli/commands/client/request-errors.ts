@@ -389,7 +389,7 @@ const suggestions: Readonly<Record<InvalidOperationReason, string>> = {
   "transaction-too-large":
     "split it into several transactions, if they need not be atomic together",
   "limit-out-of-range": "continue the list after its last key",
-  "invalid-access": "use fewer or shorter prefixes",
+  "invalid-access": "use fewer or shorter prefixes, and end each with /",
   "too-many-leases": "renew the leases in several requests",
   "ttl-out-of-range": "use another TTL, like 30s",
 };
