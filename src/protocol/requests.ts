@@ -161,7 +161,7 @@ export class RequestCodec<Query, Reply> {
     if (fieldCount === 4 && code === writeRequestCode && !isNested) {
       const onBehalfOf = text.fromField(unpacker.value());
       const request = onBehalfOf === undefined ? null : this.#readRequest(true);
-      return request?.id === id ? { ...request, onBehalfOf } : null;
+      return request?.id === id ? { id, body: request.body, onBehalfOf } : null;
     }
     if (fieldCount !== 3 || code !== writeRequestCode)
       return this.#shortForms?.readRequest(id, code, fieldCount) ?? null;
