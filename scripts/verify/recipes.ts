@@ -1,7 +1,8 @@
-/** `bun run verify recipes`: the recipes of the library in the simulator (tests/simulation/recipes-world.ts), on many seeds. */
-import { runRecipes } from "../../tests/simulation/recipes-world.ts";
+/** `bun run verify recipes`: the recipes of the library in the simulator (recipes/world.ts), on many seeds. */
+
 import { integer, parseCommandLine, toggle } from "../shared/command-line.ts";
 import { say } from "../shared/programs.ts";
+import { runRecipes } from "./recipes/world.ts";
 
 const { flags } = parseCommandLine({
   name: "verify recipes",

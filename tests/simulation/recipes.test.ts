@@ -1,6 +1,6 @@
 /** The recipes of the library under all faults. `bun run verify recipes` runs more seeds. */
 import { expect, test } from "bun:test";
-import { runRecipes } from "./recipes-world.ts";
+import { runRecipes } from "../../scripts/verify/recipes/world.ts";
 
 const seeds = [1, 2, 3, 4];
 

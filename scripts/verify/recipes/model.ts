@@ -1,14 +1,14 @@
 /**
- * What the committed log of a run with recipes (recipes-world.ts) must show. It applies the log to a store, and checks the promises of
+ * What the committed log of a run with recipes (world.ts) must show. It applies the log to a store, and checks the promises of
  * the recipes on the keys after each entry, with the entry's time. It knows the values of jobs, but no code of the recipes.
  */
-import type { Entry } from "../../src/raft/types.ts";
-import type { MachineModel } from "../../src/simulator/checkers/committed-log.ts";
-import { Violation } from "../../src/simulator/checkers/invariants.ts";
-import type { SimulationPlan } from "../../src/simulator/plan.ts";
-import { limitsOf } from "../../src/simulator/server.ts";
-import { StoreMachine } from "../../src/store/machine.ts";
-import { createStore } from "../../src/store/store.ts";
+import type { Entry } from "../../../src/raft/types.ts";
+import type { MachineModel } from "../../../src/simulator/checkers/committed-log.ts";
+import { Violation } from "../../../src/simulator/checkers/invariants.ts";
+import type { SimulationPlan } from "../../../src/simulator/plan.ts";
+import { limitsOf } from "../../../src/simulator/server.ts";
+import { StoreMachine } from "../../../src/store/machine.ts";
+import { createStore } from "../../../src/store/store.ts";
 
 export const rate = { limit: 3, windowMs: 700 };
 

@@ -3,19 +3,19 @@
  * rate, and whose process is paused and killed. Promises continue after each event, so a run is synchronous and depends only on its seed.
  */
 import { drainMicrotasks } from "bun:jsc";
-import { formatAddress } from "../../src/base/address.ts";
-import { addMs } from "../../src/base/ids.ts";
-import type { Random } from "../../src/base/random.ts";
-import { Boat, BoatError, type Mirror, type Tx } from "../../src/index.ts";
-import type { ClientMachine } from "../../src/platform/client.ts";
-import { SecureChannels } from "../../src/protocol/secure-channels.ts";
-import { LocalClock } from "../../src/simulator/clock.ts";
-import { pick } from "../../src/simulator/distributions.ts";
-import { drawPlan, type SimulationPlan } from "../../src/simulator/plan.ts";
-import { runPhases } from "../../src/simulator/run.ts";
-import type { SimulatedClients } from "../../src/simulator/workload/clients.ts";
-import { World } from "../../src/simulator/world.ts";
-import { check, RecipesModel, rate } from "./recipes-model.ts";
+import { formatAddress } from "../../../src/base/address.ts";
+import { addMs } from "../../../src/base/ids.ts";
+import type { Random } from "../../../src/base/random.ts";
+import { Boat, BoatError, type Mirror, type Tx } from "../../../src/index.ts";
+import type { ClientMachine } from "../../../src/platform/client.ts";
+import { SecureChannels } from "../../../src/protocol/secure-channels.ts";
+import { LocalClock } from "../../../src/simulator/clock.ts";
+import { pick } from "../../../src/simulator/distributions.ts";
+import { drawPlan, type SimulationPlan } from "../../../src/simulator/plan.ts";
+import { runPhases } from "../../../src/simulator/run.ts";
+import type { SimulatedClients } from "../../../src/simulator/workload/clients.ts";
+import { World } from "../../../src/simulator/world.ts";
+import { check, RecipesModel, rate } from "./model.ts";
 
 type JobData = {
   name: string;
