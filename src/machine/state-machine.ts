@@ -63,6 +63,8 @@ export type Proposal<Command> = WriteId & {
   readonly decoded: Command | null;
   /** The command only keeps or frees what a client has, like a renewal or a delete. A leader that slows writes lets it pass. */
   readonly isUpkeep?: boolean;
+  /** Callers without a check get one. Their later commands must wait until it is applied, because `apply` cannot check those. */
+  readonly restrictsCallers?: boolean;
 };
 
 /** While it has work, the last command is incomplete: the state must not be read, and no other command is applied. */

@@ -133,6 +133,12 @@ export class AccessGate {
     return admitted instanceof Uint8Array ? admitted : this.#confirm(caller, admitted);
   }
 
+  /** Whether a request on behalf of this name has the rights of its sender, as while etcd's authentication is disabled. */
+  isAnyone(onBehalfOf: string): boolean {
+    const { access } = this.#options.applier.machine;
+    return access?.isUnrestricted({ role: "client", onBehalfOf }) === true;
+  }
+
   /** Whether a read of this caller may be answered without asking the leader first. */
   mayReadLocally(caller: Caller): boolean {
     if (!isRestricted(caller)) return true;

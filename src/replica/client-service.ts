@@ -47,7 +47,7 @@ type ReadBatch = {
 
 type ResponseTransport = Pick<ReplicaTransport, "addressText" | "respond">;
 
-type Gate = Pick<AccessGate, "admitWrite" | "mayReadLocally" | "query">;
+type Gate = Pick<AccessGate, "isAnyone" | "admitWrite" | "mayReadLocally" | "query">;
 
 export class ClientService implements ApplyListener {
   readonly pendingWrites: PendingWrites;
@@ -83,6 +83,8 @@ export class ClientService implements ApplyListener {
   /** Commands to propose, in order. Their entries follow the last entry of the log. */
   #commands: Uint8Array[] = [];
   #readBytes = 0;
+  /** The last proposal with `restrictsCallers`. */
+  #restriction: EntryId | null = null;
 
   constructor(options: {
     state: RaftState;
@@ -125,9 +127,10 @@ export class ClientService implements ApplyListener {
   handleOne(now: Millis, from: Address, sender: Caller, request: ClientRequest): void {
     const origin: RequestOrigin = { from, id: request.id };
     const { body, onBehalfOf } = request;
-    if (onBehalfOf !== undefined && sender.role === "named")
+    const isNamed = sender.role === "named";
+    if (onBehalfOf !== undefined && isNamed && !this.#gate.isAnyone(onBehalfOf))
       return this.answer(origin, notPermitted);
-    const caller = onBehalfOf === undefined ? sender : { ...sender, onBehalfOf };
+    const caller = onBehalfOf === undefined || isNamed ? sender : { ...sender, onBehalfOf };
     if (body.kind === "read" && body.consistency === "stale") {
       if (!this.#gate.mayReadLocally(caller))
         return this.#handleBoundedRead(now, { origin, caller }, { ...body, ageMsMax: 0 });
@@ -171,7 +174,11 @@ export class ClientService implements ApplyListener {
     const bytes = this.#gate.admitWrite(caller, sent, id);
     // A new leader may not have applied the entry that gives the right, enables authentication, or changes a password.
     const { role } = state;
-    const isBehind = role.kind === "leader" && this.#applier.applied < role.firstIndexOfTerm;
+    const { applied } = this.#applier;
+    const isBehind =
+      role.kind === "leader" &&
+      (applied < role.firstIndexOfTerm ||
+        (this.#restriction?.term === state.term && applied < this.#restriction.index));
     if (isBehind && caller.role !== "named" && isRestricted(caller))
       return this.answer(origin, busy);
     if (!(bytes instanceof Uint8Array)) {
@@ -188,6 +195,7 @@ export class ClientService implements ApplyListener {
     const { session, sequence } = id;
     const command = bytes === sent ? id.decoded : null;
     const { term } = state;
+    if (id.restrictsCallers === true) this.#restriction = { index, term };
     pendingWrites.addWrite({
       origin,
       index,

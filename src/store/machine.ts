@@ -108,9 +108,13 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
     if (decoded.kind === "register")
       return { session: null, sequence: 0, level, decoded, isUpkeep: true };
     const { session, sequence, operation } = decoded;
+    const restrictsCallers =
+      operation.kind === "access" &&
+      operation.change.kind === "users" &&
+      operation.change.change.kind === "enable-auth";
     // Its answer depends on the caller, and a seed must not be in the log.
     if (operation.kind === "access-read") return null;
-    return { session, sequence, level, decoded, isUpkeep: isUpkeep(operation) };
+    return { session, sequence, level, decoded, isUpkeep: isUpkeep(operation), restrictsCallers };
   }
 
   apply(bytes: Uint8Array, position: EntryPosition, decoded: StoreCommand | null): Reply | null {

@@ -13,7 +13,7 @@ export const permitTiming = {
   /** Between two questions to the leader, while there are watches. */
   checkMs: 300,
   validMs: 900,
-  /** For this time after an answer that authentication is disabled, a resumed watch needs no question of its own. */
+  /** For this time after an answer that authentication is disabled, a resumed watch is created at once. Its changes wait for a question. */
   recentMs: 100,
 } as const;
 
@@ -35,6 +35,8 @@ type Checked = {
   checkedAt: number;
 };
 
+const never = Number.NEGATIVE_INFINITY;
+
 const revisionOf = ({ isEnabled, revision }: AuthStatus): number | null =>
   isEnabled ? revision : null;
 
@@ -43,7 +45,9 @@ export class WatchGuard {
   readonly #held = new Map<Checked, (error: DeniedError) => void>();
   /** Resolved at the end of the next check. null: none is planned. */
   #nextCheck: Promise<void> | null = null;
-  #disabled = { askedAt: 0, until: Number.NEGATIVE_INFINITY };
+  /** The check for permits that were never confirmed. Resolves with whether it has succeeded. */
+  #urgentCheck: Promise<boolean> | null = null;
+  #disabledUntil = never;
   #isClosed = false;
 
   /** `store`: with the rights of the server. */
@@ -58,13 +62,12 @@ export class WatchGuard {
     isResumed = false,
   ): Promise<Permit | DeniedError> {
     const checkedAt = this.#now;
-    if (isResumed && checkedAt < this.#disabled.until)
-      return this.#toPermit({ store, range, revision: null, checkedAt: this.#disabled.askedAt });
+    if (isResumed && checkedAt < this.#disabledUntil)
+      return this.#toPermit({ store, range, revision: null, checkedAt: never });
     const status = await statusOrDenial(store, [range]);
     if (status instanceof DeniedError) return status;
     if (!status.mayRead[0]) return new DeniedError("permissionDenied");
-    if (!status.isEnabled)
-      this.#disabled = { askedAt: checkedAt, until: this.#now + permitTiming.recentMs };
+    if (!status.isEnabled) this.#disabledUntil = this.#now + permitTiming.recentMs;
     return this.#toPermit({ store, range, revision: revisionOf(status), checkedAt });
   }
 
@@ -87,7 +90,7 @@ export class WatchGuard {
         // Not later than now, so that slow checks do not hold the changes back for ever.
         const needed = oldestValid();
         while (checked.checkedAt < needed && this.#held.has(checked) && isWanted())
-          await this.#nextCheck;
+          if (checked.checkedAt > never || !(await this.#checkNow())) await this.#nextCheck;
       },
       hold: (onDenied) => {
         this.#held.set(checked, onDenied);
@@ -107,16 +110,27 @@ export class WatchGuard {
     this.#nextCheck = this.#held.size > 0 ? this.#checkLater() : null;
   }
 
+  #checkNow(): Promise<boolean> {
+    const end = (hasSucceeded: boolean) => (): boolean => {
+      this.#urgentCheck = null;
+      return hasSucceeded;
+    };
+    this.#urgentCheck ??= this.#check().then(end(true), end(false));
+    return this.#urgentCheck;
+  }
+
   async #check(): Promise<void> {
     const askedAt = this.#now;
+    // The answer says nothing about a permit that is given while it is on its way.
+    const asked = [...this.#held.keys()];
     const revision = revisionOf(await readStatus(this.#store));
     const outdated: Checked[] = [];
-    for (const checked of this.#held.keys()) {
+    for (const checked of asked) {
       if (revision !== null && checked.revision !== revision) outdated.push(checked);
       else checked.checkedAt = Math.max(checked.checkedAt, askedAt);
     }
     const byCaller = Map.groupBy(outdated, ({ store }) => store);
-    await Promise.allSettled(byCaller.entries().map(([store, all]) => this.#recheck(store, all)));
+    await Promise.all(byCaller.entries().map(([store, all]) => this.#recheck(store, all)));
   }
 
   async #recheck(store: EtcdStore, all: readonly Checked[]): Promise<void> {

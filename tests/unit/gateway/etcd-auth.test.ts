@@ -466,3 +466,23 @@ test("few passwords are checked at a time, and too many are refused at once", as
   done.resolve(true);
   expect(await Promise.all(checks)).not.toContain(false);
 });
+
+test("a request without a user that follows `auth enable` in the log is refused", async () => {
+  const { store, ask } = await startCluster();
+  const enabled = changeUsers(store, { kind: "enable-auth" });
+  expect((await ask(nobody, "KV/Put", { key: "b/late" })).error).toBe(noUser);
+  await enabled;
+});
+
+test("a watch that is resumed just after `auth enable` gets no change", async () => {
+  const { must, open, cluster } = await startCluster();
+  await must(root, "KV/Put", { key: "b/secret" });
+  const request = { createRequest: { ...prefix("b/"), startRevision: 1 } };
+  const first = open(nobody, "Watch/Watch", request);
+  await cluster.advance("20ms");
+  await must(nobody, "Auth/AuthEnable");
+  const resumed = open(nobody, "Watch/Watch", request);
+  await cluster.advance("1s");
+  const events = ({ responses }) => responses.flatMap((one) => one.events ?? []).length;
+  expect([events(first) > 0, events(resumed)]).toEqual([true, 0]);
+});

@@ -144,6 +144,8 @@ export function toJson(value: object): object {
     if (Array.isArray(field)) return field.map((item) => convert(item, name));
     return typeof field === "object" && field !== null ? toJson(field) : field;
   };
-  const entries = Object.entries(value).map(([name, field]) => [name, convert(field, name)]);
+  // As in the text of a record, which people paste into reports.
+  const shown = Object.entries(value).filter(([name]) => name !== "passwordHash");
+  const entries = shown.map(([name, field]) => [name, convert(field, name)]);
   return Object.fromEntries(entries);
 }
