@@ -114,7 +114,9 @@ export const withRustyBoat =
 
 /** Kills the process of the leader, and starts the node again. */
 export async function killLeader(cluster: Cluster): Promise<void> {
-  const leader = (await nodesOf(cluster)).find(({ role }) => role === "leader");
+  // Without a leader, `cluster status` fails.
+  const nodes = await nodesOf(cluster).catch(() => []);
+  const leader = nodes.find(({ role }) => role === "leader");
   if (leader === undefined) return;
   say(`killing the leader, node ${leader.id}`);
   const control = (action: string): Promise<string> =>
