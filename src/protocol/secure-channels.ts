@@ -595,6 +595,8 @@ export class SecureChannels {
     channel.usedAt = this.#now;
     channel.openMessage = null;
     if (!this.#isFrom(channel, from)) this.#bindToAddress(channel, from);
+    // The last datagram that was sent may have gone to an old address, where acknowledgements would be lost.
+    channel.address = from;
     if (channel.stream !== null) this.#streams.onContact(channel.stream);
   }
 

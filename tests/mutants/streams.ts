@@ -375,4 +375,11 @@ export const streamMutants: readonly Mutant[] = [
     before: "channel.address = to;",
     after: "",
   },
+  {
+    name: "acknowledgements-go-to-an-old-address",
+    why: "A leader that has moved waits for its stream, and sends no more entries (L3).",
+    file: "protocol/secure-channels.ts",
+    before: "channel.address = from;\n    if (channel.stream !== null)",
+    after: "if (channel.stream !== null)",
+  },
 ];

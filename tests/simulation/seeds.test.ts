@@ -126,6 +126,10 @@ const regressionSeeds = [
     seed: 1201,
     was: "a watch took a server with a stopped clock for an older store, and asked no other one",
   },
+  {
+    seed: 414628856,
+    was: "a follower sent the acknowledgements of a stream to an address that the leader had left",
+  },
 ];
 
 test.each(regressionSeeds)("seed $seed violates no invariant ($was)", ({ seed }) => {

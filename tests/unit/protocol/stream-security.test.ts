@@ -260,3 +260,21 @@ test("after a server has moved, a late datagram from its old address does not di
   wire.deliver();
   expect(two.received.at(-1).body).toEqual(body);
 });
+
+test("after a server has moved, a datagram to its old address does not divert the acknowledgements of its stream", () => {
+  const wire = new Wire();
+  const one = wire.start(1, { node: 1, hasStreams: true });
+  const two = wire.start(2, { node: 2, hasStreams: true });
+  one.send(addressOf(2), 2, "heartbeat");
+  wire.deliver();
+  wire.move(one, 3);
+  one.send(addressOf(2), 2, "heartbeat");
+  wire.deliver();
+  two.send(addressOf(1), 1, "heartbeat-response");
+  wire.deliver();
+  one.stream(addressOf(2), 2, "append-request", body);
+  wire.deliver();
+  two.channel.prepareClose(wire.now);
+  wire.deliver();
+  expect(one.channel.streamTo(addressOf(2), 2).pendingBytes).toBe(0);
+});
