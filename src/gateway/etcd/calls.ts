@@ -1,6 +1,6 @@
 /** The calls that a server has begun and not ended, over gRPC or JSON: their deadlines, and their end when the server stops. */
 import { CallCounters } from "./call-counters.ts";
-import { EtcdError, etcdError, type GrpcCode } from "./errors.ts";
+import { EtcdError, etcdError, type GrpcCode, toEtcdError } from "./errors.ts";
 import { type Call, type Method, methodsByGrpcPath } from "./services.ts";
 
 const methodsAt = (...paths: readonly string[]): ReadonlySet<Method | undefined> =>
@@ -51,18 +51,42 @@ export const noDeadline = Number.POSITIVE_INFINITY;
 const deadlineError = (): EtcdError =>
   new EtcdError("deadlineExceeded", "context deadline exceeded");
 
-export type OpenCall = {
+export abstract class OpenCall {
+  protected readonly calls: OpenCalls;
   readonly method: Method;
   readonly call: Call;
   readonly deadline: number;
   /** "some": the client may send more. */
-  requests: "none" | "some" | "all";
+  requests: "none" | "some" | "all" = "none";
   /** Set by `OpenCalls`: when the call has begun, and its place in the list; -1: it is not open. */
-  startedAt: number;
-  place: number;
+  startedAt = 0;
+  place = -1;
+  hasEnded = false;
+
+  constructor(calls: OpenCalls, { method, call, deadline }: CallStart) {
+    this.calls = calls;
+    this.method = method;
+    this.call = call;
+    this.deadline = deadline;
+  }
+
+  end(error: Error | null): void {
+    const reason = error === null ? null : (this.call.cancelReason ?? toEtcdError(error));
+    this.calls.remove(this, reason?.code ?? null);
+    this.sendStatus(reason);
+    if (reason !== null) this.call.cancel(reason);
+  }
+
   /** Ends the response, also if the client does not read it. The method learns nothing. */
-  interrupt(error: EtcdError): void;
-};
+  interrupt(error: EtcdError): void {
+    this.sendStatus(error);
+  }
+
+  /** Only the first status of a call is sent. */
+  protected abstract sendStatus(error: EtcdError | null): void;
+}
+
+export type CallStart = Pick<OpenCall, "method" | "call" | "deadline">;
 
 /** Call it before the first request is passed to the method. */
 export function checkDeadline({ deadline }: OpenCall): void {

@@ -10,10 +10,11 @@ import { errorCode, errorMessage } from "../../base/error.ts";
 import { asUint8Array } from "../../protocol/messagepack.ts";
 import type { Callers } from "./callers.ts";
 import {
+  type CallStart,
   checkDeadline,
   hasManyRequests,
   noDeadline,
-  type OpenCall,
+  OpenCall,
   type OpenCalls,
   parseDeadline,
 } from "./calls.ts";
@@ -232,27 +233,12 @@ const acceptedEncodings = { "grpc-accept-encoding": "identity,gzip" } as const;
 const responseHeaders = encodeHeaders(headerFields);
 const success = encodeHeaders({ "grpc-status": "0" });
 
-class GrpcWriter implements ResponseWriter<unknown>, OpenCall {
+class GrpcWriter extends OpenCall implements ResponseWriter<unknown> {
   readonly #stream: Http2Stream;
-  readonly #calls: OpenCalls;
-  readonly method: Method;
-  readonly call: Call;
-  readonly deadline: number;
-  requests: OpenCall["requests"] = "none";
-  startedAt = 0;
-  place = -1;
-  hasEnded = false;
 
-  constructor(
-    stream: Http2Stream,
-    calls: OpenCalls,
-    { method, call, deadline }: Pick<OpenCall, "method" | "call" | "deadline">,
-  ) {
+  constructor(stream: Http2Stream, calls: OpenCalls, start: CallStart) {
+    super(calls, start);
     this.#stream = stream;
-    this.#calls = calls;
-    this.method = method;
-    this.call = call;
-    this.deadline = deadline;
   }
 
   async send(response: unknown): Promise<void> {
@@ -278,21 +264,14 @@ class GrpcWriter implements ResponseWriter<unknown>, OpenCall {
     }
   }
 
-  end(error: Error | null): void {
-    const reason = error === null ? null : (this.call.cancelReason ?? toEtcdError(error));
-    this.#calls.remove(this, reason?.code ?? null);
-    this.#sendStatus(reason);
-    if (reason !== null) this.call.cancel(reason);
-  }
-
-  interrupt(error: EtcdError): void {
-    this.#sendStatus(error);
+  override interrupt(error: EtcdError): void {
+    this.sendStatus(error);
     // The status would wait behind the data.
     if (error.code === "deadlineExceeded") this.#stream.resetIfWaiting();
   }
 
   /** A call without a response has one block of headers ("Trailers-Only"). Clients apply their retry policy only then. */
-  #sendStatus(error: EtcdError | null): void {
+  protected sendStatus(error: EtcdError | null): void {
     if (this.hasEnded) return;
     this.hasEnded = true;
     const status = error === null ? success : encodeStatus(error);

@@ -4,10 +4,11 @@ import type { IncomingMessage, ServerResponse } from "node:http";
 import { type EtcdSite, isEtcdRequestPermitted, unbufferedHeaders } from "../access.ts";
 import { type Callers, commonNameOf } from "./callers.ts";
 import {
+  type CallStart,
   checkDeadline,
   hasManyRequests,
   noDeadline,
-  type OpenCall,
+  OpenCall,
   type OpenCalls,
   parseDeadline,
 } from "./calls.ts";
@@ -16,7 +17,7 @@ import { checkMessageLength } from "./grpc.ts";
 import { JsonValueReader } from "./json-values.ts";
 import { etcdClusterVersion, etcdVersion } from "./maintenance.ts";
 import { serveProbe } from "./probes.ts";
-import { Call, type EtcdServices, type Method, methodsByJsonPath } from "./services.ts";
+import { Call, type EtcdServices, methodsByJsonPath } from "./services.ts";
 import type { ResponseWriter } from "./watches.ts";
 
 type JsonServerOptions = {
@@ -111,27 +112,12 @@ const jsonHeaders = { "content-type": "application/json" };
 const streamHeaders = { ...jsonHeaders, ...unbufferedHeaders };
 
 /** Methods with many responses send one JSON object per line. */
-class JsonWriter implements ResponseWriter<unknown>, OpenCall {
+class JsonWriter extends OpenCall implements ResponseWriter<unknown> {
   readonly #response: ServerResponse;
-  readonly #calls: OpenCalls;
-  readonly method: Method;
-  readonly call: Call;
-  readonly deadline: number;
-  requests: OpenCall["requests"] = "none";
-  startedAt = 0;
-  place = -1;
-  hasEnded = false;
 
-  constructor(
-    response: ServerResponse,
-    calls: OpenCalls,
-    { method, call, deadline }: Pick<OpenCall, "method" | "call" | "deadline">,
-  ) {
+  constructor(response: ServerResponse, calls: OpenCalls, start: CallStart) {
+    super(calls, start);
     this.#response = response;
-    this.#calls = calls;
-    this.method = method;
-    this.call = call;
-    this.deadline = deadline;
   }
 
   async send(message: unknown): Promise<void> {
@@ -174,18 +160,11 @@ class JsonWriter implements ResponseWriter<unknown>, OpenCall {
     });
   }
 
-  end(error: Error | null): void {
-    const reason = error === null ? null : (this.call.cancelReason ?? toEtcdError(error));
-    this.#calls.remove(this, reason?.code ?? null);
-    this.interrupt(reason);
-    if (reason !== null) this.call.cancel(reason);
-  }
-
   fail(error: Error): void {
-    this.#calls.abort(this, toEtcdError(error));
+    this.calls.abort(this, toEtcdError(error));
   }
 
-  interrupt(error: EtcdError | null): void {
+  protected sendStatus(error: EtcdError | null): void {
     if (this.hasEnded) return;
     this.hasEnded = true;
     if (error !== null) {
