@@ -30,7 +30,7 @@ const print = (text: string): void => {
 
 type Result = { readonly verdict: "pass" | "skip" | "FAIL"; readonly log: string };
 
-/** Each test has a process of its own, so that a panic or a timeout ends no other test. */
+/** Each test runs in a separate process, so that a panic or a timeout ends no other test. */
 async function runTest(program: string, test: { name: string; address: string }): Promise<Result> {
   const child = start([
     ...[program, "-endpoint", test.address],

@@ -35,7 +35,7 @@ function addPrefix<Kind extends Operation>(prefix: string, operation: Kind): Kin
   return isAbsolute(operation) ? operation : { ...operation, ...fieldsBelow(prefix, operation) };
 }
 
-/** "" stands for no key. */
+/** "" means no key. */
 const optionalBelow = (prefix: string, key: string): string => (key === "" ? "" : prefix + key);
 
 /** The fields of the operation that contain keys. */

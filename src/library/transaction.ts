@@ -98,7 +98,7 @@ export type TxnTimedStep =
 export type Scheduled = {
   /** The keys that the step has created with its prefix. */
   readonly entries: readonly Entry[];
-  /** After `take`: the time until the first remaining key is due; null if there is none. */
+  /** After `take`: the time until the first remaining key is due; null if no key remains. */
   readonly nextMs: number | null;
 };
 

@@ -4,7 +4,7 @@
  *
  *   .node1.lock/4711-9f3a61c2-5be07d14a3c9   the holder's socket: its pid, the boot id of its kernel, and a random number
  *
- * A process listens in a folder of its own, and renames that folder to the name of the lock. This succeeds only while the lock's
+ * A process listens in a private folder, and renames that folder to the name of the lock. This succeeds only while the lock's
  * folder is empty or missing, so one of several processes wins. Any process may remove a socket that refuses connections: its name
  * is never used again, so it cannot be that of a later holder. The pid is only for error messages.
  *

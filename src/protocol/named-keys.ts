@@ -1,5 +1,5 @@
 /**
- * How named keys are derived. MAC is HMAC-SHA-256; each use has a label of its own.
+ * How named keys are derived. MAC is HMAC-SHA-256; each use has a distinct label.
  *
  *    id          MAC(seed, label), 16 bytes. The creator of a key chooses the seed at random, and forgets it.
  *    named key   MAC(peer key, label, id). Only nodes can compute it. They give it to an operator who shows the seed.

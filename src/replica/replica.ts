@@ -162,7 +162,7 @@ export type ReplicaSettings = ReplicaTransportSettings &
     readonly pendingBytesMax?: number;
     /** Above this size of its log in memory, a leader slows the writes of clients. Default: never. */
     readonly logBytesMax?: number;
-    /** The size of the state for which this server has room now. Default, or null: any size. */
+    /** The size of the state for which this server has room now. Default, or null: unlimited. */
     readonly capacity?: () => Capacity | null;
     /** The free space of the disk that a snapshot may use. Default: unlimited. */
     readonly spareDiskBytes?: () => number;

@@ -39,7 +39,7 @@ export type TimedStep =
 export type TimedReply =
   /**
    * The keys that a "schedule" or a "take" has created; the former leaves out the value. `nextMs`: after a "take", the time until
-   * the first remaining key is due; null if there is none.
+   * the first remaining key is due; null if no key remains.
    */
   | {
       readonly kind: "scheduled";

@@ -13,8 +13,7 @@ export const etcdAuthMutants: readonly Mutant[] = [
     name: "user-token-survives-disable",
     why: "A token is valid again when authentication is enabled again.",
     file: "store/user-table.ts",
-    // biome-ignore lint/suspicious/noTemplateCurlyInString: source text
-    before: " ${this.disabledIndex}",
+    before: ` \${this.disabledIndex}`,
     after: " ",
   },
   {

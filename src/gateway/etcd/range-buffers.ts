@@ -115,7 +115,7 @@ export class RangeBuffer implements Disposable {
   }
 }
 
-/** A function of its own, so that the closure does not keep the bytes in memory. */
+/** A separate function, so that the closure does not keep the bytes in memory. */
 const spooledPiece =
   (spool: Spool, offset: number, length: number): Piece =>
   () =>

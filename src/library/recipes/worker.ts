@@ -28,7 +28,7 @@ export type WorkOptions<Data = unknown> = CallOptions & {
   readonly ttlMs?: number;
   /** The most jobs that are taken ahead, while jobs are shorter than a request. 0: none. Default: 100. */
   readonly prefetch?: number;
-  /** Called with each error of a handler, and without a job for errors of the worker itself, which goes on. */
+  /** Called with each error of a handler, and without a job for errors of the worker itself. The worker continues. */
   readonly onError?: (error: unknown, job?: Job<Data>) => void;
 };
 

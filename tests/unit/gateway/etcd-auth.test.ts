@@ -67,8 +67,7 @@ async function startCluster(nodes = 1) {
     const open = (who: Who, name: string, fields: object = {}) => {
       const call = new Call({ url: "", requiresLeader: false });
       const ended = Promise.withResolvers<void>();
-      // biome-ignore lint/suspicious/noExplicitAny: the responses of all methods
-      const stream = { responses: [] as any[], error: null as string | null, ended: ended.promise };
+      const stream = { responses: [], error: null as string | null, ended: ended.promise };
       const { receive, finish } = methods
         .get(name)!
         .open(callers.servicesOf(who.token ?? null, who.name ?? ""), call, {
@@ -148,7 +147,7 @@ const comparisons = ["VERSION", "CREATE", "MOD", "VALUE", "LEASE"].flatMap((targ
 const leader = { name: "a/vote", key: "a/vote/1", lease: own, rev: 0 };
 
 /**
- * "open": it needs no user. "user": any user, and it shows no keys. "root": only root. Otherwise requests that Alice may send; each
+ * "open": it needs no user. "user": every user, and it shows no keys. "root": only root. Otherwise requests that Alice may send; each
  * of their keys and leases is then replaced in turn.
  */
 const decisions: Record<string, "open" | "user" | "root" | readonly object[]> = {
