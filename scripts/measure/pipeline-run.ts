@@ -13,8 +13,8 @@ import { defaultRaftTiming } from "../../src/raft/state.ts";
 import { Replica, type ReplicaEffects, type ReplicaInput } from "../../src/replica/replica.ts";
 import { SimDisk } from "../../src/simulator/disk.ts";
 import { openJournal } from "../../src/storage/open-journal.ts";
-import { type Operation, putOperation } from "../../src/store/command.ts";
 import { storeDefinition } from "../../src/store/machine.ts";
+import { type Operation, putOperation } from "../../src/store/operations/command.ts";
 
 const cluster = 5;
 const datagramBytesMax = 60_000;

@@ -4,9 +4,9 @@ import { type LogIndex, logIndex, millis, type Term, term } from "../../src/base
 import { type Random, seededRandom } from "../../src/base/random.ts";
 import { benchKey } from "../../src/cli/commands/client/load-generator.ts";
 import type { Entry } from "../../src/raft/types.ts";
-import type { StoreCommand } from "../../src/store/command.ts";
-import { putOperation } from "../../src/store/command.ts";
-import { encodeCommand } from "../../src/store/encoding.ts";
+import type { StoreCommand } from "../../src/store/operations/command.ts";
+import { putOperation } from "../../src/store/operations/command.ts";
+import { encodeCommand } from "../../src/store/operations/encoding.ts";
 
 /** The first log entry registers the session; its index is the session id. */
 const session = 1;

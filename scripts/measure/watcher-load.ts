@@ -12,7 +12,10 @@ import { randomId } from "../../src/platform/system.ts";
 import type { DatagramKind, DatagramToSend } from "../../src/protocol/datagram.ts";
 import type { RoleKeys } from "../../src/protocol/encryption.ts";
 import { unpacker } from "../../src/protocol/messagepack.ts";
-import { watchCancelSchema, watchRequestSchema } from "../../src/store/watch-messages.ts";
+import {
+  watchCancelSchema,
+  watchRequestSchema,
+} from "../../src/store/operations/watch-messages.ts";
 
 export type WatcherLoad = {
   /** Sum over all watchers of the log entries that they have received. */

@@ -18,7 +18,7 @@
  * PAGE (kind 3)
  *    0  u48  time before which no change of the page happened, in milliseconds since 1970
  *    6  u48  time by which all of them had happened
- *   12       a page of versions (store/change-pages.ts). In a full copy, they are sorted by key.
+ *   12       a page of versions (store/watches/change-pages.ts). In a full copy, they are sorted by key.
  *
  * END (kind 2), the last block, without a payload
  */
@@ -35,7 +35,7 @@ import {
   writeChecksums,
   writeFrame,
 } from "../storage/record.ts";
-import { type ChangePage, changePageSchema } from "../store/change-pages.ts";
+import { type ChangePage, changePageSchema } from "../store/watches/change-pages.ts";
 
 /** What the name of a file says. In a full copy, `from` equals `to`. */
 export type BackupFileId = {

@@ -8,8 +8,13 @@ import { must } from "../base/assert.ts";
 import { bytesEqual } from "../base/bytes.ts";
 import { exitCodes, OperatorError } from "../base/error.ts";
 import { formatClusterId, nextRevision, noRevision, type Revision } from "../base/ids.ts";
-import { changePageSchema } from "../store/change-pages.ts";
-import { getOperation, type KeyVersion, listAllKeys, noLease } from "../store/command.ts";
+import {
+  getOperation,
+  type KeyVersion,
+  listAllKeys,
+  noLease,
+} from "../store/operations/command.ts";
+import { changePageSchema } from "../store/watches/change-pages.ts";
 import type { PageTimes } from "./backup-file.ts";
 import {
   backupFileName,

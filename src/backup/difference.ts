@@ -1,7 +1,7 @@
 /** Compares the keys of a backup with those of a cluster. Both are sorted, so one page of each is in memory. */
 import { bytesEqual } from "../base/bytes.ts";
-import { type KeyVersion, noLease } from "../store/command.ts";
-import { leaseBytes } from "../store/quota.ts";
+import { leaseBytes } from "../store/keys/quota.ts";
+import { type KeyVersion, noLease } from "../store/operations/command.ts";
 
 /** What a restore does with a key. `version` is that of the backup; for "deleted", that of the cluster. */
 export type Difference = {

@@ -8,8 +8,8 @@
 import { must } from "../base/assert.ts";
 import { noRevision, type Revision } from "../base/ids.ts";
 import { readU32, writeU32 } from "../base/little-endian.ts";
-import type { KeyVersion, LeaseId } from "../store/command.ts";
-import { keyVersion } from "../store/encoding.ts";
+import type { KeyVersion, LeaseId } from "../store/operations/command.ts";
+import { keyVersion } from "../store/operations/encoding.ts";
 import { Spool } from "./spool.ts";
 
 const pageLimits = { bytesMax: 1 << 20, keysMax: 4096 } as const;

@@ -1,7 +1,7 @@
 /** Reads a backup: finds the revision of a moment, collects the keys at that revision, and verifies all files. */
 import { exitCodes, OperatorError } from "../base/error.ts";
 import type { Revision } from "../base/ids.ts";
-import type { KeyVersion } from "../store/command.ts";
+import type { KeyVersion } from "../store/operations/command.ts";
 import { type BackupHeader, DamagedBackupError, formatTime } from "./backup-file.ts";
 import { type BackupFile, Catalog, type Span } from "./catalog.ts";
 import type { KeyCopy } from "./key-copy.ts";

@@ -16,7 +16,7 @@ import {
   backupChunkBytes,
 } from "../protocol/backup-messages.ts";
 import { SnapshotDecoder } from "../storage/snapshot.ts";
-import { type ChangePage, changePageSchema } from "../store/change-pages.ts";
+import { isInRange } from "../store/keys/keyspace.ts";
 import {
   type KeyRange,
   type KeyVersion,
@@ -27,9 +27,9 @@ import {
   type Reply,
   readRevisionOperation,
   storeLimits,
-} from "../store/command.ts";
-import { isInRange } from "../store/keyspace.ts";
+} from "../store/operations/command.ts";
 import { type SectionVisitor, visitSection } from "../store/snapshot-sections.ts";
+import { type ChangePage, changePageSchema } from "../store/watches/change-pages.ts";
 import { KeyCopy } from "./key-copy.ts";
 import { TemporaryFileError } from "./spool.ts";
 

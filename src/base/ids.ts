@@ -13,7 +13,7 @@ export type NodeId = Brand<"NodeId">;
 export type Term = Brand<"Term">;
 /** Index of a log entry, from 1. 0: before the first entry. */
 export type LogIndex = Brand<"LogIndex">;
-/** Number of changes of the store so far (store/command.ts). 0: none, for a key that does not exist. */
+/** Number of changes of the store so far (store/operations/command.ts). 0: none, for a key that does not exist. */
 export type Revision = Brand<"Revision">;
 /** The commands, limits and rules that a cluster uses (machine/feature-level.ts), from 1. */
 export type FeatureLevel = Brand<"FeatureLevel">;

@@ -20,10 +20,14 @@ import { entryLimits } from "../protocol/entry.ts";
 import type { RequestRefusalReason } from "../protocol/requests.ts";
 import { RoundTrip } from "../protocol/round-trip.ts";
 import { smallBatchBytes } from "../protocol/stream/status.ts";
-import { isReadOperation, storeLimits } from "../store/command.ts";
-import { levelOfOperation } from "../store/levels.ts";
-import type { ClientResponse, OutgoingRequest, RequestOutcome } from "../store/messages.ts";
-import { validateOperation } from "../store/validation.ts";
+import { isReadOperation, storeLimits } from "../store/operations/command.ts";
+import { levelOfOperation } from "../store/operations/levels.ts";
+import type {
+  ClientResponse,
+  OutgoingRequest,
+  RequestOutcome,
+} from "../store/operations/messages.ts";
+import { validateOperation } from "../store/operations/validation.ts";
 import {
   isSuspect,
   LeaderFinder,

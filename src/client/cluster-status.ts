@@ -26,7 +26,7 @@ export type NodeStatus = {
   readonly applied: number;
   /** Current revision of the node's store; null while it repairs its journal or loads a snapshot. */
   readonly revision: number | null;
-  /** Hash of all keys and values at that revision, in hexadecimal (store/content-hash.ts). */
+  /** Hash of all keys and values at that revision, in hexadecimal (store/keys/content-hash.ts). */
   readonly contentHash: string | null;
   readonly last: number;
   /** Last log index in the node's snapshot; 0 if it has none. */

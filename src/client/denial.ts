@@ -3,7 +3,7 @@ import { unreachable } from "../base/assert.ts";
 import { fromBinaryString } from "../base/bytes.ts";
 import { formatSexp, stringOrBytes } from "../base/sexpr.ts";
 import type { Denial, KeyInterval } from "../machine/access.ts";
-import { prefixOfInterval } from "../store/rights.ts";
+import { prefixOfInterval } from "../store/operations/rights.ts";
 
 /** Names the key and the right that it lacks. */
 export function explainDenial(denial: Denial): string {

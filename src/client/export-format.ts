@@ -16,7 +16,7 @@ import { bytesJson, emptyBytes, encodeUtf8, keyJson, toBinaryString } from "../b
 import { crc32, crc32OfText } from "../base/checksum.ts";
 import { formatClusterId, formatHash, isUint48 } from "../base/ids.ts";
 import { fieldText, parseJson } from "../base/json-text.ts";
-import { type KeyVersion, type LeaseId, noLease } from "../store/command.ts";
+import { type KeyVersion, type LeaseId, noLease } from "../store/operations/command.ts";
 
 const formatName = "rusty-boat";
 export const exportVersion = 1;

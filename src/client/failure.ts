@@ -13,8 +13,11 @@ import {
   type Reply,
   storeLimits,
   type TxnRefusal,
-} from "../store/command.ts";
-import { type InvalidOperationReason, invalidOperationReasons } from "../store/validation.ts";
+} from "../store/operations/command.ts";
+import {
+  type InvalidOperationReason,
+  invalidOperationReasons,
+} from "../store/operations/validation.ts";
 import { explainDenial } from "./denial.ts";
 import {
   formatNodeReports,

@@ -10,7 +10,7 @@
  */
 import { assert } from "../base/assert.ts";
 import { addMs, type Millis, millis, noDeadline } from "../base/ids.ts";
-import type { LeaseId } from "../store/command.ts";
+import type { LeaseId } from "../store/operations/command.ts";
 import { denialIn, type RequestResult } from "./request.ts";
 
 /** Fractions of the TTL, counted from when the last successful renewal request was sent. */

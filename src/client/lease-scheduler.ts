@@ -6,7 +6,7 @@
 
 import type { Clock } from "../base/clock.ts";
 import { addMs, type Millis, millis, minTime, noDeadline } from "../base/ids.ts";
-import { type Operation, storeLimits } from "../store/command.ts";
+import { type Operation, storeLimits } from "../store/operations/command.ts";
 import type { LeaseRenewer, RenewalResult } from "./lease-renewer.ts";
 import type { Request, RequestResult } from "./request.ts";
 import { denialIn } from "./request.ts";

@@ -7,7 +7,7 @@
  */
 import { assert, unreachable } from "../base/assert.ts";
 import { addMs, type Millis, noDeadline } from "../base/ids.ts";
-import type { KeyVersion, Operation } from "../store/command.ts";
+import type { KeyVersion, Operation } from "../store/operations/command.ts";
 import { LeaseRenewer } from "./lease-renewer.ts";
 import { LeaseScheduler } from "./lease-scheduler.ts";
 import { enqueueOperation, lockTiming, waiterKey } from "./lock-queue.ts";

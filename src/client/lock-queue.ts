@@ -16,7 +16,7 @@ import {
   listAllKeys,
   type Operation,
   putOperation,
-} from "../store/command.ts";
+} from "../store/operations/command.ts";
 
 export const lockTiming = {
   /** Pause before a failed request is sent again, and before the queue is read if it cannot be watched. */

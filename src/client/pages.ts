@@ -1,5 +1,5 @@
 /** How a list continues. State machines use this directly; code that can await uses the loop in platform/pages.ts. */
-import type { ListOperation, Reply } from "../store/command.ts";
+import type { ListOperation, Reply } from "../store/operations/command.ts";
 
 export type ListedReply = Extract<Reply, { kind: "listed" }>;
 

@@ -14,9 +14,9 @@ import {
   type Operation,
   type ReadOperation,
   type StoreCommand,
-} from "../store/command.ts";
-import { encodeCommand } from "../store/encoding.ts";
-import type { OutgoingRequest } from "../store/messages.ts";
+} from "../store/operations/command.ts";
+import { encodeCommand } from "../store/operations/encoding.ts";
+import type { OutgoingRequest } from "../store/operations/messages.ts";
 import { isPlainPut } from "../store/plain-put.ts";
 import type { Node } from "./nodes.ts";
 import type {

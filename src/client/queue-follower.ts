@@ -11,7 +11,7 @@
  */
 import type { Clock } from "../base/clock.ts";
 import { addMs, type Millis, nextRevision, noDeadline } from "../base/ids.ts";
-import type { KeyVersion, ListOperation } from "../store/command.ts";
+import type { KeyVersion, ListOperation } from "../store/operations/command.ts";
 import type { Submit } from "./lease-scheduler.ts";
 import { LockQueue, listQueueOperation, lockTiming } from "./lock-queue.ts";
 import { nextPage } from "./pages.ts";

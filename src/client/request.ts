@@ -19,8 +19,8 @@ import type { ActivityRequest, NodeActivity } from "../protocol/activity.ts";
 import type { AdminCommand, AdminOutcome } from "../protocol/admin-messages.ts";
 import type { BackupAnswer, BackupQuery } from "../protocol/backup-messages.ts";
 import type { RequestRefusalReason } from "../protocol/requests.ts";
-import type { Operation, Reply } from "../store/command.ts";
-import type { InvalidOperationReason } from "../store/validation.ts";
+import type { Operation, Reply } from "../store/operations/command.ts";
+import type { InvalidOperationReason } from "../store/operations/validation.ts";
 
 /** Identifies a submitted request within this client. */
 export type RequestHandle = number;
@@ -73,7 +73,7 @@ export type Request = {
    */
   readonly retryOf: RequestId | null;
   /**
-   * For a client with an operator key that serves others, such as the etcd gateway: the name of a principal (store/access-commands.ts).
+   * For a client with an operator key that serves others, such as the etcd gateway: the name of a principal (store/operations/access-commands.ts).
    * The node checks the request against the rights of that principal, which is the author of its writes. Requests for different
    * principals share the session. A shared watch has the client's own rights: check a range with a list of one key on behalf of each watcher.
    */

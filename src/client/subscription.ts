@@ -25,9 +25,14 @@ import {
   type Revision,
 } from "../base/ids.ts";
 import type { Denial } from "../machine/access.ts";
-import type { KeyVersion } from "../store/command.ts";
-import { commonPrefixOf, FilterIndex, filterInterval, toShortFilter } from "../store/key-filter.ts";
-import type { WatchEnd, WatchEvents, WatchPart } from "../store/watch-messages.ts";
+import type { KeyVersion } from "../store/operations/command.ts";
+import {
+  commonPrefixOf,
+  FilterIndex,
+  filterInterval,
+  toShortFilter,
+} from "../store/operations/key-filter.ts";
+import type { WatchEnd, WatchEvents, WatchPart } from "../store/operations/watch-messages.ts";
 import type { Node, Nodes } from "./nodes.ts";
 import type { ClientTransport } from "./transport.ts";
 import {

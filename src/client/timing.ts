@@ -1,6 +1,6 @@
 /** Timeouts and limits of the client. */
 import { assert } from "../base/assert.ts";
-import { storeLimits } from "../store/command.ts";
+import { storeLimits } from "../store/operations/command.ts";
 
 export const clientTiming = {
   /** For this time after its status, a node of an old release is taken to still have that release. */

@@ -33,7 +33,7 @@ import {
   type OutgoingRequest,
   packRequests,
   storeCodec,
-} from "../store/messages.ts";
+} from "../store/operations/messages.ts";
 import {
   type WatchEnd,
   type WatchEvents,
@@ -46,7 +46,7 @@ import {
   watchFiltersSchema,
   watchPartSchema,
   watchRequestSchema,
-} from "../store/watch-messages.ts";
+} from "../store/operations/watch-messages.ts";
 import { memberAddressesIn, supportedLevelIn } from "./cluster-status.ts";
 import type { Node, Nodes } from "./nodes.ts";
 import type { NodeQuery, NodeResponse } from "./request.ts";

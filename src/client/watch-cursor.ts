@@ -9,7 +9,7 @@
 import { fromBinaryString } from "../base/bytes.ts";
 import { crc32 } from "../base/checksum.ts";
 import { isUint48, nextRevision, type Revision } from "../base/ids.ts";
-import type { KeyVersion } from "../store/command.ts";
+import type { KeyVersion } from "../store/operations/command.ts";
 
 /** Where a watch begins. `seen`: the cursor, if it lies inside the revision `from`. */
 export type WatchStart = { readonly from: Revision; readonly seen: string | null };

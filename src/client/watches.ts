@@ -4,7 +4,7 @@
  */
 import { addMs, distantPast, type Millis, minTime, noDeadline } from "../base/ids.ts";
 import type { Random } from "../base/random.ts";
-import type { KeyVersion } from "../store/command.ts";
+import type { KeyVersion } from "../store/operations/command.ts";
 import type { LeaderFinder, Node, Nodes } from "./nodes.ts";
 import { Subscription, type SubscriptionHost } from "./subscription.ts";
 import type { ClientTransport, ServerMessage } from "./transport.ts";

@@ -9,7 +9,7 @@
  *    GET  /session           what the sender of the request may do
  *    GET  /feed              the activity of all nodes, one JSON object per line, as long as the connection is open
  *    GET  /client            a WebSocket with the datagrams of a client (relay.ts)
- *    POST /request           an operation on the store, encoded as in requests (store/encoding.ts)
+ *    POST /request           an operation on the store, encoded as in requests (store/operations/encoding.ts)
  *    POST /control           kill, partition and so on, as JSON (ControlAction)
  *
  * The page and the health checks need no key, and on loopback also /metrics and /status, which contain no data of the store. The
@@ -31,9 +31,9 @@ import { ClusterObserver } from "../platform/cluster-observer.ts";
 import { Members, sendRequest } from "../platform/connection.ts";
 import { activityLimits } from "../protocol/activity.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
-import { isReadOperation, storeLimits } from "../store/command.ts";
-import { operationSchema, replySchema } from "../store/encoding.ts";
-import { needsOperator } from "../store/permissions.ts";
+import { needsOperator } from "../store/access/permissions.ts";
+import { isReadOperation, storeLimits } from "../store/operations/command.ts";
+import { operationSchema, replySchema } from "../store/operations/encoding.ts";
 import {
   type HttpRole,
   includesRole,

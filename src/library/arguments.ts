@@ -5,8 +5,8 @@
 
 import { formatDuration } from "../base/duration.ts";
 import { isUint48, type Revision } from "../base/ids.ts";
-import { storeLimits } from "../store/command.ts";
-import { isValidIncrement, isValidTtl } from "../store/validation.ts";
+import { storeLimits } from "../store/operations/command.ts";
+import { isValidIncrement, isValidTtl } from "../store/operations/validation.ts";
 import { isSignal } from "./abort.ts";
 import { BoatError } from "./errors.ts";
 

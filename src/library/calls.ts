@@ -9,8 +9,8 @@ import {
   machineOf,
 } from "../platform/client.ts";
 import { type Committed, type Failed, toFailed } from "../platform/connection.ts";
-import type { Reply } from "../store/command.ts";
-import { isReadOperation, type Operation } from "../store/command.ts";
+import type { Reply } from "../store/operations/command.ts";
+import { isReadOperation, type Operation } from "../store/operations/command.ts";
 import { untilAborted } from "./abort.ts";
 import { checkLimits } from "./arguments.ts";
 import type { EmbeddedNode } from "./embedded-node.ts";

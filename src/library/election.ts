@@ -5,7 +5,7 @@ import { nextRevision } from "../base/ids.ts";
 import { LockQueue, listQueueOperation, queuePrefix } from "../client/lock-queue.ts";
 import type { ListedReply } from "../client/pages.ts";
 import { joinPages, readPages } from "../platform/pages.ts";
-import type { KeyVersion, ListOperation } from "../store/command.ts";
+import type { KeyVersion, ListOperation } from "../store/operations/command.ts";
 import { addAbortListener } from "./abort.ts";
 import { checkFlag, checkOptions, checkRevision } from "./arguments.ts";
 import { type Calls, type ReadOptions, readOptions } from "./calls.ts";

@@ -1,7 +1,7 @@
 /** Keys and values as the library's users see them. Keys are text; values are bytes, text or JSON. */
 
 import { encodeUtf8, fromBinaryString, toBinaryString } from "../base/bytes.ts";
-import { type KeyVersion, storeLimits } from "../store/command.ts";
+import { type KeyVersion, storeLimits } from "../store/operations/command.ts";
 import { type Argument, checkArgument, describeValue, fieldError } from "./arguments.ts";
 import { tagOf, toJson } from "./json-value.ts";
 

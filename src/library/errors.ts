@@ -7,8 +7,11 @@ import {
   type RequestFailure,
 } from "../client/failure.ts";
 import type { RequestResult } from "../client/request.ts";
-import type { Operation, Reply } from "../store/command.ts";
-import { type InvalidOperationReason, invalidOperationReasons } from "../store/validation.ts";
+import type { Operation, Reply } from "../store/operations/command.ts";
+import {
+  type InvalidOperationReason,
+  invalidOperationReasons,
+} from "../store/operations/validation.ts";
 
 /** Whether the failed request took effect. "unknown": it may have, or may still. */
 export type Applied = "no" | "unknown";

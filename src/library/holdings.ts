@@ -4,7 +4,7 @@ import { addMs } from "../base/ids.ts";
 import type { LockServices } from "../client/lock-client.ts";
 import { type LockName, queuePrefix, waiterKey } from "../client/lock-queue.ts";
 import { lockServicesOf } from "../platform/lock-runner.ts";
-import { noLease, storeLimits } from "../store/command.ts";
+import { noLease, storeLimits } from "../store/operations/command.ts";
 import { addAbortListener } from "./abort.ts";
 import {
   argumentError,

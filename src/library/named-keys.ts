@@ -2,9 +2,9 @@
 import { explainDenial } from "../client/denial.ts";
 import * as keys from "../platform/named-keys.ts";
 import { isKeyName, keyNameRule } from "../protocol/named-keys.ts";
-import { accessLimits, areKeyGrants } from "../store/access-commands.ts";
-import { keysDenial } from "../store/permissions.ts";
-import { findExcess, type Grant, prefixGrants, rightsOf } from "../store/rights.ts";
+import { keysDenial } from "../store/access/permissions.ts";
+import { accessLimits, areKeyGrants } from "../store/operations/access-commands.ts";
+import { findExcess, type Grant, prefixGrants, rightsOf } from "../store/operations/rights.ts";
 import {
   argumentError,
   checkArgument,

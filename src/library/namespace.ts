@@ -4,7 +4,7 @@
  */
 import { unreachable } from "../base/assert.ts";
 import type { Committed } from "../platform/connection.ts";
-import type { Compare, KeyRange, Operation, Reply } from "../store/command.ts";
+import type { Compare, KeyRange, Operation, Reply } from "../store/operations/command.ts";
 import type { Requests } from "./calls.ts";
 
 const absolute = Symbol("absolute");

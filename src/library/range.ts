@@ -1,5 +1,5 @@
 /** Ranges of keys as the library's users write them. */
-import type { KeyRange } from "../store/command.ts";
+import type { KeyRange } from "../store/operations/command.ts";
 import { type Argument, argumentError, checkArgument, checkFields } from "./arguments.ts";
 import { encodeBound } from "./entry.ts";
 

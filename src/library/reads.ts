@@ -8,7 +8,7 @@ import {
   noLease,
   type Operation,
   type Reply,
-} from "../store/command.ts";
+} from "../store/operations/command.ts";
 import { readClock as clockReading } from "../store/schedule.ts";
 import { checkCount, checkFlag, checkOptions, checkRevision } from "./arguments.ts";
 import {

@@ -3,7 +3,7 @@
  * OpenTelemetry.
  */
 import { tracingChannel } from "node:diagnostics_channel";
-import type { Operation } from "../store/command.ts";
+import type { Operation } from "../store/operations/command.ts";
 import { decodeKey } from "./entry.ts";
 import { BoatError } from "./errors.ts";
 

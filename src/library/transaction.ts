@@ -12,8 +12,8 @@ import {
   storeLimits,
   type TxnOperation,
   type TxnOperationReply,
-} from "../store/command.ts";
-import { invalidOperationReasons, validateOperation } from "../store/validation.ts";
+} from "../store/operations/command.ts";
+import { invalidOperationReasons, validateOperation } from "../store/operations/validation.ts";
 import {
   type Argument,
   argumentError,

@@ -17,9 +17,9 @@ import {
   readRevisionOperation,
   type StoredValue,
   storeLimits,
-} from "../store/command.ts";
-import type { KeyFilter } from "../store/key-filter.ts";
-import { watcherLimits } from "../store/watcher.ts";
+} from "../store/operations/command.ts";
+import type { KeyFilter } from "../store/operations/key-filter.ts";
+import { watcherLimits } from "../store/watches/watcher.ts";
 import { addAbortListener } from "./abort.ts";
 import { checkArgument, checkFields, checkFlag, checkLimits } from "./arguments.ts";
 import type { Calls } from "./calls.ts";

@@ -8,7 +8,7 @@ import {
   type Operation,
   type PutCondition,
   putOperation,
-} from "../store/command.ts";
+} from "../store/operations/command.ts";
 import {
   checkArgument,
   checkFlag,

@@ -19,7 +19,7 @@ export type Caller =
     }
   | { readonly role: "named"; readonly claim: KeyClaim };
 
-/** `onBehalfOf` begins with it for a client of etcd (store/user-table.ts). No name of a key does. */
+/** `onBehalfOf` begins with it for a client of etcd (store/access/user-table.ts). No name of a key does. */
 export const etcdCallerPrefix = "/";
 
 export const isEtcdCaller = (onBehalfOf: string | undefined): boolean =>

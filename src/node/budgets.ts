@@ -5,8 +5,8 @@
 import type { Capacity } from "../machine/quota.ts";
 import { requestLimits } from "../replica/pending-writes.ts";
 import { defaultSnapshotSettings } from "../replica/snapshots/snapshot-file.ts";
-import { storeLimits } from "../store/command.ts";
-import { watcherLimits } from "../store/watcher.ts";
+import { storeLimits } from "../store/operations/command.ts";
+import { watcherLimits } from "../store/watches/watcher.ts";
 
 const mib = 2 ** 20;
 

@@ -8,7 +8,7 @@ import { assert } from "../base/assert.ts";
 import { addMs } from "../base/ids.ts";
 import { classifyResult, type RequestFailure } from "../client/failure.ts";
 import type { NodeReport, Request, RequestId, RequestResult } from "../client/request.ts";
-import type { Operation } from "../store/command.ts";
+import type { Operation } from "../store/operations/command.ts";
 import type { Client } from "./client.ts";
 
 /** The store has replied. The reply can be a refusal (`classifyReply`). */

@@ -11,17 +11,17 @@ import {
   childSchema,
   isChildSize,
   type PrincipalRecord,
-} from "../store/access-commands.ts";
-import type { Operation, Reply } from "../store/command.ts";
-import type { Grant } from "../store/rights.ts";
-import type { ListedUser } from "../store/user-commands.ts";
+} from "../store/operations/access-commands.ts";
+import type { Operation, Reply } from "../store/operations/command.ts";
+import type { Grant } from "../store/operations/rights.ts";
+import type { ListedUser } from "../store/operations/user-commands.ts";
 import { formatSecret } from "./secret-text.ts";
 
 export type SendAccess = (
   operation: Extract<Operation, { kind: "access" | "access-read" }>,
 ) => Promise<Reply>;
 
-/** Who the caller is. `rightsOf(grants)` and `covers` (store/rights.ts) tell whether it may read or write a key. */
+/** Who the caller is. `rightsOf(grants)` and `covers` (store/operations/rights.ts) tell whether it may read or write a key. */
 export type Self = Extract<AccessAnswer, { kind: "self" }>;
 
 function expect<Kind extends AccessAnswer["kind"]>(reply: Reply, ...kinds: readonly Kind[]) {
@@ -62,7 +62,7 @@ export async function readUsers(send: SendAccess): Promise<readonly ListedUser[]
 
 export type NewKey = {
   readonly name: string;
-  /** See `prefixGrants` (store/rights.ts). */
+  /** See `prefixGrants` (store/operations/rights.ts). */
   readonly grants: readonly Grant[];
   /** null: it does not expire. */
   readonly ttlMs: number | null;

@@ -14,7 +14,7 @@ import {
   type Operation,
   type Reply,
   storeLimits,
-} from "../store/command.ts";
+} from "../store/operations/command.ts";
 
 type HistoryReply = Extract<Reply, { kind: "history" }>;
 

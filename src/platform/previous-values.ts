@@ -6,7 +6,7 @@ import {
   type KeyVersion,
   type Reply,
   type StoredValue,
-} from "../store/command.ts";
+} from "../store/operations/command.ts";
 
 /** null: the key did not exist. undefined: its version is compacted. */
 export type PreviousValue = StoredValue | null | undefined;

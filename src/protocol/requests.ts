@@ -2,7 +2,7 @@
  * Requests of clients and their responses, for any state machine.
  *
  * A request-batch is a MessagePack array of requests, a response-batch an array of responses (batch.ts). Each is an array
- * of these fields, or has a short form that the state machine defines (store/messages.ts).
+ * of these fields, or has a short form that the state machine defines (store/operations/messages.ts).
  *
  *    request    id, 0, command      a write; the command goes unchanged into the log
  *               id, body            a read

@@ -30,7 +30,7 @@ import type { DatagramToSend, ReceivedDatagram } from "../protocol/datagram.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
 import { SecureChannels } from "../protocol/secure-channels.ts";
 import type { StreamTo } from "../protocol/stream/status.ts";
-import type { KeyVersion, Operation, StoreLimits } from "../store/command.ts";
+import type { KeyVersion, Operation, StoreLimits } from "../store/operations/command.ts";
 import type { SimClock } from "./clock.ts";
 import { type SimNetwork, simStreams } from "./network.ts";
 

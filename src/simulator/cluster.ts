@@ -12,7 +12,7 @@ import { defaultRaftTiming } from "../raft/state.ts";
 import type { EntryId } from "../raft/types.ts";
 import { installRepairedJournal } from "../storage/install-repaired.ts";
 import { SnapshotEncoder } from "../storage/snapshot.ts";
-import { storeLimits } from "../store/command.ts";
+import { storeLimits } from "../store/operations/command.ts";
 import { SimClient, type SimClientOptions } from "./client.ts";
 import { SimClock } from "./clock.ts";
 import { dropOneWay, SimNetwork } from "./network.ts";

@@ -4,9 +4,9 @@
  * follows the time of day, which all these clusters share. It grows faster than a cluster writes, so no cluster overtakes it.
  */
 import { maxRevision, type Revision, revision as toRevision } from "../base/ids.ts";
-import { type Operation, type Reply, storeLimits } from "./command.ts";
-import type { Keyspace } from "./keyspace.ts";
-import type { EntryContext } from "./lease-commands.ts";
+import type { Keyspace } from "./keys/keyspace.ts";
+import type { EntryContext } from "./leases/lease-commands.ts";
+import { type Operation, type Reply, storeLimits } from "./operations/command.ts";
 
 export type JumpOperation = Extract<Operation, { readonly kind: "jump" }>;
 

@@ -20,27 +20,27 @@ import type {
 } from "../machine/state-machine.ts";
 import type { Entry } from "../raft/types.ts";
 import type { MachineDefinition } from "../replica/machine-definition.ts";
-import { commandOffset, directSerial } from "./authored.ts";
-import { readChangePage } from "./change-pages.ts";
+import { StoreAccess } from "./access/store-access.ts";
+import { usedBytes } from "./keys/quota.ts";
+import { Slices } from "./keys/slices.ts";
+import { expiredLeases } from "./leases/leases.ts";
+import { commandOffset, directSerial } from "./operations/authored.ts";
 import {
   isUpkeep,
   type ReadOperation,
   type Reply,
   type StoreCommand,
   type StoreLimits,
-} from "./command.ts";
-import { decodeCommand, decodeSent, encodeCommand } from "./encoding.ts";
-import { expiredLeases } from "./leases.ts";
-import { levelOfCommand, limitsAt } from "./levels.ts";
-import { storeCodec } from "./messages.ts";
+} from "./operations/command.ts";
+import { decodeCommand, decodeSent, encodeCommand } from "./operations/encoding.ts";
+import { levelOfCommand, limitsAt } from "./operations/levels.ts";
+import { storeCodec } from "./operations/messages.ts";
 import { applyNamedPut, applyPlainPut, decodePutKey, viewPlainPut } from "./plain-put.ts";
-import { usedBytes } from "./quota.ts";
-import { Slices } from "./slices.ts";
 import { StoreDeserializer, StoreSerializer } from "./snapshot-sections.ts";
 import type { Store } from "./store.ts";
 import { beginCommand, createStore, readStore, setLevel } from "./store.ts";
-import { StoreAccess } from "./store-access.ts";
-import { WatcherGroup } from "./watchers.ts";
+import { readChangePage } from "./watches/change-pages.ts";
+import { WatcherGroup } from "./watches/watchers.ts";
 
 /**
  * Heartbeats tell followers the cluster time, but only log entries survive a restart. While leases exist and no client

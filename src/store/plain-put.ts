@@ -11,14 +11,14 @@ import { nextRevision } from "../base/ids.ts";
 import type { SessionId } from "../machine/sessions.ts";
 import { cacheReply, lookupRequest } from "../machine/sessions.ts";
 import { packer, unpacker } from "../protocol/messagepack.ts";
-import type { Actor } from "./access-table.ts";
-import { firstLevelLimits, noLease, type Reply, type StoreCommand } from "./command.ts";
-import { detachKey } from "./leases.ts";
-import { itemBytes, refuseGrowth, refuseWrites } from "./quota.ts";
-import { limitHistory } from "./retention.ts";
-import { coversKeyBytes } from "./rights.ts";
+import type { Actor } from "./access/access-table.ts";
+import { itemBytes, refuseGrowth, refuseWrites } from "./keys/quota.ts";
+import { limitHistory } from "./keys/retention.ts";
+import { detachKey } from "./leases/leases.ts";
+import { firstLevelLimits, noLease, type Reply, type StoreCommand } from "./operations/command.ts";
+import { coversKeyBytes } from "./operations/rights.ts";
+import { assertValid } from "./operations/validation.ts";
 import type { Store } from "./store.ts";
-import { assertValid } from "./validation.ts";
 
 /** A larger put needs a higher feature level, and has the general encoding. */
 const { keyBytesMax, valueBytesMax } = firstLevelLimits;

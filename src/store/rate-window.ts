@@ -4,7 +4,7 @@
  * ends with its last admission, and contains no time that a restore could make wrong.
  */
 import { fromBinaryString, toBinaryString } from "../base/bytes.ts";
-import type { TimedReply, TimedStep } from "./timed-command.ts";
+import type { TimedReply, TimedStep } from "./operations/timed-command.ts";
 
 /** Beyond this number, an admission is counted with the next one. It then leaves the window later, by at most 1/63 of its length. */
 export const admissionsMax = 128;

@@ -4,10 +4,10 @@ import { must } from "../base/assert.ts";
 import { addToIndex } from "../base/ids.ts";
 import { latestLevel } from "../machine/feature-level.ts";
 import type { Entry } from "../raft/types.ts";
-import { hasAuthor } from "./authored.ts";
-import type { Operation } from "./command.ts";
-import { decodeCommand, encodeCommand } from "./encoding.ts";
 import { chooseJump } from "./jump.ts";
+import { hasAuthor } from "./operations/authored.ts";
+import type { Operation } from "./operations/command.ts";
+import { decodeCommand, encodeCommand } from "./operations/encoding.ts";
 import { viewPlainPut } from "./plain-put.ts";
 
 type Recovery = {

@@ -1,7 +1,7 @@
 /** Approximate size of a reply. It decides which replies the sessions keep, so it must not change. */
 
 import { replyBytesMin } from "../machine/sessions.ts";
-import type { Reply } from "./command.ts";
+import type { Reply } from "./operations/command.ts";
 
 export function replyBytes(reply: Reply): number {
   let bytes = replyBytesMin;

@@ -9,9 +9,9 @@
  */
 import { emptyBytes, fromBinaryString, toBinaryString } from "../base/bytes.ts";
 import { idLimits, type Revision } from "../base/ids.ts";
-import { type LeaseId, noLease, type StoredValue } from "./command.ts";
-import type { KeyView } from "./keyspace.ts";
-import type { TimedReply, TimedStep } from "./timed-command.ts";
+import type { KeyView } from "./keys/keyspace.ts";
+import { type LeaseId, noLease, type StoredValue } from "./operations/command.ts";
+import type { TimedReply, TimedStep } from "./operations/timed-command.ts";
 
 /** The store inside a transaction. */
 export type WritableView = KeyView & {

@@ -63,15 +63,15 @@ import type {
   SectionReader,
 } from "../machine/state-machine.ts";
 import { array, oneOf, positive, struct, text } from "../protocol/schema.ts";
-import { deserializeAccess, encodeInBlocks, serializeAccess } from "./access-table.ts";
-import { type KeyVersion, storeLimits } from "./command.ts";
-import { memberUrlsSchema, replySchema } from "./encoding.ts";
-import { type AuthoredVersion, emptyRevision, type VersionView } from "./key-table.ts";
-import { withLeaseTag } from "./lease-tags.ts";
-import { attachKey, type Lease, restoreLease } from "./leases.ts";
+import { deserializeAccess, encodeInBlocks, serializeAccess } from "./access/access-table.ts";
+import { deserializeUsers, serializeUsers } from "./access/user-operations.ts";
+import { type AuthoredVersion, emptyRevision, type VersionView } from "./keys/key-table.ts";
+import { attachKey, type Lease, restoreLease } from "./leases/leases.ts";
+import { type KeyVersion, storeLimits } from "./operations/command.ts";
+import { memberUrlsSchema, replySchema } from "./operations/encoding.ts";
+import { withLeaseTag } from "./operations/lease-tags.ts";
+import { isValidTtl } from "./operations/validation.ts";
 import { createStore, type Store, setLevel, setQuota } from "./store.ts";
-import { deserializeUsers, serializeUsers } from "./user-operations.ts";
-import { isValidTtl } from "./validation.ts";
 
 /** Approximate length of a block. One block is encoded at a time. */
 const blockBytesDefault = 1 << 15;

@@ -24,8 +24,39 @@ import {
   type Sessions,
 } from "../machine/sessions.ts";
 import type { EntryPosition } from "../machine/state-machine.ts";
-import { AccessTable, type Actor, applyAccessChange, listPrincipals } from "./access-table.ts";
-import { actorOfAuthor, isDenial } from "./actors.ts";
+import {
+  AccessTable,
+  type Actor,
+  applyAccessChange,
+  listPrincipals,
+} from "./access/access-table.ts";
+import { actorOfAuthor, isDenial } from "./access/actors.ts";
+import { authorize, isLeaseVisible } from "./access/permissions.ts";
+import { answerUserQuery, applyUserChange } from "./access/user-operations.ts";
+import { applyJump } from "./jump.ts";
+import { countKeys } from "./keys/count.ts";
+import {
+  createKeyspace,
+  deleteKey,
+  deleteKeys,
+  getKey,
+  type Keyspace,
+  keysToDelete,
+  listKeys,
+  listKeysReversed,
+  putValue,
+  viewAt,
+} from "./keys/keyspace.ts";
+import { refuseGrowth } from "./keys/quota.ts";
+import { keepHistory, limitHistory, type Retention } from "./keys/retention.ts";
+import {
+  applyLeaseCommand,
+  type EntryContext,
+  expireLeases,
+  leaseForPut,
+  renewLeases,
+} from "./leases/lease-commands.ts";
+import { type Lease, listLeaseKeys, listLeases } from "./leases/leases.ts";
 import {
   canChangeStore,
   type HistoryItem,
@@ -42,38 +73,12 @@ import {
   type StoreLimits,
   type UpdateOperation,
   type WriteOperation,
-} from "./command.ts";
-import { countKeys } from "./count.ts";
-import { encodeInteger, incrementValue } from "./increment.ts";
-import { applyJump } from "./jump.ts";
-import {
-  createKeyspace,
-  deleteKey,
-  deleteKeys,
-  getKey,
-  type Keyspace,
-  keysToDelete,
-  listKeys,
-  listKeysReversed,
-  putValue,
-  viewAt,
-} from "./keyspace.ts";
-import {
-  applyLeaseCommand,
-  type EntryContext,
-  expireLeases,
-  leaseForPut,
-  renewLeases,
-} from "./lease-commands.ts";
-import { type Lease, listLeaseKeys, listLeases } from "./leases.ts";
-import { limitsAt } from "./levels.ts";
-import { authorize, isLeaseVisible } from "./permissions.ts";
-import { refuseGrowth } from "./quota.ts";
+} from "./operations/command.ts";
+import { encodeInteger, incrementValue } from "./operations/increment.ts";
+import { limitsAt } from "./operations/levels.ts";
+import type { UserAnswer } from "./operations/user-commands.ts";
 import { replyBytes } from "./reply-bytes.ts";
-import { keepHistory, limitHistory, type Retention } from "./retention.ts";
 import { applyTransaction, replyToCache } from "./transaction.ts";
-import type { UserAnswer } from "./user-commands.ts";
-import { answerUserQuery, applyUserChange } from "./user-operations.ts";
 
 export type Store = Keyspace & {
   readonly sessions: Sessions<Reply>;

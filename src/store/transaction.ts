@@ -7,6 +7,28 @@
 import { must, unreachable } from "../base/assert.ts";
 import { bytesEqual } from "../base/bytes.ts";
 import { nextRevision, noRevision, type Revision } from "../base/ids.ts";
+import { type KeyTable, nextVersion } from "./keys/key-table.ts";
+import {
+  deleteKey,
+  firstKey,
+  getKey,
+  isInRange,
+  type Keyspace,
+  type KeyView,
+  keysToDelete,
+  listKeys,
+  putValue,
+} from "./keys/keyspace.ts";
+import { mergeKeys, OrderedKeys } from "./keys/ordered-keys.ts";
+import { refuseWrites } from "./keys/quota.ts";
+import type { EntryContext } from "./leases/lease-commands.ts";
+import {
+  attachKey,
+  createLease,
+  hasRoomForKeys,
+  type Leases,
+  unusedLeaseId,
+} from "./leases/leases.ts";
 import {
   type Compare,
   type ComparisonOperator,
@@ -22,25 +44,9 @@ import {
   type StoreLimits,
   type TxnOperation,
   type TxnOperationReply,
-} from "./command.ts";
-import { encodeInteger, incrementValue } from "./increment.ts";
-import { type KeyTable, nextVersion } from "./key-table.ts";
-import {
-  deleteKey,
-  firstKey,
-  getKey,
-  isInRange,
-  type Keyspace,
-  type KeyView,
-  keysToDelete,
-  listKeys,
-  putValue,
-} from "./keyspace.ts";
-import type { EntryContext } from "./lease-commands.ts";
-import { joinLeaseId, withLeaseTag } from "./lease-tags.ts";
-import { attachKey, createLease, hasRoomForKeys, type Leases, unusedLeaseId } from "./leases.ts";
-import { mergeKeys, OrderedKeys } from "./ordered-keys.ts";
-import { refuseWrites } from "./quota.ts";
+} from "./operations/command.ts";
+import { encodeInteger, incrementValue } from "./operations/increment.ts";
+import { joinLeaseId, withLeaseTag } from "./operations/lease-tags.ts";
 import { admit } from "./rate-window.ts";
 import { replyBytes } from "./reply-bytes.ts";
 import { applyScheduleStep } from "./schedule.ts";

@@ -6,8 +6,8 @@
 import { assert, must } from "../base/assert.ts";
 import { type LogIndex, type Millis, revision } from "../base/ids.ts";
 import { addReply, createSession } from "../machine/sessions.ts";
-import { noLease, type Reply } from "../store/command.ts";
-import { attachKey, restoreLease } from "../store/leases.ts";
+import { attachKey, restoreLease } from "../store/leases/leases.ts";
+import { noLease, type Reply } from "../store/operations/command.ts";
 import { createStore, type Store } from "../store/store.ts";
 import type { Format1Store } from "./format1-store.ts";
 

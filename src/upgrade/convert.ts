@@ -27,7 +27,7 @@ import type { Disk } from "../storage/disk.ts";
 import { unrecoverableReasons } from "../storage/errors.ts";
 import { fileSource } from "../storage/record-reader.ts";
 import { encodeSnapshot, loadSnapshot } from "../storage/snapshot.ts";
-import { firstLevelLimits } from "../store/command.ts";
+import { firstLevelLimits } from "../store/operations/command.ts";
 import { restoreStore, storeSections } from "../store/snapshot-sections.ts";
 import type { Store } from "../store/store.ts";
 import { detectFormat, filesOf, nodesInFolder } from "./detect-format.ts";

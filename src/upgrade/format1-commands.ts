@@ -32,7 +32,7 @@ import {
   type StoreCommand,
   type TxnOperation,
   type TxnOperationReply,
-} from "../store/command.ts";
+} from "../store/operations/command.ts";
 
 export const format1Limits = {
   keyBytesMax: 1024,

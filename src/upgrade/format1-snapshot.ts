@@ -28,7 +28,7 @@ import {
   type SnapshotProblem,
   snapshotIdsEqual,
 } from "../storage/snapshot.ts";
-import { noLease } from "../store/command.ts";
+import { noLease } from "../store/operations/command.ts";
 import { decodeFormat1Reply, format1Limits } from "./format1-commands.ts";
 import { createFormat1Store, type Format1Session, type Format1Store } from "./format1-store.ts";
 

@@ -20,7 +20,7 @@ import {
   type StoreCommand,
   type TxnOperation,
   type TxnOperationReply,
-} from "../store/command.ts";
+} from "../store/operations/command.ts";
 import { foundReply, format1Limits as limits } from "./format1-commands.ts";
 
 type Item = { readonly value: Uint8Array; readonly revision: Revision; readonly lease: LeaseId };

@@ -4,7 +4,7 @@ import { join } from "node:path";
 import type { Page } from "playwright-core";
 import { readClusterFile } from "../../src/devcluster/cluster-file.ts";
 import { type Boat, connect } from "../../src/index.ts";
-import { putOperation } from "../../src/store/command.ts";
+import { putOperation } from "../../src/store/operations/command.ts";
 import { buildExecutable, eventually, RealCluster, request } from "../harness/real-cluster.ts";
 import { button, hasChromium, skipped, TestBrowser } from "./browser.ts";
 

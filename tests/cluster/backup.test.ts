@@ -9,7 +9,12 @@ import { buildRelease, hasRelease, skippedWithout } from "../../scripts/shared/r
 import { between, seededRandom } from "../../src/base/random.ts";
 import type { Client } from "../../src/platform/client.ts";
 import { joinPages, readPages } from "../../src/platform/pages.ts";
-import { listAllKeys, type Operation, putOperation, type Reply } from "../../src/store/command.ts";
+import {
+  listAllKeys,
+  type Operation,
+  putOperation,
+  type Reply,
+} from "../../src/store/operations/command.ts";
 import {
   buildExecutable,
   eventually,

@@ -10,7 +10,7 @@ import { systemClock, systemRandom } from "../../src/platform/system.ts";
 import { openUdpSocket } from "../../src/platform/udp-socket.ts";
 import { SecureChannels } from "../../src/protocol/secure-channels.ts";
 import { statusRequestSchema } from "../../src/protocol/status-messages.ts";
-import { getOperation, putOperation } from "../../src/store/command.ts";
+import { getOperation, putOperation } from "../../src/store/operations/command.ts";
 import {
   buildExecutable,
   eventually,

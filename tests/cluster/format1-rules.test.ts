@@ -6,7 +6,7 @@ import { encodeUtf8 } from "../../src/base/bytes.ts";
 import { logIndex, millis, revision } from "../../src/base/ids.ts";
 import { seededRandom } from "../../src/base/random.ts";
 import { pick } from "../../src/simulator/distributions.ts";
-import type { Reply } from "../../src/store/command.ts";
+import type { Reply } from "../../src/store/operations/command.ts";
 import { decodeFormat1Command, decodeFormat1Reply } from "../../src/upgrade/format1-commands.ts";
 import { loadFormat1Snapshot } from "../../src/upgrade/format1-snapshot.ts";
 import {

@@ -3,8 +3,8 @@ import { afterAll, beforeAll, expect, test } from "bun:test";
 import { decodeUtf8, encodeUtf8 } from "../../src/base/bytes.ts";
 import type { FeedMessage } from "../../src/client/cluster-activity.ts";
 import { readClusterFile } from "../../src/devcluster/cluster-file.ts";
-import { getOperation, type Operation, putOperation } from "../../src/store/command.ts";
-import { operationSchema, replySchema } from "../../src/store/encoding.ts";
+import { getOperation, type Operation, putOperation } from "../../src/store/operations/command.ts";
+import { operationSchema, replySchema } from "../../src/store/operations/encoding.ts";
 import {
   buildExecutable,
   eventually,

@@ -4,7 +4,7 @@ import { readdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { neededRoles } from "../../src/gateway/server.ts";
 import { findTarget } from "../../src/library/target.ts";
-import { operationSchema } from "../../src/store/encoding.ts";
+import { operationSchema } from "../../src/store/operations/encoding.ts";
 import { checkAllKinds } from "../harness/access-cases.ts";
 import {
   buildExecutable,

@@ -10,7 +10,7 @@ import { nodeId, type Revision, revision as toRevision } from "../../src/base/id
 import type { RequestId } from "../../src/client/request.ts";
 import { Client } from "../../src/platform/client.ts";
 import type { WatchStream } from "../../src/platform/watch-stream.ts";
-import { putOperation } from "../../src/store/command.ts";
+import { putOperation } from "../../src/store/operations/command.ts";
 import {
   buildExecutable,
   datagramBytesMax,

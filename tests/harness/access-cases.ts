@@ -30,11 +30,14 @@ import {
   listAllKeys,
   type Operation,
   putOperation,
-} from "../../src/store/command.ts";
-import { operationKinds } from "../../src/store/encoding.ts";
-import { packRequests } from "../../src/store/messages.ts";
-import { prefixGrants } from "../../src/store/rights.ts";
-import { watchFiltersSchema, watchRequestSchema } from "../../src/store/watch-messages.ts";
+} from "../../src/store/operations/command.ts";
+import { operationKinds } from "../../src/store/operations/encoding.ts";
+import { packRequests } from "../../src/store/operations/messages.ts";
+import { prefixGrants } from "../../src/store/operations/rights.ts";
+import {
+  watchFiltersSchema,
+  watchRequestSchema,
+} from "../../src/store/operations/watch-messages.ts";
 
 /** In the names and values below `b/` that no request contains. */
 const hidden = "HIDDEN";

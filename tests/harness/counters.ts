@@ -9,7 +9,7 @@ import { must } from "../../src/base/assert.ts";
 import { decodeUtf8, encodeUtf8 } from "../../src/base/bytes.ts";
 import type { RequestId } from "../../src/client/request.ts";
 import type { Client } from "../../src/platform/client.ts";
-import { getOperation, putOperation } from "../../src/store/command.ts";
+import { getOperation, putOperation } from "../../src/store/operations/command.ts";
 import { keyOf, request } from "./real-cluster.ts";
 
 /** State of one key. Only one client writes it: 1, 2, 3, … */

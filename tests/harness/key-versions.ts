@@ -1,7 +1,7 @@
 /** Keys with one version, as in lists, watches and replies. */
 import { encodeUtf8 } from "../../src/base/bytes.ts";
 import { revision as toRevision } from "../../src/base/ids.ts";
-import type { KeyVersion, Reply, StoredValue } from "../../src/store/command.ts";
+import type { KeyVersion, Reply, StoredValue } from "../../src/store/operations/command.ts";
 
 export const storedValue = (revision: number, value: string): StoredValue => ({
   ...{ revision: toRevision(revision), created: toRevision(revision), version: 1, lease: 0 },

@@ -34,11 +34,15 @@ import type { SnapshotSettings } from "../../src/replica/snapshots/snapshot-file
 import { SimDisk } from "../../src/simulator/disk.ts";
 import { type DiskError, performDiskEffect } from "../../src/storage/disk.ts";
 import { openJournal } from "../../src/storage/open-journal.ts";
-import type { StoreCommand } from "../../src/store/command.ts";
-import { encodeCommand } from "../../src/store/encoding.ts";
 import { storeDefinition } from "../../src/store/machine.ts";
-import { type ClientRequest, type ClientResponse, storeCodec } from "../../src/store/messages.ts";
-import type { WatchFilters } from "../../src/store/watch-messages.ts";
+import type { StoreCommand } from "../../src/store/operations/command.ts";
+import { encodeCommand } from "../../src/store/operations/encoding.ts";
+import {
+  type ClientRequest,
+  type ClientResponse,
+  storeCodec,
+} from "../../src/store/operations/messages.ts";
+import type { WatchFilters } from "../../src/store/operations/watch-messages.ts";
 import {
   type WatchEnd,
   type WatchEvents,
@@ -47,7 +51,7 @@ import {
   watchEventsSchema,
   watchFiltersSchema,
   watchRequestSchema,
-} from "../../src/store/watch-messages.ts";
+} from "../../src/store/operations/watch-messages.ts";
 import { encodeRequestBatch } from "./batches.ts";
 
 export const cluster = 0xc1;

@@ -6,7 +6,7 @@ import type { QueueWatchListener } from "../../src/client/queue-follower.ts";
 import type { Request, RequestResult } from "../../src/client/request.ts";
 import type { WatchOptions } from "../../src/client/watch.ts";
 import { SimClock } from "../../src/simulator/clock.ts";
-import type { KeyVersion, Operation, Reply } from "../../src/store/command.ts";
+import type { KeyVersion, Operation, Reply } from "../../src/store/operations/command.ts";
 
 const requestId = { session: 2, sequence: 1 };
 

@@ -9,7 +9,7 @@ import type { RequestId, RequestResult } from "../../src/client/request.ts";
 import { Client } from "../../src/platform/client.ts";
 import { followSecretFile, secretPath } from "../../src/platform/secret-file.ts";
 import type { RoleKeys } from "../../src/protocol/encryption.ts";
-import { getOperation, type Operation, putOperation } from "../../src/store/command.ts";
+import { getOperation, type Operation, putOperation } from "../../src/store/operations/command.ts";
 
 const root = dirname(dirname(import.meta.dir));
 

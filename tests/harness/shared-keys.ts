@@ -15,7 +15,7 @@ import {
 } from "../../src/simulator/checkers/client-history.ts";
 import { checkHistory, formatResult } from "../../src/simulator/linearizability/check.ts";
 import type { HistoryOperation, RegisterValue } from "../../src/simulator/linearizability/model.ts";
-import { getOperation, putOperation } from "../../src/store/command.ts";
+import { getOperation, putOperation } from "../../src/store/operations/command.ts";
 import { keyOf, request } from "./real-cluster.ts";
 
 export type SharedKeysOptions = {

@@ -17,7 +17,7 @@ import {
   type Operation,
   putOperation,
   storeLimits,
-} from "../../src/store/command.ts";
+} from "../../src/store/operations/command.ts";
 
 export const networkMs = 10;
 export const syncMs = 7;

@@ -26,8 +26,8 @@ import { SecureChannels } from "../../src/protocol/secure-channels.ts";
 import type { RaftTiming } from "../../src/raft/state.ts";
 import { Replica } from "../../src/replica/replica.ts";
 import { openJournal } from "../../src/storage/open-journal.ts";
-import type { Operation } from "../../src/store/command.ts";
 import { storeDefinition } from "../../src/store/machine.ts";
+import type { Operation } from "../../src/store/operations/command.ts";
 import type { JsonObject } from "./protocol.ts";
 import { parseRequest, responseTo } from "./workload.ts";
 

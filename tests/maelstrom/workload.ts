@@ -1,7 +1,12 @@
 /** Maps lin-kv requests to store operations, and results to lin-kv responses. */
 import { decodeUtf8, encodeUtf8, toBinaryString } from "../../src/base/bytes.ts";
 import type { Rejection, RequestResult } from "../../src/client/request.ts";
-import { getOperation, type Operation, putOperation, type Reply } from "../../src/store/command.ts";
+import {
+  getOperation,
+  type Operation,
+  putOperation,
+  type Reply,
+} from "../../src/store/operations/command.ts";
 import {
   canonicalJson,
   type ErrorCode,

@@ -12,14 +12,14 @@ export const backupMutants: readonly Mutant[] = [
   {
     name: "backup-page-splits-a-revision",
     why: "A page of changes has a part of the next revision.",
-    file: "store/change-pages.ts",
+    file: "store/watches/change-pages.ts",
     before: "while (!isPart && items.at(-1)?.revision === change.revision) items.pop();",
     after: "",
   },
   {
     name: "backup-skips-compacted-changes",
     why: "A backup that has fallen behind goes on as if nothing were missing.",
-    file: "store/change-pages.ts",
+    file: "store/watches/change-pages.ts",
     before: 'if (query.from < keys.firstKnownRevision) return { kind: "gone" };',
     after: "",
   },

@@ -5,7 +5,7 @@ export const edgeCaseMutants: readonly Mutant[] = [
   {
     name: "transaction-bytes-not-summed",
     why: "A transaction is valid if its last part is small enough.",
-    file: "store/validation.ts",
+    file: "store/operations/validation.ts",
     before: "totalBytes += payloadBytes(part, limits);",
     after: "totalBytes = payloadBytes(part, limits);",
   },
@@ -19,14 +19,14 @@ export const edgeCaseMutants: readonly Mutant[] = [
   {
     name: "lease-key-bytes-not-summed",
     why: "A transaction attaches more bytes of keys than the end of the lease can delete.",
-    file: "store/leases.ts",
+    file: "store/leases/leases.ts",
     before: "(bytes, key) => bytes + key.length",
     after: "(_, key) => key.length",
   },
   {
     name: "expiry-key-bytes-not-summed",
     why: "One entry expires leases whose keys are too long together.",
-    file: "store/lease-commands.ts",
+    file: "store/leases/lease-commands.ts",
     before: "keyBytes += lease.keyBytes;",
     after: "keyBytes = lease.keyBytes;",
   },

@@ -61,7 +61,7 @@ export const etcdStreamMutants: readonly Mutant[] = [
   {
     name: "past-count-ignores-later-keys",
     why: "A count at an earlier revision is that of the current one.",
-    file: "store/count.ts",
+    file: "store/keys/count.ts",
     before: "keys: current - added",
     after: "keys: current",
   },

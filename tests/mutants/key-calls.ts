@@ -12,14 +12,14 @@ export const keyCallMutants: readonly Mutant[] = [
   {
     name: "ttl-in-a-transaction-at-level-1",
     why: "The leader proposes a transaction that the old members cannot decode (I28).",
-    file: "store/levels.ts",
+    file: "store/operations/levels.ts",
     before: "ttlOf(inner) === undefined ? levelOfParts(inner) : 2",
     after: "levelOfParts(inner)",
   },
   {
     name: "key-between-two-pages-counted-twice",
     why: "A count of more than one page is too high.",
-    file: "store/count.ts",
+    file: "store/keys/count.ts",
     before: 'after !== "" && after >= from',
     after: 'after !== "" && after < from',
   },

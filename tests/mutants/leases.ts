@@ -5,14 +5,14 @@ export const leaseMutants: readonly Mutant[] = [
   {
     name: "expiry-ignores-earlier-renewal",
     why: "A renewal before the expiry in the log has no effect (P30).",
-    file: "store/lease-commands.ts",
+    file: "store/leases/lease-commands.ts",
     before: "if (lease === undefined || lease.deadline > time) continue;",
     after: "if (lease === undefined) continue;",
   },
   {
     name: "renewal-ignored",
     why: "A renewed lease ends at its first deadline.",
-    file: "store/leases.ts",
+    file: "store/leases/leases.ts",
     before: `  lease.deadline = deadline;
 `,
     after: "",
@@ -20,7 +20,7 @@ export const leaseMutants: readonly Mutant[] = [
   {
     name: "renewed-lease-stays-due",
     why: "The leader proposes expiries of a renewed lease without end.",
-    file: "store/leases.ts",
+    file: "store/leases/leases.ts",
     before: `  leases.expiryHeap.set(lease.id, deadline);
 `,
     after: "",
@@ -28,21 +28,21 @@ export const leaseMutants: readonly Mutant[] = [
   {
     name: "deleted-key-stays-attached-to-its-lease",
     why: "A key that is deleted and written again is deleted with its old lease.",
-    file: "store/keyspace.ts",
+    file: "store/keys/keyspace.ts",
     before: `if (lease !== null && lease !== noLease) detachKey`,
     after: `if (lease !== null && lease < noLease) detachKey`,
   },
   {
     name: "ttl-lease-outlives-its-key",
     why: "Every write with a TTL leaves a lease (I24).",
-    file: "store/leases.ts",
+    file: "store/leases/leases.ts",
     before: '  if (lease.origin === "put" && lease.keys.size === 0) removeLease(leases, lease);\n',
     after: "",
   },
   {
     name: "ttl-lease-ends-although-another-key-uses-it",
     why: "A key that is attached to the lease of another key refers to a lease that does not exist.",
-    file: "store/leases.ts",
+    file: "store/leases/leases.ts",
     before: 'if (lease.origin === "put" && lease.keys.size === 0) removeLease(leases, lease);',
     after: 'if (lease.origin === "put") removeLease(leases, lease);',
   },
@@ -56,14 +56,14 @@ export const leaseMutants: readonly Mutant[] = [
   {
     name: "keys-of-an-expired-lease-stay-attached",
     why: "A lock is free, but its holder is still recorded.",
-    file: "store/lease-commands.ts",
+    file: "store/leases/lease-commands.ts",
     before: "  deleteKeys(store, keys, revision);\n",
     after: "",
   },
   {
     name: "revoked-lease-keeps-its-deadline",
     why: "A revoked lease remains in the heap and expires again.",
-    file: "store/leases.ts",
+    file: "store/leases/leases.ts",
     before: `  leases.expiryHeap.remove(lease.id);
 `,
     after: "",
@@ -71,14 +71,14 @@ export const leaseMutants: readonly Mutant[] = [
   {
     name: "number-of-leases-not-limited",
     why: "The number of leases is not limited (I24).",
-    file: "store/leases.ts",
+    file: "store/leases/leases.ts",
     before: `return leases.byId.size < leases.limits.leasesMax;`,
     after: `return leases.byId.size < Number.POSITIVE_INFINITY;`,
   },
   {
     name: "expiries-per-entry-not-limited",
     why: "One entry ends any number of leases, and delays all other requests (I24).",
-    file: "store/leases.ts",
+    file: "store/leases/leases.ts",
     before: `return expired.length < leases.limits.expiryLeasesMax ? "next" : "stop";`,
     after: `return expired.length < leases.limits.leasesMax ? "next" : "stop";`,
   },
@@ -92,7 +92,7 @@ export const leaseMutants: readonly Mutant[] = [
   {
     name: "restored-lease-never-expires",
     why: "A lease that was restored from a snapshot has no deadline (I17).",
-    file: "store/leases.ts",
+    file: "store/leases/leases.ts",
     before: `  leases.byId.set(lease.id, lease);
   leases.expiryHeap.set(lease.id, lease.deadline);
 `,
@@ -102,7 +102,7 @@ export const leaseMutants: readonly Mutant[] = [
   {
     name: "heap-compares-only-one-child",
     why: "The heap does not return the earliest deadline, so a lease expires much too late.",
-    file: "store/expiry-heap.ts",
+    file: "store/leases/expiry-heap.ts",
     before:
       "const child = right < this.#heap.length && this.#deadlineAt(right) < this.#deadlineAt(left) ? right : left;",
     after: "const child = left;",
@@ -110,7 +110,7 @@ export const leaseMutants: readonly Mutant[] = [
   {
     name: "heap-does-not-move-entries-up",
     why: "After a removal, the heap is not ordered.",
-    file: "store/expiry-heap.ts",
+    file: "store/leases/expiry-heap.ts",
     before: `    this.#put(last, position);
     this.#siftUp(position);
 `,
@@ -201,21 +201,21 @@ export const leaseMutants: readonly Mutant[] = [
   {
     name: "lease-without-a-limit-of-bytes",
     why: "The end of a lease with long keys does not fit into a message, and its watchers never continue.",
-    file: "store/leases.ts",
+    file: "store/leases/leases.ts",
     before: "lease.keyBytes + addedBytes <= leases.limits.leaseKeyBytesMax",
     after: `lease.keyBytes >= 0`,
   },
   {
     name: "expiry-without-a-limit-of-bytes",
     why: "Leases with long keys expire in one entry, whose changes do not fit into a message.",
-    file: "store/lease-commands.ts",
+    file: "store/leases/lease-commands.ts",
     before: "keyBytes > limits.deletedKeyBytesMax",
     after: "keyBytes < 0",
   },
   {
     name: "size-of-detached-keys-remains",
     why: "A lease whose keys change accepts no more keys, on some servers earlier than on others (I5).",
-    file: "store/leases.ts",
+    file: "store/leases/leases.ts",
     before: `  lease.keyBytes -= key.length;
 `,
     after: "",
@@ -245,7 +245,7 @@ export const leaseMutants: readonly Mutant[] = [
   {
     name: "automatic-lease-id-reused",
     why: "The holder of a lease that has ended can renew or revoke the lease of another client.",
-    file: "store/leases.ts",
+    file: "store/leases/leases.ts",
     before: "const leaseIdStep = 2 ** 40 + 1;",
     after: "const leaseIdStep = 1;",
   },

@@ -12,7 +12,7 @@ export const levelMutants: readonly Mutant[] = [
   {
     name: "level-of-a-transaction-ignores-else",
     why: "An update in the else branch passes at level 1 (I28).",
-    file: "store/levels.ts",
+    file: "store/operations/levels.ts",
     before: "[...operation.success, ...operation.failure]",
     after: "[...operation.success]",
   },

@@ -76,7 +76,7 @@ export const protocolMutants: readonly Mutant[] = [
   {
     name: "every-short-reply-is-written",
     why: "A client takes the reply to a delete, or a failed condition, for a successful put (I21).",
-    file: "store/messages.ts",
+    file: "store/operations/messages.ts",
     before: `reply?.kind === "written" && reply.lease === noLease) {`,
     after: `reply !== null && "revision" in reply && reply.kind !== "found") {`,
   },
@@ -135,7 +135,7 @@ export const protocolMutants: readonly Mutant[] = [
   {
     name: "sequence-zero-accepted",
     why: "A request with sequence 0 reaches the log, and the server asserts when it is applied (I22).",
-    file: "store/encoding.ts",
+    file: "store/operations/encoding.ts",
     before: "sequence: positive, acknowledged: uint",
     after: "sequence: uint, acknowledged: uint",
   },
@@ -151,7 +151,7 @@ export const protocolMutants: readonly Mutant[] = [
   {
     name: "comparison-depth-not-limited",
     why: "A deeply nested comparison overflows the stack, or one server accepts what others reject (I22, I24).",
-    file: "store/validation.ts",
+    file: "store/operations/validation.ts",
     before: "depth <= limits.compareDepthMax &&",
     after: "",
   },
@@ -237,7 +237,7 @@ export const protocolMutants: readonly Mutant[] = [
   {
     name: "operations-of-nested-transactions-not-counted",
     why: "A transaction can contain thousands of operations, and blocks all servers while it is applied.",
-    file: "store/validation.ts",
+    file: "store/operations/validation.ts",
     before: "operations.push(operation) <= limits.txnOperationsMax",
     after: "(operations.push(operation) <= limits.txnOperationsMax || depth > 1)",
   },

@@ -5,14 +5,14 @@ export const quotaMutants: readonly Mutant[] = [
   {
     name: "quota-refuses-overwrites",
     why: "Above the quota, a write that does not grow the store is refused.",
-    file: "store/quota.ts",
+    file: "store/keys/quota.ts",
     before: "quota === null || growthBytes <= 0",
     after: "quota === null || growthBytes < 0",
   },
   {
     name: "quota-counts-a-replaced-lease",
     why: "At the quota, a key cannot get a new TTL.",
-    file: "store/quota.ts",
+    file: "store/keys/quota.ts",
     before: "growthBytes -= leaseBytes;",
     after: "growthBytes -= 0;",
   },
@@ -47,7 +47,7 @@ export const quotaMutants: readonly Mutant[] = [
   {
     name: "store-full-sent-as-new-reply",
     why: "A client of the first release drops the refusal, and times out.",
-    file: "store/messages.ts",
+    file: "store/operations/messages.ts",
     before: ": encodeStoreFull(response);",
     after: ": response;",
   },
@@ -89,7 +89,7 @@ export const quotaMutants: readonly Mutant[] = [
   {
     name: "jump-leaves-lease-ids",
     why: "A restored cluster repeats the lease ids of the old one.",
-    file: "store/leases.ts",
+    file: "store/leases/leases.ts",
     before: "index + leases.idOffset",
     after: "index",
   },

@@ -78,7 +78,7 @@ export const storeMutants: readonly Mutant[] = [
   {
     name: "condition-on-a-revision-always-holds",
     why: "A write with an expected revision overwrites a newer one.",
-    file: "store/command.ts",
+    file: "store/operations/command.ts",
     before: "return revision === condition.revision;",
     after: "return revision >= condition.revision;",
   },
@@ -98,28 +98,28 @@ export const storeMutants: readonly Mutant[] = [
   {
     name: "deleted-key-still-listed",
     why: "A deleted key remains in the ordered keys.",
-    file: "store/key-table.ts",
+    file: "store/keys/key-table.ts",
     before: "    this.#liveKeys.remove(key);\n",
     after: "",
   },
   {
     name: "keys-skipped-twice-in-a-list",
     why: "A page of an earlier revision that ends between two keys continues at its beginning.",
-    file: "store/keyspace.ts",
+    file: "store/keys/keyspace.ts",
     before: "items, continueAfter: key };",
     after: "items, continueAfter: after };",
   },
   {
     name: "truncated-list-reported-as-complete",
     why: "A list that was cut off claims to be complete.",
-    file: "store/keyspace.ts",
+    file: "store/keys/keyspace.ts",
     before: `return { kind: "listed", revision, items, continueAfter: last.key };`,
     after: `return { kind: "listed", revision, items, continueAfter: null };`,
   },
   {
     name: "list-repeats-the-last-key",
     why: "A page begins with the last key of the previous one.",
-    file: "store/keyspace.ts",
+    file: "store/keys/keyspace.ts",
     before: `    if (key === after) continue;
 `,
     after: ``,
@@ -127,7 +127,7 @@ export const storeMutants: readonly Mutant[] = [
   {
     name: "split-block-out-of-order",
     why: "With many keys, a list is not sorted.",
-    file: "store/ordered-keys.ts",
+    file: "store/keys/ordered-keys.ts",
     before: "this.#blocks.splice(blockAt + 1, 0,",
     after: "this.#blocks.splice(blockAt, 0,",
   },
@@ -183,14 +183,14 @@ export const storeMutants: readonly Mutant[] = [
   {
     name: "incr-accepts-leading-zeros",
     why: "A value with leading zeros is incremented, and gets a different format.",
-    file: "store/increment.ts",
+    file: "store/operations/increment.ts",
     before: String.raw`const integerPattern = /^(?:0|-?[1-9]\d{0,15})$/;`,
     after: String.raw`const integerPattern = /^-?\d{1,16}$/;`,
   },
   {
     name: "incr-loses-exactness",
     why: "Above 2^53, an increment by one changes nothing but reports success.",
-    file: "store/increment.ts",
+    file: "store/operations/increment.ts",
     before: "if (!Number.isSafeInteger(sum)) return",
     after: "if (!Number.isFinite(sum)) return",
   },
@@ -257,7 +257,7 @@ export const storeMutants: readonly Mutant[] = [
   {
     name: "reading-transaction-may-write",
     why: "A transaction that writes only in its else branch is applied again by a retry (I18).",
-    file: "store/command.ts",
+    file: "store/operations/command.ts",
     before: `[...operation.success, ...operation.failure].some(canChangeStore)`,
     after: `operation.success.some(canChangeStore)`,
   },
@@ -286,14 +286,14 @@ export const storeMutants: readonly Mutant[] = [
   {
     name: "range-deletes-its-end",
     why: "`del --prefix P --to KEY` also deletes KEY.",
-    file: "store/keyspace.ts",
+    file: "store/keys/keyspace.ts",
     before: 'key >= from && (to === "" || key < to)',
     after: 'key >= from && (to === "" || key <= to)',
   },
   {
     name: "range-deletes-a-part",
     why: "A range with too many keys is deleted in part, although the reply is an error.",
-    file: "store/keyspace.ts",
+    file: "store/keys/keyspace.ts",
     before: `      return null;
   }
   return keys;`,
@@ -304,7 +304,7 @@ export const storeMutants: readonly Mutant[] = [
   {
     name: "range-without-a-limit-of-bytes",
     why: "The deletions of a range do not fit into a message, and its watchers wait indefinitely.",
-    file: "store/keyspace.ts",
+    file: "store/keys/keyspace.ts",
     before: "keys.length > view.limits.rangeKeysMax || bytes > view.limits.deletedKeyBytesMax",
     after: "keys.length > view.limits.rangeKeysMax",
   },
@@ -341,7 +341,7 @@ export const storeMutants: readonly Mutant[] = [
   {
     name: "chosen-lease-id-replaces-a-lease",
     why: "A client that chooses the id of an existing lease takes its keys.",
-    file: "store/lease-commands.ts",
+    file: "store/leases/lease-commands.ts",
     before: `if (lease !== undefined) return { kind: "lease-exists", lease: lease.id };`,
     after: `if (lease !== undefined) removeLease(leases, lease);`,
   },

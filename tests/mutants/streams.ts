@@ -280,7 +280,7 @@ export const streamMutants: readonly Mutant[] = [
   {
     name: "events-repeated-while-they-are-delivered",
     why: "On a slow link, large events are sent again and again.",
-    file: "store/watcher.ts",
+    file: "store/watches/watcher.ts",
     before: "if (oldest.isInTransfer || wasInTransfer)",
     after: "if (false)",
   },

@@ -33,42 +33,42 @@ export const watchMutants: readonly Mutant[] = [
   {
     name: "watch-skips-compacted-entries",
     why: "A watcher that asks for compacted entries silently gets only the later ones (I25).",
-    file: "store/watchers.ts",
+    file: "store/watches/watchers.ts",
     before: "if (isNew && request.next < this.#table.firstKnownRevision)",
     after: "if (isNew && request.next < 0)",
   },
   {
     name: "watch-skips-lost-changes",
     why: "A watcher whose changes were compacted and not kept silently gets only the later ones (I25).",
-    file: "store/watcher-scans.ts",
+    file: "store/watches/watcher-scans.ts",
     before: "return this.#firstNeeded(watcher) < this.#log.first;",
     after: "return this.#firstNeeded(watcher) < 0;",
   },
   {
     name: "watch-batch-is-never-sent-again",
     why: "A lost batch is never sent again (L5).",
-    file: "store/watcher.ts",
+    file: "store/watches/watcher.ts",
     before: "if (oldest === undefined || now < oldest.dueAt) return",
     after: "if (oldest === undefined || now >= 0) return",
   },
   {
     name: "lost-progress-message-is-never-sent-again",
     why: "A watcher that missed a progress message waits indefinitely (L5).",
-    file: "store/watcher.ts",
+    file: "store/watches/watcher.ts",
     before: "if (count === 0) this.isResponseDue = true;",
     after: "if (count < 0) this.isResponseDue = true;",
   },
   {
     name: "batch-starts-at-the-read-position",
     why: "Entries without matching events belong to no batch, so the next batch does not follow the previous one (I25, L5).",
-    file: "store/watchers.ts",
+    file: "store/watches/watchers.ts",
     before: "from: watcher.nextToSend,",
     after: "from: events[0]?.revision ?? watcher.nextToSend,",
   },
   {
     name: "watch-window-ignores-acknowledgements",
     why: "A slow watcher is sent everything at once (I24).",
-    file: "store/watcher.ts",
+    file: "store/watches/watcher.ts",
     before:
       "return Math.min(watcherLimits.windowBytesMax, this.#receiveWindow) - this.#inflightBytes;",
     after: "return watcherLimits.windowBytesMax;",
@@ -76,7 +76,7 @@ export const watchMutants: readonly Mutant[] = [
   {
     name: "silent-watcher-is-never-removed",
     why: "The server keeps sending to a watcher whose process has ended (I24).",
-    file: "store/watcher.ts",
+    file: "store/watches/watcher.ts",
     before: "return now >= addMs(this.#lastRequestAt, watcherLimits.expiryMs);",
     after: "return now < 0;",
   },
@@ -125,7 +125,7 @@ export const watchMutants: readonly Mutant[] = [
   {
     name: "work-for-watchers-has-no-total-limit",
     why: "Watchers that are far behind keep a leader so busy that it loses its leadership.",
-    file: "store/watchers.ts",
+    file: "store/watches/watchers.ts",
     before:
       "return changes >= changesPerTurn || bytes >= bytesPerTurn || batches >= batchesPerTurn;",
     after:
@@ -134,7 +134,7 @@ export const watchMutants: readonly Mutant[] = [
   {
     name: "watchers-never-wait",
     why: "Watchers that are far behind get half of each turn, and on a slow machine nearly all of it.",
-    file: "store/watchers.ts",
+    file: "store/watches/watchers.ts",
     before: "    if (now < this.#resumeAt) return;\n",
     after: "",
   },
@@ -148,14 +148,14 @@ export const watchMutants: readonly Mutant[] = [
   {
     name: "watchers-continue-only-with-the-next-input",
     why: "Watchers that are far behind receive one batch per heartbeat interval.",
-    file: "store/watchers.ts",
+    file: "store/watches/watchers.ts",
     before: "if (this.#limitReachedAt !== null) return now;",
     after: "",
   },
   {
     name: "refused-batch-skipped",
     why: "If too many large messages are in flight, a watcher counts its events as sent.",
-    file: "store/watchers.ts",
+    file: "store/watches/watchers.ts",
     before: 'if (sentAs === "refused") return false;',
     after:
       'if (sentAs === "refused") {\n      watcher.onSent({ lastRevision, bytes, sentAs: "datagram" }, count, now);\n      return false;\n    }',
@@ -163,7 +163,7 @@ export const watchMutants: readonly Mutant[] = [
   {
     name: "watch-with-another-prefix-continues-the-old-one",
     why: "A client that reuses the id of a watch gets the events of the earlier prefix.",
-    file: "store/watchers.ts",
+    file: "store/watches/watchers.ts",
     before:
       "if (existing !== undefined && existing.prefix !== prefix) this.#remove(existing);\n    const isNew = existing?.prefix !== prefix;",
     after: "const isNew = existing === undefined;",
@@ -171,14 +171,14 @@ export const watchMutants: readonly Mutant[] = [
   {
     name: "overdue-events-skipped",
     why: "After a lost batch, a watcher never gets its events (I25).",
-    file: "store/watcher.ts",
+    file: "store/watches/watcher.ts",
     before: "    this.#inflightBytes = 0;\n    this.#sentCount = 0;",
     after: "    this.#inflightBytes = 0;",
   },
   {
     name: "last-character-of-a-watch-prefix-ignored",
     why: "A watch of `ab` does not report the key `ab` (I25).",
-    file: "store/key-filter.ts",
+    file: "store/operations/key-filter.ts",
     before: "length > key.length ?",
     after: "length >= key.length ?",
   },
@@ -199,35 +199,35 @@ export const watchMutants: readonly Mutant[] = [
   {
     name: "full-queue-skips-a-revision",
     why: "A watcher whose queue is full misses the revision that did not fit (I25).",
-    file: "store/watcher.ts",
+    file: "store/watches/watcher.ts",
     before: "hasRoom ? nextRevision(revision) : revision;",
     after: "nextRevision(revision);",
   },
   {
     name: "compaction-takes-unsent-changes",
     why: "A compaction takes changes from a watcher that is up to date.",
-    file: "store/key-table.ts",
+    file: "store/keys/key-table.ts",
     before: "    this.beforeCompaction?.(revision);\n",
     after: "",
   },
   {
     name: "kept-changes-have-no-limit",
     why: "A watcher that never reads makes the node keep all changes.",
-    file: "store/change-log.ts",
+    file: "store/watches/change-log.ts",
     before: "while (this.#keptBytes > this.#options.keptBytesMax) this.#dropOldest();",
     after: "",
   },
   {
     name: "kept-change-is-a-view",
     why: "A kept value is overwritten by later writes.",
-    file: "store/change-log.ts",
+    file: "store/watches/change-log.ts",
     before: "change.value?.slice() ?? null",
     after: "change.value",
   },
   {
     name: "scan-has-no-limit",
     why: "One turn scans the whole history.",
-    file: "store/watcher-scans.ts",
+    file: "store/watches/watcher-scans.ts",
     before: "      if (steps >= watcherLimits.scanStepsPerTurn) return revision;\n",
     after: "",
   },

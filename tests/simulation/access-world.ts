@@ -19,9 +19,9 @@ import { drawPlan, maxClockSlowdown } from "../../src/simulator/plan.ts";
 import { runPhases } from "../../src/simulator/run.ts";
 import type { SimulatedClients } from "../../src/simulator/workload/clients.ts";
 import { World } from "../../src/simulator/world.ts";
-import { getOperation, putOperation, storeLimits } from "../../src/store/command.ts";
-import { decodeCommand } from "../../src/store/encoding.ts";
-import { prefixGrants } from "../../src/store/rights.ts";
+import { getOperation, putOperation, storeLimits } from "../../src/store/operations/command.ts";
+import { decodeCommand } from "../../src/store/operations/encoding.ts";
+import { prefixGrants } from "../../src/store/operations/rights.ts";
 
 const prefixes = ["a/", "b/", "c/"];
 

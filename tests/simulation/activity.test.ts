@@ -16,7 +16,7 @@ import { openSocket } from "../../src/simulator/client.ts";
 import { SimCluster } from "../../src/simulator/cluster.ts";
 import { dropOneWay } from "../../src/simulator/network.ts";
 import type { SimServer } from "../../src/simulator/server.ts";
-import { putOperation } from "../../src/store/command.ts";
+import { putOperation } from "../../src/store/operations/command.ts";
 
 type EventOf<Kind> = Extract<ActivityEvent, { kind: Kind }>;
 

@@ -6,7 +6,7 @@ import { BackupSource } from "../../src/backup/source.ts";
 import { BackupTarget } from "../../src/backup/target.ts";
 import { concat, decodeUtf8, encodeUtf8 } from "../../src/base/bytes.ts";
 import type { Revision } from "../../src/base/ids.ts";
-import { putOperation } from "../../src/store/command.ts";
+import { putOperation } from "../../src/store/operations/command.ts";
 import { eventually } from "../harness/real-cluster.ts";
 import { simulatedEtcd } from "../unit/gateway/simulated-etcd.ts";
 

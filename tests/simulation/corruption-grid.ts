@@ -15,8 +15,8 @@ import { SimCluster } from "../../src/simulator/cluster.ts";
 import type { SimDisk } from "../../src/simulator/disk.ts";
 import { fileSource } from "../../src/storage/record-reader.ts";
 import { readSegment } from "../../src/storage/scan.ts";
-import { getOperation, putOperation, type Reply } from "../../src/store/command.ts";
-import { decodeCommand } from "../../src/store/encoding.ts";
+import { getOperation, putOperation, type Reply } from "../../src/store/operations/command.ts";
+import { decodeCommand } from "../../src/store/operations/encoding.ts";
 
 export const grid = { servers: 3, entries: 4, cases: 2 ** 12 } as const;
 

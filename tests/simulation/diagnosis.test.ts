@@ -7,7 +7,7 @@ import type { FeedMessage } from "../../src/client/cluster-activity.ts";
 import { diagnoseCluster } from "../../src/client/diagnosis.ts";
 import { SimCluster } from "../../src/simulator/cluster.ts";
 import { dropOneWay } from "../../src/simulator/network.ts";
-import { putOperation } from "../../src/store/command.ts";
+import { putOperation } from "../../src/store/operations/command.ts";
 
 const ask = { id: 1, after: 0, entriesAfter: noIndex };
 

@@ -7,7 +7,7 @@
 import { expect, test } from "bun:test";
 import { encodeUtf8, toBinaryString } from "../../src/base/bytes.ts";
 import type { SimRequest } from "../../src/simulator/client.ts";
-import { getOperation, putOperation } from "../../src/store/command.ts";
+import { getOperation, putOperation } from "../../src/store/operations/command.ts";
 import { expectGood, type Play, play } from "./kv-play.ts";
 import { Lab } from "./lab.ts";
 

@@ -6,7 +6,7 @@
 import { expect, test } from "bun:test";
 import { encodeUtf8, toBinaryString } from "../../src/base/bytes.ts";
 import type { SimClient, SimRequest } from "../../src/simulator/client.ts";
-import { putOperation } from "../../src/store/command.ts";
+import { putOperation } from "../../src/store/operations/command.ts";
 import { expectGood, type Play, play } from "./kv-play.ts";
 import { Lab } from "./lab.ts";
 

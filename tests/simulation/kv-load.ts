@@ -13,7 +13,7 @@ import {
 import type { SimClient, SimRequest } from "../../src/simulator/client.ts";
 import { checkHistory, formatResult } from "../../src/simulator/linearizability/check.ts";
 import type { HistoryOperation } from "../../src/simulator/linearizability/model.ts";
-import { getOperation, putOperation } from "../../src/store/command.ts";
+import { getOperation, putOperation } from "../../src/store/operations/command.ts";
 import type { Lab } from "./lab.ts";
 
 export type LoadOptions = {

@@ -15,7 +15,7 @@ import type { SimClient } from "../../src/simulator/client.ts";
 import { SimCluster } from "../../src/simulator/cluster.ts";
 import { deliverReliably, type SentDatagram } from "../../src/simulator/network.ts";
 import type { SimServer } from "../../src/simulator/server.ts";
-import { putOperation } from "../../src/store/command.ts";
+import { putOperation } from "../../src/store/operations/command.ts";
 
 const hourMs = 3_600_000;
 const writeIntervalMs = 5000;

@@ -4,7 +4,7 @@ import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
 import { millis, nodeId } from "../../../src/base/ids.ts";
 import { Client } from "../../../src/platform/client.ts";
 import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
-import { putOperation } from "../../../src/store/command.ts";
+import { putOperation } from "../../../src/store/operations/command.ts";
 import { temporaryFolder } from "../../shared/cluster.ts";
 import { executable, say } from "../../shared/programs.ts";
 import { copyLogs, preparedCluster, prepareLogs } from "../prepared.ts";

@@ -9,7 +9,7 @@ import { formatDuration, parseDuration } from "../../base/duration.ts";
 import { isUint48, type NodeId, type Revision } from "../../base/ids.ts";
 import { parseRequestId, type RequestId } from "../../client/request.ts";
 import { parseClusterId, parseNodeName } from "../../node/config.ts";
-import type { LeaseId } from "../../store/command.ts";
+import type { LeaseId } from "../../store/operations/command.ts";
 import { closestMatch, invalidValue, usageError } from "./usage-errors.ts";
 
 export type ValueType<Value> = {

@@ -14,8 +14,8 @@ import {
   symbol,
   symbolOrString,
 } from "../../base/sexpr.ts";
-import type { Operation } from "../../store/command.ts";
-import { keyToSexp } from "../../store/sexpr.ts";
+import type { Operation } from "../../store/operations/command.ts";
+import { keyToSexp } from "../../store/operations/sexpr.ts";
 
 /**
  * The same data as the JSON. An object becomes a list of its fields, `((revision 3) (max-age-ms 35))`, and an object or list

@@ -17,7 +17,7 @@ import { createInterface, type Interface } from "node:readline";
 import { decodeUtf8, encodeUtf8, fromBinaryString, toBinaryString } from "../../base/bytes.ts";
 import { errorMessage, exitCodes } from "../../base/error.ts";
 import { release } from "../../node/release.ts";
-import { listAllKeys } from "../../store/command.ts";
+import { listAllKeys } from "../../store/operations/command.ts";
 import type { TargetFlags } from "../args/target.ts";
 import type { CommandContext, CommandExit } from "../command.ts";
 import { clientCommands } from "../commands/client/client-commands.ts";

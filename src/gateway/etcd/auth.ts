@@ -1,6 +1,7 @@
-/** etcd's Auth service. The nodes have the users and roles, and decide who may change them (store/user-table.ts). */
-import { isUserName, type UserChange } from "../../store/user-commands.ts";
-import { etcdCaller } from "../../store/user-table.ts";
+/** etcd's Auth service. The nodes have the users and roles, and decide who may change them (store/access/user-table.ts). */
+
+import { etcdCaller } from "../../store/access/user-table.ts";
+import { isUserName, type UserChange } from "../../store/operations/user-commands.ts";
 import { EtcdError, etcdError } from "./errors.ts";
 import type * as m from "./messages.ts";
 import type { Passwords } from "./passwords.ts";

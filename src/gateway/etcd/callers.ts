@@ -4,9 +4,9 @@
  */
 import type { Socket } from "node:net";
 import type { TLSSocket } from "node:tls";
-import { accessLimits } from "../../store/access-commands.ts";
-import { isUserName } from "../../store/user-commands.ts";
-import { anonymousCaller, etcdCaller } from "../../store/user-table.ts";
+import { anonymousCaller, etcdCaller } from "../../store/access/user-table.ts";
+import { accessLimits } from "../../store/operations/access-commands.ts";
+import { isUserName } from "../../store/operations/user-commands.ts";
 import type { EtcdErrorName } from "./errors.ts";
 import type { EtcdServices } from "./services.ts";
 

@@ -7,9 +7,9 @@ import { addMs, maxRevision, nextRevision, noRevision, type Revision } from "../
 import type { Client } from "../../platform/client.ts";
 import { sendRequest } from "../../platform/connection.ts";
 import type { WatchStream } from "../../platform/watch-stream.ts";
-import type { KeyRange, KeyVersion } from "../../store/command.ts";
-import type { KeyFilter } from "../../store/key-filter.ts";
-import { isInRange } from "../../store/keyspace.ts";
+import { isInRange } from "../../store/keys/keyspace.ts";
+import type { KeyRange, KeyVersion } from "../../store/operations/command.ts";
+import type { KeyFilter } from "../../store/operations/key-filter.ts";
 import { EtcdError, etcdError } from "./errors.ts";
 import { readRevisions } from "./store.ts";
 

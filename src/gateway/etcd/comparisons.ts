@@ -1,7 +1,7 @@
 /** Translates a comparison of etcd's Txn to a condition of the store. */
 import { unreachable } from "../../base/assert.ts";
 import { idLimits, isUint48 } from "../../base/ids.ts";
-import { type Compare as Condition, storeLimits } from "../../store/command.ts";
+import { type Compare as Condition, storeLimits } from "../../store/operations/command.ts";
 import { etcdError } from "./errors.ts";
 import { toStoreLease } from "./lease-ids.ts";
 import type { Compare } from "./messages.ts";

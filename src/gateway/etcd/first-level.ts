@@ -14,9 +14,9 @@ import {
   type Reply,
   type StoredValue,
   type TxnOperation,
-} from "../../store/command.ts";
-import { encodeInteger } from "../../store/increment.ts";
-import { levelOfOperation } from "../../store/levels.ts";
+} from "../../store/operations/command.ts";
+import { encodeInteger } from "../../store/operations/increment.ts";
+import { levelOfOperation } from "../../store/operations/levels.ts";
 import { LevelTooLowError } from "./errors.ts";
 import type { DeleteRangeRequest, DeleteRangeResponse, KeyValue } from "./messages.ts";
 import { type EtcdStore, toKeyRange } from "./store.ts";

@@ -3,7 +3,12 @@
  * those that arrive while several requests are in flight. Below feature level 2, each lease needs a separate request.
  */
 import { levelRetryMs } from "../../client/lease-scheduler.ts";
-import { type LeaseId, type Operation, type Reply, storeLimits } from "../../store/command.ts";
+import {
+  type LeaseId,
+  type Operation,
+  type Reply,
+  storeLimits,
+} from "../../store/operations/command.ts";
 import { DeniedError, LevelTooLowError } from "./errors.ts";
 
 const requestsInFlightMax = 8;

@@ -8,7 +8,7 @@ import {
   type ListOperation,
   listAllKeys,
   storeLimits,
-} from "../../store/command.ts";
+} from "../../store/operations/command.ts";
 import { etcdError, LevelTooLowError } from "./errors.ts";
 import { requestAboveFirstLevel } from "./first-level.ts";
 import { type EtcdLeaseId, toEtcdLease, toStoreLease } from "./lease-ids.ts";

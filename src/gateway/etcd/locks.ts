@@ -3,7 +3,7 @@
  * leads. etcd's client libraries use the same keys, so both can compete for one lock.
  */
 import { nextRevision, type Revision, revision as toRevision } from "../../base/ids.ts";
-import type { KeyVersion } from "../../store/command.ts";
+import type { KeyVersion } from "../../store/operations/command.ts";
 import type { ChangeFeed } from "./change-feed.ts";
 import { DeniedError, EtcdError, etcdError } from "./errors.ts";
 import type { EtcdLeaseId } from "./lease-ids.ts";

@@ -3,8 +3,8 @@ import { setImmediate as nextTurn } from "node:timers/promises";
 import { must } from "../../base/assert.ts";
 import { emptyBytes } from "../../base/bytes.ts";
 import { array } from "../../protocol/schema.ts";
-import { type KeyVersion, storeLimits } from "../../store/command.ts";
-import { keyVersion } from "../../store/encoding.ts";
+import { type KeyVersion, storeLimits } from "../../store/operations/command.ts";
+import { keyVersion } from "../../store/operations/encoding.ts";
 import type { RangeRequest } from "./messages.ts";
 import { type Piece, RangeBuffer, type RangeResources } from "./range-buffers.ts";
 

@@ -9,7 +9,7 @@ import {
   type KeyRange,
   type ListOperation,
   listAllKeys,
-} from "../../store/command.ts";
+} from "../../store/operations/command.ts";
 import { type EtcdError, LevelTooLowError } from "./errors.ts";
 import type { Pages } from "./range-order.ts";
 import { type EtcdStore, OutdatedList } from "./store.ts";

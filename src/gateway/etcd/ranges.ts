@@ -2,7 +2,7 @@
 
 import { emptyBytes } from "../../base/bytes.ts";
 import { idLimits, noRevision, type Revision } from "../../base/ids.ts";
-import type { KeyVersion, ListOperation } from "../../store/command.ts";
+import type { KeyVersion, ListOperation } from "../../store/operations/command.ts";
 import { checkRange } from "./checks.ts";
 import { EtcdError } from "./errors.ts";
 import {

@@ -6,6 +6,7 @@ import type { Denial } from "../../machine/access.ts";
 import type { Client } from "../../platform/client.ts";
 import { toOutcome } from "../../platform/connection.ts";
 import { joinPages, readPages } from "../../platform/pages.ts";
+import { emptyRevision } from "../../store/keys/key-table.ts";
 import {
   type CountOperation,
   type GetOperation,
@@ -17,8 +18,7 @@ import {
   type Operation,
   type Reply,
   storeLimits,
-} from "../../store/command.ts";
-import { emptyRevision } from "../../store/key-table.ts";
+} from "../../store/operations/command.ts";
 import {
   DeniedError,
   type EtcdError,
@@ -90,7 +90,7 @@ class RemainingKeys {
 
 /** The client of etcd for which requests are sent. */
 export type StoreCaller = {
-  /** See store/user-table.ts. */
+  /** See store/access/user-table.ts. */
   readonly onBehalfOf: string;
   /** The error if the node knows no such user. */
   readonly unknown: EtcdErrorName;

@@ -1,7 +1,7 @@
 /** Txn of etcd's KV service. */
 import { assert } from "../../base/assert.ts";
-import type { KeyRange, TxnRefusal } from "../../store/command.ts";
-import { validateOperation } from "../../store/validation.ts";
+import type { KeyRange, TxnRefusal } from "../../store/operations/command.ts";
+import { validateOperation } from "../../store/operations/validation.ts";
 import { checkSize, checkTxn, checkWrites, contentBytesOf, operationsMax } from "./checks.ts";
 import { DeniedError, EtcdError, etcdError } from "./errors.ts";
 import { requestAboveFirstLevel, transactAtFirstLevel } from "./first-level.ts";

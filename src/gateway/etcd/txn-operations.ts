@@ -7,7 +7,7 @@ import {
   type PutOperation,
   putOperation,
   type TxnOperation,
-} from "../../store/command.ts";
+} from "../../store/operations/command.ts";
 import { toCondition } from "./comparisons.ts";
 import { EtcdError } from "./errors.ts";
 import { toStoreLease } from "./lease-ids.ts";

@@ -1,17 +1,17 @@
-/** Sends the operations on users and roles (store/user-commands.ts), and turns their refusals into etcd's errors. */
+/** Sends the operations on users and roles (store/operations/user-commands.ts), and turns their refusals into etcd's errors. */
 import type { KeyInterval } from "../../machine/access.ts";
-import { accessLimits } from "../../store/access-commands.ts";
-import type { Operation } from "../../store/command.ts";
+import { answerUserQuery } from "../../store/access/user-operations.ts";
+import { UserTable } from "../../store/access/user-table.ts";
+import { accessLimits } from "../../store/operations/access-commands.ts";
+import type { Operation } from "../../store/operations/command.ts";
 import {
   type UserAnswer,
   type UserChange,
   type UserQuery,
   type UserRefusal,
   userLimits,
-} from "../../store/user-commands.ts";
-import { answerUserQuery } from "../../store/user-operations.ts";
-import { UserTable } from "../../store/user-table.ts";
-import { validateOperation } from "../../store/validation.ts";
+} from "../../store/operations/user-commands.ts";
+import { validateOperation } from "../../store/operations/validation.ts";
 import { DeniedError, EtcdError, etcdError, LevelTooLowError } from "./errors.ts";
 import { type EtcdStore, unexpected } from "./store.ts";
 

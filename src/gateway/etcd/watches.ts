@@ -12,8 +12,8 @@ import {
   revision as toRevision,
 } from "../../base/ids.ts";
 import { PreviousValues } from "../../platform/previous-values.ts";
-import type { KeyRange, KeyVersion } from "../../store/command.ts";
-import { watcherLimits } from "../../store/watcher.ts";
+import type { KeyRange, KeyVersion } from "../../store/operations/command.ts";
+import { watcherLimits } from "../../store/watches/watcher.ts";
 import type { ChangeFeed, FeedReader } from "./change-feed.ts";
 import { DeniedError, etcdError } from "./errors.ts";
 import {

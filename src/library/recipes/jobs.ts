@@ -10,7 +10,7 @@
  *    done/STAMP       the id of a completed job; due when `id/ID` is to be deleted
  */
 import type { Random } from "../../base/random.ts";
-import { stampBytesMax } from "../../store/timed-command.ts";
+import { stampBytesMax } from "../../store/operations/timed-command.ts";
 import { argumentError, checkArgument, checkDelay, fieldError } from "../arguments.ts";
 import { type Entry, encodeKey, encodeValue } from "../entry.ts";
 import { checkNameType } from "../holdings.ts";

@@ -2,7 +2,7 @@
 import { useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { formatBytes } from "../../base/byte-size.ts";
 import { bytesEqual } from "../../base/bytes.ts";
-import { type StoredValue, storeLimits } from "../../store/command.ts";
+import { type StoredValue, storeLimits } from "../../store/operations/command.ts";
 import { askFirst } from "../components/confirmation.tsx";
 import { formatNumber } from "../format.ts";
 import {

@@ -9,8 +9,8 @@ import {
   type KeyVersion,
   noLease,
   type StoredValue,
-} from "../../store/command.ts";
-import { namePrefixes } from "../../store/rights.ts";
+} from "../../store/operations/command.ts";
+import { namePrefixes } from "../../store/operations/rights.ts";
 import { askFirst } from "../components/confirmation.tsx";
 import { Name } from "../components/stored-text.tsx";
 import { formatCount, formatKey, formatNumber, formatSpan, toKey } from "../format.ts";

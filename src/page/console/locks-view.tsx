@@ -1,7 +1,7 @@
 /** The view "Locks, leases and queues": who holds what, who waits, and when a lease ends. */
 import { useState } from "preact/hooks";
 import { toBinaryString } from "../../base/bytes.ts";
-import { type LeaseId, type ListedLease, noLease } from "../../store/command.ts";
+import { type LeaseId, type ListedLease, noLease } from "../../store/operations/command.ts";
 import { askFirst } from "../components/confirmation.tsx";
 import { Name } from "../components/stored-text.tsx";
 import { formatCount, formatKey, formatNumber, formatSpan, toKey } from "../format.ts";

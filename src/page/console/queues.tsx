@@ -6,7 +6,7 @@ import { type KeyCalls, keyCallsOf } from "../../library/key-calls.ts";
 import { keysOfQueue, nameEnd, queuesPrefix } from "../../library/recipes/jobs.ts";
 import { countJobs, failedJobs, resolveFailed } from "../../library/recipes/queue-admin.ts";
 import type { Committed } from "../../platform/connection.ts";
-import type { ReadOperation } from "../../store/command.ts";
+import type { ReadOperation } from "../../store/operations/command.ts";
 import { askFirst } from "../components/confirmation.tsx";
 import { Name, Pieces, ValuePreview } from "../components/stored-text.tsx";
 import { formatCount, formatKey, formatNumber, toKey } from "../format.ts";

@@ -6,8 +6,8 @@ import {
   type Operation,
   putOperation,
   type Reply,
-} from "../../store/command.ts";
-import { covers, keyInterval } from "../../store/rights.ts";
+} from "../../store/operations/command.ts";
+import { covers, keyInterval } from "../../store/operations/rights.ts";
 import type { LiveCluster } from "../live/live-cluster.ts";
 import { expectReply, hasCode } from "../model/reader.ts";
 import { source } from "../state.ts";

@@ -9,7 +9,7 @@ import { BoatError } from "../../library/errors.ts";
 import type { ClientTarget } from "../../platform/client.ts";
 import { readSelf, type Self } from "../../platform/named-keys.ts";
 import { parseSecret } from "../../platform/secret-text.ts";
-import { prefixGrants } from "../../store/rights.ts";
+import { prefixGrants } from "../../store/operations/rights.ts";
 import { connectToNodes, errorOf, headersFor, throughGateway, urlOf } from "./store-connection.ts";
 
 export type Session = Omit<PageSession, "role"> & {

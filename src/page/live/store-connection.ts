@@ -4,8 +4,8 @@ import { BoatError } from "../../library/errors.ts";
 import { findTarget } from "../../library/target.ts";
 import { Client, type ClientTarget } from "../../platform/client.ts";
 import type { Committed } from "../../platform/connection.ts";
-import { canChangeStore, type Operation } from "../../store/command.ts";
-import { operationSchema, replySchema } from "../../store/encoding.ts";
+import { canChangeStore, type Operation } from "../../store/operations/command.ts";
+import { operationSchema, replySchema } from "../../store/operations/encoding.ts";
 
 const timeoutMs = 10_000;
 

@@ -2,7 +2,7 @@
  * The keys as folders. The store has no folders: a page of a folder lists a few names, and continues behind each subfolder that it
  * meets. So its cost depends on the rows that it shows, not on the keys below them.
  */
-import type { KeyVersion } from "../../store/command.ts";
+import type { KeyVersion } from "../../store/operations/command.ts";
 import { countKeys, listPage, type Read } from "./reader.ts";
 
 export const folderLimits = {

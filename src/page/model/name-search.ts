@@ -1,5 +1,5 @@
 /** Finds keys by a part of their name. The nodes have no index for that, so the page reads names, in steps of a stated size. */
-import { storeLimits } from "../../store/command.ts";
+import { storeLimits } from "../../store/operations/command.ts";
 import { formatKey } from "../format.ts";
 import { type KeyRow, keyRow } from "./folders.ts";
 import { listPage, type Read } from "./reader.ts";

@@ -6,7 +6,7 @@ import {
   listAllKeys,
   type ReadOperation,
   type Reply,
-} from "../../store/command.ts";
+} from "../../store/operations/command.ts";
 
 /** Throws if no node answers, or if the caller has cancelled its work. */
 export type Read = (operation: ReadOperation) => Promise<Reply>;

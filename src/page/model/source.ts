@@ -1,5 +1,5 @@
 /** Where the page gets a cluster from: a real one through the gateway, or the simulator. */
-import type { ReadOperation, Reply } from "../../store/command.ts";
+import type { ReadOperation, Reply } from "../../store/operations/command.ts";
 import type { Recording } from "./recording.ts";
 
 export type Control =

@@ -9,8 +9,8 @@ import {
   type ListOperation,
   type Reply,
   storeLimits,
-} from "../../store/command.ts";
-import { covers, type Intervals, rangeInterval } from "../../store/rights.ts";
+} from "../../store/operations/command.ts";
+import { covers, type Intervals, rangeInterval } from "../../store/operations/rights.ts";
 import { expectReply, type Read } from "./reader.ts";
 
 export const withinRights =

@@ -5,7 +5,7 @@ import type { FaultKind } from "../../simulator/plan.ts";
 import { runSeed, type SimulationFailure } from "../../simulator/run.ts";
 import { storeOf } from "../../simulator/server.ts";
 import type { World } from "../../simulator/world.ts";
-import type { ReadOperation, Reply } from "../../store/command.ts";
+import type { ReadOperation, Reply } from "../../store/operations/command.ts";
 import { readStore } from "../../store/store.ts";
 import { Recording } from "../model/recording.ts";
 import type { ClusterSource, Note } from "../model/source.ts";

@@ -17,7 +17,7 @@ import {
   putOperation,
   type ReadOperation,
   type Reply,
-} from "../../store/command.ts";
+} from "../../store/operations/command.ts";
 import { readStore } from "../../store/store.ts";
 import { toKey } from "../format.ts";
 import { Recording } from "../model/recording.ts";

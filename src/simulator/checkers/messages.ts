@@ -12,7 +12,7 @@ import {
 } from "../../protocol/datagram.ts";
 import { decodeMessage, identityMessageSchema } from "../../protocol/peer-messages.ts";
 import type { AppendResponse, Message } from "../../raft/message.ts";
-import { storeCodec } from "../../store/messages.ts";
+import { storeCodec } from "../../store/operations/messages.ts";
 import type { Coverage } from "../coverage.ts";
 import type { SimServer } from "../server.ts";
 import type { DurableState } from "./durable-state.ts";

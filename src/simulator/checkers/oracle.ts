@@ -15,7 +15,7 @@ import {
   type RequestId,
   type RequestResult,
 } from "../../client/request.ts";
-import { isReadOperation, type Operation, type Reply } from "../../store/command.ts";
+import { isReadOperation, type Operation, type Reply } from "../../store/operations/command.ts";
 import type { Coverage } from "../coverage.ts";
 import type { CommittedLog } from "./committed-log.ts";
 import { type Invariant, Violation } from "./invariants.ts";

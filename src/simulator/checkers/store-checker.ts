@@ -3,11 +3,11 @@
 import { assert, must } from "../../base/assert.ts";
 import type { StateMachine } from "../../machine/state-machine.ts";
 import type { Entry } from "../../raft/types.ts";
-import type { Operation } from "../../store/command.ts";
-import { computeContentHash } from "../../store/content-hash.ts";
-import { decodeCommand } from "../../store/encoding.ts";
+import { computeContentHash } from "../../store/keys/content-hash.ts";
+import { usedBytes } from "../../store/keys/quota.ts";
 import { StoreMachine } from "../../store/machine.ts";
-import { usedBytes } from "../../store/quota.ts";
+import type { Operation } from "../../store/operations/command.ts";
+import { decodeCommand } from "../../store/operations/encoding.ts";
 import type { Store } from "../../store/store.ts";
 import type { Coverage } from "../coverage.ts";
 import type { SimulationPlan } from "../plan.ts";

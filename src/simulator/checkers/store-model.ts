@@ -19,7 +19,7 @@ import {
 } from "../../base/ids.ts";
 import { formatRequestId, type RequestId } from "../../client/request.ts";
 import type { Capacity } from "../../machine/quota.ts";
-import type { StoreLimits } from "../../store/command.ts";
+import type { StoreLimits } from "../../store/operations/command.ts";
 import {
   type Compare,
   isReadOperation,
@@ -38,8 +38,8 @@ import {
   type TxnOperation,
   type TxnOperationReply,
   type WriteOperation,
-} from "../../store/command.ts";
-import { isTimedStep } from "../../store/timed-command.ts";
+} from "../../store/operations/command.ts";
+import { isTimedStep } from "../../store/operations/timed-command.ts";
 import { Coverage } from "../coverage.ts";
 
 type Request = Extract<StoreCommand, { kind: "request" }>;

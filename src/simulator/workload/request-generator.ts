@@ -20,7 +20,7 @@ import {
   type PutOperation,
   putOperation,
   type TxnOperation,
-} from "../../store/command.ts";
+} from "../../store/operations/command.ts";
 import type { RequestRecord } from "../checkers/oracle.ts";
 import { bernoulli, pick, pickWeighted, randomFraction } from "../distributions.ts";
 import type { StoreWorld } from "../store-world.ts";

@@ -15,8 +15,12 @@ import {
   toRevisions,
   type WatchStart,
 } from "../../client/watch-cursor.ts";
-import { type KeyVersion, type ListOperation, listAllKeys } from "../../store/command.ts";
-import type { KeyFilter } from "../../store/key-filter.ts";
+import {
+  type KeyVersion,
+  type ListOperation,
+  listAllKeys,
+} from "../../store/operations/command.ts";
+import type { KeyFilter } from "../../store/operations/key-filter.ts";
 import { Violation } from "../checkers/invariants.ts";
 import { valuesEqual } from "../checkers/store-model.ts";
 import type { SimClient, SimWatch } from "../client.ts";

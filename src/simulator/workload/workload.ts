@@ -11,7 +11,7 @@ import { must } from "../../base/assert.ts";
 import { encodeUtf8 } from "../../base/bytes.ts";
 import type { Random } from "../../base/random.ts";
 import type { RequestResult } from "../../client/request.ts";
-import { getOperation, type Operation, putOperation } from "../../store/command.ts";
+import { getOperation, type Operation, putOperation } from "../../store/operations/command.ts";
 import { Violation } from "../checkers/invariants.ts";
 import type { RequestRecord } from "../checkers/oracle.ts";
 import type { SimClient } from "../client.ts";

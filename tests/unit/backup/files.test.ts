@@ -13,9 +13,9 @@ import { revision } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import { targetType } from "../../../src/cli/commands/cluster/backup.ts";
 import { parseMoment } from "../../../src/cli/commands/cluster/restore.ts";
-import { changePageSchema, readChangePage } from "../../../src/store/change-pages.ts";
-import type { KeyVersion } from "../../../src/store/command.ts";
+import type { KeyVersion } from "../../../src/store/operations/command.ts";
 import { createStore } from "../../../src/store/store.ts";
+import { changePageSchema, readChangePage } from "../../../src/store/watches/change-pages.ts";
 import { keyVersion } from "../../harness/key-versions.ts";
 
 const nameOf = (from: number, to: number | null, timeMs: number): string =>

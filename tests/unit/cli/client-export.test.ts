@@ -8,8 +8,8 @@ import fc from "fast-check";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
 import { aliasTable as aliases } from "../../../src/cli/aliases/table.ts";
 import { ExportLines, parseExportLine } from "../../../src/client/export-format.ts";
-import { type KeyVersion, storeLimits } from "../../../src/store/command.ts";
 import { chooseJump } from "../../../src/store/jump.ts";
+import { type KeyVersion, storeLimits } from "../../../src/store/operations/command.ts";
 import { keyVersion } from "../../harness/key-versions.ts";
 import { client, clusterWith, FakeCluster } from "./client-support.ts";
 

@@ -1,7 +1,7 @@
 /** `client import` with lines that are small, but together larger than a log entry. */
 import { expect, test } from "bun:test";
 import { writeFileSync } from "node:fs";
-import { firstLevelLimits } from "../../../src/store/command.ts";
+import { firstLevelLimits } from "../../../src/store/operations/command.ts";
 import { client, FakeCluster } from "./client-support.ts";
 import { Folder } from "./inspect-support.ts";
 

@@ -14,9 +14,13 @@ import type { SignalName } from "../../../src/cli/signals.ts";
 import type { StatusResult } from "../../../src/client/cluster-status.ts";
 import type { NodeReport, Request, RequestId, RequestResult } from "../../../src/client/request.ts";
 import type { WatchUpdate } from "../../../src/platform/watch-stream.ts";
-import { putOperation, type StoreCommand, storeLimits } from "../../../src/store/command.ts";
+import {
+  putOperation,
+  type StoreCommand,
+  storeLimits,
+} from "../../../src/store/operations/command.ts";
+import { validateOperation } from "../../../src/store/operations/validation.ts";
 import { applyCommand, createStore, readStore } from "../../../src/store/store.ts";
-import { validateOperation } from "../../../src/store/validation.ts";
 
 export const report = (id: number, reachability: NodeReport["reachability"]): NodeReport => ({
   id: nodeId(id),

@@ -6,9 +6,9 @@ import { join } from "node:path";
 import { backupFileName, encodeBackupFile } from "../../../src/backup/backup-file.ts";
 import { concat, decodeUtf8 } from "../../../src/base/bytes.ts";
 import { noRevision, revision } from "../../../src/base/ids.ts";
-import { changePageSchema } from "../../../src/store/change-pages.ts";
-import { usedBytes } from "../../../src/store/quota.ts";
+import { usedBytes } from "../../../src/store/keys/quota.ts";
 import { setQuota } from "../../../src/store/store.ts";
+import { changePageSchema } from "../../../src/store/watches/change-pages.ts";
 import { keyVersion } from "../../harness/key-versions.ts";
 import { client, FakeCluster } from "./client-support.ts";
 

@@ -15,8 +15,8 @@ import { snapshotName, temporarySnapshotName } from "../../../src/storage/file-n
 import type { Journal } from "../../../src/storage/journal.ts";
 import { openJournal } from "../../../src/storage/open-journal.ts";
 import { encodeSnapshot } from "../../../src/storage/snapshot.ts";
-import { type Operation, putOperation } from "../../../src/store/command.ts";
-import { encodeCommand } from "../../../src/store/encoding.ts";
+import { type Operation, putOperation } from "../../../src/store/operations/command.ts";
+import { encodeCommand } from "../../../src/store/operations/encoding.ts";
 import { restoreStore, storeSections } from "../../../src/store/snapshot-sections.ts";
 import { type RunResult, runArgv, type TestOptions } from "./support.ts";
 

@@ -13,7 +13,7 @@ import {
 import { queuePrefix, waiterKey } from "../../../src/client/lock-queue.ts";
 import type { RequestResult } from "../../../src/client/request.ts";
 import type { ForwardedSignal, ProcessExit } from "../../../src/platform/child-process.ts";
-import type { KeyVersion, Operation } from "../../../src/store/command.ts";
+import type { KeyVersion, Operation } from "../../../src/store/operations/command.ts";
 import { keyVersion } from "../../harness/key-versions.ts";
 import { committed, listed, PlayedCluster, rejected } from "../../harness/played-cluster.ts";
 

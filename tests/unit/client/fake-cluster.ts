@@ -34,14 +34,14 @@ import {
   statusRequestSchema,
   statusResponseSchema,
 } from "../../../src/protocol/status-messages.ts";
-import type { Operation, StoreCommand } from "../../../src/store/command.ts";
-import { decodeCommand } from "../../../src/store/encoding.ts";
+import type { Operation, StoreCommand } from "../../../src/store/operations/command.ts";
+import { decodeCommand } from "../../../src/store/operations/encoding.ts";
 import {
   type ClientRequest,
   type ClientResponse,
   type RequestOutcome,
   storeCodec,
-} from "../../../src/store/messages.ts";
+} from "../../../src/store/operations/messages.ts";
 import { applyCommand, createStore, readStore, type Store } from "../../../src/store/store.ts";
 
 export type NetworkFaults = {

@@ -1,6 +1,6 @@
 /** Messages larger than a datagram: sent only to leaders, and not requested twice. */
 import { expect, test } from "bun:test";
-import { type Operation, putOperation } from "../../../src/store/command.ts";
+import { type Operation, putOperation } from "../../../src/store/operations/command.ts";
 import { FakeCluster } from "./fake-cluster.ts";
 import { get, outcome, put } from "./support.ts";
 

@@ -7,7 +7,11 @@ import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { between, seededRandom } from "../../../src/base/random.ts";
 import type { RequestHandle, RequestResult } from "../../../src/client/request.ts";
-import { type Operation, putOperation, storeLimits } from "../../../src/store/command.ts";
+import {
+  type Operation,
+  putOperation,
+  storeLimits,
+} from "../../../src/store/operations/command.ts";
 import { FakeCluster, type NetworkFaults } from "./fake-cluster.ts";
 
 const put = (value: string): Operation => {

@@ -11,8 +11,12 @@ import type { QueueWatchListener } from "../../../src/client/queue-follower.ts";
 import type { Request, RequestId, RequestResult } from "../../../src/client/request.ts";
 import type { WatchOptions } from "../../../src/client/watch.ts";
 import { SimClock } from "../../../src/simulator/clock.ts";
-import { isReadOperation, type KeyVersion, type Reply } from "../../../src/store/command.ts";
-import { expiredLeases } from "../../../src/store/leases.ts";
+import { expiredLeases } from "../../../src/store/leases/leases.ts";
+import {
+  isReadOperation,
+  type KeyVersion,
+  type Reply,
+} from "../../../src/store/operations/command.ts";
 import { applyCommand, createStore } from "../../../src/store/store.ts";
 import { keyVersion } from "../../harness/key-versions.ts";
 

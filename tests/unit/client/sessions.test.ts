@@ -1,7 +1,7 @@
 /** Client sessions: a write that is sent twice is applied once (dissertation 6.3). */
 import { expect, test } from "bun:test";
 import type { RequestHandle } from "../../../src/client/request.ts";
-import { storeLimits } from "../../../src/store/command.ts";
+import { storeLimits } from "../../../src/store/operations/command.ts";
 import { FakeCluster } from "./fake-cluster.ts";
 import { get, outcome, put, summary } from "./support.ts";
 

@@ -22,7 +22,7 @@ import {
   watchEventBytesMax,
   watchEventsSchema,
   watchRequestSchema,
-} from "../../../src/store/watch-messages.ts";
+} from "../../../src/store/operations/watch-messages.ts";
 import { keyVersion } from "../../harness/key-versions.ts";
 
 const cluster = 9;

@@ -7,14 +7,14 @@ import { watchTiming, watchWindowBytes } from "../../../src/client/watch.ts";
 import { subscriptionLimits } from "../../../src/client/watches.ts";
 import type { DatagramKind } from "../../../src/protocol/datagram.ts";
 import { statusResponseSchema } from "../../../src/protocol/status-messages.ts";
-import { type KeyVersion, listAllKeys } from "../../../src/store/command.ts";
+import { type KeyVersion, listAllKeys } from "../../../src/store/operations/command.ts";
 import {
   type WatchRequest,
   watchCancelSchema,
   watchEventsSchema,
   watchFiltersSchema,
   watchRequestSchema,
-} from "../../../src/store/watch-messages.ts";
+} from "../../../src/store/operations/watch-messages.ts";
 import { keyVersion } from "../../harness/key-versions.ts";
 
 const address = { host: "127.0.0.1", port: 7101 };

@@ -14,8 +14,12 @@ import {
 import { range } from "../../../src/gateway/etcd/ranges.ts";
 import { transact } from "../../../src/gateway/etcd/transactions.ts";
 import { deleteRange, put } from "../../../src/gateway/etcd/writes.ts";
-import { getOperation, type Operation, putOperation } from "../../../src/store/command.ts";
-import { levelOfOperation } from "../../../src/store/levels.ts";
+import {
+  getOperation,
+  type Operation,
+  putOperation,
+} from "../../../src/store/operations/command.ts";
+import { levelOfOperation } from "../../../src/store/operations/levels.ts";
 import { simulatedEtcd } from "./simulated-etcd.ts";
 
 const write = (key: string, byte: number, lease = 0) =>

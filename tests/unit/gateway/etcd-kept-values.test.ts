@@ -4,8 +4,8 @@ import { featureLevel } from "../../../src/base/ids.ts";
 import { LevelTooLowError } from "../../../src/gateway/etcd/errors.ts";
 import { putRequest } from "../../../src/gateway/etcd/messages.ts";
 import { put } from "../../../src/gateway/etcd/writes.ts";
-import { getOperation } from "../../../src/store/command.ts";
-import { levelOfOperation } from "../../../src/store/levels.ts";
+import { getOperation } from "../../../src/store/operations/command.ts";
+import { levelOfOperation } from "../../../src/store/operations/levels.ts";
 import { simulatedEtcd } from "./simulated-etcd.ts";
 
 describe.each([1, 2])("at level %d", (level) => {

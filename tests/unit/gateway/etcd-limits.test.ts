@@ -4,7 +4,7 @@ import { checkTxn, operationsMax } from "../../../src/gateway/etcd/checks.ts";
 import { JsonValueReader } from "../../../src/gateway/etcd/json-values.ts";
 import { allLeases, grantLease, timeToLive } from "../../../src/gateway/etcd/leases.ts";
 import { rangeRequest, requestOp, txnRequest } from "../../../src/gateway/etcd/messages.ts";
-import { firstLevelLimits } from "../../../src/store/command.ts";
+import { firstLevelLimits } from "../../../src/store/operations/command.ts";
 import { simulatedEtcd } from "./simulated-etcd.ts";
 
 const upTo = (count: number) => Array.from({ length: count }, (_, at) => at + 1);

@@ -4,7 +4,7 @@ import type { ChangeFeed } from "../../../src/gateway/etcd/change-feed.ts";
 import { putRequest, requestOp, txnRequest } from "../../../src/gateway/etcd/messages.ts";
 import { transact } from "../../../src/gateway/etcd/transactions.ts";
 import { compact, put } from "../../../src/gateway/etcd/writes.ts";
-import { storeLimits } from "../../../src/store/command.ts";
+import { storeLimits } from "../../../src/store/operations/command.ts";
 import { simulatedEtcd } from "./simulated-etcd.ts";
 
 const write = (key: string, bytes: number, prevKv = false) =>

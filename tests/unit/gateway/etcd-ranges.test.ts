@@ -11,7 +11,7 @@ import {
 import { RangeResources, rangeLimits } from "../../../src/gateway/etcd/range-buffers.ts";
 import { range, sendRange, sendRangeStream } from "../../../src/gateway/etcd/ranges.ts";
 import { EtcdStore } from "../../../src/gateway/etcd/store.ts";
-import { type Operation, putOperation, type Reply } from "../../../src/store/command.ts";
+import { type Operation, putOperation, type Reply } from "../../../src/store/operations/command.ts";
 import { simulatedEtcd } from "./simulated-etcd.ts";
 
 const count = 2400;

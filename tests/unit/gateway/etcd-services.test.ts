@@ -9,8 +9,8 @@ import {
   revokeLease,
   timeToLive,
 } from "../../../src/gateway/etcd/leases.ts";
-import { putOperation } from "../../../src/store/command.ts";
-import { levelOfOperation } from "../../../src/store/levels.ts";
+import { putOperation } from "../../../src/store/operations/command.ts";
+import { levelOfOperation } from "../../../src/store/operations/levels.ts";
 import { simulatedEtcd } from "./simulated-etcd.ts";
 
 const upTo = (count: number) => Array.from({ length: count }, (_, at) => at + 1);

@@ -13,7 +13,7 @@ import * as m from "../../../src/gateway/etcd/messages.ts";
 import { toKeyValue } from "../../../src/gateway/etcd/store.ts";
 import { transact } from "../../../src/gateway/etcd/transactions.ts";
 import { deleteRange, put } from "../../../src/gateway/etcd/writes.ts";
-import { levelOfOperation } from "../../../src/store/levels.ts";
+import { levelOfOperation } from "../../../src/store/operations/levels.ts";
 import { simulatedEtcd } from "./simulated-etcd.ts";
 
 const bytes = (length, byte = 0) => new Uint8Array(length).fill(byte);

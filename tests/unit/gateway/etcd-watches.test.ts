@@ -9,7 +9,7 @@ import {
 } from "../../../src/gateway/etcd/messages.ts";
 import { WatchSession } from "../../../src/gateway/etcd/watches.ts";
 import { compact } from "../../../src/gateway/etcd/writes.ts";
-import { putOperation } from "../../../src/store/command.ts";
+import { putOperation } from "../../../src/store/operations/command.ts";
 import { simulatedEtcd } from "./simulated-etcd.ts";
 
 const upTo = (count: number) => Array.from({ length: count }, (_, at) => at);

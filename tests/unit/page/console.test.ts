@@ -17,8 +17,13 @@ import {
   toEditable,
 } from "../../../src/page/model/value-text.ts";
 import { withinRights } from "../../../src/page/model/visible-keys.ts";
-import { putValue } from "../../../src/store/keyspace.ts";
-import { covers, prefixGrants, rangeInterval, rightsOf } from "../../../src/store/rights.ts";
+import { putValue } from "../../../src/store/keys/keyspace.ts";
+import {
+  covers,
+  prefixGrants,
+  rangeInterval,
+  rightsOf,
+} from "../../../src/store/operations/rights.ts";
 import { createStore, readStore } from "../../../src/store/store.ts";
 
 /** Each key has a revision of its own. `cost` counts what the page has asked for. */

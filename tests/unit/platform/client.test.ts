@@ -19,9 +19,9 @@ import {
   thisMachine,
 } from "../../../src/platform/secure-socket.ts";
 import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
-import { putOperation, type Reply } from "../../../src/store/command.ts";
-import { decodeCommand } from "../../../src/store/encoding.ts";
-import { type RequestBody, storeCodec } from "../../../src/store/messages.ts";
+import { putOperation, type Reply } from "../../../src/store/operations/command.ts";
+import { decodeCommand } from "../../../src/store/operations/encoding.ts";
+import { type RequestBody, storeCodec } from "../../../src/store/operations/messages.ts";
 import { encodeResponseBatch } from "../../harness/batches.ts";
 
 const cluster = 9;

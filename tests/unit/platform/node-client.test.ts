@@ -14,7 +14,7 @@ import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
 import { emptyConfiguration } from "../../../src/raft/membership.ts";
 import { Counters } from "../../../src/replica/counters.ts";
 import { ReplicaTransport } from "../../../src/replica/transport.ts";
-import { storeCodec } from "../../../src/store/messages.ts";
+import { storeCodec } from "../../../src/store/operations/messages.ts";
 
 const sockets: SecureSocket[] = [];
 afterEach(() => {

@@ -22,9 +22,13 @@ import {
   storeLimits,
   type TxnOperationReply,
   txnRefusals,
-} from "../../../src/store/command.ts";
-import { incrementErrors } from "../../../src/store/increment.ts";
-import type { ClientRequest, ClientResponse, RequestOutcome } from "../../../src/store/messages.ts";
+} from "../../../src/store/operations/command.ts";
+import { incrementErrors } from "../../../src/store/operations/increment.ts";
+import type {
+  ClientRequest,
+  ClientResponse,
+  RequestOutcome,
+} from "../../../src/store/operations/messages.ts";
 import { operationsWith } from "../store/arbitrary.ts";
 
 export const count = fc.oneof(

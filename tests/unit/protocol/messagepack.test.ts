@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import fc from "fast-check";
 import { fromHex, toBinaryString } from "../../../src/base/bytes.ts";
 import { packer, packValue, unpacker, unpackValue } from "../../../src/protocol/messagepack.ts";
-import { encodeCommand } from "../../../src/store/encoding.ts";
+import { encodeCommand } from "../../../src/store/operations/encoding.ts";
 import { put } from "./samples.ts";
 
 const bytes = (hex: string): Uint8Array => fromHex(hex.replaceAll(" ", ""))!;

@@ -25,8 +25,12 @@ import {
   statusRequestSchema,
   statusResponseSchema,
 } from "../../../src/protocol/status-messages.ts";
-import { decodeCommand, encodeCommand, replySchema } from "../../../src/store/encoding.ts";
-import { storeCodec } from "../../../src/store/messages.ts";
+import {
+  decodeCommand,
+  encodeCommand,
+  replySchema,
+} from "../../../src/store/operations/encoding.ts";
+import { storeCodec } from "../../../src/store/operations/messages.ts";
 import {
   watchCancelSchema,
   watchEndSchema,
@@ -34,7 +38,7 @@ import {
   watchFiltersSchema,
   watchPartSchema,
   watchRequestSchema,
-} from "../../../src/store/watch-messages.ts";
+} from "../../../src/store/operations/watch-messages.ts";
 import { endpoints, put, samples } from "./samples.ts";
 
 const rounds = 100_000;

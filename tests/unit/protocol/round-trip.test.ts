@@ -20,9 +20,13 @@ import {
   statusResponseSchema,
 } from "../../../src/protocol/status-messages.ts";
 import type { MemberInfo } from "../../../src/raft/types.ts";
-import { listAllKeys, putOperation, storeLimits } from "../../../src/store/command.ts";
-import { decodeCommand, encodeCommand, replySchema } from "../../../src/store/encoding.ts";
-import { packRequests, storeCodec } from "../../../src/store/messages.ts";
+import { listAllKeys, putOperation, storeLimits } from "../../../src/store/operations/command.ts";
+import {
+  decodeCommand,
+  encodeCommand,
+  replySchema,
+} from "../../../src/store/operations/encoding.ts";
+import { packRequests, storeCodec } from "../../../src/store/operations/messages.ts";
 import { isPlainPut } from "../../../src/store/plain-put.ts";
 import { encodeRequestBatch, encodeResponseBatch } from "../../harness/batches.ts";
 import {

@@ -44,9 +44,13 @@ import {
 } from "../../../src/protocol/status-messages.ts";
 import type { Message } from "../../../src/raft/message.ts";
 import type { EntryId } from "../../../src/raft/types.ts";
-import { getOperation, putOperation, type StoreCommand } from "../../../src/store/command.ts";
-import { encodeCommand } from "../../../src/store/encoding.ts";
-import type { ClientRequest, ClientResponse } from "../../../src/store/messages.ts";
+import {
+  getOperation,
+  putOperation,
+  type StoreCommand,
+} from "../../../src/store/operations/command.ts";
+import { encodeCommand } from "../../../src/store/operations/encoding.ts";
+import type { ClientRequest, ClientResponse } from "../../../src/store/operations/messages.ts";
 import {
   watchCancelSchema,
   watchEndSchema,
@@ -54,7 +58,7 @@ import {
   watchFiltersSchema,
   watchPartSchema,
   watchRequestSchema,
-} from "../../../src/store/watch-messages.ts";
+} from "../../../src/store/operations/watch-messages.ts";
 import { encodeRequestBatch, encodeResponseBatch } from "../../harness/batches.ts";
 import { keyVersion } from "../../harness/key-versions.ts";
 

@@ -7,7 +7,7 @@ import { revision } from "../../../src/base/ids.ts";
 import { packValue } from "../../../src/protocol/messagepack.ts";
 import { storeHashSchema } from "../../../src/protocol/peer-messages.ts";
 import type { Schema } from "../../../src/protocol/schema.ts";
-import { storeLimits } from "../../../src/store/command.ts";
+import { storeLimits } from "../../../src/store/operations/command.ts";
 import {
   type WatchEvents,
   watchCancelSchema,
@@ -16,7 +16,7 @@ import {
   watchEventsSchema,
   watchHeaderBytesMax,
   watchRequestSchema,
-} from "../../../src/store/watch-messages.ts";
+} from "../../../src/store/operations/watch-messages.ts";
 import { keyVersion } from "../../harness/key-versions.ts";
 
 const key = fc.uint8Array({ minLength: 1, maxLength: 20 }).map(toBinaryString);

@@ -9,9 +9,9 @@ import { accessTiming } from "../../../src/replica/access-gate.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
 import { dropOneWay } from "../../../src/simulator/network.ts";
 import { storeOf } from "../../../src/simulator/server.ts";
-import { getOperation, putOperation } from "../../../src/store/command.ts";
-import { encodeCommand } from "../../../src/store/encoding.ts";
-import { packRequests, storeCodec } from "../../../src/store/messages.ts";
+import { getOperation, putOperation } from "../../../src/store/operations/command.ts";
+import { encodeCommand } from "../../../src/store/operations/encoding.ts";
+import { packRequests, storeCodec } from "../../../src/store/operations/messages.ts";
 import {
   checkAllKinds,
   childOf,

@@ -5,9 +5,9 @@ import { logIndex, millis, noIndex, term } from "../../../src/base/ids.ts";
 import { Log } from "../../../src/raft/log.ts";
 import type { RaftState } from "../../../src/raft/state.ts";
 import { recentEntries } from "../../../src/replica/activity-recorder.ts";
-import { putOperation } from "../../../src/store/command.ts";
-import { encodeCommand } from "../../../src/store/encoding.ts";
 import { storeDefinition } from "../../../src/store/machine.ts";
+import { putOperation } from "../../../src/store/operations/command.ts";
+import { encodeCommand } from "../../../src/store/operations/encoding.ts";
 
 test("the newest entries are returned in order, and few if they are large", () => {
   const stateWith = (valueBytes: number): RaftState => {

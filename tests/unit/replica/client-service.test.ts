@@ -15,8 +15,8 @@ import {
   type Operation,
   putOperation,
   type ReadOperation,
-} from "../../../src/store/command.ts";
-import type { ClientRequest } from "../../../src/store/messages.ts";
+} from "../../../src/store/operations/command.ts";
+import type { ClientRequest } from "../../../src/store/operations/messages.ts";
 import { encodeRequestBatch } from "../../harness/batches.ts";
 import {
   fromClient,

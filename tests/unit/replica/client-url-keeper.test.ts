@@ -6,8 +6,8 @@ import { parseNodeStatus } from "../../../src/client/cluster-status.ts";
 import { firstLevel, latestLevel } from "../../../src/machine/feature-level.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
 import { type SimServer, storeOf } from "../../../src/simulator/server.ts";
-import { encodeCommand } from "../../../src/store/encoding.ts";
 import { storeDefinition } from "../../../src/store/machine.ts";
+import { encodeCommand } from "../../../src/store/operations/encoding.ts";
 
 function startCluster(supportedLevel = latestLevel) {
   const cluster = new SimCluster({ seed: 1, servers: 3 });

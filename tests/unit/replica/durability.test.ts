@@ -10,7 +10,7 @@ import type { Message } from "../../../src/raft/message.ts";
 import type { Entry } from "../../../src/raft/types.ts";
 import { DiskError } from "../../../src/storage/disk.ts";
 import { batchHeaderRecordBytes } from "../../../src/storage/record.ts";
-import { putOperation } from "../../../src/store/command.ts";
+import { putOperation } from "../../../src/store/operations/command.ts";
 import { LoneReplica, writeRequest } from "../../harness/lone-replica.ts";
 
 const [one, two, three] = [nodeId(1), nodeId(2), nodeId(3)];

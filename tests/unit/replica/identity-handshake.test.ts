@@ -7,7 +7,7 @@ import type { Message } from "../../../src/raft/message.ts";
 import type { Entry } from "../../../src/raft/types.ts";
 import { Peers } from "../../../src/replica/peers.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
-import { getOperation, putOperation } from "../../../src/store/command.ts";
+import { getOperation, putOperation } from "../../../src/store/operations/command.ts";
 import { addressOf, incarnationOf, LoneReplica } from "../../harness/lone-replica.ts";
 
 const [one, two, three] = [nodeId(1), nodeId(2), nodeId(3)];

@@ -4,7 +4,11 @@ import { must } from "../../../src/base/assert.ts";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
 import { logIndex, millis, term } from "../../../src/base/ids.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
-import { getOperation, type Operation, putOperation } from "../../../src/store/command.ts";
+import {
+  getOperation,
+  type Operation,
+  putOperation,
+} from "../../../src/store/operations/command.ts";
 
 const key = (name: string): string => toBinaryString(encodeUtf8(name));
 const value = encodeUtf8("v");

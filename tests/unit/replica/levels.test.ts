@@ -8,8 +8,8 @@ import { levelMessageSchema } from "../../../src/protocol/peer-messages.ts";
 import { defaultRaftTiming } from "../../../src/raft/state.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
 import { SnapshotEncoder } from "../../../src/storage/snapshot.ts";
-import { putOperation } from "../../../src/store/command.ts";
-import { encodeCommand } from "../../../src/store/encoding.ts";
+import { putOperation } from "../../../src/store/operations/command.ts";
+import { encodeCommand } from "../../../src/store/operations/encoding.ts";
 import {
   addressOf,
   cluster,

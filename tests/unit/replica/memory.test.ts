@@ -12,7 +12,7 @@ import {
   type Operation,
   putOperation,
   storeLimits,
-} from "../../../src/store/command.ts";
+} from "../../../src/store/operations/command.ts";
 
 const valueBytes = 1000;
 const keptBytesMax = 5 * valueBytes;

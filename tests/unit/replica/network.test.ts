@@ -5,7 +5,7 @@ import { firstLevel } from "../../../src/machine/feature-level.ts";
 import { kindOfDatagram } from "../../../src/protocol/datagram.ts";
 import { LinkQueues } from "../../../src/simulator/bottleneck.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
-import { getOperation, putOperation } from "../../../src/store/command.ts";
+import { getOperation, putOperation } from "../../../src/store/operations/command.ts";
 
 const mebibyte = 1 << 20;
 const large = new Uint8Array(mebibyte).fill(7);

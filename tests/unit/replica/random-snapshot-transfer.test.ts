@@ -9,7 +9,7 @@ import { SnapshotReceiver } from "../../../src/replica/snapshots/receiver.ts";
 import { SnapshotSender } from "../../../src/replica/snapshots/sender.ts";
 import { ChunkReader, snapshotFile } from "../../../src/replica/snapshots/snapshot-file.ts";
 import { encodeSnapshot } from "../../../src/storage/snapshot.ts";
-import { putOperation } from "../../../src/store/command.ts";
+import { putOperation } from "../../../src/store/operations/command.ts";
 import { restoreStore, storeSections } from "../../../src/store/snapshot-sections.ts";
 import { applyCommand, createStore } from "../../../src/store/store.ts";
 

@@ -14,8 +14,8 @@ import {
   listAllKeys,
   putOperation,
   type StoreCommand,
-} from "../../../src/store/command.ts";
-import type { ClientRequest } from "../../../src/store/messages.ts";
+} from "../../../src/store/operations/command.ts";
+import type { ClientRequest } from "../../../src/store/operations/messages.ts";
 import { encodeRequestBatch } from "../../harness/batches.ts";
 import { fromClient, LoneReplica, writeRequest } from "../../harness/lone-replica.ts";
 

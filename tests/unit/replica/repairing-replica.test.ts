@@ -11,7 +11,7 @@ import { SimCluster, type SimClusterOptions } from "../../../src/simulator/clust
 import type { SimServer } from "../../../src/simulator/server.ts";
 import { snapshotNames } from "../../../src/storage/file-names.ts";
 import { fileSource, RecordReader } from "../../../src/storage/record-reader.ts";
-import { getOperation, putOperation } from "../../../src/store/command.ts";
+import { getOperation, putOperation } from "../../../src/store/operations/command.ts";
 import { fromClient } from "../../harness/lone-replica.ts";
 
 const key = (at: number): string => toBinaryString(encodeUtf8(`key-${at}`));

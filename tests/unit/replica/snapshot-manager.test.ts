@@ -23,7 +23,7 @@ import { performDiskEffect } from "../../../src/storage/disk.ts";
 import { snapshotName } from "../../../src/storage/file-names.ts";
 import type { Journal, JournalPosition } from "../../../src/storage/journal.ts";
 import { encodeSnapshot } from "../../../src/storage/snapshot.ts";
-import { putValue } from "../../../src/store/keyspace.ts";
+import { putValue } from "../../../src/store/keys/keyspace.ts";
 import { storeDefinition } from "../../../src/store/machine.ts";
 import { storeSections } from "../../../src/store/snapshot-sections.ts";
 import { createStore } from "../../../src/store/store.ts";

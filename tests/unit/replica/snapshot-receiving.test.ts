@@ -5,7 +5,7 @@ import { logIndex, millis, nodeId, noIndex, revision, term } from "../../../src/
 import type { SnapshotId } from "../../../src/raft/types.ts";
 import { SnapshotReceiver } from "../../../src/replica/snapshots/receiver.ts";
 import { encodeSnapshot } from "../../../src/storage/snapshot.ts";
-import { putValue } from "../../../src/store/keyspace.ts";
+import { putValue } from "../../../src/store/keys/keyspace.ts";
 import { restoreStore, storeSections } from "../../../src/store/snapshot-sections.ts";
 import { createStore } from "../../../src/store/store.ts";
 import { LoneReplica } from "../../harness/lone-replica.ts";

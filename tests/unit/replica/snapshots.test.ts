@@ -16,7 +16,7 @@ import {
 import type { SimClient } from "../../../src/simulator/client.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
 import type { SimServer } from "../../../src/simulator/server.ts";
-import { putOperation } from "../../../src/store/command.ts";
+import { putOperation } from "../../../src/store/operations/command.ts";
 import { LoneReplica } from "../../harness/lone-replica.ts";
 
 const every = 10;

@@ -14,7 +14,7 @@ import { statusRequestSchema } from "../../../src/protocol/status-messages.ts";
 import type { Message } from "../../../src/raft/message.ts";
 import { Counters } from "../../../src/replica/counters.ts";
 import { type IncomingMessage, ReplicaTransport } from "../../../src/replica/transport.ts";
-import { storeCodec } from "../../../src/store/messages.ts";
+import { storeCodec } from "../../../src/store/operations/messages.ts";
 
 const [one, two] = [nodeId(1), nodeId(2)];
 const addresses = new Map([one, two].map((id) => [id, { host: "10.0.0.1", port: 7100 + id }]));

@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { revision } from "../../../src/base/ids.ts";
 import { repliesEqual } from "../../../src/simulator/checkers/store-model.ts";
-import type { Reply } from "../../../src/store/command.ts";
+import type { Reply } from "../../../src/store/operations/command.ts";
 
 test("repliesEqual detects every difference", () => {
   const metadata = { revision: revision(1), created: revision(1), version: 1, lease: 0 };

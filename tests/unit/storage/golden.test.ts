@@ -21,9 +21,9 @@ import {
 } from "../../../src/storage/record.ts";
 import { type JournalRecord, RecordReader } from "../../../src/storage/record-reader.ts";
 import { SnapshotEncoder } from "../../../src/storage/snapshot.ts";
-import { putOperation } from "../../../src/store/command.ts";
-import { operationSchema } from "../../../src/store/encoding.ts";
-import { parseOperation } from "../../../src/store/sexpr.ts";
+import { putOperation } from "../../../src/store/operations/command.ts";
+import { operationSchema } from "../../../src/store/operations/encoding.ts";
+import { parseOperation } from "../../../src/store/operations/sexpr.ts";
 import { StoreSerializer } from "../../../src/store/snapshot-sections.ts";
 import { applyCommand, createStore } from "../../../src/store/store.ts";
 

@@ -6,7 +6,7 @@ import { logIndex, millis, revision, term } from "../../../src/base/ids.ts";
 import type { SimDisk } from "../../../src/simulator/disk.ts";
 import { fileSource, RecordReader } from "../../../src/storage/record-reader.ts";
 import { encodeSnapshot, loadSnapshot, SnapshotDecoder } from "../../../src/storage/snapshot.ts";
-import { putValue } from "../../../src/store/keyspace.ts";
+import { putValue } from "../../../src/store/keys/keyspace.ts";
 import { restoreStore, storeSections } from "../../../src/store/snapshot-sections.ts";
 import { createStore } from "../../../src/store/store.ts";
 import { contents, open, three, Workbench } from "./workbench.ts";

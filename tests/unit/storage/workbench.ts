@@ -31,7 +31,7 @@ import { openJournal, type RecoveredJournal } from "../../../src/storage/open-jo
 import { type ScanResult, scanJournal } from "../../../src/storage/scan.ts";
 import { findSegmentFiles } from "../../../src/storage/segment-files.ts";
 import { encodeSnapshot } from "../../../src/storage/snapshot.ts";
-import { putValue } from "../../../src/store/keyspace.ts";
+import { putValue } from "../../../src/store/keys/keyspace.ts";
 import { restoreStore, storeSections } from "../../../src/store/snapshot-sections.ts";
 import { createStore } from "../../../src/store/store.ts";
 

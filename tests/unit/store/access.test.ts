@@ -4,11 +4,10 @@ import { encodeUtf8, fromBinaryString } from "../../../src/base/bytes.ts";
 import { queuePrefix } from "../../../src/client/lock-queue.ts";
 import { queuesPrefix } from "../../../src/library/recipes/jobs.ts";
 import { latestLevel } from "../../../src/machine/feature-level.ts";
-import { putOperation } from "../../../src/store/command.ts";
-import { decodeCommand, encodeCommand } from "../../../src/store/encoding.ts";
+import { authorize } from "../../../src/store/access/permissions.ts";
 import { storeDefinition } from "../../../src/store/machine.ts";
-import { authorize } from "../../../src/store/permissions.ts";
-import { recoveryJumpEntries } from "../../../src/store/recovery-jump.ts";
+import { putOperation } from "../../../src/store/operations/command.ts";
+import { decodeCommand, encodeCommand } from "../../../src/store/operations/encoding.ts";
 import {
   covers,
   coversKeyBytes,
@@ -17,7 +16,8 @@ import {
   prefixGrants,
   rangeInterval,
   rightsOf,
-} from "../../../src/store/rights.ts";
+} from "../../../src/store/operations/rights.ts";
+import { recoveryJumpEntries } from "../../../src/store/recovery-jump.ts";
 
 test("the rights cover exactly the keys and the ranges that the grants contain", () => {
   const letters = ["\0", "a", "\xff"];

@@ -11,7 +11,7 @@ import {
   type PutCondition,
   storeLimits,
   type TxnOperation,
-} from "../../../src/store/command.ts";
+} from "../../../src/store/operations/command.ts";
 
 const kind = <Kind extends string>(name: Kind) => fc.constant(name);
 

@@ -3,9 +3,14 @@ import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
 import { formatHash, revision as toRevision } from "../../../src/base/ids.ts";
-import { storeLimits } from "../../../src/store/command.ts";
-import { computeContentHash } from "../../../src/store/content-hash.ts";
-import { createKeyspace, deleteKey, type Keyspace, putValue } from "../../../src/store/keyspace.ts";
+import { computeContentHash } from "../../../src/store/keys/content-hash.ts";
+import {
+  createKeyspace,
+  deleteKey,
+  type Keyspace,
+  putValue,
+} from "../../../src/store/keys/keyspace.ts";
+import { storeLimits } from "../../../src/store/operations/command.ts";
 
 type Change = { readonly key: string; readonly value: string | null; readonly revision: number };
 

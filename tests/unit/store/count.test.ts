@@ -3,9 +3,13 @@ import { expect, test } from "bun:test";
 import { millis, noRevision, revision } from "../../../src/base/ids.ts";
 import type { ListedReply } from "../../../src/client/pages.ts";
 import { countPages, joinPages, readPages } from "../../../src/platform/pages.ts";
-import { type ListOperation, listAllKeys, type ReadOperation } from "../../../src/store/command.ts";
-import { deleteKey, putValue } from "../../../src/store/keyspace.ts";
-import { createLease } from "../../../src/store/leases.ts";
+import { deleteKey, putValue } from "../../../src/store/keys/keyspace.ts";
+import { createLease } from "../../../src/store/leases/leases.ts";
+import {
+  type ListOperation,
+  listAllKeys,
+  type ReadOperation,
+} from "../../../src/store/operations/command.ts";
 import { createStore, readStore } from "../../../src/store/store.ts";
 
 /** Ten keys with the prefix at revision 2; seven at revision 3, which also adds others. One request passes four keys. */

@@ -10,9 +10,16 @@ import {
   putOperation,
   storeLimits,
   type TxnOperation,
-} from "../../../src/store/command.ts";
-import { decodeCommand, encodeCommand, replySchema } from "../../../src/store/encoding.ts";
-import { type InvalidOperationReason, validateOperation } from "../../../src/store/validation.ts";
+} from "../../../src/store/operations/command.ts";
+import {
+  decodeCommand,
+  encodeCommand,
+  replySchema,
+} from "../../../src/store/operations/encoding.ts";
+import {
+  type InvalidOperationReason,
+  validateOperation,
+} from "../../../src/store/operations/validation.ts";
 
 const longKey = "k".repeat(storeLimits.keyBytesMax);
 const longValue = new Uint8Array(storeLimits.valueBytesMax);

@@ -1,8 +1,8 @@
 import { expect, test } from "bun:test";
 import { type ByteRange, emptyBytes } from "../../../src/base/bytes.ts";
 import { seededRandom } from "../../../src/base/random.ts";
-import { HashIndex } from "../../../src/store/hash-index.ts";
-import { noRecord } from "../../../src/store/slab-allocator.ts";
+import { HashIndex } from "../../../src/store/keys/hash-index.ts";
+import { noRecord } from "../../../src/store/keys/slab-allocator.ts";
 
 /** In these tests, a key is a number below 256, and so is the low byte of its records. */
 const rangeOf = (key: number): ByteRange => ({ bytes: emptyBytes, from: key, to: key });

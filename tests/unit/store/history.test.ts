@@ -4,7 +4,7 @@ import fc from "fast-check";
 import { must } from "../../../src/base/assert.ts";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { logIndex, millis, nextRevision, revision as toRevision } from "../../../src/base/ids.ts";
-import type { StoreLimits } from "../../../src/store/command.ts";
+import type { StoreLimits } from "../../../src/store/operations/command.ts";
 import {
   type KeyVersion,
   type ListOperation,
@@ -13,7 +13,7 @@ import {
   putOperation,
   type Reply,
   storeLimits,
-} from "../../../src/store/command.ts";
+} from "../../../src/store/operations/command.ts";
 import { applyCommand, createStore, readStore } from "../../../src/store/store.ts";
 
 const put = (key: string, text: string): Operation => ({

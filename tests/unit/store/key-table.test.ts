@@ -5,16 +5,16 @@ import fc from "fast-check";
 import { encodeUtf8, toBinaryString, toHex } from "../../../src/base/bytes.ts";
 import { revision as toRevision } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
-import type { KeyVersion } from "../../../src/store/command.ts";
-import { type StoredValue, storeLimits } from "../../../src/store/command.ts";
-import { HashIndex } from "../../../src/store/hash-index.ts";
-import { KeyTable, type VersionScan } from "../../../src/store/key-table.ts";
+import { HashIndex } from "../../../src/store/keys/hash-index.ts";
+import { KeyTable, type VersionScan } from "../../../src/store/keys/key-table.ts";
 import {
   byteOffset,
   noRecord,
   SlabAllocator,
   slabIndex,
-} from "../../../src/store/slab-allocator.ts";
+} from "../../../src/store/keys/slab-allocator.ts";
+import type { KeyVersion } from "../../../src/store/operations/command.ts";
+import { type StoredValue, storeLimits } from "../../../src/store/operations/command.ts";
 import { readVersions } from "./scan.ts";
 
 const key = (text: string): string => toBinaryString(encodeUtf8(text));

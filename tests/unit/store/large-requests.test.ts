@@ -2,21 +2,21 @@
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
 import { featureLevel, logIndex, millis } from "../../../src/base/ids.ts";
-import { changePageSchema, readChangePage } from "../../../src/store/change-pages.ts";
+import { OrderedKeys } from "../../../src/store/keys/ordered-keys.ts";
 import {
   firstLevelLimits,
   getOperation,
   listAllKeys,
   putOperation,
   storeLimits,
-} from "../../../src/store/command.ts";
-import { replySchema } from "../../../src/store/encoding.ts";
-import { joinLeaseId, splitLeaseId } from "../../../src/store/lease-tags.ts";
-import { levelOfOperation } from "../../../src/store/levels.ts";
-import { storeCodec } from "../../../src/store/messages.ts";
-import { OrderedKeys } from "../../../src/store/ordered-keys.ts";
+} from "../../../src/store/operations/command.ts";
+import { replySchema } from "../../../src/store/operations/encoding.ts";
+import { joinLeaseId, splitLeaseId } from "../../../src/store/operations/lease-tags.ts";
+import { levelOfOperation } from "../../../src/store/operations/levels.ts";
+import { storeCodec } from "../../../src/store/operations/messages.ts";
 import { restoreStore, storeSections } from "../../../src/store/snapshot-sections.ts";
 import { applyCommand, createStore, readStore, setLevel } from "../../../src/store/store.ts";
+import { changePageSchema, readChangePage } from "../../../src/store/watches/change-pages.ts";
 
 const bytes = (length) => new Uint8Array(length);
 const all = { prefix: "", from: "", to: "" };

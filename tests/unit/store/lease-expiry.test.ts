@@ -3,10 +3,10 @@ import { describe, expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
 import type { Message } from "../../../src/raft/message.ts";
-import type { Operation, StoreCommand } from "../../../src/store/command.ts";
-import { decodeCommand } from "../../../src/store/encoding.ts";
 import { clockEntryIntervalMs } from "../../../src/store/machine.ts";
-import type { ClientRequest } from "../../../src/store/messages.ts";
+import type { Operation, StoreCommand } from "../../../src/store/operations/command.ts";
+import { decodeCommand } from "../../../src/store/operations/encoding.ts";
+import type { ClientRequest } from "../../../src/store/operations/messages.ts";
 import { LoneReplica, type ReplicaOutput, writeRequest } from "../../harness/lone-replica.ts";
 
 const [one, two] = [nodeId(1), nodeId(2)];

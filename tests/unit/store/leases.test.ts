@@ -3,15 +3,15 @@ import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { logIndex, millis, noDeadline, revision } from "../../../src/base/ids.ts";
+import { ExpiryHeap } from "../../../src/store/leases/expiry-heap.ts";
+import { createLease, createLeases, expiredLeases } from "../../../src/store/leases/leases.ts";
 import {
   firstLevelLimits,
   type Operation,
   putOperation,
   type Reply,
   type StoreCommand,
-} from "../../../src/store/command.ts";
-import { ExpiryHeap } from "../../../src/store/expiry-heap.ts";
-import { createLease, createLeases, expiredLeases } from "../../../src/store/leases.ts";
+} from "../../../src/store/operations/command.ts";
 import { applyCommand, createStore, type Store } from "../../../src/store/store.ts";
 
 /** A store with one session, which applies commands at given times. */

@@ -1,9 +1,9 @@
 /** What a released feature level means must never change: a log is replayed with it. */
 import { expect, test } from "bun:test";
 import { firstLevel, latestLevel } from "../../../src/machine/feature-level.ts";
-import { putOperation, storeLimits } from "../../../src/store/command.ts";
-import { levelOfOperation, limitsAt } from "../../../src/store/levels.ts";
 import { storeDefinition } from "../../../src/store/machine.ts";
+import { putOperation, storeLimits } from "../../../src/store/operations/command.ts";
+import { levelOfOperation, limitsAt } from "../../../src/store/operations/levels.ts";
 
 test("the limits of level 1 are those of the release that has only this level", () => {
   expect(limitsAt(firstLevel)).toMatchObject({

@@ -3,16 +3,20 @@ import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { logIndex, term } from "../../../src/base/ids.ts";
 import { RequestCodec } from "../../../src/protocol/requests.ts";
+import { usedBytes } from "../../../src/store/keys/quota.ts";
+import { storeDefinition } from "../../../src/store/machine.ts";
 import {
   getOperation,
   type Operation,
   putOperation,
   type TxnOperation,
-} from "../../../src/store/command.ts";
-import { encodeCommand, operationSchema, replySchema } from "../../../src/store/encoding.ts";
-import { storeDefinition } from "../../../src/store/machine.ts";
-import { storeCodec } from "../../../src/store/messages.ts";
-import { usedBytes } from "../../../src/store/quota.ts";
+} from "../../../src/store/operations/command.ts";
+import {
+  encodeCommand,
+  operationSchema,
+  replySchema,
+} from "../../../src/store/operations/encoding.ts";
+import { storeCodec } from "../../../src/store/operations/messages.ts";
 import { put, SessionStore } from "./session-store.ts";
 
 const quotaOf = (memoryBytes: number, diskBytes = memoryBytes, historyBytes = 1 << 20) =>

@@ -1,7 +1,7 @@
 /** RowQueue behaves like an array of rows whose first ones are dropped. */
 import { expect, test } from "bun:test";
 import { seededRandom } from "../../../src/base/random.ts";
-import { RowQueue } from "../../../src/store/row-queue.ts";
+import { RowQueue } from "../../../src/store/keys/row-queue.ts";
 
 test("rows keep their positions and contents while the queue grows and shrinks", () => {
   const random = seededRandom(1);

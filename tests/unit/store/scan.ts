@@ -1,7 +1,7 @@
 /** Reads a scan of a key table in tests. */
 import { toBinaryString } from "../../../src/base/bytes.ts";
-import type { KeyVersion } from "../../../src/store/command.ts";
-import type { KeyTable, VersionScan } from "../../../src/store/key-table.ts";
+import type { KeyTable, VersionScan } from "../../../src/store/keys/key-table.ts";
+import type { KeyVersion } from "../../../src/store/operations/command.ts";
 
 /** Returns copies of the next versions. */
 export function readVersions(table: KeyTable, scan: VersionScan, bytesMin = 1 << 30): KeyVersion[] {

@@ -2,14 +2,14 @@
 import { must } from "../../../src/base/assert.ts";
 import { logIndex, millis } from "../../../src/base/ids.ts";
 import { latestLevel } from "../../../src/machine/feature-level.ts";
+import { storeDefinition } from "../../../src/store/machine.ts";
 import {
   type Operation,
   putOperation,
   type Reply,
   type StoreCommand,
-} from "../../../src/store/command.ts";
-import { encodeCommand } from "../../../src/store/encoding.ts";
-import { storeDefinition } from "../../../src/store/machine.ts";
+} from "../../../src/store/operations/command.ts";
+import { encodeCommand } from "../../../src/store/operations/encoding.ts";
 import type { Store } from "../../../src/store/store.ts";
 
 export const put = (key: string, bytes: number, options?: Parameters<typeof putOperation>[2]) =>

@@ -9,7 +9,7 @@ import {
   type Reply,
   storeLimits,
   type TxnOperation,
-} from "../../../src/store/command.ts";
+} from "../../../src/store/operations/command.ts";
 import { applyCommand, createStore, type Store } from "../../../src/store/store.ts";
 
 const tight = { ...storeLimits, sessionsMax: 2, sessionWindow: 4, sessionIdleMs: 100 };

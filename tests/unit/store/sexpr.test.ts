@@ -4,13 +4,17 @@ import fc from "fast-check";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { millis, revision as toRevision } from "../../../src/base/ids.ts";
 import { formatSexp, parseSexp } from "../../../src/base/sexpr.ts";
-import { getOperation, type Reply, type StoreCommand } from "../../../src/store/command.ts";
+import {
+  getOperation,
+  type Reply,
+  type StoreCommand,
+} from "../../../src/store/operations/command.ts";
 import {
   commandToSexp,
   operationToSexp,
   parseOperation,
   replyToSexp,
-} from "../../../src/store/sexpr.ts";
+} from "../../../src/store/operations/sexpr.ts";
 import { anyOperation } from "./arbitrary.ts";
 
 test("every formatted operation can be parsed", () => {

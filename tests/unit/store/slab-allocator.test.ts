@@ -8,7 +8,7 @@ import {
   type SlabPointer,
   sizeClass,
   slabIndex,
-} from "../../../src/store/slab-allocator.ts";
+} from "../../../src/store/keys/slab-allocator.ts";
 
 const size = fc.oneof(
   fc.integer({ min: 1, max: 300 }),

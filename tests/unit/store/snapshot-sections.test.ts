@@ -5,9 +5,13 @@ import fc from "fast-check";
 import { concat, encodeUtf8, toHex } from "../../../src/base/bytes.ts";
 import { idLimits, logIndex, millis } from "../../../src/base/ids.ts";
 import type { SectionBlock } from "../../../src/machine/state-machine.ts";
-import type { StoreLimits } from "../../../src/store/command.ts";
-import { putOperation, type StoreCommand, storeLimits } from "../../../src/store/command.ts";
-import { replySchema } from "../../../src/store/encoding.ts";
+import type { StoreLimits } from "../../../src/store/operations/command.ts";
+import {
+  putOperation,
+  type StoreCommand,
+  storeLimits,
+} from "../../../src/store/operations/command.ts";
+import { replySchema } from "../../../src/store/operations/encoding.ts";
 import { StoreDeserializer, StoreSerializer } from "../../../src/store/snapshot-sections.ts";
 import { applyCommand, createStore, type Store } from "../../../src/store/store.ts";
 import { anyOperation } from "../store/arbitrary.ts";

@@ -5,6 +5,8 @@ import { logIndex, millis, revision, term } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import { storeDifference } from "../../../src/simulator/checkers/store-checker.ts";
 import { StoreModel } from "../../../src/simulator/checkers/store-model.ts";
+import { putValue } from "../../../src/store/keys/keyspace.ts";
+import { OrderedKeys } from "../../../src/store/keys/ordered-keys.ts";
 import {
   firstLevelLimits,
   getOperation,
@@ -15,9 +17,7 @@ import {
   type Reply,
   type StoreCommand,
   type TxnOperation,
-} from "../../../src/store/command.ts";
-import { putValue } from "../../../src/store/keyspace.ts";
-import { OrderedKeys } from "../../../src/store/ordered-keys.ts";
+} from "../../../src/store/operations/command.ts";
 import { applyCommand, createStore, readStore, type Store } from "../../../src/store/store.ts";
 import { anyOperation } from "./arbitrary.ts";
 

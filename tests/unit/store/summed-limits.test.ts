@@ -12,10 +12,10 @@ import {
   type StoreLimits,
   storeLimits,
   type TxnOperation,
-} from "../../../src/store/command.ts";
-import { limitsAt } from "../../../src/store/levels.ts";
+} from "../../../src/store/operations/command.ts";
+import { limitsAt } from "../../../src/store/operations/levels.ts";
+import { validateOperation } from "../../../src/store/operations/validation.ts";
 import { applyCommand, createStore } from "../../../src/store/store.ts";
-import { validateOperation } from "../../../src/store/validation.ts";
 
 const always: Compare = { kind: "and", operands: [] };
 const txn = (

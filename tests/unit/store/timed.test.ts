@@ -1,11 +1,11 @@
 /** The steps "schedule", "take" and "admit": their encoding, their text, their level, and the bounds of the sliding window. */
 import { expect, test } from "bun:test";
 import { formatSexp, parseSexp } from "../../../src/base/sexpr.ts";
-import { operationSchema } from "../../../src/store/encoding.ts";
-import { levelOfOperation } from "../../../src/store/levels.ts";
+import { operationSchema } from "../../../src/store/operations/encoding.ts";
+import { levelOfOperation } from "../../../src/store/operations/levels.ts";
+import { operationToSexp, parseOperation } from "../../../src/store/operations/sexpr.ts";
+import { validateOperation } from "../../../src/store/operations/validation.ts";
 import { admissionsMax, admit } from "../../../src/store/rate-window.ts";
-import { operationToSexp, parseOperation } from "../../../src/store/sexpr.ts";
-import { validateOperation } from "../../../src/store/validation.ts";
 
 const parse = (text: string) => parseOperation(parseSexp(text)).operation;
 

@@ -9,8 +9,8 @@ import {
   type Operation,
   putOperation,
   type Reply,
-} from "../../../src/store/command.ts";
-import { parseOperation } from "../../../src/store/sexpr.ts";
+} from "../../../src/store/operations/command.ts";
+import { parseOperation } from "../../../src/store/operations/sexpr.ts";
 import { applyCommand, createStore } from "../../../src/store/store.ts";
 import { storedValue } from "../../harness/key-versions.ts";
 

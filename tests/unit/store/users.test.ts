@@ -1,12 +1,12 @@
 /** The users and roles of etcd's Auth API in the store. tests/unit/gateway/etcd-auth.test.ts has their rights. */
 import { expect, test } from "bun:test";
 import { formatSexp } from "../../../src/base/sexpr.ts";
-import { AccessTable } from "../../../src/store/access-table.ts";
-import { operationToSexp } from "../../../src/store/sexpr.ts";
+import { AccessTable } from "../../../src/store/access/access-table.ts";
+import { applyUserChange } from "../../../src/store/access/user-operations.ts";
+import { operationToSexp } from "../../../src/store/operations/sexpr.ts";
+import { type UserChange, userLimits } from "../../../src/store/operations/user-commands.ts";
 import { StoreDeserializer, StoreSerializer } from "../../../src/store/snapshot-sections.ts";
 import { createStore, setLevel } from "../../../src/store/store.ts";
-import { type UserChange, userLimits } from "../../../src/store/user-commands.ts";
-import { applyUserChange } from "../../../src/store/user-operations.ts";
 
 const grant = (key: string): UserChange => ({
   kind: "grant-permission",

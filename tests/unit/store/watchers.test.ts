@@ -12,10 +12,10 @@ import {
   type Operation,
   putOperation,
   type TxnOperation,
-} from "../../../src/store/command.ts";
-import { encodeCommand } from "../../../src/store/encoding.ts";
-import type { WatchRequest } from "../../../src/store/watch-messages.ts";
-import { watcherLimits } from "../../../src/store/watcher.ts";
+} from "../../../src/store/operations/command.ts";
+import { encodeCommand } from "../../../src/store/operations/encoding.ts";
+import type { WatchRequest } from "../../../src/store/operations/watch-messages.ts";
+import { watcherLimits } from "../../../src/store/watches/watcher.ts";
 import { LoneReplica, type ReplicaOutput } from "../../harness/lone-replica.ts";
 
 const [one, two] = [nodeId(1), nodeId(2)];

@@ -2,6 +2,7 @@
 import { assert } from "../../../base/assert.ts";
 import { OperatorError } from "../../../base/error.ts";
 import type { SavedLease } from "../../../client/export-format.ts";
+import { chooseJump } from "../../../store/jump.ts";
 import {
   type Compare,
   firstLevelLimits,
@@ -10,8 +11,7 @@ import {
   type Operation,
   putOperation,
   type TxnOperation,
-} from "../../../store/command.ts";
-import { chooseJump } from "../../../store/jump.ts";
+} from "../../../store/operations/command.ts";
 import { pluralize } from "../../output/format-values.ts";
 import { sourceOf } from "./backup-source.ts";
 import type { OperationScope } from "./context.ts";

@@ -10,7 +10,7 @@ import { resolveCluster } from "../../../platform/cluster-search.ts";
 import { Members } from "../../../platform/connection.ts";
 import { interruptibleBy } from "../../../platform/interruptible.ts";
 import { queryStatus } from "../../../platform/node-client.ts";
-import type { Operation, Reply } from "../../../store/command.ts";
+import type { Operation, Reply } from "../../../store/operations/command.ts";
 import { durationIn, option, requestIdType } from "../../args/flag-values.ts";
 import { resolveTarget, type Target, type TargetFlags, targetArgs } from "../../args/target.ts";
 import { usageError } from "../../args/usage-errors.ts";

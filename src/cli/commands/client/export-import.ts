@@ -6,9 +6,9 @@ import { appliedState, errorMessage, exitCodes, OperatorError } from "../../../b
 import { ExportChecksum, ExportLines, exportVersion } from "../../../client/export-format.ts";
 import { ImportParser, type ImportRemarks, importFormats } from "../../../client/import-parser.ts";
 import { type JsonRecord, JsonRecords } from "../../../client/json-records.ts";
-import { type ListOperation, putOperation } from "../../../store/command.ts";
 import { isPlausibleRevision } from "../../../store/jump.ts";
-import { validateOperation } from "../../../store/validation.ts";
+import { type ListOperation, putOperation } from "../../../store/operations/command.ts";
+import { validateOperation } from "../../../store/operations/validation.ts";
 import {
   argument,
   flag,

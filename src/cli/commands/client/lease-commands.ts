@@ -1,6 +1,11 @@
 /** `client lease grant`, `revoke`, `keep-alive` and `ls`. */
 import { must } from "../../../base/assert.ts";
-import { type LeaseId, type ListedLease, noLease, storeLimits } from "../../../store/command.ts";
+import {
+  type LeaseId,
+  type ListedLease,
+  noLease,
+  storeLimits,
+} from "../../../store/operations/command.ts";
 import { argument, duration, leaseId, option } from "../../args/flag-values.ts";
 import { command, group } from "../../command.ts";
 import { clientArgs, withConnection, writeArgs } from "./context.ts";

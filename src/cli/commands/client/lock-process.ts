@@ -5,7 +5,7 @@ import type { ChildProcess, ProcessGroup } from "../../../platform/child-process
 import { forwardedSignals } from "../../../platform/child-process.ts";
 import { LockRunner, lockServicesOf } from "../../../platform/lock-runner.ts";
 import { systemClock } from "../../../platform/system.ts";
-import type { KeyVersion } from "../../../store/command.ts";
+import type { KeyVersion } from "../../../store/operations/command.ts";
 import type { ClusterClient, Connection } from "./connection.ts";
 
 import type { LockedCommandEffects } from "./locked-command.ts";

@@ -10,7 +10,7 @@ import {
 } from "../../../client/lock-queue.ts";
 import type { ListedReply } from "../../../client/pages.ts";
 import { joinPages, readPages } from "../../../platform/pages.ts";
-import type { KeyVersion, ListOperation } from "../../../store/command.ts";
+import type { KeyVersion, ListOperation } from "../../../store/operations/command.ts";
 import { formatValue } from "../../output/format-values.ts";
 import type { OperationScope } from "./context.ts";
 import { executeExpecting } from "./run-operation.ts";

@@ -16,8 +16,8 @@ import {
   type Operation,
   type Reply,
   storeLimits,
-} from "../../../store/command.ts";
-import { keyToSexp } from "../../../store/sexpr.ts";
+} from "../../../store/operations/command.ts";
+import { keyToSexp } from "../../../store/operations/sexpr.ts";
 import {
   escapeControl,
   formatForTerminal,

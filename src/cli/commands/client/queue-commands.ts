@@ -11,7 +11,7 @@ import {
   queueNames,
   resolveFailed,
 } from "../../../library/recipes/queue-admin.ts";
-import type { Operation } from "../../../store/command.ts";
+import type { Operation } from "../../../store/operations/command.ts";
 import { argument, countIn, flag, option, optionalArgument, text } from "../../args/flag-values.ts";
 import { usageError } from "../../args/usage-errors.ts";
 import { type CommandContext, command, group } from "../../command.ts";

@@ -13,7 +13,7 @@ import {
   type ListOperation,
   listAllKeys,
   type Operation,
-} from "../../../store/command.ts";
+} from "../../../store/operations/command.ts";
 import {
   argument,
   countIn,

@@ -32,8 +32,8 @@ import {
   type Operation,
   type PutCondition,
   type Reply,
-} from "../../../store/command.ts";
-import type { InvalidOperationReason } from "../../../store/validation.ts";
+} from "../../../store/operations/command.ts";
+import type { InvalidOperationReason } from "../../../store/operations/validation.ts";
 import { usageError } from "../../args/usage-errors.ts";
 import { describeOperation, formatKey, shellQuote } from "../../output/format-values.ts";
 import type { Connection } from "./connection.ts";

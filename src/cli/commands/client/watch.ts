@@ -14,14 +14,14 @@ import {
 } from "../../../client/watch-cursor.ts";
 import { type PreviousValue, PreviousValues } from "../../../platform/previous-values.ts";
 import type { WatchUpdate } from "../../../platform/watch-stream.ts";
+import { emptyRevision } from "../../../store/keys/key-table.ts";
 import {
   getOperation,
   listAllKeys,
   readRevisionOperation,
   storeLimits,
-} from "../../../store/command.ts";
-import { emptyRevision } from "../../../store/key-table.ts";
-import { watcherLimits } from "../../../store/watcher.ts";
+} from "../../../store/operations/command.ts";
+import { watcherLimits } from "../../../store/watches/watcher.ts";
 import type { ValueType } from "../../args/flag-values.ts";
 import {
   countIn,

@@ -13,8 +13,8 @@ import {
   putOperation,
   type Reply,
   storeLimits,
-} from "../../../store/command.ts";
-import { operationToSexp, parseOperation } from "../../../store/sexpr.ts";
+} from "../../../store/operations/command.ts";
+import { operationToSexp, parseOperation } from "../../../store/operations/sexpr.ts";
 import {
   argument,
   duration,

@@ -14,9 +14,9 @@ import { formatSecret } from "../../../platform/secret-text.ts";
 import { systemRandom } from "../../../platform/system.ts";
 import { formatKeyId, keysOf } from "../../../protocol/encryption.ts";
 import { deriveNamedKey, isKeyName, keyNameRule } from "../../../protocol/named-keys.ts";
-import { accessLimits, type NamedKey } from "../../../store/access-commands.ts";
-import { storeLimits } from "../../../store/command.ts";
-import { type Grant, prefixGrants } from "../../../store/rights.ts";
+import { accessLimits, type NamedKey } from "../../../store/operations/access-commands.ts";
+import { storeLimits } from "../../../store/operations/command.ts";
+import { type Grant, prefixGrants } from "../../../store/operations/rights.ts";
 import {
   argument,
   durationIn,

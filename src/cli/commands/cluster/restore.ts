@@ -12,7 +12,7 @@ import type { BackupTarget } from "../../../backup/target.ts";
 import { formatBytes } from "../../../base/byte-size.ts";
 import { keyJson } from "../../../base/bytes.ts";
 import { appliedState, exitCodes, OperatorError } from "../../../base/error.ts";
-import { listAllKeys, noLease } from "../../../store/command.ts";
+import { listAllKeys, noLease } from "../../../store/operations/command.ts";
 import { argument, flag, keyType, option, type ValueType } from "../../args/flag-values.ts";
 import { pickExclusive } from "../../args/parse-args.ts";
 import { type CommandContext, type CommandInput, command } from "../../command.ts";

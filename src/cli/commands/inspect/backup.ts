@@ -5,7 +5,7 @@ import { readFileChunks, TargetError } from "../../../backup/target.ts";
 import { bytesJson, keyJson } from "../../../base/bytes.ts";
 import { exitCodes, OperatorError } from "../../../base/error.ts";
 import { formatClusterId } from "../../../base/ids.ts";
-import { type KeyVersion, noLease } from "../../../store/command.ts";
+import { type KeyVersion, noLease } from "../../../store/operations/command.ts";
 import { usageError } from "../../args/usage-errors.ts";
 import type { CommandContext, CommandExit } from "../../command.ts";
 import { formatKey, formatValue, pluralize } from "../../output/format-values.ts";

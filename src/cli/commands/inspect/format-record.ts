@@ -10,8 +10,8 @@ import { formatSexp, list, type Sexp, type SexpList, tagged } from "../../../bas
 import { describeConfiguration } from "../../../raft/describe.ts";
 import type { Entry } from "../../../raft/types.ts";
 import type { JournalRecord, LocatedRecord } from "../../../storage/record-reader.ts";
-import type { StoreCommand } from "../../../store/command.ts";
-import { commandToSexp, replyToSexp } from "../../../store/sexpr.ts";
+import type { StoreCommand } from "../../../store/operations/command.ts";
+import { commandToSexp, replyToSexp } from "../../../store/operations/sexpr.ts";
 import { jsonToSexpFields } from "../../output/format-values.ts";
 import { decodeAnyCommand, type EntryOutcome, type LogRecord } from "./log-reader.ts";
 

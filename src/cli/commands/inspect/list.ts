@@ -8,9 +8,9 @@ import {
   type ReadPosition,
   startOfFile,
 } from "../../../storage/record-reader.ts";
-import type { Operation } from "../../../store/command.ts";
-import { operationKinds } from "../../../store/encoding.ts";
-import { isInRange } from "../../../store/keyspace.ts";
+import { isInRange } from "../../../store/keys/keyspace.ts";
+import type { Operation } from "../../../store/operations/command.ts";
+import { operationKinds } from "../../../store/operations/encoding.ts";
 import type { CommandContext, CommandExit } from "../../command.ts";
 import { escapeControl } from "../../output/format-values.ts";
 import type { Output } from "../../output/output.ts";

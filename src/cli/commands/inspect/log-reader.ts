@@ -47,8 +47,8 @@ import {
   loadSnapshot,
   type SnapshotLoadFailure,
 } from "../../../storage/snapshot.ts";
-import type { Reply, StoreCommand } from "../../../store/command.ts";
-import { decodeCommand } from "../../../store/encoding.ts";
+import type { Reply, StoreCommand } from "../../../store/operations/command.ts";
+import { decodeCommand } from "../../../store/operations/encoding.ts";
 import { StoreDeserializer } from "../../../store/snapshot-sections.ts";
 import { applyCommand, createStore, type Store, setLevel } from "../../../store/store.ts";
 import { convertStore } from "../../../upgrade/convert-store.ts";

@@ -1,0 +1,147 @@
+/**
+ * The replicated table of principals (access-commands.ts). It contains nothing that is needed to use a key.
+ *
+ * ACCESS BLOCK of a snapshot: an array of `itemSchema`; first all authors in the order of their numbers, then the principals.
+ */
+import { unreachable } from "../../base/assert.ts";
+import type { LogIndex } from "../../base/ids.ts";
+import { array, positive, text, union, type ValueOf } from "../../protocol/schema.ts";
+import {
+  type AccessAnswer,
+  type AccessChange,
+  accessLimits,
+  type PrincipalRecord,
+  principalFields,
+} from "../operations/access-commands.ts";
+import { type Rights, rightsOf } from "../operations/rights.ts";
+import { type UserRights, UserTable } from "./user-table.ts";
+
+/** A principal, or a child of a named key. */
+export type Actor = Pick<PrincipalRecord, "name" | "grants"> & {
+  /** Log index of the entry that created the principal. A later one with the same name has another. */
+  readonly serial: number;
+  readonly rights: Rights;
+  /** Marks the sessions and the leases that it has created. */
+  readonly owner: string;
+  /** Marks the versions that it has written: its position in `AccessTable.authors`, from 1. */
+  readonly author: number;
+  readonly expiresAt: number | null;
+  /** Only for a user of etcd's API. */
+  readonly user?: UserRights["user"];
+};
+
+/** Never changed, only replaced. */
+export type Principal = PrincipalRecord & Actor;
+
+export class AccessTable {
+  readonly byName = new Map<string, Principal>();
+  readonly bySerial = new Map<number, Principal>();
+  readonly byKeyId = new Map<string, Principal>();
+  readonly users = new UserTable();
+  /** Every name that a principal has had, because versions outlive their authors. */
+  readonly authors: string[] = [];
+  readonly #authorNumbers = new Map<string, number>();
+
+  /** Adds the principal, or replaces the one with this name and serial. */
+  set({ name, grants, key }: PrincipalRecord, serial: number): void {
+    const principal: Principal = {
+      name,
+      grants,
+      key,
+      serial,
+      rights: rightsOf(grants),
+      owner: `${serial}`,
+      author: this.addAuthor(name),
+      expiresAt: key?.expiresAt ?? null,
+    };
+    this.byName.set(name, principal);
+    this.bySerial.set(serial, principal);
+    if (key !== null) this.byKeyId.set(key.id, principal);
+  }
+
+  delete({ name, serial, key }: Principal): void {
+    this.byName.delete(name);
+    this.bySerial.delete(serial);
+    if (key !== null) this.byKeyId.delete(key.id);
+  }
+
+  addAuthor(name: string): number {
+    const number = this.#authorNumbers.get(name) ?? this.authors.push(name);
+    this.#authorNumbers.set(name, number);
+    return number;
+  }
+}
+
+export function applyAccessChange(
+  table: AccessTable,
+  index: LogIndex,
+  change: Exclude<AccessChange, { kind: "users" }>,
+): AccessAnswer {
+  switch (change.kind) {
+    case "create-key":
+      if (table.byName.has(change.name) || table.byKeyId.has(change.key.id))
+        return { kind: "exists" };
+      if (table.byName.size >= accessLimits.principalsMax) return { kind: "full" };
+      table.set(change, index);
+      break;
+    case "revoke-key": {
+      const principal = table.byName.get(change.name);
+      if (principal?.key == null) return { kind: "missing" };
+      table.delete(principal);
+      break;
+    }
+    case "reissue-key": {
+      const principal = table.byKeyId.get(change.id);
+      if (principal?.key == null) return { kind: "missing" };
+      const key = { ...principal.key, secret: change.secret };
+      table.set({ ...principal, key }, principal.serial);
+      break;
+    }
+    case "revoke-all-keys":
+      for (const principal of table.byKeyId.values()) table.delete(principal);
+      break;
+    default:
+      return unreachable(change);
+  }
+  return { kind: "changed" };
+}
+
+export function listPrincipals({ byName }: AccessTable, after: string): AccessAnswer {
+  const names = [...byName.keys()].filter((name) => name > after).sort();
+  const items = names.slice(0, accessLimits.pageLength).map((name): PrincipalRecord => {
+    const { grants, key } = byName.get(name)!;
+    return { name, grants, key };
+  });
+  return { kind: "principals", items, hasMore: names.length > items.length };
+}
+
+const itemSchema = union({
+  author: [0, { name: text }],
+  principal: [1, { serial: positive, ...principalFields }],
+});
+const blockSchema = array(itemSchema, Number.POSITIVE_INFINITY);
+const itemsPerBlock = 128;
+
+export function serializeAccess({ authors, bySerial }: AccessTable): Iterator<Uint8Array> {
+  const items: ValueOf<typeof itemSchema>[] = authors.map((name) => ({ kind: "author", name }));
+  for (const { serial, name, grants, key } of bySerial.values())
+    items.push({ kind: "principal", serial, name, grants, key });
+  return encodeInBlocks(blockSchema, items);
+}
+
+export function* encodeInBlocks<Item>(
+  schema: { encode(items: readonly Item[]): Uint8Array },
+  items: readonly Item[],
+): Generator<Uint8Array> {
+  for (let at = 0; at < items.length; at += itemsPerBlock)
+    yield schema.encode(items.slice(at, at + itemsPerBlock));
+}
+
+export const deserializeAccess = (table: AccessTable, block: Uint8Array): boolean =>
+  blockSchema.decode(block)?.every((item) => {
+    const count = table.authors.length;
+    if (item.kind === "author") return table.addAuthor(item.name) > count;
+    if (table.byName.has(item.name) || table.bySerial.has(item.serial)) return false;
+    table.set(item, item.serial);
+    return table.authors.length === count;
+  }) ?? false;

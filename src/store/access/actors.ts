@@ -1,0 +1,89 @@
+/** Finds the principal, or the child key, that a caller or the header of a command names. */
+import { toBinaryString, toHex } from "../../base/bytes.ts";
+import { type Caller, type Denial, isEtcdCaller } from "../../machine/access.ts";
+import { childDigest } from "../../protocol/named-keys.ts";
+import { childSchema } from "../operations/access-commands.ts";
+import type { Author } from "../operations/authored.ts";
+import { findExcess, rightsOf } from "../operations/rights.ts";
+import type { AccessTable, Actor, Principal } from "./access-table.ts";
+import { keysDenial } from "./permissions.ts";
+import type { UserRights } from "./user-table.ts";
+
+export const isDenial = (found: Actor | Denial): found is Denial => "kind" in found;
+
+/** While authentication is disabled, the clients of etcd have the rights of their gateway. */
+export const isUnrestricted = ({ users }: AccessTable, caller: Caller): boolean =>
+  caller.role !== "named" &&
+  (caller.onBehalfOf === undefined || (!users.isEnabled && isEtcdCaller(caller.onBehalfOf)));
+
+/** Returns null for a role key, which has no principal. `unixMs`: the time of day. */
+export function actorOfCaller(
+  table: AccessTable,
+  caller: Caller,
+  unixMs: number,
+): Actor | Denial | null {
+  if (caller.role === "named") {
+    const { id, name, child } = caller.claim;
+    return unlessExpired(actorOf(table.byKeyId.get(id), name, child), unixMs);
+  }
+  const { role, onBehalfOf } = caller;
+  if (onBehalfOf === undefined || isUnrestricted(table, caller)) return null;
+  if (role !== "operator")
+    return { kind: "role", name: "", action: "act on behalf of others", needs: "operator" };
+  const name = isEtcdCaller(onBehalfOf) ? (table.users.nameOf(onBehalfOf) ?? "") : onBehalfOf;
+  return unlessExpired(actorOf(withRoles(table, table.byName.get(name)), name, null), unixMs);
+}
+
+/** The leader has checked the expiry. `apply` cannot, because the clocks of the servers differ. */
+export const actorOfAuthor = (table: AccessTable, author: Author): Actor | Denial =>
+  actorOf(withRoles(table, table.bySerial.get(author.serial)), author.name, author.child);
+
+const userActors = new WeakMap<UserRights, Principal>();
+
+/** The rights of a user are those that its roles have now. */
+function withRoles(
+  { users }: AccessTable,
+  principal: Principal | undefined,
+): Principal | undefined {
+  if (principal?.key !== null) return principal;
+  const rights = users.rightsOf(principal.name);
+  if (!userActors.has(rights)) userActors.set(rights, { ...principal, ...rights });
+  return userActors.get(rights);
+}
+
+function unlessExpired(actor: Actor | Denial, unixMs: number): Actor | Denial {
+  if (isDenial(actor) || actor.expiresAt === null || unixMs < actor.expiresAt) return actor;
+  return { kind: "expired", name: actor.name };
+}
+
+/** The children that were used last. It only saves decoding them again. */
+const children = new WeakMap<Principal, Map<string, Actor | Denial>>();
+const childrenMax = 1024;
+
+function actorOf(
+  principal: Principal | undefined,
+  name: string,
+  child: Uint8Array | null,
+): Actor | Denial {
+  if (principal === undefined) return { kind: "unknown", name };
+  if (child === null) return principal;
+  const known = children.get(principal) ?? new Map<string, Actor | Denial>();
+  if (known.size === childrenMax) known.clear();
+  const text = toBinaryString(child);
+  const actor = known.get(text) ?? decodeChild(principal, child);
+  children.set(principal, known.set(text, actor));
+  return actor;
+}
+
+/** A child with a right that its parent lacks has none. */
+function decodeChild(parent: Principal, bytes: Uint8Array): Actor | Denial {
+  const { name, serial, author } = parent;
+  const child = childSchema.decode(bytes);
+  if (child === null) return { kind: "expired", name };
+  const { grants } = child;
+  const excess = findExcess(parent.rights, grants);
+  if (excess !== null) return keysDenial(name, excess, "child");
+  const owner = `${parent.owner}/${toHex(childDigest(bytes))}`;
+  const expiresAt = Math.min(child.expiresAt, parent.expiresAt ?? child.expiresAt);
+  return { name, grants, serial, rights: rightsOf(grants), owner, author, expiresAt };
+}

@@ -1,0 +1,207 @@
+/**
+ * What each operation needs. `authorize` is the one check of a principal's rights: for reads when they are answered, and for commands
+ * before they are proposed and again when they are applied, so that a revocation takes effect at its position in the log.
+ *
+ * It does not depend on the keys in the store, so a refusal reveals nothing about them: a range must be covered as a whole, and both
+ * branches of a transaction count. Only leases differ. A principal may use those that it has created, and others if it may write all their keys.
+ */
+import { unreachable } from "../../base/assert.ts";
+import type { Denial, KeyInterval } from "../../machine/access.ts";
+import { namedKeyLimits } from "../../protocol/named-keys.ts";
+import type { Lease, Leases } from "../leases/leases.ts";
+import type { AccessQuery } from "../operations/access-commands.ts";
+import { type Compare, type LeaseId, noLease, type Operation } from "../operations/command.ts";
+import {
+  covers,
+  keyInterval,
+  prefixInterval,
+  type Rights,
+  rangeInterval,
+} from "../operations/rights.ts";
+import { keysOfTimedStep } from "../operations/timed-command.ts";
+import { operandsOf } from "../operations/validation.ts";
+import type { Actor } from "./access-table.ts";
+
+type Check = {
+  readonly actor: Actor;
+  readonly isOnBehalf: boolean;
+  readonly leases: Leases;
+  /** The leases of others that were found usable, so that a transaction looks at their keys once. */
+  usable?: Set<Lease>;
+};
+
+/** Returns null if the operation is permitted. */
+export function authorize(check: Check, operation: Operation): Denial | null {
+  const { actor } = check;
+  switch (operation.kind) {
+    case "noop":
+    case "abort":
+    // The list is filtered (`isLeaseVisible`).
+    case "leases":
+      return null;
+    case "get":
+    case "history":
+      return checkKeys(actor, "read", keyInterval(operation.key));
+    case "list":
+    case "count":
+      return checkKeys(actor, "read", rangeInterval(operation));
+    case "delete":
+      return checkKeys(actor, "write", keyInterval(operation.key));
+    case "delete-range":
+      return checkKeys(actor, "write", rangeInterval(operation));
+    case "put":
+    case "update": {
+      const { key, condition, expiry } = operation;
+      return (
+        checkKeys(actor, "write", keyInterval(key)) ??
+        (condition.kind === "always" ? null : checkKeys(actor, "read", keyInterval(key))) ??
+        (expiry?.kind === "lease" ? checkLease(check, expiry.lease) : null)
+      );
+    }
+    case "cas":
+    case "incr":
+      return checkBoth(actor, keyInterval(operation.key));
+    case "schedule":
+    case "take":
+    case "admit": {
+      const { keys, prefixes } = keysOfTimedStep(operation);
+      const intervals = [...prefixes.map(prefixInterval), ...keys.map(keyInterval)];
+      return findDenial(intervals, (interval) => checkBoth(actor, interval));
+    }
+    case "txn":
+      return (
+        checkCompare(actor, operation.compare) ??
+        findDenial(operation.success, (step) => authorize(check, step)) ??
+        findDenial(operation.failure, (step) => authorize(check, step))
+      );
+    case "lease-grant":
+      // The operator answers for the ids that etcd's clients choose.
+      if (check.isOnBehalf) return null;
+      // With the id of a lease that has just expired, it could make the owner believe that it still holds a lock.
+      if (operation.lease !== noLease)
+        return needsRole(actor, "choose the id of a lease", "client");
+      return actor.rights.write.length > 0 ? null : needsRole(actor, "create a lease", "client");
+    case "lease-revoke":
+    case "lease-keep-alive":
+      return checkLease(check, operation.lease);
+    case "leases-keep-alive":
+      return findDenial(operation.leases, (lease) => checkLease(check, lease));
+    case "lease-keys": {
+      const lease = check.leases.byId.get(operation.lease);
+      const isReadable = lease === undefined || coversLease(actor, "read", lease);
+      return isReadable ? null : { kind: "lease", name: actor.name, lease: operation.lease };
+    }
+    case "compact":
+    case "jump":
+    case "keep-history":
+      if (operation.kind === "compact" && actor.user?.isRoot === true) return null;
+      return needsRole(actor, `change the history of all keys (${operation.kind})`, "client");
+    case "access":
+    case "access-read":
+      if (mayManageUsers(actor, operation)) return null;
+      return needsOperator(operation) || isForUsers(operation) ? operatorDenial(actor.name) : null;
+    default:
+      return unreachable(operation);
+  }
+}
+
+type AccessOperation = Extract<Operation, { kind: "access" | "access-read" }>;
+
+const isForUsers = (operation: AccessOperation): boolean =>
+  (operation.kind === "access" ? operation.change : operation.query).kind === "users";
+
+/** As in etcd, a user may read itself and its roles. Root may do everything but read the hashes of passwords. */
+function mayManageUsers({ name, user }: Actor, operation: AccessOperation): boolean {
+  if (user === undefined) return false;
+  if (operation.kind === "access") return user.isRoot && isForUsers(operation);
+  if (operation.query.kind !== "users") return false;
+  const { query } = operation.query;
+  if (user.isRoot) return query.kind !== "password";
+  if (query.kind === "status") return !query.needsRoot;
+  if (query.kind === "user") return query.name === name;
+  return query.kind === "role" && user.roles.includes(query.role);
+}
+
+/** The one thing that the role "client" may not do in the store. */
+export const needsOperator = (operation: Operation): boolean =>
+  operation.kind === "access" ||
+  (operation.kind === "access-read" && isOperatorQuery(operation.query));
+
+const isOperatorQuery = (query: AccessQuery): boolean =>
+  query.kind === "users" ? query.query.kind === "password" : query.kind !== "self";
+
+export const operatorDenial = (name: string): Denial =>
+  needsRole({ name }, "manage named keys", "operator");
+
+const needsRole = (
+  { name }: Pick<Actor, "name">,
+  action: string,
+  needs: "operator" | "client",
+): Denial => ({ kind: "role", name, action, needs });
+
+export function findDenial<Item>(
+  items: readonly Item[],
+  check: (item: Item) => Denial | null,
+): Denial | null {
+  for (const item of items) {
+    const denial = check(item);
+    if (denial !== null) return denial;
+  }
+  return null;
+}
+
+export const checkKeys = (actor: Actor, right: keyof Rights, keys: KeyInterval): Denial | null =>
+  covers(actor.rights[right], keys) ? null : keysDenial(actor.name, { right, ...keys });
+
+export function keysDenial(
+  name: string,
+  { right, from, to }: { readonly right: keyof Rights } & KeyInterval,
+  kind: "keys" | "child" = "keys",
+): Denial {
+  const cut = (bound: string): string => bound.slice(0, namedKeyLimits.deniedBytesMax);
+  return { kind, name, right, from: cut(from), to: cut(to) };
+}
+
+const checkBoth = (actor: Actor, keys: KeyInterval): Denial | null =>
+  checkKeys(actor, "write", keys) ?? checkKeys(actor, "read", keys);
+
+function checkCompare(actor: Actor, compare: Compare): Denial | null {
+  if (!("keys" in compare))
+    return findDenial(operandsOf(compare), (operand) => checkCompare(actor, operand));
+  const { keys } = compare;
+  return checkKeys(
+    actor,
+    "read",
+    typeof keys === "string" ? keyInterval(keys) : rangeInterval(keys),
+  );
+}
+
+/** A lease that does not exist has its usual reply. */
+function checkLease(check: Check, id: LeaseId): Denial | null {
+  const { actor } = check;
+  const lease = check.leases.byId.get(id);
+  if (lease === undefined || actor.user?.isRoot === true || check.usable?.has(lease)) return null;
+  const isOwn = lease.owner === actor.owner;
+  // A user can lose the right to the keys of its lease.
+  if (isOwn && actor.user === undefined) return null;
+  if ((lease.keys.size === 0 && !isOwn) || !coversLease(actor, "write", lease))
+    return { kind: "lease", name: actor.name, lease: id };
+  check.usable ??= new Set();
+  check.usable.add(lease);
+  return null;
+}
+
+/** Node.js 20 has no `some` for iterators, and a copy of the keys could be large. */
+function hasKey({ keys }: Lease, isWanted: (key: string) => boolean): boolean {
+  for (const key of keys) if (isWanted(key)) return true;
+  return false;
+}
+
+const coversLease = ({ rights }: Actor, right: keyof Rights, lease: Lease): boolean =>
+  !hasKey(lease, (key) => !covers(rights[right], keyInterval(key)));
+
+/** One readable key is enough, because the lease determines the TTL of that key. */
+export const isLeaseVisible = ({ owner, rights, user }: Actor, lease: Lease): boolean =>
+  lease.owner === owner ||
+  user?.isRoot === true ||
+  hasKey(lease, (key) => covers(rights.read, keyInterval(key)));

@@ -1,0 +1,105 @@
+/** The store's answers to the access gate of its replica (replica/access-gate.ts). */
+import type {
+  Caller,
+  Denial,
+  KeyInterval,
+  MachineAccess,
+  QueryContext,
+} from "../../machine/access.ts";
+import type { AccessAnswer } from "../operations/access-commands.ts";
+import { encodeAuthor, withAuthor } from "../operations/authored.ts";
+import type { ReadOperation, Reply, StoreCommand } from "../operations/command.ts";
+import { keyInterval, prefixGrants } from "../operations/rights.ts";
+import { decodePutKey, mayWritePlainPut, viewPlainPut } from "../plain-put.ts";
+import { readStore, type Store } from "../store.ts";
+import type { Actor } from "./access-table.ts";
+import { actorOfCaller, isDenial, isUnrestricted } from "./actors.ts";
+import { authorize, checkKeys, findDenial, needsOperator, operatorDenial } from "./permissions.ts";
+
+export class StoreAccess implements MachineAccess<StoreCommand, ReadOperation, Reply> {
+  readonly #store: Store;
+  /** The header for the commands of each holder of a named key. */
+  readonly #headers = new WeakMap<Actor, Uint8Array>();
+
+  constructor(store: Store) {
+    this.#store = store;
+  }
+
+  check(caller: Caller, unixMs: number, reads: readonly KeyInterval[]): Denial | null {
+    const actor = actorOfCaller(this.#store.access, caller, unixMs);
+    if (actor === null || isDenial(actor)) return actor;
+    return findDenial(reads, (keys) => checkKeys(actor, "read", keys));
+  }
+
+  isUnrestricted(caller: Caller): boolean {
+    return isUnrestricted(this.#store.access, caller);
+  }
+
+  admit(
+    caller: Caller,
+    unixMs: number,
+    command: Uint8Array,
+    decoded: StoreCommand | null,
+  ): Uint8Array | Denial {
+    const { access, leases } = this.#store;
+    const actor = actorOfCaller(access, caller, unixMs);
+    if (actor === null) {
+      const isForOperator = decoded?.kind === "request" && needsOperator(decoded.operation);
+      return isForOperator && caller.role !== "operator" ? operatorDenial("") : command;
+    }
+    if (isDenial(actor)) return actor;
+    if (decoded === null) {
+      const put = viewPlainPut(command)!;
+      if (!mayWritePlainPut(actor, put))
+        return checkKeys(actor, "write", keyInterval(decodePutKey(put)))!;
+    } else if (decoded.kind === "request") {
+      const isOnBehalf = caller.role !== "named";
+      const denial = authorize({ actor, leases, isOnBehalf }, decoded.operation);
+      if (denial !== null) return denial;
+    }
+    return withAuthor(this.#headerOf(caller, actor), command);
+  }
+
+  #headerOf(caller: Caller, actor: Actor): Uint8Array {
+    const { serial, name } = actor;
+    if (caller.role !== "named")
+      return encodeAuthor({ serial, name, child: null, isOnBehalf: true });
+    const known = this.#headers.get(actor);
+    if (known !== undefined) return known;
+    const header = encodeAuthor({ serial, name, child: caller.claim.child, isOnBehalf: false });
+    this.#headers.set(actor, header);
+    return header;
+  }
+
+  query(caller: Caller, operation: ReadOperation, context: QueryContext): Reply {
+    const store = this.#store;
+    const now = context.leaderTime ?? store.time;
+    const actor = actorOfCaller(store.access, caller, context.unixMs);
+    if (actor !== null) {
+      if (isDenial(actor)) return { kind: "denied", denial: actor };
+      const isOnBehalf = caller.role !== "named";
+      const denial = authorize({ actor, leases: store.leases, isOnBehalf }, operation);
+      if (denial !== null) return { kind: "denied", denial };
+      if (operation.kind === "access-read" && operation.query.kind === "self")
+        return { kind: "access", answer: describeActor(caller, actor) };
+      return readStore(store, operation, now, actor);
+    }
+    if (operation.kind !== "access-read") return readStore(store, operation, now);
+    const { query } = operation;
+    if (needsOperator(operation) && caller.role !== "operator")
+      return { kind: "denied", denial: operatorDenial("") };
+    if (query.kind === "self") return { kind: "access", answer: describeRole(caller) };
+    if (query.kind !== "issue") return readStore(store, operation, now);
+    return { kind: "access", answer: { kind: "issued", ...context.issueKey(query.seed) } };
+  }
+}
+
+const describeActor = (caller: Caller, { name, grants, expiresAt }: Actor): AccessAnswer => {
+  const isChild = caller.role === "named" && caller.claim.child !== null;
+  return { kind: "self", role: isChild ? "child" : "named", name, grants, expiresAt };
+};
+
+function describeRole({ role }: Caller): AccessAnswer {
+  const all = role === "reader" ? { read: [""], write: [] } : { read: [], write: [""] };
+  return { kind: "self", role, name: null, grants: prefixGrants(all), expiresAt: null };
+}

@@ -1,0 +1,45 @@
+/**
+ * Hash of the store's contents: the sum of the hashes of all items (key, value and revision). It depends only on the
+ * contents, not on their history, so replicas can compare it, and it can be updated in constant time when a key
+ * changes. 32 bits are enough to detect errors; the hash does not protect against attacks.
+ */
+import type { ByteRange } from "../../base/bytes.ts";
+import { crc32OfRange, crc32OfText } from "../../base/checksum.ts";
+import type { Revision } from "../../base/ids.ts";
+
+/** Finalized, so that the hash of an item differs from the checksum of key and value written one after the other. */
+export const hashKey = (key: string): number => finalizeHash(crc32OfText(key));
+
+/** `keyHash` is the result of `hashKey`. */
+export function hashItem(keyHash: number, value: ByteRange, revision: Revision): number {
+  const high = Math.floor(revision / 2 ** 32);
+  return finalizeHash(crc32OfRange(value, keyHash) ^ Math.imul(revision, 0x9e3779b1) ^ high);
+}
+
+/** The finalizer of MurmurHash3: every input bit affects every output bit. */
+function finalizeHash(bits: number): number {
+  let h = bits ^ (bits >>> 16);
+  h = Math.imul(h, 0x85ebca6b);
+  h ^= h >>> 13;
+  h = Math.imul(h, 0xc2b2ae35);
+  return (h ^ (h >>> 16)) >>> 0;
+}
+
+export const addToHash = (sum: number, item: number): number => (sum + item) >>> 0;
+export const removeFromHash = (sum: number, item: number): number => (sum - item) >>> 0;
+
+type Contents = {
+  readonly keys: Iterable<
+    readonly [string, { readonly value: Uint8Array; readonly revision: Revision }]
+  >;
+};
+
+/** Calculates the hash from scratch, to verify the one that is updated incrementally. */
+export function computeContentHash({ keys }: Contents): number {
+  let sum = 0;
+  for (const [key, { value, revision }] of keys) {
+    const range = { bytes: value, from: 0, to: value.length };
+    sum = addToHash(sum, hashItem(hashKey(key), range, revision));
+  }
+  return sum;
+}

@@ -1,0 +1,128 @@
+/**
+ * A hash table from keys to slab pointers, in arrays of integers. It does not store the keys: they are in the records.
+ *
+ * The high bits of a key's hash select one of 256 shards. Each shard grows and shrinks by itself, so no write has to move all keys.
+ *
+ * BUCKET, two words: the hash of the key (`bucketHash`), and the slab pointer + 1; 0: the bucket is free. Collisions are
+ * resolved by linear probing. At least half of the buckets of a shard are free.
+ */
+import { assert } from "../../base/assert.ts";
+import type { ByteRange } from "../../base/bytes.ts";
+import { noRecord, type SlabPointer } from "./slab-allocator.ts";
+
+const shardBits = 8;
+const shardOf = (hash: number): number => hash >>> (32 - shardBits);
+/** One free bucket. It is never written, because a shard grows before it gets its first key. */
+const emptyShard = new Int32Array(2);
+/** A smaller shard does not shrink: otherwise, adding and removing a few keys would allocate each time. */
+const shrunkWordsMin = 64;
+
+type HasKey = (record: SlabPointer, key: ByteRange) => boolean;
+
+export class HashIndex {
+  readonly #shards = new Array<Int32Array>(1 << shardBits).fill(emptyShard);
+  readonly #shardSizes = new Int32Array(1 << shardBits);
+  readonly #hasKey: HasKey;
+  readonly #seed: number;
+
+  /** With a known seed, a client could choose keys that all collide. The replicated state does not depend on it. */
+  constructor(hasKey: HasKey, seed = 0x811c9dc5) {
+    this.#hasKey = hasKey;
+    this.#seed = seed | 0;
+  }
+
+  /**
+   * FNV-1a, and then all bits are mixed. Without that, keys that are binary counters would fill all shards evenly, and all shards
+   * would grow in the same turn.
+   */
+  bucketHash({ bytes, from, to }: ByteRange): number {
+    let hash = this.#seed;
+    for (let at = from; at < to; at++) hash = Math.imul(hash ^ bytes[at]!, 0x01000193);
+    hash = Math.imul(hash ^ (hash >>> 15), 0x85ebca6b);
+    return hash ^ (hash >>> 13);
+  }
+
+  /** Returns `noRecord` if the index does not have the key. */
+  find(key: ByteRange, hash = this.bucketHash(key)): SlabPointer {
+    const buckets = this.#shards[shardOf(hash)]!;
+    for (let bucket = firstBucket(buckets, hash); ; bucket = nextBucket(buckets, bucket)) {
+      const record = recordIn(buckets, bucket);
+      if (record === noRecord) return noRecord;
+      if (buckets[bucket] === hash && this.#hasKey(record, key)) return record;
+    }
+  }
+
+  /** Returns the first record with this hash, without reading it. If no key has this hash, returns `noRecord`. */
+  firstCandidate(hash: number): SlabPointer {
+    const buckets = this.#shards[shardOf(hash)]!;
+    let bucket = firstBucket(buckets, hash);
+    while (buckets[bucket] !== hash && recordIn(buckets, bucket) !== noRecord)
+      bucket = nextBucket(buckets, bucket);
+    return recordIn(buckets, bucket);
+  }
+
+  /** `previous` is the result of `find` for the key of `record`. */
+  set(hash: number, { previous, record }: { previous: SlabPointer; record: SlabPointer }): void {
+    const shard = shardOf(hash);
+    if (previous === noRecord) {
+      this.#shardSizes[shard]! += 1;
+      const old = this.#shards[shard]!;
+      if (4 * this.#shardSizes[shard]! > old.length)
+        this.#shards[shard] = resized(old, 2 * old.length);
+    }
+    const buckets = this.#shards[shard]!;
+    const bucket = bucketWith(buckets, hash, previous);
+    buckets[bucket] = hash;
+    buckets[bucket + 1] = record + 1;
+  }
+
+  /** Removes a result of `find`. Moves later colliding buckets back, because linear probing stops at the first free bucket. */
+  remove(hash: number, record: SlabPointer): void {
+    this.#shardSizes[shardOf(hash)]! -= 1;
+    const buckets = this.#shards[shardOf(hash)]!;
+    const mask = buckets.length - 1;
+    let free = bucketWith(buckets, hash, record);
+    let next = nextBucket(buckets, free);
+    for (; recordIn(buckets, next) !== noRecord; next = nextBucket(buckets, next)) {
+      const home = firstBucket(buckets, buckets[next]!);
+      if (((next - home) & mask) < ((next - free) & mask)) continue;
+      buckets[free] = buckets[next]!;
+      buckets[free + 1] = buckets[next + 1]!;
+      free = next;
+    }
+    buckets[free + 1] = 0;
+    if (16 * this.#shardSizes[shardOf(hash)]! < buckets.length && buckets.length > shrunkWordsMin)
+      this.#shards[shardOf(hash)] = resized(buckets, buckets.length / 2);
+  }
+
+  /** For tests. */
+  get allocatedBytes(): number {
+    return this.#shards.reduce((sum, { byteLength }) => sum + byteLength, 0);
+  }
+}
+
+const firstBucket = ({ length }: Int32Array, hash: number): number => (hash << 1) & (length - 1);
+const nextBucket = ({ length }: Int32Array, bucket: number): number => (bucket + 2) & (length - 1);
+const recordIn = (buckets: Int32Array, bucket: number): SlabPointer =>
+  (buckets[bucket + 1]! - 1) | 0;
+
+/** Returns the bucket of `record`, or for `noRecord` the first free bucket. */
+function bucketWith(buckets: Int32Array, hash: number, record: SlabPointer): number {
+  let bucket = firstBucket(buckets, hash);
+  while (recordIn(buckets, bucket) !== record) {
+    assert(recordIn(buckets, bucket) !== noRecord, "the index has the record");
+    bucket = nextBucket(buckets, bucket);
+  }
+  return bucket;
+}
+
+function resized(old: Int32Array, words: number): Int32Array {
+  const buckets = new Int32Array(words);
+  for (let from = 0; from < old.length; from += 2) {
+    if (recordIn(old, from) === noRecord) continue;
+    const to = bucketWith(buckets, old[from]!, noRecord);
+    buckets[to] = old[from]!;
+    buckets[to + 1] = old[from + 1]!;
+  }
+  return buckets;
+}

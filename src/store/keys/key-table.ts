@@ -1,0 +1,969 @@
+/**
+ * The keys and their versions, stored in byte arrays. One JavaScript object holds kilobytes of keys or versions, so
+ * millions of them cost the garbage collector little, and a put touches few cache lines.
+ *
+ * Every write creates a version that links to the previous one; a deletion creates a version without a value (a tombstone).
+ * So the table can be read at each revision from `compactRevision` on. A version that was replaced at or before
+ * `compactRevision` is freed; each write frees a few, and `reclaim` the rest. Its successor keeps a dangling pointer. That is safe, because readers stop at the
+ * first version at or below `compactRevision`.
+ *
+ * If a small version is replaced by one of a similar size, the old one is copied away (`SlabAllocator.append`), and the new one
+ * is written in its place. So the newest versions stay in the same memory, and old ones are written and freed sequentially.
+ *
+ * RECORD, in a slab (slab-allocator.ts). A number is two words, the low one first.
+ *    0  word    hash of the key, the seed for the hash of the item (content-hash.ts)
+ *    4  word    hash of the item, its share of the content hash
+ *    8  number  revision
+ *   16  word    length of the key
+ *   20  word    length of the value; -1: tombstone
+ *   24  word    slab pointer + 1 of the previous version; 0: none
+ *   28  word    version: number of writes since the key was created
+ *   32  number  revision at which the key was created
+ *   40  number  lease of the key; 0: none. Its tag (lease-tags.ts) is in the highest 16 bits.
+ *   48  word    ordinal: number of earlier versions of the key, including deletions
+ *   52  word    slab pointer + 1 of the last milestone: the last earlier version whose ordinal is a multiple of
+ *               `milestoneDistance`; 0: none
+ *   56  number  revision of the milestone
+ *   64  word    position in `#changes` of the change that wrote this version, modulo 2^32
+ *   68  word    author (access-table.ts); 0: none
+ *   72          key, value; or instead of the value its handle in `ExternalValues`
+ */
+
+import { assert } from "../../base/assert.ts";
+import {
+  type ByteRange,
+  copyRange,
+  ownSlice,
+  sliceForReading,
+  toBinaryString,
+  viewBytesMin,
+} from "../../base/bytes.ts";
+import {
+  maxRevision,
+  nextRevision,
+  noRevision,
+  type Revision,
+  revision as toRevision,
+} from "../../base/ids.ts";
+import { joinWords, readU48, writeU48 } from "../../base/little-endian.ts";
+import {
+  type KeyMetadata,
+  type KeyVersion,
+  type LeaseId,
+  type LeaseTag,
+  noLease,
+  type StoredValue,
+  type StoreLimits,
+  storeLimits,
+} from "../operations/command.ts";
+import { withLeaseTag } from "../operations/lease-tags.ts";
+import { addToHash, hashItem, hashKey, removeFromHash } from "./content-hash.ts";
+import { HashIndex } from "./hash-index.ts";
+import { mergeKeys, OrderedKeys } from "./ordered-keys.ts";
+import { RowQueue } from "./row-queue.ts";
+import {
+  byteOffset,
+  noRecord,
+  SlabAllocator,
+  type SlabPointer,
+  sizeClass,
+  slabIndex,
+} from "./slab-allocator.ts";
+
+export type WriteOptions = LeaseTag & {
+  readonly revision: Revision;
+  /** 0: none. */
+  readonly lease: LeaseId;
+};
+
+/** If one of these limits is exceeded, the oldest revisions are compacted. */
+export type HistoryLimits = {
+  readonly historyChangesMax: number;
+  readonly historyBytesMax: number;
+};
+
+/** Progress of reading all versions. */
+export type VersionScan = {
+  /** The lowest and the highest revision that can be read when the scan begins. */
+  readonly compactRevision: Revision;
+  readonly revision: Revision;
+  /** The last key that was read, or null if the scan has reached the changes. */
+  key: string | null;
+  /** Positions in `#changes` of the next change, and after the last one. */
+  change: number;
+  readonly changesEnd: number;
+  /** Position in `#held` of the first version that is kept for this scan. */
+  readonly heldBegin: number;
+};
+
+/** A version whose key and value lie in `bytes`, one after the other. It is valid until the table changes. */
+export type VersionView = KeyMetadata & {
+  readonly authorNumber: number;
+  readonly bytes: Uint8Array;
+  readonly keyFrom: number;
+  readonly keyLength: number;
+  /** null: a deletion. */
+  readonly valueLength: number | null;
+};
+
+/** `authorNumber`: see `KeyTable.author`; missing if it is 0. */
+export type AuthoredVersion = KeyVersion & { readonly authorNumber?: number };
+
+/** Keeps large values outside of the table. A tool that reads a store from files needs no copy of them. */
+export type ExternalValues = {
+  /** Shorter values stay in the table. At least `handleBytes`. */
+  readonly bytesMin: number;
+  /** Returns a handle below 2^48. */
+  add(value: ByteRange): number;
+  read(handle: number, length: number): Uint8Array;
+};
+
+const handleBytes = 6;
+
+/** The revision of an empty store, as in etcd. */
+export const emptyRevision = toRevision(1);
+
+const headerBytes = 72;
+/** Offsets in a record, in words. */
+const atKeyHash = 0;
+const atItemHash = 1;
+const atRevision = 2;
+const atKeyLength = 4;
+const atValueLength = 5;
+const atPrevious = 6;
+const atVersion = 7;
+const atCreated = 8;
+const atLease = 10;
+const atOrdinal = 12;
+const atMilestone = 13;
+const atMilestoneRevision = 14;
+const atChange = 16;
+const atAuthor = 17;
+
+/** Columns of `#changes`, in the order in which `#recordChange` writes them. They contain all that compaction needs, so it does not read the versions. */
+const columns = {
+  revisionLow: 0,
+  revisionHigh: 1,
+  /** The version that the change wrote, and the one that it replaced or `noRecord`. */
+  written: 2,
+  replaced: 3,
+  /** The share of the change in `historyBytes`. */
+  bytes: 4,
+  isDeletion: 5,
+} as const;
+
+const tombstone = -1;
+const uint32Range = 2 ** 32;
+/** Bounds the time of a slice of a snapshot: keys that have changed since `compactRevision` are visited, but not returned. */
+const scanKeysMax = 250;
+/** Versions that are freed with each write. More than one, so that a backlog shrinks. */
+const releasesPerWrite = 3;
+/** Versions that one call of `reclaim` frees or moves, in about a millisecond. */
+const releasesPerReclaim = 1000;
+const movedSlabsPerReclaim = 4;
+/** A version with more newer versions than this is not moved, because they are searched for links to it. */
+const newerVersionsMax = 16;
+/** Only records up to this size are overwritten in place. Readers get copies of such small values, so no view is overwritten. */
+const copiedBytesMax = viewBytesMin;
+/** Number of keys whose versions are loaded into the processor's cache together. */
+export const prefetchCount = 64;
+/** Size of a record with a short key and a value of 64 bytes. It only decides how much memory is loaded ahead. */
+const usualRecordBytes = 160;
+/** Receives what `prefetchKeys` loads, so that the compiler does not remove the loads. */
+const prefetched = new Int32Array(prefetchCount);
+/** A search can jump from milestone to milestone. In a million versions of a key, it takes about two thousand steps. */
+const milestoneDistance = 1024;
+/** The number of writes is stored in 32 bits. It stops at the maximum. */
+export const nextVersion = (version: number): number => Math.min(version + 1, uint32Range - 1);
+
+/** What `historyBytes` counts for a version besides its key and value. It decides what is compacted, so it must not change. */
+const versionOverheadBytes = 64;
+
+export class KeyTable {
+  /** See content-hash.ts. */
+  contentHash = 0;
+  /** Approximate size of the history: the changes after `compactRevision`, with the versions that they replaced. */
+  historyBytes = 0;
+  /** Approximate size of the keys that exist now, with their values. It depends only on the contents. */
+  liveBytes = 0;
+  limits: StoreLimits;
+  /** The following writes and deletions get this number (access-table.ts). It is set for each command. */
+  author = 0;
+  /** Called while the changes up to the revision can still be read. It must not change the table. */
+  beforeCompaction: ((revision: Revision) => void) | null = null;
+  readonly #slabs = new SlabAllocator();
+  /** The newest version of each key. */
+  readonly #newest: HashIndex;
+  readonly #liveKeys = new OrderedKeys();
+  /** Keys that do not exist now, but at an earlier revision that can be read. */
+  readonly #deletedKeys = new OrderedKeys();
+  #size = 0;
+  #revision = emptyRevision;
+  #compactRevision = emptyRevision;
+  /** A row for each write and deletion, in their order. */
+  readonly #changes = new RowQueue(Object.keys(columns).length);
+  /** Position in `#changes` of the first change whose replaced version is not released. */
+  #nextRelease = 0;
+  /** Position in `#changes` of the first change after `#compactRevision`. */
+  #firstChange = 0;
+  #scan: VersionScan | null = null;
+  /** Compacted versions that are freed after a scan, because the scan needs them. */
+  readonly #held = new RowQueue(1);
+  #externalValues: ExternalValues | null = null;
+
+  constructor(limits: HistoryLimits = storeLimits, hashSeed?: number) {
+    this.#newest = new HashIndex((record, key) => this.#hasKey(record, key), hashSeed);
+    this.limits = { ...storeLimits, ...limits };
+  }
+
+  get size(): number {
+    return this.#size;
+  }
+
+  /** The current revision. */
+  get revision(): Revision {
+    return this.#revision;
+  }
+
+  /** The lowest revision at which the table can be read. */
+  get compactRevision(): Revision {
+    return this.#compactRevision;
+  }
+
+  /** Ends an entry that changed keys, even if its changes cancel each other. */
+  advanceTo(revision: Revision): void {
+    assert(revision >= this.#revision, "the revision does not decrease");
+    this.#revision = revision;
+  }
+
+  /** For tests. */
+  get allocatedBytes(): number {
+    return this.#slabs.allocatedBytes;
+  }
+
+  /** Such a table cannot be scanned. */
+  useExternalValues(values: ExternalValues): void {
+    assert(this.#revision === emptyRevision, "the table is empty");
+    this.#externalValues = values;
+  }
+
+  // Reads
+
+  has(key: string): boolean {
+    return this.#findLive(key) !== noRecord;
+  }
+
+  /** Returns a copy of the value. */
+  get(key: string): StoredValue | undefined {
+    const stored = this.peek(key);
+    return stored === undefined ? undefined : { ...stored, value: ownSlice(stored.value) };
+  }
+
+  /** Returns a view of the value, which is valid until the table changes. */
+  peek(key: string): StoredValue | undefined {
+    const record = this.#findLive(key);
+    return record === noRecord ? undefined : this.#storedValue(record);
+  }
+
+  /** The same at a revision from `compactRevision` on. */
+  peekAt(key: string, revision: Revision): StoredValue | undefined {
+    const record = this.#versionAt(this.#newest.find(toScratchKey(key)), revision);
+    return record === noRecord || this.#isTombstone(record) ? undefined : this.#storedValue(record);
+  }
+
+  /** Returns 0 if the key does not exist. */
+  revisionOf(key: string): Revision {
+    const record = this.#findLive(key);
+    return record === noRecord ? noRevision : this.#revisionOf(record);
+  }
+
+  /** Returns 0 if the key does not exist or has no lease. */
+  leaseOf(key: string): LeaseId {
+    const record = this.#findLive(key);
+    return record === noRecord ? 0 : this.#leaseOf(record);
+  }
+
+  /** Returns the keys >= `from`, in order. The table must not change before the last one is read. */
+  keysFrom(from: string): Generator<string, undefined> {
+    return this.#liveKeys.keysFrom(from);
+  }
+
+  /** The number of keys >= `from` and < `end`. */
+  countBetween(from: string, end: string): number {
+    return this.#liveKeys.countBetween(from, end);
+  }
+
+  /** Like `keysFrom`, for all revisions that can be read: also returns the keys that were deleted after the first of them. */
+  readableKeysFrom(from: string): Generator<string, undefined> {
+    return mergeKeys(
+      this.#liveKeys.keysFrom(from),
+      this.#readable(this.#deletedKeys.keysFrom(from)),
+    );
+  }
+
+  /** Like `readableKeysFrom`, for the keys < `end`, the last one first. */
+  readableKeysBefore(end: string, revision: Revision): Generator<string, undefined> {
+    const live = this.#liveKeys.keysBefore(end);
+    if (revision === this.revision) return live;
+    return mergeKeys(live, this.#readable(this.#deletedKeys.keysBefore(end)), true);
+  }
+
+  /** `#deletedKeys` also contains compacted keys that were not released yet. This differs between replicas. */
+  *#readable(deletedKeys: Iterable<string>): Generator<string, undefined> {
+    for (const key of deletedKeys) {
+      const newest = this.#newest.find(toScratchKey(key));
+      if (this.#revisionOf(newest) > this.#compactRevision) yield key;
+    }
+    return undefined;
+  }
+
+  /** Returns the versions of the key that can be read, up to `revision`, the newest first. Their values are views. */
+  *versionsOf(key: string, revision: Revision): Generator<AuthoredVersion> {
+    // Older versions than the one at `compactRevision` cannot be read, but may still be in memory.
+    const start = maxRevision(revision, this.#compactRevision);
+    let record = this.#versionAt(this.#newest.find(toScratchKey(key)), start);
+    while (record !== noRecord) {
+      const version = this.#versionOf(record);
+      const isCompacted = version.revision <= this.#compactRevision;
+      const isReadable = !isCompacted || version.value !== null;
+      const authorNumber = this.#wordOf(record, atAuthor);
+      if (isReadable && version.revision <= revision)
+        yield authorNumber === 0 ? version : { ...version, authorNumber };
+      record = isCompacted ? noRecord : this.#previousOf(record);
+    }
+  }
+
+  *[Symbol.iterator](): Generator<readonly [string, StoredValue]> {
+    for (const key of [...this.keysFrom("")]) {
+      const stored = this.get(key);
+      if (stored !== undefined) yield [key, stored];
+    }
+  }
+
+  // Writes
+
+  /** Copies key and value. Returns the lease that the key had before, or 0. */
+  put(key: string, value: Uint8Array, options: WriteOptions): LeaseId {
+    return this.putBytes(toScratchKey(key), { bytes: value, from: 0, to: value.length }, options);
+  }
+
+  putBytes(key: ByteRange, value: ByteRange, { revision, lease, leaseTag }: WriteOptions): LeaseId {
+    const hash = this.#newest.bucketHash(key);
+    const newest = this.#newest.find(key, hash);
+    const isNew = newest === noRecord || this.#isTombstone(newest);
+    const previousLease = isNew ? noLease : this.#leaseOf(newest);
+    const valueLength = value.to - value.from;
+    const historyBytes = isNew ? versionOverheadBytes : this.#historyBytesOf(newest);
+    const record =
+      newest === noRecord
+        ? this.#createRecord(key, valueLength)
+        : this.#replaceRecord(newest, valueLength);
+    if (record !== newest) this.#newest.set(hash, { previous: newest, record });
+    this.#writeMetadata(record, {
+      revision,
+      created: isNew ? revision : (this.#numberOf(record, atCreated) as Revision),
+      version: isNew ? 1 : nextVersion(this.#versionNumberOf(record)),
+      lease,
+      leaseTag,
+    });
+    this.#writeValue(record, value);
+    this.#recordChange(record, historyBytes);
+    const bytes = versionOverheadBytes + key.to - key.from + valueLength;
+    this.liveBytes += isNew ? bytes : bytes - historyBytes;
+    if (!isNew) return previousLease;
+    const keyText = toBinaryString(key.bytes, key.from, key.to);
+    this.#liveKeys.add(keyText);
+    if (newest !== noRecord) this.#deletedKeys.remove(keyText);
+    this.#size += 1;
+    return previousLease;
+  }
+
+  /** Returns the lease that the key had, or 0. Returns null if the key does not exist. */
+  delete(key: string, revision: Revision): LeaseId | null {
+    const range = toScratchKey(key);
+    const hash = this.#newest.bucketHash(range);
+    const newest = this.#newest.find(range, hash);
+    if (newest === noRecord || this.#isTombstone(newest)) return null;
+    const previousLease = this.#leaseOf(newest);
+    const historyBytes = this.#historyBytesOf(newest) + versionOverheadBytes + key.length;
+    this.liveBytes -= this.#historyBytesOf(newest);
+    const record = this.#replaceRecord(newest, tombstone);
+    this.#newest.set(hash, { previous: newest, record });
+    this.#writeMetadata(record, { revision, created: noRevision, version: 0, lease: noLease });
+    this.#setItemHash(record, 0);
+    this.#liveKeys.remove(key);
+    this.#deletedKeys.add(key);
+    this.#size -= 1;
+    this.#recordChange(record, historyBytes);
+    return previousLease;
+  }
+
+  /**
+   * Adds a row to `#changes` for the version that was just written, and adds `bytes` to `historyBytes`. A new key replaces nothing,
+   * but its `bytes` are not 0. Otherwise a million new keys would stay in the history, and one later write would compact them all.
+   */
+  #recordChange(record: SlabPointer, bytes: number): void {
+    const revision = this.#revisionOf(record);
+    assert(revision > this.#compactRevision, "the revision of a change is not compacted");
+    // Greater only while a snapshot is restored.
+    if (this.#revision < revision) this.#revision = revision;
+    this.#setWord(record, atChange, this.#changes.end);
+    const isDeletion = this.#isTombstone(record) ? 1 : 0;
+    const replaced = this.#previousOf(record);
+    this.#changes.push([revision, revision / uint32Range, record, replaced, bytes, isDeletion]);
+    this.historyBytes += bytes;
+    for (let count = 0; count < releasesPerWrite; count++) this.#releaseNext();
+  }
+
+  bucketHash(key: ByteRange): number {
+    return this.#newest.bucketHash(key);
+  }
+
+  /**
+   * Loads the newest versions of keys that will be written next into the processor's cache. In a short loop, the processor
+   * waits for many of them at once. Otherwise each write would wait. `hashes`: results of `bucketHash`.
+   */
+  prefetchKeys(hashes: readonly number[]): void {
+    const count = Math.min(prefetchCount, hashes.length);
+    for (let at = 0; at < count; at++) prefetched[at] = this.#newest.firstCandidate(hashes[at]!);
+    for (let at = 0; at < count; at++) {
+      if (prefetched[at] !== noRecord) prefetched[at] = this.#load(prefetched[at]!);
+    }
+    prefetched[0] = this.#slabs.prefetchAppended(count * usualRecordBytes);
+  }
+
+  /** Reads from the first three cache lines of a record. The result has no meaning. */
+  #load(record: SlabPointer): number {
+    const words = this.#slabs.words[slabIndex(record)]!;
+    const word = byteOffset(record) >> 2;
+    const last = words.length - 1;
+    return words[word]! ^ words[word + 16]! ^ words[Math.min(word + 32, last)]!;
+  }
+
+  // History
+
+  /** Makes the revisions before `revision` unreadable. Their versions are freed by the next writes, or by `reclaim`. */
+  compact(revision: Revision): void {
+    assert(revision <= this.#revision, "only revisions of the past are compacted");
+    if (revision <= this.#compactRevision) return;
+    this.beforeCompaction?.(revision);
+    this.#compactRevision = revision;
+    for (; this.#firstChange < this.#changes.end; this.#firstChange++) {
+      if (this.revisionAt(this.#firstChange) > revision) return;
+      this.historyBytes -= this.#changes.get(this.#firstChange, columns.bytes);
+    }
+  }
+
+  /**
+   * Compacts the history to its limits, but not beyond the revision `last`. The result depends only on the writes, so it is the
+   * same on all replicas.
+   */
+  limitHistory(last: Revision = this.#revision): void {
+    const { historyBytesMax, historyChangesMax } = this.limits;
+    while (
+      this.historyBytes > historyBytesMax ||
+      this.#changes.end - this.#firstChange > historyChangesMax
+    ) {
+      const first = this.revisionAt(this.#firstChange);
+      if (first > last) return;
+      this.compact(first);
+    }
+  }
+
+  limitHistoryBytes(bytesMax: number): void {
+    while (this.historyBytes > bytesMax) this.compact(this.revisionAt(this.#firstChange));
+  }
+
+  /** The first revision whose changes are known. */
+  get firstKnownRevision(): Revision {
+    const { compactRevision } = this;
+    return compactRevision === emptyRevision ? emptyRevision : nextRevision(compactRevision);
+  }
+
+  // The changes after `compactRevision` have consecutive positions, in the order in which they were written.
+
+  /** Returns the position of the first change after `revision`, or `changesEnd`. */
+  findChange(revision: Revision): number {
+    let low = this.#firstChange;
+    let high = this.#changes.end;
+    while (low < high) {
+      const middle = Math.floor((low + high) / 2);
+      if (this.revisionAt(middle) <= revision) low = middle + 1;
+      else high = middle;
+    }
+    return low;
+  }
+
+  get changesEnd(): number {
+    return this.#changes.end;
+  }
+
+  revisionAt(position: number): Revision {
+    const low = this.#changes.get(position, columns.revisionLow) >>> 0;
+    return joinWords(low, this.#changes.get(position, columns.revisionHigh)) as Revision;
+  }
+
+  keyAt(position: number): string {
+    const { bytes, from, to } = this.#keyRange(this.#changes.get(position, columns.written));
+    return toBinaryString(bytes, from, to);
+  }
+
+  /** 1 if the change has created its key, -1 if it has deleted it, otherwise 0. It does not read the version. */
+  growthAt(position: number): number {
+    if (this.#changes.get(position, columns.isDeletion) === 1) return -1;
+    return this.#changes.get(position, columns.bytes) === versionOverheadBytes ? 1 : 0;
+  }
+
+  /** Returns a view of the change. */
+  changeAt(position: number): KeyVersion {
+    return this.#versionOf(this.#changes.get(position, columns.written));
+  }
+
+  #historyBytesOf(record: SlabPointer): number {
+    return versionOverheadBytes + this.#wordOf(record, atKeyLength) + this.#valueLength(record);
+  }
+
+  /** Frees a version that no readable revision shows, if there is one. */
+  #releaseNext(): void {
+    if (this.#nextRelease === this.#firstChange) return this.#releaseHeld();
+    const position = this.#nextRelease++;
+    const replaced = this.#changes.get(position, columns.replaced);
+    const isDeletion = this.#changes.get(position, columns.isDeletion) === 1;
+    const scan = this.#scan;
+    if (scan === null) this.#changes.dropBefore(this.#nextRelease);
+    if (replaced === noRecord) return;
+    if (scan !== null) {
+      if (this.#existedAtScanStart(replaced)) return this.#held.push([replaced]);
+      // The scan still follows the links from the newest version to the one that it reads.
+      const written = this.#changes.get(position, columns.written);
+      this.#setWord(written, atPrevious, this.#previousOf(replaced) + 1);
+    }
+    if (isDeletion) this.#releaseTombstone(this.#keyRange(replaced));
+    this.#slabs.free(replaced);
+  }
+
+  /** Frees one of the versions that an earlier scan has needed. */
+  #releaseHeld(): void {
+    const held = this.#held;
+    if (held.begin === this.#releasableHeldEnd) return;
+    const version = held.get(held.begin, 0);
+    held.dropBefore(held.begin + 1);
+    this.#releaseTombstone(this.#keyRange(version));
+    this.#slabs.free(version);
+  }
+
+  /** Removes the key if it is deleted and no reader needs an earlier version of it. */
+  #releaseTombstone(key: ByteRange): void {
+    const newest = this.#newest.find(key);
+    if (newest === noRecord || !this.#isTombstone(newest)) return;
+    if (this.#isAfterCompaction(newest) && this.#previousOf(newest) !== noRecord) return;
+    this.#deletedKeys.remove(toBinaryString(key.bytes, key.from, key.to));
+    this.#newest.remove(this.#newest.bucketHash(key), newest);
+    this.#slabs.free(newest);
+  }
+
+  /** Whether `reclaim` has work to do. */
+  get canReclaim(): boolean {
+    return this.#hasUnreleased || (this.#scan === null && this.#slabs.isFragmented);
+  }
+
+  get #hasUnreleased(): boolean {
+    return this.#nextRelease < this.#firstChange || this.#held.begin < this.#releasableHeldEnd;
+  }
+
+  /** Position in `#held` after the versions that no scan needs any more. */
+  get #releasableHeldEnd(): number {
+    return this.#scan?.heldBegin ?? this.#held.end;
+  }
+
+  /**
+   * Frees some of the memory that no readable revision needs: first compacted versions, then slabs with few records. It
+   * changes nothing that a read returns, but ends the validity of views.
+   */
+  reclaim(): void {
+    for (let count = 0; count < releasesPerReclaim && this.#hasUnreleased; count++)
+      this.#releaseNext();
+    if (this.#hasUnreleased || this.#scan !== null) return;
+    this.#changes.dropBefore(this.#nextRelease);
+    for (let count = 0; count < movedSlabsPerReclaim && this.#slabs.isFragmented; count++)
+      for (const record of this.#slabs.nextRecordsToMove()) this.#move(record);
+  }
+
+  /** Moves a version to another slot, and updates all links to it. No scan runs, and all compacted versions are freed. */
+  #move(record: SlabPointer): void {
+    const key = this.#keyRange(record);
+    const hash = this.#newest.bucketHash(key);
+    const newer: SlabPointer[] = [];
+    for (let at = this.#newest.find(key, hash); at !== record; at = this.#previousOf(at)) {
+      assert(at !== noRecord && this.#isAfterCompaction(at), "a record is a readable version");
+      if (newer.push(at) > newerVersionsMax) return;
+    }
+    const length = this.#recordBytes(key.to - key.from, this.#valueLength(record));
+    const moved = this.#slabs.allocate(length);
+    this.#slabs.copy({ from: record, to: moved, length });
+    if (this.#isAfterCompaction(record))
+      this.#changes.set(this.#changeOf(record), columns.written, moved);
+    const successor = newer.at(-1);
+    if (successor === undefined) this.#newest.set(hash, { previous: record, record: moved });
+    else {
+      this.#setWord(successor, atPrevious, moved + 1);
+      this.#changes.set(this.#changeOf(successor), columns.replaced, moved);
+    }
+    for (const version of newer) {
+      if (this.#wordOf(version, atMilestone) === ((record + 1) | 0))
+        this.#setWord(version, atMilestone, moved + 1);
+    }
+    this.#slabs.free(record);
+  }
+
+  #existedAtScanStart(record: SlabPointer): boolean {
+    return this.#scan !== null && this.#revisionOf(record) <= this.#scan.revision;
+  }
+
+  /** Whether the version is newer than `compactRevision`. During a scan, the `compactRevision` of the scan counts. */
+  #isAfterCompaction(record: SlabPointer): boolean {
+    return this.#revisionOf(record) > (this.#scan?.compactRevision ?? this.#compactRevision);
+  }
+
+  // Snapshots: first the keys that have not changed since `compactRevision`, sorted; then all changes since then, each
+  // preceded by the version that it replaced, if that one was not read yet.
+
+  /** Starts to read all versions that can be read now. The table may change until `endScan`. One scan at a time. */
+  beginScan(): VersionScan {
+    assert(this.#scan === null, "the previous scan has ended");
+    assert(this.#externalValues === null, "the values are in the table");
+    this.#scan = {
+      compactRevision: this.#compactRevision,
+      revision: this.#revision,
+      key: "",
+      change: this.#firstChange,
+      changesEnd: this.#changes.end,
+      heldBegin: this.#held.end,
+    };
+    return this.#scan;
+  }
+
+  /**
+   * Passes the next versions to `visit`, until their keys and values have `bytesMin` bytes. Looks at `scanKeysMax` keys at
+   * most, so it can pass fewer, or none, before `isScanComplete`.
+   */
+  readScan(scan: VersionScan, bytesMin: number, visit: (version: VersionView) => void): void {
+    let bytes = 0;
+    let visited = 0;
+    const add = (record: SlabPointer): void => {
+      const version = this.#viewOf(record);
+      bytes += version.keyLength + (version.valueLength ?? 0);
+      visit(version);
+    };
+    if (scan.key !== null) {
+      for (const key of mergeKeys(
+        this.#liveKeys.keysFrom(scan.key),
+        this.#deletedKeys.keysFrom(scan.key),
+      )) {
+        if (key === scan.key) continue;
+        if (bytes >= bytesMin || visited === scanKeysMax) return;
+        visited += 1;
+        scan.key = key;
+        const record = this.#versionAt(this.#newest.find(toScratchKey(key)), scan.revision);
+        if (record !== noRecord && this.#isVisibleAtCompaction(scan, record)) add(record);
+      }
+      scan.key = null;
+    }
+    for (; bytes < bytesMin && scan.change < scan.changesEnd; scan.change++) {
+      if (scan.change % prefetchCount === 0) this.#prefetchChanges(scan);
+      const replaced = this.#changes.get(scan.change, columns.replaced);
+      if (replaced !== noRecord && this.#isVisibleAtCompaction(scan, replaced)) add(replaced);
+      add(this.#changes.get(scan.change, columns.written));
+    }
+  }
+
+  /** Loads the versions of the next changes, as `prefetchKeys` does. */
+  #prefetchChanges({ change, changesEnd }: VersionScan): void {
+    const count = Math.min(prefetchCount, changesEnd - change);
+    for (let at = 0; at < count; at++)
+      prefetched[at] = this.#load(this.#changes.get(change + at, columns.written));
+  }
+
+  isScanComplete({ key, change, changesEnd }: VersionScan): boolean {
+    return key === null && change === changesEnd;
+  }
+
+  #isVisibleAtCompaction({ compactRevision }: VersionScan, record: SlabPointer): boolean {
+    return this.#revisionOf(record) <= compactRevision && !this.#isTombstone(record);
+  }
+
+  endScan(): void {
+    this.#scan = null;
+  }
+
+  /** Starts with a snapshot that can be read at the revisions from `compactRevision` to `revision`. */
+  beginRestore(compactRevision: Revision, revision: Revision): void {
+    assert(this.#revision === emptyRevision, "the table is empty");
+    this.#revision = revision;
+    this.#compactRevision = compactRevision;
+  }
+
+  /** Adds a version in the order of `readScan`. Returns false if it is invalid. */
+  restore(version: AuthoredVersion): boolean {
+    this.author = version.authorNumber ?? 0;
+    const { key, value, revision } = version;
+    const range = toScratchKey(key);
+    const newest = this.#newest.find(range);
+    if (revision > this.#compactRevision) {
+      const { begin, end } = this.#changes;
+      const last = end === begin ? this.#compactRevision : this.revisionAt(end - 1);
+      if (revision < last || revision > this.#revision) return false;
+      if (newest !== noRecord && this.#revisionOf(newest) >= revision) return false;
+      if (value === null) return this.delete(key, revision) !== null;
+      this.put(key, value, version);
+      return true;
+    }
+    if (value === null || newest !== noRecord) return false;
+    const record = this.#createRecord(range, value.length);
+    this.#writeMetadata(record, version);
+    this.#writeValue(record, { bytes: value, from: 0, to: value.length });
+    this.#newest.set(this.#newest.bucketHash(range), { previous: noRecord, record });
+    this.#liveKeys.add(key);
+    this.#size += 1;
+    this.liveBytes += this.#historyBytesOf(record);
+    return true;
+  }
+
+  // Records
+
+  /** Returns the record for the first version of a key. The caller writes its metadata and its value. */
+  #createRecord(key: ByteRange, valueLength: number): SlabPointer {
+    const keyLength = key.to - key.from;
+    assert(keyLength <= storeLimits.keyBytesMax, "the key length was checked before");
+    const record = this.#slabs.allocate(this.#recordBytes(keyLength, valueLength));
+    const bytes = this.#slabs.bytes[slabIndex(record)]!;
+    const begin = byteOffset(record);
+    bytes.fill(0, begin, begin + headerBytes);
+    copyRange(key, bytes, begin + headerBytes);
+    this.#setWord(record, atKeyHash, hashKey(toBinaryString(key.bytes, key.from, key.to)));
+    this.#setWord(record, atKeyLength, keyLength);
+    this.#setWord(record, atValueLength, valueLength);
+    return record;
+  }
+
+  /**
+   * Returns the record for the next version of a key, which can be `newest` itself. It still has the metadata of the replaced
+   * version. The caller writes the new metadata and the value.
+   */
+  #replaceRecord(newest: SlabPointer, valueLength: number): SlabPointer {
+    const keyLength = this.#wordOf(newest, atKeyLength);
+    const oldBytes = this.#recordBytes(keyLength, this.#valueLength(newest));
+    const newBytes = this.#recordBytes(keyLength, valueLength);
+    let record = newest;
+    let replaced = newest;
+    const fits = oldBytes <= copiedBytesMax && sizeClass(oldBytes) === sizeClass(newBytes);
+    // A copy that is held for the scan would keep its whole slab in memory.
+    if (fits && !this.#existedAtScanStart(newest)) {
+      replaced = this.#slabs.append(oldBytes);
+      this.#slabs.copy({ from: newest, to: replaced, length: oldBytes });
+      if (this.#isAfterCompaction(newest))
+        this.#changes.set(this.#changeOf(newest), columns.written, replaced);
+    } else {
+      record = this.#slabs.allocate(newBytes);
+      this.#slabs.copy({ from: newest, to: record, length: headerBytes + keyLength });
+    }
+    const ordinal = this.#wordOf(record, atOrdinal);
+    if (ordinal % milestoneDistance === 0) {
+      this.#setWord(record, atMilestone, replaced + 1);
+      this.#setNumber(record, atMilestoneRevision, this.#revisionOf(record));
+    }
+    this.#setWord(record, atOrdinal, ordinal + 1);
+    this.#setWord(record, atPrevious, replaced + 1);
+    this.#setWord(record, atValueLength, valueLength);
+    return record;
+  }
+
+  /** Returns the position in `#changes` of the change that wrote a version after the compaction. */
+  #changeOf(record: SlabPointer): number {
+    const { end } = this.#changes;
+    return end - ((end - this.#wordOf(record, atChange)) >>> 0);
+  }
+
+  #writeMetadata(
+    record: SlabPointer,
+    { revision, created, version, lease, leaseTag = 0 }: KeyMetadata,
+  ): void {
+    this.#setNumber(record, atRevision, revision);
+    this.#setNumber(record, atCreated, created);
+    this.#setWord(record, atVersion, version);
+    this.#setWord(record, atAuthor, this.author);
+    this.#setWord(record, atLease, lease);
+    this.#setWord(record, atLease + 1, (leaseTag << 16) | (lease / uint32Range));
+  }
+
+  #writeValue(record: SlabPointer, value: ByteRange): void {
+    const { bytes, to } = this.#keyRange(record);
+    const keyHash = this.#wordOf(record, atKeyHash) >>> 0;
+    const external = this.#externalFor(value.to - value.from);
+    if (external === null) copyRange(value, bytes, to);
+    else writeU48(bytes, to, external.add(value));
+    this.#setItemHash(record, hashItem(keyHash, value, this.#revisionOf(record)));
+  }
+
+  #readValue({ bytes, to }: ByteRange, length: number): Uint8Array {
+    const external = this.#externalFor(length);
+    if (external !== null) return external.read(readU48(bytes, to), length);
+    return sliceForReading(bytes, to, to + length);
+  }
+
+  /** Returns null if a value of this length is in its record. */
+  #externalFor(valueLength: number): ExternalValues | null {
+    const external = this.#externalValues;
+    return external !== null && valueLength >= external.bytesMin ? external : null;
+  }
+
+  #recordBytes(keyLength: number, valueLength: number): number {
+    const isExternal = this.#externalFor(valueLength) !== null;
+    return headerBytes + keyLength + (isExternal ? handleBytes : Math.max(0, valueLength));
+  }
+
+  /** Replaces the share of the key in the content hash. */
+  #setItemHash(record: SlabPointer, itemHash: number): void {
+    const removedHash = this.#wordOf(record, atItemHash) >>> 0;
+    this.contentHash = addToHash(removeFromHash(this.contentHash, removedHash), itemHash);
+    this.#setWord(record, atItemHash, itemHash);
+  }
+
+  #wordOf(record: SlabPointer, at: number): number {
+    return this.#slabs.words[slabIndex(record)]![(byteOffset(record) >> 2) + at]!;
+  }
+
+  #setWord(record: SlabPointer, at: number, value: number): void {
+    this.#slabs.words[slabIndex(record)]![(byteOffset(record) >> 2) + at] = value;
+  }
+
+  #numberOf(record: SlabPointer, at: number): number {
+    return joinWords(this.#wordOf(record, at) >>> 0, this.#wordOf(record, at + 1));
+  }
+
+  #setNumber(record: SlabPointer, at: number, value: number): void {
+    this.#setWord(record, at, value);
+    this.#setWord(record, at + 1, value / uint32Range);
+  }
+
+  #revisionOf(record: SlabPointer): Revision {
+    return this.#numberOf(record, atRevision) as Revision;
+  }
+
+  #leaseOf(record: SlabPointer): LeaseId {
+    return joinWords(
+      this.#wordOf(record, atLease) >>> 0,
+      this.#wordOf(record, atLease + 1) & 0xffff,
+    );
+  }
+
+  #leaseTagOf(record: SlabPointer): number {
+    return this.#wordOf(record, atLease + 1) >>> 16;
+  }
+
+  #versionNumberOf(record: SlabPointer): number {
+    return this.#wordOf(record, atVersion) >>> 0;
+  }
+
+  #previousOf(record: SlabPointer): SlabPointer {
+    return (this.#wordOf(record, atPrevious) - 1) | 0;
+  }
+
+  #valueLength(record: SlabPointer): number {
+    return this.#wordOf(record, atValueLength);
+  }
+
+  #isTombstone(record: SlabPointer): boolean {
+    return this.#valueLength(record) === tombstone;
+  }
+
+  #keyRange(record: SlabPointer): ByteRange {
+    const from = byteOffset(record) + headerBytes;
+    const bytes = this.#slabs.bytes[slabIndex(record)]!;
+    return { bytes, from, to: from + this.#wordOf(record, atKeyLength) };
+  }
+
+  #storedValue(record: SlabPointer): StoredValue {
+    const value = this.#readValue(this.#keyRange(record), this.#valueLength(record));
+    const { revision, created, version, lease } = this.#metadataOf(record);
+    // Here and in `#versionOf`, a spread would be several times as slow.
+    return withLeaseTag({ value, revision, created, version, lease }, this.#leaseTagOf(record));
+  }
+
+  #metadataOf(record: SlabPointer): KeyMetadata {
+    return {
+      revision: this.#revisionOf(record),
+      created: this.#numberOf(record, atCreated) as Revision,
+      version: this.#versionNumberOf(record),
+      lease: this.#leaseOf(record),
+    };
+  }
+
+  #versionOf(record: SlabPointer): KeyVersion {
+    const range = this.#keyRange(record);
+    const key = toBinaryString(range.bytes, range.from, range.to);
+    const valueLength = this.#valueLength(record);
+    const value = valueLength === tombstone ? null : this.#readValue(range, valueLength);
+    const { revision, created, version, lease } = this.#metadataOf(record);
+    return withLeaseTag(
+      { key, value, revision, created, version, lease },
+      this.#leaseTagOf(record),
+    );
+  }
+
+  #viewOf(record: SlabPointer): VersionView {
+    const { bytes, from, to } = this.#keyRange(record);
+    const valueLength = this.#isTombstone(record) ? null : this.#valueLength(record);
+    const { revision, created, version, lease } = this.#metadataOf(record);
+    const keyLength = to - from;
+    const view = {
+      bytes,
+      authorNumber: this.#wordOf(record, atAuthor),
+      keyFrom: from,
+      keyLength,
+      valueLength,
+      revision,
+      created,
+      version,
+      lease,
+    };
+    return withLeaseTag(view, this.#leaseTagOf(record));
+  }
+
+  /** Returns the version that `revision` shows, which can be a tombstone. */
+  #versionAt(newest: SlabPointer, revision: Revision): SlabPointer {
+    // Milestones before `compactRevision` can be freed.
+    const skippedTo = maxRevision(revision, this.#compactRevision);
+    let record = newest;
+    while (record !== noRecord && this.#revisionOf(record) > revision) {
+      record =
+        this.#numberOf(record, atMilestoneRevision) > skippedTo
+          ? (this.#wordOf(record, atMilestone) - 1) | 0
+          : this.#previousOf(record);
+    }
+    return record;
+  }
+
+  #findLive(key: string): SlabPointer {
+    const newest = this.#newest.find(toScratchKey(key));
+    return newest === noRecord || this.#isTombstone(newest) ? noRecord : newest;
+  }
+
+  #hasKey(record: SlabPointer, { bytes, from, to }: ByteRange): boolean {
+    if (this.#wordOf(record, atKeyLength) !== to - from) return false;
+    const stored = this.#slabs.bytes[slabIndex(record)]!;
+    const gap = byteOffset(record) + headerBytes - from;
+    for (let at = from; at < to; at++) if (stored[at + gap] !== bytes[at]) return false;
+    return true;
+  }
+}
+
+/** The bytes of a key that was passed as a string. */
+const scratchKey = new Uint8Array(4096);
+
+/** Returns the bytes of the key, valid until the next call. */
+function toScratchKey(key: string): ByteRange {
+  const bytes = key.length > scratchKey.length ? new Uint8Array(key.length) : scratchKey;
+  for (let at = 0; at < key.length; at++) bytes[at] = key.charCodeAt(at);
+  return { bytes, from: 0, to: key.length };
+}

@@ -1,0 +1,170 @@
+/** The keys and their leases, and what reads see of them. All changes to keys go through the functions below. */
+
+import { must } from "../../base/assert.ts";
+import { ownSlice } from "../../base/bytes.ts";
+import { noRevision, type Revision } from "../../base/ids.ts";
+import { attachKey, createLeases, detachKey } from "../leases/leases.ts";
+import {
+  type KeyRange,
+  type KeyVersion,
+  type LeaseId,
+  type ListOperation,
+  noLease,
+  type Reply,
+  type StoredValue,
+  type StoreLimits,
+} from "../operations/command.ts";
+import { withLeaseTag } from "../operations/lease-tags.ts";
+import { KeyTable } from "./key-table.ts";
+import type { SizedKeys } from "./quota.ts";
+import { Slices } from "./slices.ts";
+
+export type Keyspace = SizedKeys & { slices: Slices };
+
+export const createKeyspace = (limits: StoreLimits, hashSeed?: number): Keyspace => ({
+  keys: new KeyTable(limits, hashSeed),
+  leases: createLeases(limits),
+  keyLengths: 0,
+  quota: null,
+  slices: new Slices(),
+});
+
+/** Writes a key and attaches it to a lease that exists; 0: none. */
+export function putValue(
+  store: Keyspace,
+  key: string,
+  value: Uint8Array,
+  { revision, lease }: { readonly revision: Revision; readonly lease: LeaseId },
+): void {
+  const { keys, leases } = store;
+  const { size } = keys;
+  const owner = lease === noLease ? null : must(leases.byId.get(lease), "the lease exists");
+  const previous = keys.put(key, value, { revision, lease, leaseTag: owner?.tag });
+  if (keys.size > size) store.keyLengths += key.length;
+  if (owner !== null) attachKey(owner, key);
+  if (previous !== noLease && previous !== lease) detachKey(leases, previous, key);
+}
+
+/** Returns false if the key does not exist. */
+export function deleteKey(store: Keyspace, key: string, revision: Revision): boolean {
+  const { keys, leases } = store;
+  const lease = keys.delete(key, revision);
+  if (lease !== null) store.keyLengths -= key.length;
+  if (lease !== null && lease !== noLease) detachKey(leases, lease, key);
+  return lease !== null;
+}
+
+/** Deletes keys that exist, in this order. */
+export function deleteKeys(store: Keyspace, keys: readonly string[], revision: Revision): void {
+  if (keys.length > 0) store.keys.advanceTo(revision);
+  store.slices.add(keys.length, (at) => deleteKey(store, keys[at]!, revision));
+}
+
+/** What a read sees: the keys at one revision, or in a transaction those with its changes so far. */
+export type KeyView = {
+  readonly limits: StoreLimits;
+  readonly revision: Revision;
+  /** Returns a view of the value, which is valid until the table changes. */
+  peek(key: string): StoredValue | undefined;
+  /** Returns at least the keys >= `from` for which `peek` returns a value, in order. */
+  keysFrom(from: string): Iterable<string>;
+};
+
+/** Returns null if the revision is compacted or in the future. 0: the current one. */
+export function viewAt(keys: KeyTable, revision: Revision): KeyView | null {
+  if (revision === noRevision || revision === keys.revision) return keys;
+  if (revision < keys.compactRevision || revision > keys.revision) return null;
+  return {
+    limits: keys.limits,
+    revision,
+    peek: (key) => keys.peekAt(key, revision),
+    keysFrom: (from) => keys.readableKeysFrom(from),
+  };
+}
+
+export function getKey(view: KeyView, key: string): Extract<Reply, { kind: "found" | "absent" }> {
+  const stored = view.peek(key);
+  if (stored === undefined) return { kind: "absent" };
+  const { revision, created, version, lease } = stored;
+  const value = ownSlice(stored.value);
+  const found = { kind: "found", revision, created, version, lease, value } as const;
+  return withLeaseTag(found, stored.leaseTag);
+}
+
+export function listKeys(
+  view: KeyView,
+  operation: ListOperation,
+): Extract<Reply, { kind: "listed" }> {
+  const first = maxKey(operation.after, firstKey(operation));
+  // The hash table finds a key faster than a search in the sorted keys. In etcd's API, every get is such a range.
+  return fillPage(view, operation, operation.to === `${first}\0` ? [first] : view.keysFrom(first));
+}
+
+export function listKeysReversed(keys: KeyTable, view: KeyView, operation: ListOperation): Reply {
+  const { prefix, to, after } = operation;
+  // No byte of a key is as great as U+0100.
+  const end = [to, after].reduce((a, b) => (b !== "" && b < a ? b : a), `${prefix}\u0100`);
+  return fillPage(view, operation, keys.readableKeysBefore(end, view.revision));
+}
+
+/** `candidates` begin in the range. The page ends with the first one that is outside. */
+function fillPage(
+  view: KeyView,
+  operation: ListOperation,
+  candidates: Iterable<string>,
+): Extract<Reply, { kind: "listed" }> {
+  const { after, includeValues, limit } = operation;
+  const { revision } = view;
+  const items: KeyVersion[] = [];
+  let bytes = 0;
+  let skipped = 0;
+  for (const key of candidates) {
+    if (key === after) continue;
+    if (!isInRange(operation, key)) break;
+    const stored = view.peek(key);
+    if (stored === undefined) {
+      skipped += 1;
+      if (skipped < view.limits.listSkippedKeysMax) continue;
+      return { kind: "listed", revision, items, continueAfter: key };
+    }
+    bytes += key.length + (includeValues ? stored.value.length : 0);
+    const last = items.at(-1);
+    if (last !== undefined && (items.length >= limit || bytes > view.limits.listBytesMax)) {
+      return { kind: "listed", revision, items, continueAfter: last.key };
+    }
+    const { created, version, lease } = stored;
+    const value = includeValues ? ownSlice(stored.value) : null;
+    const item = { key, value, revision: stored.revision, created, version, lease };
+    items.push(withLeaseTag(item, stored.leaseTag));
+  }
+  return { kind: "listed", revision, items, continueAfter: null };
+}
+
+/** Returns the keys of a range that one entry may delete, or null if there are too many. */
+export function keysToDelete(
+  view: KeyView,
+  range: KeyRange,
+  isUnbounded: boolean,
+): readonly string[] | null {
+  const isCurrent = view instanceof KeyTable;
+  const keys: string[] = [];
+  let bytes = 0;
+  for (const key of view.keysFrom(firstKey(range))) {
+    if (!isInRange(range, key)) break;
+    if (!isCurrent && view.peek(key) === undefined) continue;
+    keys.push(key);
+    bytes += key.length;
+    if (isUnbounded || keys.length === 1) continue;
+    if (keys.length > view.limits.rangeKeysMax || bytes > view.limits.deletedKeyBytesMax)
+      return null;
+  }
+  return keys;
+}
+
+/** No key of the range is less than this one. */
+export const firstKey = ({ prefix, from }: KeyRange): string => maxKey(prefix, from);
+
+const maxKey = (a: string, b: string): string => (b > a ? b : a);
+
+export const isInRange = ({ prefix, from, to }: KeyRange, key: string): boolean =>
+  key >= from && (to === "" || key < to) && key.startsWith(prefix);

@@ -1,0 +1,234 @@
+/**
+ * A slab allocator for records of any size. Each slab is a large byte array with slots of one size, so the garbage
+ * collector has few objects to scan. Freed slots are reused. Empty slabs are released, except for a reserve.
+ * If many slots are free, the owner of the records moves them out of the emptiest slabs (`nextRecordsToMove`).
+ *
+ * Records that are freed in about the order of their creation can be appended instead. Such a slab has records of any size,
+ * and is reused only as a whole.
+ *
+ * A slab pointer has 32 bits: the number of the slab, and the offset in it in units of 16 bytes. This is enough for 64
+ * GiB of small records, or for a million large records that have a slab of their own.
+ */
+import { assert, must } from "../../base/assert.ts";
+import { copyRange } from "../../base/bytes.ts";
+
+export type SlabPointer = number;
+/** Compare with this value, not with `< 0`: a large pointer is negative as a signed integer. */
+export const noRecord: SlabPointer = -1;
+
+const slabBytes = 1 << 16;
+const offsetBits = 12;
+const slabsMax = 2 ** (32 - offsetBits) - 1;
+/** A larger record gets a slab of its own. */
+const sharedSlabRecordBytesMax = slabBytes / 8;
+/** Limits the empty slabs that are kept for appended records to 32 MiB. */
+const spareSlabsMax = 512;
+const noSlot = -1;
+/** Records are moved when the used slots have shrunk by this share of all slabs, and by at least `freedBytesMin`. */
+const freedShareMax = 1 / 16;
+const freedBytesMin = 4 * slabBytes;
+
+export const slabIndex = (pointer: SlabPointer): number => pointer >>> offsetBits;
+export const byteOffset = (pointer: SlabPointer): number =>
+  (pointer & ((1 << offsetBits) - 1)) << 4;
+
+/** The slot size of a slab with appended records. */
+const anySize = 0;
+
+type SlabInfo = {
+  readonly slotBytes: number;
+  /** The slabs of this slot size that have free slots. */
+  readonly partial: number[];
+  usedSlots: number;
+  /** Byte offset of the first freed slot, or `noSlot`. Each freed slot contains the offset of the next one. */
+  firstFreeSlot: number;
+  /** Byte offset of the first slot that was never used. */
+  unusedOffset: number;
+};
+
+export class SlabAllocator {
+  /** The bytes of each slab. A released slab is empty. */
+  readonly bytes: Uint8Array[] = [];
+  /** The same bytes as 32-bit integers. */
+  readonly words: Int32Array[] = [];
+  readonly #slabInfo: SlabInfo[] = [];
+  readonly #freeSlabs: number[] = [];
+  /** Slabs with free slots, by slot size. */
+  readonly #partialSlabs = new Map<number, number[]>();
+  /** The slab to which records are appended, or -1. */
+  #appendSlab = -1;
+  /** Slabs of appended records that have become empty. They are reused, so appending and freeing create no garbage. */
+  readonly #spareSlabs: number[] = [];
+  /** Size of the allocated slots, without appended records. */
+  #usedBytes = 0;
+  /** Its highest value since sparse slabs were last selected. */
+  #peakBytes = 0;
+  /** The slabs whose records are moved next, the last one first. */
+  #sparseSlabs: number[] = [];
+
+  get allocatedBytes(): number {
+    return this.bytes.reduce((sum, { length }) => sum + length, 0);
+  }
+
+  /** Returns a slot of at least `bytes` bytes. Its content is undefined. */
+  allocate(bytes: number): SlabPointer {
+    const slotBytes = sizeClass(bytes);
+    const partial = this.#partialSlabsOf(slotBytes);
+    const slab =
+      partial.length > 0 ? partial[partial.length - 1]! : this.#addSlab(slotBytes, partial);
+    const info = must(this.#slabInfo[slab], "a partial slab has info");
+    let begin = info.firstFreeSlot;
+    if (begin === noSlot) {
+      begin = info.unusedOffset;
+      info.unusedOffset += slotBytes;
+    } else info.firstFreeSlot = this.words[slab]![begin >> 2]!;
+    this.#usedBytes += slotBytes;
+    if (this.#usedBytes > this.#peakBytes) this.#peakBytes = this.#usedBytes;
+    info.usedSlots += 1;
+    if (this.#isFull(slab, info)) partial.pop();
+    return (slab << offsetBits) | (begin >> 4);
+  }
+
+  /** Like `allocate`, but the record follows the one that was appended before. */
+  append(bytes: number): SlabPointer {
+    assert(bytes <= sharedSlabRecordBytesMax, "an appended record is small");
+    const previous = this.#slabInfo[this.#appendSlab];
+    if (previous === undefined || previous.unusedOffset + bytes > slabBytes)
+      this.#appendSlab = this.#spareSlabs.pop() ?? this.#addSlab(anySize, []);
+    const info = this.#slabInfo[this.#appendSlab]!;
+    const begin = info.unusedOffset;
+    info.unusedOffset += (bytes + 15) & -16;
+    info.usedSlots += 1;
+    return (this.#appendSlab << offsetBits) | (begin >> 4);
+  }
+
+  /** Loads the memory for the next appended records into the processor's cache. The result has no meaning. */
+  prefetchAppended(bytes: number): number {
+    const words = this.words[this.#appendSlab];
+    if (words === undefined) return 0;
+    const from = this.#slabInfo[this.#appendSlab]!.unusedOffset >> 2;
+    const to = Math.min(words.length, from + (bytes >> 2));
+    let sum = 0;
+    for (let word = from; word < to; word += 16) sum ^= words[word]!;
+    return sum;
+  }
+
+  /** Copies the beginning of a record to another record. */
+  copy({ from, to, length }: { from: SlabPointer; to: SlabPointer; length: number }): void {
+    const begin = byteOffset(from);
+    const source = { bytes: this.bytes[slabIndex(from)]!, from: begin, to: begin + length };
+    copyRange(source, this.bytes[slabIndex(to)]!, byteOffset(to));
+  }
+
+  free(pointer: SlabPointer): void {
+    const slab = slabIndex(pointer);
+    const info = must(this.#slabInfo[slab], "a freed record is in a slab");
+    assert(info.usedSlots > 0, "a record is freed once");
+    info.usedSlots -= 1;
+    if (info.slotBytes === anySize) return this.#onAppendedFreed(slab, info);
+    const { partial } = info;
+    if (this.#isFull(slab, info)) partial.push(slab);
+    this.words[slab]![byteOffset(pointer) >> 2] = info.firstFreeSlot;
+    info.firstFreeSlot = byteOffset(pointer);
+    this.#usedBytes -= info.slotBytes;
+    // One slab per slot size remains: otherwise, adding and removing a single key could allocate a slab each time.
+    if (info.usedSlots === 0 && (partial.length > 1 || info.slotBytes > sharedSlabRecordBytesMax)) {
+      partial.splice(partial.indexOf(slab), 1);
+      this.#releaseSlab(slab);
+    }
+  }
+
+  /** Whether so much was freed that moving records could release slabs. */
+  get isFragmented(): boolean {
+    if (this.#sparseSlabs.length > 0) return true;
+    const slabsBytes = (this.bytes.length - this.#freeSlabs.length) * slabBytes;
+    const bytesMax = Math.max(freedBytesMin, slabsBytes * freedShareMax);
+    return this.#peakBytes - this.#usedBytes > bytesMax;
+  }
+
+  /** Returns the records of one of the emptiest slabs. The caller allocates new slots for them, and frees these. */
+  nextRecordsToMove(): readonly SlabPointer[] {
+    if (this.#sparseSlabs.length === 0) this.#findSparseSlabs();
+    const slab = this.#sparseSlabs.pop();
+    return slab === undefined ? [] : this.#recordsIn(slab);
+  }
+
+  /** Of each slot size, selects as many slabs as fit into the free slots of the others. */
+  #findSparseSlabs(): void {
+    const usedSlots = (slab: number): number => this.#slabInfo[slab]!.usedSlots;
+    const sparse: (readonly number[])[] = [];
+    for (const [slotBytes, partial] of this.#partialSlabs) {
+      // `allocate` takes the last one, which is the fullest now.
+      partial.sort((a, b) => usedSlots(a) - usedSlots(b));
+      const records = partial.reduce((sum, slab) => sum + usedSlots(slab), 0);
+      const slabsNeeded = Math.ceil(records / Math.max(1, Math.floor(slabBytes / slotBytes)));
+      sparse.push(partial.slice(0, partial.length - slabsNeeded));
+    }
+    this.#sparseSlabs = sparse.flat().reverse();
+    this.#peakBytes = this.#usedBytes;
+  }
+
+  #recordsIn(slab: number): readonly SlabPointer[] {
+    const { slotBytes, usedSlots, firstFreeSlot, unusedOffset } = this.#slabInfo[slab]!;
+    // The slab may have been released, and its number used again, since it was selected.
+    if (usedSlots === 0 || slotBytes === anySize) return [];
+    const free = new Set<number>();
+    for (let at = firstFreeSlot; at !== noSlot; at = this.words[slab]![at >> 2]!) free.add(at);
+    const records: SlabPointer[] = [];
+    for (let at = 0; at < unusedOffset; at += slotBytes)
+      if (!free.has(at)) records.push((slab << offsetBits) | (at >> 4));
+    return records;
+  }
+
+  #onAppendedFreed(slab: number, info: SlabInfo): void {
+    if (info.usedSlots > 0) return;
+    info.unusedOffset = 0;
+    if (slab === this.#appendSlab) return;
+    if (this.#spareSlabs.length < spareSlabsMax) this.#spareSlabs.push(slab);
+    else this.#releaseSlab(slab);
+  }
+
+  #releaseSlab(slab: number): void {
+    this.bytes[slab] = new Uint8Array(0);
+    this.words[slab] = new Int32Array(0);
+    this.#freeSlabs.push(slab);
+  }
+
+  #isFull(slab: number, { firstFreeSlot, unusedOffset, slotBytes }: SlabInfo): boolean {
+    return firstFreeSlot === noSlot && unusedOffset + slotBytes > this.bytes[slab]!.length;
+  }
+
+  #partialSlabsOf(slotBytes: number): number[] {
+    const known = this.#partialSlabs.get(slotBytes);
+    if (known !== undefined) return known;
+    const partial: number[] = [];
+    this.#partialSlabs.set(slotBytes, partial);
+    return partial;
+  }
+
+  #addSlab(slotBytes: number, partial: number[]): number {
+    const slab = this.#freeSlabs.pop() ?? this.bytes.length;
+    assert(slab < slabsMax, "the number of slabs is below the limit");
+    const buffer = new ArrayBuffer(slotBytes > sharedSlabRecordBytesMax ? slotBytes : slabBytes);
+    this.bytes[slab] = new Uint8Array(buffer);
+    this.words[slab] = new Int32Array(buffer);
+    this.#slabInfo[slab] = {
+      slotBytes,
+      partial,
+      usedSlots: 0,
+      firstFreeSlot: noSlot,
+      unusedOffset: 0,
+    };
+    partial.push(slab);
+    return slab;
+  }
+}
+
+/**
+ * Returns the slot size for a record: one of four sizes between two powers of two, so that a small value often fits the
+ * slot of the previous one. From 512 bytes on there are sixteen, so that at most 6 % of a slot is unused.
+ */
+export function sizeClass(bytes: number): number {
+  const step = 1 << Math.max(4, (bytes < 512 ? 29 : 27) - Math.clz32(bytes));
+  return (bytes + step - 1) & -step;
+}

@@ -1,0 +1,367 @@
+/**
+ * Encoding of commands, of the operations in them, and of their replies. A client encodes its command. The bytes go
+ * unchanged into the log, to disk and to the other servers, and are decoded when the entry is applied. Therefore the
+ * encoding is part of the file format, and every later release must decode it. All servers of one release must accept
+ * and reject exactly the same bytes, otherwise their stores would diverge.
+ */
+
+import { assert } from "../../base/assert.ts";
+import { idLimits, type Millis } from "../../base/ids.ts";
+import { entryLimits } from "../../protocol/entry.ts";
+import { packer } from "../../protocol/messagepack.ts";
+import { denialSchema } from "../../protocol/named-keys.ts";
+import { clientUrlsSchema } from "../../protocol/peer-messages.ts";
+import {
+  array,
+  boolean,
+  byteString,
+  bytes,
+  integer,
+  node,
+  nullable,
+  oneOf,
+  optional,
+  positive,
+  recursive,
+  revision,
+  Schema,
+  struct,
+  text,
+  uint,
+  uint32,
+  union,
+} from "../../protocol/schema.ts";
+import { decodePutKey, decodePutValue, isPlainPut, viewPlainPut, writePut } from "../plain-put.ts";
+import { accessAnswerSchema, accessChangeSchema, accessQuerySchema } from "./access-commands.ts";
+import { commandOffset, decodeAuthor, encodeAuthor, hasAuthor, withAuthor } from "./authored.ts";
+import {
+  type Compare,
+  type ComparedField,
+  type ComparisonOperator,
+  type HistoryItem,
+  isReversedList,
+  isTxnOperation,
+  type KeyRange,
+  type KeyVersion,
+  type Operation,
+  type PutCondition,
+  putOperation,
+  type Reply,
+  type StoreCommand,
+  storeLimits,
+  type TxnOperation,
+  type TxnOperationReply,
+  type TxnRefusal,
+} from "./command.ts";
+import type { IncrementError } from "./increment.ts";
+import { leaseTagMax } from "./lease-tags.ts";
+import { assertValid, validateOperation } from "./validation.ts";
+
+const { keyBytesMax, valueBytesMax, listKeysMax, txnOperationsMax, incrementMax } = storeLimits;
+
+/** Largest size of one part of a transaction (an operation or a comparison) without its key and value. */
+const partHeaderBytesMax = 64;
+assert(
+  storeLimits.requestBytesMax +
+    (txnOperationsMax + storeLimits.compareNodesMax) * partHeaderBytesMax <=
+    entryLimits.bodyBytesMax,
+  "the largest transaction fits into an entry",
+);
+
+export const key = byteString(keyBytesMax);
+export const value = bytes(valueBytesMax);
+const lease = uint;
+const leaseTag = optional(integer(1, leaseTagMax));
+const isUnbounded = optional(boolean.where((flag) => flag) as Schema<true>);
+const renewedLeases = array(lease, storeLimits.renewedLeasesMax);
+const ttlMs = uint;
+const time = integer<Millis>(0, idLimits.uint48Max);
+
+const condition: Schema<PutCondition> = union({
+  always: [0, {}],
+  absent: [1, {}],
+  revision: [2, { revision }],
+});
+const expiries = { ttl: [0, { ttlMs }], lease: [1, { lease }] } as const;
+const expiry = union(expiries);
+const updateExpiry = union({ ...expiries, keep: [2, {}] });
+const range = { prefix: key, from: key, to: key };
+
+const keySelection: Schema<string | KeyRange> = union({
+  one: [0, { key }],
+  range: [1, range],
+}).convert(
+  (keys) => (typeof keys === "string" ? { kind: "one", key: keys } : { kind: "range", ...keys }),
+  (decoded) => {
+    if (decoded.kind === "one") return decoded.key;
+    const { prefix, from, to } = decoded;
+    return { prefix, from, to };
+  },
+);
+
+const relation = oneOf<ComparisonOperator>({ "=": 0, "!=": 1, "<": 2, "<=": 3, ">": 4, ">=": 5 });
+const comparedField = oneOf<ComparedField | "count">({
+  revision: 0,
+  created: 1,
+  version: 2,
+  lease: 3,
+  count: 4,
+});
+const compares = array(
+  recursive(() => compare),
+  storeLimits.compareNodesMax,
+);
+const compare: Schema<Compare> = union({
+  exists: [0, { keys: keySelection }],
+  number: [1, { field: comparedField, keys: keySelection, relation, operand: uint, leaseTag }],
+  value: [2, { keys: keySelection, relation, value }],
+  not: [3, { operand: recursive(() => compare) }],
+  and: [4, { operands: compares }],
+  or: [5, { operands: compares }],
+});
+
+const by = integer(-incrementMax, incrementMax);
+const txnOperations: Schema<readonly TxnOperation[]> = array(
+  recursive(() => operationSchema).convert<TxnOperation>(
+    (operation) => operation,
+    (decoded) => (isTxnOperation(decoded) ? decoded : undefined),
+  ),
+  txnOperationsMax,
+);
+
+const operationFields = {
+  noop: [0, {}],
+  put: [1, { key, value, condition, expiry: nullable(expiry) }],
+  delete: [2, { key }],
+  "delete-range": [3, { ...range, isUnbounded }],
+  cas: [4, { key, expected: value, value }],
+  get: [5, { key, revision }],
+  list: [6, { ...range, after: key, limit: uint, includeValues: boolean, revision }],
+  history: [7, { key, before: revision, limit: uint }],
+  incr: [8, { key, by }],
+  txn: [9, { compare, success: txnOperations, failure: txnOperations, isUnbounded }],
+  compact: [10, { revision }],
+  "lease-grant": [11, { ttlMs, lease, leaseTag }],
+  "lease-revoke": [12, { lease }],
+  "lease-keep-alive": [13, { lease }],
+  leases: [14, { after: lease, limit: uint }],
+  // From feature level 2 on (store/operations/levels.ts).
+  update: [15, { key, value: nullable(value), condition, expiry: nullable(updateExpiry) }],
+  "leases-keep-alive": [16, { leases: renewedLeases }],
+  count: [17, { ...range, after: key, revision }],
+  jump: [20, { revision, compactsAlways: boolean }],
+  "lease-keys": [21, { lease, after: key }],
+  abort: [30, {}],
+  "keep-history": [31, { durationMs: uint }],
+  schedule: [40, { prefix: key, clock: key, unique: key, delayMs: uint, value }],
+  take: [41, { prefix: key, clock: key, into: key, delayMs: uint, limit: uint }],
+  admit: [42, { key, limit: uint, windowMs: uint, cost: uint }],
+  access: [60, { change: accessChangeSchema }],
+  "access-read": [61, { query: accessQuerySchema }],
+} as const;
+
+export const operationKinds: readonly string[] = Object.keys(operationFields);
+
+/** Operations that are within the limits (validateOperation). */
+export const operationSchema: Schema<Operation> = union({
+  ...operationFields,
+  "incr-with-ttl": [18, { key, by, ttlMs }],
+  "reversed-list": [19, operationFields.list[1]],
+}).convert<Operation>(
+  (operation) => {
+    if (isReversedList(operation)) return { ...operation, kind: "reversed-list" };
+    if (operation.kind !== "incr" || operation.ttlMs === undefined) return operation;
+    return { ...operation, kind: "incr-with-ttl", ttlMs: operation.ttlMs };
+  },
+  (decoded) => {
+    const operation: Operation =
+      decoded.kind === "incr-with-ttl"
+        ? { ...decoded, kind: "incr" }
+        : decoded.kind === "reversed-list"
+          ? { ...decoded, kind: "list", isReversed: true }
+          : decoded;
+    return validateOperation(operation) === null ? operation : undefined;
+  },
+);
+
+const areAscending = (ids: readonly number[]): boolean =>
+  ids.every((id, at) => at === 0 || id > ids[at - 1]!);
+const leaseIds = (lengthMax: number) => array(positive, lengthMax).where(areAscending);
+
+export const memberUrlsSchema = array(
+  struct({ id: node, urls: clientUrlsSchema }),
+  Number.POSITIVE_INFINITY,
+).where((members) => areAscending(members.map(({ id }) => id)));
+
+const command: Schema<StoreCommand> = union({
+  register: [0, { nonce: uint }],
+  request: [
+    1,
+    {
+      session: positive,
+      sequence: positive,
+      acknowledged: uint,
+      operation: operationSchema,
+    },
+  ],
+  expire: [2, { leases: leaseIds(storeLimits.expiryLeasesMax) }],
+  quota: [3, { quota: struct({ memoryBytes: uint, diskBytes: uint, historyBytes: uint }) }],
+  "client-urls": [4, { members: memberUrlsSchema }],
+});
+
+const metadata = { revision, created: revision, version: uint32, lease };
+export const keyVersion: Schema<KeyVersion> = struct({
+  key: key.where((text) => text !== ""),
+  ...metadata,
+  value: nullable(value),
+  leaseTag,
+});
+const versions = array(keyVersion, listKeysMax);
+const authoredVersion = struct({ version: keyVersion, author: text });
+const historyItem = new Schema<HistoryItem>(
+  (version) =>
+    version.author === undefined
+      ? keyVersion.toField(version)
+      : authoredVersion.toField({ version, author: version.author }),
+  (field) => {
+    const authored = authoredVersion.fromField(field);
+    if (authored === undefined) return keyVersion.fromField(field);
+    return { ...authored.version, author: authored.author };
+  },
+);
+const safeInteger = integer(-Number.MAX_SAFE_INTEGER, Number.MAX_SAFE_INTEGER);
+
+const branch = integer(0, 1).convert<"then" | "else">(
+  (name) => (name === "then" ? 0 : 1),
+  (code) => (code === 0 ? "then" : "else"),
+);
+
+const operationReplies = {
+  absent: [0, {}],
+  written: [1, { revision, lease }],
+  deleted: [2, { revision }],
+  "range-deleted": [3, { revision, keys: uint }],
+  found: [4, { ...metadata, value, leaseTag }],
+  listed: [5, { revision, items: versions, continueAfter: nullable(key) }],
+  incremented: [6, { revision, value: safeInteger }],
+  scheduled: [
+    50,
+    {
+      revision,
+      items: array(struct({ key, value: nullable(value) }), listKeysMax),
+      nextMs: nullable(uint),
+    },
+  ],
+  admitted: [51, { remaining: uint, retryAfterMs: uint }],
+  transacted: [
+    7,
+    {
+      revision,
+      branch,
+      replies: array<TxnOperationReply>(
+        recursive(() => txnReply),
+        txnOperationsMax,
+      ),
+    },
+  ],
+} as const;
+const txnReply: Schema<TxnOperationReply> = union(operationReplies);
+
+const incrementError = oneOf<IncrementError>({ "not-an-integer": 0, "out-of-range": 1 });
+const txnRefusal = oneOf<TxnRefusal>({
+  "not-an-integer": 0,
+  "out-of-range": 1,
+  "reply-too-large": 2,
+  "no-such-lease": 3,
+  "no-such-key": 4,
+  aborted: 5,
+});
+
+export const replySchema: Schema<Reply> = union({
+  ...operationReplies,
+  registered: [8, { session: uint }],
+  history: [
+    9,
+    { compacted: revision, revision, items: array(historyItem, listKeysMax), hasMore: boolean },
+  ],
+  done: [10, {}],
+  compacted: [11, { revision }],
+  "condition-failed": [12, { revision }],
+  "session-unknown": [13, {}],
+  "already-acknowledged": [14, {}],
+  "window-exceeded": [15, {}],
+  "not-incremented": [16, { reason: incrementError, revision }],
+  "txn-refused": [17, { reason: txnRefusal, operationIndex: uint }],
+  "revision-unavailable": [18, { revision }],
+  "range-too-large": [19, {}],
+  "lease-granted": [20, { revision, lease }],
+  "lease-exists": [21, { lease }],
+  "lease-renewed": [22, { lease, ttlMs }],
+  "lease-revoked": [23, { revision, lease, keys: uint }],
+  "lease-unknown": [24, { lease }],
+  "lease-limit": [25, { of: oneOf({ leases: 0, keys: 1 }) }],
+  "leases-listed": [
+    26,
+    {
+      now: time,
+      items: array(
+        struct({
+          lease,
+          origin: oneOf({ grant: 0, put: 1 }),
+          ttlMs,
+          deadline: time,
+          keys: uint,
+          leaseTag,
+        }),
+        listKeysMax,
+      ),
+      hasMore: boolean,
+    },
+  ],
+  expired: [27, { leases: leaseIds(storeLimits.expiryLeasesMax), keys: uint }],
+  "leases-renewed": [
+    28,
+    { unknown: renewedLeases, ttlsMs: array(ttlMs, storeLimits.renewedLeasesMax) },
+  ],
+  counted: [29, { revision, keys: uint, continueAfter: nullable(key) }],
+  jumped: [30, { revision }],
+  "history-kept": [40, {}],
+  access: [60, { answer: accessAnswerSchema }],
+  denied: [61, { denial: denialSchema }],
+  "lease-keys-listed": [32, { keys: array(key, Number.POSITIVE_INFINITY), hasMore: boolean }],
+  // Only in snapshots. A response has another form (messages.ts).
+  "store-full": [31, { resource: oneOf({ memory: 0, disk: 1 }), quotaBytes: uint }],
+});
+
+/** Asserts that the operation is valid (validateOperation). */
+export function encodeCommand(toEncode: StoreCommand): Uint8Array {
+  if ("author" in toEncode && toEncode.author !== undefined) {
+    const { author, ...sent } = toEncode;
+    return withAuthor(encodeAuthor(author), encodeCommand(sent));
+  }
+  if (isPlainPut(toEncode)) {
+    packer.begin();
+    writePut(toEncode);
+    return packer.toBytes();
+  }
+  if (toEncode.kind === "request") assertValid(toEncode.operation);
+  return command.encode(toEncode);
+}
+
+/** Returns null if the bytes are malformed. Never throws. The result does not refer to `encoded`. */
+export function decodeCommand(encoded: Uint8Array): StoreCommand | null {
+  if (!hasAuthor(encoded)) return decodeSent(encoded);
+  const author = decodeAuthor(encoded);
+  const sent = author && decodeSent(encoded.subarray(commandOffset(encoded)));
+  const isOfClient = sent?.kind === "register" || sent?.kind === "request";
+  return author !== null && isOfClient ? { ...sent, author } : null;
+}
+
+/** A command without an author. */
+export function decodeSent(encoded: Uint8Array): StoreCommand | null {
+  const put = viewPlainPut(encoded);
+  if (put === null) return command.decode(encoded);
+  const { session, sequence, acknowledged } = put;
+  const operation = putOperation(decodePutKey(put), decodePutValue(put));
+  return { kind: "request", session, sequence, acknowledged, operation };
+}

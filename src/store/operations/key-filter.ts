@@ -1,0 +1,75 @@
+/** The keys that a watch is interested in, and an index that finds all watches of a key without looking at the others. */
+
+import type { KeyInterval } from "../../machine/access.ts";
+import { firstLevelLimits } from "./command.ts";
+import { keyInterval, prefixInterval } from "./rights.ts";
+
+export type KeyFilter = {
+  readonly prefix: string;
+  /** Only the key that equals `prefix`. */
+  readonly isExact: boolean;
+};
+
+/** A subscription must fit a datagram, and all releases must decode it. For a longer key, it asks for a prefix of that key. */
+export const toShortFilter = (filter: KeyFilter): KeyFilter =>
+  filter.prefix.length <= firstLevelLimits.keyBytesMax
+    ? filter
+    : { prefix: filter.prefix.slice(0, firstLevelLimits.keyBytesMax), isExact: false };
+
+export const filterInterval = ({ prefix, isExact }: KeyFilter): KeyInterval =>
+  isExact ? keyInterval(prefix) : prefixInterval(prefix);
+
+export class FilterIndex<Item> {
+  readonly #byKey = new Map<string, Set<Item>>();
+  readonly #byPrefix = new Map<string, Set<Item>>();
+  /** Number of prefixes of each length. A search costs one lookup per length. */
+  readonly #lengths = new Map<number, number>();
+
+  add({ prefix, isExact }: KeyFilter, item: Item): void {
+    const groups = isExact ? this.#byKey : this.#byPrefix;
+    const group = groups.get(prefix);
+    if (group !== undefined) return void group.add(item);
+    groups.set(prefix, new Set([item]));
+    if (!isExact) this.#count(prefix.length, 1);
+  }
+
+  delete({ prefix, isExact }: KeyFilter, item: Item): void {
+    const groups = isExact ? this.#byKey : this.#byPrefix;
+    const group = groups.get(prefix);
+    if (group === undefined || !group.delete(item) || group.size > 0) return;
+    groups.delete(prefix);
+    if (!isExact) this.#count(prefix.length, -1);
+  }
+
+  /** For each filter that selects the key, its items. */
+  find(key: string): readonly ReadonlySet<Item>[] {
+    const exact = this.#byKey.get(key);
+    const found = exact === undefined ? [] : [exact];
+    for (const length of this.#lengths.keys()) {
+      const group = length > key.length ? undefined : this.#byPrefix.get(key.slice(0, length));
+      if (group !== undefined) found.push(group);
+    }
+    return found;
+  }
+
+  /** Each filter once. */
+  filters(): readonly KeyFilter[] {
+    return [
+      ...Array.from(this.#byKey.keys(), (prefix) => ({ prefix, isExact: true })),
+      ...Array.from(this.#byPrefix.keys(), (prefix) => ({ prefix, isExact: false })),
+    ];
+  }
+
+  #count(length: number, change: 1 | -1): void {
+    const count = (this.#lengths.get(length) ?? 0) + change;
+    if (count === 0) this.#lengths.delete(length);
+    else this.#lengths.set(length, count);
+  }
+}
+
+/** The longest prefix of all keys that the filters select. */
+export function commonPrefixOf(filters: readonly KeyFilter[]): string {
+  let common = filters[0]?.prefix ?? "";
+  for (const { prefix } of filters) while (!prefix.startsWith(common)) common = common.slice(0, -1);
+  return common;
+}

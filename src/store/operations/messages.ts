@@ -1,0 +1,301 @@
+/**
+ * The requests and responses of the store (protocol/requests.ts). The most frequent ones have short forms with a faster
+ * encoder. The list operation is among them, because the etcd gateway turns every read into a list.
+ *
+ *    request    id, 1, key                           linearizable get
+ *               id, 2, key                           stale get
+ *               id, limit, prefix, from, to          linearizable list with values: the first page, at the current revision
+ *    response   id, index, term, revision            a key without a lease was written
+ *               id, index, term, revision, created, version, lease, value     a key was found
+ *               id, index, term                      a key was not found
+ *               id, index, term, revision, items     the last page of a list with values;
+ *                                                    item: revision, created, version, lease, key, value
+ *
+ * `created` is the revision that created the key, and `version` counts its writes since then.
+ *
+ * Any write can get the reply "store-full", which clients of the first release cannot decode. So it is sent as a
+ * "stale-read" with the reply "lease-limit", which occurs nowhere else, and which they report as a write that a limit has
+ * refused. `of` is "leases" for the memory and "keys" for the disk; `ageMs` is the quota in bytes.
+ */
+
+import { noRevision } from "../../base/ids.ts";
+import { type OnUnknown, packBatch } from "../../protocol/batch.ts";
+import { packer, unpacker } from "../../protocol/messagepack.ts";
+import type { OutcomeOf, RequestBodyOf, RequestOf, ResponseOf } from "../../protocol/requests.ts";
+import { RequestCodec, writeOnBehalfHeader, writeRequestCode } from "../../protocol/requests.ts";
+import { type PlainPut, writePut } from "../plain-put.ts";
+import {
+  type GetOperation,
+  getOperation,
+  isReadOperation,
+  type KeyVersion,
+  type ListOperation,
+  listAllKeys,
+  noLease,
+  type ReadOperation,
+  type Reply,
+  storeLimits,
+} from "./command.ts";
+import { operationSchema, replySchema } from "./encoding.ts";
+import { mayNeedLaterRelease, outcomeForFirstRelease } from "./first-release.ts";
+import { validateOperation } from "./validation.ts";
+
+export type RequestBody = RequestBodyOf<ReadOperation>;
+export type ClientRequest = RequestOf<ReadOperation>;
+export type RequestOutcome = OutcomeOf<Reply>;
+export type ClientResponse = ResponseOf<Reply>;
+
+export type OutgoingRequest = {
+  readonly id: number;
+  /** A plain put is not encoded yet. It is encoded directly into the batch, which saves one buffer. */
+  readonly body: RequestBody | { readonly kind: "plain-put"; readonly put: PlainPut };
+  readonly onBehalfOf?: string | undefined;
+};
+
+class StoreCodec extends RequestCodec<ReadOperation, Reply> {
+  override packResponses(
+    responses: readonly ClientResponse[],
+    bodyBytes: number,
+    isFirstRelease?: () => boolean,
+  ) {
+    const adapt = (response: ClientResponse): ClientResponse =>
+      mayNeedLaterRelease(response.outcome) && isFirstRelease?.() === true
+        ? { id: response.id, outcome: outcomeForFirstRelease(response.outcome) }
+        : encodeStoreFull(response);
+    return super.packResponses(responses.map(adapt), bodyBytes);
+  }
+
+  override decodeResponses(body: Uint8Array, onUnknown?: OnUnknown) {
+    return super.decodeResponses(body, onUnknown)?.map(decodeStoreFull) ?? null;
+  }
+}
+
+function encodeStoreFull(response: ClientResponse): ClientResponse {
+  const { id, outcome } = response;
+  if (outcome.kind !== "replied" || outcome.reply.kind !== "store-full") return response;
+  const { resource, quotaBytes } = outcome.reply;
+  const reply = { kind: "lease-limit", of: resource === "memory" ? "leases" : "keys" } as const;
+  return { id, outcome: { ...outcome, kind: "stale-read", reply, ageMs: quotaBytes } };
+}
+
+function decodeStoreFull(response: ClientResponse): ClientResponse {
+  const { id, outcome } = response;
+  if (outcome.kind !== "stale-read" || outcome.reply.kind !== "lease-limit") return response;
+  const { index, term, ageMs } = outcome;
+  const resource = outcome.reply.of === "leases" ? "memory" : "disk";
+  const reply = { kind: "store-full", resource, quotaBytes: ageMs ?? 0 } as const;
+  return { id, outcome: { kind: "replied", reply, index, term } };
+}
+
+export const storeCodec: RequestCodec<ReadOperation, Reply> = new StoreCodec({
+  query: operationSchema.convert<ReadOperation>(
+    (read) => read,
+    (decoded) => (isReadOperation(decoded) ? decoded : undefined),
+  ),
+  reply: replySchema,
+  // Only the leader knows when leases expire.
+  needsLeader: ({ kind }) => kind === "leases",
+  shortForms: { readRequest, writeResponse, readResponse },
+});
+
+/** Packs the requests into as few bodies as possible (packBatch). */
+export const packRequests = (
+  requests: readonly OutgoingRequest[],
+  bodyBytes: number,
+  largeBodyBytes?: number,
+): readonly Uint8Array[] => packBatch(requests, writeRequest, bodyBytes, largeBodyBytes);
+
+// Requests.
+
+const getCodes = { linearizable: 1, stale: 2 } as const;
+
+function writeRequest({ id, body, onBehalfOf }: OutgoingRequest): void {
+  if (onBehalfOf !== undefined) writeOnBehalfHeader(id, onBehalfOf);
+  if (body.kind === "plain-put") {
+    packer.array(3, [id, writeRequestCode]);
+    const from = packer.beginBinary();
+    writePut(body.put);
+    packer.endBinary(from);
+  } else if (isCurrentGet(body)) {
+    packer.array(3, [id, getCodes[body.consistency]]);
+    packer.byteString(body.operation.key);
+  } else if (isFirstPage(body)) {
+    const { limit, prefix, from, to } = body.operation;
+    packer.array(5, [id, limit]);
+    packer.byteString(prefix);
+    packer.byteString(from);
+    packer.byteString(to);
+  } else storeCodec.writeRequest({ id, body });
+}
+
+type CurrentGet = {
+  readonly kind: "read";
+  readonly consistency: "linearizable" | "stale";
+  readonly operation: GetOperation;
+};
+
+const isCurrentGet = (body: RequestBody): body is CurrentGet =>
+  body.kind === "read" && body.operation.kind === "get" && body.operation.revision === noRevision;
+
+type FirstPage = {
+  readonly kind: "read";
+  readonly consistency: "linearizable";
+  readonly operation: ListOperation;
+};
+
+function isFirstPage(body: RequestBody): body is FirstPage {
+  if (body.kind !== "read" || body.operation.kind !== "list") return false;
+  const { after, includeValues, revision, isReversed } = body.operation;
+  if (isReversed === true) return false;
+  return (
+    body.consistency === "linearizable" && after === "" && includeValues && revision === noRevision
+  );
+}
+
+function readFirstPage(id: number, limit: number): ClientRequest | null {
+  const prefix = unpacker.byteString();
+  const from = unpacker.byteString();
+  const to = unpacker.byteString();
+  if (prefix === null || from === null || to === null) return null;
+  const operation = { ...listAllKeys, prefix, from, to, limit, includeValues: true };
+  if (validateOperation(operation) !== null) return null;
+  return { id, body: { kind: "read", operation, consistency: "linearizable" } };
+}
+
+function readRequest(id: number, code: number, fieldCount: number | null): ClientRequest | null {
+  if (fieldCount === 5) return readFirstPage(id, code);
+  if (fieldCount !== 3) return null;
+  const requestedKey = unpacker.byteString();
+  if (code !== getCodes.linearizable && code !== getCodes.stale) return null;
+  if (!requestedKey || requestedKey.length > storeLimits.keyBytesMax) return null;
+  const consistency = code === getCodes.stale ? "stale" : "linearizable";
+  return { id, body: { kind: "read", operation: getOperation(requestedKey), consistency } };
+}
+
+// Responses.
+
+function writeResponse({ id, outcome }: ClientResponse): boolean {
+  const reply = outcome.kind === "replied" ? outcome.reply : null;
+  if (outcome.kind === "replied" && reply?.kind === "written" && reply.lease === noLease) {
+    packer.array(4, [id, outcome.index, outcome.term, reply.revision]);
+  } else if (
+    outcome.kind === "replied" &&
+    reply?.kind === "found" &&
+    reply.leaseTag === undefined
+  ) {
+    const { revision, created, version, lease } = reply;
+    packer.array(8, [id, outcome.index, outcome.term, revision, created, version, lease]);
+    packer.binary(reply.value);
+  } else if (outcome.kind === "replied" && reply?.kind === "absent") {
+    packer.array(3, [id, outcome.index, outcome.term]);
+  } else if (
+    outcome.kind === "replied" &&
+    reply?.kind === "listed" &&
+    isLastPageWithValues(reply)
+  ) {
+    packer.array(5, [id, outcome.index, outcome.term, reply.revision]);
+    writeItems(reply.items);
+  } else if (outcome.kind === "replied" && reply?.kind === "listed") {
+    writePage(id, outcome, reply);
+  } else return false;
+  return true;
+}
+
+/** The bytes of the general form. Its encoder would take twice as long as the store needs to read the page. */
+function writePage(
+  id: number,
+  { index, term }: { readonly index: number; readonly term: number },
+  { revision, items, continueAfter }: Extract<Reply, { kind: "listed" }>,
+): void {
+  const codes = { replied: 0, listed: 5 } as const;
+  packer.array(2, [id]);
+  packer.array(4, [codes.replied]);
+  packer.array(4, [codes.listed, revision]);
+  packer.array(items.length, []);
+  for (const item of items) {
+    packer.array(item.leaseTag === undefined ? 6 : 7, []);
+    packer.byteString(item.key);
+    packer.number(item.revision);
+    packer.number(item.created);
+    packer.number(item.version);
+    packer.number(item.lease);
+    if (item.value === null) packer.nil();
+    else packer.binary(item.value);
+    if (item.leaseTag !== undefined) packer.number(item.leaseTag);
+  }
+  if (continueAfter === null) packer.nil();
+  else packer.byteString(continueAfter);
+  packer.number(index);
+  packer.number(term);
+}
+
+const isLastPageWithValues = (page: Extract<Reply, { kind: "listed" }>): boolean =>
+  page.continueAfter === null &&
+  page.items.every(({ value, leaseTag }) => value !== null && leaseTag === undefined);
+
+function writeItems(items: readonly KeyVersion[]): void {
+  packer.array(items.length, []);
+  for (const { revision, created, version, lease, key, value } of items) {
+    packer.array(6, [revision, created, version, lease]);
+    packer.byteString(key);
+    packer.binary(value!);
+  }
+}
+
+function readItem(): KeyVersion | null {
+  if (unpacker.arrayLength() !== 6) return null;
+  const revision = unpacker.revision();
+  const created = unpacker.revision();
+  const version = unpacker.uint48();
+  const lease = unpacker.uint48();
+  const key = unpacker.byteString();
+  const value = unpacker.binary();
+  if (revision === null || created === null || version === null || lease === null) return null;
+  if (version >= 2 ** 32 || !key || key.length > storeLimits.keyBytesMax) return null;
+  if (value === null || value.length > storeLimits.valueBytesMax) return null;
+  return { key, value, revision, created, version, lease };
+}
+
+function readResponse(id: number, fieldCount: number | null): ClientResponse | null {
+  const index = unpacker.termOrIndex();
+  const term = unpacker.termOrIndex();
+  if (index === null || term === null) return null;
+  if (fieldCount === 3)
+    return { id, outcome: { kind: "replied", reply: { kind: "absent" }, index, term } };
+  const revision = unpacker.revision();
+  if (revision === null) return null;
+  if (fieldCount === 4) {
+    const reply = { kind: "written", revision, lease: noLease } as const;
+    return { id, outcome: { kind: "replied", reply, index, term } };
+  }
+  if (fieldCount === 5) {
+    const count = unpacker.arrayLength();
+    if (count === null || count > storeLimits.listKeysMax) return null;
+    const items = readElements(count, readItem);
+    if (items === null) return null;
+    const reply = { kind: "listed", revision, items, continueAfter: null } as const;
+    return { id, outcome: { kind: "replied", reply, index, term } };
+  }
+  if (fieldCount !== 8) return null;
+  const created = unpacker.revision();
+  const version = unpacker.uint48();
+  const lease = unpacker.uint48();
+  const value = unpacker.binary();
+  if (created === null || version === null || lease === null || value === null) return null;
+  if (version >= 2 ** 32 || value.length > storeLimits.valueBytesMax) return null;
+  const reply = { kind: "found", revision, created, version, lease, value } as const;
+  return { id, outcome: { kind: "replied", reply, index, term } };
+}
+
+function readElements<Element>(
+  count: number,
+  read: () => Element | null,
+): readonly Element[] | null {
+  const elements: Element[] = [];
+  while (elements.length < count) {
+    const element = read();
+    if (element === null) return null;
+    elements.push(element);
+  }
+  return elements;
+}

@@ -1,0 +1,723 @@
+/**
+ * Operations, commands and replies as s-expressions, for the prompt, `inspect` and transactions:
+ *
+ *   (put "k" "v" (if-revision 3) (ttl 5000))  (delete "k")  (cas "k" "old" "new")  (incr "k" -5)
+ *   (get "k" (at 42))  (list "prefix" (from "a") (to "m") (after "k") (limit 10) (values) (at 42))
+ *   (if (and (= (revision "k") 3) (exists "l")) (put "k" "v") (do (get "k") (get "l")))
+ *   (do (put "k" "v") (delete-range "prefix"))
+ *   (register (nonce 7))  (request (session 12) (sequence 3) (acknowledged 2) (put …))  (expire 12 15)
+ *
+ * A condition compares with = != < <= > >=, the `revision`, `created`, `version`, `lease`, `count` or `value` of a key or of
+ * `(range "prefix" (from "a") (to "m"))`. Further conditions are `(exists "k")`, `(absent "k")`, `(not C)`, `(and C …)` and
+ * `(or C …)`.
+ *
+ * The parser also accepts the short names of the command line (`del`, `ls`), and the commands of the original rusty-boat:
+ * `(Set "k" "v")`, `(Get . "k")`, `(Delete "k")`, `(Noop)`. It does not check sizes; the encoder checks them for all clients.
+ */
+
+import { unreachable } from "../../base/assert.ts";
+import { encodeUtf8, fromBinaryString, toBinaryString } from "../../base/bytes.ts";
+import { idLimits, noRevision } from "../../base/ids.ts";
+import {
+  formatSexp,
+  headSymbol,
+  type Sexp,
+  type SexpInput,
+  stringOrBytes,
+  symbol,
+  tagged,
+} from "../../base/sexpr.ts";
+import type { AccessChange } from "./access-commands.ts";
+import type { Author } from "./authored.ts";
+import {
+  type Compare,
+  type ComparisonOperator,
+  comparedFields,
+  comparisonOperators,
+  type HistoryItem,
+  isTxnOperation,
+  type KeyRange,
+  type ListedLease,
+  listAllKeys,
+  noLease,
+  type Operation,
+  type Reply,
+  type StoreCommand,
+  storeLimits,
+  type TxnOperation,
+} from "./command.ts";
+import { leaseTagMax } from "./lease-tags.ts";
+import type { UserChange } from "./user-commands.ts";
+
+/** How the value of a field is written. */
+type Field<Value = unknown> = {
+  /** The option has no value: `(values)`. */
+  readonly isFlag?: true;
+  /** The field is an array of all remaining values: `(leases-keep-alive 12 15)`. */
+  readonly isRepeated?: true;
+  /** `where` names the option that contains the value, for errors. */
+  parse(value: Sexp | undefined, where: string): Value;
+  /** null: the option is left out, because the field has a value of another kind. */
+  format(value: Value): readonly SexpInput[] | null;
+};
+
+/** Formats the key as a string if it is printable UTF-8, otherwise as bytes. */
+export const keyToSexp = (key: string): Sexp => stringOrBytes(fromBinaryString(key));
+
+const keyField = (what: string): Field<string> => ({
+  parse: (value, where) => toBinaryString(parseBytes(value, `${what}${where}`)),
+  format: (key) => [keyToSexp(key)],
+});
+
+const bytesField = (what: string): Field<Uint8Array> => ({
+  parse: (value, where) => parseBytes(value, `${what}${where}`),
+  format: (value) => [stringOrBytes(value)],
+});
+
+const integerField = (what: string, min = 0, max: number = idLimits.uint48Max): Field<number> => ({
+  parse: (value, where) => {
+    if (value?.kind === "integer" && value.value >= min && value.value <= max) return value.value;
+    throw new CommandSyntaxError(`has no ${what}${where}`);
+  },
+  format: (number) => [number],
+});
+
+const flagField: Field<boolean> = {
+  isFlag: true,
+  parse: () => true,
+  format: (isSet) => (isSet ? [] : null),
+};
+
+const repeatedField = (field: Field): Field => ({
+  isRepeated: true,
+  parse: field.parse,
+  format: (values) => (values as readonly unknown[]).flatMap((value) => field.format(value) ?? []),
+});
+
+/** A field that is a union. The option selects the kind, and contains its only field. */
+const variantField = (kind: string, name: string, field: Field): Field => ({
+  ...field,
+  parse: (value, where) => ({ kind, [name]: field.parse(value, where) }),
+  format: (union) => {
+    const fields = union as Readonly<Record<string, unknown>> | null;
+    return fields?.["kind"] === kind ? field.format(fields[name]) : null;
+  },
+});
+
+/** Like `variantField`, for a kind without a field. */
+const variantFlag = (kind: string): Field<{ readonly kind: string } | null> => ({
+  isFlag: true,
+  parse: () => ({ kind }),
+  format: (union) => (union?.kind === kind ? [] : null),
+});
+
+type Syntax = {
+  /** Values in this order. Those with a default can be left out. */
+  readonly values: Readonly<Record<string, Field>>;
+  /** By the name of the option: the name of its field. All have a default. */
+  readonly options: Readonly<Record<string, readonly [name: string, field: Field]>>;
+  readonly defaults: Readonly<Record<string, unknown>>;
+};
+
+const { listKeysMax, leaseMsMin, leaseMsMax } = storeLimits;
+const key = keyField("the key");
+const prefix = keyField("the prefix");
+const revision = integerField("revision");
+const lease = integerField("lease id");
+const leaseTag = integerField("tag of a lease", 1, leaseTagMax);
+const limit = integerField(`limit from 1 to ${listKeysMax}`, 1, listKeysMax);
+const ttlMs = integerField(`TTL from ${leaseMsMin} to ${leaseMsMax} ms`, leaseMsMin, leaseMsMax);
+const { kind: _, ...listDefaults } = listAllKeys;
+
+/** For the store, an empty end means no end. That is written by leaving out the option. */
+const rangeEnd: typeof key = {
+  ...key,
+  parse: (value, where) => {
+    const end = key.parse(value, where);
+    if (end === "") throw new CommandSyntaxError(`has an empty key${where}`);
+    return end;
+  },
+};
+
+const range: Syntax = {
+  values: { prefix },
+  options: { from: ["from", key], to: ["to", rangeEnd] },
+  defaults: { from: "", to: "" },
+};
+
+const tagSyntax: Syntax = { values: {}, options: { tag: ["leaseTag", leaseTag] }, defaults: {} };
+
+const putOptions: Syntax["options"] = {
+  "if-absent": ["condition", variantFlag("absent")],
+  "if-revision": ["condition", variantField("revision", "revision", revision)],
+  ttl: ["expiry", variantField("ttl", "ttlMs", ttlMs)],
+  lease: ["expiry", variantField("lease", "lease", lease)],
+};
+
+const syntaxes: Readonly<
+  Record<
+    Exclude<Operation["kind"], "txn" | "access" | "access-read">,
+    Syntax & { readonly usage: string }
+  >
+> = {
+  put: {
+    usage:
+      '(put "key" "value")  (put "key" "value" (if-absent))  (put "key" "value" (if-revision 3) (ttl 5000))',
+    values: { key, value: bytesField("the value") },
+    options: putOptions,
+    defaults: { condition: { kind: "always" }, expiry: null },
+  },
+  // Without a value, the key keeps its own.
+  update: {
+    usage: '(update "key" "value" (keep-lease))  (update "key" (lease 12))',
+    values: { key, value: bytesField("the value") },
+    options: { ...putOptions, "keep-lease": ["expiry", variantFlag("keep")] },
+    defaults: { value: null, condition: { kind: "always" }, expiry: null },
+  },
+  delete: { usage: '(delete "key")', values: { key }, options: {}, defaults: {} },
+  // The prefix is required, so that no key is deleted by mistake.
+  "delete-range": {
+    usage: '(delete-range "prefix")  (delete-range "prefix" (from "a") (to "m") (unbounded))',
+    ...range,
+    options: { ...range.options, unbounded: ["isUnbounded", flagField] },
+  },
+  cas: {
+    usage: '(cas "key" "expected" "new")',
+    values: { key, expected: bytesField("the expected value"), value: bytesField("the new value") },
+    options: {},
+    defaults: {},
+  },
+  get: {
+    usage: '(get "key")  (get "key" (at 42))',
+    values: { key },
+    options: { at: ["revision", revision] },
+    defaults: { revision: noRevision },
+  },
+  list: {
+    usage:
+      '(list)  (list "prefix")  (list "prefix" (from "a") (to "m") (after "key") (limit 10) (values))',
+    values: { prefix },
+    options: {
+      ...range.options,
+      after: ["after", key],
+      limit: ["limit", limit],
+      values: ["includeValues", flagField],
+      reverse: ["isReversed", flagField],
+      at: ["revision", revision],
+    },
+    defaults: listDefaults,
+  },
+  count: {
+    usage: '(count)  (count "prefix" (from "a") (to "m") (after "key") (at 42))',
+    values: { prefix },
+    options: { ...range.options, after: ["after", key], at: ["revision", revision] },
+    defaults: { prefix: "", ...range.defaults, after: "", revision: noRevision },
+  },
+  history: {
+    usage: '(history "key")  (history "key" (before 42) (limit 10))',
+    values: { key },
+    options: { before: ["before", revision], limit: ["limit", limit] },
+    defaults: { before: noRevision, limit: listKeysMax },
+  },
+  incr: {
+    usage: '(incr "key")  (incr "key" -5)  (incr "key" (ttl 5000))',
+    values: { key, by: integerField("whole number", Number.MIN_SAFE_INTEGER) },
+    options: { ttl: ["ttlMs", ttlMs] },
+    defaults: { by: 1 },
+  },
+  schedule: {
+    usage: '(schedule "prefix" "clock" "value" (delay 5000) (unique "key"))',
+    values: { prefix, clock: keyField("the clock"), value: bytesField("the value") },
+    options: { delay: ["delayMs", integerField("delay")], unique: ["unique", key] },
+    defaults: { delayMs: 0, unique: "" },
+  },
+  take: {
+    usage: '(take "prefix" "clock" "new prefix" (delay 5000) (limit 10))',
+    values: { prefix, clock: keyField("the clock"), into: keyField("the new prefix") },
+    options: { delay: ["delayMs", integerField("delay")], limit: ["limit", integerField("limit")] },
+    defaults: { delayMs: 0, limit: 1 },
+  },
+  admit: {
+    usage: '(admit "key" 100 60000)  (admit "key" 100 60000 (cost 5))',
+    values: { key, limit: integerField("limit", 1), windowMs: ttlMs },
+    options: { cost: ["cost", integerField("cost", 1)] },
+    defaults: { cost: 1 },
+  },
+  noop: { usage: "(noop)", values: {}, options: {}, defaults: {} },
+  abort: { usage: '(if (absent "key") (abort))', values: {}, options: {}, defaults: {} },
+  "keep-history": {
+    usage: "(keep-history 600000)",
+    values: { durationMs: integerField("duration in milliseconds") },
+    options: {},
+    defaults: {},
+  },
+  compact: { usage: "(compact 42)", values: { revision }, options: {}, defaults: {} },
+  jump: {
+    usage: "(jump 5000000)  (jump 5000000 (compact))",
+    values: { revision },
+    options: { compact: ["compactsAlways", flagField] },
+    defaults: { compactsAlways: false },
+  },
+  "lease-grant": {
+    usage: "(lease-grant 5000)  (lease-grant 5000 (lease 12))",
+    values: { ttlMs },
+    options: { lease: ["lease", lease], tag: ["leaseTag", leaseTag] },
+    defaults: { lease: noLease },
+  },
+  "lease-revoke": { usage: "(lease-revoke 12)", values: { lease }, options: {}, defaults: {} },
+  "lease-keep-alive": {
+    usage: "(lease-keep-alive 12)",
+    values: { lease },
+    options: {},
+    defaults: {},
+  },
+  "leases-keep-alive": {
+    usage: "(leases-keep-alive 12 15)",
+    values: { leases: repeatedField(lease) },
+    options: {},
+    defaults: {},
+  },
+  "lease-keys": {
+    usage: '(lease-keys 12)  (lease-keys 12 (after "key"))',
+    values: { lease },
+    options: { after: ["after", key] },
+    defaults: { after: "" },
+  },
+  leases: {
+    usage: "(leases)  (leases (after 12) (limit 10))",
+    values: {},
+    options: { after: ["after", lease], limit: ["limit", limit] },
+    defaults: { after: 0, limit: listKeysMax },
+  },
+};
+
+const transactionUsage = {
+  if: '(if (= (revision "key") 3) (put "key" "value") (get "key"))  (if (and …) (do … …) (do …))',
+  do: '(do (put "a" "1") (put "b" "2"))',
+  txn: '(txn (do (put "a" "1") (put "b" "2")))  (txn (do (delete-range "a")) (unbounded))',
+};
+
+const otherNames: Readonly<Record<string, string>> = { set: "put", del: "delete", ls: "list" };
+
+/** Thrown by the parsing functions. The message is the predicate of a sentence whose subject is the expression. */
+class CommandSyntaxError extends Error {}
+
+type ParsedOperation =
+  | { readonly kind: "parsed"; readonly operation: Operation }
+  /** `problem` is the predicate of a sentence whose subject is the expression; `usage` shows the correct syntax. */
+  | { readonly kind: "refused"; readonly problem: string; readonly usage: string };
+
+export function parseOperation(value: Sexp): ParsedOperation {
+  const usages = { ...syntaxes, ...transactionUsage };
+  const name = operationName(value);
+  const refused = (problem: string, usage: string) =>
+    ({ kind: "refused", problem, usage }) as const;
+  if (name === null) {
+    const problem = "is not an operation: an operation is a list that begins with its name";
+    return refused(problem, syntaxes.put.usage);
+  }
+  if (!isKeyOf(usages, name)) {
+    const problem = `is not an operation: the name "${headSymbol(value)}" is unknown`;
+    return refused(problem, `valid names are ${Object.keys(usages).join(" ")}`);
+  }
+  try {
+    return { kind: "parsed", operation: parseInner(value) };
+  } catch (error) {
+    if (!(error instanceof CommandSyntaxError)) throw error;
+    const syntax = usages[name];
+    return refused(error.message, typeof syntax === "string" ? syntax : syntax.usage);
+  }
+}
+
+const isKeyOf = <Key extends string>(
+  record: Readonly<Record<Key, unknown>>,
+  name: string,
+): name is Key => Object.hasOwn(record, name);
+
+/** The name may begin with a capital letter, as in the original rusty-boat. */
+function operationName(value: Sexp): string | null {
+  const typed = headSymbol(value);
+  if (typed === null) return null;
+  const name = typed.charAt(0).toLowerCase() + typed.slice(1);
+  return isKeyOf(otherNames, name) ? otherNames[name]! : name;
+}
+
+/** An error is reported for the whole operation, also if it is in a transaction. */
+function parseInner(value: Sexp): Operation {
+  const name = operationName(value);
+  const parts = argumentsOf(value);
+  if (name === "if") return parseIf(parts);
+  if (name === "do") {
+    const compare = { kind: "and", operands: [] } as const;
+    return { kind: "txn", compare, success: parts.map(parseTxnOperation), failure: [] };
+  }
+  if (name === "txn") return parseTxn(parts);
+  if (name !== null && isKeyOf(syntaxes, name))
+    return { kind: name, ...parseFields(parts, syntaxes[name]) } as Operation;
+  throw new CommandSyntaxError(`has ${formatSexp(value)} instead of an operation`);
+}
+
+function parseFields(parts: readonly Sexp[], { values, options, defaults }: Syntax): object {
+  const fields: Record<string, unknown> = {};
+  let at = 0;
+  for (const [name, field] of Object.entries(values)) {
+    if (field.isRepeated === true) {
+      fields[name] = parts.slice(at).map((part) => field.parse(part, ""));
+      at = parts.length;
+      continue;
+    }
+    const value = parts[at];
+    if (name in defaults && (value === undefined || value.kind === "list")) continue;
+    fields[name] = field.parse(value, "");
+    at += 1;
+  }
+  for (const part of parts.slice(at)) {
+    const option = headSymbol(part) ?? "";
+    if (!isKeyOf(options, option)) {
+      if (Object.keys(options).length === 0) expectAtMost([part], 0);
+      throw new CommandSyntaxError(`has ${formatSexp(part)} instead of an option`);
+    }
+    const [name, field] = options[option]!;
+    if (name in fields) expectAtMost([part], 0);
+    const arguments_ = argumentsOf(part);
+    expectAtMost(arguments_, field.isFlag === true ? 0 : 1);
+    fields[name] = field.parse(arguments_[0], ` in ${formatSexp(part)}`);
+  }
+  return { ...defaults, ...fields };
+}
+
+/** Leaves out the fields with the default value. */
+function formatFields(value: object, { values, options, defaults }: Syntax): readonly SexpInput[] {
+  const fields = value as Readonly<Record<string, unknown>>;
+  const isGiven = (name: string): boolean => fields[name] !== defaults[name];
+  return [
+    ...Object.entries(values).flatMap(([name, field]) =>
+      isGiven(name) ? (field.format(fields[name]) ?? []) : [],
+    ),
+    ...Object.entries(options).flatMap(([option, [name, field]]) => {
+      const parts = isGiven(name) ? field.format(fields[name]) : null;
+      return parts === null ? [] : [tagged(option, ...parts)];
+    }),
+  ];
+}
+
+/** A dotted argument, `(Get . "k")`, is equal to `(Get "k")`. */
+function argumentsOf(value: Sexp): readonly Sexp[] {
+  if (value.kind === "list") return value.items.slice(1);
+  return value.kind === "dotted" ? [...value.items.slice(1), value.tail] : [];
+}
+
+function expectAtMost(parts: readonly Sexp[], count: number): void {
+  const surplus = parts[count];
+  if (surplus !== undefined)
+    throw new CommandSyntaxError(`has an unexpected argument ${formatSexp(surplus)}`);
+}
+
+/** Accepts only strings and bytes, because a symbol or number is ambiguous (`007`). */
+function parseBytes(value: Sexp | undefined, what: string): Uint8Array {
+  if (value === undefined) throw new CommandSyntaxError(`lacks ${what}`);
+  switch (value.kind) {
+    case "string":
+      return encodeUtf8(value.text);
+    case "bytes":
+      return value.bytes.slice();
+    case "symbol":
+    case "integer":
+      throw new CommandSyntaxError(`needs ${what} in double quotes: "${formatSexp(value)}"`);
+    case "list":
+    case "dotted":
+      throw new CommandSyntaxError(`has ${formatSexp(value)} instead of ${what}`);
+    default:
+      return unreachable(value);
+  }
+}
+
+type Transaction = Extract<Operation, { kind: "txn" }>;
+
+function parseIf(parts: readonly Sexp[]): Transaction {
+  expectAtMost(parts, 3);
+  const [compare, success, failure] = parts;
+  if (compare === undefined) throw new CommandSyntaxError("lacks a condition");
+  if (success === undefined) throw new CommandSyntaxError("lacks an operation");
+  return {
+    kind: "txn",
+    compare: parseCompare(compare),
+    success: parseBranch(success),
+    failure: failure === undefined ? [] : parseBranch(failure),
+  };
+}
+
+/** `(txn X)` is equal to `X`. */
+function parseTxn(parts: readonly Sexp[]): Operation {
+  const [inner, option] = parts;
+  const isUnbounded = option !== undefined && formatSexp(option) === "(unbounded)";
+  expectAtMost(parts, isUnbounded ? 2 : 1);
+  if (inner === undefined) throw new CommandSyntaxError("lacks its operation");
+  const operation = parseInner(inner);
+  if (operation.kind === "txn") return isUnbounded ? { ...operation, isUnbounded } : operation;
+  throw new CommandSyntaxError(`has ${formatSexp(inner)} instead of (if …) or (do …)`);
+}
+
+function parseBranch(value: Sexp): readonly TxnOperation[] {
+  if (headSymbol(value) !== "do") return [parseTxnOperation(value)];
+  return argumentsOf(value).map(parseTxnOperation);
+}
+
+function parseTxnOperation(value: Sexp): TxnOperation {
+  const operation = parseInner(value);
+  const text = formatSexp(value);
+  const isPut = operation.kind === "put" || operation.kind === "update";
+  if (isPut && operation.condition.kind !== "always")
+    throw new CommandSyntaxError(`has a condition in ${text}: in a transaction, use (if …)`);
+  if (isTxnOperation(operation)) return operation;
+  throw new CommandSyntaxError(`has ${text}, which is not allowed in a transaction`);
+}
+
+function parseCompare(value: Sexp): Compare {
+  const name = headSymbol(value);
+  const parts = argumentsOf(value);
+  const relation = comparisonOperators.find((operator) => operator === name);
+  if (relation !== undefined) return parseComparison(value, relation);
+  if (name === "and" || name === "or") return { kind: name, operands: parts.map(parseCompare) };
+  if (name !== "exists" && name !== "absent" && name !== "not")
+    throw new CommandSyntaxError(`has ${formatSexp(value)} instead of a comparison`);
+  expectAtMost(parts, 1);
+  if (name === "not") {
+    if (parts[0] === undefined) throw new CommandSyntaxError("has (not) without a condition");
+    return { kind: "not", operand: parseCompare(parts[0]) };
+  }
+  const exists = { kind: "exists", keys: parseSelection(parts[0], value) } as const;
+  return name === "exists" ? exists : { kind: "not", operand: exists };
+}
+
+function parseComparison(value: Sexp, relation: ComparisonOperator): Compare {
+  const [left, right, ...rest] = argumentsOf(value);
+  const where = ` in ${formatSexp(value)}`;
+  const hasTag = left !== undefined && headSymbol(left) === "lease" && rest.length === 1;
+  if (left === undefined || right === undefined || (rest.length > 0 && !hasTag))
+    throw new CommandSyntaxError(`does not compare two values${where}`);
+  const parts = argumentsOf(left);
+  expectAtMost(parts, 1);
+  const keys = parseSelection(parts[0], left);
+  const name = headSymbol(left);
+  if (name === "value")
+    return { kind: "value", keys, relation, value: parseBytes(right, `the value${where}`) };
+  const field = [...comparedFields, "count" as const].find((known) => known === name);
+  if (field !== undefined) {
+    const operand = integerField(field).parse(right, where);
+    return { kind: "number", field, keys, relation, operand, ...parseFields(rest, tagSyntax) };
+  }
+  const expected = '(revision "key") or (value "key")';
+  throw new CommandSyntaxError(`has ${formatSexp(left)} instead of ${expected}`);
+}
+
+/** One key, or `(range "prefix" …)`. `whole` is the expression that contains it. */
+const parseSelection = (value: Sexp | undefined, whole: Sexp): string | KeyRange =>
+  value !== undefined && headSymbol(value) === "range"
+    ? (parseFields(argumentsOf(value), range) as KeyRange)
+    : key.parse(value, ` in ${formatSexp(whole)}`);
+
+export function operationToSexp(operation: Operation): Sexp {
+  if (operation.kind === "txn") return transactionToSexp(operation);
+  if (operation.kind === "access") return accessToSexp(operation.change);
+  if (operation.kind === "access-read") return tagged(operation.kind, symbol(operation.query.kind));
+  return tagged(operation.kind, ...formatFields(operation, syntaxes[operation.kind]));
+}
+
+/** Uses the short form `(do …)` if there is no condition. */
+function transactionToSexp({ isUnbounded, ...transaction }: Transaction): Sexp {
+  if (isUnbounded === true)
+    return tagged("txn", transactionToSexp(transaction), tagged("unbounded"));
+  const { compare, success, failure } = transaction;
+  const always = compare.kind === "and" && compare.operands.length === 0;
+  if (always && failure.length === 0) return tagged("do", ...success.map(operationToSexp));
+  const last = failure.length === 0 ? [] : [branchToSexp(failure)];
+  return tagged("if", compareToSexp(compare), branchToSexp(success), ...last);
+}
+
+function branchToSexp(operations: readonly TxnOperation[]): Sexp {
+  const [only] = operations;
+  // A `(do …)` that is alone would be taken for the operations of the branch.
+  if (only !== undefined && operations.length === 1 && only.kind !== "txn")
+    return operationToSexp(only);
+  return tagged("do", ...operations.map(operationToSexp));
+}
+
+function compareToSexp(compare: Compare): Sexp {
+  switch (compare.kind) {
+    case "exists":
+      return tagged("exists", selectionToSexp(compare.keys));
+    case "number": {
+      const { relation, field, keys, operand } = compare;
+      return tagged(
+        relation,
+        tagged(field, selectionToSexp(keys)),
+        operand,
+        ...formatFields(compare, tagSyntax),
+      );
+    }
+    case "value": {
+      const { relation, keys, value } = compare;
+      return tagged(relation, tagged("value", selectionToSexp(keys)), stringOrBytes(value));
+    }
+    case "not":
+      return tagged("not", compareToSexp(compare.operand));
+    case "and":
+    case "or":
+      return tagged(compare.kind, ...compare.operands.map(compareToSexp));
+    default:
+      return unreachable(compare);
+  }
+}
+
+const selectionToSexp = (keys: string | KeyRange): Sexp =>
+  typeof keys === "string" ? keyToSexp(keys) : tagged("range", ...formatFields(keys, range));
+
+export function commandToSexp(command: StoreCommand): Sexp {
+  switch (command.kind) {
+    case "register":
+      return tagged("register", tagged("nonce", command.nonce), ...authorToSexp(command.author));
+    case "request": {
+      const ids = numberFields(command, ["session", "sequence", "acknowledged"]);
+      return tagged(
+        "request",
+        ...ids,
+        ...authorToSexp(command.author),
+        operationToSexp(command.operation),
+      );
+    }
+    case "expire":
+      return tagged("expire", ...command.leases);
+    case "client-urls":
+      return tagged(
+        command.kind,
+        ...command.members.map(({ id, urls }) => tagged("node", id, ...urls)),
+      );
+    case "quota": {
+      const { memoryBytes, diskBytes, historyBytes } = command.quota;
+      const sizes = { memory: memoryBytes, disk: diskBytes, history: historyBytes };
+      return tagged("quota", ...numberFields(sizes, Object.keys(sizes)));
+    }
+    default:
+      return unreachable(command);
+  }
+}
+
+function authorToSexp(author: Author | undefined): readonly Sexp[] {
+  if (author === undefined) return [];
+  const how = author.isOnBehalf ? ["on-behalf"] : author.child === null ? [] : ["child"];
+  return [tagged("author", author.name, ...how.map(symbol))];
+}
+
+/** `(create-key "billing" (readwrite "billing/" "billing0"))`. It cannot be parsed: a key needs a secret. */
+/** Without the hash of a password. */
+function userChangeToSexp(change: UserChange): Sexp {
+  const names = [
+    ...("name" in change ? [change.name] : []),
+    ...("role" in change ? [change.role] : []),
+  ];
+  const keys = "permission" in change ? change.permission : "key" in change ? change : null;
+  const bounds = keys === null ? [] : [keyToSexp(keys.key), keyToSexp(keys.rangeEnd)];
+  const access = "permission" in change ? [symbol(change.permission.access)] : [];
+  return tagged(change.kind, ...names, ...access, ...bounds);
+}
+
+function accessToSexp(change: AccessChange): Sexp {
+  if (change.kind === "users") return userChangeToSexp(change.change);
+  const name = "name" in change ? [change.name] : "id" in change ? [change.id] : [];
+  const grants = ("grants" in change ? change.grants : []).map(({ access, from, to }) =>
+    tagged(access, keyToSexp(from), keyToSexp(to)),
+  );
+  return tagged(change.kind, ...name, ...grants);
+}
+
+/** `(session 12) (revision 3)`: those of the fields that the object has. */
+const numberFields = (value: object, names: readonly string[]): readonly Sexp[] =>
+  names.flatMap((name) => {
+    const number = (value as Readonly<Record<string, unknown>>)[name];
+    const isLeftOut = number === 0 && ["created", "version", "lease"].includes(name);
+    if (typeof number !== "number" || isLeftOut) return [];
+    return [tagged(name === "ttlMs" ? "ttl" : name === "leaseTag" ? "tag" : name, number)];
+  });
+
+const metadataFields = ["revision", "created", "version", "lease", "leaseTag"] as const;
+
+export function replyToSexp(reply: Reply): Sexp {
+  const { kind } = reply;
+  switch (kind) {
+    case "found": {
+      const value = tagged("value", stringOrBytes(reply.value));
+      return tagged(kind, ...numberFields(reply, metadataFields), value);
+    }
+    case "listed":
+    case "history":
+    case "leases-listed": {
+      const items = reply.items.map((item) =>
+        "key" in item ? versionToSexp(item) : listedLeaseToSexp(item),
+      );
+      const hasMore = reply.kind === "listed" ? reply.continueAfter !== null : reply.hasMore;
+      const end = symbol(hasMore ? "more" : "end");
+      return tagged(kind, ...numberFields(reply, ["now", "revision"]), ...items, end);
+    }
+    case "counted": {
+      const end = symbol(reply.continueAfter === null ? "end" : "more");
+      return tagged(kind, ...numberFields(reply, ["revision", "keys"]), end);
+    }
+    case "transacted": {
+      const branch = tagged(reply.branch, ...reply.replies.map(replyToSexp));
+      return tagged(kind, tagged("revision", reply.revision), branch);
+    }
+    case "scheduled": {
+      const items = reply.items.map((item) => tagged("key", keyToSexp(item.key)));
+      return tagged(kind, ...numberFields(reply, ["revision", "nextMs"]), ...items);
+    }
+    case "admitted":
+      return tagged(kind, ...numberFields(reply, ["remaining", "retryAfterMs"]));
+    case "access":
+      return tagged(kind, symbol(reply.answer.kind));
+    case "denied":
+      return tagged(kind, reply.denial.name, symbol(reply.denial.kind));
+    case "revision-unavailable":
+      return tagged(kind, reply.revision);
+    case "not-incremented":
+      return tagged(kind, symbol(reply.reason), tagged("revision", reply.revision));
+    case "txn-refused":
+      return tagged(kind, symbol(reply.reason), tagged("operation", reply.operationIndex));
+    case "lease-limit":
+      return tagged(kind, symbol(reply.of));
+    case "store-full":
+      return tagged(kind, symbol(reply.resource), tagged("quota", reply.quotaBytes));
+    case "leases-renewed":
+      return tagged(kind, tagged("unknown", ...reply.unknown));
+    case "lease-keys-listed":
+      return tagged(kind, ...reply.keys.map(keyToSexp), symbol(reply.hasMore ? "more" : "end"));
+    case "expired":
+      return tagged(kind, tagged("leases", ...reply.leases), tagged("keys", reply.keys));
+    default: {
+      const names = ["session", "revision", "lease", "ttlMs", "keys", "value"];
+      return tagged(kind, ...numberFields(reply, names));
+    }
+  }
+}
+
+/** `(lease (id 12) (grant) (ttl 5000) (deadline 9000) (keys 2))`. */
+const listedLeaseToSexp = ({ lease: id, origin, ...fields }: ListedLease): Sexp =>
+  tagged(
+    "lease",
+    tagged("id", id),
+    tagged(origin),
+    ...numberFields(fields, ["leaseTag", "ttlMs", "deadline", "keys"]),
+  );
+
+/** `(item (key "k") (revision 7) (created 3) (version 2) (value "v"))`. */
+function versionToSexp({ key: name, value, author, ...metadata }: HistoryItem): Sexp {
+  const values = value === null ? [] : [tagged("value", stringOrBytes(value))];
+  const fields = numberFields(metadata, metadataFields);
+  return tagged(
+    "item",
+    tagged("key", keyToSexp(name)),
+    ...fields,
+    ...(author === undefined ? [] : [tagged("author", author)]),
+    ...values,
+  );
+}

@@ -1,0 +1,272 @@
+/** The limits of operations. They are checked before an operation is encoded, and after it is decoded. */
+
+import { assert, unreachable } from "../../base/assert.ts";
+import { formatDuration } from "../../base/duration.ts";
+import { isUint48 } from "../../base/ids.ts";
+import { keyNameRule } from "../../protocol/named-keys.ts";
+import type { Schema } from "../../protocol/schema.ts";
+import { accessChangeSchema, accessLimits, accessQuerySchema } from "./access-commands.ts";
+import {
+  type Compare,
+  firstLevelLimits,
+  isTxnOperation,
+  type KeyRange,
+  noLease,
+  type Operation,
+  type StoreLimits,
+  storeLimits,
+  type TxnOperation,
+} from "./command.ts";
+import { namePrefixes } from "./rights.ts";
+import { isTimedStep, keysOfTimedStep, stampBytesMax, type TimedStep } from "./timed-command.ts";
+
+const { keyBytesMax, valueBytesMax, requestBytesMax, listKeysMax, txnOperationsMax, incrementMax } =
+  storeLimits;
+
+/** Why an operation is invalid. Clients and servers make the same checks. */
+export const invalidOperationReasons = {
+  "key-empty": "a key must have at least 1 byte",
+  "key-too-long": `a key can have at most ${keyBytesMax} bytes`,
+  "value-too-long": `a value can have at most ${valueBytesMax} bytes`,
+  "limit-out-of-range": `a list can return at most ${listKeysMax} keys at a time`,
+  "count-out-of-range": `an increment is an integer of at most ${incrementMax}`,
+  "number-out-of-range":
+    "a revision or lease id is an integer from 0 to 2^48 - 1, the target of a jump at most 2^48 - 2^44",
+  "not-in-transaction": "an operation of a transaction cannot have a condition or a revision",
+  "transaction-too-large":
+    `a transaction can have at most ${txnOperationsMax} operations, ${storeLimits.compareNodesMax} comparisons ` +
+    `nested ${storeLimits.compareDepthMax} deep, and ${requestBytesMax} bytes of keys and values`,
+  "request-too-large": `the keys and values of a request can have at most ${requestBytesMax} bytes together`,
+  "invalid-access": `${keyNameRule}; a named key has at most ${accessLimits.grantsMax} prefixes, with ${accessLimits.grantBytesMax / 2} bytes together, none of which is only the beginning of ${namePrefixes.join(", ")}`,
+  "too-many-leases": `one request can renew at most ${storeLimits.renewedLeasesMax} leases`,
+  "ttl-out-of-range": `the TTL of a lease must be between ${formatDuration(storeLimits.leaseMsMin)} and ${formatDuration(storeLimits.leaseMsMax)}`,
+} as const;
+
+export type InvalidOperationReason = keyof typeof invalidOperationReasons;
+
+export function assertValid(toEncode: Operation): void {
+  assert(validateOperation(toEncode) === null, "an operation is validated before it is encoded");
+}
+
+export function validateOperation(
+  operation: Operation,
+  limits: StoreLimits = storeLimits,
+): InvalidOperationReason | null {
+  switch (operation.kind) {
+    case "put":
+    case "update": {
+      const { key, value, condition, expiry } = operation;
+      const ttlProblem = expiry?.kind === "ttl" ? validateTtl(expiry.ttlMs, limits) : null;
+      return (
+        validateKey(key, limits) ??
+        validateValue(value, limits) ??
+        validateNumber(condition.kind === "revision" ? condition.revision : 0) ??
+        validateNumber(expiry?.kind === "lease" ? expiry.lease : 0) ??
+        ttlProblem
+      );
+    }
+    case "cas": {
+      const { key, expected, value } = operation;
+      const keyBytes = limits === firstLevelLimits ? 0 : key.length;
+      return (
+        validateKey(key, limits) ??
+        validateValue(expected, limits) ??
+        validateValue(value, limits) ??
+        validateTotal(keyBytes + expected.length + value.length, limits)
+      );
+    }
+    case "get":
+      return validateKey(operation.key, limits) ?? validateNumber(operation.revision);
+    case "delete":
+      return validateKey(operation.key, limits);
+    case "list":
+    case "count":
+      return (
+        validateRange(operation, limits) ??
+        validateKeyLength(operation.after, limits) ??
+        (operation.kind === "list" ? validateLimit(operation.limit) : null) ??
+        validateNumber(operation.revision)
+      );
+    case "delete-range":
+      return validateRange(operation, limits);
+    case "incr": {
+      const { key, by, ttlMs } = operation;
+      const ttlProblem = ttlMs === undefined ? null : validateTtl(ttlMs, limits);
+      return validateKey(key, limits) ?? (isValidIncrement(by) ? ttlProblem : "count-out-of-range");
+    }
+    case "txn":
+      return validateTransaction(operation, limits);
+    case "history":
+      return (
+        validateKey(operation.key, limits) ??
+        validateLimit(operation.limit) ??
+        validateNumber(operation.before)
+      );
+    case "lease-keys":
+      return validateKeyLength(operation.after, limits) ?? validateNumber(operation.lease);
+    case "leases":
+      return validateLimit(operation.limit) ?? validateNumber(operation.after);
+    case "lease-grant":
+      if (operation.leaseTag !== undefined && operation.lease === noLease)
+        return "number-out-of-range";
+      return validateTtl(operation.ttlMs, limits) ?? validateNumber(operation.lease);
+    case "schedule":
+    case "take":
+    case "admit":
+      return validateTimedStep(operation, limits);
+    case "access":
+      return isEncodable(accessChangeSchema, operation.change) ? null : "invalid-access";
+    case "access-read":
+      return isEncodable(accessQuerySchema, operation.query) ? null : "invalid-access";
+    case "noop":
+    case "abort":
+      return null;
+    case "keep-history":
+      return validateNumber(operation.durationMs);
+    case "compact":
+      return validateNumber(operation.revision);
+    case "jump":
+      if (operation.revision > storeLimits.jumpRevisionMax) return "number-out-of-range";
+      return validateNumber(operation.revision);
+    case "lease-revoke":
+    case "lease-keep-alive":
+      return validateNumber(operation.lease);
+    case "leases-keep-alive":
+      if (operation.leases.length > storeLimits.renewedLeasesMax) return "too-many-leases";
+      return operation.leases.every(isUint48) ? null : "number-out-of-range";
+    default:
+      return unreachable(operation);
+  }
+}
+
+function validateTimedStep(step: TimedStep, limits: StoreLimits): InvalidOperationReason | null {
+  const { keys, prefixes } = keysOfTimedStep(step);
+  if (keys.includes("")) return "key-empty";
+  if (keys.some((key) => key.length > limits.keyBytesMax)) return "key-too-long";
+  if (prefixes.some((prefix) => prefix.length + stampBytesMax > limits.keyBytesMax))
+    return "key-too-long";
+  if (payloadBytes(step, limits) > limits.requestBytesMax) return "request-too-large";
+  if (step.kind === "admit") {
+    const isValid = [step.limit, step.cost].every((count) => isUint48(count) && count >= 1);
+    return isValid ? validateTtl(step.windowMs, limits) : "count-out-of-range";
+  }
+  if (!isUint48(step.delayMs)) return "number-out-of-range";
+  if (step.kind === "schedule") return validateValue(step.value, limits);
+  return step.limit === 0 ? null : validateLimit(step.limit);
+}
+
+const isEncodable = <Value>(schema: Schema<Value>, value: Value): boolean =>
+  schema.fromField(schema.toField(value)) !== undefined;
+
+type Transaction = Extract<Operation, { kind: "txn" }>;
+type Part = Compare | TxnOperation;
+
+/** The limits apply to the transaction with all nested ones. */
+function validateTransaction(
+  transaction: Transaction,
+  limits: StoreLimits,
+): InvalidOperationReason | null {
+  const comparisons: Compare[] = [];
+  const operations: TxnOperation[] = [];
+  // Both return false at the limit of the depth, so deep nesting cannot overflow the stack.
+  const addCompare = (compare: Compare, depth: number): boolean =>
+    depth <= limits.compareDepthMax &&
+    comparisons.push(compare) <= limits.compareNodesMax &&
+    operandsOf(compare).every((operand) => addCompare(operand, depth + 1));
+  const addTransaction = ({ compare, success, failure }: Transaction, depth: number): boolean =>
+    depth <= limits.txnDepthMax &&
+    addCompare(compare, 1) &&
+    [...success, ...failure].every(
+      (operation) =>
+        operations.push(operation) <= limits.txnOperationsMax &&
+        (operation.kind !== "txn" || addTransaction(operation, depth + 1)),
+    );
+  if (!addTransaction(transaction, 1)) return "transaction-too-large";
+  let totalBytes = 0;
+  for (const part of [...comparisons, ...operations]) {
+    const problem = validatePart(part, limits);
+    if (problem !== null) return problem;
+    totalBytes += payloadBytes(part, limits);
+  }
+  return totalBytes > limits.requestBytesMax ? "transaction-too-large" : null;
+}
+
+function validatePart(part: Part, limits: StoreLimits): InvalidOperationReason | null {
+  switch (part.kind) {
+    case "exists":
+    case "number":
+    case "value": {
+      const { keys } = part;
+      return (
+        (typeof keys === "string" ? validateKey(keys, limits) : validateRange(keys, limits)) ??
+        validateValue(part.kind === "value" ? part.value : null, limits) ??
+        validateNumber(part.kind === "number" ? part.operand : 0)
+      );
+    }
+    case "and":
+    case "or":
+    case "not":
+    case "txn":
+      return null;
+    default:
+      return isTxnOperation(part) ? validateOperation(part, limits) : "not-in-transaction";
+  }
+}
+
+function payloadBytes(part: Part, limits: StoreLimits): number {
+  if (isTimedStep(part)) {
+    const { keys, prefixes } = keysOfTimedStep(part);
+    return [...keys, ...prefixes].reduce(
+      (sum, { length }) => sum + length,
+      "value" in part ? part.value.length : 0,
+    );
+  }
+  const keys = "keys" in part ? part.keys : "key" in part ? part.key : "prefix" in part ? part : "";
+  const afterBytes = "after" in part && limits !== firstLevelLimits ? part.after.length : 0;
+  const keyBytes = typeof keys === "string" ? keys.length : rangeBytes(keys);
+  return keyBytes + afterBytes + ("value" in part ? (part.value?.length ?? 0) : 0);
+}
+
+export function operandsOf(compare: Compare): readonly Compare[] {
+  if (compare.kind === "not") return [compare.operand];
+  return compare.kind === "and" || compare.kind === "or" ? compare.operands : [];
+}
+
+const validateNumber = (number: number): InvalidOperationReason | null =>
+  isUint48(number) ? null : "number-out-of-range";
+
+const validateKey = (key: string, limits: StoreLimits): InvalidOperationReason | null =>
+  key.length === 0 ? "key-empty" : validateKeyLength(key, limits);
+
+const validateKeyLength = (key: string, limits: StoreLimits): InvalidOperationReason | null =>
+  key.length > limits.keyBytesMax ? "key-too-long" : null;
+
+const rangeBytes = ({ prefix, from, to }: KeyRange): number =>
+  prefix.length + from.length + to.length;
+
+const validateRange = (range: KeyRange, limits: StoreLimits): InvalidOperationReason | null =>
+  validateKeyLength(range.prefix, limits) ??
+  validateKeyLength(range.from, limits) ??
+  validateKeyLength(range.to, limits) ??
+  validateTotal(rangeBytes(range), limits);
+
+const validateValue = (
+  value: Uint8Array | null,
+  limits: StoreLimits,
+): InvalidOperationReason | null =>
+  value !== null && value.length > limits.valueBytesMax ? "value-too-long" : null;
+
+const validateTotal = (bytes: number, limits: StoreLimits): InvalidOperationReason | null =>
+  bytes > limits.requestBytesMax ? "request-too-large" : null;
+
+const validateLimit = (limit: number): InvalidOperationReason | null =>
+  Number.isInteger(limit) && limit >= 1 && limit <= listKeysMax ? null : "limit-out-of-range";
+
+export const isValidIncrement = (by: number): boolean =>
+  Number.isInteger(by) && Math.abs(by) <= incrementMax;
+
+export const isValidTtl = (ttlMs: number, limits: StoreLimits = storeLimits): boolean =>
+  Number.isInteger(ttlMs) && ttlMs >= limits.leaseMsMin && ttlMs <= limits.leaseMsMax;
+
+const validateTtl = (ttlMs: number, limits: StoreLimits): InvalidOperationReason | null =>
+  isValidTtl(ttlMs, limits) ? null : "ttl-out-of-range";

@@ -1,0 +1,184 @@
+/**
+ * The changes of the store, as watchers read them. Compaction is part of `apply`, so it cannot wait for a watcher.
+ * Instead, this log copies the changes that a watcher still needs, just before they are compacted.
+ */
+import { nextRevision, previousRevision, type Revision } from "../../base/ids.ts";
+import type { KeyTable } from "../keys/key-table.ts";
+import type { KeyVersion } from "../operations/command.ts";
+import { watchEventBytesMax } from "../operations/watch-messages.ts";
+
+type KeptRevision = {
+  readonly revision: Revision;
+  readonly changes: KeyVersion[];
+  /** The position of each among all changes of the revision. */
+  readonly positions: number[];
+  bytes: number;
+};
+
+/** Where a part of a revision begins among all its changes, and its limits: changes that are looked at, and bytes. */
+export type PartRequest = {
+  readonly position: number;
+  readonly changesMax: number;
+  readonly bytesMax: number;
+};
+
+/** `next`: the position of the next part; null after the last one. */
+export type RevisionPart = {
+  readonly changes: readonly KeyVersion[];
+  readonly bytes: number;
+  readonly next: number | null;
+};
+
+export type ChangeLogOptions = {
+  /** Whether a watcher has yet to receive this change. */
+  readonly isNeeded: (key: string, revision: Revision) => boolean;
+  /** Called while the changes up to this revision can still be read. */
+  readonly beforeCompaction?: (last: Revision) => void;
+  /** Size of the copies. Beyond it, the oldest ones are lost. */
+  readonly keptBytesMax: number;
+};
+
+export class ChangeLog {
+  readonly table: KeyTable;
+  readonly #options: ChangeLogOptions;
+  /** No watcher needs an earlier revision. */
+  #neededFrom: Revision | null = null;
+  #first: Revision;
+  /** In order. The copies before `#keptBegin` were dropped. */
+  #kept: (KeptRevision | null)[] = [];
+  #keptBegin = 0;
+  #keptBytes = 0;
+
+  constructor(table: KeyTable, options: ChangeLogOptions) {
+    this.table = table;
+    this.#options = options;
+    this.#first = table.firstKnownRevision;
+    table.beforeCompaction = (revision) => this.#keep(revision);
+  }
+
+  /** A watcher that was accepted before a compaction finds all its changes from this revision on. */
+  get first(): Revision {
+    return this.#first;
+  }
+
+  get keptBytes(): number {
+    return this.#keptBytes;
+  }
+
+  /** A new watcher needs the changes from this revision on. */
+  need(revision: Revision): void {
+    if (this.#neededFrom === null || revision < this.#neededFrom) this.#neededFrom = revision;
+  }
+
+  /** No watcher needs a change before this revision any more. null: there is no watcher. */
+  releaseBefore(revision: Revision | null): void {
+    this.#neededFrom = revision;
+    while (this.#keptBytes > 0 && (revision === null || this.#oldest.revision < revision))
+      this.#dropOldest();
+  }
+
+  /** Yields the changed keys of each revision from `from` on. The store must not change meanwhile. */
+  *keysFrom(from: Revision): Generator<{ revision: Revision; keys: readonly string[] }> {
+    for (let at = this.#findKept(from); at < this.#kept.length; at++) {
+      const { revision, changes } = this.#kept[at]!;
+      yield { revision, keys: changes.map(({ key }) => key) };
+    }
+    const { table } = this;
+    for (let at = table.findChange(previousRevision(from)); at < table.changesEnd; ) {
+      const revision = table.revisionAt(at);
+      const keys: string[] = [];
+      for (; at < table.changesEnd && table.revisionAt(at) === revision; at++)
+        keys.push(table.keyAt(at));
+      yield { revision, keys };
+    }
+  }
+
+  /** The changes of one revision whose keys are wanted. They are views, valid until the store changes. */
+  changesAt(
+    revision: Revision,
+    part: PartRequest,
+    isWanted: (key: string) => boolean,
+  ): RevisionPart {
+    const { table } = this;
+    const found = this.#kept[this.#findKept(revision)];
+    const kept = found?.revision === revision ? found : null;
+    const first = kept === null ? table.findChange(previousRevision(revision)) : 0;
+    const changes: KeyVersion[] = [];
+    let bytes = 0;
+    let at = kept === null ? first + part.position : countBelow(kept.positions, part.position);
+    for (let count = 0; ; count++, at++) {
+      const isEnd =
+        kept === null
+          ? at >= table.changesEnd || table.revisionAt(at) !== revision
+          : at === kept.changes.length;
+      if (isEnd) return { changes, bytes, next: null };
+      if (count >= part.changesMax || bytes >= part.bytesMax)
+        return { changes, bytes, next: kept?.positions[at] ?? at - first };
+      if (!isWanted(kept?.changes[at]?.key ?? table.keyAt(at))) continue;
+      const change = kept?.changes[at] ?? table.changeAt(at);
+      changes.push(change);
+      bytes += watchEventBytesMax(change);
+    }
+  }
+
+  /** The table is about to lose the changes up to this revision. */
+  #keep(last: Revision): void {
+    if (this.#neededFrom === null || last < this.#neededFrom) return;
+    this.#options.beforeCompaction?.(last);
+    const { table } = this;
+    let at = table.findChange(previousRevision(this.#neededFrom));
+    for (let first = at; at < table.changesEnd && table.revisionAt(at) <= last; at++) {
+      const revision = table.revisionAt(at);
+      if (revision !== table.revisionAt(first)) first = at;
+      // The rest of a revision is of no use if its beginning was dropped.
+      if (revision < this.#first || !this.#options.isNeeded(table.keyAt(at), revision)) continue;
+      this.#add(table.changeAt(at), at - first);
+      while (this.#keptBytes > this.#options.keptBytesMax) this.#dropOldest();
+    }
+  }
+
+  #add(change: KeyVersion, position: number): void {
+    const { revision } = change;
+    if (this.#kept.at(-1)?.revision !== revision)
+      this.#kept.push({ revision, changes: [], positions: [], bytes: 0 });
+    const kept = this.#kept.at(-1)!;
+    const bytes = watchEventBytesMax(change) + copyOverheadBytes;
+    kept.changes.push({ ...change, value: change.value?.slice() ?? null });
+    kept.positions.push(position);
+    kept.bytes += bytes;
+    this.#keptBytes += bytes;
+  }
+
+  get #oldest(): KeptRevision {
+    return this.#kept[this.#keptBegin]!;
+  }
+
+  #dropOldest(): void {
+    const { revision, bytes } = this.#oldest;
+    this.#first = nextRevision(revision);
+    this.#keptBytes -= bytes;
+    this.#kept[this.#keptBegin++] = null;
+    if (2 * this.#keptBegin < this.#kept.length) return;
+    this.#kept = this.#kept.slice(this.#keptBegin);
+    this.#keptBegin = 0;
+  }
+
+  /** The position of the first copy from this revision on. */
+  #findKept(revision: Revision): number {
+    let [low, high] = [this.#keptBegin, this.#kept.length];
+    while (low < high) {
+      const middle = (low + high) >>> 1;
+      if (this.#kept[middle]!.revision < revision) low = middle + 1;
+      else high = middle;
+    }
+    return low;
+  }
+}
+
+function countBelow(ascending: readonly number[], limit: number): number {
+  const at = ascending.findIndex((number) => number >= limit);
+  return at < 0 ? ascending.length : at;
+}
+
+/** Approximate size of the objects that hold one copy. */
+const copyOverheadBytes = 256;

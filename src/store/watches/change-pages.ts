@@ -1,0 +1,56 @@
+/**
+ * The changes of the store in large pages, for backups. A watch is no substitute: it gives way to writers, so it falls behind
+ * under full load, and its events do not have the TTLs of their leases.
+ */
+import { minRevision, previousRevision } from "../../base/ids.ts";
+import type { BackupAnswer, BackupQuery } from "../../protocol/backup-messages.ts";
+import { array, positive, revision, struct, type ValueOf } from "../../protocol/schema.ts";
+import type { Keyspace } from "../keys/keyspace.ts";
+import { type KeyVersion, type LeaseId, storeLimits } from "../operations/command.ts";
+import { keyVersion } from "../operations/encoding.ts";
+
+/** Versions of keys, and those of their leases that still exist. */
+export const versionsWithLeases = {
+  leases: array(struct({ lease: positive, ttlMs: positive }), Number.POSITIVE_INFINITY),
+  items: array(keyVersion, Number.POSITIVE_INFINITY),
+} as const;
+
+/** All changes from the requested revision up to `to`. A part of a large revision has the `to` before it, except for the last part. */
+export const changePageSchema = struct({ to: revision, ...versionsWithLeases });
+export type ChangePage = ValueOf<typeof changePageSchema>;
+
+/** A page has whole revisions, or a part of one. The limits keep a turn of the node below about 5 ms. */
+const pageLimits = { bytesMax: 1 << 20, changesMax: 4096 } as const;
+
+export function readChangePage(
+  { keys, leases }: Keyspace,
+  query: Extract<BackupQuery, { kind: "changes" }>,
+): BackupAnswer {
+  if (query.from < keys.firstKnownRevision) return { kind: "gone" };
+  let to = minRevision(query.to, keys.revision);
+  if (to < query.from) return { kind: "pending" };
+  const items: KeyVersion[] = [];
+  let bytes = 0;
+  for (
+    let at = keys.findChange(previousRevision(query.from)) + query.skip;
+    at < keys.changesEnd;
+    at++
+  ) {
+    const change = keys.changeAt(at);
+    if (change.revision > to) break;
+    bytes += storeLimits.changeHeaderBytes + change.key.length + (change.value?.length ?? 0);
+    const isFull = bytes > pageLimits.bytesMax || items.length >= pageLimits.changesMax;
+    if (isFull && items.length > 0) {
+      const isPart = change.revision === query.from;
+      while (!isPart && items.at(-1)?.revision === change.revision) items.pop();
+      to = previousRevision(change.revision);
+      break;
+    }
+    items.push(change);
+  }
+  const ttls = [...new Set<LeaseId>(items.map(({ lease }) => lease))].flatMap((lease) => {
+    const ttlMs = leases.byId.get(lease)?.ttlMs;
+    return ttlMs === undefined ? [] : [{ lease, ttlMs }];
+  });
+  return { kind: "data", bytes: changePageSchema.encode({ to, leases: ttls, items }) };
+}

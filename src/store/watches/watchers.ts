@@ -1,0 +1,377 @@
+/**
+ * Sends the changes of its keys to each watcher, once and in order, starting at a given revision. Only changes of
+ * committed and applied entries are sent. Unacknowledged events are sent again. A watcher that moves to another server
+ * tells it the next revision, so servers exchange no state about watchers.
+ */
+
+import { type Address, formatAddress } from "../../base/address.ts";
+import {
+  addMs,
+  type Millis,
+  millis,
+  minTime,
+  nextRevision,
+  noDeadline,
+  noRevision,
+  previousRevision,
+  type Revision,
+} from "../../base/ids.ts";
+import { type Sexp, tagged } from "../../base/sexpr.ts";
+import { type Caller, isRestricted } from "../../machine/access.ts";
+import { type TransferMessage, transferLimits } from "../../protocol/reliable-transfer.ts";
+import type { MachineService, ServiceHost } from "../../replica/machine-definition.ts";
+import type { KeyTable } from "../keys/key-table.ts";
+import type { KeyVersion } from "../operations/command.ts";
+import { isLargeVersion, withoutTag } from "../operations/first-release.ts";
+import { filterInterval, type KeyFilter } from "../operations/key-filter.ts";
+import {
+  type WatchEnd,
+  type WatchEvents,
+  type WatchRequest,
+  watchCancelSchema,
+  watchEndSchema,
+  watchEventsSchema,
+  watchFiltersSchema,
+  watchHeaderBytesMax,
+  watchPartSchema,
+  watchRequestSchema,
+} from "../operations/watch-messages.ts";
+import type { Store } from "../store.ts";
+import type { PartRequest } from "./change-log.ts";
+import { Watcher, watcherLimits } from "./watcher.ts";
+import { WatcherScans } from "./watcher-scans.ts";
+
+/** `count`: revisions of the watcher's queue. `isFull`: the batch ended at its own limit, not at that of the watcher. */
+type Batch = { events: KeyVersion[]; bytes: number; count: number; isFull: boolean };
+
+/** The first unsent revision does not fit a batch. "unreadable": the client cannot get it in parts, or cannot decode it. */
+type LargeRevision = "in-parts" | "unreadable";
+
+type Host = ServiceHost<{ readonly store: Store }>;
+
+export class WatcherGroup implements MachineService {
+  readonly #host: Host;
+  readonly #keptBytesMax: number;
+  readonly #firstPart: PartRequest;
+  readonly #watchers = new Map<string, Watcher>();
+  /** null while there is no watcher. */
+  #scans: WatcherScans | null = null;
+  /** The watchers that may have something to send. The one that waits longest comes first: a client changes to another server if it hears nothing. */
+  readonly #due = new Set<Watcher>();
+  /** What the batches have cost in this turn. */
+  #used = { changes: 0, bytes: 0, batches: 0 };
+  /** Start of the last turn, if it left work undone. */
+  #limitReachedAt: Millis | null = null;
+  /** Watchers are not served before this time. */
+  #resumeAt: Millis = millis(0);
+  #checkedAt: Millis = millis(0);
+  #checkAt: Millis = millis(0);
+
+  constructor(
+    host: Host,
+    keptBytesMax: number = watcherLimits.keptBytesMax,
+    partChangesMax: number = watcherLimits.partChangesMax,
+  ) {
+    this.#host = host;
+    this.#firstPart = {
+      position: 0,
+      changesMax: partChangesMax,
+      bytesMax: watcherLimits.partBytesMax,
+    };
+    this.#keptBytesMax = keptBytesMax;
+  }
+
+  /** Watchers are told the staleness of the store. */
+  get ageMsMax(): number | null {
+    return this.#watchers.size === 0 ? null : watcherLimits.ageRefreshMs;
+  }
+
+  describe(): readonly Sexp[] {
+    return [
+      tagged(
+        "watches",
+        tagged("watchers", this.#watchers.size),
+        tagged("first", this.#table.firstKnownRevision),
+        tagged("filters", this.#scans?.filterCount ?? 0),
+        tagged("kept-bytes", this.#scans?.keptBytes ?? 0),
+      ),
+    ];
+  }
+
+  onMessage(
+    now: Millis,
+    from: Address,
+    { kind, body }: TransferMessage,
+    caller: Caller,
+  ): "malformed" | "not-for-servers" | null {
+    if (kind === "watch-request") {
+      const request = watchRequestSchema.decode(body);
+      if (request === null) return "malformed";
+      this.#onRequest(now, { from, caller }, request, null);
+    } else if (kind === "watch-filters") {
+      const message = watchFiltersSchema.decode(body);
+      if (message === null) return "malformed";
+      this.#onRequest(now, { from, caller }, message.request, message.filters);
+    } else if (kind === "watch-cancel") {
+      const cancel = watchCancelSchema.decode(body);
+      if (cancel === null) return "malformed";
+      const watcher = this.#watchers.get(watcherKey(from, cancel.id));
+      if (watcher !== undefined) this.#remove(watcher);
+    } else return "not-for-servers";
+    return null;
+  }
+
+  /** Sends the due events, as far as the windows of the watchers and the limits of this turn allow. */
+  serve(now: Millis): void {
+    const scans = this.#scans;
+    if (scans === null) return;
+    scans.follow(this.#table);
+    if (this.#limitReachedAt !== null) {
+      const pauseMs = watcherLimits.pauseTurns * (now - this.#limitReachedAt);
+      this.#resumeAt = addMs(now, Math.min(pauseMs, watcherLimits.pauseMsMax));
+      this.#limitReachedAt = null;
+    }
+    if (now < this.#resumeAt) return;
+    if (now >= this.#checkAt) this.#checkAll(now, scans);
+    const hasScanLeft = scans.advance();
+    this.#used = { changes: 0, bytes: 0, batches: 0 };
+    // A watcher that is added again is visited again, after the others.
+    for (const watcher of this.#due) {
+      if (this.#isLimitReached()) break;
+      this.#due.delete(watcher);
+      if (this.#serveWatcher(now, scans, watcher)) this.#due.add(watcher);
+    }
+    if (hasScanLeft || this.#due.size > 0) this.#limitReachedAt = now;
+  }
+
+  nextDeadline(): Millis {
+    if (this.#scans === null) return noDeadline;
+    const now = this.#host.now();
+    // The next turn begins at once, which shows how long this one took.
+    if (this.#limitReachedAt !== null) return now;
+    return this.#resumeAt > now ? this.#resumeAt : this.#checkAt;
+  }
+
+  get #table(): KeyTable {
+    return this.#host.machine().store.keys;
+  }
+
+  /** `filters` null: a new watcher gets all keys with the prefix, and an existing one keeps its filters. */
+  #onRequest(
+    now: Millis,
+    { from, caller }: { readonly from: Address; readonly caller: Caller },
+    request: WatchRequest,
+    filters: readonly KeyFilter[] | null,
+  ): void {
+    const { id, prefix } = request;
+    const existing = this.#watchers.get(watcherKey(from, id));
+    if (existing !== undefined && existing.prefix !== prefix) this.#remove(existing);
+    const isNew = existing?.prefix !== prefix;
+    const watcher = isNew ? new Watcher(from, caller, request, now) : existing;
+    const wanted = filters ?? (isNew ? [{ prefix, isExact: false }] : watcher.filters);
+    if (wanted !== watcher.filters && !this.#mayRead(watcher, wanted)) return;
+    const filterCount = (this.#scans?.filterCount ?? 0) - watcher.filters.length + wanted.length;
+    const isFull = isNew && this.#watchers.size >= watcherLimits.watchersMax;
+    if (isFull || filterCount > watcherLimits.filtersMax) return this.#end(watcher, "busy");
+    if (isNew && request.next < this.#table.firstKnownRevision)
+      return this.#end(watcher, "compacted");
+    this.#scans ??= new WatcherScans(this.#table, this.#keptBytesMax, (due) => this.#due.add(due));
+    const scans = this.#scans;
+    scans.follow(this.#table);
+    if (wanted !== watcher.filters) scans.setFilters(watcher, wanted);
+    if (isNew) {
+      this.#host.counters.add("watchers");
+      this.#watchers.set(watcherKey(from, id), watcher);
+      scans.add(watcher);
+    } else {
+      watcher.onRequest(request, now);
+      scans.onAcknowledged(watcher);
+      this.#checkBy(watcher.resendAt);
+    }
+    this.#due.add(watcher);
+  }
+
+  /** Otherwise the watcher is removed. If the server cannot tell, the client's next request creates it again. */
+  #mayRead(watcher: Watcher, filters: readonly KeyFilter[]): boolean {
+    const { caller, id, address } = watcher;
+    if (!isRestricted(caller)) return true;
+    const verdict = this.#host.checkReads(caller, filters.map(filterInterval));
+    if (verdict === "permitted") return true;
+    if (verdict !== "wait") {
+      const end = { id, reason: "denied", firstAvailable: noRevision, denial: verdict } as const;
+      this.#host.transport.sendToClient(address, "watch-end", watchEndSchema.encode(end));
+    }
+    this.#remove(watcher);
+    return false;
+  }
+
+  #checkAll(now: Millis, scans: WatcherScans): void {
+    const { counters, transport } = this.#host;
+    this.#checkedAt = now;
+    this.#checkAt = addMs(now, watcherLimits.checkMsMax);
+    for (const watcher of this.#watchers.values()) {
+      const pendingSince = (): Millis =>
+        transport.clientStream(watcher.address)?.pendingSince ?? noDeadline;
+      if (watcher.isExpired(now)) {
+        counters.add("watchers-expired");
+        this.#remove(watcher);
+      } else if (watcher.resendOverdue(now, pendingSince)) {
+        counters.add("watch-resends");
+        this.#due.add(watcher);
+      } else this.#checkBy(watcher.resendAt);
+    }
+    scans.release(this.#watchers.values());
+  }
+
+  #checkBy(time: Millis): void {
+    const earliest = addMs(this.#checkedAt, watcherLimits.checkMsMin);
+    this.#checkAt = minTime(this.#checkAt, millis(Math.max(time, earliest)));
+  }
+
+  #isLimitReached(): boolean {
+    const { changesPerTurn, bytesPerTurn, batchesPerTurn } = watcherLimits;
+    const { changes, bytes, batches } = this.#used;
+    return changes >= changesPerTurn || bytes >= bytesPerTurn || batches >= batchesPerTurn;
+  }
+
+  /** Sends at most one batch. Returns whether more can be sent now. */
+  #serveWatcher(now: Millis, scans: WatcherScans, watcher: Watcher): boolean {
+    // The rights of a key never change, so its filters need no second check. But it can have ended.
+    if (!this.#mayRead(watcher, [])) return false;
+    if (scans.hasLostChanges(watcher)) {
+      this.#end(watcher, "compacted");
+      return false;
+    }
+    const { transport, counters } = this.#host;
+    const stream = transport.clientStream(watcher.address);
+    const hasStream = stream !== null;
+    const batch = this.#readBatch(scans, watcher, hasStream);
+    if (batch === "unreadable" && watcher.isWindowEmpty) {
+      // The first releases know no better reason. Their programs list the keys again, and get an error if those are too large.
+      this.#end(watcher, "compacted", nextRevision(watcher.unsent(0)!));
+      return false;
+    }
+    // The client answers each part, which is the occasion for the next one.
+    if (batch === "in-parts" && stream!.pendingBytes < watcherLimits.windowBytesMax) {
+      this.#sendPart(now, scans, watcher);
+      return false;
+    }
+    const { events, bytes, count, isFull } = typeof batch === "string" ? emptyBatch() : batch;
+    if (count === 0 && !watcher.isResponseDue) return false;
+    const message = this.#message(now, scans, watcher, { events, count });
+    const lastRevision = message.to;
+    const body = watchEventsSchema.encode(message);
+    // A batch without events shows that this server is alive, so it must not wait in the stream.
+    const isStreamed = hasStream && count > 0;
+    if (isStreamed) transport.streamToClient(watcher.address, "watch-events", body);
+    const sentAs = isStreamed
+      ? "stream"
+      : transport.sendToClient(watcher.address, "watch-events", body);
+    this.#used.batches += 1;
+    this.#used.bytes += body.length;
+    // Too many chunked transfers are in flight. The watcher's next request is the occasion for another attempt.
+    if (sentAs === "refused") return false;
+    if (sentAs === "chunks") counters.add("watch-batches-chunked");
+    watcher.onSent({ lastRevision, bytes, sentAs }, count, now);
+    this.#checkBy(watcher.resendAt);
+    return isFull;
+  }
+
+  /** The events of the next `count` revisions of the watcher's queue. */
+  #message(
+    now: Millis,
+    scans: WatcherScans,
+    watcher: Watcher,
+    { events, count }: Pick<WatchEvents, "events"> & { readonly count: number },
+  ): WatchEvents {
+    return {
+      id: watcher.id,
+      from: watcher.nextToSend,
+      to: previousRevision(watcher.unsent(count) ?? scans.nextToScan(watcher)),
+      events,
+      current: this.#table.revision,
+      ageMs: this.#host.ageMs(now),
+    };
+  }
+
+  #sendPart(now: Millis, scans: WatcherScans, watcher: Watcher): void {
+    const revision = watcher.unsent(0)!;
+    const position = watcher.part?.revision === revision ? watcher.part.position : 0;
+    const part = { ...this.#firstPart, position };
+    const { changes, bytes, next } = scans.changesFor(watcher, revision, part, this.#onRead);
+    const batch = this.#message(now, scans, watcher, { events: changes, count: 1 });
+    const body = watchPartSchema.encode({ revision, position, next, batch });
+    this.#host.transport.streamToClient(watcher.address, "watch-part", body);
+    this.#host.counters.add("watch-parts");
+    this.#used.batches += 1;
+    this.#used.bytes += body.length;
+    watcher.isResponseDue = false;
+    watcher.part = next === null ? null : { revision, position: next };
+    if (next !== null) return;
+    watcher.onSent({ lastRevision: batch.to, bytes, sentAs: "stream" }, 1, now);
+    this.#checkBy(watcher.resendAt);
+  }
+
+  readonly #onRead = (): void => void this.#used.changes++;
+
+  #readBatch(scans: WatcherScans, watcher: Watcher, hasStream: boolean): Batch | LargeRevision {
+    const { transport } = this.#host;
+    const datagramBytesMax = hasStream
+      ? Number.POSITIVE_INFINITY
+      : transport.bodyBytesMax - watchHeaderBytesMax;
+    const bytesMax = Math.min(watcherLimits.batchBytesMax, datagramBytesMax);
+    const isFirstRelease = !hasStream && transport.isFirstRelease(watcher.address);
+    const { messageBytesMax, firstReleaseBytesMax } = transferLimits;
+    const wholeBytesMax =
+      (isFirstRelease ? firstReleaseBytesMax : messageBytesMax) - watchHeaderBytesMax;
+    const part = hasStream
+      ? this.#firstPart
+      : { position: 0, changesMax: Number.POSITIVE_INFINITY, bytesMax: wholeBytesMax };
+    const batch = emptyBatch();
+    for (; batch.bytes < watcher.sendWindowBytes(); batch.count++) {
+      const revision = watcher.unsent(batch.count);
+      if (revision === undefined) break;
+      if (hasStream && batch.count === 0 && watcher.part?.revision === revision) return "in-parts";
+      if (this.#isLimitReached()) return { ...batch, isFull: true };
+      const { changes, bytes, next } = scans.changesFor(watcher, revision, part, this.#onRead);
+      const isLarge =
+        next !== null || bytes > wholeBytesMax || (isFirstRelease && changes.some(isLargeVersion));
+      if (batch.count > 0 && (isLarge || batch.bytes + bytes > bytesMax))
+        return { ...batch, isFull: true };
+      if (isLarge) return hasStream ? "in-parts" : "unreadable";
+      // Without a stream, events that do not fit a datagram are sent in chunks, alone.
+      if (bytes > datagramBytesMax && !watcher.isWindowEmpty) break;
+      for (const change of changes) batch.events.push(isFirstRelease ? withoutTag(change) : change);
+      batch.bytes += bytes;
+    }
+    return batch;
+  }
+
+  #end(
+    watcher: Watcher,
+    reason: WatchEnd["reason"],
+    first: Revision = this.#table.firstKnownRevision,
+  ): void {
+    const { counters, transport } = this.#host;
+    counters.add(reason === "busy" ? "watchers-refused" : "watches-compacted");
+    const firstAvailable = reason === "busy" ? noRevision : first;
+    const body = watchEndSchema.encode({ id: watcher.id, reason, firstAvailable });
+    transport.sendToClient(watcher.address, "watch-end", body);
+    this.#remove(watcher);
+  }
+
+  #remove(watcher: Watcher): void {
+    this.#watchers.delete(watcherKey(watcher.address, watcher.id));
+    this.#due.delete(watcher);
+    this.#scans?.remove(watcher);
+    if (this.#watchers.size > 0) return;
+    this.#scans?.release([]);
+    this.#scans = null;
+    this.#limitReachedAt = null;
+  }
+}
+
+const emptyBatch = (): Batch => ({ events: [], bytes: 0, count: 0, isFull: false });
+
+const watcherKey = (from: Address, id: number): string =>
+  `${formatAddress(from)} ${id} ${from.holder}`;
