@@ -5,8 +5,8 @@ import { connect } from "node:http2";
 import { join } from "node:path";
 import { EtcdClient } from "../../scripts/verify/etcd/client.ts";
 import { decodeUtf8, encodeUtf8 } from "../../src/base/bytes.ts";
+import type { Message } from "../../src/gateway/etcd/grpc/protobuf.ts";
 import * as m from "../../src/gateway/etcd/messages.ts";
-import type { Message } from "../../src/gateway/etcd/protobuf.ts";
 import {
   buildExecutable,
   eventually,

@@ -1,6 +1,6 @@
 /** A client of gRPC that sends single frames, so that a test can send what no library does. */
 import type { Duplex } from "node:stream";
-import { encodeHeaders, HeaderDecoder } from "../../src/gateway/etcd/hpack.ts";
+import { encodeHeaders, HeaderDecoder } from "../../src/gateway/etcd/grpc/hpack.ts";
 
 export const frameTypes = {
   data: 0,

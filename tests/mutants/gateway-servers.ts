@@ -5,14 +5,14 @@ export const gatewayServerMutants: readonly Mutant[] = [
   {
     name: "grpc-expired-call-executed",
     why: "A put whose deadline has passed is applied.",
-    file: "gateway/etcd/grpc.ts",
+    file: "gateway/etcd/grpc/grpc.ts",
     before: "checkDeadline(writer);",
     after: "void checkDeadline;",
   },
   {
     name: "grpc-gzip-unbounded",
     why: "A small compressed message takes any amount of memory.",
-    file: "gateway/etcd/grpc.ts",
+    file: "gateway/etcd/grpc/grpc.ts",
     before: "{ maxOutputLength: messageBytesMax }",
     after: "{}",
   },
@@ -26,14 +26,14 @@ export const gatewayServerMutants: readonly Mutant[] = [
   {
     name: "goaway-refuses-calls-on-their-way",
     why: "The first GOAWAY excludes calls that the client has sent already.",
-    file: "gateway/etcd/http2.ts",
+    file: "gateway/etcd/grpc/http2.ts",
     before: 'this.#writeGoAway(windowMax, errors.none, "");',
     after: 'this.#writeGoAway(this.#lastStream, errors.none, "");',
   },
   {
     name: "goaway-executes-excluded-call",
     why: "A call that the client repeats elsewhere is begun here, too.",
-    file: "gateway/etcd/http2.ts",
+    file: "gateway/etcd/grpc/http2.ts",
     before: "this.#lastServedStream = this.#lastStream;",
     after: "",
   },

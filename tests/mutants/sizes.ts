@@ -82,7 +82,7 @@ export const sizeMutants: readonly Mutant[] = [
   {
     name: "later-page-shows-later-operations",
     why: "A long range in a transaction shows what the operations after it have written.",
-    file: "gateway/etcd/txn-responses.ts",
+    file: "gateway/etcd/keys/txn-responses.ts",
     before: "(await read(allOf(request), before))",
     after: "(await read(allOf(request), revision))",
   },

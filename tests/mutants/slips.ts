@@ -110,21 +110,21 @@ export const slipMutants: readonly Mutant[] = [
   {
     name: "etcd-leases-first-page",
     why: "LeaseLeases returns only the first page of leases.",
-    file: "gateway/etcd/leases.ts",
+    file: "gateway/etcd/leases/leases.ts",
     before: "if (!hasMore) return leases.map(toEtcdLease);",
     after: "return leases.map(toEtcdLease);",
   },
   {
     name: "etcd-ttl-of-next-lease",
     why: "LeaseTimeToLive of an unknown lease describes the next one.",
-    file: "gateway/etcd/leases.ts",
+    file: "gateway/etcd/leases/leases.ts",
     before: "if (lease?.lease !== id)",
     after: "if (lease === undefined)",
   },
   {
     name: "etcd-nested-operations-not-summed",
     why: "Nested transactions can contain any number of operations together.",
-    file: "gateway/etcd/checks.ts",
+    file: "gateway/etcd/keys/checks.ts",
     before: "checkTxn(requestTxn, max - operations)",
     after: "checkTxn(requestTxn, max)",
   },
@@ -138,7 +138,7 @@ export const slipMutants: readonly Mutant[] = [
   {
     name: "etcd-count-at-later-revision",
     why: "The count of a limited Range includes keys that were written after its revision.",
-    file: "gateway/etcd/range-source.ts",
+    file: "gateway/etcd/keys/range-source.ts",
     before: "guess?.revision === listed.revision ? guess : await countAt(listed.revision)",
     after: "await countAt(revision)",
   },

@@ -415,7 +415,7 @@ export const storeMutants: readonly Mutant[] = [
   {
     name: "etcd-compaction-overtakes-previous-values",
     why: "A write of an etcd client fails because its previous value was compacted.",
-    file: "gateway/etcd/writes.ts",
+    file: "gateway/etcd/keys/writes.ts",
     before: "await store.waitForWrites();",
     after: "",
   },

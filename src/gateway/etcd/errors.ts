@@ -1,7 +1,7 @@
 /** The errors of etcd's API. Clients recognise them by their code and text. */
 
 import type { RequestFailure } from "../../client/failure.ts";
-import { DecodeError, NestingError } from "./protobuf.ts";
+import { DecodeError, NestingError } from "./grpc/protobuf.ts";
 
 /** https://grpc.github.io/grpc/core/md_doc_statuscodes.html, and the HTTP status of the JSON API. */
 export const grpcCodes = {

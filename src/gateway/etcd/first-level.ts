@@ -18,9 +18,9 @@ import {
 import { encodeInteger } from "../../store/operations/increment.ts";
 import { levelOfOperation } from "../../store/operations/levels.ts";
 import { LevelTooLowError } from "./errors.ts";
+import type { Transaction } from "./keys/txn-operations.ts";
 import type { DeleteRangeRequest, DeleteRangeResponse, KeyValue } from "./messages.ts";
 import { type EtcdStore, toKeyRange } from "./store.ts";
-import type { Transaction } from "./txn-operations.ts";
 
 /** Until this time, the cluster of a store is taken to have level 1. */
 const firstLevelUntil = new WeakMap<EtcdStore, number>();

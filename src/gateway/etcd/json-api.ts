@@ -2,7 +2,7 @@
 
 import type { IncomingMessage, ServerResponse } from "node:http";
 import { type EtcdSite, isEtcdRequestPermitted, unbufferedHeaders } from "../access.ts";
-import { type Callers, commonNameOf } from "./callers.ts";
+import { type Callers, commonNameOf } from "./auth/callers.ts";
 import {
   type CallStart,
   checkDeadline,
@@ -13,12 +13,12 @@ import {
   parseDeadline,
 } from "./calls.ts";
 import { type EtcdError, grpcCodes, toEtcdError } from "./errors.ts";
-import { checkMessageLength } from "./grpc.ts";
+import { checkMessageLength } from "./grpc/grpc.ts";
 import { JsonValueReader } from "./json-values.ts";
 import { etcdClusterVersion, etcdVersion } from "./maintenance.ts";
 import { serveProbe } from "./probes.ts";
 import { Call, type EtcdServices, methodsByJsonPath } from "./services.ts";
-import type { ResponseWriter } from "./watches.ts";
+import type { ResponseWriter } from "./watches/watches.ts";
 
 type JsonServerOptions = {
   readonly services: EtcdServices;

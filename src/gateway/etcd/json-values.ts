@@ -1,7 +1,7 @@
 /** Splits the body of a request to the JSON API into its messages, as it arrives, and limits their size and depth. */
 import { concat, decodeUtf8 } from "../../base/bytes.ts";
 import { etcdError } from "./errors.ts";
-import { DecodeError, depthMax, NestingError } from "./protobuf.ts";
+import { DecodeError, depthMax, NestingError } from "./grpc/protobuf.ts";
 
 /** The largest request in base64. */
 const valueBytesMax = 3 << 20;

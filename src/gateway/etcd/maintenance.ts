@@ -12,10 +12,10 @@ import { quotaBytesOf } from "../../machine/quota.ts";
 import { itemBytes } from "../../store/keys/quota.ts";
 import { listAllKeys, storeLimits } from "../../store/operations/command.ts";
 import { EtcdError, etcdError } from "./errors.ts";
+import type { MessageOf } from "./grpc/protobuf.ts";
 import type { SnapshotResponse, statusResponse } from "./messages.ts";
-import type { MessageOf } from "./protobuf.ts";
 import type { EtcdStore } from "./store.ts";
-import type { ResponseWriter } from "./watches.ts";
+import type { ResponseWriter } from "./watches/watches.ts";
 
 /** Clients choose the functions that they use by this version of etcd. */
 export const etcdVersion = "3.7.4";

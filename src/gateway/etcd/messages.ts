@@ -1,5 +1,5 @@
 /** The messages of etcd's v3 API: https://etcd.io/docs/v3.6/dev-guide/api_reference_v3. */
-import { exactInt64 } from "./lease-ids.ts";
+
 import {
   binaryString,
   bool,
@@ -15,7 +15,8 @@ import {
   text,
   uint32,
   uint64,
-} from "./protobuf.ts";
+} from "./grpc/protobuf.ts";
+import { exactInt64 } from "./leases/lease-ids.ts";
 
 // Keys and values
 

@@ -11,19 +11,19 @@ import { Members } from "../../platform/connection.ts";
 import type { Certificates } from "../certificates.ts";
 import type { ControlAction } from "../control-action.ts";
 import { stopTiming } from "../stop-timing.ts";
-import { Callers, commonNameOf } from "./callers.ts";
+import { Callers, commonNameOf } from "./auth/callers.ts";
+import { Passwords } from "./auth/passwords.ts";
+import { Tokens } from "./auth/tokens.ts";
 import { OpenCalls } from "./calls.ts";
-import { ChangeFeed } from "./change-feed.ts";
-import { serveGrpc } from "./grpc.ts";
-import { HistoryKeeper } from "./history-keeper.ts";
-import type { Http2Connection } from "./http2.ts";
+import { serveGrpc } from "./grpc/grpc.ts";
+import type { Http2Connection } from "./grpc/http2.ts";
 import { serveJson } from "./json-api.ts";
+import { HistoryKeeper } from "./keys/history-keeper.ts";
 import { MemberView, type ServerIdentity } from "./members.ts";
-import { Passwords } from "./passwords.ts";
 import type { EtcdServices } from "./services.ts";
 import { EtcdStore } from "./store.ts";
-import { Tokens } from "./tokens.ts";
-import { WatchGuard } from "./watch-guard.ts";
+import { ChangeFeed } from "./watches/change-feed.ts";
+import { WatchGuard } from "./watches/watch-guard.ts";
 
 export type EtcdServerOptions = {
   readonly listen: Address;

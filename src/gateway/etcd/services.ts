@@ -6,23 +6,23 @@ import type { FeedMessage } from "../../client/cluster-activity.ts";
 import type { NodeStatus } from "../../client/cluster-status.ts";
 import type { UserChange } from "../../store/operations/user-commands.ts";
 import type { ControlAction } from "../control-action.ts";
-import * as auth from "./auth.ts";
+import * as auth from "./auth/auth.ts";
+import type { Passwords } from "./auth/passwords.ts";
+import type { Tokens } from "./auth/tokens.ts";
+import { changeUsers, checkCaller } from "./auth/user-requests.ts";
 import { EtcdError, etcdError } from "./errors.ts";
-import * as health from "./grpc-health.ts";
-import { allLeases, grantLease, openKeepAlive, revokeLease, timeToLive } from "./leases.ts";
-import { acquire, findLeader, observeLeader, proclaim, resign } from "./locks.ts";
+import * as health from "./grpc/grpc-health.ts";
+import type { Message } from "./grpc/protobuf.ts";
+import { sendRange, sendRangeStream } from "./keys/ranges.ts";
+import { transact } from "./keys/transactions.ts";
+import { compact, deleteRange, put } from "./keys/writes.ts";
+import { allLeases, grantLease, openKeepAlive, revokeLease, timeToLive } from "./leases/leases.ts";
+import { acquire, findLeader, observeLeader, proclaim, resign } from "./leases/locks.ts";
 import { describeStatus, readAlarms, sendSnapshot } from "./maintenance.ts";
 import { type MemberView, memberIds } from "./members.ts";
 import * as m from "./messages.ts";
-import type { Passwords } from "./passwords.ts";
-import type { Message } from "./protobuf.ts";
-import { sendRange, sendRangeStream } from "./ranges.ts";
-import type { Tokens } from "./tokens.ts";
-import { transact } from "./transactions.ts";
-import { changeUsers, checkCaller } from "./user-requests.ts";
-import type { WatchGuard } from "./watch-guard.ts";
-import { type ResponseWriter, WatchSession, type WatchSource } from "./watches.ts";
-import { compact, deleteRange, put } from "./writes.ts";
+import type { WatchGuard } from "./watches/watch-guard.ts";
+import { type ResponseWriter, WatchSession, type WatchSource } from "./watches/watches.ts";
 
 /** What the methods use. Their `store` is that of the caller (callers.ts). */
 export type EtcdServices = WatchSource & {

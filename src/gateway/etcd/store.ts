@@ -26,10 +26,10 @@ import {
   etcdError,
   requestError,
 } from "./errors.ts";
-import { toEtcdLease } from "./lease-ids.ts";
-import { LeaseRenewals } from "./lease-renewals.ts";
+import { RangeResources } from "./keys/range-buffers.ts";
+import { toEtcdLease } from "./leases/lease-ids.ts";
+import { LeaseRenewals } from "./leases/lease-renewals.ts";
 import type { Header, KeyValue } from "./messages.ts";
-import { RangeResources } from "./range-buffers.ts";
 import { RequestBatches, SharedReads } from "./request-batches.ts";
 
 /** That of etcd with its default settings: 5 s, and two election timeouts of 1 s. */

@@ -4,16 +4,16 @@
  */
 import { expect, onTestFinished, spyOn, test } from "bun:test";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
-import { Callers, commonNameOf } from "../../../src/gateway/etcd/callers.ts";
-import { ChangeFeed } from "../../../src/gateway/etcd/change-feed.ts";
+import { Callers, commonNameOf } from "../../../src/gateway/etcd/auth/callers.ts";
+import { Passwords, passwordLimits } from "../../../src/gateway/etcd/auth/passwords.ts";
+import { Tokens, tokenLimits } from "../../../src/gateway/etcd/auth/tokens.ts";
+import { changeUsers, queryUsers } from "../../../src/gateway/etcd/auth/user-requests.ts";
 import { LevelTooLowError } from "../../../src/gateway/etcd/errors.ts";
 import { MemberView } from "../../../src/gateway/etcd/members.ts";
-import { Passwords, passwordLimits } from "../../../src/gateway/etcd/passwords.ts";
 import { Call, methodsByGrpcPath } from "../../../src/gateway/etcd/services.ts";
 import { EtcdStore } from "../../../src/gateway/etcd/store.ts";
-import { Tokens, tokenLimits } from "../../../src/gateway/etcd/tokens.ts";
-import { changeUsers, queryUsers } from "../../../src/gateway/etcd/user-requests.ts";
-import { WatchGuard } from "../../../src/gateway/etcd/watch-guard.ts";
+import { ChangeFeed } from "../../../src/gateway/etcd/watches/change-feed.ts";
+import { WatchGuard } from "../../../src/gateway/etcd/watches/watch-guard.ts";
 import { keysOf, wellKnownKeys } from "../../../src/protocol/encryption.ts";
 import { simulatedEtcd } from "./simulated-etcd.ts";
 

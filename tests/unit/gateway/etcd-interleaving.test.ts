@@ -1,9 +1,11 @@
 /** Calls of etcd's API that need several requests to the cluster, with another client's write between two of them. */
 import { describe, expect, onTestFinished, test } from "bun:test";
 import { featureLevel } from "../../../src/base/ids.ts";
-import { ChangeFeed } from "../../../src/gateway/etcd/change-feed.ts";
 import { LevelTooLowError } from "../../../src/gateway/etcd/errors.ts";
-import { acquire, proclaim, resign } from "../../../src/gateway/etcd/locks.ts";
+import { range } from "../../../src/gateway/etcd/keys/ranges.ts";
+import { transact } from "../../../src/gateway/etcd/keys/transactions.ts";
+import { deleteRange, put } from "../../../src/gateway/etcd/keys/writes.ts";
+import { acquire, proclaim, resign } from "../../../src/gateway/etcd/leases/locks.ts";
 import {
   deleteRangeRequest,
   putRequest,
@@ -11,9 +13,7 @@ import {
   requestOp,
   txnRequest,
 } from "../../../src/gateway/etcd/messages.ts";
-import { range } from "../../../src/gateway/etcd/ranges.ts";
-import { transact } from "../../../src/gateway/etcd/transactions.ts";
-import { deleteRange, put } from "../../../src/gateway/etcd/writes.ts";
+import { ChangeFeed } from "../../../src/gateway/etcd/watches/change-feed.ts";
 import {
   getOperation,
   type Operation,

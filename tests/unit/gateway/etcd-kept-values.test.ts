@@ -2,8 +2,8 @@
 import { describe, expect, test } from "bun:test";
 import { featureLevel } from "../../../src/base/ids.ts";
 import { LevelTooLowError } from "../../../src/gateway/etcd/errors.ts";
+import { put } from "../../../src/gateway/etcd/keys/writes.ts";
 import { putRequest } from "../../../src/gateway/etcd/messages.ts";
-import { put } from "../../../src/gateway/etcd/writes.ts";
 import { getOperation } from "../../../src/store/operations/command.ts";
 import { levelOfOperation } from "../../../src/store/operations/levels.ts";
 import { simulatedEtcd } from "./simulated-etcd.ts";

@@ -1,8 +1,8 @@
 /** Calls of etcd's API whose items are small, but together reach a limit. */
 import { expect, test } from "bun:test";
-import { checkTxn, operationsMax } from "../../../src/gateway/etcd/checks.ts";
 import { JsonValueReader } from "../../../src/gateway/etcd/json-values.ts";
-import { allLeases, grantLease, timeToLive } from "../../../src/gateway/etcd/leases.ts";
+import { checkTxn, operationsMax } from "../../../src/gateway/etcd/keys/checks.ts";
+import { allLeases, grantLease, timeToLive } from "../../../src/gateway/etcd/leases/leases.ts";
 import { rangeRequest, requestOp, txnRequest } from "../../../src/gateway/etcd/messages.ts";
 import { firstLevelLimits } from "../../../src/store/operations/command.ts";
 import { simulatedEtcd } from "./simulated-etcd.ts";

@@ -1,10 +1,15 @@
 /** etcd's Lock and Election services, on a simulated cluster. */
 import { expect, onTestFinished, spyOn, test } from "bun:test";
 import { decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
-import { ChangeFeed } from "../../../src/gateway/etcd/change-feed.ts";
 import { etcdError } from "../../../src/gateway/etcd/errors.ts";
-import { acquire, observeLeader, proclaim, resign } from "../../../src/gateway/etcd/locks.ts";
+import {
+  acquire,
+  observeLeader,
+  proclaim,
+  resign,
+} from "../../../src/gateway/etcd/leases/locks.ts";
 import type { LeaderKey } from "../../../src/gateway/etcd/messages.ts";
+import { ChangeFeed } from "../../../src/gateway/etcd/watches/change-feed.ts";
 import { simulatedEtcd } from "./simulated-etcd.ts";
 
 async function startElections() {

@@ -1,9 +1,9 @@
 /** Writes of etcd clients that ask for the previous values, on a simulated cluster. */
 import { expect, test } from "bun:test";
-import type { ChangeFeed } from "../../../src/gateway/etcd/change-feed.ts";
+import { transact } from "../../../src/gateway/etcd/keys/transactions.ts";
+import { compact, put } from "../../../src/gateway/etcd/keys/writes.ts";
 import { putRequest, requestOp, txnRequest } from "../../../src/gateway/etcd/messages.ts";
-import { transact } from "../../../src/gateway/etcd/transactions.ts";
-import { compact, put } from "../../../src/gateway/etcd/writes.ts";
+import type { ChangeFeed } from "../../../src/gateway/etcd/watches/change-feed.ts";
 import { storeLimits } from "../../../src/store/operations/command.ts";
 import { simulatedEtcd } from "./simulated-etcd.ts";
 

@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import type { ServerResponse } from "node:http";
 import { parseNodeStatus } from "../../../src/client/cluster-status.ts";
 import { OpenCalls } from "../../../src/gateway/etcd/calls.ts";
-import { watchService } from "../../../src/gateway/etcd/grpc-health.ts";
+import { watchService } from "../../../src/gateway/etcd/grpc/grpc-health.ts";
 import type { MemberView } from "../../../src/gateway/etcd/members.ts";
 import { serveProbe } from "../../../src/gateway/etcd/probes.ts";
 import type { EtcdServices } from "../../../src/gateway/etcd/services.ts";

@@ -2,14 +2,14 @@
 import { beforeAll, expect, test } from "bun:test";
 import { concat, emptyBytes } from "../../../src/base/bytes.ts";
 import { EtcdError } from "../../../src/gateway/etcd/errors.ts";
+import { RangeResources, rangeLimits } from "../../../src/gateway/etcd/keys/range-buffers.ts";
+import { range, sendRange, sendRangeStream } from "../../../src/gateway/etcd/keys/ranges.ts";
 import {
   type KeyValue,
   type RangeRequest,
   rangeRequest,
   rangeResponse,
 } from "../../../src/gateway/etcd/messages.ts";
-import { RangeResources, rangeLimits } from "../../../src/gateway/etcd/range-buffers.ts";
-import { range, sendRange, sendRangeStream } from "../../../src/gateway/etcd/ranges.ts";
 import { EtcdStore } from "../../../src/gateway/etcd/store.ts";
 import { type Operation, putOperation, type Reply } from "../../../src/store/operations/command.ts";
 import { simulatedEtcd } from "./simulated-etcd.ts";

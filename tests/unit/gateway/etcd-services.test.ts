@@ -8,7 +8,7 @@ import {
   openKeepAlive,
   revokeLease,
   timeToLive,
-} from "../../../src/gateway/etcd/leases.ts";
+} from "../../../src/gateway/etcd/leases/leases.ts";
 import { putOperation } from "../../../src/store/operations/command.ts";
 import { levelOfOperation } from "../../../src/store/operations/levels.ts";
 import { simulatedEtcd } from "./simulated-etcd.ts";

@@ -1,18 +1,18 @@
 /** Requests at the default limits of etcd. The expected responses are those of etcd 3.7.4 (`verify etcd-random --sizes large`). */
 import { expect, test } from "bun:test";
 import { LevelTooLowError } from "../../../src/gateway/etcd/errors.ts";
-import { HistoryKeeper } from "../../../src/gateway/etcd/history-keeper.ts";
 import { JsonValueReader } from "../../../src/gateway/etcd/json-values.ts";
+import { HistoryKeeper } from "../../../src/gateway/etcd/keys/history-keeper.ts";
+import { transact } from "../../../src/gateway/etcd/keys/transactions.ts";
+import { deleteRange, put } from "../../../src/gateway/etcd/keys/writes.ts";
 import {
   allLeases,
   grantLease,
   revokeLease,
   timeToLive,
-} from "../../../src/gateway/etcd/leases.ts";
+} from "../../../src/gateway/etcd/leases/leases.ts";
 import * as m from "../../../src/gateway/etcd/messages.ts";
 import { toKeyValue } from "../../../src/gateway/etcd/store.ts";
-import { transact } from "../../../src/gateway/etcd/transactions.ts";
-import { deleteRange, put } from "../../../src/gateway/etcd/writes.ts";
 import { levelOfOperation } from "../../../src/store/operations/levels.ts";
 import { simulatedEtcd } from "./simulated-etcd.ts";
 

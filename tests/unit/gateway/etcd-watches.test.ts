@@ -1,14 +1,14 @@
 /** Streams of etcd's Watch service, on a simulated cluster. The right values are the responses of etcd 3.7.4. */
 import { expect, onTestFinished, test } from "bun:test";
-import { ChangeFeed } from "../../../src/gateway/etcd/change-feed.ts";
+import { compact } from "../../../src/gateway/etcd/keys/writes.ts";
 import {
   type WatchCreateRequest,
   type WatchResponse,
   watchCreateRequest,
   watchRequest,
 } from "../../../src/gateway/etcd/messages.ts";
-import { WatchSession } from "../../../src/gateway/etcd/watches.ts";
-import { compact } from "../../../src/gateway/etcd/writes.ts";
+import { ChangeFeed } from "../../../src/gateway/etcd/watches/change-feed.ts";
+import { WatchSession } from "../../../src/gateway/etcd/watches/watches.ts";
 import { putOperation } from "../../../src/store/operations/command.ts";
 import { simulatedEtcd } from "./simulated-etcd.ts";
 

@@ -4,10 +4,10 @@ import { once } from "node:events";
 import { Duplex } from "node:stream";
 import { gzipSync } from "node:zlib";
 import { OpenCalls } from "../../../src/gateway/etcd/calls.ts";
-import { serveGrpc } from "../../../src/gateway/etcd/grpc.ts";
+import { serveGrpc } from "../../../src/gateway/etcd/grpc/grpc.ts";
+import { NestingError } from "../../../src/gateway/etcd/grpc/protobuf.ts";
 import { JsonValueReader } from "../../../src/gateway/etcd/json-values.ts";
 import { putRequest } from "../../../src/gateway/etcd/messages.ts";
-import { NestingError } from "../../../src/gateway/etcd/protobuf.ts";
 import { type Call, methodsByGrpcPath } from "../../../src/gateway/etcd/services.ts";
 import { frameTypes, GrpcPeer, grpcMessage } from "../../harness/grpc-peer.ts";
 

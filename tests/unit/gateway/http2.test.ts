@@ -6,8 +6,8 @@ import { type AddressInfo, createServer } from "node:net";
 import { Duplex } from "node:stream";
 import fc from "fast-check";
 import { encodeUtf8, fromHex } from "../../../src/base/bytes.ts";
-import { encodeHeaders, HeaderDecoder, HpackError } from "../../../src/gateway/etcd/hpack.ts";
-import { Http2Connection } from "../../../src/gateway/etcd/http2.ts";
+import { encodeHeaders, HeaderDecoder, HpackError } from "../../../src/gateway/etcd/grpc/hpack.ts";
+import { Http2Connection } from "../../../src/gateway/etcd/grpc/http2.ts";
 
 const decode = (decoder: HeaderDecoder, hex: string) =>
   decoder.decode(fromHex(hex.replaceAll(" ", ""))!).map((header) => header.join(" "));

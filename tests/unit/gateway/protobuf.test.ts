@@ -2,7 +2,6 @@
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
 import { fromHex, toHex } from "../../../src/base/bytes.ts";
-import { rangeRequest, requestOp, txnRequest } from "../../../src/gateway/etcd/messages.ts";
 import {
   binaryString,
   bool,
@@ -14,7 +13,8 @@ import {
   message,
   repeated,
   text,
-} from "../../../src/gateway/etcd/protobuf.ts";
+} from "../../../src/gateway/etcd/grpc/protobuf.ts";
+import { rangeRequest, requestOp, txnRequest } from "../../../src/gateway/etcd/messages.ts";
 
 const inner = message({ id: field(1, int64) });
 const sample = message({

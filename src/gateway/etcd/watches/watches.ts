@@ -10,12 +10,11 @@ import {
   previousRevision,
   type Revision,
   revision as toRevision,
-} from "../../base/ids.ts";
-import { PreviousValues } from "../../platform/previous-values.ts";
-import type { KeyRange, KeyVersion } from "../../store/operations/command.ts";
-import { watcherLimits } from "../../store/watches/watcher.ts";
-import type { ChangeFeed, FeedReader } from "./change-feed.ts";
-import { DeniedError, etcdError } from "./errors.ts";
+} from "../../../base/ids.ts";
+import { PreviousValues } from "../../../platform/previous-values.ts";
+import type { KeyRange, KeyVersion } from "../../../store/operations/command.ts";
+import { watcherLimits } from "../../../store/watches/watcher.ts";
+import { DeniedError, etcdError } from "../errors.ts";
 import {
   type Event,
   type KeyValue,
@@ -24,8 +23,9 @@ import {
   type WatchRequest,
   type WatchResponse,
   watchResponse,
-} from "./messages.ts";
-import { type EtcdStore, toKeyRange, toKeyValue } from "./store.ts";
+} from "../messages.ts";
+import { type EtcdStore, toKeyRange, toKeyValue } from "../store.ts";
+import type { ChangeFeed, FeedReader } from "./change-feed.ts";
 import type { Permit, WatchGuard } from "./watch-guard.ts";
 
 /** The id in responses that do not concern one watch. */

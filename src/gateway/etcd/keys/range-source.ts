@@ -1,18 +1,18 @@
 /** Reads the keys of a range at one revision, page by page, and their number. */
 import { setImmediate as nextTurn } from "node:timers/promises";
-import type { KeyCopy } from "../../backup/key-copy.ts";
-import { BackupSource, CompactedError } from "../../backup/source.ts";
-import { noRevision, type Revision } from "../../base/ids.ts";
-import { countPages, type Page, readPages } from "../../platform/pages.ts";
+import type { KeyCopy } from "../../../backup/key-copy.ts";
+import { BackupSource, CompactedError } from "../../../backup/source.ts";
+import { noRevision, type Revision } from "../../../base/ids.ts";
+import { countPages, type Page, readPages } from "../../../platform/pages.ts";
 import {
   type CountOperation,
   type KeyRange,
   type ListOperation,
   listAllKeys,
-} from "../../store/operations/command.ts";
-import { type EtcdError, LevelTooLowError } from "./errors.ts";
+} from "../../../store/operations/command.ts";
+import { type EtcdError, LevelTooLowError } from "../errors.ts";
+import { type EtcdStore, OutdatedList } from "../store.ts";
 import type { Pages } from "./range-order.ts";
-import { type EtcdStore, OutdatedList } from "./store.ts";
 
 /** The reading stops when the caller has a reason. */
 export type Caller = { readonly cancelReason: EtcdError | null };

@@ -1,11 +1,11 @@
 /** Checks the requests of etcd's KV service, in etcd's order, so that an invalid request gets the same error. */
 
-import { isInRange } from "../../store/keys/keyspace.ts";
-import type { KeyRange } from "../../store/operations/command.ts";
-import { etcdError } from "./errors.ts";
-import type { PutRequest, RangeRequest, RequestOp, TxnRequest } from "./messages.ts";
-import type { Message } from "./protobuf.ts";
-import { type Keys, toKeyRange } from "./store.ts";
+import { isInRange } from "../../../store/keys/keyspace.ts";
+import type { KeyRange } from "../../../store/operations/command.ts";
+import { etcdError } from "../errors.ts";
+import type { Message } from "../grpc/protobuf.ts";
+import type { PutRequest, RangeRequest, RequestOp, TxnRequest } from "../messages.ts";
+import { type Keys, toKeyRange } from "../store.ts";
 
 /** Comparisons or operations in a branch of a transaction, together with those around it. */
 export const operationsMax = 128;

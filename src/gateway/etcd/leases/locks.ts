@@ -2,12 +2,11 @@
  * etcd's Lock and Election services. Each waiting client has a key `NAME/LEASE`. The client with the oldest key holds the lock, or
  * leads. etcd's client libraries use the same keys, so both can compete for one lock.
  */
-import { nextRevision, type Revision, revision as toRevision } from "../../base/ids.ts";
-import type { KeyVersion } from "../../store/operations/command.ts";
-import type { ChangeFeed } from "./change-feed.ts";
-import { DeniedError, EtcdError, etcdError } from "./errors.ts";
-import type { EtcdLeaseId } from "./lease-ids.ts";
-import { grantLease } from "./leases.ts";
+import { nextRevision, type Revision, revision as toRevision } from "../../../base/ids.ts";
+import type { KeyVersion } from "../../../store/operations/command.ts";
+import { DeniedError, EtcdError, etcdError } from "../errors.ts";
+import { range } from "../keys/ranges.ts";
+import { transact } from "../keys/transactions.ts";
 import {
   compare,
   deleteRangeRequest,
@@ -20,11 +19,12 @@ import {
   requestOp,
   type TxnResponse,
   txnRequest,
-} from "./messages.ts";
-import { range } from "./ranges.ts";
-import { type EtcdStore, type Keys, toKeyRange, toKeyValue } from "./store.ts";
-import { transact } from "./transactions.ts";
-import type { ResponseWriter, WatchSource } from "./watches.ts";
+} from "../messages.ts";
+import { type EtcdStore, type Keys, toKeyRange, toKeyValue } from "../store.ts";
+import type { ChangeFeed } from "../watches/change-feed.ts";
+import type { ResponseWriter, WatchSource } from "../watches/watches.ts";
+import type { EtcdLeaseId } from "./lease-ids.ts";
+import { grantLease } from "./leases.ts";
 
 /** TTL of the lease for a request without one, in seconds. */
 const defaultTtl = 60;

@@ -9,7 +9,7 @@
  * https://protobuf.dev/programming-guides/encoding, https://protobuf.dev/programming-guides/json
  */
 import protobuf from "protobufjs/light.js";
-import { emptyBytes, fromBinaryString, toBinaryString } from "../../base/bytes.ts";
+import { emptyBytes, fromBinaryString, toBinaryString } from "../../../base/bytes.ts";
 
 export class DecodeError extends Error {}
 

@@ -1,26 +1,26 @@
 /** etcd's Lease service. TTLs are in seconds. */
 
-import type { ListedReply } from "../../client/pages.ts";
-import { readPages } from "../../platform/pages.ts";
+import type { ListedReply } from "../../../client/pages.ts";
+import { readPages } from "../../../platform/pages.ts";
 import {
   type LeaseId,
   type ListedLease,
   type ListOperation,
   listAllKeys,
   storeLimits,
-} from "../../store/operations/command.ts";
-import { etcdError, LevelTooLowError } from "./errors.ts";
-import { requestAboveFirstLevel } from "./first-level.ts";
-import { type EtcdLeaseId, toEtcdLease, toStoreLease } from "./lease-ids.ts";
+} from "../../../store/operations/command.ts";
+import { etcdError, LevelTooLowError } from "../errors.ts";
+import { requestAboveFirstLevel } from "../first-level.ts";
+import type { MessageOf } from "../grpc/protobuf.ts";
 import type {
   Header,
   leaseGrantResponse,
   leaseKeepAliveResponse,
   leaseTimeToLiveResponse,
-} from "./messages.ts";
-import type { MessageOf } from "./protobuf.ts";
-import { type EtcdStore, unexpected } from "./store.ts";
-import type { ResponseWriter } from "./watches.ts";
+} from "../messages.ts";
+import { type EtcdStore, unexpected } from "../store.ts";
+import type { ResponseWriter } from "../watches/watches.ts";
+import { type EtcdLeaseId, toEtcdLease, toStoreLease } from "./lease-ids.ts";
 
 /** etcd's shortest TTL with its default settings. */
 const ttlMin = 2;

@@ -4,11 +4,11 @@
  */
 import type { Socket } from "node:net";
 import type { TLSSocket } from "node:tls";
-import { anonymousCaller, etcdCaller } from "../../store/access/user-table.ts";
-import { accessLimits } from "../../store/operations/access-commands.ts";
-import { isUserName } from "../../store/operations/user-commands.ts";
-import type { EtcdErrorName } from "./errors.ts";
-import type { EtcdServices } from "./services.ts";
+import { anonymousCaller, etcdCaller } from "../../../store/access/user-table.ts";
+import { accessLimits } from "../../../store/operations/access-commands.ts";
+import { isUserName } from "../../../store/operations/user-commands.ts";
+import type { EtcdErrorName } from "../errors.ts";
+import type { EtcdServices } from "../services.ts";
 
 /** A token and a certificate for each user. */
 const knownMax = 2 * accessLimits.principalsMax;

@@ -1,19 +1,19 @@
 /** Sends the operations on users and roles (store/operations/user-commands.ts), and turns their refusals into etcd's errors. */
-import type { KeyInterval } from "../../machine/access.ts";
-import { answerUserQuery } from "../../store/access/user-operations.ts";
-import { UserTable } from "../../store/access/user-table.ts";
-import { accessLimits } from "../../store/operations/access-commands.ts";
-import type { Operation } from "../../store/operations/command.ts";
+import type { KeyInterval } from "../../../machine/access.ts";
+import { answerUserQuery } from "../../../store/access/user-operations.ts";
+import { UserTable } from "../../../store/access/user-table.ts";
+import { accessLimits } from "../../../store/operations/access-commands.ts";
+import type { Operation } from "../../../store/operations/command.ts";
 import {
   type UserAnswer,
   type UserChange,
   type UserQuery,
   type UserRefusal,
   userLimits,
-} from "../../store/operations/user-commands.ts";
-import { validateOperation } from "../../store/operations/validation.ts";
-import { DeniedError, EtcdError, etcdError, LevelTooLowError } from "./errors.ts";
-import { type EtcdStore, unexpected } from "./store.ts";
+} from "../../../store/operations/user-commands.ts";
+import { validateOperation } from "../../../store/operations/validation.ts";
+import { DeniedError, EtcdError, etcdError, LevelTooLowError } from "../errors.ts";
+import { type EtcdStore, unexpected } from "../store.ts";
 
 const tooMany = (limit: string): EtcdError => new EtcdError("resourceExhausted", limit);
 

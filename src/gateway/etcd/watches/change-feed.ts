@@ -3,15 +3,15 @@
  * own, which is one of the shared watches of the client (client/watches.ts). So a node sends only the changes that a consumer needs,
  * and a consumer that is slow delays no other one.
  */
-import { addMs, maxRevision, nextRevision, noRevision, type Revision } from "../../base/ids.ts";
-import type { Client } from "../../platform/client.ts";
-import { sendRequest } from "../../platform/connection.ts";
-import type { WatchStream } from "../../platform/watch-stream.ts";
-import { isInRange } from "../../store/keys/keyspace.ts";
-import type { KeyRange, KeyVersion } from "../../store/operations/command.ts";
-import type { KeyFilter } from "../../store/operations/key-filter.ts";
-import { EtcdError, etcdError } from "./errors.ts";
-import { readRevisions } from "./store.ts";
+import { addMs, maxRevision, nextRevision, noRevision, type Revision } from "../../../base/ids.ts";
+import type { Client } from "../../../platform/client.ts";
+import { sendRequest } from "../../../platform/connection.ts";
+import type { WatchStream } from "../../../platform/watch-stream.ts";
+import { isInRange } from "../../../store/keys/keyspace.ts";
+import type { KeyRange, KeyVersion } from "../../../store/operations/command.ts";
+import type { KeyFilter } from "../../../store/operations/key-filter.ts";
+import { EtcdError, etcdError } from "../errors.ts";
+import { readRevisions } from "../store.ts";
 
 const limits = {
   /** Longest time between two questions to the nodes about the progress of readers. */

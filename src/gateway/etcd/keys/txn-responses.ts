@@ -1,15 +1,15 @@
 /** Translates the reply to a transaction (txn-operations.ts) to etcd's response, and reads what the reply had no room for. */
-import { assert, must } from "../../base/assert.ts";
-import { previousRevision, type Revision } from "../../base/ids.ts";
-import { isInRange } from "../../store/keys/keyspace.ts";
+import { assert, must } from "../../../base/assert.ts";
+import { previousRevision, type Revision } from "../../../base/ids.ts";
+import { isInRange } from "../../../store/keys/keyspace.ts";
 import type {
   KeyRange,
   KeyVersion,
   Reply,
   TxnOperationReply,
-} from "../../store/operations/command.ts";
-import { EtcdError, etcdError } from "./errors.ts";
-import { toStoreLease } from "./lease-ids.ts";
+} from "../../../store/operations/command.ts";
+import { EtcdError, etcdError } from "../errors.ts";
+import { toStoreLease } from "../leases/lease-ids.ts";
 import {
   type Header,
   type KeyValue,
@@ -21,9 +21,9 @@ import {
   responseOp,
   type TxnRequest,
   type TxnResponse,
-} from "./messages.ts";
+} from "../messages.ts";
+import { type EtcdStore, type Keys, toKeyRange, unexpected } from "../store.ts";
 import { type RangeAllowance, range, rangeResponse } from "./ranges.ts";
-import { type EtcdStore, type Keys, toKeyRange, unexpected } from "./store.ts";
 import { isReadLater, keyOfPut, type Translation } from "./txn-operations.ts";
 
 export type Transacted = Extract<Reply, { kind: "transacted" }>;

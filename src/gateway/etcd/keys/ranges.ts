@@ -1,17 +1,19 @@
 /** Range and RangeStream of etcd's KV service: reads keys, and filters, sorts and limits them as etcd does. */
 
-import { emptyBytes } from "../../base/bytes.ts";
-import { idLimits, noRevision, type Revision } from "../../base/ids.ts";
-import type { KeyVersion, ListOperation } from "../../store/operations/command.ts";
-import { checkRange } from "./checks.ts";
-import { EtcdError } from "./errors.ts";
+import { emptyBytes } from "../../../base/bytes.ts";
+import { idLimits, noRevision, type Revision } from "../../../base/ids.ts";
+import type { KeyVersion, ListOperation } from "../../../store/operations/command.ts";
+import { EtcdError } from "../errors.ts";
 import {
   type Header,
   type KeyValue,
   type RangeRequest,
   type RangeResponse,
   rangeResponse as responseMessage,
-} from "./messages.ts";
+} from "../messages.ts";
+import { type EtcdStore, OutdatedList, toKeyRange, toKeyValue, unexpected } from "../store.ts";
+import type { ResponseWriter } from "../watches/watches.ts";
+import { checkRange } from "./checks.ts";
 import { explainFileError, type Piece, RangeBuffer, tooLarge } from "./range-buffers.ts";
 import { orderOf, type Pages, sortPages } from "./range-order.ts";
 import {
@@ -22,8 +24,6 @@ import {
   type SourceOptions,
   throwIfCancelled,
 } from "./range-source.ts";
-import { type EtcdStore, OutdatedList, toKeyRange, toKeyValue, unexpected } from "./store.ts";
-import type { ResponseWriter } from "./watches.ts";
 
 /** After so many lists were compacted, the range is copied. */
 const listAttemptsMax = 2;

@@ -1,8 +1,12 @@
 /** The ids of leases in etcd's API: signed integers of 64 bits, which a client may choose (store/operations/lease-tags.ts). */
 import protobuf from "protobufjs/light.js";
-import { isUint48 } from "../../base/ids.ts";
-import { joinLeaseId, splitLeaseId, type TaggedLease } from "../../store/operations/lease-tags.ts";
-import { DecodeError, type FieldType, int64 } from "./protobuf.ts";
+import { isUint48 } from "../../../base/ids.ts";
+import {
+  joinLeaseId,
+  splitLeaseId,
+  type TaggedLease,
+} from "../../../store/operations/lease-tags.ts";
+import { DecodeError, type FieldType, int64 } from "../grpc/protobuf.ts";
 
 /** A number from 0 to 2^48 - 1, otherwise a bigint. So equal ids are `===`. */
 export type EtcdLeaseId = number | bigint;

@@ -1,5 +1,5 @@
 /** Translates etcd's Txn to one transaction of the store. A write with `prev_kv` becomes two operations: a list, and the write. */
-import { assert } from "../../base/assert.ts";
+import { assert } from "../../../base/assert.ts";
 import {
   firstLevelLimits,
   listAllKeys,
@@ -7,13 +7,19 @@ import {
   type PutOperation,
   putOperation,
   type TxnOperation,
-} from "../../store/operations/command.ts";
+} from "../../../store/operations/command.ts";
+import { EtcdError } from "../errors.ts";
+import { toStoreLease } from "../leases/lease-ids.ts";
+import type {
+  PutRequest,
+  RangeRequest,
+  RangeResponse,
+  RequestOp,
+  TxnRequest,
+} from "../messages.ts";
+import { type Keys, noKeys, toKeyRange } from "../store.ts";
 import { toCondition } from "./comparisons.ts";
-import { EtcdError } from "./errors.ts";
-import { toStoreLease } from "./lease-ids.ts";
-import type { PutRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest } from "./messages.ts";
 import { needsValues } from "./ranges.ts";
-import { type Keys, noKeys, toKeyRange } from "./store.ts";
 
 export type Transaction = Extract<TxnOperation, { kind: "txn" }>;
 

@@ -1,11 +1,11 @@
 /** Translates a comparison of etcd's Txn to a condition of the store. */
-import { unreachable } from "../../base/assert.ts";
-import { idLimits, isUint48 } from "../../base/ids.ts";
-import { type Compare as Condition, storeLimits } from "../../store/operations/command.ts";
-import { etcdError } from "./errors.ts";
-import { toStoreLease } from "./lease-ids.ts";
-import type { Compare } from "./messages.ts";
-import { toKeyRange } from "./store.ts";
+import { unreachable } from "../../../base/assert.ts";
+import { idLimits, isUint48 } from "../../../base/ids.ts";
+import { type Compare as Condition, storeLimits } from "../../../store/operations/command.ts";
+import { etcdError } from "../errors.ts";
+import { toStoreLease } from "../leases/lease-ids.ts";
+import type { Compare } from "../messages.ts";
+import { toKeyRange } from "../store.ts";
 
 const relations = { EQUAL: "=", GREATER: ">", LESS: "<", NOT_EQUAL: "!=" } as const;
 const mirrored = { "=": "=", ">": "<", "<": ">", "!=": "!=" } as const;

@@ -1,10 +1,10 @@
 /** Txn of etcd's KV service. */
-import { assert } from "../../base/assert.ts";
-import type { KeyRange, TxnRefusal } from "../../store/operations/command.ts";
-import { validateOperation } from "../../store/operations/validation.ts";
-import { checkSize, checkTxn, checkWrites, contentBytesOf, operationsMax } from "./checks.ts";
-import { DeniedError, EtcdError, etcdError } from "./errors.ts";
-import { requestAboveFirstLevel, transactAtFirstLevel } from "./first-level.ts";
+import { assert } from "../../../base/assert.ts";
+import type { KeyRange, TxnRefusal } from "../../../store/operations/command.ts";
+import { validateOperation } from "../../../store/operations/validation.ts";
+import { readStatus } from "../auth/user-requests.ts";
+import { DeniedError, EtcdError, etcdError } from "../errors.ts";
+import { requestAboveFirstLevel, transactAtFirstLevel } from "../first-level.ts";
 import {
   type RangeRequest,
   type RangeResponse,
@@ -12,13 +12,13 @@ import {
   type TxnRequest,
   type TxnResponse,
   txnRequest,
-} from "./messages.ts";
+} from "../messages.ts";
+import { type EtcdStore, toKeyRange, unexpected } from "../store.ts";
+import { checkSize, checkTxn, checkWrites, contentBytesOf, operationsMax } from "./checks.ts";
 import type { Caller } from "./range-source.ts";
 import { RangeAllowance, range } from "./ranges.ts";
-import { type EtcdStore, toKeyRange, unexpected } from "./store.ts";
 import { isLong, keyOfPut, type PastRanges, toTransaction } from "./txn-operations.ts";
 import { TxnResponder } from "./txn-responses.ts";
-import { readStatus } from "./user-requests.ts";
 
 export async function transact(
   store: EtcdStore,

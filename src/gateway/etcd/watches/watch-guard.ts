@@ -3,11 +3,11 @@
  * it. So the leader is asked for a permit when a watch begins, and again when the users or roles have changed. A watch sends
  * nothing on a permit that was not confirmed within the last second.
  */
-import { addMs } from "../../base/ids.ts";
-import type { KeyInterval } from "../../machine/access.ts";
-import { DeniedError } from "./errors.ts";
-import type { EtcdStore } from "./store.ts";
-import { type AuthStatus, readStatus } from "./user-requests.ts";
+import { addMs } from "../../../base/ids.ts";
+import type { KeyInterval } from "../../../machine/access.ts";
+import { type AuthStatus, readStatus } from "../auth/user-requests.ts";
+import { DeniedError } from "../errors.ts";
+import type { EtcdStore } from "../store.ts";
 
 export const permitTiming = {
   /** Between two questions to the leader, while there are watches. */

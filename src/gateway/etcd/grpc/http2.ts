@@ -5,8 +5,8 @@
  * FRAME: u24 length of the payload, u8 type, u8 flags, u32 stream, payload.
  */
 import type { Duplex } from "node:stream";
-import { concat, emptyBytes, encodeUtf8, sliceForReading } from "../../base/bytes.ts";
-import { asUint8Array } from "../../protocol/messagepack.ts";
+import { concat, emptyBytes, encodeUtf8, sliceForReading } from "../../../base/bytes.ts";
+import { asUint8Array } from "../../../protocol/messagepack.ts";
 import { type Header, HeaderDecoder, HpackError, sizeOf } from "./hpack.ts";
 
 const frameTypes = {

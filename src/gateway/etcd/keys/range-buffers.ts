@@ -2,8 +2,8 @@
  * Bounds the memory that large ranges take. A response of gRPC begins with its length, and must show one revision however slow the
  * client is. So it is collected completely before it is sent: in memory that all ranges share, and beyond that in a temporary file.
  */
-import { Spool, TemporaryFileError } from "../../backup/spool.ts";
-import { EtcdError } from "./errors.ts";
+import { Spool, TemporaryFileError } from "../../../backup/spool.ts";
+import { EtcdError } from "../errors.ts";
 
 export const rangeLimits = {
   /** For all ranges together. */

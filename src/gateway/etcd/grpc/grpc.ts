@@ -5,10 +5,10 @@
  */
 import type { Duplex } from "node:stream";
 import { gunzipSync } from "node:zlib";
-import { concat, sliceForReading } from "../../base/bytes.ts";
-import { errorCode, errorMessage } from "../../base/error.ts";
-import { asUint8Array } from "../../protocol/messagepack.ts";
-import type { Callers } from "./callers.ts";
+import { concat, sliceForReading } from "../../../base/bytes.ts";
+import { errorCode, errorMessage } from "../../../base/error.ts";
+import { asUint8Array } from "../../../protocol/messagepack.ts";
+import type { Callers } from "../auth/callers.ts";
 import {
   type CallStart,
   checkDeadline,
@@ -17,8 +17,10 @@ import {
   OpenCall,
   type OpenCalls,
   parseDeadline,
-} from "./calls.ts";
-import { EtcdError, grpcCodes, toEtcdError } from "./errors.ts";
+} from "../calls.ts";
+import { EtcdError, grpcCodes, toEtcdError } from "../errors.ts";
+import { Call, type EtcdServices, type Method, methodsByGrpcPath } from "../services.ts";
+import type { ResponseWriter } from "../watches/watches.ts";
 import { encodeHeaders, type Header } from "./hpack.ts";
 import {
   Http2Connection,
@@ -28,8 +30,6 @@ import {
   writeUint32,
 } from "./http2.ts";
 import { NestingError } from "./protobuf.ts";
-import { Call, type EtcdServices, type Method, methodsByGrpcPath } from "./services.ts";
-import type { ResponseWriter } from "./watches.ts";
 
 /** As in etcd: the largest request, and room for what surrounds it. */
 const messageBytesMax = 2 << 20;

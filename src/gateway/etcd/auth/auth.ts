@@ -1,13 +1,13 @@
 /** etcd's Auth service. The nodes have the users and roles, and decide who may change them (store/access/user-table.ts). */
 
-import { etcdCaller } from "../../store/access/user-table.ts";
-import { isUserName, type UserChange } from "../../store/operations/user-commands.ts";
-import { EtcdError, etcdError } from "./errors.ts";
-import type * as m from "./messages.ts";
+import { etcdCaller } from "../../../store/access/user-table.ts";
+import { isUserName, type UserChange } from "../../../store/operations/user-commands.ts";
+import { EtcdError, etcdError } from "../errors.ts";
+import type { MessageOf } from "../grpc/protobuf.ts";
+import type { Caller } from "../keys/range-source.ts";
+import type * as m from "../messages.ts";
+import type { EtcdStore } from "../store.ts";
 import type { Passwords } from "./passwords.ts";
-import type { MessageOf } from "./protobuf.ts";
-import type { Caller } from "./range-source.ts";
-import type { EtcdStore } from "./store.ts";
 import type { Tokens } from "./tokens.ts";
 import { queryUsers, readStatus } from "./user-requests.ts";
 

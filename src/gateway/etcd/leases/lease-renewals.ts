@@ -2,14 +2,14 @@
  * Renews leases for all keep-alive streams of a caller. The renewals of one turn of the event loop share a request and a log entry, and so do
  * those that arrive while several requests are in flight. Below feature level 2, each lease needs a separate request.
  */
-import { levelRetryMs } from "../../client/lease-scheduler.ts";
+import { levelRetryMs } from "../../../client/lease-scheduler.ts";
 import {
   type LeaseId,
   type Operation,
   type Reply,
   storeLimits,
-} from "../../store/operations/command.ts";
-import { DeniedError, LevelTooLowError } from "./errors.ts";
+} from "../../../store/operations/command.ts";
+import { DeniedError, LevelTooLowError } from "../errors.ts";
 
 const requestsInFlightMax = 8;
 

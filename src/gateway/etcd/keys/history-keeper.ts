@@ -1,5 +1,5 @@
 /** Asks the store to keep its history for a time, until it has agreed. That needs a leader, and feature level 2. */
-import type { EtcdStore } from "./store.ts";
+import type { EtcdStore } from "../store.ts";
 
 /** Every five minutes, Kubernetes compacts the revisions that are older than five minutes. */
 export const keptHistoryMs = 10 * 60 * 1000;

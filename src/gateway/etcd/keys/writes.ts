@@ -1,10 +1,8 @@
 /** Put, DeleteRange and Compact of etcd's KV service. */
 
-import { isUint48, revision as toRevision } from "../../base/ids.ts";
-import type { ChangeFeed } from "./change-feed.ts";
-import { checkKey, checkPut, checkSize } from "./checks.ts";
-import { etcdError } from "./errors.ts";
-import { deleteInParts, requestAboveFirstLevel } from "./first-level.ts";
+import { isUint48, revision as toRevision } from "../../../base/ids.ts";
+import { etcdError } from "../errors.ts";
+import { deleteInParts, requestAboveFirstLevel } from "../first-level.ts";
 import {
   type DeleteRangeRequest,
   type DeleteRangeResponse,
@@ -17,9 +15,11 @@ import {
   type ResponseOp,
   requestOp,
   txnRequest,
-} from "./messages.ts";
+} from "../messages.ts";
+import { type EtcdStore, toKeyRange, unexpected } from "../store.ts";
+import type { ChangeFeed } from "../watches/change-feed.ts";
+import { checkKey, checkPut, checkSize } from "./checks.ts";
 import type { Caller } from "./range-source.ts";
-import { type EtcdStore, toKeyRange, unexpected } from "./store.ts";
 import { executeTransaction } from "./transactions.ts";
 import { toPut } from "./txn-operations.ts";
 

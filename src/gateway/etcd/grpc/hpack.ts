@@ -1,5 +1,5 @@
 /** HPACK, the compression of headers in HTTP/2 (RFC 7541). The encoder does not compress. */
-import { toBinaryString } from "../../base/bytes.ts";
+import { toBinaryString } from "../../../base/bytes.ts";
 
 export class HpackError extends Error {}
 

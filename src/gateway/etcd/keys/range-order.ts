@@ -1,11 +1,11 @@
 /** The orders of a range. One that does not fit into memory is sorted in runs, which are then merged. */
 import { setImmediate as nextTurn } from "node:timers/promises";
-import { must } from "../../base/assert.ts";
-import { emptyBytes } from "../../base/bytes.ts";
-import { array } from "../../protocol/schema.ts";
-import { type KeyVersion, storeLimits } from "../../store/operations/command.ts";
-import { keyVersion } from "../../store/operations/encoding.ts";
-import type { RangeRequest } from "./messages.ts";
+import { must } from "../../../base/assert.ts";
+import { emptyBytes } from "../../../base/bytes.ts";
+import { array } from "../../../protocol/schema.ts";
+import { type KeyVersion, storeLimits } from "../../../store/operations/command.ts";
+import { keyVersion } from "../../../store/operations/encoding.ts";
+import type { RangeRequest } from "../messages.ts";
 import { type Piece, RangeBuffer, type RangeResources } from "./range-buffers.ts";
 
 type Order = (a: KeyVersion, b: KeyVersion) => number;

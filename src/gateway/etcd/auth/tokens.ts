@@ -3,8 +3,13 @@
  * seconds. The MAC is from the operator key, so every gateway of the cluster can verify it, and neither the log nor a backup is enough
  * to make one. The node checks the stamp in the caller, so a token ends with its password.
  */
-import { encodeUtf8, toHex } from "../../base/bytes.ts";
-import { computeMac, isSameMac, type RoleKey, type RoleKeys } from "../../protocol/encryption.ts";
+import { encodeUtf8, toHex } from "../../../base/bytes.ts";
+import {
+  computeMac,
+  isSameMac,
+  type RoleKey,
+  type RoleKeys,
+} from "../../../protocol/encryption.ts";
 
 export const tokenLimits = {
   /** After it was issued, and at one gateway after its last use there. */

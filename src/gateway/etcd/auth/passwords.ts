@@ -1,8 +1,8 @@
 /** Hashes and checks passwords with bcrypt, as etcd does. That takes about 50 ms on another thread, so only a few run at a time. */
-import { encodeUtf8 } from "../../base/bytes.ts";
-import { EtcdError, etcdError } from "./errors.ts";
-import { Turns } from "./range-buffers.ts";
-import { type Caller, throwIfCancelled } from "./range-source.ts";
+import { encodeUtf8 } from "../../../base/bytes.ts";
+import { EtcdError, etcdError } from "../errors.ts";
+import { Turns } from "../keys/range-buffers.ts";
+import { type Caller, throwIfCancelled } from "../keys/range-source.ts";
 
 export const passwordLimits = {
   runningMax: 2,

@@ -2,10 +2,10 @@
  * gRPC's health service: https://github.com/grpc/grpc/blob/master/doc/health-checking.md. As in etcd, it knows only the
  * service "", which is serving also without a quorum.
  */
-import { EtcdError } from "./errors.ts";
-import type { MemberView } from "./members.ts";
+import { EtcdError } from "../errors.ts";
+import type { MemberView } from "../members.ts";
+import type { ResponseWriter } from "../watches/watches.ts";
 import { enumeration, field, type MessageOf, message, repeated, text } from "./protobuf.ts";
-import type { ResponseWriter } from "./watches.ts";
 
 export const healthRequest = message({ service: field(1, text) });
 export const healthResponse = message({
