@@ -17,6 +17,7 @@ const layers = [
   "client",
   "simulator",
   "platform",
+  "connection",
   "backup",
   "library",
   "index.ts",

@@ -6,8 +6,8 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { must } from "../../src/base/assert.ts";
+import type { ClientTarget } from "../../src/connection/client.ts";
 import { readClusterFile } from "../../src/devcluster/cluster-file.ts";
-import type { ClientTarget } from "../../src/platform/client.ts";
 import { followSecretFile, secretPath } from "../../src/platform/secret-file.ts";
 import { executable, output, stopAtExit } from "./programs.ts";
 

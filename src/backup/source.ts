@@ -8,8 +8,8 @@ import { type NodeStatus, parseNodeStatus } from "../client/cluster-status.ts";
 import { explainDenial } from "../client/denial.ts";
 import type { NodeQuery, NodeResponse } from "../client/request.ts";
 import { denialIn } from "../client/request.ts";
-import type { Client } from "../platform/client.ts";
-import { readPages } from "../platform/pages.ts";
+import type { Client } from "../connection/client.ts";
+import { readPages } from "../connection/pages.ts";
 import {
   type BackupAnswer,
   type BackupQuery,

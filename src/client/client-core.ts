@@ -67,7 +67,7 @@ import {
   membersRequestId,
   type ServerMessage,
 } from "./transport.ts";
-import { Watches } from "./watches.ts";
+import { Watches } from "./watches/watches.ts";
 
 type ClientCoreOptions = ClientTransportOptions & {
   /** At least one. Numeric addresses, not host names: responses are matched by address. */

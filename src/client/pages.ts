@@ -1,4 +1,4 @@
-/** How a list continues. State machines use this directly; code that can await uses the loop in platform/pages.ts. */
+/** How a list continues. State machines use this directly; code that can await uses the loop in connection/pages.ts. */
 import type { ListOperation, Reply } from "../store/operations/command.ts";
 
 export type ListedReply = Extract<Reply, { kind: "listed" }>;

@@ -1,5 +1,5 @@
 /**
- * Locks the journal of an embedded node (platform/journal-lock.ts). An earlier release does not see that lock, and may be running. So
+ * Locks the journal of an embedded node (platform/locks/journal-lock.ts). An earlier release does not see that lock, and may be running. So
  * the node takes only a journal that such a release refuses: one that is sealed, or has a raised feature level. It seals a new one.
  */
 import { exitCodes, OperatorError } from "../base/error.ts";
@@ -12,8 +12,12 @@ import {
   nodeLockedError,
   seal,
   socketLockName,
-} from "../platform/journal-lock.ts";
-import { acquireSocketLock, type FileLock, isOnSharedFileSystem } from "../platform/socket-lock.ts";
+} from "../platform/locks/journal-lock.ts";
+import {
+  acquireSocketLock,
+  type FileLock,
+  isOnSharedFileSystem,
+} from "../platform/locks/socket-lock.ts";
 import { withOpenErrors } from "../storage/errors.ts";
 import { detectFormat, filesOf, hasRaisedLevel, nodesInFolder } from "../upgrade/detect-format.ts";
 

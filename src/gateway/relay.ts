@@ -11,7 +11,7 @@
 import type { Server, ServerWebSocket, WebSocketHandler } from "bun";
 import { type Address, formatAddress } from "../base/address.ts";
 import type { NodeAddress } from "../client/nodes.ts";
-import { localAddressFor } from "../platform/client.ts";
+import { localAddressFor } from "../connection/client.ts";
 import { resolveAddress } from "../platform/resolve-host.ts";
 import { openUdpSocket, type UdpSocket } from "../platform/udp-socket.ts";
 import { decodeFrame, encodeFrame, type Greeting } from "../platform/websocket-network.ts";

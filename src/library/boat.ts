@@ -1,7 +1,7 @@
 /** The client of the library: the operations of the command line as typed calls. */
 
 import { addMs } from "../base/ids.ts";
-import { Client, type ClientTarget } from "../platform/client.ts";
+import { Client, type ClientTarget } from "../connection/client.ts";
 import { untilAborted } from "./abort.ts";
 import { checkFields, checkLimits, checkOptions, checkRevision } from "./arguments.ts";
 import {

@@ -7,8 +7,8 @@ import {
   type ClientMachine,
   type ClientTarget,
   machineOf,
-} from "../platform/client.ts";
-import { type Committed, type Failed, toFailed } from "../platform/connection.ts";
+} from "../connection/client.ts";
+import { type Committed, type Failed, toFailed } from "../connection/connection.ts";
 import type { Reply } from "../store/operations/command.ts";
 import { isReadOperation, type Operation } from "../store/operations/command.ts";
 import { untilAborted } from "./abort.ts";

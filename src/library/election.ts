@@ -2,9 +2,9 @@
 
 import { emptyBytes } from "../base/bytes.ts";
 import { nextRevision } from "../base/ids.ts";
-import { LockQueue, listQueueOperation, queuePrefix } from "../client/lock-queue.ts";
+import { LockQueue, listQueueOperation, queuePrefix } from "../client/locks/lock-queue.ts";
 import type { ListedReply } from "../client/pages.ts";
-import { joinPages, readPages } from "../platform/pages.ts";
+import { joinPages, readPages } from "../connection/pages.ts";
 import type { KeyVersion, ListOperation } from "../store/operations/command.ts";
 import { addAbortListener } from "./abort.ts";
 import { checkFlag, checkOptions, checkRevision } from "./arguments.ts";

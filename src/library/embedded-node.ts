@@ -1,7 +1,7 @@
 /** What a client knows of the node that `open` has started (src/embedded.ts). */
 import type { NodeAddress } from "../client/nodes.ts";
-import { type ClientMachine, type ClientTarget, realMachine } from "../platform/client.ts";
-import { resolveCluster } from "../platform/cluster-search.ts";
+import { type ClientMachine, type ClientTarget, realMachine } from "../connection/client.ts";
+import { resolveCluster } from "../connection/cluster-search.ts";
 import { wellKnownKeys } from "../protocol/encryption.ts";
 import { followSecretFile } from "./environment.ts";
 import type { BoatError } from "./errors.ts";

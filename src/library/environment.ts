@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { parseAddress } from "../base/address.ts";
 import { errorCode, errorMessage } from "../base/error.ts";
 import { decodeTextFile } from "../base/text-file.ts";
-import type { LocalCluster } from "../platform/cluster-search.ts";
+import type { LocalCluster } from "../connection/cluster-search.ts";
 import { BoatError } from "./errors.ts";
 
 /** @internal */

@@ -1,9 +1,9 @@
 /** The locks and the leases of one client, and their orderly end. */
 
 import { addMs } from "../base/ids.ts";
-import type { LockServices } from "../client/lock-client.ts";
-import { type LockName, queuePrefix, waiterKey } from "../client/lock-queue.ts";
-import { lockServicesOf } from "../platform/lock-runner.ts";
+import type { LockServices } from "../client/locks/lock-client.ts";
+import { type LockName, queuePrefix, waiterKey } from "../client/locks/lock-queue.ts";
+import { lockServicesOf } from "../connection/lock-runner.ts";
 import { noLease, storeLimits } from "../store/operations/command.ts";
 import { addAbortListener } from "./abort.ts";
 import {

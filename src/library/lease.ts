@@ -1,7 +1,7 @@
-/** A lease of this process: has it renewed (client/lease-scheduler.ts) until it is revoked or lost. */
+/** A lease of this process: has it renewed (client/locks/lease-scheduler.ts) until it is revoked or lost. */
 import { type Millis, noDeadline } from "../base/ids.ts";
-import { LeaseRenewer } from "../client/lease-renewer.ts";
-import type { LockServices } from "../client/lock-client.ts";
+import { LeaseRenewer } from "../client/locks/lease-renewer.ts";
+import type { LockServices } from "../client/locks/lock-client.ts";
 import { EventLoop } from "../platform/event-loop.ts";
 import { addAbortListener } from "./abort.ts";
 import { BoatError } from "./errors.ts";

@@ -1,17 +1,17 @@
-/** Locks, semaphores and elections (client/lock-holder.ts), as promises and abort signals. */
+/** Locks, semaphores and elections (client/locks/lock-holder.ts), as promises and abort signals. */
 import { must } from "../base/assert.ts";
-import type { LockServices } from "../client/lock-client.ts";
+import type { LockServices } from "../client/locks/lock-client.ts";
 import {
   type HeldLock,
   LockHolder,
   type LockListener,
   type LockOutcome,
-} from "../client/lock-holder.ts";
-import { formatLockName, type LockName, queuePrefix } from "../client/lock-queue.ts";
+} from "../client/locks/lock-holder.ts";
+import { formatLockName, type LockName, queuePrefix } from "../client/locks/lock-queue.ts";
 import { formatNodeReports } from "../client/request.ts";
-import type { Client, ClientMachine } from "../platform/client.ts";
+import type { Client, ClientMachine } from "../connection/client.ts";
+import { LockRunner } from "../connection/lock-runner.ts";
 import { deferred } from "../platform/deferred.ts";
-import { LockRunner } from "../platform/lock-runner.ts";
 import { addAbortListener } from "./abort.ts";
 import { decodeKey } from "./entry.ts";
 import {

@@ -1,6 +1,6 @@
 /** The calls for named keys (docs/security.md). */
 import { explainDenial } from "../client/denial.ts";
-import * as keys from "../platform/named-keys.ts";
+import * as keys from "../connection/named-keys.ts";
 import { isKeyName, keyNameRule } from "../protocol/named-keys.ts";
 import { keysDenial } from "../store/access/permissions.ts";
 import { accessLimits, areKeyGrants } from "../store/operations/access-commands.ts";

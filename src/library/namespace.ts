@@ -3,7 +3,7 @@
  * equals the prefix would have an empty name, so no range contains it.
  */
 import { unreachable } from "../base/assert.ts";
-import type { Committed } from "../platform/connection.ts";
+import type { Committed } from "../connection/connection.ts";
 import type { Compare, KeyRange, Operation, Reply } from "../store/operations/command.ts";
 import type { Requests } from "./calls.ts";
 

@@ -1,6 +1,6 @@
 /** The calls that read keys. */
 import { idLimits } from "../base/ids.ts";
-import { countPages, joinPages, type Page, readHistory, readPages } from "../platform/pages.ts";
+import { countPages, joinPages, type Page, readHistory, readPages } from "../connection/pages.ts";
 import {
   getOperation,
   type KeyRange,

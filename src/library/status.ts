@@ -1,8 +1,8 @@
 /** The status of a cluster, as the users of the library see it. */
 
 import { formatAddress } from "../base/address.ts";
-import type { ClientTarget } from "../platform/client.ts";
-import { queryCluster } from "../platform/node-client.ts";
+import type { ClientTarget } from "../connection/client.ts";
+import { queryCluster } from "../connection/node-client.ts";
 
 /** A node as it reports itself. The other fields are null if it does not answer. */
 export type NodeStatus = {

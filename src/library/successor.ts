@@ -2,7 +2,7 @@
  * A client stays with its cluster. After a restore or a recovery, a cluster with another id can run at the same addresses. Mirrors
  * follow that one, through a second client that they share.
  */
-import { Client, type ClientTarget } from "../platform/client.ts";
+import { Client, type ClientTarget } from "../connection/client.ts";
 import { addAbortListener } from "./abort.ts";
 import { Calls } from "./calls.ts";
 import { closedError } from "./errors.ts";

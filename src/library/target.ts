@@ -1,14 +1,14 @@
 /** Finds the cluster that `connect` talks to. */
 import { OperatorError } from "../base/error.ts";
 import { errorTable } from "../client/failure.ts";
-import type { ClientTarget } from "../platform/client.ts";
+import type { ClientTarget } from "../connection/client.ts";
 import {
   addressForms,
   type FoundCluster,
   findCluster,
   readVariable,
   resolveCluster,
-} from "../platform/cluster-search.ts";
+} from "../connection/cluster-search.ts";
 import { parseSecrets } from "../platform/secret-text.ts";
 import { keysOf, type RoleKeys, wellKnownKeys } from "../protocol/encryption.ts";
 import { checkArgument, checkFields } from "./arguments.ts";

@@ -2,15 +2,15 @@
 
 import { nextRevision, previousRevision, type Revision } from "../base/ids.ts";
 import type { NodeReport } from "../client/request.ts";
-import type { WatchEnded } from "../client/watch.ts";
+import type { WatchEnded } from "../client/watches/watch.ts";
 import {
   type CursorChange,
   parseCursor,
   toRevisions,
   type WatchStart,
-} from "../client/watch-cursor.ts";
-import { PreviousValues } from "../platform/previous-values.ts";
-import type { WatchStream } from "../platform/watch-stream.ts";
+} from "../client/watches/watch-cursor.ts";
+import { PreviousValues } from "../connection/previous-values.ts";
+import type { WatchStream } from "../connection/watch-stream.ts";
 import {
   type GetOperation,
   type Reply,

@@ -1,6 +1,6 @@
 /** The calls that write or delete keys. */
 import { noRevision } from "../base/ids.ts";
-import { deleteInParts } from "../platform/pages.ts";
+import { deleteInParts } from "../connection/pages.ts";
 import {
   type KeyExpiry,
   type KeyRange,

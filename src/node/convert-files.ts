@@ -3,7 +3,7 @@ import { existsSync } from "node:fs";
 import { join } from "node:path";
 import type { NodeId } from "../base/ids.ts";
 import { FileDisk } from "../platform/disk.ts";
-import { flockJournals, withLockedJournals } from "../platform/file-lock.ts";
+import { flockJournals, withLockedJournals } from "../platform/locks/file-lock.ts";
 import type { Disk } from "../storage/disk.ts";
 import { withOpenErrors } from "../storage/errors.ts";
 import {

@@ -9,9 +9,9 @@
 
 import { type Address, addressesEqual, formatAddress } from "../base/address.ts";
 import { exitCodes, OperatorError } from "../base/error.ts";
+import { type AdminResult, queryStatus, runAdminRequest } from "../connection/node-client.ts";
 import { latestLevel } from "../machine/feature-level.ts";
 import { sleep } from "../platform/deferred.ts";
-import { type AdminResult, queryStatus, runAdminRequest } from "../platform/node-client.ts";
 import type { AdminRefusalReason } from "../protocol/admin-messages.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
 import type { ConfigurationChange } from "../raft/configuration-change.ts";

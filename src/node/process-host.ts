@@ -1,7 +1,7 @@
 /** The host of a node that is the executable's own process. It converts old files, and excludes earlier releases by their locks. */
 import { existsSync } from "node:fs";
 import type { NodeId } from "../base/ids.ts";
-import { flockJournals, lockJournal, withLockedJournals } from "../platform/file-lock.ts";
+import { flockJournals, lockJournal, withLockedJournals } from "../platform/locks/file-lock.ts";
 import { thisMachine } from "../platform/secure-socket.ts";
 import { acceptCopyOfAnyFormat } from "../upgrade/detect-format.ts";
 import { convertNodeFiles } from "./convert-files.ts";

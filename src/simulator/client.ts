@@ -24,8 +24,8 @@ import {
   type WatchEnded,
   type WatchOptions,
   watchWindowBytes,
-} from "../client/watch.ts";
-import type { Watches } from "../client/watches.ts";
+} from "../client/watches/watch.ts";
+import type { Watches } from "../client/watches/watches.ts";
 import type { DatagramToSend, ReceivedDatagram } from "../protocol/datagram.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
 import { SecureChannels } from "../protocol/secure-channels.ts";

@@ -1,8 +1,12 @@
 /** Connects the locks of client/ to a simulated client. */
 import type { Clock } from "../base/clock.ts";
-import { createLockServices } from "../client/lock-client.ts";
-import { LockHolder, type LockHolderOptions, type LockListener } from "../client/lock-holder.ts";
-import type { ClusterAccess } from "../client/queue-follower.ts";
+import { createLockServices } from "../client/locks/lock-client.ts";
+import {
+  LockHolder,
+  type LockHolderOptions,
+  type LockListener,
+} from "../client/locks/lock-holder.ts";
+import type { ClusterAccess } from "../client/locks/queue-follower.ts";
 import type { SimClient } from "./client.ts";
 
 export const accessOf = (client: SimClient, clock: Clock): ClusterAccess => ({

@@ -7,8 +7,8 @@ import { readdirSync, rmSync, truncateSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { buildRelease, hasRelease, skippedWithout } from "../../scripts/shared/releases.ts";
 import { between, seededRandom } from "../../src/base/random.ts";
-import type { Client } from "../../src/platform/client.ts";
-import { joinPages, readPages } from "../../src/platform/pages.ts";
+import type { Client } from "../../src/connection/client.ts";
+import { joinPages, readPages } from "../../src/connection/pages.ts";
 import {
   listAllKeys,
   type Operation,

@@ -3,7 +3,7 @@ import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { readFileSync, writeFileSync } from "node:fs";
 import { bytesEqual } from "../../src/base/bytes.ts";
 import { seededRandom } from "../../src/base/random.ts";
-import type { Client } from "../../src/platform/client.ts";
+import type { Client } from "../../src/connection/client.ts";
 import {
   buildExecutable,
   eventually,

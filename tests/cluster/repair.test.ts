@@ -2,7 +2,7 @@
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { must } from "../../src/base/assert.ts";
-import type { Client } from "../../src/platform/client.ts";
+import type { Client } from "../../src/connection/client.ts";
 import {
   buildExecutable,
   eventually,

@@ -6,7 +6,7 @@ import { afterAll, beforeAll, expect, test } from "bun:test";
 import { cpSync, mkdtempSync, readdirSync, renameSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import type { Client } from "../../src/platform/client.ts";
+import type { Client } from "../../src/connection/client.ts";
 import {
   buildExecutable,
   type ExecutableResult,

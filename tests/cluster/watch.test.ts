@@ -8,8 +8,8 @@ import { afterAll, beforeAll, expect, test } from "bun:test";
 import { decodeUtf8, encodeUtf8 } from "../../src/base/bytes.ts";
 import { nodeId, type Revision, revision as toRevision } from "../../src/base/ids.ts";
 import type { RequestId } from "../../src/client/request.ts";
-import { Client } from "../../src/platform/client.ts";
-import type { WatchStream } from "../../src/platform/watch-stream.ts";
+import { Client } from "../../src/connection/client.ts";
+import type { WatchStream } from "../../src/connection/watch-stream.ts";
 import { putOperation } from "../../src/store/operations/command.ts";
 import {
   buildExecutable,

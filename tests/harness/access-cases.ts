@@ -12,8 +12,8 @@ import {
   type ClientTarget,
   localAddressFor,
   machineOf,
-} from "../../src/platform/client.ts";
-import { createNamedKey, makeChildKey } from "../../src/platform/named-keys.ts";
+} from "../../src/connection/client.ts";
+import { createNamedKey, makeChildKey } from "../../src/connection/named-keys.ts";
 import { parseSecret } from "../../src/platform/secret-text.ts";
 import { openSecureSocket } from "../../src/platform/secure-socket.ts";
 import { activityRequestSchema } from "../../src/protocol/activity.ts";

@@ -8,7 +8,7 @@ import { expect } from "bun:test";
 import { must } from "../../src/base/assert.ts";
 import { decodeUtf8, encodeUtf8 } from "../../src/base/bytes.ts";
 import type { RequestId } from "../../src/client/request.ts";
-import type { Client } from "../../src/platform/client.ts";
+import type { Client } from "../../src/connection/client.ts";
 import { getOperation, putOperation } from "../../src/store/operations/command.ts";
 import { keyOf, request } from "./real-cluster.ts";
 

@@ -1,10 +1,10 @@
 /** The cluster of a lock or lease client, played by the test: it sees each request and watch, and decides the results. */
 import { must } from "../../src/base/assert.ts";
 import { logIndex, term, revision as toRevision } from "../../src/base/ids.ts";
-import { createLockServices } from "../../src/client/lock-client.ts";
-import type { QueueWatchListener } from "../../src/client/queue-follower.ts";
+import { createLockServices } from "../../src/client/locks/lock-client.ts";
+import type { QueueWatchListener } from "../../src/client/locks/queue-follower.ts";
 import type { Request, RequestResult } from "../../src/client/request.ts";
-import type { WatchOptions } from "../../src/client/watch.ts";
+import type { WatchOptions } from "../../src/client/watches/watch.ts";
 import { SimClock } from "../../src/simulator/clock.ts";
 import type { KeyVersion, Operation, Reply } from "../../src/store/operations/command.ts";
 

@@ -6,7 +6,7 @@ import { must } from "../../src/base/assert.ts";
 import { decodeUtf8, encodeUtf8, toBinaryString } from "../../src/base/bytes.ts";
 import { millis, nodeId } from "../../src/base/ids.ts";
 import type { RequestId, RequestResult } from "../../src/client/request.ts";
-import { Client } from "../../src/platform/client.ts";
+import { Client } from "../../src/connection/client.ts";
 import { followSecretFile, secretPath } from "../../src/platform/secret-file.ts";
 import type { RoleKeys } from "../../src/protocol/encryption.ts";
 import { getOperation, type Operation, putOperation } from "../../src/store/operations/command.ts";

@@ -8,7 +8,7 @@ import { assert } from "../../src/base/assert.ts";
 import { encodeUtf8 } from "../../src/base/bytes.ts";
 import type { Random } from "../../src/base/random.ts";
 import type { RequestResult } from "../../src/client/request.ts";
-import type { Client } from "../../src/platform/client.ts";
+import type { Client } from "../../src/connection/client.ts";
 import {
   type SingleKeyOperation,
   toRegisterAction,

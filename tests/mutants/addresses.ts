@@ -134,7 +134,7 @@ export const addressMutants: readonly Mutant[] = [
   {
     name: "client-socket-for-ipv6-only",
     why: "A client with nodes at ::1 and 127.0.0.1 reaches only one of them.",
-    file: "platform/client.ts",
+    file: "connection/client.ts",
     before: "isLocal && v6Count === hosts.length",
     after: "isLocal",
   },

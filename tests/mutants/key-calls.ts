@@ -26,7 +26,7 @@ export const keyCallMutants: readonly Mutant[] = [
   {
     name: "last-part-deletes-beyond-the-range",
     why: "A deletion in parts deletes the keys after the end of its range.",
-    file: "platform/pages.ts",
+    file: "connection/pages.ts",
     before: "next.items[0]?.key) ?? range.to;",
     after: 'next.items[0]?.key) ?? "";',
   },

@@ -238,7 +238,7 @@ export const leaseMutants: readonly Mutant[] = [
   {
     name: "lapsed-lease-cannot-be-renewed",
     why: "After an outage, all renewal requests of a waiter have a deadline in the past.",
-    file: "client/lease-renewer.ts",
+    file: "client/locks/lease-renewer.ts",
     before: "return addMs(now, this.#ttlMs * leaseFractions.renew);",
     after: "return this.validUntil;",
   },

@@ -40,7 +40,7 @@ export const lockedCommandMutants: readonly Mutant[] = [
   {
     name: "exit-after-lease-expiry-reported-as-success",
     why: "This process was suspended and its lease expired; the command continued, and is reported as having run under the lock.",
-    file: "client/lock-holder.ts",
+    file: "client/locks/lock-holder.ts",
     before: "phase.reason : this.#lossReason(now);",
     after: "phase.reason : null;",
   },
@@ -69,14 +69,14 @@ export const lockedCommandMutants: readonly Mutant[] = [
   {
     name: "release-without-deadline",
     why: "The command has ended, and the release waits without a limit for an unreachable cluster.",
-    file: "client/lock-holder.ts",
+    file: "client/locks/lock-holder.ts",
     before: "if (hasEnded || now >= this.#phase.deadline) this",
     after: "if (hasEnded) this",
   },
   {
     name: "wait-limit-ignored",
     why: "The client waits for the lock longer than --wait allows.",
-    file: "client/lock-holder.ts",
+    file: "client/locks/lock-holder.ts",
     before: "    if (now >= this.#waitUntil) {",
     after: "    if (now < 0) {",
   },

@@ -105,7 +105,7 @@ export const simulatorMutants: readonly Mutant[] = [
   {
     name: "folder-without-a-lock",
     why: "Two processes write to the same journal.",
-    file: "platform/file-lock.ts",
+    file: "platform/locks/file-lock.ts",
     before: `database.run("BEGIN EXCLUSIVE");`,
     after: "",
   },

@@ -75,7 +75,7 @@ export const sizeMutants: readonly Mutant[] = [
   {
     name: "earlier-parts-dropped",
     why: "A watch gets only the last part of a large revision.",
-    file: "client/subscription.ts",
+    file: "client/watches/subscription.ts",
     before: "{ ...batch, events: parts.events }",
     after: "batch",
   },

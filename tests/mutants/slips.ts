@@ -166,7 +166,7 @@ export const slipMutants: readonly Mutant[] = [
   {
     name: "saved-secret-before-option",
     why: "The secret file in cluster.json overrides the option `secretFile`.",
-    file: "platform/cluster-search.ts",
+    file: "connection/cluster-search.ts",
     before: "search.secretFile ?? file?.secretFile ??",
     after: "file?.secretFile ?? search.secretFile ??",
   },

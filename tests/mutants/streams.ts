@@ -287,7 +287,7 @@ export const streamMutants: readonly Mutant[] = [
   {
     name: "watch-leaves-a-node-that-is-sending",
     why: "On a slow link, a watch changes nodes before a large event has arrived.",
-    file: "client/subscription.ts",
+    file: "client/watches/subscription.ts",
     before: "if (now >= this.#connectionDeadline()) this.#noteStreamProgress();",
     after: "",
   },

@@ -26,7 +26,7 @@ export const textInputMutants: readonly Mutant[] = [
   {
     name: "damaged-base64-switches-to-text",
     why: "After one damaged record, the base64 of all others is stored as text.",
-    file: "client/import-parser.ts",
+    file: "backup/import-parser.ts",
     before: "this.remarks[format] > 0",
     after: "this.remarks[format] < 0",
   },

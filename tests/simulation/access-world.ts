@@ -5,7 +5,7 @@
  */
 import { formatAddress } from "../../src/base/address.ts";
 import { encodeUtf8, toBinaryString } from "../../src/base/bytes.ts";
-import { makeChildKey } from "../../src/platform/named-keys.ts";
+import { makeChildKey } from "../../src/connection/named-keys.ts";
 import { parseSecret } from "../../src/platform/secret-text.ts";
 import { keysOf } from "../../src/protocol/encryption.ts";
 import { issueKey } from "../../src/protocol/named-keys.ts";

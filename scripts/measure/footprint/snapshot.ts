@@ -5,7 +5,7 @@
  */
 import { readdirSync } from "node:fs";
 import { addMs } from "../../../src/base/ids.ts";
-import { Client } from "../../../src/platform/client.ts";
+import { Client } from "../../../src/connection/client.ts";
 import { getOperation } from "../../../src/store/operations/command.ts";
 import {
   benchOps,

@@ -2,7 +2,7 @@
 import { rmSync } from "node:fs";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
 import { millis, nodeId } from "../../../src/base/ids.ts";
-import { Client } from "../../../src/platform/client.ts";
+import { Client } from "../../../src/connection/client.ts";
 import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
 import { putOperation } from "../../../src/store/operations/command.ts";
 import { temporaryFolder } from "../../shared/cluster.ts";

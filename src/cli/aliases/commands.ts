@@ -1,6 +1,6 @@
 /** Commands of earlier releases, and variants of commands with the flags that these had (table.ts). */
 import { exitCodes, OperatorError } from "../../base/error.ts";
-import { queryCluster } from "../../platform/node-client.ts";
+import { queryCluster } from "../../connection/node-client.ts";
 import { countIn, duration, flag, option } from "../args/flag-values.ts";
 import { resolveTarget, type TargetFlags, targetArgs } from "../args/target.ts";
 import { type Command, command } from "../command.ts";

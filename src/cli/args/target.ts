@@ -1,15 +1,15 @@
-/** The flags that select a cluster, and the search for it (platform/cluster-search.ts) with the client's key. */
+/** The flags that select a cluster, and the search for it (connection/cluster-search.ts) with the client's key. */
 
 import { resolve } from "node:path";
-import { readClusterFile } from "../../devcluster/cluster-file.ts";
-import type { ClientMachine } from "../../platform/client.ts";
+import type { ClientMachine } from "../../connection/client.ts";
 import {
   addressForms,
   type FoundCluster,
   findCluster,
   readVariable,
   relayedMachine,
-} from "../../platform/cluster-search.ts";
+} from "../../connection/cluster-search.ts";
+import { readClusterFile } from "../../devcluster/cluster-file.ts";
 import { findSecretFile, followSecretFile } from "../../platform/secret-file.ts";
 import { type RoleKeys, wellKnownKeys } from "../../protocol/encryption.ts";
 import { clusterId, option, parseValue, text } from "./flag-values.ts";

@@ -1,7 +1,7 @@
 /** What the gateway does in several requests if the cluster has feature level 1, whose store lacks the operation. */
 
 import { emptyBytes } from "../../base/bytes.ts";
-import { levelRetryMs } from "../../client/lease-scheduler.ts";
+import { levelRetryMs } from "../../client/locks/lease-scheduler.ts";
 import { firstLevel } from "../../machine/feature-level.ts";
 import {
   type Compare,

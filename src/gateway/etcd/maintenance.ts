@@ -1,5 +1,6 @@
 /** etcd's Maintenance service. */
 
+import { ExportLines } from "../../backup/export-format.ts";
 import { BackupSource, CompactedError } from "../../backup/source.ts";
 import { encodeUtf8 } from "../../base/bytes.ts";
 import { formatDuration } from "../../base/duration.ts";
@@ -7,7 +8,6 @@ import { noRevision } from "../../base/ids.ts";
 import { type FeedMessage, statusOf } from "../../client/cluster-activity.ts";
 import { clusterSpace } from "../../client/cluster-space.ts";
 import type { NodeStatus } from "../../client/cluster-status.ts";
-import { ExportLines } from "../../client/export-format.ts";
 import { quotaBytesOf } from "../../machine/quota.ts";
 import { itemBytes } from "../../store/keys/quota.ts";
 import { listAllKeys, storeLimits } from "../../store/operations/command.ts";

@@ -2,10 +2,10 @@
 
 import { emptyBytes } from "../../base/bytes.ts";
 import { addMs, maxRevision, noRevision, type Revision } from "../../base/ids.ts";
+import type { Client } from "../../connection/client.ts";
+import { toOutcome } from "../../connection/connection.ts";
+import { joinPages, readPages } from "../../connection/pages.ts";
 import type { Denial } from "../../machine/access.ts";
-import type { Client } from "../../platform/client.ts";
-import { toOutcome } from "../../platform/connection.ts";
-import { joinPages, readPages } from "../../platform/pages.ts";
 import { emptyRevision } from "../../store/keys/key-table.ts";
 import {
   type CountOperation,

@@ -2,7 +2,7 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 import { statusOf } from "../../client/cluster-activity.ts";
 import { formatInterval } from "../../client/denial.ts";
-import { revokeNamedKey } from "../../platform/named-keys.ts";
+import { revokeNamedKey } from "../../connection/named-keys.ts";
 import { formatKeyId } from "../../protocol/encryption.ts";
 import type { NamedKey, PrincipalRecord } from "../../store/operations/access-commands.ts";
 import { type Grant, prefixOfInterval } from "../../store/operations/rights.ts";

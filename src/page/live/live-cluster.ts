@@ -2,10 +2,10 @@
 
 import { errorMessage } from "../../base/error.ts";
 import type { FeedMessage } from "../../client/cluster-activity.ts";
+import type { ClientTarget } from "../../connection/client.ts";
+import { ClusterObserver } from "../../connection/cluster-observer.ts";
 import type { Requests } from "../../library/calls.ts";
 import { BoatError } from "../../library/errors.ts";
-import type { ClientTarget } from "../../platform/client.ts";
-import { ClusterObserver } from "../../platform/cluster-observer.ts";
 import { activityLimits } from "../../protocol/activity.ts";
 import { putOperation, type ReadOperation, type Reply } from "../../store/operations/command.ts";
 import { type Rights, rightsOf } from "../../store/operations/rights.ts";

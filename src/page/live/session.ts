@@ -3,11 +3,11 @@
  * `cluster up`. With a named key, the page uses nothing but the WebSocket, so all that it shows has passed the check of a node.
  */
 import { errorMessage } from "../../base/error.ts";
+import type { ClientTarget } from "../../connection/client.ts";
+import { readSelf, type Self } from "../../connection/named-keys.ts";
 import type { PageSession } from "../../gateway/access.ts";
 import type { Requests } from "../../library/calls.ts";
 import { BoatError } from "../../library/errors.ts";
-import type { ClientTarget } from "../../platform/client.ts";
-import { readSelf, type Self } from "../../platform/named-keys.ts";
 import { parseSecret } from "../../platform/secret-text.ts";
 import { prefixGrants } from "../../store/operations/rights.ts";
 import { connectToNodes, errorOf, headersFor, throughGateway, urlOf } from "./store-connection.ts";

@@ -1,9 +1,10 @@
 /** The page's two ways to the store: as a client like any other, with its own channels through the WebSocket; or by asking the gateway. */
+
+import { Client, type ClientTarget } from "../../connection/client.ts";
+import type { Committed } from "../../connection/connection.ts";
 import { Calls, type Requests } from "../../library/calls.ts";
 import { BoatError } from "../../library/errors.ts";
 import { findTarget } from "../../library/target.ts";
-import { Client, type ClientTarget } from "../../platform/client.ts";
-import type { Committed } from "../../platform/connection.ts";
 import { canChangeStore, type Operation } from "../../store/operations/command.ts";
 import { operationSchema, replySchema } from "../../store/operations/encoding.ts";
 

@@ -1,6 +1,6 @@
-/** Locks, elections and semaphores, from the keys of their waiters (client/lock-queue.ts). */
+/** Locks, elections and semaphores, from the keys of their waiters (client/locks/lock-queue.ts). */
 import { nextRevision } from "../../base/ids.ts";
-import { isWaiterKey } from "../../client/lock-queue.ts";
+import { isWaiterKey } from "../../client/locks/lock-queue.ts";
 import { type KeyVersion, type LeaseId, noLease } from "../../store/operations/command.ts";
 import { endOfFolder } from "./folders.ts";
 import { countKeys, expectReply, listPage, type Read } from "./reader.ts";

@@ -1,7 +1,7 @@
 /** Clients that compete for a lock through the real LockHolder, so that the page has locks and leases to show. */
 import { encodeUtf8 } from "../../base/bytes.ts";
 import { between, type Random } from "../../base/random.ts";
-import { queuePrefix } from "../../client/lock-queue.ts";
+import { queuePrefix } from "../../client/locks/lock-queue.ts";
 import type { SimClient } from "../../simulator/client.ts";
 import type { SimCluster } from "../../simulator/cluster.ts";
 import { accessOf, holdLock } from "../../simulator/lock-access.ts";

@@ -8,7 +8,7 @@ import { must } from "../../base/assert.ts";
 import { addMs } from "../../base/ids.ts";
 import type { Random } from "../../base/random.ts";
 import { clientLimits, clientTiming } from "../../client/timing.ts";
-import { watchTiming } from "../../client/watch.ts";
+import { watchTiming } from "../../client/watches/watch.ts";
 import { memberIds } from "../../raft/membership.ts";
 import { majority } from "../../raft/quorum.ts";
 import { replicationLimits } from "../../raft/state.ts";

@@ -8,9 +8,13 @@ import { must } from "../../base/assert.ts";
 import { bytesEqual, encodeUtf8 } from "../../base/bytes.ts";
 import { addMs, type Millis, millis, noDeadline } from "../../base/ids.ts";
 import type { Random } from "../../base/random.ts";
-import { createLockServices, LockClient, type LockServices } from "../../client/lock-client.ts";
-import { nonceMax, queuePrefix } from "../../client/lock-queue.ts";
-import type { ClusterAccess } from "../../client/queue-follower.ts";
+import {
+  createLockServices,
+  LockClient,
+  type LockServices,
+} from "../../client/locks/lock-client.ts";
+import { nonceMax, queuePrefix } from "../../client/locks/lock-queue.ts";
+import type { ClusterAccess } from "../../client/locks/queue-follower.ts";
 import type { Request, RequestResult } from "../../client/request.ts";
 import { Violation } from "../checkers/invariants.ts";
 import type { RequestRecord } from "../checkers/oracle.ts";

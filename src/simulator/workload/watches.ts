@@ -8,13 +8,13 @@ import { must } from "../../base/assert.ts";
 import { nextRevision, type Revision, revision as toRevision } from "../../base/ids.ts";
 import { between, type Random } from "../../base/random.ts";
 import { nextPage } from "../../client/pages.ts";
-import type { WatchEnded } from "../../client/watch.ts";
+import type { WatchEnded } from "../../client/watches/watch.ts";
 import {
   type CursorChange,
   parseCursor,
   toRevisions,
   type WatchStart,
-} from "../../client/watch-cursor.ts";
+} from "../../client/watches/watch-cursor.ts";
 import {
   type KeyVersion,
   type ListOperation,

@@ -1,6 +1,6 @@
 /**
  * The operations on the table of principals (access-table.ts), their answers, and their encodings (feature level 2).
- * platform/named-keys.ts has the calls that use them. Times are those of the day, in milliseconds since 1970.
+ * connection/named-keys.ts has the calls that use them. Times are those of the day, in milliseconds since 1970.
  *
  * A *principal* is a name with rights. A named key is a principal with a credential. Any other one acts only through an
  * operator (`Request.onBehalfOf`). Another kind of principal, or a change of the table, is a further variant of the unions below.

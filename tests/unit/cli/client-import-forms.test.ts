@@ -1,7 +1,7 @@
 /** `client import` of JSON as people and other stores write it. */
 import { describe, expect, test } from "bun:test";
+import { JsonRecords, recordCharactersMax } from "../../../src/backup/json-records.ts";
 import { toBinaryString } from "../../../src/base/bytes.ts";
-import { JsonRecords, recordCharactersMax } from "../../../src/client/json-records.ts";
 import { client, FakeCluster } from "./client-support.ts";
 
 async function importText(stdin: string, flags: readonly string[] = []) {

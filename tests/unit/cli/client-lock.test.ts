@@ -7,8 +7,8 @@ import { describe, expect, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
 import { logIndex, millis, term, revision as toRevision } from "../../../src/base/ids.ts";
 import type { SignalName } from "../../../src/cli/signals.ts";
-import { type LockName, queuePrefix, waiterKey } from "../../../src/client/lock-queue.ts";
-import type { WatchUpdate } from "../../../src/platform/watch-stream.ts";
+import { type LockName, queuePrefix, waiterKey } from "../../../src/client/locks/lock-queue.ts";
+import type { WatchUpdate } from "../../../src/connection/watch-stream.ts";
 import { keyVersion } from "../../harness/key-versions.ts";
 import { client, FakeCluster, watchOf } from "./client-support.ts";
 

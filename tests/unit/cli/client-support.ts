@@ -13,7 +13,7 @@ import { runCommandLine } from "../../../src/cli/run.ts";
 import type { SignalName } from "../../../src/cli/signals.ts";
 import type { StatusResult } from "../../../src/client/cluster-status.ts";
 import type { NodeReport, Request, RequestId, RequestResult } from "../../../src/client/request.ts";
-import type { WatchUpdate } from "../../../src/platform/watch-stream.ts";
+import type { WatchUpdate } from "../../../src/connection/watch-stream.ts";
 import {
   putOperation,
   type StoreCommand,

@@ -5,7 +5,7 @@ import { must } from "../../../src/base/assert.ts";
 import { formatClusterId, nodeId } from "../../../src/base/ids.ts";
 import { rootCommand } from "../../../src/cli/commands/root.ts";
 import { readClusterFile, writeClusterFile } from "../../../src/devcluster/cluster-file.ts";
-import { withLockedJournals } from "../../../src/platform/file-lock.ts";
+import { withLockedJournals } from "../../../src/platform/locks/file-lock.ts";
 import type { Configuration } from "../../../src/raft/types.ts";
 import { checkNotCopied } from "../../../src/storage/copy-detection.ts";
 import { openJournal } from "../../../src/storage/open-journal.ts";

@@ -10,7 +10,7 @@ import {
   LockedCommand,
   type LockedCommandResult,
 } from "../../../src/cli/commands/client/locked-command.ts";
-import { queuePrefix, waiterKey } from "../../../src/client/lock-queue.ts";
+import { queuePrefix, waiterKey } from "../../../src/client/locks/lock-queue.ts";
 import type { RequestResult } from "../../../src/client/request.ts";
 import type { ForwardedSignal, ProcessExit } from "../../../src/platform/child-process.ts";
 import type { KeyVersion, Operation } from "../../../src/store/operations/command.ts";

@@ -11,7 +11,7 @@ import {
   type StatusResult,
   toNodeStatusReport,
 } from "../../../src/client/cluster-status.ts";
-import { queryCluster } from "../../../src/platform/node-client.ts";
+import { queryCluster } from "../../../src/connection/node-client.ts";
 import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
 
 const report = (id: number, rest: string): StatusResult => ({

@@ -1,8 +1,8 @@
 /** When leases are renewed, which of them share a request, and how long a holder may rely on one. */
 import { describe, expect, test } from "bun:test";
 import { featureLevel } from "../../../src/base/ids.ts";
-import { LeaseRenewer } from "../../../src/client/lease-renewer.ts";
-import { levelRetryMs } from "../../../src/client/lease-scheduler.ts";
+import { LeaseRenewer } from "../../../src/client/locks/lease-renewer.ts";
+import { levelRetryMs } from "../../../src/client/locks/lease-scheduler.ts";
 import type { Rejection } from "../../../src/client/request.ts";
 import { committed, PlayedCluster, rejected, unknown } from "../../harness/played-cluster.ts";
 

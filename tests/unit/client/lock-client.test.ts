@@ -2,8 +2,13 @@
 import { describe, expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { millis, noDeadline, revision as toRevision } from "../../../src/base/ids.ts";
-import { LockClient } from "../../../src/client/lock-client.ts";
-import { isWaiterKey, lockTiming, queuePrefix, waiterKey } from "../../../src/client/lock-queue.ts";
+import { LockClient } from "../../../src/client/locks/lock-client.ts";
+import {
+  isWaiterKey,
+  lockTiming,
+  queuePrefix,
+  waiterKey,
+} from "../../../src/client/locks/lock-queue.ts";
 import type { RequestResult } from "../../../src/client/request.ts";
 import { keyVersion } from "../../harness/key-versions.ts";
 import {

@@ -1,6 +1,6 @@
 /** How the waiters of a client learn their positions: which lists and watches that takes, and what follows a failure. */
 import { describe, expect, test } from "bun:test";
-import { lockTiming, waiterKey } from "../../../src/client/lock-queue.ts";
+import { lockTiming, waiterKey } from "../../../src/client/locks/lock-queue.ts";
 import type { KeyVersion } from "../../../src/store/operations/command.ts";
 import { keyVersion } from "../../harness/key-versions.ts";
 import { listed, PlayedCluster, rejected } from "../../harness/played-cluster.ts";

@@ -6,10 +6,10 @@ import {
   createLockServices,
   LockClient,
   type LockServices,
-} from "../../../src/client/lock-client.ts";
-import type { QueueWatchListener } from "../../../src/client/queue-follower.ts";
+} from "../../../src/client/locks/lock-client.ts";
+import type { QueueWatchListener } from "../../../src/client/locks/queue-follower.ts";
 import type { Request, RequestId, RequestResult } from "../../../src/client/request.ts";
-import type { WatchOptions } from "../../../src/client/watch.ts";
+import type { WatchOptions } from "../../../src/client/watches/watch.ts";
 import { SimClock } from "../../../src/simulator/clock.ts";
 import { expiredLeases } from "../../../src/store/leases/leases.ts";
 import {

@@ -11,7 +11,11 @@ import {
 } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import { ClientCore } from "../../../src/client/client-core.ts";
-import { watchTiming as timing, type Watch, watchWindowBytes } from "../../../src/client/watch.ts";
+import {
+  watchTiming as timing,
+  type Watch,
+  watchWindowBytes,
+} from "../../../src/client/watches/watch.ts";
 import type { DatagramKind } from "../../../src/protocol/datagram.ts";
 import { ReliableTransfer } from "../../../src/protocol/reliable-transfer.ts";
 import { statusResponseSchema } from "../../../src/protocol/status-messages.ts";

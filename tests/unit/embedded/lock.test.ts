@@ -14,8 +14,8 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { nodeId } from "../../../src/base/ids.ts";
 import { lockEmbeddedJournal } from "../../../src/embedded/lock.ts";
-import { lockJournal } from "../../../src/platform/file-lock.ts";
-import { acquireSocketLock, findHolder } from "../../../src/platform/socket-lock.ts";
+import { lockJournal } from "../../../src/platform/locks/file-lock.ts";
+import { acquireSocketLock, findHolder } from "../../../src/platform/locks/socket-lock.ts";
 import { LogWriter, register } from "../cli/inspect-support.ts";
 
 const node = nodeId(1);
@@ -34,7 +34,7 @@ afterEach(() => {
 });
 
 async function startHolder(): Promise<Bun.Subprocess> {
-  const module = join(import.meta.dir, "../../../src/platform/socket-lock.ts");
+  const module = join(import.meta.dir, "../../../src/platform/locks/socket-lock.ts");
   const program = `const { acquireSocketLock } = await import(${JSON.stringify(module)});
     await acquireSocketLock(${JSON.stringify(folder)}, "${name}", {});
     Bun.gc(true);

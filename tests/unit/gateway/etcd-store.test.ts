@@ -2,8 +2,8 @@
 import { expect, test } from "bun:test";
 import { millis, revision } from "../../../src/base/ids.ts";
 import type { Request } from "../../../src/client/request.ts";
+import type { Client } from "../../../src/connection/client.ts";
 import { EtcdStore } from "../../../src/gateway/etcd/store.ts";
-import type { Client } from "../../../src/platform/client.ts";
 import { listAllKeys, type Reply } from "../../../src/store/operations/command.ts";
 
 /** A cluster in which the node that answers stale reads has not applied the compaction of revision 5. */

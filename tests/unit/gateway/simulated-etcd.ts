@@ -1,8 +1,8 @@
 /** The store of the etcd gateway on a simulated cluster. */
 import { spyOn } from "bun:test";
+import { Client, machineOf } from "../../../src/connection/client.ts";
 import { EtcdStore } from "../../../src/gateway/etcd/store.ts";
 import { Boat } from "../../../src/library/boat.ts";
-import { Client, machineOf } from "../../../src/platform/client.ts";
 import { testCluster } from "../../../src/testing.ts";
 
 export async function simulatedEtcd(nodes = 1) {

@@ -17,7 +17,7 @@ import { nodeId } from "../../../src/base/ids.ts";
 import { startLocationRecorder } from "../../../src/node/location-recorder.ts";
 import { acceptCopiedNode } from "../../../src/node/process-host.ts";
 import { FileDisk } from "../../../src/platform/disk.ts";
-import { lockJournal } from "../../../src/platform/file-lock.ts";
+import { lockJournal } from "../../../src/platform/locks/file-lock.ts";
 import { checkNotCopied, recordLocation } from "../../../src/storage/copy-detection.ts";
 import { openJournal } from "../../../src/storage/open-journal.ts";
 import { restoreStore } from "../../../src/store/snapshot-sections.ts";

@@ -2,7 +2,7 @@
 import { describe, expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { revision } from "../../../src/base/ids.ts";
-import { waiterKey } from "../../../src/client/lock-queue.ts";
+import { waiterKey } from "../../../src/client/locks/lock-queue.ts";
 import { differenceOf } from "../../../src/page/model/difference.ts";
 import { folderLimits, parentOf, readFolder } from "../../../src/page/model/folders.ts";
 import { inCausalOrder } from "../../../src/page/model/journey.ts";

@@ -5,10 +5,10 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { OperatorError } from "../../../src/base/error.ts";
 import { nodeId } from "../../../src/base/ids.ts";
-import { lockJournal } from "../../../src/platform/file-lock.ts";
+import { lockJournal } from "../../../src/platform/locks/file-lock.ts";
 
 const node = nodeId(1);
-const lockModule = join(import.meta.dir, "../../../src/platform/file-lock.ts");
+const lockModule = join(import.meta.dir, "../../../src/platform/locks/file-lock.ts");
 
 let folder: string;
 beforeEach(() => {

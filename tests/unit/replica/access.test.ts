@@ -1,7 +1,7 @@
 /** The access gate, with real clients and encrypted channels on a simulated cluster. */
 import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
-import { Client, type ClientMachine } from "../../../src/platform/client.ts";
+import { Client, type ClientMachine } from "../../../src/connection/client.ts";
 import { deriveRoleKey, keysOf } from "../../../src/protocol/encryption.ts";
 import { issueKey } from "../../../src/protocol/named-keys.ts";
 import { SecureChannels } from "../../../src/protocol/secure-channels.ts";

@@ -1,7 +1,7 @@
 /** Rights as intervals, and the table of principals in snapshots and after a recovery. */
 import { expect, test } from "bun:test";
 import { encodeUtf8, fromBinaryString } from "../../../src/base/bytes.ts";
-import { queuePrefix } from "../../../src/client/lock-queue.ts";
+import { queuePrefix } from "../../../src/client/locks/lock-queue.ts";
 import { queuesPrefix } from "../../../src/library/recipes/jobs.ts";
 import { latestLevel } from "../../../src/machine/feature-level.ts";
 import { authorize } from "../../../src/store/access/permissions.ts";

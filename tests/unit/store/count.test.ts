@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { millis, noRevision, revision } from "../../../src/base/ids.ts";
 import type { ListedReply } from "../../../src/client/pages.ts";
-import { countPages, joinPages, readPages } from "../../../src/platform/pages.ts";
+import { countPages, joinPages, readPages } from "../../../src/connection/pages.ts";
 import { deleteKey, putValue } from "../../../src/store/keys/keyspace.ts";
 import { createLease } from "../../../src/store/leases/leases.ts";
 import {

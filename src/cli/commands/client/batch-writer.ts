@@ -1,7 +1,8 @@
 /** Writes the keys of an import or a restore: several batches at a time, each one log entry, with new leases. */
+
+import type { SavedLease } from "../../../backup/export-format.ts";
 import { assert } from "../../../base/assert.ts";
 import { OperatorError } from "../../../base/error.ts";
-import type { SavedLease } from "../../../client/export-format.ts";
 import { chooseJump } from "../../../store/jump.ts";
 import {
   type Compare,

@@ -2,10 +2,10 @@
 
 import type { NodeAccess } from "../../../backup/source.ts";
 import type { NodeAddress } from "../../../client/nodes.ts";
-import type { WatchOptions } from "../../../client/watch.ts";
-import type { Client } from "../../../platform/client.ts";
-import type { QueryStatus } from "../../../platform/node-client.ts";
-import type { WatchStream } from "../../../platform/watch-stream.ts";
+import type { WatchOptions } from "../../../client/watches/watch.ts";
+import type { Client } from "../../../connection/client.ts";
+import type { QueryStatus } from "../../../connection/node-client.ts";
+import type { WatchStream } from "../../../connection/watch-stream.ts";
 import type { TargetFlags } from "../../args/target.ts";
 import type { SignalName } from "../../signals.ts";
 

@@ -5,11 +5,11 @@
  */
 
 import type { ReadConsistency, RequestId, RequestResult } from "../../../client/request.ts";
-import { Client, type ClientTarget } from "../../../platform/client.ts";
-import { resolveCluster } from "../../../platform/cluster-search.ts";
-import { Members } from "../../../platform/connection.ts";
+import { Client, type ClientTarget } from "../../../connection/client.ts";
+import { resolveCluster } from "../../../connection/cluster-search.ts";
+import { Members } from "../../../connection/connection.ts";
+import { queryStatus } from "../../../connection/node-client.ts";
 import { interruptibleBy } from "../../../platform/interruptible.ts";
-import { queryStatus } from "../../../platform/node-client.ts";
 import type { Operation, Reply } from "../../../store/operations/command.ts";
 import { durationIn, option, requestIdType } from "../../args/flag-values.ts";
 import { resolveTarget, type Target, type TargetFlags, targetArgs } from "../../args/target.ts";

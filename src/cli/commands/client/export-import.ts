@@ -1,11 +1,11 @@
-/** `client export` prints all keys at one revision, and `client import` writes them. client/export-format.ts has the format. */
+/** `client export` prints all keys at one revision, and `client import` writes them. backup/export-format.ts has the format. */
 import { statSync } from "node:fs";
+import { ExportChecksum, ExportLines, exportVersion } from "../../../backup/export-format.ts";
+import { ImportParser, type ImportRemarks, importFormats } from "../../../backup/import-parser.ts";
+import { type JsonRecord, JsonRecords } from "../../../backup/json-records.ts";
 import { type BackupSource, CompactedError } from "../../../backup/source.ts";
 import { Spool } from "../../../backup/spool.ts";
 import { appliedState, errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
-import { ExportChecksum, ExportLines, exportVersion } from "../../../client/export-format.ts";
-import { ImportParser, type ImportRemarks, importFormats } from "../../../client/import-parser.ts";
-import { type JsonRecord, JsonRecords } from "../../../client/json-records.ts";
 import { isPlausibleRevision } from "../../../store/jump.ts";
 import { type ListOperation, putOperation } from "../../../store/operations/command.ts";
 import { validateOperation } from "../../../store/operations/validation.ts";

@@ -2,7 +2,7 @@
 import { hostname } from "node:os";
 import { encodeUtf8 } from "../../../base/bytes.ts";
 import type { OperatorError } from "../../../base/error.ts";
-import { type LockName, queuePrefix, waiterKey } from "../../../client/lock-queue.ts";
+import { type LockName, queuePrefix, waiterKey } from "../../../client/locks/lock-queue.ts";
 import { storeLimits } from "../../../store/operations/command.ts";
 import {
   argument,

@@ -1,7 +1,11 @@
 /** `client elect --observe`: prints the leader and every change of it. */
 import { exitCodes, OperatorError } from "../../../base/error.ts";
 import { nextRevision } from "../../../base/ids.ts";
-import { formatLockName, type LeaderChange, type LockName } from "../../../client/lock-queue.ts";
+import {
+  formatLockName,
+  type LeaderChange,
+  type LockName,
+} from "../../../client/locks/lock-queue.ts";
 import type { Output } from "../../output/output.ts";
 import { type OperationScope, throwIfInterrupted } from "./context.ts";
 import { formatOwner, queueEntryJson, readLockQueue } from "./lock-show.ts";

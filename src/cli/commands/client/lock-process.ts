@@ -1,9 +1,13 @@
 /** Connects a `LockedCommand` to its child process, to the signals of this process, and to the cluster. */
-import type { HeldLock, LockConnection, LockHolderOptions } from "../../../client/lock-holder.ts";
+import type {
+  HeldLock,
+  LockConnection,
+  LockHolderOptions,
+} from "../../../client/locks/lock-holder.ts";
 import type { RequestResult } from "../../../client/request.ts";
+import { LockRunner, lockServicesOf } from "../../../connection/lock-runner.ts";
 import type { ChildProcess, ProcessGroup } from "../../../platform/child-process.ts";
 import { forwardedSignals } from "../../../platform/child-process.ts";
-import { LockRunner, lockServicesOf } from "../../../platform/lock-runner.ts";
 import { systemClock } from "../../../platform/system.ts";
 import type { KeyVersion } from "../../../store/operations/command.ts";
 import type { ClusterClient, Connection } from "./connection.ts";

@@ -2,13 +2,13 @@
 import { keyJson } from "../../../base/bytes.ts";
 import { formatDuration } from "../../../base/duration.ts";
 import { exitCodes, OperatorError } from "../../../base/error.ts";
-import type { HeldLock } from "../../../client/lock-holder.ts";
+import type { HeldLock } from "../../../client/locks/lock-holder.ts";
 import {
   enqueueOperation,
   formatLockName,
   type LockName,
   queuePrefix,
-} from "../../../client/lock-queue.ts";
+} from "../../../client/locks/lock-queue.ts";
 import { formatNodeReports, type RequestResult } from "../../../client/request.ts";
 import {
   type ChildProcess,

@@ -7,9 +7,9 @@ import {
   LockQueue,
   listQueueOperation,
   queuePrefix,
-} from "../../../client/lock-queue.ts";
+} from "../../../client/locks/lock-queue.ts";
 import type { ListedReply } from "../../../client/pages.ts";
-import { joinPages, readPages } from "../../../platform/pages.ts";
+import { joinPages, readPages } from "../../../connection/pages.ts";
 import type { KeyVersion, ListOperation } from "../../../store/operations/command.ts";
 import { formatValue } from "../../output/format-values.ts";
 import type { OperationScope } from "./context.ts";

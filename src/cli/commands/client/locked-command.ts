@@ -1,13 +1,13 @@
 /**
- * Supervises a command while a lock is held (client/lock-holder.ts): starts it, forwards signals, and
+ * Supervises a command while a lock is held (client/locks/lock-holder.ts): starts it, forwards signals, and
  * stops it if the lock is lost. Deterministic: lock-process.ts passes in the time and the process.
  *
  * The holder stops relying on its lease at two thirds of the TTL. The command then gets SIGTERM, and at
- * five sixths of the TTL SIGKILL, before another client can hold the lock (client/lease-renewer.ts).
+ * five sixths of the TTL SIGKILL, before another client can hold the lock (client/locks/lease-renewer.ts).
  */
 import { must } from "../../../base/assert.ts";
 import { addMs, type Millis, minTime, noDeadline } from "../../../base/ids.ts";
-import { leaseFractions } from "../../../client/lease-renewer.ts";
+import { leaseFractions } from "../../../client/locks/lease-renewer.ts";
 import {
   type HeldLock,
   type LockConnection,
@@ -16,7 +16,7 @@ import {
   type LockListener,
   type LockOutcome,
   type NotAcquired,
-} from "../../../client/lock-holder.ts";
+} from "../../../client/locks/lock-holder.ts";
 import {
   type ForwardedSignal,
   type ProcessExit,

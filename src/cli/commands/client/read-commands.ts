@@ -7,7 +7,7 @@ import { keyJson } from "../../../base/bytes.ts";
 import { OperatorError } from "../../../base/error.ts";
 import { noRevision, type Revision } from "../../../base/ids.ts";
 import type { ReadConsistency } from "../../../client/request.ts";
-import * as pages from "../../../platform/pages.ts";
+import * as pages from "../../../connection/pages.ts";
 import {
   getOperation,
   type ListOperation,

@@ -26,7 +26,7 @@ import {
   type RequestId,
   type RequestResult,
 } from "../../../client/request.ts";
-import { type Failed, toFailed } from "../../../platform/connection.ts";
+import { type Failed, toFailed } from "../../../connection/connection.ts";
 import {
   isReadOperation,
   type Operation,

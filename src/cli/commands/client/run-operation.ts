@@ -5,7 +5,7 @@
 
 import type { Revision } from "../../../base/ids.ts";
 import type { RequestId } from "../../../client/request.ts";
-import { sendRequest } from "../../../platform/connection.ts";
+import { sendRequest } from "../../../connection/connection.ts";
 import { type Reply, readRevisionOperation } from "../../../store/operations/command.ts";
 import type { CommandContext } from "../../command.ts";
 import { Interrupted } from "../../signals.ts";

@@ -5,15 +5,15 @@ import { bytesJson, keyJson } from "../../../base/bytes.ts";
 import { exitCodes, OperatorError } from "../../../base/error.ts";
 import { formatClusterId, nextRevision, noRevision, type Revision } from "../../../base/ids.ts";
 import { formatNodeReports } from "../../../client/request.ts";
-import type { WatchOptions } from "../../../client/watch.ts";
+import type { WatchOptions } from "../../../client/watches/watch.ts";
 import {
   type CursorChange,
   parseCursor,
   toRevisions,
   type WatchStart,
-} from "../../../client/watch-cursor.ts";
-import { type PreviousValue, PreviousValues } from "../../../platform/previous-values.ts";
-import type { WatchUpdate } from "../../../platform/watch-stream.ts";
+} from "../../../client/watches/watch-cursor.ts";
+import { type PreviousValue, PreviousValues } from "../../../connection/previous-values.ts";
+import type { WatchUpdate } from "../../../connection/watch-stream.ts";
 import { emptyRevision } from "../../../store/keys/key-table.ts";
 import {
   getOperation,

@@ -6,7 +6,7 @@ import { errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
 import { noRevision } from "../../../base/ids.ts";
 import { formatSexp, parseSexp, SexpError } from "../../../base/sexpr.ts";
 import { formatRequestId, isAppliedReply } from "../../../client/request.ts";
-import { deleteInParts } from "../../../platform/pages.ts";
+import { deleteInParts } from "../../../connection/pages.ts";
 import {
   type KeyRange,
   type Operation,

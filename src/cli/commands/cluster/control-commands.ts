@@ -6,6 +6,7 @@ import { resolve } from "node:path";
 import { must } from "../../../base/assert.ts";
 import { exitCodes, OperatorError } from "../../../base/error.ts";
 import type { NodeId } from "../../../base/ids.ts";
+import { queryCluster } from "../../../connection/node-client.ts";
 import { readClusterFile } from "../../../devcluster/cluster-file.ts";
 import {
   type ClusterState,
@@ -14,7 +15,6 @@ import {
 } from "../../../devcluster/control.ts";
 import { processExists } from "../../../devcluster/node-process.ts";
 import type { NodeAction } from "../../../gateway/control-action.ts";
-import { queryCluster } from "../../../platform/node-client.ts";
 import {
   argument,
   flag,

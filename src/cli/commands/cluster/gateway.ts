@@ -7,6 +7,8 @@ import { resolve } from "node:path";
 import { type Address, formatAddress } from "../../../base/address.ts";
 import { errorCode, errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
 import type { NodeAddress } from "../../../client/nodes.ts";
+import { ClusterObserver } from "../../../connection/cluster-observer.ts";
+import { runAdminRequest } from "../../../connection/node-client.ts";
 import { readClusterFile } from "../../../devcluster/cluster-file.ts";
 import {
   type CertificateFiles,
@@ -15,9 +17,7 @@ import {
 } from "../../../gateway/certificates.ts";
 import type { ControlAction } from "../../../gateway/control-action.ts";
 import type { GatewayMessage } from "../../../gateway/gateway-process.ts";
-import { ClusterObserver } from "../../../platform/cluster-observer.ts";
 import { garbageCollector } from "../../../platform/garbage-collector.ts";
-import { runAdminRequest } from "../../../platform/node-client.ts";
 import { memoryLimitBytes } from "../../../platform/resources.ts";
 import { address, flag, option } from "../../args/flag-values.ts";
 import { resolveTarget, type Target, targetArgs } from "../../args/target.ts";

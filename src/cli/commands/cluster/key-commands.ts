@@ -7,8 +7,8 @@ import {
   readUsers,
   revokeNamedKey,
   type SendAccess,
-} from "../../../platform/named-keys.ts";
-import { queryCluster } from "../../../platform/node-client.ts";
+} from "../../../connection/named-keys.ts";
+import { queryCluster } from "../../../connection/node-client.ts";
 import { readPeerSecrets } from "../../../platform/secret-file.ts";
 import { formatSecret } from "../../../platform/secret-text.ts";
 import { systemRandom } from "../../../platform/system.ts";

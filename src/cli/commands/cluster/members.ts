@@ -8,10 +8,14 @@ import { must } from "../../../base/assert.ts";
 import { exitCodes, OperatorError } from "../../../base/error.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import type { ClusterStatus, ReportedMembers } from "../../../client/cluster-status.ts";
+import {
+  type AdminAction,
+  queryCluster,
+  runAdminRequest,
+} from "../../../connection/node-client.ts";
 import { readClusterFile } from "../../../devcluster/cluster-file.ts";
 import { callControl } from "../../../devcluster/control.ts";
 import { refusalMessages } from "../../../node/join.ts";
-import { type AdminAction, queryCluster, runAdminRequest } from "../../../platform/node-client.ts";
 import type { AdminPendingReason } from "../../../protocol/admin-messages.ts";
 import { majority } from "../../../raft/quorum.ts";
 import { duration, flag, option } from "../../args/flag-values.ts";

@@ -10,7 +10,7 @@ import { readClusterFile, writeClusterFile } from "../../../devcluster/cluster-f
 import { type ClusterPlan, planCluster } from "../../../devcluster/cluster-plan.ts";
 import { nodeLimits } from "../../../node/config.ts";
 import { listFolder } from "../../../platform/disk.ts";
-import { flockJournals, withLockedJournals } from "../../../platform/file-lock.ts";
+import { flockJournals, withLockedJournals } from "../../../platform/locks/file-lock.ts";
 import { randomId } from "../../../platform/system.ts";
 import { isLessUpToDate } from "../../../raft/log.ts";
 import { checkNotCopied, recordLocation } from "../../../storage/copy-detection.ts";

@@ -8,7 +8,7 @@ import { resolve } from "node:path";
 import { formatAddress } from "../../../base/address.ts";
 import { exitCodes, OperatorError, type Suggestion } from "../../../base/error.ts";
 import type { NodeId } from "../../../base/ids.ts";
-import { queryCluster } from "../../../platform/node-client.ts";
+import { queryCluster } from "../../../connection/node-client.ts";
 import {
   createSecret,
   deriveSecret,

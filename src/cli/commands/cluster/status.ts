@@ -16,7 +16,7 @@ import type {
   ReportedMembers,
 } from "../../../client/cluster-status.ts";
 import { formatSpaceAdvice } from "../../../client/diagnosis.ts";
-import { queryCluster } from "../../../platform/node-client.ts";
+import { queryCluster } from "../../../connection/node-client.ts";
 import { duration, option } from "../../args/flag-values.ts";
 import { resolveTarget, type Target, targetArgs } from "../../args/target.ts";
 import { command } from "../../command.ts";

@@ -24,7 +24,7 @@ import {
 import { convertClusterFiles } from "../../../node/convert-files.ts";
 import { spawnProgram } from "../../../platform/child-process.ts";
 import { createDataFolder } from "../../../platform/disk.ts";
-import { lockSupervisor } from "../../../platform/file-lock.ts";
+import { lockSupervisor } from "../../../platform/locks/file-lock.ts";
 import {
   ensureSecretFile,
   followSecretFile,

@@ -2,7 +2,7 @@
 import { must } from "../../../base/assert.ts";
 import { exitCodes, OperatorError } from "../../../base/error.ts";
 import { type ClusterLevel, formatHeldBack } from "../../../client/cluster-level.ts";
-import { queryCluster } from "../../../platform/node-client.ts";
+import { queryCluster } from "../../../connection/node-client.ts";
 import { resolveTarget } from "../../args/target.ts";
 import { command } from "../../command.ts";
 import { memberArgs, requestChange } from "./members.ts";

@@ -3,7 +3,7 @@ import { setImmediate as nextTurn } from "node:timers/promises";
 import type { KeyCopy } from "../../../backup/key-copy.ts";
 import { BackupSource, CompactedError } from "../../../backup/source.ts";
 import { noRevision, type Revision } from "../../../base/ids.ts";
-import { countPages, type Page, readPages } from "../../../platform/pages.ts";
+import { countPages, type Page, readPages } from "../../../connection/pages.ts";
 import {
   type CountOperation,
   type KeyRange,

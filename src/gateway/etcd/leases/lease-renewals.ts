@@ -2,7 +2,7 @@
  * Renews leases for all keep-alive streams of a caller. The renewals of one turn of the event loop share a request and a log entry, and so do
  * those that arrive while several requests are in flight. Below feature level 2, each lease needs a separate request.
  */
-import { levelRetryMs } from "../../../client/lease-scheduler.ts";
+import { levelRetryMs } from "../../../client/locks/lease-scheduler.ts";
 import {
   type LeaseId,
   type Operation,

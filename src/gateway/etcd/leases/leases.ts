@@ -1,7 +1,7 @@
 /** etcd's Lease service. TTLs are in seconds. */
 
 import type { ListedReply } from "../../../client/pages.ts";
-import { readPages } from "../../../platform/pages.ts";
+import { readPages } from "../../../connection/pages.ts";
 import {
   type LeaseId,
   type ListedLease,

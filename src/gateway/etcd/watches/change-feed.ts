@@ -1,12 +1,12 @@
 /**
  * The changes of the store for the watches, locks and elections of all etcd clients. Each consumer has a reader with a position of its
- * own, which is one of the shared watches of the client (client/watches.ts). So a node sends only the changes that a consumer needs,
+ * own, which is one of the shared watches of the client (client/watches/watches.ts). So a node sends only the changes that a consumer needs,
  * and a consumer that is slow delays no other one.
  */
 import { addMs, maxRevision, nextRevision, noRevision, type Revision } from "../../../base/ids.ts";
-import type { Client } from "../../../platform/client.ts";
-import { sendRequest } from "../../../platform/connection.ts";
-import type { WatchStream } from "../../../platform/watch-stream.ts";
+import type { Client } from "../../../connection/client.ts";
+import { sendRequest } from "../../../connection/connection.ts";
+import type { WatchStream } from "../../../connection/watch-stream.ts";
 import { isInRange } from "../../../store/keys/keyspace.ts";
 import type { KeyRange, KeyVersion } from "../../../store/operations/command.ts";
 import type { KeyFilter } from "../../../store/operations/key-filter.ts";

@@ -11,7 +11,7 @@ import {
   type Revision,
   revision as toRevision,
 } from "../../../base/ids.ts";
-import { PreviousValues } from "../../../platform/previous-values.ts";
+import { PreviousValues } from "../../../connection/previous-values.ts";
 import type { KeyRange, KeyVersion } from "../../../store/operations/command.ts";
 import { watcherLimits } from "../../../store/watches/watcher.ts";
 import { DeniedError, etcdError } from "../errors.ts";

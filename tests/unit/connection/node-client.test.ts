@@ -4,7 +4,7 @@ import { afterEach, expect, test } from "bun:test";
 import type { Address } from "../../../src/base/address.ts";
 import { millis, nodeId } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
-import { queryStatus } from "../../../src/platform/node-client.ts";
+import { queryStatus } from "../../../src/connection/node-client.ts";
 import {
   openSecureSocket,
   type SecureSocket,

@@ -4,6 +4,7 @@
  */
 import { assert, must } from "../base/assert.ts";
 import type { Random } from "../base/random.ts";
+import { formatSecret } from "../platform/secret-text.ts";
 import type { NamedSecret, RoleKey } from "../protocol/encryption.ts";
 import { deriveChildKey, seedBytes } from "../protocol/named-keys.ts";
 import {
@@ -15,7 +16,6 @@ import {
 import type { Operation, Reply } from "../store/operations/command.ts";
 import type { Grant } from "../store/operations/rights.ts";
 import type { ListedUser } from "../store/operations/user-commands.ts";
-import { formatSecret } from "./secret-text.ts";
 
 export type SendAccess = (
   operation: Extract<Operation, { kind: "access" | "access-read" }>,

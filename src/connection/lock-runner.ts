@@ -1,11 +1,11 @@
 /** Connects the locks and leases of client/ to a client and its clock. */
 import type { Clock } from "../base/clock.ts";
-import { createLockServices, type LockServices } from "../client/lock-client.ts";
-import type { LockConnection, LockHolder } from "../client/lock-holder.ts";
-import type { QueueWatchListener } from "../client/queue-follower.ts";
-import type { WatchOptions } from "../client/watch.ts";
+import { createLockServices, type LockServices } from "../client/locks/lock-client.ts";
+import type { LockConnection, LockHolder } from "../client/locks/lock-holder.ts";
+import type { QueueWatchListener } from "../client/locks/queue-follower.ts";
+import type { WatchOptions } from "../client/watches/watch.ts";
+import { EventLoop } from "../platform/event-loop.ts";
 import type { Client } from "./client.ts";
-import { EventLoop } from "./event-loop.ts";
 import type { WatchStream } from "./watch-stream.ts";
 
 type Stream = Pick<WatchStream, "next" | "close">;
@@ -44,7 +44,7 @@ async function readUpdates(
   }
 }
 
-/** Runs a `LockHolder` (client/lock-holder.ts), or what wraps one: calls it after each input, and when something is due. */
+/** Runs a `LockHolder` (client/locks/lock-holder.ts), or what wraps one: calls it after each input, and when something is due. */
 export class LockRunner<Holder extends Pick<LockHolder, "step" | "wakeAt">> {
   /** Call `step` after each of its events. */
   readonly holder: Holder;

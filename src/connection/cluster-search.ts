@@ -9,10 +9,10 @@ import { isNodeId } from "../base/ids.ts";
 import { defaultDatagramBytes } from "../base/network.ts";
 import type { NodeTarget } from "../client/cluster-status.ts";
 import { errorTable } from "../client/failure.ts";
+import { resolveAddress } from "../platform/resolve-host.ts";
+import { readGreeting, WebSocketNetwork } from "../platform/websocket-network.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
 import { type ClientMachine, type ClientTarget, realMachine } from "./client.ts";
-import { resolveAddress } from "./resolve-host.ts";
-import { readGreeting, WebSocketNetwork } from "./websocket-network.ts";
 
 /** One of the two lists is empty. */
 type NodeList = {

@@ -34,9 +34,9 @@ import {
 } from "node:fs";
 import { connect, createServer, type Server } from "node:net";
 import { join, resolve } from "node:path";
-import { errorCode } from "../base/error.ts";
-import { isUnixSocketBound } from "./libc.ts";
-import { ownIdentity, stateOfProcess } from "./process-identity.ts";
+import { errorCode } from "../../base/error.ts";
+import { isUnixSocketBound } from "../libc.ts";
+import { ownIdentity, stateOfProcess } from "../process-identity.ts";
 
 export type FileLock = { readonly release: () => void };
 

@@ -2,12 +2,12 @@
  * All watches of one client. They share its channel, and a few subscriptions: the watches that begin together get a new
  * one, and subscriptions that are current are merged. So a thousand idle watches cost the node as much as one.
  */
-import { addMs, distantPast, type Millis, minTime, noDeadline } from "../base/ids.ts";
-import type { Random } from "../base/random.ts";
-import type { KeyVersion } from "../store/operations/command.ts";
-import type { LeaderFinder, Node, Nodes } from "./nodes.ts";
+import { addMs, distantPast, type Millis, minTime, noDeadline } from "../../base/ids.ts";
+import type { Random } from "../../base/random.ts";
+import type { KeyVersion } from "../../store/operations/command.ts";
+import type { LeaderFinder, Node, Nodes } from "../nodes.ts";
+import type { ClientTransport, ServerMessage } from "../transport.ts";
 import { Subscription, type SubscriptionHost } from "./subscription.ts";
-import type { ClientTransport, ServerMessage } from "./transport.ts";
 import { Watch, type WatchOptions, watchTiming } from "./watch.ts";
 
 export const subscriptionLimits = {

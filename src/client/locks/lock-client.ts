@@ -5,14 +5,14 @@
  *
  * All entries of a client share the renewal of their leases and the watching of their queues.
  */
-import { assert, unreachable } from "../base/assert.ts";
-import { addMs, type Millis, noDeadline } from "../base/ids.ts";
-import type { KeyVersion, Operation } from "../store/operations/command.ts";
+import { assert, unreachable } from "../../base/assert.ts";
+import { addMs, type Millis, noDeadline } from "../../base/ids.ts";
+import type { KeyVersion, Operation } from "../../store/operations/command.ts";
+import { denialIn, type Request, type RequestId, type RequestResult } from "../request.ts";
 import { LeaseRenewer } from "./lease-renewer.ts";
 import { LeaseScheduler } from "./lease-scheduler.ts";
 import { enqueueOperation, lockTiming, waiterKey } from "./lock-queue.ts";
 import { type ClusterAccess, QueueFollowers, type QueuePosition } from "./queue-follower.ts";
-import { denialIn, type Request, type RequestId, type RequestResult } from "./request.ts";
 
 /** What the locks and leases of one client share. */
 export type LockServices = {

@@ -4,13 +4,13 @@
  *
  * What runs under the lock is the caller's concern: a function in the library, a process on the command line.
  */
-import { unreachable } from "../base/assert.ts";
-import { addMs, type Millis, minTime, noDeadline } from "../base/ids.ts";
-import type { Random } from "../base/random.ts";
-import type { KeyVersion } from "../store/operations/command.ts";
+import { unreachable } from "../../base/assert.ts";
+import { addMs, type Millis, minTime, noDeadline } from "../../base/ids.ts";
+import type { Random } from "../../base/random.ts";
+import type { KeyVersion } from "../../store/operations/command.ts";
+import type { RequestResult } from "../request.ts";
 import { LockClient, type LockServices, type LockState } from "./lock-client.ts";
 import { nonceMax } from "./lock-queue.ts";
-import type { RequestResult } from "./request.ts";
 
 /** The queue entry of a holder. Its revision is the fencing token. */
 export type HeldLock = { readonly token: number; readonly key: string };

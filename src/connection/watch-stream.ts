@@ -5,7 +5,7 @@
 import type { Clock } from "../base/clock.ts";
 import { addMs, type Millis, millis, type Revision } from "../base/ids.ts";
 import type { NodeReport } from "../client/request.ts";
-import { type Watch, type WatchEnded, watchWindowBytes } from "../client/watch.ts";
+import { type Watch, type WatchEnded, watchWindowBytes } from "../client/watches/watch.ts";
 import type { KeyVersion } from "../store/operations/command.ts";
 
 /** Why a watch has nothing to report. */

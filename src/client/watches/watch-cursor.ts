@@ -6,10 +6,10 @@
  *
  * If a watch of other keys gets the cursor, the checksum differs, and it reports the whole revision. So it never skips a change.
  */
-import { fromBinaryString } from "../base/bytes.ts";
-import { crc32 } from "../base/checksum.ts";
-import { isUint48, nextRevision, type Revision } from "../base/ids.ts";
-import type { KeyVersion } from "../store/operations/command.ts";
+import { fromBinaryString } from "../../base/bytes.ts";
+import { crc32 } from "../../base/checksum.ts";
+import { isUint48, nextRevision, type Revision } from "../../base/ids.ts";
+import type { KeyVersion } from "../../store/operations/command.ts";
 
 /** Where a watch begins. `seen`: the cursor, if it lies inside the revision `from`. */
 export type WatchStart = { readonly from: Revision; readonly seen: string | null };

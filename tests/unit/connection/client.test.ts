@@ -12,7 +12,7 @@ import {
   revision as toRevision,
 } from "../../../src/base/ids.ts";
 import type { Request, RequestResult } from "../../../src/client/request.ts";
-import { Client, localAddressFor } from "../../../src/platform/client.ts";
+import { Client, localAddressFor } from "../../../src/connection/client.ts";
 import {
   openSecureSocket,
   type SecureSocket,

@@ -8,15 +8,15 @@
  * Revisions only grow. So no waiter can get ahead of another one, the first one stays first while
  * its key exists, and fencing tokens grow from holder to holder.
  */
-import { encodeUtf8, toBinaryString } from "../base/bytes.ts";
-import type { Revision } from "../base/ids.ts";
+import { encodeUtf8, toBinaryString } from "../../base/bytes.ts";
+import type { Revision } from "../../base/ids.ts";
 import {
   type KeyVersion,
   type ListOperation,
   listAllKeys,
   type Operation,
   putOperation,
-} from "../store/operations/command.ts";
+} from "../../store/operations/command.ts";
 
 export const lockTiming = {
   /** Pause before a failed request is sent again, and before the queue is read if it cannot be watched. */

@@ -4,12 +4,12 @@
  * same TTL fall in step. Below feature level 2, each lease needs a request of its own.
  */
 
-import type { Clock } from "../base/clock.ts";
-import { addMs, type Millis, millis, minTime, noDeadline } from "../base/ids.ts";
-import { type Operation, storeLimits } from "../store/operations/command.ts";
+import type { Clock } from "../../base/clock.ts";
+import { addMs, type Millis, millis, minTime, noDeadline } from "../../base/ids.ts";
+import { type Operation, storeLimits } from "../../store/operations/command.ts";
+import type { Request, RequestResult } from "../request.ts";
+import { denialIn } from "../request.ts";
 import type { LeaseRenewer, RenewalResult } from "./lease-renewer.ts";
-import type { Request, RequestResult } from "./request.ts";
-import { denialIn } from "./request.ts";
 
 /** After the cluster has refused a shared renewal, the next one is tried this much later. */
 export const levelRetryMs = 30_000;

@@ -7,8 +7,8 @@
  */
 import { linkSync, renameSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { errorCode, errorMessage, exitCodes, OperatorError } from "../base/error.ts";
-import type { NodeId } from "../base/ids.ts";
+import { errorCode, errorMessage, exitCodes, OperatorError } from "../../base/error.ts";
+import type { NodeId } from "../../base/ids.ts";
 import type { LockHolder } from "./socket-lock.ts";
 
 /** Hidden, so that `cp node*` does not meet a socket. */

@@ -23,18 +23,18 @@ import {
   noDeadline,
   previousRevision,
   type Revision,
-} from "../base/ids.ts";
-import type { Denial } from "../machine/access.ts";
-import type { KeyVersion } from "../store/operations/command.ts";
+} from "../../base/ids.ts";
+import type { Denial } from "../../machine/access.ts";
+import type { KeyVersion } from "../../store/operations/command.ts";
 import {
   commonPrefixOf,
   FilterIndex,
   filterInterval,
   toShortFilter,
-} from "../store/operations/key-filter.ts";
-import type { WatchEnd, WatchEvents, WatchPart } from "../store/operations/watch-messages.ts";
-import type { Node, Nodes } from "./nodes.ts";
-import type { ClientTransport } from "./transport.ts";
+} from "../../store/operations/key-filter.ts";
+import type { WatchEnd, WatchEvents, WatchPart } from "../../store/operations/watch-messages.ts";
+import type { Node, Nodes } from "../nodes.ts";
+import type { ClientTransport } from "../transport.ts";
 import {
   type OtherStore,
   type Progress,

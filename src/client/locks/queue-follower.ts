@@ -9,13 +9,13 @@
  * Positions come only from a copy of the queue at one revision. A watch that fails delays a waiter, but
  * cannot make it a holder too early.
  */
-import type { Clock } from "../base/clock.ts";
-import { addMs, type Millis, nextRevision, noDeadline } from "../base/ids.ts";
-import type { KeyVersion, ListOperation } from "../store/operations/command.ts";
+import type { Clock } from "../../base/clock.ts";
+import { addMs, type Millis, nextRevision, noDeadline } from "../../base/ids.ts";
+import type { KeyVersion, ListOperation } from "../../store/operations/command.ts";
+import { nextPage } from "../pages.ts";
+import type { WatchOptions } from "../watches/watch.ts";
 import type { Submit } from "./lease-scheduler.ts";
 import { LockQueue, listQueueOperation, lockTiming } from "./lock-queue.ts";
-import { nextPage } from "./pages.ts";
-import type { WatchOptions } from "./watch.ts";
 
 export type QueuePosition =
   | { readonly kind: "holder" }

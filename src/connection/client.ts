@@ -16,13 +16,18 @@ import type {
   Request,
   RequestResult,
 } from "../client/request.ts";
-import type { Watch, WatchOptions } from "../client/watch.ts";
+import type { Watch, WatchOptions } from "../client/watches/watch.ts";
+import { EventLoop } from "../platform/event-loop.ts";
+import { HostResolver } from "../platform/resolve-host.ts";
+import {
+  type Machine,
+  openSecureSocket,
+  type SecureSocket,
+  thisMachine,
+} from "../platform/secure-socket.ts";
+import { randomId } from "../platform/system.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
 import type { StreamTo } from "../protocol/stream/status.ts";
-import { EventLoop } from "./event-loop.ts";
-import { HostResolver } from "./resolve-host.ts";
-import { type Machine, openSecureSocket, type SecureSocket, thisMachine } from "./secure-socket.ts";
-import { randomId } from "./system.ts";
 import { WatchStream } from "./watch-stream.ts";
 
 /** What a client uses of the machine that it runs on. */

@@ -1,12 +1,12 @@
 /** One watch of a client: its keys, its position, and the events that its consumer has not read yet. */
 
-import { assert } from "../base/assert.ts";
-import { distantPast, type Millis, maxRevision, millis, type Revision } from "../base/ids.ts";
-import type { Denial } from "../machine/access.ts";
-import type { KeyVersion } from "../store/operations/command.ts";
-import type { KeyFilter } from "../store/operations/key-filter.ts";
-import { toShortFilter } from "../store/operations/key-filter.ts";
-import { watchEventBytesMax } from "../store/operations/watch-messages.ts";
+import { assert } from "../../base/assert.ts";
+import { distantPast, type Millis, maxRevision, millis, type Revision } from "../../base/ids.ts";
+import type { Denial } from "../../machine/access.ts";
+import type { KeyVersion } from "../../store/operations/command.ts";
+import type { KeyFilter } from "../../store/operations/key-filter.ts";
+import { toShortFilter } from "../../store/operations/key-filter.ts";
+import { watchEventBytesMax } from "../../store/operations/watch-messages.ts";
 
 /** Timeouts of watches. */
 export const watchTiming = {

@@ -8,10 +8,10 @@
  * and must have stopped its work at five sixths. The rest covers clock drift and the time to stop a
  * process (P30).
  */
-import { assert } from "../base/assert.ts";
-import { addMs, type Millis, millis, noDeadline } from "../base/ids.ts";
-import type { LeaseId } from "../store/operations/command.ts";
-import { denialIn, type RequestResult } from "./request.ts";
+import { assert } from "../../base/assert.ts";
+import { addMs, type Millis, millis, noDeadline } from "../../base/ids.ts";
+import type { LeaseId } from "../../store/operations/command.ts";
+import { denialIn, type RequestResult } from "../request.ts";
 
 /** Fractions of the TTL, counted from when the last successful renewal request was sent. */
 export const leaseFractions = {

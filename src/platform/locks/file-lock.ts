@@ -9,10 +9,11 @@
 import { Database, SQLiteError } from "bun:sqlite";
 import { closeSync, existsSync, openSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { exitCodes, OperatorError } from "../base/error.ts";
-import type { NodeId } from "../base/ids.ts";
-import { DiskError } from "../storage/disk.ts";
-import { FileDisk, folderError } from "./disk.ts";
+import { exitCodes, OperatorError } from "../../base/error.ts";
+import type { NodeId } from "../../base/ids.ts";
+import { DiskError } from "../../storage/disk.ts";
+import { FileDisk, folderError } from "../disk.ts";
+import { libc } from "../libc.ts";
 import {
   cannotLockError,
   databasePath,
@@ -20,7 +21,6 @@ import {
   nodeLockedError,
   socketLockName,
 } from "./journal-lock.ts";
-import { libc } from "./libc.ts";
 import {
   acquireSocketLock,
   type FileLock,

@@ -19,6 +19,8 @@ import {
   type NodeResponse,
   type Reachability,
 } from "../client/request.ts";
+import { sleep } from "../platform/deferred.ts";
+import { resolveAddress } from "../platform/resolve-host.ts";
 import type {
   AdminCommand,
   AdminOutcome,
@@ -29,8 +31,6 @@ import type { RoleKeys } from "../protocol/encryption.ts";
 import type { ConfigurationChange } from "../raft/configuration-change.ts";
 import { Client, type ClientTarget, realMachine } from "./client.ts";
 import { askGateways } from "./cluster-search.ts";
-import { sleep } from "./deferred.ts";
-import { resolveAddress } from "./resolve-host.ts";
 
 type NodeAccess = Pick<ClientTarget, "cluster" | "keys" | "machine">;
 
