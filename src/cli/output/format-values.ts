@@ -1,6 +1,8 @@
 /** Formats keys, values and operations as text and JSON. */
+
 import { unreachable } from "../../base/assert.ts";
 import { decodeUtf8, fromBinaryString } from "../../base/bytes.ts";
+import { pluralize } from "../../base/plural.ts";
 import { replaceInvisible } from "../../base/printable.ts";
 import {
   bytes,
@@ -105,10 +107,6 @@ export function formatForTerminal(value: Uint8Array): string {
 /** Rounds to one decimal. */
 export const roundMs = (ms: number): number => Math.round(ms * 10) / 10;
 
-/** `1 key`, `2 keys`. */
-export const pluralize = (count: number, singular: string, plural = `${singular}s`): string =>
-  `${count} ${count === 1 ? singular : plural}`;
-
 /** Names an operation in messages: `put "color"`. */
 export function describeOperation(operation: Operation): string {
   switch (operation.kind) {
@@ -198,3 +196,5 @@ export function formatColumns(rows: readonly (readonly string[])[]): readonly st
       .trimEnd(),
   );
 }
+
+export { pluralize };

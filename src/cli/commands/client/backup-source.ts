@@ -1,10 +1,12 @@
-/** The cluster of a command, as the source of an export or a backup. */
+/** The cluster of a command, as the source of an export or a backup, and the destination of an import or a restore. */
+import type { Destination } from "../../../backup/batch-writer.ts";
 import { BackupSource, type CopyProgress } from "../../../backup/source.ts";
 import { unreachable } from "../../../base/assert.ts";
 import { formatBytes } from "../../../base/byte-size.ts";
 import type { ReadConsistency } from "../../../client/request.ts";
 import { createProgress, formatShare } from "../../output/progress.ts";
 import { type OperationScope, throwIfInterrupted } from "./context.ts";
+import { replyError } from "./request-errors.ts";
 import { execute } from "./run-operation.ts";
 
 export function sourceOf(
@@ -23,6 +25,14 @@ export function sourceOf(
     onProgress: (state) => progress(() => formatProgress(state)),
   });
 }
+
+/** `name` is for messages: "the import". */
+export const destinationOf = (scope: OperationScope, name: string): Destination => ({
+  source: sourceOf(scope),
+  send: async (operation, timeouts = 1) =>
+    (await execute({ ...scope, timeoutMs: scope.timeoutMs * timeouts }, { name, operation })).reply,
+  errorOf: (operation, reply) => replyError({ name, operation, ...scope }, null, reply),
+});
 
 function formatProgress(progress: CopyProgress): string {
   switch (progress.kind) {

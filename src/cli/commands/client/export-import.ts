@@ -1,5 +1,6 @@
 /** `client export` prints all keys at one revision, and `client import` writes them. backup/export-format.ts has the format. */
 import { statSync } from "node:fs";
+import { Batches, BatchWriter, type KeyChange } from "../../../backup/batch-writer.ts";
 import { ExportChecksum, ExportLines, exportVersion } from "../../../backup/export-format.ts";
 import { ImportParser, type ImportRemarks, importFormats } from "../../../backup/import-parser.ts";
 import { type JsonRecord, JsonRecords } from "../../../backup/json-records.ts";
@@ -23,8 +24,7 @@ import { pluralize, roundMs } from "../../output/format-values.ts";
 import { createProgress } from "../../output/progress.ts";
 import { Interrupted } from "../../signals.ts";
 import { readText } from "../../text-input.ts";
-import { sourceOf } from "./backup-source.ts";
-import { Batches, BatchWriter, type KeyChange } from "./batch-writer.ts";
+import { destinationOf, sourceOf } from "./backup-source.ts";
 import {
   clientArgs,
   type OperationScope,
@@ -299,7 +299,7 @@ async function importAll(
   const { connection } = scope;
   const { messages, output } = scope.context;
   const startedAt = connection.client.now;
-  const writer = new BatchWriter(scope, "the import");
+  const writer = new BatchWriter(destinationOf(scope, "the import"), "the import");
   const { done } = writer;
   const progress = () => `${pluralize(done.keys, "key")} written, up to line ${done.line}`;
   const showProgress = createProgress(messages, () => connection.client.now);

@@ -1,5 +1,6 @@
 /** `cluster restore`: makes the keys of a cluster, or those with a prefix, equal to those of one moment of a backup. */
 import { formatTime } from "../../../backup/backup-file.ts";
+import { Batches, BatchWriter, type KeyChange } from "../../../backup/batch-writer.ts";
 import { compareKeys, type Difference } from "../../../backup/difference.ts";
 import {
   formatSpan,
@@ -19,7 +20,7 @@ import { type CommandContext, type CommandInput, command } from "../../command.t
 import { formatKey, pluralize, roundMs } from "../../output/format-values.ts";
 import { createProgress, formatShare } from "../../output/progress.ts";
 import { Interrupted } from "../../signals.ts";
-import { Batches, BatchWriter, type KeyChange } from "../client/batch-writer.ts";
+import { destinationOf } from "../client/backup-source.ts";
 import {
   clientArgs,
   type OperationScope,
@@ -177,7 +178,7 @@ async function writeDifferences(
   },
 ): Promise<number> {
   const { messages } = scope.context;
-  const writer = new BatchWriter(scope, "the restore", work);
+  const writer = new BatchWriter(destinationOf(scope, "the restore"), "the restore", work);
   const batches = new Batches();
   const toChange = ({ kind, version: { key, value, lease: id } }: Difference): KeyChange => {
     if (kind === "deleted") return { key, value: null };

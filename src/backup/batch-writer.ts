@@ -1,9 +1,9 @@
 /** Writes the keys of an import or a restore: several batches at a time, each one log entry, with new leases. */
 
-import type { SavedLease } from "../../../backup/export-format.ts";
-import { assert } from "../../../base/assert.ts";
-import { OperatorError } from "../../../base/error.ts";
-import { chooseJump } from "../../../store/jump.ts";
+import { assert } from "../base/assert.ts";
+import { OperatorError } from "../base/error.ts";
+import { pluralize } from "../base/plural.ts";
+import { chooseJump } from "../store/jump.ts";
 import {
   type Compare,
   firstLevelLimits,
@@ -11,13 +11,20 @@ import {
   noLease,
   type Operation,
   putOperation,
+  type Reply,
   type TxnOperation,
-} from "../../../store/operations/command.ts";
-import { pluralize } from "../../output/format-values.ts";
-import { sourceOf } from "./backup-source.ts";
-import type { OperationScope } from "./context.ts";
-import { replyError } from "./request-errors.ts";
-import { execute, executeExpecting } from "./run-operation.ts";
+} from "../store/operations/command.ts";
+import type { SavedLease } from "./export-format.ts";
+import type { BackupSource } from "./source.ts";
+
+/** The cluster that is written. Its user words the errors. */
+export type Destination = {
+  readonly source: BackupSource;
+  /** Throws if there is no reply. `timeouts`: the multiple of the usual timeout that the request may take. */
+  send(operation: Operation, timeouts?: number): Promise<Reply>;
+  /** The error for a reply that the writer cannot use. */
+  errorOf(operation: Operation, reply: Reply): Error;
+};
 
 /** `value` null: the key is deleted. */
 export type KeyChange = {
@@ -62,7 +69,7 @@ export class BatchWriter {
   readonly done = { keys: 0, entries: 0, line: 0, revision: 0 };
   /** Keys that were not written, because they exist and `onlyAdds` is set. */
   keptKeys = 0;
-  readonly #scope: OperationScope;
+  readonly #destination: Destination;
   readonly #onlyAdds: boolean;
   readonly #name: string;
   #inFlight: InFlight[] = [];
@@ -76,9 +83,9 @@ export class BatchWriter {
   #expiredKeys = 0;
 
   /** `name` is for messages: "the import". `onlyAdds`: no key that exists is written. All changes must then be puts, in key order. */
-  constructor(scope: OperationScope, name: string, { onlyAdds = false } = {}) {
+  constructor(destination: Destination, name: string, { onlyAdds = false } = {}) {
     this.#onlyAdds = onlyAdds;
-    this.#scope = scope;
+    this.#destination = destination;
     this.#name = name;
   }
 
@@ -105,7 +112,8 @@ export class BatchWriter {
     const operation = chooseJump({ unixMs: Date.now(), knownRevision });
     this.#jumpedOver = Math.max(knownRevision, operation.revision - 1);
     try {
-      await executeExpecting(this.#scope, { name: this.#name, operation }, "jumped");
+      const reply = await this.#destination.send(operation);
+      if (reply.kind !== "jumped") throw this.#destination.errorOf(operation, reply);
     } catch (error) {
       if (!(error instanceof OperatorError && error.details.code === "level-too-low")) throw error;
       this.#isLevelTooLow = true;
@@ -154,10 +162,7 @@ export class BatchWriter {
   /** Returns the revision of the write; 0 if there was nothing to write. */
   async #send(changes: readonly KeyChange[], cluster: number | null): Promise<number> {
     // The batches share the network, so each one can take as long as all that are in flight.
-    const scope = {
-      ...this.#scope,
-      timeoutMs: this.#scope.timeoutMs * (this.#inFlight.length + 1),
-    };
+    const timeouts = this.#inFlight.length + 1;
     for (let rest = changes; ; ) {
       const leases = rest.some(({ lease }) => lease !== undefined)
         ? await Promise.all(rest.map(({ lease }) => lease && this.#leaseFor(lease, cluster)))
@@ -170,8 +175,7 @@ export class BatchWriter {
       if (rest.length === 0) return 0;
       const joined = joinOperations(operations);
       const operation = this.#onlyAdds ? ifAbsent(joined, rest) : joined;
-      const request = { name: this.#name, operation };
-      const { reply, requestId } = await execute(scope, request);
+      const reply = await this.#destination.send(operation, timeouts);
       if (reply.kind === "condition-failed") this.keptKeys += 1;
       if (reply.kind === "absent" || reply.kind === "condition-failed") return 0;
       if (reply.kind === "transacted" && reply.branch === "else") {
@@ -186,7 +190,7 @@ export class BatchWriter {
       const isRefused = reply.kind === "txn-refused" && reply.reason === "no-such-lease";
       const at = isRefused ? reply.operationIndex : reply.kind === "lease-unknown" ? 0 : -1;
       const ended = rest[at]?.lease;
-      if (ended === undefined) throw replyError({ ...request, ...scope }, requestId, reply);
+      if (ended === undefined) throw this.#destination.errorOf(operation, reply);
       this.#leases.set(ended.id, Promise.resolve(null));
     }
   }
@@ -199,14 +203,15 @@ export class BatchWriter {
 
   /** A lease that is still alive in the saved cluster gets its keys back, because its owner renews it. */
   async #findOrGrant({ id, ttlMs }: SavedLease, cluster: number | null): Promise<LeaseId> {
-    const source = sourceOf(this.#scope);
+    const { source } = this.#destination;
     this.#liveLeases ??= source
       .clusterId()
       .then((own) => (own !== null && own === cluster ? source.leaseTtls() : new Map()));
     if ((await this.#liveLeases).get(id) === ttlMs) return id;
     const operation = { kind: "lease-grant", ttlMs, lease: noLease } as const;
-    const request = { name: this.#name, operation };
-    return (await executeExpecting(this.#scope, request, "lease-granted")).reply.lease;
+    const reply = await this.#destination.send(operation);
+    if (reply.kind !== "lease-granted") throw this.#destination.errorOf(operation, reply);
+    return reply.lease;
   }
 }
 
