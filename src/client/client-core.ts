@@ -13,7 +13,6 @@ import type { Address } from "../base/address.ts";
 import { must, unreachable } from "../base/assert.ts";
 import { addMs, type Millis, millis, minTime, noDeadline } from "../base/ids.ts";
 import type { Random } from "../base/random.ts";
-import { type Denial, isEtcdCaller } from "../machine/access.ts";
 import { firstLevel } from "../machine/feature-level.ts";
 import type { DatagramToSend, ReceivedDatagram } from "../protocol/datagram.ts";
 import { entryLimits } from "../protocol/entry.ts";
@@ -21,12 +20,14 @@ import type { RequestRefusalReason } from "../protocol/requests.ts";
 import { RoundTrip } from "../protocol/round-trip.ts";
 import { smallBatchBytes } from "../protocol/stream/status.ts";
 import { isReadOperation, storeLimits } from "../store/operations/command.ts";
+import type { Denial } from "../store/operations/denial.ts";
 import { levelOfOperation } from "../store/operations/levels.ts";
 import type {
   ClientResponse,
   OutgoingRequest,
   RequestOutcome,
 } from "../store/operations/messages.ts";
+import { isEtcdCaller } from "../store/operations/rights.ts";
 import { validateOperation } from "../store/operations/validation.ts";
 import {
   isSuspect,

@@ -2,7 +2,8 @@
 import { unreachable } from "../base/assert.ts";
 import { fromBinaryString } from "../base/bytes.ts";
 import { formatSexp, stringOrBytes } from "../base/sexpr.ts";
-import type { Denial, KeyInterval } from "../machine/access.ts";
+import type { Denial } from "../store/operations/denial.ts";
+import type { KeyInterval } from "../store/operations/rights.ts";
 import { prefixOfInterval } from "../store/operations/rights.ts";
 
 /** Names the key and the right that it lacks. */

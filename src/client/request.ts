@@ -14,12 +14,12 @@ import {
   type NodeId,
   type Term,
 } from "../base/ids.ts";
-import type { Denial } from "../machine/access.ts";
 import type { ActivityRequest, NodeActivity } from "../protocol/activity.ts";
 import type { AdminCommand, AdminOutcome } from "../protocol/admin-messages.ts";
 import type { BackupAnswer, BackupQuery } from "../protocol/backup-messages.ts";
 import type { RequestRefusalReason } from "../protocol/requests.ts";
 import type { Operation, Reply } from "../store/operations/command.ts";
+import type { Denial } from "../store/operations/denial.ts";
 import type { InvalidOperationReason } from "../store/operations/validation.ts";
 
 /** Identifies a submitted request within this client. */

@@ -19,37 +19,15 @@ export type Caller =
     }
   | { readonly role: "named"; readonly claim: KeyClaim };
 
-/** `onBehalfOf` begins with it for a client of etcd (store/access/user-table.ts). No name of a key does. */
-export const etcdCallerPrefix = "/";
-
-export const isEtcdCaller = (onBehalfOf: string | undefined): boolean =>
-  onBehalfOf !== undefined && onBehalfOf[0] === etcdCallerPrefix;
-
 /** Whether the caller has only the rights of a principal. */
 export const isRestricted = (caller: Caller): boolean =>
   caller.role === "named" || caller.onBehalfOf !== undefined;
 
-/** The keys >= `from` and < `to`, as binary strings. `to` is "" if there is no end. */
-export type KeyInterval = { readonly from: string; readonly to: string };
-
-/** `name` is that of the principal; "" for a role key. */
-export type Denial = { readonly name: string } & (
-  | { readonly kind: "unknown" | "expired" }
-  /** "child": a child key claims this right, which its parent lacks, so it has none. Long bounds are cut. */
-  | ({ readonly kind: "keys" | "child"; readonly right: "read" | "write" } & KeyInterval)
-  | { readonly kind: "lease"; readonly lease: number }
-  /** The request id belongs to a session of another key. */
-  | { readonly kind: "session" }
-  /** Only a role key may do this. `needs` is the lowest role. */
-  | {
-      readonly kind: "role";
-      readonly action: string;
-      readonly needs: "operator" | "client" | "reader";
-    }
-);
+/** The machine has its own kinds. The replica knows only `callerDenials` (protocol/requests.ts). */
+export type AnyDenial = { readonly kind: string };
 
 /** "wait": the server cannot tell yet. The client repeats its message, or turns to another server. */
-export type Verdict = "permitted" | "wait" | Denial;
+export type Verdict<Denial = AnyDenial> = "permitted" | "wait" | Denial;
 
 /** The answer to the holder of a seed (protocol/named-keys.ts). `secret` is the id of the secret that it is derived from. */
 export type IssuedKey = {
@@ -67,8 +45,10 @@ export type QueryContext = {
 
 /** `unixMs` is the time of day on this server, which decides whether a key has expired. */
 export type MachineAccess<Command = unknown, Query = unknown, Reply = unknown> = {
-  /** Returns null if the caller is valid, and may read all these keys. */
-  check(caller: Caller, unixMs: number, reads: readonly KeyInterval[]): Denial | null;
+  /** Returns null if the caller is valid. */
+  check(caller: Caller, unixMs: number): AnyDenial | null;
+  /** Whether the caller may see this key in the summary of a command. */
+  mayShow(caller: Caller, unixMs: number, key: string): boolean;
   /** Whether the caller has the rights of its role key, although it names another one. */
   isUnrestricted(caller: Caller): boolean;
   /** On the leader. Returns the bytes for the log, which name the author, so that `apply` checks the command again. `decoded`: see `Proposal`. */
@@ -77,7 +57,7 @@ export type MachineAccess<Command = unknown, Query = unknown, Reply = unknown> =
     unixMs: number,
     command: Uint8Array,
     decoded: Command | null,
-  ): Uint8Array | Denial;
+  ): Uint8Array | AnyDenial;
   /** Like `StateMachine.query`. A denial is a reply. */
   query(caller: Caller, query: Query, context: QueryContext): Reply;
 };

@@ -23,12 +23,3 @@ export const scarceResource = ({ memoryBytes, diskBytes }: Room): Resource =>
 
 /** From this share of the quota on, operators are warned. */
 export const quotaWarningShare = 0.8;
-
-/** From feature level 2 on, the leader keeps the quota up to date (replica/quota-keeper.ts). */
-export type MachineQuota = {
-  /** The size of the state. It is the same on all servers. */
-  usedBytes(): number;
-  /** null: the log has not set one. */
-  current(): Capacity | null;
-  command(quota: Capacity): Uint8Array;
-};

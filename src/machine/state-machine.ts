@@ -6,11 +6,8 @@
  */
 
 import type { FeatureLevel, LogIndex, Millis } from "../base/ids.ts";
-import type { Sexp } from "../base/sexpr.ts";
 import type { Entry } from "../raft/types.ts";
 import type { MachineAccess } from "./access.ts";
-import type { MachineClientUrls } from "./client-urls.ts";
-import type { MachineQuota } from "./quota.ts";
 import type { SessionId } from "./sessions.ts";
 
 export interface StateMachine<Command = unknown, Query = unknown, Reply = unknown> {
@@ -30,24 +27,12 @@ export interface StateMachine<Command = unknown, Query = unknown, Reply = unknow
 
   /** Called at the start and after each "level" entry (feature-level.ts). */
   setLevel?(level: FeatureLevel): void;
-  /** For a machine whose `apply` can leave work for later turns. */
-  readonly slices?: ApplySlices;
   /** For commands that the passing of time causes. */
   readonly timer?: MachineTimer;
-  /** For a machine whose state can grow without end. */
-  readonly quota?: MachineQuota;
-  /** For a machine that keeps the client URLs of the members. */
-  readonly clientUrls?: MachineClientUrls;
   /** For a machine that has named keys. */
   readonly access?: MachineAccess<Command, Query, Reply>;
   /** For a machine whose state can be large. */
-  readonly memory?: MachineMemory;
-  /** These entries are applied next. The machine may load its data for them into the processor's cache. */
-  prefetch?(entries: readonly Entry[]): void;
-  /** For the recent entries in the activity of a node. Returns null if the command is unknown. */
-  summarize?(command: Uint8Array): CommandSummary | null;
-  /** Fields for the status of a node. */
-  describe?(): readonly Sexp[];
+  readonly pacing?: MachinePacing;
 }
 
 /** Log index and cluster time of the entry that is applied. */
@@ -67,13 +52,6 @@ export type Proposal<Command> = WriteId & {
   readonly restrictsCallers?: boolean;
 };
 
-/** While it has work, the last command is incomplete: the state must not be read, and no other command is applied. */
-export type ApplySlices = {
-  readonly hasWork: boolean;
-  /** Takes a few milliseconds. */
-  advance(): void;
-};
-
 /** The leader proposes these commands. All times are cluster time. */
 export type MachineTimer = {
   /** `noDeadline` if nothing waits. */
@@ -83,17 +61,20 @@ export type MachineTimer = {
   commandAtStop(): Uint8Array;
 };
 
-/** Unlike the other methods, these may give different results on servers with the same state. */
-export type MachineMemory = {
+/** How a machine spreads its work over turns. Unlike the other members, this may differ between servers with the same state. */
+export type MachinePacing = {
+  /** The last command is incomplete: the state must not be read, and no other command is applied. */
+  readonly hasWork: boolean;
+  /** Continues that command for a few milliseconds. */
+  advance(): void;
+  /** These entries are applied next. The machine may load its data for them into the processor's cache. */
+  prefetch(entries: readonly Entry[]): void;
   /** Approximate size of a snapshot. */
   stateBytes(): number;
   canReclaim(): boolean;
   /** Frees some unused memory, in about a millisecond. It does not change the state. */
   reclaim(): void;
 };
-
-/** `key` is null if the command has no key, or several. */
-export type CommandSummary = { readonly operation: string; readonly key: string | null };
 
 /** A part of a snapshot. The machine chooses the kinds, from `sectionKindMin` on. */
 export type SectionBlock = { readonly kind: number; readonly bytes: Uint8Array };

@@ -160,6 +160,8 @@ async function serve(
     definition: storeDefinition({
       hashSeed: randomId(),
       watchBytesMax: monitor.budgets.watchBytes,
+      capacity: monitor.capacity,
+      clientUrls: () => config.clientUrls ?? [],
     }),
     disk,
     addresses,
@@ -400,7 +402,7 @@ const keysOf = ({ id, secretFile }: NodeConfig, log: Logger): RoleKeys =>
 
 const replicaSettings = (
   config: NodeConfig,
-  { addresses, monitor: { budgets, capacity, spareDiskBytes } }: OpenOptions,
+  { addresses, monitor: { budgets, spareDiskBytes } }: OpenOptions,
   { identity }: RecoveredJournal,
 ): ReplicaSettings => ({
   ...addresses,
@@ -416,7 +418,6 @@ const replicaSettings = (
   },
   pendingBytesMax: budgets.pendingBytes,
   logBytesMax: slowLogBytes(budgets),
-  capacity,
   spareDiskBytes,
   datagramBytesMax: config.datagramBytesMax,
   timing: {
@@ -426,7 +427,6 @@ const replicaSettings = (
   },
   gatewayProblems: config.gatewayProblems,
   preVote: true,
-  clientUrls: config.clientUrls ?? [],
   release,
 });
 

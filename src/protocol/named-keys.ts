@@ -10,16 +10,13 @@
  * derives the key from the ticket, so a handshake needs no replicated state. Rights are checked afterwards (replica/access-gate.ts).
  */
 import { concat, encodeUtf8, fromHex, toHex } from "../base/bytes.ts";
-import type { Denial, IssuedKey, KeyClaim } from "../machine/access.ts";
+import type { IssuedKey, KeyClaim } from "../machine/access.ts";
 import { computeMac, deriveSubkey, macBytes, type RoleKey, toRoleKey } from "./encryption.ts";
-import { byteString, oneOf, type Schema, text, uint, union } from "./schema.ts";
 
 export const namedKeyLimits = {
   nameBytesMax: 64,
   /** The rights of a child key are part of its handshake, which must fit the smallest datagram. */
   childBytesMax: 768,
-  /** Of the bounds in a denial. It is above the length of the prefix of a subscription. */
-  deniedBytesMax: 1100,
 } as const;
 
 export const seedBytes = 32;
@@ -65,17 +62,3 @@ export function keyOfTicket(peerKey: RoleKey, ticket: Uint8Array): RoleKey {
   const isChild = digest.some((byte) => byte !== 0);
   return toRoleKey(isChild ? deriveSubkey(namedKey, labels.child, digest) : namedKey);
 }
-
-const bound = byteString(namedKeyLimits.deniedBytesMax);
-
-const missingRight = { name: text, right: oneOf({ read: 0, write: 1 }), from: bound, to: bound };
-
-export const denialSchema: Schema<Denial> = union({
-  unknown: [0, { name: text }],
-  expired: [1, { name: text }],
-  keys: [2, missingRight],
-  child: [6, missingRight],
-  lease: [3, { name: text, lease: uint }],
-  session: [4, { name: text }],
-  role: [5, { name: text, action: text, needs: oneOf({ operator: 0, client: 1, reader: 2 }) }],
-});

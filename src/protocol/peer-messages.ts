@@ -11,11 +11,11 @@
 import { assert } from "../base/assert.ts";
 import { sliceForKeeping } from "../base/bytes.ts";
 import { idLimits, type LogIndex, millis, type NodeId, type Term } from "../base/ids.ts";
-import { areClientUrls, clientUrlLimits } from "../machine/client-urls.ts";
 import { type TermRange, termRangesMax } from "../raft/log.ts";
 import { configurationProblem } from "../raft/membership.ts";
 import type { AppendRequest, Message, MessageKind } from "../raft/message.ts";
 import type { Entry, EntryId, SnapshotId } from "../raft/types.ts";
+import { areClientUrls, clientUrlLimits } from "./client-urls.ts";
 import type { DatagramKind } from "./datagram.ts";
 import { entryBytes, entryEnd, readEntry, writeEntry } from "./entry.ts";
 import { headerBytesMax, packer, unpacker } from "./messagepack.ts";
@@ -312,13 +312,14 @@ export const clientUrlsSchema = array(text, clientUrlLimits.urlsMax).where(areCl
 export const levelMessageSchema = union({
   request: [0, { level, askedAt: uint }],
   response: [1, { level, askedAt: uint }],
-  // From feature level 2 on (replica/quota-keeper.ts).
+  // From feature level 2 on (store/facts/capacity.ts).
   capacity: [2, { capacity: struct({ memoryBytes: uint, diskBytes: uint, historyBytes: uint }) }],
-  // At every level (replica/client-url-keeper.ts).
+  // At every level (store/facts/client-urls.ts).
   "client-urls": [3, { urls: clientUrlsSchema, wantsAnswer: boolean }],
 });
 export type LevelMessage = ValueOf<typeof levelMessageSchema>;
-export type ClientUrlsMessage = Extract<LevelMessage, { kind: "client-urls" }>;
+/** See replica/fact-keeper.ts. */
+export type Announcement = Exclude<LevelMessage, { kind: "request" | "response" }>;
 
 /** The leader sends the hash of its store after it applied the entry at `index`, so that followers detect divergence. */
 export const storeHashSchema = struct({

@@ -18,11 +18,11 @@
  */
 
 import { sliceForKeeping } from "../base/bytes.ts";
+import type { AnyDenial } from "../machine/access.ts";
 import type { OnUnknown } from "./batch.ts";
 import { decodeBatch, packBatch } from "./batch.ts";
 import { entryLimits } from "./entry.ts";
 import { packer, unpacker } from "./messagepack.ts";
-import { denialSchema } from "./named-keys.ts";
 import {
   addressText,
   index,
@@ -40,7 +40,7 @@ import {
 const readSchema = <Query>({
   query,
   needsLeader,
-}: Pick<RequestEncoding<Query, never>, "query" | "needsLeader">) =>
+}: Pick<RequestEncoding<Query, never, never>, "query" | "needsLeader">) =>
   union({
     /** A stale read returns what the node has applied; the response waits for no other node. */
     read: [0, { operation: query, consistency: oneOf({ linearizable: 0, stale: 1 }) }],
@@ -68,8 +68,15 @@ export type RequestOf<Query> = {
   readonly onBehalfOf?: string | undefined;
 };
 
+/** The denials of the replica itself. The `denial` of every codec has them. */
+export const callerDenials = {
+  unknown: [0, { name: text }],
+  /** Only a role key may do this. `needs` is the lowest role. */
+  role: [5, { name: text, action: text, needs: oneOf({ operator: 0, client: 1, reader: 2 }) }],
+} as const;
+
 /** The outcome of one attempt. */
-const outcomeSchema = <Reply>(reply: Schema<Reply>) =>
+const outcomeSchema = <Reply, Denial>(reply: Schema<Reply>, denial: Schema<Denial>) =>
   union({
     /** The entry of a write was committed, or a read was answered, at this log position. `reply` says whether the write had an effect. */
     replied: [0, { reply, index, term }],
@@ -90,25 +97,31 @@ const outcomeSchema = <Reply>(reply: Schema<Reply>) =>
      */
     "stale-read": [5, { reply, index, term, ageMs: nullable(uint) }],
     /** The rights of the caller do not permit the request. This attempt had no effect. */
-    denied: [6, { denial: denialSchema }],
+    denied: [6, { denial }],
   });
 
-export type OutcomeOf<Reply> = ValueOf<ReturnType<typeof outcomeSchema<Reply>>>;
+export type OutcomeOf<Reply, Denial = AnyDenial> = ValueOf<
+  ReturnType<typeof outcomeSchema<Reply, Denial>>
+>;
 export type RequestRefusalReason = Extract<OutcomeOf<null>, { kind: "refused" }>["reason"];
 
-export type ResponseOf<Reply> = { readonly id: number; readonly outcome: OutcomeOf<Reply> };
+export type ResponseOf<Reply, Denial = AnyDenial> = {
+  readonly id: number;
+  readonly outcome: OutcomeOf<Reply, Denial>;
+};
 
-type RequestEncoding<Query, Reply> = {
+type RequestEncoding<Query, Reply, Denial> = {
   readonly query: Schema<Query>;
   readonly reply: Schema<Reply>;
+  readonly denial: Schema<Denial>;
   /** Whether the query cannot be a bounded-staleness read. */
   readonly needsLeader?: (query: Query) => boolean;
   /** They use `packer` and `unpacker` (messagepack.ts). The fields that are passed to them have been read. */
   readonly shortForms?: {
     readRequest(id: number, code: number, fieldCount: number | null): RequestOf<Query> | null;
     /** Returns false, and writes nothing, if the response has no short form. */
-    writeResponse(response: ResponseOf<Reply>): boolean;
-    readResponse(id: number, fieldCount: number | null): ResponseOf<Reply> | null;
+    writeResponse(response: ResponseOf<Reply, Denial>): boolean;
+    readResponse(id: number, fieldCount: number | null): ResponseOf<Reply, Denial> | null;
   };
 };
 
@@ -120,14 +133,14 @@ export function writeOnBehalfHeader(id: number, name: string): void {
   packer.value(name);
 }
 
-export class RequestCodec<Query, Reply> {
+export class RequestCodec<Query, Reply, Denial> {
   readonly #read: Schema<ReadBody<Query>>;
-  readonly #outcome: Schema<OutcomeOf<Reply>>;
-  readonly #shortForms: RequestEncoding<Query, Reply>["shortForms"];
+  readonly #outcome: Schema<OutcomeOf<Reply, Denial>>;
+  readonly #shortForms: RequestEncoding<Query, Reply, Denial>["shortForms"];
 
-  constructor(encoding: RequestEncoding<Query, Reply>) {
+  constructor(encoding: RequestEncoding<Query, Reply, Denial>) {
     this.#read = readSchema(encoding);
-    this.#outcome = outcomeSchema(encoding.reply);
+    this.#outcome = outcomeSchema(encoding.reply, encoding.denial);
     this.#shortForms = encoding.shortForms;
   }
 
@@ -173,22 +186,28 @@ export class RequestCodec<Query, Reply> {
   };
 
   /** Packs the responses into as few bodies as possible (packBatch). */
-  packResponses(responses: readonly ResponseOf<Reply>[], bodyBytes: number): readonly Uint8Array[] {
+  packResponses(
+    responses: readonly ResponseOf<Reply, Denial>[],
+    bodyBytes: number,
+  ): readonly Uint8Array[] {
     return packBatch(responses, this.#writeResponse, bodyBytes);
   }
 
-  readonly #writeResponse = (response: ResponseOf<Reply>): void => {
+  readonly #writeResponse = (response: ResponseOf<Reply, Denial>): void => {
     if (this.#shortForms?.writeResponse(response) === true) return;
     packer.array(2, [response.id]);
     packer.value(this.#outcome.toField(response.outcome));
   };
 
   /** Returns null if the body is malformed. Never throws. The result does not refer to `body`. */
-  decodeResponses(body: Uint8Array, onUnknown?: OnUnknown): readonly ResponseOf<Reply>[] | null {
+  decodeResponses(
+    body: Uint8Array,
+    onUnknown?: OnUnknown,
+  ): readonly ResponseOf<Reply, Denial>[] | null {
     return decodeBatch(body, this.#readResponse, onUnknown);
   }
 
-  readonly #readResponse = (): ResponseOf<Reply> | null => {
+  readonly #readResponse = (): ResponseOf<Reply, Denial> | null => {
     const fieldCount = unpacker.arrayLength();
     const id = unpacker.uint48();
     if (id === null) return null;

@@ -9,13 +9,7 @@
 import type { Address } from "../base/address.ts";
 import { unreachable } from "../base/assert.ts";
 import { distantPast, type Millis } from "../base/ids.ts";
-import {
-  type Caller,
-  type Denial,
-  isRestricted,
-  type KeyInterval,
-  type Verdict,
-} from "../machine/access.ts";
+import { type AnyDenial, type Caller, isRestricted, type Verdict } from "../machine/access.ts";
 import type { Proposal } from "../machine/state-machine.ts";
 import type { NodeActivity } from "../protocol/activity.ts";
 import type { Sender } from "../protocol/datagram.ts";
@@ -106,10 +100,10 @@ export class AccessGate {
       }
       // A client needs the status to find the members, and to report why it gets no response.
       case "status-request":
-        return this.#unlessRefused(from, message.id, this.#check(caller, []), message);
+        return this.#unlessRefused(from, message.id, this.#check(caller), message);
       // See `redact`.
       case "activity-request":
-        return this.#unlessRefused(from, message.request.id, this.#check(caller, []), message);
+        return this.#unlessRefused(from, message.request.id, this.#check(caller), message);
       default:
         return unreachable(message);
     }
@@ -133,7 +127,7 @@ export class AccessGate {
     return admitted instanceof Uint8Array ? admitted : this.#confirm(caller, admitted);
   }
 
-  /** Whether a request on behalf of this name has the rights of its sender, as while etcd's authentication is disabled. */
+  /** Whether a request on behalf of this name has the rights of its sender. */
   isAnyone(onBehalfOf: string): boolean {
     const { access } = this.#options.applier.machine;
     return access?.isUnrestricted({ role: "client", onBehalfOf }) === true;
@@ -144,7 +138,7 @@ export class AccessGate {
     if (!isRestricted(caller)) return true;
     const { access } = this.#options.applier.machine;
     if (access?.isUnrestricted(caller) === true) return true;
-    return this.#isCurrent() && access?.check(caller, this.#unixMs, [])?.kind !== "unknown";
+    return this.#isCurrent() && access?.check(caller, this.#unixMs)?.kind !== "unknown";
   }
 
   /** Returns the reply, which can be a denial, or null if the machine has no such callers. */
@@ -159,11 +153,14 @@ export class AccessGate {
   readonly #issueKey = (seed: Uint8Array) =>
     issueKey((this.#options.settings.keys ?? wellKnownKeys).of("peer")[0]!, seed);
 
-  /** Whether the caller may be sent these keys now. */
-  checkReads(caller: Caller, reads: readonly KeyInterval[]): Verdict {
-    if (!isRestricted(caller)) return "permitted";
-    const verdict = this.#check(caller, reads);
-    return verdict === "permitted" && !this.#isCurrent() ? "wait" : verdict;
+  /** Whether a restricted caller may be sent data now. `check` gets the time of day, and tests the rights to that data. */
+  checkReads<Denial extends AnyDenial>(
+    caller: Caller,
+    check: (unixMs: number) => Denial | null,
+  ): Verdict<Denial> {
+    const denial = check(this.#unixMs);
+    if (denial !== null) return this.#confirm(caller, denial);
+    return this.#isCurrent() ? "permitted" : "wait";
   }
 
   /** Removes the keys that the caller may not read. */
@@ -171,26 +168,24 @@ export class AccessGate {
     if (!isRestricted(caller)) return activity;
     const { access } = this.#options.applier.machine;
     const isReadable = (key: string): boolean =>
-      this.#isCurrent() &&
-      access?.check(caller, this.#unixMs, [{ from: key, to: `${key}\0` }]) === null;
+      this.#isCurrent() && access?.mayShow(caller, this.#unixMs, key) === true;
     const entries = activity.entries.map((entry) =>
       entry.key === null || isReadable(entry.key) ? entry : { ...entry, key: null },
     );
     return { ...activity, entries };
   }
 
-  #check(caller: Caller, reads: readonly KeyInterval[]): Verdict {
+  #check(caller: Caller): Verdict {
     if (!isRestricted(caller)) return "permitted";
     const { access } = this.#options.applier.machine;
-    const denial =
-      access === undefined ? unknownHere(caller) : access.check(caller, this.#unixMs, reads);
+    const denial = access === undefined ? unknownHere(caller) : access.check(caller, this.#unixMs);
     if (denial !== null) return this.#confirm(caller, denial);
     // Early, so that the first watch or stale read of a client does not have to wait.
     this.#isCurrent();
     return "permitted";
   }
 
-  #confirm(caller: Caller, denial: Denial): "wait" | Denial {
+  #confirm<Denial extends AnyDenial>(caller: Caller, denial: Denial): "wait" | Denial {
     const { applier, upToDateAt, refresh, counters } = this.#options;
     const firstSeenAt = "firstSeenAt" in caller ? (caller as NamedCaller).firstSeenAt : null;
     const isBehind = firstSeenAt !== null && (upToDateAt() ?? distantPast) < firstSeenAt;
@@ -211,7 +206,7 @@ export class AccessGate {
 }
 
 /** For a machine without principals. */
-function unknownHere(caller: Caller): Denial | null {
+function unknownHere(caller: Caller) {
   const name = caller.role === "named" ? caller.claim.name : caller.onBehalfOf;
   return name === undefined ? null : { kind: "unknown", name };
 }

@@ -7,12 +7,12 @@
 
 import { distantPast, indexBefore, type LogIndex, type Millis, noIndex } from "../base/ids.ts";
 import { isActivityCode, type NodeEvent } from "../base/node-event.ts";
-import type { StateMachine } from "../machine/state-machine.ts";
 import { type ActivityEvent, activityLimits, type RecentEntry } from "../protocol/activity.ts";
 import { estimatedEntryBytes } from "../raft/log.ts";
 import { knownLeader, type Progress, type RaftState } from "../raft/state.ts";
 import type { Entry } from "../raft/types.ts";
 import { type Counters, DurationCounter } from "./counters.ts";
+import type { MachineDefinition } from "./machine-definition.ts";
 
 type StateEvent = Extract<ActivityEvent, { kind: "state" }>;
 type ProgressEvent = Extract<ActivityEvent, { kind: "progress" }>;
@@ -237,7 +237,7 @@ function sentIndex({ inflight, matchIndex }: Progress): LogIndex {
 /** The newest entries after `after`, in order. Decoding large entries takes long, so their total size is limited. */
 export function recentEntries(
   { log }: RaftState,
-  machine: StateMachine,
+  definition: MachineDefinition,
   after: LogIndex,
 ): readonly RecentEntry[] {
   const { entriesMax, entryBytesMax } = activityLimits;
@@ -247,14 +247,18 @@ export function recentEntries(
   for (let at = log.lastIndex; at > from && bytes < entryBytesMax; at = indexBefore(at)) {
     const entry = log.entryAt(at);
     bytes += estimatedEntryBytes(entry);
-    entries.push(summarizeEntry(machine, entry));
+    entries.push(summarizeEntry(definition, entry));
   }
   return entries.reverse();
 }
 
-function summarizeEntry(machine: StateMachine, entry: Entry): RecentEntry {
+function summarizeEntry(definition: MachineDefinition, entry: Entry): RecentEntry {
   const { index, term, kind } = entry;
-  if (kind !== "command" || machine.summarize === undefined)
+  if (kind !== "command" || definition.summarize === undefined)
     return { index, term, operation: kind, key: null };
-  return { index, term, ...(machine.summarize(entry.body) ?? { operation: "unknown", key: null }) };
+  return {
+    index,
+    term,
+    ...(definition.summarize(entry.body) ?? { operation: "unknown", key: null }),
+  };
 }

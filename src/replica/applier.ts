@@ -98,7 +98,7 @@ export class Applier<Machine extends StateMachine = StateMachine> {
     listener: ApplyListener,
   ): boolean {
     if (this.#incomplete !== null) {
-      this.#machine.slices?.advance();
+      this.#machine.pacing?.advance();
       this.#complete(this.#incomplete.entry, this.#incomplete.reply, listener);
     }
     while (this.#applied < commitIndex && this.isSettled) {
@@ -106,7 +106,7 @@ export class Applier<Machine extends StateMachine = StateMachine> {
       const count = Math.min(entryCount(applied, commitIndex), entriesPerBatch);
       const entries: Entry[] = [];
       for (let at = 1; at <= count; at++) entries.push(log.entryAt(addToIndex(applied, at)));
-      this.#machine.prefetch?.(entries);
+      this.#machine.pacing?.prefetch(entries);
       for (const entry of entries) {
         if (!this.apply(entry, listener)) return false;
         if (this.#incomplete !== null) break;
@@ -127,7 +127,7 @@ export class Applier<Machine extends StateMachine = StateMachine> {
   }
 
   #complete(entry: Entry, reply: unknown, listener: ApplyListener): void {
-    this.#incomplete = this.#machine.slices?.hasWork === true ? { entry, reply } : null;
+    this.#incomplete = this.#machine.pacing?.hasWork === true ? { entry, reply } : null;
     if (this.#incomplete !== null) return;
     this.#applied = entry.index;
     // If the leader has sent its hash at this index, compare it with ours.
@@ -160,7 +160,7 @@ export const replayOptions = <Machine extends StateMachine>(
   apply(machine, entry) {
     if (entry.kind === "command") {
       const reply = machine.apply(entry.body, entry, null);
-      while (machine.slices?.hasWork === true) machine.slices.advance();
+      while (machine.pacing?.hasWork === true) machine.pacing.advance();
       return reply !== null;
     }
     if (entry.kind !== "level") return true;

@@ -21,7 +21,8 @@ export function describeReplica(options: {
   journal: Journal;
   snapshots: SnapshotManager;
   waiting: { writes: number; reads: number; messages: number };
-  /** The fields of the machine's service and of its quota. */
+  machine: readonly Sexp[];
+  /** The fields of the machine's service and of its facts. */
   service: readonly Sexp[];
   counters: Counters;
   /** Peers that have not confirmed this server's incarnation yet. */
@@ -48,7 +49,7 @@ export function describeReplica(options: {
       ...describeSoftware(options.software),
       tagged("level", applier.level),
       tagged("applied", applier.applied),
-      ...(applier.isLoading ? [] : (applier.machine.describe?.() ?? [])),
+      ...options.machine,
       tagged("journal", tagged("position", journal.position), tagged("durable", journal.durable)),
       ...describeSnapshots(snapshots),
       tagged(

@@ -1,9 +1,10 @@
 /** Everything that a replica needs in order to run one kind of state machine. */
 
 import type { Address } from "../base/address.ts";
-import type { Millis } from "../base/ids.ts";
+import type { Millis, NodeId } from "../base/ids.ts";
+import type { NodeEvent } from "../base/node-event.ts";
 import type { Sexp } from "../base/sexpr.ts";
-import type { Caller, KeyInterval, Verdict } from "../machine/access.ts";
+import type { AnyDenial, Caller, Verdict } from "../machine/access.ts";
 import type { Restore, StateMachine } from "../machine/state-machine.ts";
 import type { BackupAnswer, BackupQuery } from "../protocol/backup-messages.ts";
 import type { OnUnknown } from "../protocol/batch.ts";
@@ -12,6 +13,7 @@ import type { TransferMessage } from "../protocol/reliable-transfer.ts";
 import type { RequestOf, ResponseOf } from "../protocol/requests.ts";
 import type { StreamStatus } from "../protocol/stream/status.ts";
 import type { Counters } from "./counters.ts";
+import type { Fact } from "./fact-keeper.ts";
 
 export type MachineDefinition<Machine extends StateMachine = StateMachine> = {
   /** The state before the first entry. */
@@ -23,7 +25,24 @@ export type MachineDefinition<Machine extends StateMachine = StateMachine> = {
   payloadBytes?(reply: unknown): number;
   /** For backups that follow the changes of the machine. Default: no changes are kept. */
   readChanges?(machine: Machine, query: Extract<BackupQuery, { kind: "changes" }>): BackupAnswer;
+  /** For the recent entries in the activity of a node. Returns null if the command is unknown. */
+  summarize?(command: Uint8Array): CommandSummary | null;
+  /** Fields for the status of a node. */
+  describe?(machine: Machine): readonly Sexp[];
+  createFacts?(host: FactHost<Machine>): readonly Fact[];
   createService?(host: ServiceHost<Machine>): MachineService;
+};
+
+/** `key` is null if the command has no key, or several. */
+export type CommandSummary = { readonly operation: string; readonly key: string | null };
+
+export type FactHost<Machine> = {
+  readonly me: NodeId;
+  readonly startedAt: Millis;
+  readonly members: () => readonly NodeId[];
+  /** null while a snapshot is loaded. */
+  readonly machine: () => Machine | null;
+  readonly report: (code: NodeEvent["code"], text: string) => void;
 };
 
 export type ServerCodec = {
@@ -63,8 +82,11 @@ export type ServiceHost<Machine> = {
   readonly now: () => Millis;
   /** Upper bound of the staleness of the machine; null if unknown. */
   readonly ageMs: (now: Millis) => number | null;
-  /** Whether the caller may be sent these keys now. The service asks before each message that it sends. */
-  readonly checkReads: (caller: Caller, reads: readonly KeyInterval[]) => Verdict;
+  /** The service asks before each message that it sends to a restricted caller (access-gate.ts). */
+  readonly checkReads: <Denial extends AnyDenial>(
+    caller: Caller,
+    check: (unixMs: number) => Denial | null,
+  ) => Verdict<Denial>;
   readonly transport: {
     /** Maximum size of a message that fits one datagram. */
     readonly bodyBytesMax: number;

@@ -29,11 +29,10 @@ import type { NodeEvent } from "../base/node-event.ts";
 import type { Random } from "../base/random.ts";
 import type { Caller } from "../machine/access.ts";
 import { latestLevel } from "../machine/feature-level.ts";
-import type { Capacity } from "../machine/quota.ts";
 import type { StateMachine } from "../machine/state-machine.ts";
 import type { ActivityRequest, NodeActivity } from "../protocol/activity.ts";
 import type { DatagramToSend, ReceivedDatagram } from "../protocol/datagram.ts";
-import type { LinkProbe, RepairRequest } from "../protocol/peer-messages.ts";
+import type { LevelMessage, LinkProbe, RepairRequest } from "../protocol/peer-messages.ts";
 import type { TransferMessage } from "../protocol/reliable-transfer.ts";
 import { bestTransferTarget } from "../raft/leadership-transfer.ts";
 import { estimatedEntryBytes, type PackingOptions } from "../raft/log.ts";
@@ -47,6 +46,7 @@ import {
   type RaftEffects,
   type RaftState,
   type RaftTiming,
+  reportEvent,
 } from "../raft/state.ts";
 import type { Configuration, Entry, MemberInfo } from "../raft/types.ts";
 import type { DiskEffect, DiskError, ReadCompleted, SyncCompleted } from "../storage/disk.ts";
@@ -58,7 +58,6 @@ import { AdminHandler } from "./admin-handler.ts";
 import { Applier, recoveredState } from "./applier.ts";
 import { BackupServer } from "./backup-server.ts";
 import { ClientService } from "./client-service.ts";
-import { ClientUrlKeeper } from "./client-url-keeper.ts";
 import { Counters } from "./counters.ts";
 import { describeReplica } from "./describe.ts";
 import { DivergenceCheck } from "./divergence-check.ts";
@@ -69,13 +68,13 @@ import {
   storeDivergedError,
   unknownCommandError,
 } from "./errors.ts";
+import { FactKeeper } from "./fact-keeper.ts";
 import { IdentityHandshake } from "./identity-handshake.ts";
 import { LevelKeeper } from "./level-keeper.ts";
 import { LinkMonitor } from "./link-monitor.ts";
 import type { MachineDefinition, MachineService } from "./machine-definition.ts";
 import { Persister } from "./persister.ts";
 import { PlausibilityCheck } from "./plausibility.ts";
-import { QuotaKeeper } from "./quota-keeper.ts";
 import { RepairServer, repairSourceOf } from "./repair/server.ts";
 import { SnapshotManager } from "./snapshots/manager.ts";
 import {
@@ -162,12 +161,8 @@ export type ReplicaSettings = ReplicaTransportSettings &
     readonly pendingBytesMax?: number;
     /** Above this size of its log in memory, a leader slows the writes of clients. Default: never. */
     readonly logBytesMax?: number;
-    /** The size of the state for which this server has room now. Default, or null: unlimited. */
-    readonly capacity?: () => Capacity | null;
     /** The free space of the disk that a snapshot may use. Default: unlimited. */
     readonly spareDiskBytes?: () => number;
-    /** Where this server's gateway serves clients of etcd. Default: nowhere. */
-    readonly clientUrls?: readonly string[];
     /** How old log entries are packed in memory. Only tests change it. */
     readonly packing?: PackingOptions;
   };
@@ -177,6 +172,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   readonly #step: typeof step;
   readonly counters = new Counters();
   readonly #settings: ReplicaSettings;
+  readonly #definition: MachineDefinition<Machine>;
   readonly #journal: Journal;
   readonly #transport: ReplicaTransport;
   readonly persister: Persister;
@@ -189,8 +185,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   #service: MachineService | null;
   readonly #timerProposer: TimerProposer;
   readonly #levels: LevelKeeper;
-  readonly #quota: QuotaKeeper;
-  readonly #clientUrls: ClientUrlKeeper;
+  readonly #facts: readonly FactKeeper[];
   readonly #supportedLevel: FeatureLevel;
   readonly #identityHandshake: IdentityHandshake;
   readonly adminHandler: AdminHandler;
@@ -223,6 +218,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     this.#step = options.step ?? step;
     const { me, timing, preVote } = settings;
     this.#settings = settings;
+    this.#definition = definition;
     this.#supportedLevel = settings.supportedLevel ?? latestLevel;
     this.#journal = options.journal;
     this.#now = now;
@@ -306,7 +302,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       snapshots,
       hasDiskRoom: () =>
         (settings.spareDiskBytes?.() ?? Number.POSITIVE_INFINITY) >=
-        (applier.machine.memory?.stateBytes() ?? 0),
+        (applier.machine.pacing?.stateBytes() ?? 0),
       readChanges: (query) => definition.readChanges?.(applier.machine, query) ?? { kind: "gone" },
     });
     this.#transportConfiguration = recovered.configuration;
@@ -316,16 +312,21 @@ export class Replica<Machine extends StateMachine = StateMachine> {
         machine: () => applier.machine,
         now: () => state.now,
         ageMs: (at) => this.clientService.ageMs(at),
-        checkReads: (caller, reads) => this.#gate.checkReads(caller, reads),
+        checkReads: (caller, check) => this.#gate.checkReads(caller, check),
         transport,
         counters,
       }) ?? null;
     this.#service = this.#createService();
     this.#timerProposer = new TimerProposer({ state, applier, step: this.#step });
-    const [proposer, capacity] = [this.#timerProposer, settings.capacity ?? (() => null)];
-    this.#quota = new QuotaKeeper({ state, applier, transport, proposer, capacity, now });
-    const urls = settings.clientUrls ?? [];
-    this.#clientUrls = new ClientUrlKeeper({ state, applier, transport, proposer, urls });
+    const facts = definition.createFacts?.({
+      me,
+      startedAt: now,
+      members: () => memberIds(state.membership.current),
+      machine: () => (applier.isLoading ? null : applier.machine),
+      report: (code, text) => reportEvent(state, code, text),
+    });
+    const keeping = { state, applier, transport, proposer: this.#timerProposer };
+    this.#facts = (facts ?? []).map((fact) => new FactKeeper(fact, keeping));
     this.#step(this.state, now, { kind: "start" });
     if (applier.level > supportedLevel) this.#stopAsTooOld(applier.level);
     this.#checkLevelsOf(recovered.entries);
@@ -419,10 +420,10 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       counters,
       waiting,
       snapshots: this.snapshots,
+      machine: applier.isLoading ? [] : (this.#definition.describe?.(applier.machine) ?? []),
       service: [
         ...(this.#service?.describe() ?? []),
-        ...this.#quota.describe(),
-        ...this.#clientUrls.describe(),
+        ...this.#facts.flatMap((fact) => fact.describe()),
         ...this.#backupServer.describe(this.#now),
       ],
       isDiskStalled: this.persister.isStalled(this.#now),
@@ -450,7 +451,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
         const silentMs = heardAt === null ? null : this.#now - heardAt;
         return { from, silentMs, ...this.#linkMonitor.measurementOf(from) };
       }),
-      entries: recentEntries(this.state, this.machine, entriesAfter),
+      entries: recentEntries(this.state, this.#definition, entriesAfter),
       durations: { sync: sync.total, commit: commit.total },
     };
   }
@@ -571,11 +572,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       case "message":
         return this.#onRaftMessage(message);
       case "level-exchange":
-        if (message.message.kind === "client-urls")
-          return this.#clientUrls.onMessage(message.from, message.message);
-        return message.message.kind === "capacity"
-          ? this.#quota.onReport(this.#now, message.from, message.message.capacity)
-          : this.#levels.onMessage(message.from, message.message);
+        return this.#onLevelMessage(message.from, message.message);
       case "new-peer":
         this.#journal.recordPeer(message.peer, message.incarnation);
         return this.#identityHandshake.refresh(this.#now);
@@ -597,6 +594,12 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       default:
         return unreachable(message);
     }
+  }
+
+  #onLevelMessage(from: NodeId, message: LevelMessage): void {
+    if (message.kind === "request" || message.kind === "response")
+      return this.#levels.onMessage(from, message);
+    for (const fact of this.#facts) fact.onMessage(this.#now, from, message);
   }
 
   #onRaftMessage(input: { readonly kind: "message"; readonly message: Message }): void {
@@ -668,8 +671,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     const ageMsMax = this.#service?.ageMsMax ?? null;
     if (ageMsMax !== null) this.clientService.requestReadIndexIfOlder(now, ageMsMax);
     // First, because leases that expire all the time would always have a command in flight.
-    this.#quota.advance(now);
-    this.#clientUrls.advance(now);
+    for (const fact of this.#facts) fact.advance(now);
     this.#timerProposer.propose(now);
     this.clientService.startReads(now);
     this.#step(this.state, now, { kind: "flush", streams: this.#followerStreams() });
@@ -722,8 +724,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     this.#broadcastHash();
     state.log.packApplied(applier.applied);
     if (applier.isSettled) this.#service?.serve(this.#now);
-    const { memory } = applier.machine;
-    if (memory?.canReclaim() === true) memory.reclaim();
+    const { pacing } = applier.machine;
+    if (pacing?.canReclaim() === true) pacing.reclaim();
   }
 
   /** The leader periodically sends the hash of its store, so that a follower detects if its own store differs. */
@@ -739,7 +741,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   #wakeAt(): Millis {
     const { applier } = this;
     if (applier.applied < this.state.commitIndex && !applier.isLoading) return this.#now;
-    if (applier.machine.memory?.canReclaim() === true) return addMs(this.#now, reclaimMs);
+    if (applier.machine.pacing?.canReclaim() === true) return addMs(this.#now, reclaimMs);
     // While the disk stalls, Raft gets no ticks, so its deadline may be in the past. The server then wakes once per
     // heartbeat interval, and when the fsync completes.
     const raft = this.persister.isStalled(this.#now)

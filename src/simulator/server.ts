@@ -173,7 +173,12 @@ export class SimServer {
     this.#settings = parts.settings;
     this.definition =
       parts.settings.definition ??
-      storeDefinition({ limitsAt: limitsOf(parts.settings), sliceKeys: parts.settings.sliceKeys });
+      storeDefinition({
+        limitsAt: limitsOf(parts.settings),
+        sliceKeys: parts.settings.sliceKeys,
+        capacity: () => this.capacity,
+        clientUrls: () => this.clientUrls,
+      });
     this.#clock = parts.clock;
     this.#network = parts.network;
     this.#random = parts.random;
@@ -300,8 +305,6 @@ export class SimServer {
     const settings = {
       ...own,
       ...recovered.identity,
-      capacity: () => this.capacity,
-      clientUrls: this.clientUrls,
       unixMs: () => simulatedEpochMs + this.#clock.now(),
     };
     const step = this.runRaftStep;

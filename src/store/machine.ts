@@ -4,14 +4,11 @@ import type { FeatureLevel, Millis } from "../base/ids.ts";
 import { addMs, formatHash, minTime, noDeadline } from "../base/ids.ts";
 import type { Sexp } from "../base/sexpr.ts";
 import { tagged } from "../base/sexpr.ts";
-import type { MachineClientUrls } from "../machine/client-urls.ts";
 import { firstLevel } from "../machine/feature-level.ts";
-import type { MachineQuota } from "../machine/quota.ts";
+import type { Capacity } from "../machine/quota.ts";
 import type {
-  ApplySlices,
-  CommandSummary,
   EntryPosition,
-  MachineMemory,
+  MachinePacing,
   MachineTimer,
   Proposal,
   Restore,
@@ -19,9 +16,10 @@ import type {
   StateMachine,
 } from "../machine/state-machine.ts";
 import type { Entry } from "../raft/types.ts";
-import type { MachineDefinition } from "../replica/machine-definition.ts";
+import type { CommandSummary, MachineDefinition } from "../replica/machine-definition.ts";
 import { StoreAccess } from "./access/store-access.ts";
-import { usedBytes } from "./keys/quota.ts";
+import { capacityFact } from "./facts/capacity.ts";
+import { clientUrlsFact } from "./facts/client-urls.ts";
 import { Slices } from "./keys/slices.ts";
 import { expiredLeases } from "./leases/leases.ts";
 import { commandOffset, directSerial } from "./operations/authored.ts";
@@ -58,6 +56,10 @@ type StoreOptions = {
   readonly watchBytesMax?: number;
   /** Keys in a slice of a command, and in a part of a revision for a watcher. The simulator uses few. */
   readonly sliceKeys?: number | undefined;
+  /** The size of the state for which this server has room now. Default, or null: unlimited. */
+  readonly capacity?: () => Capacity | null;
+  /** Where this server's gateway serves clients of etcd. Called at its start. Default: nowhere. */
+  readonly clientUrls?: () => readonly string[];
 };
 
 export function storeDefinition(options: StoreOptions = {}): MachineDefinition<StoreMachine> {
@@ -78,6 +80,12 @@ export function storeDefinition(options: StoreOptions = {}): MachineDefinition<S
     codec: storeCodec,
     payloadBytes,
     readChanges: ({ store }, query) => readChangePage(store, query),
+    summarize,
+    describe: (machine) => machine.describe(),
+    createFacts: (host) => [
+      capacityFact(host, options.capacity ?? (() => null)),
+      clientUrlsFact(host, options.clientUrls?.() ?? []),
+    ],
     createService: (host) => new WatcherGroup(host, options.watchBytesMax, options.sliceKeys),
   };
 }
@@ -87,12 +95,23 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
   /** For the status, while a command is applied in slices. */
   #summaryBefore: Summary | null = null;
   readonly access: StoreAccess;
+  readonly pacing: MachinePacing;
   readonly #limitsAt: (level: FeatureLevel) => StoreLimits;
 
   constructor(store: Store, limits = limitsAt) {
     this.store = store;
     this.access = new StoreAccess(store);
     this.#limitsAt = limits;
+    this.pacing = {
+      get hasWork() {
+        return store.slices.hasWork;
+      },
+      advance: () => store.slices.advance(),
+      prefetch: (entries) => prefetch(store, entries),
+      stateBytes: () => store.keys.liveBytes + store.keys.historyBytes,
+      canReclaim: () => store.keys.canReclaim,
+      reclaim: () => store.keys.reclaim(),
+    };
   }
 
   /** Clients may not send an "expire", a "quota" or "client-urls", or name an author: only the leader decides on them. */
@@ -129,10 +148,6 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
     return beginCommand(this.store, position, command);
   }
 
-  get slices(): ApplySlices {
-    return this.store.slices;
-  }
-
   /** The leader lists leases with its current cluster time: the time of the last applied entry would overstate their remaining TTL. */
   query(operation: ReadOperation, leaderTime: Millis | null): Reply {
     return readStore(this.store, operation, leaderTime ?? this.store.time);
@@ -164,45 +179,6 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
     commandAtStop: () => encodeCommand({ kind: "expire", leases: [] }),
   };
 
-  readonly quota: MachineQuota = {
-    usedBytes: () => usedBytes(this.store),
-    current: () => this.store.quota,
-    command: (quota) => encodeCommand({ kind: "quota", quota }),
-  };
-
-  readonly clientUrls: MachineClientUrls = {
-    current: () => this.store.clientUrls,
-    command: (members) => encodeCommand({ kind: "client-urls", members }),
-  };
-
-  readonly memory: MachineMemory = {
-    stateBytes: () => this.store.keys.liveBytes + this.store.keys.historyBytes,
-    canReclaim: () => this.store.keys.canReclaim,
-    reclaim: () => this.store.keys.reclaim(),
-  };
-
-  prefetch(entries: readonly Entry[]): void {
-    const { keys } = this.store;
-    const hashes: number[] = [];
-    for (const entry of entries) {
-      const put =
-        entry.kind === "command" ? viewPlainPut(entry.body, commandOffset(entry.body)) : null;
-      if (put !== null)
-        hashes.push(keys.bucketHash({ bytes: put.bytes, from: put.keyFrom, to: put.keyTo }));
-    }
-    keys.prefetchKeys(hashes);
-  }
-
-  summarize(bytes: Uint8Array): CommandSummary | null {
-    const put = viewPlainPut(bytes, commandOffset(bytes));
-    if (put !== null) return { operation: "put", key: decodePutKey(put) };
-    const command = decodeCommand(bytes);
-    if (command === null) return null;
-    if (command.kind !== "request") return { operation: command.kind, key: null };
-    const { operation } = command;
-    return { operation: operation.kind, key: "key" in operation ? operation.key : null };
-  }
-
   describe(): readonly Sexp[] {
     const { revision, keys, sessions, hash, leases } =
       (this.store.slices.hasWork ? this.#summaryBefore : null) ?? this.#summary();
@@ -223,6 +199,27 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
     const { revision, size, contentHash: hash } = keys;
     return { revision, keys: size, sessions: sessions.byId.size, hash, leases: leases.byId.size };
   }
+}
+
+function prefetch({ keys }: Store, entries: readonly Entry[]): void {
+  const hashes: number[] = [];
+  for (const entry of entries) {
+    const put =
+      entry.kind === "command" ? viewPlainPut(entry.body, commandOffset(entry.body)) : null;
+    if (put !== null)
+      hashes.push(keys.bucketHash({ bytes: put.bytes, from: put.keyFrom, to: put.keyTo }));
+  }
+  keys.prefetchKeys(hashes);
+}
+
+function summarize(bytes: Uint8Array): CommandSummary | null {
+  const put = viewPlainPut(bytes, commandOffset(bytes));
+  if (put !== null) return { operation: "put", key: decodePutKey(put) };
+  const command = decodeCommand(bytes);
+  if (command === null) return null;
+  if (command.kind !== "request") return { operation: command.kind, key: null };
+  const { operation } = command;
+  return { operation: operation.kind, key: "key" in operation ? operation.key : null };
 }
 
 type Summary = Readonly<Record<"revision" | "keys" | "sessions" | "hash" | "leases", number>>;

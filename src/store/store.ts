@@ -13,7 +13,6 @@ import {
   noRevision,
   previousRevision,
 } from "../base/ids.ts";
-import type { ClientUrls } from "../machine/client-urls.ts";
 import { firstLevel } from "../machine/feature-level.ts";
 import type { Capacity } from "../machine/quota.ts";
 import {
@@ -24,6 +23,7 @@ import {
   type Sessions,
 } from "../machine/sessions.ts";
 import type { EntryPosition } from "../machine/state-machine.ts";
+import type { ClientUrls } from "../protocol/client-urls.ts";
 import {
   AccessTable,
   type Actor,

@@ -8,7 +8,7 @@ import {
   registerSession,
 } from "../../src/machine/sessions.ts";
 import type { EntryPosition, SectionBlock, StateMachine } from "../../src/machine/state-machine.ts";
-import { RequestCodec } from "../../src/protocol/requests.ts";
+import { callerDenials, RequestCodec } from "../../src/protocol/requests.ts";
 import { oneOf, uint, union, type ValueOf } from "../../src/protocol/schema.ts";
 import type { MachineDefinition } from "../../src/replica/machine-definition.ts";
 
@@ -71,7 +71,8 @@ export class Counter implements StateMachine<Command, "count", Reply> {
   }
 }
 
-export const codec = new RequestCodec({ query: oneOf({ count: 0 }), reply });
+const denial = union(callerDenials);
+export const codec = new RequestCodec({ query: oneOf({ count: 0 }), reply, denial });
 
 export const counterDefinition: MachineDefinition<Counter> = {
   codec,

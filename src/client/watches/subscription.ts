@@ -24,8 +24,8 @@ import {
   previousRevision,
   type Revision,
 } from "../../base/ids.ts";
-import type { Denial } from "../../machine/access.ts";
 import type { KeyVersion } from "../../store/operations/command.ts";
+import type { Denial } from "../../store/operations/denial.ts";
 import {
   commonPrefixOf,
   FilterIndex,

@@ -2,8 +2,8 @@
 
 import { assert } from "../../base/assert.ts";
 import { distantPast, type Millis, maxRevision, millis, type Revision } from "../../base/ids.ts";
-import type { Denial } from "../../machine/access.ts";
 import type { KeyVersion } from "../../store/operations/command.ts";
+import type { Denial } from "../../store/operations/denial.ts";
 import type { KeyFilter } from "../../store/operations/key-filter.ts";
 import { toShortFilter } from "../../store/operations/key-filter.ts";
 import { watchEventBytesMax } from "../../store/operations/watch-messages.ts";

@@ -5,7 +5,6 @@ import { addMs, maxRevision, noRevision, type Revision } from "../../base/ids.ts
 import type { Client } from "../../connection/client.ts";
 import { toOutcome } from "../../connection/connection.ts";
 import { joinPages, readPages } from "../../connection/pages.ts";
-import type { Denial } from "../../machine/access.ts";
 import { emptyRevision } from "../../store/keys/key-table.ts";
 import {
   type CountOperation,
@@ -19,6 +18,7 @@ import {
   type Reply,
   storeLimits,
 } from "../../store/operations/command.ts";
+import type { Denial } from "../../store/operations/denial.ts";
 import {
   DeniedError,
   type EtcdError,

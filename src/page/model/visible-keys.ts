@@ -2,7 +2,7 @@
  * A node refuses a range of which a named key may read only a part. So the page asks for the parts that the key may read, and joins
  * the replies. This only avoids refusals: the nodes check every request.
  */
-import type { KeyInterval } from "../../machine/access.ts";
+
 import {
   type CountOperation,
   type KeyVersion,
@@ -10,6 +10,7 @@ import {
   type Reply,
   storeLimits,
 } from "../../store/operations/command.ts";
+import type { KeyInterval } from "../../store/operations/rights.ts";
 import { covers, type Intervals, rangeInterval } from "../../store/operations/rights.ts";
 import { expectReply, type Read } from "./reader.ts";
 

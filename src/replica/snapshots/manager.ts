@@ -412,7 +412,7 @@ export class SnapshotManager {
   }
 
   get #stateBytes(): number {
-    return this.#options.applier.machine.memory?.stateBytes() ?? 0;
+    return this.#options.applier.machine.pacing?.stateBytes() ?? 0;
   }
 
   #followShrinking(now: Millis): void {

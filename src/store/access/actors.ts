@@ -1,10 +1,11 @@
 /** Finds the principal, or the child key, that a caller or the header of a command names. */
 import { toBinaryString, toHex } from "../../base/bytes.ts";
-import { type Caller, type Denial, isEtcdCaller } from "../../machine/access.ts";
+import type { Caller } from "../../machine/access.ts";
 import { childDigest } from "../../protocol/named-keys.ts";
 import { childSchema } from "../operations/access-commands.ts";
 import type { Author } from "../operations/authored.ts";
-import { findExcess, rightsOf } from "../operations/rights.ts";
+import type { Denial } from "../operations/denial.ts";
+import { findExcess, isEtcdCaller, rightsOf } from "../operations/rights.ts";
 import type { AccessTable, Actor, Principal } from "./access-table.ts";
 import { keysDenial } from "./permissions.ts";
 import type { UserRights } from "./user-table.ts";

@@ -5,12 +5,14 @@
  * It does not depend on the keys in the store, so a refusal reveals nothing about them: a range must be covered as a whole, and both
  * branches of a transaction count. Only leases differ. A principal may use those that it has created, and others if it may write all their keys.
  */
+
 import { unreachable } from "../../base/assert.ts";
-import type { Denial, KeyInterval } from "../../machine/access.ts";
-import { namedKeyLimits } from "../../protocol/named-keys.ts";
 import type { Lease, Leases } from "../leases/leases.ts";
 import type { AccessQuery } from "../operations/access-commands.ts";
 import { type Compare, type LeaseId, noLease, type Operation } from "../operations/command.ts";
+import type { Denial } from "../operations/denial.ts";
+import { deniedBytesMax } from "../operations/denial.ts";
+import type { KeyInterval } from "../operations/rights.ts";
 import {
   covers,
   keyInterval,
@@ -158,7 +160,7 @@ export function keysDenial(
   { right, from, to }: { readonly right: keyof Rights } & KeyInterval,
   kind: "keys" | "child" = "keys",
 ): Denial {
-  const cut = (bound: string): string => bound.slice(0, namedKeyLimits.deniedBytesMax);
+  const cut = (bound: string): string => bound.slice(0, deniedBytesMax);
   return { kind, name, right, from: cut(from), to: cut(to) };
 }
 

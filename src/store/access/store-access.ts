@@ -1,14 +1,10 @@
 /** The store's answers to the access gate of its replica (replica/access-gate.ts). */
-import type {
-  Caller,
-  Denial,
-  KeyInterval,
-  MachineAccess,
-  QueryContext,
-} from "../../machine/access.ts";
+import type { Caller, MachineAccess, QueryContext } from "../../machine/access.ts";
 import type { AccessAnswer } from "../operations/access-commands.ts";
 import { encodeAuthor, withAuthor } from "../operations/authored.ts";
 import type { ReadOperation, Reply, StoreCommand } from "../operations/command.ts";
+import type { Denial } from "../operations/denial.ts";
+import type { KeyInterval } from "../operations/rights.ts";
 import { keyInterval, prefixGrants } from "../operations/rights.ts";
 import { decodePutKey, mayWritePlainPut, viewPlainPut } from "../plain-put.ts";
 import { readStore, type Store } from "../store.ts";
@@ -25,10 +21,14 @@ export class StoreAccess implements MachineAccess<StoreCommand, ReadOperation, R
     this.#store = store;
   }
 
-  check(caller: Caller, unixMs: number, reads: readonly KeyInterval[]): Denial | null {
+  check(caller: Caller, unixMs: number, reads: readonly KeyInterval[] = []): Denial | null {
     const actor = actorOfCaller(this.#store.access, caller, unixMs);
     if (actor === null || isDenial(actor)) return actor;
     return findDenial(reads, (keys) => checkKeys(actor, "read", keys));
+  }
+
+  mayShow(caller: Caller, unixMs: number, key: string): boolean {
+    return this.check(caller, unixMs, [keyInterval(key)]) === null;
   }
 
   isUnrestricted(caller: Caller): boolean {

@@ -9,9 +9,14 @@
  *     /STAMP/NAME    a token. The stamp changes with the password, and when authentication is disabled.
  */
 import { encodeUtf8, toHex } from "../../base/bytes.ts";
-import { etcdCallerPrefix } from "../../machine/access.ts";
 import { computeMac } from "../../protocol/encryption.ts";
-import { type Grant, keyInterval, type Rights, rightsOf } from "../operations/rights.ts";
+import {
+  etcdCallerPrefix,
+  type Grant,
+  keyInterval,
+  type Rights,
+  rightsOf,
+} from "../operations/rights.ts";
 import { type Permission, userLimits } from "../operations/user-commands.ts";
 
 export const anonymousCaller = etcdCallerPrefix;

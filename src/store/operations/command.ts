@@ -8,12 +8,12 @@
 
 import { unreachable } from "../../base/assert.ts";
 import { type Millis, noRevision, type Revision } from "../../base/ids.ts";
-import type { Denial } from "../../machine/access.ts";
-import type { ClientUrls } from "../../machine/client-urls.ts";
 import type { Capacity, Resource } from "../../machine/quota.ts";
 import type { SessionId, SessionReply } from "../../machine/sessions.ts";
+import type { ClientUrls } from "../../protocol/client-urls.ts";
 import type { AccessAnswer, AccessChange, AccessQuery } from "./access-commands.ts";
 import type { Author } from "./authored.ts";
+import type { Denial } from "./denial.ts";
 import type { IncrementError } from "./increment.ts";
 import { isTimedStep, type TimedReply, type TimedStep } from "./timed-command.ts";
 

@@ -9,7 +9,6 @@ import { assert } from "../../base/assert.ts";
 import { idLimits, type Millis } from "../../base/ids.ts";
 import { entryLimits } from "../../protocol/entry.ts";
 import { packer } from "../../protocol/messagepack.ts";
-import { denialSchema } from "../../protocol/named-keys.ts";
 import { clientUrlsSchema } from "../../protocol/peer-messages.ts";
 import {
   array,
@@ -53,6 +52,7 @@ import {
   type TxnOperationReply,
   type TxnRefusal,
 } from "./command.ts";
+import { denialSchema } from "./denial.ts";
 import type { IncrementError } from "./increment.ts";
 import { leaseTagMax } from "./lease-tags.ts";
 import { assertValid, validateOperation } from "./validation.ts";

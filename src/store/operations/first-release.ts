@@ -12,6 +12,7 @@ import {
   type LeaseTag,
   type Reply,
 } from "./command.ts";
+import type { Denial } from "./denial.ts";
 import { replySchema } from "./encoding.ts";
 
 const { keyBytesMax, valueBytesMax } = firstLevelLimits;
@@ -54,7 +55,7 @@ const hasWritten = (reply: Reply): boolean =>
     : !["found", "absent", "listed", "history"].includes(reply.kind);
 
 /** False if `outcomeForFirstRelease` would certainly return the same outcome. */
-export function mayNeedLaterRelease(outcome: OutcomeOf<Reply>): boolean {
+export function mayNeedLaterRelease(outcome: OutcomeOf<Reply, Denial>): boolean {
   if (outcome.kind !== "replied" && outcome.kind !== "stale-read") return false;
   const { reply } = outcome;
   if (reply.kind === "found")
@@ -66,7 +67,9 @@ export function mayNeedLaterRelease(outcome: OutcomeOf<Reply>): boolean {
  * A read is refused, which such a client reports with "client and node versions probably differ". A transaction that has written
  * must not be: its client learns that the reply is lost.
  */
-export function outcomeForFirstRelease(outcome: OutcomeOf<Reply>): OutcomeOf<Reply> {
+export function outcomeForFirstRelease(
+  outcome: OutcomeOf<Reply, Denial>,
+): OutcomeOf<Reply, Denial> {
   if (outcome.kind !== "replied" && outcome.kind !== "stale-read") return outcome;
   const reply = toFirstRelease(outcome.reply);
   const bytes = reply?.kind === "transacted" ? replySchema.encode(reply).length : 0;

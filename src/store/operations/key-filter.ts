@@ -1,7 +1,7 @@
 /** The keys that a watch is interested in, and an index that finds all watches of a key without looking at the others. */
 
-import type { KeyInterval } from "../../machine/access.ts";
 import { firstLevelLimits } from "./command.ts";
+import type { KeyInterval } from "./rights.ts";
 import { keyInterval, prefixInterval } from "./rights.ts";
 
 export type KeyFilter = {

@@ -36,14 +36,15 @@ import {
   type Reply,
   storeLimits,
 } from "./command.ts";
+import { type Denial, denialSchema } from "./denial.ts";
 import { operationSchema, replySchema } from "./encoding.ts";
 import { mayNeedLaterRelease, outcomeForFirstRelease } from "./first-release.ts";
 import { validateOperation } from "./validation.ts";
 
 export type RequestBody = RequestBodyOf<ReadOperation>;
 export type ClientRequest = RequestOf<ReadOperation>;
-export type RequestOutcome = OutcomeOf<Reply>;
-export type ClientResponse = ResponseOf<Reply>;
+export type RequestOutcome = OutcomeOf<Reply, Denial>;
+export type ClientResponse = ResponseOf<Reply, Denial>;
 
 export type OutgoingRequest = {
   readonly id: number;
@@ -52,7 +53,7 @@ export type OutgoingRequest = {
   readonly onBehalfOf?: string | undefined;
 };
 
-class StoreCodec extends RequestCodec<ReadOperation, Reply> {
+class StoreCodec extends RequestCodec<ReadOperation, Reply, Denial> {
   override packResponses(
     responses: readonly ClientResponse[],
     bodyBytes: number,
@@ -87,7 +88,8 @@ function decodeStoreFull(response: ClientResponse): ClientResponse {
   return { id, outcome: { kind: "replied", reply, index, term } };
 }
 
-export const storeCodec: RequestCodec<ReadOperation, Reply> = new StoreCodec({
+export const storeCodec: RequestCodec<ReadOperation, Reply, Denial> = new StoreCodec({
+  denial: denialSchema,
   query: operationSchema.convert<ReadOperation>(
     (read) => read,
     (decoded) => (isReadOperation(decoded) ? decoded : undefined),

@@ -1,6 +1,14 @@
 /** Which keys a principal may read and write. All bounds are binary strings. */
 import type { ByteRange } from "../../base/bytes.ts";
-import type { KeyInterval } from "../../machine/access.ts";
+
+/** `Caller.onBehalfOf` begins with it for a client of etcd (store/access/user-table.ts). No name of a key does. */
+export const etcdCallerPrefix = "/";
+
+export const isEtcdCaller = (onBehalfOf: string | undefined): boolean =>
+  onBehalfOf !== undefined && onBehalfOf[0] === etcdCallerPrefix;
+
+/** The keys >= `from` and < `to`, as binary strings. `to` is "" if there is no end. */
+export type KeyInterval = { readonly from: string; readonly to: string };
 
 /** A right to the keys of an interval, as in etcd. */
 export type Grant = KeyInterval & {

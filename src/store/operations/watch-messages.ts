@@ -3,7 +3,6 @@
 import { assert } from "../../base/assert.ts";
 import { idLimits, type Revision } from "../../base/ids.ts";
 import { headerBytesMax } from "../../protocol/messagepack.ts";
-import { denialSchema } from "../../protocol/named-keys.ts";
 import { transferLimits } from "../../protocol/reliable-transfer.ts";
 import {
   array,
@@ -18,6 +17,7 @@ import {
   type ValueOf,
 } from "../../protocol/schema.ts";
 import { firstLevelLimits, type KeyVersion, storeLimits } from "./command.ts";
+import { denialSchema } from "./denial.ts";
 import { key, keyVersion } from "./encoding.ts";
 
 const positiveRevision = integer<Revision>(1, idLimits.uint48Max);

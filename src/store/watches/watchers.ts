@@ -20,6 +20,7 @@ import { type Sexp, tagged } from "../../base/sexpr.ts";
 import { type Caller, isRestricted } from "../../machine/access.ts";
 import { type TransferMessage, transferLimits } from "../../protocol/reliable-transfer.ts";
 import type { MachineService, ServiceHost } from "../../replica/machine-definition.ts";
+import type { StoreAccess } from "../access/store-access.ts";
 import type { KeyTable } from "../keys/key-table.ts";
 import type { KeyVersion } from "../operations/command.ts";
 import { isLargeVersion, withoutTag } from "../operations/first-release.ts";
@@ -47,7 +48,7 @@ type Batch = { events: KeyVersion[]; bytes: number; count: number; isFull: boole
 /** The first unsent revision does not fit a batch. "unreadable": the client cannot get it in parts, or cannot decode it. */
 type LargeRevision = "in-parts" | "unreadable";
 
-type Host = ServiceHost<{ readonly store: Store }>;
+type Host = ServiceHost<{ readonly store: Store; readonly access: StoreAccess }>;
 
 export class WatcherGroup implements MachineService {
   readonly #host: Host;
@@ -195,7 +196,9 @@ export class WatcherGroup implements MachineService {
   #mayRead(watcher: Watcher, filters: readonly KeyFilter[]): boolean {
     const { caller, id, address } = watcher;
     if (!isRestricted(caller)) return true;
-    const verdict = this.#host.checkReads(caller, filters.map(filterInterval));
+    const verdict = this.#host.checkReads(caller, (unixMs) =>
+      this.#host.machine().access.check(caller, unixMs, filters.map(filterInterval)),
+    );
     if (verdict === "permitted") return true;
     if (verdict !== "wait") {
       const end = { id, reason: "denied", firstAvailable: noRevision, denial: verdict } as const;

@@ -21,7 +21,7 @@ test("the newest entries are returned in order, and few if they are large", () =
     return { log: new Log({ index: noIndex, term: term(0) }, entries) } as unknown as RaftState;
   };
   const keysOf = (valueBytes: number) =>
-    recentEntries(stateWith(valueBytes), storeDefinition().create(), noIndex).map(({ key }) => key);
+    recentEntries(stateWith(valueBytes), storeDefinition(), noIndex).map(({ key }) => key);
   expect(keysOf(10)).toEqual(Array.from({ length: 64 }, (_, at) => `k${at + 37}`));
   expect(keysOf(200_000)).toEqual(["k99", "k100"]);
 });

@@ -4,9 +4,9 @@ import { must } from "../../../src/base/assert.ts";
 import { clusterSpace } from "../../../src/client/cluster-space.ts";
 import { parseNodeStatus } from "../../../src/client/cluster-status.ts";
 import { firstLevel } from "../../../src/machine/feature-level.ts";
-import { quotaTiming } from "../../../src/replica/quota-keeper.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
 import { type SimServer, storeOf } from "../../../src/simulator/server.ts";
+import { diskSilenceMsMax } from "../../../src/store/facts/capacity.ts";
 
 const capacity = (memoryBytes: number, diskBytes = memoryBytes, historyBytes = 5000) => ({
   ...{ memoryBytes, diskBytes, historyBytes },
@@ -59,7 +59,7 @@ test("a stopped member limits the quota by its memory, also for a new process, b
     server.start();
   }
   expect(quotaAfter(4000)).toEqual(capacity(4000, 0));
-  expect(quotaAfter(quotaTiming.diskSilenceMsMax)).toEqual(capacity(4000));
+  expect(quotaAfter(diskSilenceMsMax)).toEqual(capacity(4000));
 });
 
 test("a node warns once when the store is near its quota", () => {

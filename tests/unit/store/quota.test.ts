@@ -1,4 +1,5 @@
 /** The size of the store, and the writes that its quota refuses. */
+
 import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { logIndex, term } from "../../../src/base/ids.ts";
@@ -11,6 +12,7 @@ import {
   putOperation,
   type TxnOperation,
 } from "../../../src/store/operations/command.ts";
+import { denialSchema } from "../../../src/store/operations/denial.ts";
 import {
   encodeCommand,
   operationSchema,
@@ -115,7 +117,11 @@ test.each(["memory", "disk"] as const)(
     const outcome = { kind: "replied", reply, index: logIndex(7), term: term(2) } as const;
     const [body] = storeCodec.packResponses([{ id: 1, outcome }], 1200);
     expect(storeCodec.decodeResponses(body!)).toEqual([{ id: 1, outcome }]);
-    const plainCodec = new RequestCodec({ query: operationSchema, reply: replySchema });
+    const plainCodec = new RequestCodec({
+      query: operationSchema,
+      reply: replySchema,
+      denial: denialSchema,
+    });
     expect(plainCodec.decodeResponses(body!)).toMatchObject([
       { outcome: { reply: { kind: "lease-limit" } } },
     ]);

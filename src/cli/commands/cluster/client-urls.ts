@@ -9,7 +9,7 @@ import {
   isWildcard,
   parseAddress,
 } from "../../../base/address.ts";
-import { areClientUrls, clientUrlLimits } from "../../../machine/client-urls.ts";
+import { areClientUrls, clientUrlLimits } from "../../../protocol/client-urls.ts";
 import type { ValueType } from "../../args/flag-values.ts";
 
 function isReachable(url: string): boolean {

@@ -1,9 +1,10 @@
 /** Sends the operations on users and roles (store/operations/user-commands.ts), and turns their refusals into etcd's errors. */
-import type { KeyInterval } from "../../../machine/access.ts";
+
 import { answerUserQuery } from "../../../store/access/user-operations.ts";
 import { UserTable } from "../../../store/access/user-table.ts";
 import { accessLimits } from "../../../store/operations/access-commands.ts";
 import type { Operation } from "../../../store/operations/command.ts";
+import type { KeyInterval } from "../../../store/operations/rights.ts";
 import {
   type UserAnswer,
   type UserChange,

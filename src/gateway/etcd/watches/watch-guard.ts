@@ -4,7 +4,7 @@
  * nothing on a permit that was not confirmed within the last second.
  */
 import { addMs } from "../../../base/ids.ts";
-import type { KeyInterval } from "../../../machine/access.ts";
+import type { KeyInterval } from "../../../store/operations/rights.ts";
 import { type AuthStatus, readStatus } from "../auth/user-requests.ts";
 import { DeniedError } from "../errors.ts";
 import type { EtcdStore } from "../store.ts";

@@ -14,9 +14,3 @@ export const areClientUrls = (urls: readonly string[]): boolean =>
   urls.length <= clientUrlLimits.urlsMax &&
   urls.join().length <= clientUrlLimits.bytesMax &&
   urls.every((url) => urlPattern.test(url));
-
-/** The leader keeps them up to date (replica/client-url-keeper.ts). */
-export type MachineClientUrls = {
-  current(): ClientUrls;
-  command(members: ClientUrls): Uint8Array;
-};

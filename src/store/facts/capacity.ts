@@ -1,0 +1,93 @@
+/**
+ * Keeps the quota of the store (machine/quota.ts) at the capacity of the smallest member, from feature level 2 on.
+ *
+ * A silent member keeps its last memory size, because it must be able to start again. Its disk counts only for a while:
+ * otherwise one stopped node could keep the whole cluster from growing.
+ */
+import { formatBytes } from "../../base/byte-size.ts";
+import { addMs, featureLevel } from "../../base/ids.ts";
+import { type Sexp, tagged } from "../../base/sexpr.ts";
+import {
+  type Capacity,
+  quotaBytesOf,
+  quotaWarningShare,
+  scarceResource,
+} from "../../machine/quota.ts";
+import type { Announcement } from "../../protocol/peer-messages.ts";
+import type { Fact } from "../../replica/fact-keeper.ts";
+import type { FactHost } from "../../replica/machine-definition.ts";
+import { usedBytes } from "../keys/quota.ts";
+import { encodeCommand } from "../operations/encoding.ts";
+import type { Store } from "../store.ts";
+
+export const diskSilenceMsMax = 10_000;
+
+/** Free space changes all the time. A change by less than this share of the quota causes no log entry. */
+const diskTolerance = 1 / 16;
+
+/** `ownCapacity` returns null if this server has no limit. */
+export function capacityFact(
+  host: FactHost<{ readonly store: Store }>,
+  ownCapacity: () => Capacity | null,
+): Fact<Extract<Announcement, { kind: "capacity" }>> {
+  let hasWarned = false;
+  return {
+    kind: "capacity",
+    levels: { announced: featureLevel(2), proposed: featureLevel(2) },
+    isUrgent: false,
+    announcement() {
+      const capacity = ownCapacity();
+      return capacity && { kind: "capacity", capacity };
+    },
+    beginRound() {
+      const store = host.machine()?.store;
+      if (store?.quota == null) return true;
+      const [used, allowed] = [usedBytes(store), quotaBytesOf(store.quota)];
+      const isNear = used >= quotaWarningShare * allowed;
+      if (isNear && !hasWarned) {
+        const text =
+          `n${host.me} has ${formatBytes(used)} in its store; above ${formatBytes(allowed)}, ` +
+          `writes are refused to protect the ${scarceResource(store.quota)} of a node. \`cluster doctor\` says what to do`;
+        host.report("quota-near", text);
+      }
+      hasWarned = isNear;
+      return true;
+    },
+    command(heard, now) {
+      const current = host.machine()?.store.quota ?? null;
+      // A member that this process has not heard yet may be the one that has set the quota.
+      const unheard = current === null ? [] : [{ ...current, at: host.startedAt }];
+      const reports = host.members().flatMap((id) => {
+        const last = heard.get(id);
+        return last === undefined ? unheard : { ...last.message.capacity, at: last.at };
+      });
+      if (reports.length === 0) return null;
+      const recent = reports.filter(({ at }) => now < addMs(at, diskSilenceMsMax));
+      const memoryBytes = Math.min(...reports.map((report) => report.memoryBytes));
+      const quota = {
+        memoryBytes,
+        diskBytes: Math.min(memoryBytes, ...recent.map((report) => report.diskBytes)),
+        historyBytes: Math.min(...reports.map((report) => report.historyBytes)),
+      };
+      if (current !== null && isSimilar(current, quota)) return null;
+      return encodeCommand({ kind: "quota", quota });
+    },
+    /** `(space (used 100) (quota (memory 900) (disk 900)) (capacity (memory 1200) (disk 1200)))` */
+    describe() {
+      const [capacity, store] = [ownCapacity(), host.machine()?.store];
+      if (capacity === null || store === undefined) return [];
+      const quota = store.quota === null ? [] : [describeCapacity("quota", store.quota)];
+      const used = tagged("used", usedBytes(store));
+      return [tagged("space", used, ...quota, describeCapacity("capacity", capacity))];
+    },
+  };
+}
+
+const isSimilar = (a: Capacity, b: Capacity): boolean =>
+  a.memoryBytes === b.memoryBytes &&
+  a.historyBytes === b.historyBytes &&
+  scarceResource(a) === scarceResource(b) &&
+  Math.abs(a.diskBytes - b.diskBytes) <= diskTolerance * a.diskBytes;
+
+const describeCapacity = (name: string, { memoryBytes, diskBytes }: Capacity): Sexp =>
+  tagged(name, tagged("memory", memoryBytes), tagged("disk", diskBytes));

@@ -1,0 +1,23 @@
+/** Why the store refuses a caller. */
+import { callerDenials } from "../../protocol/requests.ts";
+import { byteString, oneOf, text, uint, union, type ValueOf } from "../../protocol/schema.ts";
+
+/** Of the bounds in a denial. It is above the length of the prefix of a subscription. */
+export const deniedBytesMax = 1100;
+
+const bound = byteString(deniedBytesMax);
+
+const missingRight = { name: text, right: oneOf({ read: 0, write: 1 }), from: bound, to: bound };
+
+/** `name` is that of the principal; "" for a role key. */
+export const denialSchema = union({
+  ...callerDenials,
+  expired: [1, { name: text }],
+  keys: [2, missingRight],
+  /** A child key claims this right, which its parent lacks, so it has none. */
+  child: [6, missingRight],
+  lease: [3, { name: text, lease: uint }],
+  /** The request id belongs to a session of another key. */
+  session: [4, { name: text }],
+});
+export type Denial = ValueOf<typeof denialSchema>;
