@@ -9,6 +9,7 @@ import { assert, unreachable } from "../../base/assert.ts";
 import { addMs, type Millis, noDeadline } from "../../base/ids.ts";
 import type { KeyVersion, Operation } from "../../store/operations/command.ts";
 import { denialIn, type Request, type RequestId, type RequestResult } from "../request.ts";
+import { watchEntry } from "./entry-watch.ts";
 import { LeaseRenewer } from "./lease-renewer.ts";
 import { LeaseScheduler } from "./lease-scheduler.ts";
 import { enqueueOperation, lockTiming, waiterKey } from "./lock-queue.ts";
@@ -70,6 +71,10 @@ export class LockClient {
   /** Whether its turn has come. */
   #isFirst = false;
   #stopFollowing: (() => void) | null = null;
+  #stopWatchingEntry: (() => void) | null = null;
+  /** Whether no earlier request of the release can have ended the lease. */
+  #isFirstRevocation = true;
+  #wasGone = false;
 
   constructor(options: LockClientOptions) {
     this.#options = options;
@@ -104,6 +109,11 @@ export class LockClient {
   /** The last renewal request, if it failed. */
   get renewalFailure(): RequestResult | null {
     return this.#renewer?.lastFailure ?? null;
+  }
+
+  /** Whether the release has found that another client had removed the queue entry. */
+  get wasGone(): boolean {
+    return this.#wasGone;
   }
 
   /** Leaves the queue or releases the lock. */
@@ -153,8 +163,12 @@ export class LockClient {
     this.#nextRequestAt = addMs(now, lockTiming.retryMs);
     if (this.#state.kind === "ended") return;
     if (request.operation.kind === "put") return this.#onEnqueued(result, now);
+    if (result.kind === "unknown") this.#isFirstRevocation = false;
     // If the key has ended, the entry expires with its lease.
     if (result.kind !== "committed" && denialIn(result) === null) return;
+    const hasEnded = result.kind === "committed" && result.reply.kind === "lease-unknown";
+    // Later, the lease can also have expired after the release began.
+    this.#wasGone = hasEnded && this.#isFirstRevocation && now < this.validUntil;
     this.#state = { kind: "ended", reason: this.#releaseReason, result: null };
   }
 
@@ -163,6 +177,8 @@ export class LockClient {
     if (this.#renewer !== null) this.#options.services.leases.remove(this.#renewer);
     this.#stopFollowing?.();
     this.#stopFollowing = null;
+    this.#stopWatchingEntry?.();
+    this.#stopWatchingEntry = null;
   }
 
   /** A waiter does not rely on its lease. It stays in the queue until the cluster reports that the lease is gone. */
@@ -224,6 +240,11 @@ export class LockClient {
     if (position.kind === "gone") this.#leave(lost);
     else if (this.#state.kind === "waiting") {
       this.#isFirst = position.kind === "holder";
+      if (position.kind === "holder") {
+        const entry = { key: this.#key, token: this.#state.token, seenAt: position.seenAt };
+        const onGone = (): void => this.#onPosition({ kind: "gone" });
+        this.#stopWatchingEntry ??= watchEntry(services.access, entry, onGone);
+      }
       const predecessor = position.kind === "behind" ? position.predecessor : null;
       this.#state = { ...this.#state, predecessor };
       this.#tryAcquire();

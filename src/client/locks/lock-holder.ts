@@ -15,7 +15,7 @@ import { nonceMax } from "./lock-queue.ts";
 /** The queue entry of a holder. Its revision is the fencing token. */
 export type HeldLock = { readonly token: number; readonly key: string };
 
-/** The lease could not be renewed in time, or it expired or was revoked in the cluster. */
+/** The lease could not be renewed in time, or the queue entry is gone: its lease has ended, or another writer has deleted or replaced it. */
 export type LossReason = "not-renewed" | "lease-ended";
 
 /** In a `result`: the last request, if it failed. */
@@ -182,6 +182,9 @@ export class LockHolder {
       }
       case "releasing": {
         const hasEnded = this.#lockClient.state.kind === "ended";
+        // After a short hold, only the release shows the loss.
+        if (this.#phase.outcome.kind === "released" && this.#lockClient.wasGone)
+          return this.#finish({ kind: "lost", reason: "lease-ended", result: null });
         if (hasEnded || now >= this.#phase.deadline) this.#finish(this.#phase.outcome);
         return;
       }

@@ -23,6 +23,10 @@ export const lockTiming = {
   retryMs: 200,
   /** If its watch has reported nothing for this time, the next waiter reads the queue. */
   recheckMs: 5_000,
+  /** A holder begins to watch its entry after this time, so a short hold costs no watch. It misses no earlier change. */
+  entryWatchMs: 100,
+  /** If that watch ends, the holder reads its entry after this time, and watches again. */
+  entryReadMs: 500,
   /** Deadline of a queue request. It is sent again after that. */
   requestTimeoutMs: 5_000,
 } as const;

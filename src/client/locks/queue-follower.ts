@@ -10,7 +10,7 @@
  * cannot make it a holder too early.
  */
 import type { Clock } from "../../base/clock.ts";
-import { addMs, type Millis, nextRevision, noDeadline } from "../../base/ids.ts";
+import { addMs, type Millis, nextRevision, noDeadline, type Revision } from "../../base/ids.ts";
 import type { KeyVersion, ListOperation } from "../../store/operations/command.ts";
 import { nextPage } from "../pages.ts";
 import type { WatchOptions } from "../watches/watch.ts";
@@ -18,7 +18,8 @@ import type { Submit } from "./lease-scheduler.ts";
 import { LockQueue, listQueueOperation, lockTiming } from "./lock-queue.ts";
 
 export type QueuePosition =
-  | { readonly kind: "holder" }
+  /** `seenAt`: the revision of the queue that shows it. From there on, entry-watch.ts follows the entry. */
+  | { readonly kind: "holder"; readonly seenAt: Revision }
   | { readonly kind: "behind"; readonly predecessor: KeyVersion }
   /** The entry was deleted or overwritten. */
   | { readonly kind: "gone" };
@@ -243,7 +244,7 @@ class QueueFollower {
         place === undefined
           ? { kind: "gone" }
           : place < this.#limit
-            ? { kind: "holder" }
+            ? { kind: "holder", seenAt: queue.revision }
             : { kind: "behind", predecessor: entries[place - 1]! };
       if (position.kind !== "behind") this.#waiting.delete(waiter);
       if (!isSamePosition(known, position)) {

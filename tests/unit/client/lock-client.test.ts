@@ -215,3 +215,39 @@ describe("a lock client that is released", () => {
     expect(harness.step(300).pendingKinds).toEqual(["lease-revoke"]);
   });
 });
+
+describe("a holder", () => {
+  const { entryWatchMs, entryReadMs } = lockTiming;
+  const watching = () => new Harness().acquire().step(100 + entryWatchMs);
+
+  test("watches its entry from the revision of the queue on, until it releases the lock", () => {
+    expect(new Harness().acquire().step(99 + entryWatchMs).watches.size).toBe(0);
+    const harness = watching();
+    expect([...harness.watches]).toMatchObject([
+      { prefix: waiterKey(prefix, 5), isExact: true, from: 10 },
+    ]);
+    expect(harness.release().watches.size).toBe(0);
+  });
+
+  test.each([
+    ["held", [keyVersion(waiterKey(prefix, 5), 7, "x")]],
+    ["ended", [keyVersion(waiterKey(prefix, 5), 11, "x")]],
+    ["ended", [keyVersion(`${waiterKey(prefix, 5)}0`, 7, "x")]],
+    ["ended", []],
+  ])("reads its entry if the watch ends, and is then %s", (kind, items) => {
+    const harness = watching();
+    for (const { onEnded } of harness.watches) onEnded();
+    harness.step(100 + entryWatchMs + entryReadMs).respond("lease-keep-alive", renewed);
+    harness.respond("list", rejected).step(100 + entryWatchMs + 2 * entryReadMs);
+    expect<string>(harness.respond("list", listed(items, 20)).client.state.kind).toBe(kind);
+    expect([...harness.watches].map(({ from }) => +from)).toEqual(kind === "held" ? [21] : []);
+  });
+
+  test("does not take its own earlier revocation for a loss", () => {
+    const released = () => new Harness().acquire().release();
+    expect(released().respond("lease-revoke", expired).client.wasGone).toBe(true);
+    const repeated = released().respond("lease-revoke", unknown).step(300);
+    expect(repeated.respond("lease-revoke", expired).client.wasGone).toBe(false);
+    expect(released().at(900).respond("lease-revoke", expired).client.wasGone).toBe(false);
+  });
+});

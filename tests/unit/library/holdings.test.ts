@@ -1,7 +1,7 @@
 /** Locks, elections and leases of the library on a simulated cluster: disposal, fencing, arguments, observers. */
 import { describe, expect, test } from "bun:test";
 import { subscribe, unsubscribe } from "node:diagnostics_channel";
-import type { Boat, BoatError, CallMessage, Held } from "../../../src/index.ts";
+import type { Boat, BoatError, CallMessage, Entry, Held } from "../../../src/index.ts";
 import { type TestCluster, testCluster } from "../../../src/testing.ts";
 
 async function start() {
@@ -288,5 +288,54 @@ describe("a contended lock", () => {
     await cluster.killLeader();
     await lock.release();
     expect((await next).token).toBeGreaterThan(lock.token);
+  });
+});
+
+describe("a holder whose entry another writer changes", () => {
+  const ttlMs = 60_000;
+  const holds = {
+    lock: (boat: Boat, work) => boat.lock("a", { ttlMs }, work),
+    election: (boat: Boat, work) => boat.elect("a", "me", { ttlMs }, work),
+    semaphore: (boat: Boat, work) => boat.semaphore("a", 2, { ttlMs }, work),
+  };
+  const changes = {
+    deletes: (boat: Boat, { key }: Entry) => boat.delete(key),
+    overwrites: (boat: Boat, { key }: Entry) => boat.put(key, "other"),
+    "rewrites with its lease": (boat: Boat, { key, bytes, lease }: Entry) =>
+      boat.put(key, bytes, { lease: { id: lease } as never }),
+  };
+  const cases = Object.keys(holds).flatMap((kind) =>
+    Object.keys(changes).map((how) => [kind, how]),
+  );
+
+  test.each(cases)("%s, %s: is told long before its next renewal", async (kind, how) => {
+    const { cluster, boat, other } = await start();
+    let held!: Held;
+    const work = (own: Held) => {
+      held = own;
+      return aborted(own);
+    };
+    const result = outcome(holds[kind](boat, work));
+    await cluster.advance("1s");
+    expect(held.signal.aborted).toBe(false);
+    await changes[how](other, (await other.list())[0]!);
+    await cluster.advance("50ms");
+    expect([held.signal.aborted, await result]).toEqual([true, "lock-lost"]);
+  });
+
+  test("is told of a change before its watch began, and not of other entries", async () => {
+    const { cluster, boat, other } = await start();
+    const [first, second] = [await boat.lock("a", { ttlMs }), await boat.lock("a/b", { ttlMs })];
+    const [entry] = await other.list({ prefix: "lock/a/b/" });
+    await changes["rewrites with its lease"](other, entry!);
+    await other.put(`${(first.isHeld as { key: string }).key}0`, "");
+    await cluster.advance("1s");
+    expect([first.signal.aborted, second.signal.aborted]).toEqual([false, true]);
+  });
+
+  test("learns it from the release, if its work was too short for a watch", async () => {
+    const { boat, other } = await start();
+    const work = ({ isHeld }: Held) => other.delete((isHeld as { key: string }).key);
+    expect(await outcome(boat.lock("a", work))).toBe("lock-lost");
   });
 });

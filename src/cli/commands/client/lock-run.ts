@@ -248,7 +248,7 @@ function lockLostError(
     message: `${formatLockName(lock)} was lost${hasCommand ? " while the command ran" : ""}`,
     reason:
       result.reason === "lease-ended"
-        ? "its lease expired or was revoked"
+        ? "its lease expired or was revoked, or another client deleted or replaced its queue entry"
         : `its lease of ${formatDuration(ttlMs)} could not be renewed in time` +
           formatNodes(result.result),
     suggestions: [
