@@ -13,11 +13,14 @@ import { dirname, join } from "node:path";
 const root = dirname(dirname(import.meta.dir));
 
 /** The released commits, oldest first. */
-export const releasedCommits = {
+export const releaseNames = ["c388a25", "f6f3598a", "10694993"] as const;
+export type ReleaseName = (typeof releaseNames)[number];
+
+const releasedCommits: Readonly<Record<ReleaseName, string>> = {
   c388a25: "c388a2582f688f96af4d092330c532bec61a268d",
   f6f3598a: "f6f3598a1e70e51123b8c9d5e0d5e37ecdc46ec5",
-} as const;
-export type ReleaseName = keyof typeof releasedCommits;
+  "10694993": "106949933f623cdad70ea53967a91e80f1bb0d9f",
+};
 
 export type Release = {
   /** The source of the commit. */
@@ -61,10 +64,9 @@ async function build(name: ReleaseName, tree: string): Promise<void> {
   rmSync(archive);
   if (hasDependenciesOf(tree)) symlinkSync(join(root, "node_modules"), join(tree, "node_modules"));
   else await run([process.execPath, "install"], tree);
-  await run([process.execPath, "scripts/build.ts"], tree);
-  if (existsSync(join(tree, "scripts", "build-library.ts"))) {
-    await run([process.execPath, "scripts/build-library.ts"], tree);
-  }
+  const { scripts } = readManifest(tree);
+  for (const script of ["build", "build:library"])
+    if (script in scripts) await run([process.execPath, "run", script], tree);
 }
 
 /** Builds a release in `dist/released`, unless it is there. */

@@ -31,7 +31,7 @@ import {
   type StoreLimits,
 } from "./operations/command.ts";
 import { decodeCommand, decodeSent, encodeCommand } from "./operations/encoding.ts";
-import { levelOfCommand, limitsAt } from "./operations/levels.ts";
+import { type LevelTable, levelOfCommand, levelTable, limitsAt } from "./operations/levels.ts";
 import { storeCodec } from "./operations/messages.ts";
 import { applyNamedPut, applyPlainPut, decodePutKey, viewPlainPut } from "./plain-put.ts";
 import { StoreDeserializer, StoreSerializer } from "./snapshot-sections.ts";
@@ -52,6 +52,8 @@ type StoreOptions = {
   readonly hashSeed?: number;
   /** Default: `limitsAt` of levels.ts. Limits are part of a feature level, so only the simulator changes them. */
   readonly limitsAt?: (level: FeatureLevel) => StoreLimits;
+  /** Only tests invent other levels. */
+  readonly levels?: LevelTable;
   /** Size of the compacted changes that are kept for watchers. Default: that of `watcherLimits`. */
   readonly watchBytesMax?: number;
   /** Keys in a slice of a command, and in a part of a revision for a watcher. The simulator uses few. */
@@ -66,7 +68,7 @@ export function storeDefinition(options: StoreOptions = {}): MachineDefinition<S
   const create = (): StoreMachine => {
     const store = createStore({}, options.hashSeed);
     store.slices = new Slices(options.sliceKeys);
-    return new StoreMachine(store, options.limitsAt);
+    return new StoreMachine(store, options);
   };
   const restore: Restore<StoreMachine> = (level) => {
     const machine = create();
@@ -96,12 +98,12 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
   #summaryBefore: Summary | null = null;
   readonly access: StoreAccess;
   readonly pacing: MachinePacing;
+  readonly #levels: LevelTable;
   readonly #limitsAt: (level: FeatureLevel) => StoreLimits;
 
-  constructor(store: Store, limits = limitsAt) {
+  constructor(store: Store, options: Pick<StoreOptions, "levels" | "limitsAt"> = {}) {
     this.store = store;
     this.access = new StoreAccess(store);
-    this.#limitsAt = limits;
     this.pacing = {
       get hasWork() {
         return store.slices.hasWork;
@@ -112,6 +114,8 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
       canReclaim: () => store.keys.canReclaim,
       reclaim: () => store.keys.reclaim(),
     };
+    this.#levels = options.levels ?? levelTable;
+    this.#limitsAt = options.limitsAt ?? ((level) => limitsAt(level, this.#levels));
   }
 
   /** Clients may not send an "expire", a "quota" or "client-urls", or name an author: only the leader decides on them. */
@@ -122,7 +126,7 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
     const decoded = decodeSent(bytes);
     if (decoded === null || decoded.kind === "expire" || decoded.kind === "quota") return null;
     if (decoded.kind === "client-urls") return null;
-    const level = levelOfCommand(decoded);
+    const level = levelOfCommand(decoded, this.#levels);
     // A new client needs a session before it can delete anything.
     if (decoded.kind === "register")
       return { session: null, sequence: 0, level, decoded, isUpkeep: true };
@@ -143,7 +147,7 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
     const reply = put && applyNamedPut(this.store, position.time, put, directSerial(bytes));
     if (reply !== null) return reply;
     const command = decoded ?? decodeCommand(bytes);
-    if (command === null || levelOfCommand(command) > this.store.level) return null;
+    if (command === null || levelOfCommand(command, this.#levels) > this.store.level) return null;
     this.#summaryBefore = this.#summary();
     return beginCommand(this.store, position, command);
   }

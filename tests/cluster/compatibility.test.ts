@@ -18,14 +18,14 @@ import {
   buildRelease,
   hasRelease,
   type ReleaseName,
-  releasedCommits,
+  releaseNames,
   skippedWithout,
 } from "../../scripts/shared/releases.ts";
 import { headSymbol, parseSexp, type Sexp } from "../../src/base/sexpr.ts";
 import { aliasTable } from "../../src/cli/aliases/table.ts";
 import { methodsByGrpcPath, methodsByJsonPath } from "../../src/gateway/etcd/services.ts";
 import { neededRoles } from "../../src/gateway/server.ts";
-import { type LineResult, objectsIn, runCommandLines } from "../harness/command-lines.ts";
+import { hasLine, type LineResult, objectsIn, runCommandLines } from "../harness/command-lines.ts";
 import {
   fieldTypes,
   listHelp,
@@ -43,7 +43,7 @@ const document = readFileSync(join(root, "docs/compatibility.md"), "utf8");
 
 const isUpdate = process.env["UPDATE_SURFACE"] === "1";
 /** An update does not need the releases. */
-const releases = isUpdate ? [] : (Object.keys(releasedCommits) as readonly ReleaseName[]);
+const releases = isUpdate ? [] : releaseNames;
 const released = new Map<ReleaseName, Promise<readonly LineResult[]>>();
 let results: readonly LineResult[];
 let metrics = "";
@@ -80,6 +80,7 @@ test("each command line has the expected exit code and output", () => {
 const lostFields: Readonly<Record<ReleaseName, readonly string[]>> = {
   c388a25: ["condition"],
   f6f3598a: [],
+  "10694993": [],
 };
 
 /** The old fields that are missing or have another type. */
@@ -116,7 +117,7 @@ for (const release of releases)
 
     /** The results of each line with the released executable and with this one. */
     async function pairs(): Promise<readonly (readonly [old: LineResult, current: LineResult])[]> {
-      const current = results.filter(({ only = release }) => only === release);
+      const current = results.filter((line) => hasLine(release, line));
       return (await released.get(release)!).map((old, at) => [old, current[at]!]);
     }
 

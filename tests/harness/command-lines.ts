@@ -5,7 +5,7 @@
  */
 import { cpSync, readdirSync, readFileSync, rmSync, truncateSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import type { ReleaseName } from "../../scripts/shared/releases.ts";
+import { type ReleaseName, releaseNames } from "../../scripts/shared/releases.ts";
 import { eventually, temporaryFolder } from "./real-cluster.ts";
 
 export type CommandLine = {
@@ -14,7 +14,7 @@ export type CommandLine = {
    * output is JSON unless the line has `--sexpr` or `--no-json`.
    */
   readonly line: string;
-  /** Default: all releases have this line. */
+  /** The first release with this line (`hasLine`). Default: all have it. */
   readonly only?: ReleaseName | "unreleased";
   /** Default: 0. */
   readonly exit?: number;
@@ -27,6 +27,12 @@ export type CommandLine = {
   /** Must be part of stdout. */
   readonly prints?: string;
 };
+
+/** A release has the lines of all earlier ones, except f6f3598a, which lacks those of c388a25. */
+export function hasLine(release: ReleaseName, { only = release }: CommandLine): boolean {
+  if (only === "unreleased" || (release === "f6f3598a" && only === "c388a25")) return false;
+  return releaseNames.indexOf(only) <= releaseNames.indexOf(release);
+}
 
 type Session = {
   readonly folder: string;
@@ -184,7 +190,7 @@ const clusterSteps: readonly Step[] = [
     "cluster remove {node}",
   ),
   ...only(
-    "unreleased",
+    "10694993",
     "cluster upgrade",
     "client put b other --keep-lease",
     fails(3, "cluster add --cluster-id 000000000001"),
@@ -335,7 +341,7 @@ export async function runCommandLines(options: {
         continue;
       }
       const line = lineOf(step);
-      if (release !== null && (line.only ?? release) !== release) continue;
+      if (release !== null && !hasLine(release, line)) continue;
       const result = { ...line, ...(await start(line).ended) };
       results.push(result);
       for (const object of objectsIn(result.stdout)) Object.assign(values, object);

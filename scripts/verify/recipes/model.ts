@@ -30,7 +30,7 @@ export class RecipesModel implements MachineModel {
   readonly #hashes = [{ index: 0, hash: 0 }];
 
   constructor(plan: SimulationPlan) {
-    this.#machine = new StoreMachine(createStore(plan.storeLimits), limitsOf(plan));
+    this.#machine = new StoreMachine(createStore(plan.storeLimits), { limitsAt: limitsOf(plan) });
     this.#hashes[0]!.hash = this.#machine.hash;
   }
 

@@ -15,95 +15,10 @@ import type { AccessAnswer, AccessChange, AccessQuery } from "./access-commands.
 import type { Author } from "./authored.ts";
 import type { Denial } from "./denial.ts";
 import type { IncrementError } from "./increment.ts";
+import { storeLimits } from "./limits.ts";
 import { isTimedStep, type TimedReply, type TimedStep } from "./timed-command.ts";
 
-/** The limits of the latest feature level. `apply` uses those of the level of its store (levels.ts). */
-export const storeLimits = {
-  /** As in etcd, whose requests have up to 1.5 MiB. */
-  keyBytesMax: 3 << 19,
-  valueBytesMax: 3 << 19,
-  /** The keys and values of a transaction together; the values of a `cas`; the prefix and the bounds of a range. */
-  requestBytesMax: 3 << 20,
-  /** Keys in one page of a list. */
-  listKeysMax: 1000,
-  /** Bytes of keys and values in one page of a list. */
-  listBytesMax: 1 << 20,
-  /**
-   * Keys without a version at the requested revision that one page passes, which takes about 10 ms. More than one
-   * transaction deletes, so its lists are complete.
-   */
-  listSkippedKeysMax: 25_000,
-  /** Keys that one `count` passes, with or without a version at the requested revision. Most counts pass none (count.ts). */
-  countKeysMax: 25_000,
-  /** Keys that one `delete-range` deletes, and their total length, unless it is `isUnbounded`. */
-  rangeKeysMax: 10_000,
-  deletedKeyBytesMax: 512 << 10,
-  /** Size of the changes of a transaction that is not `isUnbounded`: keys, values, and `changeHeaderBytes` for each. */
-  changeBytesMax: (3 << 20) + 640_000,
-  changeHeaderBytes: 64,
-  /** Operations of both branches of a transaction together. */
-  txnOperationsMax: 10_000,
-  /** Comparisons and logical operators in the condition of a transaction, and their nesting depth. */
-  compareNodesMax: 10_000,
-  compareDepthMax: 8,
-  /** Keys that the ranges of one transaction contain together, unless it is `isUnbounded`. */
-  txnRangeKeysMax: 20_000,
-  /** Keys that the comparisons of an unbounded one pass together, in about 300 ms. */
-  comparedKeysMax: 200_000,
-  /** Nesting depth of transactions. */
-  txnDepthMax: 130,
-  /** Approximate size of the replies of one transaction (`replyBytes`). It can read the largest value. */
-  txnReplyBytesMax: 9 << 18,
-  /** Largest amount of one `incr`. */
-  incrementMax: 2 ** 48 - 1,
-  /** Highest target of a jump. It leaves 2^44 revisions and lease ids. */
-  jumpRevisionMax: 2 ** 48 - 2 ** 44,
-  sessionsMax: 10_000,
-  /** Unacknowledged requests per session. The store keeps the replies to all of them. */
-  sessionWindow: 1024,
-  /** A session without a write for this long (in cluster time) expires. */
-  sessionIdleMs: 24 * 60 * 60 * 1000,
-  /**
-   * How far the store can be read in the past: number of changes, and approximate size of the versions that were replaced
-   * or deleted. The same on all nodes, because it decides what is compacted. "keep-history" extends both (retention.ts).
-   */
-  historyChangesMax: 500_000,
-  historyBytesMax: 32 << 20,
-  retainedBytesMax: 512 << 20,
-  /** Approximate size of the cached replies, of one session and of all. */
-  sessionReplyBytesMax: 2 << 20,
-  replyBytesMax: 8 << 20,
-  leasesMax: 100_000,
-  /** Keys attached to one lease, and their total length. */
-  leaseKeysMax: Number.POSITIVE_INFINITY,
-  leaseKeyBytesMax: Number.POSITIVE_INFINITY,
-  /** Leases that one `leases-keep-alive` renews. */
-  renewedLeasesMax: 1000,
-  /** Range of the TTL of a lease. */
-  leaseMsMin: 100,
-  leaseMsMax: 9e12,
-  /** Leases that one log entry expires, and the keys that it deletes. Further leases follow in later entries. */
-  expiryLeasesMax: 256,
-  expiryKeysMax: 10_000,
-} as const;
-
-export type StoreLimits = { readonly [Name in keyof typeof storeLimits]: number };
-
-/** The limits of feature level 1. Its releases decode nothing larger. */
-export const firstLevelLimits: StoreLimits = {
-  ...storeLimits,
-  keyBytesMax: 1024,
-  valueBytesMax: 1 << 20,
-  requestBytesMax: 1 << 20,
-  changeBytesMax: 1_170_000,
-  txnOperationsMax: 512,
-  compareNodesMax: 128,
-  txnDepthMax: 8,
-  txnReplyBytesMax: (1 << 20) + (1 << 16),
-  leaseKeysMax: 10_000,
-  leaseKeyBytesMax: 512 << 10,
-  leaseMsMax: 365 * 24 * 60 * 60 * 1000,
-};
+export { firstLevelLimits, type StoreLimits, storeLimits } from "./limits.ts";
 
 /** Chosen by the client, or derived from the log index of the entry that created the lease (leases.ts). */
 export type LeaseId = number;

@@ -4,22 +4,19 @@
  *    1  the store of the first releases
  *    2  adds "update", "leases-keep-alive", "lease-keys", "count", "jump", "abort", "keep-history", a reversed "list",
  *       `isUnbounded`, tags of leases, and a TTL in "incr" and in transactions; the quota; the client URLs of the members;
- *       the limits of `storeLimits`; principals, and the authors of commands; the steps of timed-command.ts, and the comparison of a count
+ *       larger limits (limits.ts); principals, and the authors of commands; the steps of timed-command.ts, and the comparison of a count
  */
 
 import { must } from "../../base/assert.ts";
 import { type FeatureLevel, featureLevel } from "../../base/ids.ts";
-import { firstLevel } from "../../machine/feature-level.ts";
 import {
   type Compare,
-  firstLevelLimits,
   isReversedList,
   type Operation,
   type StoreCommand,
-  type StoreLimits,
-  storeLimits,
   ttlOf,
 } from "./command.ts";
+import { firstLevelLimits, type StoreLimits, secondLevelLimits } from "./limits.ts";
 import { operandsOf, validateOperation } from "./validation.ts";
 
 const operationLevels: Readonly<Record<Operation["kind"], number>> = {
@@ -52,24 +49,60 @@ const operationLevels: Readonly<Record<Operation["kind"], number>> = {
   "leases-keep-alive": 2,
 };
 
-/** The lowest level that has the operation and accepts its size; for a transaction, all its parts. */
-export function levelOfOperation(operation: Operation): FeatureLevel {
-  const isLarge = validateOperation(operation, firstLevelLimits) !== null;
-  return featureLevel(isLarge ? 2 : levelOfParts(operation));
+export type LevelTable = {
+  /** The limits of each level, from level 1 on. */
+  readonly limits: readonly StoreLimits[];
+  /** The level that has introduced each kind. */
+  readonly operations: Readonly<Record<Operation["kind"], number>>;
+  readonly commands: Readonly<Record<StoreCommand["kind"], number>>;
+};
+
+export const levelTable: LevelTable = {
+  limits: [firstLevelLimits, secondLevelLimits],
+  operations: operationLevels,
+  commands: { register: 1, request: 1, expire: 1, quota: 2, "client-urls": 2 },
+};
+
+/** The highest level that any part of the command needs: its kind, its author, its operation. */
+export function levelOfCommand(command: StoreCommand, table = levelTable): FeatureLevel {
+  return featureLevel(
+    Math.max(
+      table.commands[command.kind],
+      "author" in command ? 2 : 1,
+      command.kind === "request" ? levelIn(table, command.operation) : 1,
+    ),
+  );
 }
 
-function levelOfParts(operation: Operation): number {
+/** The lowest level that has the operation and accepts its size; for a transaction, all its parts. */
+export const levelOfOperation = (operation: Operation): FeatureLevel =>
+  featureLevel(levelIn(levelTable, operation));
+
+/** The size is not checked for the last level, which accepts all that can be decoded. */
+function levelIn(table: LevelTable, operation: Operation): number {
+  let level = levelOfParts(table, operation);
+  while (level < table.limits.length && validateOperation(operation, table.limits[level - 1]))
+    level += 1;
+  return level;
+}
+
+function levelOfParts(table: LevelTable, operation: Operation): number {
+  let level = Math.max(table.operations[operation.kind], levelOfFields(operation));
+  if (operation.kind !== "txn") return level;
+  for (const inner of [...operation.success, ...operation.failure])
+    level = Math.max(level, levelOfParts(table, inner), ttlOf(inner) === undefined ? 1 : 2);
+  return level;
+}
+
+/** The level of the fields that an operation has got later than its kind. */
+function levelOfFields(operation: Operation): number {
   const isExtended =
     ("isUnbounded" in operation && operation.isUnbounded === true) ||
     (operation.kind === "incr" && operation.ttlMs !== undefined) ||
     (operation.kind === "lease-grant" && operation.leaseTag !== undefined) ||
     (operation.kind === "txn" && needsLevel2(operation.compare)) ||
     isReversedList(operation);
-  let level = isExtended ? 2 : operationLevels[operation.kind];
-  if (operation.kind !== "txn") return level;
-  for (const inner of [...operation.success, ...operation.failure])
-    level = Math.max(level, ttlOf(inner) === undefined ? levelOfParts(inner) : 2);
-  return level;
+  return isExtended ? 2 : 1;
 }
 
 const needsLevel2 = (compare: Compare): boolean =>
@@ -77,18 +110,5 @@ const needsLevel2 = (compare: Compare): boolean =>
     ? compare.leaseTag !== undefined || compare.field === "count"
     : operandsOf(compare).some(needsLevel2);
 
-export function levelOfCommand(command: StoreCommand): FeatureLevel {
-  if ("author" in command) return featureLevel(2);
-  if (command.kind === "request") return levelOfOperation(command.operation);
-  if (command.kind === "client-urls") return featureLevel(2);
-  return command.kind === "quota" ? featureLevel(2) : firstLevel;
-}
-
-/** If a new level changes a limit in `storeLimits`, the earlier levels get their own value here. */
-const limitsByLevel: Readonly<Record<number, StoreLimits>> = {
-  1: firstLevelLimits,
-  2: storeLimits,
-};
-
-export const limitsAt = (level: FeatureLevel): StoreLimits =>
-  must(limitsByLevel[level], "the level of a store is supported");
+export const limitsAt = (level: FeatureLevel, table = levelTable): StoreLimits =>
+  must(table.limits[level - 1], "the level of a store is supported");

@@ -84,7 +84,7 @@ export function validateOperation(
       return (
         validateRange(operation, limits) ??
         validateKeyLength(operation.after, limits) ??
-        (operation.kind === "list" ? validateLimit(operation.limit) : null) ??
+        (operation.kind === "list" ? validateLimit(operation.limit, limits) : null) ??
         validateNumber(operation.revision)
       );
     case "delete-range":
@@ -92,20 +92,23 @@ export function validateOperation(
     case "incr": {
       const { key, by, ttlMs } = operation;
       const ttlProblem = ttlMs === undefined ? null : validateTtl(ttlMs, limits);
-      return validateKey(key, limits) ?? (isValidIncrement(by) ? ttlProblem : "count-out-of-range");
+      return (
+        validateKey(key, limits) ??
+        (isValidIncrement(by, limits) ? ttlProblem : "count-out-of-range")
+      );
     }
     case "txn":
       return validateTransaction(operation, limits);
     case "history":
       return (
         validateKey(operation.key, limits) ??
-        validateLimit(operation.limit) ??
+        validateLimit(operation.limit, limits) ??
         validateNumber(operation.before)
       );
     case "lease-keys":
       return validateKeyLength(operation.after, limits) ?? validateNumber(operation.lease);
     case "leases":
-      return validateLimit(operation.limit) ?? validateNumber(operation.after);
+      return validateLimit(operation.limit, limits) ?? validateNumber(operation.after);
     case "lease-grant":
       if (operation.leaseTag !== undefined && operation.lease === noLease)
         return "number-out-of-range";
@@ -126,13 +129,13 @@ export function validateOperation(
     case "compact":
       return validateNumber(operation.revision);
     case "jump":
-      if (operation.revision > storeLimits.jumpRevisionMax) return "number-out-of-range";
+      if (operation.revision > limits.jumpRevisionMax) return "number-out-of-range";
       return validateNumber(operation.revision);
     case "lease-revoke":
     case "lease-keep-alive":
       return validateNumber(operation.lease);
     case "leases-keep-alive":
-      if (operation.leases.length > storeLimits.renewedLeasesMax) return "too-many-leases";
+      if (operation.leases.length > limits.renewedLeasesMax) return "too-many-leases";
       return operation.leases.every(isUint48) ? null : "number-out-of-range";
     default:
       return unreachable(operation);
@@ -152,7 +155,7 @@ function validateTimedStep(step: TimedStep, limits: StoreLimits): InvalidOperati
   }
   if (!isUint48(step.delayMs)) return "number-out-of-range";
   if (step.kind === "schedule") return validateValue(step.value, limits);
-  return step.limit === 0 ? null : validateLimit(step.limit);
+  return step.limit === 0 ? null : validateLimit(step.limit, limits);
 }
 
 const isEncodable = <Value>(schema: Schema<Value>, value: Value): boolean =>
@@ -259,11 +262,13 @@ const validateValue = (
 const validateTotal = (bytes: number, limits: StoreLimits): InvalidOperationReason | null =>
   bytes > limits.requestBytesMax ? "request-too-large" : null;
 
-const validateLimit = (limit: number): InvalidOperationReason | null =>
-  Number.isInteger(limit) && limit >= 1 && limit <= listKeysMax ? null : "limit-out-of-range";
+const validateLimit = (limit: number, limits: StoreLimits): InvalidOperationReason | null =>
+  Number.isInteger(limit) && limit >= 1 && limit <= limits.listKeysMax
+    ? null
+    : "limit-out-of-range";
 
-export const isValidIncrement = (by: number): boolean =>
-  Number.isInteger(by) && Math.abs(by) <= incrementMax;
+export const isValidIncrement = (by: number, limits: StoreLimits = storeLimits): boolean =>
+  Number.isInteger(by) && Math.abs(by) <= limits.incrementMax;
 
 export const isValidTtl = (ttlMs: number, limits: StoreLimits = storeLimits): boolean =>
   Number.isInteger(ttlMs) && ttlMs >= limits.leaseMsMin && ttlMs <= limits.leaseMsMax;

@@ -1,23 +1,101 @@
 /** What a released feature level means must never change: a log is replayed with it. */
-import { expect, test } from "bun:test";
+import { describe, expect, test } from "bun:test";
+import { featureLevel, logIndex, millis } from "../../../src/base/ids.ts";
 import { firstLevel, latestLevel } from "../../../src/machine/feature-level.ts";
 import { storeDefinition } from "../../../src/store/machine.ts";
+import { encodeAuthor, withAuthor } from "../../../src/store/operations/authored.ts";
 import { putOperation, storeLimits } from "../../../src/store/operations/command.ts";
-import { levelOfOperation, limitsAt } from "../../../src/store/operations/levels.ts";
+import { encodeCommand } from "../../../src/store/operations/encoding.ts";
+import { levelOfOperation, levelTable, limitsAt } from "../../../src/store/operations/levels.ts";
 
-test("the limits of level 1 are those of the release that has only this level", () => {
+const limitsOfBothLevels = {
+  ...{ listKeysMax: 1000, listBytesMax: 1_048_576, listSkippedKeysMax: 25_000 },
+  ...{ countKeysMax: 25_000, rangeKeysMax: 10_000, deletedKeyBytesMax: 524_288 },
+  ...{ changeHeaderBytes: 64, compareDepthMax: 8 },
+  ...{ txnRangeKeysMax: 20_000, comparedKeysMax: 200_000 },
+  ...{ incrementMax: 281_474_976_710_655, jumpRevisionMax: 263_882_790_666_240 },
+  ...{ sessionsMax: 10_000, sessionWindow: 1024, sessionIdleMs: 86_400_000 },
+  ...{ sessionReplyBytesMax: 2_097_152, replyBytesMax: 8_388_608 },
+  ...{ historyChangesMax: 500_000, historyBytesMax: 33_554_432, retainedBytesMax: 536_870_912 },
+  ...{ leasesMax: 100_000, renewedLeasesMax: 1000, leaseMsMin: 100 },
+  ...{ expiryLeasesMax: 256, expiryKeysMax: 10_000 },
+};
+
+test("the limits of level 1 are those of f6f3598a", () => {
   expect(limitsAt(firstLevel)).toMatchObject({
-    ...{ keyBytesMax: 1024, valueBytesMax: 1_048_576, incrementMax: 281_474_976_710_655 },
-    ...{ listKeysMax: 1000, listBytesMax: 1_048_576, listSkippedKeysMax: 25_000 },
-    ...{ rangeKeysMax: 10_000, deletedKeyBytesMax: 524_288 },
-    ...{ changeBytesMax: 1_170_000, changeHeaderBytes: 64 },
-    ...{ txnOperationsMax: 512, compareNodesMax: 128, compareDepthMax: 8, txnDepthMax: 8 },
-    ...{ txnRangeKeysMax: 20_000, txnReplyBytesMax: 1_114_112 },
-    ...{ sessionsMax: 10_000, sessionWindow: 1024, sessionIdleMs: 86_400_000 },
-    ...{ sessionReplyBytesMax: 2_097_152, replyBytesMax: 8_388_608 },
-    ...{ historyChangesMax: 500_000, historyBytesMax: 33_554_432 },
-    ...{ leasesMax: 100_000, leaseKeysMax: 10_000, leaseMsMin: 100, leaseMsMax: 31_536_000_000 },
-    ...{ expiryLeasesMax: 256, expiryKeysMax: 10_000 },
+    ...limitsOfBothLevels,
+    ...{ keyBytesMax: 1024, valueBytesMax: 1_048_576, requestBytesMax: 1_048_576 },
+    ...{ changeBytesMax: 1_170_000, txnReplyBytesMax: 1_114_112 },
+    ...{ txnOperationsMax: 512, compareNodesMax: 128, txnDepthMax: 8 },
+    ...{ leaseKeysMax: 10_000, leaseKeyBytesMax: 524_288, leaseMsMax: 31_536_000_000 },
+  });
+});
+
+test("the limits of level 2 are those of 10694993", () => {
+  expect(limitsAt(featureLevel(2))).toMatchObject({
+    ...limitsOfBothLevels,
+    ...{ keyBytesMax: 1_572_864, valueBytesMax: 1_572_864, requestBytesMax: 3_145_728 },
+    ...{ changeBytesMax: 3_785_728, txnReplyBytesMax: 2_359_296 },
+    ...{ txnOperationsMax: 10_000, compareNodesMax: 10_000, txnDepthMax: 130 },
+    ...{ leaseKeysMax: Infinity, leaseKeyBytesMax: Infinity, leaseMsMax: 9_000_000_000_000 },
+  });
+});
+
+test("each supported level has limits", () => {
+  expect(levelTable.limits).toHaveLength(latestLevel);
+});
+
+describe("an invented level", () => {
+  // It introduces "noop", "abort", and values above 1.2 MB.
+  const [below, invented] = [latestLevel, featureLevel(latestLevel + 1)];
+  const earlier = levelTable.limits.map((limits) => ({
+    ...limits,
+    valueBytesMax: Math.min(limits.valueBytesMax, 1_200_000),
+  }));
+  const levels = {
+    ...levelTable,
+    limits: [...earlier, storeLimits],
+    operations: { ...levelTable.operations, noop: invented, abort: invented },
+  };
+  const author = encodeAuthor({ serial: 1, name: "app", child: null, isOnBehalf: false });
+  const encode = (operation) =>
+    encodeCommand({ kind: "request", session: 1, sequence: 1, acknowledged: 1, operation });
+  const large = putOperation("k", new Uint8Array(1_200_001));
+  const txn = (success, more = {}) =>
+    ({
+      kind: "txn",
+      compare: { kind: "and", operands: [] },
+      success,
+      failure: [],
+      ...more,
+    }) as const;
+  const longKey = putOperation("k".repeat(1025), new Uint8Array());
+
+  function isApplied(level, bytes): boolean {
+    const machine = storeDefinition({ levels }).create();
+    machine.setLevel(level);
+    return machine.apply(bytes, { index: logIndex(1), time: millis(1) }, null) !== null;
+  }
+
+  for (const [name, operation] of Object.entries({
+    "a new operation": { kind: "noop" },
+    "a large put": large,
+    "a large operation of level 2": { ...large, kind: "update" },
+    "a large put in a transaction": txn([large]),
+    "a new step beside a key that is too long for level 1": txn([longKey, { kind: "abort" }]),
+    "a new step in an unbounded transaction": txn([{ kind: "abort" }], { isUnbounded: true }),
+  }))
+    test(`refuses ${name} one level below, also with an author`, () => {
+      const bytes = encode(operation);
+      expect(storeDefinition({ levels }).create().validate(bytes)?.level).toBe(invented);
+      for (const command of [bytes, withAuthor(author, bytes)])
+        expect([isApplied(below, command), isApplied(invented, command)]).toEqual([false, true]);
+    });
+
+  test("leaves the large and the authored commands of level 2 there", () => {
+    const small = encode({ kind: "delete", key: "k" });
+    for (const command of [encode(longKey), withAuthor(author, small)])
+      expect([1, 2].map((level) => isApplied(level, command))).toEqual([false, true]);
   });
 });
 
