@@ -146,6 +146,8 @@ export async function writeFolder(options: {
 
 export const fixturesFolder = join(dirname(import.meta.dir), "fixtures");
 
+export const isDataOfFixture = (path: string): boolean => !/(\.txt|\.lock.*|secret)$/.test(path);
+
 /** The folders in tests/fixtures. The log of a cluster whose members have changed contains its ports. */
 export const fixtures = [
   { name: "format-1-log", release: "c388a25", hasSnapshots: false, basePort: 23_101 },

@@ -1,0 +1,148 @@
+/**
+ * The data of an application that uses all features of level 2: how it is written, how a release reports it, and what must still
+ * work after it was opened, restored or imported. tests/fixtures/level-2 has it as 10694993 wrote it.
+ */
+import { expect } from "bun:test";
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
+import type { Boat } from "../../src/index.ts";
+import { eventually } from "./real-cluster.ts";
+import { fixturesFolder } from "./released-data.ts";
+
+export const level2Folder = join(fixturesFolder, "level-2");
+
+/** The secret of the recorded cluster. Its named keys are derived from it. */
+export const level2Secret = `peer:${"5e".repeat(32)}\n`;
+
+/** The data is written twice. The first part is in the snapshot and in the full copy of the backup, the second one follows them. */
+export const parts = ["first", "second"] as const;
+
+const yearMs = 365 * 86_400_000;
+const rateLimit = { limit: 5, windowMs: 30 * yearMs };
+
+/** Adds a job, and closes the client while its handler runs, as a crash does. */
+async function leaveRunning(boat: Boat, part: string, id: string, ttlMs: number): Promise<void> {
+  const queue = boat.queue(`${part}-mail`);
+  const began = Promise.withResolvers<void>();
+  await queue.add({ to: id }, { id });
+  const handler = () => new Promise<void>(() => began.resolve());
+  await queue.work(handler, { ttlMs, prefetch: 0, onError: () => {} });
+  await began.promise;
+  boat.close();
+}
+
+/** `open` returns a new client. Only one is open at a time. */
+export async function writeApplicationData(open: () => Promise<Boat>, part: string): Promise<void> {
+  let boat = await open();
+  await boat.put(`${part}/color`, "blue");
+  await boat.put(`${part}/color`, "green");
+  await boat.put(`${part}/bytes`, new Uint8Array([0, 255, 10, 128]));
+  await boat.put(`${part}/${"long-".repeat(210)}`, "a key above the limit of level 1");
+  await boat.put(`${part}/deleted`, "1");
+  await boat.delete(`${part}/deleted`);
+  await boat.put(`${part}/ttl`, "1", { ttlMs: 20 * yearMs });
+  await boat.put(`${part}/ttl`, "kept", { keepLease: true });
+  await boat.increment(`${part}/ttl-counter`, 7, { ttlMs: 21 * yearMs });
+  await boat.txn({ do: [{ put: `${part}/ttl-step`, value: "1", ttlMs: 22 * yearMs }] });
+  const lease = await boat.lease({ ttlMs: 23 * yearMs });
+  for (const name of ["a", "b"]) await boat.put(`${part}/leased/${name}`, name, { lease });
+  for (let call = 0; call < 3; call++) await boat.rateLimit(`${part}-api`, rateLimit);
+
+  const queue = boat.queue<{ to: string }>(`${part}-mail`);
+  for (const [id, attempts] of Object.entries({ done: 1, failed: 1, retried: 2 })) {
+    const began = Promise.withResolvers<void>();
+    await queue.add({ to: id }, { id, keepIdMs: 24 * yearMs });
+    const worker = await queue.work(
+      (_, { tx }) => {
+        began.resolve();
+        if (id !== "done") throw new Error("no such mailbox");
+        tx.put(`${part}/sent/${id}`, id);
+      },
+      { attempts, backoffMs: 3_600_000, onError: () => {} },
+    );
+    await began.promise;
+    await worker.stop();
+  }
+  await leaveRunning(boat, part, "running", 3_600_000);
+  await leaveRunning(await open(), part, "abandoned", 1000);
+
+  boat = await open();
+  await boat.queue(`${part}-mail`).add({ to: "waiting" }, { id: "waiting" });
+  await boat.queue(`${part}-mail`).add({ to: "delayed" }, { id: "delayed", delayMs: 25 * yearMs });
+  // It outlasts the lease of the abandoned job.
+  await boat.put(`${part}/expired`, "1", { ttlMs: 1500 });
+  await eventually("a key expires", async () =>
+    (await boat.get(`${part}/expired`)) ? null : true,
+  );
+  await boat.dispose();
+}
+
+export type ApplicationData = Awaited<ReturnType<typeof readApplicationData>>;
+
+const textOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString("latin1");
+
+/** Every key with its last versions, and the queues. */
+export async function readApplicationData(boat: Boat) {
+  const entries = await boat.list();
+  const keys = entries.map(async ({ key, bytes, revision }) => {
+    const versions = (await boat.history(key, { limit: 3 })).map((version) =>
+      "bytes" in version ? { ...version, bytes: textOf(version.bytes) } : version,
+    );
+    return { key, value: textOf(bytes), revision, ttlMs: await boat.ttl(key), versions };
+  });
+  const queues = (await boat.queues()).map(async (name) => {
+    const queue = boat.queue(name);
+    return { name, counts: await queue.counts(), failed: await queue.failed() };
+  });
+  const data = {
+    revision: entries.revision,
+    keys: await Promise.all(keys),
+    queues: await Promise.all(queues),
+  };
+  return JSON.parse(JSON.stringify(data)) as typeof data;
+}
+
+/** What 10694993 has reported about a fixture. */
+export const describeLevel2 = (name: "cluster" | "full-copy" | "embedded") =>
+  JSON.parse(readFileSync(join(level2Folder, `${name}.json`), "utf8"));
+
+/** A restore and an import give the keys new revisions, and no history. */
+export async function expectApplicationData(
+  boat: Boat,
+  expected: ApplicationData,
+  { hasRevisions }: { readonly hasRevisions: boolean },
+): Promise<void> {
+  const comparable = ({ revision, keys, queues }: ApplicationData) => ({
+    keys: keys.map(({ key, value, ttlMs, ...history }) => ({
+      // Time has passed, so it is rounded up to ten minutes.
+      ...{ key, value, ttl: ttlMs === null ? null : Math.ceil(ttlMs / 600_000) },
+      ...(hasRevisions ? history : {}),
+    })),
+    queues,
+    ...(hasRevisions ? { revision } : {}),
+  });
+  const actual = await readApplicationData(boat);
+  expect(comparable(actual)).toMatchObject(comparable(expected));
+  const oldest = Math.min(...actual.keys.map(({ revision }) => revision));
+  if (!hasRevisions) expect(oldest).toBeGreaterThan(expected.revision);
+}
+
+/** Goes on with the work of the application. */
+export async function expectApplicationToContinue(boat: Boat, part: string): Promise<void> {
+  const admission = await boat.rateLimit(`${part}-api`, { ...rateLimit, cost: 2 });
+  expect(admission).toMatchObject({ allowed: true, remaining: 0 });
+  expect((await boat.rateLimit(`${part}-api`, rateLimit)).allowed).toBe(false);
+
+  const queue = boat.queue<{ to: string }>(`${part}-mail`);
+  for (const id of ["done", "failed", "retried", "running", "abandoned", "waiting", "delayed"])
+    expect(await queue.add({ to: "again" }, { id })).toMatchObject({ id, added: false });
+  await queue.retry("failed");
+  const worker = await queue.work(({ id, data }, { tx }) => tx.put(`${part}/sent/${id}`, data.to));
+  const sent = await eventually("the jobs that are due have run", async () => {
+    const entries = await boat.list({ prefix: `${part}/sent/` });
+    return entries.length < 4 ? null : entries.map((entry) => entry.text());
+  });
+  await worker.stop();
+  expect(sent).toEqual(["abandoned", "done", "failed", "waiting"]);
+  expect(await queue.counts()).toMatchObject({ waiting: 0, delayed: 2, running: 1, failed: 0 });
+}
