@@ -1,8 +1,11 @@
 /** Locks, elections and leases of the library on a simulated cluster: disposal, fencing, arguments, observers. */
 import { describe, expect, test } from "bun:test";
 import { subscribe, unsubscribe } from "node:diagnostics_channel";
-import type { Boat, BoatError, CallMessage, Entry, Held } from "../../../src/index.ts";
+import { emptyBytes } from "../../../src/base/bytes.ts";
+import type { Boat, BoatError, CallMessage, Held } from "../../../src/index.ts";
+import { putOperation } from "../../../src/store/operations/command.ts";
 import { type TestCluster, testCluster } from "../../../src/testing.ts";
+import { simulatedEtcd } from "../gateway/simulated-etcd.ts";
 
 async function start() {
   const cluster = await testCluster();
@@ -299,17 +302,22 @@ describe("a holder whose entry another writer changes", () => {
     semaphore: (boat: Boat, work) => boat.semaphore("a", 2, { ttlMs }, work),
   };
   const changes = {
-    deletes: (boat: Boat, { key }: Entry) => boat.delete(key),
-    overwrites: (boat: Boat, { key }: Entry) => boat.put(key, "other"),
-    "rewrites with its lease": (boat: Boat, { key, bytes, lease }: Entry) =>
-      boat.put(key, bytes, { lease: { id: lease } as never }),
+    deletes: (key: string) => ({ kind: "delete", key }) as const,
+    overwrites: (key: string) => putOperation(key, emptyBytes),
+    "rewrites with its lease": (key: string) =>
+      ({
+        ...putOperation(key, emptyBytes),
+        kind: "update",
+        expiry: { kind: "keep" },
+      }) as const,
   };
+  const keyOf = ({ isHeld }: Held): string => (isHeld as { key: string }).key;
   const cases = Object.keys(holds).flatMap((kind) =>
     Object.keys(changes).map((how) => [kind, how]),
   );
 
   test.each(cases)("%s, %s: is told long before its next renewal", async (kind, how) => {
-    const { cluster, boat, other } = await start();
+    const { cluster, boat, store } = await simulatedEtcd();
     let held!: Held;
     const work = (own: Held) => {
       held = own;
@@ -318,24 +326,23 @@ describe("a holder whose entry another writer changes", () => {
     const result = outcome(holds[kind](boat, work));
     await cluster.advance("1s");
     expect(held.signal.aborted).toBe(false);
-    await changes[how](other, (await other.list())[0]!);
+    await store.request(changes[how](keyOf(held)));
     await cluster.advance("50ms");
     expect([held.signal.aborted, await result]).toEqual([true, "lock-lost"]);
   });
 
   test("is told of a change before its watch began, and not of other entries", async () => {
-    const { cluster, boat, other } = await start();
+    const { cluster, boat, store } = await simulatedEtcd();
     const [first, second] = [await boat.lock("a", { ttlMs }), await boat.lock("a/b", { ttlMs })];
-    const [entry] = await other.list({ prefix: "lock/a/b/" });
-    await changes["rewrites with its lease"](other, entry!);
-    await other.put(`${(first.isHeld as { key: string }).key}0`, "");
+    await store.request(changes["rewrites with its lease"](keyOf(second)));
+    await boat.put(`${keyOf(first)}0`, "");
     await cluster.advance("1s");
     expect([first.signal.aborted, second.signal.aborted]).toEqual([false, true]);
   });
 
   test("learns it from the release, if its work was too short for a watch", async () => {
     const { boat, other } = await start();
-    const work = ({ isHeld }: Held) => other.delete((isHeld as { key: string }).key);
+    const work = (held: Held) => other.delete(keyOf(held));
     expect(await outcome(boat.lock("a", work))).toBe("lock-lost");
   });
 });
