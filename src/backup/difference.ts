@@ -1,7 +1,7 @@
 /** Compares the keys of a backup with those of a cluster. Both are sorted, so one page of each is in memory. */
 import { bytesEqual } from "../base/bytes.ts";
 import { leaseBytes } from "../store/keys/quota.ts";
-import { type KeyVersion, noLease } from "../store/operations/command.ts";
+import { type KeyVersion, type LeaseId, noLease } from "../store/operations/command.ts";
 
 /** What a restore does with a key. `version` is that of the backup; for "deleted", that of the cluster. */
 export type Difference = {
@@ -20,8 +20,9 @@ type Page = { readonly items: readonly KeyVersion[] };
 export async function* compareKeys(
   saved: Iterable<readonly KeyVersion[]>,
   current: AsyncIterable<Page> | Iterable<Page>,
+  isSameLease = (saved: LeaseId, current: LeaseId): boolean => saved === current,
 ): AsyncGenerator<readonly Difference[]> {
-  const rest = Iterator.from(saved).flatMap((page) => page.values());
+  const rest = versionsOf(saved);
   let next = rest.next().value;
   let group: Difference[] = [];
   let bytes = 0;
@@ -45,8 +46,9 @@ export async function* compareKeys(
       for (; next !== undefined && next.key < item.key; next = rest.next().value)
         if (add("added", next)) yield take();
       if (next?.key === item.key) {
-        const isEqual = next.lease === item.lease && bytesEqual(next.value!, item.value!);
-        const addedBytes = next.lease === noLease || next.lease === item.lease ? 0 : leaseBytes;
+        const hasSameLease = isSameLease(next.lease, item.lease);
+        const isEqual = hasSameLease && bytesEqual(next.value!, item.value!);
+        const addedBytes = next.lease === noLease || hasSameLease ? 0 : leaseBytes;
         const grows = next.value!.length + addedBytes > item.value!.length;
         add(isEqual ? "unchanged" : "changed", next, grows);
         next = rest.next().value;
@@ -56,6 +58,10 @@ export async function* compareKeys(
   }
   for (; next !== undefined; next = rest.next().value) if (add("added", next)) yield take();
   yield take();
+}
+
+function* versionsOf(pages: Iterable<readonly KeyVersion[]>): Generator<KeyVersion, undefined> {
+  for (const page of pages) yield* page;
 }
 
 const groupBytes = 256 << 10;

@@ -6,17 +6,42 @@
  * by an index in memory, and replace those of the run.
  */
 import { must } from "../base/assert.ts";
+import { formatDuration } from "../base/duration.ts";
 import { noRevision, type Revision } from "../base/ids.ts";
 import { readU32, writeU32 } from "../base/little-endian.ts";
-import type { KeyVersion, LeaseId } from "../store/operations/command.ts";
+import { pluralize } from "../base/plural.ts";
+import { formatInterval } from "../client/denial.ts";
+import { type KeyVersion, type LeaseId, noLease } from "../store/operations/command.ts";
 import { keyVersion } from "../store/operations/encoding.ts";
+import { keyInterval } from "../store/operations/rights.ts";
 import { Spool } from "./spool.ts";
 
 const pageLimits = { bytesMax: 1 << 20, keysMax: 4096 } as const;
 const lengthBytes = 4;
 
-/** The TTL of a lease that had ended before its TTL could be read. */
-const endedLeaseTtlMs = 10_000;
+/** Stands in for the TTL of a lease that had ended before it could be read. */
+const unknownTtlMs = 10_000;
+const shownKeysMax = 3;
+
+/** Counts the keys for which `ttlOf` returns no real TTL. */
+export class UnknownTtls {
+  #count = 0;
+  readonly #shown: string[] = [];
+
+  check(copy: KeyCopy, { key, lease }: KeyVersion): void {
+    if (lease === noLease || copy.ttls.has(lease)) return;
+    this.#count += 1;
+    if (this.#count <= shownKeysMax) this.#shown.push(formatInterval(keyInterval(key)));
+  }
+
+  get warnings(): readonly string[] {
+    if (this.#count === 0) return [];
+    const keys = `${this.#shown.join(", ")}${this.#count > shownKeysMax ? ", …" : ""}`;
+    return [
+      `the TTL of ${pluralize(this.#count, "key")} is unknown, because the lease had ended before it was read; ${formatDuration(unknownTtlMs)} stands in for it: ${keys}`,
+    ];
+  }
+}
 
 export class KeyCopy implements Disposable {
   revision: Revision = noRevision;
@@ -32,7 +57,14 @@ export class KeyCopy implements Disposable {
   }
 
   ttlOf(lease: LeaseId): number {
-    return this.ttls.get(lease) ?? endedLeaseTtlMs;
+    return this.ttls.get(lease) ?? unknownTtlMs;
+  }
+
+  /** The leases of these versions, without those whose TTL is unknown. */
+  leasesOf(items: readonly KeyVersion[]): { lease: LeaseId; ttlMs: number }[] {
+    return [...new Set(items.map(({ lease }) => lease))].flatMap((lease) =>
+      this.ttls.has(lease) ? [{ lease, ttlMs: this.ttlOf(lease) }] : [],
+    );
   }
 
   /** Replaces earlier versions of the key. A version without a value deletes it. */

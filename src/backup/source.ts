@@ -14,6 +14,7 @@ import {
   type BackupAnswer,
   type BackupQuery,
   backupChunkBytes,
+  ttlQueryLeasesMax,
 } from "../protocol/backup-messages.ts";
 import { SnapshotDecoder } from "../storage/snapshot.ts";
 import { isInRange } from "../store/keys/keyspace.ts";
@@ -21,6 +22,7 @@ import {
   type KeyRange,
   type KeyVersion,
   type LeaseId,
+  type ListedLease,
   type ListOperation,
   noLease,
   type ReadOperation,
@@ -33,7 +35,7 @@ import { type ChangePage, changePageSchema } from "../store/watches/change-pages
 import { KeyCopy } from "./key-copy.ts";
 import { TemporaryFileError } from "./spool.ts";
 
-export type NodeAccess = Pick<Client, "now" | "submitToNode" | "report">;
+export type NodeAccess = Pick<Client, "now" | "clock" | "submitToNode" | "report">;
 
 type SourceOptions = {
   /** Throws the caller's error if there is no reply. */
@@ -41,6 +43,8 @@ type SourceOptions = {
   /** Without it, only the store is read. */
   readonly nodes: NodeAccess | undefined;
   readonly throwIfAborted: () => void;
+  /** Default: `Date.now`. */
+  readonly unixMs?: () => number;
   readonly onProgress?: (progress: CopyProgress) => void;
 };
 
@@ -65,6 +69,8 @@ const sourceLimits = {
 
 /** Nodes that support this feature level answer backup requests, whatever the level of the cluster is. */
 const servingLevel = 2;
+/** Those that support this one also know the TTLs of ended leases. */
+const endedLeasesLevel = 3;
 
 /** The revision of a list is compacted, and no node has supplied a snapshot instead. */
 export class CompactedError extends OperatorError {
@@ -113,15 +119,33 @@ export class BackupSource {
     return Promise.any(answered).catch(() => null);
   }
 
-  async leaseTtls(): Promise<ReadonlyMap<LeaseId, number>> {
-    const ttls = new Map<LeaseId, number>();
+  async leases(): Promise<ReadonlyMap<LeaseId, ListedLease>> {
+    const leases = new Map<LeaseId, ListedLease>();
     for (let after = noLease, hasMore = true; hasMore; ) {
       const operation = { kind: "leases", after, limit: storeLimits.listKeysMax } as const;
       const page = must(await this.read(operation, "leases-listed"), "leases can be listed");
-      for (const { lease, ttlMs } of page.items) ttls.set(lease, ttlMs);
+      for (const item of page.items) leases.set(item.lease, item);
       [after, hasMore] = [page.items.at(-1)?.lease ?? after, page.hasMore];
     }
-    return ttls;
+    return leases;
+  }
+
+  async leaseTtls(): Promise<ReadonlyMap<LeaseId, number>> {
+    return new Map([...(await this.leases())].map(([id, { ttlMs }]) => [id, ttlMs]));
+  }
+
+  /** Asks the nodes for the TTLs of leases that have ended, and adds them to `ttls`. A named key may not ask. */
+  async #addEndedTtls(leases: readonly LeaseId[], ttls: Map<LeaseId, number>): Promise<void> {
+    const unknown = () => leases.filter((lease) => !ttls.has(lease)).slice(0, ttlQueryLeasesMax);
+    if (unknown().length === 0) return;
+    if (this.#serving.length === 0) this.#serving = await this.servingNodes();
+    for (const node of this.#serving) {
+      if (node.status.supportedLevel < endedLeasesLevel || unknown().length === 0) continue;
+      const query = { kind: "ttls", leases: unknown() } as const;
+      const answer = await this.#query(node, query, sourceLimits.statusMs);
+      const page = answer?.kind === "data" ? changePageSchema.decode(answer.bytes) : null;
+      for (const { lease, ttlMs } of page?.leases ?? []) ttls.set(lease, ttlMs);
+    }
   }
 
   /** The pages of a list at one revision. Adds the TTLs of their leases to `ttls`. */
@@ -136,10 +160,12 @@ export class BackupSource {
     };
     let hasLeases = false;
     for await (const page of readPages(read, first)) {
-      if (!hasLeases && page.items.some(({ lease }) => lease !== noLease)) {
+      const leases = page.items.map(({ lease }) => lease).filter((lease) => lease !== noLease);
+      if (!hasLeases && leases.length > 0) {
         hasLeases = true;
-        for (const [lease, ttlMs] of await this.leaseTtls()) ttls.set(lease, ttlMs);
+        for (const { lease, ttlMs } of (await this.leases()).values()) ttls.set(lease, ttlMs);
       }
+      await this.#addEndedTtls(leases, ttls);
       yield page;
     }
   }
@@ -149,19 +175,31 @@ export class BackupSource {
    * revision. A list costs the nodes less, above all for a part of the keys.
    */
   async copy(first: ListOperation): Promise<KeyCopy> {
-    let listed = noRevision;
+    const isAnyRevision = first.revision === noRevision;
+    let [listed, lacksTtl] = [noRevision, false];
+    const copy = await collect(async (copy) => {
+      for await (const { revision, items } of this.#list(first, copy.ttls)) {
+        listed = revision;
+        copy.revision = revision;
+        for (const item of items) copy.add(item);
+        lacksTtl ||= items.some(({ lease }) => lease !== noLease && !copy.ttls.has(lease));
+        this.#options.onProgress?.({ kind: "listing", bytes: copy.bytes });
+      }
+    }).catch((error: unknown) => {
+      if (error instanceof CompactedError && isAnyRevision) return null;
+      throw error;
+    });
+    if (copy === null) return this.#copySnapshot(first, listed);
+    if (!lacksTtl || !isAnyRevision) return copy;
     try {
-      return await collect(async (copy) => {
-        for await (const { revision, items } of this.#list(first, copy.ttls)) {
-          listed = revision;
-          copy.revision = revision;
-          for (const item of items) copy.add(item);
-          this.#options.onProgress?.({ kind: "listing", bytes: copy.bytes });
-        }
-      });
+      // Nodes of release 0.2.0 forget a lease when it ends. A snapshot has the leases of all its keys.
+      const exact = await this.#copySnapshot(first, listed);
+      copy[Symbol.dispose]();
+      return exact;
     } catch (error) {
-      if (!(error instanceof CompactedError) || first.revision !== noRevision) throw error;
-      return this.#copySnapshot(first, listed);
+      if (error instanceof OperatorError) return copy;
+      copy[Symbol.dispose]();
+      throw error;
     }
   }
 
@@ -247,7 +285,10 @@ export class BackupSource {
       if (answer?.kind === "snapshot") return answer;
       if (answer === null) break;
       this.#options.onProgress?.({ kind: "waiting", node: node.status.id });
-      await Bun.sleep(sourceLimits.pollMs);
+      const { clock } = must(this.#options.nodes, "the node is one of them");
+      await new Promise<void>((resolve) =>
+        clock.scheduleAt(addMs(clock.now(), sourceLimits.pollMs), resolve),
+      );
     }
     throw new FetchFailed();
   }
@@ -300,7 +341,7 @@ export class BackupSource {
     const reports = this.#askAll().map(async (asked) => {
       const node = await asked;
       if (node === null || node.status.supportedLevel < servingLevel) return;
-      const ageMs = Math.max(0, Math.ceil(Date.now() - timeMs));
+      const ageMs = Math.max(0, Math.ceil((this.#options.unixMs ?? Date.now)() - timeMs));
       await this.#query(node, { kind: "stored", revision, ageMs }, sourceLimits.statusMs);
     });
     await Promise.all(reports);
@@ -332,8 +373,8 @@ export class BackupSource {
     const deadline = addMs(nodes.now, timeoutMs);
     const result = await nodes.submitToNode({ address, deadline, query });
     const denial = denialIn(result);
-    // Without a report, a backup is complete too.
-    const isForData = query.kind === "backup" && query.query.kind !== "stored";
+    // A backup can do without a report, and without the TTLs of ended leases.
+    const isForData = query.kind === "backup" && !["stored", "ttls"].includes(query.query.kind);
     if (denial !== null && isForData) throw deniedError(explainDenial(denial));
     return result.kind === "node-response" ? result.response : null;
   }

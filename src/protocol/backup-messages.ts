@@ -2,10 +2,12 @@
  * The messages with which a backup reads from one node: its snapshot file in chunks, and the changes of its state machine. Every
  * request names all that it wants, so requests can be repeated, and several can be in flight.
  */
-import { bytes, index, revision, struct, uint, union, type ValueOf } from "./schema.ts";
+import { array, bytes, index, revision, struct, uint, union, type ValueOf } from "./schema.ts";
 
 /** Size of a chunk, except for the last one of a file. */
 export const backupChunkBytes = 1 << 19;
+
+export const ttlQueryLeasesMax = 4096;
 
 const backupQuery = union({
   /** Asks for a snapshot that contains this log entry. If the node has none, it takes one. */
@@ -16,8 +18,16 @@ const backupQuery = union({
   changes: [2, { from: revision, to: revision, skip: uint }],
   /** A backup has stored this revision, and with it every write that is older than `ageMs`. */
   stored: [3, { revision, ageMs: uint }],
+  /** Asks for the TTLs of leases that may have ended, in a page without changes. For nodes that support feature level 3. */
+  ttls: [4, { leases: array(uint, ttlQueryLeasesMax) }],
 });
 export type BackupQuery = ValueOf<typeof backupQuery>;
+
+/** The queries that the state machine answers. */
+export type ChangesQuery = Extract<BackupQuery, { kind: "changes" | "ttls" }>;
+
+export const isChangesQuery = (query: BackupQuery): query is ChangesQuery =>
+  query.kind === "changes" || query.kind === "ttls";
 
 const backupAnswer = union({
   /** The node does not have it yet. */

@@ -12,10 +12,10 @@ import { addMs, distantPast, type LogIndex, type Millis, millis } from "../base/
 import { type Sexp, tagged } from "../base/sexpr.ts";
 import {
   type BackupAnswer,
-  type BackupQuery,
   type BackupRequest,
   backupChunkBytes,
   backupResponseSchema,
+  type ChangesQuery,
 } from "../protocol/backup-messages.ts";
 import type { SnapshotManager } from "./snapshots/manager.ts";
 import type { SnapshotFile } from "./snapshots/snapshot-file.ts";
@@ -35,7 +35,7 @@ type BackupServerOptions = {
   readonly snapshots: Pick<SnapshotManager, "current" | "chunkReader" | "request" | "onUnpinned">;
   /** Whether the free space of the disk is sufficient for the next snapshot. */
   readonly hasDiskRoom: () => boolean;
-  readonly readChanges: (query: Extract<BackupQuery, { kind: "changes" }>) => BackupAnswer;
+  readonly readChanges: (query: ChangesQuery) => BackupAnswer;
 };
 
 export class BackupServer {
@@ -73,6 +73,7 @@ export class BackupServer {
         );
       }
       case "changes":
+      case "ttls":
         return respond(readChanges(query));
       case "stored":
         if (this.#stored === null || now - query.ageMs >= this.#stored.at)

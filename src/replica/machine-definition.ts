@@ -6,7 +6,7 @@ import type { NodeEvent } from "../base/node-event.ts";
 import type { Sexp } from "../base/sexpr.ts";
 import type { AnyDenial, Caller, Verdict } from "../machine/access.ts";
 import type { Restore, StateMachine } from "../machine/state-machine.ts";
-import type { BackupAnswer, BackupQuery } from "../protocol/backup-messages.ts";
+import type { BackupAnswer, ChangesQuery } from "../protocol/backup-messages.ts";
 import type { OnUnknown } from "../protocol/batch.ts";
 import type { DatagramKind } from "../protocol/datagram.ts";
 import type { TransferMessage } from "../protocol/reliable-transfer.ts";
@@ -24,7 +24,7 @@ export type MachineDefinition<Machine extends StateMachine = StateMachine> = {
   /** Size of the data in the reply to a query. The reads of one turn have a limit for it. Default: 0. */
   payloadBytes?(reply: unknown): number;
   /** For backups that follow the changes of the machine. Default: no changes are kept. */
-  readChanges?(machine: Machine, query: Extract<BackupQuery, { kind: "changes" }>): BackupAnswer;
+  readChanges?(machine: Machine, query: ChangesQuery): BackupAnswer;
   /** For the recent entries in the activity of a node. Returns null if the command is unknown. */
   summarize?(command: Uint8Array): CommandSummary | null;
   /** Fields for the status of a node. */

@@ -31,6 +31,7 @@ import type { Caller } from "../machine/access.ts";
 import { latestLevel } from "../machine/feature-level.ts";
 import type { StateMachine } from "../machine/state-machine.ts";
 import type { ActivityRequest, NodeActivity } from "../protocol/activity.ts";
+import { isChangesQuery } from "../protocol/backup-messages.ts";
 import type { DatagramToSend, ReceivedDatagram } from "../protocol/datagram.ts";
 import type { LevelMessage, LinkProbe, RepairRequest } from "../protocol/peer-messages.ts";
 import type { TransferMessage } from "../protocol/reliable-transfer.ts";
@@ -149,7 +150,7 @@ const reclaimMs = 1;
 const needsMachine = (message: IncomingMessage): boolean =>
   message.kind === "service" ||
   message.kind === "store-hash" ||
-  (message.kind === "backup-request" && message.request.query.kind === "changes");
+  (message.kind === "backup-request" && isChangesQuery(message.request.query));
 
 export type ReplicaSettings = ReplicaTransportSettings &
   AccessSettings & {

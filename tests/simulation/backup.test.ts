@@ -1,7 +1,8 @@
 /** `Backup` and `loadBackup` with a simulated node and a target in memory. */
 import { afterEach, expect, setSystemTime, test } from "bun:test";
 import { Backup, type BackupEvent } from "../../src/backup/backup.ts";
-import { loadBackup, type Moment, verifyBackup } from "../../src/backup/restore.ts";
+import { loadBackup, verifyBackup } from "../../src/backup/load.ts";
+import type { Moment } from "../../src/backup/moment.ts";
 import { BackupSource } from "../../src/backup/source.ts";
 import { BackupTarget } from "../../src/backup/target.ts";
 import { concat, decodeUtf8, encodeUtf8 } from "../../src/base/bytes.ts";

@@ -11,10 +11,12 @@ import {
   type LeaseId,
   type LeaseOrigin,
   type ListedLease,
+  noLease,
   type StoreLimits,
   storeLimits,
 } from "../operations/command.ts";
 import { withLeaseTag } from "../operations/lease-tags.ts";
+import { EndedLeases } from "./ended-leases.ts";
 import { ExpiryHeap } from "./expiry-heap.ts";
 
 export type Lease = {
@@ -37,6 +39,7 @@ export type Leases = {
   /** In the order in which they were created. */
   readonly byId: Map<LeaseId, Lease>;
   readonly expiryHeap: ExpiryHeap;
+  readonly ended: EndedLeases;
   /** Added to the log index for the id of a new lease. Only a jump (jump.ts) raises it. */
   idOffset: number;
 };
@@ -45,6 +48,7 @@ export const createLeases = (limits: Partial<StoreLimits> = {}): Leases => ({
   limits: { ...storeLimits, ...limits },
   byId: new Map(),
   expiryHeap: new ExpiryHeap(),
+  ended: new EndedLeases(),
   idOffset: 0,
 });
 
@@ -134,6 +138,23 @@ export function detachKey(leases: Leases, id: LeaseId, key: string): void {
 export function removeLease(leases: Leases, lease: Lease): void {
   leases.byId.delete(lease.id);
   leases.expiryHeap.remove(lease.id);
+  // As many as the history can have changes.
+  const { historyChangesMax, historyBytesMax, changeHeaderBytes } = leases.limits;
+  const countMax = Math.min(historyChangesMax, historyBytesMax / changeHeaderBytes);
+  leases.ended.add(lease.id, lease.ttlMs, countMax);
+}
+
+/** The TTLs of those of the leases that exist, or have ended recently. */
+export function ttlsOf(
+  { byId, ended }: Leases,
+  ids: Iterable<LeaseId>,
+): { readonly lease: LeaseId; readonly ttlMs: number }[] {
+  const distinct = [...new Set(ids)].filter((id) => id !== noLease);
+  const endedTtls = ended.find(distinct.filter((id) => !byId.has(id)));
+  return distinct.flatMap((lease) => {
+    const ttlMs = byId.get(lease)?.ttlMs ?? endedTtls.get(lease);
+    return ttlMs === undefined ? [] : [{ lease, ttlMs }];
+  });
 }
 
 /** Returns expired leases, as many as one log entry may name. */

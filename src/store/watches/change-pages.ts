@@ -3,13 +3,14 @@
  * under full load, and its events do not have the TTLs of their leases.
  */
 import { minRevision, previousRevision } from "../../base/ids.ts";
-import type { BackupAnswer, BackupQuery } from "../../protocol/backup-messages.ts";
+import type { BackupAnswer, ChangesQuery } from "../../protocol/backup-messages.ts";
 import { array, positive, revision, struct, type ValueOf } from "../../protocol/schema.ts";
 import type { Keyspace } from "../keys/keyspace.ts";
-import { type KeyVersion, type LeaseId, storeLimits } from "../operations/command.ts";
+import { ttlsOf } from "../leases/leases.ts";
+import { type KeyVersion, storeLimits } from "../operations/command.ts";
 import { keyVersion } from "../operations/encoding.ts";
 
-/** Versions of keys, and those of their leases that still exist. */
+/** Versions of keys, and the TTLs of their leases, as far as they are known. */
 export const versionsWithLeases = {
   leases: array(struct({ lease: positive, ttlMs: positive }), Number.POSITIVE_INFINITY),
   items: array(keyVersion, Number.POSITIVE_INFINITY),
@@ -22,10 +23,11 @@ export type ChangePage = ValueOf<typeof changePageSchema>;
 /** A page has whole revisions, or a part of one. The limits keep a turn of the node below about 5 ms. */
 const pageLimits = { bytesMax: 1 << 20, changesMax: 4096 } as const;
 
-export function readChangePage(
-  { keys, leases }: Keyspace,
-  query: Extract<BackupQuery, { kind: "changes" }>,
-): BackupAnswer {
+export function readChangePage({ keys, leases }: Keyspace, query: ChangesQuery): BackupAnswer {
+  if (query.kind === "ttls") {
+    const page = { to: keys.revision, leases: ttlsOf(leases, query.leases), items: [] };
+    return { kind: "data", bytes: changePageSchema.encode(page) };
+  }
   if (query.from < keys.firstKnownRevision) return { kind: "gone" };
   let to = minRevision(query.to, keys.revision);
   if (to < query.from) return { kind: "pending" };
@@ -48,9 +50,9 @@ export function readChangePage(
     }
     items.push(change);
   }
-  const ttls = [...new Set<LeaseId>(items.map(({ lease }) => lease))].flatMap((lease) => {
-    const ttlMs = leases.byId.get(lease)?.ttlMs;
-    return ttlMs === undefined ? [] : [{ lease, ttlMs }];
-  });
+  const ttls = ttlsOf(
+    leases,
+    items.map(({ lease }) => lease),
+  );
   return { kind: "data", bytes: changePageSchema.encode({ to, leases: ttls, items }) };
 }

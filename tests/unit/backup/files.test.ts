@@ -12,7 +12,6 @@ import { concat } from "../../../src/base/bytes.ts";
 import { revision } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import { targetType } from "../../../src/cli/commands/cluster/backup.ts";
-import { parseMoment } from "../../../src/cli/commands/cluster/restore.ts";
 import type { KeyVersion } from "../../../src/store/operations/command.ts";
 import { createStore } from "../../../src/store/store.ts";
 import { changePageSchema, readChangePage } from "../../../src/store/watches/change-pages.ts";
@@ -145,20 +144,6 @@ test("a page of changes ends between two revisions", () => {
   ]);
   store.keys.compact(revision(2));
   expect([read(2, 9), read(3, 3)]).toEqual(["gone", "3,3 to 3"]);
-});
-
-test.each([
-  ["42", { kind: "revision", revision: 42 }],
-  ["2026-03-01T12:00:00.5Z", { kind: "time", timeMs: Date.UTC(2026, 2, 1, 12, 0, 0, 500) }],
-  ["2026-03-01 13:00+01:00", { kind: "time", timeMs: Date.UTC(2026, 2, 1, 12) }],
-  ["2026-03-01 13:00:00 +0100", { kind: "time", timeMs: Date.UTC(2026, 2, 1, 12) }],
-  ["2026-03-01 13:00", { kind: "time", timeMs: new Date(2026, 2, 1, 13).getTime() }],
-  ...["0", "", "2026-03-01", "2026-02-30 12:00", "2026-03-01 25:00", "noon"].map((word) => [
-    word,
-    null,
-  ]),
-] as [string, unknown][])("--at %j is %j", (word, moment) => {
-  expect<unknown>(parseMoment(word)).toEqual(moment);
 });
 
 test("a URL that is not one of S3 is no folder", () => {

@@ -2,22 +2,19 @@
 import { formatTime } from "../../../backup/backup-file.ts";
 import { Batches, BatchWriter, type KeyChange } from "../../../backup/batch-writer.ts";
 import { compareKeys, type Difference } from "../../../backup/difference.ts";
-import {
-  formatSpan,
-  type Loaded,
-  loadBackup,
-  type Moment,
-  verifyBackup,
-} from "../../../backup/restore.ts";
+import { formatSpan, type Loaded, loadBackup, verifyBackup } from "../../../backup/load.ts";
+import { type Moment, parseMoment } from "../../../backup/moment.ts";
 import type { BackupTarget } from "../../../backup/target.ts";
 import { formatBytes } from "../../../base/byte-size.ts";
 import { keyJson } from "../../../base/bytes.ts";
+import { formatDuration } from "../../../base/duration.ts";
 import { appliedState, exitCodes, OperatorError } from "../../../base/error.ts";
 import { listAllKeys, noLease } from "../../../store/operations/command.ts";
-import { argument, flag, keyType, option, type ValueType } from "../../args/flag-values.ts";
+import { argument, flag, keyType, option, text } from "../../args/flag-values.ts";
 import { pickExclusive } from "../../args/parse-args.ts";
+import { invalidValue, usageError } from "../../args/usage-errors.ts";
 import { type CommandContext, type CommandInput, command } from "../../command.ts";
-import { formatKey, pluralize, roundMs } from "../../output/format-values.ts";
+import { formatKey, pluralize, roundMs, shellQuote } from "../../output/format-values.ts";
 import { createProgress, formatShare } from "../../output/progress.ts";
 import { Interrupted } from "../../signals.ts";
 import { destinationOf } from "../client/backup-source.ts";
@@ -31,29 +28,33 @@ import { atRevision, readPages } from "../client/read-commands.ts";
 import { executeExpecting } from "../client/run-operation.ts";
 import { targetType } from "./backup.ts";
 
-const timePattern = /^(\d{4}-\d\d-\d\d)[T ](\d\d:\d\d(?::\d\d(?:\.\d+)?)?) ?(Z|[+-]\d\d:?\d\d)?$/;
-
-/** A time without a zone is local time. */
-export function parseMoment(word: string): Moment | null {
+function momentOf(word: string | undefined): Moment {
+  if (word === undefined) return { kind: "latest" };
   const revision = atRevision.parse(word);
   if (revision !== null) return { kind: "revision", revision };
-  const [, day = "", time, zone = ""] = timePattern.exec(word) ?? [];
-  const timeMs = Date.parse(`${day}T${time}${zone}`);
-  // The runtime reads February 30 as a day in March.
-  if (Number.isNaN(timeMs) || !formatTime(Date.parse(day)).startsWith(day)) return null;
-  return { kind: "time", timeMs };
+  const moment = parseMoment(word, { unixMs: Date.now() });
+  if (moment.kind !== "invalid") return moment;
+  const { details } = invalidValue({
+    source: "--at",
+    value: word,
+    expected:
+      "a revision, the name of a backup file, or a time like '2026-03-01 12:00 UTC', @1772366400 or '10m ago'",
+    example: "--at 2026-03-01T12:00:00Z",
+  });
+  throw usageError({ ...details, reason: moment.problem ?? details.reason });
 }
 
-const momentType: ValueType<Moment> = {
-  valueHint: "revision|time",
-  parse: parseMoment,
-  expected: "a revision, or a time like 2026-03-01T12:00:00Z or '2026-03-01 13:00'",
-  example: "2026-03-01T12:00:00Z",
-};
+/** `2026-03-01T12:00:00.000Z, 10m ago` */
+function formatWithAge(timeMs: number): string {
+  const ageMs = Date.now() - timeMs;
+  const unitMs = [3_600_000, 60_000].find((ms) => Math.abs(ageMs) >= 3 * ms) ?? 1000;
+  const age = formatDuration(Math.max(1, Math.round(Math.abs(ageMs) / unitMs)) * unitMs);
+  return `${formatTime(timeMs)}, ${ageMs < 0 ? `${age} in the future` : `${age} ago`}`;
+}
 
 const restoreArgs = {
   target: argument("The folder or s3://BUCKET/PREFIX of `cluster backup`", targetType),
-  at: option("The moment to restore (default: the latest one)", momentType),
+  at: option("The moment to restore (default: the latest one)", text("revision|time")),
   prefix: option("Restore only the keys with this prefix; the cluster may be in use", keyType),
   overwrite: flag(
     "Restore all keys although the cluster has keys; those that the backup lacks are deleted",
@@ -72,11 +73,17 @@ export const restoreCommand = command({
       "what a restore of one prefix would change",
     "rusty-boat cluster restore backups --verify": "check the backup",
   },
-  run(call) {
+  async run(call) {
     for (const other of ["--at", "--prefix", "--overwrite", "--dry-run"] as const)
       pickExclusive(call, ["--verify", other]);
     if (call.args.verify === true) return verify(call.args.target, call.context);
-    return withConnection(call, (scope) => restore(scope, call.args));
+    const { at } = call.args;
+    const moment = momentOf(at);
+    if (moment.kind === "time")
+      await call.context.messages.printLine(
+        `--at ${shellQuote(at!)} is ${formatWithAge(moment.timeMs)}`,
+      );
+    return withConnection(call, (scope) => restore(scope, call.args, moment));
   },
 });
 
@@ -85,9 +92,9 @@ type Counts = Record<Difference["kind"], number>;
 type Differences = AsyncIterable<readonly Difference[]>;
 type Pass = "all" | "freeing" | "growing";
 
-async function restore(scope: OperationScope, args: RestoreArgs): Promise<void> {
+async function restore(scope: OperationScope, args: RestoreArgs, moment: Moment): Promise<void> {
   const { messages, output } = scope.context;
-  const { target, prefix = "", at: moment = { kind: "latest" } } = args;
+  const { target, prefix = "" } = args;
   const isDryRun = args["dry-run"] === true;
   const startedAt = performance.now();
   const onlyAdds = prefix === "" && !isDryRun && args.overwrite !== true;

@@ -2,16 +2,18 @@
 import { exitCodes, OperatorError } from "../base/error.ts";
 import type { Revision } from "../base/ids.ts";
 import type { KeyVersion } from "../store/operations/command.ts";
-import { type BackupHeader, DamagedBackupError, formatTime } from "./backup-file.ts";
+import {
+  type BackupBlock,
+  type BackupHeader,
+  DamagedBackupError,
+  formatTime,
+} from "./backup-file.ts";
 import { type BackupFile, Catalog, type Span } from "./catalog.ts";
 import type { KeyCopy } from "./key-copy.ts";
+import type { Moment } from "./moment.ts";
+import { type OpenFile, readAhead } from "./read-ahead.ts";
 import { collect } from "./source.ts";
 import { type BackupTarget, TargetError } from "./target.ts";
-
-export type Moment =
-  | { readonly kind: "latest" }
-  | { readonly kind: "revision"; readonly revision: Revision }
-  | { readonly kind: "time"; readonly timeMs: number };
 
 type ReadOptions = {
   /** Called for each page. It may throw to end the work. */
@@ -34,6 +36,8 @@ export type Loaded = {
 const precisionMs = 2000;
 /** A running backup removes files that it has merged, or no longer needs. A restore then lists the files again. */
 const attemptsMax = 5;
+/** A transaction that creates and deletes a key has a revision, but no change. A longer run of such revisions is a jump. */
+const unchangedRevisionsMax = 100;
 
 const isVanished = (error: unknown): boolean => error instanceof TargetError && error.isMissing;
 
@@ -144,25 +148,37 @@ async function loadRevision(
   const full = catalog.fulls.findLast(({ to }) => to <= revision);
   const isInSpan = ({ from, to }: Span): boolean => from <= revision && revision <= to;
   if (full === undefined || !catalog.spans().some(isInSpan))
-    throw notInBackupError(`revision ${revision}`, catalog);
+    throw notInBackupError(`revision ${revision}`, catalog, unixTimeHint(revision));
   const changes = catalog.changes.filter(({ from, to }) => to > full.to && from <= revision);
   const totalBytes = [full, ...changes].reduce((sum, { bytes }) => sum + bytes, 0);
   const found = { cluster: 0, timeMs: 0 };
   let bytes = 0;
+  /** The nearest revisions that the store is known to have had. */
+  const near = { before: 0, after: Number.POSITIVE_INFINITY };
+  const noteRevision = (known: number): void => {
+    if (known <= revision) near.before = Math.max(near.before, known);
+    if (known >= revision) near.after = Math.min(near.after, known);
+  };
   const copy = await collect(async (copy) => {
     copy.revision = revision;
     /** The last revision of which all changes are in the copy. */
     let reached = 0;
-    const add = async (file: BackupFile): Promise<void> => {
-      for await (const block of target.read(file)) {
+    const add = async (file: BackupFile, blocks: AsyncIterable<BackupBlock>): Promise<void> => {
+      for await (const block of blocks) {
         if (block.kind === "header") {
           if (file === full) found.cluster = block.cluster;
           if (block.cluster !== found.cluster) throw mixedClustersError(target, file);
           continue;
         }
-        for (const { lease, ttlMs } of block.leases) copy.ttls.set(lease, ttlMs);
+        // Clients can use the id of a lease again, so a later page only fills gaps.
+        for (const { lease, ttlMs } of block.leases)
+          if (reached < revision || !copy.ttls.has(lease)) copy.ttls.set(lease, ttlMs);
+        noteRevision(block.to);
         for (const item of block.items) {
           bytes += sizeOf(item);
+          // A write adds 1 to the revision, also after a jump.
+          noteRevision(item.revision - 1);
+          noteRevision(item.revision);
           const isWanted = item.revision > reached && item.revision <= revision;
           if (isWanted && item.key.startsWith(prefix)) copy.add(item);
         }
@@ -172,24 +188,40 @@ async function loadRevision(
         found.timeMs = block.notAfterMs;
       }
     };
-    await add(full);
+    const addChanges = async (files: Iterable<OpenFile<BackupFile>>): Promise<void> => {
+      for (const { file, blocks } of files) {
+        const before = reached;
+        await add(file, blocks);
+        if (reached === before)
+          throw new DamagedBackupError(`${target.pathOf(file.name)} is damaged`, "it has no page");
+      }
+    };
+    await add(full, target.read(full));
     [reached, found.timeMs] = [full.to, full.timeMs];
+    noteRevision(full.to);
     for (let relistedAt = 0; reached < revision; ) {
-      const file = catalog.changesAt(reached + 1);
-      if (file === undefined) throw notInBackupError(`revision ${revision}`, catalog);
-      const before = reached;
+      const files = changesBetween(catalog, reached, revision);
+      if (files.length === 0) throw notInBackupError(`revision ${revision}`, catalog);
       try {
-        await add(file);
+        await addChanges(readAhead(target, files));
       } catch (error) {
         if (!isVanished(error) || relistedAt === reached) throw error;
         [catalog, relistedAt] = [await target.list(), reached];
-        continue;
       }
-      if (reached === before)
-        throw new DamagedBackupError(`${target.pathOf(file.name)} is damaged`, "it has no page");
     }
+    if (near.after - near.before > unchangedRevisionsMax) throw skippedError(revision, near);
   });
   return { copy, ...found };
+}
+
+/** The files that lead from one revision towards a later one, without a gap. */
+function changesBetween(catalog: Catalog, after: number, to: Revision): readonly BackupFile[] {
+  const files: BackupFile[] = [];
+  for (let file = catalog.changesAt(after + 1); file; file = catalog.changesAt(file.to + 1)) {
+    files.push(file);
+    if (file.to >= to) break;
+  }
+  return files;
 }
 
 const sizeOf = ({ key, value }: KeyVersion): number => key.length + (value?.length ?? 0);
@@ -210,10 +242,10 @@ export async function verifyBackup(target: BackupTarget, options: ReadOptions): 
   const headers: BackupHeader[] = [];
   const damaged = new Set<string>();
   let done = 0;
-  for (const file of catalog.files) {
+  for (const { file, blocks } of readAhead(target, catalog.files)) {
     try {
       let bytes = 0;
-      for await (const block of target.read(file)) {
+      for await (const block of blocks) {
         if (block.kind === "page") for (const item of block.items) bytes += sizeOf(item);
         else if (block.cluster === (headers[0] ?? block).cluster) headers.push(block);
         else throw mixedClustersError(target, file);
@@ -241,14 +273,35 @@ export const formatSpan = ({ from, to, fromMs, toMs }: Span): string =>
 
 const shownSpansMax = 3;
 
-function notInBackupError(moment: string, catalog: Catalog): OperatorError {
+/** For a number that could be a time of this century, in seconds or milliseconds. */
+function unixTimeHint(number: number): readonly string[] {
+  const isRecent = (ms: number): boolean => ms >= Date.UTC(2020, 0) && ms < Date.UTC(2100, 0);
+  const timeMs = [1000 * number, number].find(isRecent);
+  return timeMs === undefined ? [] : [`for the Unix time ${formatTime(timeMs)}: --at @${number}`];
+}
+
+const skippedError = (revision: Revision, near: Record<"before" | "after", number>) =>
+  new OperatorError({
+    code: "not-in-backup",
+    message: `the store has never had revision ${revision}`,
+    reason: `a restore or an import has made its revision jump from ${near.before} to ${near.after}`,
+    suggestions: [...unixTimeHint(revision), `for the keys before that jump: --at ${near.before}`],
+    exitCode: exitCodes.negative,
+    effect: "nothing was written",
+  });
+
+function notInBackupError(
+  moment: string,
+  catalog: Catalog,
+  hints: readonly string[] = [],
+): OperatorError {
   const spans = catalog.spans();
   const earlier = spans.length > shownSpansMax ? ", and earlier ones" : "";
   return new OperatorError({
     code: "not-in-backup",
     message: `the backup does not have the keys of ${moment}`,
     reason: `it has ${spans.slice(-shownSpansMax).map(formatSpan).join(", ")}${earlier}`,
-    suggestions: ["choose one of these with --at", "for the latest one, leave out --at"],
+    suggestions: [...hints, "choose one of these with --at", "for the latest one, leave out --at"],
     exitCode: exitCodes.negative,
   });
 }

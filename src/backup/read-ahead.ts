@@ -1,0 +1,53 @@
+/** Reads the next files of a backup while the caller works on one. A bucket answers slowly, but many requests at once. */
+import type { BackupBlock } from "./backup-file.ts";
+import type { StoredFile } from "./catalog.ts";
+import type { BackupTarget } from "./target.ts";
+
+/** What is read ahead and not used yet. A larger file is read when it is used, part by part. */
+export const readAheadLimits = { filesMax: 32, bytesMax: 20 << 20 } as const;
+
+/** The blocks before an error are valid. */
+type Content = { readonly blocks: BackupBlock[]; failure?: { readonly error: unknown } };
+
+export type OpenFile<File> = {
+  readonly file: File;
+  readonly blocks: AsyncIterable<BackupBlock>;
+};
+
+/** Yields the files in their order. The error of a file is thrown by its `blocks`. */
+export function* readAhead<File extends StoredFile>(
+  target: Pick<BackupTarget, "read">,
+  files: readonly File[],
+): Generator<OpenFile<File>> {
+  const { filesMax, bytesMax } = readAheadLimits;
+  const started = new Map<File, Promise<Content>>();
+  let [next, bytes] = [0, 0];
+  for (const file of files) {
+    for (; next < files.length && started.size < filesMax; next++) {
+      const ahead = files[next]!;
+      if (ahead.bytes > bytesMax) continue;
+      if (bytes + ahead.bytes > bytesMax) break;
+      bytes += ahead.bytes;
+      started.set(ahead, readAll(target.read(ahead)));
+    }
+    const content = started.get(file);
+    yield { file, blocks: content === undefined ? target.read(file) : blocksOf(content) };
+    if (started.delete(file)) bytes -= file.bytes;
+  }
+}
+
+async function readAll(blocks: AsyncIterable<BackupBlock>): Promise<Content> {
+  const content: Content = { blocks: [] };
+  try {
+    for await (const block of blocks) content.blocks.push(block);
+  } catch (error) {
+    content.failure = { error };
+  }
+  return content;
+}
+
+async function* blocksOf(content: Promise<Content>): AsyncGenerator<BackupBlock> {
+  const { blocks, failure } = await content;
+  yield* blocks;
+  if (failure !== undefined) throw failure.error;
+}

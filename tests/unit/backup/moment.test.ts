@@ -1,0 +1,105 @@
+/** The words of `--at`. */
+import { expect, test } from "bun:test";
+import { parseMoment } from "../../../src/backup/moment.ts";
+
+const unixMs = Date.parse("2026-12-26T21:10:00Z");
+
+function read(word: string, timeZone = "Europe/Berlin"): string {
+  const moment = parseMoment(word, { unixMs, timeZone });
+  if (moment.kind === "invalid") return `refused: ${moment.problem}`;
+  return moment.kind === "time" ? new Date(moment.timeMs).toISOString() : JSON.stringify(moment);
+}
+
+test.each([
+  "2026-12-26T18:50:39Z",
+  "2026-12-26t18:50:39z",
+  " 2026-12-26 18:50:39 UTC\n",
+  "2026-12-26 18:50:39 utc",
+  "2026-12-26 18:50:39+00",
+  "2026-12-26 19:50:39+01:00",
+  "2026-12-26 19:50:39 +0100",
+  "2026-12-27 00:20:39 +05:30",
+  "2026-12-26 15:20:39 -0330",
+  "2026-12-27 08:50:39 +14",
+  "2026-12-26 19:50:39",
+  "2026/12/26 19:50:39",
+  "2026-12-26_19:50:39",
+  "2026-12-26 19:50:39 +0100 CET",
+  "2026-12-26 13:50:39 America/New_York",
+  "2026-12-26 20:50:39 UTC+2",
+  "20261226T185039.000Z",
+  "@1798311039",
+  "@1798311039000",
+  "Sat Dec 26 18:50:39 UTC 2026",
+  "Sat Dec 26 19:50:39 CET 2026",
+  "Sat Dec 26 19:50:39 2026",
+  "Sat Dec 26 15:50:39 -03 2026",
+  "Sat Dec 26 01:50:39 PM EST 2026",
+  "Sat 26 Dec 2026 06:50:39 PM UTC",
+  "Sat 26 Dec 18:50:39 GMT 2026",
+  "Sun Dec 27 12:20:39 AM +0530 2026",
+  "Sat Dec 26 12:50:39 PM -06 2026",
+  "Sat, 26 Dec 2026 18:50:39 +0000",
+  "Sat 2026-12-26 18:50:39 UTC",
+  "Saturday, December 26, 2026 6:50:39pm GMT",
+  "Sat Dec 26 2026 19:50:39 GMT+0100 (Central European Standard Time)",
+  "2h19m21s ago",
+  "2 hours 19 minutes 21 seconds ago",
+  "-8361s",
+])("%j is 2026-12-26T18:50:39Z", (word) => {
+  expect(read(word)).toBe("2026-12-26T18:50:39.000Z");
+});
+
+test.each([
+  ["2026-03-01T12:00Z", "2026-03-01T12:00:00.000Z"],
+  ["2026-03-01T12:00:00.5Z", "2026-03-01T12:00:00.500Z"],
+  ["2026-03-01T23:59:59,987654321+00:00", "2026-03-01T23:59:59.987Z"],
+  ["@1798311039.25", "2026-12-26T18:50:39.250Z"],
+  ["10m ago", "2026-12-26T21:00:00.000Z"],
+  ["Sun Mar  1 12:00:00 UTC 2026", "2026-03-01T12:00:00.000Z"],
+  ["2026-07-01 12:00", "2026-07-01T10:00:00.000Z"],
+  ["2026-10-25 02:30 CEST", "2026-10-25T00:30:00.000Z"],
+  ["2026-10-25 03:00", "2026-10-25T02:00:00.000Z"],
+  ["000000000000042.20260301T120000.000Z.full", '{"kind":"revision","revision":42}'],
+  [
+    "s3://b/p/000000000000043-000000000000057.20260301T120001.000Z.changes",
+    '{"kind":"revision","revision":57}',
+  ],
+])("%j is %s", (word, expected) => {
+  expect(read(word)).toBe(expected);
+});
+
+test.each([
+  ["2026-03-01", "it has no time of day"],
+  ["12:00", "it needs a day, a month and a year"],
+  ["Dec 26 18:50:39", "it needs a day, a month and a year"],
+  ["03/01/2026 12:00", "the order of day and month"],
+  ["01.03.26 12:00", "the order of day and month"],
+  ["2026-02-30 12:00", "there is no such day"],
+  ["0026-02-03 12:00", "there is no such day"],
+  ["2026-03-01 24:00", "there is no such time of day"],
+  ["2026-03-01 12:60", "there is no such time of day"],
+  ["2026-03-01 12:00:60", "there is no such time of day"],
+  ["2026-03-01 13:00 PM", "there is no such hour"],
+  ["2026-03-01 0:10 AM", "there is no such hour"],
+  ["Fri Dec 26 18:50:39 UTC 2026", "that date is another day of the week"],
+  ["2026-10-25 02:30", "the clocks have shown that time twice"],
+  ["2026-03-29 02:30", "the clocks have skipped that time"],
+  ["2026-03-01 12:00 CST", "several zones are called CST"],
+  ["2026-03-01 12:00 XYZ", '"XYZ" is no time zone'],
+  ["2026-03-01 12:00 Mars/Olympus", '"Mars/Olympus" is no time zone'],
+  ["2026-03-01 12:00 +15", "there is no such offset"],
+  ["10m", "a duration needs a direction"],
+  ["now", "for the latest moment"],
+  ...["", "0", "noon", "@", "@-1", "10 ago", "1 month ago", "99999d ago", "2026-03-01 1 12:00"].map(
+    (word) => [word, ""],
+  ),
+])("%j is refused: %s", (word, problem) => {
+  expect(read(word)).toStartWith(`refused: ${problem}`);
+});
+
+test("an abbreviation with several meanings is that of the local zone", () => {
+  expect(read("Sun Dec 27 00:20:39 IST 2026", "Asia/Kolkata")).toBe("2026-12-26T18:50:39.000Z");
+  expect(read("Sat Dec 26 12:50:39 CST 2026", "America/Chicago")).toBe("2026-12-26T18:50:39.000Z");
+  expect(read("Sun Dec 27 02:50:39 CST 2026", "Asia/Shanghai")).toBe("2026-12-26T18:50:39.000Z");
+});
