@@ -3,6 +3,7 @@ import { describe, expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { Glob } from "bun";
+import manifest from "../package.json";
 
 /** A folder imports itself and the folders before it. */
 const layers = [
@@ -48,10 +49,11 @@ const packages: Record<string, readonly string[]> = {
   "@noble": ["platform"],
   protobufjs: ["gateway"],
   msgpackr: ["protocol"],
+  aws4fetch: ["backup"],
 };
 /** Pure functions of the runtime's library, and the one file that may import each. */
 const pureModules: Record<string, string> = {
-  "base/checksum.ts": "bun",
+  "base/bun-crc32.ts": "bun",
   "protocol/encryption.ts": "node:crypto",
 };
 
@@ -93,7 +95,9 @@ function importErrors(file: string, text: string): string[] {
         errors.push(`${path}: production code does not import the simulator`);
       }
     }
-    if (path.startsWith(".")) continue;
+    if (path.startsWith("../") && layer === "platform" && folder === "client")
+      errors.push(`${path}: the platform knows no client`);
+    if (path.startsWith(".") || path in manifest.imports) continue;
     const isSystem = path === "bun" || path.startsWith("bun:") || path.startsWith("node:");
     if (isSystem && !impure.includes(layer) && pureModules[file] !== path) {
       errors.push(`${path} is not available below platform/`);

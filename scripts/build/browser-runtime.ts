@@ -1,4 +1,4 @@
-/** The plugin that bundles the pages and the library for browsers. It replaces Bun and Node.js by src/platform/browser/. */
+/** The plugin that bundles the pages and the library for browsers. It replaces the modules and globals of Node.js by src/platform/browser/. */
 
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -11,18 +11,16 @@ const src = join(root, "src");
 type Replacements = Readonly<Record<string, string>>;
 
 const defaults: Replacements = {
-  bun: "platform/browser/bun.ts",
   "node:crypto": "platform/browser/node-crypto.ts",
   "node:diagnostics_channel": "platform/browser/unavailable.ts",
   "node:dns/promises": "platform/browser/unavailable.ts",
   "node:events": "platform/browser/unavailable.ts",
-  "./udp-socket.ts": "platform/browser/unavailable.ts",
 };
 
 const usersOfGlobals =
   /[\\/]src[\\/](base.bytes|platform.system|simulator.checkers.store-model)\.ts$/;
 
-export const browserRuntime = (overrides: Replacements): BunPlugin => ({
+export const browserRuntime = (overrides: Replacements = {}): BunPlugin => ({
   name: "browser-runtime",
   setup(build) {
     for (const [name, file] of Object.entries({ ...defaults, ...overrides })) {

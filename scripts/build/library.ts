@@ -14,7 +14,7 @@ import {
   writeFileSync,
 } from "node:fs";
 import { createRequire } from "node:module";
-import { dirname, join, posix, relative } from "node:path";
+import { dirname, join, posix } from "node:path";
 import type { BuildConfig, BunPlugin } from "bun";
 import project from "../../package.json";
 import { parseCommandLine } from "../shared/command-line.ts";
@@ -40,65 +40,18 @@ const adapted: Readonly<Record<string, string>> = {
 /** The packages whose code is part of the modules. */
 const bundled = ["@noble/ciphers", "@noble/hashes", "msgpackr"];
 
-/** Files that use functions of Bun, and what replaces them. A module of the other runtime is not loaded. */
-const replacements: Readonly<Record<string, string>> = {
-  "base/checksum.ts": `
-    const crc = process.versions.bun === undefined ? require("node:zlib").crc32 : Bun.hash.crc32;
-    export const crc32 = (bytes, seed = 0) => crc(bytes, seed);
-    export const crc32OfRange = ({ bytes, from, to }, seed) => crc(bytes.subarray(from, to), seed);
-    export const crc32OfText = crc32;`,
-};
+/** Selects the modules for Node.js, Deno and Bun in the `imports` of package.json. */
+const conditions = ["rusty-boat-package"];
 
-/** On Bun, `node:dgram` loses the datagram that follows one to a closed port. So one dead node would cut off the others. */
-const socketChoice = `
-  import { openUdpSocket as openOnBun } from ${JSON.stringify(join(root, "src/platform/udp-socket.ts"))};
-  export const openUdpSocket = (listen, events) =>
-    process.versions.bun === undefined
-      ? require(${JSON.stringify(join(root, "src/platform/dgram-socket.ts"))}).openUdpSocket(listen, events)
-      : openOnBun(listen, events);`;
-
-const portable: BunPlugin = {
-  name: "portable",
-  setup(build) {
-    const choice = { path: "udp-socket", namespace: "choice" };
-    build.onResolve({ filter: /^\.\/udp-socket\.ts$/ }, () => choice);
-    build.onLoad({ filter: /./, namespace: choice.namespace }, () => ({
-      contents: socketChoice,
-      loader: "ts",
-    }));
-    build.onLoad({ filter: /\.ts$/ }, ({ path }) => {
-      const contents = replacements[relative(join(root, "src"), path).replaceAll("\\", "/")];
-      return contents === undefined ? undefined : { contents, loader: "ts" };
-    });
-  },
-};
-
-/** The program of an embedded node is a string in a module. A bundler needs no rule for workers to keep that. */
+/** src/embedded/start-packaged-worker.ts starts the program of an embedded node from one of these two files. */
 const workerModule = "embedded-worker.cjs";
 
-/**
- * Bun keeps several copies of such a string. So it runs the same program from a file that needs no transpiler, if that file is at
- * its place. The hash keeps the bundle of an application from finding the file of another release.
- */
+/** It needs no transpiler. The hash keeps the bundle of an application from finding the file of another release. */
 const bunWorker = await bundleWorker("bun");
 const bunWorkerFile = `embedded-worker-${Bun.hash(bunWorker).toString(36)}.cjs`;
 
-const inlinesWorker: BunPlugin = {
-  name: "inlines-worker",
-  setup(build) {
-    build.onLoad({ filter: /[\\/]embedded[\\/]start-worker\.ts$/ }, () => ({
-      loader: "ts",
-      contents: `import { existsSync } from "node:fs";
-        import { Worker } from "node:worker_threads";
-        export function startWorker(options) {
-          const file = process.versions.bun === undefined ? "" : FOLDER_OF_MODULE + "/${bunWorkerFile}";
-          if (existsSync(file)) return new Worker(file, options);
-          return new Worker(require("./${workerModule}"), { ...options, eval: true });
-        }`,
-    }));
-    build.onResolve({ filter: /embedded-worker\.cjs$/ }, ({ path }) => ({ path, external: true }));
-  },
-};
+/** The bundler would replace `__dirname` by the folder of the source. */
+const folderOfModule = 'var moduleFolder = typeof __dirname === "string" ? __dirname : "";';
 
 /**
  * The other entry points import the classes of the library by the name of the package, so that `instanceof` works. Chunks that Bun creates for
@@ -126,7 +79,7 @@ try {
   write(bunWorkerFile, bunWorker);
   for (const path of Object.values(entryPoints)) await writeEntryPoint(path);
   write("launcher.js", await bundle("launcher", { target: "node" }));
-  const plugins = [browserRuntime({ "./environment.ts": "library/browser-environment.ts" })];
+  const plugins = [browserRuntime()];
   write("browser.js", await bundle("index", { target: "browser", minify: true, plugins }));
   if (hasCompiler) writeTypes();
   replaceLibrary();
@@ -152,7 +105,7 @@ async function bundle(path: string, options: Partial<BuildConfig>): Promise<stri
 /** Names remain, for the stack of a failure. */
 function bundleWorker(target: "node" | "bun"): Promise<string> {
   return bundle("embedded/worker", {
-    ...{ target, format: "cjs", banner: '"use strict";', plugins: [portable] },
+    ...{ target, format: "cjs", banner: '"use strict";', conditions },
     minify: { syntax: true, whitespace: true },
   });
 }
@@ -170,14 +123,18 @@ async function writeEntryPoint(path: string): Promise<void> {
     target: "node",
     // Line breaks remain: Node.js prints the line of an uncaught error. The largest file gets short names.
     minify: { syntax: true, identifiers: path === "testing" },
-    plugins: path === "index" ? [portable] : [portable, sharesIndex, inlinesWorker],
+    plugins: path === "index" ? [] : [sharesIndex],
+    conditions,
+    external: [`*/${workerModule}`],
+    define: { bunWorkerFile: JSON.stringify(bunWorkerFile) },
   };
-  const code = await bundle(path, { ...options, format: "cjs", banner: '"use strict";' });
+  const banner = `"use strict";${path === "embedded" ? folderOfModule : ""}`;
+  const code = await bundle(path, { ...options, format: "cjs", banner });
   // An application that esbuild bundles as an ES module has no `require` for the modules of Node.js.
-  const commonJs = code
-    .replaceAll(/\brequire\(("node:[\w/]+")\)/g, "(process.getBuiltinModule?.($1) ?? $&)")
-    // The bundler would replace `__dirname` by the folder of the source.
-    .replace("FOLDER_OF_MODULE", '(typeof __dirname === "string" ? __dirname : "")');
+  const commonJs = code.replaceAll(
+    /\brequire\(("node:[\w/]+")\)/g,
+    "(process.getBuiltinModule?.($1) ?? $&)",
+  );
   write(`${path}.cjs`, commonJs);
   if (path.startsWith("adapters/")) {
     // Adapters are small and also run in browsers, so they are ES modules of their own.

@@ -17,14 +17,13 @@ export const simulatorPage = join(root, "dist", "simulator.html");
 export const livePage = join(root, "dist", "page.html");
 
 const withoutEncryption = { "node:crypto": "page/simulation/checksum-crypto.ts" };
-const withoutFiles = { "./environment.ts": "library/browser-environment.ts" };
 
 /** Returns the HTML, or throws an error with the messages of the bundler. */
 export async function buildPage(name: "simulator" | "index"): Promise<string> {
   const built = await Bun.build({
     entrypoints: [join(page, `${name}.html`)],
     ...{ compile: true, target: "browser", minify: true, throw: false },
-    plugins: [browserRuntime(name === "simulator" ? withoutEncryption : withoutFiles)],
+    plugins: [browserRuntime(name === "simulator" ? withoutEncryption : {})],
   });
   const [output] = built.outputs;
   if (!built.success || output === undefined) throw new Error(built.logs.join("\n"));

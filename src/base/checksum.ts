@@ -1,13 +1,10 @@
-/**
- * CRC-32 (IEEE), the checksum of journal records, snapshots, chunked messages and the contents of the store. Uses the runtime's
- * implementation, which is forty times faster than one in TypeScript for long inputs.
- */
-import { hash } from "bun";
+/** CRC-32 (IEEE), the checksum of journal records, snapshots, chunked messages and the contents of the store. */
+import { computeCrc32 } from "#crc32";
 import { assert } from "./assert.ts";
 import { type ByteRange, copyRange } from "./bytes.ts";
 
 /** Continues from `seed`: crc32(b, crc32(a)) is the checksum of a followed by b. */
-export const crc32 = (bytes: Uint8Array, seed = 0): number => hash.crc32(bytes, seed);
+export const crc32 = (bytes: Uint8Array, seed = 0): number => computeCrc32(bytes, seed);
 
 /** An array of each short length. A copy into one of them takes half the time of a view, and creates no garbage. */
 const scratchArrays: Uint8Array[] = [];
@@ -25,4 +22,4 @@ export function crc32OfRange(range: ByteRange, seed: number): number {
 }
 
 /** The checksum of the text in UTF-8. */
-export const crc32OfText = (text: string, seed = 0): number => hash.crc32(text, seed);
+export const crc32OfText = (text: string, seed = 0): number => computeCrc32(text, seed);

@@ -50,3 +50,7 @@ export function formatDuration(ms: number): string {
   }
   return `${ms}ms`;
 }
+
+/** Returns `min` doubled `times` times, but at most `max`. */
+export const exponentialBackoff = (range: { min: number; max: number }, times: number): number =>
+  Math.min(range.max, range.min * 2 ** Math.min(times, 30));

@@ -11,6 +11,7 @@
 
 import type { Address } from "../base/address.ts";
 import { must, unreachable } from "../base/assert.ts";
+import { exponentialBackoff } from "../base/duration.ts";
 import { addMs, type Millis, millis, minTime, noDeadline } from "../base/ids.ts";
 import type { Random } from "../base/random.ts";
 import { firstLevel } from "../machine/feature-level.ts";
@@ -61,7 +62,7 @@ import type {
 } from "./request.ts";
 import { ClientSession, type ClientSessionLimits } from "./session.ts";
 import { timeoutReason } from "./timeout-reason.ts";
-import { clientLimits, clientTiming, exponentialBackoff, responseTimeoutBounds } from "./timing.ts";
+import { clientLimits, clientTiming, responseTimeoutBounds } from "./timing.ts";
 import {
   ClientTransport,
   type ClientTransportOptions,
@@ -260,6 +261,10 @@ export class ClientCore {
   report(now: Millis): readonly NodeReport[] {
     this.#advanceTo(now);
     return this.#nodes.reports(this.#now);
+  }
+
+  get levelMax(): number {
+    return this.#nodes.levelMax;
   }
 
   counters(): Readonly<{ attempts: number; retries: number }> {
@@ -740,6 +745,8 @@ export class ClientCore {
   }
 
   #reject(pending: PendingRequest, reason: Rejection): void {
+    if (reason.kind === "level-too-low" && pending.spec.kind === "command")
+      this.#nodes.levelMax = Math.min(this.#nodes.levelMax, reason.level - 1);
     this.#waitingForLevel.delete(pending);
     acknowledgeSequence(pending);
     const nodes = this.#nodes.reports(this.#now);

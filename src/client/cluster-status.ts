@@ -171,6 +171,10 @@ export function memberAddressesIn(text: string): readonly NodeAddress[] {
 export const supportedLevelIn = (text: string): number =>
   Number(/\(supported-level\s+(\d+)\)/.exec(text)?.[1] ?? firstLevel);
 
+/** The feature level of the cluster, as far as the node has applied the log. */
+export const levelIn = (text: string): number =>
+  Number(/\(level\s+(\d+)\)/.exec(text)?.[1] ?? firstLevel);
+
 function addressesOf(value: Sexp): readonly NodeAddress[] {
   return (getField(value, "addresses") ?? []).flatMap((member) => {
     const [id, text] = member.kind === "list" ? member.items : [];

@@ -6,10 +6,11 @@
 import { type Address, parseAddress } from "../base/address.ts";
 import { AddressMap } from "../base/address-map.ts";
 import { assert, must } from "../base/assert.ts";
+import { exponentialBackoff } from "../base/duration.ts";
 import { addMs, distantPast, type Millis, type NodeId } from "../base/ids.ts";
 import type { Random } from "../base/random.ts";
 import type { NodeReport, Reachability, ReportedRole } from "./request.ts";
-import { clientLimits, clientTiming, exponentialBackoff } from "./timing.ts";
+import { clientLimits, clientTiming } from "./timing.ts";
 
 export type NodeAddress = { readonly id: NodeId | null; readonly address: Address };
 
@@ -86,6 +87,8 @@ export class Nodes {
   readonly #byAddress = new AddressMap<Node>();
   /** When the last list of members arrived. */
   membersKnownAt = distantPast;
+  /** The highest feature level that the cluster can have: the leader has refused the next one, and no status has shown it since. */
+  levelMax = Number.POSITIVE_INFINITY;
 
   constructor(configured: readonly NodeAddress[]) {
     assert(configured.length > 0, "at least one node is configured");

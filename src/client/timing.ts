@@ -72,10 +72,6 @@ export const clientLimits = {
   attemptsPerNode: 3,
 } as const;
 
-/** Returns `min` doubled `times` times, but at most `max`. */
-export const exponentialBackoff = (range: { min: number; max: number }, times: number): number =>
-  Math.min(range.max, range.min * 2 ** Math.min(times, 30));
-
 /** For `RoundTrip.timeoutMs`. Each attempt has its own id, so a late response is attributed to the right attempt. */
 export const responseTimeoutBounds = {
   initial: clientTiming.initialTimeoutMs,

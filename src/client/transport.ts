@@ -47,7 +47,7 @@ import {
   watchPartSchema,
   watchRequestSchema,
 } from "../store/operations/watch-messages.ts";
-import { memberAddressesIn, supportedLevelIn } from "./cluster-status.ts";
+import { levelIn, memberAddressesIn, supportedLevelIn } from "./cluster-status.ts";
 import type { Node, Nodes } from "./nodes.ts";
 import type { NodeQuery, NodeResponse } from "./request.ts";
 import { clientLimits, clientTiming } from "./timing.ts";
@@ -250,6 +250,7 @@ export class ClientTransport {
       const { text } = message.response;
       node.supportedLevel = supportedLevelIn(text);
       node.statusAt = now;
+      if (levelIn(text) > this.#nodes.levelMax) this.#nodes.levelMax = Number.POSITIVE_INFINITY;
       this.#nodes.onMembers(memberAddressesIn(text), now);
     }
     this.#requestMembersIfDue(node, now);

@@ -101,6 +101,10 @@ export class Client {
     return this.#frozenNow ?? this.clock.now();
   }
 
+  get levelMax(): number {
+    return this.#core.levelMax;
+  }
+
   /** Calls `onResult` once, at the request's deadline at the latest. */
   submit(request: Request, onResult: OnResult): void {
     this.#waiting.add(this.#core.submit(request, this.now), onResult);

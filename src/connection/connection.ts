@@ -1,15 +1,16 @@
 /**
- * The layer between `Client` and its users: the library, the command line and the gateways. It sends requests, classifies
- * their results (client/failure.ts), and keeps the list of members. cluster-search.ts finds the cluster, client/pages.ts
- * reads pages, and `Client.watch` opens watches.
+ * The layer between `Client` and its users: the library, the command line, backups and the gateways. It sends requests,
+ * classifies their results (client/failure.ts), and knows what the cluster supports (features.ts). pages.ts has the calls that
+ * take several requests, with their fallbacks.
  */
-import { formatAddress } from "../base/address.ts";
 import { assert } from "../base/assert.ts";
 import { addMs } from "../base/ids.ts";
 import { classifyResult, type RequestFailure } from "../client/failure.ts";
+import type { RenewalHost } from "../client/locks/lease-renewals.ts";
 import type { NodeReport, Request, RequestId, RequestResult } from "../client/request.ts";
 import type { Operation } from "../store/operations/command.ts";
 import type { Client } from "./client.ts";
+import { type Feature, featureLevels, ifSupported } from "./features.ts";
 
 /** The store has replied. The reply can be a refusal (`classifyReply`). */
 export type Committed = Extract<RequestResult, { kind: "committed" }>;
@@ -32,79 +33,47 @@ export function toFailed(result: Exclude<RequestResult, Committed>, operation: O
   return { kind: "failed", failure: classifyResult(result, operation), requestId, nodes };
 }
 
-/** By default, a request is linearizable and new. */
-export function sendRequest(
-  client: Pick<Client, "now" | "submit">,
-  request: Pick<Request, "operation"> & Partial<Omit<Request, "deadline">>,
-  timeoutMs: number,
-): Promise<Outcome> {
-  const { operation, consistency = "linearizable", retryOf = null, ageMsMax, onBehalfOf } = request;
-  const deadline = addMs(client.now, timeoutMs);
-  return new Promise((resolve) =>
-    client.submit({ operation, consistency, retryOf, deadline, ageMsMax, onBehalfOf }, (result) =>
-      resolve(toOutcome(result, operation)),
-    ),
-  );
-}
+/** The part of `Client` that a connection needs. */
+export type RequestClient = Pick<Client, "now" | "submit" | "levelMax">;
 
-const membersTiming = { intervalMs: 2000, responseMs: 1000 } as const;
+export class Connection<Own extends RequestClient = RequestClient> implements RenewalHost {
+  readonly client: Own;
 
-/**
- * The members that a client has learned, for all parts of its process. A client learns them from responses, so an idle one
- * would be left with nodes that have failed or were removed. This class keeps asking.
- */
-export class Members {
-  readonly #client: Client;
-  #cancelTimer: () => void;
-  #answered: Promise<unknown> | null = null;
-
-  constructor(client: Client, { asksAtOnce = true } = {}) {
-    this.#client = client;
-    this.#cancelTimer = this.#schedule();
-    if (asksAtOnce) void this.refresh();
+  constructor(client: Own) {
+    this.client = client;
   }
 
-  /** One address for each member; one at which it has responded, if there is one. */
-  get known(): readonly NodeReport[] {
-    const byMember = new Map<number | string, NodeReport>();
-    for (const node of this.#client.report()) {
-      const member = node.id ?? formatAddress(node.address);
-      if (byMember.get(member)?.reachability.kind !== "answered") byMember.set(member, node);
-    }
-    return [...byMember.values()];
+  readonly submit: Client["submit"] = (request, onResult) => this.client.submit(request, onResult);
+
+  readonly canShareRenewals = (): boolean => this.supports("shared-renewals");
+
+  /** By default, a request is linearizable and new. */
+  send(
+    request: Pick<Request, "operation"> & Partial<Omit<Request, "deadline">>,
+    timeoutMs: number,
+  ): Promise<Outcome> {
+    const {
+      operation,
+      consistency = "linearizable",
+      retryOf = null,
+      ageMsMax,
+      onBehalfOf,
+    } = request;
+    const deadline = addMs(this.client.now, timeoutMs);
+    return new Promise((resolve) =>
+      this.submit({ operation, consistency, retryOf, deadline, ageMsMax, onBehalfOf }, (result) =>
+        resolve(toOutcome(result, operation)),
+      ),
+    );
   }
 
-  /** Asks the nodes for the members. Resolves after the first response, or when all nodes have failed. */
-  async refresh(): Promise<readonly NodeReport[]> {
-    this.#answered ??= this.#ask().finally(() => {
-      this.#answered = null;
-    });
-    await this.#answered;
-    return this.known;
+  /** False if the cluster is known to have a lower level. */
+  supports(feature: Feature): boolean {
+    return featureLevels[feature] <= this.client.levelMax;
   }
 
-  #ask(): Promise<unknown> {
-    const deadline = addMs(this.#client.now, membersTiming.responseMs);
-    const responses = this.#client.report().map(async ({ address }) => {
-      const result = await this.#client.submitToNode({
-        address,
-        deadline,
-        query: { kind: "status" },
-      });
-      return result.kind === "node-response" ? result : Promise.reject(result);
-    });
-    return Promise.any(responses).catch(() => null);
-  }
-
-  #schedule(): () => void {
-    const { clock } = this.#client;
-    return clock.scheduleAt(addMs(clock.now(), membersTiming.intervalMs), () => {
-      this.#cancelTimer = this.#schedule();
-      void this.refresh();
-    });
-  }
-
-  close(): void {
-    this.#cancelTimer();
+  /** Makes a write that needs the feature. Returns null, without an effect, if the cluster lacks it. */
+  async using<Result>(feature: Feature, write: () => Promise<Result>): Promise<Result | null> {
+    return this.supports(feature) ? ifSupported(write()) : null;
   }
 }

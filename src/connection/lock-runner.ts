@@ -1,16 +1,16 @@
 /** Connects the locks and leases of client/ to a client and its clock. */
 import type { Clock } from "../base/clock.ts";
+import type { RenewalHost } from "../client/locks/lease-renewals.ts";
 import { createLockServices, type LockServices } from "../client/locks/lock-client.ts";
 import type { LockConnection, LockHolder } from "../client/locks/lock-holder.ts";
 import type { QueueWatchListener } from "../client/locks/queue-follower.ts";
 import type { WatchOptions } from "../client/watches/watch.ts";
 import { EventLoop } from "../platform/event-loop.ts";
-import type { Client } from "./client.ts";
 import type { WatchStream } from "./watch-stream.ts";
 
 type Stream = Pick<WatchStream, "next" | "close">;
 
-type LockHost = Pick<Client, "submit"> & {
+type LockHost = RenewalHost & {
   readonly clock: Clock;
   readonly watch: (options: WatchOptions) => Stream | Promise<Stream>;
 };
@@ -18,8 +18,7 @@ type LockHost = Pick<Client, "submit"> & {
 /** Call it once for a client, so that its locks and leases share requests. */
 export const lockServicesOf = (client: LockHost): LockServices =>
   createLockServices({
-    clock: client.clock,
-    submit: (request, onResult) => client.submit(request, onResult),
+    ...client,
     watch(options, listener) {
       const opened = Promise.resolve(client.watch(options));
       let isClosed = false;

@@ -1,6 +1,7 @@
 /**
- * Calls that take several requests: a node lists, counts or deletes only a limited number of keys at a time. The caller
- * passes a function that sends one request, and throws its own error if there is no reply of the expected kind.
+ * Calls that take several requests, because a node lists, counts or deletes only a limited number of keys at a time, or
+ * because it is too old for a call. The caller passes a function that sends one request, and throws its own error
+ * if there is no reply of the expected kind.
  */
 import { must } from "../base/assert.ts";
 import { noRevision, type Revision } from "../base/ids.ts";
@@ -12,10 +13,13 @@ import {
   type ListOperation,
   listAllKeys,
   type Operation,
+  type PutOperation,
   type Reply,
   storeLimits,
 } from "../store/operations/command.ts";
+import { ifSupported } from "./features.ts";
 
+type CountedReply = Extract<Reply, { kind: "counted" }>;
 type HistoryReply = Extract<Reply, { kind: "history" }>;
 
 /** A reply, with the fields that the caller has added to it. `hasMore`: the range has further keys. It can be empty. */
@@ -30,8 +34,6 @@ export type PageOptions = {
   readonly isLatest?: boolean | undefined;
   /** Begin with the last key of the range. */
   readonly isReversed?: boolean | undefined;
-  /** Whether `read` has failed because the node does not know reversed lists. */
-  readonly isLevelTooLow?: (error: unknown) => boolean;
 };
 
 /** Yields at least one page. `first.limit` is the size of a page. */
@@ -62,16 +64,11 @@ async function* readBackwards<Listed extends ListedReply>(
   first: ListOperation,
   options: PageOptions,
 ): AsyncGenerator<Page<Listed>, void> {
-  let hasStarted = false;
-  try {
-    for await (const page of readForwards(read, { ...first, isReversed: true }, options)) {
-      hasStarted = true;
-      yield page;
-    }
-  } catch (error) {
-    if (hasStarted || options.isLevelTooLow?.(error) !== true) throw error;
-    yield* readBackwardsAtLevel1(read, first, options);
-  }
+  const pages = readForwards(read, { ...first, isReversed: true }, options);
+  const start = await ifSupported(pages.next());
+  if (start === null) return yield* readBackwardsAtLevel1(read, first, options);
+  if (!start.done) yield start.value;
+  yield* pages;
 }
 
 /** Old nodes list keys only in ascending order. So this reads all keys, and then the values of the last ones. */
@@ -127,27 +124,44 @@ type Count = { readonly keys: number; readonly revision: Revision };
 /** Counts the keys of a range at one revision; 0: the current one. Nodes that cannot count send the keys. */
 export async function countPages(
   source: {
-    readonly count: (operation: CountOperation) => Promise<Extract<Reply, { kind: "counted" }>>;
+    readonly count: (operation: CountOperation) => Promise<CountedReply>;
     readonly list: ReadPage<ListedReply>;
-    readonly isLevelTooLow: (error: unknown) => boolean;
   },
   { prefix, from, to }: KeyRange,
   revision: Revision,
 ): Promise<Count> {
   let count: Count = { keys: 0, revision };
   let next: CountOperation | null = { kind: "count", prefix, from, to, after: "", revision };
-  try {
-    while (next !== null) {
-      const page = await source.count(next);
-      count = { keys: count.keys + page.keys, revision: page.revision };
-      next = nextPage<CountOperation>(next, page);
-    }
-  } catch (error) {
-    if (next === null || !source.isLevelTooLow(error)) throw error;
-    for await (const page of readPages(source.list, { ...listAllKeys, ...next, kind: "list" }))
-      count = { keys: count.keys + page.items.length, revision: page.revision };
+  while (next !== null) {
+    const page: CountedReply | null = await ifSupported(source.count(next));
+    if (page === null) break;
+    count = { keys: count.keys + page.keys, revision: page.revision };
+    next = nextPage<CountOperation>(next, page);
   }
+  if (next === null) return count;
+  for await (const page of readPages(source.list, { ...listAllKeys, ...next, kind: "list" }))
+    count = { keys: count.keys + page.items.length, revision: page.revision };
   return count;
+}
+
+/** Counts only if one request can do that. Returns null otherwise, also at feature level 1. */
+export async function countAtOnce(
+  count: (operation: CountOperation) => Promise<CountedReply>,
+  range: Partial<KeyRange>,
+): Promise<number | null> {
+  const { prefix, from, to, after, revision } = { ...listAllKeys, ...range };
+  const page = await ifSupported(count({ kind: "count", prefix, from, to, after, revision }));
+  return page?.continueAfter === null ? page.keys : null;
+}
+
+/** For a put whose condition ensures that its lease is the key's present one. A put would also make a TTL begin again. */
+export async function putKeepingLease(
+  send: (operation: Operation) => Promise<Reply>,
+  put: PutOperation,
+): Promise<Reply> {
+  const { key, value, condition } = put;
+  const update = { kind: "update", key, value, condition, expiry: { kind: "keep" } } as const;
+  return (put.expiry === null ? null : await ifSupported(send(update))) ?? send(put);
 }
 
 /** Returns the key before which a part ends, so that one request can delete it; null: the end of the range. */
@@ -161,18 +175,18 @@ function endOfPart({ items, continueAfter }: ListedReply): string | null {
 }
 
 /**
- * Deletes a range in one request if that is possible, otherwise part by part in the order of the keys. Yields the number of
- * keys of each part. `remove` returns null if its range has too many keys.
+ * Deletes a range in one request if that is possible, otherwise part by part in the order of the keys. Yields the result of
+ * `remove` for each part. `remove` returns null if its range has too many keys.
  */
-export async function* deleteInParts(
+export async function* deleteInParts<Deleted>(
   source: {
     readonly remove: (
       operation: Extract<Operation, { kind: "delete-range" }>,
-    ) => Promise<number | null>;
+    ) => Promise<Deleted | null>;
     readonly list: ReadPage<ListedReply>;
   },
   range: KeyRange,
-): AsyncGenerator<number, void> {
+): AsyncGenerator<Deleted, void> {
   let { from, to } = range;
   for (;;) {
     // A part is too large if other clients have added keys since it was listed.

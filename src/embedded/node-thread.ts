@@ -1,5 +1,6 @@
 /** The application's side of the thread in which its node runs (worker.ts). A failure of the node ends only that thread. */
 import type { Worker } from "node:worker_threads";
+import { startWorker } from "#start-worker";
 import { unreachable } from "../base/assert.ts";
 import { AbortError, BoatError } from "../index.ts";
 import { deferred } from "../platform/deferred.ts";
@@ -7,7 +8,6 @@ import { toBoatError, withOptionNames } from "./errors.ts";
 import { describeFailure } from "./failure.ts";
 import type { Failure, FromNode, Results, Task, ToNode } from "./messages.ts";
 import type { LogEntry, OpenOptions } from "./options.ts";
-import { startWorker } from "./start-worker.ts";
 import { ClientNetwork } from "./thread-network.ts";
 
 type Listeners = Pick<OpenOptions, "log" | "onFailure" | "signal">;

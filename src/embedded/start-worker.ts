@@ -1,7 +1,4 @@
-/**
- * Starts worker.ts when this program runs from its source. In the npm package, the build replaces this file by one that contains
- * the worker as text, so that a bundler has no second file to find (scripts/build/library.ts).
- */
+/** `#start-worker` when this program runs from its source: starts worker.ts. */
 import { existsSync } from "node:fs";
 import { Worker, type WorkerOptions } from "node:worker_threads";
 

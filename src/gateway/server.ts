@@ -28,7 +28,8 @@ import { diagnoseCluster } from "../client/diagnosis.ts";
 import type { NodeAddress } from "../client/nodes.ts";
 import { Client } from "../connection/client.ts";
 import { ClusterObserver } from "../connection/cluster-observer.ts";
-import { Members, sendRequest } from "../connection/connection.ts";
+import { Connection } from "../connection/connection.ts";
+import { Members } from "../connection/members.ts";
 import { activityLimits } from "../protocol/activity.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
 import { needsOperator } from "../store/access/permissions.ts";
@@ -100,7 +101,10 @@ export class Gateway {
   #servers: readonly Server<RelayedClient>[];
   #tls: Certificates | null;
   /** Its client also finds the members for all other parts of the server. */
-  readonly #connection: Promise<{ readonly client: Client; readonly members: Members }>;
+  readonly #connection: Promise<{
+    readonly cluster: Connection<Client>;
+    readonly members: Members;
+  }>;
   /** The functions that end the open feeds. */
   readonly #feeds = new Set<() => void>();
   #lastRequestAt = Number.NEGATIVE_INFINITY;
@@ -127,7 +131,7 @@ export class Gateway {
     // With `namedNodes`, the client resolves the host names of the members that it learns.
     const namedNodes = nodes.map(({ address }) => address);
     this.#connection = Client.open({ nodes, namedNodes, cluster, keys, datagramBytesMax }).then(
-      (client) => ({ client, members: new Members(client) }),
+      (client) => ({ cluster: new Connection(client), members: new Members(client) }),
     );
   }
 
@@ -196,9 +200,9 @@ export class Gateway {
       await Bun.sleep(stopTiming.pollMs);
     for (const server of this.#servers) void server.stop(true);
     this.#observer.close();
-    const { client, members } = await this.#connection;
+    const { cluster, members } = await this.#connection;
     members.close();
-    client.close();
+    cluster.client.close();
   }
 
   #observe(
@@ -329,14 +333,14 @@ export class Gateway {
       return errorResponse(403, "a reader cannot write");
     if (needsOperator(operation) && role !== "operator")
       return errorResponse(403, "only an operator key may manage named keys");
-    const { client } = await this.#connection;
+    const { cluster } = await this.#connection;
     const consistency = isStale ? "stale" : "linearizable";
-    const outcome = await sendRequest(client, { operation, consistency }, limits.requestMs);
+    const outcome = await cluster.send({ operation, consistency }, limits.requestMs);
     if (outcome.kind === "committed")
       return new Response(replySchema.encode(outcome.reply), { headers: binary });
-    const { applied, reason } = outcome.failure;
+    const { applied, reason, kind: code } = outcome.failure;
     const effect = applied === "no" ? "nothing was changed" : "the outcome is unknown";
-    return errorResponse(503, `${effect}: ${reason}`);
+    return Response.json({ error: `${effect}: ${reason}`, code, applied }, { status: 503 });
   }
 
   async #control(request: Request): Promise<Response> {

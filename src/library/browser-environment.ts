@@ -1,4 +1,4 @@
-/** Replaces environment.ts in the build for browsers, which have no files and no environment variables. */
+/** `#environment` in browsers, which have no files and no environment variables. */
 import { BoatError } from "./errors.ts";
 
 export const hasUdp = false;

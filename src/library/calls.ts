@@ -8,7 +8,7 @@ import {
   type ClientTarget,
   machineOf,
 } from "../connection/client.ts";
-import { type Committed, type Failed, toFailed } from "../connection/connection.ts";
+import { type Committed, Connection, type Failed, toFailed } from "../connection/connection.ts";
 import type { Reply } from "../store/operations/command.ts";
 import { isReadOperation, type Operation } from "../store/operations/command.ts";
 import { untilAborted } from "./abort.ts";
@@ -57,6 +57,7 @@ export class Calls {
   nodeStopped: Promise<void> | undefined;
   #node: EmbeddedNode | null = null;
   readonly client: Client;
+  readonly connection: Connection<Client>;
   readonly machine: ClientMachine;
   readonly timeoutMs: number;
   /** Added to the error if no node answers. */
@@ -68,6 +69,7 @@ export class Calls {
 
   constructor(client: Client, target: ClientTarget, timeoutMs: number, hint: string) {
     this.client = client;
+    this.connection = new Connection(client);
     this.#target = target;
     this.machine = machineOf(target);
     this.timeoutMs = timeoutMs;

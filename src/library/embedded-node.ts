@@ -1,9 +1,10 @@
 /** What a client knows of the node that `open` has started (src/embedded.ts). */
+
+import { followSecretFile } from "#environment";
 import type { NodeAddress } from "../client/nodes.ts";
 import { type ClientMachine, type ClientTarget, realMachine } from "../connection/client.ts";
 import { resolveCluster } from "../connection/cluster-search.ts";
 import { wellKnownKeys } from "../protocol/encryption.ts";
-import { followSecretFile } from "./environment.ts";
 import type { BoatError } from "./errors.ts";
 
 /** @internal */

@@ -1,4 +1,4 @@
-/** What `connect` reads from files and environment variables. In the build for browsers, browser-environment.ts replaces this file. */
+/** `#environment`: what `connect` reads from files and environment variables. */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { parseAddress } from "../base/address.ts";

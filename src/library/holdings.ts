@@ -47,7 +47,12 @@ export class Holdings {
 
   constructor(calls: Calls) {
     this.#calls = calls;
-    this.#services = lockServicesOf(calls.client);
+    const { client, connection } = calls;
+    this.#services = lockServicesOf({
+      ...connection,
+      clock: client.clock,
+      watch: (options) => client.watch(options),
+    });
   }
 
   lock<T>(name: string, rest: HoldArguments<T>): Promise<T | Lock> {

@@ -114,8 +114,7 @@ function prepareList(
   const isReversed = checkFlag(options.reverse, { call, name: "reverse" });
   const includeValues = checkFlag(options.keysOnly, { call, name: "keysOnly" }) !== true;
   const first = { ...listAllKeys, ...keys, includeValues, revision };
-  return () =>
-    readPages(reader(calls, options, "listed"), first, { keysMax, isReversed, isLevelTooLow });
+  return () => readPages(reader(calls, options, "listed"), first, { keysMax, isReversed });
 }
 
 /** @internal */
@@ -125,7 +124,6 @@ export async function count(calls: Requests, range: Range, options: ReadOptions)
   const source = {
     count: reader(calls, options, "counted"),
     list: reader(calls, options, "listed"),
-    isLevelTooLow,
   };
   return (await atOneRevision(options, () => countPages(source, keys, revision))).keys;
 }
@@ -220,5 +218,3 @@ export async function atOneRevision<T>(
 
 const hasCode = (error: unknown, code: string): boolean =>
   error instanceof BoatError && error.code === code;
-
-const isLevelTooLow = (error: unknown): boolean => hasCode(error, "level-too-low");

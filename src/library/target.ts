@@ -1,4 +1,14 @@
 /** Finds the cluster that `connect` talks to. */
+
+import {
+  findSecretFile,
+  followSecretFile,
+  hasUdp,
+  noConnectionHint,
+  noSecretHint,
+  readClusterFile,
+  readVariables,
+} from "#environment";
 import { OperatorError } from "../base/error.ts";
 import { errorTable } from "../client/failure.ts";
 import type { ClientTarget } from "../connection/client.ts";
@@ -12,15 +22,6 @@ import {
 import { parseSecrets } from "../platform/secret-text.ts";
 import { keysOf, type RoleKeys, wellKnownKeys } from "../protocol/encryption.ts";
 import { checkArgument, checkFields } from "./arguments.ts";
-import {
-  findSecretFile,
-  followSecretFile,
-  hasUdp,
-  noConnectionHint,
-  noSecretHint,
-  readClusterFile,
-  readVariables,
-} from "./environment.ts";
 import { BoatError } from "./errors.ts";
 import type { FindAgain } from "./successor.ts";
 

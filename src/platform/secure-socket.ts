@@ -1,5 +1,6 @@
 /** A socket with encrypted channels (protocol/secure-channels.ts). */
 
+import { openUdpSocket } from "#udp-socket";
 import type { Address } from "../base/address.ts";
 import type { Clock } from "../base/clock.ts";
 import type { Network, OutgoingDatagram } from "../base/network.ts";
@@ -13,7 +14,7 @@ import {
 import type { StreamTo } from "../protocol/stream/status.ts";
 import { EventLoop } from "./event-loop.ts";
 import { systemClock, systemRandom } from "./system.ts";
-import { openUdpSocket, type SocketEvents, type UdpSocket } from "./udp-socket.ts";
+import type { SocketEvents, UdpSocket } from "./udp-socket.ts";
 
 /** What a process uses of the machine that it runs on. */
 export type Machine<Socket extends Network = Network> = {

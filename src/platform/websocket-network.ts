@@ -7,10 +7,10 @@
 import { type Address, formatAddress, parseAddress } from "../base/address.ts";
 import { concat, decodeUtf8, encodeUtf8 } from "../base/bytes.ts";
 import type { Clock } from "../base/clock.ts";
+import { exponentialBackoff } from "../base/duration.ts";
 import { errorMessage } from "../base/error.ts";
 import { addMs, type Millis } from "../base/ids.ts";
 import type { Network, OutgoingDatagram } from "../base/network.ts";
-import { exponentialBackoff } from "../client/timing.ts";
 import { kindOfDatagram } from "../protocol/datagram.ts";
 import { systemClock } from "./system.ts";
 import type { SocketEvents } from "./udp-socket.ts";

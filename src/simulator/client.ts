@@ -183,6 +183,10 @@ export class SimClient {
     return { close };
   }
 
+  get levelMax(): number {
+    return this.#core.levelMax;
+  }
+
   get watchCounters(): Watches["counters"] {
     return this.#core.watches.counters;
   }

@@ -7,10 +7,12 @@ import {
   type LockListener,
 } from "../client/locks/lock-holder.ts";
 import type { ClusterAccess } from "../client/locks/queue-follower.ts";
+import { firstLevel } from "../machine/feature-level.ts";
 import type { SimClient } from "./client.ts";
 
 export const accessOf = (client: SimClient, clock: Clock): ClusterAccess => ({
   clock,
+  canShareRenewals: () => client.levelMax > firstLevel,
   submit({ operation, consistency, retryOf, deadline }, onResult) {
     const timeoutMs = Math.max(1, Math.floor(deadline - clock.now()));
     client.submit(operation, { consistency, retryOf, timeoutMs, onResult });

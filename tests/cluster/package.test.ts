@@ -269,7 +269,7 @@ test.skipIf(node === null)(
   async () => {
     await writeProgram(
       "datagram.js",
-      `import { openUdpSocket } from ${JSON.stringify(join(root, "src/platform/dgram-socket.ts"))};
+      `import { openUdpSocket } from ${JSON.stringify(join(root, "src/platform/packaged/dgram-socket.ts"))};
       const local = { host: "127.0.0.1", port: 0 };
       const onDatagram = () => {
         console.log("received");

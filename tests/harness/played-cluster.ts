@@ -32,8 +32,10 @@ export class PlayedCluster {
   /** Requests without a result, oldest first. */
   readonly pending: Pending[] = [];
   readonly watches = new Set<WatchOptions & QueueWatchListener>();
+  canShareRenewals = true;
   readonly services = createLockServices({
     clock: this.clock,
+    canShareRenewals: () => this.canShareRenewals,
     submit: (request, onResult) => this.pending.push({ ...request, onResult }),
     watch: (options, listener) => {
       const watch = { ...options, ...listener };

@@ -16,20 +16,20 @@ import { join, resolve } from "node:path";
 import { createInterface, type Interface } from "node:readline";
 import { decodeUtf8, encodeUtf8, fromBinaryString, toBinaryString } from "../../base/bytes.ts";
 import { errorMessage, exitCodes } from "../../base/error.ts";
+import type { Connection } from "../../connection/connection.ts";
 import { release } from "../../node/release.ts";
 import { listAllKeys } from "../../store/operations/command.ts";
 import type { TargetFlags } from "../args/target.ts";
 import type { CommandContext, CommandExit } from "../command.ts";
 import { clientCommands } from "../commands/client/client-commands.ts";
-import type { ClientContext, ClusterClient, Connection } from "../commands/client/connection.ts";
-import { sendRequest } from "../commands/client/run-operation.ts";
+import type { ClientContext, CommandConnection } from "../commands/client/connection.ts";
 import type { Messages } from "../output/output.ts";
 import { createInterruption, type SignalName, Signals, signalExitCode } from "../signals.ts";
 import { LineRunner } from "./line-runner.ts";
 import { toOneLine } from "./parse-line.ts";
 
 type TerminalOptions = {
-  readonly connection: Connection;
+  readonly connection: CommandConnection;
   readonly context: CommandContext;
   readonly client: ClientContext;
   readonly dataFolder: string;
@@ -63,7 +63,7 @@ const continuationPrompt = "        ... ";
 class Prompt {
   readonly ended: Promise<CommandExit>;
   readonly #commands: LineRunner;
-  readonly #connection: Connection;
+  readonly #connection: CommandConnection;
   readonly #history: InputHistory;
   readonly #messages: Messages;
   readonly #editor: Interface;
@@ -84,7 +84,7 @@ class Prompt {
     this.#connection = connection;
     this.#history = history;
     this.#messages = context.messages;
-    const connect = async (flags: TargetFlags): Promise<Connection> => {
+    const connect = async (flags: TargetFlags): Promise<CommandConnection> => {
       const { interrupted, interruptedBy } = this.#interruption;
       return { ...(await client.connect(flags)), interrupted, interruptedBy };
     };
@@ -120,7 +120,7 @@ class Prompt {
   }
 
   #complete(line: string, done: CompleterCallback): void {
-    completeLine(line, this.#connection.client).then(
+    completeLine(line, this.#connection.cluster).then(
       ([completions, replaced]) => done(null, [completions, replaced]),
       () => done(null, [[], line]),
     );
@@ -184,7 +184,7 @@ class Prompt {
     this.#pendingLines.length = 0;
     if (this.#state === "busy") {
       this.#interruption.interrupt(signal);
-      this.#connection.client.timeOutAll();
+      this.#connection.cluster.client.timeOutAll();
       return;
     }
     this.#unfinished = "";
@@ -299,7 +299,7 @@ export function completionContextAt(line: string): CompletionContext {
  */
 export async function completeLine(
   line: string,
-  cluster: ClusterClient,
+  cluster: Connection,
 ): Promise<readonly [completions: string[], replaced: string]> {
   const context = completionContextAt(line);
   switch (context.kind) {
@@ -319,10 +319,10 @@ export async function completeLine(
 }
 
 /** The read is linearizable, so that a key that was just written is found. */
-async function findKeys(typed: string, cluster: ClusterClient): Promise<readonly string[]> {
+async function findKeys(typed: string, cluster: Connection): Promise<readonly string[]> {
   const prefix = toBinaryString(encodeUtf8(typed));
   const operation = { ...listAllKeys, prefix, limit: completionLimits.keysMax };
-  const result = await sendRequest(cluster, { operation }, completionLimits.waitMs);
+  const result = await cluster.send({ operation }, completionLimits.waitMs);
   if (result.kind !== "committed" || result.reply.kind !== "listed") return [];
   return result.reply.items.flatMap(({ key }) => decodeUtf8(fromBinaryString(key)) ?? []);
 }

@@ -12,6 +12,7 @@ import { assert } from "../../base/assert.ts";
 import { addMs, type Millis, millis, noDeadline } from "../../base/ids.ts";
 import type { LeaseId } from "../../store/operations/command.ts";
 import { denialIn, type RequestResult } from "../request.ts";
+import type { RenewalResult } from "./lease-renewals.ts";
 
 /** Fractions of the TTL, counted from when the last successful renewal request was sent. */
 export const leaseFractions = {
@@ -33,9 +34,6 @@ assert(
 );
 assert(leaseFractions.valid < leaseFractions.stop, "there is time to stop the work under a lease");
 assert(leaseFractions.stop < 1, "the work under a lease stops before the lease can expire");
-
-/** `unknown-lease`: the lease has expired or was revoked. */
-export type RenewalResult = "renewed" | "unknown-lease" | { readonly failure: RequestResult };
 
 /** After the key file has changed, only the session is foreign, and the next request has another one. */
 const isFinal = (failure: RequestResult): boolean =>
@@ -104,8 +102,8 @@ export class LeaseRenewer {
     const requestedAt = this.#requestedAt;
     assert(requestedAt !== null, "a result belongs to a request in flight");
     this.#requestedAt = null;
-    this.#lastFailure = typeof result === "string" ? null : result.failure;
-    if (result === "renewed") {
+    this.#lastFailure = typeof result === "object" ? result.failure : null;
+    if (typeof result === "number") {
       this.#renewedAt = millis(Math.max(this.#renewedAt, requestedAt));
     } else if (result === "unknown-lease" || isFinal(result.failure)) {
       this.#isLost = true;

@@ -14,7 +14,7 @@ import { addMs, type Millis, nextRevision, noDeadline, type Revision } from "../
 import type { KeyVersion, ListOperation } from "../../store/operations/command.ts";
 import { nextPage } from "../pages.ts";
 import type { WatchOptions } from "../watches/watch.ts";
-import type { Submit } from "./lease-scheduler.ts";
+import type { RenewalHost } from "./lease-renewals.ts";
 import { LockQueue, listQueueOperation, lockTiming } from "./lock-queue.ts";
 
 export type QueuePosition =
@@ -39,9 +39,8 @@ export type QueueWatchListener = {
 };
 
 /** How the locks and leases of a client reach the cluster. */
-export type ClusterAccess = {
+export type ClusterAccess = RenewalHost & {
   readonly clock: Clock;
-  readonly submit: Submit;
   /** Returns a function that closes the watch. The listener is not called within `watch`, or after that function. */
   readonly watch: (options: WatchOptions, listener: QueueWatchListener) => () => void;
 };

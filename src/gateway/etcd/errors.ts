@@ -72,7 +72,9 @@ export class EtcdError extends Error {
 }
 
 /** The cluster does not have the feature level of a request. */
-export class LevelTooLowError extends EtcdError {}
+export class LevelTooLowError extends EtcdError {
+  readonly details = { code: "level-too-low" };
+}
 
 /** The node has refused the caller: its credentials, or its rights. */
 export class DeniedError extends EtcdError {

@@ -1,13 +1,18 @@
 /** What the gateway does in several requests if the cluster has feature level 1, whose store lacks the operation. */
 
 import { emptyBytes } from "../../base/bytes.ts";
-import { levelRetryMs } from "../../client/locks/lease-scheduler.ts";
+import { ifSupported } from "../../connection/features.ts";
+import { readPages } from "../../connection/pages.ts";
 import { firstLevel } from "../../machine/feature-level.ts";
+import { answerUserQuery } from "../../store/access/user-operations.ts";
+import { UserTable } from "../../store/access/user-table.ts";
 import {
   type Compare,
-  firstLevelLimits,
   getOperation,
   type KeyExpiry,
+  type LeaseId,
+  type ListOperation,
+  listAllKeys,
   noLease,
   type Operation,
   putOperation,
@@ -17,30 +22,42 @@ import {
 } from "../../store/operations/command.ts";
 import { encodeInteger } from "../../store/operations/increment.ts";
 import { levelOfOperation } from "../../store/operations/levels.ts";
-import { LevelTooLowError } from "./errors.ts";
-import type { Transaction } from "./keys/txn-operations.ts";
-import type { DeleteRangeRequest, DeleteRangeResponse, KeyValue } from "./messages.ts";
-import { type EtcdStore, toKeyRange } from "./store.ts";
+import type { UserAnswer, UserQuery } from "../../store/operations/user-commands.ts";
+import { validateOperation } from "../../store/operations/validation.ts";
+import { type EtcdStore, unexpected } from "./store.ts";
 
-/** Until this time, the cluster of a store is taken to have level 1. */
-const firstLevelUntil = new WeakMap<EtcdStore, number>();
+type Transaction = Extract<Operation, { readonly kind: "txn" }>;
 
-/** Returns null if the cluster has level 1. */
-export async function requestAboveFirstLevel(
+const requestUnbounded = (store: EtcdStore, operation: Operation): Promise<Reply | null> =>
+  store.connection.using("unbounded-writes", () => store.request(operation));
+
+/** At level 1, the reply can be "range-too-large". */
+export const deleteAtOnce = async (
   store: EtcdStore,
-  operation: Operation,
-): Promise<Reply | null> {
-  if (store.nodes.now < (firstLevelUntil.get(store.own) ?? 0)) return null;
-  const reply = await requestIfKnown(store, operation);
-  if (reply === null) firstLevelUntil.set(store.own, store.nodes.now + levelRetryMs);
-  return reply;
+  operation: Extract<Operation, { kind: "delete-range" }>,
+): Promise<Reply> =>
+  (await requestUnbounded(store, { ...operation, isUnbounded: true })) ?? store.request(operation);
+
+/** Returns null if the transaction is too large for the level of the cluster. */
+export async function sendTransaction(
+  store: EtcdStore,
+  translate: (isUnbounded: boolean) => Transaction,
+): Promise<{ readonly reply: Reply; readonly isUnbounded: boolean } | null> {
+  for (const isUnbounded of [true, false]) {
+    const transaction = translate(isUnbounded);
+    if (validateOperation(transaction) !== null) return null;
+    const reply = await (isUnbounded ? requestUnbounded : transactAtFirstLevel)(store, transaction);
+    if (reply !== null) return { reply, isUnbounded };
+  }
+  return null;
 }
 
-const requestIfKnown = (store: EtcdStore, operation: Operation): Promise<Reply | null> =>
-  store.request(operation).catch((error) => {
-    if (error instanceof LevelTooLowError) return null;
-    throw error;
-  });
+/** A node of an old release has no users. */
+export const orWithoutUsers = async (
+  answer: Promise<UserAnswer>,
+  query: UserQuery,
+): Promise<UserAnswer> =>
+  (await ifSupported(answer)) ?? answerUserQuery(new UserTable(), query, null);
 
 const always: Compare = { kind: "and", operands: [] };
 
@@ -93,7 +110,7 @@ function withoutUpdates(
  * Reads the values and leases that the transaction keeps, and writes them again if they have not changed. Returns null if it is
  * too large for this level.
  */
-export async function transactAtFirstLevel(
+async function transactAtFirstLevel(
   store: EtcdStore,
   transaction: Transaction,
 ): Promise<Reply | null> {
@@ -102,7 +119,7 @@ export async function transactAtFirstLevel(
   for (;;) {
     const stored = new Map<string, StoredValue>();
     for (const key of keys) {
-      const reply = await requestIfKnown(store, getOperation(key));
+      const reply = await ifSupported(store.request(getOperation(key)));
       if (reply?.kind === "found") stored.set(key, reply);
     }
     const operands = keys.map((key): Compare => {
@@ -110,12 +127,14 @@ export async function transactAtFirstLevel(
       return { kind: "number", field: "revision", keys: key, relation: "=", operand };
     });
     const success = [withoutUpdates(transaction, stored)];
-    const reply = await requestIfKnown(store, {
-      kind: "txn",
-      compare: { kind: "and", operands },
-      success,
-      failure: [],
-    });
+    const reply = await ifSupported(
+      store.request({
+        kind: "txn",
+        compare: { kind: "and", operands },
+        success,
+        failure: [],
+      }),
+    );
     if (reply === null) return null;
     if (reply.kind === "txn-refused" && reply.reason === "out-of-range")
       return { ...reply, reason: "aborted" };
@@ -126,25 +145,22 @@ export async function transactAtFirstLevel(
   }
 }
 
-/** Also if they have the maximum length, one log entry can delete so many keys. */
-const partKeysMax = firstLevelLimits.deletedKeyBytesMax / firstLevelLimits.keyBytesMax - 1;
+/** Nodes of the first release know the lease only as a field of each key. */
+export async function keysOfLease(store: EtcdStore, lease: LeaseId): Promise<readonly string[]> {
+  const listed = await ifSupported(listKeysOfLease(store, lease));
+  if (listed !== null) return listed;
+  const read = store.pageReader({ revision: 0, isStale: false });
+  const keys: string[] = [];
+  for await (const { items } of readPages(read<ListOperation>, listAllKeys, { isLatest: true }))
+    for (const item of items) if (item.lease === lease) keys.push(item.key);
+  return keys;
+}
 
-/** Each part gets its own revision. */
-export async function deleteInParts(
-  store: EtcdStore,
-  request: DeleteRangeRequest,
-  deletePart: (part: DeleteRangeRequest) => Promise<DeleteRangeResponse>,
-): Promise<DeleteRangeResponse> {
-  let deleted = 0;
-  const prevKvs: KeyValue[] = [];
-  for (let { key } = request; ; ) {
-    const rest = toKeyRange({ key, rangeEnd: request.rangeEnd });
-    const part = await store.list(rest, { limit: partKeysMax + 1, includeValues: false });
-    const next = part.items[partKeysMax]?.key ?? null;
-    const response = await deletePart({ ...request, key, rangeEnd: next ?? request.rangeEnd });
-    deleted += response.deleted;
-    prevKvs.push(...response.prevKvs);
-    if (next === null) return { header: response.header, deleted, prevKvs };
-    key = next;
+async function listKeysOfLease(store: EtcdStore, lease: LeaseId): Promise<readonly string[]> {
+  for (let keys: readonly string[] = []; ; ) {
+    const reply = await store.request({ kind: "lease-keys", lease, after: keys.at(-1) ?? "" });
+    if (reply.kind !== "lease-keys-listed") throw unexpected(reply);
+    keys = keys.concat(reply.keys);
+    if (!reply.hasMore) return keys;
   }
 }

@@ -7,7 +7,7 @@ import { type Address, isLoopback } from "../../base/address.ts";
 import type { FeedMessage } from "../../client/cluster-activity.ts";
 import type { NodeAddress } from "../../client/nodes.ts";
 import { Client, type ClientTarget } from "../../connection/client.ts";
-import { Members } from "../../connection/connection.ts";
+import { Members } from "../../connection/members.ts";
 import type { Certificates } from "../certificates.ts";
 import type { ControlAction } from "../control-action.ts";
 import { stopTiming } from "../stop-timing.ts";

@@ -2,8 +2,10 @@
 
 import { emptyBytes } from "../../base/bytes.ts";
 import { addMs, maxRevision, noRevision, type Revision } from "../../base/ids.ts";
+import { LeaseRenewals, type RenewalResult } from "../../client/locks/lease-renewals.ts";
+import type { Request, RequestResult } from "../../client/request.ts";
 import type { Client } from "../../connection/client.ts";
-import { toOutcome } from "../../connection/connection.ts";
+import { Connection, toOutcome } from "../../connection/connection.ts";
 import { joinPages, readPages } from "../../connection/pages.ts";
 import { emptyRevision } from "../../store/keys/key-table.ts";
 import {
@@ -12,6 +14,7 @@ import {
   isReadOperation,
   type KeyRange,
   type KeyVersion,
+  type LeaseId,
   type ListOperation,
   listAllKeys,
   type Operation,
@@ -28,13 +31,13 @@ import {
 } from "./errors.ts";
 import { RangeResources } from "./keys/range-buffers.ts";
 import { toEtcdLease } from "./leases/lease-ids.ts";
-import { LeaseRenewals } from "./leases/lease-renewals.ts";
 import type { Header, KeyValue } from "./messages.ts";
 import { RequestBatches, SharedReads } from "./request-batches.ts";
 
 /** That of etcd with its default settings: 5 s, and two election timeouts of 1 s. */
 const requestMs = 7000;
 const recentMs = 100;
+const renewalsInFlightMax = 8;
 
 /** Nodes of every release answer it with the current and the compacted revision. No version is before the first revision. */
 export const readRevisions: Operation = {
@@ -125,13 +128,18 @@ export class EtcdStore {
   snapshotCalls = 0;
   ranges: RangeResources;
   readonly lockReads = new SharedReads();
-  readonly renewals = new LeaseRenewals({
-    now: () => this.#client.now,
-    request: (operation) => this.request(operation),
-  });
+  readonly connection: Connection;
+  readonly renewals = new LeaseRenewals(
+    {
+      canShareRenewals: () => this.connection.canShareRenewals(),
+      submit: (request, onResult) => void this.#send(request).then(onResult),
+    },
+    renewalsInFlightMax,
+  );
 
   constructor(client: Client, clusterId: number, of?: { own: EtcdStore; caller: StoreCaller }) {
     this.#client = client;
+    this.connection = of?.own.connection ?? new Connection(client);
     this.clusterId = clusterId;
     this.own = of?.own ?? this;
     this.caller = of?.caller ?? null;
@@ -166,20 +174,12 @@ export class EtcdStore {
 
   /** Throws an EtcdError if the request has no reply, or if the store is full. */
   async request(operation: Operation, isStale = false): Promise<Reply> {
-    const isRead = isReadOperation(operation);
-    const consistency = isStale && isRead ? "stale" : "linearizable";
+    const consistency = isStale && isReadOperation(operation) ? "stale" : "linearizable";
     const deadline = addMs(this.#client.now, requestMs);
-    const onBehalfOf = this.caller?.onBehalfOf;
-    // Separate, because a read does not wait for a disk.
-    const sent = await (isRead ? this.#shared.reads : this.#shared.writes).send(() =>
-      this.#client.request({ operation, deadline, retryOf: null, consistency, onBehalfOf }),
+    const reply = this.#replyIn(
+      await this.#send({ operation, deadline, retryOf: null, consistency }),
+      operation,
     );
-    if (sent.kind === "rejected" && sent.reason.kind === "denied")
-      throw this.#deniedError(sent.reason.denial);
-    const result = toOutcome(sent, operation);
-    if (result.kind === "failed") throw requestError(result.failure);
-    const { reply, term } = result;
-    this.#shared.term = Math.max(this.#shared.term, term);
     if (reply.kind === "store-full") throw etcdError("noSpace");
     if (reply.kind === "compacted")
       this.#shared.compacted = maxRevision(this.#shared.compacted, reply.revision);
@@ -188,6 +188,38 @@ export class EtcdStore {
     // Every header has a revision, also that of the first response.
     else if (this.#shared.revision === noRevision) await this.revisions();
     return reply;
+  }
+
+  /** Resolves with the TTL in milliseconds when the renewal is committed; 0: the lease does not exist. The renewals of one turn of the event loop share a request. */
+  async renewLease(lease: LeaseId): Promise<number> {
+    const deadline = addMs(this.#client.now, requestMs);
+    const result = await new Promise<RenewalResult>((onResult) => {
+      this.renewals.add({ lease, deadline, onResult });
+      queueMicrotask(() => this.renewals.flush());
+    });
+    if (typeof result === "object")
+      throw unexpected(this.#replyIn(result.failure, { kind: "lease-keep-alive", lease }));
+    if (this.#shared.revision === noRevision) await this.revisions();
+    return result === "unknown-lease" ? 0 : result;
+  }
+
+  #send(request: Request): Promise<RequestResult> {
+    // Separate, because a read does not wait for a disk.
+    const batches = isReadOperation(request.operation) ? this.#shared.reads : this.#shared.writes;
+    const { operation, deadline, retryOf, consistency } = request;
+    const onBehalfOf = this.caller?.onBehalfOf;
+    return batches.send(() =>
+      this.#client.request({ operation, deadline, retryOf, consistency, onBehalfOf }),
+    );
+  }
+
+  #replyIn(sent: RequestResult, operation: Operation): Reply {
+    if (sent.kind === "rejected" && sent.reason.kind === "denied")
+      throw this.#deniedError(sent.reason.denial);
+    const result = toOutcome(sent, operation);
+    if (result.kind === "failed") throw requestError(result.failure);
+    this.#shared.term = Math.max(this.#shared.term, result.term);
+    return result.reply;
   }
 
   #deniedError({ kind }: Denial): DeniedError {

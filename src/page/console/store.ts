@@ -1,5 +1,6 @@
 /** The cluster of the console, and the writes of its views. A write never replaces a change that the user has not seen. */
 import { noRevision, type Revision } from "../../base/ids.ts";
+import { putKeepingLease } from "../../connection/pages.ts";
 import {
   type LeaseId,
   noLease,
@@ -9,7 +10,7 @@ import {
 } from "../../store/operations/command.ts";
 import { covers, keyInterval } from "../../store/operations/rights.ts";
 import type { LiveCluster } from "../live/live-cluster.ts";
-import { expectReply, hasCode } from "../model/reader.ts";
+import { expectReply } from "../model/reader.ts";
 import { source } from "../state.ts";
 
 /** Unlike `currentSource`, it does not render a component again for each message of the nodes. */
@@ -34,19 +35,8 @@ export async function replaceValue(
   const { revision = noRevision, lease = noLease } = seen ?? {};
   const condition =
     seen === null ? ({ kind: "absent" } as const) : ({ kind: "revision", revision } as const);
-  const put = (): Promise<Reply> =>
-    send(
-      putOperation(key, value, {
-        condition,
-        expiry: lease === noLease ? null : { kind: "lease", lease },
-      }),
-    );
-  const reply =
-    lease === noLease
-      ? await put()
-      : await send({ kind: "update", key, value, condition, expiry: { kind: "keep" } }).catch(
-          (error) => (hasCode(error, "level-too-low") ? put() : Promise.reject(error)),
-        );
+  const expiry = lease === noLease ? null : ({ kind: "lease", lease } as const);
+  const reply = await putKeepingLease(send, putOperation(key, value, { condition, expiry }));
   if (["condition-failed", "absent", "lease-unknown"].includes(reply.kind)) return null;
   return expectReply(reply, "written").revision;
 }

@@ -16,10 +16,16 @@ export const urlOf = (route: string): string =>
 
 export const headersFor = (key: string) => ({ authorization: `Bearer ${key}` });
 
-export async function errorOf(response: Response): Promise<string> {
-  const { error } = (await response.json().catch(() => ({}))) as { readonly error?: string };
-  return error ?? `the server responds with status ${response.status}`;
-}
+/** `code` and `applied` are those of a request that has failed (client/failure.ts). */
+type ErrorBody = { readonly error: string; readonly code?: string; readonly applied?: string };
+
+const errorBodyOf = async (response: Response): Promise<ErrorBody> => ({
+  error: `the server responds with status ${response.status}`,
+  ...((await response.json().catch(() => ({}))) as Partial<ErrorBody>),
+});
+
+export const errorOf = async (response: Response): Promise<string> =>
+  (await errorBodyOf(response)).error;
 
 /** Throws a BoatError if the text is no key of a cluster, or if the WebSocket does not open. */
 export async function connectToNodes(
@@ -35,9 +41,9 @@ export async function connectToNodes(
 export function throughGateway(key: string): Requests {
   const read: Requests["read"] = async (operation: Operation, options) => {
     const timeout = AbortSignal.timeout(options.timeoutMs ?? timeoutMs);
-    const failure = (message: string, isRefused: boolean): BoatError =>
+    const failure = (message: string, isRefused: boolean, code?: string): BoatError =>
       new BoatError(message, {
-        code: message.includes("needs feature level") ? "level-too-low" : "unreachable",
+        code: code === "level-too-low" ? code : "unreachable",
         applied: isRefused || !canChangeStore(operation) ? "no" : "unknown",
       });
     const response = await fetch(
@@ -52,9 +58,9 @@ export function throughGateway(key: string): Requests {
       throw failure("the server does not respond", false);
     });
     if (!response.ok) {
-      const error = await errorOf(response);
+      const { error, code, applied } = await errorBodyOf(response);
       const reason = error.replace(/^nothing was changed: /, "");
-      throw failure(reason, response.status < 500 || reason !== error);
+      throw failure(reason, response.status < 500 || applied === "no", code);
     }
     const reply = replySchema.decode(new Uint8Array(await response.arrayBuffer()));
     if (reply === null) throw failure("the response is not a reply of the store", false);

@@ -1,4 +1,5 @@
 /** How the views read the store: one operation at a time, with the reply that it should have. */
+import { countAtOnce } from "../../connection/pages.ts";
 import { BoatError, replyError } from "../../library/errors.ts";
 import {
   type KeyRange,
@@ -31,14 +32,5 @@ export const listPage = async (
 ): Promise<ReplyOf<"listed">> => expectReply(await read({ ...listAllKeys, ...fields }), "listed");
 
 /** The nodes count without passing the keys. Returns null at feature level 1, at which they cannot. */
-export async function countKeys(read: Read, range: Partial<KeyRange>): Promise<number | null> {
-  const { prefix, from, to, after, revision } = { ...listAllKeys, ...range };
-  try {
-    const reply = await read({ kind: "count", prefix, from, to, after, revision });
-    const { keys, continueAfter } = expectReply(reply, "counted");
-    return continueAfter === null ? keys : null;
-  } catch (error) {
-    if (hasCode(error, "level-too-low")) return null;
-    throw error;
-  }
-}
+export const countKeys = (read: Read, range: Partial<KeyRange>): Promise<number | null> =>
+  countAtOnce(async (operation) => expectReply(await read(operation), "counted"), range);

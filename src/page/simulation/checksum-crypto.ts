@@ -3,13 +3,14 @@
  * The simulated network has no attackers, only damaged and misdirected
  * datagrams, so checksums of the same size take the place of the cipher and of the hash functions.
  */
+
+import { computeCrc32 } from "#crc32";
 import { writeU32 } from "../../base/little-endian.ts";
-import { hash } from "../../platform/browser/bun.ts";
 
 const tagBytes = 16;
 
 const checksumOf = (parts: readonly (Uint8Array | string)[]): number =>
-  parts.reduce((sum: number, part) => hash.crc32(part, sum), 0);
+  parts.reduce((sum: number, part) => computeCrc32(part, sum), 0);
 
 /** `length` bytes that depend on all parts. */
 function expand(length: number, ...parts: readonly (Uint8Array | string)[]): Uint8Array {

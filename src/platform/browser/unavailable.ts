@@ -3,8 +3,8 @@
 const unavailable = (what: string) => (): Promise<never> =>
   Promise.reject(new Error(`${what} is not available in a browser`));
 
-/** platform/udp-socket.ts */
-export const openUdpSocket = unavailable("UDP");
+/** #udp-socket */
+export const openUdpSocket: typeof import("../udp-socket.ts").openUdpSocket = unavailable("UDP");
 
 /** node:dns/promises */
 export const lookup = unavailable("DNS");

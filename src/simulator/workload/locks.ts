@@ -119,7 +119,7 @@ export class LockWorkload {
   /** The oracle sees each request. A user that sleeps gets no timers, results or events until it wakes. */
   #accessFor(client: SimClient, userOf: () => LockUser): ClusterAccess {
     const world = this.#world;
-    const { clock, submit, watch } = accessOf(client, world.cluster.clock);
+    const { clock, submit, watch, canShareRenewals } = accessOf(client, world.cluster.clock);
     const whenAwake = (callback: () => void): void => {
       if (userOf().isAwake) callback();
       else userOf().delayed.push(callback);
@@ -134,6 +134,7 @@ export class LockWorkload {
       };
     };
     return {
+      canShareRenewals,
       clock: {
         now: clock.now,
         defer: (callback) => clock.defer(() => whenAwake(callback)),

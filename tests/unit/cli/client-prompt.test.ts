@@ -14,6 +14,7 @@ import {
   historyPath,
   InputHistory,
 } from "../../../src/cli/repl/terminal.ts";
+import { Connection } from "../../../src/connection/connection.ts";
 import { keyVersion } from "../../harness/key-versions.ts";
 import { client, FakeCluster, watchOf } from "./client-support.ts";
 
@@ -241,13 +242,16 @@ describe("completion", () => {
   test("completes keys of the cluster, and nothing if the cluster does not answer", async () => {
     const cluster = new FakeCluster();
     await client([], { cluster, stdin: "put color 1\nput cost 2\nput 'co op' 3\nput x 4" });
-    expect(await completeLine("get co", cluster)).toEqual([["color ", "cost "], "co"]);
-    expect(await completeLine('(get "col', cluster)).toEqual([['"color"'], '"col']);
+    expect(await completeLine("get co", new Connection(cluster))).toEqual([
+      ["color ", "cost "],
+      "co",
+    ]);
+    expect(await completeLine('(get "col', new Connection(cluster))).toEqual([['"color"'], '"col']);
     expect(await completeLine("de", cluster)).toEqual([["del "], "de"]);
     cluster.behavior = () => ({
       ...{ kind: "rejected", reason: { kind: "unreachable" }, requestId: null, nodes: [] },
     });
-    expect((await completeLine("get co", cluster))[0]).toEqual([]);
+    expect((await completeLine("get co", new Connection(cluster)))[0]).toEqual([]);
   });
 });
 

@@ -6,13 +6,14 @@ import type { Alias } from "../../../src/cli/command.ts";
 import type {
   ClientContext,
   ClusterClient,
-  Connection,
+  CommandConnection,
 } from "../../../src/cli/commands/client/connection.ts";
 import { rootCommand } from "../../../src/cli/commands/root.ts";
 import { runCommandLine } from "../../../src/cli/run.ts";
 import type { SignalName } from "../../../src/cli/signals.ts";
 import type { StatusResult } from "../../../src/client/cluster-status.ts";
 import type { NodeReport, Request, RequestId, RequestResult } from "../../../src/client/request.ts";
+import { Connection } from "../../../src/connection/connection.ts";
 import type { WatchUpdate } from "../../../src/connection/watch-stream.ts";
 import {
   putOperation,
@@ -38,6 +39,7 @@ export type ClusterBehavior =
   | ((request: Request) => RequestResult);
 
 export class FakeCluster implements ClusterClient {
+  levelMax = Infinity;
   behavior: ClusterBehavior = "answers";
   readonly store = createStore();
   readonly requests: Request[] = [];
@@ -139,7 +141,7 @@ export type ClientTestOptions = {
   readonly stdout?: "terminal" | "pipe";
   readonly stderr?: "terminal" | "pipe";
   readonly environment?: Readonly<Record<string, string>>;
-  readonly connection?: Partial<Connection>;
+  readonly connection?: Partial<CommandConnection>;
   readonly status?: readonly StatusResult[];
 };
 
@@ -172,7 +174,7 @@ function createClientContext(options: ClientTestOptions): ClientContext {
   const input = typeof options.stdin === "string" ? encodeUtf8(options.stdin) : options.stdin;
   return {
     connect: async () => ({
-      client: cluster,
+      cluster: new Connection(cluster),
       source: "data/cluster.json",
       isLocalCluster: true,
       openWatch: async () => watchOf([]),

@@ -2,13 +2,11 @@
 import { describe, expect, test } from "bun:test";
 import { featureLevel } from "../../../src/base/ids.ts";
 import { LeaseRenewer } from "../../../src/client/locks/lease-renewer.ts";
-import { levelRetryMs } from "../../../src/client/locks/lease-scheduler.ts";
-import type { Rejection } from "../../../src/client/request.ts";
 import { committed, PlayedCluster, rejected, unknown } from "../../harness/played-cluster.ts";
 
 const renewed = committed({ kind: "lease-renewed", lease: 7, ttlMs: 1200 });
 const allRenewed = (...lost: number[]) =>
-  committed({ kind: "leases-renewed", unknown: lost, ttlsMs: [] });
+  committed({ kind: "leases-renewed", unknown: lost, ttlsMs: Array(5).fill(1200) });
 
 class Harness extends PlayedCluster {
   add(lease: number, ttlMs = 1200): LeaseRenewer {
@@ -100,19 +98,19 @@ describe("the leases of a client", () => {
     expect(harness.at(400).pending).toMatchObject([{ deadline: 1200 }]);
   });
 
-  test.each<Rejection>([
-    { kind: "level-too-low", level: featureLevel(2) },
-    { kind: "refused", refusal: "malformed" },
-  ])("are renewed singly at once after $kind, and together again later", (reason) => {
+  test("are renewed singly at once if the level is too low, and together again after an upgrade", () => {
+    const reason = { kind: "level-too-low", level: featureLevel(2) };
     const harness = new Harness();
     const renewers = [harness.add(1), harness.add(2)];
-    harness.at(400).respond("leases-keep-alive", { ...rejected, reason });
-    for (let at = 400; at < 400 + levelRetryMs; at += 400) {
+    harness.at(400).canShareRenewals = false;
+    harness.respond("leases-keep-alive", { ...rejected, reason });
+    for (let at = 400; at < 2000; at += 400) {
       expect(harness.at(at).pendingKinds).toEqual(["lease-keep-alive", "lease-keep-alive"]);
       harness.respond("lease-keep-alive", renewed).respond("lease-keep-alive", renewed);
       expect(renewers).toMatchObject([{ validUntil: at + 800 }, { validUntil: at + 800 }]);
     }
-    expect(harness.at(400 + levelRetryMs).pendingKinds).toEqual(["leases-keep-alive"]);
+    harness.canShareRenewals = true;
+    expect(harness.at(2000).pendingKinds).toEqual(["leases-keep-alive"]);
   });
 });
 
@@ -121,6 +119,8 @@ test("a lease that the key may not renew does not fail the others of its request
   const [denied, other] = [harness.add(7), harness.add(8)];
   const denial = { kind: "lease", name: "billing", lease: 7 };
   harness.at(500).respond("leases-keep-alive", { ...rejected, reason: { kind: "denied", denial } });
-  expect(harness.operations).toEqual([{ kind: "lease-keep-alive", lease: 8 }]);
+  expect(harness.operations).toMatchObject([{ lease: 7 }, { lease: 8 }]);
+  harness.respond("lease-keep-alive", { ...rejected, reason: { kind: "denied", denial } });
+  harness.respond("lease-keep-alive", renewed);
   expect([denied.lastFailure === null, other.lastFailure === null]).toEqual([false, true]);
 });

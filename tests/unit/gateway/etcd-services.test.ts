@@ -1,7 +1,6 @@
 /** Keep-alive streams and the keys of a lease, on a simulated cluster. The right values are the responses of etcd 3.7.4. */
 import { expect, test } from "bun:test";
 import { emptyBytes } from "../../../src/base/bytes.ts";
-import { LevelTooLowError } from "../../../src/gateway/etcd/errors.ts";
 import {
   grantLease,
   keepAlive,
@@ -10,21 +9,20 @@ import {
   timeToLive,
 } from "../../../src/gateway/etcd/leases/leases.ts";
 import { putOperation } from "../../../src/store/operations/command.ts";
-import { levelOfOperation } from "../../../src/store/operations/levels.ts";
 import { simulatedEtcd } from "./simulated-etcd.ts";
 
 const upTo = (count: number) => Array.from({ length: count }, (_, at) => at + 1);
 
 /** Lease N has a TTL of 10 + N seconds. `sent`: the requests since then. */
 async function startWithLeases(count: number, level = 2) {
-  const { store } = await simulatedEtcd();
+  const { store, client } = await simulatedEtcd(1, level);
   await Promise.all(upTo(count).map((ID) => grantLease(store, { ID, TTL: 10 + ID })));
   const sent: string[] = [];
-  const request = store.request.bind(store);
-  store.request = async (operation) => {
-    if (levelOfOperation(operation) > level) throw new LevelTooLowError("unimplemented", "");
-    sent.push(operation.kind);
-    return request(operation);
+  const { request } = client;
+  client.request = async (one) => {
+    const result = await request(one);
+    if (result.kind === "committed") sent.push(one.operation.kind);
+    return result;
   };
   return { store, sent };
 }

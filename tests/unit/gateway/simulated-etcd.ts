@@ -3,10 +3,18 @@ import { spyOn } from "bun:test";
 import { Client, machineOf } from "../../../src/connection/client.ts";
 import { EtcdStore } from "../../../src/gateway/etcd/store.ts";
 import { Boat } from "../../../src/library/boat.ts";
+import { SimCluster } from "../../../src/simulator/cluster.ts";
 import { testCluster } from "../../../src/testing.ts";
 
-export async function simulatedEtcd(nodes = 1) {
-  const cluster = await testCluster({ nodes });
+export async function simulatedEtcd(nodes = 1, level?: number) {
+  const servers = [];
+  const { start } = SimCluster.prototype;
+  const starting = spyOn(SimCluster.prototype, "start").mockImplementation(function () {
+    servers.push(...this.servers.values());
+    if (level !== undefined) for (const server of servers) server.changeRelease(level);
+    start.call(this);
+  });
+  const cluster = await testCluster({ nodes }).finally(() => starting.mockRestore());
   const open = spyOn(Boat, "open");
   const boat = await cluster.connect();
   const [target] = open.mock.calls[0]!;
@@ -25,5 +33,5 @@ export async function simulatedEtcd(nodes = 1) {
     if (isPending) await cluster.advance("200ms");
     return result;
   };
-  return { cluster, boat, target, client, store: new EtcdStore(client, target.cluster) };
+  return { cluster, servers, boat, target, client, store: new EtcdStore(client, target.cluster) };
 }

@@ -23,13 +23,12 @@ function count(at: number, refusedFrom = Number.POSITIVE_INFINITY) {
   const sent: string[] = [];
   const read = async (operation: ReadOperation) => {
     if (sent.push(operation.kind) > refusedFrom && operation.kind === "count")
-      throw "level-too-low";
+      throw { code: "level-too-low" };
     return readStore(store, operation) as never;
   };
   const source = {
     count: read,
     list: read,
-    isLevelTooLow: (error: unknown) => error === "level-too-low",
   };
   return countPages(source, { prefix: "k", from: "", to: "" }, revision(at)).then(({ keys }) => [
     keys,
@@ -91,7 +90,7 @@ test.each([true, false])(
     for (const key of keys.filter((_, at) => at % 3 === 0)) deleteKey(store, key, revision(3));
     let requests = 0;
     const read = async (operation: ListOperation) => {
-      if (!isKnown && operation.isReversed === true) throw "level-too-low";
+      if (!isKnown && operation.isReversed === true) throw { code: "level-too-low" };
       requests += 1;
       return readStore(store, operation) as ListedReply;
     };
@@ -102,9 +101,7 @@ test.each([true, false])(
       includeValues: true,
       revision: revision(2),
     };
-    const { items } = await joinPages(
-      readPages(read, first, { isReversed: true, keysMax: 500, isLevelTooLow: () => true }),
-    );
+    const { items } = await joinPages(readPages(read, first, { isReversed: true, keysMax: 500 }));
     expect(items.map(({ key }) => key)).toEqual(keys.toReversed().slice(0, 500));
     expect(requests).toBe(isKnown ? 3 : 5 + 3);
   },

@@ -15,7 +15,7 @@ import {
 import { pickExclusive } from "../../args/parse-args.ts";
 import { type CommandContext, type CommandInput, command } from "../../command.ts";
 import type { Colors } from "../../output/output.ts";
-import type { Connection } from "./connection.ts";
+import type { CommandConnection } from "./connection.ts";
 import { clientArgs, clientOf, throwIfInterrupted } from "./context.ts";
 import {
   BenchWorkload,
@@ -115,7 +115,7 @@ export const benchCommand = command({
     const { mix, timeout: timeoutMs, "min-ops": minOps = null, "max-p99": maxP99Ms = null } = args;
     const plan = createPlan(call);
     const connectionsMin = Math.ceil(args.clients / benchLimits.clientsPerConnection);
-    const connections: Connection[] = [];
+    const connections: CommandConnection[] = [];
     try {
       while (connections.length < Math.max(args.connections ?? 1, connectionsMin))
         connections.push(await clientOf(call).connect(args));
@@ -148,12 +148,12 @@ const probeRequest = (mix: WorkloadMix) =>
 
 async function runLoad(
   plan: LoadPlan,
-  connections: readonly Connection[],
+  connections: readonly CommandConnection[],
   context: CommandContext,
 ): Promise<Measurements> {
   const load = new LoadGenerator(
     plan,
-    connections.map(({ client }) => client),
+    connections.map(({ cluster }) => cluster.client),
   );
   for (const { interrupted } of connections) void interrupted.then(() => load.stop());
   const progress = context.messages.isTerminal ? showProgress(load, context) : null;

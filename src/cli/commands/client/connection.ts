@@ -4,16 +4,17 @@ import type { NodeAccess } from "../../../backup/source.ts";
 import type { NodeAddress } from "../../../client/nodes.ts";
 import type { WatchOptions } from "../../../client/watches/watch.ts";
 import type { Client } from "../../../connection/client.ts";
+import type { Connection } from "../../../connection/connection.ts";
 import type { QueryStatus } from "../../../connection/node-client.ts";
 import type { WatchStream } from "../../../connection/watch-stream.ts";
 import type { TargetFlags } from "../../args/target.ts";
 import type { SignalName } from "../../signals.ts";
 
 /** The part of `Client` that the commands use. */
-export type ClusterClient = Pick<Client, "now" | "submit" | "timeOutAll" | "close">;
+export type ClusterClient = Pick<Client, "now" | "submit" | "levelMax" | "timeOutAll" | "close">;
 
-export type Connection = {
-  readonly client: ClusterClient;
+export type CommandConnection = {
+  readonly cluster: Connection<ClusterClient>;
   /** For requests to single nodes. */
   readonly nodes?: NodeAccess;
   /** Where the list of nodes comes from, for error messages. */
@@ -29,10 +30,10 @@ export type Connection = {
 };
 
 export type ClientContext = {
-  readonly connect: (flags: TargetFlags) => Promise<Connection>;
+  readonly connect: (flags: TargetFlags) => Promise<CommandConnection>;
   readonly queryStatus: QueryStatus;
   /** At the prompt: those of the connection that all lines share. */
-  readonly members?: Connection["members"];
+  readonly members?: CommandConnection["members"];
   /** null if commands are read from standard input. */
   readonly stdin: (() => AsyncIterable<Uint8Array>) | null;
   /** Runs `work` while a child process may read the keyboard and receives Ctrl-C. */

@@ -7,7 +7,8 @@
 import type { ReadConsistency, RequestId, RequestResult } from "../../../client/request.ts";
 import { Client, type ClientTarget } from "../../../connection/client.ts";
 import { resolveCluster } from "../../../connection/cluster-search.ts";
-import { Members } from "../../../connection/connection.ts";
+import { Connection } from "../../../connection/connection.ts";
+import { Members } from "../../../connection/members.ts";
 import { queryStatus } from "../../../connection/node-client.ts";
 import { interruptibleBy } from "../../../platform/interruptible.ts";
 import type { Operation, Reply } from "../../../store/operations/command.ts";
@@ -16,7 +17,7 @@ import { resolveTarget, type Target, type TargetFlags, targetArgs } from "../../
 import { usageError } from "../../args/usage-errors.ts";
 import type { CommandContext } from "../../command.ts";
 import { createInterruption, Interrupted, Signals } from "../../signals.ts";
-import type { ClientContext, Connection } from "./connection.ts";
+import type { ClientContext, CommandConnection } from "./connection.ts";
 
 const commandLineContext: ClientContext = {
   connect: openConnection,
@@ -38,7 +39,7 @@ export const clientArgs = {
 /** What all requests of one command have in common. */
 export type OperationScope = {
   readonly context: CommandContext;
-  readonly connection: Connection;
+  readonly connection: CommandConnection;
   readonly timeoutMs: number;
 };
 
@@ -94,14 +95,14 @@ export function stdinOf(
 }
 
 /** A signal ends the program with its exit code, after the output was printed. */
-export function throwIfInterrupted({ interruptedBy }: Connection): void {
+export function throwIfInterrupted({ interruptedBy }: CommandConnection): void {
   const signal = interruptedBy();
   if (signal !== null) throw new Interrupted(signal);
 }
 
 /** Yields the items. Throws `Interrupted` if a signal arrives, also while the next item is awaited. */
 export async function* untilInterrupted<T>(
-  { interrupted }: Connection,
+  { interrupted }: CommandConnection,
   items: AsyncIterable<T>,
 ): AsyncGenerator<T> {
   const iterator = items[Symbol.asyncIterator]();
@@ -128,7 +129,7 @@ export async function withConnection<T>(
 }
 
 /** Opens a socket for the cluster. A signal ends all pending requests. */
-async function openConnection(flags: TargetFlags): Promise<Connection> {
+async function openConnection(flags: TargetFlags): Promise<CommandConnection> {
   const target = resolveTarget(flags);
   const endpoint = await resolveCluster(target);
   const client = await Client.open(endpoint);
@@ -141,7 +142,7 @@ async function openConnection(flags: TargetFlags): Promise<Connection> {
     client.timeOutAll();
   });
   return {
-    client,
+    cluster: new Connection(client),
     nodes: client,
     source: target.source,
     isLocalCluster: target.isLocalCluster,

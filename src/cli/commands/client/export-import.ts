@@ -298,11 +298,11 @@ async function importAll(
 ): Promise<readonly string[]> {
   const { connection } = scope;
   const { messages, output } = scope.context;
-  const startedAt = connection.client.now;
+  const startedAt = connection.cluster.client.now;
   const writer = new BatchWriter(destinationOf(scope, "the import"), "the import");
   const { done } = writer;
   const progress = () => `${pluralize(done.keys, "key")} written, up to line ${done.line}`;
-  const showProgress = createProgress(messages, () => connection.client.now);
+  const showProgress = createProgress(messages, () => connection.cluster.client.now);
   try {
     for await (const { puts, knownRevision, ...batch } of untilInterrupted(connection, batches)) {
       await writer.jumpOver(knownRevision);
@@ -329,7 +329,7 @@ async function importAll(
       effect: "the keys written so far remain; writing a key again changes only its revision",
     });
   }
-  const ms = roundMs(connection.client.now - startedAt);
+  const ms = roundMs(connection.cluster.client.now - startedAt);
   const { keys, entries, line, revision } = done;
   await output.print({
     text: () => {

@@ -10,7 +10,7 @@ import type { ChildProcess, ProcessGroup } from "../../../platform/child-process
 import { forwardedSignals } from "../../../platform/child-process.ts";
 import { systemClock } from "../../../platform/system.ts";
 import type { KeyVersion } from "../../../store/operations/command.ts";
-import type { ClusterClient, Connection } from "./connection.ts";
+import type { ClusterClient, CommandConnection } from "./connection.ts";
 
 import type { LockedCommandEffects } from "./locked-command.ts";
 import { LockedCommand, type LockedCommandResult } from "./locked-command.ts";
@@ -35,7 +35,7 @@ export type LockRunResult = {
  * together with it.
  */
 export function runWithLock(
-  { client: cluster, openWatch }: Connection,
+  { cluster, openWatch }: CommandConnection,
   { lock, group, start, onWaiting }: LockRunOptions,
 ): Promise<LockRunResult> {
   const { promise, resolve } = Promise.withResolvers<LockRunResult>();
@@ -70,12 +70,12 @@ export function runWithLock(
       removeListeners();
       if (result.kind !== "unanswered") return resolve({ result, isReleased, startError });
       // The pending request completes with the state of each node, which the error message needs.
-      cluster.timeOutAll();
+      cluster.client.timeOutAll();
       resolve({ result: { ...result, result: enqueueFailure }, isReleased, startError });
     },
   };
   const runner = new LockRunner(
-    lockServicesOf({ clock: systemClock, submit, watch: openWatch }),
+    lockServicesOf({ ...cluster, clock: systemClock, submit, watch: openWatch }),
     (connection) => new LockedCommand(lock, { ...effects, ...connection }, systemClock.now()),
   );
   const { holder: command, step } = runner;

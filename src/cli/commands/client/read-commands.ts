@@ -4,7 +4,6 @@
  */
 
 import { keyJson } from "../../../base/bytes.ts";
-import { OperatorError } from "../../../base/error.ts";
 import { noRevision, type Revision } from "../../../base/ids.ts";
 import type { ReadConsistency } from "../../../client/request.ts";
 import * as pages from "../../../connection/pages.ts";
@@ -186,13 +185,9 @@ export async function* readPages(
     isLatest,
     isReversed,
     keysMax,
-    isLevelTooLow,
   }))
     yield { ...page, revision: isLatest === true ? null : page.revision };
 }
-
-const isLevelTooLow = (error: unknown): boolean =>
-  error instanceof OperatorError && error.details.code === "level-too-low";
 
 /** Number of attempts to read a complete list at one revision for JSON. */
 const attemptsMax = 3;
@@ -231,7 +226,6 @@ async function printCount(
       (await executeExpecting(scope, { ...options, operation }, "counted")).reply,
     list: async (operation: Operation) =>
       (await executeExpecting(scope, { ...options, operation }, "listed")).reply,
-    isLevelTooLow,
   };
   const { keys: count, revision } = await pages.countPages(source, range, range.revision);
   await scope.context.output.print({

@@ -36,7 +36,7 @@ import {
 import type { InvalidOperationReason } from "../../../store/operations/validation.ts";
 import { usageError } from "../../args/usage-errors.ts";
 import { describeOperation, formatKey, shellQuote } from "../../output/format-values.ts";
-import type { Connection } from "./connection.ts";
+import type { CommandConnection } from "./connection.ts";
 import type { OperationScope } from "./context.ts";
 import { type OperationRequest, writeArgs } from "./context.ts";
 
@@ -154,7 +154,7 @@ function notAcceptedError(
 }
 
 /** Suggests to restart the first node that is down, if it runs on this machine. */
-function suggestRestart(connection: Connection, nodes: readonly NodeReport[]): Suggestion {
+function suggestRestart(connection: CommandConnection, nodes: readonly NodeReport[]): Suggestion {
   const firstThat = (kind: "refused" | "silent"): NodeReport | undefined =>
     nodes.find(({ reachability }) => reachability.kind === kind);
   const id = (firstThat("refused") ?? firstThat("silent"))?.id ?? null;

@@ -5,7 +5,6 @@
 
 import type { Revision } from "../../../base/ids.ts";
 import type { RequestId } from "../../../client/request.ts";
-import { sendRequest } from "../../../connection/connection.ts";
 import { type Reply, readRevisionOperation } from "../../../store/operations/command.ts";
 import type { CommandContext } from "../../command.ts";
 import { Interrupted } from "../../signals.ts";
@@ -37,7 +36,7 @@ async function readRevision({
 }: OperationScope): Promise<Revision | undefined> {
   if (connection.interruptedBy() !== null) return undefined;
   const operation = readRevisionOperation;
-  const result = await sendRequest(connection.client, { operation }, timeoutMs);
+  const result = await connection.cluster.send({ operation }, timeoutMs);
   const isListed = result.kind === "committed" && result.reply.kind === "listed";
   return isListed ? result.reply.revision : undefined;
 }
@@ -51,7 +50,7 @@ export async function execute(
   request: OperationRequest,
 ): Promise<Committed> {
   const { connection, context, timeoutMs } = scope;
-  const { client } = connection;
+  const { client } = connection.cluster;
   const startedAt = client.now;
   const throwIfInterrupted = async (): Promise<void> => {
     const signal = connection.interruptedBy();
@@ -61,7 +60,7 @@ export async function execute(
   };
   // A signal ends only the requests that are already pending, so an earlier signal must be checked here.
   await throwIfInterrupted();
-  const outcome = await sendRequest(client, request, timeoutMs);
+  const outcome = await connection.cluster.send(request, timeoutMs);
   if (outcome.kind === "committed") return { ...outcome, ms: client.now - startedAt };
   if (outcome.failure.applied === "no") await throwIfInterrupted();
   throw requestError({ ...request, ...scope }, outcome);
@@ -79,5 +78,3 @@ export async function executeExpecting<Kind extends Reply["kind"]>(
   if (isExpected(reply)) return { ...result, reply };
   throw replyError({ ...request, ...scope }, result.requestId, reply);
 }
-
-export { sendRequest };

@@ -153,7 +153,7 @@ const progressKeys = 50_000;
 
 async function deleteLargeRange(scope: OperationScope, range: KeyRange): Promise<void> {
   const { output, messages } = scope.context;
-  const startedAt = scope.connection.client.now;
+  const startedAt = scope.connection.cluster.client.now;
   let revision = noRevision;
   const remove = async (operation: Operation): Promise<number | null> => {
     const { reply, requestId } = await execute(scope, { operation });
@@ -178,7 +178,7 @@ async function deleteLargeRange(scope: OperationScope, range: KeyRange): Promise
     await messages.printLine(effect);
     throw error;
   }
-  const ms = roundMs(scope.connection.client.now - startedAt);
+  const ms = roundMs(scope.connection.cluster.client.now - startedAt);
   const { green, dim } = output.colors;
   await output.print({
     text: () =>

@@ -1,7 +1,6 @@
 /** Sends the operations on users and roles (store/operations/user-commands.ts), and turns their refusals into etcd's errors. */
 
-import { answerUserQuery } from "../../../store/access/user-operations.ts";
-import { UserTable } from "../../../store/access/user-table.ts";
+import { ifSupported } from "../../../connection/features.ts";
 import { accessLimits } from "../../../store/operations/access-commands.ts";
 import type { Operation } from "../../../store/operations/command.ts";
 import type { KeyInterval } from "../../../store/operations/rights.ts";
@@ -13,7 +12,8 @@ import {
   userLimits,
 } from "../../../store/operations/user-commands.ts";
 import { validateOperation } from "../../../store/operations/validation.ts";
-import { DeniedError, EtcdError, etcdError, LevelTooLowError } from "../errors.ts";
+import { DeniedError, EtcdError, etcdError } from "../errors.ts";
+import { orWithoutUsers } from "../first-level.ts";
 import { type EtcdStore, unexpected } from "../store.ts";
 
 const tooMany = (limit: string): EtcdError => new EtcdError("resourceExhausted", limit);
@@ -47,15 +47,13 @@ async function send(store: EtcdStore, operation: Operation, isStale = false): Pr
 }
 
 export async function changeUsers(store: EtcdStore, change: UserChange): Promise<void> {
-  try {
-    const answer = await send(store, { kind: "access", change: { kind: "users", change } });
-    if (answer.kind === "refused") throw refusalError(answer.refusal);
-  } catch (error) {
-    if (!(error instanceof LevelTooLowError)) throw error;
-    if (change.kind === "disable-auth") return;
-    const text = 'users and roles need feature level 2; see "rusty-boat cluster status"';
-    throw new LevelTooLowError(error.code, text);
-  }
+  const answer = await ifSupported(
+    send(store, { kind: "access", change: { kind: "users", change } }),
+  );
+  if (answer?.kind === "refused") throw refusalError(answer.refusal);
+  if (answer !== null || change.kind === "disable-auth") return;
+  const text = 'users and roles need feature level 2; see "rusty-boat cluster status"';
+  throw new EtcdError("unimplemented", text);
 }
 
 export async function queryUsers<Query extends UserQuery>(
@@ -64,11 +62,7 @@ export async function queryUsers<Query extends UserQuery>(
   isStale = false,
 ): Promise<Extract<UserAnswer, { kind: Query["kind"] }>> {
   const operation = { kind: "access-read", query: { kind: "users", query } } as const;
-  const answer = await send(store, operation, isStale).catch((error) => {
-    // A node of an old release has no users.
-    if (error instanceof LevelTooLowError) return answerUserQuery(new UserTable(), query, null);
-    throw error;
-  });
+  const answer = await orWithoutUsers(send(store, operation, isStale), query);
   if (answer.kind === "refused") throw refusalError(answer.refusal);
   return answer as never;
 }

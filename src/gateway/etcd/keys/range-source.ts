@@ -10,7 +10,7 @@ import {
   type ListOperation,
   listAllKeys,
 } from "../../../store/operations/command.ts";
-import { type EtcdError, LevelTooLowError } from "../errors.ts";
+import type { EtcdError } from "../errors.ts";
 import { type EtcdStore, OutdatedList } from "../store.ts";
 import type { Pages } from "./range-order.ts";
 
@@ -43,8 +43,6 @@ export type RangeSource = {
 
 type Count = { readonly keys: number; readonly revision: Revision };
 
-const isLevelTooLow = (error: unknown): boolean => error instanceof LevelTooLowError;
-
 /** Pages from a node. `onFurtherPage` is called before each page but the first one, and can throw. */
 export function listedSource(
   store: EtcdStore,
@@ -68,7 +66,7 @@ export function listedSource(
     // Only after a page, or with one: a count alone must notice that its revision is compacted.
     const keys = isListing ? store.remainingKeys.get(range, at) : undefined;
     if (keys !== undefined) return Promise.resolve({ keys, revision: at });
-    return countPages({ count: read, list: read, isLevelTooLow }, range, at);
+    return countPages({ count: read, list: read }, range, at);
   };
   const listed = { keys: 0, revision, lastKey: "", isComplete: false };
   let early: Promise<Count | null> | null = null;
@@ -79,9 +77,7 @@ export function listedSource(
       // In the same message as the first page, so a node nearly always answers both at one revision.
       if (Number.isFinite(keysMax)) early = countAt(revision).catch(() => null);
       const first = { ...listAllKeys, ...range, includeValues, revision };
-      for await (const page of readAhead(
-        readPages(read, first, { keysMax, isReversed, isLevelTooLow }),
-      )) {
+      for await (const page of readAhead(readPages(read, first, { keysMax, isReversed }))) {
         listed.keys += page.items.length;
         listed.revision = page.revision;
         listed.lastKey = page.items.at(-1)?.key ?? listed.lastKey;

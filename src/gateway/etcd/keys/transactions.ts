@@ -1,10 +1,9 @@
 /** Txn of etcd's KV service. */
 import { assert } from "../../../base/assert.ts";
 import type { KeyRange, TxnRefusal } from "../../../store/operations/command.ts";
-import { validateOperation } from "../../../store/operations/validation.ts";
 import { readStatus } from "../auth/user-requests.ts";
 import { DeniedError, EtcdError, etcdError } from "../errors.ts";
-import { requestAboveFirstLevel, transactAtFirstLevel } from "../first-level.ts";
+import { sendTransaction } from "../first-level.ts";
 import {
   type RangeRequest,
   type RangeResponse,
@@ -54,24 +53,19 @@ async function execute(
   if (later.length > 0 && (await readStatus(store, later)).mayRead.includes(false))
     throw new DeniedError("permissionDenied");
   const past = await readPast(store, request, allowance);
-  for (const isUnbounded of [true, false]) {
-    const translation = { past, isUnbounded };
-    const transaction = toTransaction(request, translation);
-    if (validateOperation(transaction) !== null) return null;
-    const reply = await (isUnbounded
-      ? requestAboveFirstLevel(store, transaction)
-      : transactAtFirstLevel(store, transaction));
-    if (reply === null) continue;
-    if (reply.kind === "range-too-large" || reply.kind === "lease-limit") return null;
-    if (reply.kind === "txn-refused") throw refusalError(reply.reason, past);
-    if (reply.kind !== "transacted") throw unexpected(reply);
-    return new TxnResponder(store, {
-      translation,
-      allowance,
-      operations: allOperations(request),
-    }).respond(request, reply);
-  }
-  return null;
+  const sent = await sendTransaction(store, (isUnbounded) =>
+    toTransaction(request, { past, isUnbounded }),
+  );
+  if (sent === null) return null;
+  const { reply, isUnbounded } = sent;
+  if (reply.kind === "range-too-large" || reply.kind === "lease-limit") return null;
+  if (reply.kind === "txn-refused") throw refusalError(reply.reason, past);
+  if (reply.kind !== "transacted") throw unexpected(reply);
+  return new TxnResponder(store, {
+    translation: { past, isUnbounded },
+    allowance,
+    operations: allOperations(request),
+  }).respond(request, reply);
 }
 
 function refusalError(reason: TxnRefusal, past: PastRanges): EtcdError {

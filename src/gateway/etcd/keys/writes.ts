@@ -1,8 +1,10 @@
 /** Put, DeleteRange and Compact of etcd's KV service. */
 
 import { isUint48, revision as toRevision } from "../../../base/ids.ts";
+import { deleteInParts } from "../../../connection/pages.ts";
+import type { ListOperation, Operation } from "../../../store/operations/command.ts";
 import { etcdError } from "../errors.ts";
-import { deleteInParts, requestAboveFirstLevel } from "../first-level.ts";
+import { deleteAtOnce } from "../first-level.ts";
 import {
   type DeleteRangeRequest,
   type DeleteRangeResponse,
@@ -55,31 +57,33 @@ export async function deleteRange(
 ): Promise<DeleteRangeResponse> {
   checkKey(request.key);
   checkSize(deleteRangeRequest, request, request.key.length + request.rangeEnd.length);
-  const deleteAtOnce = async (part: DeleteRangeRequest): Promise<DeleteRangeResponse | null> =>
-    part.prevKv
-      ? ((await executeAlone(store, { requestDeleteRange: part }, caller))?.responseDeleteRange ??
-        null)
-      : deleteKeys(store, part);
-  const deletePart = async (part: DeleteRangeRequest): Promise<DeleteRangeResponse> => {
-    const response = await deleteAtOnce(part);
-    if (response === null) throw etcdError("requestTooLarge");
-    return response;
+  const range = toKeyRange(request);
+  let refused: string | null = null;
+  const remove = async (
+    operation: Extract<Operation, { kind: "delete-range" }>,
+  ): Promise<DeleteRangeResponse | null> => {
+    if (request.prevKv) {
+      const isWhole = operation.from === range.from && operation.to === range.to;
+      const part = isWhole
+        ? request
+        : { ...request, key: operation.from, rangeEnd: operation.to || "\0" };
+      const response = await executeAlone(store, { requestDeleteRange: part }, caller);
+      if (response !== null) return response.responseDeleteRange;
+      // A part that is refused twice has not grown since it was listed.
+      if (refused === operation.to) throw etcdError("requestTooLarge");
+      refused = operation.to;
+      return null;
+    }
+    const reply = await deleteAtOnce(store, operation);
+    if (reply.kind === "range-too-large") return null;
+    if (reply.kind !== "range-deleted") throw unexpected(reply);
+    return { header: store.header(reply.revision), deleted: reply.keys, prevKvs: [] };
   };
-  return (await deleteAtOnce(request)) ?? deleteInParts(store, request, deletePart);
-}
-
-/** Returns null if they are too many for the feature level of the cluster. */
-async function deleteKeys(
-  store: EtcdStore,
-  request: DeleteRangeRequest,
-): Promise<DeleteRangeResponse | null> {
-  const operation = { kind: "delete-range", ...toKeyRange(request) } as const;
-  const reply =
-    (await requestAboveFirstLevel(store, { ...operation, isUnbounded: true })) ??
-    (await store.request(operation));
-  if (reply.kind === "range-too-large") return null;
-  if (reply.kind !== "range-deleted") throw unexpected(reply);
-  return { header: store.header(reply.revision), deleted: reply.keys, prevKvs: [] };
+  const list = store.pageReader({ revision: 0, isStale: false })<ListOperation>;
+  // Only level 1 needs several parts. Each one gets its own revision.
+  const parts = await Array.fromAsync(deleteInParts({ remove, list }, range));
+  const deleted = parts.reduce((sum, part) => sum + part.deleted, 0);
+  return { header: parts.at(-1)!.header, deleted, prevKvs: parts.flatMap((part) => part.prevKvs) };
 }
 
 export async function compact(

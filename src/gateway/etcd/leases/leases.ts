@@ -1,16 +1,9 @@
 /** etcd's Lease service. TTLs are in seconds. */
 
-import type { ListedReply } from "../../../client/pages.ts";
-import { readPages } from "../../../connection/pages.ts";
-import {
-  type LeaseId,
-  type ListedLease,
-  type ListOperation,
-  listAllKeys,
-  storeLimits,
-} from "../../../store/operations/command.ts";
-import { etcdError, LevelTooLowError } from "../errors.ts";
-import { requestAboveFirstLevel } from "../first-level.ts";
+import { ifSupported } from "../../../connection/features.ts";
+import { type LeaseId, type ListedLease, storeLimits } from "../../../store/operations/command.ts";
+import { etcdError } from "../errors.ts";
+import { keysOfLease } from "../first-level.ts";
 import type { MessageOf } from "../grpc/protobuf.ts";
 import type {
   Header,
@@ -45,7 +38,7 @@ export async function grantLease(
 
 export async function revokeLease(store: EtcdStore, ID: EtcdLeaseId): Promise<Header> {
   const { lease } = toStoreLease(ID);
-  store.renewals.flush();
+  store.renewals.flush(Number.POSITIVE_INFINITY);
   const reply = await store.request({ kind: "lease-revoke", lease });
   if (reply.kind === "lease-unknown") throw etcdError("leaseNotFound");
   if (reply.kind !== "lease-revoked") throw unexpected(reply);
@@ -58,7 +51,7 @@ type KeepAliveResponse = MessageOf<typeof leaseKeepAliveResponse>;
 export async function keepAlive(store: EtcdStore, ID: EtcdLeaseId): Promise<KeepAliveResponse> {
   // As in etcd, the revision is not later than the renewal: the lease can be revoked at the next one.
   const { revision } = store;
-  const ttlMs = await store.renewals.renew(toStoreLease(ID).lease);
+  const ttlMs = await store.renewLease(toStoreLease(ID).lease);
   return { header: store.header(revision || undefined), ID, TTL: Math.ceil(ttlMs / 1000) };
 }
 
@@ -105,41 +98,13 @@ export async function timeToLive(
   if (lease?.lease !== id) {
     // The list omits the leases of other users. As in etcd, the question for their keys is refused.
     if (keys && id > 0 && store.caller !== null)
-      await requestAboveFirstLevel(store, { kind: "lease-keys", lease: id, after: "" });
+      await ifSupported(store.request({ kind: "lease-keys", lease: id, after: "" }));
     return { header, ID, TTL: -1, grantedTTL: 0, keys: [] };
   }
   const { deadline, ttlMs } = lease;
-  const attached = keys && lease.keys > 0 ? await keysOf(store, id) : [];
+  const attached = keys && lease.keys > 0 ? await keysOfLease(store, id) : [];
   const TTL = Math.max(0, Math.floor((deadline - now) / 1000));
   return { header, ID, TTL, grantedTTL: ttlMs / 1000, keys: attached };
-}
-
-async function keysOf(store: EtcdStore, lease: LeaseId): Promise<readonly string[]> {
-  let keys: readonly string[] = [];
-  try {
-    for (;;) {
-      const reply = await store.request({ kind: "lease-keys", lease, after: keys.at(-1) ?? "" });
-      if (reply.kind !== "lease-keys-listed") throw unexpected(reply);
-      keys = keys.concat(reply.keys);
-      if (!reply.hasMore) return keys;
-    }
-  } catch (error) {
-    if (error instanceof LevelTooLowError) return searchKeysOf(store, lease);
-    throw error;
-  }
-}
-
-/** Nodes of the first release know the lease only as a field of each key. */
-async function searchKeysOf(store: EtcdStore, lease: LeaseId): Promise<readonly string[]> {
-  const read = async (operation: ListOperation): Promise<ListedReply> => {
-    const reply = await store.request(operation);
-    if (reply.kind !== "listed") throw unexpected(reply);
-    return reply;
-  };
-  const keys: string[] = [];
-  for await (const { items } of readPages(read, listAllKeys, { isLatest: true }))
-    for (const item of items) if (item.lease === lease) keys.push(item.key);
-  return keys;
 }
 
 const noLeases = { now: 0, items: [], hasMore: false };

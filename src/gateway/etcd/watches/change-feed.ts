@@ -5,7 +5,7 @@
  */
 import { addMs, maxRevision, nextRevision, noRevision, type Revision } from "../../../base/ids.ts";
 import type { Client } from "../../../connection/client.ts";
-import { sendRequest } from "../../../connection/connection.ts";
+import { Connection } from "../../../connection/connection.ts";
 import type { WatchStream } from "../../../connection/watch-stream.ts";
 import { isInRange } from "../../../store/keys/keyspace.ts";
 import type { KeyRange, KeyVersion } from "../../../store/operations/command.ts";
@@ -124,7 +124,10 @@ export class ChangeFeed {
 
   async #hasLeader(): Promise<boolean> {
     if (this.readers.values().some(({ isConnected }) => isConnected)) return true;
-    const read = await sendRequest(this.client, { operation: readRevisions }, limits.leaderCheckMs);
+    const read = await new Connection(this.client).send(
+      { operation: readRevisions },
+      limits.leaderCheckMs,
+    );
     return read.kind === "committed" || read.failure.kind === "busy";
   }
 

@@ -1,4 +1,5 @@
-/** Replaces the module "bun" in the browser: the checksum that base/checksum.ts uses. */
+/** `#crc32` in browsers. */
+import type { Crc32 } from "../../base/bun-crc32.ts";
 
 /** CRC-32 (IEEE) of one more byte, for each value of the lowest byte. */
 const table = Uint32Array.from({ length: 256 }, (_, byte) => {
@@ -7,12 +8,10 @@ const table = Uint32Array.from({ length: 256 }, (_, byte) => {
   return value;
 });
 
-function crc32(data: Uint8Array | string, seed = 0): number {
+export const computeCrc32: Crc32 = (data, seed) => {
   const bytes = typeof data === "string" ? new TextEncoder().encode(data) : data;
   let value = ~seed;
   for (let at = 0; at < bytes.length; at++)
     value = (value >>> 8) ^ table[(value ^ bytes[at]!) & 0xff]!;
   return ~value >>> 0;
-}
-
-export const hash = { crc32 };
+};

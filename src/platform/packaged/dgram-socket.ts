@@ -5,10 +5,10 @@
 import { createSocket, type Socket, type SocketOptions } from "node:dgram";
 import { lookup } from "node:dns";
 import { isIP } from "node:net";
-import type { Address } from "../base/address.ts";
-import { errorCode, errorMessage } from "../base/error.ts";
-import { listenError } from "./listen-error.ts";
-import type { SocketEvents, UdpSocket } from "./udp-socket.ts";
+import type { Address } from "../../base/address.ts";
+import { errorCode, errorMessage } from "../../base/error.ts";
+import { listenError } from "../listen-error.ts";
+import type { SocketEvents, UdpSocket } from "../udp-socket.ts";
 
 const bufferBytes = 4 << 20;
 

@@ -1,0 +1,94 @@
+/** Sends renewals of leases. Those that wait together share a request and a log entry, if the cluster can do that. */
+import { type Millis, millis } from "../../base/ids.ts";
+import { type LeaseId, type Operation, storeLimits } from "../../store/operations/command.ts";
+import { denialIn, type Request, type RequestResult } from "../request.ts";
+
+/** The TTL of the renewed lease. `unknown-lease`: the lease has expired or was revoked. */
+export type RenewalResult = number | "unknown-lease" | { readonly failure: RequestResult };
+
+type Renewal = {
+  readonly lease: LeaseId;
+  readonly deadline: Millis;
+  readonly onResult: (result: RenewalResult) => void;
+};
+
+export type RenewalHost = {
+  readonly canShareRenewals: () => boolean;
+  readonly submit: (request: Request, onResult: (result: RequestResult) => void) => void;
+};
+
+export class LeaseRenewals {
+  readonly #host: RenewalHost;
+  /** A request costs the nodes far more than one more lease in it. Above this number, renewals wait for a response. */
+  readonly #inFlightMax: number;
+  readonly #waiting: Renewal[] = [];
+  #inFlight = 0;
+
+  constructor(host: RenewalHost, inFlightMax = Number.POSITIVE_INFINITY) {
+    this.#host = host;
+    this.#inFlightMax = inFlightMax;
+  }
+
+  /** Call `flush` afterwards. */
+  add(renewal: Renewal): void {
+    this.#waiting.push(renewal);
+  }
+
+  flush(inFlightMax = this.#inFlightMax): void {
+    while (this.#waiting.length > 0 && this.#inFlight < inFlightMax)
+      this.#send(this.#waiting.splice(0, storeLimits.renewedLeasesMax));
+  }
+
+  #send(batch: readonly Renewal[]): void {
+    const leases = [...new Set(batch.map(({ lease }) => lease))];
+    const isShared = leases.length > 1;
+    if (isShared && !this.#host.canShareRenewals()) return this.#sendEach(batch);
+    const operation: Operation = isShared
+      ? { kind: "leases-keep-alive", leases }
+      : { kind: "lease-keep-alive", lease: leases[0]! };
+    // The latest deadline: a lease that is too short for a slow cluster must not make the others fail.
+    const deadline = millis(Math.max(...batch.map((renewal) => renewal.deadline)));
+    this.#inFlight += 1;
+    this.#host.submit(
+      { operation, consistency: "linearizable", retryOf: null, deadline },
+      (result) => {
+        this.#inFlight -= 1;
+        // One lease that the caller may not renew denies the whole request.
+        if (isShared && denialIn(result)?.kind === "lease") this.#sendHalves(batch);
+        else if (isShared && result.kind === "rejected" && !this.#host.canShareRenewals())
+          this.#send(batch);
+        else {
+          const results = resultsOf(leases, result);
+          for (const { lease, onResult } of batch) onResult(results.get(lease) ?? "unknown-lease");
+        }
+        this.flush();
+      },
+    );
+  }
+
+  #sendHalves(batch: readonly Renewal[]): void {
+    this.#send(batch.slice(0, batch.length >> 1));
+    this.#send(batch.slice(batch.length >> 1));
+  }
+
+  #sendEach(batch: readonly Renewal[]): void {
+    const byLease = new Map<LeaseId, Renewal[]>(batch.map(({ lease }) => [lease, []]));
+    for (const renewal of batch) byLease.get(renewal.lease)!.push(renewal);
+    for (const renewals of byLease.values()) this.#send(renewals);
+  }
+}
+
+/** Leaves out the unknown leases. */
+function resultsOf(
+  leases: readonly LeaseId[],
+  result: RequestResult,
+): ReadonlyMap<LeaseId, RenewalResult> {
+  const reply = result.kind === "committed" ? result.reply : null;
+  if (reply?.kind === "lease-unknown") return new Map();
+  if (reply?.kind === "lease-renewed") return new Map([[leases[0]!, reply.ttlMs]]);
+  if (reply?.kind !== "leases-renewed")
+    return new Map(leases.map((lease) => [lease, { failure: result }]));
+  const unknown = new Set(reply.unknown);
+  const renewed = leases.filter((lease) => !unknown.has(lease));
+  return new Map(renewed.map((lease, at) => [lease, reply.ttlsMs[at]!]));
+}

@@ -1,0 +1,28 @@
+/**
+ * What a cluster supports. No other code in a client chooses a fallback by the feature level.
+ *
+ * Writes depend on the level of the cluster, which the client keeps (`ClientCore.levelMax`). Reads depend on the release of the
+ * node that answers: the client refuses a read that is newer than the status of that node, and does not send it.
+ */
+
+/** The first feature level of each write that has a fallback. */
+export const featureLevels = {
+  /** One request renews many leases. */
+  "shared-renewals": 2,
+  /** A delete, or a transaction, changes any number of keys. */
+  "unbounded-writes": 2,
+  /** Revisions and lease ids jump after a restore. */
+  jump: 2,
+} as const;
+
+export type Feature = keyof typeof featureLevels;
+
+/** The errors of library, command line and gateways have the code of client/failure.ts in one of these places. */
+type CodedError = { readonly code?: unknown; readonly details?: { readonly code?: unknown } };
+
+/** Returns null if the call is refused because it is too new. It has then had no effect. */
+export const ifSupported = <Result>(call: Promise<Result>): Promise<Result | null> =>
+  call.catch((error: CodedError | undefined) => {
+    if ((error?.details ?? error)?.code === "level-too-low") return null;
+    throw error;
+  });

@@ -1,0 +1,64 @@
+/** The members that a client has learned, for all parts of its process. */
+import { formatAddress } from "../base/address.ts";
+import { addMs } from "../base/ids.ts";
+import type { NodeReport } from "../client/request.ts";
+import type { Client } from "./client.ts";
+
+const membersTiming = { intervalMs: 2000, responseMs: 1000 } as const;
+
+/** A client learns them from responses, so an idle one would be left with nodes that have failed or were removed. This class keeps asking. */
+export class Members {
+  readonly #client: Client;
+  #cancelTimer: () => void;
+  #answered: Promise<unknown> | null = null;
+
+  constructor(client: Client, { asksAtOnce = true } = {}) {
+    this.#client = client;
+    this.#cancelTimer = this.#schedule();
+    if (asksAtOnce) void this.refresh();
+  }
+
+  /** One address for each member; one at which it has responded, if there is one. */
+  get known(): readonly NodeReport[] {
+    const byMember = new Map<number | string, NodeReport>();
+    for (const node of this.#client.report()) {
+      const member = node.id ?? formatAddress(node.address);
+      if (byMember.get(member)?.reachability.kind !== "answered") byMember.set(member, node);
+    }
+    return [...byMember.values()];
+  }
+
+  /** Asks the nodes for the members. Resolves after the first response, or when all nodes have failed. */
+  async refresh(): Promise<readonly NodeReport[]> {
+    this.#answered ??= this.#ask().finally(() => {
+      this.#answered = null;
+    });
+    await this.#answered;
+    return this.known;
+  }
+
+  #ask(): Promise<unknown> {
+    const deadline = addMs(this.#client.now, membersTiming.responseMs);
+    const responses = this.#client.report().map(async ({ address }) => {
+      const result = await this.#client.submitToNode({
+        address,
+        deadline,
+        query: { kind: "status" },
+      });
+      return result.kind === "node-response" ? result : Promise.reject(result);
+    });
+    return Promise.any(responses).catch(() => null);
+  }
+
+  #schedule(): () => void {
+    const { clock } = this.#client;
+    return clock.scheduleAt(addMs(clock.now(), membersTiming.intervalMs), () => {
+      this.#cancelTimer = this.#schedule();
+      void this.refresh();
+    });
+  }
+
+  close(): void {
+    this.#cancelTimer();
+  }
+}
