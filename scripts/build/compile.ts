@@ -27,6 +27,8 @@ export async function compileExecutable(
       ...[process.execPath, "build", "--compile"],
       ...(platform === undefined ? [] : [`--target=bun-${platform.replace("win32", "windows")}`]),
       ...["--minify-syntax", "--minify-whitespace", "--sourcemap=inline"],
+      // Otherwise each command begins with 0.2 s in which it parses the code of all commands.
+      ...["--bytecode", "--format=esm", "--splitting"],
       // The program must not read `.env` or `bunfig.toml` from its working directory.
       ...["--no-compile-autoload-dotenv", "--no-compile-autoload-bunfig"],
       // See src/gateway/server.ts.
