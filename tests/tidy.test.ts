@@ -190,7 +190,21 @@ test("the library and the client know no processes or signals of the system", ()
   }
 });
 
+/** The choice between a stream and chunks is made in protocol/routes.ts. Its users get the facts of a `Route`. */
+const asksForStream =
+  /hasStream|streamTo(\?\.)?\(|\bstream [!=]==|stream\/streams\.ts|ReliableTransfer|\bstreamedAt/i;
+
+test("Raft, the store and the client never ask whether there is a stream", () => {
+  for (const file of files.filter((one) => ["raft", "store", "client"].includes(layerOf(one)))) {
+    const text = withoutComments(readFileSync(join(root, file), "utf8"));
+    // The client's transport connects its `Routes` to the socket, in this one statement.
+    const wiring = file === "client/transport.ts" ? /new Routes\(\{[\s\S]*?\n {4}\}\);/ : "";
+    expect(text.replace(wiring, ""), file).not.toMatch(asksForStream);
+  }
+});
+
 test("each rule reports a violation", () => {
+  expect("if (transport.streamTo(node) !== null) send();").toMatch(asksForStream);
   expect(
     findCircle(
       new Map([

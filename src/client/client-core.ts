@@ -338,9 +338,11 @@ export class ClientCore {
     }
     pending.body ??= bodyOf(pending, this.#random);
     const bytes = commandBytes(pending);
-    if (!this.#transport.needsChunks(bytes)) return true;
+    if (!this.#transport.isLarge(bytes)) return true;
     if (bytes > entryLimits.firstLevelBytesMax && !this.#canLeaderDecode(pending)) return false;
-    if (!this.#transport.hasRoom(this.#leaderFinder.target, batch.largeBytes))
+    const { routes } = this.#transport;
+    const { target } = this.#leaderFinder;
+    if (routes.pendingBytesTo(target) + batch.largeBytes >= routes.routeTo(target).windowBytes)
       // The acknowledgements of a stream do not wake the client.
       return this.#hasPassed(addMs(this.#now, clientTiming.timeoutCheckMsMin));
     batch.largeBytes += bytes;
@@ -382,11 +384,19 @@ export class ClientCore {
       max: clientTiming.retryMsMax,
     };
     const timeoutMs = exponentialBackoff(backoff, pending.timeouts) * batch.jitter;
-    const sizeMs = (commandBytes(pending) / 1024) * clientTiming.timeoutMsPerKiB;
+    const bytes = commandBytes(pending);
+    const sizeMs = (bytes / 1024) * clientTiming.timeoutMsPerKiB;
     this.#requests.scheduleRetry(pending, addMs(this.#now, timeoutMs + sizeMs));
     this.#nodes.onRequestSent(node, this.#now);
     const { epoch } = this.#leaderFinder;
-    const { id } = this.#requests.addAttempt(pending, { node, sentAt: this.#now, epoch });
+    const mayArriveTwice =
+      this.#transport.isLarge(bytes) && !this.#transport.routes.routeTo(node).keepsOrder;
+    const { id } = this.#requests.addAttempt(pending, {
+      node,
+      sentAt: this.#now,
+      epoch,
+      mayArriveTwice,
+    });
     if (spec.kind === "node-query") this.#transport.sendNodeQuery(node, id, spec.query);
     if (body === null) return;
     // An old release has no users, and cannot decode their names. But it can have been replaced since its last status.
@@ -447,13 +457,12 @@ export class ClientCore {
       return this.#onReply(attempt, outcome);
     }
     const { pending, epoch } = attempt;
-    // The remaining outcomes say that the copy which the node received had no effect. A request in one datagram arrives at
-    // most once. A request in chunks can arrive twice, and the second copy may be applied, unless the node refuses the request
-    // for a lasting reason. The feature level can be raised between the two copies.
-    const isChunked = this.#transport.needsChunks(commandBytes(pending));
+    // The remaining outcomes say that the copy which the node received had no effect. If there can be a second copy,
+    // that one may be applied, unless the node refuses the request for a lasting reason. The feature level can be raised
+    // between the two copies.
     const isAlwaysRefused =
       outcome.kind === "refused" && rejectionOf(pending.spec, outcome.reason).kind === "refused";
-    if (!isAlwaysRefused && isChunked) pending.mayHaveApplied = true;
+    if (!isAlwaysRefused && attempt.mayArriveTwice) pending.mayHaveApplied = true;
     // Only the response to the newest attempt causes a retry.
     const isLastAttempt = pending.lastAttempt === attempt && pending.state === "waiting";
     const isForLeader = requiresLeader(pending.spec);
@@ -520,11 +529,11 @@ export class ClientCore {
 
   /** Cancels large transfers to a node that is not the leader and queues their requests again. */
   #requeueLarge(node: Node): void {
-    if (!this.#transport.hasTransfers(node)) return;
-    this.#transport.cancelTransfers(node);
+    if (this.#transport.routes.pendingBytesTo(node) === 0) return;
+    this.#transport.routes.cancel(node);
     for (const pending of this.#requests.active) {
       if (pending.state !== "waiting" || pending.lastAttempt?.node !== node) continue;
-      if (this.#transport.needsChunks(commandBytes(pending))) this.#requests.enqueue(pending);
+      if (this.#transport.isLarge(commandBytes(pending))) this.#requests.enqueue(pending);
     }
   }
 
@@ -699,26 +708,24 @@ export class ClientCore {
   /** Whether the request or its response may still be in a transfer that makes progress. Then a retry would only add traffic. */
   #isInTransfer({ id, node, sentAt, pending }: Attempt): boolean {
     const isRecent = (at: Millis, ms: number): boolean => at >= sentAt && this.#now - at < ms;
-    const stream = this.#transport.streamTo(node);
-    if (stream === null) {
-      const isTooLong = this.#now - sentAt >= clientTiming.chunksMsMax;
-      return !isTooLong && isRecent(node.lastChunkAt, clientTiming.timeoutMsMin);
-    }
+    const isTooLong = this.#now - sentAt >= clientTiming.chunksMsMax;
+    if (!isTooLong && isRecent(node.lastChunkAt, clientTiming.timeoutMsMin)) return true;
+    const route = this.#transport.routes.routeTo(node);
     // A lost packet stops the stream for two round trips.
-    const pauseMs = 2 * Math.max(stream.timeoutMs, this.#rtt.timeoutMs(responseTimeoutBounds));
-    if (stream.pendingSince <= sentAt && isRecent(stream.acknowledgedAt, pauseMs))
+    const pauseMs = 2 * Math.max(route.timeoutMs, this.#rtt.timeoutMs(responseTimeoutBounds));
+    if (route.pendingSince <= sentAt && isRecent(route.acknowledgedAt, pauseMs))
       pending.inTransferAt = this.#now;
     // After the request has arrived, the node needs time for its response.
     if (isRecent(pending.inTransferAt, pauseMs + clientTiming.timeoutMsMin)) return true;
-    const isLarge = stream.receivingBytes > smallBatchBytes;
+    const isLarge = route.receivingBytes > smallBatchBytes;
     const answeredUpTo = isLarge ? node.lastLargeAttempt : node.lastStreamedAttempt;
-    const mayBeQueued = id > answeredUpTo && stream.mayBeReceiving("response-batch");
-    return mayBeQueued && isRecent(stream.receivedAt, pauseMs);
+    const mayBeQueued = id > answeredUpTo && route.mayBeReceiving("response-batch");
+    return mayBeQueued && isRecent(route.receivedAt, pauseMs);
   }
 
   /** The node seems to be down. Requests that wait for its response are queued again, to be sent to other nodes. */
   #abandonNode(node: Node): void {
-    this.#transport.cancelTransfers(node);
+    this.#transport.routes.cancel(node);
     this.#leaderFinder.onTimeout(node, this.#now);
     if (this.#readNode === node) this.#switchReadNode();
     for (const pending of this.#requests.active) {
@@ -801,8 +808,8 @@ export class ClientCore {
         if ((this.#internal.register?.attemptCount ?? 0) > 0) return "session";
         if ((this.#session?.state(this.#now) ?? "open") !== "open") return "window";
       }
-      const isLarge = this.#transport.needsChunks(commandBytes(pending));
-      if (isLarge && this.#transport.hasTransfers(target)) return "transfer";
+      const isLarge = this.#transport.isLarge(commandBytes(pending));
+      if (isLarge && this.#transport.routes.pendingBytesTo(target) > 0) return "transfer";
       if (lastAttempt === null) return "unsent";
       return this.#isInTransfer(lastAttempt) ? "transfer" : "sent";
     };

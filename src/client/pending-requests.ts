@@ -53,6 +53,8 @@ export type Attempt = {
   readonly sentAt: Millis;
   /** `LeaderFinder.epoch` when the attempt was sent. */
   readonly epoch: number;
+  /** The node can receive this one attempt twice (`Route.keepsOrder`). */
+  readonly mayArriveTwice: boolean;
   /**
    * Request id when the attempt was sent. A read that goes through the log can get a new one, see
    * ClientCore.#onReplyLost().
@@ -75,7 +77,7 @@ export type PendingRequest = {
   /** `queued`: ready to be sent. `waiting`: waits for a response, or until `retryAt`, when it is queued again. */
   state: "queued" | "waiting" | "completed";
   retryAt: Millis;
-  /** When a stream was last seen to be still delivering the request. */
+  /** When the route was last seen to be still delivering the request. */
   inTransferAt: Millis;
   attemptCount: number;
   /**
@@ -185,9 +187,9 @@ export class PendingRequests {
 
   addAttempt(
     pending: PendingRequest,
-    options: Pick<Attempt, "node" | "sentAt" | "epoch">,
+    options: Pick<Attempt, "node" | "sentAt" | "epoch" | "mayArriveTwice">,
   ): Attempt {
-    const { node, sentAt, epoch } = options;
+    const { node, sentAt, epoch, mayArriveTwice } = options;
     const { requestId } = pending;
     const attempt: Attempt = {
       id: this.#nextAttemptId++,
@@ -195,6 +197,7 @@ export class PendingRequests {
       node,
       sentAt,
       epoch,
+      mayArriveTwice,
       requestId,
     };
     this.#attempts.add(attempt.id, attempt);

@@ -60,11 +60,6 @@ export const clientLimits = {
    * unknown.
    */
   openAttemptsMax: 16,
-  /** Large requests in flight to one node: their bytes in a stream, or their number in chunks. Further ones wait. */
-  streamedBytesMax: 4 << 20,
-  transfersMax: 4,
-  /** Maximum size of a batch of large requests. */
-  largeBatchBytes: 1 << 18,
   /**
    * Attempts at a node that responds to other requests but not to this one, before another node is
    * tried.

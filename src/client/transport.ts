@@ -1,6 +1,5 @@
 /**
- * Encodes requests and decodes responses. Messages larger than a datagram go through the stream of the channel,
- * or in chunks if the node has a release without streams. Does not know about leaders and sessions.
+ * Encodes requests and decodes responses. Does not know about leaders and sessions.
  *
  * Also keeps the list of nodes up to date: each node that responds is asked for its status
  * from time to time, which contains the addresses of the members.
@@ -19,15 +18,10 @@ import {
   type DatagramToSend,
   type ReceivedDatagram,
 } from "../protocol/datagram.ts";
-import { ReliableTransfer, type TransferMessage } from "../protocol/reliable-transfer.ts";
+import type { TransferMessage } from "../protocol/reliable-transfer.ts";
+import { Routes, splitMessageBytes } from "../protocol/routes.ts";
 import { statusRequestSchema, statusResponseSchema } from "../protocol/status-messages.ts";
-import {
-  batchBytesFor,
-  type StreamStatus,
-  type StreamTo,
-  smallBatchBytes,
-  smallFirst,
-} from "../protocol/stream/status.ts";
+import { type StreamTo, smallBatchBytes, smallFirst } from "../protocol/stream/status.ts";
 import {
   type ClientResponse,
   type OutgoingRequest,
@@ -86,11 +80,8 @@ export class ClientTransport {
   readonly #options: ClientTransportOptions;
   readonly #nodes: Nodes;
   readonly #bodyBytes: number;
-  /** Transfers by `Node.index`. */
-  readonly #transfers: ReliableTransfer<number>;
+  readonly routes: Routes<Node, number>;
   #datagrams: DatagramToSend[] = [];
-  /** They follow `#datagrams`. */
-  readonly #streamed: DatagramToSend[] = [];
   /** The nodes for which `#datagrams` contains that request. */
   readonly #askedForMembers = new Set<Node>();
   /**
@@ -106,54 +97,37 @@ export class ClientTransport {
     this.#nodes = nodes;
     this.#cluster = options.cluster;
     this.#bodyBytes = bodyBytesMax(options.datagramBytesMax);
-    const { random } = options;
-    this.#transfers = new ReliableTransfer({
+    this.routes = new Routes({
       group: "client",
-      chunkBodyBytes: this.#bodyBytes,
-      random,
+      bodyBytesMax: this.#bodyBytes,
+      random: options.random,
+      keyOf: (node) => node.index,
+      destinationOf: (index) => must(nodes.all[index], "a transfer has a known destination"),
+      streamTo: (node) => options.streamTo?.(this.#numericAddress(node), 0) ?? null,
+      emit: (node, kind, body, streamedAt) => {
+        const cluster = kindsForAnyCluster.includes(kind) ? 0 : this.#cluster;
+        const to = this.#numericAddress(node);
+        this.#datagrams.push({ to, receiver: 0, cluster, kind, body, streamedAt });
+      },
     });
   }
 
   /** Whether a command of this size does not fit in one datagram. */
-  needsChunks(bytes: number): boolean {
+  isLarge(bytes: number): boolean {
     return bytes + requestHeaderBytes > this.#bodyBytes;
   }
 
+  /** A batch that is dropped because too many wait counts as a lost attempt. */
   sendRequests(node: Node, requests: readonly OutgoingRequest[]): void {
-    const batchBytes = batchBytesFor(
-      requests.length > 1 ? this.streamTo(node) : null,
-      this.#bodyBytes,
-    );
-    const bodies = packRequests(requests, batchBytes, clientLimits.largeBatchBytes);
+    const batchBytes = requests.length > 1 ? this.routes.batchBytesTo(node) : this.#bodyBytes;
+    const bodies = packRequests(requests, batchBytes, splitMessageBytes);
     // A last batch that fits a datagram would overtake the others.
-    const keepsOrder = bodies.length > 1 && batchBytes > this.#bodyBytes;
-    for (const body of smallFirst(bodies)) {
-      if (keepsOrder) this.#streamed.push(this.#addressed(node, "request-batch", body));
-      else this.#send(node, "request-batch", body);
-    }
+    const inOrder = bodies.length > 1 && batchBytes > this.#bodyBytes;
+    for (const body of smallFirst(bodies)) this.routes.send(node, "request-batch", body, inOrder);
   }
 
   sendNodeQuery(node: Node, id: number, query: NodeQuery): void {
-    switch (query.kind) {
-      case "status":
-        return this.#sendDatagram(node, "status-request", statusRequestSchema.encode({ id }));
-      case "activity":
-        return this.#sendDatagram(
-          node,
-          "activity-request",
-          activityRequestSchema.encode({ ...query, id }),
-        );
-      case "backup":
-        return this.#send(node, "backup-request", backupRequestSchema.encode({ ...query, id }));
-      case "admin":
-        return this.#send(
-          node,
-          "admin-request",
-          adminRequestSchema.encode({ id, command: query.command }),
-        );
-      default:
-        return unreachable(query);
-    }
+    this.routes.send(node, `${query.kind}-request`, encodeNodeQuery(id, query));
   }
 
   /** The response updates the list of nodes. It also shows if the node belongs to another cluster. */
@@ -164,31 +138,15 @@ export class ClientTransport {
   }
 
   sendWatchRequest(node: Node, request: WatchRequest): void {
-    this.#sendDatagram(node, "watch-request", watchRequestSchema.encode(request));
+    this.routes.send(node, "watch-request", watchRequestSchema.encode(request));
   }
 
   sendWatchFilters(node: Node, message: WatchFilters): void {
-    this.#send(node, "watch-filters", watchFiltersSchema.encode(message));
+    this.routes.send(node, "watch-filters", watchFiltersSchema.encode(message));
   }
 
   sendWatchCancel(node: Node, id: number): void {
-    this.#sendDatagram(node, "watch-cancel", watchCancelSchema.encode({ id }));
-  }
-
-  #send(node: Node, kind: DatagramKind, body: Uint8Array): void {
-    if (body.length <= this.#bodyBytes) this.#sendDatagram(node, kind, body);
-    else if (this.streamTo(node) !== null) this.#streamed.push(this.#addressed(node, kind, body));
-    // If the transfer queue is full, the request is dropped. That counts as a lost attempt.
-    else this.#transfers.enqueue(node.index, { kind, body });
-  }
-
-  #sendDatagram(node: Node, kind: DatagramKind, body: Uint8Array): void {
-    this.#datagrams.push(this.#addressed(node, kind, body));
-  }
-
-  #addressed(node: Node, kind: DatagramKind, body: Uint8Array): DatagramToSend {
-    const cluster = kindsForAnyCluster.includes(kind) ? 0 : this.#cluster;
-    return { to: this.#numericAddress(node), receiver: 0, cluster, kind, body };
+    this.routes.send(node, "watch-cancel", watchCancelSchema.encode({ id }));
   }
 
   /** An address from the list of members can contain a host name. */
@@ -198,30 +156,6 @@ export class ClientTransport {
     const host = this.#options.namedNodes?.resolveHost(address.host)[0];
     node.isNumeric = host === address.host;
     return host === undefined ? address : { host, port: address.port };
-  }
-
-  streamTo(node: Node): StreamStatus | null {
-    return this.#options.streamTo?.(this.#numericAddress(node), 0) ?? null;
-  }
-
-  /** Whether large requests are in transfer to the node. */
-  hasTransfers(node: Node): boolean {
-    return (
-      this.#transfers.pendingTo(node.index) > 0 || (this.streamTo(node)?.pendingBytes ?? 0) > 0
-    );
-  }
-
-  /** Whether a further large request can be sent, after others with this many bytes that are not in the transport yet. */
-  hasRoom(node: Node, comingBytes: number): boolean {
-    const stream = this.streamTo(node);
-    if (stream !== null) return stream.pendingBytes + comingBytes < clientLimits.streamedBytesMax;
-    const coming = comingBytes / clientLimits.largeBatchBytes;
-    return this.#transfers.pendingTo(node.index) + coming < clientLimits.transfersMax;
-  }
-
-  cancelTransfers(node: Node): void {
-    this.#transfers.cancelAllTo(node.index);
-    this.streamTo(node)?.cancelUnsent();
   }
 
   /** Returns null if the datagram is from an unknown node or another cluster. */
@@ -270,7 +204,7 @@ export class ClientTransport {
   }
 
   #decodeMessage(node: Node, datagram: TransferMessage, now: Millis): ServerMessage {
-    const received = this.#transfers.receive(node.index, datagram, now);
+    const received = this.routes.receive(node, datagram, now);
     if (received.kind === "message") return decodeServerMessage(received.message, this.#cluster);
     return received.kind === "incomplete" ? { kind: "chunk" } : dropped;
   }
@@ -290,28 +224,35 @@ export class ClientTransport {
 
   drainDatagrams(now: Millis): readonly DatagramToSend[] {
     this.#addNamedNodes(now);
-    for (const { to, kind, body } of this.#transfers.drainDatagrams(now)) {
-      this.#sendDatagram(
-        must(this.#nodes.all[to], "a transfer has a known destination"),
-        kind,
-        body,
-      );
-    }
+    this.routes.flush(now);
     const datagrams = this.#datagrams;
     this.#datagrams = [];
-    while (this.#streamed.length > 0)
-      datagrams.push({ ...this.#streamed.shift()!, streamedAt: now });
     if (this.#askedForMembers.size > 0) this.#askedForMembers.clear();
     return datagrams;
   }
 
   nextDeadline(): Millis {
-    return this.#transfers.nextDeadline();
+    return this.routes.nextDeadline();
   }
 }
 
 /** Nodes of any cluster answer these, so the client can recognize another cluster. */
 const kindsForAnyCluster: readonly DatagramKind[] = ["status-request", "client-chunk-ack"];
+
+function encodeNodeQuery(id: number, query: NodeQuery): Uint8Array {
+  switch (query.kind) {
+    case "status":
+      return statusRequestSchema.encode({ id });
+    case "activity":
+      return activityRequestSchema.encode({ ...query, id });
+    case "backup":
+      return backupRequestSchema.encode({ ...query, id });
+    case "admin":
+      return adminRequestSchema.encode({ id, command: query.command });
+    default:
+      return unreachable(query);
+  }
+}
 
 const dropped: ServerMessage = { kind: "dropped" };
 

@@ -173,9 +173,9 @@ export type DatagramToSend = {
   readonly body: Uint8Array;
   /**
    * If set, the message goes through the stream of the channel (stream/streams.ts), and is dropped if there is none. It may
-   * be larger than a datagram, and its body must never change. `StreamStatus.pendingSince` reports this time.
+   * be larger than a datagram, and its body must never change. `Route.pendingSince` reports this time.
    */
-  readonly streamedAt?: Millis;
+  readonly streamedAt?: Millis | undefined;
 };
 
 /** Shorter datagrams get an array of their own, which the runtime allocates cheaply. */

@@ -107,8 +107,8 @@ import {
   writeBurst,
 } from "./stream/bursts.ts";
 import type { DatagramSizes } from "./stream/path-mtu.ts";
-import { type StreamTo, unusedStream } from "./stream/status.ts";
-import { type Stream, Streams } from "./stream/streams.ts";
+import type { StreamTo } from "./stream/status.ts";
+import { type Stream, Streams, unusedStreams } from "./stream/streams.ts";
 
 /** Why a datagram was dropped. Each reason has a counter. */
 export const dropReasons = [
@@ -297,9 +297,9 @@ export class SecureChannels {
 
   readonly streamTo: StreamTo = (to, receiver) => {
     const channel = this.#links.get(to, receiver)?.channel ?? null;
-    if (channel === null || channel.isClosed) return null;
-    if (!channel.hasStream || channel.openMessage !== null) return null;
-    return channel.stream ?? unusedStream;
+    if (channel === null || channel.isClosed || channel.openMessage !== null) return null;
+    if (!channel.hasStream) return "first-release";
+    return channel.stream ?? unusedStreams[receiver === 0 ? "client" : "peer"];
   };
 
   /** Datagrams for a destination without a channel wait until there is one. */

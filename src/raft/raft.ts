@@ -42,8 +42,8 @@ import {
 } from "./replication.ts";
 import { adoptTerm, advanceClusterTime, appendAsLeader, becomeFollower } from "./roles.ts";
 import { compactLog, installSnapshot, onSnapshotRequest, onSnapshotResponse } from "./snapshot.ts";
-import type { FollowerStreams, RaftEffects, RaftState, ReadId } from "./state.ts";
-import { createRaftEffects, noStreams, reportEvent, resetElectionTimer } from "./state.ts";
+import type { FollowerRoute, RaftEffects, RaftState, ReadId } from "./state.ts";
+import { createRaftEffects, reportEvent, resetElectionTimer } from "./state.ts";
 import type { Configuration, EntryId, MemberInfo, SnapshotMetadata } from "./types.ts";
 
 export type RaftInput =
@@ -81,7 +81,7 @@ export type RaftInput =
    * Once per turn, after all messages and proposals. The leader sends new entries and due heartbeats; a follower sends
    * its read index requests.
    */
-  | { readonly kind: "flush"; readonly streams?: FollowerStreams };
+  | { readonly kind: "flush"; readonly routeTo?: (follower: NodeId) => FollowerRoute };
 
 /** Why this server accepts no commands now. */
 export type ProposalRefusal = "not-leader" | "transferring-leadership";
@@ -136,7 +136,7 @@ function handleInput(state: RaftState, input: RaftInput): void {
     case "disk-stalled":
       return onDiskStalled(state);
     case "flush":
-      return flush(state, input.streams ?? noStreams);
+      return flush(state, input.routeTo);
     default:
       return unreachable(input);
   }
@@ -166,17 +166,19 @@ function onDiskStalled(state: RaftState): void {
   becomeFollower(state, null);
 }
 
-function flush(state: RaftState, streams: FollowerStreams): void {
+function flush(state: RaftState, routeTo?: (follower: NodeId) => FollowerRoute): void {
   const { role } = state;
   forwardReadsToLeader(state);
   if (role.kind !== "leader") return;
   const isStillLeader = continueMembershipChange(state, role);
   if (!isStillLeader) return;
+  if (routeTo !== undefined)
+    for (const [id, progress] of role.followers) progress.route = routeTo(id);
   // Check on every flush, not at `nextHeartbeatAt`: each heartbeat round for reads postpones that time, so under a
   // constant load of reads it is never reached.
-  resendOverdue(state, role, streams);
+  resendOverdue(state, role);
   if (state.now >= role.nextHeartbeatAt) sendHeartbeats(state, role);
-  replicate(state, role, streams);
+  replicate(state, role);
   if (needsHeartbeatRound(state, role)) {
     sendHeartbeats(state, role);
     attachReadsToRound(state, role);

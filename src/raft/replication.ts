@@ -31,9 +31,9 @@ import type {
 import { quorumMatchIndex, quorumValue } from "./quorum.ts";
 import { confirmReadsOnQuorum } from "./reads.ts";
 import { becomeFollower } from "./roles.ts";
-import type { CatchUp, FollowerStreams, Leader, Progress, RaftState } from "./state.ts";
+import type { CatchUp, Leader, Progress, RaftState } from "./state.ts";
 import { replicationLimits, reportEvent, resetElectionTimer, send } from "./state.ts";
-import type { Entry, EntryId } from "./types.ts";
+import type { EntryId } from "./types.ts";
 
 // Follower
 
@@ -262,13 +262,12 @@ const matchIndexOf = (state: RaftState, role: Leader, id: NodeId): LogIndex =>
   id === state.settings.me ? state.durableIndex : (role.followers.get(id)?.matchIndex ?? noIndex);
 
 /** Sends new entries to all followers. Called once per turn. */
-export function replicate(state: RaftState, role: Leader, streams: FollowerStreams): void {
+export function replicate(state: RaftState, role: Leader): void {
   role.nextAppendAt = noDeadline;
   for (const [id, progress] of role.followers) {
-    const follower = { id, progress, hasStream: streams.has(id) };
-    if (progress.mode === "probing") sendProbe(state, follower);
-    else if (progress.mode === "replicating" && !holdBackIfSpare(state, role, follower))
-      fillInflightWindow(state, follower);
+    if (progress.mode === "probing") sendProbe(state, id, progress);
+    else if (progress.mode === "replicating" && !holdBackIfSpare(state, role, progress))
+      fillInflightWindow(state, id, progress);
   }
 }
 
@@ -276,24 +275,18 @@ export function replicate(state: RaftState, role: Leader, streams: FollowerStrea
  * A commit needs only the fastest followers. Under load, the others get their entries in fewer and larger appends, which
  * saves messages and syncs. If a fast follower stalls, a spare one answers first, and takes its place.
  */
-function holdBackIfSpare(
-  state: RaftState,
-  role: Leader,
-  { progress, hasStream }: Follower,
-): boolean {
-  if (!hasStream || !progress.isSpare || progress.nextIndex > state.log.lastIndex) return false;
+function holdBackIfSpare(state: RaftState, role: Leader, progress: Progress): boolean {
+  if (!progress.route.keepsOrder || !progress.isSpare || progress.nextIndex > state.log.lastIndex)
+    return false;
   const dueAt = addMs(progress.lastAppendAt, replicationLimits.spareIntervalMs);
   if (state.now >= dueAt) return false;
   role.nextAppendAt = minTime(role.nextAppendAt, dueAt);
   return true;
 }
 
-type Follower = { readonly id: NodeId; readonly progress: Progress; readonly hasStream: boolean };
-
-function sendProbe(state: RaftState, follower: Follower): void {
-  const { id: to, progress } = follower;
+function sendProbe(state: RaftState, to: NodeId, progress: Progress): void {
   if (progress.inflight.length > 0 || switchToSnapshotIfCompacted(state, to, progress)) return;
-  sendAppend(state, follower);
+  sendAppend(state, to, progress);
 }
 
 /**
@@ -313,53 +306,32 @@ function switchToSnapshotIfCompacted(state: RaftState, to: NodeId, progress: Pro
   return true;
 }
 
-function fillInflightWindow(state: RaftState, follower: Follower): void {
-  const { id: to, progress, hasStream } = follower;
-  const { inflightMessagesMax, inflightBytesMax, streamedInflightBytesMax } = replicationLimits;
+function fillInflightWindow(state: RaftState, to: NodeId, progress: Progress): void {
   while (progress.nextIndex <= state.log.lastIndex) {
-    if (progress.inflight.length >= inflightMessagesMax) return;
-    if (progress.inflightBytes >= (hasStream ? streamedInflightBytesMax : inflightBytesMax)) return;
+    if (progress.inflight.length >= replicationLimits.inflightMessagesMax) return;
+    if (progress.inflightBytes >= progress.route.inflightBytesMax) return;
     if (switchToSnapshotIfCompacted(state, to, progress)) return;
-    if (!hasStream && shouldDelayLargeAppend(state, progress)) return;
-    progress.nextIndex = indexAfter(sendAppend(state, follower));
+    progress.nextIndex = indexAfter(sendAppend(state, to, progress));
   }
 }
 
-/**
- * Limits the number of large appends (see `RaftSettings.largeAppends`) in flight. Without a stream, the transport
- * splits each into chunks and queues them. In a long queue, an append would time out before it is sent.
- */
-function shouldDelayLargeAppend(
-  { log, settings }: RaftState,
-  { nextIndex, inflight }: Progress,
-): boolean {
-  const { appendBytesMax, largeAppends } = settings;
-  if (largeAppends === undefined || estimatedEntryBytes(log.entryAt(nextIndex)) <= appendBytesMax)
-    return false;
-  let largeCount = 0;
-  for (const { bytes } of inflight) if (bytes > appendBytesMax) largeCount += 1;
-  return largeCount >= largeAppends.inflightMax;
-}
-
-function selectEntries({ log, settings }: RaftState, nextIndex: LogIndex): readonly Entry[] {
-  const { appendBytesMax, largeAppends } = settings;
-  const isLarge =
-    nextIndex <= log.lastIndex && estimatedEntryBytes(log.entryAt(nextIndex)) > appendBytesMax;
-  return log.entriesFrom(nextIndex, (isLarge ? largeAppends?.bytesMax : null) ?? appendBytesMax);
-}
-
 /** Sends one append that begins at `nextIndex`. Returns the index of its last entry. */
-function sendAppend(state: RaftState, { id: to, progress, hasStream }: Follower): LogIndex {
+function sendAppend(state: RaftState, to: NodeId, progress: Progress): LogIndex {
   const { log, term } = state;
   const { nextIndex } = progress;
   const index = indexBefore(nextIndex);
   const previous = { index, term: must(log.termAt(index), "the previous entry is in the log") };
-  const entries = hasStream
-    ? log.entriesFrom(nextIndex, replicationLimits.streamedAppendBytesMax)
-    : selectEntries(state, nextIndex);
+  const { appendBytesMax, splitBytesMax, inflightBytesMax } = progress.route;
+  const isSplit =
+    splitBytesMax > appendBytesMax &&
+    nextIndex <= log.lastIndex &&
+    estimatedEntryBytes(log.entryAt(nextIndex)) > appendBytesMax;
+  const entries = log.entriesFrom(nextIndex, isSplit ? splitBytesMax : appendBytesMax);
   const last = addToIndex(index, entries.length);
   let bytes = 0;
   for (const entry of entries) bytes += estimatedEntryBytes(entry);
+  // Split appends are sent one after the other, and would time out in a long queue. So two of them fill the window.
+  if (isSplit) bytes = Math.max(bytes, inflightBytesMax / 2);
   progress.inflight.push({ lastIndex: last, bytes, sentAt: state.now });
   progress.inflightBytes += bytes;
   progress.lastAppendAt = state.now;
@@ -389,17 +361,17 @@ export function sendHeartbeats(state: RaftState, role: Leader): void {
  * An append that was not acknowledged in time counts as lost. The leader returns to probing, and continues after
  * `matchIndex`. A lost probe is repeated at the same index.
  *
- * With a stream, the time does not count while appends are still being delivered. After that, the follower most likely has
+ * If the route keeps the order, the time does not count while appends are still being delivered. After that, the follower most likely has
  * them, and its disk is slow or its response was lost. So the probe begins after them; the follower rejects it otherwise.
  */
-export function resendOverdue(state: RaftState, role: Leader, streams: FollowerStreams): void {
-  for (const [id, progress] of role.followers) {
+export function resendOverdue(state: RaftState, role: Leader): void {
+  for (const progress of role.followers.values()) {
     const oldest = progress.inflight[0];
     if (oldest === undefined) continue;
-    if ((streams.get(id) ?? noDeadline) <= progress.lastAppendAt) progress.deliveringAt = state.now;
+    if (progress.route.pendingSince <= progress.lastAppendAt) progress.deliveringAt = state.now;
     if (state.now < Math.max(oldest.sentAt, progress.deliveringAt) + progress.resendMs) continue;
     progress.resendMs = Math.min(progress.resendMs * 2, state.settings.timing.electionMsMin);
-    const keepsIndex = progress.mode === "probing" || streams.has(id);
+    const keepsIndex = progress.mode === "probing" || progress.route.keepsOrder;
     const nextIndex = keepsIndex ? progress.nextIndex : indexAfter(progress.matchIndex);
     startProbing(progress, nextIndex);
   }

@@ -38,35 +38,31 @@ export const defaultRaftTiming: RaftTiming = {
 export const replicationLimits = {
   /** Unacknowledged appends per follower. */
   inflightMessagesMax: 64,
-  inflightBytesMax: 1 << 20,
-  /** For a follower with a stream (`FollowerStreams`): the size of one append, and of all unacknowledged ones. */
-  streamedAppendBytesMax: 1 << 18,
-  streamedInflightBytesMax: 8 << 20,
-  /** A follower with a stream that the last commit did not need gets at most one append in this time. */
+  /** A follower that the last commit did not need gets at most one append in this time, if its route keeps the order. */
   spareIntervalMs: 4,
   /** If an append is not acknowledged within this many heartbeat intervals, the leader sends it again. */
   resendHeartbeats: 2,
 } as const;
 
-/**
- * The followers to which the transport has a reliable stream, each with the time at which the oldest message was sent that
- * has not arrived yet. For other followers, an append is a datagram that can be lost.
- */
-export type FollowerStreams = ReadonlyMap<NodeId, Millis>;
-
-export const noStreams: FollowerStreams = new Map();
+/** What the transport reports about the way to one follower. */
+export type FollowerRoute = {
+  readonly appendBytesMax: number;
+  /** If larger: the size of an append whose first entry exceeds `appendBytesMax`. The transport has to split it anyway. */
+  readonly splitBytesMax: number;
+  /** Of all unacknowledged appends. */
+  readonly inflightBytesMax: number;
+  /** If not, appends can be lost or overtake each other. */
+  readonly keepsOrder: boolean;
+  /** When the oldest message was sent that is known not to have arrived yet. */
+  readonly pendingSince: Millis;
+};
 
 export type RaftSettings = {
   /** The id of this server. */
   readonly me: NodeId;
   readonly timing: RaftTiming;
-  /** Size limit of an ordinary append to a follower without a stream. An append that begins with a larger entry is limited by `largeAppends`. */
+  /** Size limit of an append, until the transport reports a `FollowerRoute`. */
   readonly appendBytesMax: number;
-  /**
-   * Limits for appends whose first entry is larger than `appendBytesMax`: bytes of one append, and number of appends
-   * in flight per follower. If absent, the ordinary limits apply.
-   */
-  readonly largeAppends?: { readonly bytesMax: number; readonly inflightMax: number };
   /** Whether a server runs a pre-vote before it campaigns (dissertation 9.6). */
   readonly preVote: boolean;
   /** How old log entries are packed in memory. Default: `defaultPacking`. */
@@ -91,10 +87,12 @@ export type Progress = {
   nextIndex: LogIndex;
   /**
    * "probing": the leader sends one append at a time to find where the logs match.
-   * "replicating": the leader sends entries without waiting for acknowledgements, within `replicationLimits`.
+   * "replicating": the leader sends entries without waiting for acknowledgements, within the limits of `route`.
    * "snapshot": the next entry was compacted; the leader sends no appends until the follower has a snapshot.
    */
   mode: "probing" | "replicating" | "snapshot";
+  /** As of the last "flush". */
+  route: FollowerRoute;
   /** Oldest first. */
   inflight: InflightAppend[];
   inflightBytes: number;
@@ -359,6 +357,13 @@ export const initialProgress = (state: RaftState): Progress => ({
   matchIndex: noIndex,
   nextIndex: indexAfter(state.log.lastIndex),
   mode: "probing",
+  route: {
+    appendBytesMax: state.settings.appendBytesMax,
+    splitBytesMax: 0,
+    inflightBytesMax: 1 << 20,
+    keepsOrder: false,
+    pendingSince: noDeadline,
+  },
   inflight: [],
   inflightBytes: 0,
   resendMs: replicationLimits.resendHeartbeats * state.settings.timing.heartbeatMs,

@@ -31,7 +31,7 @@ export const backupServerLimits = {
 } as const;
 
 type BackupServerOptions = {
-  readonly transport: Pick<ReplicaTransport, "sendToClient">;
+  readonly transport: Pick<ReplicaTransport, "clients">;
   readonly snapshots: Pick<SnapshotManager, "current" | "chunkReader" | "request" | "onUnpinned">;
   /** Whether the free space of the disk is sufficient for the next snapshot. */
   readonly hasDiskRoom: () => boolean;
@@ -52,7 +52,7 @@ export class BackupServer {
   onRequest(now: Millis, from: Address, { id, query }: BackupRequest): void {
     const { transport, snapshots, readChanges } = this.#options;
     const respond = (answer: BackupAnswer): void =>
-      void transport.sendToClient(
+      void transport.clients.send(
         from,
         "backup-response",
         backupResponseSchema.encode({ id, answer }),

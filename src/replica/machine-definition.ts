@@ -8,10 +8,9 @@ import type { AnyDenial, Caller, Verdict } from "../machine/access.ts";
 import type { Restore, StateMachine } from "../machine/state-machine.ts";
 import type { BackupAnswer, ChangesQuery } from "../protocol/backup-messages.ts";
 import type { OnUnknown } from "../protocol/batch.ts";
-import type { DatagramKind } from "../protocol/datagram.ts";
 import type { TransferMessage } from "../protocol/reliable-transfer.ts";
 import type { RequestOf, ResponseOf } from "../protocol/requests.ts";
-import type { StreamStatus } from "../protocol/stream/status.ts";
+import type { Routes } from "../protocol/routes.ts";
 import type { Counters } from "./counters.ts";
 import type { Fact } from "./fact-keeper.ts";
 
@@ -72,9 +71,6 @@ export type MachineService = {
   describe(): readonly Sexp[];
 };
 
-/** How a message travels. Chunks are for the releases without streams. */
-export type SentAs = "datagram" | "stream" | "chunks";
-
 export type ServiceHost<Machine> = {
   /** A received snapshot replaces the machine. */
   readonly machine: () => Machine;
@@ -87,15 +83,6 @@ export type ServiceHost<Machine> = {
     caller: Caller,
     check: (unixMs: number) => Denial | null,
   ) => Verdict<Denial>;
-  readonly transport: {
-    /** Maximum size of a message that fits one datagram. */
-    readonly bodyBytesMax: number;
-    sendToClient(to: Address, kind: DatagramKind, body: Uint8Array): SentAs | "refused";
-    /** Null if the client's channel has no stream. */
-    clientStream(client: Address): StreamStatus | null;
-    /** Whether the client has one of the first releases, which decode less. */
-    isFirstRelease(client: Address): boolean;
-    streamToClient(to: Address, kind: DatagramKind, body: Uint8Array): void;
-  };
+  readonly clients: Pick<Routes<Address, string>, "send" | "routeTo" | "pendingBytesTo">;
   readonly counters: Counters;
 };

@@ -42,8 +42,6 @@ import type { Message } from "../raft/message.ts";
 import { drainEffects, nextDeadline, step } from "../raft/raft.ts";
 import {
   createRaftState,
-  type FollowerStreams,
-  noStreams,
   type RaftEffects,
   type RaftState,
   type RaftTiming,
@@ -87,7 +85,6 @@ import { TimerProposer } from "./timer-proposer.ts";
 import {
   type ClientMessage,
   type IncomingMessage,
-  largeAppends,
   type PeerMessage,
   ReplicaTransport,
   type ReplicaTransportSettings,
@@ -251,7 +248,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     const { appendBytesMax } = this.#transport;
     const packing = settings.packing === undefined ? {} : { packing: settings.packing };
     this.state = createRaftState(
-      { me, timing, preVote, appendBytesMax, largeAppends, ...packing },
+      { me, timing, preVote, appendBytesMax, ...packing },
       { ...recovered, baseTime: recovered.snapshot?.metadata.time ?? millis(0) },
       random,
     );
@@ -314,7 +311,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
         now: () => state.now,
         ageMs: (at) => this.clientService.ageMs(at),
         checkReads: (caller, check) => this.#gate.checkReads(caller, check),
-        transport,
+        clients: transport.clients,
         counters,
       }) ?? null;
     this.#service = this.#createService();
@@ -675,13 +672,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     for (const fact of this.#facts) fact.advance(now);
     this.#timerProposer.propose(now);
     this.clientService.startReads(now);
-    this.#step(this.state, now, { kind: "flush", streams: this.#followerStreams() });
+    this.#step(this.state, now, { kind: "flush", routeTo: this.#transport.routeTo });
     this.#applyConfiguration();
-  }
-
-  #followerStreams(): FollowerStreams {
-    const { role } = this.state;
-    return role.kind === "leader" ? this.#transport.streamsTo(role.followers.keys()) : noStreams;
   }
 
   /**
@@ -700,7 +692,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   #sendMessages(effects: RaftEffects): void {
     const { snapshots } = this;
     const { messages } = effects;
-    messages.push(...snapshots.onRaftEffects(effects), ...snapshots.drainMessages(this.#transport));
+    messages.push(...snapshots.onRaftEffects(effects), ...snapshots.drainMessages());
     for (const message of this.persister.releaseMessages(messages)) {
       // If the term has changed since the message was created, the message is obsolete.
       if (message.term < this.state.term || !this.#identityHandshake.maySend(message)) continue;

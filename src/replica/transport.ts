@@ -1,8 +1,6 @@
 /**
  * Decodes received messages and encodes messages to peers and clients. Drops and counts messages that are malformed or
  * from a peer with a changed incarnation (it has lost its data).
- * Appends, snapshots, and all messages that are larger than a datagram go through the stream of their channel. If the
- * other process has a release without streams, large messages are sent in chunks.
  */
 
 import type { Address } from "../base/address.ts";
@@ -57,20 +55,16 @@ import {
   type StoreHash,
   storeHashSchema,
 } from "../protocol/peer-messages.ts";
-import { ReliableTransfer, type TransferMessage } from "../protocol/reliable-transfer.ts";
+import type { TransferMessage } from "../protocol/reliable-transfer.ts";
 import type { RequestOf, ResponseOf } from "../protocol/requests.ts";
+import { Routes, splitMessageBytes } from "../protocol/routes.ts";
 import { statusRequestSchema, statusResponseSchema } from "../protocol/status-messages.ts";
-import {
-  batchBytesFor,
-  type StreamStatus,
-  type StreamTo,
-  smallFirst,
-} from "../protocol/stream/status.ts";
+import { type StreamTo, smallFirst } from "../protocol/stream/status.ts";
 import type { Message } from "../raft/message.ts";
-import type { FollowerStreams } from "../raft/state.ts";
+import type { FollowerRoute } from "../raft/state.ts";
 import type { Configuration, MemberInfo } from "../raft/types.ts";
 import type { Counters } from "./counters.ts";
-import type { SentAs, ServerCodec } from "./machine-definition.ts";
+import type { ServerCodec } from "./machine-definition.ts";
 import { type AddressSettings, clientAddressIntervalMs } from "./peer-addresses.ts";
 import { Peers } from "./peers.ts";
 
@@ -78,10 +72,8 @@ export type ReplicaTransportSettings = AddressSettings & {
   readonly cluster: number;
   readonly incarnation: number;
   readonly datagramBytesMax: number;
-  /** Default: no channel has a stream. */
+  /** Default: every other process has one of the first releases. */
   readonly streamTo?: StreamTo;
-  /** No channel has a stream, although all clients have this release: `testCluster`. */
-  readonly hasPlainChannels?: boolean;
   /**
    * Ids of the cluster secrets that this server accepts. Its status lists them, so that an operator can follow the
    * replacement of a secret.
@@ -133,14 +125,8 @@ const kindsWhileRepairing: readonly DatagramKind[] = [
  */
 const chunkedMessagesMax = 4;
 
-/**
- * Limits for appends that are sent in chunks. With two in flight, one is transmitted while the other awaits its
- * acknowledgement.
- */
-export const largeAppends = { bytesMax: 1 << 18, inflightMax: 2 } as const;
-
-/** These go through the stream whatever their size is, because their order matters, or their loss costs a timeout. */
-const streamedKinds: ReadonlySet<DatagramKind> = new Set([
+/** These are sent in order whatever their size is, because their order matters, or their loss costs a timeout. */
+const orderedKinds: ReadonlySet<DatagramKind> = new Set([
   "append-request",
   "snapshot-request",
   "snapshot-response",
@@ -161,16 +147,13 @@ export class ReplicaTransport {
   readonly peers: Peers;
   /** Maximum size of a message that fits one datagram. */
   readonly bodyBytesMax: number;
-  readonly #peerTransfers: ReliableTransfer<NodeId>;
-  readonly #clientTransfers: ReliableTransfer<string>;
+  readonly #peerRoutes: Routes<NodeId, NodeId>;
+  readonly clients: Routes<Address, string>;
   /** The responses of this turn, by client. `Address` works as a key, because a socket reuses one object per sender. */
   #responses = new Map<Address, ResponseOf<unknown>[]>();
   /** When this server next tells the other members the address at which clients reach it. `noDeadline` if `clientAddress` is not set. */
   #clientAddressDueAt: Millis;
   #outgoing: DatagramToSend[] = [];
-  /** They follow `#outgoing`. */
-  #streamed: DatagramToSend[] = [];
-  readonly #streamTo: StreamTo;
 
   constructor(options: {
     settings: ReplicaTransportSettings;
@@ -190,7 +173,6 @@ export class ReplicaTransport {
   }) {
     const { settings, incarnations, configuration, random, counters, report } = options;
     this.#settings = settings;
-    this.#streamTo = settings.streamTo ?? (() => null);
     this.#codec = options.codec;
     this.#counters = counters;
     this.#report = report;
@@ -199,9 +181,36 @@ export class ReplicaTransport {
     this.bodyBytesMax = bodyBytesMax(settings.datagramBytesMax);
     this.appendBytesMax = entriesBytesMax(this.bodyBytesMax);
     this.peers = new Peers({ ...settings, configuration, incarnations, report });
-    const chunkBodyBytes = this.bodyBytesMax;
-    this.#peerTransfers = new ReliableTransfer({ group: "peer", chunkBodyBytes, random });
-    this.#clientTransfers = new ReliableTransfer({ group: "client", chunkBodyBytes, random });
+    const { streamTo = () => "first-release" } = settings;
+    const common = { bodyBytesMax: this.bodyBytesMax, random };
+    this.#peerRoutes = new Routes({
+      ...common,
+      group: "peer",
+      keyOf: (peer) => peer,
+      destinationOf: (peer) => peer,
+      streamTo: (peer) => {
+        const address = this.peers.addresses.streamTargetOf(peer);
+        return address && streamTo(address, peer);
+      },
+      emit: (receiver, kind, body, streamedAt) => {
+        if (streamedAt === undefined) return this.#sendPeerDatagram(receiver, kind, body);
+        const to = this.peers.addresses.streamTargetOf(receiver);
+        if (to !== null) this.#outgoing.push({ to, receiver, kind, body, streamedAt });
+      },
+      splitMessagesMax: chunkedMessagesMax,
+      onSplit: (isAccepted) =>
+        counters.add(isAccepted ? "chunked-appends" : "chunked-appends-dropped"),
+    });
+    this.clients = new Routes({
+      ...common,
+      group: "client",
+      keyOf: clientKey,
+      destinationOf: addressOfClientKey,
+      streamTo: (client) => streamTo(client, 0),
+      emit: (to, kind, body, streamedAt) =>
+        this.#outgoing.push({ to, receiver: 0, kind, body, streamedAt }),
+      onSplit: (isAccepted) => isAccepted || counters.add("chunked-responses-refused"),
+    });
   }
 
   applyConfiguration(configuration: Configuration): void {
@@ -220,30 +229,17 @@ export class ReplicaTransport {
     return this.peers.addressText(node);
   }
 
-  /** For each of these peers that has a stream, since when its oldest undelivered message waits. */
-  streamsTo(peers: Iterable<NodeId>): FollowerStreams {
-    const streams = new Map<NodeId, Millis>();
-    for (const peer of peers) {
-      const found = this.#findStream(peer);
-      if (found !== null) streams.set(peer, found.stream.pendingSince);
-    }
-    return streams;
-  }
-
-  #findStream(peer: NodeId): { readonly address: Address; readonly stream: StreamStatus } | null {
-    const address = this.peers.addresses.streamTargetOf(peer);
-    const stream = address === null ? null : this.#streamTo(address, peer);
-    return address === null || stream === null ? null : { address, stream };
-  }
-
-  clientStream(client: Address): StreamStatus | null {
-    return this.#streamTo(client, 0);
-  }
-
-  /** The channels of all later releases have streams. */
-  isFirstRelease(client: Address): boolean {
-    return this.#settings.hasPlainChannels !== true && this.clientStream(client) === null;
-  }
+  readonly routeTo = (follower: NodeId): FollowerRoute => {
+    const { wholeBytesMax, windowBytes, keepsOrder, pendingSince } =
+      this.#peerRoutes.routeTo(follower);
+    return {
+      appendBytesMax: Math.min(entriesBytesMax(wholeBytesMax), splitMessageBytes),
+      splitBytesMax: splitMessageBytes,
+      inflightBytesMax: windowBytes,
+      keepsOrder,
+      pendingSince,
+    };
+  };
 
   // Receiving.
 
@@ -263,7 +259,7 @@ export class ReplicaTransport {
       this.#reportWrongIncarnation(peer);
       return this.#decodeIdentityRequest(kind, body, peer);
     }
-    const received = this.#peerTransfers.receive(peer, { kind, body }, now);
+    const received = this.#peerRoutes.receive(peer, { kind, body }, now);
     const messages =
       received.kind === "message" ? this.#decodePeerMessage(received.message, peer) : nothing;
     return check.kind === "new-peer" ? [check, ...messages] : messages;
@@ -333,7 +329,7 @@ export class ReplicaTransport {
       this.#counters.add("ignored-while-repairing");
       return nothing;
     }
-    const received = this.#clientTransfers.receive(clientKey(from), { kind, body }, now);
+    const received = this.clients.receive(from, { kind, body }, now);
     if (received.kind !== "message") return nothing;
     return this.#decodeClientMessage(received.message, from);
   }
@@ -384,32 +380,19 @@ export class ReplicaTransport {
   }
 
   sendRepairResponse(to: NodeId, response: RepairResponse): void {
-    if ((this.#findStream(to)?.stream.pendingBytes ?? 0) > repairBytesMax) return;
+    if (this.#peerRoutes.routeTo(to).pendingBytes > repairBytesMax) return;
     this.#sendToPeer(to, "repair-response", repairResponseSchema.encode(response));
   }
 
   #sendToPeer(to: NodeId, kind: DatagramKind, body: Uint8Array): void {
-    const fits = body.length <= this.bodyBytesMax;
-    const found = !fits || streamedKinds.has(kind) ? this.#findStream(to) : null;
-    if (found !== null)
-      return void this.#streamed.push({
-        to: found.address,
-        receiver: to,
-        kind,
-        body,
-      });
-    if (fits) return this.#sendPeerDatagram(to, kind, body);
-    if (this.#peerTransfers.pendingTo(to) >= chunkedMessagesMax) {
-      return this.#counters.add("chunked-appends-dropped");
-    }
-    this.#peerTransfers.enqueue(to, { kind, body });
-    this.#counters.add("chunked-appends");
+    this.#peerRoutes.send(to, kind, body, orderedKinds.has(kind));
   }
 
   #sendPeerDatagram(to: NodeId, kind: DatagramKind, body: Uint8Array): void {
     const addresses = this.peers.addresses.targetsOf(to);
     if (addresses.length === 0) this.#counters.add("unsent-unknown-address");
-    for (const address of addresses) this.#sendDatagram(address, to, kind, body);
+    for (const address of addresses)
+      this.#outgoing.push({ to: address, receiver: to, kind, body, streamedAt: undefined });
   }
 
   sendIdentityMessage(to: NodeId, identity: IdentityMessage): void {
@@ -446,13 +429,10 @@ export class ReplicaTransport {
   #sendResponses(): void {
     if (this.#responses.size === 0) return;
     for (const [to, responses] of this.#responses) {
-      const stream = responses.length > 1 ? this.clientStream(to) : null;
-      const bodies = this.#codec.packResponses(
-        responses,
-        batchBytesFor(stream, this.bodyBytesMax),
-        () => this.isFirstRelease(to),
-      );
-      for (const body of smallFirst(bodies)) this.sendToClient(to, "response-batch", body);
+      const batchBytes = responses.length > 1 ? this.clients.batchBytesTo(to) : this.bodyBytesMax;
+      const isFirstRelease = () => this.clients.routeTo(to).isFirstRelease;
+      const bodies = this.#codec.packResponses(responses, batchBytes, isFirstRelease);
+      for (const body of smallFirst(bodies)) this.clients.send(to, "response-batch", body);
     }
     // A new Map, not `clear()`: after `clear()`, the runtime links the Map's old hash table to the new one. Once one of
     // these tables is in the garbage collector's old generation, all later tables and their responses survive until a
@@ -461,67 +441,31 @@ export class ReplicaTransport {
   }
 
   sendStatus(status: { to: Address; id: number; text: string }): void {
-    this.sendToClient(status.to, "status-response", statusResponseSchema.encode(status));
+    this.clients.send(status.to, "status-response", statusResponseSchema.encode(status));
   }
 
   sendActivity(to: Address, activity: NodeActivity): void {
-    this.sendToClient(to, "activity-response", activitySchema.encode(activity));
+    this.clients.send(to, "activity-response", activitySchema.encode(activity));
   }
 
   sendAdminResponse(to: Address, response: AdminResponse): void {
-    this.sendToClient(to, "admin-response", adminResponseSchema.encode(response));
+    this.clients.send(to, "admin-response", adminResponseSchema.encode(response));
   }
 
-  /** Sends the message through the stream, which `clientStream` has found. The body must never change. */
-  streamToClient(to: Address, kind: DatagramKind, body: Uint8Array): void {
-    this.#streamed.push({ to, receiver: 0, kind, body });
-  }
-
-  /** Returns how the message is sent. "refused": too many messages are being sent in chunks. */
-  sendToClient(to: Address, kind: DatagramKind, body: Uint8Array): SentAs | "refused" {
-    if (body.length <= this.bodyBytesMax) {
-      this.#sendDatagram(to, 0, kind, body);
-      return "datagram";
-    }
-    if (this.clientStream(to) !== null) {
-      this.streamToClient(to, kind, body);
-      return "stream";
-    }
-    if (this.#clientTransfers.enqueue(clientKey(to), { kind, body }) === "queued") return "chunks";
-    this.#counters.add("chunked-responses-refused");
-    return "refused";
-  }
-
-  #sendDatagram(to: Address, receiver: NodeId | 0, kind: DatagramKind, body: Uint8Array): void {
-    this.#outgoing.push({ to, receiver, kind, body });
-  }
-
-  /**
-   * Returns all datagrams to send now. Chunks and streamed messages come last, so that they do not delay small messages.
-   */
+  /** Returns all datagrams to send now. */
   drainDatagrams(now: Millis): readonly DatagramToSend[] {
     this.peers.addresses.advanceTo(now);
     if (now >= this.#clientAddressDueAt) this.#announceClientAddress(now);
     this.#sendResponses();
-    for (const { to, kind, body } of this.#peerTransfers.drainDatagrams(now)) {
-      this.#sendPeerDatagram(to, kind, body);
-    }
-    for (const { to, kind, body } of this.#clientTransfers.drainDatagrams(now)) {
-      this.#sendDatagram(addressOfClientKey(to), 0, kind, body);
-    }
+    this.#peerRoutes.flush(now);
+    this.clients.flush(now);
     const outgoing = this.#outgoing;
     this.#outgoing = [];
-    for (const { to, receiver, kind, body } of this.#streamed)
-      outgoing.push({ to, receiver, kind, body, streamedAt: now });
-    if (this.#streamed.length > 0) this.#streamed = [];
     return outgoing;
   }
 
   nextDeadline(): Millis {
-    const transfers = minTime(
-      this.#peerTransfers.nextDeadline(),
-      this.#clientTransfers.nextDeadline(),
-    );
+    const transfers = minTime(this.#peerRoutes.nextDeadline(), this.clients.nextDeadline());
     return minTime(transfers, this.#clientAddressDueAt);
   }
 }

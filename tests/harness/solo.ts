@@ -2,6 +2,7 @@
  * A single server; the test plays all others. Sent messages are returned as a list, and writes complete immediately.
  * Made for tests of the form "on receiving X, a server does Y", one per sentence of the paper.
  */
+
 import { assert } from "../../src/base/assert.ts";
 import { encodeUtf8 } from "../../src/base/bytes.ts";
 import { addMs, logIndex, type Millis, millis, nodeId, term } from "../../src/base/ids.ts";
@@ -11,7 +12,7 @@ import type { Message } from "../../src/raft/message.ts";
 import type { RaftInput } from "../../src/raft/raft.ts";
 import { drainEffects, nextDeadline, step } from "../../src/raft/raft.ts";
 import type { RaftEffects, RaftState, RaftTiming } from "../../src/raft/state.ts";
-import { createRaftState, defaultRaftTiming } from "../../src/raft/state.ts";
+import { createRaftState, defaultRaftTiming, type FollowerRoute } from "../../src/raft/state.ts";
 import type { Configuration, EntryId } from "../../src/raft/types.ts";
 import { initialEntry } from "./cluster.ts";
 
@@ -26,13 +27,14 @@ export type SoloOptions = {
   readonly seed?: number;
   readonly timing?: RaftTiming;
   readonly appendBytesMax?: number;
-  readonly largeAppends?: { readonly bytesMax: number; readonly inflightMax: number };
   readonly configuration?: Configuration;
 };
 
 export class Solo {
   readonly state: RaftState;
   now: Millis = millis(0);
+  /** Of all followers. Default: none is reported. */
+  route: FollowerRoute | null = null;
   /** All effects so far, except messages. */
   effects: RaftEffects;
 
@@ -42,7 +44,6 @@ export class Solo {
       me: nodeId(options.me ?? 1),
       timing: options.timing ?? defaultRaftTiming,
       appendBytesMax: options.appendBytesMax ?? 10_000,
-      ...(options.largeAppends === undefined ? {} : { largeAppends: options.largeAppends }),
       preVote: options.preVote ?? false,
     };
     const recovered = {
@@ -63,7 +64,8 @@ export class Solo {
   /** Passes an input, flushes, completes the writes, and returns the sent messages. */
   input(input: RaftInput): readonly Message[] {
     step(this.state, this.now, input);
-    step(this.state, this.now, { kind: "flush" });
+    const { route } = this;
+    step(this.state, this.now, route ? { kind: "flush", routeTo: () => route } : { kind: "flush" });
     if (input.kind === "tick")
       assert(nextDeadline(this.state) > this.now, "after a tick, no earlier deadline remains");
     const sent = [...this.#take()];

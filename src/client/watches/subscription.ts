@@ -196,7 +196,7 @@ export class Subscription implements Progress {
 
   /** Handles timeouts. */
   tick(now: Millis): void {
-    if (now >= this.#connectionDeadline()) this.#noteStreamProgress();
+    if (now >= this.#connectionDeadline()) this.#noteProgress();
     if (now < this.#connectionDeadline()) return;
     const { node, lastResponseAt } = this.#connection;
     if (lastResponseAt === null || now >= addMs(lastResponseAt, watchTiming.silentMs)) {
@@ -209,15 +209,14 @@ export class Subscription implements Progress {
   }
 
   /** On a slow link, a large batch can take longer than the timeouts. */
-  #noteStreamProgress(): void {
+  #noteProgress(): void {
     const { node, connectedAt, lastResponseAt } = this.#connection;
-    const stream = this.#host.transport.streamTo(node);
+    const route = this.#host.transport.routes.routeTo(node);
     if (
-      stream !== null &&
-      (stream.mayBeReceiving("watch-events") || stream.mayBeReceiving("watch-part")) &&
-      stream.receivedAt > (lastResponseAt ?? connectedAt)
+      (route.mayBeReceiving("watch-events") || route.mayBeReceiving("watch-part")) &&
+      route.receivedAt > (lastResponseAt ?? connectedAt)
     )
-      this.onChunk(node, stream.receivedAt);
+      this.onChunk(node, route.receivedAt);
   }
 
   sendIfDue(now: Millis): void {

@@ -134,7 +134,7 @@ export class StreamSender {
     this.#endOffset += messageHeaderBytes + body.length;
   }
 
-  /** See `StreamStatus`. */
+  /** See `Route`. */
   cancelUnsent(): void {
     this.#isSuspended = true;
     while ((this.#messages.at(-1)?.start ?? -1) >= this.#sentOffset)

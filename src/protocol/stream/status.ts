@@ -1,10 +1,22 @@
-/** What the users of a stream may know about it. They do not repeat a message that the stream is still delivering. */
+/** What a sender may know about the way to another process (routes.ts). It does not repeat a message that is still being delivered. */
+
 import type { Address } from "../../base/address.ts";
 import { distantPast, type Millis, type NodeId, noDeadline } from "../../base/ids.ts";
 import type { DatagramKind } from "../datagram.ts";
+import { streamLimits } from "./packets.ts";
 
-export type StreamStatus = {
-  /** Bytes that have not arrived, and those of them that were not sent yet. */
+export type Route = {
+  /** The other process has announced no features in its handshake, like the first releases, which decode less. */
+  readonly isFirstRelease: boolean;
+  /** Whether messages arrive in order. If not, one above `wholeBytesMax` can also arrive twice. */
+  readonly keepsOrder: boolean;
+  /** The largest message that the other process accepts. */
+  readonly messageBytesMax: number;
+  /** A larger message is split into chunks, which is slow. */
+  readonly wholeBytesMax: number;
+  /** A sender should not have more bytes on their way. */
+  readonly windowBytes: number;
+  /** From here on, chunks do not count. Bytes that have not arrived, and those of them that were not sent yet. */
   readonly pendingBytes: number;
   readonly unsentBytes: number;
   /** `streamedAt` of the oldest message that has not arrived; `noDeadline` if all have. */
@@ -25,10 +37,16 @@ export type StreamStatus = {
   cancelUnsent(): void;
 };
 
-/** Returns null if there is no open channel to the destination, or if the other process has a release without streams. */
-export type StreamTo = (to: Address, receiver: NodeId | 0) => StreamStatus | null;
+/** Returns null if there is no open channel to the destination. */
+export type StreamTo = (to: Address, receiver: NodeId | 0) => Route | "first-release" | null;
 
-export const unusedStream: StreamStatus = {
+/** A stream that has not been used. */
+export const idleRoute = (windowBytes: number): Route => ({
+  isFirstRelease: false,
+  keepsOrder: true,
+  messageBytesMax: streamLimits.messageBytesMax,
+  wholeBytesMax: streamLimits.messageBytesMax,
+  windowBytes,
   pendingBytes: 0,
   unsentBytes: 0,
   pendingSince: noDeadline,
@@ -38,18 +56,9 @@ export const unusedStream: StreamStatus = {
   receivingBytes: 0,
   mayBeReceiving: () => false,
   cancelUnsent: () => {},
-};
+});
 
 export const smallBatchBytes = 16 << 10;
-
-/**
- * The size of the batches in which small requests or responses travel. One batch in the stream costs less than several
- * datagrams. But small messages must not wait behind large ones, so they use datagrams while the stream has a backlog.
- */
-export const batchBytesFor = (stream: StreamStatus | null, datagramBodyBytes: number): number =>
-  stream === null || stream.unsentBytes > 0
-    ? datagramBodyBytes
-    : Math.max(datagramBodyBytes, smallBatchBytes);
 
 /** Moves the batches of small requests or responses before those with large ones. */
 export const smallFirst = (batches: readonly Uint8Array[]): readonly Uint8Array[] =>

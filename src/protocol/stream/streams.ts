@@ -8,7 +8,7 @@ import { decodeAck, encodeAck, readPacketHeader, streamLimits } from "./packets.
 import type { DatagramSizes } from "./path-mtu.ts";
 import { type OnMessage, StreamReceiver } from "./receiver.ts";
 import { StreamSender } from "./sender.ts";
-import { type StreamStatus, smallBatchBytes } from "./status.ts";
+import { idleRoute, type Route, smallBatchBytes } from "./status.ts";
 
 export const streamBudgets = {
   /**
@@ -42,7 +42,18 @@ export type StreamHost<Channel> = {
   readonly onFailed: (channel: Channel) => void;
 };
 
-export class Stream<Channel> implements StreamStatus {
+/** The other half of `pendingBytesMax` is for the last message, and for those that no window limits. */
+export const unusedStreams = {
+  peer: idleRoute(streamBudgets.pendingBytesMax.peer / 2),
+  client: idleRoute(streamBudgets.pendingBytesMax.client / 2),
+} as const;
+
+export class Stream<Channel> implements Route {
+  readonly isFirstRelease = false;
+  readonly keepsOrder = true;
+  readonly messageBytesMax = streamLimits.messageBytesMax;
+  readonly wholeBytesMax = streamLimits.messageBytesMax;
+  readonly windowBytes: number;
   readonly channel: Channel;
   readonly group: "peer" | "client";
   readonly sender: StreamSender;
@@ -54,6 +65,7 @@ export class Stream<Channel> implements StreamStatus {
   constructor(channel: Channel, group: "peer" | "client", sizes: DatagramSizes) {
     this.channel = channel;
     this.group = group;
+    this.windowBytes = unusedStreams[group].windowBytes;
     this.sender = new StreamSender(sizes, streamBudgets.initialWindowBytes[group]);
   }
 

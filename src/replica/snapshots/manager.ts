@@ -42,7 +42,6 @@ import {
 } from "../../storage/snapshot.ts";
 import type { Applier } from "../applier.ts";
 import type { Counters } from "../counters.ts";
-import type { ReplicaTransport } from "../transport.ts";
 import { FileLoader } from "./file-loader.ts";
 import { SnapshotReceiver } from "./receiver.ts";
 import { SnapshotSenderPool } from "./sender.ts";
@@ -373,11 +372,10 @@ export class SnapshotManager {
   }
 
   /** Returns the snapshot chunks to send now. */
-  drainMessages(transport: Pick<ReplicaTransport, "streamsTo">): readonly Message[] {
+  drainMessages(): readonly Message[] {
     const { senders } = this;
     if (senders.isIdle) return none;
-    const streams = transport.streamsTo(senders.targets.map(({ to }) => to));
-    const { messages, hasEnded } = senders.advance(this.#currentFile, streams);
+    const { messages, hasEnded } = senders.advance(this.#currentFile);
     if (hasEnded) this.#isCleanupDue = true;
     return messages;
   }

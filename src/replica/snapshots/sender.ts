@@ -16,7 +16,7 @@ import {
 } from "../../base/ids.ts";
 import type { Message, SnapshotRequest, SnapshotResponse } from "../../raft/message.ts";
 import { followerProgress } from "../../raft/replication.ts";
-import type { FollowerStreams, RaftState } from "../../raft/state.ts";
+import type { FollowerRoute, RaftState } from "../../raft/state.ts";
 import { snapshotIdsEqual } from "../../storage/snapshot.ts";
 import type { Counters } from "../counters.ts";
 import {
@@ -87,10 +87,7 @@ export class SnapshotSenderPool {
   }
 
   /** Returns the chunks to send now. `current` is the snapshot for transfers that restart. */
-  advance(
-    current: SnapshotFile | null,
-    streams: FollowerStreams,
-  ): {
+  advance(current: SnapshotFile | null): {
     readonly messages: readonly Message[];
     /** Whether a transfer has ended, so that its file may be obsolete. */
     readonly hasEnded: boolean;
@@ -98,8 +95,9 @@ export class SnapshotSenderPool {
     const messages: Message[] = [];
     let hasEnded = false;
     for (const [to, sender] of this.#senders) {
-      const { role, now, term, settings } = this.#state;
-      if (role.kind !== "leader" || role.followers.get(to)?.mode !== "snapshot") {
+      const { now, term, settings } = this.#state;
+      const progress = followerProgress(this.#state, to);
+      if (progress?.mode !== "snapshot") {
         this.#senders.delete(to);
         hasEnded = true;
         continue;
@@ -110,14 +108,8 @@ export class SnapshotSenderPool {
         this.start(to, current);
         continue;
       }
-      const contactAt = this.#contactAt(to);
-      const pendingSince = streams.get(to) ?? null;
-      for (const message of sender.nextMessages(now, {
-        from: settings.me,
-        term,
-        contactAt,
-        pendingSince,
-      })) {
+      const link = { from: settings.me, term, contactAt: progress.lastContactAt };
+      for (const message of sender.nextMessages(now, link, progress.route)) {
         this.#counters.add("snapshot-chunks");
         messages.push(message);
       }
@@ -168,7 +160,7 @@ type Chunk = {
 
 /**
  * Sends a snapshot to one follower. A further chunk is sent when an earlier one is acknowledged, so a slow follower is not
- * flooded. Through a stream, which keeps their order, several chunks are in flight; otherwise one. Lost chunks are sent
+ * flooded. If the route keeps their order, several chunks are in flight; otherwise one. Lost chunks are sent
  * again, to a follower that is down as soon as it responds to a heartbeat. Chunks are read from the file when they are
  * needed, because a snapshot may be larger than memory.
  */
@@ -184,7 +176,6 @@ export class SnapshotSender {
   #chunks: Chunk[] = [];
   /** 1 until the follower has accepted a chunk: it may have a part of the file already. */
   #chunksMax = 1;
-  #hasStream = false;
   /** The timeout of the first chunk counts from this time. Null if it is not sent. */
   #waitingSince: Millis | null = null;
   #resendMs: number;
@@ -243,18 +234,15 @@ export class SnapshotSender {
     return last < 0 ? "unexpected-offset" : "accepted";
   }
 
-  /**
-   * Returns the next chunks, or the first one again if its response is overdue. `pendingSince`: see `FollowerStreams`; null
-   * without a stream.
-   */
+  /** Returns the next chunks, or the first one again if its response is overdue. */
   nextMessages(
     now: Millis,
-    link: { from: NodeId; term: Term; contactAt: Millis; pendingSince: Millis | null },
+    { from, term, contactAt }: { from: NodeId; term: Term; contactAt: Millis },
+    { keepsOrder, pendingSince }: Pick<FollowerRoute, "keepsOrder" | "pendingSince">,
   ): readonly SnapshotRequest[] {
-    const { from, term, contactAt, pendingSince } = link;
-    this.#hasStream = pendingSince !== null;
+    if (!keepsOrder) this.#chunksMax = 1;
     const lastSentAt = this.#chunks.findLast(({ sentAt }) => sentAt !== null)?.sentAt ?? null;
-    const isDelivering = lastSentAt !== null && pendingSince !== null && pendingSince <= lastSentAt;
+    const isDelivering = lastSentAt !== null && pendingSince <= lastSentAt;
     if (isDelivering) this.#waitingSince = now;
     if (now >= this.nextDeadline(contactAt)) {
       this.#resendMs = Math.min(this.#resendMs * 2, snapshotLimits.resendMsMax);
@@ -265,7 +253,7 @@ export class SnapshotSender {
     const { to, source } = this;
     const snapshot = source.id;
     const messages: SnapshotRequest[] = [];
-    for (const chunk of this.#chunks.slice(0, this.#windowChunks)) {
+    for (const chunk of this.#chunks.slice(0, this.#chunksMax)) {
       const { offset, bytes } = chunk;
       if (bytes === null) break;
       if (chunk.sentAt !== null) continue;
@@ -276,14 +264,10 @@ export class SnapshotSender {
     return messages;
   }
 
-  get #windowChunks(): number {
-    return this.#hasStream ? this.#chunksMax : 1;
-  }
-
   /** Starts to read the chunks for which the window has room. */
   readAhead(): void {
     const { file, id } = this.source;
-    while (this.#chunks.length < this.#windowChunks) {
+    while (this.#chunks.length < this.#chunksMax) {
       const last = this.#chunks.at(-1);
       const offset = last === undefined ? this.#nextOffset() : last.offset + this.#chunkBytes;
       if (offset >= id.bytes) return;

@@ -409,11 +409,10 @@ export class SafetyChecker implements CommittedLog {
     for (const [follower, progress] of role.followers) {
       const { matchIndex, inflight, inflightBytes } = progress;
       this.#checkMatch(observed, follower, matchIndex);
-      const { inflightMessagesMax, streamedInflightBytesMax } = replicationLimits;
-      const hasStreams = this.#cluster.server(id).supportedLevel > firstLevel;
-      const inflightBytesMax = hasStreams
-        ? streamedInflightBytesMax
-        : replicationLimits.inflightBytesMax;
+      const { inflightMessagesMax } = replicationLimits;
+      // The window of an earlier append can have been larger than the present one, unless the release has no streams.
+      const isFirstRelease = this.#cluster.server(id).supportedLevel === firstLevel;
+      const inflightBytesMax = isFirstRelease ? 1 << 20 : 8 << 20;
       const largest = inflight.at(-1)?.bytes ?? 0;
       if (inflight.length > inflightMessagesMax || inflightBytes - largest > inflightBytesMax) {
         const what = `n${id} has ${inflight.length} appends under way to n${follower}`;

@@ -10,7 +10,6 @@ import {
   type Revision,
 } from "../../base/ids.ts";
 import type { Caller } from "../../machine/access.ts";
-import type { SentAs } from "../../replica/machine-definition.ts";
 import type { KeyFilter } from "../operations/key-filter.ts";
 import type { WatchRequest } from "../operations/watch-messages.ts";
 
@@ -61,7 +60,8 @@ export const watcherLimits = {
 type InflightBatch = {
   readonly lastRevision: Revision;
   readonly bytes: number;
-  readonly sentAs: SentAs;
+  /** See `Route.wholeBytesMax`. */
+  readonly isSplit: boolean;
   readonly sentAt: Millis;
   dueAt: Millis;
   isInTransfer: boolean;
@@ -163,7 +163,7 @@ export class Watcher {
 
   /**
    * If the oldest batch has timed out, all batches count as lost, and this returns true. A stream repairs losses itself,
-   * so no batch times out while one is being delivered. `pendingSince`: see `StreamStatus`.
+   * so no batch times out while one is being delivered. `pendingSince`: see `Route`.
    */
   resendOverdue(now: Millis, pendingSince: () => Millis): boolean {
     const oldest = this.#inflight[0];
@@ -186,7 +186,7 @@ export class Watcher {
   sendWindowBytes(): number {
     if (this.#inflight.length >= watcherLimits.windowBatchesMax) return 0;
     // A datagram would overtake the chunks, and the client would see a gap.
-    if (this.#inflight.at(-1)?.sentAs === "chunks") return 0;
+    if (this.#inflight.at(-1)?.isSplit === true) return 0;
     return Math.min(watcherLimits.windowBytesMax, this.#receiveWindow) - this.#inflightBytes;
   }
 
@@ -196,13 +196,13 @@ export class Watcher {
 
   /** A batch up to `lastRevision` was sent, with `count` revisions of the queue. */
   onSent(
-    batch: Pick<InflightBatch, "lastRevision" | "bytes" | "sentAs">,
+    batch: Pick<InflightBatch, "lastRevision" | "bytes" | "isSplit">,
     count: number,
     now: Millis,
   ): void {
     this.isResponseDue = false;
     if (count === 0) return;
-    const resendMs = batch.sentAs === "chunks" ? watcherLimits.chunkedResendMs : this.#resendMs;
+    const resendMs = batch.isSplit ? watcherLimits.chunkedResendMs : this.#resendMs;
     this.#inflight.push({
       ...batch,
       sentAt: now,

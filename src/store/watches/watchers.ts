@@ -18,7 +18,8 @@ import {
 } from "../../base/ids.ts";
 import { type Sexp, tagged } from "../../base/sexpr.ts";
 import { type Caller, isRestricted } from "../../machine/access.ts";
-import { type TransferMessage, transferLimits } from "../../protocol/reliable-transfer.ts";
+import type { TransferMessage } from "../../protocol/reliable-transfer.ts";
+import type { Route } from "../../protocol/stream/status.ts";
 import type { MachineService, ServiceHost } from "../../replica/machine-definition.ts";
 import type { StoreAccess } from "../access/store-access.ts";
 import type { KeyTable } from "../keys/key-table.ts";
@@ -44,9 +45,6 @@ import { WatcherScans } from "./watcher-scans.ts";
 
 /** `count`: revisions of the watcher's queue. `isFull`: the batch ended at its own limit, not at that of the watcher. */
 type Batch = { events: KeyVersion[]; bytes: number; count: number; isFull: boolean };
-
-/** The first unsent revision does not fit a batch. "unreadable": the client cannot get it in parts, or cannot decode it. */
-type LargeRevision = "in-parts" | "unreadable";
 
 type Host = ServiceHost<{ readonly store: Store; readonly access: StoreAccess }>;
 
@@ -202,19 +200,18 @@ export class WatcherGroup implements MachineService {
     if (verdict === "permitted") return true;
     if (verdict !== "wait") {
       const end = { id, reason: "denied", firstAvailable: noRevision, denial: verdict } as const;
-      this.#host.transport.sendToClient(address, "watch-end", watchEndSchema.encode(end));
+      this.#host.clients.send(address, "watch-end", watchEndSchema.encode(end));
     }
     this.#remove(watcher);
     return false;
   }
 
   #checkAll(now: Millis, scans: WatcherScans): void {
-    const { counters, transport } = this.#host;
+    const { counters, clients } = this.#host;
     this.#checkedAt = now;
     this.#checkAt = addMs(now, watcherLimits.checkMsMax);
     for (const watcher of this.#watchers.values()) {
-      const pendingSince = (): Millis =>
-        transport.clientStream(watcher.address)?.pendingSince ?? noDeadline;
+      const pendingSince = (): Millis => clients.routeTo(watcher.address).pendingSince;
       if (watcher.isExpired(now)) {
         counters.add("watchers-expired");
         this.#remove(watcher);
@@ -245,37 +242,34 @@ export class WatcherGroup implements MachineService {
       this.#end(watcher, "compacted");
       return false;
     }
-    const { transport, counters } = this.#host;
-    const stream = transport.clientStream(watcher.address);
-    const hasStream = stream !== null;
-    const batch = this.#readBatch(scans, watcher, hasStream);
-    if (batch === "unreadable" && watcher.isWindowEmpty) {
+    const { clients, counters } = this.#host;
+    const route = clients.routeTo(watcher.address);
+    const batch = this.#readBatch(scans, watcher, route);
+    if (batch === "large" && route.isFirstRelease && watcher.isWindowEmpty) {
       // The first releases know no better reason. Their programs list the keys again, and get an error if those are too large.
       this.#end(watcher, "compacted", nextRevision(watcher.unsent(0)!));
       return false;
     }
     // The client answers each part, which is the occasion for the next one.
-    if (batch === "in-parts" && stream!.pendingBytes < watcherLimits.windowBytesMax) {
+    const isInParts = batch === "large" && !route.isFirstRelease;
+    if (isInParts && clients.pendingBytesTo(watcher.address) < watcherLimits.windowBytesMax) {
       this.#sendPart(now, scans, watcher);
       return false;
     }
-    const { events, bytes, count, isFull } = typeof batch === "string" ? emptyBatch() : batch;
+    const { events, bytes, count, isFull } = batch === "large" ? emptyBatch() : batch;
     if (count === 0 && !watcher.isResponseDue) return false;
     const message = this.#message(now, scans, watcher, { events, count });
     const lastRevision = message.to;
     const body = watchEventsSchema.encode(message);
-    // A batch without events shows that this server is alive, so it must not wait in the stream.
-    const isStreamed = hasStream && count > 0;
-    if (isStreamed) transport.streamToClient(watcher.address, "watch-events", body);
-    const sentAs = isStreamed
-      ? "stream"
-      : transport.sendToClient(watcher.address, "watch-events", body);
+    // A batch without events shows that this server is alive, so it must not wait behind others.
+    const isSent = clients.send(watcher.address, "watch-events", body, count > 0);
     this.#used.batches += 1;
     this.#used.bytes += body.length;
-    // Too many chunked transfers are in flight. The watcher's next request is the occasion for another attempt.
-    if (sentAs === "refused") return false;
-    if (sentAs === "chunks") counters.add("watch-batches-chunked");
-    watcher.onSent({ lastRevision, bytes, sentAs }, count, now);
+    // The watcher's next request is the occasion for another attempt.
+    if (!isSent) return false;
+    const isSplit = body.length > route.wholeBytesMax;
+    if (isSplit) counters.add("watch-batches-chunked");
+    watcher.onSent({ lastRevision, bytes, isSplit }, count, now);
     this.#checkBy(watcher.resendAt);
     return isFull;
   }
@@ -304,46 +298,47 @@ export class WatcherGroup implements MachineService {
     const { changes, bytes, next } = scans.changesFor(watcher, revision, part, this.#onRead);
     const batch = this.#message(now, scans, watcher, { events: changes, count: 1 });
     const body = watchPartSchema.encode({ revision, position, next, batch });
-    this.#host.transport.streamToClient(watcher.address, "watch-part", body);
+    this.#host.clients.send(watcher.address, "watch-part", body, true);
     this.#host.counters.add("watch-parts");
     this.#used.batches += 1;
     this.#used.bytes += body.length;
     watcher.isResponseDue = false;
     watcher.part = next === null ? null : { revision, position: next };
     if (next !== null) return;
-    watcher.onSent({ lastRevision: batch.to, bytes, sentAs: "stream" }, 1, now);
+    watcher.onSent({ lastRevision: batch.to, bytes, isSplit: false }, 1, now);
     this.#checkBy(watcher.resendAt);
   }
 
   readonly #onRead = (): void => void this.#used.changes++;
 
-  #readBatch(scans: WatcherScans, watcher: Watcher, hasStream: boolean): Batch | LargeRevision {
-    const { transport } = this.#host;
-    const datagramBytesMax = hasStream
-      ? Number.POSITIVE_INFINITY
-      : transport.bodyBytesMax - watchHeaderBytesMax;
-    const bytesMax = Math.min(watcherLimits.batchBytesMax, datagramBytesMax);
-    const isFirstRelease = !hasStream && transport.isFirstRelease(watcher.address);
-    const { messageBytesMax, firstReleaseBytesMax } = transferLimits;
-    const wholeBytesMax =
-      (isFirstRelease ? firstReleaseBytesMax : messageBytesMax) - watchHeaderBytesMax;
-    const part = hasStream
-      ? this.#firstPart
-      : { position: 0, changesMax: Number.POSITIVE_INFINITY, bytesMax: wholeBytesMax };
+  /** "large": the first unsent revision does not fit a batch, or the client cannot decode it. */
+  #readBatch(scans: WatcherScans, watcher: Watcher, route: Route): Batch | "large" {
+    const { isFirstRelease } = route;
+    const wholeBytesMax = route.wholeBytesMax - watchHeaderBytesMax;
+    const bytesMax = Math.min(watcherLimits.batchBytesMax, wholeBytesMax);
+    // The first releases know no parts.
+    const part = isFirstRelease
+      ? {
+          position: 0,
+          changesMax: Number.POSITIVE_INFINITY,
+          bytesMax: route.messageBytesMax - watchHeaderBytesMax,
+        }
+      : this.#firstPart;
     const batch = emptyBatch();
     for (; batch.bytes < watcher.sendWindowBytes(); batch.count++) {
       const revision = watcher.unsent(batch.count);
       if (revision === undefined) break;
-      if (hasStream && batch.count === 0 && watcher.part?.revision === revision) return "in-parts";
+      if (batch.count === 0 && watcher.part?.revision === revision) return "large";
       if (this.#isLimitReached()) return { ...batch, isFull: true };
       const { changes, bytes, next } = scans.changesFor(watcher, revision, part, this.#onRead);
       const isLarge =
-        next !== null || bytes > wholeBytesMax || (isFirstRelease && changes.some(isLargeVersion));
+        next !== null ||
+        (isFirstRelease && (bytes > part.bytesMax || changes.some(isLargeVersion)));
       if (batch.count > 0 && (isLarge || batch.bytes + bytes > bytesMax))
         return { ...batch, isFull: true };
-      if (isLarge) return hasStream ? "in-parts" : "unreadable";
-      // Without a stream, events that do not fit a datagram are sent in chunks, alone.
-      if (bytes > datagramBytesMax && !watcher.isWindowEmpty) break;
+      if (isLarge) return "large";
+      // A batch that is split travels alone.
+      if (bytes > wholeBytesMax && !watcher.isWindowEmpty) break;
       for (const change of changes) batch.events.push(isFirstRelease ? withoutTag(change) : change);
       batch.bytes += bytes;
     }
@@ -355,11 +350,11 @@ export class WatcherGroup implements MachineService {
     reason: WatchEnd["reason"],
     first: Revision = this.#table.firstKnownRevision,
   ): void {
-    const { counters, transport } = this.#host;
+    const { counters, clients } = this.#host;
     counters.add(reason === "busy" ? "watchers-refused" : "watches-compacted");
     const firstAvailable = reason === "busy" ? noRevision : first;
     const body = watchEndSchema.encode({ id: watcher.id, reason, firstAvailable });
-    transport.sendToClient(watcher.address, "watch-end", body);
+    clients.send(watcher.address, "watch-end", body);
     this.#remove(watcher);
   }
 

@@ -18,14 +18,14 @@ function createServer() {
     request: (index: number) => void requested.push(index),
     onUnpinned: mock(),
   };
-  const sendToClient = (_: unknown, __: unknown, body: Uint8Array) => {
+  const send = (_: unknown, __: unknown, body: Uint8Array) => {
     answers.push(backupResponseSchema.decode(body)!.answer.kind);
-    return "datagram" as const;
+    return true;
   };
   const server = new BackupServer({
     snapshots,
     hasDiskRoom: () => disk.hasRoom,
-    transport: { sendToClient },
+    transport: { clients: { send } },
     readChanges: () => ({ kind: "pending" }),
   });
   const ask = (now: number, query: BackupQuery): string => {

@@ -1,10 +1,12 @@
 /**
  * ClientCore against a scripted cluster: which nodes get requests, and which results callers get.
  */
+
 import { expect, test } from "bun:test";
 import { addMs, logIndex, term } from "../../../src/base/ids.ts";
 import { ClientCore } from "../../../src/client/client-core.ts";
 import type { RequestHandle } from "../../../src/client/request.ts";
+import { idleRoute } from "../../../src/protocol/stream/status.ts";
 import type { Reply } from "../../../src/store/operations/command.ts";
 import { storeCodec } from "../../../src/store/operations/messages.ts";
 import { encodeResponseBatch } from "../../harness/batches.ts";
@@ -305,6 +307,22 @@ test("a large write that was redirected stays unknown, because its chunks are re
   cluster.advance(600);
   expect(outcome(cluster, small)).toBe("rejected no-leader");
   expect(outcome(cluster, large)).toBe("unknown deadline");
+});
+
+test.each([
+  ["through a stream", idleRoute(1 << 22), "rejected busy"],
+  ["in chunks", "first-release", "unknown deadline"],
+  ["before its channel is open", null, "unknown deadline"],
+] as const)("a large write that is sent %s and answered with busy", (_, route, expected) => {
+  const cluster = new FakeCluster({ size: 1, datagramBytesMax: 1200 });
+  cluster.newClient(undefined, undefined, () => route);
+  cluster.elect(1);
+  cluster.submit({ operation: put("first") });
+  cluster.advance(50);
+  cluster.node(1).behavior = { kind: "responds", outcome: { kind: "busy" } };
+  const large = cluster.submit({ operation: put("large".repeat(1_000)) }, 500);
+  cluster.advance(600);
+  expect(outcome(cluster, large)).toBe(expected);
 });
 
 test("a write whose log entry was replaced is sent again immediately", () => {

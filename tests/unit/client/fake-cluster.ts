@@ -3,6 +3,7 @@
  * are down and how they respond. The network loses, delays and reorders datagrams by seed, and delivers each once, as
  * an encrypted channel does. It uses the real protocol; time advances from event to event.
  */
+
 import { type Address, formatAddress } from "../../../src/base/address.ts";
 import { assert, must } from "../../../src/base/assert.ts";
 import { decodeUtf8 } from "../../../src/base/bytes.ts";
@@ -34,6 +35,7 @@ import {
   statusRequestSchema,
   statusResponseSchema,
 } from "../../../src/protocol/status-messages.ts";
+import type { StreamTo } from "../../../src/protocol/stream/status.ts";
 import type { Operation, StoreCommand } from "../../../src/store/operations/command.ts";
 import { decodeCommand } from "../../../src/store/operations/encoding.ts";
 import {
@@ -134,12 +136,17 @@ export class FakeCluster {
   }
 
   /** Replaces the client by a new process without any state. */
-  newClient(sessionWindow?: number, nodes = this.nodes): ClientCore {
+  newClient(
+    sessionWindow?: number,
+    nodes = this.nodes,
+    streamTo: StreamTo = () => null,
+  ): ClientCore {
     const options = {
       nodes: nodes.map(({ address }) => ({ id: null, address })),
       cluster: 0,
       datagramBytesMax: this.datagramBytesMax,
       random: this.random,
+      streamTo,
       ...(sessionWindow === undefined ? {} : { sessionWindow }),
     };
     this.client = new ClientCore(options, this.now);

@@ -41,8 +41,10 @@ describe("a channel has a stream", () => {
     const hasStream = ofClient && ofServer;
     // A release without streams knows only the first code of the challenge.
     expect(wire.recorded[1].bytes[3]).toBe(hasStream ? 0xf5 : 0xf1);
-    expect(client.channel.streamTo(addressOf(1), 0) !== null).toBe(hasStream);
-    expect(server.channel.streamTo(addressOf(9), 0) !== null).toBe(hasStream);
+    const expected = hasStream ? expect.objectContaining({ keepsOrder: true }) : "first-release";
+    expect(client.channel.streamTo(addressOf(1), 0)).toEqual(expected);
+    expect(server.channel.streamTo(addressOf(9), 0)).toEqual(expected);
+    expect(server.channel.streamTo(addressOf(8), 0)).toBeNull();
     expect(capture(body).length > 0).toBe(hasStream);
     client.send(addressOf(1), 0, "request-batch", 7);
     wire.deliver();

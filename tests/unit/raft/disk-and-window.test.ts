@@ -16,6 +16,15 @@ import {
   Solo,
 } from "../../harness/solo.ts";
 
+/** That of a `Solo`, unless it is given another one. */
+const route = {
+  appendBytesMax: 10_000,
+  splitBytesMax: 0,
+  inflightBytesMax: 1 << 20,
+  keepsOrder: false,
+  pendingSince: Infinity,
+};
+
 const { heartbeatMs } = defaultRaftTiming;
 
 const roundOf = (sent: readonly Message[]) => onlyMessage(sent, "heartbeat")?.round ?? 0;
@@ -103,7 +112,7 @@ test("the bytes in flight are limited, but one append is always sent", () => {
   const solo = new Solo();
   solo.winElection();
   solo.receive(appendAccepted(2, 1, 1));
-  const half = "x".repeat(replicationLimits.inflightBytesMax / 2);
+  const half = "x".repeat(route.inflightBytesMax / 2);
   expect(toTwo(solo.propose(half))).toEqual([2]);
   expect(toTwo(solo.propose(half))).toEqual([3]);
   expect(toTwo(solo.propose(half))).toEqual([]);
@@ -111,8 +120,8 @@ test("the bytes in flight are limited, but one append is always sent", () => {
 });
 
 test("few large appends are in flight, each with several entries; the rest follows the responses", () => {
-  const largeAppends = { bytesMax: 3000, inflightMax: 2 };
-  const solo = new Solo({ appendBytesMax: 500, largeAppends });
+  const solo = new Solo();
+  solo.route = { ...route, appendBytesMax: 500, splitBytesMax: 3000 };
   solo.winElection();
   solo.receive(appendAccepted(2, 1, 1));
   const large = "x".repeat(1000);
@@ -139,7 +148,7 @@ test("lost appends do not use up the bytes that may be in flight", () => {
   const solo = new Solo();
   solo.winElection();
   solo.receive(appendAccepted(2, 1, 1));
-  solo.propose("x".repeat(replicationLimits.inflightBytesMax / 2));
+  solo.propose("x".repeat(route.inflightBytesMax / 2));
   for (let beat = 0; beat < 50; beat++) {
     for (const { to, round } of messagesOfKind(solo.advance(heartbeatMs), "heartbeat"))
       solo.receive(heartbeatResponse(to, 1, round));
@@ -199,12 +208,12 @@ test("the next deadline is the election timeout of a follower, or the next heart
 
 // Followers with streams
 
-/** Proposes an entry if asked to, and returns the appends of the turn. `pendingSince`: see `FollowerStreams`. */
+/** Proposes an entry if asked to, and returns the appends of the turn. `pendingSince`: see `FollowerRoute`. */
 function streamTurn(solo: Solo, at: number, { proposes = false, pendingSince = Infinity } = {}) {
   const now = addMs(solo.now, at);
   if (proposes) step(solo.state, now, { kind: "propose", commands: [encodeUtf8("x")] });
-  const streams = new Map([2, 3].map((id) => [id, pendingSince]));
-  step(solo.state, now, { kind: "flush", streams });
+  const routeTo = () => ({ ...route, keepsOrder: true, pendingSince });
+  step(solo.state, now, { kind: "flush", routeTo });
   return messagesOfKind(drainEffects(solo.state).messages, "append-request");
 }
 

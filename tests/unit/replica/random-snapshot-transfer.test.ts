@@ -71,8 +71,8 @@ test("a snapshot arrives complete and unchanged", () => {
       const isFaulty = step < 300;
       now = addMs(now, random.below(30));
       if (isFaulty && random.below(100) === 0) receiver = startReceiver();
-      const pendingSince = seed % 2 === 0 ? null : noDeadline;
-      requests.push(...sender.nextMessages(now, { ...envelope, contactAt: now, pendingSince }));
+      const route = { keepsOrder: seed % 2 === 1, pendingSince: noDeadline };
+      requests.push(...sender.nextMessages(now, { ...envelope, contactAt: now }, route));
       sender.readAhead();
       for (const effect of reader.drainDiskEffects()) {
         if (effect.kind !== "read") continue;

@@ -121,7 +121,7 @@ class Server {
     solo.now = addMs(solo.now, afterMs);
     solo.input({ kind: "flush" });
     manager.activateCompleted(solo.now);
-    const messages = manager.drainMessages({ streamsTo: () => new Map() });
+    const messages = manager.drainMessages();
     for (const effect of manager.advance(solo.now)) {
       if (effect.kind !== "read") performDiskEffect(disk, effect);
       else

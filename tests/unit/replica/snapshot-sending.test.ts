@@ -26,7 +26,7 @@ function createSender(chunkBytes = 100) {
     sender.readAhead();
     for (const effect of reader.drainDiskEffects())
       if (effect.kind === "read") reader.onRead(effect.operationId, new Uint8Array(effect.length));
-    return sender.nextMessages(millis(at), envelopeAt(contactAt))[0] ?? null;
+    return sender.nextMessages(millis(at), envelopeAt(contactAt), unordered)[0] ?? null;
   };
   return { sender, reader, send };
 }
@@ -37,8 +37,11 @@ const responseAfter = (receivedBytes: number): SnapshotResponse => ({
 });
 
 const envelopeAt = (contactAt: number) => ({
-  ...{ from: nodeId(1), term: term(2), contactAt: millis(contactAt), pendingSince: null },
+  from: nodeId(1),
+  term: term(2),
+  contactAt: millis(contactAt),
 });
+const unordered = { keepsOrder: false, pendingSince: noDeadline };
 
 test("if the follower restarts while a chunk is read, that chunk is not sent in place of the first one", () => {
   const { sender, reader } = createSender();
@@ -51,7 +54,8 @@ test("if the follower restarts while a chunk is read, that chunk is not sent in 
     if (read?.kind !== "read") throw new Error("a chunk is read");
     reader.onRead(read.operationId, new Uint8Array(read.length).fill(read.offset / 100));
   };
-  const send = (at: number) => sender.nextMessages(millis(at), envelopeAt(at))[0] ?? null;
+  const send = (at: number) =>
+    sender.nextMessages(millis(at), envelopeAt(at), unordered)[0] ?? null;
   finishRead();
   expect(send(0)).toMatchObject({ offset: 0 });
   sender.onResponse(millis(10), responseAfter(100));
@@ -97,7 +101,8 @@ test("a slow follower that responds to heartbeats gets the same chunk less and l
     if (effect.kind === "read") reader.onRead(effect.operationId, new Uint8Array(effect.length));
   const sentAt: number[] = [];
   for (let now = 0; now < 2000; now += 10)
-    if ((sender.nextMessages(millis(now), envelopeAt(now))[0] ?? null) !== null) sentAt.push(now);
+    if ((sender.nextMessages(millis(now), envelopeAt(now), unordered)[0] ?? null) !== null)
+      sentAt.push(now);
   expect(sentAt).toEqual([0, 120, 360, 840, 1800]);
 });
 
@@ -156,7 +161,10 @@ test("a chunk is read once", () => {
 function createStreamingSender() {
   const { sender, reader } = createSender(10);
   const step = (at: number, pendingSince: number) => {
-    const messages = sender.nextMessages(millis(at), { ...envelopeAt(at), pendingSince });
+    const messages = sender.nextMessages(millis(at), envelopeAt(at), {
+      keepsOrder: true,
+      pendingSince,
+    });
     sender.readAhead();
     for (const effect of reader.drainDiskEffects())
       reader.onRead(effect.operationId, new Uint8Array(effect.length));

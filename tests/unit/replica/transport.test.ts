@@ -129,14 +129,14 @@ test("a response is sent in chunks if it exceeds a datagram, and refused if too 
   const counters = new Counters();
   const transport = transportOf(one, { counters });
   const send = (excess: number) =>
-    transport.sendToClient(
+    transport.clients.send(
       client,
       "response-batch",
       new Uint8Array(transport.bodyBytesMax + excess),
     );
   for (let count = 0; count < senderLimits.transfersPerDestinationMax; count++)
-    expect(send(1)).toBe("chunks");
-  expect([send(1), send(0)]).toEqual(["refused", "datagram"]);
+    expect(send(1)).toBe(true);
+  expect([send(1), send(0)]).toEqual([false, true]);
   expect(counters.get("chunked-responses-refused")).toBe(1);
   expect(sentKinds(transport)).toEqual(["response-batch", "client-chunk", "client-chunk"]);
 });
