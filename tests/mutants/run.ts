@@ -1,5 +1,6 @@
-/** `bun run verify mutants`: tests the tests. */
+/** `bun run verify mutants`: tests the tests, with the seeded bugs or with a sample of generated mutants. */
 
+import { randomInt } from "node:crypto";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -11,205 +12,77 @@ import {
   toggle,
 } from "../../scripts/shared/command-line.ts";
 import { root } from "../../scripts/shared/programs.ts";
-import { mutants } from "./all.ts";
-import { type Detector, DetectorOrder, detectorKinds, findDetectors } from "./detectors.ts";
-import type { Mutant } from "./mutant.ts";
-import { type Finding, TreeCopy } from "./tree-copy.ts";
+import { detectorKinds } from "./detectors.ts";
+import { defaultFolders, runSample } from "./sample/sample.ts";
+import { runSeeded, say } from "./seeded.ts";
+import { TreeCopy } from "./tree-copy.ts";
 
-/** How much longer than without a mutant a detector may take before it counts as hung. */
-const hangLimits = { times: 8, msMin: 12_000 } as const;
-
-const { flags } = parseCommandLine({
+const { flags, operands, usageError } = parseCommandLine({
   name: "verify mutants",
   description: `Applies each seeded bug of tests/mutants to a copy of the tree and runs the tests there, likely ones first, until
 one fails. A bug that no test detects, and a bug that no longer applies, are failures. The last line is
-\`N passed, M failed\`.`,
+\`N passed, M failed\`.
+
+With --sample, draws generated mutants at random instead, and prints each survivor as a diff and a score per folder.
+They come from the given folders or files of src/; by default from those with a change since --since, or from
+${defaultFolders.join(", ")}.
+The first sample runs the tests once to learn what each one reaches.`,
   flags: {
-    only: text("TEXT,…", "only the bugs whose file or name contains one of these", ""),
-    jobs: integer("bugs that are tested at the same time", { default: 2 }),
-    "all-detectors": toggle("run every kind of test for every bug, and print which detect it"),
-    detector: choice(detectorKinds, "run only this kind of test"),
+    jobs: integer("mutants that are tested at the same time", { default: 2 }),
+    only: text("TEXT,…", "only the seeded bugs whose file or name contains one of these", ""),
+    "all-detectors": toggle(
+      "run every kind of test for every seeded bug, and print which detect it",
+    ),
+    detector: choice(detectorKinds, "run only this kind of test for the seeded bugs"),
+    sample: integer("draw this many generated mutants"),
+    since: text("COMMIT", "draw only from lines that changed since this commit"),
+    seed: integer("repeat a sample, or continue one that was interrupted (default: random)"),
+    budget: integer("seconds of processor time after which a mutant has survived", { default: 20 }),
+    relearn: toggle("learn again what all tests reach, not only for test files that changed"),
   },
+  operands: { placeholder: "[FOLDER…]" },
 });
 
-type Verdict = {
-  readonly mutant: Mutant;
-  readonly findings: readonly Finding[];
-  /** Why the mutant counts as failed; null if it was detected. */
-  readonly failure: string | null;
-};
-
-type Tests = { readonly baseline: Baseline; readonly order: DetectorOrder };
-
-const say = (line: string): void => {
-  process.stdout.write(`${line}\n`);
-};
-
-const seconds = (ms: number): string => `${(ms / 1000).toFixed(1)} s`;
-
-/**
- * Runs detectors on the unchanged tree, where they must pass, to measure how long they take. Each one
- * runs when a mutant needs it for the first time.
- */
-class Baseline {
-  readonly #copy: TreeCopy;
-  readonly #findings = new Map<Detector, Promise<Finding>>();
-  /** The copy runs one detector at a time. */
-  #last: Promise<unknown> = Promise.resolve();
-
-  constructor(copy: TreeCopy) {
-    this.#copy = copy;
-  }
-
-  measure(detector: Detector): Promise<Finding> {
-    const known = this.#findings.get(detector);
-    if (known !== undefined) return known;
-    const finding = this.#last.then(async () => {
-      const { ms, noticed } = await this.#copy.ask(detector, 600_000);
-      if (noticed !== null) say(`without a mutant, ${detector.name} fails: ${noticed.by}`);
-      return { detector, ms, noticed };
-    });
-    this.#last = finding;
-    this.#findings.set(detector, finding);
-    return finding;
-  }
+const hasSampleArguments =
+  operands.length > 0 || flags.since !== undefined || flags.seed !== undefined || flags.relearn;
+const hasSeededArguments =
+  flags.only !== "" || flags["all-detectors"] || flags.detector !== undefined;
+if (flags.sample === undefined && hasSampleArguments) {
+  usageError("folders, --since, --seed and --relearn need --sample");
+}
+if (flags.sample !== undefined && hasSeededArguments) {
+  usageError("--only, --detector and --all-detectors are for seeded bugs, not for --sample");
 }
 
-/** A hung detector runs once more with a longer limit, because the machine may have been busy. */
-async function ask(copy: TreeCopy, detector: Detector, usualMs: number): Promise<Finding> {
-  const msMax = Math.max(hangLimits.msMin, hangLimits.times * usualMs);
-  const first = await copy.ask(detector, msMax);
-  return first.noticed?.kind === "hung" ? copy.ask(detector, 2 * msMax) : first;
+const folder = mkdtempSync(join(tmpdir(), "mutants-"));
+const copies: TreeCopy[] = [];
+function createCopy(): TreeCopy {
+  copies.push(new TreeCopy(root, join(folder, String(copies.length))));
+  return copies.at(-1)!;
 }
-
-async function examine(
-  copy: TreeCopy,
-  mutant: Mutant,
-  { baseline, order }: Tests,
-): Promise<Verdict> {
-  const findings: Finding[] = [];
-  let broken: string | null = null;
-  const patched = await copy.with(mutant, async () => {
-    for (const detector of order.detectorsFor(mutant)) {
-      // One detector per kind is enough for the table.
-      if (findings.some((one) => one.noticed !== null && one.detector.kind === detector.kind)) {
-        continue;
-      }
-      const usual = await baseline.measure(detector);
-      if (usual.noticed !== null) {
-        broken = `not tested: ${usual.noticed.by} fails without a mutant`;
-        return;
-      }
-      const finding = await ask(copy, detector, usual.ms);
-      findings.push(finding);
-      order.onMeasured(detector, usual.ms);
-      if (finding.noticed !== null) order.onDetected(detector, mutant);
-      if (finding.noticed !== null && !flags["all-detectors"]) return;
-    }
-  });
-  return { mutant, findings, failure: broken ?? failureOf(patched, findings) };
-}
-
-function failureOf(
-  patched: Awaited<ReturnType<TreeCopy["with"]>>,
-  findings: readonly Finding[],
-): string | null {
-  if (patched.kind === "does-not-apply") return `does not apply: ${patched.reason}`;
-  const notices = findings.flatMap(({ noticed }) => noticed ?? []);
-  const broken = notices.find(({ kind }) => kind === "broken");
-  if (broken !== undefined) return `cannot be run: ${broken.by}`;
-  return notices.length === 0 ? "survived: no test detected it" : null;
-}
-
-function report({ mutant, findings, failure }: Verdict): void {
-  const ms = findings.reduce((sum, finding) => sum + finding.ms, 0);
-  if (failure !== null) {
-    say(`FAILED   ${mutant.name} (src/${mutant.file}, ${seconds(ms)}) ${failure}`);
-    say(`         ${mutant.why}`);
-    return;
-  }
-  const shown = findings.filter(({ noticed }) => noticed !== null);
-  say(`detected ${mutant.name} (src/${mutant.file}, ${seconds(ms)})`);
-  for (const { detector, noticed } of shown) {
-    const seed = noticed?.seed === null ? "" : `seed ${noticed?.seed}: `;
-    say(`         ${detector.name}: ${seed}${noticed?.by}`);
-  }
-}
-
-/** Formats a Markdown table of what detected each mutant, with the seed if there was one. */
-function table(verdicts: readonly Verdict[]): string {
-  const cell = (verdict: Verdict, kind: Detector["kind"]): string => {
-    const notices = verdict.findings.flatMap(({ detector, noticed }) =>
-      detector.kind === kind && noticed !== null ? [noticed] : [],
-    );
-    if (notices.length === 0) return "";
-    const seeds = notices.flatMap(({ seed }) => seed ?? []);
-    return seeds.length === 0 ? "yes" : `seed ${Math.min(...seeds)}`;
-  };
-  const rows = verdicts.map((verdict) => {
-    const cells = detectorKinds.map((kind) => cell(verdict, kind));
-    return `| ${[verdict.mutant.name, verdict.mutant.why, ...cells].join(" | ")} |`;
-  });
-  const head = `| mutant | what breaks | ${detectorKinds.join(" | ")} |`;
-  return [head, `|${" --- |".repeat(2 + detectorKinds.length)}`, ...rows].join("\n");
-}
-
-/** Each copy takes the next mutant when it is idle. */
-async function examineAll(
-  wanted: readonly Mutant[],
-  copies: readonly TreeCopy[],
-  tests: Tests,
-): Promise<readonly Verdict[]> {
-  const verdicts = new Map<Mutant, Verdict>();
-  const line = [...wanted];
-  const work = async (copy: TreeCopy): Promise<void> => {
-    for (let next = line.shift(); next !== undefined; next = line.shift()) {
-      const verdict = await examine(copy, next, tests);
-      verdicts.set(next, verdict);
-      report(verdict);
-    }
-  };
-  await Promise.all(copies.map(work));
-  return wanted.flatMap((mutant) => verdicts.get(mutant) ?? []);
-}
-
-/** Returns the numbers of passed and failed mutants. */
-async function run(wanted: readonly Mutant[], folder: string): Promise<readonly [number, number]> {
-  const jobs = Math.max(1, Math.min(wanted.length, flags.jobs));
-  const copies = Array.from(
-    { length: jobs },
-    (_, at) => new TreeCopy(root, join(folder, String(at))),
-  );
-  const unchanged = new TreeCopy(root, join(folder, "unchanged"));
-  for (const signal of ["SIGINT", "SIGTERM"] as const) {
-    process.once(signal, () => {
-      say(`stopped by ${signal}`);
-      for (const copy of [...copies, unchanged]) copy.stop();
-      rmSync(folder, { recursive: true, force: true });
-      process.exit(1);
-    });
-  }
-  const detectors = findDetectors(root).filter(
-    ({ kind }) => flags.detector === undefined || kind === flags.detector,
-  );
-  const tests = { baseline: new Baseline(unchanged), order: new DetectorOrder(detectors) };
-  const verdicts = await examineAll(wanted, copies, tests);
-  if (flags["all-detectors"]) say(`\n${table(verdicts)}\n`);
-  const failed = verdicts.filter(({ failure }) => failure !== null);
-  for (const { mutant, failure } of failed) say(`${mutant.name}: ${failure}`);
-  return [verdicts.length - failed.length, failed.length];
-}
-
-const folder = mkdtempSync(join(tmpdir(), "rusty-boat-mutants-"));
-try {
-  const patterns = flags.only.split(",");
-  const wanted = mutants.filter(({ name, file }) =>
-    patterns.some((pattern) => `${file} ${name}`.includes(pattern)),
-  );
-  if (wanted.length === 0) say(`no mutant matches "${flags.only}"`);
-  const [passed, failed] = wanted.length === 0 ? [0, 0] : await run(wanted, folder);
-  say(`${passed} passed, ${failed} failed`);
-  process.exitCode = passed > 0 && failed === 0 ? 0 : 1;
-} finally {
+process.once("exit", () => {
+  for (const copy of copies) copy.stop();
   rmSync(folder, { recursive: true, force: true });
+});
+for (const signal of ["SIGINT", "SIGTERM"] as const) {
+  process.once(signal, () => {
+    say(`stopped by ${signal}`);
+    process.exit(1);
+  });
+}
+
+if (flags.sample === undefined) {
+  const triesAllDetectors = flags["all-detectors"];
+  process.exitCode = (await runSeeded({ ...flags, triesAllDetectors, createCopy })) ? 0 : 1;
+} else {
+  await runSample(Array.from({ length: flags.jobs }, createCopy), {
+    count: flags.sample,
+    seed: flags.seed ?? randomInt(1, 1e9),
+    since: flags.since,
+    places: operands,
+    budgetMs: 1000 * flags.budget,
+    relearns: flags.relearn,
+    say,
+    usageError,
+  });
 }

@@ -35,69 +35,117 @@ export type Notice = {
   readonly kind: "failed" | "hung" | "broken";
 };
 
+export type RunOptions = {
+  readonly ms: number;
+  /** Unlike `ms`, this limit does not depend on what else the machine does. */
+  readonly cpuMs?: number;
+  readonly env?: Readonly<Record<string, string>>;
+};
+
+export type Run = {
+  /** "hung": it reached a limit. */
+  readonly end: "passed" | "failed" | "hung";
+  readonly ms: number;
+  readonly cpuMs: number;
+  readonly output: string;
+};
+
 export class TreeCopy {
-  readonly #root: string;
+  readonly root: string;
+  /** For the files that killed tests leave behind. */
+  readonly #temporary: string;
+  readonly #originals = new Map<string, string>();
   readonly #outputPath: string;
   /** Process group of the running detector. */
   #running: number | null = null;
 
   /** `folder` must be new. The caller removes it. */
   constructor(origin: string, folder: string) {
-    this.#root = join(folder, "tree");
+    this.root = join(folder, "tree");
     this.#outputPath = join(folder, "output.txt");
-    mkdirSync(this.#root, { recursive: true });
+    this.#temporary = join(folder, "t");
+    mkdirSync(this.root, { recursive: true });
+    mkdirSync(this.#temporary);
     for (const name of copied) {
-      cpSync(join(origin, name), join(this.#root, name), { recursive: true });
+      cpSync(join(origin, name), join(this.root, name), { recursive: true });
     }
-    symlinkSync(join(origin, "node_modules"), join(this.#root, "node_modules"));
+    symlinkSync(join(origin, "node_modules"), join(this.root, "node_modules"));
     // Some tests read recorded histories from a folder beside the tree.
     const beside = join(dirname(origin), "shared");
     if (existsSync(beside)) symlinkSync(beside, join(folder, "shared"));
   }
 
+  read(path: string): string {
+    return readFileSync(join(this.root, path), "utf8");
+  }
+
+  /** Lasts until `restore`. */
+  write(path: string, text: string): void {
+    if (!this.#originals.has(path) && existsSync(join(this.root, path))) {
+      this.#originals.set(path, this.read(path));
+    }
+    writeFileSync(join(this.root, path), text);
+  }
+
+  restore(): void {
+    for (const [path, text] of this.#originals) writeFileSync(join(this.root, path), text);
+    this.#originals.clear();
+  }
+
   /** Runs `work` while the mutant is applied. */
   async with(mutant: Mutant, work: () => Promise<void>): Promise<Patched> {
-    const path = join(this.#root, "src", mutant.file);
-    if (!existsSync(path)) return { kind: "does-not-apply", reason: "its file does not exist" };
-    const text = readFileSync(path, "utf8");
-    const patched = patch(text, mutant);
+    const path = join("src", mutant.file);
+    if (!existsSync(join(this.root, path))) {
+      return { kind: "does-not-apply", reason: "its file does not exist" };
+    }
+    const patched = patch(this.read(path), mutant);
     if (patched.kind === "does-not-apply") return patched;
-    writeFileSync(path, patched.text);
+    this.write(path, patched.text);
     try {
       await work();
     } finally {
-      writeFileSync(path, text);
+      this.restore();
     }
     return patched;
   }
 
-  async ask(detector: Detector, msMax: number): Promise<Finding> {
+  /** Runs bun in the copy. */
+  async run(words: readonly string[], limits: RunOptions): Promise<Run> {
     const began = performance.now();
     // A file instead of a pipe: a process left behind by a failing test would keep the pipe open.
     const output = openSync(this.#outputPath, "w");
-    const child = Bun.spawn([process.execPath, ...detector.words], {
-      cwd: this.#root,
-      env: { ...process.env, NO_COLOR: "1" },
+    const cpuSeconds = limits.cpuMs === undefined ? null : Math.ceil(limits.cpuMs / 1000);
+    const limited = `ulimit -c 0; ulimit -t ${cpuSeconds ?? "unlimited"}; exec "$@"`;
+    // With one of these, `bun test` does not print the tests that pass.
+    const { AGENT, CLAUDECODE, REPL_ID, ...inherited } = process.env;
+    const child = Bun.spawn(["sh", "-c", limited, "sh", process.execPath, ...words], {
+      cwd: this.root,
+      env: { ...inherited, NO_COLOR: "1", TMPDIR: this.#temporary, ...limits.env },
       stdin: "ignore",
       stdout: output,
       stderr: output,
       detached: true,
     });
     this.#running = child.pid;
-    let timedOut: boolean = false;
-    const alarm = setTimeout(() => {
-      timedOut = true;
-      this.stop();
-    }, msMax);
+    const alarm = setTimeout(() => this.stop(), limits.ms);
     const code = await child.exited;
     clearTimeout(alarm);
     this.stop();
     closeSync(output);
-    const ms = performance.now() - began;
-    if (code === 0) return { detector, ms, noticed: null };
-    const text = readFileSync(this.#outputPath, "utf8");
-    const seed = runsSeeds(detector) ? lastSeed(text) : null;
-    if (!timedOut) return { detector, ms, noticed: { ...noticeIn(text), seed } };
+    const isKilled = child.signalCode === "SIGKILL" || child.signalCode === "SIGXCPU";
+    return {
+      end: code === 0 ? "passed" : isKilled ? "hung" : "failed",
+      ms: performance.now() - began,
+      cpuMs: Number(child.resourceUsage()?.cpuTime.total ?? 0) / 1000,
+      output: readFileSync(this.#outputPath, "utf8"),
+    };
+  }
+
+  async ask(detector: Detector, msMax: number): Promise<Finding> {
+    const { end, ms, output } = await this.run(detector.words, { ms: msMax });
+    if (end === "passed") return { detector, ms, noticed: null };
+    const seed = runsSeeds(detector) ? lastSeed(output) : null;
+    if (end === "failed") return { detector, ms, noticed: { ...noticeIn(output), seed } };
     const by = `timeout after ${Math.round(msMax / 1000)} s`;
     return { detector, ms, noticed: { by, seed, kind: "hung" } };
   }

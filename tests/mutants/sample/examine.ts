@@ -1,0 +1,79 @@
+/**
+ * Runs tests against one mutant. A failure counts only if the same tests then pass without the mutant, and fail with it again.
+ * So a test that is broken, flaky or slowed down by a busy machine detects nothing.
+ */
+import type { Run, TreeCopy } from "../tree-copy.ts";
+import { applyChange, type GeneratedMutant } from "./generate.ts";
+import { type Batch, cpuMsOf } from "./plan.ts";
+
+export type Verdict =
+  | { readonly kind: "detected"; readonly by: string }
+  /** No test runs the code in a way that lets the mutant differ. */
+  | { readonly kind: "unreached" }
+  | { readonly kind: "survived"; readonly batchesRun: number; readonly batches: number };
+
+type Tree = Pick<TreeCopy, "read" | "write" | "restore" | "run">;
+
+/** A loop without an end reaches `cpuMs`, and a promise that is never settled reaches `testMs`. */
+const limitsOf = (batch: Batch) => ({
+  cpuMs: 2000 + 3 * cpuMsOf(batch),
+  testMs: Math.ceil(3000 + 6 * Math.max(...batch.tests.map(({ ms, cpuMs }) => ms + cpuMs))),
+});
+
+/** Bun prints " > " between the names of a group and its test, but matches them joined by a space. */
+const patternOf = (name: string): string =>
+  name.replaceAll(/[\\^$.*+?()[\]{}|/]/g, "\\$&").replaceAll(" > ", " (?:> )?");
+
+/** `share`: the part of the limits that the run may use. */
+function runBatch(tree: Tree, batch: Batch, share: number): Promise<Run> {
+  const { cpuMs, testMs } = limitsOf(batch);
+  const { file, tests } = batch;
+  const pattern = `^ ?(?:${tests.map(({ name }) => patternOf(name)).join("|")})$`;
+  const filter = pattern.length > 60_000 || pattern.includes("\0") ? [] : ["-t", pattern];
+  const timeout = `--timeout=${Math.ceil(share * testMs)}`;
+  return tree.run(["test", "--bail", timeout, ...filter, `./${file.path}`], {
+    cpuMs: share * cpuMs,
+    ms: share * (10 * cpuMs + testMs),
+  });
+}
+
+const failedTestIn = ({ output }: Run): string | undefined =>
+  /^\(fail\) (.*?)(?: \[[\d.]+m?s\])?$/m.exec(output)?.[1];
+
+const reachedLimit = (run: Run): boolean =>
+  run.end === "hung" || /timed out after \d+ms/.test(run.output);
+
+/** `budgetMs`: the processor time after which the mutant has survived. */
+export async function examine(
+  tree: Tree,
+  mutant: GeneratedMutant,
+  { batches, budgetMs }: { readonly batches: readonly Batch[]; readonly budgetMs: number },
+): Promise<Verdict> {
+  if (batches.length === 0) return { kind: "unreached" };
+  const mutated = applyChange(tree.read(mutant.path), mutant);
+  const runMutated = (batch: Batch): Promise<Run> => {
+    tree.write(mutant.path, mutated);
+    return runBatch(tree, batch, 1).finally(() => tree.restore());
+  };
+  // A limit says something about the mutant only if the source stays far below it.
+  const isConfirmed = async (batch: Batch, first: Run): Promise<boolean> =>
+    (await runBatch(tree, batch, reachedLimit(first) ? 0.5 : 1)).end === "passed" &&
+    (await runMutated(batch)).end !== "passed";
+
+  let [spentMs, batchesRun] = [0, 0];
+  for (const batch of batches) {
+    if (batchesRun > 0 && spentMs + cpuMsOf(batch) > budgetMs) continue;
+    const run = await runMutated(batch);
+    spentMs += run.cpuMs;
+    batchesRun++;
+    if (run.end === "passed") continue;
+    const name = failedTestIn(run);
+    const alone = { ...batch, tests: batch.tests.filter((test) => test.name === name) };
+    const isEnough = alone.tests.length > 0 && alone.tests.length < batch.tests.length;
+    if ((isEnough && (await isConfirmed(alone, run))) || (await isConfirmed(batch, run))) {
+      const how = name ?? (run.end === "hung" ? "does not end" : "fails outside its tests");
+      return { kind: "detected", by: `${batch.file.path}: ${how}` };
+    }
+  }
+  return { kind: "survived", batchesRun, batches: batches.length };
+}
