@@ -63,10 +63,23 @@ function candidatesIn(
 const isOwn = (file: TestFile, path: string): boolean =>
   file.path.includes(`/${path.split("/")[1]}/`);
 
+/** For each file, how much of the source file it reaches that few others reach, from 0 to 1. */
+function measureFocus(path: string, files: readonly TestFile[]): readonly number[] {
+  const reached = files.map(({ table, tests }) => {
+    const { first = 0, names = [] } = table[path] ?? {};
+    return names.filter((_, at) => tests.some((test) => hasProbe(test, first + at)));
+  });
+  const byName = Map.groupBy(reached.flat(), (name) => name);
+  const sums = reached.map((names) =>
+    names.reduce((sum, name) => sum + 1 / byName.get(name)!.length, 0),
+  );
+  return sums.map((sum) => sum / Math.max(0.001, ...sums));
+}
+
 function affinity(file: TestFile, path: string): number {
   const words = (name: string): string[] => basename(name).split(".")[0]!.split("-");
   const shared = words(path).filter((word) => words(file.path).includes(word)).length;
-  return (isOwn(file, path) ? 8 : 1) * (1 + 3 * shared);
+  return (isOwn(file, path) ? 3 : 1) * (1 + 2 * shared);
 }
 
 /** Splits tests into batches of growing cost, so that the cheap tests of many files run before the expensive ones of any. */
@@ -90,10 +103,13 @@ export function plan(
   probes: readonly Probe[],
   files: readonly TestFile[],
 ): readonly Batch[] {
-  const rated = files.flatMap((file) =>
+  const focus = measureFocus(path, files);
+  const rated = files.flatMap((file, at) =>
     candidatesIn(file, path, probes).flatMap(([tests, chance]) =>
       split(file, tests).map((batch, earlier) => {
-        const value = (chance * affinity(file, path) * batch.tests.length ** 0.25) / (1 + earlier);
+        const value =
+          (chance * (0.05 + focus[at]!) * affinity(file, path) * batch.tests.length ** 0.25) /
+          (1 + earlier);
         return { batch, priority: value / Math.sqrt(cpuMsOf(batch)) };
       }),
     ),
