@@ -42,6 +42,12 @@ export const isNodeId = (n: unknown): n is NodeId =>
 /** Formats a cluster id as twelve hex digits. */
 export const formatClusterId = (cluster: number): string => cluster.toString(16).padStart(12, "0");
 
+/** The random id of a store (store/identity.ts). */
+export type StoreId = number;
+/** Of a store below feature level 3. */
+export const noStore: StoreId = 0;
+export const formatStoreId: (store: StoreId) => string = formatClusterId;
+
 /** Formats the hash of a state machine as eight hex digits. */
 export const formatHash = (sum: number): string => sum.toString(16).padStart(8, "0");
 

@@ -16,6 +16,7 @@ import {
 } from "../base/sexpr.ts";
 import { firstLevel } from "../machine/feature-level.ts";
 import type { Room } from "../machine/quota.ts";
+import { identityOfSexp, type StoreIdentity } from "../store/operations/identity.ts";
 import type { NodeAddress } from "./nodes.ts";
 
 export type NodeStatus = {
@@ -26,6 +27,8 @@ export type NodeStatus = {
   readonly applied: number;
   /** Current revision of the node's store; null while it repairs its journal or loads a snapshot. */
   readonly revision: number | null;
+  /** null: the store has no id, or the node has no store now. */
+  readonly identity: StoreIdentity | null;
   /** Hash of all keys and values at that revision, in hexadecimal (store/keys/content-hash.ts). */
   readonly contentHash: string | null;
   readonly last: number;
@@ -112,6 +115,7 @@ export function parseNodeStatus(text: string): NodeStatus | null {
     last,
     applied: getIntegerField(value, "applied") ?? commit,
     revision: getIntegerField(store, "revision"),
+    identity: identityOfSexp(getListField(value, "identity")),
     snapshot: integersIn(snapshot, "last")[0] ?? 0,
     snapshotBytes: getIntegerField(snapshot, "bytes") ?? 0,
     leader: getIntegerField(value, "leader"),

@@ -210,6 +210,7 @@ const appliedReplies: readonly Reply["kind"][] = [
     "leases-renewed",
     "lease-revoked",
     "jumped",
+    "identity",
     "access",
   ] as const),
 ];

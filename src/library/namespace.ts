@@ -76,6 +76,9 @@ function fieldsBelow(prefix: string, operation: Operation): object {
     case "jump":
     case "abort":
     case "keep-history":
+    case "identity":
+    case "restore-begin":
+    case "restore-end":
     case "lease-grant":
     case "lease-revoke":
     case "lease-keep-alive":

@@ -10,5 +10,8 @@ import { type FeatureLevel, featureLevel } from "../base/ids.ts";
 /** The level before the first "level" entry, and the only one of servers that announce none. */
 export const firstLevel: FeatureLevel = featureLevel(1);
 
+/** From this level on, a store has an id. */
+export const identityLevel: FeatureLevel = featureLevel(3);
+
 /** The highest level that this release supports. */
-export const latestLevel: FeatureLevel = featureLevel(2);
+export const latestLevel: FeatureLevel = featureLevel(3);

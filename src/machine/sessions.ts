@@ -11,7 +11,7 @@ import { assert } from "../base/assert.ts";
 import { idLimits, type LogIndex, type Millis } from "../base/ids.ts";
 import { SequentialMap } from "../base/sequential-map.ts";
 
-/** Log index of the entry that registered the session. */
+/** Log index of the entry that registered the session, plus `Sessions.idOffset`. */
 export type SessionId = number;
 
 /** The replies that the sessions give in place of the state machine. */
@@ -58,6 +58,8 @@ export type Sessions<Reply extends object> = {
   readonly sizeOf: (reply: Reply | SessionReply) => number;
   /** Ordered by last use, the least recently used session first. */
   readonly byId: Map<SessionId, Session<Reply>>;
+  /** Keeps the ids apart from those that another store has given out. */
+  idOffset: number;
   /** The last session in `byId`, which need not be moved to the end when it is used again; 0: none. */
   lastUsedId: SessionId;
   /** Approximate size of the cached replies of all sessions. */
@@ -79,26 +81,38 @@ export const createSessions = <Reply extends object>(
   limits,
   sizeOf,
   byId: new Map(),
+  idOffset: 0,
   lastUsedId: 0,
   replyBytes: 0,
   registrations: 0,
 });
 
-/** The index of the registering entry becomes the session id, so ids are unique. */
+/** The session id follows from the index of the registering entry, so it is never used again. */
 export function registerSession<Reply extends object>(
   sessions: Sessions<Reply>,
   index: LogIndex,
   time: Millis,
 ): SessionId {
-  assert(!sessions.byId.has(index), "each log index registers at most one session");
+  let id: SessionId = index + sessions.idOffset;
+  // A session from before the last change of the offset can have this id.
+  while (sessions.idOffset > 0 && sessions.byId.has(id)) id += 1;
+  assert(!sessions.byId.has(id), "each log index registers at most one session");
   removeExpired(sessions, time);
   sessions.registrations += 1;
   if (sessions.registrations % shrinkInterval === 0)
     for (const { replies } of sessions.byId.values()) replies.shrink();
   while (sessions.byId.size >= sessions.limits.sessionsMax) evictLeastRecentlyUsed(sessions);
-  sessions.byId.set(index, createSession({ id: index, lastUsed: time, acknowledged: 1 }));
-  sessions.lastUsedId = index;
-  return index;
+  sessions.byId.set(id, createSession({ id, lastUsed: time, acknowledged: 1 }));
+  sessions.lastUsedId = id;
+  return id;
+}
+
+export function removeSessions<Reply extends object>(
+  sessions: Sessions<Reply>,
+  { except }: { readonly except: SessionId | null },
+): void {
+  for (const session of sessions.byId.values())
+    if (session.id !== except) removeSession(sessions, session);
 }
 
 export const createSession = <Reply extends object>(

@@ -48,6 +48,8 @@ export type Proposal<Command> = WriteId & {
   readonly decoded: Command | null;
   /** The command only keeps or frees what a client has, like a renewal or a delete. A leader that slows writes lets it pass. */
   readonly isUpkeep?: boolean;
+  /** If the cluster has this level, or may be about to get it, the command must wait for one of the timer. */
+  readonly waitsAtLevel?: FeatureLevel | undefined;
   /** Callers without a check get one. Their later commands must wait until it is applied, because `apply` cannot check those. */
   readonly restrictsCallers?: boolean;
 };

@@ -31,6 +31,7 @@ import { Replica, type ReplicaSettings } from "../replica/replica.ts";
 import { checkNotCopied, recordLocation } from "../storage/copy-detection.ts";
 import type { Journal } from "../storage/journal.ts";
 import { type OpenedJournal, openJournal, type RecoveredJournal } from "../storage/open-journal.ts";
+import { chooseStoreId } from "../store/identity.ts";
 import { storeDefinition } from "../store/machine.ts";
 import { nodesInFolder } from "../upgrade/detect-format.ts";
 import { slowLogBytes } from "./budgets.ts";
@@ -161,6 +162,7 @@ async function serve(
       hashSeed: randomId(),
       watchBytesMax: monitor.budgets.watchBytes,
       capacity: monitor.capacity,
+      chooseId: () => chooseStoreId(systemRandom(), Date.now()),
       clientUrls: () => config.clientUrls ?? [],
     }),
     disk,

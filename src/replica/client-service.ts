@@ -171,6 +171,8 @@ export class ClientService implements ApplyListener {
     if (id === null) return this.answer(origin, malformed);
     const admitted = this.#levels.admitsCommand(id.level);
     if (admitted !== "yes") return this.answer(origin, admitted === "no" ? levelTooLow : busy);
+    if (id.waitsAtLevel !== undefined && this.#levels.admitsCommand(id.waitsAtLevel) !== "no")
+      return this.answer(origin, busy);
     const bytes = this.#gate.admitWrite(caller, sent, id);
     // A new leader may not have applied the entry that gives the right, enables authentication, or changes a password.
     const { role } = state;

@@ -37,6 +37,7 @@ import { installRepairedJournal, type RepairedJournal } from "../storage/install
 import type { Journal } from "../storage/journal.ts";
 import { openJournal, type RecoveredJournal } from "../storage/open-journal.ts";
 import { type OpenOrSalvageResult, openOrSalvage } from "../storage/salvage.ts";
+import { chooseStoreId } from "../store/identity.ts";
 import { StoreMachine, storeDefinition } from "../store/machine.ts";
 import type { StoreLimits } from "../store/operations/command.ts";
 import type { Store } from "../store/store.ts";
@@ -177,6 +178,7 @@ export class SimServer {
         limitsAt: limitsOf(parts.settings),
         sliceKeys: parts.settings.sliceKeys,
         capacity: () => this.capacity,
+        chooseId: () => chooseStoreId(this.#random, simulatedEpochMs + this.#clock.now()),
         clientUrls: () => this.clientUrls,
       });
     this.#clock = parts.clock;

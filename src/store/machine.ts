@@ -1,10 +1,11 @@
 /** The key-value store as the state machine of a replica. */
 
 import type { FeatureLevel, Millis } from "../base/ids.ts";
-import { addMs, formatHash, minTime, noDeadline } from "../base/ids.ts";
+import { addMs, formatHash, millis, minTime, noDeadline, noStore } from "../base/ids.ts";
+import { seededRandom } from "../base/random.ts";
 import type { Sexp } from "../base/sexpr.ts";
 import { tagged } from "../base/sexpr.ts";
-import { firstLevel } from "../machine/feature-level.ts";
+import { firstLevel, identityLevel } from "../machine/feature-level.ts";
 import type { Capacity } from "../machine/quota.ts";
 import type {
   EntryPosition,
@@ -20,6 +21,7 @@ import type { CommandSummary, MachineDefinition } from "../replica/machine-defin
 import { StoreAccess } from "./access/store-access.ts";
 import { capacityFact } from "./facts/capacity.ts";
 import { clientUrlsFact } from "./facts/client-urls.ts";
+import { chooseStoreId } from "./identity.ts";
 import { Slices } from "./keys/slices.ts";
 import { expiredLeases } from "./leases/leases.ts";
 import { commandOffset, directSerial } from "./operations/authored.ts";
@@ -31,6 +33,7 @@ import {
   type StoreLimits,
 } from "./operations/command.ts";
 import { decodeCommand, decodeSent, encodeCommand } from "./operations/encoding.ts";
+import { identityToSexp, type StoreIdCommand } from "./operations/identity.ts";
 import { type LevelTable, levelOfCommand, levelTable, limitsAt } from "./operations/levels.ts";
 import { storeCodec } from "./operations/messages.ts";
 import { applyNamedPut, applyPlainPut, decodePutKey, viewPlainPut } from "./plain-put.ts";
@@ -62,6 +65,8 @@ type StoreOptions = {
   readonly capacity?: () => Capacity | null;
   /** Where this server's gateway serves clients of etcd. Called at its start. Default: nowhere. */
   readonly clientUrls?: () => readonly string[];
+  /** For a store without an id, if this server leads. The default is the same for all stores, so only tests use it. */
+  readonly chooseId?: () => StoreIdCommand;
 };
 
 export function storeDefinition(options: StoreOptions = {}): MachineDefinition<StoreMachine> {
@@ -99,9 +104,10 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
   readonly access: StoreAccess;
   readonly pacing: MachinePacing;
   readonly #levels: LevelTable;
+  readonly #chooseId: () => StoreIdCommand;
   readonly #limitsAt: (level: FeatureLevel) => StoreLimits;
 
-  constructor(store: Store, options: Pick<StoreOptions, "levels" | "limitsAt"> = {}) {
+  constructor(store: Store, options: Pick<StoreOptions, "levels" | "limitsAt" | "chooseId"> = {}) {
     this.store = store;
     this.access = new StoreAccess(store);
     this.pacing = {
@@ -114,22 +120,26 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
       canReclaim: () => store.keys.canReclaim,
       reclaim: () => store.keys.reclaim(),
     };
+    this.#chooseId = options.chooseId ?? (() => chooseStoreId(seededRandom(0), 0));
     this.#levels = options.levels ?? levelTable;
     this.#limitsAt = options.limitsAt ?? ((level) => limitsAt(level, this.#levels));
   }
 
-  /** Clients may not send an "expire", a "quota" or "client-urls", or name an author: only the leader decides on them. */
+  /** Clients may not send an "expire", a "quota", "client-urls" or a "store-id", or name an author: only the leader decides on them. */
   validate(bytes: Uint8Array): Proposal<StoreCommand> | null {
     const put = viewPlainPut(bytes);
     if (put !== null)
       return { session: put.session, sequence: put.sequence, level: firstLevel, decoded: null };
     const decoded = decodeSent(bytes);
     if (decoded === null || decoded.kind === "expire" || decoded.kind === "quota") return null;
-    if (decoded.kind === "client-urls") return null;
+    if (decoded.kind === "client-urls" || decoded.kind === "store-id") return null;
     const level = levelOfCommand(decoded, this.#levels);
     // A new client needs a session before it can delete anything.
-    if (decoded.kind === "register")
-      return { session: null, sequence: 0, level, decoded, isUpkeep: true };
+    if (decoded.kind === "register") {
+      // The id of a session follows from that of the store.
+      const waitsAtLevel = this.store.identity.id === noStore ? identityLevel : undefined;
+      return { session: null, sequence: 0, level, decoded, isUpkeep: true, waitsAtLevel };
+    }
     const { session, sequence, operation } = decoded;
     const restrictsCallers =
       operation.kind === "access" &&
@@ -169,9 +179,14 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
     setLevel(this.store, level, this.#limitsAt(level));
   }
 
-  /** Expires leases. The store checks each deadline again when it applies the entry (leases.ts). */
+  get #needsId(): boolean {
+    return this.store.level >= identityLevel && this.store.identity.id === noStore;
+  }
+
+  /** Gives the store its id, and expires leases. The store checks each deadline again when it applies the entry (leases.ts). */
   readonly timer: MachineTimer = {
     dueAt: () => {
+      if (this.#needsId) return millis(0);
       const { keys, leases, time } = this.store;
       // What a large delete has removed stays in the history until the next entry, which an idle cluster would never write.
       const hasLargeHistory = keys.historyBytes > 2 * keys.limits.historyBytesMax;
@@ -179,7 +194,11 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
       return minTime(leases.expiryHeap.firstDeadline, addMs(time, clockEntryIntervalMs));
     },
     command: (now) =>
-      encodeCommand({ kind: "expire", leases: expiredLeases(this.store.leases, now) }),
+      encodeCommand(
+        this.#needsId
+          ? this.#chooseId()
+          : { kind: "expire", leases: expiredLeases(this.store.leases, now) },
+      ),
     commandAtStop: () => encodeCommand({ kind: "expire", leases: [] }),
   };
 
@@ -195,6 +214,7 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
         tagged("hash", formatHash(hash)),
         tagged("leases", leases),
       ),
+      ...(this.store.identity.id === noStore ? [] : [identityToSexp(this.store.identity)]),
     ];
   }
 

@@ -1,28 +1,33 @@
-/** The jump (jump.ts) of a recovered cluster. It is written into the log, so no client can see the store before it. */
+/** The new id and the jump (jump.ts) of a recovered store. They are written into the log, so no client can see the store before them. */
 
 import { must } from "../base/assert.ts";
 import { addToIndex } from "../base/ids.ts";
+import type { Random } from "../base/random.ts";
 import { latestLevel } from "../machine/feature-level.ts";
 import type { Entry } from "../raft/types.ts";
+import { randomStoreId } from "./identity.ts";
 import { chooseJump } from "./jump.ts";
 import { hasAuthor } from "./operations/authored.ts";
-import type { Operation } from "./operations/command.ts";
+import type { Operation, StoreCommand } from "./operations/command.ts";
 import { decodeCommand, encodeCommand } from "./operations/encoding.ts";
 import { viewPlainPut } from "./plain-put.ts";
 
 type Recovery = {
   readonly snapshotRevision: number;
+  /** `Leases.idOffset` of the snapshot. */
+  readonly snapshotLeaseOffset?: number;
   readonly snapshotHasKeys?: boolean;
   readonly unixMs: number;
+  readonly random: Random;
 };
 
 /**
- * Returns the entries to append to `entries`: the feature level that has the jump, a session, and the jump. If the cluster has had
+ * Returns the entries to append to `entries`: the latest feature level, a new store id, a session, and the jump. If the cluster has had
  * named keys, a last one revokes them all: the entries that were lost may have revoked any of them.
  */
 export function recoveryJumpEntries(
   entries: readonly Entry[],
-  { snapshotRevision, snapshotHasKeys = false, unixMs }: Recovery,
+  { snapshotRevision, snapshotLeaseOffset = 0, snapshotHasKeys = false, unixMs, random }: Recovery,
 ): readonly Entry[] {
   const { index, term, time } = must(entries.at(-1), "a recovered log ends with its members");
   const highest = entries.reduce(
@@ -30,28 +35,32 @@ export function recoveryJumpEntries(
     snapshotRevision,
   );
   // Lease ids follow the log index, and each entry can have added a revision.
-  const knownRevision = Math.max(index, highest + entries.length);
-  const operation = { ...chooseJump({ unixMs, knownRevision }), compactsAlways: true };
-  const session = addToIndex(index, 2);
-  const register = encodeCommand({ kind: "register", nonce: 0 });
-  const jump = encodeCommand({ kind: "request", session, sequence: 1, acknowledged: 1, operation });
-  const revocation = encodeCommand({
-    kind: "request",
-    ...{ session, sequence: 2, acknowledged: 1 },
-    operation: { kind: "access", change: { kind: "revoke-all-keys" } },
-  });
-  const last: Entry = {
-    index: addToIndex(index, 4),
-    term,
-    time,
-    kind: "command",
-    body: revocation,
-  };
+  const knownRevision = Math.max(snapshotLeaseOffset + index, highest + entries.length);
+  const jump = { ...chooseJump({ unixMs, knownRevision }), compactsAlways: true };
+  const id = randomStoreId(random);
+  const session = id + addToIndex(index, 3);
+  const operations: Operation[] = [jump];
+  if (snapshotHasKeys || entries.some(createsKey))
+    operations.push({ kind: "access", change: { kind: "revoke-all-keys" } });
+  const commands: readonly StoreCommand[] = [
+    { kind: "store-id", id, leasesAbove: jump.revision, isRecovery: true },
+    { kind: "register", nonce: 0 },
+    ...operations.map(
+      (operation, at) =>
+        ({ kind: "request", session, sequence: at + 1, acknowledged: 1, operation }) as const,
+    ),
+  ];
   return [
     { index: addToIndex(index, 1), term, time, kind: "level", body: latestLevel },
-    { index: session, term, time, kind: "command", body: register },
-    { index: addToIndex(index, 3), term, time, kind: "command", body: jump },
-    ...(snapshotHasKeys || entries.some(createsKey) ? [last] : []),
+    ...commands.map(
+      (command, at): Entry => ({
+        index: addToIndex(index, 2 + at),
+        term,
+        time,
+        kind: "command",
+        body: encodeCommand(command),
+      }),
+    ),
   ];
 }
 
@@ -59,11 +68,14 @@ export function recoveryJumpEntries(
 export const revokesKeys = (entries: readonly Entry[]): boolean =>
   entries.slice(-1).some((entry) => operationIn(entry)?.kind === "access");
 
-/** Only those of role keys, and no plain put. */
+/** Only those of role keys and of the leader, and no plain put. */
+const commandIn = (entry: Entry): StoreCommand | null =>
+  entry.kind !== "command" || hasAuthor(entry.body) || viewPlainPut(entry.body) !== null
+    ? null
+    : decodeCommand(entry.body);
+
 function operationIn(entry: Entry): Operation | null {
-  if (entry.kind !== "command" || hasAuthor(entry.body) || viewPlainPut(entry.body) !== null)
-    return null;
-  const command = decodeCommand(entry.body);
+  const command = commandIn(entry);
   return command?.kind === "request" ? command.operation : null;
 }
 
@@ -72,8 +84,11 @@ function createsKey(entry: Entry): boolean {
   return operation?.kind === "access" && operation.change.kind === "create-key";
 }
 
-/** 0 if the entry is no jump. */
+/** The number above which revisions or lease ids continue after the entry; 0 if it is no jump. */
 function jumpTarget(entry: Entry): number {
-  const operation = operationIn(entry);
-  return operation?.kind === "jump" ? operation.revision : 0;
+  const command = commandIn(entry);
+  if (command?.kind !== "request") return command?.kind === "store-id" ? command.leasesAbove : 0;
+  const { operation } = command;
+  if (operation.kind === "restore-begin") return operation.successor?.revision ?? 0;
+  return operation.kind === "jump" ? operation.revision : 0;
 }

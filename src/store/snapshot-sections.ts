@@ -9,6 +9,8 @@
  *    0  u48  cluster time of the last command
  *    6  u48  lowest revision that can be read, at least 1     12  u48  current revision
  *
+ * IDENTITY BLOCK (kind 27): one if the store has an id or a mark, from feature level 3 on; `identitySchema` of operations/identity.ts
+ *
  * JUMP BLOCK (kind 20): one if the store has jumped (jump.ts), from feature level 2 on
  *    0  u48  what is added to the log index for the id of a new lease, at least 1
  *
@@ -65,10 +67,12 @@ import type {
 import { array, oneOf, positive, struct, text } from "../protocol/schema.ts";
 import { deserializeAccess, encodeInBlocks, serializeAccess } from "./access/access-table.ts";
 import { deserializeUsers, serializeUsers } from "./access/user-operations.ts";
+import { setIdentity } from "./identity.ts";
 import { type AuthoredVersion, emptyRevision, type VersionView } from "./keys/key-table.ts";
 import { attachKey, type Lease, restoreLease } from "./leases/leases.ts";
 import { type KeyVersion, storeLimits } from "./operations/command.ts";
 import { memberUrlsSchema, replySchema } from "./operations/encoding.ts";
+import { identitySchema, noIdentity, type StoreIdentity } from "./operations/identity.ts";
 import { withLeaseTag } from "./operations/lease-tags.ts";
 import { isValidTtl } from "./operations/validation.ts";
 import { createStore, type Store, setLevel, setQuota } from "./store.ts";
@@ -109,6 +113,20 @@ function deserializeHead(store: Store, block: Uint8Array): boolean {
   if (compactRevision < emptyRevision || revision < compactRevision) return false;
   store.keys.beginRestore(compactRevision, revision);
   return true;
+}
+
+// Identity.
+
+const serializeIdentity = ({ identity }: Store): Iterator<Uint8Array> =>
+  (identity.id === noIdentity.id && identity.restoreMark === null
+    ? []
+    : [identitySchema.encode(identity)]
+  ).values();
+
+function deserializeIdentity(store: Store, block: Uint8Array): boolean {
+  const identity = store.identity === noIdentity ? identitySchema.decode(block) : null;
+  if (identity !== null) setIdentity(store, identity);
+  return identity !== null;
 }
 
 // Jump.
@@ -365,6 +383,7 @@ const deserializeOwners = (store: Store, block: Uint8Array): boolean =>
 /** In the order in which they are written. */
 const sections: readonly SnapshotSection[] = [
   { kind: 19, name: "store", serialize: serializeHead, deserialize: deserializeHead },
+  { kind: 27, name: "identity", serialize: serializeIdentity, deserialize: deserializeIdentity },
   { kind: 20, name: "jump", serialize: serializeJump, deserialize: deserializeJump },
   { kind: 21, name: "quota", serialize: serializeQuota, deserialize: deserializeQuota },
   { kind: 22, name: "client-urls", serialize: serializeUrls, deserialize: deserializeUrls },
@@ -464,6 +483,7 @@ export class StoreDeserializer implements SectionLoader<Store> {
 /** The value of a version is a view of the block. A later version of a key replaces an earlier one. */
 export type SectionVisitor = {
   readonly onRevision: (current: Revision) => void;
+  readonly onIdentity?: (identity: StoreIdentity) => void;
   readonly onLease: (lease: Lease) => void;
   readonly onVersion: (version: KeyVersion) => void;
 };
@@ -479,6 +499,11 @@ export function visitSection({ kind, bytes }: SectionBlock, visitor: SectionVisi
   const name = sectionName(kind);
   if (name === "leases") return readLeases(bytes, always(visitor.onLease));
   if (name === "keys") return readVersions(bytes, always(visitor.onVersion));
+  if (name === "identity") {
+    const identity = identitySchema.decode(bytes);
+    if (identity !== null) visitor.onIdentity?.(identity);
+    return identity !== null;
+  }
   if (name !== "store") return true;
   if (bytes.length === storeBlockBytes) visitor.onRevision(toRevision(readU48(bytes, 12)));
   return bytes.length === storeBlockBytes;

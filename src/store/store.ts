@@ -33,6 +33,7 @@ import {
 import { actorOfAuthor, isDenial } from "./access/actors.ts";
 import { authorize, isLeaseVisible } from "./access/permissions.ts";
 import { answerUserQuery, applyUserChange } from "./access/user-operations.ts";
+import { applyRestoreStep, applyStoreId } from "./identity.ts";
 import { applyJump } from "./jump.ts";
 import { countKeys } from "./keys/count.ts";
 import {
@@ -74,6 +75,7 @@ import {
   type UpdateOperation,
   type WriteOperation,
 } from "./operations/command.ts";
+import { noIdentity, type StoreIdentity } from "./operations/identity.ts";
 import { encodeInteger, incrementValue } from "./operations/increment.ts";
 import { limitsAt } from "./operations/levels.ts";
 import type { UserAnswer } from "./operations/user-commands.ts";
@@ -91,6 +93,7 @@ export type Store = Keyspace & {
   levelLimits: StoreLimits;
   clientUrls: ClientUrls;
   readonly access: AccessTable;
+  identity: StoreIdentity;
 };
 
 /** `hashSeed`: see `HashIndex`. */
@@ -107,6 +110,7 @@ export function createStore(changedLimits: Partial<StoreLimits> = {}, hashSeed?:
     levelLimits: limits,
     clientUrls: [],
     access: new AccessTable(),
+    identity: noIdentity,
   };
 }
 
@@ -172,6 +176,9 @@ export function beginCommand(
       return expireLeases(store, context, command.leases);
     case "client-urls":
       store.clientUrls = command.members;
+      return { kind: "done" };
+    case "store-id":
+      applyStoreId(store, index, command);
       return { kind: "done" };
     case "quota":
       setQuota(store, command.quota);
@@ -291,6 +298,9 @@ function applyWrite(store: Store, context: EntryContext, operation: WriteOperati
     }
     case "jump":
       return applyJump(store, context, operation);
+    case "restore-begin":
+    case "restore-end":
+      return applyRestoreStep(store, context, operation);
     case "lease-grant":
     case "lease-revoke":
     case "lease-keep-alive":
@@ -364,6 +374,7 @@ export function readStore(
     if (query.kind !== "principals") return { kind: "access", answer: { kind: "missing" } };
     return { kind: "access", answer: listPrincipals(store.access, query.after) };
   }
+  if (operation.kind === "identity") return { kind: "identity", identity: store.identity };
   if (operation.kind === "lease-keys")
     return { kind: "lease-keys-listed", ...listLeaseKeys(leases, operation) };
   if (operation.kind === "history") return readHistory(store, operation);

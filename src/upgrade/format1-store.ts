@@ -81,6 +81,7 @@ export function applyFormat1Command(
       return { kind: "expired", leases, keys };
     }
     case "client-urls":
+    case "store-id":
     case "quota": // Format 1 cannot encode them.
       return null;
     default:

@@ -120,6 +120,7 @@ const permitted = {
   "lease-revoke": [{ lease }],
   leases: [{ after: 0, limit: 100 }],
   "access-read": [{ query: { kind: "self" } }],
+  identity: [{}],
 };
 
 /** What needs a role key. */
@@ -127,6 +128,8 @@ const forbidden = {
   compact: [{ revision: 2 }],
   jump: [{ revision: 1000, compactsAlways: true }],
   "keep-history": [{ durationMs: 1 }],
+  "restore-begin": [{ mark: "m", successor: null }],
+  "restore-end": [{ mark: "m" }],
   access: [
     { change: { kind: "create-key", name: "more", grants: [], key: anyKey } },
     { change: { kind: "revoke-key", name: "other" } },

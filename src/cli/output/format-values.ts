@@ -137,6 +137,11 @@ export function describeOperation(operation: Operation): string {
     case "abort":
     case "keep-history":
       return operation.kind;
+    case "identity":
+      return "the request for the id of the store";
+    case "restore-begin":
+    case "restore-end":
+      return "the restore";
     case "compact":
       return `compact ${operation.revision}`;
     case "jump":

@@ -61,6 +61,9 @@ function toRegisterOperations(request: RequestRecord): readonly RegisterOperatio
     case "jump":
     case "abort":
     case "keep-history":
+    case "identity":
+    case "restore-begin":
+    case "restore-end":
     case "schedule":
     case "take":
     case "admit":

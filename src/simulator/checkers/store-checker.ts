@@ -59,6 +59,12 @@ export class StoreChecker implements MachineModel {
     }
     if (command.kind === "quota" && reference.level === 1)
       throw new Violation("I28", `entry ${entry.index} sets a quota at level 1`);
+    const isUnnamed = reference.level >= 3 && reference.identity.id === 0;
+    if (command.kind === "register" && isUnnamed)
+      throw new Violation(
+        "I28",
+        `entry ${entry.index} registers a session before the store has its id`,
+      );
     reference.apply(entry, command);
   }
 
@@ -82,6 +88,7 @@ export function storeDifference(store: Store, model: StoreModel): string | null 
   if (keys.size !== versions.length) return `has ${keys.size} keys instead of ${versions.length}`;
   if (usedBytes(store) !== model.size)
     return `has size ${usedBytes(store)} instead of ${model.size}`;
+  if (!valuesEqual(store.identity, model.identity)) return "has another identity";
   if (!valuesEqual(store.quota, model.quota)) return "has another quota";
   if (keys.compactRevision !== model.compactedRevision)
     return `is compacted at ${keys.compactRevision} instead of ${model.compactedRevision}`;

@@ -3,6 +3,7 @@
  * correct reply at any index. Shares no code with store/: integers are bigints, and a transaction
  * collects a list of changes.
  */
+
 import { assert, must } from "../../base/assert.ts";
 import { bytesEqual, emptyBytes, encodeUtf8 } from "../../base/bytes.ts";
 import {
@@ -39,6 +40,7 @@ import {
   type TxnOperationReply,
   type WriteOperation,
 } from "../../store/operations/command.ts";
+import type { IdentityOperation, StoreIdentity } from "../../store/operations/identity.ts";
 import { isTimedStep } from "../../store/operations/timed-command.ts";
 import { Coverage } from "../coverage.ts";
 
@@ -113,6 +115,10 @@ export class StoreModel {
   /** The duration of "keep-history", and the revisions that the store had at some times since then. */
   #retainedMs = 0;
   readonly #marks: { readonly time: Millis; readonly revision: Revision }[] = [];
+  /** Each identity that the store has had, with the entry that gave it. */
+  readonly #identities: { readonly at: LogIndex; readonly identity: StoreIdentity }[] = [
+    { at: noIndex, identity: { id: 0, parent: 0, unnamedUntil: toRevision(0), restoreMark: null } },
+  ];
   readonly #coverage: Coverage;
   /** Requests whose reply does not exist any more, with the reason. */
   readonly #lostReplies = new Set<string>();
@@ -253,6 +259,16 @@ export class StoreModel {
   #reply(at: CommitPoint, command: StoreCommand): Reply {
     if (command.kind === "register") return this.#register(at.index, at.time);
     if (command.kind === "client-urls") return { kind: "done" };
+    if (command.kind === "store-id") {
+      const { identity } = this;
+      if (identity.id !== 0 && !command.isRecovery) return { kind: "done" };
+      const unnamedUntil = command.isRecovery ? toRevision(0) : this.revision;
+      const changed = { ...identity, id: command.id, parent: identity.id, unnamedUntil };
+      this.#identities.push({ at: at.index, identity: changed });
+      this.leases.idOffset = Math.max(this.leases.idOffset, command.leasesAbove - at.index);
+      if (command.isRecovery) this.#sessions.clear();
+      return { kind: "done" };
+    }
     if (command.kind === "quota") {
       this.#coverage.add("quotas-set");
       this.quota = command.quota;
@@ -261,6 +277,38 @@ export class StoreModel {
     return command.kind === "expire"
       ? this.#expireLeases(at, command.leases)
       : this.#request(at, command);
+  }
+
+  get identity(): StoreIdentity {
+    return this.#identities.at(-1)!.identity;
+  }
+
+  #restoreStep(at: CommitPoint, step: Exclude<IdentityOperation, { kind: "identity" }>): Reply {
+    const { identity } = this;
+    const refused = (reason: "not-empty" | "other-restore"): Reply => ({
+      kind: "restore-refused",
+      reason,
+      identity,
+    });
+    const change = (fields: Partial<StoreIdentity>): Reply => {
+      this.#identities.push({ at: at.index, identity: { ...identity, ...fields } });
+      return { kind: "identity", identity: this.identity };
+    };
+    const restoreMark = step.kind === "restore-end" ? null : step.mark;
+    if (identity.restoreMark === step.mark) return change({ restoreMark });
+    const isFree =
+      identity.restoreMark === null ||
+      ("replaces" in step && step.replaces === identity.restoreMark);
+    if (step.kind === "restore-end" || step.successor === null)
+      return isFree ? change({ restoreMark }) : refused("other-restore");
+    if (this.keys.some((key) => this.#valueAt(key, at.index) !== null))
+      return refused(isFree ? "not-empty" : "other-restore");
+    const { id, parent, revision } = step.successor;
+    this.#write(at, { kind: "jump", revision, compactsAlways: true });
+    for (const lease of this.leases.openIds) this.leases.end(lease, at.index);
+    for (const [name, { usedBy }] of this.#sessions)
+      if (usedBy !== at.index) this.#sessions.delete(name);
+    return change({ id, parent, unnamedUntil: toRevision(0), restoreMark });
   }
 
   outcomeAt(index: number): AppliedCommand | null {
@@ -329,6 +377,11 @@ export class StoreModel {
       return { kind: "lease-keys-listed", keys, hasMore: false };
     }
     assert(operation.kind !== "access-read", "named keys have a simulation of their own");
+    if (operation.kind === "identity")
+      return {
+        kind: "identity",
+        identity: this.#identities.findLast(({ at }) => at <= index)!.identity,
+      };
     if (operation.kind === "history") return this.#versionsOf(operation, index);
     const { revision } = operation;
     if (revision !== 0 && !this.#isReadable(revision, index))
@@ -406,8 +459,9 @@ export class StoreModel {
     }
     const replies = new Map<number, Reply>();
     const acknowledgement = { acknowledged: 1, deletedBelow: 1 };
-    this.#sessions.set(index, { ...acknowledgement, replies, usedAt: time, usedBy: index });
-    return { kind: "registered", session: index };
+    const session = this.identity.id + index;
+    this.#sessions.set(session, { ...acknowledgement, replies, usedAt: time, usedBy: index });
+    return { kind: "registered", session };
   }
 
   #isIdle({ usedAt }: Session, time: Millis): boolean {
@@ -503,6 +557,9 @@ export class StoreModel {
         this.leases.idOffset = Math.max(this.leases.idOffset, revision - index);
         return { kind: "jumped", revision: this.revision };
       }
+      case "restore-begin":
+      case "restore-end":
+        return this.#restoreStep(at, operation);
       case "txn":
         return this.#transact(at, operation);
       case "delete-range": {

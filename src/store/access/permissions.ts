@@ -38,6 +38,7 @@ export function authorize(check: Check, operation: Operation): Denial | null {
   switch (operation.kind) {
     case "noop":
     case "abort":
+    case "identity":
     // The list is filtered (`isLeaseVisible`).
     case "leases":
       return null;
@@ -98,6 +99,9 @@ export function authorize(check: Check, operation: Operation): Denial | null {
     case "keep-history":
       if (operation.kind === "compact" && actor.user?.isRoot === true) return null;
       return needsRole(actor, `change the history of all keys (${operation.kind})`, "client");
+    case "restore-begin":
+    case "restore-end":
+      return needsRole(actor, "restore the whole store", "client");
     case "access":
     case "access-read":
       if (mayManageUsers(actor, operation)) return null;

@@ -14,6 +14,7 @@ import type { ClientUrls } from "../../protocol/client-urls.ts";
 import type { AccessAnswer, AccessChange, AccessQuery } from "./access-commands.ts";
 import type { Author } from "./authored.ts";
 import type { Denial } from "./denial.ts";
+import type { IdentityOperation, IdentityReply, StoreIdCommand } from "./identity.ts";
 import type { IncrementError } from "./increment.ts";
 import { storeLimits } from "./limits.ts";
 import { isTimedStep, type TimedReply, type TimedStep } from "./timed-command.ts";
@@ -140,6 +141,7 @@ export type Operation =
   /** From now on, the store keeps the revisions of this time, as far as it has room (retention.ts). 0 ends that. */
   | { readonly kind: "keep-history"; readonly durationMs: number }
   | TimedStep
+  | IdentityOperation
   /** Changes or reads the table of principals. */
   | { readonly kind: "access"; readonly change: AccessChange }
   | { readonly kind: "access-read"; readonly query: AccessQuery }
@@ -183,7 +185,17 @@ export const getOperation = (key: string, revision: Revision = noRevision): GetO
 /** Operations that change nothing. They do not need a log entry. */
 export type ReadOperation = Extract<
   Operation,
-  { readonly kind: "get" | "list" | "count" | "history" | "lease-keys" | "leases" | "access-read" }
+  {
+    readonly kind:
+      | "get"
+      | "list"
+      | "count"
+      | "history"
+      | "lease-keys"
+      | "leases"
+      | "access-read"
+      | "identity";
+  }
 >;
 export type WriteOperation = Exclude<Operation, ReadOperation>;
 
@@ -194,7 +206,8 @@ export const isReadOperation = (operation: Operation): operation is ReadOperatio
   operation.kind === "history" ||
   operation.kind === "lease-keys" ||
   operation.kind === "leases" ||
-  operation.kind === "access-read";
+  operation.kind === "access-read" ||
+  operation.kind === "identity";
 
 /** False for reads, and for transactions that only read in all branches. They can be repeated safely. */
 export const canChangeStore = (operation: Operation): boolean =>
@@ -355,7 +368,8 @@ export type StoreCommand =
   /** Proposed by the leader, never by a client: limits the size of the store (quota.ts), its history and its cached replies. */
   | { readonly kind: "quota"; readonly quota: Capacity }
   /** Proposed by the leader, never by a client: replaces the client URLs of all members. */
-  | { readonly kind: "client-urls"; readonly members: ClientUrls };
+  | { readonly kind: "client-urls"; readonly members: ClientUrls }
+  | StoreIdCommand;
 
 /**
  * How the lease was created. "grant": by a request; it ends only by expiry or revocation. "put": by a put with a TTL;
@@ -506,6 +520,7 @@ export type Reply =
   /** Nothing was written. `revision` is the current revision of the key, 0 if it does not exist. */
   | { readonly kind: "condition-failed"; readonly revision: Revision }
   | TimedReply
+  | IdentityReply
   | { readonly kind: "access"; readonly answer: AccessAnswer }
   /** Nothing was changed. A client reports it as a rejection. */
   | { readonly kind: "denied"; readonly denial: Denial }

@@ -53,6 +53,7 @@ import {
   type TxnRefusal,
 } from "./command.ts";
 import { denialSchema } from "./denial.ts";
+import { identitySchema, markSchema, storeIdSchema, successorSchema } from "./identity.ts";
 import type { IncrementError } from "./increment.ts";
 import { leaseTagMax } from "./lease-tags.ts";
 import { assertValid, validateOperation } from "./validation.ts";
@@ -158,6 +159,13 @@ const operationFields = {
   admit: [42, { key, limit: uint, windowMs: uint, cost: uint }],
   access: [60, { change: accessChangeSchema }],
   "access-read": [61, { query: accessQuerySchema }],
+  // From feature level 3 on.
+  identity: [70, {}],
+  "restore-begin": [
+    71,
+    { mark: markSchema, successor: nullable(successorSchema), replaces: optional(markSchema) },
+  ],
+  "restore-end": [72, { mark: markSchema }],
 } as const;
 
 export const operationKinds: readonly string[] = Object.keys(operationFields);
@@ -207,6 +215,7 @@ const command: Schema<StoreCommand> = union({
   expire: [2, { leases: leaseIds(storeLimits.expiryLeasesMax) }],
   quota: [3, { quota: struct({ memoryBytes: uint, diskBytes: uint, historyBytes: uint }) }],
   "client-urls": [4, { members: memberUrlsSchema }],
+  "store-id": [5, { id: storeIdSchema, leasesAbove: uint, isRecovery: boolean }],
 });
 
 const metadata = { revision, created: revision, version: uint32, lease };
@@ -328,6 +337,11 @@ export const replySchema: Schema<Reply> = union({
   "history-kept": [40, {}],
   access: [60, { answer: accessAnswerSchema }],
   denied: [61, { denial: denialSchema }],
+  identity: [70, { identity: identitySchema }],
+  "restore-refused": [
+    71,
+    { reason: oneOf({ "not-empty": 0, "other-restore": 1 }), identity: identitySchema },
+  ],
   "lease-keys-listed": [32, { keys: array(key, Number.POSITIVE_INFINITY), hasMore: boolean }],
   // Only in snapshots. A response has another form (messages.ts).
   "store-full": [31, { resource: oneOf({ memory: 0, disk: 1 }), quotaBytes: uint }],

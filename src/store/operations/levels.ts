@@ -5,6 +5,7 @@
  *    2  adds "update", "leases-keep-alive", "lease-keys", "count", "jump", "abort", "keep-history", a reversed "list",
  *       `isUnbounded`, tags of leases, and a TTL in "incr" and in transactions; the quota; the client URLs of the members;
  *       larger limits (limits.ts); principals, and the authors of commands; the steps of timed-command.ts, and the comparison of a count
+ *    3  adds the id of the store, from which the ids of sessions follow, and the mark of a restore (identity.ts)
  */
 
 import { must } from "../../base/assert.ts";
@@ -47,6 +48,9 @@ const operationLevels: Readonly<Record<Operation["kind"], number>> = {
   take: 2,
   admit: 2,
   "leases-keep-alive": 2,
+  identity: 3,
+  "restore-begin": 3,
+  "restore-end": 3,
 };
 
 export type LevelTable = {
@@ -58,9 +62,9 @@ export type LevelTable = {
 };
 
 export const levelTable: LevelTable = {
-  limits: [firstLevelLimits, secondLevelLimits],
+  limits: [firstLevelLimits, secondLevelLimits, secondLevelLimits],
   operations: operationLevels,
-  commands: { register: 1, request: 1, expire: 1, quota: 2, "client-urls": 2 },
+  commands: { register: 1, request: 1, expire: 1, quota: 2, "client-urls": 2, "store-id": 3 },
 };
 
 /** The highest level that any part of the command needs: its kind, its author, its operation. */

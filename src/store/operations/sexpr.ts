@@ -17,7 +17,7 @@
 
 import { unreachable } from "../../base/assert.ts";
 import { encodeUtf8, fromBinaryString, toBinaryString } from "../../base/bytes.ts";
-import { idLimits, noRevision } from "../../base/ids.ts";
+import { formatStoreId, idLimits, noRevision } from "../../base/ids.ts";
 import {
   formatSexp,
   headSymbol,
@@ -46,6 +46,7 @@ import {
   storeLimits,
   type TxnOperation,
 } from "./command.ts";
+import { type IdentityOperation, identityToSexp } from "./identity.ts";
 import { leaseTagMax } from "./lease-tags.ts";
 import type { UserChange } from "./user-commands.ts";
 
@@ -154,9 +155,11 @@ const putOptions: Syntax["options"] = {
   lease: ["expiry", variantField("lease", "lease", lease)],
 };
 
+type RestoreStep = Exclude<IdentityOperation, { readonly kind: "identity" }>;
+
 const syntaxes: Readonly<
   Record<
-    Exclude<Operation["kind"], "txn" | "access" | "access-read">,
+    Exclude<Operation["kind"], "txn" | "access" | "access-read" | RestoreStep["kind"]>,
     Syntax & { readonly usage: string }
   >
 > = {
@@ -243,6 +246,7 @@ const syntaxes: Readonly<
     options: { cost: ["cost", integerField("cost", 1)] },
     defaults: { cost: 1 },
   },
+  identity: { usage: "(identity)", values: {}, options: {}, defaults: {} },
   noop: { usage: "(noop)", values: {}, options: {}, defaults: {} },
   abort: { usage: '(if (absent "key") (abort))', values: {}, options: {}, defaults: {} },
   "keep-history": {
@@ -521,7 +525,17 @@ export function operationToSexp(operation: Operation): Sexp {
   if (operation.kind === "txn") return transactionToSexp(operation);
   if (operation.kind === "access") return accessToSexp(operation.change);
   if (operation.kind === "access-read") return tagged(operation.kind, symbol(operation.query.kind));
+  if (operation.kind === "restore-begin" || operation.kind === "restore-end")
+    return restoreStepToSexp(operation);
   return tagged(operation.kind, ...formatFields(operation, syntaxes[operation.kind]));
+}
+
+/** It cannot be parsed: only a restore chooses a mark and a store id. */
+function restoreStepToSexp(step: RestoreStep): Sexp {
+  if (step.kind === "restore-end" || step.successor === null) return tagged(step.kind, step.mark);
+  const { id, parent, revision: target } = step.successor;
+  const ids = [tagged("id", formatStoreId(id)), tagged("parent", formatStoreId(parent))];
+  return tagged(step.kind, step.mark, ...ids, tagged("revision", target));
 }
 
 /** Uses the short form `(do …)` if there is no condition. */
@@ -592,6 +606,13 @@ export function commandToSexp(command: StoreCommand): Sexp {
       return tagged(
         command.kind,
         ...command.members.map(({ id, urls }) => tagged("node", id, ...urls)),
+      );
+    case "store-id":
+      return tagged(
+        command.kind,
+        formatStoreId(command.id),
+        tagged("leases-above", command.leasesAbove),
+        ...(command.isRecovery ? [tagged("recovery")] : []),
       );
     case "quota": {
       const { memoryBytes, diskBytes, historyBytes } = command.quota;
@@ -675,6 +696,10 @@ export function replyToSexp(reply: Reply): Sexp {
       return tagged(kind, ...numberFields(reply, ["remaining", "retryAfterMs"]));
     case "access":
       return tagged(kind, symbol(reply.answer.kind));
+    case "identity":
+      return identityToSexp(reply.identity);
+    case "restore-refused":
+      return tagged(kind, symbol(reply.reason), identityToSexp(reply.identity));
     case "denied":
       return tagged(kind, reply.denial.name, symbol(reply.denial.kind));
     case "revision-unavailable":

@@ -17,6 +17,7 @@ import {
   storeLimits,
   type TxnOperation,
 } from "./command.ts";
+import { isValidMark, restoreMarkBytesMax, successorSchema } from "./identity.ts";
 import { namePrefixes } from "./rights.ts";
 import { isTimedStep, keysOfTimedStep, stampBytesMax, type TimedStep } from "./timed-command.ts";
 
@@ -38,6 +39,7 @@ export const invalidOperationReasons = {
     `nested ${storeLimits.compareDepthMax} deep, and ${requestBytesMax} bytes of keys and values`,
   "request-too-large": `the keys and values of a request can have at most ${requestBytesMax} bytes together`,
   "invalid-access": `${keyNameRule}; a named key has at most ${accessLimits.grantsMax} prefixes, with ${accessLimits.grantBytesMax / 2} bytes together, none of which is only the beginning of ${namePrefixes.join(", ")}`,
+  "invalid-restore": `the mark of a restore has 1 to ${restoreMarkBytesMax} bytes, and the id of a store is from 2^44 to 2^47 - 1`,
   "too-many-leases": `one request can renew at most ${storeLimits.renewedLeasesMax} leases`,
   "ttl-out-of-range": `the TTL of a lease must be between ${formatDuration(storeLimits.leaseMsMin)} and ${formatDuration(storeLimits.leaseMsMax)}`,
 } as const;
@@ -123,7 +125,18 @@ export function validateOperation(
       return isEncodable(accessQuerySchema, operation.query) ? null : "invalid-access";
     case "noop":
     case "abort":
+    case "identity":
       return null;
+    case "restore-begin":
+    case "restore-end": {
+      const successor = operation.kind === "restore-begin" ? operation.successor : null;
+      if (successor !== null && !isEncodable(successorSchema, successor)) return "invalid-restore";
+      if ((successor?.revision ?? 0) > limits.jumpRevisionMax) return "number-out-of-range";
+      const replaced = "replaces" in operation ? operation.replaces : undefined;
+      return isValidMark(operation.mark) && isValidMark(replaced ?? operation.mark)
+        ? null
+        : "invalid-restore";
+    }
     case "keep-history":
       return validateNumber(operation.durationMs);
     case "compact":

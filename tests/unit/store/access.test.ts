@@ -1,6 +1,8 @@
 /** Rights as intervals, and the table of principals in snapshots and after a recovery. */
+
 import { expect, test } from "bun:test";
 import { encodeUtf8, fromBinaryString } from "../../../src/base/bytes.ts";
+import { seededRandom } from "../../../src/base/random.ts";
 import { queuePrefix } from "../../../src/client/locks/lock-queue.ts";
 import { queuesPrefix } from "../../../src/library/recipes/jobs.ts";
 import { latestLevel } from "../../../src/machine/feature-level.ts";
@@ -132,7 +134,12 @@ test("a snapshot has the keys, the authors, and the owners of sessions and lease
 
 test("a recovery revokes all named keys, because the log may lack a revocation", () => {
   const recover = (log, snapshot) =>
-    recoveryJumpEntries(log, { snapshotRevision: 1, unixMs: 0, ...snapshot });
+    recoveryJumpEntries(log, {
+      snapshotRevision: 1,
+      unixMs: 0,
+      random: seededRandom(1),
+      ...snapshot,
+    });
   for (const added of [recover(entries, {}), recover(entries.slice(2), { snapshotHasKeys: true })])
     expect(machineAfter([...entries, ...added]).store.access.byName.size).toBe(0);
 });

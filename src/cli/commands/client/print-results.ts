@@ -17,6 +17,7 @@ import {
   type Reply,
   storeLimits,
 } from "../../../store/operations/command.ts";
+import { formatIdentity, identityJson } from "../../../store/operations/identity.ts";
 import { keyToSexp } from "../../../store/operations/sexpr.ts";
 import {
   escapeControl,
@@ -221,6 +222,11 @@ function effectOf(operation: Operation, reply: Reply, colors: Colors): Effect | 
       const lines = [`${pluralize(keys.length, "key")} scheduled`, ...keys.map(formatKey)];
       return { lines, data: { keys: keys.map(keyJson), nextMs: result.nextMs } };
     }
+    case "identity":
+      if (reply.kind !== "identity") return null;
+      return { lines: [formatIdentity(reply.identity)], data: identityJson(reply.identity) };
+    case "restore-begin":
+    case "restore-end":
     case "history":
     case "leases":
     case "access":

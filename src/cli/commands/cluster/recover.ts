@@ -11,7 +11,7 @@ import { type ClusterPlan, planCluster } from "../../../devcluster/cluster-plan.
 import { nodeLimits } from "../../../node/config.ts";
 import { listFolder } from "../../../platform/disk.ts";
 import { flockJournals, withLockedJournals } from "../../../platform/locks/file-lock.ts";
-import { randomId } from "../../../platform/system.ts";
+import { randomId, systemRandom } from "../../../platform/system.ts";
 import { isLessUpToDate } from "../../../raft/log.ts";
 import { checkNotCopied, recordLocation } from "../../../storage/copy-detection.ts";
 import {
@@ -149,18 +149,18 @@ async function writeRecoveredCluster(
     if (isFormat1(disk, from)) {
       const converted = planRecoveredFormat1Journal(disk, from, { cluster, configuration });
       // In format 1, a revision is a log index.
-      return withJump(converted, converted.base.index);
+      return withJump(converted, { snapshotRevision: converted.base.index });
     }
     const result = salvageJournal(disk, { node: from, cluster: 0 }, restoreStore);
     if (result.kind !== "salvaged") throw new TypeError("the journal has become unreadable");
     const { salvage } = result;
     const planned = planRecoveredJournal(salvage, { cluster, configuration }, storeSections);
     const store = salvage.snapshot?.content;
-    return withJump(
-      planned,
-      store?.keys.revision ?? emptyRevision,
-      (store?.access.byKeyId.size ?? 0) > 0,
-    );
+    return withJump(planned, {
+      snapshotRevision: store?.keys.revision ?? emptyRevision,
+      snapshotLeaseOffset: store?.leases.idOffset ?? 0,
+      snapshotHasKeys: (store?.access.byKeyId.size ?? 0) > 0,
+    });
   });
   await withLockedJournals(dataFolder, nodes, (disk) => {
     for (const node of nodes) {
@@ -179,14 +179,13 @@ type PlannedJournal = ReturnType<typeof planRecoveredJournal>;
 /** The lost nodes may have given out further revisions and lease ids. */
 function withJump(
   journal: PlannedJournal,
-  snapshotRevision: number,
-  snapshotHasKeys = false,
+  snapshot: Omit<Parameters<typeof recoveryJumpEntries>[1], "unixMs" | "random">,
 ): PlannedJournal {
   const { entries } = journal;
   const jump = recoveryJumpEntries(entries, {
-    snapshotRevision,
-    snapshotHasKeys,
+    ...snapshot,
     unixMs: Date.now(),
+    random: systemRandom(),
   });
   return { ...journal, entries: [...entries, ...jump] };
 }

@@ -55,7 +55,7 @@ export type ListOptions = {
 export const recordKinds: readonly string[] = [
   ...["header", "batch-header", "entry", "state", "peer", "snapshot"],
   ...["command", "configuration", "level", "register", "expire", "quota", "unreadable"],
-  "client-urls",
+  ...["client-urls", "store-id"],
   ...operationKinds,
 ];
 

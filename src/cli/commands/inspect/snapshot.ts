@@ -2,6 +2,7 @@
  * `inspect` for snapshot files such as `node1.000000000160000.snap`: lists the blocks, verifies the file, or
  * prints its summary or its state.
  */
+
 import { unreachable } from "../../../base/assert.ts";
 import { exitCodes } from "../../../base/error.ts";
 import { formatClusterId } from "../../../base/ids.ts";
@@ -9,6 +10,7 @@ import { formatSexp, tagged } from "../../../base/sexpr.ts";
 import { describeConfiguration } from "../../../raft/describe.ts";
 import type { ByteSource } from "../../../storage/record-reader.ts";
 import { SnapshotDecoder, type SnapshotPart } from "../../../storage/snapshot.ts";
+import { identityJson } from "../../../store/operations/identity.ts";
 import { sectionName } from "../../../store/snapshot-sections.ts";
 import { isFormat1Snapshot, readFormat1Blocks } from "../../../upgrade/format1-snapshot.ts";
 import type { CommandContext, CommandExit } from "../../command.ts";
@@ -18,7 +20,7 @@ import { closedLogFile, type LogFile } from "./log-files.ts";
 import { loadAnySnapshot, Replay, type StartSnapshot } from "./log-reader.ts";
 import type { InspectPlan } from "./plan.ts";
 import { printState } from "./state.ts";
-import { countsOf, formatRows } from "./summary.ts";
+import { countsOf, formatRows, identityRows } from "./summary.ts";
 
 export const isSnapshotPath = (path: string): boolean => path.endsWith(".snap");
 
@@ -59,12 +61,13 @@ async function inspectSnapshot(
       });
       return exitCodes.ok;
     case "summary": {
-      const { keys, sessions } = countsOf(new Replay(snapshot).store);
+      const { keys, sessions, identity } = countsOf(new Replay(snapshot).store);
       const clusterId = formatClusterId(cluster);
       await output.print({
         text: () =>
           formatRows(path, [
             ["cluster", clusterId],
+            ...identityRows(identity),
             ["last", `entry ${last.index}, term ${last.term}`],
             ["time", `${time} ms of cluster time`],
             ["bytes", `${bytes}`],
@@ -79,6 +82,7 @@ async function inspectSnapshot(
           bytes,
           keys,
           sessions,
+          ...identityJson(identity),
           members: configuration,
         }),
       });

@@ -1,12 +1,19 @@
 /**
  * `inspect --summary`: the identity of a log, its records, entries and votes per term, and the size of the store.
  */
+
 import { type ExitCode, exitCodes, type OperatorError } from "../../../base/error.ts";
 import { formatClusterId, type NodeId, type Term } from "../../../base/ids.ts";
 import { formatSexp } from "../../../base/sexpr.ts";
 import { describeConfiguration } from "../../../raft/describe.ts";
 import type { SegmentHeader } from "../../../storage/record.ts";
 import type { JournalRecord } from "../../../storage/record-reader.ts";
+import {
+  formatIdentity,
+  identityJson,
+  noIdentity,
+  type StoreIdentity,
+} from "../../../store/operations/identity.ts";
 import type { Store } from "../../../store/store.ts";
 import type { CommandContext } from "../../command.ts";
 import { escapeControl, pluralize } from "../../output/format-values.ts";
@@ -95,10 +102,14 @@ function countRecords(scan: LogScan, start: Replay | null) {
   return { kinds, terms, replaced, bytes, store };
 }
 
-export const countsOf = ({ keys, sessions }: Store) => ({
+export const countsOf = ({ keys, sessions, identity }: Store) => ({
   keys: keys.size,
   sessions: sessions.byId.size,
+  identity,
 });
+
+export const identityRows = (identity: StoreIdentity) =>
+  identity.id === noIdentity.id ? [] : [["identity", formatIdentity(identity)] as const];
 
 function summaryText({ scan, first, state, statistics }: Summary): string {
   const { identity } = first;
@@ -122,6 +133,7 @@ function summaryText({ scan, first, state, statistics }: Summary): string {
     ["members", describeConfiguration(configuration).map(formatSexp).join(" ")],
     ["peers", [...peers].map(([node, id]) => `${node}=${formatClusterId(id)}`).join(" ") || "none"],
     ["store", formatStore(store)],
+    ...identityRows(store?.identity ?? noIdentity),
   ];
   const shown = terms.slice(-termsShownMax);
   const hidden = terms.length - shown.length;
@@ -172,7 +184,12 @@ function summaryJson({ scan, first: { identity }, state, statistics }: Summary):
     terms,
     members: state.configuration,
     ...toJson({ peers: state.peers }),
-    store,
+    store: store && {
+      index: store.index,
+      keys: store.keys,
+      sessions: store.sessions,
+      ...identityJson(store.identity),
+    },
     problem: scan.unreadable,
   };
 }

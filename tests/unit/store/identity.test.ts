@@ -1,0 +1,179 @@
+/** The id of a store, what follows from it, and the mark of a restore. */
+import { describe, expect, test } from "bun:test";
+import { must } from "../../../src/base/assert.ts";
+import { featureLevel, logIndex, millis, term } from "../../../src/base/ids.ts";
+import { seededRandom } from "../../../src/base/random.ts";
+import { formatSexp, parseSexp } from "../../../src/base/sexpr.ts";
+import { chooseStoreId, chooseSuccessor } from "../../../src/store/identity.ts";
+import { storeDefinition } from "../../../src/store/machine.ts";
+import { decodeCommand, encodeCommand } from "../../../src/store/operations/encoding.ts";
+import { identityOfSexp, identityToSexp } from "../../../src/store/operations/identity.ts";
+import { validateOperation } from "../../../src/store/operations/validation.ts";
+import { recoveryJumpEntries } from "../../../src/store/recovery-jump.ts";
+import { put } from "./session-store.ts";
+
+const monday = Date.UTC(2030, 0, 7);
+const grant = { kind: "lease-grant", ttlMs: 5000, lease: 0 };
+
+class TestStore {
+  machine = storeDefinition().create();
+  log = [];
+  #sequence = 0;
+
+  constructor(level = 3) {
+    this.machine.setLevel(featureLevel(level));
+  }
+
+  static named(seed, unixMs = monday) {
+    const store = new TestStore();
+    store.apply(chooseStoreId(seededRandom(seed), unixMs));
+    return store;
+  }
+
+  get identity() {
+    return this.machine.query({ kind: "identity" }, null).identity;
+  }
+
+  apply(command) {
+    const index = logIndex(this.log.length + 1);
+    const body = encodeCommand(command);
+    this.log.push({ index, term: term(1), time: millis(0), kind: "command", body });
+    return this.machine.apply(body, { index, time: millis(0) }, null);
+  }
+
+  register() {
+    return this.apply({ kind: "register", nonce: 1 }).session;
+  }
+
+  write(operation, session = this.register()) {
+    const sequence = ++this.#sequence;
+    return this.apply({ kind: "request", session, sequence, acknowledged: 1, operation });
+  }
+
+  restart() {
+    const { level } = this.machine.store;
+    const [reader, loader] = [this.machine.snapshot(1000), storeDefinition().restore(level)];
+    for (let block = reader.next(); block !== null; block = reader.next())
+      if (block.bytes.length > 0) expect(loader.add(block)).toBe("added");
+    this.machine = must(loader.finish(), "the snapshot is valid");
+  }
+}
+
+const successor = (seed, parent = 0) =>
+  chooseSuccessor({ random: seededRandom(seed), parent, unixMs: monday + 5000, knownRevision: 9 });
+const begin = (mark, next = null, more = {}) => ({
+  kind: "restore-begin",
+  mark,
+  successor: next,
+  ...more,
+});
+
+test("two stores with equal logs know none of each other's sessions and leases", () => {
+  const [first, second] = [TestStore.named(1), TestStore.named(2, monday + 1000)];
+  const [session] = [first.register(), second.register()];
+  const [old, young] = [first.write(grant).lease, second.write(grant).lease];
+  expect(second.write(put("k", 1), session)).toEqual({ kind: "session-unknown" });
+  expect(young).toBeGreaterThan(old);
+  expect(second.write({ kind: "lease-revoke", lease: old }).kind).toBe("lease-unknown");
+});
+
+test("with a wrong clock, their lease ids still differ", () => {
+  const [first, second] = [TestStore.named(1, 0), TestStore.named(2, 0)];
+  expect(first.write(grant).lease).not.toBe(second.write(grant).lease);
+});
+
+test("an upgrade keeps sessions, leases and revisions, and a second id is ignored", () => {
+  const store = new TestStore(2);
+  const session = store.register();
+  const { lease } = store.write(grant, session);
+  store.write(put("k", 1), session);
+  expect([session, lease]).toEqual([1, 2]);
+  const naming = chooseStoreId(seededRandom(1), monday);
+  expect(store.apply(naming)).toBeNull();
+  store.machine.setLevel(featureLevel(3));
+  store.apply(naming);
+  store.apply(chooseStoreId(seededRandom(2), monday));
+  expect(store.identity).toEqual({ id: naming.id, parent: 0, unnamedUntil: 2, restoreMark: null });
+  expect(store.write({ kind: "lease-keep-alive", lease }, session).kind).toBe("lease-renewed");
+  expect(store.write(put("k", 1), session).revision).toBe(3);
+});
+
+test("a client cannot give the store an id", () => {
+  const command = encodeCommand(chooseStoreId(seededRandom(1), monday));
+  expect(new TestStore().machine.validate(command)).toBeNull();
+});
+
+test("a snapshot and the status keep the identity", () => {
+  const store = TestStore.named(1);
+  store.write(begin('from "süd"\n', successor(2, 77)));
+  const { identity } = store;
+  store.restart();
+  expect(store.identity).toEqual(identity);
+  expect(store.register()).toBe(identity.id + store.log.length);
+  expect(identityOfSexp(parseSexp(formatSexp(identityToSexp(identity))))).toEqual(identity);
+});
+
+describe("a restore", () => {
+  test("makes an empty store a successor, whose earlier sessions and leases have ended", () => {
+    const store = TestStore.named(1);
+    const [other, own] = [store.register(), store.register()];
+    const { lease } = store.write(grant, other);
+    const next = successor(2, 77);
+    expect(store.write(begin("a", next), own).identity).toEqual({
+      ...{ id: next.id, parent: 77, unnamedUntil: 0, restoreMark: "a" },
+    });
+    expect(store.write(put("k", 1), other).kind).toBe("session-unknown");
+    expect(store.write({ kind: "lease-keep-alive", lease }, own).kind).toBe("lease-unknown");
+    expect(store.write(put("k", 1), own).revision).toBe(next.revision + 1);
+    expect(store.write(grant).lease).toBeGreaterThan(next.revision);
+  });
+
+  test("is resumed by its mark, and keeps its id", () => {
+    const store = TestStore.named(1);
+    const { identity } = store.write(begin("a", successor(2)));
+    store.write(put("k", 1));
+    expect(store.write(begin("a", successor(3)))).toEqual({ kind: "identity", identity });
+    for (const step of [begin("b", successor(3)), begin("b"), { kind: "restore-end", mark: "b" }])
+      expect(store.write(step)).toEqual({
+        kind: "restore-refused",
+        reason: "other-restore",
+        identity,
+      });
+    const complete = { kind: "identity", identity: { ...identity, restoreMark: null } };
+    for (const _ of [1, 2])
+      expect(store.write({ kind: "restore-end", mark: "a" })).toEqual(complete);
+    expect(store.write(begin("a", successor(3))).reason).toBe("not-empty");
+  });
+
+  test("in place only sets the mark, and can take over another one", () => {
+    const store = TestStore.named(1);
+    const { identity } = store;
+    store.write(put("k", 1));
+    expect(store.write(begin("a")).identity).toEqual({ ...identity, restoreMark: "a" });
+    expect(store.write(begin("b", null, { replaces: "c" })).reason).toBe("other-restore");
+    expect(store.write(begin("b", null, { replaces: "a" })).identity.restoreMark).toBe("b");
+  });
+
+  test("needs a mark and an id within their limits", () => {
+    const invalid = [begin(""), begin("é".repeat(513)), begin("a", { ...successor(1), id: 5 })];
+    for (const step of invalid) expect(validateOperation(step)).toBe("invalid-restore");
+  });
+});
+
+for (const unixMs of [monday + 1000, 0])
+  test(`a recovery at ${unixMs} gives a successor without sessions, and higher lease ids than the lost entries`, () => {
+    const [store, lost] = [TestStore.named(1), TestStore.named(1)];
+    const { id } = store.identity;
+    const session = store.register();
+    const highest = Math.max(...Array.from({ length: 50 }, () => lost.write(grant).lease));
+    const random = seededRandom(2);
+    for (const entry of recoveryJumpEntries(store.log, { snapshotRevision: 1, unixMs, random }))
+      store.apply(
+        entry.kind === "level" ? { kind: "expire", leases: [] } : decodeCommand(entry.body),
+      );
+    expect(store.identity).toMatchObject({ parent: id, unnamedUntil: 0 });
+    expect(store.identity.id).not.toBe(id);
+    expect(store.write(put("k", 1), session).kind).toBe("session-unknown");
+    expect(store.write(put("k", 1)).revision).toBeGreaterThan(highest);
+    expect(store.write(grant).lease).toBeGreaterThan(highest);
+  });
