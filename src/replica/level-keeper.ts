@@ -122,6 +122,7 @@ export class LevelKeeper {
   /** On the leader: whether it may propose a command of this level. "undecided": it will know in a moment. */
   admitsCommand(level: FeatureLevel): "yes" | "no" | "undecided" {
     if (level <= this.#options.applier.level) return "yes";
+    if (level > this.#options.supportedLevel) return "no";
     const coming = this.#levelAtEndOfLog();
     return this.#isFounding || coming === null || level <= coming ? "undecided" : "no";
   }

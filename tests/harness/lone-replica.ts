@@ -5,9 +5,15 @@
 
 import type { Address } from "../../src/base/address.ts";
 import { assert, must } from "../../src/base/assert.ts";
-import { addMs, type FeatureLevel, millis, type NodeId, nodeId } from "../../src/base/ids.ts";
+import {
+  addMs,
+  type FeatureLevel,
+  featureLevel,
+  millis,
+  type NodeId,
+  nodeId,
+} from "../../src/base/ids.ts";
 import { seededRandom } from "../../src/base/random.ts";
-import { latestLevel } from "../../src/machine/feature-level.ts";
 import {
   type AdminCommand,
   type AdminOutcome,
@@ -78,6 +84,7 @@ export type LoneOptions = {
   readonly joining?: boolean;
   readonly snapshots?: Partial<SnapshotSettings>;
   readonly segmentBytesMax?: number;
+  /** Default: 2. With a later one, a new leader registers no session until its peers have announced their levels. */
   readonly supportedLevel?: FeatureLevel;
 };
 
@@ -124,7 +131,7 @@ export class LoneReplica {
         ),
         timing: defaultRaftTiming,
         preVote: true,
-        supportedLevel: options.supportedLevel ?? latestLevel,
+        supportedLevel: options.supportedLevel ?? featureLevel(2),
         snapshots: options.snapshots ?? {},
       },
       journal,

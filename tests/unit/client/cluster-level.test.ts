@@ -4,32 +4,32 @@ import { clusterLevel, formatLevelNote, heldBackBy } from "../../../src/client/c
 import { parseNodeStatus } from "../../../src/client/cluster-status.ts";
 
 const old = "";
-const recent = (level: number, supported = 2) =>
+const recent = (level: number, supported = 3) =>
   `(release "0.2.0") (supported-level ${supported}) (level ${level})`;
 
 test.each([
-  [[recent(2), recent(2), recent(2)], 2, [], null],
-  [[recent(2), recent(2)], 2, [], null],
+  [[recent(3), recent(3), recent(3)], 3, [], null],
+  [[recent(3), recent(3)], 3, [], null],
   [
     [recent(1), recent(1), recent(1)],
-    2,
+    3,
     [],
-    "All members support level 2: `cluster upgrade` raises it.",
+    "All members support level 3: `cluster upgrade` raises it.",
   ],
-  [[recent(1), recent(1), recent(1), old], 2, [], "All members support level 2"],
-  [[recent(1), recent(1), old], 1, [3], "Level 2 is held back: node 3 runs release 0.1.0."],
-  [[recent(1), recent(1)], 1, [3], "Level 2 is held back: node 3 does not respond."],
+  [[recent(1), recent(1), recent(1), old], 3, [], "All members support level 3"],
+  [[recent(1), recent(1), old], 1, [3], "Level 3 is held back: node 3 runs release 0.1.0."],
+  [[recent(1), recent(1)], 1, [3], "Level 3 is held back: node 3 does not respond."],
   [
-    [recent(2), old, recent(2)],
-    2,
+    [recent(3), old, recent(3)],
+    3,
     [2],
-    "is 2, but node 2 runs release 0.1.0, which does not support it.",
+    "is 3, but node 2 runs release 0.1.0, which does not support it.",
   ],
   [
-    [recent(2, 3), recent(2), recent(2, 3)],
-    2,
+    [recent(3, 4), recent(3), recent(3, 4)],
+    3,
     [2],
-    "Level 3 is held back: node 2 runs release 0.2.0.",
+    "Level 4 is held back: node 2 runs release 0.2.0.",
   ],
 ])("voters 1 and 2 and learner 3 that report %j", (reports, possible, holding, note) => {
   const statuses = reports.map(

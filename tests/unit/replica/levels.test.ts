@@ -1,7 +1,9 @@
 /** The feature level: when it is raised, what it admits, and what a server does with a level that it does not support. */
+
 import { describe, expect, test } from "bun:test";
 import { featureLevel, logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
 import { parseNodeStatus } from "../../../src/client/cluster-status.ts";
+import { latestLevel } from "../../../src/machine/feature-level.ts";
 import { adminResponseSchema } from "../../../src/protocol/admin-messages.ts";
 import { packValue } from "../../../src/protocol/messagepack.ts";
 import { levelMessageSchema } from "../../../src/protocol/peer-messages.ts";
@@ -93,7 +95,7 @@ describe("a new cluster", () => {
   };
 
   test("starts at the highest level that all its members support", () => {
-    expect(levelsOf([]).levels()).toEqual([2, 2, 2]);
+    expect(levelsOf([]).levels()).toEqual([latestLevel, latestLevel, latestLevel]);
     expect(levelsOf([3]).levels()).toEqual([1, 1, 1]);
   });
 
@@ -108,6 +110,23 @@ describe("a new cluster", () => {
     }
     simulated.clock.advance(5000);
     expect(levels()).toEqual([1, 1, 1]);
+  });
+
+  test("registers no session before its store has an id", () => {
+    const lone = new LoneReplica({ supportedLevel: latestLevel });
+    const register = () => lone.request(writeRequest(1, { kind: "register", nonce: 1 })).responses;
+    const busy = [{ id: 1, outcome: { kind: "busy" } }];
+    lone.winElection();
+    commit(lone);
+    expect(register()).toEqual(busy);
+    for (const id of [2, 3]) answer(lone, id, latestLevel);
+    commit(lone);
+    expect(register()).toEqual(busy);
+    lead(lone, 2 * heartbeatMs);
+    expect(register()).toEqual([]);
+    commit(lone);
+    const { identity, sessions } = lone.replica.machine.store;
+    expect([...sessions.byId.keys()]).toEqual([identity.id + 4]);
   });
 
   test("asks a client to retry a command of level 2 until it knows its level", () => {
@@ -243,7 +262,7 @@ describe("a follower stops with exit 6", () => {
       last,
       time: millis(0),
       configuration,
-      level: featureLevel(3),
+      level: featureLevel(latestLevel + 1),
     });
     encoder.end();
     const transfer = { snapshot: encoder.id(), offset: 0, chunk: encoder.drain() };
