@@ -8,10 +8,12 @@
 
 import { type LogIndex, noRevision, noStore, type StoreId } from "../base/ids.ts";
 import { between, type Random } from "../base/random.ts";
-import { removeSessions } from "../machine/sessions.ts";
+import { removeSessions, type Sessions } from "../machine/sessions.ts";
 import { applyJump, chooseJump } from "./jump.ts";
+import type { Keyspace } from "./keys/keyspace.ts";
 import type { EntryContext } from "./leases/lease-commands.ts";
 import { removeLease } from "./leases/leases.ts";
+import type { Reply } from "./operations/command.ts";
 import {
   type IdentityOperation,
   type IdentityReply,
@@ -20,7 +22,8 @@ import {
   type Successor,
   storeIdRange,
 } from "./operations/identity.ts";
-import type { Store } from "./store.ts";
+
+type Store = Keyspace & { readonly sessions: Sessions<Reply>; identity: StoreIdentity };
 
 export const randomStoreId = (random: Random): StoreId => between(random, storeIdRange);
 
