@@ -1,6 +1,6 @@
 /** Starts etcd, or a cluster of rusty-boat that speaks etcd's protocol, on loopback. */
 import { join } from "node:path";
-import { type Cluster, nodesOf, temporaryFolder, withCluster } from "./cluster.ts";
+import { type Cluster, type NodeState, nodesOf, temporaryFolder, withCluster } from "./cluster.ts";
 import { output, say, stopAtExit } from "./programs.ts";
 
 /** Calls `use` with the address for clients, and always stops the server. */
@@ -112,15 +112,27 @@ export const withRustyBoat =
     });
   };
 
-/** Kills the process of the leader, and starts the node again. */
-export async function killLeader(cluster: Cluster): Promise<void> {
-  // Without a leader, `cluster status` fails.
-  const nodes = await nodesOf(cluster).catch(() => []);
-  const leader = nodes.find(({ role }) => role === "leader");
-  if (leader === undefined) return;
+/** Throws if the cluster has no leader for 30 s. */
+async function waitForLeader(cluster: Cluster): Promise<NodeState> {
+  const deadline = performance.now() + 30_000;
+  for (;;) {
+    // Without a leader, `cluster status` fails.
+    const nodes = await nodesOf(cluster).catch(() => []);
+    const leader = nodes.find(({ role }) => role === "leader");
+    if (leader !== undefined) return leader;
+    if (performance.now() > deadline) throw new Error("the cluster has no leader to kill");
+    await Bun.sleep(100);
+  }
+}
+
+/** Kills the process of the leader, and starts the node again. Returns whether the load was still running at the kill. */
+export async function killLeader(cluster: Cluster, isLoaded: () => boolean): Promise<boolean> {
+  const leader = await waitForLeader(cluster);
   say(`killing the leader, node ${leader.id}`);
   const control = (action: string): Promise<string> =>
     output([cluster.program, "cluster", action, `${leader.id}`, "--data", cluster.folder]);
   await control("kill");
+  const wasLoaded = isLoaded();
   await control("restart");
+  return wasLoaded;
 }

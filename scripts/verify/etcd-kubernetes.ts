@@ -21,7 +21,7 @@ const { flags } = parseCommandLine({
   name: "verify etcd-kubernetes",
   description: `Runs the API server of Kubernetes on a cluster of three nodes, whose leader is killed three times. kubectl creates
 objects, lists them in pages, deletes them, and watches all changes. Needs micromamba, which installs both programs
-from conda-forge. Exit code 1: an object is missing, or the watch has a gap.`,
+from conda-forge. Exit code 1: an object is missing, the watch has a gap, or a kill came too late.`,
   flags: {
     objects: integer("number of objects", { default: 5000 }),
   },
@@ -203,16 +203,17 @@ async function verify(server: ApiServer, cluster: Cluster): Promise<readonly str
   };
   const { metadata } = JSON.parse(await server.kubectl("get", `--raw=${objectsPath}?limit=1`));
   using watch = new ObjectWatch(server, metadata.resourceVersion);
+  let kills = 0;
   /** Kills the leader whenever the watch has seen that many changes per object. */
   const killDuring = async (work: Promise<void>, shares: readonly number[]): Promise<void> => {
-    const ended = work.then(
-      () => true,
-      () => true,
-    );
+    let isWorking = true;
+    const ended = Promise.allSettled([work]).then(() => {
+      isWorking = false;
+    });
     for (const share of shares) {
-      while (watch.changeCount < share * objectCount)
-        if (await Promise.race([ended, Bun.sleep(20)])) break;
-      await killLeader(cluster);
+      while (isWorking && watch.changeCount < share * objectCount)
+        await Promise.race([ended, Bun.sleep(20)]);
+      if (await killLeader(cluster, () => isWorking)) kills += 1;
     }
     await work;
   };
@@ -228,6 +229,7 @@ async function verify(server: ApiServer, cluster: Cluster): Promise<readonly str
   const left = await watch.findOthers("ADDED DELETED");
   expect(left.length === 0, `the watch has not seen the deletion of ${left.length} objects`);
   expect((await listNames(server)).length === 0, "deleted objects are listed");
+  expect(kills === 3, `only ${kills} of 3 leaders were killed while kubectl ran; raise --objects`);
   return problems;
 }
 

@@ -1,11 +1,10 @@
 /** `bun run verify etcd-robustness`: builds and runs etcd/robustness/main.go. */
 
-import { copyFileSync, mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { integer, parseCommandLine } from "../shared/command-line.ts";
 import { killLeader, withRustyBoat } from "../shared/etcd-servers.ts";
-import { cache, etcdVersion } from "../shared/go-programs.ts";
-import { buildExecutable, output, say } from "../shared/programs.ts";
+import { etcdVersion, prepareGoProgram } from "../shared/go-programs.ts";
+import { buildExecutable, fail, say } from "../shared/programs.ts";
 
 /** Longer than an election and the restart of a node. */
 const killEveryMs = 4000;
@@ -14,27 +13,15 @@ const { flags } = parseCommandLine({
   name: "verify etcd-robustness",
   description: `Judges a cluster of three nodes with etcd's robustness tests: its generated requests, and its model of correct
 responses. The requests of etcd's own users and those of Kubernetes are sent while the leader is killed every few
-seconds. A third run compacts the store all the time, without failures. Needs Go. Exit code 1: a response is wrong.`,
+seconds. A third run compacts the store all the time, without failures. Needs Go. Exit code 1: a response is wrong,
+the checker has reached no verdict, or no leader was killed.`,
   flags: {
     seconds: integer("length of each run", { default: 20 }),
   },
 });
 const seconds = flags.seconds;
 
-async function buildChecker(): Promise<string> {
-  const folder = join(cache, `robustness-${etcdVersion}`);
-  mkdirSync(folder, { recursive: true });
-  copyFileSync(join(import.meta.dir, "etcd", "robustness", "main.go"), join(folder, "main.go"));
-  writeFileSync(join(folder, "go.mod"), "module robustness\n");
-  say("building etcd's robustness tests: some minutes at the first time");
-  const go = (...words: string[]): Promise<string> => output(["go", "-C", folder, ...words]);
-  await go("get", `go.etcd.io/etcd/tests/v3@v${etcdVersion}`);
-  await go("mod", "tidy");
-  await go("build", "-o", "robustness", ".");
-  return join(folder, "robustness");
-}
-
-/** Returns whether all responses are correct. */
+/** Returns whether all responses are correct, and a leader was killed if that is part of the run. */
 const verify = (checker: string, traffic: string, isCompacting: boolean): Promise<boolean> =>
   withRustyBoat(3)(async (address, cluster) => {
     say(`requests of ${traffic}${isCompacting ? ", with compactions" : ""}`);
@@ -44,18 +31,27 @@ const verify = (checker: string, traffic: string, isCompacting: boolean): Promis
     if (isCompacting) words.push("-compact");
     const child = Bun.spawn([checker, ...words], { stdout: "inherit", stderr: "inherit" });
     const endsAt = performance.now() + 1000 * seconds;
+    const isLoaded = (): boolean => child.exitCode === null && performance.now() < endsAt;
+    let kills = 0;
     while (!isCompacting && performance.now() + killEveryMs < endsAt) {
       await Promise.race([Bun.sleep(killEveryMs), child.exited]);
       if (child.exitCode !== null) break;
-      await killLeader(cluster);
+      if (await killLeader(cluster, isLoaded)) kills += 1;
     }
-    return (await child.exited) === 0;
+    if (!isCompacting) say(`leaders killed during the requests: ${kills}`);
+    return (await child.exited) === 0 && (isCompacting || kills > 0);
   });
 
 async function main(): Promise<void> {
   if (Bun.which("go") === null) return say("skipped: Go is not installed");
   await buildExecutable();
-  const checker = await buildChecker();
+  const program = await prepareGoProgram(
+    join(import.meta.dir, "etcd", "robustness"),
+    [`go.etcd.io/etcd/tests/v3@v${etcdVersion}`],
+    "some minutes",
+  );
+  if (program.kind === "unavailable") fail(program.reason);
+  const checker = join(program.folder, "robustness");
   const results = [
     await verify(checker, "etcd", false),
     await verify(checker, "kubernetes", false),

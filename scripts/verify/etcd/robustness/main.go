@@ -33,6 +33,8 @@ func main() {
 	seconds := flag.Int("seconds", 20, "")
 	compact := flag.Bool("compact", false, "compact the store all the time, and check no watches")
 	html := flag.String("html", "", "file for a picture of the history, if it is not linearizable")
+	// Each write without a response can double the search for an order. With etcd's 200 ms, every election leaves dozens of them.
+	flag.DurationVar(&traffic.RequestTimeout, "timeout", 10*time.Second, "of a request")
 	flag.Parse()
 	hosts := strings.Split(*endpoints, ",")
 	logger := zap.Must(zap.Config{
@@ -168,8 +170,7 @@ func count(reports []report.ClientReport) (operations int, watchEvents int) {
 
 func fail(what string, result validate.Result) {
 	if result.Status == validate.Timeout || result.Status == validate.DeadlineExceeded {
-		fmt.Printf("%s: undecided, because too many requests had no response in time; repeat it on a machine with less load\n", what)
-		os.Exit(0)
+		check(fmt.Errorf("%s: undecided, because too many requests had no response in time", what))
 	}
 	if result.Status != validate.Success {
 		check(fmt.Errorf("%s: %s %s", what, result.Status, result.Message))
