@@ -37,7 +37,8 @@ test("the sample contains faults of all common kinds, and requests", () => {
     "torn-tails-cut": 20,
     "duplicates-after-restart": 10,
     chunks: 20,
-    streamed: 2000,
+    // About 100 for each seed. A change of the simulator moves the sum by some hundreds.
+    streamed: 3000,
     "streamed-large": 50,
     "reads-confirmed": 500,
     unknown: 200,
