@@ -209,9 +209,16 @@ function writeDocuments(): void {
   write("THIRD-PARTY-LICENSES", licenses.join("\n\n"));
 }
 
+function hashOfFolder(cwd: string): string {
+  const files = [...new Bun.Glob("**").scanSync({ cwd })].sort();
+  return files.map((file) => `${file} ${Bun.hash(readFileSync(join(cwd, file)))}`).join();
+}
+
 function replaceLibrary(): void {
   const library = join(root, "dist", "library");
   try {
+    // A test or a command may be reading it.
+    if (existsSync(library) && hashOfFolder(library) === hashOfFolder(folder)) return;
     if (existsSync(library)) renameSync(library, join(aside, "previous"));
     renameSync(folder, library);
   } catch (error) {

@@ -2,14 +2,15 @@
  * Starts clusters of the built executable on loopback, and runs its own load generator against
  * them.
  */
-import { mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { rmSync } from "node:fs";
 import { must } from "../../src/base/assert.ts";
 import type { ClientTarget } from "../../src/connection/client.ts";
 import { readClusterFile } from "../../src/devcluster/cluster-file.ts";
 import { followSecretFile, secretPath } from "../../src/platform/secret-file.ts";
+import { temporaryFolder } from "./leftovers.ts";
 import { executable, output, stopAtExit } from "./programs.ts";
+
+export { temporaryFolder };
 
 /** Outside the range of commonly used ports. */
 export const usualBasePort = 17_700;
@@ -43,20 +44,6 @@ export type Cluster = {
   /** The build of rusty-boat that runs the nodes and sends the requests. */
   readonly program: string;
 };
-
-const folders: string[] = [];
-
-/** Removed when this process ends. */
-export function temporaryFolder(): string {
-  if (folders.length === 0) process.once("exit", removeFolders);
-  const folder = mkdtempSync(join(tmpdir(), "rusty-boat-measure-"));
-  folders.push(folder);
-  return folder;
-}
-
-function removeFolders(): void {
-  for (const folder of folders) rmSync(folder, { recursive: true, force: true });
-}
 
 /** Starts a cluster, runs `work`, and always removes the cluster and its directory. */
 export async function withCluster<T>(

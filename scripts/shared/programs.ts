@@ -37,11 +37,11 @@ export async function outputOf(
 const exit = (_: string, signal: number): never => process.exit(128 + signal);
 
 /** Calls `stop` if this process ends, also by a signal: child processes would survive it. Returns a function that cancels that. */
-export function stopAtExit(stop: () => void): () => void {
+export function stopAtExit(stop: () => void, { isLast = false } = {}): () => void {
   const signals = ["SIGINT", "SIGTERM", "SIGHUP"] as const;
   for (const signal of signals) process.on(signal, exit);
-  // Before temporary folders are removed.
-  process.prependOnceListener("exit", stop);
+  if (isLast) process.once("exit", stop);
+  else process.prependOnceListener("exit", stop);
   return () => {
     for (const signal of signals) process.off(signal, exit);
     process.off("exit", stop);

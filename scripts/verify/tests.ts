@@ -1,16 +1,15 @@
-/** `bun run verify tests`: runs `bun test` once for each suite, and adds up the results. */
+/** `bun run verify tests`: runs the suites, several files at a time, and adds up the results. */
 
-import { mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { closeSync, openSync, readFileSync, rmSync } from "node:fs";
+import { availableParallelism } from "node:os";
 import { join } from "node:path";
-import { parseCommandLine } from "../shared/command-line.ts";
-import { output, root } from "../shared/programs.ts";
+import { parseCommandLine, toggle } from "../shared/command-line.ts";
+import { killIfRunning, killLeftovers, temporaryFolder } from "../shared/leftovers.ts";
+import { buildExecutable, buildLibrary, root, stopAtExit } from "../shared/programs.ts";
+import { buildRelease, hasRelease, releaseNames } from "../shared/releases.ts";
 
 /** Ends a test that hangs. No test depends on the speed of the machine. */
 const testMsMax = 600_000;
-
-/** Each list of arguments is one `bun test`. They run at the same time. */
-type Suite = { readonly name: string; readonly lanes: readonly (readonly string[])[] };
 
 /** Unit tests that simulate thousands of runs. They stay in their folders, where `bun run verify mutants` finds them. */
 const longUnitTests = [
@@ -40,59 +39,33 @@ const longUnitTests = [
   "tests/unit/embedded/open.test.ts",
 ];
 
-/** Tests with real processes wait most of the time. These share no port with the others, and do not use dist/library. */
-const secondLane = [
-  "backup",
-  "deploy",
-  "doctor",
-  "etcd-client",
-  "etcd-compared",
-  "etcd-members",
-  "etcd",
-  "format1-rules",
-  "gateway-lifecycle",
-  "gateway",
-  "hosts",
-  "kill-leader",
-  "learned-members",
-  "lock-sigterm",
-  "maelstrom",
-  "moved-nodes",
-  "named-keys",
-  "operations",
-  "quota",
-  "relay",
-  "released-data",
-  "restored",
-  "rolling-upgrade",
-].map((name) => `tests/cluster/${name}.test.ts`);
+/** They start first, so that no lane is left with one of them at the end. */
+const slowFiles = /\/(install|release|package|rolling-upgrade|compatibility|console|recipes)\b/;
 
-const suites: readonly Suite[] = [
-  {
-    name: "quick",
-    lanes: [
-      [
-        "--parallel=2",
-        ...longUnitTests.map((file) => `--path-ignore-patterns=${file}`),
-        "tests/tidy.test.ts",
-        "tests/documents.test.ts",
-        "tests/unit/",
-        "tests/contract/",
-        "tests/scenarios/",
-        "tests/mutants/",
-      ],
-    ],
-  },
-  { name: "browser", lanes: [["tests/browser/"]] },
-  { name: "simulation", lanes: [["--parallel=2", "tests/simulation/", ...longUnitTests]] },
-  {
-    name: "cluster",
-    lanes: [
-      [...secondLane.map((file) => `--path-ignore-patterns=${file}`), "tests/cluster/"],
-      secondLane.map((file) => `./${file}`),
-    ],
-  },
-];
+/** One process of `bun test`. */
+type Job = { readonly name: string; readonly words: readonly string[] };
+
+const filesIn = (folder: string): readonly string[] =>
+  [...new Bun.Glob(`${folder}/**/*.test.ts`).scanSync(root)].sort();
+
+const jobsOf = (files: readonly string[]): Job[] =>
+  files
+    .toSorted((a, b) => Number(slowFiles.test(b)) - Number(slowFiles.test(a)))
+    .map((file) => ({ name: file, words: [`./${file}`] }));
+
+const quickJob: Job = {
+  name: "quick tests",
+  words: [
+    "--parallel=2",
+    ...longUnitTests.map((file) => `--path-ignore-patterns=${file}`),
+    "tests/tidy.test.ts",
+    "tests/documents.test.ts",
+    "tests/unit/",
+    "tests/contract/",
+    "tests/scenarios/",
+    "tests/mutants/",
+  ],
+};
 
 type Counts = { passed: number; failed: number; skipped: number };
 
@@ -109,63 +82,105 @@ function countsIn(report: string): Counts | null {
   return { passed: tests - failures - skipped, failed: failures, skipped };
 }
 
-async function runLane(words: readonly string[], outfile: string): Promise<Counts> {
+/** Each job has its own folder for temporary files and its own process group, which show what it has left running. */
+async function runJob({ name, words }: Job): Promise<Counts> {
+  const folder = temporaryFolder();
+  const [report, log] = [join(folder, "report.xml"), join(folder, "output.txt")];
+  const logFd = openSync(log, "a");
+  const began = performance.now();
   const child = Bun.spawn(
     [
       ...[process.execPath, "test", "--only-failures"],
-      ...["--reporter=junit", `--reporter-outfile=${outfile}`, `--timeout=${testMsMax}`],
+      ...["--reporter=junit", `--reporter-outfile=${report}`, `--timeout=${testMsMax}`],
       ...words,
     ],
     {
-      cwd: root,
-      env: { VERIFY_BASE_PORT: "29000", ...process.env },
-      stdin: "ignore",
-      stdout: "inherit",
-      stderr: "inherit",
+      ...{ cwd: root, detached: true, stdio: ["ignore", logFd, logFd] },
+      env: { ...environment, TMPDIR: folder },
     },
   );
+  closeSync(logFd);
+  const kill = (): void => {
+    killIfRunning(-child.pid);
+    killLeftovers([folder], null);
+  };
+  const cancel = stopAtExit(kill);
   const code = await child.exited;
-  const counts = await Bun.file(outfile)
+  cancel();
+  kill();
+  const counts = (await Bun.file(report)
     .text()
-    .then(countsIn, () => null);
-  if (counts === null) return { passed: 0, failed: 1, skipped: 0 };
+    .then(countsIn, () => null)) ?? { passed: 0, failed: 1, skipped: 0 };
   // A file that cannot be loaded fails the run without a failed test.
   if (code !== 0 && counts.failed === 0) counts.failed = 1;
+  const text = readFileSync(log, "utf8");
+  const seconds = ((performance.now() - began) / 1000).toFixed(1);
+  const cpuSeconds = (Number(child.resourceUsage()?.cpuTime.total ?? 0) / 1e6).toFixed(1);
+  const times = `${seconds} s (processor: ${cpuSeconds} s)`;
+  const output = counts.failed > 0 ? text : text.replace(summaryLines, "");
+  process.stdout.write(`${name}: ${formatCounts(counts)}, ${times}\n${output}`);
+  rmSync(folder, { recursive: true, force: true });
   return counts;
 }
 
-const { operands: wanted } = parseCommandLine({
-  name: "verify tests",
-  description: `Runs the tests (default: all suites). Tests in one process run in parallel. Tests with real processes follow, two
-files at a time. The last line is the total.`,
-  operands: { placeholder: "[SUITE…]", choices: suites.map(({ name }) => name) },
-});
+/** What `bun test` prints in every run. */
+const summaryLines =
+  /^(bun test v.*|tests\/\S+:| *\d+ (pass|skip|fail|expect\(\) calls)|Ran \d+ .*|)\n/gm;
 
-const folder = mkdtempSync(join(tmpdir(), "rusty-boat-tests-"));
+const formatCounts = ({ passed, failed, skipped }: Counts): string =>
+  `${passed} passed, ${failed} failed, ${skipped} skipped`;
+
+const suites = ["quick", "browser", "simulation", "cluster"] as const;
+
+const { operands, flags } = parseCommandLine({
+  name: "verify tests",
+  description: `Runs the tests (default: all suites). The quick suite runs first. Then the files of the others run side by side,
+two for each processor. The last line is the total.`,
+  operands: { placeholder: "[SUITE…]", choices: suites },
+  flags: {
+    soak: toggle("the tests with real processes have their full size (docs/verification.md)"),
+  },
+});
+const isWanted = (suite: (typeof suites)[number]): boolean =>
+  operands.length === 0 || operands.includes(suite);
+const environment = {
+  VERIFY_BASE_PORT: "29000",
+  ...(flags.soak ? { TEST_SOAK: "1" } : {}),
+  ...process.env,
+};
+
 const total: Counts = { passed: 0, failed: 0, skipped: 0 };
-try {
-  for (const suite of suites.filter(({ name }) => wanted.length === 0 || wanted.includes(name))) {
-    const began = performance.now();
-    // Otherwise two lanes would build it at the same time.
-    if (suite.lanes.length > 1)
-      await output([
-        process.execPath,
-        join(root, "scripts", "build", "executable.ts"),
-        "--if-stale",
-      ]);
-    const runs = suite.lanes.map((words, at) =>
-      runLane(words, join(folder, `${suite.name}-${at}.xml`)),
-    );
-    for (const counts of await Promise.all(runs)) {
-      total.passed += counts.passed;
-      total.failed += counts.failed;
-      total.skipped += counts.skipped;
-    }
-    const seconds = ((performance.now() - began) / 1000).toFixed(1);
-    process.stdout.write(`${suite.name} tests took ${seconds} s\n`);
+
+/** Takes jobs from the first queue that has one, until all are empty. */
+async function runLane(...queues: Job[][]): Promise<void> {
+  for (;;) {
+    const job = queues.find(({ length }) => length > 0)?.shift();
+    if (job === undefined) return;
+    const counts = await runJob(job);
+    for (const name of ["passed", "failed", "skipped"] as const) total[name] += counts[name];
   }
-} finally {
-  rmSync(folder, { recursive: true, force: true });
 }
-process.stdout.write(`${total.passed} passed, ${total.failed} failed, ${total.skipped} skipped\n`);
+
+/** Otherwise several files would build the same at the same time. A test reports a build that fails. */
+async function buildPrograms(): Promise<void> {
+  const releases = isWanted("cluster") ? releaseNames.filter(hasRelease) : [];
+  await Promise.allSettled([buildExecutable().then(buildLibrary), ...releases.map(buildRelease)]);
+}
+
+const began = performance.now();
+if (isWanted("quick")) await runLane([quickJob]);
+const computing = jobsOf(
+  isWanted("simulation") ? [...filesIn("tests/simulation"), ...longUnitTests] : [],
+);
+const waiting = jobsOf(
+  (["cluster", "browser"] as const).filter(isWanted).flatMap((name) => filesIn(`tests/${name}`)),
+);
+if (waiting.length > 0) await buildPrograms();
+// Tests with real processes wait most of the time. One lane in four fills these gaps with simulations.
+const lanes = Array.from({ length: Math.min(8, 2 * availableParallelism()) }, (_, at) =>
+  at % 4 === 0 ? runLane(computing, waiting) : runLane(waiting, computing),
+);
+await Promise.all(lanes);
+process.stdout.write(`the tests took ${Math.round((performance.now() - began) / 1000)} s\n`);
+process.stdout.write(`${formatCounts(total)}\n`);
 process.exitCode = total.failed === 0 ? 0 : 1;

@@ -17,7 +17,7 @@ let cluster: RealCluster;
 
 beforeAll(async () => {
   await buildExecutable();
-  cluster = await RealCluster.up({ size: 3, basePort: 17_610 });
+  cluster = await RealCluster.up({ size: 3, basePort: 17_590 });
 });
 
 afterAll(() => cluster?.destroy());
@@ -87,7 +87,7 @@ test("values are stored unchanged, and a retry with the same request id is appli
 
 test("each key permits only what its role may do, and the errors say so", async () => {
   const folder = temporaryFolder();
-  const nodes = ["--nodes", "127.0.0.1:17610", "--timeout", "1s", "--data", folder];
+  const nodes = ["--nodes", "127.0.0.1:17590", "--timeout", "1s", "--data", folder];
   const withKey = async (role: string, ...words: readonly string[]) => {
     const { stdout } = await runExecutable([
       "cluster",

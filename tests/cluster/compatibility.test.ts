@@ -33,7 +33,7 @@ import {
   listPackage,
   listResults,
 } from "../harness/public-surface.ts";
-import { buildExecutable, executable, runProgram } from "../harness/real-cluster.ts";
+import { buildExecutable, executable, isSoak, runProgram } from "../harness/real-cluster.ts";
 
 const root = join(import.meta.dir, "../..");
 const basePort = 24301;
@@ -42,8 +42,8 @@ const readListing = () => readFileSync(listingPath, "utf8").split("\n").filter(B
 const document = readFileSync(join(root, "docs/compatibility.md"), "utf8");
 
 const isUpdate = process.env["UPDATE_SURFACE"] === "1";
-/** An update does not need the releases. */
-const releases = isUpdate ? [] : releaseNames;
+/** The last release has passed this comparison with the earlier ones, and runs all their lines. An update needs no release. */
+const releases = isUpdate ? [] : releaseNames.slice(isSoak ? 0 : -1);
 const released = new Map<ReleaseName, Promise<readonly LineResult[]>>();
 let results: readonly LineResult[];
 let metrics = "";

@@ -14,12 +14,13 @@ import { getOperation, putOperation } from "../../src/store/operations/command.t
 import {
   buildExecutable,
   eventually,
+  isSoak,
   keyOf,
   RealCluster,
   request,
 } from "../harness/real-cluster.ts";
 
-const datagramsEach = 100_000;
+const datagramsEach = isSoak ? 100_000 : 30_000;
 const burst = 50;
 
 let cluster: RealCluster;

@@ -1,14 +1,14 @@
 /**
- * Kills the leader of five real nodes ten times under load. No acknowledged write is lost, no read returns
+ * Kills the leader of five real nodes again and again under load. No acknowledged write is lost, no read returns
  * an older value than before, and the history of keys shared by many clients is linearizable.
  */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { seededRandom } from "../../src/base/random.ts";
 import { CounterWorkload } from "../harness/counters.ts";
-import { buildExecutable, eventually, RealCluster } from "../harness/real-cluster.ts";
+import { buildExecutable, eventually, isSoak, RealCluster } from "../harness/real-cluster.ts";
 import { SharedKeys } from "../harness/shared-keys.ts";
 
-const kills = 10;
+const kills = isSoak ? 10 : 4;
 const writers = 8;
 const readers = 4;
 
@@ -33,8 +33,10 @@ test(`the leader is killed ${kills} times under load`, async () => {
     const leader = await cluster.leader();
     process.kill(await cluster.pid(leader), "SIGKILL");
     await cluster.leader(leader);
-    const before = counters.writes;
-    await eventually("writes succeed again", () => (counters.writes > before + 20 ? "yes" : null));
+    const [writes, committed] = [counters.writes + 20, shared.counts.committed + 500 / kills];
+    await eventually("writes succeed again", () =>
+      counters.writes > writes && shared.counts.committed > committed ? "yes" : null,
+    );
     expect((await cluster.runClusterCommand("restart", `${leader}`)).exit).toBe(0);
   }
   await counters.verify();

@@ -13,10 +13,10 @@ const folder = temporaryFolder();
 /** Ports that no other test uses. */
 const adapted = (text: string): string =>
   text
-    .replaceAll("7101", "7861")
-    .replaceAll("7100", "7860")
-    .replaceAll("7099", "7859")
-    .replaceAll("2379", "7862")
+    .replaceAll("7101", "7841")
+    .replaceAll("7100", "7840")
+    .replaceAll("7099", "7839")
+    .replaceAll("2379", "7842")
     .replaceAll(/\bdb-(\d):/g, "127.0.0.$1:");
 
 const programs: Readonly<Record<string, string>> = {

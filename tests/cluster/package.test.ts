@@ -12,7 +12,7 @@ import { buildExecutable, RealCluster, temporaryFolder } from "../harness/real-c
 
 const root = join(import.meta.dir, "../..");
 const folder = temporaryFolder();
-const basePort = 17_450;
+const basePort = 17_550;
 
 /** Installs a program from npm; null if that is impossible. */
 const install = (name: string, program = name.replace(/@.*/, "")): string | null => {

@@ -1,17 +1,17 @@
 /** `cluster recover` with real processes, after two of three nodes were lost. */
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import {
   buildExecutable,
   eventually,
   RealCluster,
   runExecutable,
+  temporaryFolder,
 } from "../harness/real-cluster.ts";
 
 let old: RealCluster;
-const folder = mkdtempSync(join(tmpdir(), "rusty-boat-recover-"));
+const folder = temporaryFolder();
 const out = join(folder, "recovered");
 const keys = 200;
 

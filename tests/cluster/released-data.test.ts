@@ -8,6 +8,7 @@ import {
   buildExecutable,
   eventually,
   executable,
+  isSoak,
   runExecutable,
   temporaryFolder,
 } from "../harness/real-cluster.ts";
@@ -70,6 +71,8 @@ for (const { name, release, hasSnapshots, basePort } of fixtures) {
     expect(JSON.parse(output).converted).toEqual([]);
   });
 
+  // The same as the fixture, in files that are no copy.
+  if (!isSoak && !hasSnapshots) continue;
   const title = `a folder that ${release} writes ${hasSnapshots ? "with" : "without"} snapshots opens`;
   test.skipIf(!hasRelease(release))(`${title}${skippedWithout(release)}`, async () => {
     const folder = newFolder();

@@ -1,6 +1,5 @@
 /** Nodes and clients of the released commit f6f3598a together with those of this tree (docs/compatibility.md). */
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
-import { rmSync } from "node:fs";
 import { join } from "node:path";
 import {
   buildRelease,
@@ -9,88 +8,34 @@ import {
   skippedWithout,
 } from "../../scripts/shared/releases.ts";
 import { connect } from "../../src/index.ts";
-import { ensureSecretFile } from "../../src/platform/secret-file.ts";
+import { latestLevel } from "../../src/machine/feature-level.ts";
+import { mixedCluster } from "../harness/mixed-cluster.ts";
 import {
   buildExecutable,
   eventually,
   executable,
   RealCluster,
   runProgram,
-  temporaryFolder,
 } from "../harness/real-cluster.ts";
-
-const ids = [1, 2, 3];
-const addressOf = (id: number): string => `127.0.0.1:${21_100 + id}`;
 
 describe.skipIf(!hasRelease("f6f3598a"))(
   `a cluster of f6f3598a${skippedWithout("f6f3598a")}`,
   () => {
-    const folder = temporaryFolder();
-    const secretFile = join(folder, "secret");
-    const url = ids.map(addressOf).join(",");
-    const processes = new Map<number, Bun.Subprocess>();
+    const cluster = mixedCluster(21_100, ["--snapshot-every", "1000"]);
+    const { ids, folder, secretFile, url, nodeWords, logOf } = cluster;
+    const { run, status, start, stop, caughtUp, restart } = cluster;
     let released: Release;
     let oldLibrary: { connect: typeof connect };
-
-    const nodeWords = (id: number): string[] => [
-      ...["node", "--id", `${id}`, "--listen", addressOf(id), "--data", join(folder, `${id}`)],
-      ...["--secret-file", secretFile, "--snapshot-every", "1000"],
-      ...(ids.includes(id)
-        ? ["--peers", ids.map((one) => `${one}=${addressOf(one)}`).join(",")]
-        : ["--join", url]),
-    ];
-    const logOf = (id: number) => Bun.file(join(folder, `${id}.txt`));
-    const start = (id: number, program: string): void => {
-      rmSync(logOf(id).name!, { force: true });
-      processes.set(
-        id,
-        Bun.spawn([program, ...nodeWords(id)], { stdout: logOf(id), stderr: logOf(id) }),
-      );
-    };
-    const stop = async (id: number): Promise<void> => {
-      processes.get(id)?.kill("SIGTERM");
-      await processes.get(id)?.exited;
-    };
-    const run = (program: string, ...words: string[]) =>
-      runProgram(program, [...words, "--nodes", url, "--secret-file", secretFile]);
-    const status = async () =>
-      JSON.parse((await run(executable, "cluster", "status", "--json")).stdout);
-
-    /** Waits until the node has applied what was committed when it came back. */
-    async function caughtUp(id: number): Promise<void> {
-      let target: number | undefined;
-      await eventually(
-        `node ${id} catches up`,
-        async () => {
-          const { nodes, leader } = await status();
-          target ??= nodes.find((node) => node.id === leader)?.commit;
-          return target !== undefined && nodes.find((node) => node.id === id)?.applied >= target
-            ? true
-            : null;
-        },
-        60_000,
-      );
-    }
-
-    async function restart(id: number, program: string): Promise<void> {
-      await stop(id);
-      start(id, program);
-      await caughtUp(id);
-    }
 
     beforeAll(async () => {
       await buildExecutable();
       released = await buildRelease("f6f3598a");
       oldLibrary = await import(join(released.library!, "index.js"));
-      ensureSecretFile(secretFile);
       for (const id of ids) start(id, released.executable);
       for (const id of ids) await caughtUp(id);
     });
 
-    afterAll(async () => {
-      await Promise.all([...processes.keys()].map(stop));
-      rmSync(folder, { recursive: true, force: true });
-    });
+    afterAll(cluster.stopAll);
 
     /** Calls of every kind that the released library has. */
     async function expectAllCallsToWork(open: typeof connect, prefix: string): Promise<void> {
@@ -167,7 +112,7 @@ describe.skipIf(!hasRelease("f6f3598a"))(
         expect(await status()).toMatchObject({ level: 1, possibleLevel: 1, heldBackBy: [2] });
         await restart(2, executable);
         expect((await run(executable, "cluster", "upgrade")).stdout).toBe(
-          "raised the feature level from 1 to 2\n",
+          `raised the feature level from 1 to ${latestLevel}\n`,
         );
         await countOn(10);
       } finally {
@@ -191,7 +136,7 @@ describe.skipIf(!hasRelease("f6f3598a"))(
         /^Node \d leads/,
       );
       expect((await run(executable, "cluster", "upgrade")).stdout).toBe(
-        "the feature level is 2 already\n",
+        `the feature level is ${latestLevel} already\n`,
       );
     });
 
@@ -271,8 +216,8 @@ describe.skipIf(!hasRelease("f6f3598a"))(
       await old.interrupt();
       const cluster = await RealCluster.up({ size: 3, basePort: 21_111, folder: old.folder });
       try {
-        await eventually("level 2", async () =>
-          (await cluster.status())["level"] === 2 ? true : null,
+        await eventually("the latest level", async () =>
+          (await cluster.status())["level"] === latestLevel ? true : null,
         );
       } finally {
         await cluster.destroy();

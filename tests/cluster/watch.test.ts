@@ -23,7 +23,7 @@ import {
 } from "../harness/real-cluster.ts";
 
 const size = 5;
-const basePort = 17_410;
+const basePort = 17_530;
 const kills = 5;
 const writers = 64;
 const writes = Number(process.env["RUSTY_BOAT_TEST_WRITES"] ?? 200_000);

@@ -11,6 +11,9 @@ export class EtcdJson {
     this.#headers = token === undefined ? {} : { authorization: token };
   }
 
+  /** The same user at another server. */
+  at = (address: string): EtcdJson => new EtcdJson(address, this.#headers["authorization"]);
+
   async attempt(path: string, request: object = {}): Promise<EtcdAnswer> {
     const response = await fetch(`http://${this.#address}/v3/${path}`, {
       ...{ method: "POST", body: JSON.stringify(request) },

@@ -1,7 +1,7 @@
 /** A cluster of real processes, started from the built executable. */
-import { mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { rmSync } from "node:fs";
 import { dirname, join } from "node:path";
+import { temporaryFolder } from "../../scripts/shared/leftovers.ts";
 import { must } from "../../src/base/assert.ts";
 import { decodeUtf8, encodeUtf8, toBinaryString } from "../../src/base/bytes.ts";
 import { millis, nodeId } from "../../src/base/ids.ts";
@@ -18,6 +18,12 @@ const root = dirname(dirname(import.meta.dir));
  * read the variable too.
  */
 export const datagramBytesMax = Number(process.env["RUSTY_BOAT_MTU"] ?? 60_000);
+
+/**
+ * `bun run verify tests cluster --soak` repeats faults more often, and runs the released commits of which the fixtures or a later
+ * release have the results.
+ */
+export const isSoak = process.env["TEST_SOAK"] === "1";
 
 export const executable = join(root, "dist", "rusty-boat");
 
@@ -59,7 +65,7 @@ export async function runProgram(
   return { exit: await child.exited, stdout, stderr };
 }
 
-export const temporaryFolder = (): string => mkdtempSync(join(tmpdir(), "rusty-boat-"));
+export { temporaryFolder };
 
 /** Calls `look` until it returns a value other than null. After `withinMs`, throws an error with `what`. */
 export async function eventually<T>(

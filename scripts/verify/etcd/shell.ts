@@ -1,6 +1,7 @@
 /** Runs command lines with `etcdctl` against one server, and returns what they print without what may differ between servers. */
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { killIfRunning } from "../../shared/leftovers.ts";
 import type { CommandLine } from "./command-list.ts";
 import { OutputNormalizer } from "./normalize.ts";
 
@@ -72,6 +73,8 @@ export class EtcdctlShell {
     }
     clearTimeout(timer);
     const exit = await child.exited;
+    // A process that has closed its output can still run.
+    killIfRunning(-child.pid);
     this.#rememberLease(output);
     const normalized = this.#normalizer.normalize(output);
     if (isLate) return `${normalized}\n(no end after ${runMsMax} ms)`;

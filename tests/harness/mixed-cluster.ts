@@ -1,0 +1,64 @@
+/** Three `node` processes, each of which can run the executable of another release. */
+import { rmSync } from "node:fs";
+import { join } from "node:path";
+import { ensureSecretFile } from "../../src/platform/secret-file.ts";
+import { eventually, executable, runProgram, temporaryFolder } from "./real-cluster.ts";
+
+/** Node `id` has the port `basePort + id`. A node above 3 joins. */
+export function mixedCluster(basePort: number, flags: readonly string[]) {
+  const ids = [1, 2, 3];
+  const folder = temporaryFolder();
+  const secretFile = join(folder, "secret");
+  ensureSecretFile(secretFile);
+  const addressOf = (id: number): string => `127.0.0.1:${basePort + id}`;
+  const url = ids.map(addressOf).join(",");
+  const peers = ids.map((id) => `${id}=${addressOf(id)}`).join(",");
+  const processes = new Map<number, Bun.Subprocess>();
+
+  const dataOf = (id: number): string => join(folder, `${id}`);
+  const nodeWords = (id: number): string[] => [
+    ...["node", "--id", `${id}`, "--listen", addressOf(id), "--data", dataOf(id)],
+    ...["--secret-file", secretFile, ...flags],
+    ...(ids.includes(id) ? ["--peers", peers] : ["--join", url]),
+  ];
+  const logOf = (id: number) => Bun.file(join(folder, `${id}.txt`));
+  const run = (program: string, ...words: string[]) =>
+    runProgram(program, [...words, "--nodes", url, "--secret-file", secretFile]);
+  const status = async () =>
+    JSON.parse((await run(executable, "cluster", "status", "--json")).stdout);
+
+  function start(id: number, program: string): void {
+    rmSync(logOf(id).name!, { force: true });
+    const streams = { stdout: logOf(id), stderr: logOf(id) };
+    processes.set(id, Bun.spawn([program, ...nodeWords(id)], streams));
+  }
+
+  async function stop(id: number): Promise<void> {
+    processes.get(id)?.kill("SIGTERM");
+    await processes.get(id)?.exited;
+  }
+
+  /** Waits until the node has applied what was committed when it came back. */
+  async function caughtUp(id: number): Promise<void> {
+    let target: number | undefined;
+    const look = async () => {
+      const { nodes, leader } = await status();
+      target ??= nodes.find((node) => node.id === leader)?.commit;
+      const applied = nodes.find((node) => node.id === id)?.applied;
+      return (target !== undefined && applied >= target) || null;
+    };
+    await eventually(`node ${id} catches up`, look, 60_000);
+  }
+
+  async function restart(id: number, program: string): Promise<void> {
+    await stop(id);
+    start(id, program);
+    await caughtUp(id);
+  }
+
+  const stopAll = () => Promise.all([...processes.keys()].map(stop));
+  return {
+    ...{ ids, folder, secretFile, url, peers, dataOf, nodeWords, logOf },
+    ...{ run, status, start, stop, stopAll, caughtUp, restart },
+  };
+}
