@@ -10,6 +10,7 @@ await runSubcommand({
     recipes: "transactions, queues, mirrors and rate limits on simulated clusters with faults",
     spec: "the TLA+ specification, with TLC (also `bun run spec`)",
     mutants: "whether the tests detect seeded bugs",
+    fuzz: "the parsers, with generated and damaged inputs",
     linearizable: "recorded histories (also `bun run linearizable`)",
     embedded: "embedded nodes of the packed library, on Node.js and Bun, with crashes",
     "etcd-commands": "the outputs of etcdctl, compared with etcd",

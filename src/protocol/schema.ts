@@ -23,12 +23,29 @@ import {
 } from "../base/ids.ts";
 import { packValue, unpackValue } from "./messagepack.ts";
 
+/** What a declaration consists of, without its conditions. Tests generate the messages of every declaration from it. */
+export type Form =
+  | { readonly kind: "integer"; readonly min: number; readonly max: number }
+  | { readonly kind: "choice"; readonly fields: readonly unknown[] }
+  | { readonly kind: "text" | "custom" }
+  | { readonly kind: "bytes"; readonly bytesMax: number }
+  | { readonly kind: "nullable" | "optional" | "recursive"; readonly inner: () => AnySchema }
+  | { readonly kind: "array"; readonly element: AnySchema; readonly lengthMax: number }
+  /** A struct has one variant, without a code. */
+  | {
+      readonly kind: "variants";
+      readonly variants: readonly { code?: number; members: Members }[];
+    };
+
+export type AnySchema = Pick<Schema<unknown>, "form" | "fromField">;
+
 export class Schema<Value> {
   /** `toField` returns a number, boolean, string, bytes, null, or an array of these. */
   constructor(
     readonly toField: (value: Value) => unknown,
     /** Returns `undefined` if the field is not valid. Never throws. */
     readonly fromField: (field: unknown) => Value | undefined,
+    readonly form: Form = { kind: "custom" },
   ) {}
 
   encode(value: Value): Uint8Array {
@@ -43,10 +60,14 @@ export class Schema<Value> {
 
   /** Rejects decoded values that do not fulfil the condition. */
   where(isValid: (value: Value) => boolean): Schema<Value> {
-    return new Schema<Value>(this.toField, (field) => {
-      const value = this.fromField(field);
-      return value !== undefined && isValid(value) ? value : undefined;
-    });
+    return new Schema<Value>(
+      this.toField,
+      (field) => {
+        const value = this.fromField(field);
+        return value !== undefined && isValid(value) ? value : undefined;
+      },
+      this.form,
+    );
   }
 
   /** The same fields for another type of value. `from` returns `undefined` if the value is not valid. */
@@ -60,6 +81,7 @@ export class Schema<Value> {
         const value = this.fromField(field);
         return value === undefined ? undefined : from(value);
       },
+      this.form,
     );
   }
 }
@@ -79,13 +101,16 @@ type Union<Cases> = {
 const unchanged = <Value>(value: Value): unknown => value;
 
 export const integer = <Value extends number = number>(min: number, max: number): Schema<Value> =>
-  new Schema<Value>(unchanged, (field) =>
-    Number.isInteger(field) &&
-    !Object.is(field, -0) &&
-    min <= (field as number) &&
-    (field as number) <= max
-      ? (field as Value)
-      : undefined,
+  new Schema<Value>(
+    unchanged,
+    (field) =>
+      Number.isInteger(field) &&
+      !Object.is(field, -0) &&
+      min <= (field as number) &&
+      (field as number) <= max
+        ? (field as Value)
+        : undefined,
+    { kind: "integer", min, max },
   );
 
 export const uint = integer(0, idLimits.uint48Max);
@@ -95,19 +120,29 @@ export const index = integer<LogIndex>(0, idLimits.uint48Max);
 export const revision = integer<Revision>(0, idLimits.uint48Max);
 export const term = integer<Term>(0, idLimits.uint48Max);
 export const level = integer<FeatureLevel>(1, idLimits.featureLevelMax);
-export const node = new Schema<NodeId>(unchanged, (field) => (isNodeId(field) ? field : undefined));
-
-export const boolean = new Schema<boolean>(unchanged, (field) =>
-  typeof field === "boolean" ? field : undefined,
+export const node = new Schema<NodeId>(
+  unchanged,
+  (field) => (isNodeId(field) ? field : undefined),
+  { kind: "integer", min: 1, max: idLimits.nodeIdMax },
 );
 
-export const text = new Schema<string>(unchanged, (field) =>
-  typeof field === "string" ? field : undefined,
+export const boolean = new Schema<boolean>(
+  unchanged,
+  (field) => (typeof field === "boolean" ? field : undefined),
+  { kind: "choice", fields: [false, true] },
+);
+
+export const text = new Schema<string>(
+  unchanged,
+  (field) => (typeof field === "string" ? field : undefined),
+  { kind: "text" },
 );
 
 export const bytes = (bytesMax: number): Schema<Uint8Array> =>
-  new Schema<Uint8Array>(unchanged, (field) =>
-    field instanceof Uint8Array && field.length <= bytesMax ? field : undefined,
+  new Schema<Uint8Array>(
+    unchanged,
+    (field) => (field instanceof Uint8Array && field.length <= bytesMax ? field : undefined),
+    { kind: "bytes", bytesMax },
   );
 
 const hasWideCharacter = /[^\0-\xff]/;
@@ -121,21 +156,22 @@ export const byteString = (bytesMax: number): Schema<string> =>
     },
     (field) =>
       field instanceof Uint8Array && field.length <= bytesMax ? toBinaryString(field) : undefined,
+    { kind: "bytes", bytesMax },
   );
 
 export const nullable = <Value>(schema: Schema<Value>): Schema<Value | null> =>
   new Schema<Value | null>(
     (value) => (value === null ? null : schema.toField(value)),
     (field) => (field === null ? null : schema.fromField(field)),
+    { kind: "nullable", inner: () => schema },
   );
-
-class Optional<Value> extends Schema<Value | undefined> {}
 
 /** A field that was added to a released message. Without it, the bytes are those that the earlier releases decode. */
 export const optional = <Value>(schema: Schema<Value>): Schema<Value | undefined> =>
-  new Optional<Value>(
+  new Schema<Value | undefined>(
     (value) => (value === undefined ? undefined : schema.toField(value)),
     schema.fromField,
+    { kind: "optional", inner: () => schema },
   );
 
 export function oneOf<Value extends string>(codes: Readonly<Record<Value, number>>): Schema<Value> {
@@ -145,6 +181,7 @@ export function oneOf<Value extends string>(codes: Readonly<Record<Value, number
   return new Schema<Value>(
     (value) => codes[value],
     (field) => (typeof field === "number" ? values[field] : undefined),
+    { kind: "choice", fields: Object.values(codes) },
   );
 }
 
@@ -170,6 +207,7 @@ export const array = <Element>(element: Schema<Element>, lengthMax: number) =>
       }
       return values;
     },
+    { kind: "array", element, lengthMax },
   );
 
 /** For a declaration that contains itself. */
@@ -177,6 +215,7 @@ export const recursive = <Value>(schema: () => Schema<Value>): Schema<Value> =>
   new Schema<Value>(
     (value) => schema().toField(value),
     (field) => schema().fromField(field),
+    { kind: "recursive", inner: schema },
   );
 
 export function struct<Value extends object>(shape: Shape<Value>): Schema<Struct<Value>> {
@@ -184,6 +223,7 @@ export function struct<Value extends object>(shape: Shape<Value>): Schema<Struct
   return new Schema<Struct<Value>>(
     (value) => pushFields(members, value, []),
     (field) => readFields(members, field, 0, {}) as Struct<Value> | undefined,
+    { kind: "variants", variants: [{ members }] },
   );
 }
 
@@ -213,6 +253,7 @@ export function union<Cases extends object>(
       const { kind, members } = variant;
       return readFields(members, field, 1, { kind }) as Union<Cases> | undefined;
     },
+    { kind: "variants", variants },
   );
 }
 
@@ -237,7 +278,8 @@ function readFields(
 ): object | undefined {
   if (!Array.isArray(fields)) return undefined;
   const count = fields.length - from;
-  const lacksOptional = count === members.length - 1 && members[count]?.[1] instanceof Optional;
+  const lacksOptional =
+    count === members.length - 1 && members[count]?.[1].form.kind === "optional";
   if (count !== members.length && !lacksOptional) return undefined;
   for (let at = 0; at < count; at++) {
     const [name, schema] = members[at]!;

@@ -1,0 +1,6 @@
+/** A sample of `bun run verify fuzz`: backups and imports. */
+import { testTargets } from "../../fuzz/sample.ts";
+import { backup } from "../../fuzz/targets/files.ts";
+import { imports } from "../../fuzz/targets/text.ts";
+
+testTargets([backup, 300], [imports, 600]);
