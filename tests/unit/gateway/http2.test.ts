@@ -1,13 +1,13 @@
 /** The HTTP/2 server for gRPC: the compression of headers, and flow control with a client of another implementation. */
-import { describe, expect, test } from "bun:test";
+import { describe, expect, spyOn, test } from "bun:test";
 import { once } from "node:events";
 import { connect } from "node:http2";
 import { type AddressInfo, createServer } from "node:net";
 import { Duplex } from "node:stream";
 import fc from "fast-check";
-import { encodeUtf8, fromHex } from "../../../src/base/bytes.ts";
+import { concat, encodeUtf8, fromHex } from "../../../src/base/bytes.ts";
 import { encodeHeaders, HeaderDecoder, HpackError } from "../../../src/gateway/etcd/grpc/hpack.ts";
-import { Http2Connection } from "../../../src/gateway/etcd/grpc/http2.ts";
+import { Http2Connection, Http2Stream } from "../../../src/gateway/etcd/grpc/http2.ts";
 
 const decode = (decoder: HeaderDecoder, hex: string) =>
   decoder.decode(fromHex(hex.replaceAll(" ", ""))!).map((header) => header.join(" "));
@@ -114,7 +114,7 @@ describe("a connection", () => {
   const pingData = [1, 2, 3, 4, 5, 6, 7, 8];
 
   /** Returns a function that sends a frame, and resolves with the next write of the server. Each request gets empty trailers. */
-  async function open() {
+  async function open(response = new Uint8Array(0)) {
     let written = Promise.withResolvers<Uint8Array>();
     const socket = new Duplex({
       read: () => undefined,
@@ -125,7 +125,10 @@ describe("a connection", () => {
     });
     const connection = new Http2Connection(socket, (stream) => ({
       onData: () => undefined,
-      onEnd: () => stream.end(new Uint8Array(0)),
+      onEnd: () => {
+        if (response.length > 0) stream.send(response);
+        stream.end(new Uint8Array(0));
+      },
       onCancel: () => undefined,
     }));
     connection.receive(encodeUtf8("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"));
@@ -153,6 +156,39 @@ describe("a connection", () => {
   test("serves a request with valid headers", async () => {
     const send = await open();
     expect(await send(headersFrame(`${valid} te=trailers`))).toEqual(frame(1, 5, 1, []));
+  });
+
+  const request = (stream: number) => frame(1, 5, stream, [0x83, 0x86, 0x84]);
+  const initialWindow = (bytes: number) => frame(4, 0, 0, [0, 4, 0, 0, 0, bytes]);
+  const settingsAck = frame(4, 1, 0, []);
+
+  test("sends as much as a new initial window, and an update of the stream, permit", async () => {
+    const send = await open(Uint8Array.of(1, 2, 3, 4, 5, 6));
+    expect(await send(concat([initialWindow(1), request(1)]))).toEqual(
+      concat([settingsAck, frame(0, 0, 1, [1])]),
+    );
+    expect(await send(initialWindow(3))).toEqual(concat([settingsAck, frame(0, 0, 1, [2, 3])]));
+    expect(await send(initialWindow(2))).toEqual(settingsAck);
+    expect(await send(frame(8, 0, 1, [0, 0, 0, 2]))).toEqual(frame(0, 0, 1, [4]));
+  });
+
+  test("visits its streams once for all settings and window updates that arrive together", async () => {
+    const send = await open(Uint8Array.of(1));
+    const requests = Array.from({ length: 100 }, (_, at) => request(2 * at + 1));
+    await send(concat([initialWindow(0), ...requests]));
+    using visit = spyOn(Http2Stream.prototype, "continue");
+    await send(concat(requests.flatMap(() => [initialWindow(0), frame(8, 0, 0, [0, 0, 0, 1])])));
+    await send(frame(8, 0, 1, [0, 0, 0, 1]));
+    expect(visit).toHaveBeenCalledTimes(requests.length + 1);
+  });
+
+  test("copies the parts of a block of headers once, however many they are", async () => {
+    const send = await open();
+    const parts = Array.from({ length: 1000 }, () => frame(9, 0, 1, [0x90]));
+    const frames = concat([frame(1, 1, 1, [0x83, 0x86, 0x84]), ...parts, frame(9, 4, 1, [])]);
+    using copy = spyOn(Uint8Array.prototype, "set");
+    expect(await send(frames)).toEqual(frame(1, 5, 1, []));
+    expect(copy.mock.calls.reduce((sum, [{ length }]) => sum + length, 0)).toBeLessThan(2000);
   });
 
   test("checks the headers after those that an earlier request had, too", async () => {

@@ -82,6 +82,13 @@ type Frame = {
 
 type Headers = readonly Header[];
 
+type OpenBlock = {
+  readonly stream: number;
+  readonly flags: number;
+  readonly parts: Uint8Array[];
+  bytes: number;
+};
+
 /** What a stream reports. */
 export type StreamHandler = {
   onData(bytes: Uint8Array): void;
@@ -101,7 +108,9 @@ export class Http2Connection {
   #lastStream = 0;
   #validHeaders: Headers = [];
   /** A block of headers whose continuation has not arrived. */
-  #openBlock: { readonly stream: number; readonly flags: number; bytes: Uint8Array } | null = null;
+  #openBlock: OpenBlock | null = null;
+  /** A window of all streams has changed. They continue once, after all frames that have arrived. */
+  #hasNewWindow = false;
   #unacknowledgedBytes = 0;
   #output: Frame[] = [];
   #isFlushScheduled = false;
@@ -111,8 +120,8 @@ export class Http2Connection {
   /** Later streams are ignored. */
   #lastServedStream = windowMax;
   #isClosed = false;
-  /** How much the client accepts. */
-  window = defaultWindow;
+  /** What the client has added to the initial window, less what was sent. */
+  credit = 0;
   initialStreamWindow = defaultWindow;
 
   constructor(socket: Duplex, onStream: (stream: Http2Stream, headers: Headers) => StreamHandler) {
@@ -136,6 +145,11 @@ export class Http2Connection {
       this.#continueStreams();
     });
     socket.on("close", () => this.#close());
+  }
+
+  /** How much the client accepts. */
+  get window(): number {
+    return defaultWindow + this.credit;
   }
 
   /** Whether the socket has sent nearly everything. */
@@ -244,6 +258,7 @@ export class Http2Connection {
       this.#received.length === 0 ? asUint8Array(bytes) : concat([this.#received, bytes]);
     try {
       this.#readFrames();
+      if (this.#hasNewWindow) this.#continueStreams();
     } catch (error) {
       const code =
         error instanceof Http2Error
@@ -354,19 +369,20 @@ export class Http2Connection {
     const unpadded = withoutPadding(payload, frameFlags);
     const bytes = (frameFlags & flags.priority) === 0 ? unpadded : unpadded.subarray(5);
     if ((frameFlags & flags.endHeaders) !== 0) return this.#onBlock(stream, frameFlags, bytes);
-    this.#openBlock = { stream, flags: frameFlags, bytes: bytes.slice() };
+    this.#openBlock = { stream, flags: frameFlags, parts: [bytes.slice()], bytes: bytes.length };
   }
 
   #onContinuation(stream: number, frameFlags: number, payload: Uint8Array): void {
     const block = this.#openBlock;
     if (block === null || block.stream !== stream)
       throw new Http2Error(errors.protocol, "a continuation has no beginning");
-    if (payload.length > 0) block.bytes = concat([block.bytes, payload]);
-    if (block.bytes.length > limits.headerBlockBytesMax)
+    if (payload.length > 0) block.parts.push(payload.slice());
+    block.bytes += payload.length;
+    if (block.bytes > limits.headerBlockBytesMax)
       throw new Http2Error(errors.protocol, "the headers are too large");
     if ((frameFlags & flags.endHeaders) === 0) return;
     this.#openBlock = null;
-    this.#onBlock(stream, block.flags, block.bytes);
+    this.#onBlock(stream, block.flags, concat(block.parts));
   }
 
   #onBlock(id: number, frameFlags: number, block: Uint8Array): void {
@@ -406,11 +422,10 @@ export class Http2Connection {
       if (isInvalid) throw new Http2Error(errors.protocol, `setting ${name} is invalid`);
       if (name !== settings.initialWindow) continue;
       if (value > windowMax) throw new Http2Error(errors.flowControl, "the window is too large");
-      for (const one of this.#streams.values()) one.window += value - this.initialStreamWindow;
       this.initialStreamWindow = value;
     }
     this.writeFrame(frameTypes.settings, flags.acknowledged, 0, new Uint8Array(0));
-    this.#continueStreams();
+    this.#hasNewWindow = true;
   }
 
   #onWindowUpdate(id: number, payload: Uint8Array): void {
@@ -419,7 +434,7 @@ export class Http2Connection {
     if (id !== 0) this.#checkKnown(id);
     const target = id === 0 ? this : this.#streams.get(id);
     if (target === undefined) return;
-    target.window += increment;
+    target.credit += increment;
     const isInvalid = increment === 0 || target.window > windowMax;
     if (isInvalid && id === 0) throw new Http2Error(errors.flowControl, "the window is invalid");
     if (isInvalid) {
@@ -428,10 +443,12 @@ export class Http2Connection {
       this.remove(id);
       return;
     }
-    this.#continueStreams();
+    if (target instanceof Http2Stream) target.continue();
+    else this.#hasNewWindow = true;
   }
 
   #continueStreams(): void {
+    this.#hasNewWindow = false;
     for (const stream of this.#streams.values()) stream.continue();
   }
 }
@@ -441,8 +458,8 @@ export class Http2Stream {
   readonly #id: number;
   handler: StreamHandler | null = null;
   hasClientEnded = false;
-  /** How much the client accepts. */
-  window: number;
+  /** As that of the connection. So a new initial window changes no stream. */
+  credit = 0;
   #unacknowledgedBytes = 0;
   /** Data that waits for the window, and after it the trailers. */
   #waiting: Uint8Array[] = [];
@@ -454,7 +471,11 @@ export class Http2Stream {
   constructor(connection: Http2Connection, id: number) {
     this.#connection = connection;
     this.#id = id;
-    this.window = connection.initialStreamWindow;
+  }
+
+  /** How much the client accepts. */
+  get window(): number {
+    return this.#connection.initialStreamWindow + this.credit;
   }
 
   /** Returns by how much to enlarge the window of the client. */
@@ -512,8 +533,8 @@ export class Http2Stream {
       if (length <= 0) return;
       const part = length === data.length ? data : data.subarray(0, length);
       connection.writeFrame(frameTypes.data, 0, this.#id, part);
-      this.window -= length;
-      connection.window -= length;
+      this.credit -= length;
+      connection.credit -= length;
       if (length === data.length) this.#waiting.shift();
       else this.#waiting[0] = data.subarray(length);
     }
