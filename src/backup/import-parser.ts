@@ -97,7 +97,7 @@ export class ImportParser {
   }
 
   #noteRevision(field: unknown): void {
-    const revision = Number(field);
+    const revision = Number(scalarText(field));
     if (isUint48(revision)) this.knownRevision = Math.max(this.knownRevision, revision);
   }
 
@@ -116,6 +116,10 @@ export class ImportParser {
     }
   }
 }
+
+/** The conversion of an object or an array could throw: it may have a field `toString`, or any depth. */
+const scalarText = (value: unknown): string =>
+  typeof value === "object" && value !== null ? "" : String(value);
 
 /** etcd's HTTP API writes its numbers as strings. */
 const isSet = (value: unknown): boolean =>
@@ -139,7 +143,7 @@ function detectFormat(fields: JsonFields): ImportFormat {
   if (typeof key !== "string" || typeof (value ?? "") !== "string") return "rusty-boat";
   if (etcdRevisions.some((name) => name in fields)) return "etcd";
   const isConsul = hasOnly(fields, ["key", "flags", "value", "namespace", "partition"]);
-  return isConsul && /^(\d+|null)$/.test(String(flags)) ? "consul" : "rusty-boat";
+  return isConsul && /^(\d+|null)$/.test(scalarText(flags)) ? "consul" : "rusty-boat";
 }
 
 /** Whether a field that should be base64 is plain text, and no other one is base64. */

@@ -144,6 +144,18 @@ test("lines of etcd that are decoded already stay text, with a warning", async (
   expect(stderr).toContain("all are imported as text");
 });
 
+test.each([
+  ["an object with a field toString", '{"toString":0}'],
+  ["a deep array", `${"[".repeat(100_000)}${"]".repeat(100_000)}`],
+])("%s in place of a revision or of flags is ignored", async (_, field) => {
+  const records = [
+    `{"header":{"revision":${field}}}`,
+    `{"key":"YQ==","value":"MQ==","mod_revision":${field}}`,
+    `{"key":"b","value":"2","flags":${field}}`,
+  ];
+  expect(await importText(records.join("\n"))).toMatchObject({ exit: 0, keys: { a: "1", b: "2" } });
+});
+
 test("--format overrides the fields", async () => {
   const keysOf = async (text: string, format: string) =>
     (await importText(text, ["--format", format])).keys;
