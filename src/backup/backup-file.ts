@@ -1,10 +1,11 @@
 /**
  * The files of a backup. Each is written once, and never changed.
  *
- *    000000000000042.20260301T120000.000Z.full                       all keys at revision 42
- *    000000000000043-000000000000057.20260301T120001.000Z.changes    all changes of these revisions
+ *    000000000000042.20260301T120000.000Z.OWNER.full                       all keys at revision 42
+ *    000000000000043-000000000000057.20260301T120001.000Z.OWNER.changes    all changes of these revisions
  *
- * The time, in UTC, is one by which the store had reached the last revision of the file.
+ * The time, in UTC, is one by which the store had reached the last revision of the file. OWNER is the id of the store, with
+ * `-from-PARENT` or `-upgraded` (see `FileOwner`). A store without an id leaves it out.
  *
  * BACKUP FILE, version 1. A sequence of blocks with the frame and the chain of checksums of a snapshot (storage/snapshot.ts).
  *
@@ -24,7 +25,7 @@
  */
 import { concat, emptyBytes, fromBinaryString, toBinaryString } from "../base/bytes.ts";
 import { exitCodes, OperatorError } from "../base/error.ts";
-import { isUint48, type Revision } from "../base/ids.ts";
+import { formatStoreId, isUint48, noStore, type Revision, type StoreId } from "../base/ids.ts";
 import { readU16, readU48, writeU16, writeU48 } from "../base/little-endian.ts";
 import {
   computeChecksum,
@@ -37,32 +38,67 @@ import {
 } from "../storage/record.ts";
 import { type ChangePage, changePageSchema } from "../store/watches/change-pages.ts";
 
+/** The store that a file belongs to. */
+export type FileOwner = {
+  readonly id: StoreId;
+  /** The store from which it was restored or recovered; `noStore` if that one had no id. */
+  readonly parent: StoreId | null;
+  /** The earlier files without an id are its own. The names say so up to its first full copy. */
+  readonly isUpgraded: boolean;
+};
+
+export const unnamedOwner: FileOwner = { id: noStore, parent: null, isUpgraded: false };
+
 /** What the name of a file says. In a full copy, `from` equals `to`. */
 export type BackupFileId = {
   readonly kind: "full" | "changes";
   readonly from: Revision;
   readonly to: Revision;
   readonly timeMs: number;
+  /** Default: `unnamedOwner`. */
+  readonly owner?: FileOwner;
 };
 
 export const formatTime = (timeMs: number): string => new Date(timeMs).toISOString();
 
-export function backupFileName({ kind, from, to, timeMs }: BackupFileId): string {
+export function backupFileName({ kind, from, to, timeMs, owner }: BackupFileId): string {
   const revisions = (kind === "full" ? [to] : [from, to]).map((one) => `${one}`.padStart(15, "0"));
-  return `${revisions.join("-")}.${formatTime(timeMs).replaceAll(/[-:]/g, "")}.${kind}`;
+  return `${revisions.join("-")}.${formatTime(timeMs).replaceAll(/[-:]/g, "")}${formatOwner(owner)}.${kind}`;
+}
+
+function formatOwner({ id, parent, isUpgraded }: FileOwner = unnamedOwner): string {
+  if (id === noStore) return "";
+  const origin = parent === null ? "" : `-from-${formatStoreId(parent)}`;
+  return `.${formatStoreId(id)}${isUpgraded ? "-upgraded" : origin}`;
+}
+
+function parseOwner(text: string | undefined): FileOwner {
+  if (text === undefined) return unnamedOwner;
+  const [id = "", origin, parent] = text.split("-");
+  return {
+    id: Number.parseInt(id, 16),
+    parent: parent === undefined ? null : Number.parseInt(parent, 16),
+    isUpgraded: origin === "upgraded",
+  };
 }
 
 const namePattern =
-  /^(\d{15})(?:-(\d{15}))?\.(\d{4})(\d\d)(\d\dT\d\d)(\d\d)(\d\d\.\d{3}Z)\.(full|changes)$/;
+  /^(\d{15})(?:-(\d{15}))?\.(\d{4})(\d\d)(\d\dT\d\d)(\d\d)(\d\d\.\d{3}Z)(?:\.([\da-f]{12}(?:-upgraded|-from-[\da-f]{12})?))?\.(full|changes)$/;
 
 /** Returns null for a name that no backup file has. */
 export function parseBackupFileName(name: string): BackupFileId | null {
-  const [, first, last = first, year, month, hour, minute, second, kind] =
+  const [, first, last = first, year, month, hour, minute, second, owner, kind] =
     namePattern.exec(name) ?? [];
   const [from, to] = [Number(first), Number(last)];
   const timeMs = Date.parse(`${year}-${month}-${hour}:${minute}:${second}`);
   if (!isUint48(from) || !isUint48(to) || from > to || Number.isNaN(timeMs)) return null;
-  const id: BackupFileId = { kind: kind === "full" ? "full" : "changes", from, to, timeMs };
+  const id: BackupFileId = {
+    kind: kind === "full" ? "full" : "changes",
+    from,
+    to,
+    timeMs,
+    owner: parseOwner(owner),
+  };
   return backupFileName(id) === name ? id : null;
 }
 

@@ -1,12 +1,26 @@
 /**
- * What the names of its files say about a backup: which revisions it can restore, and which files it no longer needs. A backup has
+ * What the names of its files say about the backup of one store: which revisions it can restore, and which files it no longer needs. A backup has
  * no index file, so there is none that could disagree with the files after a crash.
  */
-import type { Revision } from "../base/ids.ts";
-import { type BackupFileId, parseBackupFileName } from "./backup-file.ts";
+import { noStore, type Revision } from "../base/ids.ts";
+import {
+  type BackupFileId,
+  type FileOwner,
+  formatTime,
+  parseBackupFileName,
+  unnamedOwner,
+} from "./backup-file.ts";
+import type { StoredFile } from "./storage.ts";
 
-export type StoredFile = { readonly name: string; readonly bytes: number };
 export type BackupFile = BackupFileId & StoredFile;
+
+/** Leaves out the files that are not part of a backup. */
+export const parseFiles = (stored: readonly (StoredFile | BackupFile)[]): BackupFile[] =>
+  stored.flatMap((file) => {
+    if ("kind" in file) return file;
+    const id = parseBackupFileName(file.name);
+    return id === null ? [] : { ...file, ...id };
+  });
 
 /** Each of these revisions can be restored. The times are those of the first and the last file. */
 export type Span = {
@@ -16,21 +30,27 @@ export type Span = {
   readonly toMs: number;
 };
 
+export const formatSpan = ({ from, to, fromMs, toMs }: Span): string =>
+  from === to
+    ? `revision ${to} (${formatTime(toMs)})`
+    : `revisions ${from} to ${to} (${formatTime(fromMs)} to ${formatTime(toMs)})`;
+
 export class Catalog {
+  readonly owner: FileOwner;
   /** Both in the order of their revisions. */
   readonly fulls: readonly BackupFile[];
   readonly changes: readonly BackupFile[];
   /** Files of changes that another file contains. */
   readonly merged: readonly BackupFile[];
 
-  /** Ignores files that are not part of a backup. */
-  constructor(stored: readonly StoredFile[]) {
-    const files = stored
-      .flatMap((file): BackupFile[] => {
-        const id = parseBackupFileName(file.name);
-        return id === null ? [] : [{ ...file, ...id }];
-      })
-      .sort((a, b) => a.from - b.from || b.to - a.to || a.timeMs - b.timeMs);
+  constructor(stored: readonly (StoredFile | BackupFile)[]) {
+    const files = parseFiles(stored).sort(
+      (a, b) => a.from - b.from || b.to - a.to || a.timeMs - b.timeMs,
+    );
+    const owners = files
+      .map(({ owner = unnamedOwner }) => owner)
+      .filter(({ id }) => id !== noStore);
+    this.owner = owners.find(({ isUpgraded }) => isUpgraded) ?? owners[0] ?? unnamedOwner;
     const [changes, merged]: [BackupFile[], BackupFile[]] = [[], []];
     for (const file of files.filter(({ kind }) => kind === "changes"))
       (file.to > (changes.at(-1)?.to ?? 0) ? changes : merged).push(file);
@@ -47,6 +67,11 @@ export class Catalog {
   get newest(): BackupFile | undefined {
     const [full, changes] = [this.fulls.at(-1), this.changes.at(-1)];
     return (full?.to ?? 0) > (changes?.to ?? 0) ? full : changes;
+  }
+
+  /** The store has never had a key, so there is nothing to protect or to restore. */
+  get isBlank(): boolean {
+    return (this.newest?.to ?? 0) <= 1;
   }
 
   changesAt(revision: number): BackupFile | undefined {

@@ -8,7 +8,7 @@ import {
   DamagedBackupError,
   formatTime,
 } from "./backup-file.ts";
-import { type BackupFile, Catalog, type Span } from "./catalog.ts";
+import { type BackupFile, Catalog, formatSpan, type Span } from "./catalog.ts";
 import type { KeyCopy } from "./key-copy.ts";
 import type { Moment } from "./moment.ts";
 import { type OpenFile, readAhead } from "./read-ahead.ts";
@@ -265,11 +265,6 @@ export async function verifyBackup(target: BackupTarget, options: ReadOptions): 
   const spans = new Catalog(catalog.files.filter(({ name }) => !damaged.has(name))).spans();
   return { files: catalog.files.length, bytes: totalBytes, spans, problems };
 }
-
-export const formatSpan = ({ from, to, fromMs, toMs }: Span): string =>
-  from === to
-    ? `revision ${to} (${formatTime(toMs)})`
-    : `revisions ${from} to ${to} (${formatTime(fromMs)} to ${formatTime(toMs)})`;
 
 const shownSpansMax = 3;
 

@@ -1,6 +1,6 @@
 /** Reads the next files of a backup while the caller works on one. A bucket answers slowly, but many requests at once. */
 import type { BackupBlock } from "./backup-file.ts";
-import type { StoredFile } from "./catalog.ts";
+import type { StoredFile } from "./storage.ts";
 import type { BackupTarget } from "./target.ts";
 
 /** What is read ahead and not used yet. A larger file is read when it is used, part by part. */

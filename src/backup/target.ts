@@ -2,24 +2,20 @@
 import { randomUUID } from "node:crypto";
 import { mkdir, open, readdir, rename, rm, stat } from "node:fs/promises";
 import { join } from "node:path";
-import { S3Client } from "bun";
 import { errorCode, errorMessage, exitCodes, OperatorError } from "../base/error.ts";
+import { noStore, type StoreId } from "../base/ids.ts";
 import { joinItems } from "../machine/blocks.ts";
 import { type BackupBlock, decodeBackupFile, parseBackupFileName } from "./backup-file.ts";
-import { Catalog, type StoredFile } from "./catalog.ts";
-
-export type Storage = {
-  /** Called once before the first write. */
-  prepare(): Promise<void>;
-  list(): Promise<readonly StoredFile[]>;
-  read(file: StoredFile): AsyncIterable<Uint8Array>;
-  write(name: string, blocks: Iterable<Uint8Array>): Promise<void>;
-  remove(name: string): Promise<void>;
-};
+import { Catalog } from "./catalog.ts";
+import { BucketStorage } from "./s3/bucket-storage.ts";
+import { type Attempts, RefusedError, type Storage, type StoredFile } from "./storage.ts";
+import { catalogsOf, chooseCatalog, type StoreChoice } from "./stores.ts";
 
 export class TargetError extends OperatorError {
-  /** The file does not exist. A running backup may have removed it. */
+  /** The file or the folder does not exist. A running backup may have removed the file. */
   readonly isMissing: boolean;
+  /** The settings or the rights are wrong, so waiting does not help. */
+  readonly isRefused: boolean;
 
   constructor(action: string, location: string, cause: unknown) {
     const code = errorCode(cause);
@@ -27,30 +23,47 @@ export class TargetError extends OperatorError {
     super({
       code: "backup-target-failed",
       message: `cannot ${action} ${location}`,
-      // For a failed connection, the text of Bun's client says nothing.
-      reason:
-        code === null || text.includes(code)
-          ? text
-          : `${code}: ${text}`.replace(": an unexpected error has occurred", ""),
+      reason: code === null || text.includes(code) ? text : `${code}: ${text}`,
       suggestions: [
         location.startsWith("s3://")
-          ? "check the bucket, and S3_ENDPOINT, S3_REGION, S3_ACCESS_KEY_ID and S3_SECRET_ACCESS_KEY"
+          ? "check the bucket, S3_ENDPOINT, S3_REGION and the credentials"
           : "check the path, its permissions and the free space",
       ],
       exitCode: exitCodes.environment,
     });
     this.isMissing = code === "ENOENT" || code === "NoSuchKey";
+    this.isRefused = cause instanceof RefusedError;
   }
 }
+
+/** Another URL would silently become a folder. */
+export const isTargetLocation = (text: string): boolean =>
+  /^s3:\/\/[^/]|^(?![a-z][a-z\d+]+:\/)./i.test(text) && !text.startsWith("S3:");
+
+type TargetView = {
+  /** `list` returns the files of this store. */
+  readonly store?: StoreId;
+  /** Ends the retries of S3. */
+  readonly signal?: AbortSignal | undefined;
+  /** Called with each failure after which a request to S3 is repeated. */
+  readonly onRetry?: (error: TargetError) => void;
+};
 
 export class BackupTarget {
   readonly location: string;
   readonly #storage: Storage;
+  readonly #view: TargetView;
 
   /** `location` is a path, or `s3://BUCKET/PREFIX`. */
-  constructor(location: string, storage: Storage = storageAt(location)) {
+  constructor(location: string, storage: Storage = storageAt(location), view: TargetView = {}) {
     this.location = location;
     this.#storage = storage;
+    this.#view = view;
+  }
+
+  /** The same files, for one store or one caller. */
+  with(view: TargetView): BackupTarget {
+    return new BackupTarget(this.location, this.#storage, { ...this.#view, ...view });
   }
 
   pathOf(name: string): string {
@@ -58,49 +71,97 @@ export class BackupTarget {
   }
 
   prepare(): Promise<void> {
-    return withErrors("write to", this.location, this.#storage.prepare());
+    return this.#call("write to", this.location, () => this.#storage.prepare());
   }
 
+  /** The files of each store, the oldest store first. */
+  async stores(): Promise<readonly Catalog[]> {
+    const list = (attempts: Attempts) => this.#storage.list(attempts);
+    return catalogsOf(await this.#call("list", this.location, list));
+  }
+
+  /** The files of one store. Throws if none was chosen, and several could be meant. */
   async list(): Promise<Catalog> {
-    return new Catalog(await withErrors("list", this.location, this.#storage.list()));
+    const { store } = this.#view;
+    const catalogs = await this.stores();
+    if (store === undefined) return chooseCatalog(catalogs, { location: this.location });
+    const own = catalogs.find(({ owner }) => owner.id === store);
+    // A store that was upgraded meanwhile has the files without an id.
+    const adopted = catalogs.find(({ owner }) => store === noStore && owner.isUpgraded);
+    return own ?? adopted ?? new Catalog([]);
   }
 
   async *read(file: StoredFile): AsyncGenerator<BackupBlock> {
     const { name } = file;
     const path = this.pathOf(name);
     try {
-      yield* decodeBackupFile(this.#storage.read(file), { path, name });
+      yield* decodeBackupFile(this.#storage.read(file, this.#attempts("read", path)), {
+        path,
+        name,
+      });
     } catch (error) {
       throw error instanceof OperatorError ? error : new TargetError("read", path, error);
     }
   }
 
   /** If `blocks` throws, no file appears, and its error is passed on. */
-  async write(name: string, blocks: Iterable<Uint8Array>): Promise<void> {
+  async write(name: string, blocks: Iterable<Uint8Array>): Promise<StoredFile> {
     const failures: unknown[] = [];
+    let bytes = 0;
     function* observed(): Generator<Uint8Array> {
       try {
-        for (const block of blocks) yield block;
+        for (const block of blocks) {
+          bytes += block.length;
+          yield block;
+        }
       } catch (error) {
         failures.push(error);
         throw error;
       }
     }
-    await this.#storage.write(name, observed()).catch((error) => {
-      throw failures[0] ?? new TargetError("write", this.pathOf(name), error);
+    const write = (attempts: Attempts) => this.#storage.write(name, observed(), attempts);
+    await this.#call("write", this.pathOf(name), write).catch((error) => {
+      throw failures[0] ?? error;
     });
+    return { name, bytes };
   }
 
   remove(name: string): Promise<void> {
-    return withErrors("remove", this.pathOf(name), this.#storage.remove(name));
+    const remove = (attempts: Attempts) => this.#storage.remove(name, attempts);
+    return this.#call("remove", this.pathOf(name), remove);
+  }
+
+  /** Another store may be writing its files. */
+  removeUnfinished(store: StoreId): Promise<void> {
+    const isOwn = (name: string): boolean => parseBackupFileName(name)?.owner?.id === store;
+    return this.#call("write to", this.location, async () =>
+      this.#storage.removeUnfinished?.(isOwn),
+    );
+  }
+
+  #call<T>(action: string, path: string, work: (attempts: Attempts) => Promise<T>): Promise<T> {
+    return work(this.#attempts(action, path)).catch((error) => {
+      throw new TargetError(action, path, error);
+    });
+  }
+
+  #attempts(action: string, path: string): Attempts {
+    const { signal, onRetry } = this.#view;
+    return { signal, onRetry: (error) => onRetry?.(new TargetError(action, path, error)) };
   }
 }
 
-const withErrors = <T>(action: string, location: string, work: Promise<T>): Promise<T> =>
-  work.catch((error) => Promise.reject(new TargetError(action, location, error)));
+/** The files of the one store that is meant. Throws if several could be. */
+export async function chooseStore(
+  target: BackupTarget,
+  choice: Omit<StoreChoice, "location">,
+): Promise<BackupTarget> {
+  const { owner } = chooseCatalog(await target.stores(), { ...choice, location: target.location });
+  return target.with({ store: owner.id });
+}
 
 const storageAt = (location: string): Storage =>
-  location.startsWith("s3://") ? bucketStorage(location) : folderStorage(location);
+  location.startsWith("s3://") ? new BucketStorage(location, process.env) : folderStorage(location);
 
 // Folders
 
@@ -122,8 +183,10 @@ const isBackupFile = (name: string): boolean => parseBackupFileName(name) !== nu
 export const folderStorage = (folder: string): Storage => ({
   async prepare() {
     await mkdir(folder, { recursive: true, mode: 0o700 });
+  },
+  async removeUnfinished(isOwn) {
     for (const name of await readdir(folder)) {
-      if (temporarySuffix.test(name) && isBackupFile(name.replace(temporarySuffix, "")))
+      if (temporarySuffix.test(name) && isOwn(name.replace(temporarySuffix, "")))
         await rm(join(folder, name), { force: true });
     }
   },
@@ -150,73 +213,10 @@ export const folderStorage = (folder: string): Storage => ({
       await rm(temporary, { force: true }).catch(() => undefined);
       throw error;
     }
+    // Windows cannot sync a folder, and need not.
+    if (process.platform === "win32") return;
     await using names = await open(folder, "r");
     await names.sync();
   },
   remove: (name) => rm(join(folder, name), { force: true }),
 });
-
-// S3
-
-const s3Limits = {
-  partBytes: 8 << 20,
-  /** For one request. Bun's client has no such option. */
-  requestMs: 120_000,
-} as const;
-
-function withinLimit<T>(request: T | Promise<T>): Promise<T> {
-  const { promise, reject } = Promise.withResolvers<T>();
-  const error = () => reject(new Error(`no response within ${s3Limits.requestMs / 1000} s`));
-  const timer = setTimeout(error, s3Limits.requestMs);
-  return Promise.race([request, promise]).finally(() => clearTimeout(timer));
-}
-
-/** Bun's client takes the endpoint and the credentials from the variables `S3_…` or `AWS_…`. */
-function bucketStorage(url: string): Storage {
-  const [bucket = "", ...path] = url.slice("s3://".length).split("/").filter(Boolean);
-  const prefix = path.map((part) => `${part}/`).join("");
-  const client = new S3Client({ bucket });
-  return {
-    prepare: async () => undefined,
-    async list() {
-      const files: StoredFile[] = [];
-      for (let next: { continuationToken?: string } | null = {}; next !== null; ) {
-        const page: Bun.S3ListObjectsResponse = await withinLimit(
-          client.list({ prefix, delimiter: "/", ...next }),
-        );
-        for (const { key, size = 0 } of page.contents ?? [])
-          files.push({ name: key.slice(prefix.length), bytes: size });
-        const { isTruncated, nextContinuationToken: continuationToken } = page;
-        next = isTruncated === true && continuationToken ? { continuationToken } : null;
-      }
-      return files;
-    },
-    async *read({ name, bytes }) {
-      for (let at = 0; at < bytes; at += s3Limits.partBytes) {
-        const end = Math.min(bytes, at + s3Limits.partBytes);
-        yield await withinLimit(
-          client
-            .file(prefix + name)
-            .slice(at, end)
-            .bytes(),
-        );
-      }
-    },
-    async write(name, blocks) {
-      const { partBytes: partSize } = s3Limits;
-      const writer = client.file(prefix + name).writer({ partSize, queueSize: 2 });
-      try {
-        for (const part of joinItems(blocks, partSize)) {
-          await withinLimit(writer.write(part));
-          if (part.length >= partSize) await withinLimit(writer.flush());
-        }
-      } catch (error) {
-        // Aborts the upload.
-        await withinLimit(writer.end(new Error("aborted"))).catch(() => undefined);
-        throw error;
-      }
-      await withinLimit(writer.end());
-    },
-    remove: (name) => withinLimit(client.delete(prefix + name)),
-  };
-}

@@ -1,97 +1,12 @@
 /** `Backup` and `loadBackup` with a simulated node and a target in memory. */
 import { afterEach, expect, setSystemTime, test } from "bun:test";
-import { Backup, type BackupEvent } from "../../src/backup/backup.ts";
-import { loadBackup, verifyBackup } from "../../src/backup/load.ts";
-import type { Moment } from "../../src/backup/moment.ts";
-import { BackupSource } from "../../src/backup/source.ts";
-import { BackupTarget } from "../../src/backup/target.ts";
-import { concat, decodeUtf8, encodeUtf8 } from "../../src/base/bytes.ts";
-import type { Revision } from "../../src/base/ids.ts";
-import { putOperation } from "../../src/store/operations/command.ts";
-import { eventually } from "../harness/real-cluster.ts";
-import { simulatedEtcd } from "../unit/gateway/simulated-etcd.ts";
+import { verifyBackup } from "../../src/backup/load.ts";
+import { atRevision, closeWorlds, createWorld, until } from "../harness/backup-world.ts";
 
-const cleanups: (() => unknown)[] = [];
 afterEach(async () => {
-  for (const cleanup of cleanups.splice(0).reverse()) await cleanup();
+  await closeWorlds();
   setSystemTime();
 });
-
-const until = (what: string, isDone: () => boolean) =>
-  eventually(what, () => isDone() || null, 60_000);
-const atRevision = (revision: Revision): Moment => ({ kind: "revision", revision });
-
-async function createWorld(files = new Map<string, Uint8Array>()) {
-  const { cluster, client, store } = await simulatedEtcd();
-  cleanups.push(() => cluster.close());
-  const faults = { isDown: false, beforeRead: (_name: string): unknown => null };
-  const available = (): typeof files => {
-    if (faults.isDown) throw new Error("down");
-    return files;
-  };
-  const target = new BackupTarget("memory", {
-    prepare: async () => undefined,
-    list: async () => [...available()].map(([name, { length }]) => ({ name, bytes: length })),
-    async *read({ name }) {
-      await faults.beforeRead(name);
-      if (!files.has(name)) throw Object.assign(new Error("missing"), { code: "ENOENT" });
-      yield files.get(name)!;
-    },
-    write: async (name, blocks) => void available().set(name, concat([...blocks])),
-    remove: async (name) => void available().delete(name),
-  });
-  const events: BackupEvent["kind"][] = [];
-  const put = async (key: string, value: string): Promise<Revision> => {
-    await store.request(putOperation(key, encodeUtf8(value)));
-    return store.revision;
-  };
-  function follow({ keepMs = null as number | null, ...limits } = {} as Record<string, number>) {
-    const stopping = new AbortController();
-    const source = new BackupSource({
-      read: (operation) => store.request(operation),
-      nodes: client,
-      throwIfAborted: () => stopping.signal.throwIfAborted(),
-    });
-    const backup = new Backup({
-      source,
-      target,
-      keepMs,
-      report: ({ kind }) => events.push(kind),
-      limits: { pollMs: 2, storeMs: 0, retryMs: 2, checkMs: 5, ...limits },
-    });
-    const ended = backup.follow().catch((error) => error);
-    const stop = (): Promise<unknown> => {
-      stopping.abort();
-      return ended;
-    };
-    cleanups.push(stop);
-    const stored = (revision: Revision) =>
-      until(
-        "the revision is stored",
-        () => backup.status().revision >= revision && backup.status().lastFullMs > 0,
-      );
-    return {
-      backup,
-      ended,
-      stop,
-      stored,
-      save: async (key: string, value: string) => {
-        const revision = await put(key, value);
-        await stored(revision);
-        return revision;
-      },
-    };
-  }
-  async function load(moment: Moment = { kind: "latest" }): Promise<string> {
-    const { warning, ...loaded } = await loadBackup(target, { moment, prefix: "" });
-    using copy = loaded.copy;
-    const keys = [...copy.pages()].flat().map(({ key, value }) => `${key}=${decodeUtf8(value!)}`);
-    return `${keys.join(" ")}${warning === null ? "" : " (warning)"}`;
-  }
-  const names = (kind: string): string[] =>
-    [...files.keys()].filter((name) => name.endsWith(kind)).sort();
-  return { store, files, faults, target, events, put, follow, load, names };
-}
 
 test("a backup continues after its restart and after an outage of the target, without a new full copy", async () => {
   const { follow, put, load, faults, events, names } = await createWorld();
@@ -188,16 +103,143 @@ test("a time gives the last revision before it, and --keep removes only what is 
   await expect(at(hour(9))).rejects.toThrow("it ends at 2030-01-01T06:00:01");
 });
 
-test("the backup of one store is not continued with another one that has the same cluster id", async () => {
-  const old = await createWorld();
-  const running = old.follow();
-  await running.stored(await old.put("a", "1"));
+test.each([
+  ["the folder", (name: string) => name !== ""],
+  ["the full copy", (name: string) => name.endsWith(".full")],
+  ["the first changes", (name: string, changes: string[]) => name === changes[0]],
+  ["the last changes", (name: string, changes: string[]) => name === changes.at(-1)],
+])(
+  "without %s, the lag is that of the rest, until there is a new full copy",
+  async (what, isLost) => {
+    const { follow, put, load, files, faults, names, events } = await createWorld();
+    const running = follow();
+    await running.stored(await put("a", "0"));
+    const revisions = [running.backup.status().revision];
+    for (const value of "12") revisions.push(await running.save("a", value));
+    const changes = names("changes").slice(-2);
+    const changedAtMs = Date.now();
+    faults.room = 0;
+    for (const name of [...files.keys()]) if (isLost(name, changes)) files.delete(name);
+    faults.hasFolder = what !== "the folder";
+    await until("the loss is reported", () => events.includes("lost"));
+    await until("the lag grows", () => running.backup.status().lagMs > 100);
+    const rest = { "the first changes": revisions[0], "the last changes": revisions[1] }[what] ?? 0;
+    const [now, { revision, lagMs }] = [Date.now(), running.backup.status()];
+    expect<unknown>([revision, Number.isFinite(lagMs)]).toEqual([rest, rest > 0]);
+    expect(lagMs).toBeGreaterThanOrEqual(now - changedAtMs);
+    faults.room = Number.POSITIVE_INFINITY;
+    await running.stored(revisions[2]!);
+    await until("the lag is small", () => running.backup.status().lagMs < 100);
+    expect([await load(), running.backup.status().fullCopies]).toEqual(["a=2", 2]);
+  },
+);
+
+test("a file that is cut while the backup runs, or damaged while it does not, is replaced by a full copy", async () => {
+  const { follow, put, load, files, names } = await createWorld();
+  const first = follow();
+  await first.stored(await put("a", "0"));
+  await first.save("a", "1");
+  const [last] = names("changes").slice(-1);
+  files.set(last!, files.get(last!)!.subarray(0, -1));
+  await until("there is a second copy", () => names("full").length === 2);
+  await first.stop();
+  expect(await load()).toBe("a=1");
+  const full = files.get(names("full")[1]!)!;
+  full[full.length - 30]! ^= 1;
+  follow();
+  await until("there is a third copy", () => names("full").length === 3);
+  expect(await load()).toBe("a=1");
+});
+
+test("the lag of an idle store grows while the target is away", async () => {
+  const { follow, put, faults } = await createWorld();
+  const { backup, stored } = follow();
+  await stored(await put("a", "1"));
+  faults.isDown = true;
+  await until("the lag grows", () => backup.status().lagMs > 200);
+  expect(backup.status().error?.message).toContain("cannot list memory");
+  faults.isDown = false;
+  await until("all is well", () => backup.status().lagMs < 100 && backup.status().error === null);
+});
+
+test.each(["once", "follow"] as const)(
+  "%s on a full target first removes what --keep does not need",
+  async (mode) => {
+    const { create, follow, put, load, faults, files, names, events } = await createWorld();
+    for (const value of "123") {
+      await put("a", value);
+      await create().backup.once();
+    }
+    faults.room = [...files.values()].reduce((sum, { length }) => sum + length, 50);
+    const revision = await put("a", "4");
+    await expect(create().backup.once()).rejects.toThrow("ENOSPC");
+    setSystemTime(Date.now() + 10_000);
+    if (mode === "once") await create({ keepMs: 1000 }).backup.once();
+    else await follow({ keepMs: 1000 }).stored(revision);
+    await until("there is a new copy", () => events.filter((kind) => kind === "full").length === 4);
+    expect([await load(), names("full").length]).toEqual(["a=4", 2]);
+  },
+);
+
+test("a target that allows no removal still takes full copies", async () => {
+  const { create, follow, put, faults, names } = await createWorld();
+  for (const _ of "12") await create().backup.once();
+  await put("a", "1");
+  await create().backup.once();
+  const count = names("full").length;
+  faults.canRemove = false;
+  setSystemTime(Date.now() + 10_000);
+  await expect(create({ keepMs: 1000 }).backup.once()).rejects.toThrow("cannot remove");
+  setSystemTime(Date.now() + 10_000);
+  await put("a", "2");
+  follow({ keepMs: 1000 });
+  await until("there are two more copies", () => names("full").length === count + 2);
+});
+
+test.each(["isDown", "hasNoLeader"] as const)(
+  "at its start, the backup waits while %s, and says so once",
+  async (fault) => {
+    const { follow, put, load, faults, events, reports } = await createWorld();
+    const revision = await put("a", "1");
+    faults[fault] = true;
+    const { backup, stored } = follow();
+    await until("it has tried again", () => backup.status().failures > 2);
+    expect(reports).toEqual([expect.stringMatching(/; the backup waits$/)]);
+    faults[fault] = false;
+    await stored(revision);
+    expect([await load(), ...events.slice(0, 3)]).toEqual([
+      "a=1",
+      "failed",
+      "recovered",
+      "following",
+    ]);
+  },
+);
+
+test("a target that refuses the credentials ends the backup at its start, but not later", async () => {
+  const { follow, put, faults, events } = await createWorld();
+  faults.isRefused = true;
+  expect((await follow().ended).message).toContain("AccessDenied");
+  faults.isRefused = false;
+  const running = follow();
+  await running.stored(await put("a", "1"));
+  faults.isRefused = true;
+  await until("it has failed", () => events.includes("failed"));
+  faults.isRefused = false;
   await running.save("a", "2");
-  await running.stop();
-  const count = old.files.size;
-  const { follow, put } = await createWorld(old.files);
-  expect((await follow().ended).message).toContain("the cluster is at revision 1");
-  for (const value of "xyz") await put("a", value);
-  expect((await follow().ended).message).toContain("the cluster has other keys at revision 3");
-  expect(old.files.size).toBe(count);
+});
+
+test("catching up stores the last writes, with a full copy only if one is missing", async () => {
+  const { create, put, load, names, store } = await createWorld();
+  const catchUp = async () => {
+    await create({ queueBytesMax: 1 }).backup.catchUp();
+    return [await load(), names("full").length];
+  };
+  await put("a", "1");
+  expect(await catchUp()).toEqual(["a=1", 1]);
+  await put("a", "2");
+  expect(await catchUp()).toEqual(["a=2", 1]);
+  await put("a", "3");
+  await store.request({ kind: "compact", revision: await put("a", "4") });
+  expect(await catchUp()).toEqual(["a=4", 2]);
 });

@@ -6,7 +6,7 @@ import { Boat } from "../../../src/library/boat.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
 import { testCluster } from "../../../src/testing.ts";
 
-export async function simulatedEtcd(nodes = 1, level?: number) {
+export async function simulatedEtcd(nodes = 1, level?: number, seed = 1) {
   const servers = [];
   const { start } = SimCluster.prototype;
   const starting = spyOn(SimCluster.prototype, "start").mockImplementation(function () {
@@ -14,7 +14,7 @@ export async function simulatedEtcd(nodes = 1, level?: number) {
     if (level !== undefined) for (const server of servers) server.changeRelease(level);
     start.call(this);
   });
-  const cluster = await testCluster({ nodes }).finally(() => starting.mockRestore());
+  const cluster = await testCluster({ nodes, seed }).finally(() => starting.mockRestore());
   const open = spyOn(Boat, "open");
   const boat = await cluster.connect();
   const [target] = open.mock.calls[0]!;

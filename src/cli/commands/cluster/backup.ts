@@ -1,11 +1,14 @@
 /** `cluster backup`: writes a full copy of the keys to a folder or to S3, and with `--follow` every change. */
-import { Backup, type BackupEvent, type BackupStatus } from "../../../backup/backup.ts";
+import { Backup, type BackupStatus } from "../../../backup/backup.ts";
 import { formatTime } from "../../../backup/backup-file.ts";
-import { BackupTarget } from "../../../backup/target.ts";
+import { parseStoreWord } from "../../../backup/stores.ts";
+import { BackupTarget, isTargetLocation } from "../../../backup/target.ts";
+import { type BackupEvent, formatEvent, isWarning } from "../../../backup/writing/events.ts";
+import { backupLimits } from "../../../backup/writing/store-backup.ts";
 import { type Address, formatAddress } from "../../../base/address.ts";
-import { unreachable } from "../../../base/assert.ts";
-import { formatBytes } from "../../../base/byte-size.ts";
 import { errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
+import type { StoreId } from "../../../base/ids.ts";
+import { sleep } from "../../../platform/deferred.ts";
 import {
   address,
   argument,
@@ -15,121 +18,134 @@ import {
   type ValueType,
 } from "../../args/flag-values.ts";
 import { usageError } from "../../args/usage-errors.ts";
-import { type CommandContext, command } from "../../command.ts";
-import { pluralize } from "../../output/format-values.ts";
+import { type CommandContext, type CommandInput, command } from "../../command.ts";
 import { createProgress, formatShare } from "../../output/progress.ts";
 import { Interrupted } from "../../signals.ts";
 import { sourceOf } from "../client/backup-source.ts";
-import { clientArgs, withConnection } from "../client/context.ts";
+import {
+  clientArgs,
+  type OperationScope,
+  throwIfInterrupted,
+  withConnection,
+} from "../client/context.ts";
 
 const dayMs = 24 * 60 * 60 * 1000;
 
-/** Another URL would silently become a folder. */
 export const targetType: ValueType<BackupTarget> = {
   valueHint: "target",
-  parse: (word) =>
-    /^s3:\/\/[^/]|^(?![a-z][a-z\d+]+:\/)./i.test(word) && !word.startsWith("S3:")
-      ? new BackupTarget(word)
-      : null,
+  parse: (word) => (isTargetLocation(word) ? new BackupTarget(word) : null),
   expected: "a folder, or s3://BUCKET/PREFIX",
   example: "backups",
 };
 
+export const storeType: ValueType<StoreId> = {
+  valueHint: "id",
+  parse: parseStoreWord,
+  expected: "the twelve hex digits of a store, or unnamed",
+  example: "5f0c2a9e41d7",
+};
+
+/** After a signal, `--follow` has this time to store what it has read. */
+const lastWriteMs = 10_000;
+
+const backupArgs = {
+  target: argument("A folder, or s3://BUCKET/PREFIX", targetType),
+  follow: flag("Keep running, and store every change within about a second", { alias: "f" }),
+  keep: option(
+    "Remove the files that no restore to a time within this period needs (default: keep all)",
+    durationIn({ min: 1000, max: 36_500 * dayMs, example: 7 * dayMs }),
+  ),
+  metrics: option("With --follow: serve /metrics for Prometheus at this address", address),
+  ...clientArgs,
+} as const;
+
 export const backupCommand = command({
   description:
     "Write a full copy of all keys to a folder or to S3, and optionally every later change.",
-  args: {
-    target: argument("A folder, or s3://BUCKET/PREFIX", targetType),
-    follow: flag("Keep running, and store every change within about a second", { alias: "f" }),
-    keep: option(
-      "Remove the files that no restore to a time within this period needs (default: keep all)",
-      durationIn({ min: 1000, max: 36_500 * dayMs, example: 7 * dayMs }),
-    ),
-    metrics: option("With --follow: serve /metrics for Prometheus at this address", address),
-    ...clientArgs,
-  },
+  args: backupArgs,
   examples: {
     "rusty-boat cluster backup backups": "one full copy",
     "rusty-boat cluster backup s3://company/boat --follow --keep 7d":
       "every moment of the last week can be restored",
   },
   async run(call) {
-    const { context } = call;
-    const { target, follow, keep = null, metrics } = call.args;
-    if (metrics !== undefined && follow !== true) throw metricsWithoutFollowError();
-    await withConnection(call, async (scope) => {
-      const progress = createProgress(context.messages);
-      let printed = Promise.resolve();
-      const backup = new Backup({
-        source: sourceOf(scope),
-        target,
-        keepMs: keep,
-        // The backup goes on if its log cannot be written.
-        report: (event) => {
-          printed = printed.then(() => printEvent(context, event)).catch(() => undefined);
-        },
-        onWritten: (bytes, total) => progress(() => `${formatShare(bytes, total)} written`),
-      });
-      const server = metrics === undefined ? null : serveMetrics(metrics, backup);
-      let shown = 0;
-      const timer = setInterval(() => {
-        const { revision, lagMs } = backup.status();
-        if (follow !== true || revision === shown || !Number.isFinite(lagMs)) return;
-        progress(() => {
-          shown = revision;
-          return `stored up to revision ${revision}, lag ${(lagMs / 1000).toFixed(1)} s`;
-        });
-      }, 500);
+    const { context, args } = call;
+    if (args.metrics !== undefined && args.follow !== true) throw metricsWithoutFollowError();
+    for (let isFirst = true, isConnected = false; !isConnected; isFirst = false) {
       try {
-        await (follow === true ? backup.follow() : backup.once());
+        await withConnection(call, (scope) => {
+          isConnected = true;
+          return runBackup(scope, args);
+        });
       } catch (error) {
-        // A signal is the regular end of --follow.
-        if (!(follow === true && error instanceof Interrupted)) throw error;
-      } finally {
-        clearInterval(timer);
-        await Promise.all([printed, server?.stop(true)]);
+        // In a container, a node has a host name only while it runs.
+        const isAway =
+          error instanceof OperatorError && error.details.exitCode === exitCodes.unreachable;
+        if (isConnected || args.follow !== true || !isAway) throw error;
+        if (isFirst) await printEvent(context, { kind: "failed", work: "start", error });
+        await sleep(backupLimits.retryMs);
       }
-    });
+    }
   },
 });
+
+async function runBackup(
+  scope: OperationScope,
+  { target, follow = false, keep, metrics }: CommandInput<typeof backupArgs>["args"],
+): Promise<void> {
+  const { context, connection } = scope;
+  const progress = createProgress(context.messages);
+  const ending = new AbortController();
+  void connection.interrupted.then(() => {
+    const end = (): void => ending.abort(new Error("no response, and the backup was told to stop"));
+    setTimeout(end, follow && Number.isFinite(backup.status().lagMs) ? lastWriteMs : 0).unref();
+  });
+  let printed = Promise.resolve();
+  const backup = new Backup({
+    source: sourceOf(scope),
+    target: target.with({ signal: ending.signal }),
+    keepMs: keep ?? null,
+    // The backup goes on if its log cannot be written.
+    report: (event) => {
+      printed = printed.then(() => printEvent(context, event)).catch(() => undefined);
+    },
+    onWritten: (bytes, total) => progress(() => `${formatShare(bytes, total)} written`),
+  });
+  const server = metrics === undefined ? null : serveMetrics(metrics, backup);
+  let shown = 0;
+  const timer = setInterval(() => {
+    const { revision, lagMs } = backup.status();
+    if (!follow || revision === shown || !Number.isFinite(lagMs)) return;
+    progress(() => {
+      shown = revision;
+      return `stored up to revision ${revision}, lag ${(lagMs / 1000).toFixed(1)} s`;
+    });
+  }, 500);
+  try {
+    await (follow ? backup.follow() : backup.once());
+  } catch (error) {
+    if (!follow) throwIfInterrupted(connection);
+    // A signal is the regular end of --follow.
+    if (!(error instanceof Interrupted)) throw error;
+  } finally {
+    clearInterval(timer);
+    await Promise.all([printed, server?.stop(true)]);
+  }
+}
 
 async function printEvent({ output }: CommandContext, event: BackupEvent): Promise<void> {
   const time = formatTime(Date.now());
   const { kind, ...fields } = event;
   await output.print({
-    text: () => `${output.colors.dim(time)}  ${formatEvent(event)}`,
+    text: () =>
+      `${output.colors.dim(time)}  ${isWarning(event) ? "warning: " : ""}${formatEvent(event)}`,
     json: () => {
       if (event.kind !== "failed") return { event: kind, time, ...fields };
       const { code, message, reason } = event.error.details;
-      return { event: kind, time, code, message, reason };
+      return { event: kind, time, work: event.work, code, message, reason };
     },
   });
   await output.flush();
-}
-
-const recoveries = {
-  changes: "the cluster responds again",
-  store: "changes are stored again",
-  full: "full copies and removals work again",
-} as const;
-
-function formatEvent(event: BackupEvent): string {
-  switch (event.kind) {
-    case "full":
-      return `full copy of revision ${event.revision}: ${pluralize(event.keys, "key")}, ${formatBytes(event.bytes)}, in ${event.path}`;
-    case "following":
-      return `following the changes from revision ${event.from}`;
-    case "gap":
-      return `warning: the changes from revision ${event.from} were compacted before they were read; taking a new full copy`;
-    case "removed":
-      return `removed ${pluralize(event.files, "file")} that --keep no longer needs`;
-    case "failed":
-      return `warning: ${event.error.message}; the backup continues`;
-    case "recovered":
-      return recoveries[event.work];
-    default:
-      return unreachable(event);
-  }
 }
 
 const metricsOf = (status: BackupStatus): readonly (readonly [string, string, number])[] => [

@@ -1,10 +1,11 @@
 /** `cluster restore`: makes the keys of a cluster, or those with a prefix, equal to those of one moment of a backup. */
 import { formatTime } from "../../../backup/backup-file.ts";
 import { Batches, BatchWriter, type KeyChange } from "../../../backup/batch-writer.ts";
+import { formatSpan } from "../../../backup/catalog.ts";
 import { compareKeys, type Difference } from "../../../backup/difference.ts";
-import { formatSpan, type Loaded, loadBackup, verifyBackup } from "../../../backup/load.ts";
+import { type Loaded, loadBackup, verifyBackup } from "../../../backup/load.ts";
 import { type Moment, parseMoment } from "../../../backup/moment.ts";
-import type { BackupTarget } from "../../../backup/target.ts";
+import { type BackupTarget, chooseStore } from "../../../backup/target.ts";
 import { formatBytes } from "../../../base/byte-size.ts";
 import { keyJson } from "../../../base/bytes.ts";
 import { formatDuration } from "../../../base/duration.ts";
@@ -26,7 +27,7 @@ import {
 } from "../client/context.ts";
 import { atRevision, readPages } from "../client/read-commands.ts";
 import { executeExpecting } from "../client/run-operation.ts";
-import { targetType } from "./backup.ts";
+import { storeType, targetType } from "./backup.ts";
 
 function momentOf(word: string | undefined): Moment {
   if (word === undefined) return { kind: "latest" };
@@ -55,6 +56,7 @@ function formatWithAge(timeMs: number): string {
 const restoreArgs = {
   target: argument("The folder or s3://BUCKET/PREFIX of `cluster backup`", targetType),
   at: option("The moment to restore (default: the latest one)", text("revision|time")),
+  store: option("If the target has the backups of several stores: the one to restore", storeType),
   prefix: option("Restore only the keys with this prefix; the cluster may be in use", keyType),
   overwrite: flag(
     "Restore all keys although the cluster has keys; those that the backup lacks are deleted",
@@ -76,14 +78,15 @@ export const restoreCommand = command({
   async run(call) {
     for (const other of ["--at", "--prefix", "--overwrite", "--dry-run"] as const)
       pickExclusive(call, ["--verify", other]);
-    if (call.args.verify === true) return verify(call.args.target, call.context);
-    const { at } = call.args;
+    const { at, store } = call.args;
     const moment = momentOf(at);
     if (moment.kind === "time")
       await call.context.messages.printLine(
         `--at ${shellQuote(at!)} is ${formatWithAge(moment.timeMs)}`,
       );
-    return withConnection(call, (scope) => restore(scope, call.args, moment));
+    const target = await chooseStore(call.args.target, { store, moment });
+    if (call.args.verify === true) return verify(target, call.context);
+    return withConnection(call, (scope) => restore(scope, { ...call.args, target }, moment));
   },
 });
 

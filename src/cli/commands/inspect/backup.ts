@@ -1,10 +1,11 @@
 /** `inspect` for the files of `cluster backup`: prints their header, and each page with its versions. */
-import { basename } from "node:path";
+import { basename, dirname } from "node:path";
 import { type BackupBlock, decodeBackupFile, formatTime } from "../../../backup/backup-file.ts";
-import { readFileChunks, TargetError } from "../../../backup/target.ts";
+import { catalogsOf, chooseCatalog } from "../../../backup/stores.ts";
+import { folderStorage, readFileChunks, TargetError } from "../../../backup/target.ts";
 import { bytesJson, keyJson } from "../../../base/bytes.ts";
 import { exitCodes, OperatorError } from "../../../base/error.ts";
-import { formatClusterId } from "../../../base/ids.ts";
+import { formatClusterId, type StoreId } from "../../../base/ids.ts";
 import { type KeyVersion, noLease } from "../../../store/operations/command.ts";
 import { usageError } from "../../args/usage-errors.ts";
 import type { CommandContext, CommandExit } from "../../command.ts";
@@ -12,6 +13,28 @@ import { formatKey, formatValue, pluralize } from "../../output/format-values.ts
 import type { InspectPlan } from "./plan.ts";
 
 export const isBackupPath = (path: string): boolean => /\.(full|changes)$/.test(path);
+
+/** The history of a key would be wrong with the files of several stores. A file with another name stays. */
+export async function pathsOfStore(
+  paths: readonly string[],
+  store: StoreId | undefined,
+): Promise<readonly string[]> {
+  const folders = [...new Set(paths.map((path) => dirname(path)))];
+  // Other files can say which store those without an id belong to.
+  const listings = folders.map((folder) =>
+    folderStorage(folder)
+      .list({})
+      .catch(() => []),
+  );
+  const names = new Set(paths.map((path) => basename(path)));
+  const catalogs = catalogsOf((await Promise.all(listings)).flat()).filter(({ files }) =>
+    files.some(({ name }) => names.has(name)),
+  );
+  const chosen = chooseCatalog(catalogs, { location: folders.join(", "), store });
+  for (const other of catalogs.filter((one) => one !== chosen))
+    for (const { name } of other.files) names.delete(name);
+  return paths.filter((path) => names.has(basename(path)));
+}
 
 export async function inspectBackups(
   plan: InspectPlan,

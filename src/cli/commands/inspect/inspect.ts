@@ -16,7 +16,8 @@ import {
   type CommandInput,
   command,
 } from "../../command.ts";
-import { inspectBackups, isBackupPath } from "./backup.ts";
+import { storeType } from "../cluster/backup.ts";
+import { inspectBackups, isBackupPath, pathsOfStore } from "./backup.ts";
 import { diffLogs } from "./diff.ts";
 import { mixedFileKindsError, oneFileOnlyError, readFailedError } from "./errors.ts";
 import { followLog, listLogs, recordKinds } from "./list.ts";
@@ -65,6 +66,7 @@ const inspectArgs = {
     "Compare with the log of another node. Exits with 1 if they conflict",
     text("other"),
   ),
+  store: option("Of the files of a backup, read only those of this store", storeType),
   follow: flag("Print new records as they are written", { alias: "f" }),
 } as const;
 
@@ -92,7 +94,8 @@ export const inspectCommand = command({
     const secondFile = rest[1];
     if (secondFile !== undefined && !["list", "summary", "verify"].includes(plan.kind))
       throw oneFileOnlyError(plan.kind === "state" ? "--at" : `--${plan.kind}`, secondFile);
-    if (rest.some(isBackupPath)) return inspectBackups(plan, rest, context);
+    if (rest.some(isBackupPath))
+      return inspectBackups(plan, await pathsOfStore(rest, call.args.store), context);
     const snapshots = rest.filter(isSnapshotPath);
     if (snapshots.length > 0 && snapshots.length < rest.length) throw mixedFileKindsError();
     try {

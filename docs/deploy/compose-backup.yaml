@@ -1,0 +1,21 @@
+# Adds the backup to compose.yaml. README.md has the steps.
+services:
+  backup:
+    build: { context: ../.., dockerfile: docs/deploy/Dockerfile }
+    # The volume is on the same machine as the nodes. To survive its loss, use s3://BUCKET/PREFIX and add the variables S3_….
+    command: [cluster, backup, /data/backups, --follow]
+    restart: unless-stopped
+    # After SIGTERM, the backup has 10 s to store what it has read.
+    stop_grace_period: 20s
+    environment:
+      RUSTY_BOAT_NODES: node1:7101,node2:7101,node3:7101
+      RUSTY_BOAT_SECRET_FILE: /run/secrets/rusty-boat-reader
+      RUSTY_BOAT_KEEP: 7d
+      RUSTY_BOAT_METRICS: 0.0.0.0:7099
+    secrets: [rusty-boat-reader]
+    volumes: ["backups:/data"]
+
+secrets:
+  rusty-boat-reader: { file: ../../reader-secret }
+
+volumes: { backups: {} }

@@ -1,0 +1,173 @@
+/** The files of a backup as objects of S3. */
+import { emptyBytes, encodeUtf8 } from "../../base/bytes.ts";
+import { errorCode } from "../../base/error.ts";
+import type { Attempts, Storage, StoredFile } from "../storage.ts";
+import { findBucket, type Variables } from "./bucket.ts";
+import { Credentials } from "./credentials.ts";
+import {
+  BucketRequests,
+  elementIn,
+  errorIn,
+  type S3Limits,
+  type S3Response,
+  s3Limits,
+} from "./requests.ts";
+
+/** An upload that cannot be aborted within this time is left to the lifecycle rule of the bucket. */
+const abortMs = 2000;
+
+const ignore = (): void => undefined;
+
+export class BucketStorage implements Storage {
+  readonly #location: string;
+  readonly #variables: Variables;
+  readonly #limits: S3Limits;
+  #opened: BucketRequests | null = null;
+
+  constructor(location: string, variables: Variables, limits: Partial<S3Limits> = {}) {
+    this.#location = location;
+    this.#variables = variables;
+    this.#limits = { ...s3Limits, ...limits };
+  }
+
+  /** Wrong variables are an error of the first request. */
+  get #requests(): BucketRequests {
+    this.#opened ??= new BucketRequests(
+      findBucket(this.#location, this.#variables),
+      new Credentials(this.#variables),
+      this.#limits,
+    );
+    return this.#opened;
+  }
+
+  async prepare(): Promise<void> {}
+
+  async list(attempts: Attempts): Promise<readonly StoredFile[]> {
+    const first = { "list-type": "2", delimiter: "/", prefix: this.#requests.bucket.prefix };
+    const files: StoredFile[] = [];
+    for (let query: Record<string, string> = first; ; ) {
+      const page = await this.#requests.send({ method: "GET", query }, attempts, parseListing);
+      files.push(...page.files);
+      if (page.next === null) return files;
+      query = { ...first, "continuation-token": page.next };
+    }
+  }
+
+  /** In ranges, so that a retry repeats only one of them. */
+  async *read({ name, bytes }: StoredFile, attempts: Attempts): AsyncGenerator<Uint8Array> {
+    const { partBytes } = this.#limits;
+    for (let at = 0; at < bytes; at += partBytes) {
+      const end = Math.min(bytes, at + partBytes);
+      const headers = { range: `bytes=${at}-${end - 1}` };
+      yield await this.#requests.send({ method: "GET", name, headers }, attempts, (response) => {
+        // A server may ignore the range.
+        const part = response.status === 206 ? response.body : response.body.subarray(at, end);
+        if (part.length === end - at) return part;
+        throw new Error(`the response has ${part.length} of ${end - at} bytes`);
+      });
+    }
+  }
+
+  async write(name: string, blocks: Iterable<Uint8Array>, attempts: Attempts): Promise<void> {
+    const { partBytes } = this.#limits;
+    const parts = equalParts(blocks, partBytes);
+    const first = parts.next().value ?? emptyBytes;
+    if (first.length < partBytes)
+      return this.#requests.send({ method: "PUT", name, body: first }, attempts, ignore);
+    const start = { method: "POST", name, query: { uploads: "" } } as const;
+    const uploadId = await this.#requests.send(start, attempts, parseUploadId);
+    try {
+      const etags: string[] = [];
+      let bytes = 0;
+      for (let body: Uint8Array | undefined = first; body; body = parts.next().value) {
+        const query = { partNumber: `${etags.length + 1}`, uploadId };
+        etags.push(
+          await this.#requests.send({ method: "PUT", name, query, body }, attempts, etagOf),
+        );
+        bytes += body.length;
+      }
+      await this.#complete({ name, bytes, uploadId, etags }, attempts);
+    } catch (error) {
+      const abort = { method: "DELETE", name, query: { uploadId } } as const;
+      await this.#requests
+        .send(abort, { signal: AbortSignal.timeout(abortMs) }, ignore)
+        .catch(ignore);
+      throw error;
+    }
+  }
+
+  async #complete(
+    upload: StoredFile & { readonly uploadId: string; readonly etags: readonly string[] },
+    attempts: Attempts,
+  ): Promise<void> {
+    const { name, bytes, uploadId, etags } = upload;
+    const parts = etags.map(
+      (etag, at) => `<Part><PartNumber>${at + 1}</PartNumber><ETag>${etag}</ETag></Part>`,
+    );
+    const body = encodeUtf8(`<CompleteMultipartUpload>${parts.join("")}</CompleteMultipartUpload>`);
+    const headers = { "content-type": "application/xml" };
+    const request = { method: "POST", name, query: { uploadId }, headers, body } as const;
+    try {
+      await this.#requests.send(request, attempts, (response) => {
+        // S3 sends the status before it knows the result.
+        if (!response.body.includes("<CompleteMultipartUploadResult")) throw errorIn(response);
+      });
+    } catch (error) {
+      // An attempt whose response was lost may have completed the upload.
+      const files = errorCode(error) === "NoSuchUpload" ? await this.list(attempts) : [];
+      if (!files.some((file) => file.name === name && file.bytes === bytes)) throw error;
+    }
+  }
+
+  async remove(name: string, attempts: Attempts): Promise<void> {
+    await this.#requests.send({ method: "DELETE", name }, attempts, ignore).catch((error) => {
+      // Unlike Amazon, some servers refuse the repetition of a removal.
+      if (errorCode(error) !== "NoSuchKey") throw error;
+    });
+  }
+}
+
+/** All parts but the last have the same size, as some servers require. */
+function* equalParts(
+  blocks: Iterable<Uint8Array>,
+  partBytes: number,
+): Generator<Uint8Array, undefined> {
+  let [pieces, length]: [Uint8Array[], number] = [[], 0];
+  for (const block of blocks) {
+    for (let at = 0; at < block.length; ) {
+      const piece = block.subarray(at, at + partBytes - length);
+      pieces.push(piece);
+      [at, length] = [at + piece.length, length + piece.length];
+      if (length < partBytes) break;
+      yield Buffer.concat(pieces);
+      [pieces, length] = [[], 0];
+    }
+  }
+  if (length > 0) yield Buffer.concat(pieces);
+}
+
+/** The page of a proxy, or a listing that breaks off, must not count as an empty target. */
+function parseListing({ body }: S3Response): { files: StoredFile[]; next: string | null } {
+  const xml = body.toString();
+  const isTruncated = elementIn(xml, "IsTruncated") === "true";
+  const next = isTruncated ? elementIn(xml, "NextContinuationToken") : null;
+  if (!xml.includes("</ListBucketResult>") || (isTruncated && !next))
+    throw new Error("the response is not a complete listing of S3");
+  const files = [...xml.matchAll(/<Contents>.*?<\/Contents>/gs)].map(([item]) => ({
+    name: (elementIn(item, "Key") ?? "").split("/").at(-1)!,
+    bytes: Number(elementIn(item, "Size")),
+  }));
+  return { files, next };
+}
+
+function parseUploadId({ body }: S3Response): string {
+  const id = elementIn(body.toString(), "UploadId");
+  if (id === null) throw new Error("the response has no UploadId");
+  return id;
+}
+
+function etagOf({ headers }: S3Response): string {
+  const etag = headers.get("etag");
+  if (etag === null) throw new Error("the response has no ETag");
+  return etag;
+}

@@ -1,0 +1,119 @@
+/** The keys that sign requests to S3: fixed ones from variables, or expiring ones from a command, as with AWS's `credential_process`. */
+import { exec } from "node:child_process";
+import { RefusedError } from "../storage.ts";
+import { settingOf, type Variables } from "./bucket.ts";
+
+export type Keys = {
+  readonly accessKeyId: string;
+  readonly secretAccessKey: string;
+  readonly sessionToken?: string;
+};
+
+type Issued = { readonly keys: Keys; readonly expiresAtMs: number };
+
+const credentialLimits = {
+  /** Keys are renewed this long before they expire, or after half of their time if that is later. */
+  renewBeforeMs: 5 * 60_000,
+  /** After a failed renewal, keys that are still valid are used for this time before the next one. */
+  retryMs: 10_000,
+  commandMs: 60_000,
+} as const;
+
+export class Credentials {
+  readonly #variables: Variables;
+  readonly #command: string | undefined;
+  #issued: Issued | null = null;
+  #renewAtMs = 0;
+  /** Requests share one run of the command. */
+  #renewal: Promise<Keys> | null = null;
+
+  constructor(variables: Variables) {
+    this.#variables = variables;
+    this.#command = settingOf(variables, "CREDENTIAL_PROCESS");
+  }
+
+  async get(signal?: AbortSignal): Promise<Keys> {
+    if (this.#command === undefined) return fixedKeys(this.#variables);
+    if (this.#issued !== null && Date.now() < this.#renewAtMs) return this.#issued.keys;
+    this.#renewal ??= this.#renew(this.#command, signal).finally(() => {
+      this.#renewal = null;
+    });
+    return this.#renewal;
+  }
+
+  /** The server has refused these keys. Returns true if the next `get` can have others. */
+  discard(keys: Keys): boolean {
+    if (this.#issued?.keys === keys) this.#issued = null;
+    return this.#command !== undefined;
+  }
+
+  async #renew(command: string, signal: AbortSignal | undefined): Promise<Keys> {
+    try {
+      this.#issued = parseOutput(await run(command, this.#variables, signal));
+      const { expiresAtMs } = this.#issued;
+      const halfMs = (expiresAtMs - Date.now()) / 2;
+      this.#renewAtMs = expiresAtMs - Math.min(credentialLimits.renewBeforeMs, halfMs);
+    } catch (error) {
+      if (this.#issued === null || Date.now() >= this.#issued.expiresAtMs) throw error;
+      this.#renewAtMs = Math.min(Date.now() + credentialLimits.retryMs, this.#issued.expiresAtMs);
+    }
+    return this.#issued.keys;
+  }
+}
+
+function fixedKeys(variables: Variables): Keys {
+  const [accessKeyId, secretAccessKey, sessionToken] = [
+    "ACCESS_KEY_ID",
+    "SECRET_ACCESS_KEY",
+    "SESSION_TOKEN",
+  ].map((name) => settingOf(variables, name));
+  if (accessKeyId === undefined || secretAccessKey === undefined) {
+    throw new RefusedError(
+      "there are no credentials: set S3_ACCESS_KEY_ID and S3_SECRET_ACCESS_KEY, or S3_CREDENTIAL_PROCESS",
+    );
+  }
+  return { accessKeyId, secretAccessKey, ...(sessionToken === undefined ? {} : { sessionToken }) };
+}
+
+/** Errors have neither the command nor its output, because both can contain secrets. */
+function run(command: string, env: Variables, signal: AbortSignal | undefined): Promise<string> {
+  const timeout = credentialLimits.commandMs;
+  const options = { env, signal, timeout, killSignal: "SIGKILL", windowsHide: true } as const;
+  return new Promise((resolve, reject) => {
+    exec(command, options, (error, stdout, stderr) => {
+      if (error === null) return resolve(stdout);
+      const end = error.killed
+        ? `has not ended within ${timeout / 1000} s`
+        : `has failed (${error.signal ?? `exit ${error.code}`})`;
+      const lastLine = stderr.trim().split("\n").at(-1)!.slice(0, 300);
+      const message = `the command in S3_CREDENTIAL_PROCESS ${end}${lastLine && `: ${lastLine}`}`;
+      // 126 and 127: the shell cannot run it.
+      const isWrong = error.code === 126 || error.code === 127;
+      reject(isWrong ? new RefusedError(message) : new Error(message));
+    }).stdin?.end();
+  });
+}
+
+function parseOutput(text: string): Issued {
+  const wrong = (problem: string): Error =>
+    new RefusedError(`the output of the command in S3_CREDENTIAL_PROCESS ${problem}`);
+  let fields: Record<string, unknown>;
+  try {
+    fields = Object(JSON.parse(text));
+  } catch {
+    throw wrong("is not JSON");
+  }
+  const { Version, AccessKeyId, SecretAccessKey, SessionToken, Expiration = null } = fields;
+  if (Version !== 1) throw wrong('lacks "Version": 1');
+  if (!isText(AccessKeyId) || !isText(SecretAccessKey))
+    throw wrong("lacks AccessKeyId or SecretAccessKey");
+  const expiresAtMs = Expiration === null ? Number.POSITIVE_INFINITY : Date.parse(`${Expiration}`);
+  if (Number.isNaN(expiresAtMs)) throw wrong("has an Expiration that is not a time");
+  const token = isText(SessionToken) ? { sessionToken: SessionToken } : {};
+  return {
+    keys: { accessKeyId: AccessKeyId, secretAccessKey: SecretAccessKey, ...token },
+    expiresAtMs,
+  };
+}
+
+const isText = (value: unknown): value is string => typeof value === "string" && value !== "";

@@ -1,0 +1,186 @@
+/**
+ * Requests to a bucket: signed, with checksums, and repeated after a failure of the server or the network. `aws4fetch` only signs
+ * them, because its own retries cover neither silence, nor a response that breaks off, nor new credentials.
+ */
+import { createHash } from "node:crypto";
+import { setTimeout as sleep } from "node:timers/promises";
+import { AwsV4Signer } from "aws4fetch";
+import { emptyBytes } from "../../base/bytes.ts";
+import { type Attempts, RefusedError } from "../storage.ts";
+import { type Bucket, encodeComponent } from "./bucket.ts";
+import type { Credentials, Keys } from "./credentials.ts";
+
+export const s3Limits = {
+  partBytes: 8 << 20,
+  attemptsMax: 8,
+  /** The pause after the first failure. It doubles up to the maximum, and a random part of up to a half is taken off. */
+  backoffMs: 100,
+  backoffMsMax: 5000,
+  /** An attempt ends if nothing arrives for this time, */
+  silenceMs: 10_000,
+  /** to which the time for its upload at this rate is added. The rate is halved with each attempt. */
+  uploadBytesPerSecond: 512 << 10,
+  silencesMax: 4,
+} as const;
+
+export type S3Limits = Record<keyof typeof s3Limits, number>;
+
+export type S3Request = {
+  readonly method: "GET" | "HEAD" | "PUT" | "POST" | "DELETE";
+  /** Below the prefix. Without it, the request is for the bucket. */
+  readonly name?: string;
+  readonly query?: Readonly<Record<string, string>>;
+  readonly headers?: Readonly<Record<string, string>>;
+  readonly body?: Uint8Array;
+};
+
+export type S3Response = Pick<Response, "status" | "headers"> & { readonly body: Buffer };
+
+const transientCodes = ["RequestTimeout", "SlowDown", "InternalError", "BadDigest"];
+const staleKeyCodes = [
+  "ExpiredToken",
+  "InvalidToken",
+  "TokenRefreshRequired",
+  "InvalidAccessKeyId",
+];
+
+class SilenceError extends Error {}
+
+export class BucketRequests {
+  readonly bucket: Bucket;
+  readonly #credentials: Credentials;
+  readonly #limits: S3Limits;
+
+  constructor(bucket: Bucket, credentials: Credentials, limits: S3Limits) {
+    this.bucket = bucket;
+    this.#credentials = credentials;
+    this.#limits = limits;
+  }
+
+  /** `accept` gets a successful response. If it throws, the request is repeated. */
+  async send<T>(
+    request: S3Request,
+    { signal, onRetry }: Attempts,
+    accept: (response: S3Response) => T,
+  ): Promise<T> {
+    const { attemptsMax, silencesMax, backoffMs, backoffMsMax } = this.#limits;
+    let [silences, hasNewKeys] = [0, false];
+    for (let attempt = 1; ; attempt++) {
+      let keys: Keys | null = null;
+      try {
+        signal?.throwIfAborted();
+        keys = await this.#credentials.get(signal);
+        const response = await this.#exchange(request, keys, { signal, silences });
+        if (response.status >= 300) throw errorIn(response);
+        return accept(response);
+      } catch (error) {
+        signal?.throwIfAborted();
+        if (error instanceof RefusedError) {
+          const isStale = keys !== null && staleKeyCodes.includes(error.code ?? "");
+          if (!isStale || hasNewKeys || !this.#credentials.discard(keys!)) throw error;
+          hasNewKeys = true;
+          continue;
+        }
+        if (error instanceof SilenceError) silences += 1;
+        if (attempt >= attemptsMax || silences === silencesMax) throw error;
+        onRetry?.(error);
+      }
+      const pauseMs = Math.min(backoffMsMax, backoffMs * 2 ** (attempt - 1));
+      // The next attempt throws the reason of the signal.
+      await sleep(pauseMs * (1 - Math.random() / 2), null, { signal }).catch(() => null);
+    }
+  }
+
+  async #exchange(
+    request: S3Request,
+    keys: Keys,
+    { signal, silences }: Pick<Attempts, "signal"> & { readonly silences: number },
+  ): Promise<S3Response> {
+    const { method, body } = request;
+    const url = this.#urlOf(request);
+    const headers = await this.#sign(request, url, keys);
+    signal?.throwIfAborted();
+    const ending = new AbortController();
+    const end = (): void => ending.abort(signal?.reason);
+    signal?.addEventListener("abort", end);
+    let timer: ReturnType<typeof setTimeout> | undefined;
+    const allow = (ms: number): void => {
+      clearTimeout(timer);
+      const message = `no response within ${Math.round(ms / 1000)} s`;
+      timer = setTimeout(() => ending.abort(new SilenceError(message)), ms);
+    };
+    const { silenceMs, uploadBytesPerSecond } = this.#limits;
+    try {
+      allow(silenceMs + (1000 * 2 ** silences * (body?.length ?? 0)) / uploadBytesPerSecond);
+      // A redirection would need another signature, and would take the token to another host.
+      const options = { method, headers, redirect: "manual", signal: ending.signal } as const;
+      const response = await fetch(url, { ...options, body: body ?? null });
+      const chunks: Uint8Array[] = [];
+      for await (const chunk of response.body ?? []) {
+        allow(silenceMs);
+        chunks.push(chunk);
+      }
+      return { status: response.status, headers: response.headers, body: Buffer.concat(chunks) };
+    } catch (error) {
+      // Node.js says only "fetch failed".
+      throw ending.signal.reason ?? (error as Error).cause ?? error;
+    } finally {
+      clearTimeout(timer);
+      signal?.removeEventListener("abort", end);
+    }
+  }
+
+  #urlOf({ name, query = {} }: S3Request): string {
+    const { url, prefix } = this.bucket;
+    const parts = name === undefined ? [] : `${prefix}${name}`.split("/");
+    const search = Object.entries(query).map(([key, value]) => `${key}=${encodeComponent(value)}`);
+    const path = `${url}/${parts.map(encodeComponent).join("/")}`;
+    return search.length === 0 ? path : `${path}?${search.join("&")}`;
+  }
+
+  /** Object Lock needs a checksum of each upload. `Content-MD5` is the one that all servers know. */
+  async #sign({ method, body, headers }: S3Request, url: string, keys: Keys): Promise<Headers> {
+    const sha256 = createHash("sha256").update(body ?? emptyBytes);
+    const all = {
+      ...headers,
+      "x-amz-content-sha256": sha256.digest("hex"),
+      ...(body && { "content-md5": createHash("md5").update(body).digest("base64") }),
+    };
+    const { region } = this.bucket;
+    const signer = new AwsV4Signer({ ...keys, method, url, headers: all, service: "s3", region });
+    return (await signer.sign()).headers;
+  }
+}
+
+export function errorIn({ status, headers, body }: S3Response): Error {
+  const text = body.toString("utf8", 0, 4096);
+  const code = elementIn(text, "Code");
+  const region = status === 301 || status === 400 ? headers.get("x-amz-bucket-region") : null;
+  const hint = region === null ? "" : `; the bucket is in the region ${region}`;
+  const message = `${elementIn(text, "Message") ?? `HTTP status ${status}`}${hint}`;
+  const isTransient =
+    (status >= 500 && status !== 501) ||
+    [200, 408, 429].includes(status) ||
+    transientCodes.includes(code ?? "");
+  return isTransient
+    ? Object.assign(new Error(message), { code })
+    : new RefusedError(message, code);
+}
+
+const entities: Readonly<Record<string, string>> = {
+  amp: "&",
+  lt: "<",
+  gt: ">",
+  quot: '"',
+  apos: "'",
+};
+
+/** The text of the first element with this name. */
+export function elementIn(xml: string, name: string): string | null {
+  const text = new RegExp(`<${name}>([^<]*)</${name}>`).exec(xml)?.[1];
+  const decode = (whole: string, entity: string): string =>
+    entity.startsWith("#")
+      ? String.fromCharCode(Number(`0${entity.slice(1)}`))
+      : (entities[entity] ?? whole);
+  return text?.replaceAll(/&(#?\w+);/g, decode) ?? null;
+}

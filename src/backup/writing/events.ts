@@ -1,0 +1,65 @@
+/** What a backup reports, and its words for the log. */
+import { unreachable } from "../../base/assert.ts";
+import { formatBytes } from "../../base/byte-size.ts";
+import type { OperatorError } from "../../base/error.ts";
+import type { Revision } from "../../base/ids.ts";
+
+export type Work = "start" | "changes" | "store" | "list" | "full" | "remove";
+
+export type BackupEvent =
+  | {
+      readonly kind: "full";
+      readonly path: string;
+      readonly revision: Revision;
+      readonly keys: number;
+      readonly bytes: number;
+    }
+  | { readonly kind: "following"; readonly from: Revision }
+  /** These revisions cannot be restored. */
+  | { readonly kind: "gap"; readonly from: Revision; readonly to: Revision }
+  /** Files have gone or are damaged. `restorable` is the last revision that can still be restored; 0: none. */
+  | { readonly kind: "lost"; readonly restorable: Revision }
+  /** The target also has the files of these stores, which stay as they are. */
+  | { readonly kind: "beside"; readonly store: string; readonly others: readonly string[] }
+  | { readonly kind: "removed"; readonly files: number }
+  /** The work is tried again. Only the first of several failures in a row is reported. */
+  | { readonly kind: "failed"; readonly work: Work; readonly error: OperatorError }
+  | { readonly kind: "recovered"; readonly work: Work };
+
+const recoveries: Record<Work, string> = {
+  start: "the backup has started",
+  changes: "the cluster responds again",
+  store: "changes are stored again",
+  list: "the target responds again",
+  full: "full copies work again",
+  remove: "removals work again",
+};
+
+export const isWarning = ({ kind }: BackupEvent): boolean =>
+  kind === "gap" || kind === "lost" || kind === "failed";
+
+const counted = (count: number, noun: string): string =>
+  `${count} ${noun}${count === 1 ? "" : "s"}`;
+
+export function formatEvent(event: BackupEvent): string {
+  switch (event.kind) {
+    case "full":
+      return `full copy of revision ${event.revision}: ${counted(event.keys, "key")}, ${formatBytes(event.bytes)}, in ${event.path}`;
+    case "following":
+      return `following the changes from revision ${event.from}`;
+    case "gap":
+      return `the changes from revision ${event.from} were compacted before they were read; taking a new full copy`;
+    case "lost":
+      return `files of the backup have gone or are damaged, so nothing ${event.restorable > 0 ? `after revision ${event.restorable} ` : ""}can be restored; taking a new full copy`;
+    case "beside":
+      return `this is store ${event.store}; the files of store ${event.others.join(", ")} stay as they are`;
+    case "removed":
+      return `removed ${counted(event.files, "file")} that --keep no longer needs`;
+    case "failed":
+      return `${event.error.message}; the backup ${event.work === "start" ? "waits" : "continues"}`;
+    case "recovered":
+      return recoveries[event.work];
+    default:
+      return unreachable(event);
+  }
+}

@@ -1,0 +1,426 @@
+/**
+ * The backup of one store, in steps that backup.ts repeats: fetch changes, store them, list the target, write a full copy, remove
+ * files. Steps of different kinds may run side by side. All that a restart needs is in the names and the content of the files.
+ */
+import { must } from "../../base/assert.ts";
+import type { Clock } from "../../base/clock.ts";
+import { exitCodes, OperatorError } from "../../base/error.ts";
+import { nextRevision, noRevision, noStore, type Revision, type StoreId } from "../../base/ids.ts";
+import { ifSupported } from "../../connection/features.ts";
+import { listAllKeys } from "../../store/operations/command.ts";
+import { noIdentity, type StoreIdentity } from "../../store/operations/identity.ts";
+import { changePageSchema } from "../../store/watches/change-pages.ts";
+import {
+  type BackupFileId,
+  backupFileName,
+  DamagedBackupError,
+  type EncodedPage,
+  encodeBackupFile,
+  type FileOwner,
+  type PageTimes,
+} from "../backup-file.ts";
+import type { BackupFile, Catalog } from "../catalog.ts";
+import type { BackupSource } from "../source.ts";
+import { storeWord } from "../stores.ts";
+import { type BackupTarget, TargetError } from "../target.ts";
+import type { BackupEvent } from "./events.ts";
+import { KnownFiles } from "./known-files.ts";
+import { type Candidate, checkContinues, findOwnFiles, olderStoreError } from "./ownership.ts";
+
+export const backupLimits = {
+  /** Interval at which the revision of the store is read. It is the precision of the times in a backup. */
+  pollMs: 100,
+  /** Changes are stored at this interval, or when they fill a file. */
+  storeMs: 1000,
+  fileBytes: 8 << 20,
+  /** Smaller files are merged when there are this many, or when they fill a file together. */
+  partsMax: 256,
+  /** Changes that wait for the target. Further ones wait in the history of the nodes. */
+  queueBytesMax: 64 << 20,
+  retryMs: 1000,
+  /** Interval at which the nodes are told what is stored. */
+  reportMs: 2000,
+  /** Interval at which the target is listed, to see what it still has. A slow listing is repeated less often, up to the maximum. */
+  checkMs: 2000,
+  checkMsMax: 10_000,
+  /** A store without an id can have been replaced if it was not read for this time. */
+  unobservedMs: 2000,
+  /** A new full copy is due if the store has changed and the last one has this age, */
+  fullMs: 24 * 60 * 60 * 1000,
+  /** or if the changes since then are larger than it, and than this. */
+  changeBytesMin: 64 << 20,
+} as const;
+
+export type BackupLimits = Record<keyof typeof backupLimits, number>;
+
+export type BackupContext = {
+  readonly source: BackupSource;
+  /** null: no file is removed because of its age. */
+  readonly keepMs: number | null;
+  readonly report: (event: BackupEvent) => void;
+  /** Bytes of a full copy that are written so far. */
+  readonly onWritten?: (bytes: number, totalBytes: number) => void;
+  readonly limits: BackupLimits;
+  readonly clock: Clock;
+  readonly unixMs: () => number;
+};
+
+/** Whole revisions. A large one has several parts. */
+type QueuedPage = PageTimes & {
+  readonly from: Revision;
+  readonly to: Revision;
+  readonly parts: readonly Uint8Array[];
+};
+
+/** The cluster has another store now, or its store has got an id. */
+export class StoreChangedError extends OperatorError {
+  constructor() {
+    super({
+      code: "store-replaced",
+      message: "cannot finish the backup",
+      reason: "the store of the cluster was replaced or upgraded meanwhile",
+      suggestions: ["repeat the command"],
+      exitCode: exitCodes.negative,
+    });
+  }
+}
+
+export class RestoreMarkError extends OperatorError {
+  constructor() {
+    super({
+      code: "restore-incomplete",
+      message: "cannot back up the store",
+      reason: "a restore into it has not finished",
+      suggestions: ["wait for the restore, or repeat its command if it has stopped"],
+      exitCode: exitCodes.notApplied,
+      effect: "nothing of the incomplete store was added to the backup",
+    });
+  }
+}
+
+export async function readIdentity(source: BackupSource): Promise<StoreIdentity> {
+  const reply = await ifSupported(source.read({ kind: "identity" }, "identity"));
+  return reply?.identity ?? noIdentity;
+}
+
+export class StoreBackup {
+  readonly #context: BackupContext;
+  readonly #store: Pick<Candidate, "identity" | "cluster">;
+  readonly #files: KnownFiles;
+  #owner: FileOwner;
+  /** The last revision that is fetched, and the last one in a file of changes. */
+  #fetched: Revision;
+  #stored: Revision;
+  /** All changes before this time are fetched. */
+  #fetchedAtMs: number;
+  /** By the monotonic clock: when the cluster last had this store. */
+  #observedAt: number;
+  #wasMarked = false;
+  /** The other stores on the target, as reported. */
+  #others: readonly string[] = [];
+  #queue: QueuedPage[] = [];
+  /** The small files since the last merge, and the `previous` of the first one. */
+  #parts = { pages: [] as readonly QueuedPage[], files: 0, previous: noRevision };
+
+  private constructor(
+    context: BackupContext,
+    store: Pick<Candidate, "identity" | "cluster">,
+    found: { readonly owner: FileOwner; readonly catalog: Catalog },
+    start: Pick<BackupFile, "to" | "timeMs">,
+  ) {
+    const { owner, catalog } = found;
+    this.#context = context;
+    this.#store = store;
+    this.#files = new KnownFiles(catalog);
+    const hasNamedFull = catalog.fulls.some((full) => full.owner?.id === owner.id);
+    this.#owner = { ...owner, isUpgraded: owner.isUpgraded && !hasNamedFull };
+    const last = catalog.changes.at(-1) ?? catalog.newest ?? start;
+    this.#stored = catalog.changes.at(-1)?.to ?? noRevision;
+    this.#fetched = last.to;
+    this.#fetchedAtMs = last.timeMs;
+    this.#observedAt = context.clock.now();
+  }
+
+  /** Checks that the target belongs to this store, and finds the revision at which to continue. */
+  static async open(context: BackupContext, target: BackupTarget): Promise<StoreBackup> {
+    const { source, unixMs } = context;
+    const identity = await readIdentity(source);
+    if (identity.restoreMark !== null) throw new RestoreMarkError();
+    const start = { timeMs: unixMs(), to: await source.currentRevision() };
+    const cluster = await source.clusterId();
+    if (cluster === null) throw noStatusError();
+    await target.prepare();
+    const catalogs = await target.stores();
+    const found = await findOwnFiles({ source, target, identity, cluster }, catalogs);
+    const backup = new StoreBackup(context, { identity, cluster }, found, start);
+    backup.#reportOthers(catalogs.filter((catalog) => catalog !== found.catalog));
+    return backup;
+  }
+
+  #reportOthers(catalogs: readonly Catalog[]): void {
+    const others = catalogs
+      .filter(({ isBlank }) => !isBlank)
+      .map(({ owner }) => storeWord(owner.id));
+    if (others.some((other) => !this.#others.includes(other)))
+      this.#context.report({ kind: "beside", store: storeWord(this.id), others });
+    this.#others = others;
+  }
+
+  get catalog(): Catalog {
+    return this.#files.catalog;
+  }
+
+  get id(): StoreId {
+    return this.#owner.id;
+  }
+
+  get fetched(): Revision {
+    return this.#fetched;
+  }
+
+  get queuedBytes(): number {
+    return sizeOf(this.#queue);
+  }
+
+  /** What a restore would give now: its revision, and a time before which it has all writes. null: nothing. */
+  restorable(): { readonly revision: Revision; readonly timeMs: number } | null {
+    const span = this.catalog.spans().at(-1);
+    if (span === undefined) return null;
+    const timeMs =
+      span.to >= this.#fetched ? this.#fetchedAtMs : this.#pageAfter(span.to)?.notBeforeMs;
+    return { revision: span.to, timeMs: timeMs ?? span.toMs };
+  }
+
+  /** Whether the files and the waiting pages lead to the latest changes without a gap. */
+  get isCovered(): boolean {
+    const end = this.catalog.spans().at(-1)?.to;
+    return end !== undefined && (end >= this.#fetched || this.#pageAfter(end) !== undefined);
+  }
+
+  #pageAfter(revision: Revision): QueuedPage | undefined {
+    return this.#queue.find(({ from, to }) => from <= revision + 1 && revision < to);
+  }
+
+  /** Throws unless the cluster still has this store, and all of it. What was read before this call is then of this store. */
+  async #confirmStore(): Promise<void> {
+    const { id, restoreMark } = await readIdentity(this.#context.source);
+    if (id !== this.#store.identity.id) throw new StoreChangedError();
+    if (restoreMark === null) return;
+    this.#wasMarked = true;
+    throw new RestoreMarkError();
+  }
+
+  /** Below feature level 3, only the keys show whether the store is still the same after a pause or a gap. */
+  async #confirmUnnamed(target: BackupTarget, { hasGap = false } = {}): Promise<void> {
+    const { source, clock, limits } = this.#context;
+    const isInDoubt = hasGap || clock.now() - this.#observedAt > limits.unobservedMs;
+    if (this.id === noStore && isInDoubt)
+      await checkContinues({ ...this.#store, source, target }, this.catalog);
+    this.#observedAt = clock.now();
+  }
+
+  // Changes
+
+  async fetch(target: BackupTarget): Promise<void> {
+    const { source, report, limits, unixMs } = this.#context;
+    if (this.queuedBytes >= limits.queueBytesMax) return;
+    await this.#confirmStore();
+    const askedAtMs = unixMs();
+    const current = await source.currentRevision();
+    const times = { notBeforeMs: this.#fetchedAtMs, notAfterMs: unixMs() };
+    if (current < this.#fetched) {
+      await this.#confirmStore();
+      throw olderStoreError(target, { saved: this.#fetched, current });
+    }
+    await this.#confirmUnnamed(target);
+    while (this.#fetched < current) {
+      if (this.queuedBytes >= limits.queueBytesMax) return;
+      const from = nextRevision(this.#fetched);
+      // The revisions of a restore are no states to go back to.
+      const pages = this.#wasMarked ? [] : await this.#readPages({ from, to: current }, times);
+      await this.#confirmStore();
+      await this.#confirmUnnamed(target, { hasGap: pages.length === 0 });
+      if (pages.length === 0 && !this.#wasMarked) report({ kind: "gap", from, to: current });
+      this.#queue.push(...pages);
+      this.#fetched = pages.at(-1)?.to ?? current;
+    }
+    this.#wasMarked = false;
+    this.#fetchedAtMs = askedAtMs;
+  }
+
+  /** The first of these revisions, up to the size of a file. None if they are compacted. */
+  async #readPages(
+    revisions: { readonly from: Revision; readonly to: Revision },
+    times: PageTimes,
+  ): Promise<readonly QueuedPage[]> {
+    const { source, limits } = this.#context;
+    const pages: QueuedPage[] = [];
+    for (let { from } = revisions; from <= revisions.to && sizeOf(pages) < limits.fileBytes; ) {
+      const changes = await source.changes({ ...revisions, from });
+      if (changes === null) break;
+      pages.push({ ...times, from, to: changes.to, parts: changes.pages });
+      from = nextRevision(changes.to);
+    }
+    return pages;
+  }
+
+  /** Stores the pages that wait now. An object of S3 cannot grow, so each write is a new file. */
+  async store(target: BackupTarget): Promise<void> {
+    const { fileBytes, partsMax } = this.#context.limits;
+    for (const end = this.#queue.at(-1)?.to ?? 0; (this.#queue[0]?.to ?? Infinity) <= end; ) {
+      const added = takeFile(this.#queue, fileBytes);
+      const continues = this.#parts.pages.at(-1)?.to === added[0]!.from - 1;
+      const parts = continues ? this.#parts : { pages: [], files: 0, previous: this.#stored };
+      const joined = [...parts.pages, ...added];
+      const merges = parts.files >= partsMax || sizeOf(joined) >= fileBytes;
+      const pages = merges ? joined : added;
+      const { to, notAfterMs: timeMs } = must(pages.at(-1), "a file has a page");
+      const encoded = pages.flatMap((page) => page.parts.map((bytes) => ({ ...page, bytes })));
+      const id = { kind: "changes", from: pages[0]!.from, to, timeMs } as const;
+      const previous = merges ? parts.previous : this.#stored;
+      const written = await this.#write(target, { ...id, previous }, encoded);
+      this.#files.onWritten(written);
+      this.#queue = this.#queue.slice(added.length);
+      this.#stored = to;
+      this.#parts = { ...parts, pages: merges ? [] : joined, files: parts.files + 1 };
+    }
+  }
+
+  #write(
+    target: BackupTarget,
+    file: BackupFileId & { readonly previous: Revision },
+    pages: Iterable<EncodedPage>,
+  ): ReturnType<BackupTarget["write"]> {
+    const name = backupFileName({ ...file, owner: this.#owner });
+    const header = { name, cluster: this.#store.cluster, previous: file.previous };
+    return target.write(name, encodeBackupFile(header, pages));
+  }
+
+  // What the target has
+
+  /** Lists the files. A folder that has gone is created again. */
+  async list(target: BackupTarget): Promise<void> {
+    const end = this.restorable()?.revision ?? noRevision;
+    let isMissing = false;
+    await this.#files.refresh(async () => {
+      const catalogs = await target.stores().catch((error) => {
+        isMissing = error instanceof TargetError && error.isMissing;
+        if (isMissing) return [];
+        throw error;
+      });
+      const catalogOf = (store: StoreId) => catalogs.find(({ owner }) => owner.id === store);
+      const own = catalogOf(this.id) ?? (this.#owner.isUpgraded ? catalogOf(noStore) : undefined);
+      this.#reportOthers(catalogs.filter((catalog) => catalog !== own));
+      return own?.files ?? [];
+    });
+    this.#reportLoss(end);
+    if (isMissing) await target.prepare();
+  }
+
+  /** Reads the files that a restore of the latest moment needs. They can have been damaged while no backup ran. */
+  async verify(target: BackupTarget, names: ReadonlySet<string>): Promise<void> {
+    const { source, report } = this.#context;
+    for (const file of this.neededFiles().filter(({ name }) => names.has(name))) {
+      try {
+        for await (const _ of target.read(file)) source.throwIfAborted();
+      } catch (error) {
+        // The listing finds out whether it is still needed.
+        if (error instanceof TargetError && error.isMissing) continue;
+        if (!(error instanceof DamagedBackupError)) throw error;
+        const end = this.restorable()?.revision ?? noRevision;
+        this.#files.onDamaged(file.name);
+        report({ kind: "failed", work: "full", error });
+        return this.#reportLoss(end);
+      }
+    }
+  }
+
+  neededFiles(): readonly BackupFile[] {
+    const { fulls, changes } = this.catalog;
+    const full = fulls.at(-1);
+    return full === undefined ? [] : [full, ...changes.filter(({ to }) => to > full.to)];
+  }
+
+  #reportLoss(before: Revision): void {
+    const restorable = this.restorable()?.revision ?? noRevision;
+    if (restorable < before) this.#context.report({ kind: "lost", restorable });
+  }
+
+  // Full copies
+
+  /** A new copy shortens restores, and lets `keepMs` remove the files before it. After an upgrade, it names the store. */
+  get isFullDue(): boolean {
+    const { limits, keepMs, unixMs } = this.#context;
+    const [full, ...later] = this.neededFiles();
+    if (full === undefined || !this.isCovered || this.#owner.isUpgraded) return true;
+    const bytes = later.reduce((sum, file) => sum + file.bytes, 0);
+    const isOld = unixMs() - full.timeMs > Math.min(limits.fullMs, keepMs ?? limits.fullMs);
+    return bytes > Math.max(limits.changeBytesMin, full.bytes) || (isOld && later.length > 0);
+  }
+
+  /** Returns its revision. */
+  async writeFull(target: BackupTarget): Promise<Revision> {
+    const { source, report, onWritten, unixMs } = this.#context;
+    await this.#confirmStore();
+    using copy = await source.copy({ ...listAllKeys, includeValues: true });
+    await this.#confirmStore();
+    await this.#confirmUnnamed(target);
+    const { revision } = copy;
+    const timeMs = unixMs();
+    const written = { keys: 0, bytes: 0 };
+    function* pages(): Generator<EncodedPage> {
+      for (const items of copy.pages()) {
+        source.throwIfAborted();
+        const bytes = changePageSchema.encode({
+          to: revision,
+          leases: copy.leasesOf(items),
+          items,
+        });
+        yield { notBeforeMs: 0, notAfterMs: timeMs, bytes };
+        written.keys += items.length;
+        written.bytes += bytes.length;
+        onWritten?.(written.bytes, copy.bytes);
+      }
+    }
+    const id = { kind: "full", from: revision, to: revision, timeMs } as const;
+    const file = await this.#write(target, { ...id, previous: noRevision }, pages());
+    this.#files.onWritten(file);
+    this.#owner = { ...this.#owner, isUpgraded: false };
+    report({ kind: "full", path: target.pathOf(file.name), revision, ...written });
+    return revision;
+  }
+
+  async removeObsolete(target: BackupTarget): Promise<void> {
+    const { source, keepMs, report, unixMs } = this.#context;
+    const { catalog } = this;
+    const obsolete = catalog.obsoleteFiles(unixMs() - (keepMs ?? Number.POSITIVE_INFINITY));
+    for (const { name } of obsolete) {
+      source.throwIfAborted();
+      await target.remove(name);
+      this.#files.onRemoved(name);
+    }
+    const files = obsolete.length - catalog.merged.length;
+    if (files > 0) report({ kind: "removed", files });
+  }
+}
+
+const sizeOf = (pages: readonly QueuedPage[]): number =>
+  pages.flatMap(({ parts }) => parts).reduce((sum, { length }) => sum + length, 0);
+
+/** The first pages, up to a gap or until they have `bytesMin`. */
+function takeFile(queue: readonly QueuedPage[], bytesMin: number): readonly QueuedPage[] {
+  let [count, bytes] = [1, sizeOf([queue[0]!])];
+  while (bytes < bytesMin && queue[count]?.from === queue[count - 1]!.to + 1)
+    bytes += sizeOf([queue[count++]!]);
+  return queue.slice(0, count);
+}
+
+const noStatusError = (): OperatorError =>
+  new OperatorError({
+    code: "no-status",
+    message: "cannot read the id of the cluster",
+    reason: "no node has sent its status",
+    suggestions: [{ command: "cluster status" }],
+    exitCode: exitCodes.unreachable,
+    effect: "nothing was written",
+  });

@@ -1,0 +1,107 @@
+/** A server on loopback with the rules of S3 that a backup depends on: checksums for Object Lock, multipart uploads, pages, ranges. */
+import { createHash } from "node:crypto";
+
+export type Kind = "list" | "get" | "put" | "start" | "part" | "complete" | "abort" | "delete";
+
+/** `serve` gives the regular response, with its effects. */
+export type Fault = (serve: () => Response, request: Request) => Response | Promise<Response>;
+
+export const s3Error = (status: number, code: string, headers = {}): Response =>
+  new Response(`<Error><Code>${code}</Code><Message>mocked</Message></Error>`, { status, headers });
+
+export const silence = (): Promise<Response> => new Promise(() => {});
+
+const escaped = (text: string): string => text.replaceAll("&", "&amp;").replaceAll("<", "&#60;");
+
+function kindOf(method: string, key: string, query: URLSearchParams): Kind {
+  if (query.has("uploads")) return "start";
+  if (query.has("uploadId"))
+    return method === "PUT" ? "part" : method === "POST" ? "complete" : "abort";
+  return key === "" ? "list" : (method.toLowerCase() as Kind);
+}
+
+export function startS3({ pageKeys = 1000 } = {}) {
+  const objects = new Map<string, Buffer>();
+  const uploads = new Map<string, Buffer[]>();
+  /** Each request of a kind takes the first fault of its list. */
+  const faults: Partial<Record<Kind, Fault[]>> = {};
+  const requests: { kind: Kind; headers: Headers; bytes: number }[] = [];
+  const state = { isDown: false };
+
+  function list(query: URLSearchParams): Response {
+    const [prefix, after] = [query.get("prefix") ?? "", query.get("continuation-token") ?? ""];
+    const keys = [...objects.keys()]
+      .filter((key) => key.startsWith(prefix) && !key.includes("/", prefix.length) && key > after)
+      .sort();
+    const page = keys.slice(0, pageKeys);
+    const items = page.map(
+      (key) =>
+        `<Contents><Key>${escaped(key)}</Key><Size>${objects.get(key)!.length}</Size></Contents>`,
+    );
+    const more = keys.length > pageKeys;
+    const next = more
+      ? `<NextContinuationToken>${escaped(page.at(-1)!)}</NextContinuationToken>`
+      : "";
+    return new Response(
+      `<ListBucketResult><IsTruncated>${more}</IsTruncated>${next}${items.join("")}</ListBucketResult>`,
+    );
+  }
+
+  function serve(kind: Kind, key: string, request: Request, body: Buffer): Response {
+    const query = new URL(request.url).searchParams;
+    const md5 = createHash("md5").update(body).digest("base64");
+    if (request.method === "PUT" && request.headers.get("content-md5") !== md5)
+      return s3Error(400, "InvalidRequest");
+    const id = query.get("uploadId") ?? `${requests.length}+&`;
+    const parts = uploads.get(id);
+    if (query.has("uploadId") && parts === undefined) return s3Error(404, "NoSuchUpload");
+    switch (kind) {
+      case "list":
+        return list(query);
+      case "get": {
+        const object = objects.get(key);
+        if (object === undefined) return s3Error(404, "NoSuchKey");
+        const [from, to] = request.headers.get("range")!.match(/\d+/g)!.map(Number);
+        return new Response(new Uint8Array(object.subarray(from, to! + 1)), { status: 206 });
+      }
+      case "put":
+        objects.set(key, body);
+        return new Response();
+      case "start":
+        uploads.set(id, []);
+        return new Response(`<Result><UploadId>${escaped(id)}</UploadId></Result>`);
+      case "part":
+        parts![Number(query.get("partNumber")) - 1] = body;
+        return new Response(null, { headers: { etag: `"${query.get("partNumber")}"` } });
+      case "complete": {
+        const named = [...body.toString().matchAll(/<PartNumber>(\d+)<\/PartNumber><ETag>"\1"/g)];
+        objects.set(key, Buffer.concat(named.map(([, number]) => parts![Number(number) - 1]!)));
+        uploads.delete(id);
+        return new Response("<CompleteMultipartUploadResult></CompleteMultipartUploadResult>");
+      }
+      default:
+        if (kind === "abort") uploads.delete(id);
+        else objects.delete(key);
+        return new Response(null, { status: 204 });
+    }
+  }
+
+  const server = Bun.serve({
+    hostname: "127.0.0.1",
+    port: 0,
+    async fetch(request) {
+      const url = new URL(request.url);
+      const key = decodeURIComponent(url.pathname.split("/").slice(2).join("/"));
+      const body = Buffer.from(await request.arrayBuffer());
+      const kind = kindOf(request.method, key, url.searchParams);
+      requests.push({ kind, headers: request.headers, bytes: body.length });
+      if (state.isDown) return s3Error(503, "ServiceUnavailable");
+      const regular = (): Response => serve(kind, key, request, body);
+      return faults[kind]?.shift()?.(regular, request) ?? regular();
+    },
+  });
+  const endpoint = `http://127.0.0.1:${server.port}`;
+  const variables = { S3_ENDPOINT: endpoint, S3_ACCESS_KEY_ID: "id", S3_SECRET_ACCESS_KEY: "key" };
+  const stop = (): void => void server.stop(true);
+  return { objects, uploads, faults, requests, state, endpoint, variables, [Symbol.dispose]: stop };
+}

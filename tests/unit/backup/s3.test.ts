@@ -1,0 +1,257 @@
+/** The client of S3, with a server on loopback. Addresses of Amazon are only computed. */
+import { afterAll, afterEach, expect, setSystemTime, test } from "bun:test";
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { findBucket, type Variables } from "../../../src/backup/s3/bucket.ts";
+import { BucketStorage } from "../../../src/backup/s3/bucket-storage.ts";
+import { Credentials } from "../../../src/backup/s3/credentials.ts";
+import { RefusedError } from "../../../src/backup/storage.ts";
+import { type Fault, type Kind, s3Error, silence, startS3 } from "../../harness/s3-mock.ts";
+
+const folder = mkdtempSync(join(tmpdir(), "rusty-boat-s3-"));
+afterAll(() => rmSync(folder, { recursive: true }));
+afterEach(() => setSystemTime());
+
+test.each([
+  ["b-1", {}, "https://b-1.s3.us-east-1.amazonaws.com us-east-1"],
+  ["b.c", { AWS_REGION: "eu-west-1" }, "https://s3.eu-west-1.amazonaws.com/b.c eu-west-1"],
+  [
+    "b-1",
+    { AWS_DEFAULT_REGION: "cn-north-1" },
+    "https://b-1.s3.cn-north-1.amazonaws.com.cn cn-north-1",
+  ],
+  ["b", { S3_ENDPOINT: "a.test:9000" }, "https://a.test:9000/b auto"],
+  [
+    "b",
+    { AWS_ENDPOINT: "http://a.test/sub/", S3_REGION: "r", AWS_REGION: "x" },
+    "http://a.test/sub/b r",
+  ],
+  ["b", { AWS_ENDPOINT_URL: "http://a.test", S3_ENDPOINT: "" }, "http://a.test/b auto"],
+  ["b", { AWS_ENDPOINT_URL_S3: "http://a.test", AWS_ENDPOINT_URL: "x" }, "http://a.test/b auto"],
+  ["b", { AWS_ENDPOINT: "http://a.test", AWS_ENDPOINT_URL_S3: "x" }, "http://a.test/b auto"],
+  ["b", { S3_ENDPOINT: "http://a.test", AWS_ENDPOINT: "x" }, "http://a.test/b auto"],
+  [
+    "b",
+    { S3_ENDPOINT: "s3.eu-west-3.amazonaws.com" },
+    "https://s3.eu-west-3.amazonaws.com/b eu-west-3",
+  ],
+  ["b", { S3_ENDPOINT: "s3.amazonaws.com" }, "https://s3.amazonaws.com/b us-east-1"],
+  [
+    "b",
+    { S3_ENDPOINT: "a.r2.cloudflarestorage.com", AWS_DEFAULT_REGION: "x" },
+    "https://a.r2.cloudflarestorage.com/b auto",
+  ],
+] as [string, Variables, string][])(
+  "the bucket %s with %j is at %s",
+  (name, variables, expected) => {
+    const { url, region } = findBucket(`s3://${name}/p`, variables);
+    expect(`${url} ${region}`).toBe(expected);
+  },
+);
+
+test.each([
+  ["s3://b", { AWS_ENDPOINT_URL: "ftp://a.test" }, "AWS_ENDPOINT_URL is not a URL"],
+  ["s3://b", { S3_ENDPOINT: "http://" }, "S3_ENDPOINT is not a URL"],
+  ["s3://b", { S3_REGION: "a.test/" }, "is not a region"],
+  ["s3://b/p/../q", {}, "is . or .."],
+])("%s with %j is refused", (location, variables, message) => {
+  expect(() => findBucket(location, variables)).toThrow(message);
+});
+
+const prefix = "a b/&+ü<'/";
+const limits = { partBytes: 10, backoffMs: 1 };
+const storageOf = (variables: Variables, changed = {}) =>
+  new BucketStorage(`s3://bucket/${prefix}`, variables, { ...limits, ...changed });
+const bytesOf = (length: number) => Uint8Array.from({ length }, (_, at) => at);
+
+/** Sends each kind of request, except an abort. */
+async function useAll(storage: BucketStorage): Promise<void> {
+  const large = bytesOf(25);
+  await storage.write("large", [large.subarray(0, 3), large.subarray(3)], {});
+  for (const name of ["small", "gone"]) await storage.write(name, [bytesOf(9)], {});
+  await storage.write("two parts", [bytesOf(20)], {});
+  await storage.remove("gone", {});
+  const files = await storage.list({});
+  expect(files).toEqual([
+    { name: "large", bytes: 25 },
+    { name: "small", bytes: 9 },
+    { name: "two parts", bytes: 20 },
+  ]);
+  const read = Buffer.concat(await Array.fromAsync(storage.read(files[0]!, {})));
+  expect([...read]).toEqual([...large]);
+}
+
+test("uploads have checksums and equal parts, and a listing has all pages", async () => {
+  using s3 = startS3({ pageKeys: 2 });
+  await useAll(storageOf(s3.variables));
+  expect([...s3.objects.keys()][0]).toBe(`${prefix}large`);
+  const parts = s3.requests.filter(({ kind }) => kind === "part");
+  expect(parts.map(({ bytes }) => bytes)).toEqual([10, 10, 5, 10, 10]);
+});
+
+const kinds: readonly Kind[] = ["list", "get", "put", "start", "part", "complete", "delete"];
+const lostResponse: Fault = (serve) => serve() && s3Error(502, "BadGateway");
+
+test.each([
+  ["500", () => s3Error(500, "Other")],
+  ["503", () => s3Error(503, "SlowDown")],
+  ["429", () => new Response("", { status: 429 })],
+  ["RequestTimeout", () => s3Error(400, "RequestTimeout")],
+  ["silence", silence],
+  ["a lost response", lostResponse],
+  [
+    "a body that stalls",
+    () => new Response(new ReadableStream({ start: (to) => to.enqueue("<") })),
+  ],
+] as [string, Fault][])("each kind of request is repeated after %s", async (_, fault) => {
+  using s3 = startS3();
+  for (const kind of kinds) s3.faults[kind] = [fault];
+  await useAll(storageOf(s3.variables, { silenceMs: 100, silencesMax: 8 }));
+  expect(Object.values(s3.faults).flat()).toEqual([]);
+});
+
+test("a response with status 200 that is not the result is repeated", async () => {
+  using s3 = startS3();
+  const page = () => new Response("<html>");
+  const truncated = "<ListBucketResult><IsTruncated>true</IsTruncated></ListBucketResult>";
+  s3.faults.list = [page, () => new Response(truncated)];
+  s3.faults.complete = [() => s3Error(200, "Other"), page];
+  for (const kind of ["start", "part", "get"] as const) s3.faults[kind] = [page];
+  await useAll(storageOf(s3.variables));
+});
+
+test("a server may ignore ranges, and refuse to remove what has gone", async () => {
+  using s3 = startS3();
+  s3.faults.get = Array(3).fill(() => new Response(bytesOf(25)));
+  s3.faults.delete = [(serve) => serve() && s3Error(404, "NoSuchKey")];
+  await useAll(storageOf(s3.variables));
+  expect(s3.requests.filter(({ kind }) => kind === "get")).toHaveLength(3);
+});
+
+test("the attempts are limited, and the pauses between them grow", async () => {
+  using s3 = startS3();
+  s3.state.isDown = true;
+  const startedAt = performance.now();
+  const retries: unknown[] = [];
+  const listing = storageOf(s3.variables, { backoffMs: 2 }).list({
+    onRetry: (error) => retries.push(error),
+  });
+  await expect(listing).rejects.toMatchObject({ code: "ServiceUnavailable" });
+  expect([s3.requests.length, retries.length]).toEqual([8, 7]);
+  expect(performance.now() - startedAt).toBeGreaterThan(120);
+  s3.state.isDown = false;
+  s3.faults.list = Array(5).fill(silence);
+  await expect(storageOf(s3.variables, { silenceMs: 5 }).list({})).rejects.toThrow("no response");
+});
+
+test.each([
+  [() => s3Error(403, "AccessDenied"), "mocked"],
+  [() => s3Error(501, "NotImplemented"), "mocked"],
+  [() => s3Error(400, "ExpiredToken"), "mocked"],
+  [() => s3Error(301, "Moved", { "x-amz-bucket-region": "r", location: "/" }), "in the region r"],
+])("a refusal is neither repeated nor followed", async (fault, message) => {
+  using s3 = startS3();
+  s3.faults.list = [fault];
+  const error = await storageOf(s3.variables)
+    .list({})
+    .catch((thrown) => thrown);
+  expect([error instanceof RefusedError, error.message, s3.requests.length]).toEqual([
+    true,
+    expect.stringContaining(message),
+    1,
+  ]);
+});
+
+test("an upload that fails is aborted, and no object appears", async () => {
+  using s3 = startS3();
+  function* blocks() {
+    yield bytesOf(15);
+    throw new Error("no more");
+  }
+  await expect(storageOf(s3.variables).write("a", blocks(), {})).rejects.toThrow("no more");
+  s3.faults.complete = [() => s3Error(404, "NoSuchUpload")];
+  await expect(storageOf(s3.variables).write("a", [bytesOf(15)], {})).rejects.toThrow("mocked");
+  expect([s3.objects.size, s3.uploads.size]).toEqual([0, 0]);
+});
+
+test("a signal ends a request that waits", async () => {
+  using s3 = startS3();
+  const ending = new AbortController();
+  s3.faults.list = [() => (ending.abort(new Error("stop")) as never) ?? silence()];
+  const listing = storageOf(s3.variables, { silenceMs: 1e6 }).list({ signal: ending.signal });
+  await expect(listing).rejects.toThrow("stop");
+});
+
+test("fixed keys come from the variables of S3 or of AWS", async () => {
+  const variables = { S3_ACCESS_KEY_ID: "a", AWS_SECRET_ACCESS_KEY: "b", AWS_SESSION_TOKEN: "c" };
+  expect(await new Credentials(variables).get()).toEqual({
+    accessKeyId: "a",
+    secretAccessKey: "b",
+    sessionToken: "c",
+  });
+  await expect(new Credentials({ S3_ACCESS_KEY_ID: "a" }).get()).rejects.toThrow("no credentials");
+});
+
+function keyCommand(name: string) {
+  const [file, log] = [join(folder, name), join(folder, `${name}.log`)];
+  const issue = (token: string, expiresAtMs?: number): void => {
+    const keys = { Version: 1, AccessKeyId: "a", SecretAccessKey: "b", SessionToken: token };
+    const Expiration = expiresAtMs && new Date(expiresAtMs).toISOString();
+    writeFileSync(file, JSON.stringify({ ...keys, Expiration }));
+  };
+  const variables = {
+    S3_CREDENTIAL_PROCESS: `echo >> ${log}; cat ${file}`,
+    PATH: process.env["PATH"],
+  };
+  return { file, issue, variables, runs: () => readFileSync(log).length };
+}
+
+test("keys from a command are shared, renewed before they expire, and outlast a failed renewal", async () => {
+  const { file, issue, variables, runs } = keyCommand("renewed");
+  const credentials = new Credentials(variables);
+  const minute = (count: number): number => Date.UTC(2030, 0, 1) + count * 60_000;
+  const tokenAt = async (count: number) => {
+    setSystemTime(minute(count));
+    return (await credentials.get()).sessionToken;
+  };
+  issue("first", minute(60));
+  expect(await Promise.all([tokenAt(0), tokenAt(0)])).toEqual(["first", "first"]);
+  issue("second", minute(60));
+  expect([await tokenAt(54), runs(), await tokenAt(56)]).toEqual(["first", 1, "second"]);
+  expect([await tokenAt(57), runs()]).toEqual(["second", 2]);
+  rmSync(file);
+  expect([await tokenAt(59), await tokenAt(59.1), runs()]).toEqual(["second", "second", 3]);
+  await expect(tokenAt(60)).rejects.toThrow(/has failed \(exit 1\): cat: /);
+});
+
+test("keys that the server calls expired are renewed once", async () => {
+  using s3 = startS3();
+  const { issue, variables } = keyCommand("refused");
+  const storage = storageOf({ ...s3.variables, ...variables });
+  const expired = () => s3Error(400, "ExpiredToken");
+  issue("first");
+  await storage.list({});
+  issue("second");
+  s3.faults.list = [expired];
+  await storage.list({});
+  const tokens = s3.requests.map(({ headers }) => headers.get("x-amz-security-token"));
+  expect(tokens).toEqual(["first", "first", "second"]);
+  s3.faults.list = [expired, expired];
+  await expect(storage.list({})).rejects.toMatchObject({ code: "ExpiredToken" });
+});
+
+test.each([
+  ["echo hidden", "is not JSON"],
+  [`echo '{"AccessKeyId":"a","SecretAccessKey":"hidden"}'`, 'lacks "Version": 1'],
+  [`echo '{"Version":1,"SecretAccessKey":"hidden"}'`, "lacks AccessKeyId"],
+  [
+    `echo '{"Version":1,"AccessKeyId":"a","SecretAccessKey":"hidden","Expiration":"x"}'`,
+    "not a time",
+  ],
+  ["/no/such/program hidden", "exit 127"],
+])("the command %s is refused, without its secrets", async (command, message) => {
+  const error = await new Credentials({ S3_CREDENTIAL_PROCESS: command }).get().catch((one) => one);
+  expect([error instanceof RefusedError, error.message.includes("hidden")]).toEqual([true, false]);
+  expect(error.message).toContain(message);
+});

@@ -1,0 +1,96 @@
+/** Which store of a target is meant. */
+import { expect, test } from "bun:test";
+import { backupFileName, parseBackupFileName } from "../../../src/backup/backup-file.ts";
+import {
+  catalogsOf,
+  chooseCatalog,
+  lastSuccessor,
+  parseStoreWord,
+} from "../../../src/backup/stores.ts";
+import { revision } from "../../../src/base/ids.ts";
+
+/** `2<1@30`: a full copy of store 2, the successor of 1, at revision and time 30. `+`: changes. `^`: upgraded. */
+const catalogs = (text: string) =>
+  catalogsOf(
+    text.split(" ").map((word) => {
+      const [, id, parent, upgraded, at, changes] = /^(\d)(?:<(\d))?(\^)?@(\d+)(\+)?$/.exec(word)!;
+      const owner = {
+        id: Number(id),
+        parent: parent ? Number(parent) : null,
+        isUpgraded: !!upgraded,
+      };
+      const [to, timeMs] = [revision(Number(at)), Number(at)];
+      const name = backupFileName({
+        kind: changes ? "changes" : "full",
+        from: to,
+        to,
+        timeMs,
+        owner,
+      });
+      return { name, bytes: 1 };
+    }),
+  );
+
+function outcome(choose: () => { owner: { id: number } } | null): unknown {
+  try {
+    return choose()?.owner.id ?? null;
+  } catch (error) {
+    return (error as { details: { code: string } }).details.code;
+  }
+}
+
+test.each([
+  ["", 0, null, false],
+  [".00000000002a", 42, null, false],
+  [".00000000002a-upgraded", 42, null, true],
+  [".00000000002a-from-000000000007", 42, 7, false],
+  [".00000000002a-from-000000000000", 42, 0, false],
+])("a name with %j says its owner", (part, id, parent, isUpgraded) => {
+  const name = `000000000000042.20260301T120000.000Z${part}.full`;
+  expect(parseBackupFileName(name)?.owner).toEqual({ id, parent, isUpgraded });
+});
+
+test.each([
+  ["1@10", {}, 1],
+  ["1@1 2@10", {}, 2],
+  ["1@1", {}, 1],
+  ["0@10 1^@20 1@30", {}, 1],
+  ["0@10 1^@20 0@30", {}, "several-stores"],
+  ["0@10 1@20", {}, "several-stores"],
+  ["0@10 1@20", { store: 0 }, 0],
+  ["1@10 2<1@20", {}, "several-stores"],
+  ["1@10 2<1@20", { store: 2 }, 2],
+  ["1@10 2<1@20", { store: 3 }, "not-in-backup"],
+  ["1@10 2<1@20", { moment: { kind: "time", timeMs: 19 } }, 1],
+  ["1@10 2<1@20", { moment: { kind: "time", timeMs: 20 } }, "several-stores"],
+  ["1@10 2<1@20", { moment: { kind: "revision", revision: 10 } }, 1],
+  ["1@10 2<1@20", { moment: { kind: "revision", revision: 20 } }, 2],
+  ["1@10 2<1@20", { moment: { kind: "revision", revision: 15 } }, "several-stores"],
+] as [string, object, unknown][])(
+  "of %s, a restore with %j takes %p",
+  (files, choice, expected) => {
+    expect(outcome(() => chooseCatalog(catalogs(files), { location: "t", ...choice }))).toBe(
+      expected,
+    );
+  },
+);
+
+test.each([
+  ["1@1", null],
+  ["1@10 2<1@20 3<2@30", 3],
+  ["0@10 2<0@20", 2],
+  ["0@10 1^@15 2<0@20", 2],
+  ["1@10 2<1@20+", 1],
+  ["1@10 2<1@20+ 3<1@30", 3],
+  ["1@10+", 1],
+  ["1@10 2<1@20 1@21+", "several-stores"],
+  ["1@10 2<1@20 3<1@30", "several-stores"],
+  ["1@10 2@20", "several-stores"],
+])("of %s, an application takes %p by itself", (files, expected) => {
+  expect(outcome(() => lastSuccessor(catalogs(files), "t"))).toBe(expected);
+});
+
+test("--store takes an id, or unnamed", () => {
+  const words = ["00000000002A", "unnamed", "2a", "00000000002ab", ""];
+  expect(words.map(parseStoreWord)).toEqual([42, 0, null, null, null]);
+});

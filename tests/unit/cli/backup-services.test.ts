@@ -1,0 +1,51 @@
+/** The backup services of docs/deploy: the command line accepts their words and variables, and gets as far as the cluster. */
+import { expect, test } from "bun:test";
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
+import { rootCommand } from "../../../src/cli/commands/root.ts";
+import { runCommandLine } from "../../../src/cli/run.ts";
+
+const read = (name: string): string =>
+  readFileSync(join(import.meta.dir, "../../../docs/deploy", name), "utf8");
+
+type Service = { readonly words: readonly string[]; readonly variables: Record<string, string> };
+
+function systemd(): Service {
+  const unit = read("rusty-boat-backup.service");
+  const wordsOf = (name: string) => new RegExp(`^${name}=(.*)`, "m").exec(unit)![1]!.split(" ");
+  const variables = Object.fromEntries(wordsOf("Environment").map((word) => word.split("=")));
+  return { words: wordsOf("ExecStart").slice(1), variables };
+}
+
+function compose(): Service {
+  const { command, environment } = Bun.YAML.parse(read("compose-backup.yaml")).services.backup;
+  return { words: command, variables: environment };
+}
+
+function kubernetes(): Service {
+  const { args, env } = Bun.YAML.parse(read("kubernetes-backup.yaml")).spec.template.spec
+    .containers[0];
+  return {
+    words: args,
+    variables: Object.fromEntries(env.map(({ name, value }) => [name, value])),
+  };
+}
+
+test.each([systemd, compose, kubernetes])(
+  "%p follows, keeps a week, and serves metrics",
+  async (service) => {
+    const { words, variables } = service();
+    const seen = [];
+    const connect = async (flags) => {
+      seen.push(flags);
+      throw new Error("no connection is opened");
+    };
+    const output = { sink: { write: () => 0, flush: () => 0 }, isTerminal: false };
+    await runCommandLine(rootCommand, {
+      ...{ argv: words, environment: variables, aliases: [], isStdinTerminal: false },
+      ...{ stdout: output, stderr: output, client: { connect } },
+    });
+    expect(seen).toMatchObject([{ follow: true, keep: 7 * 86_400_000, metrics: { port: 7099 } }]);
+    expect(seen[0]["secret-file"]).toContain("secret");
+  },
+);
