@@ -10,6 +10,27 @@ import { limitsOf } from "../../../src/simulator/server.ts";
 import { StoreMachine } from "../../../src/store/machine.ts";
 import { createStore } from "../../../src/store/store.ts";
 
+export type JobData = {
+  name: string;
+  delayMs: number;
+  throws: number;
+  addsJob: boolean;
+  transfers: boolean;
+};
+
+/** `text` null: the key was deleted. */
+type Version = {
+  readonly key: string;
+  readonly revision: number;
+  readonly text: string | null;
+  /** 0: the key has no lease. */
+  readonly ttlMs: number;
+};
+
+export const queuePrefix = "queue/app/jobs/:";
+const jobPattern = /^queue\/.*:(waiting|running|failed)\//;
+export const lockPattern = /^(lock|elect|semaphore)\//;
+
 export const rate = { limit: 3, windowMs: 700 };
 
 export const check = (isTrue: boolean, problem: string): void => {
@@ -27,6 +48,12 @@ export class RecipesModel implements MachineModel {
   readonly admissions: number[] = [];
   readonly counts = { audits: 0, expiries: 0, retries: 0, failed: 0 };
   readonly #machine: StoreMachine;
+  readonly #versions: Version[] = [];
+  readonly #current = new Map<string, Version>();
+  /** The names of the jobs and the entries of the locks that began in this store. */
+  readonly #native = new Set<string>();
+  /** The last token that was written under each lock. */
+  readonly #tokens = new Map<string, number>();
   readonly #hashes = [{ index: 0, hash: 0 }];
 
   constructor(plan: SimulationPlan) {
@@ -41,15 +68,39 @@ export class RecipesModel implements MachineModel {
     if (entry.kind === "command") this.#machine.apply(entry.body, entry, null);
     if (keys.revision === before) return;
     this.#hashes.push({ index: entry.index, hash: this.#machine.hash });
-    const accounts = this.keys("app/bank/").map((key) => [key.slice(4), this.#text(key)]);
+    const changes = this.#readChanges();
+    const accounts = this.keys("app/bank/").map((key) => [key.slice(4), this.textOf(key)]);
     const text = accounts.map((account) => account.join("=")).join();
     check(
       accounts.reduce((sum, [, value]) => sum + Number(value), 0) === 0,
       `the sum of ${text} is not 0`,
     );
     this.banks.push({ revision: keys.revision, text });
-    for (const key of this.keys(""))
-      if (keys.revisionOf(key) === keys.revision) this.#onWrite(key, this.#text(key), entry.time);
+    for (const { key, text } of changes) {
+      if (text !== null) this.#onWrite(key, text, entry.time);
+      else if (key.startsWith(`${queuePrefix}id/`)) this.#checkUnused(key);
+    }
+  }
+
+  /** Compares all keys, because the store can have compacted the changes already. */
+  #readChanges(): readonly Version[] {
+    const { keys, leases } = this.#machine.store;
+    const { revision } = keys;
+    const changes: Version[] = [];
+    for (const key of this.#current.keys())
+      if (keys.revisionOf(key) === 0) changes.push({ key, revision, text: null, ttlMs: 0 });
+    for (const key of keys.keysFrom("")) {
+      if (keys.revisionOf(key) !== revision) continue;
+      const { value, lease } = keys.peek(key)!;
+      const ttlMs = leases.byId.get(lease)?.ttlMs ?? 0;
+      changes.push({ key, revision, text: new TextDecoder().decode(value), ttlMs });
+    }
+    for (const change of changes) {
+      this.#versions.push(change);
+      if (change.text === null) this.#current.delete(change.key);
+      else this.#current.set(change.key, change);
+    }
+    return changes;
   }
 
   differenceOf({ hash }: StoreMachine, index: number): string | null {
@@ -66,15 +117,38 @@ export class RecipesModel implements MachineModel {
   }
 
   keys(prefix: string): string[] {
-    return [...this.#machine.store.keys.keysFrom(prefix)].filter((key) => key.startsWith(prefix));
+    return [...this.#current.keys()].filter((key) => key.startsWith(prefix)).sort();
+  }
+
+  revisionOf(key: string): number {
+    return this.#current.get(key)?.revision ?? 0;
+  }
+
+  isRunning(job: string): boolean {
+    const keys = this.keys(`${queuePrefix}running/`);
+    return keys.some((key) => JSON.parse(this.textOf(key)).data.name === job);
+  }
+
+  isNative(jobOrEntry: string): boolean {
+    return this.#native.has(jobOrEntry);
   }
 
   bankAt(revision: number): string {
     return this.banks.findLast((bank) => bank.revision <= revision)!.text;
   }
 
-  #text(key: string): string {
-    return new TextDecoder().decode(this.#machine.store.keys.peek(key)!.value);
+  textOf(key: string): string {
+    return this.#current.get(key)!.text!;
+  }
+
+  /** While a job or the note of its completion has an id, a second job with that id must be refused. */
+  #checkUnused(idKey: string): void {
+    const id = idKey.slice(`${queuePrefix}id/`.length);
+    for (const { key, text } of this.#current.values()) {
+      const isDone = key.startsWith(`${queuePrefix}done/`) && text === id;
+      const isJob = jobPattern.test(key) && JSON.parse(text!).id === id;
+      check(!isDone && !isJob, `the id ${id} is deleted, but ${key} has it`);
+    }
   }
 
   #onWrite(key: string, value: string, time: number): void {
@@ -94,9 +168,18 @@ export class RecipesModel implements MachineModel {
       this.admissions.push(time);
       const inWindow = this.admissions.filter((at) => at > time - rate.windowMs).length;
       check(inWindow <= rate.limit, `${inWindow} calls are allowed in one window`);
-    } else if (/:(waiting|running|failed)\//.test(key)) {
+    } else if (key.startsWith("app/fenced/")) {
+      const last = this.#tokens.get(key) ?? 0;
+      check(Number(value) >= last, `${key} gets the token ${value} after ${last}`);
+      this.#tokens.set(key, Number(value));
+    } else if (lockPattern.test(key)) this.#native.add(key);
+    else if (jobPattern.test(key)) {
       const { data, failures, expiries } = JSON.parse(value);
-      if (!this.jobs.has(data.name)) this.jobs.set(data.name, time + data.delayMs);
+      check(!this.completed.has(data.name), `job ${data.name} returns after its completion`);
+      if (!this.jobs.has(data.name)) {
+        this.jobs.set(data.name, time + data.delayMs);
+        this.#native.add(data.name);
+      }
       if (key.includes(":failed/")) this.counts.failed += 1;
       if (!key.includes(":running/")) return;
       check(

@@ -56,6 +56,8 @@ export class TakenJob {
     const isOld = now >= since + ttlMs / 2;
     // Only once: on a cluster that is slower than that, the job would never begin.
     if (isOld) await this.#renew(ttlMs);
+    // The reply can be so late that another worker has the job.
+    if (this.#host.clock.now() >= now + ttlMs) this.abort("its lease was not renewed in time");
     this.#renewLater(ttlMs, isOld ? now : since);
   }
 

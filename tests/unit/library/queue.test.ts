@@ -146,6 +146,24 @@ test("a job begins also if each request takes more than half of its lease", asyn
   expect(seen).toEqual([0]);
 });
 
+test("a job does not begin if the reply to its first renewal is later than its lease", async () => {
+  await t.boat.queue("q").add(0);
+  const seen = await collect(t.boat.queue("q"), { ttlMs: 100 });
+  for (const pauseMs of [60, 300]) {
+    t.cluster.pause(1);
+    await t.cluster.advance(5);
+    t.cluster.pause(t.boat);
+    t.cluster.resume(1);
+    await t.cluster.advance(pauseMs);
+    if (pauseMs === 60) t.cluster.resume(t.boat);
+  }
+  const seenByOther = await collect(t.other.queue("q"), { ttlMs: 100 });
+  await t.cluster.advance(100);
+  t.cluster.resume(t.boat);
+  await t.cluster.advance(100);
+  expect([seen, seenByOther]).toEqual([[], [0]]);
+});
+
 test("a delayed job waits by the time of the cluster, and lets later jobs pass", async () => {
   const queue = t.boat.queue("q");
   await queue.add("late", { delayMs: 5000 });

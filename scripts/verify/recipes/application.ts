@@ -1,0 +1,334 @@
+/** What a process does with the library: a real `Boat` in a namespace, with a mirror, a worker, locks, and calls at random. */
+import { emptyBytes } from "../../../src/base/bytes.ts";
+import { Client } from "../../../src/connection/client.ts";
+import { Boat, BoatError, type Held, type Mirror, type Tx } from "../../../src/index.ts";
+import { pick } from "../../../src/simulator/distributions.ts";
+import { type Operation, putOperation } from "../../../src/store/operations/command.ts";
+import { type Holder, Holders } from "./holders.ts";
+import { check, type JobData, rate } from "./model.ts";
+import { Process } from "./process.ts";
+import type { Run } from "./run.ts";
+
+/** What the applications were told. It is compared with the log at the end. */
+export class Claims {
+  /** Whether the write with this id was applied. */
+  readonly commits = new Map<string, boolean>();
+  readonly jobs = new Set<string>();
+  readonly mirrors: { revision: number; text: string }[] = [];
+  /** The entries of locks that a writer has changed on purpose. */
+  readonly displaced = new Set<string>();
+  readonly holders: Holders;
+  allowed = 0;
+
+  constructor(run: Run) {
+    this.holders = new Holders(run);
+  }
+}
+
+export const textOf = (entries: readonly { key: string; text(): string }[]): string =>
+  entries.map((entry) => `${entry.key}=${entry.text()}`).join();
+
+export class Application {
+  readonly process: Process;
+  /** Calls that have not ended. */
+  pending = 0;
+  mirror: Mirror | null = null;
+  readonly #run: Run;
+  readonly #claims: Claims;
+  /** The signals of the jobs whose handler has run. */
+  readonly #begun = new WeakSet<AbortSignal>();
+  #root!: Boat;
+  /** A namespace. Closing it has no effect. */
+  #boat!: Boat;
+  /** For writes that the library does not offer. */
+  #client: Client | null = null;
+
+  constructor(run: Run, claims: Claims) {
+    this.#run = run;
+    this.#claims = claims;
+    this.process = new Process(run);
+    this.process.spawn(() => this.#start());
+  }
+
+  kill(): void {
+    this.process.kill(() => {
+      this.#root.close();
+      this.#client?.close();
+    });
+  }
+
+  /** Returns whether the call has succeeded. */
+  call(work: (boat: Boat) => Promise<unknown>): { isOk: boolean } {
+    const result = { isOk: false };
+    this.process.spawn(async () => {
+      result.isOk = await this.#attempt(() => work(this.#boat));
+    });
+    return result;
+  }
+
+  get #isCalling(): boolean {
+    return !this.process.isDead && !this.#run.isFinishing;
+  }
+
+  async #attempt(work: () => Promise<unknown>): Promise<boolean> {
+    this.pending += 1;
+    try {
+      await work();
+      return true;
+    } catch (error) {
+      if (!(error instanceof BoatError) || error.code === "invalid-argument") throw error;
+      return false;
+    } finally {
+      this.pending -= 1;
+    }
+  }
+
+  async #start(): Promise<void> {
+    const { process } = this;
+    const { plan } = this.#run.site.world;
+    this.#root = await Boat.open(process.target, plan.requestTimeoutMs);
+    this.#boat = this.#root.namespace("app/");
+    this.#client = await Client.open(process.target);
+    process.guard(this.#startPatiently(() => this.#openMirror()));
+    process.guard(this.#startPatiently(() => this.#work()));
+    process.guard(this.#repeat(() => this.#hold(), this.#run.ttlMs / 2));
+    for (let caller = 0; caller < Math.min(3, plan.requestsInFlight); caller++)
+      process.guard(this.#repeat(() => this.#callAtRandom(), 2 * plan.thinkTimeMsMean));
+  }
+
+  async #startPatiently(start: () => Promise<unknown>): Promise<void> {
+    while (!this.process.isDead && !(await this.#attempt(start)))
+      await this.process.sleep(this.#run.isFinishing ? 5000 : 300);
+  }
+
+  async #repeat(call: () => Promise<unknown>, pauseMsMax: number): Promise<void> {
+    while (this.#isCalling) {
+      await this.#attempt(call);
+      await this.process.sleep(1 + this.process.random.below(pauseMsMax));
+    }
+  }
+
+  #callAtRandom(): Promise<unknown> {
+    return pick<() => Promise<unknown>>(this.process.random, [
+      () => this.#transact((tx) => this.#transfer(tx)),
+      () => this.#transact((tx) => this.#transfer(tx)),
+      () =>
+        this.#transact(async (tx) => tx.put("audit", textOf(await tx.list({ prefix: "bank/" })))),
+      () => this.#write((id) => this.#boat.put("commit", id)),
+      () => this.#readBank(),
+      () => this.#addJob(),
+      () => this.#addJob(),
+      () => Promise.all([1, 2, 3, 4].map(() => this.#addJob())),
+      () => this.#callLimited(),
+      () => this.#callLimited(),
+      () => this.#boat.queue("jobs").retry({ all: true }),
+      () => this.#changeNote(),
+    ])();
+  }
+
+  // Mirrors and transactions
+
+  async #openMirror(): Promise<void> {
+    const mirror = await this.#boat.mirror({ prefix: "bank/" });
+    const record = () =>
+      this.#claims.mirrors.push({ revision: mirror.revision, text: textOf(mirror.list()) });
+    record();
+    mirror.onChange(record);
+    this.mirror = mirror;
+  }
+
+  /** An account without money has no key, so keys of the range come and go. */
+  async #transfer(tx: Tx): Promise<void> {
+    const { random } = this.process;
+    const from = random.below(4);
+    const amounts = [
+      [from, -1],
+      [(from + 1 + random.below(3)) % 4, 1],
+    ] as const;
+    for (const [account, amount] of amounts) {
+      const key = `bank/${account}`;
+      const balance = ((await tx.get(key))?.json<number>() ?? 0) + amount;
+      if (balance === 0) tx.delete(key);
+      else tx.put(key, balance);
+    }
+  }
+
+  async #readBank(): Promise<void> {
+    const sum = await this.#boat.transact(async (tx) => {
+      let total = 0;
+      for (const account of [0, 1, 2, 3])
+        total += (await tx.get(`bank/${account}`))?.json<number>() ?? 0;
+      return total;
+    });
+    check(sum === 0, `a transaction reads the sum ${sum}`);
+  }
+
+  #transact(work: (tx: Tx) => Promise<void>): Promise<void> {
+    return this.#write((id) =>
+      this.#boat.transact(async (tx) => {
+        await work(tx);
+        tx.put("commit", id);
+      }),
+    );
+  }
+
+  /** `write` puts the id into the key "commit". */
+  async #write(write: (id: string) => Promise<unknown>): Promise<void> {
+    const { commits } = this.#claims;
+    const id = this.#run.newId();
+    try {
+      await write(id);
+      commits.set(id, true);
+    } catch (error) {
+      if (!(error instanceof BoatError)) throw error;
+      if (error.applied === "unknown") this.#run.count("unknownCommits");
+      commits.set(id, (await error.settle()).applied);
+    }
+  }
+
+  /** Notes are the keys that imports and restores of a prefix may change. Some versions differ only in their lease. */
+  #changeNote(): Promise<unknown> {
+    const { random } = this.process;
+    const key = `notes/${random.below(5)}`;
+    if (random.below(4) === 0) return this.#boat.delete(key);
+    return this.#boat.put(key, `${random.below(2)}`, pick(random, [{}, { ttlMs: 3_600_000 }]));
+  }
+
+  async #callLimited(): Promise<void> {
+    if ((await this.#boat.rateLimit("calls", rate)).allowed) this.#claims.allowed += 1;
+  }
+
+  // Jobs
+
+  #work(): Promise<unknown> {
+    const { process } = this;
+    const { random } = process;
+    const { ttlMs } = this.#run;
+    const queue = this.#boat.queue<JobData>("jobs");
+    return queue.work(
+      async ({ data, attempt }, { tx, signal }) => {
+        using _ = this.#beginJob(data.name, signal);
+        tx.put(`completed/${data.name.at(-1)}`, data.name);
+        if (data.transfers) await this.#transfer(tx);
+        if (data.addsJob)
+          tx.add(queue, { ...data, name: `${data.name}+`, addsJob: false, delayMs: 0 });
+        const workMsMax = this.#run.isFinishing ? 0 : pick(random, [0, 0, 0, 0, ttlMs, 4 * ttlMs]);
+        if (workMsMax > 0) await process.sleep(random.below(workMsMax));
+        if (attempt <= data.throws && !this.#run.isFinishing) throw new Error("the job fails");
+      },
+      {
+        ...{ concurrency: 1 + random.below(8), attempts: 2, backoffMs: 50, ttlMs },
+        onError: (error) => {
+          if (!(error instanceof BoatError) && `${error}` !== "Error: the job fails")
+            this.#run.bugs.push(error);
+        },
+      },
+    );
+  }
+
+  #beginJob(name: string, signal: AbortSignal): Disposable {
+    const { process } = this;
+    const { holders } = this.#claims;
+    const { site } = this.#run;
+    const holder: Holder = {
+      ...{ process, kind: "job", name: `job ${name}`, signal },
+      isOver: () => !site.world.model.isRunning(name),
+      isExempt: () => !site.world.model.isNative(name),
+    };
+    let hasEnded = false;
+    const start = (): void => void (hasEnded || holders.onStart(holder));
+    // After a conflict, a handler runs again at once, like the rest of a handler after a pause.
+    if (this.#begun.has(signal)) process.whenAwake(start);
+    else start();
+    this.#begun.add(signal);
+    return {
+      [Symbol.dispose]: () => {
+        hasEnded = true;
+        holders.onEnd(holder);
+      },
+    };
+  }
+
+  /** A job with an id that is kept is added several times. Two ids are used again and again. */
+  async #addJob(): Promise<void> {
+    const { random } = this.process;
+    const name = this.#run.newId();
+    const delayMs = pick(random, [0, 0, 0, 300, 2000]);
+    const data = {
+      name,
+      delayMs,
+      throws: pick(random, [0, 0, 0, 1, 2]),
+      addsJob: random.below(4) === 0,
+      transfers: random.below(3) === 0,
+    };
+    const reused = { id: `reused-${random.below(2)}`, keepIdMs: 50 };
+    const id = pick<{ id?: string; keepIdMs?: number }>(random, [
+      ...[{}, { id: name, keepIdMs: 500 }, { id: name, keepIdMs: 1e9 }],
+      ...[reused, reused],
+    ]);
+    for (let count = id.keepIdMs === 1e9 ? 3 : 1; count > 0; count--) {
+      await this.#attempt(async () => {
+        const { added } = await this.#boat.queue("jobs").add(data, { delayMs, ...id });
+        if (added || id !== reused) this.#claims.jobs.add(name);
+        if (added && id === reused) this.#run.count("reusedIds");
+      });
+    }
+  }
+
+  // Locks
+
+  #hold(): Promise<unknown> {
+    const boat = this.#boat;
+    const { random } = this.process;
+    const { ttlMs } = this.#run;
+    const options = { ttlMs, waitMs: pick(random, [0, ttlMs, 6 * ttlMs, 6 * ttlMs]) };
+    return pick(random, [
+      () => boat.lock("a", options, (held) => this.#use("lock", 1, held)),
+      () => boat.lock("a", options, (held) => this.#use("lock", 1, held)),
+      () => boat.elect("a", "me", options, (held) => this.#use("leadership", 1, held)),
+      () => boat.semaphore("a", 2, options, (held) => this.#use("semaphore", 2, held)),
+    ])();
+  }
+
+  /** It goes on for a while after its signal is aborted, so that the next holder meets it. */
+  async #use(name: string, limit: number, { signal, token, isHeld }: Held): Promise<void> {
+    const { process } = this;
+    const { random } = process;
+    const { holders, displaced } = this.#claims;
+    const { site, ttlMs } = this.#run;
+    const { key } = isHeld as { readonly key: string };
+    const holder: Holder = {
+      ...{ process, kind: "lock", name, signal },
+      isOver: () => site.world.model.revisionOf(key) !== token,
+      isExempt: () => displaced.has(key) || !site.world.model.isNative(key),
+    };
+    this.#run.count("holds");
+    holders.onStart(holder, limit);
+    try {
+      if (random.below(8) === 0) this.#displace(key);
+      await process.sleep(random.below(pick(random, [10, ttlMs, 3 * ttlMs])));
+      if (limit === 1)
+        await this.#attempt(() =>
+          this.#boat.txn({ if: [isHeld], do: [{ put: `fenced/${name}`, value: `${token}` }] }),
+        );
+      // If the holder is never told, its call does not end.
+      while (holder.isOver() && !signal.aborted && !process.isDead) await process.sleep(50);
+    } finally {
+      holders.onEnd(holder);
+    }
+  }
+
+  /** Another client deletes the entry, or writes it again with its lease. */
+  #displace(key: string): void {
+    const client = this.#client!;
+    const operation = pick<Operation>(this.process.random, [
+      { kind: "delete", key },
+      { ...putOperation(key, emptyBytes), kind: "update", expiry: { kind: "keep" } },
+    ]);
+    const deadline = (client.now + this.#run.ttlMs) as typeof client.now;
+    this.#claims.displaced.add(key);
+    client.submit({ operation, consistency: "linearizable", retryOf: null, deadline }, (result) => {
+      if (result.kind === "committed") this.#run.count("displaced");
+    });
+  }
+}

@@ -1,0 +1,72 @@
+/**
+ * Checks the signals of all that hold a lock or run a job. When the next holder starts, the signal of the previous one is aborted, and
+ * no holder starts with a quiet signal after its turn is over.
+ *
+ * - A paused process runs no code, so its signal is quiet until it continues. The signal is aborted when the timers that are then due have run.
+ * - The clocks of the nodes must be exact. The holder's clock may be slow: by a third for a lock, but not at all for a job.
+ * - If another writer changes the entry of a lock, the next holder does not wait. The holder is told later (application.ts).
+ */
+import { Violation } from "../../../src/simulator/checkers/invariants.ts";
+import { hasClockFaults } from "../../../src/simulator/plan.ts";
+import type { Process } from "./process.ts";
+import type { Run } from "./run.ts";
+
+export type Holder = {
+  readonly process: Process;
+  /** The lock or the job. */
+  readonly name: string;
+  readonly kind: "lock" | "job";
+  readonly signal: AbortSignal;
+  /** Whether the log shows that its turn is over. */
+  readonly isOver: () => boolean;
+  /** Whether a fault has taken its entry or its store. */
+  readonly isExempt: () => boolean;
+};
+
+const clockRatesMin = { lock: 2 / 3, job: 1 } as const;
+
+export class Holders {
+  readonly #run: Run;
+  readonly #running = new Set<Holder>();
+
+  constructor(run: Run) {
+    this.#run = run;
+  }
+
+  /** `limit` holders may run at a time. */
+  onStart(holder: Holder, limit = 1): void {
+    const rivals = [...this.#running].filter(({ name }) => name === holder.name);
+    this.#running.add(holder);
+    if (!this.#isRelying(holder)) return;
+    const { kind, name } = holder;
+    if (holder.isOver()) this.#fail(`${name} starts with a quiet signal after its turn`);
+    const earlier = rivals.filter((rival) => limit === 1 || rival.isOver());
+    if (rivals.filter((rival) => !rival.isOver() && !rival.isExempt()).length >= limit && limit > 1)
+      this.#fail(`${name} has more than ${limit} holders`);
+    for (const rival of earlier) {
+      this.#run.count(kind === "lock" ? "locksTakenOver" : "jobsTakenOver");
+      if (!rival.process.isAwake && this.#isRelying(rival)) this.#run.count("toldAfterPause");
+      rival.process.whenAwake(() => {
+        if (this.#isRelying(rival))
+          this.#fail(`${name} has its next holder, but the signal of the last one is quiet`);
+      });
+    }
+  }
+
+  onEnd(holder: Holder): void {
+    this.#running.delete(holder);
+  }
+
+  #isRelying(holder: Holder): boolean {
+    const { process, kind, signal } = holder;
+    const isClockSafe =
+      process.clockRate >= clockRatesMin[kind] && !hasClockFaults(this.#run.site.world.plan);
+    const isQuiet = this.#running.has(holder) && !signal.aborted && !process.isDead;
+    return isClockSafe && isQuiet && !holder.isExempt();
+  }
+
+  #fail(problem: string): void {
+    const at = Math.round(this.#run.site.now());
+    this.#run.bugs.push(new Violation("I29", `at ${at} ms, ${problem}`));
+  }
+}
