@@ -14,12 +14,12 @@ import { Boat } from "./library/boat.ts";
 import { BoatError } from "./library/errors.ts";
 import type { ConnectOptions } from "./library/target.ts";
 import { wellKnownKeys } from "./protocol/encryption.ts";
+import { SecureChannels } from "./protocol/secure-channels.ts";
 import { defaultPacking } from "./raft/log.ts";
 import { defaultRaftTiming, type RaftTiming } from "./raft/state.ts";
 import { simulatedEpochMs } from "./simulator/clock.ts";
 import { SimCluster } from "./simulator/cluster.ts";
 import { randomDelays, type SimNetwork } from "./simulator/network.ts";
-import { PlainChannels } from "./simulator/plain-channels.ts";
 import { storeOf } from "./simulator/server.ts";
 
 /** Options of `testCluster`. */
@@ -47,7 +47,7 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
 /** Time in which a cluster elects a leader if a majority of its nodes can communicate. */
 const electionMsMax = 60_000;
 const leaderPollMs = 10;
-const openChannels: ClientMachine["openChannels"] = (options) => new PlainChannels(options);
+const openChannels: ClientMachine["openChannels"] = (options) => new SecureChannels(options);
 /** The elections of production with fewer heartbeats, which take most of the time of `advance`. */
 const timing: RaftTiming = { ...defaultRaftTiming, heartbeatMs: 200 };
 
@@ -63,7 +63,7 @@ export class TestCluster {
     this.#cluster = new SimCluster({
       seed,
       servers: nodes,
-      settings: { timing, syncMs: 0, packing: defaultPacking, openChannels },
+      settings: { timing, syncMs: 0, packing: defaultPacking },
     });
     const { network, random } = this.#cluster;
     network.deliveryModel = randomDelays(random, { min: 1, max: 3 });

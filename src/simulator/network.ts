@@ -38,13 +38,17 @@ export const deliverReliably = ({ bytes }: Pick<SentDatagram, "bytes">): Datagra
   isDuplicate: false,
 });
 
-/** Delivers every datagram once, after a random delay. */
-export const randomDelays = (
-  random: Random,
-  delayMs: { min: number; max: number },
-): DeliveryModel => ({
-  planDeliveries: (sent) => [{ ...deliverReliably(sent), delayMs: between(random, delayMs) }],
-});
+/** Delivers every datagram once, after a random delay. Those that are sent together to one address keep their order. */
+export function randomDelays(random: Random, delayMs: { min: number; max: number }): DeliveryModel {
+  let last = { from: "", to: "", now: -1, delayMs: 0 };
+  return {
+    planDeliveries({ from, to, bytes }, now) {
+      if (from !== last.from || to !== last.to || now !== last.now)
+        last = { from, to, now, delayMs: between(random, delayMs) };
+      return [{ bytes, delayMs: last.delayMs, isDuplicate: false }];
+    },
+  };
+}
 
 /** Returns true if the rule blocks this datagram. */
 export type DropRule = (

@@ -8,6 +8,16 @@ const settle = async (): Promise<void> => {
   for (let turn = 0; turn < 20; turn++) await new Promise((resolve) => setImmediate(resolve));
 };
 
+test("the first request of a client is not lost behind its handshake", async () => {
+  for (let seed = 1; seed <= 12; seed++) {
+    await using cluster = await testCluster({ nodes: 1, seed });
+    const boat = await cluster.connect();
+    const startedAt = cluster.now;
+    await boat.get("a");
+    expect(cluster.now - startedAt).toBeLessThan(20);
+  }
+});
+
 test("the same seed gives the same run", async () => {
   const run = async (seed: number): Promise<readonly number[]> => {
     await using cluster = await testCluster({ seed });
