@@ -16,12 +16,7 @@ import type { Capacity } from "../machine/quota.ts";
 import type { StateMachine } from "../machine/state-machine.ts";
 import type { DatagramToSend } from "../protocol/datagram.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
-import {
-  type Channels,
-  type DropReason,
-  SecureChannels,
-  type SecureChannelsOptions,
-} from "../protocol/secure-channels.ts";
+import { type DropReason, SecureChannels } from "../protocol/secure-channels.ts";
 import type { StreamTo } from "../protocol/stream/status.ts";
 import { step } from "../raft/raft.ts";
 import type { Configuration } from "../raft/types.ts";
@@ -65,8 +60,6 @@ export type SimServerSettings = Pick<
   /** Duration of a sync. */
   readonly syncMs: number;
   readonly keys: RoleKeys;
-  /** Default: encrypted channels. */
-  readonly openChannels?: (options: SecureChannelsOptions) => Channels;
   /** What the server does if its journal is damaged. Default: refuse to start. */
   readonly damagedJournalPolicy?: "repair" | "refuse";
   /** Default: the store, with the following limits. */
@@ -127,7 +120,7 @@ type SimServerHooks = {
 };
 
 /** The running process: a replica, or a repairer that runs until the journal is complete. */
-type RunningProcess = { readonly network: Network; readonly channels: Channels } & (
+type RunningProcess = { readonly network: Network; readonly channels: SecureChannels } & (
   | { readonly kind: "replica"; readonly replica: Replica; readonly journal: Journal }
   | { readonly kind: "repairer"; readonly repairer: RepairingReplica }
 );
@@ -235,10 +228,9 @@ export class SimServer {
     const network = this.#network.open(address, (from, bytes) => this.#onDatagram(from, bytes));
     this.#startCount += 1;
     this.failure = null;
-    const { keys, openChannels = (options) => new SecureChannels(options) } = this.#settings;
-    const channels = openChannels({
+    const channels = new SecureChannels({
       me: identity,
-      keys,
+      keys: this.#settings.keys,
       // No two processes draw the same keys, as in reality, also if the cluster is created again.
       random: seededRandom(identity.incarnation * 1024 + this.#startCount),
       transmit: (datagrams) => network.send(datagrams),
@@ -283,12 +275,7 @@ export class SimServer {
     const random = this.#random;
     const streamTo: StreamTo = (to, receiver) =>
       this.#running?.channels.streamTo(to, receiver) ?? null;
-    const own = {
-      ...this.#settings,
-      me: this.id,
-      streamTo,
-      hasPlainChannels: this.#settings.openChannels !== undefined,
-    };
+    const own = { ...this.#settings, me: this.id, streamTo };
     const { definition } = this;
     if (opening.kind === "damaged") {
       const { salvage, error: openError } = opening;
@@ -478,7 +465,7 @@ export class SimServer {
       this.#startRepaired(repairer.summary(), repairer.repairedJournal);
   }
 
-  #drainInbox(channels: Channels): readonly ReplicaInput[] {
+  #drainInbox(channels: SecureChannels): readonly ReplicaInput[] {
     const inputs: ReplicaInput[] = [];
     for (const input of this.#inbox.splice(0)) {
       if (input.kind === "encrypted-datagram") {

@@ -328,7 +328,8 @@ export class WatcherGroup implements MachineService {
     for (; batch.bytes < watcher.sendWindowBytes(); batch.count++) {
       const revision = watcher.unsent(batch.count);
       if (revision === undefined) break;
-      if (batch.count === 0 && watcher.part?.revision === revision) return "large";
+      if (!isFirstRelease && batch.count === 0 && watcher.part?.revision === revision)
+        return "large";
       if (this.#isLimitReached()) return { ...batch, isFull: true };
       const { changes, bytes, next } = scans.changesFor(watcher, revision, part, this.#onRead);
       const isLarge =
