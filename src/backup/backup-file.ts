@@ -3,6 +3,7 @@
  *
  *    000000000000042.20260301T120000.000Z.OWNER.full                       all keys at revision 42
  *    000000000000043-000000000000057.20260301T120001.000Z.OWNER.changes    all changes of these revisions
+ *    000000000000042.20260301T120000.000Z.OWNER.access                     the users and named keys at that time
  *
  * The time, in UTC, is one by which the store had reached the last revision of the file. OWNER is the id of the store, with
  * `-from-PARENT` or `-upgraded` (see `FileOwner`). A store without an id leaves it out.
@@ -20,6 +21,8 @@
  *    0  u48  time before which no change of the page happened, in milliseconds since 1970
  *    6  u48  time by which all of them had happened
  *   12       a page of versions (store/watches/change-pages.ts). In a full copy, they are sorted by key.
+ *
+ * PART (kind 4), instead of pages in a file of access: the next bytes of a `savedAccessSchema` (saved-access.ts)
  *
  * END (kind 2), the last block, without a payload
  */
@@ -51,7 +54,7 @@ export const unnamedOwner: FileOwner = { id: noStore, parent: null, isUpgraded: 
 
 /** What the name of a file says. In a full copy, `from` equals `to`. */
 export type BackupFileId = {
-  readonly kind: "full" | "changes";
+  readonly kind: "full" | "changes" | "access";
   readonly from: Revision;
   readonly to: Revision;
   readonly timeMs: number;
@@ -62,7 +65,9 @@ export type BackupFileId = {
 export const formatTime = (timeMs: number): string => new Date(timeMs).toISOString();
 
 export function backupFileName({ kind, from, to, timeMs, owner }: BackupFileId): string {
-  const revisions = (kind === "full" ? [to] : [from, to]).map((one) => `${one}`.padStart(15, "0"));
+  const revisions = (kind === "changes" ? [from, to] : [to]).map((one) =>
+    `${one}`.padStart(15, "0"),
+  );
   return `${revisions.join("-")}.${formatTime(timeMs).replaceAll(/[-:]/g, "")}${formatOwner(owner)}.${kind}`;
 }
 
@@ -83,7 +88,7 @@ function parseOwner(text: string | undefined): FileOwner {
 }
 
 const namePattern =
-  /^(\d{15})(?:-(\d{15}))?\.(\d{4})(\d\d)(\d\dT\d\d)(\d\d)(\d\d\.\d{3}Z)(?:\.([\da-f]{12}(?:-upgraded|-from-[\da-f]{12})?))?\.(full|changes)$/;
+  /^(\d{15})(?:-(\d{15}))?\.(\d{4})(\d\d)(\d\dT\d\d)(\d\d)(\d\d\.\d{3}Z)(?:\.([\da-f]{12}(?:-upgraded|-from-[\da-f]{12})?))?\.(full|changes|access)$/;
 
 /** Returns null for a name that no backup file has. */
 export function parseBackupFileName(name: string): BackupFileId | null {
@@ -93,7 +98,7 @@ export function parseBackupFileName(name: string): BackupFileId | null {
   const timeMs = Date.parse(`${year}-${month}-${hour}:${minute}:${second}`);
   if (!isUint48(from) || !isUint48(to) || from > to || Number.isNaN(timeMs)) return null;
   const id: BackupFileId = {
-    kind: kind === "full" ? "full" : "changes",
+    kind: kind as BackupFileId["kind"],
     from,
     to,
     timeMs,
@@ -113,18 +118,21 @@ export type EncodedPage = PageTimes & { readonly bytes: Uint8Array };
 
 export type BackupBlock =
   | ({ readonly kind: "header" } & BackupHeader)
-  | ({ readonly kind: "page" } & PageTimes & ChangePage);
+  | ({ readonly kind: "page" } & PageTimes & ChangePage)
+  | { readonly kind: "part"; readonly bytes: Uint8Array };
 
-const blockKinds = { header: 1, end: 2, page: 3 } as const;
+const blockKinds = { header: 1, end: 2, page: 3, part: 4 } as const;
 const magic = "RUSTBACK";
 const formatVersion = 1;
 const nameAt = 22;
 const timesBytes = 12;
+const partBytesMax = 1 << 20;
 
 /** Yields the blocks of a file. */
 export function* encodeBackupFile(
   { name, cluster, previous }: BackupHeader,
   pages: Iterable<EncodedPage>,
+  access: Uint8Array = emptyBytes,
 ): Generator<Uint8Array> {
   let checksum = 0;
   const encodeBlock = (kind: number, fields: Uint8Array, rest: Uint8Array): Uint8Array => {
@@ -148,16 +156,18 @@ export function* encodeBackupFile(
     writeU48(times, 6, notAfterMs);
     yield encodeBlock(blockKinds.page, times, bytes);
   }
+  for (let at = 0; at < access.length; at += partBytesMax)
+    yield encodeBlock(blockKinds.part, emptyBytes, access.subarray(at, at + partBytesMax));
   yield encodeBlock(blockKinds.end, emptyBytes, emptyBytes);
 }
 
 export class DamagedBackupError extends OperatorError {
-  constructor(message: string, reason: string) {
+  constructor(message: string, reason: string, suggestions?: readonly string[]) {
     super({
       code: "backup-damaged",
       message,
       reason,
-      suggestions: [
+      suggestions: suggestions ?? [
         "restore another revision with --at; `cluster restore TARGET --verify` lists them",
         "if a full copy is damaged, move it away: a restore then begins with the one before it",
       ],
@@ -186,7 +196,8 @@ export async function* decodeBackupFile(
       const payload = data.subarray(frameBytes, frameBytes + payloadBytes);
       isEnded = offset > 0 && data[7] === blockKinds.end;
       if (!isEnded) {
-        const block = offset === 0 ? decodeHeader(payload, file.path) : decodePage(payload);
+        const block =
+          offset === 0 ? decodeHeader(payload, file.path) : decodeContent(data[7], payload);
         if (block === null || data[7] !== blockKinds[block.kind])
           throw damaged("the block is not one of a backup");
         if (block.kind === "header" && block.name !== (file.name ?? block.name))
@@ -210,7 +221,8 @@ function decodeHeader(payload: Uint8Array, path: string): BackupBlock | null {
   return { kind: "header", name: toBinaryString(payload, nameAt), cluster, previous };
 }
 
-function decodePage(payload: Uint8Array): BackupBlock | null {
+function decodeContent(kind: number | undefined, payload: Uint8Array): BackupBlock | null {
+  if (kind === blockKinds.part) return { kind: "part", bytes: payload };
   const page = changePageSchema.decode(payload.subarray(timesBytes));
   if (page === null) return null;
   const [notBeforeMs, notAfterMs] = [readU48(payload, 0), readU48(payload, 6)];

@@ -45,6 +45,8 @@ type BackupOptions = Pick<BackupContext, "source" | "keepMs" | "report" | "onWri
 /** A listing takes at most this share of the time, and so do failing attempts at a full copy. */
 const listingShare = 1 / 100;
 const failedCopyShare = 1 / 4;
+/** The users and named keys are read as often as the changes, unless that takes more than this share. */
+const accessShare = 1 / 10;
 
 export class Backup {
   readonly #context: BackupContext;
@@ -90,7 +92,10 @@ export class Backup {
     await target.removeUnfinished(backup.id);
     await this.#makeRoom(backup);
     const startedAtMs = unixMs();
+    // Before the keys, so that they are never in the target without their protection.
+    await backup.saveAccess(target);
     await source.reportStored(await backup.writeFull(target), startedAtMs);
+    await backup.saveAccess(target);
     await backup.removeObsolete(target);
   }
 
@@ -99,6 +104,7 @@ export class Backup {
     const target = this.#target;
     const backup = await this.#open(target);
     const current = await this.#context.source.currentRevision();
+    await backup.saveAccess(target);
     do {
       await backup.fetch(target);
       await backup.store(target);
@@ -178,6 +184,15 @@ export class Backup {
       // A node that does not respond must not delay the next file.
       void source.reportStored(revision, unixMs() - lagMs).catch(() => undefined);
     };
+    let [accessDueAt, hasTriedAccess] = [Number.NEGATIVE_INFINITY, false];
+    const saveAccess = async (target: BackupTarget): Promise<void> => {
+      const startedAt = clock.now();
+      await backup.saveAccess(target).finally(() => {
+        hasTriedAccess = true;
+      });
+      accessDueAt =
+        startedAt + Math.min(limits.checkMsMax, (clock.now() - startedAt) / accessShare);
+    };
     let [isRemovalDue, hasMadeRoom] = [true, false];
     const list = async (target: BackupTarget): Promise<void> => {
       const startedAt = clock.now();
@@ -215,9 +230,14 @@ export class Backup {
         () => clock.now() >= storedAt + limits.storeMs || backup.queuedBytes >= limits.fileBytes,
         store,
       ),
+      this.#repeat("access", () => clock.now() >= accessDueAt, saveAccess),
       this.#repeat("list", () => clock.now() >= this.#listingDueAt, list),
       this.#repeat("remove", () => isRemovalDue && unverified.size === 0, remove),
-      this.#repeat("full", () => unverified.size > 0 || (hasMadeRoom && backup.isFullDue), full),
+      this.#repeat(
+        "full",
+        () => unverified.size > 0 || (hasMadeRoom && hasTriedAccess && backup.isFullDue),
+        full,
+      ),
     ];
     await Promise.all(loops.map((loop) => loop.catch((error) => ends.push(error))));
     return ends[0];

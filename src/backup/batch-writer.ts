@@ -1,7 +1,5 @@
 /** Writes the keys of an import or a restore: several batches at a time, each one log entry, with new leases. */
 
-import { assert } from "../base/assert.ts";
-import { OperatorError } from "../base/error.ts";
 import { pluralize } from "../base/plural.ts";
 import { chooseJump } from "../store/jump.ts";
 import {
@@ -12,19 +10,10 @@ import {
   type Operation,
   putOperation,
   type Reply,
-  type TxnOperation,
 } from "../store/operations/command.ts";
+import type { Destination } from "./destination.ts";
 import type { SavedLease } from "./export-format.ts";
-import type { BackupSource } from "./source.ts";
-
-/** The cluster that is written. Its user words the errors. */
-export type Destination = {
-  readonly source: BackupSource;
-  /** Throws if there is no reply. `timeouts`: the multiple of the usual timeout that the request may take. */
-  send(operation: Operation, timeouts?: number): Promise<Reply>;
-  /** The error for a reply that the writer cannot use. */
-  errorOf(operation: Operation, reply: Reply): Error;
-};
+import { NewLeases } from "./new-leases.ts";
 
 /** `value` null: the key is deleted. */
 export type KeyChange = {
@@ -41,14 +30,17 @@ const inFlightMax = 4;
 export class Batches {
   #changes: KeyChange[] = [];
   #bytes = 0;
+  readonly #keysMax: number;
+
+  constructor(keysMax = firstLevelLimits.txnOperationsMax) {
+    this.#keysMax = keysMax;
+  }
 
   /** If the change begins a new batch, returns the previous one. */
   add(change: KeyChange): readonly KeyChange[] | null {
     const bytes = change.key.length + (change.value?.length ?? 0);
     const { length } = this.#changes;
-    const isFull =
-      length === firstLevelLimits.txnOperationsMax ||
-      (length > 0 && this.#bytes + bytes > batchBytesMax);
+    const isFull = length === this.#keysMax || (length > 0 && this.#bytes + bytes > batchBytesMax);
     const previous = isFull ? this.take() : null;
     this.#changes.push(change);
     this.#bytes += bytes;
@@ -62,6 +54,14 @@ export class Batches {
   }
 }
 
+/** `entries` counts the log entries that it has needed, and `revision` is that of the last one. */
+type Batch = {
+  readonly cluster: number | null;
+  readonly timeouts: number;
+  entries: number;
+  revision: number;
+};
+
 type InFlight = { readonly keys: ReadonlySet<string>; readonly counted: Promise<void> };
 
 export class BatchWriter {
@@ -71,25 +71,30 @@ export class BatchWriter {
   keptKeys = 0;
   readonly #destination: Destination;
   readonly #onlyAdds: boolean;
-  readonly #name: string;
+  readonly leases: NewLeases;
   #inFlight: InFlight[] = [];
   #failure: { readonly error: unknown } | null = null;
   /** The highest revision of the input that a jump has passed. */
   #jumpedOver = -1;
   #isLevelTooLow = false;
-  /** The lease in the cluster for each saved one. null: it has expired. */
-  readonly #leases = new Map<LeaseId, Promise<LeaseId | null>>();
-  #liveLeases: Promise<ReadonlyMap<LeaseId, number>> | null = null;
   #expiredKeys = 0;
 
-  /** `name` is for messages: "the import". `onlyAdds`: no key that exists is written. All changes must then be puts, in key order. */
-  constructor(destination: Destination, name: string, { onlyAdds = false } = {}) {
+  /** `onlyAdds`: no key that exists is written. All changes must then be puts. */
+  constructor(destination: Destination, { onlyAdds = false } = {}) {
     this.#onlyAdds = onlyAdds;
     this.#destination = destination;
-    this.#name = name;
+    this.leases = new NewLeases(destination);
+  }
+
+  /** `onlyAdds` needs a comparison for each key, and one that joins them. */
+  get batchKeysMax(): number {
+    const { txnOperationsMax, compareNodesMax } = firstLevelLimits;
+    const isLimited = this.#onlyAdds && this.#isLevelTooLow;
+    return isLimited ? compareNodesMax - 2 : txnOperationsMax;
   }
 
   get warnings(): readonly string[] {
+    const { name } = this.#destination;
     const expired = pluralize(this.#expiredKeys, "key");
     return [
       ...(this.#isLevelTooLow
@@ -97,11 +102,9 @@ export class BatchWriter {
             "at feature level 1, revisions do not jump, so fencing tokens can be lower than before; run `cluster upgrade`, and repeat this command",
           ]
         : []),
-      ...(this.#expiredKeys > 0 ? [`the leases of ${expired} expired during ${this.#name}`] : []),
+      ...(this.#expiredKeys > 0 ? [`the leases of ${expired} expired during ${name}`] : []),
       ...(this.keptKeys > 0
-        ? [
-            `${this.#name} has left ${pluralize(this.keptKeys, "key")} as clients wrote them meanwhile`,
-          ]
+        ? [`${name} has left ${pluralize(this.keptKeys, "key")} as clients wrote them meanwhile`]
         : []),
     ];
   }
@@ -109,15 +112,11 @@ export class BatchWriter {
   /** Lets revisions and lease ids continue above all that the saved cluster can have given out. Call it before each write. */
   async jumpOver(knownRevision: number): Promise<void> {
     if (knownRevision <= this.#jumpedOver || this.#isLevelTooLow) return;
-    const operation = chooseJump({ unixMs: Date.now(), knownRevision });
+    const destination = this.#destination;
+    const operation = chooseJump({ unixMs: destination.unixMs(), knownRevision });
     this.#jumpedOver = Math.max(knownRevision, operation.revision - 1);
-    try {
-      const reply = await this.#destination.send(operation);
-      if (reply.kind !== "jumped") throw this.#destination.errorOf(operation, reply);
-    } catch (error) {
-      if (!(error instanceof OperatorError && error.details.code === "level-too-low")) throw error;
-      this.#isLevelTooLow = true;
-    }
+    const jump = () => destination.expect(operation, "jumped");
+    this.#isLevelTooLow = (await destination.connection.using("jump", jump)) === null;
   }
 
   /** Resolves when the batch is sent. Throws if an earlier one has failed. `cluster` is the one that was saved, if known. */
@@ -131,8 +130,10 @@ export class BatchWriter {
       await this.#inFlight.shift()?.counted;
     if (this.#failure !== null) await this.finish();
     const previous = this.#inFlight.at(-1)?.counted;
-    const sent = this.#send(changes, cluster).then(
-      (revision) => ({ revision }),
+    // The batches share the network, so each one can take as long as all that are in flight.
+    const batch: Batch = { cluster, timeouts: this.#inFlight.length + 1, entries: 0, revision: 0 };
+    const sent = this.#send(changes, batch).then(
+      () => batch,
       (error: unknown) => ({ error }),
     );
     const counted = Promise.all([sent, previous]).then(([result]) => {
@@ -140,7 +141,7 @@ export class BatchWriter {
       if ("error" in result || this.#failure !== null) return;
       const { done } = this;
       done.keys += changes.length;
-      done.entries += Number(result.revision > 0);
+      done.entries += result.entries;
       done.revision = Math.max(done.revision, result.revision);
       done.line = line;
     });
@@ -159,82 +160,90 @@ export class BatchWriter {
     if (!(await this.settle())) throw this.#failure?.error;
   }
 
-  /** Returns the revision of the write; 0 if there was nothing to write. */
-  async #send(changes: readonly KeyChange[], cluster: number | null): Promise<number> {
-    // The batches share the network, so each one can take as long as all that are in flight.
-    const timeouts = this.#inFlight.length + 1;
-    for (let rest = changes; ; ) {
+  /** Writes the keys that create a lease one by one, and then the others together. */
+  async #send(changes: readonly KeyChange[], batch: Batch): Promise<void> {
+    // A key can stand twice in an import, and its last value must win.
+    const distinct = [...new Map(changes.map((change) => [change.key, change])).values()];
+    for (let rest = distinct; rest.length > 0; ) {
       const leases = rest.some(({ lease }) => lease !== undefined)
-        ? await Promise.all(rest.map(({ lease }) => lease && this.#leaseFor(lease, cluster)))
+        ? await allOrFirstError(rest.map((change) => this.#leaseFor(change, batch)))
         : [];
-      const operations = rest.flatMap((change, at) =>
-        leases[at] === null ? [] : [toOperation(change, leases[at])],
-      );
-      this.#expiredKeys += rest.length - operations.length;
-      rest = rest.filter((_, at) => leases[at] !== null);
-      if (rest.length === 0) return 0;
-      const joined = joinOperations(operations);
-      const operation = this.#onlyAdds ? ifAbsent(joined, rest) : joined;
-      const reply = await this.#destination.send(operation, timeouts);
-      if (reply.kind === "condition-failed") this.keptKeys += 1;
-      if (reply.kind === "absent" || reply.kind === "condition-failed") return 0;
+      this.#expiredKeys += leases.filter((lease) => lease === null).length;
+      const joined = rest.flatMap((change, at) => {
+        const lease = leases[at];
+        return lease === null || lease === "created" ? [] : { change, lease };
+      });
+      rest = joined.map(({ change }) => change);
+      if (rest.length === 0) return;
+      const operations = joined.map(({ change, lease }) => toOperation(change, lease));
+      const { operation, reply } = await this.#execute(operations, batch);
       if (reply.kind === "transacted" && reply.branch === "else") {
         // Halves the batch until the keys that exist are alone.
         const half = rest.length >> 1;
-        const first = await this.#send(rest.slice(0, half), cluster);
-        return Math.max(first, await this.#send(rest.slice(half), cluster));
+        await this.#send(rest.slice(0, half), batch);
+        return this.#send(rest.slice(half), batch);
       }
-      if (reply.kind === "transacted" || reply.kind === "written" || reply.kind === "deleted")
-        return reply.revision;
-      // A key whose lease has ended would be deleted by now.
+      if (doneKinds.has(reply.kind)) return;
       const isRefused = reply.kind === "txn-refused" && reply.reason === "no-such-lease";
-      const at = isRefused ? reply.operationIndex : reply.kind === "lease-unknown" ? 0 : -1;
-      const ended = rest[at]?.lease;
-      if (ended === undefined) throw this.#destination.errorOf(operation, reply);
-      this.#leases.set(ended.id, Promise.resolve(null));
+      const ended =
+        joined[isRefused ? reply.operationIndex : reply.kind === "lease-unknown" ? 0 : -1];
+      if (ended?.lease === undefined) throw this.#destination.errorOf(operation, reply);
+      this.leases.onEnded(ended.change.lease!, ended.lease);
     }
   }
 
-  #leaseFor(saved: SavedLease, cluster: number | null): Promise<LeaseId | null> {
-    const lease = this.#leases.get(saved.id) ?? this.#findOrGrant(saved, cluster);
-    this.#leases.set(saved.id, lease);
-    return lease;
+  async #leaseFor({ key, value, lease }: KeyChange, batch: Batch) {
+    if (lease === undefined) return undefined;
+    return this.leases.find(lease, batch.cluster, async () => {
+      const put = putOperation(key, value!, { expiry: { kind: "ttl", ttlMs: lease.ttlMs } });
+      const { operation, reply } = await this.#execute([put], batch);
+      if (!doneKinds.has(reply.kind)) throw this.#destination.errorOf(operation, reply);
+      return reply.kind === "written" ? reply.lease : noLease;
+    });
   }
 
-  /** A lease that is still alive in the saved cluster gets its keys back, because its owner renews it. */
-  async #findOrGrant({ id, ttlMs }: SavedLease, cluster: number | null): Promise<LeaseId> {
-    const { source } = this.#destination;
-    this.#liveLeases ??= source
-      .clusterId()
-      .then((own) => (own !== null && own === cluster ? source.leaseTtls() : new Map()));
-    if ((await this.#liveLeases).get(id) === ttlMs) return id;
-    const operation = { kind: "lease-grant", ttlMs, lease: noLease } as const;
-    const reply = await this.#destination.send(operation);
-    if (reply.kind !== "lease-granted") throw this.#destination.errorOf(operation, reply);
-    return reply.lease;
+  async #execute(operations: readonly KeyOperation[], batch: Batch) {
+    const operation = joinOperations(operations, this.#onlyAdds);
+    const reply = await this.#destination.send(operation, batch.timeouts);
+    if (reply.kind === "condition-failed") this.keptKeys += 1;
+    const isThen = reply.kind === "transacted" && reply.branch === "then";
+    if (isThen || reply.kind === "written" || reply.kind === "deleted") {
+      batch.entries += 1;
+      batch.revision = Math.max(batch.revision, reply.revision);
+    }
+    return { operation, reply };
   }
 }
 
-function toOperation({ key, value }: KeyChange, lease: LeaseId | undefined): TxnOperation {
+const doneKinds: ReadonlySet<Reply["kind"]> = new Set([
+  "transacted",
+  "written",
+  "deleted",
+  "absent",
+  "condition-failed",
+]);
+
+/** Like `Promise.all`, but after a failure no write is still under way. */
+async function allOrFirstError<Result>(calls: readonly Promise<Result>[]): Promise<Result[]> {
+  await Promise.allSettled(calls);
+  return Promise.all(calls);
+}
+
+type KeyOperation = Extract<Operation, { readonly kind: "put" | "delete" }>;
+
+function toOperation({ key, value }: KeyChange, lease: LeaseId | undefined): KeyOperation {
   if (value === null) return { kind: "delete", key };
   return putOperation(key, value, lease === undefined ? {} : { expiry: { kind: "lease", lease } });
 }
 
 /** A single operation is sent alone, because a value of the maximum size does not fit into a transaction. */
-function joinOperations(operations: readonly TxnOperation[]): Operation {
+function joinOperations(operations: readonly KeyOperation[], ifAbsent: boolean): Operation {
   const [only] = operations;
-  if (only !== undefined && operations.length === 1) return only;
-  return { kind: "txn", compare: { kind: "and", operands: [] }, success: operations, failure: [] };
-}
-
-/** Adds the condition that no key exists from the first change to the last one. A transaction has too few comparisons for one per key. */
-function ifAbsent(operation: Operation, changes: readonly KeyChange[]): Operation {
-  if (operation.kind === "put") return { ...operation, condition: { kind: "absent" } };
-  assert(operation.kind === "txn", "a writer that only adds deletes no key");
-  const [from, to] = [changes[0]!.key, changes.at(-1)!.key];
-  const operands: readonly Compare[] = [
-    { kind: "exists", keys: { prefix: "", from, to } },
-    { kind: "exists", keys: to },
-  ];
-  return { ...operation, compare: { kind: "not", operand: { kind: "or", operands } } };
+  if (only !== undefined && operations.length === 1)
+    return ifAbsent && only.kind === "put" ? { ...only, condition: { kind: "absent" } } : only;
+  const operands = operations.map(({ key }): Compare => ({ kind: "exists", keys: key }));
+  const compare: Compare = ifAbsent
+    ? { kind: "not", operand: { kind: "or", operands } }
+    : { kind: "and", operands: [] };
+  return { kind: "txn", compare, success: operations, failure: [] };
 }

@@ -42,6 +42,8 @@ export class Catalog {
   readonly changes: readonly BackupFile[];
   /** Files of changes that another file contains. */
   readonly merged: readonly BackupFile[];
+  /** The files with users and named keys, the newest last. They are not among `files`, because they restore no revision. */
+  readonly access: readonly BackupFile[];
 
   constructor(stored: readonly (StoredFile | BackupFile)[]) {
     const files = parseFiles(stored).sort(
@@ -57,6 +59,7 @@ export class Catalog {
     this.fulls = files.filter(({ kind }) => kind === "full");
     this.changes = changes;
     this.merged = merged;
+    this.access = files.filter(({ kind }) => kind === "access").sort((a, b) => a.timeMs - b.timeMs);
   }
 
   get files(): readonly BackupFile[] {

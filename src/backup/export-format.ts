@@ -1,7 +1,8 @@
 /**
  * The format of backups, from `client export` and from `etcdctl snapshot save`. It is one JSON object per line:
  *
- *   {"export":"rusty-boat","version":1,"prefix":"","revision":42}  first line; if keys have leases, also "cluster"
+ *   {"export":"rusty-boat","version":1,"prefix":"","revision":42}  first line; if keys have leases, also "cluster";
+ *                                                                  if etcd's API needs a password, "etcdAuth":true
  *   {"key":"color","value":"blue","revision":7}                    a key; if it is not UTF-8: {"b64":"…"}
  *   {"key":"lock","value":"","revision":9,"lease":5,"ttlMs":10000} a key with its lease
  *   {"end":"rusty-boat","checksum":"1a2b3c4d","keys":2}            last line; shows that the export is complete
@@ -56,11 +57,20 @@ export class ExportLines {
     return this.#keys;
   }
 
-  first(head: { prefix: string; revision: number; cluster: number | null }): object {
+  first(head: {
+    prefix: string;
+    revision: number;
+    cluster: number | null;
+    hasAuth?: boolean;
+  }): object {
     const { prefix, revision, cluster } = head;
     this.#checksum.addFirst(head);
     const line = { export: formatName, version: exportVersion, prefix: keyJson(prefix), revision };
-    return cluster === null ? line : { ...line, cluster: formatClusterId(cluster) };
+    return {
+      ...line,
+      ...(cluster === null ? {} : { cluster: formatClusterId(cluster) }),
+      ...(head.hasAuth === true ? { etcdAuth: true } : {}),
+    };
   }
 
   key(item: KeyVersion, ttlOf: (lease: LeaseId) => number): object {
@@ -84,6 +94,7 @@ export type ExportLine =
       readonly version: number;
       readonly revision: number;
       readonly cluster: number | null;
+      readonly hasAuth?: true;
     }
   | ({ readonly kind: "key" } & SavedKey)
   /** Earlier releases write no checksum. */
@@ -98,7 +109,13 @@ export function parseExportLine(text: string, value = parseObject(text)): Export
     const { version, revision, cluster } = value;
     if (typeof version !== "number") return malformed("has no version");
     const id = typeof cluster === "string" ? Number.parseInt(cluster, 16) : null;
-    return { kind: "first", version, revision: isUint48(revision) ? revision : 0, cluster: id };
+    const first = {
+      kind: "first",
+      version,
+      revision: isUint48(revision) ? revision : 0,
+      cluster: id,
+    } as const;
+    return value["etcdAuth"] === true ? { ...first, hasAuth: true } : first;
   }
   if (value["end"] === formatName) {
     const { keys, checksum } = value;

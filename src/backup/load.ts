@@ -1,6 +1,6 @@
 /** Reads a backup: finds the revision of a moment, collects the keys at that revision, and verifies all files. */
 import { exitCodes, OperatorError } from "../base/error.ts";
-import type { Revision } from "../base/ids.ts";
+import type { Revision, StoreId } from "../base/ids.ts";
 import type { KeyVersion } from "../store/operations/command.ts";
 import {
   type BackupBlock,
@@ -12,6 +12,7 @@ import { type BackupFile, Catalog, formatSpan, type Span } from "./catalog.ts";
 import type { KeyCopy } from "./key-copy.ts";
 import type { Moment } from "./moment.ts";
 import { type OpenFile, readAhead } from "./read-ahead.ts";
+import { readAccessFile, type SavedAccess } from "./saved-access.ts";
 import { collect } from "./source.ts";
 import { type BackupTarget, TargetError } from "./target.ts";
 
@@ -24,6 +25,7 @@ export type Loaded = {
   /** The caller disposes of it. */
   readonly copy: KeyCopy;
   readonly cluster: number;
+  readonly store: StoreId;
   /** The store had reached the revision by this time. */
   readonly timeMs: number;
   /** The highest revision in the backup. */
@@ -53,7 +55,24 @@ export async function loadBackup(
       // The revision stays the same, because the files of later ones would vanish as well.
       found ??= await findRevision(target, catalog, options.moment);
       const loaded = await loadRevision(target, catalog, { ...options, revision: found.revision });
-      return { ...loaded, lastRevision: catalog.newest!.to, warning: found.warning };
+      return {
+        ...loaded,
+        store: catalog.owner.id,
+        lastRevision: catalog.newest!.to,
+        warning: found.warning,
+      };
+    } catch (error) {
+      if (!isVanished(error) || attempt === attemptsMax) throw error;
+    }
+  }
+}
+
+/** The users and named keys at the end of the backup; null if it has none. */
+export async function loadAccess(target: BackupTarget): Promise<SavedAccess | null> {
+  for (let attempt = 1; ; attempt++) {
+    const file = (await target.list()).access.at(-1);
+    try {
+      return file === undefined ? null : await readAccessFile(target, file);
     } catch (error) {
       if (!isVanished(error) || attempt === attemptsMax) throw error;
     }
@@ -168,8 +187,8 @@ async function loadRevision(
         if (block.kind === "header") {
           if (file === full) found.cluster = block.cluster;
           if (block.cluster !== found.cluster) throw mixedClustersError(target, file);
-          continue;
         }
+        if (block.kind !== "page") continue;
         // Clients can use the id of a lease again, so a later page only fills gaps.
         for (const { lease, ttlMs } of block.leases)
           if (reached < revision || !copy.ttls.has(lease)) copy.ttls.set(lease, ttlMs);
@@ -247,6 +266,7 @@ export async function verifyBackup(target: BackupTarget, options: ReadOptions): 
       let bytes = 0;
       for await (const block of blocks) {
         if (block.kind === "page") for (const item of block.items) bytes += sizeOf(item);
+        else if (block.kind === "part") continue;
         else if (block.cluster === (headers[0] ?? block).cluster) headers.push(block);
         else throw mixedClustersError(target, file);
         options.onProgress?.(done + bytes, totalBytes);
@@ -259,6 +279,10 @@ export async function verifyBackup(target: BackupTarget, options: ReadOptions): 
     }
     done += file.bytes;
   }
+  await loadAccess(target).catch((error) => {
+    if (!(error instanceof DamagedBackupError)) throw error;
+    problems.push(error);
+  });
   // A running backup has changed the files meanwhile.
   const current = await target.list();
   problems.push(...headers.flatMap((header) => missingFileError(target, current, header) ?? []));

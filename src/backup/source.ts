@@ -8,7 +8,9 @@ import { type NodeStatus, parseNodeStatus } from "../client/cluster-status.ts";
 import { explainDenial } from "../client/denial.ts";
 import type { NodeQuery, NodeResponse } from "../client/request.ts";
 import { denialIn } from "../client/request.ts";
+import { restoreIncompleteError } from "../client/restore-mark.ts";
 import type { Client } from "../connection/client.ts";
+import { ifSupported } from "../connection/features.ts";
 import { readPages } from "../connection/pages.ts";
 import {
   type BackupAnswer,
@@ -30,6 +32,7 @@ import {
   readRevisionOperation,
   storeLimits,
 } from "../store/operations/command.ts";
+import { noIdentity, type StoreIdentity } from "../store/operations/identity.ts";
 import { type SectionVisitor, visitSection } from "../store/snapshot-sections.ts";
 import { type ChangePage, changePageSchema } from "../store/watches/change-pages.ts";
 import { KeyCopy } from "./key-copy.ts";
@@ -113,6 +116,33 @@ export class BackupSource {
     return must(page, "the current revision can be read").revision;
   }
 
+  /** Below feature level 3, a store has no id and no mark. */
+  async identity(): Promise<StoreIdentity> {
+    const reply = await ifSupported(this.read({ kind: "identity" }, "identity"));
+    return reply?.identity ?? noIdentity;
+  }
+
+  /** Whether clients of etcd's API must authenticate. False for a named key, which may not ask. */
+  async hasEtcdAuth(): Promise<boolean> {
+    const query = {
+      kind: "users",
+      query: { kind: "status", needsRoot: false, reads: [] },
+    } as const;
+    const reply = await ifSupported(this.read({ kind: "access-read", query }, "access")).catch(
+      (error) => {
+        if (error instanceof OperatorError && error.details.code === "not-permitted") return null;
+        throw error;
+      },
+    );
+    const status = reply?.answer.kind === "users" ? reply.answer.answer : null;
+    return status?.kind === "status" && status.isEnabled;
+  }
+
+  /** Those of the nodes that respond. */
+  async statuses(): Promise<readonly NodeStatus[]> {
+    return (await Promise.all(this.#askAll())).flatMap((node) => node?.status ?? []);
+  }
+
   /** Returns null if no node responds. */
   async clusterId(): Promise<number | null> {
     const answered = this.#askAll().map(async (node) => (await node)?.cluster ?? Promise.reject());
@@ -128,10 +158,6 @@ export class BackupSource {
       [after, hasMore] = [page.items.at(-1)?.lease ?? after, page.hasMore];
     }
     return leases;
-  }
-
-  async leaseTtls(): Promise<ReadonlyMap<LeaseId, number>> {
-    return new Map([...(await this.leases())].map(([id, { ttlMs }]) => [id, ttlMs]));
   }
 
   /** Asks the nodes for the TTLs of leases that have ended, and adds them to `ttls`. A named key may not ask. */
@@ -254,6 +280,9 @@ export class BackupSource {
     const visitor: SectionVisitor = {
       onRevision: (revision) => {
         copy.revision = revision;
+      },
+      onIdentity: ({ restoreMark }) => {
+        if (restoreMark !== null) throw restoreIncompleteError("cannot copy the keys", restoreMark);
       },
       onLease: ({ id, ttlMs }) => void copy.ttls.set(id, ttlMs),
       onVersion: (version) => (isInRange(range, version.key) ? copy.add(version) : undefined),

@@ -23,6 +23,8 @@ export function explainDenial(denial: Denial): string {
       return `${key} has no right to lease ${denial.lease}: it needs the right to all keys of that lease`;
     case "session":
       return `${key} has no right to this request id, which belongs to another key`;
+    case "restore-ended":
+      return "another command has finished or abandoned the restore meanwhile";
     case "role":
       return `${key} has no right to ${denial.action}: that needs the role "${denial.needs}"`;
     default:

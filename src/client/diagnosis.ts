@@ -7,6 +7,7 @@ import { type FeedMessage, statusOf } from "./cluster-activity.ts";
 import { type ClusterSpace, clusterSpace, formatUsage } from "./cluster-space.ts";
 import { combineStatuses, type NodeStatus } from "./cluster-status.ts";
 import { failedChecks, formatFailedCheck } from "./health-checks.ts";
+import { explainRestore } from "./restore-mark.ts";
 
 export type Diagnosis = {
   /** `degraded`: the cluster accepts writes, but a node or a link needs attention. */
@@ -114,6 +115,8 @@ function findProblem(
   members: readonly ObservedNode[],
   earlier: readonly FeedMessage[],
 ): string | null {
+  const mark = leader.identity?.restoreMark ?? null;
+  if (mark !== null) return explainRestore(mark);
   const silent = members.filter(({ status }) => status === null);
   if (silent.length > 0) {
     const ids = silent.map(({ id }) => id);

@@ -13,6 +13,10 @@ export const featureLevels = {
   "unbounded-writes": 2,
   /** Revisions and lease ids jump after a restore. */
   jump: 2,
+  /** Users of etcd and named keys. */
+  principals: 2,
+  /** A restore marks the store until it is complete. */
+  "restore-mark": 3,
 } as const;
 
 export type Feature = keyof typeof featureLevels;

@@ -57,7 +57,7 @@ export type MachineAccess<Command = unknown, Query = unknown, Reply = unknown> =
     unixMs: number,
     command: Uint8Array,
     decoded: Command | null,
-  ): Uint8Array | AnyDenial;
-  /** Like `StateMachine.query`. A denial is a reply. */
-  query(caller: Caller, query: Query, context: QueryContext): Reply;
+  ): Uint8Array | AnyDenial | "wait";
+  /** Like `StateMachine.query`. A denial is a reply. After "wait", here and in `admit`, the client is told that the server is busy. */
+  query(caller: Caller, query: Query, context: QueryContext): Reply | "wait";
 };

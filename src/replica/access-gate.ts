@@ -124,7 +124,9 @@ export class AccessGate {
       access?.admit(caller, this.#unixMs, command, proposal.decoded) ??
       unknownHere(caller) ??
       command;
-    return admitted instanceof Uint8Array ? admitted : this.#confirm(caller, admitted);
+    return admitted instanceof Uint8Array || admitted === "wait"
+      ? admitted
+      : this.#confirm(caller, admitted);
   }
 
   /** Whether a request on behalf of this name has the rights of its sender. */
@@ -141,7 +143,7 @@ export class AccessGate {
     return this.#isCurrent() && access?.check(caller, this.#unixMs)?.kind !== "unknown";
   }
 
-  /** Returns the reply, which can be a denial, or null if the machine has no such callers. */
+  /** Returns the reply, which can be a denial; "wait"; or null if the machine has no such callers. */
   query(caller: Caller, query: unknown, leaderTime: Millis | null): unknown {
     const { machine } = this.#options.applier;
     if (machine.access === undefined)

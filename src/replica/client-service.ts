@@ -313,6 +313,7 @@ export class ClientService implements ApplyListener {
     const term = this.#state.log.termAt(applied) ?? this.#state.term;
     const reply = this.#read(caller, operation);
     if (reply === null) return this.answer(origin, notPermitted);
+    if (reply === "wait") return this.answer(origin, busy);
     this.#readBytes += this.#definition.payloadBytes?.(reply) ?? 0;
     if (!withAge) {
       return this.answer(origin, { kind: "replied", reply, index: applied, term });

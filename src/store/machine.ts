@@ -142,9 +142,10 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
     }
     const { session, sequence, operation } = decoded;
     const restrictsCallers =
-      operation.kind === "access" &&
-      operation.change.kind === "users" &&
-      operation.change.change.kind === "enable-auth";
+      operation.kind === "restore-end" ||
+      (operation.kind === "access" &&
+        operation.change.kind === "users" &&
+        operation.change.change.kind === "enable-auth");
     // Its answer depends on the caller, and a seed must not be in the log.
     if (operation.kind === "access-read") return null;
     return { session, sequence, level, decoded, isUpkeep: isUpkeep(operation), restrictsCallers };

@@ -6,10 +6,12 @@ import { BackupSource } from "../../src/backup/source.ts";
 import { RefusedError } from "../../src/backup/storage.ts";
 import { BackupTarget } from "../../src/backup/target.ts";
 import { type BackupEvent, formatEvent } from "../../src/backup/writing/events.ts";
+import { assert } from "../../src/base/assert.ts";
 import { concat, decodeUtf8, encodeUtf8 } from "../../src/base/bytes.ts";
 import { exitCodes, OperatorError } from "../../src/base/error.ts";
-import type { Revision } from "../../src/base/ids.ts";
+import { addMs, type Revision } from "../../src/base/ids.ts";
 import { putOperation } from "../../src/store/operations/command.ts";
+import { restoringCaller } from "../../src/store/operations/identity.ts";
 import { simulatedEtcd } from "../unit/gateway/simulated-etcd.ts";
 import { eventually } from "./real-cluster.ts";
 
@@ -78,6 +80,19 @@ export async function createWorld(files = new Map<string, Uint8Array>()) {
     await store.request(putOperation(key, encodeUtf8(value)));
     return store.revision;
   };
+  /** A write of a restore, while the store has its mark. */
+  const restorePut = async (key: string, value: string): Promise<Revision> => {
+    const operation = putOperation(key, encodeUtf8(value));
+    const request = {
+      operation,
+      consistency: "linearizable",
+      retryOf: null,
+      onBehalfOf: restoringCaller,
+    } as const;
+    const result = await client.request({ ...request, deadline: addMs(client.now, 5000) });
+    assert(result.kind === "committed" && result.reply.kind === "written", "the key is written");
+    return result.reply.revision;
+  };
   function create({ keepMs = null as number | null, ...limits } = {} as Record<string, number>) {
     const stopping = new AbortController();
     const source = new BackupSource({
@@ -144,6 +159,7 @@ export async function createWorld(files = new Map<string, Uint8Array>()) {
     events,
     reports,
     put,
+    restorePut,
     create,
     follow,
     load,

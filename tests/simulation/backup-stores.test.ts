@@ -169,7 +169,7 @@ test.each([false, true])(
     setSystemTime(Date.now() + 10_000);
     await successor.create({ keepMs: 0 }).backup.once();
     expect(successor.events).toEqual(["beside", "full", "removed"]);
-    expect([...files.keys()].slice(0, -1)).toEqual(parentFiles);
+    expect([...files.keys()].slice(0, -2)).toEqual(parentFiles);
 
     const id = await idOf(successor);
     await expect(load()).rejects.toThrow(`store ${formatStoreId(id)}, successor of`);
@@ -185,12 +185,12 @@ test("no backup takes a store during a restore, and its revisions cannot be rest
   const { running, files, load } = world;
   const endRestore = await beginRestore(world, null);
   await until("the backup pauses", () => running.backup.status().error !== null);
-  const half = await world.put("a", "half");
+  const half = await world.restorePut("a", "half");
   const before = [...files.keys()];
   await expect(world.create().backup.once()).rejects.toThrow("a restore into it has not finished");
   await until("the lag grows", () => running.backup.status().lagMs > 100);
   expect([...files.keys()]).toEqual(before);
-  const whole = await world.put("a", "whole");
+  const whole = await world.restorePut("a", "whole");
   await endRestore();
   await running.stored(whole);
   await running.save("b", "1");
@@ -217,7 +217,9 @@ test.each(["runs", "is stopped"])(
     const id = formatStoreId(await idOf(world));
     setSystemTime(Date.now() + 10_000);
     await world.create({ keepMs: 0 }).backup.once();
-    expect(names("")).toEqual([expect.stringContaining(`.${id}.full`)]);
+    expect(names("")).toEqual(
+      ["access", "full"].map((kind) => expect.stringContaining(`.${id}.${kind}`)),
+    );
   },
 );
 

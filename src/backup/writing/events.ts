@@ -4,7 +4,7 @@ import { formatBytes } from "../../base/byte-size.ts";
 import type { OperatorError } from "../../base/error.ts";
 import type { Revision } from "../../base/ids.ts";
 
-export type Work = "start" | "changes" | "store" | "list" | "full" | "remove";
+export type Work = "start" | "changes" | "store" | "list" | "full" | "remove" | "access";
 
 export type BackupEvent =
   | {
@@ -21,6 +21,8 @@ export type BackupEvent =
   | { readonly kind: "lost"; readonly restorable: Revision }
   /** The target also has the files of these stores, which stay as they are. */
   | { readonly kind: "beside"; readonly store: string; readonly others: readonly string[] }
+  /** The key of the backup may not read the users and named keys. */
+  | { readonly kind: "access-unreadable" }
   | { readonly kind: "removed"; readonly files: number }
   /** The work is tried again. Only the first of several failures in a row is reported. */
   | { readonly kind: "failed"; readonly work: Work; readonly error: OperatorError }
@@ -33,10 +35,11 @@ const recoveries: Record<Work, string> = {
   list: "the target responds again",
   full: "full copies work again",
   remove: "removals work again",
+  access: "users and named keys are saved again",
 };
 
 export const isWarning = ({ kind }: BackupEvent): boolean =>
-  kind === "gap" || kind === "lost" || kind === "failed";
+  kind === "access-unreadable" || kind === "gap" || kind === "lost" || kind === "failed";
 
 const counted = (count: number, noun: string): string =>
   `${count} ${noun}${count === 1 ? "" : "s"}`;
@@ -53,6 +56,8 @@ export function formatEvent(event: BackupEvent): string {
       return `files of the backup have gone or are damaged, so nothing ${event.restorable > 0 ? `after revision ${event.restorable} ` : ""}can be restored; taking a new full copy`;
     case "beside":
       return `this is store ${event.store}; the files of store ${event.others.join(", ")} stay as they are`;
+    case "access-unreadable":
+      return "users of etcd and named keys are not saved, because that needs an operator's key; a restore loses them, if the cluster has any";
     case "removed":
       return `removed ${counted(event.files, "file")} that --keep no longer needs`;
     case "failed":

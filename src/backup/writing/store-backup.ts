@@ -2,13 +2,13 @@
  * The backup of one store, in steps that backup.ts repeats: fetch changes, store them, list the target, write a full copy, remove
  * files. Steps of different kinds may run side by side. All that a restart needs is in the names and the content of the files.
  */
-import { must } from "../../base/assert.ts";
+
+import { assert, must } from "../../base/assert.ts";
+import { bytesEqual } from "../../base/bytes.ts";
 import type { Clock } from "../../base/clock.ts";
 import { exitCodes, OperatorError } from "../../base/error.ts";
 import { nextRevision, noRevision, noStore, type Revision, type StoreId } from "../../base/ids.ts";
-import { ifSupported } from "../../connection/features.ts";
 import { listAllKeys } from "../../store/operations/command.ts";
-import { noIdentity, type StoreIdentity } from "../../store/operations/identity.ts";
 import { changePageSchema } from "../../store/watches/change-pages.ts";
 import {
   type BackupFileId,
@@ -20,6 +20,12 @@ import {
   type PageTimes,
 } from "../backup-file.ts";
 import type { BackupFile, Catalog } from "../catalog.ts";
+import {
+  AccessReader,
+  readAccessFile,
+  type SavedAccess,
+  savedAccessSchema,
+} from "../saved-access.ts";
 import type { BackupSource } from "../source.ts";
 import { storeWord } from "../stores.ts";
 import { type BackupTarget, TargetError } from "../target.ts";
@@ -98,11 +104,6 @@ export class RestoreMarkError extends OperatorError {
   }
 }
 
-export async function readIdentity(source: BackupSource): Promise<StoreIdentity> {
-  const reply = await ifSupported(source.read({ kind: "identity" }, "identity"));
-  return reply?.identity ?? noIdentity;
-}
-
 export class StoreBackup {
   readonly #context: BackupContext;
   readonly #store: Pick<Candidate, "identity" | "cluster">;
@@ -116,6 +117,10 @@ export class StoreBackup {
   /** By the monotonic clock: when the cluster last had this store. */
   #observedAt: number;
   #wasMarked = false;
+  readonly #accessReader: AccessReader;
+  /** As last listed or written, and the content of one of them. */
+  #accessFiles: readonly BackupFile[];
+  #savedAccess: { readonly name: string; readonly access: SavedAccess } | null = null;
   /** The other stores on the target, as reported. */
   #others: readonly string[] = [];
   #queue: QueuedPage[] = [];
@@ -132,6 +137,11 @@ export class StoreBackup {
     this.#context = context;
     this.#store = store;
     this.#files = new KnownFiles(catalog);
+    this.#accessFiles = catalog.access;
+    this.#accessReader = new AccessReader(async (operation) => {
+      assert(operation.kind === "access-read", "a backup only reads");
+      return must(await context.source.read(operation, "access"), "the answer fits the query");
+    });
     const hasNamedFull = catalog.fulls.some((full) => full.owner?.id === owner.id);
     this.#owner = { ...owner, isUpgraded: owner.isUpgraded && !hasNamedFull };
     const last = catalog.changes.at(-1) ?? catalog.newest ?? start;
@@ -144,7 +154,7 @@ export class StoreBackup {
   /** Checks that the target belongs to this store, and finds the revision at which to continue. */
   static async open(context: BackupContext, target: BackupTarget): Promise<StoreBackup> {
     const { source, unixMs } = context;
-    const identity = await readIdentity(source);
+    const identity = await source.identity();
     if (identity.restoreMark !== null) throw new RestoreMarkError();
     const start = { timeMs: unixMs(), to: await source.currentRevision() };
     const cluster = await source.clusterId();
@@ -203,7 +213,7 @@ export class StoreBackup {
 
   /** Throws unless the cluster still has this store, and all of it. What was read before this call is then of this store. */
   async #confirmStore(): Promise<void> {
-    const { id, restoreMark } = await readIdentity(this.#context.source);
+    const { id, restoreMark } = await this.#context.source.identity();
     if (id !== this.#store.identity.id) throw new StoreChangedError();
     if (restoreMark === null) return;
     this.#wasMarked = true;
@@ -290,10 +300,57 @@ export class StoreBackup {
     target: BackupTarget,
     file: BackupFileId & { readonly previous: Revision },
     pages: Iterable<EncodedPage>,
+    access?: Uint8Array,
   ): ReturnType<BackupTarget["write"]> {
     const name = backupFileName({ ...file, owner: this.#owner });
     const header = { name, cluster: this.#store.cluster, previous: file.previous };
-    return target.write(name, encodeBackupFile(header, pages));
+    return target.write(name, encodeBackupFile(header, pages, access));
+  }
+
+  // Users and named keys
+
+  /** Writes them if they differ from the newest file, and then removes the older files. */
+  async saveAccess(target: BackupTarget): Promise<void> {
+    const { source, report, unixMs } = this.#context;
+    const access = await this.#accessReader.read();
+    if (access === null) return;
+    const isFirst = this.#savedAccess === null;
+    if (isFirst && !access.isComplete) report({ kind: "access-unreadable" });
+    const files = this.#accessFiles;
+    const newest = files.at(-1);
+    // After an upgrade, the file must name the store.
+    const isOwn =
+      newest !== undefined && newest.name === backupFileName({ ...newest, owner: this.#owner });
+    const saved = isOwn ? await this.#readAccess(target, newest) : undefined;
+    const bytes = savedAccessSchema.encode(access);
+    // Otherwise it would take turns with a second backup that can read more.
+    const knowsLess =
+      !isFirst && !access.isComplete && saved?.isAuthEnabled === access.isAuthEnabled;
+    if (knowsLess || (saved !== undefined && bytesEqual(savedAccessSchema.encode(saved), bytes)))
+      return;
+    const to = await source.currentRevision();
+    await this.#confirmStore();
+    await this.#confirmUnnamed(target, { hasGap: true });
+    const timeMs = Math.max(Math.floor(unixMs()), (newest?.timeMs ?? 0) + 1);
+    const id = { kind: "access", from: to, to, timeMs } as const;
+    const written = await this.#write(target, { ...id, previous: noRevision }, [], bytes);
+    this.#accessFiles = [{ ...id, ...written }];
+    this.#savedAccess = { name: written.name, access };
+    // A target that allows no removal keeps them. Only the newest file counts.
+    for (const { name } of files) await target.remove(name).catch(() => undefined);
+  }
+
+  /** Returns undefined if the file is damaged or has gone. */
+  async #readAccess(target: BackupTarget, file: BackupFile): Promise<SavedAccess | undefined> {
+    try {
+      if (this.#savedAccess?.name !== file.name)
+        this.#savedAccess = { name: file.name, access: await readAccessFile(target, file) };
+      return this.#savedAccess.access;
+    } catch (error) {
+      if (error instanceof DamagedBackupError || (error instanceof TargetError && error.isMissing))
+        return undefined;
+      throw error;
+    }
   }
 
   // What the target has
@@ -302,6 +359,7 @@ export class StoreBackup {
   async list(target: BackupTarget): Promise<void> {
     const end = this.restorable()?.revision ?? noRevision;
     let isMissing = false;
+    const accessFiles = this.#accessFiles;
     await this.#files.refresh(async () => {
       const catalogs = await target.stores().catch((error) => {
         isMissing = error instanceof TargetError && error.isMissing;
@@ -311,6 +369,8 @@ export class StoreBackup {
       const catalogOf = (store: StoreId) => catalogs.find(({ owner }) => owner.id === store);
       const own = catalogOf(this.id) ?? (this.#owner.isUpgraded ? catalogOf(noStore) : undefined);
       this.#reportOthers(catalogs.filter((catalog) => catalog !== own));
+      // A file that was written meanwhile may not be listed.
+      if (accessFiles === this.#accessFiles) this.#accessFiles = own?.access ?? [];
       return own?.files ?? [];
     });
     this.#reportLoss(end);

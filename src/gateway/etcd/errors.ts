@@ -119,7 +119,8 @@ const failureNames: Readonly<Partial<Record<RequestFailure["kind"], EtcdErrorNam
   "outcome-expired": "timeout",
 };
 
-export function requestError({ kind, reason }: RequestFailure): EtcdError {
+export function requestError({ kind, reason, commandLine }: RequestFailure): EtcdError {
+  if (commandLine === "restore-incomplete") return new EtcdError("unavailable", reason);
   if (kind === "level-too-low") return new LevelTooLowError("unimplemented", reason);
   const name = failureNames[kind];
   return name === undefined ? new EtcdError("unavailable", reason) : etcdError(name);

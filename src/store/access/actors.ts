@@ -5,6 +5,7 @@ import { childDigest } from "../../protocol/named-keys.ts";
 import { childSchema } from "../operations/access-commands.ts";
 import type { Author } from "../operations/authored.ts";
 import type { Denial } from "../operations/denial.ts";
+import { restoringCaller } from "../operations/identity.ts";
 import { findExcess, isEtcdCaller, rightsOf } from "../operations/rights.ts";
 import type { AccessTable, Actor, Principal } from "./access-table.ts";
 import { keysDenial } from "./permissions.ts";
@@ -15,7 +16,9 @@ export const isDenial = (found: Actor | Denial): found is Denial => "kind" in fo
 /** While authentication is disabled, the clients of etcd have the rights of their gateway. */
 export const isUnrestricted = ({ users }: AccessTable, caller: Caller): boolean =>
   caller.role !== "named" &&
-  (caller.onBehalfOf === undefined || (!users.isEnabled && isEtcdCaller(caller.onBehalfOf)));
+  (caller.onBehalfOf === undefined ||
+    caller.onBehalfOf === restoringCaller ||
+    (!users.isEnabled && isEtcdCaller(caller.onBehalfOf)));
 
 /** Returns null for a role key, which has no principal. `unixMs`: the time of day. */
 export function actorOfCaller(

@@ -21,6 +21,7 @@ import {
   rangeInterval,
 } from "../operations/rights.ts";
 import { keysOfTimedStep } from "../operations/timed-command.ts";
+import type { UserQuery } from "../operations/user-commands.ts";
 import { operandsOf } from "../operations/validation.ts";
 import type { Actor } from "./access-table.ts";
 
@@ -122,7 +123,7 @@ function mayManageUsers({ name, user }: Actor, operation: AccessOperation): bool
   if (operation.kind === "access") return user.isRoot && isForUsers(operation);
   if (operation.query.kind !== "users") return false;
   const { query } = operation.query;
-  if (user.isRoot) return query.kind !== "password";
+  if (user.isRoot) return !readsHash(query);
   if (query.kind === "status") return !query.needsRoot;
   if (query.kind === "user") return query.name === name;
   return query.kind === "role" && user.roles.includes(query.role);
@@ -133,8 +134,10 @@ export const needsOperator = (operation: Operation): boolean =>
   operation.kind === "access" ||
   (operation.kind === "access-read" && isOperatorQuery(operation.query));
 
+const readsHash = ({ kind }: UserQuery): boolean => kind === "password" || kind === "hash";
+
 const isOperatorQuery = (query: AccessQuery): boolean =>
-  query.kind === "users" ? query.query.kind === "password" : query.kind !== "self";
+  query.kind === "users" ? readsHash(query.query) : query.kind !== "self";
 
 export const operatorDenial = (name: string): Denial =>
   needsRole({ name }, "manage named keys", "operator");

@@ -2,8 +2,9 @@
 import type { Caller, MachineAccess, QueryContext } from "../../machine/access.ts";
 import type { AccessAnswer } from "../operations/access-commands.ts";
 import { encodeAuthor, withAuthor } from "../operations/authored.ts";
-import type { ReadOperation, Reply, StoreCommand } from "../operations/command.ts";
+import type { Operation, ReadOperation, Reply, StoreCommand } from "../operations/command.ts";
 import type { Denial } from "../operations/denial.ts";
+import { restoringCaller } from "../operations/identity.ts";
 import type { KeyInterval } from "../operations/rights.ts";
 import { keyInterval, prefixGrants } from "../operations/rights.ts";
 import { decodePutKey, mayWritePlainPut, viewPlainPut } from "../plain-put.ts";
@@ -40,7 +41,15 @@ export class StoreAccess implements MachineAccess<StoreCommand, ReadOperation, R
     unixMs: number,
     command: Uint8Array,
     decoded: StoreCommand | null,
-  ): Uint8Array | Denial {
+  ): Uint8Array | Denial | "wait" {
+    const isMarked = this.#store.identity.restoreMark !== null;
+    // A plain put is not decoded.
+    if (
+      isMarked !== isRestorer(caller) &&
+      (decoded === null || (decoded.kind === "request" && needsKeys(decoded.operation)))
+    )
+      // A late batch of a second restore must not bring back a key that a program has deleted.
+      return isMarked ? "wait" : { kind: "restore-ended", name: "" };
     const { access, leases } = this.#store;
     const actor = actorOfCaller(access, caller, unixMs);
     if (actor === null) {
@@ -71,7 +80,9 @@ export class StoreAccess implements MachineAccess<StoreCommand, ReadOperation, R
     return header;
   }
 
-  query(caller: Caller, operation: ReadOperation, context: QueryContext): Reply {
+  query(caller: Caller, operation: ReadOperation, context: QueryContext): Reply | "wait" {
+    const isMarked = this.#store.identity.restoreMark !== null;
+    if (isMarked && !isRestorer(caller) && needsKeys(operation)) return "wait";
     const store = this.#store;
     const now = context.leaderTime ?? store.time;
     const actor = actorOfCaller(store.access, caller, context.unixMs);
@@ -92,6 +103,23 @@ export class StoreAccess implements MachineAccess<StoreCommand, ReadOperation, R
     if (query.kind !== "issue") return readStore(store, operation, now);
     return { kind: "access", answer: { kind: "issued", ...context.issueKey(query.seed) } };
   }
+}
+
+/** A store that is half restored has a state that never existed. Programs would act on it, so all other callers wait until it is whole. */
+const isRestorer = (caller: Caller): boolean =>
+  caller.role !== "named" && caller.onBehalfOf === restoringCaller;
+
+/** The holders of leases go on, and so does whatever shows or changes the state of the restore, or the rights. */
+const kindsWithoutKeys: ReadonlySet<Operation["kind"]> = new Set([
+  ...(["noop", "identity", "restore-begin", "restore-end", "access", "access-read"] as const),
+  ...(["leases", "lease-keep-alive", "leases-keep-alive", "lease-revoke"] as const),
+] as const);
+
+function needsKeys(operation: Operation): boolean {
+  // An empty range and an empty history only read the revision.
+  if (operation.kind === "list") return operation.to === "" || operation.from < operation.to;
+  if (operation.kind === "history") return operation.before !== 1;
+  return !kindsWithoutKeys.has(operation.kind);
 }
 
 const describeActor = (caller: Caller, { name, grants, expiresAt }: Actor): AccessAnswer => {

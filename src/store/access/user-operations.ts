@@ -163,8 +163,9 @@ export function answerUserQuery(
       );
       return { kind: "status", isEnabled: users.isEnabled, revision: users.revision, mayRead };
     }
-    case "password": {
-      if (!users.isEnabled) return refused("authNotEnabled");
+    case "password":
+    case "hash": {
+      if (!users.isEnabled && query.kind === "password") return refused("authNotEnabled");
       const hash = users.byName.get(query.name)?.passwordHash;
       if (hash === undefined) return refused("authFailed");
       if (hash === null) return refused("noPasswordUser");

@@ -19,5 +19,7 @@ export const denialSchema = union({
   lease: [3, { name: text, lease: uint }],
   /** The request id belongs to a session of another key. */
   session: [4, { name: text }],
+  /** Only for a write of `restoringCaller` (identity.ts). */
+  "restore-ended": [7, { name: text }],
 });
 export type Denial = ValueOf<typeof denialSchema>;

@@ -73,6 +73,12 @@ export type StoreIdCommand = {
 /** A session id is the store's id plus a log index. So it has 48 bits, and is above the session ids of all stores without an id. */
 export const storeIdRange = { min: 2 ** 44, max: 2 ** 47 - 1 } as const;
 
+/**
+ * `Request.onBehalfOf` of a client that knows that a restore is under way. It has the rights of its role key, and reaches the keys of a
+ * marked store. No name of a key or of an etcd caller begins like it.
+ */
+export const restoringCaller = "!restore";
+
 export const restoreMarkBytesMax = 1024;
 
 export const isValidMark = (mark: string): boolean =>

@@ -100,6 +100,8 @@ function levelOfParts(table: LevelTable, operation: Operation): number {
 
 /** The level of the fields that an operation has got later than its kind. */
 function levelOfFields(operation: Operation): number {
+  if (operation.kind === "access-read" && operation.query.kind === "users")
+    return operation.query.query.kind === "hash" ? 3 : 2;
   const isExtended =
     ("isUnbounded" in operation && operation.isUnbounded === true) ||
     (operation.kind === "incr" && operation.ttlMs !== undefined) ||

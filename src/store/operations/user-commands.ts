@@ -78,6 +78,8 @@ export const userQuerySchema = union({
   role: [3, { role: name }],
   users: [4, { after: name }],
   roles: [5, { after: name }],
+  /** Like "password", also while authentication is disabled. For backups, from feature level 3 on. */
+  hash: [6, { name }],
 });
 export type UserQuery = ValueOf<typeof userQuerySchema>;
 

@@ -91,6 +91,7 @@ describe("export", () => {
     const { submit } = cluster;
     cluster.submit = (request, done) =>
       submit.call(cluster, request, (result) => {
+        if (request.operation.kind !== "list") return done(result);
         cluster.remove("key1");
         cluster.write("key9999", "new");
         done(result);
@@ -261,10 +262,13 @@ describe("import", () => {
     const cluster = new FakeCluster();
     const { submit } = cluster;
     cluster.submit = (request, done) => {
-      if (request.operation.kind === "txn") cluster.store.leases.byId.clear();
+      if (request.operation.kind === "txn" && cluster.store.leases.byId.size > 0) {
+        cluster.remove("c");
+        Object.defineProperty(cluster, "now", { value: cluster.now + 100 });
+      }
       submit.call(cluster, request, done);
     };
-    const stdin = `${lines}{"key":"c","value":"","lease":7,"ttlMs":100}`;
+    const stdin = `${lines}${["c", "d"].map((key) => `{"key":"${key}","value":"","lease":7,"ttlMs":100}`).join("\n")}`;
     const { exit, stderr } = await client(["import", "-"], { cluster, stdin });
     expect([exit, stderr]).toEqual([0, "warning: the leases of 1 key expired during the import\n"]);
     expect(contents(cluster)).toBe("a=1 b=\xff\0");

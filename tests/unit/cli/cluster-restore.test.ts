@@ -36,12 +36,13 @@ const restore = (cluster: FakeCluster, ...flags: string[]) =>
 const keysWith = ({ store }: FakeCluster, text: string): string[] =>
   [...store.keys].flatMap(([key, { value }]) => (decodeUtf8(value) === text ? key : [])).sort();
 
-/** A client writes these keys before the request with this number. */
-function clusterWriting(written: readonly string[], before: number): FakeCluster {
+/** A client writes these keys before the first request of this kind. */
+function clusterWriting(written: readonly string[], before: string): FakeCluster {
   const cluster = new FakeCluster();
   const submit = cluster.submit.bind(cluster);
   cluster.submit = (request, done) => {
-    if (cluster.requests.length + 1 === before)
+    const isFirst = !cluster.requests.some(({ operation }) => operation.kind === before);
+    if (isFirst && request.operation.kind === before)
       for (const key of written) cluster.write(key, "new");
     submit(request, done);
   };
@@ -49,14 +50,14 @@ function clusterWriting(written: readonly string[], before: number): FakeCluster
 }
 
 test("a key that a client writes while the backup is read stops the restore", async () => {
-  const cluster = clusterWriting(["z"], 2);
+  const cluster = clusterWriting(["z"], "restore-begin");
   expect((await restore(cluster)).stderr).toContain("cluster-not-empty");
   expect(cluster.store.keys.size).toBe(1);
 });
 
 test("keys that clients write later are neither changed nor deleted", async () => {
   const written = ["a", "k1000", "k1200", "k1300x", "k1599", "z"];
-  const cluster = clusterWriting(written, 3);
+  const cluster = clusterWriting(written, "txn");
   const { exit, stdout, stderr } = await restore(cluster);
   expect([exit, keysWith(cluster, "new"), keysWith(cluster, "saved").length]).toEqual([
     0,

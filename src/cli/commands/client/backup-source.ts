@@ -1,5 +1,5 @@
 /** The cluster of a command, as the source of an export or a backup, and the destination of an import or a restore. */
-import type { Destination } from "../../../backup/batch-writer.ts";
+import type { DestinationOptions } from "../../../backup/destination.ts";
 import { BackupSource, type CopyProgress } from "../../../backup/source.ts";
 import { unreachable } from "../../../base/assert.ts";
 import { formatBytes } from "../../../base/byte-size.ts";
@@ -18,7 +18,7 @@ export function sourceOf(
   return new BackupSource({
     read: async (operation) => {
       throwIfAborted();
-      return (await execute(scope, { operation, consistency })).reply;
+      return (await execute(scope, { operation, consistency, needsWholeStore: true })).reply;
     },
     nodes: scope.connection.nodes,
     throwIfAborted,
@@ -27,11 +27,18 @@ export function sourceOf(
 }
 
 /** `name` is for messages: "the import". */
-export const destinationOf = (scope: OperationScope, name: string): Destination => ({
-  source: sourceOf(scope),
-  send: async (operation, timeouts = 1) =>
-    (await execute({ ...scope, timeoutMs: scope.timeoutMs * timeouts }, { name, operation })).reply,
-  errorOf: (operation, reply) => replyError({ name, operation, ...scope }, null, reply),
+export const destinationOf = (scope: OperationScope, name: string): DestinationOptions => ({
+  connection: scope.connection.cluster,
+  nodes: scope.connection.nodes,
+  timeoutMs: scope.timeoutMs,
+  throwIfAborted: () => throwIfInterrupted(scope.connection),
+  wording: {
+    async send(request, timeoutMs) {
+      throwIfInterrupted(scope.connection);
+      return (await execute({ ...scope, timeoutMs }, { ...request, name })).reply;
+    },
+    errorOf: (operation, reply) => replyError({ name, operation, ...scope }, null, reply),
+  },
 });
 
 function formatProgress(progress: CopyProgress): string {

@@ -54,6 +54,9 @@ export type OperationRequest = {
   readonly consistency?: ReadConsistency;
   /** Maximum staleness of a stale read. */
   readonly ageMsMax?: number | undefined;
+  readonly onBehalfOf?: string;
+  /** The read waits for the end of a restore, like a write. */
+  readonly needsWholeStore?: boolean;
   /** Request id of the write that this request retries. */
   readonly retryOf?: RequestId | null;
 };

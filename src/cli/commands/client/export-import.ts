@@ -1,12 +1,15 @@
 /** `client export` prints all keys at one revision, and `client import` writes them. backup/export-format.ts has the format. */
 import { statSync } from "node:fs";
 import { Batches, BatchWriter, type KeyChange } from "../../../backup/batch-writer.ts";
+import { Destination } from "../../../backup/destination.ts";
 import { ExportChecksum, ExportLines, exportVersion } from "../../../backup/export-format.ts";
 import { ImportParser, type ImportRemarks, importFormats } from "../../../backup/import-parser.ts";
 import { type JsonRecord, JsonRecords } from "../../../backup/json-records.ts";
+import { UnknownTtls } from "../../../backup/key-copy.ts";
 import { type BackupSource, CompactedError } from "../../../backup/source.ts";
 import { Spool } from "../../../backup/spool.ts";
 import { appliedState, errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
+import { restoreIncompleteError } from "../../../client/restore-mark.ts";
 import { isPlausibleRevision } from "../../../store/jump.ts";
 import { type ListOperation, putOperation } from "../../../store/operations/command.ts";
 import { validateOperation } from "../../../store/operations/validation.ts";
@@ -72,6 +75,10 @@ async function exportAll(
   const { output, messages } = scope.context;
   const { prefix } = operation;
   const lines = new ExportLines();
+  const { restoreMark } = await source.identity();
+  if (restoreMark !== null) throw restoreIncompleteError("cannot export the keys", restoreMark);
+  const hasAuth = await source.hasEtcdAuth();
+  const unknownTtls = new UnknownTtls();
   let exported: number | null = null;
   const onNoFile = ({ message }: OperatorError): void =>
     void messages.printLine(`warning: ${message}; many writes can end this export`);
@@ -80,10 +87,11 @@ async function exportAll(
       const { revision } = copy;
       if (exported === null) {
         const cluster = copy.ttls.size === 0 ? null : await source.clusterId();
-        await output.printJson(lines.first({ prefix, revision, cluster }));
+        await output.printJson(lines.first({ prefix, revision, cluster, hasAuth }));
       }
       exported = revision;
       for (const item of items) await output.printJson(lines.key(item, (id) => copy.ttlOf(id)));
+      for (const item of items) unknownTtls.check(copy, item);
       throwIfInterrupted(scope.connection);
     }
   } catch (error) {
@@ -94,6 +102,7 @@ async function exportAll(
   }
   await output.printLine(JSON.stringify(lines.last()));
   await output.flush();
+  await warn(scope.context, unknownTtls.warnings);
   if (messages.isTerminal && !output.isTerminal) {
     await messages.printLine(`exported ${pluralize(lines.keys, "key")} at revision ${exported}`);
   }
@@ -163,6 +172,8 @@ class Reading {
   readonly parser: ImportParser;
   /** The state of the checksum; "missing" until the last line. */
   checksum: "missing" | "matches" | "differs" = "missing";
+  /** The first line says that etcd's API of the saved cluster needed a password. */
+  hasAuth = false;
 
   constructor(format: ImportCall["args"]["format"]) {
     this.parser = new ImportParser(format);
@@ -208,10 +219,17 @@ export async function runImport(call: ImportCall, skippedLines: number): Promise
   reading.parser.knownRevision = checked?.reading.parser.knownRevision ?? 0;
   reading.checksum = checked?.reading.checksum ?? "missing";
   const batches = readBatches(open(), reading, skippedLines);
-  const warnings = await withConnection(call, (scope) => importAll(scope, batches, file));
+  const warnings = await withConnection(call, async (scope) => {
+    const written = await importAll(scope, batches, file);
+    const isOpened = reading.hasAuth && !(await sourceOf(scope).hasEtcdAuth());
+    return isOpened ? [...written, lostAuthWarning] : written;
+  });
   await context.output.flush();
   await warn(context, [...formatRemarks(reading.parser.remarks), ...reading.warnings, ...warnings]);
 }
+
+const lostAuthWarning =
+  "the exported cluster had authentication for etcd's API, and an export has no users; unless you add them and run `etcdctl auth enable`, every client of that API can read the keys";
 
 async function warn({ messages }: CommandContext, warnings: readonly string[]): Promise<void> {
   for (const warning of warnings) await messages.printLine(`warning: ${warning}`);
@@ -299,7 +317,7 @@ async function importAll(
   const { connection } = scope;
   const { messages, output } = scope.context;
   const startedAt = connection.cluster.client.now;
-  const writer = new BatchWriter(destinationOf(scope, "the import"), "the import");
+  const writer = new BatchWriter(new Destination("the import", destinationOf(scope, "the import")));
   const { done } = writer;
   const progress = () => `${pluralize(done.keys, "key")} written, up to line ${done.line}`;
   const showProgress = createProgress(messages, () => connection.cluster.client.now);
@@ -397,6 +415,7 @@ async function* readBatches(
           throw invalidRecordError(record, `has the unsupported version ${parsed.version}`);
         lastLine = "expected";
         cluster = parsed.cluster;
+        reading.hasAuth = parsed.hasAuth === true;
         checksum.addFirst(parsed);
         break;
       case "last":

@@ -10,6 +10,7 @@ import type { CommandContext } from "../../command.ts";
 import { Interrupted } from "../../signals.ts";
 import type { Committed, OperationRequest } from "./context.ts";
 import { type ClientFlags, type OperationScope, withConnection } from "./context.ts";
+import { sendDespiteRestore } from "./during-restore.ts";
 import { printReply } from "./print-results.ts";
 import { nameOf, replyError, requestError } from "./request-errors.ts";
 
@@ -49,7 +50,7 @@ export async function execute(
   scope: OperationScope,
   request: OperationRequest,
 ): Promise<Committed> {
-  const { connection, context, timeoutMs } = scope;
+  const { connection, context } = scope;
   const { client } = connection.cluster;
   const startedAt = client.now;
   const throwIfInterrupted = async (): Promise<void> => {
@@ -60,7 +61,7 @@ export async function execute(
   };
   // A signal ends only the requests that are already pending, so an earlier signal must be checked here.
   await throwIfInterrupted();
-  const outcome = await connection.cluster.send(request, timeoutMs);
+  const outcome = await sendDespiteRestore(scope, request);
   if (outcome.kind === "committed") return { ...outcome, ms: client.now - startedAt };
   if (outcome.failure.applied === "no") await throwIfInterrupted();
   throw requestError({ ...request, ...scope }, outcome);

@@ -12,6 +12,7 @@ import { clusterLevel } from "../../../client/cluster-level.ts";
 import { clusterSpace } from "../../../client/cluster-space.ts";
 import { type Diagnosis, diagnoseCluster } from "../../../client/diagnosis.ts";
 import { failedChecks, formatFailedCheck } from "../../../client/health-checks.ts";
+import { restoreMarkOf } from "../../../client/restore-mark.ts";
 import { ClusterObserver } from "../../../connection/cluster-observer.ts";
 import { nodesWithJournal } from "../../../devcluster/cluster-file.ts";
 import { activeSegmentName } from "../../../storage/file-names.ts";
@@ -21,7 +22,14 @@ import { escapeControl } from "../../output/format-values.ts";
 import { openLogs } from "../inspect/log-files.ts";
 import { type LogScan, scanLog } from "../inspect/log-reader.ts";
 import { findStartError } from "../inspect/verify.ts";
-import { levelJson, levelLines, spaceLines, timeoutArg } from "./status.ts";
+import {
+  levelJson,
+  levelLines,
+  restoreJson,
+  restoreLines,
+  spaceLines,
+  timeoutArg,
+} from "./status.ts";
 
 /** Time between two observations, which shows whether a disk is slow now. */
 const observedMs = 1000;
@@ -52,6 +60,7 @@ export const doctorCommand = command({
     const releases = statuses.map(({ id: node, release }) => ({ node, release }));
     const notReady = failedChecks(messages);
     const space = clusterSpace(statuses);
+    const mark = restoreMarkOf(statuses);
     const isNew = (line: string): boolean => !diagnosis.text.includes(line.slice(1));
     await context.output.print({
       text: () =>
@@ -62,6 +71,7 @@ export const doctorCommand = command({
             .filter(isNew)
             .map((line) => `  ${line}`),
           ...stopped.map(formatStoppedNode),
+          ...restoreLines(mark).slice(diagnosis.state === "degraded" ? 1 : 0),
           ...spaceLines(space).filter(isNew),
           ...levelLines(level),
         ].join("\n"),
@@ -70,6 +80,7 @@ export const doctorCommand = command({
         stopped: stopped.map(stoppedNodeJson),
         notReady,
         space,
+        restore: restoreJson(mark),
         ...levelJson(level),
         releases,
       }),

@@ -1,32 +1,25 @@
 /** `cluster restore`: makes the keys of a cluster, or those with a prefix, equal to those of one moment of a backup. */
 import { formatTime } from "../../../backup/backup-file.ts";
-import { Batches, BatchWriter, type KeyChange } from "../../../backup/batch-writer.ts";
 import { formatSpan } from "../../../backup/catalog.ts";
-import { compareKeys, type Difference } from "../../../backup/difference.ts";
-import { type Loaded, loadBackup, verifyBackup } from "../../../backup/load.ts";
+import type { Difference } from "../../../backup/difference.ts";
+import { verifyBackup } from "../../../backup/load.ts";
 import { type Moment, parseMoment } from "../../../backup/moment.ts";
+import { formatAccess } from "../../../backup/restore/access.ts";
+import { abandonRestore, restoreBackup } from "../../../backup/restore/restore.ts";
 import { type BackupTarget, chooseStore } from "../../../backup/target.ts";
 import { formatBytes } from "../../../base/byte-size.ts";
 import { keyJson } from "../../../base/bytes.ts";
 import { formatDuration } from "../../../base/duration.ts";
-import { appliedState, exitCodes, OperatorError } from "../../../base/error.ts";
-import { listAllKeys, noLease } from "../../../store/operations/command.ts";
+import { explainRestore } from "../../../client/restore-mark.ts";
 import { argument, flag, keyType, option, text } from "../../args/flag-values.ts";
 import { pickExclusive } from "../../args/parse-args.ts";
 import { invalidValue, usageError } from "../../args/usage-errors.ts";
 import { type CommandContext, type CommandInput, command } from "../../command.ts";
 import { formatKey, pluralize, roundMs, shellQuote } from "../../output/format-values.ts";
 import { createProgress, formatShare } from "../../output/progress.ts";
-import { Interrupted } from "../../signals.ts";
 import { destinationOf } from "../client/backup-source.ts";
-import {
-  clientArgs,
-  type OperationScope,
-  throwIfInterrupted,
-  withConnection,
-} from "../client/context.ts";
-import { atRevision, readPages } from "../client/read-commands.ts";
-import { executeExpecting } from "../client/run-operation.ts";
+import { clientArgs, type OperationScope, withConnection } from "../client/context.ts";
+import { atRevision } from "../client/read-commands.ts";
 import { storeType, targetType } from "./backup.ts";
 
 function momentOf(word: string | undefined): Moment {
@@ -55,7 +48,10 @@ function formatWithAge(timeMs: number): string {
 
 const restoreArgs = {
   target: argument("The folder or s3://BUCKET/PREFIX of `cluster backup`", targetType),
-  at: option("The moment to restore (default: the latest one)", text("revision|time")),
+  at: option(
+    "The revision or time to restore, like '10m ago' (default: the latest one)",
+    text("revision|time"),
+  ),
   store: option("If the target has the backups of several stores: the one to restore", storeType),
   prefix: option("Restore only the keys with this prefix; the cluster may be in use", keyType),
   overwrite: flag(
@@ -63,6 +59,7 @@ const restoreArgs = {
   ),
   "dry-run": flag("Print the keys that would be added, changed and deleted, and write nothing"),
   verify: flag("Read and check all files, and print the moments that they have; needs no cluster"),
+  abandon: flag("End an unfinished restore, and use the keys that it has written; reads no file"),
   ...clientArgs,
 } as const;
 
@@ -77,7 +74,8 @@ export const restoreCommand = command({
   },
   async run(call) {
     for (const other of ["--at", "--prefix", "--overwrite", "--dry-run"] as const)
-      pickExclusive(call, ["--verify", other]);
+      pickExclusive(call, ["--verify", "--abandon", other]);
+    if (call.args.abandon === true) return withConnection(call, abandon);
     const { at, store } = call.args;
     const moment = momentOf(at);
     if (moment.kind === "time")
@@ -91,158 +89,59 @@ export const restoreCommand = command({
 });
 
 type RestoreArgs = CommandInput<typeof restoreArgs>["args"];
-type Counts = Record<Difference["kind"], number>;
-type Differences = AsyncIterable<readonly Difference[]>;
-type Pass = "all" | "freeing" | "growing";
+
+const signs = { added: "+", changed: "~", deleted: "-", unchanged: "=" } as const;
 
 async function restore(scope: OperationScope, args: RestoreArgs, moment: Moment): Promise<void> {
   const { messages, output } = scope.context;
-  const { target, prefix = "" } = args;
   const isDryRun = args["dry-run"] === true;
   const startedAt = performance.now();
-  const onlyAdds = prefix === "" && !isDryRun && args.overwrite !== true;
-  const checkKeys = async (): Promise<boolean> => {
-    const first = { name: "the restore", operation: { ...listAllKeys, prefix, limit: 1 } };
-    const hasKeys = (await executeExpecting(scope, first, "listed")).reply.items.length > 0;
-    if (hasKeys && onlyAdds) throw notEmptyError(target);
-    return hasKeys;
-  };
-  // Also finds an unreachable cluster before the backup is read.
-  await checkKeys();
   const progress = createProgress(messages);
-  const onProgress = (bytes: number, totalBytes: number): void => {
-    throwIfInterrupted(scope.connection);
-    progress(() => `${formatShare(bytes, totalBytes)} of the backup read`);
-  };
-  const loaded = await loadBackup(target, { moment, prefix, onProgress });
-  using copy = loaded.copy;
-  if (loaded.warning !== null) await messages.printLine(`warning: ${loaded.warning}`);
-  const hasKeys = await checkKeys();
-  const counts: Counts = { added: 0, changed: 0, deleted: 0, unchanged: 0 };
-  const operation = { ...listAllKeys, prefix, includeValues: true };
-  /** Compares all keys, and yields the selected ones. Only the first pass counts them. */
-  async function* differences(pass: Pass, isFirst = true): Differences {
-    const current = onlyAdds ? [] : readPages(scope, { operation, isLatest: true });
-    const verb = pass === "freeing" ? "compared" : "restored";
-    let bytes = 0;
-    for await (const group of compareKeys(copy.pages(), current)) {
-      throwIfInterrupted(scope.connection);
-      for (const { kind, version } of group) {
-        if (isFirst) counts[kind] += 1;
-        if (kind !== "deleted") bytes += version.key.length + version.value!.length;
-      }
-      yield group.filter(
-        ({ kind, grows }) =>
-          kind !== "unchanged" && (pass === "all" || grows === (pass === "growing")),
-      );
-      if (!isDryRun) progress(() => `${formatShare(bytes, copy.bytes)} ${verb}`);
-    }
-  }
-  if (isDryRun) await printDifferences(scope.context, differences("all"));
-  else {
-    // In this order, the store is never larger than before or after the restore, so the quota does not stop it halfway.
-    const passes = hasKeys
-      ? [differences("freeing"), differences("growing", false)]
-      : [differences("all")];
-    const keptKeys = await writeDifferences(scope, loaded, { passes, prefix, onlyAdds });
-    counts.added -= keptKeys;
-    counts.unchanged += keptKeys;
-  }
-  const { revision } = copy;
-  const time = formatTime(loaded.timeMs);
+  const printDifference = ({ kind, version }: Difference) =>
+    output.print({
+      text: () => `${signs[kind]} ${formatKey(version.key)}`,
+      json: () => ({ change: kind, key: keyJson(version.key) }),
+    });
+  const { revision, timeMs, counts, access, warnings } = await restoreBackup({
+    ...destinationOf(scope, "the restore"),
+    target: args.target,
+    moment: { ...moment, text: args.at },
+    prefix: args.prefix,
+    overwrites: args.overwrite,
+    dryRun: isDryRun ? printDifference : undefined,
+    onWarning: (warning) => messages.printLine(`warning: ${warning}`),
+    onProgress: ({ stage, bytes, totalBytes }) => {
+      const what = stage === "read" ? "of the backup read" : stage;
+      if (stage === "read" || !isDryRun)
+        progress(() => `${formatShare(bytes, totalBytes)} ${what}`);
+    },
+  });
+  const time = formatTime(timeMs);
   const ms = roundMs(performance.now() - startedAt);
   await output.print({
     text: () => {
       const summary = Object.entries(counts).map(([kind, count]) => `${count} ${kind}`);
       const result = isDryRun ? "dry run" : output.colors.green("ok");
-      return `${result}  revision ${revision} of ${time}: ${summary.join(", ")}  (${ms.toFixed(1)} ms)`;
+      const auth = access?.isAuthEnabled ? "; authentication of etcd's API is on" : "";
+      const also = access === null ? "" : `\nwith ${formatAccess(access)}${auth}`;
+      return `${result}  revision ${revision} of ${time}: ${summary.join(", ")}  (${ms.toFixed(1)} ms)${also}`;
     },
-    json: () => ({ ok: true, dryRun: isDryRun, revision, time, ...counts, ms }),
+    json: () => ({ ok: true, dryRun: isDryRun, revision, time, ...counts, access, warnings, ms }),
   });
 }
 
-const signs = { added: "+", changed: "~", deleted: "-", unchanged: "=" } as const;
-
-async function printDifferences(
-  { output }: CommandContext,
-  differences: Differences,
-): Promise<void> {
-  for await (const group of differences) {
-    for (const { kind, version } of group) {
-      await output.print({
-        text: () => `${signs[kind]} ${formatKey(version.key)}`,
-        json: () => ({ change: kind, key: keyJson(version.key) }),
-      });
-    }
-  }
-}
-
-/** Returns the number of keys that `onlyAdds` has kept. */
-async function writeDifferences(
-  scope: OperationScope,
-  { copy, cluster, lastRevision }: Loaded,
-  work: {
-    readonly passes: readonly Differences[];
-    readonly prefix: string;
-    readonly onlyAdds: boolean;
-  },
-): Promise<number> {
-  const { messages } = scope.context;
-  const writer = new BatchWriter(destinationOf(scope, "the restore"), "the restore", work);
-  const batches = new Batches();
-  const toChange = ({ kind, version: { key, value, lease: id } }: Difference): KeyChange => {
-    if (kind === "deleted") return { key, value: null };
-    return { key, value, lease: id === noLease ? undefined : { id, ttlMs: copy.ttlOf(id) } };
-  };
-  try {
-    await writer.jumpOver(lastRevision);
-    for (const differences of work.passes) {
-      for await (const group of differences) {
-        for (const difference of group) {
-          const full = batches.add(toChange(difference));
-          if (full !== null) await writer.write(full, { cluster });
-        }
-      }
-      await writer.write(batches.take(), { cluster });
-      await writer.finish();
-    }
-  } catch (error) {
-    await writer.settle();
-    const written = `${pluralize(writer.done.keys, "key")} written, possibly some more`;
-    const repeat = `repeat the command with --at ${copy.revision}${work.prefix === "" ? " --overwrite" : ""}; it writes only what differs, and deletes keys that the backup lacks`;
-    if (error instanceof Interrupted) await messages.printLine(`${written}; ${repeat}`);
-    if (!(error instanceof OperatorError)) throw error;
-    const { details } = error;
-    throw new OperatorError({
-      ...details,
-      message: `the restore is incomplete: ${details.message}`,
-      reason: `${details.reason}; ${written}`,
-      suggestions: [repeat, ...details.suggestions],
-      applied: writer.done.keys > 0 ? "yes" : appliedState(details),
-      effect: "the keys written so far remain",
-    });
-  }
-  for (const warning of writer.warnings) await messages.printLine(`warning: ${warning}`);
-  return writer.keptKeys;
-}
-
-const notEmptyError = ({ location }: BackupTarget): OperatorError =>
-  new OperatorError({
-    code: "cluster-not-empty",
-    message: "cannot restore all keys into a cluster that has keys",
-    reason: "the restore would delete every key that the backup lacks",
-    suggestions: [
-      {
-        purpose: "see the difference",
-        command: "cluster restore",
-        args: [location],
-        flags: ["--dry-run"],
-      },
-      "restore a part with --prefix, or all keys with --overwrite",
-    ],
-    exitCode: exitCodes.negative,
-    effect: "nothing was written",
+async function abandon(scope: OperationScope): Promise<void> {
+  const { messages, output } = scope.context;
+  const mark = await abandonRestore(destinationOf(scope, "the restore"));
+  if (mark !== null)
+    await messages.printLine(`warning: ${explainRestore(mark)}, so keys are missing`);
+  const result =
+    mark === null ? "the store has no unfinished restore" : "the store serves its clients again";
+  await output.print({
+    text: () => `${output.colors.green("ok")}  ${result}`,
+    json: () => ({ ok: true, abandoned: mark !== null }),
   });
+}
 
 async function verify(target: BackupTarget, { output, messages }: CommandContext): Promise<void> {
   const progress = createProgress(messages);

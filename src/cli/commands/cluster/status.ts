@@ -16,11 +16,12 @@ import type {
   ReportedMembers,
 } from "../../../client/cluster-status.ts";
 import { formatSpaceAdvice } from "../../../client/diagnosis.ts";
+import { explainRestore, parseRestoreMark, restoreMarkOf } from "../../../client/restore-mark.ts";
 import { queryCluster } from "../../../connection/node-client.ts";
 import { duration, option } from "../../args/flag-values.ts";
 import { resolveTarget, type Target, targetArgs } from "../../args/target.ts";
 import { command } from "../../command.ts";
-import { escapeControl, formatColumns } from "../../output/format-values.ts";
+import { escapeControl, formatColumns, shellQuote } from "../../output/format-values.ts";
 import type { Colors, CommandResult } from "../../output/output.ts";
 import { clientOf } from "../client/context.ts";
 
@@ -113,6 +114,7 @@ function statusJson({ status, clusterId }: StatusView): object {
     members: membersJson(status.members),
     ...levelJson(levelOf(status)),
     space: spaceOf(status),
+    restore: restoreJson(markOf(status)),
     nodes: status.nodes.map((node) => ({
       id: node.id,
       address: formatAddress(node.address),
@@ -140,6 +142,25 @@ export const levelOf = ({ nodes }: ClusterStatus): ClusterLevel | null =>
 
 const spaceOf = ({ nodes }: ClusterStatus): ClusterSpace | null =>
   clusterSpace(nodes.flatMap(({ status }) => status ?? []));
+
+const markOf = ({ nodes }: ClusterStatus): string | null =>
+  restoreMarkOf(nodes.flatMap(({ status }) => status ?? []));
+
+/** No line unless the store has the mark of a restore. */
+export function restoreLines(mark: string | null): readonly string[] {
+  if (mark === null) return [];
+  const target = shellQuote(parseRestoreMark(mark)?.target ?? "TARGET");
+  return [
+    `The store serves no client and no backup: ${explainRestore(mark)}.`,
+    `If it has stopped, finish it: rusty-boat cluster restore ${target}`,
+  ].map((line) => escapeControl(line));
+}
+
+export function restoreJson(mark: string | null): object | null {
+  if (mark === null) return null;
+  const { target = null, revision = null } = parseRestoreMark(mark) ?? {};
+  return { incomplete: true, target, revision };
+}
 
 /** No line unless the store is nearly full. */
 export const spaceLines = (space: ClusterSpace | null): readonly string[] =>
@@ -190,6 +211,7 @@ function statusText({ status, clusterId, colors }: StatusView): string {
     formatHeadline(status, clusterId),
     colors.dim(titles),
     ...body,
+    ...restoreLines(markOf(status)).map((line) => colors.yellow(line)),
     ...spaceLines(spaceOf(status)).map((line) => colors.yellow(line)),
     ...levelLines(levelOf(status)),
   ].join("\n");

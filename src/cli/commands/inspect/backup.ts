@@ -12,7 +12,7 @@ import type { CommandContext, CommandExit } from "../../command.ts";
 import { formatKey, formatValue, pluralize } from "../../output/format-values.ts";
 import type { InspectPlan } from "./plan.ts";
 
-export const isBackupPath = (path: string): boolean => /\.(full|changes)$/.test(path);
+export const isBackupPath = (path: string): boolean => /\.(full|changes|access)$/.test(path);
 
 /** The history of a key would be wrong with the files of several stores. A file with another name stays. */
 export async function pathsOfStore(
@@ -58,6 +58,7 @@ export async function inspectBackups(
         });
         continue;
       }
+      if (block.kind === "part") continue;
       versions += block.items.length;
       if (plan.kind !== "list") continue;
       const time = formatTime(block.notAfterMs);

@@ -1,0 +1,231 @@
+/** Gives a cluster the users, roles and named keys of a backup, before it gets a key. It can be repeated after an interruption. */
+import { exitCodes, OperatorError } from "../../base/error.ts";
+import { pluralize } from "../../base/plural.ts";
+import type { Relation } from "../../client/restore-mark.ts";
+import { formatKeyId } from "../../protocol/encryption.ts";
+import type { AccessChange } from "../../store/operations/access-commands.ts";
+import type { Permission, UserChange } from "../../store/operations/user-commands.ts";
+import type { Destination } from "../destination.ts";
+import { AccessReader, mapInGroups, type SavedAccess } from "../saved-access.ts";
+
+/** Each group of changes needs those before it. */
+export type AccessPlan = {
+  readonly relation: Relation;
+  readonly groups: readonly (readonly AccessChange[])[];
+  /** What is lost, or stays different from the backup. */
+  readonly warnings: readonly string[];
+  /** What the cluster gets; null: nothing. */
+  readonly restored: AccessSummary | null;
+};
+
+export type AccessSummary = Readonly<Record<"users" | "roles" | "namedKeys", number>> & {
+  readonly isAuthEnabled: boolean;
+};
+
+const open =
+  "authentication of etcd's API was on, and is now off: every client of that API can read all keys";
+
+const isEmpty = ({ roles, users, keys }: SavedAccess): boolean =>
+  roles.length + users.length + keys.length === 0;
+
+/** Only reads. Throws if the keys would lose a protection that the backup could give them. */
+export async function planAccess(
+  destination: Destination,
+  saved: SavedAccess | null,
+  relation: Relation,
+): Promise<AccessPlan> {
+  const nothing = (...warnings: readonly string[]): AccessPlan => ({
+    relation,
+    groups: [],
+    warnings,
+    restored: null,
+  });
+  if (saved === null)
+    return relation === "own"
+      ? nothing()
+      : nothing(
+          "the backup has no users of etcd and no named keys, because its release did not save them; if the cluster had any, add them again, and enable etcd's authentication before that port is in use",
+        );
+  if (saved.isComplete && isEmpty(saved) && relation !== "blank") return nothing();
+  const current = await new AccessReader((operation) => destination.send(operation)).read();
+  const isOpened = saved.isAuthEnabled && current?.isAuthEnabled !== true;
+  const ifOpened = isOpened ? [open] : [];
+  // What such a store has is newer than the backup, which could bring back a user or a key that was revoked.
+  if (relation === "own") return nothing(...ifOpened);
+  if (!saved.isComplete)
+    return nothing(
+      "the backup has no users of etcd and no named keys, because it ran without an operator's key; if the cluster had any, add them again",
+      ...ifOpened,
+    );
+  const lost = `${formatAccess(summaryOf(saved))} of the backup are not restored`;
+  if (current?.isComplete !== true || !destination.connection.supports("principals")) {
+    const isPermitted = current === null || current.isComplete;
+    const reason = isPermitted ? "that needs feature level 2" : "that needs an operator's key";
+    if (isOpened) throw unprotectedError(reason, isPermitted);
+    return nothing(`${lost}: ${reason}`);
+  }
+  if (relation === "other" && !isEmpty(current))
+    return nothing(`${lost}, because the cluster has its own`, ...ifOpened);
+  const secrets = (await destination.source.statuses()).flatMap((status) => status.secrets);
+  return planChanges(saved, current, { secrets, relation: isEmpty(current) ? "blank" : relation });
+}
+
+const summaryOf = ({ users, roles, keys, isAuthEnabled }: SavedAccess): AccessSummary => ({
+  users: users.length,
+  roles: roles.length,
+  namedKeys: keys.length,
+  isAuthEnabled,
+});
+
+export const formatAccess = ({ users, roles, namedKeys }: AccessSummary): string =>
+  `${pluralize(users, "user")}, ${pluralize(roles, "role")} and ${pluralize(namedKeys, "named key")}`;
+
+const byName = <Item extends { readonly name: string }>(items: readonly Item[]) =>
+  new Map(items.map((item) => [item.name, item]));
+
+const shownNamesMax = 5;
+
+function formatNames(items: readonly { readonly name: string }[]): string {
+  const shown = items.slice(0, shownNamesMax).map(({ name }) => JSON.stringify(name));
+  return `${shown.join(", ")}${items.length > shownNamesMax ? `, and ${items.length - shownNamesMax} more` : ""}`;
+}
+
+const textOf = ({ access, key, rangeEnd }: Permission): string =>
+  JSON.stringify([access, key, rangeEnd]);
+
+function without(permissions: readonly Permission[], others: readonly Permission[]) {
+  const known = new Set(others.map(textOf));
+  return permissions.filter((permission) => !known.has(textOf(permission)));
+}
+
+/**
+ * Users and roles become equal to the saved ones with their names. What else the cluster has stays, unless it was blank: then an
+ * earlier attempt has restored it, and it was revoked before the present end of the backup.
+ */
+function planChanges(
+  saved: SavedAccess,
+  current: SavedAccess,
+  { secrets, relation }: { readonly secrets: readonly string[]; readonly relation: Relation },
+): AccessPlan {
+  const [savedRoles, savedUsers, savedKeys] = [
+    byName(saved.roles),
+    byName(saved.users),
+    byName(saved.keys),
+  ];
+  const isBlank = relation === "blank";
+  const revoked = {
+    keys: current.keys.filter(
+      ({ name, key }) => isBlank && savedKeys.get(name)?.key?.id !== key?.id,
+    ),
+    users: current.users.filter(({ name }) => isBlank && !savedUsers.has(name)),
+    roles: current.roles.filter(({ name }) => isBlank && !savedRoles.has(name)),
+  };
+  const [roles, users, keys] = [byName(current.roles), byName(current.users), byName(current.keys)];
+  for (const { name } of revoked.keys) keys.delete(name);
+  for (const { name } of revoked.users) users.delete(name);
+  const disabling: UserChange[] =
+    isBlank && current.isAuthEnabled && !saved.isAuthEnabled ? [{ kind: "disable-auth" }] : [];
+  const removals = revoked.users.map(({ name }): UserChange => ({ kind: "delete-user", name }));
+  const additions: UserChange[] = [];
+  const grants: UserChange[] = [];
+  for (const { name: role, permissions } of saved.roles) {
+    const present = roles.get(role)?.permissions;
+    if (present === undefined) additions.push({ kind: "add-role", role });
+    for (const { key, rangeEnd } of without(present ?? [], permissions))
+      removals.push({ kind: "revoke-permission", role, key, rangeEnd });
+    for (const permission of without(permissions, present ?? []))
+      grants.push({ kind: "grant-permission", role, permission });
+  }
+  for (const { name, roles, passwordHash, isPasswordLost } of saved.users) {
+    if (keys.has(name)) continue;
+    const present = users.get(name);
+    if (present === undefined) additions.push({ kind: "add-user", name, passwordHash });
+    else if (present.passwordHash !== passwordHash && !isPasswordLost)
+      additions.push({ kind: "change-password", name, passwordHash });
+    for (const role of present?.roles ?? [])
+      if (!roles.includes(role)) removals.push({ kind: "revoke-role", name, role });
+    for (const role of roles)
+      if (!present?.roles.includes(role)) grants.push({ kind: "grant-role", name, role });
+  }
+  const isTaken = ({ name }: { readonly name: string }): boolean =>
+    keys.has(name) || users.has(name);
+  const newKeys = saved.keys.filter((key) => !isTaken(key));
+  const displaced = [
+    ...saved.users.filter(({ name }) => keys.has(name)),
+    ...saved.keys.filter((key) => isTaken(key) && keys.get(key.name)?.key?.id !== key.key?.id),
+  ];
+  const isExtra = ({ name }: { readonly name: string }): boolean =>
+    !savedUsers.has(name) && !savedKeys.has(name);
+  const extra = [...users.values(), ...keys.values()].filter(isExtra);
+  const ofOtherSecret = newKeys.filter(
+    ({ key }) => secrets.length > 0 && !secrets.includes(formatKeyId({ id: key!.secret })),
+  );
+  const withoutPassword = saved.users.filter(({ isPasswordLost }) => isPasswordLost);
+  const remarks = [
+    [displaced, "are not restored, because the cluster has given their names to others"],
+    [extra, "are in the cluster and not in the backup, and stay"],
+    [
+      ofOtherSecret,
+      "are named keys of another secret, and do not work: give the nodes the secret of the saved cluster, or revoke and create them again",
+    ],
+    [
+      withoutPassword,
+      "have lost their passwords, which nodes of release 0.2.0 do not tell while authentication is off; set them again",
+    ],
+  ] as const;
+  const enabling: UserChange[] = saved.isAuthEnabled ? [{ kind: "enable-auth" }] : [];
+  const oldRoles = revoked.roles.map(
+    ({ name }): UserChange => ({ kind: "delete-role", role: name }),
+  );
+  return {
+    relation,
+    groups: [
+      revoked.keys.map(({ name }): AccessChange => ({ kind: "revoke-key", name })),
+      ...[disabling, removals, oldRoles, additions, grants, enabling].map((changes) =>
+        changes.map((change): AccessChange => ({ kind: "users", change })),
+      ),
+      newKeys.map(
+        ({ name, grants, key }): AccessChange => ({ kind: "create-key", name, grants, key: key! }),
+      ),
+    ],
+    warnings: remarks.flatMap(([items, text]) =>
+      items.length === 0 ? [] : `${formatNames(items)} ${text}`,
+    ),
+    restored: isEmpty(saved) ? null : summaryOf(saved),
+  };
+}
+
+export async function writeAccess(destination: Destination, { groups }: AccessPlan): Promise<void> {
+  for (const changes of groups) {
+    await mapInGroups(changes, async (change) => {
+      const operation = { kind: "access", change } as const;
+      const { answer } = await destination.expect(operation, "access");
+      const result = answer.kind === "users" ? answer.answer : answer;
+      if (result.kind === "changed") return;
+      throw new OperatorError({
+        code: "access-not-restored",
+        message: "cannot restore the users and named keys",
+        reason: `the cluster has refused "${change.kind === "users" ? change.change.kind : change.kind}": ${result.kind === "refused" ? result.refusal : result.kind}`,
+        suggestions: [
+          { purpose: "look for a named key that is in the way", command: "cluster key list" },
+        ],
+        exitCode: exitCodes.negative,
+      });
+    });
+  }
+}
+
+const unprotectedError = (reason: string, isPermitted: boolean): OperatorError =>
+  new OperatorError({
+    code: "access-not-restored",
+    message:
+      "cannot restore the authentication of etcd's API, without which every client of it could read all keys",
+    reason,
+    suggestions: [
+      isPermitted
+        ? { command: "cluster upgrade" }
+        : "pass the secret of the cluster: --secret-file FILE",
+    ],
+    exitCode: exitCodes.negative,
+    effect: "nothing was written",
+  });

@@ -1,0 +1,467 @@
+/**
+ * Makes the keys of a cluster, or those with a prefix, equal to those of one moment of a backup.
+ *
+ * Everything that can be checked is checked before the first write. A restore of all keys then marks the store, which keeps other
+ * clients and backups away, writes the users and named keys, then the keys, and removes the mark. The mark says what is being
+ * restored, so a repetition finishes the same revision.
+ */
+import { formatBytes } from "../../base/byte-size.ts";
+import { appliedState, exitCodes, OperatorError } from "../../base/error.ts";
+import { noRevision, noStore, type Revision, type StoreId } from "../../base/ids.ts";
+import { pluralize } from "../../base/plural.ts";
+import type { Random } from "../../base/random.ts";
+import { clusterSpace } from "../../client/cluster-space.ts";
+import {
+  formatRestoreMark,
+  parseRestoreMark,
+  type Relation,
+  type RestoreMark,
+  restoreIncompleteError,
+  shortenForMark,
+} from "../../client/restore-mark.ts";
+import { readPages } from "../../connection/pages.ts";
+import { firstLevel } from "../../machine/feature-level.ts";
+import { systemRandom } from "../../platform/system.ts";
+import { chooseSuccessor } from "../../store/identity.ts";
+import { itemBytes, leaseBytes } from "../../store/keys/quota.ts";
+import {
+  type KeyVersion,
+  type LeaseId,
+  listAllKeys,
+  noLease,
+} from "../../store/operations/command.ts";
+import type { StoreIdentity } from "../../store/operations/identity.ts";
+import { Batches, BatchWriter, type KeyChange } from "../batch-writer.ts";
+import { Destination, type DestinationOptions } from "../destination.ts";
+import { compareKeys, type Difference } from "../difference.ts";
+import { UnknownTtls } from "../key-copy.ts";
+import { type Loaded, loadAccess, loadBackup } from "../load.ts";
+import type { Moment } from "../moment.ts";
+import type { BackupTarget } from "../target.ts";
+import { type AccessPlan, type AccessSummary, planAccess, writeAccess } from "./access.ts";
+
+export type RestoreProgress = {
+  readonly stage: "read" | "compared" | "restored";
+  readonly bytes: number;
+  readonly totalBytes: number;
+};
+
+export type RestoreOptions = DestinationOptions & {
+  /** The files of one store. */
+  readonly target: BackupTarget;
+  /** Default: the latest one. `text` is what the user has typed for it. */
+  readonly moment?: Moment & { readonly text?: string | undefined };
+  /** Default: all keys. */
+  readonly prefix?: string | undefined;
+  /** Restores all keys although the store has some, or although another restore has not finished. */
+  readonly overwrites?: boolean | undefined;
+  /** If it is given, it gets the differences, and nothing is written. */
+  readonly dryRun?: ((difference: Difference) => unknown) | undefined;
+  readonly batchKeysMax?: number | undefined;
+  /** For the id of the new store. */
+  readonly random?: Random;
+  readonly onProgress?: (progress: RestoreProgress) => void;
+  /** Called as soon as a warning is known. */
+  readonly onWarning?: (warning: string) => unknown;
+};
+
+export type Restored = {
+  readonly revision: Revision;
+  /** The saved store had reached the revision by this time. */
+  readonly timeMs: number;
+  readonly counts: Readonly<Record<Difference["kind"], number>>;
+  readonly access: AccessSummary | null;
+  readonly warnings: readonly string[];
+};
+
+/** Throws an `OperatorError`: "no-backup" if the target has none, "cluster-not-empty" if there is nothing to finish or to fill. */
+export const restoreBackup = (options: RestoreOptions): Promise<Restored> =>
+  new Restore(options).run();
+
+/** Removes the mark of a restore that cannot be finished, and returns it; null if there is none. */
+export async function abandonRestore(options: DestinationOptions): Promise<string | null> {
+  const destination = new Destination("the restore", options);
+  const { restoreMark: mark } = await destination.source.identity();
+  if (mark !== null) await destination.expect({ kind: "restore-end", mark }, "identity");
+  return mark;
+}
+
+type StoreState = {
+  readonly identity: StoreIdentity;
+  readonly revision: Revision;
+  /** Whether it has keys with the prefix. */
+  readonly hasKeys: boolean;
+};
+
+type Pass = "all" | "freeing" | "growing";
+
+class Restore {
+  readonly #options: RestoreOptions;
+  readonly #destination: Destination;
+  readonly #prefix: string;
+  readonly #counts = { added: 0, changed: 0, deleted: 0, unchanged: 0 };
+  readonly #warnings: string[] = [];
+
+  constructor(options: RestoreOptions) {
+    this.#options = options;
+    this.#destination = new Destination("the restore", options);
+    this.#prefix = options.prefix ?? "";
+  }
+
+  async run(): Promise<Restored> {
+    const { target, overwrites = false, dryRun } = this.#options;
+    // Finds an unreachable or a used cluster before the backup is read.
+    const before = await this.#readStore();
+    const loaded = await this.#load(before.identity);
+    using copy = loaded.copy;
+    const store = await this.#readStore();
+    const { restoreMark } = store.identity;
+    const resumed = this.#markOf(store.identity, loaded.store);
+    const isResumed = resumed?.revision === copy.revision;
+    if (restoreMark !== null && !isResumed && !overwrites && dryRun === undefined)
+      throw otherRestoreError(restoreMark);
+    if (isResumed && copy.revision < loaded.lastRevision && resumed.at === null)
+      await this.#warn(
+        `this finishes the restore of revision ${copy.revision}; the backup has grown to revision ${loaded.lastRevision} since then, which --overwrite restores afterwards`,
+      );
+    const relation = resumed?.relation ?? (await this.#relationOf(store, loaded));
+    const isWhole = this.#prefix === "";
+    const access = isWhole
+      ? await planAccess(this.#destination, await loadAccess(target), relation)
+      : null;
+    const onlyAdds =
+      isWhole && !overwrites && dryRun === undefined && !(isResumed && resumed.overwrites);
+    const writer = new BatchWriter(this.#destination, { onlyAdds });
+    const work = {
+      loaded,
+      writer,
+      store,
+      onlyAdds,
+      cluster: relation === "own" ? loaded.cluster : null,
+    };
+    await this.#checkFit(work);
+    await this.#warn(...(access?.warnings ?? []));
+    if (dryRun !== undefined) {
+      for await (const group of this.#differences(work, "all"))
+        for (const difference of group) await dryRun(difference);
+    } else {
+      const mark =
+        isResumed && onlyAdds
+          ? restoreMark!
+          : this.#newMark(loaded, { onlyAdds, relation: access?.relation ?? relation });
+      await this.#write(work, { mark, access });
+    }
+    const { timeMs } = loaded;
+    const [counts, warnings] = [this.#counts, this.#warnings];
+    return { revision: copy.revision, timeMs, counts, access: access?.restored ?? null, warnings };
+  }
+
+  async #warn(...warnings: readonly string[]): Promise<void> {
+    for (const warning of warnings) {
+      this.#warnings.push(warning);
+      await this.#options.onWarning?.(warning);
+    }
+  }
+
+  async #readStore(): Promise<StoreState> {
+    const { target, overwrites, dryRun } = this.#options;
+    const destination = this.#destination;
+    const prefix = this.#prefix;
+    const identity = await destination.source.identity();
+    const { restoreMark } = identity;
+    if (restoreMark !== null && prefix !== "") throw otherRestoreError(restoreMark);
+    destination.isRestoring = restoreMark !== null;
+    const { items, revision } = await destination.expect(
+      { ...listAllKeys, prefix, limit: 1 },
+      "listed",
+    );
+    const mayHaveKeys =
+      prefix !== "" || overwrites === true || dryRun !== undefined || restoreMark !== null;
+    if (items.length > 0 && !mayHaveKeys) throw notEmptyError(target);
+    return { identity, revision, hasKeys: items.length > 0 };
+  }
+
+  /** The mark of the store, if it is that of a restore from this backup. Files without a store id are known by their location. */
+  #markOf({ restoreMark }: StoreIdentity, saved: StoreId): RestoreMark | null {
+    const mark = restoreMark === null ? null : parseRestoreMark(restoreMark);
+    const isSamePlace = mark?.target === shortenForMark(this.#options.target.location);
+    return mark?.store === saved && (saved !== noStore || isSamePlace) ? mark : null;
+  }
+
+  async #load(identity: StoreIdentity): Promise<Loaded> {
+    const { target, overwrites, onProgress } = this.#options;
+    let { moment = { kind: "latest" } } = this.#options;
+    const mark =
+      identity.restoreMark === null ? null : this.#markOf(identity, (await target.list()).owner.id);
+    const isRepeated = mark?.at === this.#momentText() && mark.overwrites === (overwrites === true);
+    if (mark !== null && (isRepeated || (moment.kind === "latest" && overwrites !== true)))
+      moment = { kind: "revision", revision: mark.revision };
+    const loaded = await loadBackup(target, {
+      moment,
+      prefix: this.#prefix,
+      onProgress: (bytes, totalBytes) => {
+        this.#destination.throwIfAborted();
+        onProgress?.({ stage: "read", bytes, totalBytes });
+      },
+    });
+    if (loaded.warning !== null) await this.#warn(loaded.warning);
+    return loaded;
+  }
+
+  #momentText(): string | null {
+    const { moment } = this.#options;
+    if (moment === undefined || moment.kind === "latest") return null;
+    return shortenForMark(
+      moment.text ?? `${moment.kind === "time" ? `@${moment.timeMs}` : moment.revision}`,
+    );
+  }
+
+  #newMark(
+    { store, copy }: Loaded,
+    how: { readonly onlyAdds: boolean; readonly relation: Relation },
+  ): string {
+    const target = shortenForMark(this.#options.target.location);
+    const { revision } = copy;
+    return formatRestoreMark({
+      target,
+      store,
+      revision,
+      at: this.#momentText(),
+      overwrites: !how.onlyAdds,
+      relation: how.relation,
+    });
+  }
+
+  async #relationOf(
+    { identity, revision, hasKeys }: StoreState,
+    loaded: Loaded,
+  ): Promise<Relation> {
+    const { id, parent, unnamedUntil } = identity;
+    const isSuccessor = id !== noStore && unnamedUntil === noRevision;
+    if ((isSuccessor && parent === loaded.store) || (id !== noStore && id === loaded.store))
+      return "own";
+    // Files without a store id have only that of the cluster, which a new installation has too, at a lower revision.
+    const wasUnnamed = loaded.store === noStore && (id === noStore || unnamedUntil > 1);
+    if (wasUnnamed && revision > 1 && revision >= loaded.lastRevision)
+      if ((await this.#destination.source.clusterId()) === loaded.cluster) return "own";
+    return hasKeys ? "other" : "new";
+  }
+
+  #listCurrent({ store }: Work): AsyncIterable<{ readonly items: readonly KeyVersion[] }> | [] {
+    if (!store.hasKeys) return [];
+    const first = { ...listAllKeys, prefix: this.#prefix, includeValues: true };
+    return readPages((page) => this.#destination.expect(page, "listed"), first, { isLatest: true });
+  }
+
+  /** Throws if the result would exceed the quota, and warns of TTLs that the backup lacks. */
+  async #checkFit(work: Work): Promise<void> {
+    const { copy } = work.loaded;
+    const [saved, unknownTtls] = [new Size(), new UnknownTtls()];
+    for (const page of copy.pages()) {
+      saved.add(page);
+      for (const item of page) unknownTtls.check(copy, item);
+    }
+    await this.#warn(...unknownTtls.warnings);
+    const statuses = await this.#destination.source.statuses();
+    const space = clusterSpace(statuses);
+    if (space === null || space.usedBytes + saved.bytes <= space.quotaBytes) return;
+    const replaced = new Size();
+    for await (const { items } of this.#listCurrent(work)) replaced.add(items);
+    const neededBytes = Math.max(0, space.usedBytes - replaced.bytes) + saved.bytes;
+    // A store above its quota still takes writes that do not grow it.
+    if (neededBytes <= space.quotaBytes || saved.bytes <= replaced.bytes) return;
+    const reason = `the store would have ${formatBytes(neededBytes)}, and the ${space.resource} of the nodes allows ${formatBytes(space.quotaBytes)}`;
+    // Feature level 1 has no quota.
+    if (this.#options.dryRun !== undefined || statuses.every(({ level }) => level === firstLevel))
+      return this.#warn(`the restore does not fit: ${reason}`);
+    throw new OperatorError({
+      code: "store-full",
+      message: "the restore does not fit into the quota",
+      reason,
+      suggestions: [
+        { purpose: "see which node sets the quota", command: "cluster doctor" },
+        `give the nodes more ${space.resource}, or restore a part with --prefix`,
+      ],
+      exitCode: exitCodes.negative,
+      effect: "nothing was written",
+    });
+  }
+
+  /** Compares all keys, and yields those that the pass writes. The last of two passes does not count them again. */
+  async *#differences(work: Work, pass: Pass): AsyncGenerator<readonly Difference[]> {
+    const { loaded, writer, store, cluster } = work;
+    const { copy } = loaded;
+    const stage =
+      pass === "freeing" || this.#options.dryRun !== undefined ? "compared" : "restored";
+    const adopts = store.hasKeys ? await writer.leases.matcher(cluster) : null;
+    const isSameLease = (id: LeaseId, current: LeaseId): boolean =>
+      id === noLease || current === noLease
+        ? id === current
+        : adopts?.({ id, ttlMs: copy.ttlOf(id) }, current) === true;
+    let bytes = 0;
+    for await (const group of compareKeys(copy.pages(), this.#listCurrent(work), isSameLease)) {
+      this.#destination.throwIfAborted();
+      for (const { kind, version } of group) {
+        if (pass !== "growing") this.#counts[kind] += 1;
+        if (kind !== "deleted") bytes += version.key.length + version.value!.length;
+      }
+      yield group.filter(
+        ({ kind, grows }) =>
+          kind !== "unchanged" && (pass === "all" || grows === (pass === "growing")),
+      );
+      this.#options.onProgress?.({ stage, bytes, totalBytes: copy.bytes });
+    }
+  }
+
+  async #write(
+    work: Work,
+    plan: { readonly mark: string; readonly access: AccessPlan | null },
+  ): Promise<void> {
+    const { loaded, writer } = work;
+    const { mark, access } = plan;
+    const isMarked = access !== null && (await this.#begin(work, mark, access.relation));
+    try {
+      // First, so that no key can be read without authentication.
+      if (access !== null) await writeAccess(this.#destination, access);
+      await writer.jumpOver(loaded.lastRevision);
+      await this.#writeKeys(work);
+      if (isMarked) await this.#step({ kind: "restore-end", mark });
+    } catch (error) {
+      await writer.settle();
+      const written = `${pluralize(writer.done.keys, "key")} written, possibly some more`;
+      const repeat = isMarked
+        ? "repeat the command to finish it; until then, the store serves no other client and no backup"
+        : `repeat the command with --at ${loaded.copy.revision}${access === null ? "" : " --overwrite"}; it writes only what differs, and deletes keys that the backup lacks`;
+      if (!(error instanceof OperatorError)) {
+        await this.#warn(`the restore is incomplete: ${written}; ${repeat}`);
+        throw error;
+      }
+      const { details } = error;
+      throw new OperatorError({
+        ...details,
+        message: `the restore is incomplete: ${details.message}`,
+        reason: `${details.reason}; ${written}`,
+        suggestions: [repeat, ...details.suggestions],
+        applied: isMarked || writer.done.keys > 0 ? "yes" : appliedState(details),
+        effect: "the keys written so far remain",
+      });
+    }
+    await this.#warn(...writer.warnings);
+  }
+
+  /** Marks the store. An empty one becomes the successor of the saved one. Returns false if the feature level has no mark. */
+  async #begin({ store, loaded }: Work, mark: string, relation: Relation): Promise<boolean> {
+    const { identity, hasKeys } = store;
+    const { random = systemRandom() } = this.#options;
+    const destination = this.#destination;
+    // The successor of the saved store is not that store.
+    const isSaved =
+      relation === "own" && (identity.id === loaded.store || identity.unnamedUntil !== noRevision);
+    const isResumed = this.#markOf(identity, loaded.store) !== null;
+    const source = { unixMs: destination.unixMs(), knownRevision: loaded.lastRevision };
+    const successor =
+      hasKeys || isSaved || isResumed
+        ? null
+        : chooseSuccessor({ ...source, random, parent: loaded.store });
+    const replaces = identity.restoreMark ?? undefined;
+    const begin = () => this.#step({ kind: "restore-begin", mark, successor, replaces });
+    destination.isRestoring = (await destination.connection.using("restore-mark", begin)) !== null;
+    return destination.isRestoring;
+  }
+
+  async #step(operation: Parameters<Destination["send"]>[0]): Promise<void> {
+    const reply = await this.#destination.send(operation);
+    if (reply.kind === "identity") return;
+    if (reply.kind !== "restore-refused") throw this.#destination.errorOf(operation, reply);
+    const { restoreMark } = reply.identity;
+    throw restoreMark === null
+      ? notEmptyError(this.#options.target)
+      : otherRestoreError(restoreMark);
+  }
+
+  async #writeKeys(work: Work): Promise<void> {
+    const { loaded, writer, store, onlyAdds, cluster } = work;
+    const batches = new Batches(
+      Math.min(writer.batchKeysMax, this.#options.batchKeysMax ?? Number.POSITIVE_INFINITY),
+    );
+    const toChange = ({ kind, version: { key, value, lease: id } }: Difference): KeyChange => {
+      if (kind === "deleted") return { key, value: null };
+      return {
+        key,
+        value,
+        lease: id === noLease ? undefined : { id, ttlMs: loaded.copy.ttlOf(id) },
+      };
+    };
+    // In this order, the store is never larger than before or after the restore, so the quota does not stop it halfway.
+    const passes: readonly Pass[] = store.hasKeys && !onlyAdds ? ["freeing", "growing"] : ["all"];
+    for (const pass of passes) {
+      for await (const group of this.#differences(work, pass)) {
+        for (const difference of group) {
+          if (onlyAdds && difference.kind !== "added") continue;
+          const full = batches.add(toChange(difference));
+          if (full !== null) await writer.write(full, { cluster });
+        }
+      }
+      await writer.write(batches.take(), { cluster });
+      await writer.finish();
+    }
+    if (!onlyAdds) return;
+    const counts = this.#counts;
+    counts.added -= writer.keptKeys;
+    writer.keptKeys += counts.changed + counts.deleted;
+    counts.unchanged += writer.keptKeys;
+    [counts.changed, counts.deleted] = [0, 0];
+  }
+}
+
+type Work = {
+  readonly loaded: Loaded;
+  readonly writer: BatchWriter;
+  readonly store: StoreState;
+  /** No key that exists is changed or deleted. */
+  readonly onlyAdds: boolean;
+  /** See `BatchWriter.write`. */
+  readonly cluster: number | null;
+};
+
+/** The size of keys and their leases, as the quota counts it. */
+class Size {
+  #keyBytes = 0;
+  readonly #leases = new Set<LeaseId>();
+
+  get bytes(): number {
+    return this.#keyBytes + this.#leases.size * leaseBytes;
+  }
+
+  add(items: readonly KeyVersion[]): void {
+    for (const { key, value, lease } of items) {
+      this.#keyBytes += itemBytes(key.length, value!.length);
+      if (lease !== noLease) this.#leases.add(lease);
+    }
+  }
+}
+
+const notEmptyError = ({ location }: BackupTarget): OperatorError =>
+  new OperatorError({
+    code: "cluster-not-empty",
+    message: "cannot restore all keys into a cluster that has keys",
+    reason: "the restore would delete every key that the backup lacks",
+    suggestions: [
+      {
+        purpose: "see the difference",
+        command: "cluster restore",
+        args: [location],
+        flags: ["--dry-run"],
+      },
+      "restore a part with --prefix, or all keys with --overwrite",
+    ],
+    exitCode: exitCodes.negative,
+    effect: "nothing was written",
+  });
+
+const otherRestoreError = (mark: string): OperatorError =>
+  restoreIncompleteError(
+    "cannot begin another restore",
+    mark,
+    "to restore all keys of another moment or backup instead: --overwrite",
+  );

@@ -1,0 +1,150 @@
+/**
+ * Who may use a store, as a backup saves it: the users and roles of etcd's API, whether these must authenticate, and the named keys.
+ * It has the hashes of passwords, but nothing that is needed to use a named key.
+ */
+import { assert } from "../base/assert.ts";
+import { concat } from "../base/bytes.ts";
+import { ifSupported } from "../connection/features.ts";
+import { readPrincipals, readSelf, readUsers, type SendAccess } from "../connection/named-keys.ts";
+import { array, boolean, struct, type ValueOf } from "../protocol/schema.ts";
+import { principalFields } from "../store/operations/access-commands.ts";
+import {
+  passwordHash,
+  permissionSchema,
+  roleNames,
+  type UserAnswer,
+  type UserQuery,
+  userName,
+} from "../store/operations/user-commands.ts";
+import { DamagedBackupError } from "./backup-file.ts";
+import type { StoredFile } from "./storage.ts";
+import type { BackupTarget } from "./target.ts";
+
+const any = Number.POSITIVE_INFINITY;
+
+const savedUser = struct({
+  name: userName,
+  roles: roleNames,
+  passwordHash,
+  /** The user has a password, but the node has not told its hash. `passwordHash` is then "". */
+  isPasswordLost: boolean,
+});
+export type SavedUser = ValueOf<typeof savedUser>;
+
+const savedRole = struct({ name: userName, permissions: array(permissionSchema, any) });
+export type SavedRole = ValueOf<typeof savedRole>;
+
+export const savedAccessSchema = struct({
+  isAuthEnabled: boolean,
+  /** False if the key of the backup may not read the rest, which is then empty. */
+  isComplete: boolean,
+  roles: array(savedRole, any),
+  users: array(savedUser, any),
+  keys: array(struct(principalFields), any),
+});
+export type SavedAccess = ValueOf<typeof savedAccessSchema>;
+
+export async function readAccessFile(target: BackupTarget, file: StoredFile): Promise<SavedAccess> {
+  const parts: Uint8Array[] = [];
+  try {
+    for await (const block of target.read(file)) if (block.kind === "part") parts.push(block.bytes);
+    const saved = savedAccessSchema.decode(concat(parts));
+    if (saved !== null) return saved;
+    throw new DamagedBackupError(
+      `${target.pathOf(file.name)} is damaged`,
+      "it has no users and named keys",
+    );
+  } catch (error) {
+    if (!(error instanceof DamagedBackupError)) throw error;
+    const { message, reason } = error.details;
+    throw new DamagedBackupError(message, reason, [
+      "to restore the keys without users and named keys, move away all files that end with .access",
+    ]);
+  }
+}
+
+/** Requests that are pending at a time. */
+const inFlightMax = 64;
+
+export async function mapInGroups<Item, Result>(
+  items: readonly Item[],
+  work: (item: Item) => Promise<Result>,
+): Promise<Result[]> {
+  const results: Result[] = [];
+  for (let at = 0; at < items.length; at += inFlightMax)
+    results.push(...(await Promise.all(items.slice(at, at + inFlightMax).map(work))));
+  return results;
+}
+
+/** Reads the access of a cluster, again and again. While the users and roles do not change, it reads them only once. */
+export class AccessReader {
+  readonly #send: SendAccess;
+  #known:
+    | ({ readonly revision: number } & Pick<SavedAccess, "isAuthEnabled" | "roles" | "users">)
+    | null = null;
+
+  constructor(send: SendAccess) {
+    this.#send = send;
+  }
+
+  /** Returns null if the nodes are of a release without users and named keys. */
+  async read(): Promise<SavedAccess | null> {
+    const self = await ifSupported(readSelf(this.#send));
+    if (self === null) return null;
+    for (;;) {
+      const { isEnabled: isAuthEnabled, revision } = await this.#status();
+      if (self.role !== "operator")
+        return { isAuthEnabled, isComplete: false, roles: [], users: [], keys: [] };
+      if (this.#known?.revision === revision && this.#known.isAuthEnabled === isAuthEnabled) {
+        const { roles, users } = this.#known;
+        const keys = (await readPrincipals(this.#send)).filter(({ key }) => key !== null);
+        return { isAuthEnabled, isComplete: true, roles, users, keys };
+      }
+      // The next round shows whether they have changed meanwhile.
+      const [roles, users] = await Promise.all([this.#roles(), this.#users(isAuthEnabled)]);
+      this.#known = { revision, isAuthEnabled, roles, users };
+    }
+  }
+
+  async #ask(query: UserQuery): Promise<UserAnswer> {
+    const reply = await this.#send({ kind: "access-read", query: { kind: "users", query } });
+    assert(reply.kind === "access" && reply.answer.kind === "users", "the answer fits the query");
+    return reply.answer.answer;
+  }
+
+  async #status() {
+    const answer = await this.#ask({ kind: "status", needsRoot: false, reads: [] });
+    assert(answer.kind === "status", "the answer fits the query");
+    return answer;
+  }
+
+  async #roles(): Promise<readonly SavedRole[]> {
+    const names: string[] = [];
+    for (let hasMore = true; hasMore; ) {
+      const page = await this.#ask({ kind: "roles", after: names.at(-1) ?? "" });
+      assert(page.kind === "roles", "the answer fits the query");
+      names.push(...page.items.map(({ name }) => name));
+      hasMore = page.hasMore;
+    }
+    return mapInGroups(names, async (name) => {
+      const answer = await this.#ask({ kind: "role", role: name });
+      // The role "root" has every right, and is shown with a permission that cannot be granted.
+      return {
+        name,
+        permissions: answer.kind === "role" && name !== "root" ? answer.permissions : [],
+      };
+    });
+  }
+
+  async #users(isAuthEnabled: boolean): Promise<readonly SavedUser[]> {
+    return mapInGroups(await readUsers(this.#send), async ({ name, roles, hasPassword }) => {
+      const answer = await ifSupported(
+        this.#ask({ kind: isAuthEnabled ? "password" : "hash", name }),
+      );
+      if (answer?.kind === "password")
+        return { name, roles, passwordHash: answer.hash, isPasswordLost: false };
+      const hasNone = answer?.kind === "refused" && answer.refusal === "noPasswordUser";
+      return { name, roles, passwordHash: hasNone ? null : "", isPasswordLost: hasPassword };
+    });
+  }
+}

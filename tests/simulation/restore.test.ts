@@ -1,0 +1,553 @@
+/** Backups of one simulated cluster, restored into it and into others. The target is in memory. */
+import { afterEach, expect, test } from "bun:test";
+import { Backup } from "../../src/backup/backup.ts";
+import { Batches, BatchWriter } from "../../src/backup/batch-writer.ts";
+import { Destination } from "../../src/backup/destination.ts";
+import { loadBackup } from "../../src/backup/load.ts";
+import { readAheadLimits } from "../../src/backup/read-ahead.ts";
+import {
+  abandonRestore,
+  type RestoreOptions,
+  restoreBackup,
+} from "../../src/backup/restore/restore.ts";
+import { AccessReader } from "../../src/backup/saved-access.ts";
+import { BackupTarget } from "../../src/backup/target.ts";
+import { concat, decodeUtf8, encodeUtf8 } from "../../src/base/bytes.ts";
+import type { OperatorError } from "../../src/base/error.ts";
+import { revision } from "../../src/base/ids.ts";
+import { machineOf } from "../../src/connection/client.ts";
+import { Connection } from "../../src/connection/connection.ts";
+import { storeOf } from "../../src/simulator/server.ts";
+import { usedBytes } from "../../src/store/keys/quota.ts";
+import { listAllKeys, type Operation, putOperation } from "../../src/store/operations/command.ts";
+import { splitLeaseId } from "../../src/store/operations/lease-tags.ts";
+import type { UserChange } from "../../src/store/operations/user-commands.ts";
+import { simulatedEtcd } from "../unit/gateway/simulated-etcd.ts";
+
+const cleanups: (() => unknown)[] = [];
+afterEach(async () => {
+  for (const cleanup of cleanups.splice(0)) await cleanup();
+});
+
+const day = 86_400_000;
+
+function memoryTarget(location = "memory") {
+  const files = new Map<string, Uint8Array>();
+  const reads = { pending: 0, most: 0 };
+  const target = new BackupTarget(location, {
+    prepare: async () => undefined,
+    list: async () => [...files].map(([name, { length }]) => ({ name, bytes: length })),
+    async *read({ name }) {
+      reads.most = Math.max(reads.most, ++reads.pending);
+      await Promise.resolve();
+      reads.pending -= 1;
+      yield files.get(name)!;
+    },
+    write: async (name, blocks) => void files.set(name, concat([...blocks])),
+    remove: async (name) => void files.delete(name),
+  });
+  return { target, files, reads };
+}
+
+let seed = 0;
+
+async function createSite(level?: number) {
+  const { cluster, servers, boat, client, target } = await simulatedEtcd(1, level, ++seed);
+  cleanups.push(() => cluster.close());
+  const wait = <T>(work: Promise<T>): Promise<T> => machineOf(target).wait(work);
+  const options = { connection: new Connection(client), nodes: client };
+  const destination = new Destination("the test", options);
+  const send = (operation: Operation) => wait(destination.send(operation));
+  const store = () => storeOf(servers[0]!.replica!);
+  await send({ kind: "noop" });
+  const restore = (from: BackupTarget, more: Partial<RestoreOptions> = {}) =>
+    wait(restoreBackup({ ...options, target: from, batchKeysMax: 4, ...more }));
+  return {
+    ...{ cluster, boat, wait, send, store, destination, restore, options, server: servers[0]! },
+    put: (
+      key: string,
+      value: string,
+      expiry: Parameters<typeof putOperation>[2]["expiry"] = null,
+    ) => send(putOperation(key, encodeUtf8(value), { expiry })),
+    users: async (...changes: UserChange[]) => {
+      for (const change of changes)
+        await send({ kind: "access", change: { kind: "users", change } });
+    },
+    access: () => wait(new AccessReader((operation) => destination.send(operation)).read()),
+    backUp: (to: BackupTarget) =>
+      wait(
+        new Backup({
+          source: destination.source,
+          target: to,
+          keepMs: null,
+          report: () => undefined,
+          clock: client.clock,
+        }).catchUp(),
+      ),
+    /** Stops the restore when the condition holds. */
+    async interrupt(from: BackupTarget, isDue: () => boolean, more: Partial<RestoreOptions> = {}) {
+      const throwIfAborted = () => {
+        if (isDue()) throw new Error("interrupted");
+      };
+      await expect(
+        await restore(from, { ...more, throwIfAborted }).catch(({ message }) => message),
+      ).toBe("interrupted");
+    },
+    /** Each key with its value, its TTL, and the first key of its lease. */
+    content: () =>
+      [...store().keys]
+        .map(([key, { value, lease: id }]) => {
+          const lease = store().leases.byId.get(id);
+          return `${key}=${decodeUtf8(value)}${lease ? ` ${lease.ttlMs} ${[...lease.keys].sort()[0]}` : ""}`;
+        })
+        .sort(),
+  };
+}
+
+type Site = Awaited<ReturnType<typeof createSite>>;
+
+const failureOf = (work: Promise<unknown>) =>
+  work.then(
+    () => null,
+    (error: OperatorError) => error.details ?? error,
+  );
+
+/** Plain keys, keys with a TTL of their own, and keys that share a lease, one with an id of etcd. */
+async function fill(site: Site, count = 40): Promise<void> {
+  const shared = { kind: "lease-grant", ttlMs: 2 * day, lease: 7 } as const;
+  const tagged = {
+    kind: "lease-grant",
+    ttlMs: 3 * day,
+    ...splitLeaseId(0x694d_9b5c_0a1e_2f03n),
+  } as const;
+  for (const grant of [shared, tagged]) await site.send(grant);
+  const expiries = [
+    null,
+    { kind: "ttl", ttlMs: 30 * day },
+    { kind: "lease", lease: 7 },
+    { kind: "lease", lease: tagged.lease },
+  ] as const;
+  for (let at = 0; at < count; at++) await site.put(`k${100 + at}`, `v${at}`, expiries[at % 4]);
+}
+
+async function savedSite(level?: number) {
+  const [old, memory] = [await createSite(level), memoryTarget()];
+  await fill(old);
+  await old.backUp(memory.target);
+  return { old, ...memory };
+}
+
+// Leases
+
+test.each([2, 3])(
+  "at level %i, a restore has the leases of the original, and each ends with its last key",
+  async (level) => {
+    const { old, target } = await savedSite(level);
+    const site = await createSite(level);
+    await site.restore(target);
+    expect([site.content(), usedBytes(site.store())]).toEqual([
+      old.content(),
+      usedBytes(old.store()),
+    ]);
+    const again = await site.restore(target, { overwrites: true });
+    expect([again.counts.unchanged, site.store().leases.byId.size]).toEqual([40, 12]);
+    await site.send({ kind: "delete-range", prefix: "k", from: "", to: "" });
+    expect(site.store().leases.byId.size).toBe(0);
+  },
+);
+
+test("a key gets its TTL although its lease had ended before the backup read the change", async () => {
+  const { old, target } = await savedSite();
+  await old.put("licence", "valid", { kind: "ttl", ttlMs: 30 * day });
+  const moment = { kind: "revision", revision: old.store().keys.revision } as const;
+  await old.send({ kind: "delete", key: "licence" });
+  await old.backUp(target);
+  const { warnings } = await old.restore(target, { prefix: "licence", moment });
+  expect([old.content().at(-1), warnings]).toEqual([`licence=valid ${30 * day} licence`, []]);
+});
+
+test("a TTL that no node knows any more is named in a warning", async () => {
+  const { old, target } = await savedSite();
+  await old.put("licence", "valid", { kind: "ttl", ttlMs: 30 * day });
+  const moment = { kind: "revision", revision: old.store().keys.revision } as const;
+  await old.send({ kind: "delete", key: "licence" });
+  old.store().leases.ended.find = () => new Map();
+  await old.backUp(target);
+  const { warnings } = await old.restore(target, { prefix: "licence", moment });
+  expect(warnings).toEqual([expect.stringMatching(/the TTL of 1 key is unknown.*10s.*"licence"$/)]);
+});
+
+test.each([2, 3])(
+  "a copy from nodes of level %i has the TTL of a key that is written again meanwhile",
+  async (level) => {
+    const site = await createSite(level);
+    await site.put("session", "1", { kind: "ttl", ttlMs: day });
+    const { source } = site.destination;
+    const leases = source.leases.bind(source);
+    source.leases = () => site.put("session", "2", { kind: "ttl", ttlMs: day }).then(leases);
+    using copy = await site.wait(source.copy({ ...listAllKeys, includeValues: true }));
+    const [item] = [...copy.pages()].flat();
+    // Only the older nodes need a snapshot, which has the later value.
+    expect([decodeUtf8(item!.value!), copy.ttlOf(item!.lease)]).toEqual([
+      level === 2 ? "2" : "1",
+      day,
+    ]);
+  },
+);
+
+test("in an import, the last value of a key wins, and the other keys of its lease are still written", async () => {
+  const site = await createSite();
+  const writer = new BatchWriter(site.destination);
+  const change = (key: string, value: string, id?: number) => ({
+    key,
+    value: encodeUtf8(value),
+    lease: id === undefined ? undefined : { id, ttlMs: day },
+  });
+  const batches = [
+    [change("a", "1"), change("a", "2", 5), change("b", "1", 6)],
+    [change("b", "2")],
+    [change("b", "3"), change("c", "1", 6), change("d", "1", 6)],
+  ];
+  for (const changes of batches) await site.wait(writer.write(changes, { cluster: null }));
+  await site.wait(writer.finish());
+  expect([site.content(), writer.warnings]).toEqual([
+    [`a=2 ${day} a`, "b=3", `c=1 ${day} c`, `d=1 ${day} c`],
+    [],
+  ]);
+});
+
+test("a batch is full by its keys, or by their bytes", () => {
+  const sizes = (valueBytes: number) => {
+    const batches = new Batches();
+    const value = new Uint8Array(valueBytes);
+    return Array.from({ length: 600 }, () => batches.add({ key: "k", value })?.length ?? []).flat();
+  };
+  expect([sizes(1), sizes(1023)]).toEqual([[512], [256, 256]]);
+});
+
+// Moments
+
+test("a revision inside a jump is refused, and those around it are restored", async () => {
+  const { old, target } = await savedSite();
+  const before = old.store().keys.revision;
+  const after = revision(2_000_000_000);
+  await old.send({ kind: "jump", revision: after, compactsAlways: false });
+  await old.put("later", "1");
+  await old.backUp(target);
+  const at = (number: number) =>
+    failureOf(
+      old.restore(target, {
+        prefix: "l",
+        moment: { kind: "revision", revision: revision(number) },
+      }),
+    );
+  for (const number of [before + 1, after - 1])
+    expect(await at(number)).toMatchObject({
+      code: "not-in-backup",
+      suggestions: expect.arrayContaining([`for the keys before that jump: --at ${before}`]),
+    });
+  for (const number of [1_798_311_039, 1_798_311_039_000])
+    expect((await at(number))?.suggestions[0]).toBe(
+      `for the Unix time 2026-12-26T18:50:39.000Z: --at @${number}`,
+    );
+  expect(old.content()).toContain("later=1");
+  expect([await at(after + 1), await at(after), await at(before)]).toEqual([null, null, null]);
+  expect(old.content()).not.toContain("later=1");
+});
+
+test("small files are read in parallel, but not all at once", async () => {
+  const { old, target, reads } = await savedSite();
+  for (let at = 0; at < readAheadLimits.filesMax + 8; at++) {
+    await old.put("k100", `${at}`);
+    await old.backUp(target);
+  }
+  using copy = (await loadBackup(target, { moment: { kind: "latest" }, prefix: "k100" })).copy;
+  expect([decodeUtf8([...copy.pages()][0]![0]!.value!), reads.most]).toEqual([
+    "39",
+    readAheadLimits.filesMax,
+  ]);
+});
+
+// The mark
+
+test("wherever a restore stops, the store is marked or untouched, and the repetition finishes it", async () => {
+  const { old, target } = await savedSite();
+  await protect(old);
+  await old.backUp(target);
+  const access = await old.access();
+  for (let entries = 0, isDone = false; !isDone; entries += 3) {
+    const site = await createSite();
+    let writes = 0;
+    const { connection } = site.options;
+    const send = connection.send.bind(connection);
+    connection.send = async (request, timeoutMs) => {
+      const outcome = await send(request, timeoutMs);
+      if (outcome.requestId !== null) writes += 1;
+      const { keys, access } = site.store();
+      expect(keys.size === 0 || access.users.isEnabled).toBe(true);
+      return outcome;
+    };
+    const throwIfAborted = () => {
+      if (writes >= entries) throw new Error("interrupted");
+    };
+    isDone = (await failureOf(site.restore(target, { throwIfAborted }))) === null;
+    if (!isDone) {
+      expect(site.store().identity.restoreMark !== null).toBe(entries > 0);
+      expect((await site.restore(target)).warnings).toEqual([]);
+    }
+    const { identity, leases } = site.store();
+    expect([site.content(), leases.byId.size, await site.access()]).toEqual([
+      old.content(),
+      12,
+      access,
+    ]);
+    expect(identity).toMatchObject({ parent: old.store().identity.id, restoreMark: null });
+  }
+});
+
+test("other clients wait for a restore, and are told why; no backup and no export takes the store", async () => {
+  const { old, target, files } = await savedSite();
+  const site = await createSite();
+  await site.interrupt(target, () => site.store().keys.size >= 8);
+  const boat = await site.cluster.connect();
+  const calls = [
+    () => boat.get("k100"),
+    () => boat.put("k139", "new"),
+    () => boat.list({ prefix: "k" }),
+    () => boat.delete("k100"),
+  ];
+  for (const call of calls)
+    expect(await failureOf(call())).toMatchObject({
+      code: "busy",
+    });
+  const count = files.size;
+  expect((await failureOf(site.backUp(target)))?.code).toBe("restore-incomplete");
+  expect((await failureOf(site.wait(site.destination.source.copy(listAllKeys))))?.code).toBe(
+    "busy",
+  );
+  expect((await failureOf(site.restore(target, { prefix: "k1" })))?.code).toBe(
+    "restore-incomplete",
+  );
+  expect(files.size).toBe(count);
+  const waiting = boat.put("mine", "1");
+  await site.restore(target);
+  await waiting;
+  expect(site.content()).toEqual([...old.content(), "mine=1"]);
+});
+
+test("a repetition finishes the revision that was begun, although the backup has grown", async () => {
+  const { old, target } = await savedSite();
+  const [begun, site] = [old.content(), await createSite()];
+  await site.interrupt(target, () => site.store().keys.size >= 8);
+  const { id } = site.store().identity;
+  await old.put("k100", "changed");
+  await old.backUp(target);
+  const { warnings } = await site.restore(target);
+  expect([site.content(), warnings]).toEqual([
+    begun,
+    [expect.stringContaining("the backup has grown")],
+  ]);
+  expect(site.store().identity.id).toBe(id);
+  expect((await failureOf(site.restore(target)))?.code).toBe("cluster-not-empty");
+  await site.restore(target, { overwrites: true });
+  expect(site.content()).toEqual(old.content());
+});
+
+test("a relative time means the same revision again; another moment or backup needs --overwrite", async () => {
+  const { old, target } = await savedSite();
+  const [first, begun] = [old.store().keys.revision, old.content()];
+  await old.put("k100", "changed");
+  await old.backUp(target);
+  const at = (number: number, text: string) =>
+    ({ moment: { kind: "revision", revision: revision(number), text } }) as const;
+  const other = await savedSite();
+  for (const overwrites of [false, true]) {
+    const site = await createSite();
+    await site.interrupt(target, () => site.store().keys.size >= 8, at(first, "10m ago"));
+    for (const refused of [
+      () => site.restore(target, at(first + 1, "5m ago")),
+      () => site.restore(other.target),
+    ])
+      expect((await failureOf(refused()))?.code).toBe("restore-incomplete");
+    await site.restore(target, overwrites ? { overwrites } : at(first + 1, "10m ago"));
+    expect([site.content(), site.store().identity.restoreMark]).toEqual([
+      overwrites ? old.content() : begun,
+      null,
+    ]);
+  }
+});
+
+test("a restore into its own store keeps the id, the live leases, and the newer access", async () => {
+  const { old, target } = await savedSite();
+  await protect(old);
+  await old.backUp(target);
+  const [saved, { id }] = [old.content(), old.store().identity];
+  await old.boat.revokeKey("worker");
+  await old.users({ kind: "delete-user", name: "ann" });
+  await old.send({ kind: "delete-range", prefix: "k11", from: "", to: "" });
+  await old.put("z", "1");
+  const access = await old.access();
+  await old.interrupt(target, () => old.store().keys.peek("k110") !== undefined, {
+    overwrites: true,
+  });
+  expect((await old.send({ kind: "lease-keep-alive", lease: 7 })).kind).toBe("lease-renewed");
+  await old.restore(target);
+  expect([old.content(), old.store().identity.id, await old.access()]).toEqual([saved, id, access]);
+  expect(old.store().keys.peek("k110")?.lease).toBe(7);
+});
+
+test("an abandoned restore lets clients use the keys that are there", async () => {
+  const { target } = await savedSite();
+  const site = await createSite();
+  await site.interrupt(target, () => site.store().keys.size >= 8);
+  expect(await site.wait(abandonRestore(site.options))).toContain('"target":"memory"');
+  expect(await site.wait(abandonRestore(site.options))).toBeNull();
+  expect((await (await site.cluster.connect()).get("k100"))?.text()).toBe("v0");
+});
+
+test("a restore that does not fit into the quota writes nothing, and one that just fits succeeds", async () => {
+  const { old, target } = await savedSite();
+  const needed = usedBytes(old.store());
+  for (const [quota, prefix, code] of [
+    [needed - 1, "", "store-full"],
+    [needed, "", undefined],
+    [needed, "k", "store-full"],
+    [needed + 1000, "k", undefined],
+  ] as const) {
+    const site = await createSite();
+    await site.put("k-replaced", "x".repeat(2000));
+    await site.put("other", "1");
+    site.server.capacity = { memoryBytes: quota, diskBytes: 1 << 30, historyBytes: 1 << 20 };
+    await site.cluster.advance("3s");
+    const { revision } = site.store().keys;
+    expect((await failureOf(site.restore(target, { prefix, overwrites: true })))?.code).toBe(code);
+    expect(site.store().keys.revision === revision).toBe(code !== undefined);
+    expect(site.store().identity.restoreMark).toBeNull();
+  }
+});
+
+// Users and named keys
+
+const hash = (letter: string): string => `$2b$04$${letter.repeat(53)}`;
+
+async function protect(site: Site, { isEnabled = true } = {}): Promise<string> {
+  await site.users(
+    { kind: "add-user", name: "root", passwordHash: hash("r") },
+    { kind: "add-role", role: "root" },
+    { kind: "grant-role", name: "root", role: "root" },
+    { kind: "add-role", role: "readers" },
+    {
+      kind: "grant-permission",
+      role: "readers",
+      permission: { access: "read", key: "k", rangeEnd: "l" },
+    },
+    { kind: "add-user", name: "ann", passwordHash: hash("a") },
+    { kind: "grant-role", name: "ann", role: "readers" },
+    { kind: "add-user", name: "by-certificate", passwordHash: null },
+    ...(isEnabled ? [{ kind: "enable-auth" } as const] : []),
+  );
+  return site.boat.createKey("worker", { write: ["k/", "jobs/"] });
+}
+
+test("users and named keys are those of the end of the backup, whatever the moment is", async () => {
+  const { old, target, files } = await savedSite();
+  const secret = await protect(old);
+  await old.boat.createKey("leaked", { write: ["k/"] });
+  await old.put("k/1", "early");
+  await old.backUp(target);
+  const moment = { kind: "revision", revision: old.store().keys.revision } as const;
+  await old.put("k/1", "late");
+  await old.backUp(target);
+  await old.boat.revokeKey("leaked");
+  await old.users({ kind: "change-password", name: "ann", passwordHash: hash("b") });
+  await old.backUp(target);
+  expect([...files.keys()].filter((name) => name.endsWith(".access"))).toHaveLength(1);
+  const site = await createSite();
+  const { access, warnings } = await site.restore(target, { moment });
+  expect([access, warnings]).toEqual([
+    { users: 3, roles: 2, namedKeys: 1, isAuthEnabled: true },
+    [],
+  ]);
+  const { users, byName } = site.store().access;
+  expect([...byName.keys()].sort()).toEqual(["ann", "by-certificate", "root", "worker"]);
+  expect(users.byName.get("ann")).toMatchObject({ passwordHash: hash("b"), roles: ["readers"] });
+  expect(users.byName.get("by-certificate")?.passwordHash).toBeNull();
+  expect(users.roles).toEqual(old.store().access.users.roles);
+  expect((await (await site.cluster.connect({ secret })).get("k/1"))?.text()).toBe("early");
+});
+
+test("what is revoked between two attempts does not stay", async () => {
+  const { old, target } = await savedSite();
+  await protect(old);
+  await old.backUp(target);
+  const site = await createSite();
+  await site.interrupt(target, () => site.store().keys.size >= 8);
+  await old.boat.revokeKey("worker");
+  await old.users(
+    { kind: "delete-user", name: "by-certificate" },
+    { kind: "revoke-role", name: "ann", role: "readers" },
+    { kind: "revoke-permission", role: "readers", key: "k", rangeEnd: "l" },
+    { kind: "change-password", name: "root", passwordHash: hash("s") },
+  );
+  await old.backUp(target);
+  await site.restore(target);
+  expect(await site.access()).toEqual(await old.access());
+});
+
+test.each([
+  [3, hash("a"), []],
+  [2, "", [expect.stringMatching(/^"ann", "root" have lost their passwords/)]],
+])(
+  "while authentication is off, nodes of level %i give the password %j",
+  async (level, passwordHash, expected) => {
+    const [old, { target }] = [await createSite(level), memoryTarget()];
+    await protect(old, { isEnabled: false });
+    await old.put("a", "1");
+    await old.backUp(target);
+    const site = await createSite(level);
+    const { warnings } = await site.restore(target);
+    const { users } = site.store().access;
+    expect([users.byName.get("ann")?.passwordHash, users.isEnabled, warnings]).toEqual([
+      passwordHash,
+      false,
+      expected,
+    ]);
+  },
+);
+
+test("a cluster keeps the named keys that it has, and one in use keeps all its access", async () => {
+  const { old, target } = await savedSite();
+  await protect(old);
+  await old.backUp(target);
+  for (const isInUse of [false, true]) {
+    const site = await createSite();
+    for (const name of ["worker", "extra"]) await site.boat.createKey(name, { read: ["x/"] });
+    const own = site.store().access.byName.get("worker");
+    if (isInUse) await site.put("a", "1");
+    const { warnings } = await site.restore(target, { overwrites: true });
+    expect(warnings).toEqual(
+      (isInUse
+        ? [
+            "3 users, 2 roles and 1 named key of the backup are not restored",
+            "was on, and is now off",
+          ]
+        : ['"worker" are not restored', '"extra" are in the cluster']
+      ).map((text) => expect.stringContaining(text)),
+    );
+    expect(site.store().access.byName.get("worker")).toBe(own!);
+    expect(site.store().access.users.isEnabled).toBe(!isInUse);
+  }
+});
+
+test("a restore says that a backup has no users, and refuses a cluster that cannot protect the keys", async () => {
+  const { old, target, files } = await savedSite();
+  await protect(old);
+  await old.backUp(target);
+  const first = await createSite(1);
+  expect((await failureOf(first.restore(target)))?.code).toBe("access-not-restored");
+  expect(first.content()).toEqual([]);
+  for (const name of files.keys()) if (name.endsWith(".access")) files.delete(name);
+  const { warnings } = await first.restore(target, { batchKeysMax: undefined });
+  expect(warnings[0]).toStartWith("the backup has no users of etcd and no named keys");
+  expect(first.content()).toEqual(old.content());
+});
