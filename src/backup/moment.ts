@@ -34,10 +34,8 @@ export function parseMoment(text: string, present: Present): Moment | NoMoment {
   const [, seconds, fraction] = /^@(\d{1,11})(?:\.(\d+))?$/.exec(word) ?? [];
   if (seconds !== undefined) return atTime(1000 * Number(seconds) + millisOf(fraction));
   const ago = /^-(.+)$|^(.+?)[ .]?ago$/i.exec(word);
-  if (ago !== null) {
-    const ms = parseDuration(ago[1] ?? ago[2]!);
-    return ms === null ? invalid() : atTime(Math.floor(present.unixMs) - ms);
-  }
+  const agoMs = ago === null ? null : parseDuration(ago[1] ?? ago[2]!);
+  if (agoMs !== null) return atTime(Math.floor(present.unixMs) - agoMs);
   if (/^now$/i.test(word)) return invalid("for the latest moment of the backup, leave out --at");
   if (parseDuration(word)) return invalid(`a duration needs a direction: '${word} ago'`);
   return parseDateAndTime(word, present);

@@ -496,7 +496,7 @@ test("what is revoked between two attempts does not stay", async () => {
 
 test.each([
   [3, hash("a"), []],
-  [2, "", [expect.stringMatching(/^"ann", "root" have lost their passwords/)]],
+  [2, "", [expect.stringMatching(/^users whose passwords .*: "ann", "root"$/)]],
 ])(
   "while authentication is off, nodes of level %i give the password %j",
   async (level, passwordHash, expected) => {
@@ -531,7 +531,7 @@ test("a cluster keeps the named keys that it has, and one in use keeps all its a
             "3 users, 2 roles and 1 named key of the backup are not restored",
             "was on, and is now off",
           ]
-        : ['"worker" are not restored', '"extra" are in the cluster']
+        : ['another user or key: "worker"', 'and stay: "extra"']
       ).map((text) => expect.stringContaining(text)),
     );
     expect(site.store().access.byName.get("worker")).toBe(own!);
@@ -550,4 +550,49 @@ test("a restore says that a backup has no users, and refuses a cluster that cann
   const { warnings } = await first.restore(target, { batchKeysMax: undefined });
   expect(warnings[0]).toStartWith("the backup has no users of etcd and no named keys");
   expect(first.content()).toEqual(old.content());
+});
+
+test("a damaged file of users stops a restore before its first write, and the next backup replaces it", async () => {
+  const { old, target, files } = await savedSite();
+  const name = [...files.keys()].find((one) => one.endsWith(".access"))!;
+  files.set(name, files.get(name)!.subarray(0, -1));
+  const site = await createSite();
+  expect(await failureOf(site.restore(target))).toMatchObject({
+    code: "backup-damaged",
+    suggestions: [expect.stringContaining(".access")],
+  });
+  expect([site.content(), site.store().identity.restoreMark]).toEqual([[], null]);
+  await old.backUp(target);
+  expect((await site.restore(target)).warnings).toEqual([]);
+});
+
+test("without an operator's key, a backup has no users, and a restore cannot protect the keys; both are said", async () => {
+  const { old, target } = await savedSite();
+  await protect(old);
+  await old.backUp(target);
+  // A simulated cluster has no role keys, so only the answer to "self" is that of one.
+  const asClient = ({ options: { connection } }: Site) => {
+    const send = connection.send.bind(connection);
+    connection.send = async (request, timeoutMs) => {
+      const outcome = await send(request, timeoutMs);
+      if (outcome.reply?.answer?.kind !== "self") return outcome;
+      return {
+        ...outcome,
+        reply: { kind: "access", answer: { ...outcome.reply.answer, role: "client" } },
+      };
+    };
+  };
+  const site = await createSite();
+  for (const one of [old, site]) asClient(one);
+  expect(await failureOf(site.restore(target))).toMatchObject({
+    code: "access-not-restored",
+    reason: "that needs an operator's key",
+  });
+  expect(site.content()).toEqual([]);
+  await old.backUp(target);
+  expect((await site.restore(target)).warnings).toEqual(
+    ["it ran without an operator's key", "was on, and is now off"].map((text) =>
+      expect.stringContaining(text),
+    ),
+  );
 });

@@ -162,15 +162,15 @@ function planChanges(
   );
   const withoutPassword = saved.users.filter(({ isPasswordLost }) => isPasswordLost);
   const remarks = [
-    [displaced, "are not restored, because the cluster has given their names to others"],
-    [extra, "are in the cluster and not in the backup, and stay"],
+    [displaced, "not restored, because the cluster has given the name to another user or key"],
+    [extra, "users and named keys that are not in the backup, and stay"],
     [
       ofOtherSecret,
-      "are named keys of another secret, and do not work: give the nodes the secret of the saved cluster, or revoke and create them again",
+      "named keys of another secret, which work only if the nodes get the secret of the saved cluster, or if you revoke and create them again",
     ],
     [
       withoutPassword,
-      "have lost their passwords, which nodes of release 0.2.0 do not tell while authentication is off; set them again",
+      "users whose passwords must be set again, because nodes of release 0.2.0 do not tell them while authentication is off",
     ],
   ] as const;
   const enabling: UserChange[] = saved.isAuthEnabled ? [{ kind: "enable-auth" }] : [];
@@ -189,7 +189,7 @@ function planChanges(
       ),
     ],
     warnings: remarks.flatMap(([items, text]) =>
-      items.length === 0 ? [] : `${formatNames(items)} ${text}`,
+      items.length === 0 ? [] : `${text}: ${formatNames(items)}`,
     ),
     restored: isEmpty(saved) ? null : summaryOf(saved),
   };

@@ -103,3 +103,24 @@ test("an abbreviation with several meanings is that of the local zone", () => {
   expect(read("Sat Dec 26 12:50:39 CST 2026", "America/Chicago")).toBe("2026-12-26T18:50:39.000Z");
   expect(read("Sun Dec 27 02:50:39 CST 2026", "Asia/Shanghai")).toBe("2026-12-26T18:50:39.000Z");
 });
+
+/** Zones of the tz database, each with its abbreviation in January and in July. */
+const zones = `Europe/Lisbon WET WEST,Europe/Berlin CET CEST,Europe/Athens EET EEST,Europe/Moscow MSK,Europe/London GMT BST,
+Africa/Lagos WAT,Africa/Maputo CAT,Africa/Nairobi EAT,Africa/Johannesburg SAST,Asia/Jerusalem IST IDT,Asia/Karachi PKT,
+Asia/Jakarta WIB,Asia/Makassar WITA,Asia/Jayapura WIT,Asia/Hong_Kong HKT,Asia/Singapore SGT,Asia/Tokyo JST,Asia/Seoul KST,
+Asia/Manila PST,Australia/Perth AWST,Australia/Adelaide ACDT ACST,Australia/Sydney AEDT AEST,Pacific/Auckland NZDT NZST,
+America/St_Johns NST NDT,America/Halifax AST ADT,America/New_York EST EDT,America/Chicago CST CDT,America/Havana CST CDT,
+America/Denver MST MDT,America/Los_Angeles PST PDT,America/Anchorage AKST AKDT,America/Adak HST HDT`;
+
+test.each(zones.split(/,\s*/))("the abbreviations of %s have the offsets of that zone", (line) => {
+  const [zone, january, july = january] = line.split(" ");
+  for (const [time, name] of [
+    ["2025-01-15 12:00", january],
+    ["2025-07-15 12:00", july],
+  ])
+    expect(read(`${time} ${name}`, zone)).toBe(read(`${time} ${zone}`, "UTC"));
+});
+
+test("an offset after another word is no zone", () => {
+  expect(read("2026-03-01 12:00 CET+1")).toStartWith('refused: "CET+1" is no time zone');
+});
