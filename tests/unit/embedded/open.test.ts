@@ -1,8 +1,9 @@
 /** `open` with real threads, files and sockets. `bun run verify embedded` adds processes, crashes and Node.js. */
-import { afterAll, expect, test } from "bun:test";
+import { afterAll, expect, spyOn, test } from "bun:test";
 import { cpSync, existsSync, mkdirSync, mkdtempSync, readdirSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { Worker } from "node:worker_threads";
 import { acceptCopiedData, type LogEntry, open } from "../../../src/embedded.ts";
 import { BoatError } from "../../../src/index.ts";
 import { nodeDefaults } from "../../../src/node/config.ts";
@@ -34,6 +35,28 @@ test("a folder is opened once at a time, keeps its data, and needs consent as a 
   expect(await acceptCopiedData({ data: copy })).toBe(true);
   await using third = await open({ data: copy, timeoutMs });
   expect(await third.count()).toBe(1);
+});
+
+test("`open` starts no node while the last one on its folder stops, however slowly", async () => {
+  const data = at("slow");
+  const first = await open({ data, timeoutMs });
+  await first.put("k", "v");
+  const post = spyOn(Worker.prototype, "postMessage").mockImplementation(() => undefined);
+  first.close();
+  const [threads, messages] = [[...post.mock.contexts], [...post.mock.calls]];
+  post.mockRestore();
+  expect(messages.at(-1)![0]).toEqual({ kind: "stop" });
+
+  const started: unknown[] = [];
+  const onWorker = (worker: unknown): void => void started.push(worker);
+  process.on("worker", onWorker);
+  const opening = open({ data: `${data}/.`, timeoutMs });
+  await new Promise(setImmediate);
+  const startedEarly = started.length;
+  (threads.at(-1) as Worker).postMessage({ kind: "stop" });
+  await using second = await opening;
+  process.off("worker", onWorker);
+  expect([startedEarly, started.length, (await second.get("k"))?.text()]).toEqual([0, 1, "v"]);
 });
 
 test("bad options and an aborted signal create nothing", async () => {
