@@ -1,5 +1,6 @@
 /** Writes the keys of an import or a restore: several batches at a time, each one log entry, with new leases. */
 
+import { OperatorError } from "../base/error.ts";
 import { pluralize } from "../base/plural.ts";
 import { chooseJump } from "../store/jump.ts";
 import {
@@ -13,9 +14,10 @@ import {
 } from "../store/operations/command.ts";
 import type { Destination } from "./destination.ts";
 import type { SavedLease } from "./export-format.ts";
+import type { LiveKeys } from "./live-keys.ts";
 import { NewLeases } from "./new-leases.ts";
 
-/** `value` null: the key is deleted. */
+/** `value` null: the key is deleted, and `lease` is its present one. */
 export type KeyChange = {
   readonly key: string;
   readonly value: Uint8Array | null;
@@ -77,10 +79,18 @@ export class BatchWriter {
   /** The highest revision of the input that a jump has passed. */
   #jumpedOver = -1;
   #isLevelTooLow = false;
+  /** After a jump that the key may not make: the revision of the store. */
+  #deniedAt: number | null = null;
+  #knownRevision = 0;
   #expiredKeys = 0;
+  readonly #live: LiveKeys | undefined;
 
-  /** `onlyAdds`: no key that exists is written. All changes must then be puts. */
-  constructor(destination: Destination, { onlyAdds = false } = {}) {
+  /** `onlyAdds`: no key that exists is written. All changes must then be puts. `live` decides on the keys of running programs. */
+  constructor(
+    destination: Destination,
+    { onlyAdds = false, live }: { onlyAdds?: boolean; live?: LiveKeys | undefined } = {},
+  ) {
+    this.#live = live;
     this.#onlyAdds = onlyAdds;
     this.#destination = destination;
     this.leases = new NewLeases(destination);
@@ -102,6 +112,12 @@ export class BatchWriter {
             "at feature level 1, revisions do not jump, so fencing tokens can be lower than before; run `cluster upgrade`, and repeat this command",
           ]
         : []),
+      ...(this.#deniedAt !== null && this.#deniedAt < this.#knownRevision
+        ? [
+            "with a named key, revisions do not jump, so fencing tokens can be lower than in the saved store; to raise them, repeat this command with a role key",
+          ]
+        : []),
+      ...(this.#live?.warnings ?? []),
       ...(this.#expiredKeys > 0 ? [`the leases of ${expired} expired during ${name}`] : []),
       ...(this.keptKeys > 0
         ? [`${name} has left ${pluralize(this.keptKeys, "key")} as clients wrote them meanwhile`]
@@ -111,19 +127,37 @@ export class BatchWriter {
 
   /** Lets revisions and lease ids continue above all that the saved cluster can have given out. Call it before each write. */
   async jumpOver(knownRevision: number): Promise<void> {
-    if (knownRevision <= this.#jumpedOver || this.#isLevelTooLow) return;
+    this.#knownRevision = Math.max(this.#knownRevision, knownRevision);
+    if (knownRevision <= this.#jumpedOver || this.#isLevelTooLow || this.#deniedAt !== null) return;
     const destination = this.#destination;
     const operation = chooseJump({ unixMs: destination.unixMs(), knownRevision });
     this.#jumpedOver = Math.max(knownRevision, operation.revision - 1);
     const jump = () => destination.expect(operation, "jumped");
-    this.#isLevelTooLow = (await destination.connection.using("jump", jump)) === null;
+    try {
+      this.#isLevelTooLow = (await destination.connection.using("jump", jump)) === null;
+    } catch (error) {
+      // A jump concerns all keys. If the key may not write at all, the first batch says so.
+      if (!(error instanceof OperatorError && error.details.code === "not-permitted")) throw error;
+      this.#deniedAt = await destination.source.currentRevision();
+    }
   }
 
-  /** Resolves when the batch is sent. Throws if an earlier one has failed. `cluster` is the one that was saved, if known. */
+  /** Resolves when the batch is sent. Throws if an earlier one has failed. `cluster` is the one that was saved, if known, and `revision` that of the keys. */
   async write(
-    changes: readonly KeyChange[],
-    { line = 0, cluster }: { readonly line?: number; readonly cluster: number | null },
+    all: readonly KeyChange[],
+    from: { readonly line?: number; readonly cluster: number | null; readonly revision?: number },
   ): Promise<void> {
+    const { line = 0, cluster, revision = this.#knownRevision } = from;
+    const sorted = await this.#live?.sort(all, {
+      revision,
+      isOwn: () => this.leases.isOwn(cluster),
+    });
+    const changes = sorted?.rest ?? all;
+    if (sorted !== undefined) {
+      this.done.keys += sorted.written.length;
+      this.done.entries += sorted.revisions.length;
+      this.done.revision = Math.max(this.done.revision, ...sorted.revisions);
+    }
     // Batches can overtake each other, but the last value of a key must win.
     const overlaps = ({ keys }: InFlight): boolean => changes.some(({ key }) => keys.has(key));
     while (this.#inFlight.length >= inFlightMax || this.#inFlight.some(overlaps))
@@ -193,7 +227,7 @@ export class BatchWriter {
   }
 
   async #leaseFor({ key, value, lease }: KeyChange, batch: Batch) {
-    if (lease === undefined) return undefined;
+    if (lease === undefined || value === null) return undefined;
     return this.leases.find(lease, batch.cluster, async () => {
       const put = putOperation(key, value!, { expiry: { kind: "ttl", ttlMs: lease.ttlMs } });
       const { operation, reply } = await this.#execute([put], batch);

@@ -30,7 +30,7 @@ export class NewLeases {
     return this.#existing;
   }
 
-  async #isOwn(cluster: number | null): Promise<boolean> {
+  async isOwn(cluster: number | null): Promise<boolean> {
     if (cluster === null) return false;
     this.#ownCluster ??= this.#destination.source.clusterId();
     return (await this.#ownCluster) === cluster;
@@ -41,7 +41,7 @@ export class NewLeases {
    * created; further keys then join it. `cluster` is the one that was saved, if known.
    */
   async matcher(cluster: number | null): Promise<(saved: SavedLease, current: LeaseId) => boolean> {
-    const [existing, isOwn] = await Promise.all([this.#listExisting(), this.#isOwn(cluster)]);
+    const [existing, isOwn] = await Promise.all([this.#listExisting(), this.isOwn(cluster)]);
     return ({ id, ttlMs }, current) => {
       const known = this.#bySaved.get(id);
       if (known !== undefined) return known !== "expired" && known.id === current;
@@ -66,7 +66,7 @@ export class NewLeases {
   ): Promise<LeaseId | "created" | null> {
     const { id, ttlMs } = saved;
     const isAlive =
-      (await this.#isOwn(cluster)) && (await this.#listExisting()).get(id)?.ttlMs === ttlMs;
+      (await this.isOwn(cluster)) && (await this.#listExisting()).get(id)?.ttlMs === ttlMs;
     while (this.#creating.has(id)) await this.#creating.get(id);
     const known = this.#bySaved.get(id);
     if (known !== undefined) return known === "expired" ? null : known.id;

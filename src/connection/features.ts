@@ -13,6 +13,8 @@ export const featureLevels = {
   "unbounded-writes": 2,
   /** Revisions and lease ids jump after a restore. */
   jump: 2,
+  /** Queues and rate limits, and a TTL in a transaction. */
+  "timed-steps": 2,
   /** Users of etcd and named keys. */
   principals: 2,
   /** A restore marks the store until it is complete. */

@@ -58,6 +58,7 @@ function recipeClients(run: Run, claims: Claims): SimulatedClients {
           server.capacity = Object.assign(capacity, { memoryBytes: 1e7, diskBytes: 1e7 });
       }
       run.isFinishing = true;
+      for (const process of run.processes) process.resume();
     },
     get unansweredCount() {
       return applications.reduce((sum, { pending }) => sum + pending, 0);

@@ -35,6 +35,7 @@ import { Batches, BatchWriter, type KeyChange } from "../batch-writer.ts";
 import { Destination, type DestinationOptions } from "../destination.ts";
 import { compareKeys, type Difference } from "../difference.ts";
 import { UnknownTtls } from "../key-copy.ts";
+import { isQueueKey, LiveKeys } from "../live-keys.ts";
 import { type Loaded, loadAccess, loadBackup } from "../load.ts";
 import type { Moment } from "../moment.ts";
 import type { BackupTarget } from "../target.ts";
@@ -131,8 +132,17 @@ class Restore {
       : null;
     const onlyAdds =
       isWhole && !overwrites && dryRun === undefined && !(isResumed && resumed.overwrites);
-    const writer = new BatchWriter(this.#destination, { onlyAdds });
+    const live =
+      isWhole && (onlyAdds || !store.hasKeys)
+        ? undefined
+        : new LiveKeys(this.#destination, {
+            sparesOnlyLocks: isWhole,
+            isDryRun: dryRun !== undefined,
+            onLeftOut: (change) => this.#onLeftOut(change as RestoredChange),
+          });
+    const writer = new BatchWriter(this.#destination, { onlyAdds, live });
     const work = {
+      live,
       loaded,
       writer,
       store,
@@ -142,8 +152,14 @@ class Restore {
     await this.#checkFit(work);
     await this.#warn(...(access?.warnings ?? []));
     if (dryRun !== undefined) {
-      for await (const group of this.#differences(work, "all"))
-        for (const difference of group) await dryRun(difference);
+      const origin = { revision: copy.revision, isOwn: async () => relation === "own" };
+      for await (const group of this.#differences(work, "all")) {
+        const changes = group.map((difference) => toChange(difference, loaded));
+        await live?.sort(changes, origin);
+        for (const [at, difference] of group.entries())
+          if (!changes[at]!.isLeftOut) await dryRun(difference);
+      }
+      await this.#warn(...(live?.warnings ?? []));
     } else {
       const mark =
         isResumed && onlyAdds
@@ -154,6 +170,11 @@ class Restore {
     const { timeMs } = loaded;
     const [counts, warnings] = [this.#counts, this.#warnings];
     return { revision: copy.revision, timeMs, counts, access: access?.restored ?? null, warnings };
+  }
+
+  #onLeftOut(change: RestoredChange): void {
+    change.isLeftOut = true;
+    this.#counts[change.kind] -= 1;
   }
 
   async #warn(...warnings: readonly string[]): Promise<void> {
@@ -305,9 +326,12 @@ class Restore {
         if (pass !== "growing") this.#counts[kind] += 1;
         if (kind !== "deleted") bytes += version.key.length + version.value!.length;
       }
+      // `LiveKeys` needs the keys of a queue in their order.
+      const isLate = ({ grows, version }: Difference): boolean =>
+        grows || (this.#prefix !== "" && isQueueKey(version.key));
       yield group.filter(
-        ({ kind, grows }) =>
-          kind !== "unchanged" && (pass === "all" || grows === (pass === "growing")),
+        (one) =>
+          one.kind !== "unchanged" && (pass === "all" || isLate(one) === (pass === "growing")),
       );
       this.#options.onProgress?.({ stage, bytes, totalBytes: copy.bytes });
     }
@@ -384,27 +408,21 @@ class Restore {
     const batches = new Batches(
       Math.min(writer.batchKeysMax, this.#options.batchKeysMax ?? Number.POSITIVE_INFINITY),
     );
-    const toChange = ({ kind, version: { key, value, lease: id } }: Difference): KeyChange => {
-      if (kind === "deleted") return { key, value: null };
-      return {
-        key,
-        value,
-        lease: id === noLease ? undefined : { id, ttlMs: loaded.copy.ttlOf(id) },
-      };
-    };
+    const from = { cluster, revision: loaded.copy.revision };
     // In this order, the store is never larger than before or after the restore, so the quota does not stop it halfway.
     const passes: readonly Pass[] = store.hasKeys && !onlyAdds ? ["freeing", "growing"] : ["all"];
     for (const pass of passes) {
       for await (const group of this.#differences(work, pass)) {
         for (const difference of group) {
           if (onlyAdds && difference.kind !== "added") continue;
-          const full = batches.add(toChange(difference));
-          if (full !== null) await writer.write(full, { cluster });
+          const full = batches.add(toChange(difference, loaded));
+          if (full !== null) await writer.write(full, from);
         }
       }
-      await writer.write(batches.take(), { cluster });
+      await writer.write(batches.take(), from);
       await writer.finish();
     }
+    await work.live?.finish();
     if (!onlyAdds) return;
     const counts = this.#counts;
     counts.added -= writer.keptKeys;
@@ -414,7 +432,17 @@ class Restore {
   }
 }
 
+type RestoredChange = KeyChange & { readonly kind: Difference["kind"]; isLeftOut: boolean };
+
+function toChange({ kind, version }: Difference, { copy }: Loaded): RestoredChange {
+  const { key, lease: id } = version;
+  const lease = id === noLease ? undefined : { id, ttlMs: copy.ttlOf(id) };
+  return { kind, key, value: kind === "deleted" ? null : version.value, lease, isLeftOut: false };
+}
+
 type Work = {
+  /** Missing if the store has no keys of running programs. */
+  readonly live: LiveKeys | undefined;
   readonly loaded: Loaded;
   readonly writer: BatchWriter;
   readonly store: StoreState;

@@ -6,6 +6,7 @@ import { ExportChecksum, ExportLines, exportVersion } from "../../../backup/expo
 import { ImportParser, type ImportRemarks, importFormats } from "../../../backup/import-parser.ts";
 import { type JsonRecord, JsonRecords } from "../../../backup/json-records.ts";
 import { UnknownTtls } from "../../../backup/key-copy.ts";
+import { LiveKeys } from "../../../backup/live-keys.ts";
 import { type BackupSource, CompactedError } from "../../../backup/source.ts";
 import { Spool } from "../../../backup/spool.ts";
 import { appliedState, errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
@@ -317,7 +318,9 @@ async function importAll(
   const { connection } = scope;
   const { messages, output } = scope.context;
   const startedAt = connection.cluster.client.now;
-  const writer = new BatchWriter(new Destination("the import", destinationOf(scope, "the import")));
+  const destination = new Destination("the import", destinationOf(scope, "the import"));
+  const live = new LiveKeys(destination);
+  const writer = new BatchWriter(destination, { live });
   const { done } = writer;
   const progress = () => `${pluralize(done.keys, "key")} written, up to line ${done.line}`;
   const showProgress = createProgress(messages, () => connection.cluster.client.now);
@@ -328,6 +331,7 @@ async function importAll(
       showProgress(progress);
     }
     await writer.finish();
+    await live.finish();
   } catch (error) {
     await writer.settle();
     if (error instanceof Interrupted) await messages.printLine(progress());
@@ -349,13 +353,14 @@ async function importAll(
   }
   const ms = roundMs(connection.cluster.client.now - startedAt);
   const { keys, entries, line, revision } = done;
+  const leftOut = live.leftOutKeys;
   await output.print({
     text: () => {
       const total = `${pluralize(keys, "key")} written in ${pluralize(entries, "entry", "entries")}`;
       const written = keys === 0 ? "" : `up to line ${line}, revision ${revision}, `;
       return `${output.colors.green("ok")}  ${total}  (${written}${ms.toFixed(1)} ms)`;
     },
-    json: () => ({ ok: true, ...done, ms }),
+    json: () => ({ ok: true, ...done, ...(leftOut > 0 ? { leftOut } : {}), ms }),
   });
   return writer.warnings;
 }

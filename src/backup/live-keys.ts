@@ -1,0 +1,289 @@
+/**
+ * Keeps an import, or a restore into a store that is in use, away from what running programs own.
+ *
+ *    entry of a lock   Never written or deleted. Only the process that has created it can renew it.
+ *    queue             Written only if the store has none of its keys. An earlier state would run completed jobs again.
+ *    rate limit        Written only into another store, which lacks it. In its own store, the window has passed.
+ *
+ * The store decides in the transaction that writes the keys. A queue can take several, and its workers begin at once. So until the end,
+ * the key `queue/NAME/:import` has the revision of the input and the last key written, and a repetition continues after that key.
+ */
+import { decodeUtf8, fromBinaryString, toBinaryString } from "../base/bytes.ts";
+import { pluralize } from "../base/plural.ts";
+import { formatLockName, type LockName } from "../client/locks/lock-queue.ts";
+import {
+  type Compare,
+  firstLevelLimits,
+  getOperation,
+  type LeaseId,
+  type ListedLease,
+  putOperation,
+  type TxnOperation,
+  type TxnOperationReply,
+} from "../store/operations/command.ts";
+import { splitLeaseId } from "../store/operations/lease-tags.ts";
+import type { Destination } from "./destination.ts";
+import type { SavedLease } from "./export-format.ts";
+
+/** `value` null: the key is deleted, and `lease` is its present one. */
+type Change = {
+  readonly key: string;
+  readonly value: Uint8Array | null;
+  readonly lease?: SavedLease | undefined;
+};
+
+/** Where the keys are from. */
+export type Origin = {
+  readonly revision: number;
+  /** Whether that is the store itself. */
+  readonly isOwn: () => Promise<boolean>;
+};
+
+export type Sorted<Item> = {
+  /** Ordinary keys, for the caller to write. */
+  readonly rest: Item[];
+  /** Written by this call, or by an interrupted attempt. */
+  readonly written: Item[];
+  /** The revisions of its log entries. */
+  readonly revisions: number[];
+};
+
+type LiveKeysOptions<Item> = {
+  /** A restore of all keys replaces queues and rate limits, because they belong to the state of the other keys. */
+  readonly sparesOnlyLocks?: boolean;
+  readonly isDryRun?: boolean;
+  readonly onLeftOut?: (change: Item) => void;
+};
+
+type Kind = "lock" | "queue" | "rate-limit";
+
+/** Keys that are written together, if the condition holds. */
+type Group<Item> = { readonly kind: Kind; readonly name: string; readonly changes: Item[] };
+
+/** A queue that this import writes. Up to `last`, the keys have come in order and are written. */
+type OwnQueue = { readonly revision: number; last: string; seen: string | null };
+
+const lockPattern = /^(lock|elect|semaphore)\/(.+)\/[0-9a-f]{12}$/s;
+/** etcd's locks and elections: the name, and the id of the lease. */
+const etcdLockPattern = /^(.+)\/([0-9a-f]{1,16})$/s;
+/** A shorter id can equal the number of an ordinary key by chance. */
+const distinctDigitsMin = 8;
+const queuePattern = /^queue\/(.+?)\/:(?:(?:clock|import)$|(?:waiting|running|failed|id|done)\/)/s;
+const ratePrefix = "rate-limit/";
+const shownNamesMax = 3;
+
+const queuePrefix = (name: string): string => `queue/${name}/:`;
+const markKey = (name: string): string => `${queuePrefix(name)}import`;
+const textOf = (name: string): string => decodeUtf8(fromBinaryString(name)) ?? name;
+
+export const isQueueKey = (key: string): boolean => queuePattern.test(key);
+
+export class LiveKeys<Item extends Change = Change> {
+  readonly #destination: Destination;
+  readonly #options: LiveKeysOptions<Item>;
+  /** null: the queue is live. */
+  readonly #queues = new Map<string, OwnQueue | null>();
+  readonly #leftOut = new Map<Kind, { keys: number; readonly names: Set<string> }>();
+  #leases: Promise<ReadonlyMap<LeaseId, ListedLease>> | null = null;
+
+  constructor(destination: Destination, options: LiveKeysOptions<Item> = {}) {
+    this.#destination = destination;
+    this.#options = options;
+  }
+
+  get leftOutKeys(): number {
+    return [...this.#leftOut.values()].reduce((sum, { keys }) => sum + keys, 0);
+  }
+
+  get warnings(): readonly string[] {
+    const reasons = {
+      lock: "of locks, which belong to running processes",
+      queue: "of queues that exist in this store",
+      "rate-limit": "of rate limits that are in use",
+    };
+    return Array.from(this.#leftOut, ([kind, { keys, names }]) => {
+      const shown = [...names].slice(0, shownNamesMax).join(", ");
+      const list = names.size > shownNamesMax ? `${shown} and others` : shown;
+      const advice =
+        kind === "queue" ? "; to replace a queue, first delete the prefix queue/NAME/:" : "";
+      return `${this.#destination.name} leaves out ${pluralize(keys, "key")} ${reasons[kind]}: ${list}${advice}`;
+    });
+  }
+
+  /** Writes the keys of queues and rate limits that are not live. Wait for one call before the next. */
+  async sort(changes: readonly Item[], origin: Origin): Promise<Sorted<Item>> {
+    const sorted: Sorted<Item> = { rest: [], written: [], revisions: [] };
+    const groups = new Map<string, Group<Item>>();
+    const add = (id: string, kind: Kind, name: string, change: Item): void => {
+      if (!groups.has(id)) groups.set(id, { kind, name, changes: [] });
+      groups.get(id)!.changes.push(change);
+    };
+    const sparesAll = this.#options.sparesOnlyLocks !== true;
+    for (const change of changes) {
+      const { key, value, lease } = change;
+      const queue = sparesAll ? queuePattern.exec(key)?.[1] : undefined;
+      const lock = lockNameOf(key);
+      if (queue !== undefined) {
+        // The mark of an unfinished import says nothing about another store.
+        if (key === markKey(queue)) continue;
+        if (value === null) this.#leaveOut({ kind: "queue", name: queue, changes: [change] });
+        else add(queuePrefix(queue), "queue", queue, change);
+      } else if (lease === undefined) {
+        // An input without leases can have the key of an entry too.
+        if (lock !== null && value !== null && sparesAll) add(key, "lock", lock, change);
+        else sorted.rest.push(change);
+      } else if (sparesAll && isRateLimit(change)) {
+        const name = key.slice(ratePrefix.length);
+        if (value !== null && !(await origin.isOwn())) add(key, "rate-limit", name, change);
+        else this.#leaveOut({ kind: "rate-limit", name, changes: [change] });
+      } else {
+        const name = lock ?? (await this.#etcdLockOf(key, lease.id));
+        if (name === null) sorted.rest.push(change);
+        else this.#leaveOut({ kind: "lock", name, changes: [change] });
+      }
+    }
+    for (let rest = [...groups.values()]; rest.length > 0; ) {
+      const part = rest.splice(0, firstLevelLimits.txnOperationsMax);
+      rest = [...(await this.#write(part, origin, sorted)), ...rest];
+    }
+    return sorted;
+  }
+
+  /** Call it after the last key. */
+  async finish(): Promise<void> {
+    if (this.#options.isDryRun === true) return;
+    const names = [...this.#queues].flatMap(([name, own]) => (own === null ? [] : name));
+    while (names.length > 0) {
+      const part = names.splice(0, firstLevelLimits.txnOperationsMax);
+      const deletes = part.map((name): TxnOperation => ({ kind: "delete", key: markKey(name) }));
+      await this.#destination.expect(txn(always, deletes), "transacted");
+    }
+  }
+
+  async #etcdLockOf(key: string, lease: LeaseId): Promise<string | null> {
+    const [, name, hex] = etcdLockPattern.exec(key) ?? [];
+    if (hex === undefined || splitLeaseId(BigInt(`0x${hex}`)).lease !== lease) return null;
+    if (hex.length < distinctDigitsMin) {
+      this.#leases ??= this.#destination.source.leases();
+      if ((await this.#leases).get(lease)?.origin !== "grant") return null;
+    }
+    return formatLockName({ kind: "lock", name: textOf(name!) });
+  }
+
+  /** Returns the groups to write again: the queues that an interrupted attempt has begun. */
+  async #write(
+    candidates: readonly Group<Item>[],
+    { revision }: Origin,
+    sorted: Sorted<Item>,
+  ): Promise<readonly Group<Item>[]> {
+    const destination = this.#destination;
+    const steps = candidates.flatMap((group) => this.#stepOf(group, revision, sorted) ?? []);
+    if (steps.length === 0) return [];
+    const operation = txn(
+      always,
+      steps.map((step) => step.operation),
+    );
+    const reply = await destination.connection.using("timed-steps", () =>
+      destination.expect(operation, "transacted"),
+    );
+    if (reply === null) {
+      // Queues and rate limits cannot run at this level.
+      for (const { group } of steps) sorted.rest.push(...group.changes);
+      return [];
+    }
+    const again: Group<Item>[] = [];
+    const writtenBefore = sorted.written.length;
+    for (const [at, { group, queue }] of steps.entries()) {
+      const inner = reply.replies[at] as Extract<TxnOperationReply, { kind: "transacted" }>;
+      const isWritten = inner.branch === "then";
+      const own = isWritten ? queue : parseMark(inner.replies[0], revision);
+      if (group.kind === "queue") this.#queues.set(group.name, own);
+      if (isWritten) sorted.written.push(...group.changes);
+      else if (own === null) this.#leaveOut(group);
+      else again.push(group);
+    }
+    if (sorted.written.length > writtenBefore) sorted.revisions.push(reply.revision);
+    return again;
+  }
+
+  /** `queue`: its state after the step. Returns null if there is nothing to write. */
+  #stepOf(group: Group<Item>, revision: number, sorted: Sorted<Item>) {
+    const { kind, name } = group;
+    const step = (compare: Compare, changes: Item[], queue: OwnQueue | null = null) => {
+      const puts = changes.map(toPut);
+      if (queue !== null)
+        puts.push(putOperation(markKey(name), fromBinaryString(`${queue.revision} ${queue.last}`)));
+      const failure = queue === null ? [] : [getOperation(markKey(name))];
+      const operation = txn(compare, this.#options.isDryRun === true ? [] : puts, failure);
+      return { group: { ...group, changes }, queue, operation };
+    };
+    const { key } = group.changes[0]!;
+    if (kind === "rate-limit") return step(absent(key), group.changes);
+    if (kind === "lock") {
+      const field = { kind: "number", field: "lease", keys: key } as const;
+      return step({ ...field, relation: "=", operand: 0 }, group.changes);
+    }
+    const known = this.#queues.get(name);
+    if (known === null) {
+      this.#leaveOut(group);
+      return null;
+    }
+    const queue = { ...(known ?? { revision, last: "", seen: "" }) };
+    const missing = group.changes.filter((change) => {
+      queue.seen = queue.seen !== null && change.key > queue.seen ? change.key : null;
+      const isWritten = queue.seen !== null && change.key <= queue.last;
+      if (isWritten) sorted.written.push(change);
+      else queue.last = queue.seen ?? queue.last;
+      return !isWritten;
+    });
+    if (missing.length === 0) {
+      this.#queues.set(name, queue);
+      return null;
+    }
+    const isNew = absent({ prefix: queuePrefix(name), from: "", to: "" });
+    return step(known === undefined ? isNew : always, missing, queue);
+  }
+
+  #leaveOut({ kind, name, changes }: Group<Item>): void {
+    const leftOut = this.#leftOut.get(kind) ?? { keys: 0, names: new Set<string>() };
+    this.#leftOut.set(kind, leftOut);
+    leftOut.keys += changes.length;
+    if (leftOut.names.size <= shownNamesMax)
+      leftOut.names.add(kind === "lock" ? name : JSON.stringify(textOf(name)));
+    for (const change of changes) this.#options.onLeftOut?.(change);
+  }
+}
+
+/** store/rate-window.ts has the format. */
+const isRateLimit = ({ key, value }: Change): boolean =>
+  key.startsWith(ratePrefix) &&
+  (value === null || /^\d+:\d/.test(toBinaryString(value.subarray(0, 32))));
+
+function lockNameOf(key: string): string | null {
+  const [, kind, name] = lockPattern.exec(key) ?? [];
+  if (name === undefined) return null;
+  return formatLockName({ kind: kind as LockName["kind"], name: textOf(name) });
+}
+
+/** Returns null unless an import of this revision has left the mark. */
+function parseMark(reply: TxnOperationReply | undefined, revision: number): OwnQueue | null {
+  const text = reply?.kind === "found" ? toBinaryString(reply.value) : "";
+  const start = `${revision} `;
+  return text.startsWith(start) ? { revision, last: text.slice(start.length), seen: "" } : null;
+}
+
+const always: Compare = { kind: "and", operands: [] };
+
+const absent = (keys: Extract<Compare, { kind: "exists" }>["keys"]): Compare => ({
+  kind: "not",
+  operand: { kind: "exists", keys },
+});
+
+const txn = (
+  compare: Compare,
+  success: readonly TxnOperation[],
+  failure: readonly TxnOperation[] = [],
+): TxnOperation => ({ kind: "txn", compare, success, failure });
+
+const toPut = ({ key, value, lease }: Change): TxnOperation =>
+  putOperation(key, value!, lease && { expiry: { kind: "ttl", ttlMs: lease.ttlMs } });

@@ -1,0 +1,156 @@
+/** Imports and restores of a prefix, beside the locks, queues and rate limits of running programs. */
+import { afterEach, expect, test } from "bun:test";
+import { Backup } from "../../src/backup/backup.ts";
+import { BatchWriter, type KeyChange } from "../../src/backup/batch-writer.ts";
+import { Destination } from "../../src/backup/destination.ts";
+import { LiveKeys } from "../../src/backup/live-keys.ts";
+import { restoreBackup } from "../../src/backup/restore/restore.ts";
+import { BackupTarget } from "../../src/backup/target.ts";
+import { concat, encodeUtf8 } from "../../src/base/bytes.ts";
+import { Client, machineOf } from "../../src/connection/client.ts";
+import { Connection } from "../../src/connection/connection.ts";
+import { Boat } from "../../src/library/boat.ts";
+import { listAllKeys, noLease, putOperation } from "../../src/store/operations/command.ts";
+import { simulatedEtcd } from "../unit/gateway/simulated-etcd.ts";
+
+const cleanups: (() => void)[] = [];
+afterEach(() => {
+  for (const cleanup of cleanups.splice(0)) cleanup();
+});
+
+const rate = { limit: 1, windowMs: 5000 };
+
+async function start() {
+  const { cluster, boat, target, client, store } = await simulatedEtcd();
+  cleanups.push(() => cluster.close());
+  const machine = machineOf(target);
+  const optionsOf = (own: Client) => {
+    const connection = new Connection(own);
+    const send = connection.send.bind(connection);
+    connection.send = (...request) => machine.wait(send(...request));
+    return { connection, nodes: client };
+  };
+  const options = optionsOf(client);
+  const { source } = new Destination("the export", options);
+  const asKey = async (secret: string) =>
+    optionsOf(await Client.open({ ...target, keys: Boat.keysOfSecret(secret) }));
+  async function save(): Promise<KeyChange[]> {
+    using copy = await source.copy({ ...listAllKeys, includeValues: true });
+    return [...copy.pages()].flat().map(({ key, value, lease: id }) => ({
+      ...{ key, value: value!.slice() },
+      lease: id === noLease ? undefined : { id, ttlMs: copy.ttlOf(id) },
+    }));
+  }
+  /** In batches of two keys. */
+  async function load(keys: KeyChange[], { isOwn = true, ends = true, as = options } = {}) {
+    const destination = new Destination("the import", as);
+    const live = new LiveKeys(destination);
+    const writer = new BatchWriter(destination, { live });
+    await writer.jumpOver(0);
+    for (let at = 0; at < keys.length; at += 2)
+      await writer.write(keys.slice(at, at + 2), { cluster: isOwn ? target.cluster : null });
+    await writer.finish();
+    if (ends) await live.finish();
+    return writer.warnings;
+  }
+  async function backUp(): Promise<BackupTarget> {
+    const files = new Map<string, Uint8Array>();
+    const backup = new BackupTarget("memory", {
+      prepare: async () => undefined,
+      list: async () => [...files].map(([name, { length }]) => ({ name, bytes: length })),
+      async *read({ name }) {
+        yield files.get(name)!;
+      },
+      write: async (name, blocks) => void files.set(name, concat([...blocks])),
+      remove: async (name) => void files.delete(name),
+    });
+    await new Backup({ source, target: backup, keepMs: null, report: () => undefined }).once();
+    return backup;
+  }
+  const versions = async () => (await boat.list()).map(({ key, revision }) => `${key} ${revision}`);
+  async function work(): Promise<unknown[]> {
+    const seen: unknown[] = [];
+    const worker = await boat.queue("q").work(({ data }) => void seen.push(data));
+    await cluster.advance("1s");
+    await worker.stop();
+    return seen;
+  }
+  return { cluster, boat, store, options, asKey, save, load, backUp, versions, work };
+}
+
+test("an import and a restore of a prefix change no lock, queue or rate limit of their own store", async () => {
+  const { cluster, boat, store, options, save, load, backUp, versions, work } = await start();
+  const [held, released] = [await boat.lock("a"), await boat.semaphore("b", 2)];
+  const { id: lease } = await boat.lease({ ttlMs: 60_000 });
+  const expiry = { kind: "lease", lease } as const;
+  await store.request(putOperation(`etcd/${lease.toString(16)}`, encodeUtf8(""), { expiry }));
+  await boat.queue("q").add(1);
+  await boat.rateLimit("r", rate);
+  const [saved, target] = [await save(), await backUp()];
+  await released.release();
+  await work();
+  await cluster.advance("5s");
+  const later = [
+    await boat.lock("c"),
+    await boat.rateLimit("s", rate),
+    await boat.queue("q").add(2),
+  ];
+  const before = await versions();
+  expect(await load(saved)).toEqual([
+    'the import leaves out 3 keys of locks, which belong to running processes: lock "etcd", lock "a", semaphore "b"',
+    'the import leaves out 2 keys of queues that exist in this store: "q"; to replace a queue, first delete the prefix queue/NAME/:',
+    'the import leaves out 1 key of rate limits that are in use: "r"',
+  ]);
+  for (const prefix of ["lock/", "semaphore/", "queue/", "rate-limit/"]) {
+    for (const dryRun of [() => expect.unreachable(), undefined]) {
+      const { counts, warnings } = await restoreBackup({ ...options, target, prefix, dryRun });
+      expect([counts, warnings.length]).toMatchObject([{ added: 0, changed: 0, deleted: 0 }, 1]);
+    }
+  }
+  expect(await versions()).toEqual(before);
+  await restoreBackup({ ...options, target, overwrites: true });
+  await cluster.advance("1s");
+  expect([held, later[0] as typeof held].map(({ signal }) => signal.aborted)).toEqual([
+    false,
+    false,
+  ]);
+});
+
+test("a queue arrives whole in another store, and a repetition does not bring back completed jobs", async () => {
+  const old = await start();
+  for (const job of [1, 2, 3, 4, 5]) await old.boat.queue("q").add(job);
+  await old.boat.rateLimit("r", rate);
+  await old.boat.put("lock/door/a4cf12345678", "a key that only looks like an entry");
+  const saved = await old.save();
+  const { boat, load, work } = await start();
+  await load(saved.slice(0, 4), { isOwn: false, ends: false });
+  expect(await work()).toEqual([1, 2]);
+  expect(await load(saved, { isOwn: false })).toEqual([]);
+  expect((await boat.rateLimit("r", rate)).allowed).toBe(false);
+  expect(await work()).toEqual([3, 4, 5]);
+  expect((await boat.list()).map(({ key }) => key)).toEqual([
+    "lock/door/a4cf12345678",
+    "queue/q/:clock",
+    "rate-limit/r",
+  ]);
+});
+
+test("a named key imports and restores below its prefixes", async () => {
+  const { boat, asKey, save, load, backUp } = await start();
+  const created: unknown = await boat.createKey("app", { write: ["a/"] });
+  const as = await asKey(
+    typeof created === "string" ? created : (created as { secret: string }).secret,
+  );
+  await boat.put("a/1", "x", { ttlMs: 60_000 });
+  await boat.queue("a/q").add(1);
+  const [saved, target] = [await save(), await backUp()];
+  for (const { key } of saved) await boat.delete(key);
+  expect(await load(saved, { as })).toEqual([]);
+  expect(await boat.count()).toBe(3);
+  await boat.put("a/1", "y");
+  await restoreBackup({ ...as, target, prefix: "a/" });
+  expect((await boat.get("a/1"))?.text()).toBe("x");
+  await expect(load([{ key: "b", value: encodeUtf8("") }], { as })).rejects.toMatchObject({
+    details: { code: "not-permitted" },
+  });
+});
