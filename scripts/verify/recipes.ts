@@ -34,4 +34,7 @@ const counted = Object.entries(totals).map(([name, count]) => `${name} ${count}`
 process.stdout.write(
   `${counted.join(", ")}\n${failures} of ${flags.seeds} seeds from ${first} on failed\n`,
 );
-process.exit(failures === 0 ? 0 : 1);
+const untested = Object.keys(totals).filter((name) => totals[name] === 0);
+const isCovered = flags.seeds < 100 || untested.length === 0;
+if (!isCovered) process.stdout.write(`never happened: ${untested.join(", ")}\n`);
+process.exit(failures === 0 && isCovered ? 0 : 1);

@@ -2,12 +2,16 @@
 import { expect, test } from "bun:test";
 import { runRecipes } from "../../scripts/verify/recipes/world.ts";
 
-const seeds = [1, 2, 3, 4];
+const seeds = [1, 2, 3, 6];
+const floors = [
+  ...["commits", "audits", "jobs", "admissions", "mirrorUpdates", "pauses", "delays", "lostParts"],
+  ...["locksTakenOver", "backupsRead", "importsBesideLiveKeys", "prefixesRestored"],
+];
 
 test(`the recipes keep their promises for the seeds ${seeds.join(", ")}`, () => {
   const runs = seeds.map(runRecipes);
   expect(runs.map(({ failure }) => failure?.description)).toEqual(seeds.map(() => undefined));
-  for (const name of ["commits", "audits", "jobs", "admissions", "mirrorUpdates"])
+  for (const name of floors)
     expect(
       runs.some(({ counts }) => counts[name] > 0),
       name,

@@ -232,7 +232,8 @@ export class Application {
     const { site } = this.#run;
     const holder: Holder = {
       ...{ process, kind: "job", name: `job ${name}`, signal },
-      isOver: () => !site.world.model.isRunning(name),
+      isOver: () => site.world.model.runningKeyOf(name) === undefined,
+      leaseKey: () => site.world.model.runningKeyOf(name),
       isExempt: () => !site.world.model.isNative(name),
     };
     let hasEnded = false;

@@ -19,6 +19,8 @@ export type Holder = {
   readonly signal: AbortSignal;
   /** Whether the log shows that its turn is over. */
   readonly isOver: () => boolean;
+  /** Of a job: the key that its last renewal has written. */
+  readonly leaseKey?: () => string | undefined;
   /** Whether a fault has taken its entry or its store. */
   readonly isExempt: () => boolean;
 };
@@ -40,6 +42,7 @@ export class Holders {
     if (!this.#isRelying(holder)) return;
     const { kind, name } = holder;
     if (holder.isOver()) this.#fail(`${name} starts with a quiet signal after its turn`);
+    this.#followLease(holder, holder.leaseKey?.(), this.#run.site.now());
     const earlier = rivals.filter((rival) => limit === 1 || rival.isOver());
     if (rivals.filter((rival) => !rival.isOver() && !rival.isExempt()).length >= limit && limit > 1)
       this.#fail(`${name} has more than ${limit} holders`);
@@ -55,6 +58,18 @@ export class Holders {
 
   onEnd(holder: Holder): void {
     this.#running.delete(holder);
+  }
+
+  /** The next holder can start at the end of the lease, whether one is ready or not. `key` was written no later than `seenAt`. */
+  #followLease(holder: Holder, key: string | undefined, seenAt: number): void {
+    const { site, ttlMs } = this.#run;
+    if (key === undefined || !this.#isRelying(holder)) return;
+    if (site.now() > seenAt + ttlMs + 1 && holder.process.isAwake)
+      return this.#fail(`the lease of ${holder.name} has ended, but its signal is quiet`);
+    site.after(ttlMs / 20, () => {
+      const current = holder.leaseKey!() ?? key;
+      this.#followLease(holder, current, current === key ? seenAt : site.now());
+    });
   }
 
   #isRelying(holder: Holder): boolean {

@@ -124,9 +124,18 @@ export class RecipesModel implements MachineModel {
     return this.#current.get(key)?.revision ?? 0;
   }
 
-  isRunning(job: string): boolean {
+  /** Each renewal replaces this key. */
+  runningKeyOf(job: string): string | undefined {
     const keys = this.keys(`${queuePrefix}running/`);
-    return keys.some((key) => JSON.parse(this.textOf(key)).data.name === job);
+    return keys.find((key) => JSON.parse(this.textOf(key)).data.name === job);
+  }
+
+  /** The keys with their values, and whether they have a lease. */
+  keysAt(revision: number): string[] {
+    const versions = this.#versions.filter((version) => version.revision <= revision);
+    return [...new Map(versions.map((version) => [version.key, version])).values()]
+      .filter(({ text }) => text !== null)
+      .map(({ key, text, ttlMs }) => `${key}=${text} ${ttlMs > 0}`);
   }
 
   isNative(jobOrEntry: string): boolean {

@@ -17,7 +17,7 @@ import type { Run } from "./run.ts";
 type OnResult = (result: RequestResult) => void;
 
 /** The probability of a stall: for a third of the kinds of request in a run, and for the others. So rare kinds get stalls too. */
-const stallChances = [0.12, 0.002, 0.002];
+const stallChances = [0.08, 0.002, 0.002];
 /** With their channel, the messages that are on their way get lost. */
 const partLossChance = 0.03;
 
@@ -29,6 +29,8 @@ export class Process {
   readonly machine: Required<ClientMachine>;
   isDead = false;
   readonly #run: Run;
+  /** The last request of these kinds has stalled. Some faults need two stalls in a row. */
+  readonly #stalledKinds = new Set<string>();
   /** What has arrived or become due during a pause. null: there is no pause. */
   #delayed: (() => void)[] | null = null;
   /** Called when the process has run what a pause has delayed. null: it has. */
@@ -143,9 +145,11 @@ export class Process {
     const { random } = this;
     const { site, isFinishing, stallMsMax } = this.#run;
     const kind = `stalls of ${kindOf(request.operation)}`;
-    const chance = pick(site.world.randomStream(kind), stallChances);
+    const isRepeated = this.#stalledKinds.delete(kind);
+    const chance = isRepeated ? 0.5 : pick(site.world.randomStream(kind), stallChances);
     if (isFinishing || !bernoulli(random, chance)) return send(onResult);
-    const ms = 1 + random.below(stallMsMax >> random.below(3));
+    this.#stalledKinds.add(kind);
+    const ms = 1 + random.below(stallMsMax >> random.below(4));
     const later = (callback: () => void): void => {
       const { clock } = this.machine;
       const time = Math.min(addMs(clock.now(), ms), request.deadline);

@@ -7,6 +7,7 @@ export const countNames = [
   ...["commits", "unknownCommits", "audits", "admissions", "mirrorUpdates"],
   ...["jobs", "retries", "expiries", "failed", "reusedIds", "jobsTakenOver"],
   ...["holds", "locksTakenOver", "toldAfterPause", "displaced"],
+  ...["backupsRead", "importsBesideLiveKeys", "prefixesRestored"],
   ...["pauses", "delays", "parts", "lostParts"],
 ] as const;
 

@@ -16,6 +16,7 @@ import type { SimulatedClients } from "../../../src/simulator/workload/clients.t
 import { World } from "../../../src/simulator/world.ts";
 import { Application, Claims, textOf } from "./application.ts";
 import { check, queuePrefix, RecipesModel } from "./model.ts";
+import { Operator } from "./operator.ts";
 import { withStalls } from "./process.ts";
 import { Run } from "./run.ts";
 import { type Installation, Site } from "./site.ts";
@@ -23,6 +24,7 @@ import { type Installation, Site } from "./site.ts";
 function recipeClients(run: Run, claims: Claims): SimulatedClients {
   const { site } = run;
   const applications: Application[] = [];
+  let operator: Operator;
   const throwBugs = (): void => {
     if (run.bugs.length > 0) throw run.bugs[0];
   };
@@ -45,6 +47,7 @@ function recipeClients(run: Run, claims: Claims): SimulatedClients {
   };
   return {
     start() {
+      operator = new Operator(run);
       while (applications.length < site.world.plan.clients)
         applications.push(new Application(run, claims));
     },
@@ -80,6 +83,7 @@ function recipeClients(run: Run, claims: Claims): SimulatedClients {
     },
     progressProblem,
     checkEnd() {
+      operator.kill();
       for (const application of applications) application.kill();
       throwBugs();
       checkClaims(claims, site.world.model);

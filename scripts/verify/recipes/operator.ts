@@ -1,0 +1,145 @@
+/**
+ * The operator of a run, with the production code of backups, restores and imports. A backup follows the store, in small files, to a
+ * target in memory that is slow and sometimes down. What can be read from it must equal a state of the log. Imports of earlier exports
+ * and restores of prefixes run beside the applications, whose checks (model.ts, holders.ts) show whether they disturb anything.
+ */
+import { Backup } from "../../../src/backup/backup.ts";
+import { DamagedBackupError } from "../../../src/backup/backup-file.ts";
+import { BatchWriter, type KeyChange } from "../../../src/backup/batch-writer.ts";
+import { Destination, type DestinationOptions } from "../../../src/backup/destination.ts";
+import { LiveKeys } from "../../../src/backup/live-keys.ts";
+import { loadBackup } from "../../../src/backup/load.ts";
+import type { Moment } from "../../../src/backup/moment.ts";
+import { restoreBackup } from "../../../src/backup/restore/restore.ts";
+import { BackupTarget } from "../../../src/backup/target.ts";
+import { concat } from "../../../src/base/bytes.ts";
+import { OperatorError } from "../../../src/base/error.ts";
+import { revision } from "../../../src/base/ids.ts";
+import { Client } from "../../../src/connection/client.ts";
+import { Connection } from "../../../src/connection/connection.ts";
+import { pick } from "../../../src/simulator/distributions.ts";
+import { listAllKeys, noLease } from "../../../src/store/operations/command.ts";
+import { check } from "./model.ts";
+import { Process } from "./process.ts";
+import type { Run } from "./run.ts";
+
+const limits = { storeMs: 100, fileBytes: 3000, partsMax: 3, retryMs: 200, changeBytesMin: 20_000 };
+const prefixes = ["queue/", "lock/", "elect/", "semaphore/", "rate-limit/", "app/notes/"];
+
+export class Operator {
+  readonly #run: Run;
+  readonly #process: Process;
+  readonly #target: BackupTarget;
+  #client: Client | null = null;
+  #options!: DestinationOptions;
+  #exported: readonly KeyChange[] = [];
+
+  constructor(run: Run) {
+    this.#run = run;
+    this.#process = new Process(run);
+    const { random } = this.#process;
+    const files = new Map<string, Uint8Array>();
+    const reach = async (): Promise<void> => {
+      await this.#process.sleep(random.below(10));
+      if (random.below(50) === 0) throw new Error("the target is down");
+    };
+    this.#target = new BackupTarget("memory", {
+      prepare: async () => undefined,
+      list: () =>
+        reach().then(() => [...files].map(([name, { length: bytes }]) => ({ name, bytes }))),
+      async *read({ name }) {
+        await reach();
+        if (!files.has(name)) throw Object.assign(new Error("missing"), { code: "ENOENT" });
+        yield files.get(name)!;
+      },
+      write: (name, blocks) => reach().then(() => void files.set(name, concat([...blocks]))),
+      remove: (name) => reach().then(() => void files.delete(name)),
+    });
+    this.#process.spawn(() => this.#start());
+  }
+
+  kill(): void {
+    this.#process.kill(() => this.#client?.close());
+  }
+
+  async #start(): Promise<void> {
+    const process = this.#process;
+    const { clock, unixMs } = process.machine;
+    const client = await Client.open(process.target);
+    this.#client = client;
+    const throwIfAborted = (): void => {
+      if (this.#run.isFinishing) throw ended;
+    };
+    this.#options = { connection: new Connection(client), nodes: client, unixMs, throwIfAborted };
+    const { source } = new Destination("the backup", this.#options);
+    const report = (): void => undefined;
+    const target = this.#target;
+    const backup = new Backup({ source, target, keepMs: 3000, report, clock, unixMs, limits });
+    process.guard(attempt(backup.follow()));
+    while (!this.#run.isFinishing) {
+      await process.sleep(process.random.below(600));
+      const tasks = [() => this.#load(), () => this.#import(), () => this.#restorePrefix()];
+      await attempt(pick(process.random, tasks)());
+    }
+  }
+
+  async #load(): Promise<void> {
+    const { random } = this.#process;
+    const spans = (await this.#target.list()).spans();
+    if (spans.length === 0) return;
+    const { from, to } = pick(random, spans);
+    const at = revision(pick(random, [from, to, Math.max(from, to - random.below(50))]));
+    const moment = pick<Moment>(random, [{ kind: "latest" }, { kind: "revision", revision: at }]);
+    using copy = (await loadBackup(this.#target, { moment, prefix: "" })).copy;
+    const found = [...copy.pages()]
+      .flat()
+      .map(({ key, value, lease }) => `${key}=${Buffer.from(value!)} ${lease !== noLease}`);
+    const expected = this.#run.site.world.model.keysAt(copy.revision);
+    const [wrong] = new Set(found).symmetricDifference(new Set(expected));
+    check(wrong === undefined, `the backup of revision ${copy.revision} differs in ${wrong}`);
+    this.#run.count("backupsRead");
+  }
+
+  /** Imports the last export, without the keys that the model relies on, and makes the next one. */
+  async #import(): Promise<void> {
+    const destination = new Destination("the import", this.#options);
+    const live = new LiveKeys(destination);
+    const writer = new BatchWriter(destination, { live });
+    const { cluster } = this.#process.target;
+    for (let at = 0; at < this.#exported.length; at += 8)
+      await writer.write(this.#exported.slice(at, at + 8), { cluster });
+    await writer.finish();
+    await live.finish();
+    if (live.leftOutKeys > 0) this.#run.count("importsBesideLiveKeys");
+    using copy = await destination.source.copy({ ...listAllKeys, includeValues: true });
+    this.#exported = [...copy.pages()]
+      .flat()
+      .filter(({ key }) => prefixes.some((prefix) => key.startsWith(prefix)))
+      .map(({ key, value, lease: id }) => ({
+        ...{ key, value: value!.slice() },
+        lease: id === noLease ? undefined : { id, ttlMs: copy.ttlOf(id) },
+      }));
+  }
+
+  async #restorePrefix(): Promise<void> {
+    const { random } = this.#process;
+    const prefix = pick(random, prefixes);
+    await restoreBackup({
+      ...this.#options,
+      target: this.#target,
+      prefix,
+      random,
+      batchKeysMax: 2,
+    });
+    this.#run.count("prefixesRestored");
+  }
+}
+
+const ended = new Error("the run has ended");
+
+/** Under faults, a command can fail with an error for its user. Nothing damages the backup. */
+const attempt = (command: Promise<unknown>): Promise<unknown> =>
+  command.catch((error) => {
+    if (error === ended) return;
+    if (!(error instanceof OperatorError) || error instanceof DamagedBackupError) throw error;
+  });
