@@ -123,7 +123,9 @@ function planOf(seed: number): SimulationPlan {
   const { storeLimits, faultRates, leases } = plan;
   return {
     ...plan,
-    ...(isMild ? { servers: pick(random, [1, 1, 3]), sliceKeys: 1 } : {}),
+    ...(isMild
+      ? { servers: pick(random, [1, 1, 3]), sliceKeys: 1, syncMs: Math.min(5, plan.syncMs) }
+      : {}),
     // An old log begins at feature level 1, which has no queues.
     start: random.below(4) === 0 ? plan.start : newLog,
     clients,
