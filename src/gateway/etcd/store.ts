@@ -185,8 +185,9 @@ export class EtcdStore {
       this.#shared.compacted = maxRevision(this.#shared.compacted, reply.revision);
     if ("revision" in reply && reply.kind !== "revision-unavailable" && reply.kind !== "found")
       this.#shared.revision = maxRevision(this.#shared.revision, reply.revision);
-    // Every header has a revision, also that of the first response.
-    else if (this.#shared.revision === noRevision) await this.revisions();
+    // Every header has a revision, also that of the first response. A stale read must not need a quorum for it.
+    else if (this.#shared.revision === noRevision)
+      await (consistency === "stale" ? this.own.request(readRevisions, true) : this.revisions());
     return reply;
   }
 
