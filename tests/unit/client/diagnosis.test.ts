@@ -1,0 +1,272 @@
+/** The sentence about a cluster, from written statuses: each fault alone, at its threshold, and before all less serious ones. */
+import { describe, expect, test } from "bun:test";
+import { clusterSpace, formatUsage } from "../../../src/client/cluster-space.ts";
+import { parseNodeStatus } from "../../../src/client/cluster-status.ts";
+import { diagnoseCluster, formatSpaceAdvice } from "../../../src/client/diagnosis.ts";
+import { failedChecks } from "../../../src/client/health-checks.ts";
+
+/** A fault changes the nodes, which are given by their ids. Without one, node 1 leads. */
+function messagesOf(size: number, ...faults) {
+  const ids = Array.from({ length: size }, (_, at) => at + 1);
+  const nodes = Object.fromEntries(
+    ids.map((id) => {
+      const links = ids.map((from) => [from, { from, silentMs: 0, probes: 100, lostProbes: 0 }]);
+      const fields = { role: id === 1 ? "leader" : "follower", leader: 1, term: 2 };
+      const log = { commit: 5000, applied: 5000, members: `(voters ${ids.join(" ")})` };
+      const activity = { uptimeMs: 9000, syncMs: 1, links: Object.fromEntries(links) };
+      return [id, { fields: { ...fields, ...log }, ...activity, error: null }];
+    }),
+  );
+  for (const fault of faults) fault(nodes);
+  return ids.map((id) => {
+    const { fields, uptimeMs, syncMs, links, error } = nodes[id];
+    const texts = Object.entries(fields).map(([name, value]) => `(${name} ${value})`);
+    const activity = {
+      status: `(node ${id} (log (last 5000)) ${texts.join(" ")})`,
+      ...{ startedAt: 70_000, now: 70_000 + uptimeMs },
+      durations: { sync: { counts: [4, 6], sumMs: 10 * syncMs } },
+      links: Object.values(links).filter(({ from }) => from !== id),
+    };
+    return { node: id, error, activity: error === null ? activity : null };
+  });
+}
+
+const set = (id: number, values: object) => (nodes) => Object.assign(nodes[id], values);
+const says = (id: number, fields: object) => (nodes) => Object.assign(nodes[id].fields, fields);
+const allSay = (fields: object) => (nodes) =>
+  Object.keys(nodes).map((id) => says(id, fields)(nodes));
+const link = (from: number, to: number, values: object) => (nodes) =>
+  Object.assign(nodes[to].links[from], values);
+const cut = (from: number, to: number, silentMs = 2501) => link(from, to, { silentMs });
+const apart = (some: number[], others: number[]) => (nodes) =>
+  some.map((one) => others.map((other) => [cut(one, other)(nodes), cut(other, one)(nodes)]));
+const down = (id: number, error = "stopped") => set(id, { error });
+const leaderless = allSay({ role: "follower", leader: "none" });
+const room = (name: string, [memory, disk]: number[]) =>
+  `(${name} (memory ${memory}) (disk ${disk}))`;
+const space = (used: number, capacity: number[], quota?: number[]) => ({
+  space: `(used ${used}) ${room("capacity", capacity)} ${quota ? room("quota", quota) : ""}`,
+});
+
+describe("with a leader", () => {
+  /** The most serious one first. */
+  const faults = [
+    [down(5), "node 5 does not respond (stopped)"],
+    [says(4, { role: "repairing" }), "node 4 repairs its journal"],
+    [
+      says(4, { "rejected-by": "2" }),
+      "node 4 may not vote, because node 2 knows another data folder of it",
+    ],
+    [apart([3], [1, 2, 4, 5]), "node 3 cannot reach any other node"],
+    [apart([1], [2, 3]), "nodes 2 and 3 cannot reach it"],
+    [cut(4, 5), "node 5 receives nothing from node 4"],
+    [says(2, { leader: 3 }), "node 2 does not follow it"],
+    [
+      says(3, { disk: "stalled" }),
+      "node 3 is not ready (disk: a write to the journal does not complete)",
+    ],
+    [
+      allSay(space(800, [1000, 1000], [1000, 1000])),
+      "the store uses 800 bytes of its quota of 1000 bytes (80 %)",
+    ],
+    [says(5, { commit: 3999, applied: 3999 }), "node 5 is 1001 log entries behind"],
+    [set(2, { syncMs: 20 }), "the disk of node 2 is slow: a sync takes 20 ms"],
+    [link(3, 2, { lostProbes: 11 }), "11 % of the messages from node 3 to node 2 are lost"],
+  ];
+
+  test.each(faults.map(([, text], at) => [text, at]))(
+    "%s, also beside lesser faults",
+    (problem, at) => {
+      const expected = { state: "degraded", text: `Node 1 leads, but ${problem}.` };
+      for (const end of [at + 1, faults.length]) {
+        const present = faults.slice(at, end).map(([fault]) => fault);
+        expect(diagnoseCluster(messagesOf(5, ...present))).toEqual(expected);
+      }
+    },
+  );
+
+  const well = "and nodes 2 and 3 follow";
+  const notReady = (text: string) => `but node 2 is not ready (${text})`;
+  test.each([
+    [2, [], "and node 2 follows"],
+    [11, [], "and nodes 2, 3, 4, 5, 6, 7, 8, 9, 10 and 11 follow"],
+    [4, [allSay({ members: "(voters 1 2) (learners 3)" }), down(4)], well],
+    [
+      5,
+      [down(2), down(3), down(4, "silent")],
+      "but nodes 2, 3 and 4 do not respond (stopped; silent)",
+    ],
+    [
+      3,
+      [says(3, { "rejected-by": "2 1" })],
+      "but node 3 may not vote, because nodes 1 and 2 know another data folder of it",
+    ],
+    [3, [cut(2, 3, 2500)], well],
+    [3, [cut(2, 3), set(2, { uptimeMs: 2500 })], well],
+    [3, [cut(2, 3, null), set(3, { uptimeMs: 2500 })], well],
+    [3, [cut(2, 3, null)], "but node 3 receives nothing from node 2"],
+    [2, [apart([1], [2])], "but nodes 1 and 2 cannot reach each other"],
+    [
+      3,
+      [apart([1], [3]), cut(2, 3)],
+      "but nodes 1 and 3 cannot reach each other, and node 3 receives nothing from node 2",
+    ],
+    [
+      3,
+      [cut(1, 2), cut(1, 3)],
+      "but node 2 receives nothing from node 1, and node 3 receives nothing from node 1",
+    ],
+    [
+      3,
+      [cut(2, 1), cut(3, 1), cut(3, 2)],
+      "but node 1 receives nothing from node 2, and node 1 receives nothing from node 3, and others",
+    ],
+    [3, [says(2, { applied: 4000 })], well],
+    [3, [says(2, { applied: 3999 })], notReady("applied: 1001 committed entries are not applied")],
+    [3, [says(2, { "loading-snapshot": "" })], notReady("applied: it is loading a snapshot")],
+    [3, [says(2, { "gateway-problems": '"a" "b"' })], notReady("gateways: a; b")],
+    [3, [allSay(space(799, [1000, 1000]))], well],
+    [3, [set(3, { syncMs: 19.9 })], well],
+    [3, [set(1, { syncMs: 49 }), set(2, { syncMs: 10 }), set(3, { syncMs: 11 })], well],
+    [
+      3,
+      [set(1, { syncMs: 11 }), set(2, { syncMs: 10 }), set(3, { syncMs: 50.4 })],
+      "but the disk of node 3 is slow: a sync takes 50 ms",
+    ],
+    [1, [set(1, { syncMs: 20 })], "but the disk of node 1 is slow: a sync takes 20 ms"],
+    [3, [link(1, 2, { lostProbes: 10 }), link(1, 3, { probes: 9, lostProbes: 9 })], well],
+    [
+      3,
+      [link(1, 2, { lostProbes: 20 }), link(1, 3, { probes: 10, lostProbes: 3 })],
+      "but 30 % of the messages from node 1 to node 3 are lost",
+    ],
+  ])("case %#, of %d nodes", (size, present, text) => {
+    expect(diagnoseCluster(messagesOf(size, ...present))).toEqual({
+      state: text.startsWith("and") ? "well" : "degraded",
+      text: `Node 1 leads, ${text}.`,
+    });
+  });
+
+  test("only the syncs since the earlier messages count", () => {
+    const now = messagesOf(2, set(2, { syncMs: 100 }));
+    const since = (sync: object) => {
+      const earlier = [
+        { node: 1, activity: null },
+        { node: 2, activity: { durations: { sync } } },
+      ];
+      return diagnoseCluster(now, earlier).text;
+    };
+    expect(since({ counts: [4, 4], sumMs: 100 })).toEndWith("a sync takes 450 ms.");
+    expect(since({ counts: [4, 4], sumMs: 998 })).toEndWith("follows.");
+    expect(since({ counts: [4, 6], sumMs: 0 })).toEndWith("follows.");
+  });
+});
+
+const electing = "elect one, which usually takes a second or two";
+test.each([
+  [2, [down(1), down(2, "silent")], "No node responds: stopped; silent"],
+  [1, [allSay({ members: "" })], "No leader: the nodes wait until they are added to a cluster"],
+  [
+    4,
+    [down(1), down(2)],
+    "No leader: nodes 1 and 2 do not respond (stopped), and a majority is 3 of 4 voters",
+  ],
+  [
+    3,
+    [says(2, { commit: 5001, members: "(voters 2 7)" }), down(3)],
+    "No leader: node 7 does not respond, and a majority is 2 of 2 voters",
+  ],
+  [3, [down(1), says(2, { role: "repairing" })], "No leader: node 2 repairs its journal"],
+  [
+    3,
+    [says(1, { role: "repairing" }), says(2, { role: "repairing" })],
+    "No leader: nodes 1 and 2 repair their journals",
+  ],
+  [
+    3,
+    [says(2, { "rejected-by": "1", "unconfirmed-by": "1" })],
+    "No leader: node 2 may not vote, because node 1 knows another data folder of it",
+  ],
+  [
+    3,
+    [says(2, { "unconfirmed-by": "3" })],
+    "No leader yet: a new cluster needs all its nodes once, and node 2 waits for node 3",
+  ],
+  [2, [cut(1, 2)], "No leader: no node reaches a majority; node 2 receives nothing from node 1"],
+  [
+    3,
+    [apart([1], [2, 3]), says(1, { role: "repairing" })],
+    `No leader at the moment: the nodes ${electing}`,
+  ],
+  [3, [down(1)], `No leader at the moment: node 1 does not respond, and the others ${electing}`],
+  [3, [says(1, { role: "leader", term: 1 })], `No leader at the moment: the nodes ${electing}`],
+])("without a leader, case %#, of %d nodes", (size, faults, text) => {
+  expect(diagnoseCluster(messagesOf(size, leaderless, ...faults))).toEqual({
+    state: "broken",
+    text: `${text}.`,
+  });
+});
+
+test("the failed checks are those of the nodes that respond", () => {
+  const faults = [
+    down(1),
+    says(2, { role: "repairing", leader: "none" }),
+    says(3, { "rejected-by": 1 }),
+  ];
+  expect(failedChecks(messagesOf(4, ...faults))).toEqual([
+    { node: 2, check: "journal", problem: "it is being repaired" },
+    { node: 2, check: "leader", problem: "no leader is known" },
+    { node: 3, check: "journal", problem: "other nodes know another data folder of this node" },
+  ]);
+});
+
+const refusing = "At the quota, writes that grow the store are refused: delete keys, or";
+const accepting = "No write is refused until `cluster upgrade`: delete keys, or";
+test.each([
+  [
+    [
+      [500, 500],
+      [501, 501],
+      [500, 500],
+    ],
+    [500, 500],
+    "its quota of 500 bytes (19 %)",
+    `${refusing} raise --memory-max of nodes 1 and 3.`,
+  ],
+  [
+    [
+      [900, 551],
+      [900, 550],
+      [900, 500],
+    ],
+    [900, 500],
+    "its quota of 500 bytes (19 %)",
+    `${refusing} free disk space on nodes 2 and 3.`,
+  ],
+  [
+    [[900, 900]],
+    [0, 0],
+    "its quota of 0 bytes",
+    `${refusing} raise --memory-max of a node that does not respond.`,
+  ],
+  [
+    [
+      [900, 900],
+      [300, 300],
+      [600, 600],
+      [9, 9],
+    ],
+    undefined,
+    "at most 300 bytes (33 %)",
+    `${accepting} raise --memory-max of node 2.`,
+  ],
+])("the capacities %j with the quota %j", (capacities, quota, usage, advice) => {
+  const faults = capacities.map((capacity, at) => says(at + 1, space(99 - at, capacity, quota)));
+  const members = allSay({ members: "(voters 1 5) (outgoing 2) (learners 3)" });
+  const statuses = messagesOf(5, members, ...faults).map(({ activity }) =>
+    parseNodeStatus(activity.status),
+  );
+  const found = clusterSpace(statuses);
+  expect([formatUsage(found), formatSpaceAdvice(found)]).toEqual([`99 bytes of ${usage}`, advice]);
+  expect(clusterSpace(statuses.slice(4))).toBeNull();
+});
