@@ -143,7 +143,9 @@ describe("the new cluster", () => {
       kind: "configuration",
       body: membersOf([1, 2]),
     };
-    const jump = ["level", "command", "command"].map((kind) => expect.objectContaining({ kind }));
+    const jump = ["level", "command", "command", "command"].map((kind) =>
+      expect.objectContaining({ kind }),
+    );
     for (const [at, { snapshot, commitIndex, ...journal }] of journals.entries()) {
       expect(journal as object).toEqual({
         ...{ origin: "opened", openCount: 1, segmentCount: 1, truncatedTail: null },
@@ -168,7 +170,7 @@ describe("the new cluster", () => {
     const { stdout } = await recover(old, "--from", "2", "--out", out.path, "--size", "1");
     expect(stdout).toContain("warning: the log of node1 is more up to date");
     const { entries } = await openAsNode(out, 1, clusterFileOf(out).clusterId);
-    expect(entries.slice(3, -3)).toMatchObject([{ index: 4, kind: "configuration" }]);
+    expect(entries.slice(3, -4)).toMatchObject([{ index: 4, kind: "configuration" }]);
   });
 
   test("continues above the revisions and lease ids of the old one, also if it is recovered twice", async () => {
@@ -184,7 +186,7 @@ describe("the new cluster", () => {
       }
       const { keys, leases } = machine.store;
       expect([keys.size, keys.compactRevision]).toEqual([1, keys.revision]);
-      expect(leases.idOffset).toBe(keys.revision - 8);
+      expect(leases.idOffset).toBe(keys.revision - 7);
       return keys.revision;
     };
     expect<number>(await recoverAt("2025-01-02T00:00:00Z")).toBe(86_400 * 200_000);

@@ -188,7 +188,7 @@ function summaryJson({ scan, first: { identity }, state, statistics }: Summary):
       index: store.index,
       keys: store.keys,
       sessions: store.sessions,
-      ...identityJson(store.identity),
+      ...(store.identity.id === noIdentity.id ? {} : identityJson(store.identity)),
     },
     problem: scan.unreadable,
   };
