@@ -27,21 +27,21 @@ export class JsonNesting {
 /** The characters that JSON has outside of strings. */
 const structure = /[ \t\r\n\d{}[\]",:+\-.Eaeflnrstu]/;
 
-/**
- * Returns the object or array that begins at `from`. `open`: the text ends before its last bracket, outside of a string.
- * `invalid`: it is not JSON.
- */
-export function jsonAt(text: string, from: number): { readonly json: string } | "open" | "invalid" {
+/** `open`: the text ends before the last bracket, outside of a string. `end`: how far the text was read. */
+type JsonSpan = { readonly kind: "json" | "open" | "invalid"; readonly end: number };
+
+/** Finds the end of the object or array that begins at `from`. */
+export function jsonAt(text: string, from: number): JsonSpan {
   const nesting = new JsonNesting();
   for (let at = from; at < text.length; at++) {
     const character = text.charAt(at);
-    if (!nesting.isInString && !structure.test(character)) return "invalid";
+    if (!nesting.isInString && !structure.test(character)) return { kind: "invalid", end: at };
     nesting.read(character);
     if (nesting.depth > 0) continue;
-    const json = text.slice(from, at + 1);
-    return parseJson(json) === undefined ? "invalid" : { json };
+    const end = at + 1;
+    return { kind: parseJson(text.slice(from, end)) === undefined ? "invalid" : "json", end };
   }
-  return nesting.isInString ? "invalid" : "open";
+  return { kind: nesting.isInString ? "invalid" : "open", end: text.length };
 }
 
 /**

@@ -68,7 +68,11 @@ function parseExpressionLine(text: string): PromptLine {
 export const endsWithBracket = (line: string): boolean =>
   /\s[{[]$/.test(line.trimEnd().slice(-2)) && parseLine(line).kind === "words";
 
+/** Each bracket may begin JSON that reaches to the end of the line. Without a limit, the search for it takes quadratic time. */
+type SearchBudget = { characters: number };
+
 function splitWords(line: string): PromptLine {
+  const budget: SearchBudget = { characters: 100_000 + 4 * line.length };
   const words: string[] = [];
   for (let at = 0; at < line.length; ) {
     if (/\s/.test(line.charAt(at))) {
@@ -76,7 +80,7 @@ function splitWords(line: string): PromptLine {
       continue;
     }
     const isAlone = isSingleBracket(line, at, withoutProgramName(words.slice(0, 4)));
-    const word = isAlone ? { text: line.charAt(at), end: at + 1 } : readWord(line, at);
+    const word = isAlone ? { text: line.charAt(at), end: at + 1 } : readWord(line, at, budget);
     if ("kind" in word) return word;
     if (word.text !== null) words.push(word.text);
     at = word.end;
@@ -94,7 +98,7 @@ function isSingleBracket(line: string, at: number, before: readonly string[]): b
 /** `text` is null if there was only a backslash at the end of a line. */
 type Word = { readonly text: string | null; readonly end: number };
 
-function readWord(line: string, from: number): Word | PromptLine {
+function readWord(line: string, from: number, budget: SearchBudget): Word | PromptLine {
   let text: string | null = null;
   let [at, depth, wasQuoted, losesQuotes] = [from, 0, false, false];
   while (at < line.length && !/\s/.test(line.charAt(at))) {
@@ -105,7 +109,8 @@ function readWord(line: string, from: number): Word | PromptLine {
       if (!lineEnd.endsWith("\n")) return { kind: "unfinished" };
       continue;
     }
-    const json: Part | PromptLine | null = depth === 0 ? readJson(line, at, text === null) : null;
+    const json: Part | PromptLine | null =
+      depth === 0 ? readJson(line, at, text === null, budget) : null;
     const part: Part | PromptLine = json ?? readPart(line, at);
     if ("kind" in part) return part;
     losesQuotes ||= depth > 0 && part.isQuoted !== wasQuoted;
@@ -128,18 +133,31 @@ const notJson = (at: number): PromptLine =>
   );
 
 /** Returns null if no JSON object or array begins here. Without a string in it, only a whole word counts: not `a[1, 2]`. */
-function readJson(line: string, at: number, isWordStart: boolean): Part | PromptLine | null {
+function readJson(
+  line: string,
+  at: number,
+  isWordStart: boolean,
+  budget: SearchBudget,
+): Part | PromptLine | null {
   if (!"{[".includes(line.charAt(at))) return null;
-  const found = jsonAt(line, at);
-  if (typeof found === "object") {
-    const end = at + found.json.length;
+  if (budget.characters < 0)
+    return malformed(at, "too many nested brackets that are not JSON; put the text in quotes: '…'");
+  const { kind, end } = jsonAt(line, at);
+  budget.characters -= end - at;
+  if (kind === "json") {
+    const json = line.slice(at, end);
     const isWord = isWordStart && line.charAt(end).trim() === "";
-    return isWord || found.json.includes('"') ? { text: found.json, end, isQuoted: false } : null;
+    return isWord || json.includes('"') ? { text: json, end, isQuoted: false } : null;
   }
-  const isMeantAsJson = isWordStart && jsonStart.test(line.slice(at));
+  const start = untilFirstName.exec(line.slice(at))![0];
+  budget.characters -= start.length;
+  const isMeantAsJson = isWordStart && jsonStart.test(start);
   if (!isMeantAsJson) return null;
-  return found === "open" ? { kind: "unfinished" } : notJson(at);
+  return kind === "open" ? { kind: "unfinished" } : notJson(at);
 }
+
+/** All that `jsonStart` needs. */
+const untilFirstName = /^[{[\s]*(?:"[^"\\]*(?:"\s*[:,]?)?)?/;
 
 /** The name of a field, a string in an array, or a bracket at the end of a line that is continued. */
 const jsonStart = /^(?:[{[\s]*\{\s*"[^"\\]*"\s*:|\[[[\s]*"[^"\\]*"\s*,|[{[][ \t]*\n)/;

@@ -81,3 +81,20 @@ test.each(['put b {"x":1\nput c 3\n', 'put b {"x":1\n', 'put b {\n  "x": 1,\n}\n
     expect(stderr).toContain("invalid line 2");
   },
 );
+
+test.each([
+  ["[1 ", ""],
+  ["[1, ", "1 1 ]"],
+  ["[\f", ""],
+])("the search for JSON at each of many %j ends at a limit", (opening, closing) => {
+  const text = (count: number) => opening.repeat(count) + closing.repeat(count);
+  expect(parseLine(`put k ${text(100)}`).kind).toBe("words");
+  expect(parseLine(`put k ${text(2000)}`)).toMatchObject({
+    reason: expect.stringContaining("too many nested brackets"),
+  });
+  expect(wordsOf(`put k '${text(2000)}'`)).toEqual(["put", "k", text(2000)]);
+});
+
+test("brackets that are not nested, and JSON, never reach that limit", () => {
+  expect(wordsOf('a[1] [x] {"a":[1]} '.repeat(20_000))).toHaveLength(60_000);
+});
