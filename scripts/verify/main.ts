@@ -9,7 +9,7 @@ await runSubcommand({
     simulate: "simulated clusters with faults (also `bun run simulate`)",
     recipes: "transactions, queues, mirrors and rate limits on simulated clusters with faults",
     spec: "the TLA+ specification, with TLC (also `bun run spec`)",
-    mutants: "whether the tests detect seeded bugs",
+    mutants: "whether the tests detect seeded bugs, or a random sample of mutants",
     fuzz: "the parsers, with generated and damaged inputs",
     linearizable: "recorded histories (also `bun run linearizable`)",
     embedded: "embedded nodes of the packed library, on Node.js and Bun, with crashes",

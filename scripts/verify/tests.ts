@@ -14,6 +14,9 @@ const testMsMax = 600_000;
 /** Unit tests that simulate thousands of runs. They stay in their folders, where `bun run verify mutants` finds them. */
 const longUnitTests = [
   "tests/unit/gateway/etcd-ranges.test.ts",
+  "tests/unit/gateway/etcd-server.test.ts",
+  "tests/unit/gateway/etcd-http.test.ts",
+  "tests/unit/gateway/http-server.test.ts",
   "tests/unit/gateway/etcd-watches.test.ts",
   "tests/unit/replica/client-url-keeper.test.ts",
   "tests/unit/storage/crash.test.ts",
