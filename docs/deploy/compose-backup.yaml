@@ -9,13 +9,13 @@ services:
     stop_grace_period: 20s
     environment:
       RUSTY_BOAT_NODES: node1:7101,node2:7101,node3:7101
-      RUSTY_BOAT_SECRET_FILE: /run/secrets/rusty-boat-reader
+      RUSTY_BOAT_SECRET_FILE: /run/secrets/rusty-boat-operator
       RUSTY_BOAT_KEEP: 7d
       RUSTY_BOAT_METRICS: 0.0.0.0:7099
-    secrets: [rusty-boat-reader]
+    secrets: [rusty-boat-operator]
     volumes: ["backups:/data"]
 
 secrets:
-  rusty-boat-reader: { file: ../../reader-secret }
+  rusty-boat-operator: { file: ../../operator-secret }
 
 volumes: { backups: {} }

@@ -40,4 +40,4 @@ spec:
         # For the keys and values of a full copy.
         - { name: temporary, emptyDir: {} }
         - name: secret
-          secret: { secretName: rusty-boat-reader, defaultMode: 0440 }
+          secret: { secretName: rusty-boat-operator, defaultMode: 0440 }
