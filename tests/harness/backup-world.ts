@@ -10,6 +10,7 @@ import { assert } from "../../src/base/assert.ts";
 import { concat, decodeUtf8, encodeUtf8 } from "../../src/base/bytes.ts";
 import { exitCodes, OperatorError } from "../../src/base/error.ts";
 import { addMs, type Revision } from "../../src/base/ids.ts";
+import { systemClock } from "../../src/platform/system.ts";
 import { putOperation } from "../../src/store/operations/command.ts";
 import { restoringCaller } from "../../src/store/operations/identity.ts";
 import { simulatedEtcd } from "../unit/gateway/simulated-etcd.ts";
@@ -26,7 +27,7 @@ export const until = (what: string, isDone: () => boolean) =>
 export const atRevision = (revision: Revision): Moment => ({ kind: "revision", revision });
 
 const systemError = (code: string): Error => Object.assign(new Error(code), { code });
-const clusterError = (code: string): Error =>
+export const clusterError = (code: string): Error =>
   new OperatorError({
     code,
     message: code,
@@ -46,6 +47,10 @@ export async function createWorld(files = new Map<string, Uint8Array>()) {
     room: Number.POSITIVE_INFINITY,
     ...{ hasNoLeader: false, hasNoId: false, unnamedUntil: 0 as Revision },
     beforeRead: (_name: string): unknown => null,
+    /** Called with the name of a file before it is written, and with "list". */
+    beforeCall: (_what: string): unknown => null,
+    /** Added to the monotonic clock. */
+    skippedMs: 0,
     beforeRequest: (_kind: string): unknown => null,
   };
   const available = (): typeof files => {
@@ -58,13 +63,17 @@ export async function createWorld(files = new Map<string, Uint8Array>()) {
     async prepare() {
       faults.hasFolder = true;
     },
-    list: async () => [...available()].map(([name, { length }]) => ({ name, bytes: length })),
+    async list() {
+      faults.beforeCall("list");
+      return [...available()].map(([name, { length }]) => ({ name, bytes: length }));
+    },
     async *read({ name }) {
       await faults.beforeRead(name);
       if (!files.has(name)) throw systemError("ENOENT");
       yield files.get(name)!;
     },
     async write(name, blocks) {
+      faults.beforeCall(name);
       const bytes = concat([...blocks]);
       const used = [...available().values()].reduce((sum, { length }) => sum + length, 0);
       if (used + bytes.length > faults.room) throw systemError("ENOSPC");
@@ -117,6 +126,12 @@ export async function createWorld(files = new Map<string, Uint8Array>()) {
       source,
       target,
       keepMs,
+      clock: {
+        ...systemClock,
+        now: () => addMs(systemClock.now(), faults.skippedMs),
+        scheduleAt: (time, callback) =>
+          systemClock.scheduleAt(addMs(time, -faults.skippedMs), callback),
+      },
       report(event) {
         events.push(event.kind);
         reports.push(formatEvent(event));

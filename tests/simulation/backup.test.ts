@@ -1,7 +1,13 @@
 /** `Backup` and `loadBackup` with a simulated node and a target in memory. */
 import { afterEach, expect, setSystemTime, test } from "bun:test";
 import { verifyBackup } from "../../src/backup/load.ts";
-import { atRevision, closeWorlds, createWorld, until } from "../harness/backup-world.ts";
+import {
+  atRevision,
+  closeWorlds,
+  clusterError,
+  createWorld,
+  until,
+} from "../harness/backup-world.ts";
 
 afterEach(async () => {
   await closeWorlds();
@@ -242,4 +248,41 @@ test("catching up stores the last writes, with a full copy only if one is missin
   await put("a", "3");
   await store.request({ kind: "compact", revision: await put("a", "4") });
   expect(await catchUp()).toEqual(["a=4", 2]);
+});
+
+test("catching up continues until it has more changes than fit into its memory", async () => {
+  const { create, put, target } = await createWorld();
+  await create().backup.once();
+  let last = 0;
+  for (const key of "abcd") last = await put(key, "x".repeat(600_000));
+  await create({ queueBytesMax: 1, fileBytes: 1 }).backup.catchUp();
+  expect((await target.list()).spans()).toMatchObject([{ from: 1, to: last }]);
+});
+
+test("a cluster that refuses the key ends the backup at its start", async () => {
+  const { follow, faults } = await createWorld();
+  faults.beforeRequest = () => Promise.reject(clusterError("not-permitted"));
+  expect((await follow().ended).details.code).toBe("not-permitted");
+});
+
+test("listings wait for their interval, and so does a slow copy that has failed, but no file of changes", async () => {
+  const { follow, faults } = await createWorld();
+  const calls: string[] = [];
+  faults.beforeCall = (what) => {
+    calls.push(what.split(".").at(-1)!);
+    if (what === "list" || calls.filter((call) => call === calls.at(-1)).length > 1) return;
+    faults.skippedMs += 100_000;
+    throw new Error("slow and failed");
+  };
+  const world = follow({ checkMs: 1e9, checkMsMax: 1e9 });
+  const count = (kind: string): number => calls.filter((call) => call === kind).length;
+  await until("the copy has failed", () => count("full") === 1);
+  const saved = world.save("a", "1");
+  await until("the changes are written again", () => count("changes") === 2);
+  // The failed write has brought the second listing forward.
+  await until("it has listed again", () => count("list") === 2);
+  expect(count("full")).toBe(1);
+  faults.skippedMs += 400_000;
+  await saved;
+  expect([count("full"), count("list")]).toEqual([2, 2]);
 });

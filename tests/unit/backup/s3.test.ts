@@ -127,6 +127,8 @@ test("a server may ignore ranges, and refuse to remove what has gone", async () 
   s3.faults.delete = [(serve) => serve() && s3Error(404, "NoSuchKey")];
   await useAll(storageOf(s3.variables));
   expect(s3.requests.filter(({ kind }) => kind === "get")).toHaveLength(3);
+  s3.faults.delete = [() => s3Error(403, "AccessDenied")];
+  await expect(storageOf(s3.variables).remove("small", {})).rejects.toThrow("mocked");
 });
 
 test("the attempts are limited, and the pauses between them grow", async () => {

@@ -7,6 +7,7 @@ import {
   lastSuccessor,
   parseStoreWord,
 } from "../../../src/backup/stores.ts";
+import { KnownFiles } from "../../../src/backup/writing/known-files.ts";
 import { revision } from "../../../src/base/ids.ts";
 
 /** `2<1@30`: a full copy of store 2, the successor of 1, at revision and time 30. `+`: changes. `^`: upgraded. */
@@ -93,4 +94,19 @@ test.each([
 test("--store takes an id, or unnamed", () => {
   const words = ["00000000002A", "unnamed", "2a", "00000000002ab", ""];
   expect(words.map(parseStoreWord)).toEqual([42, 0, null, null, null]);
+});
+
+test.each([
+  ["1@10 1@11+ 1@12+", 1, 10],
+  ["1@10 1@11+ 1@12+", 0, undefined],
+  ["1@10 1@12 1@11+ 1@12+ 1@13+", 0, 13],
+  ["1@10 1@12 1@11+ 1@12+ 1@13+", 1, 11],
+  ["1@10 1@12 1@11+ 1@12+ 1@13+", 2, 13],
+  ["1@10 1@12 1@11+ 1@12+ 1@13+", 3, 13],
+  ["1@10 1@12 1@11+ 1@12+ 1@13+", 4, 12],
+])("of %s with damage in file %d, a restore reaches revision %p", (files, at, expected) => {
+  const [catalog] = catalogs(files);
+  const known = new KnownFiles(catalog!);
+  known.onDamaged(catalog!.files[at]!.name);
+  expect<unknown>(known.catalog.spans().at(-1)?.to).toBe(expected);
 });
