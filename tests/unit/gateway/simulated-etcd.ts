@@ -30,7 +30,8 @@ export async function simulatedEtcd(nodes = 1, level?: number, seed = 1) {
       result.kind === "node-response" &&
       result.response.kind === "backup" &&
       result.response.answer.kind === "pending";
-    if (isPending) await cluster.advance("200ms");
+    // The caller pauses on the simulated clock before it asks again.
+    if (isPending) void cluster.advance("1s");
     return result;
   };
   return { cluster, servers, boat, target, client, store: new EtcdStore(client, target.cluster) };
