@@ -39,7 +39,7 @@ export type {
 } from "./library/recipes/schema.ts";
 export type { Tx } from "./library/recipes/tx.ts";
 export type { Worker, WorkOptions } from "./library/recipes/worker.ts";
-export type { ClusterStatus, NodeStatus } from "./library/status.ts";
+export type { BackupStatus, ClusterStatus, NodeStatus } from "./library/status.ts";
 export type { ConnectOptions } from "./library/target.ts";
 export type { CallMessage } from "./library/tracing.ts";
 export type {

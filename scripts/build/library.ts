@@ -38,13 +38,16 @@ const adapted: Readonly<Record<string, string>> = {
 };
 
 /** The packages whose code is part of the modules. */
-const bundled = ["@noble/ciphers", "@noble/hashes", "msgpackr"];
+const bundled = ["@noble/ciphers", "@noble/hashes", "aws4fetch", "msgpackr"];
 
 /** Selects the modules for Node.js, Deno and Bun in the `imports` of package.json. */
 const conditions = ["rusty-boat-package"];
 
 /** src/embedded/start-packaged-worker.ts starts the program of an embedded node from one of these two files. */
 const workerModule = "embedded-worker.cjs";
+
+/** src/embedded/backup/load-packaged.ts loads it, for an application with the option `backup`. */
+const backupModule = "embedded-backup.cjs";
 
 /** It needs no transpiler. The hash keeps the bundle of an application from finding the file of another release. */
 const bunWorker = await bundleWorker("bun");
@@ -77,6 +80,7 @@ try {
   writeDocuments();
   write(workerModule, `module.exports = ${await workerLiteral()};\n`);
   write(bunWorkerFile, bunWorker);
+  write(backupModule, await bundleBackup());
   for (const path of Object.values(entryPoints)) await writeEntryPoint(path);
   write("launcher.js", await bundle("launcher", { target: "node" }));
   const plugins = [browserRuntime()];
@@ -110,6 +114,19 @@ function bundleWorker(target: "node" | "bun"): Promise<string> {
   });
 }
 
+async function bundleBackup(): Promise<string> {
+  const options = { target: "node", format: "cjs", banner: '"use strict";' } as const;
+  const minify = { syntax: true, identifiers: true, whitespace: true };
+  return withBuiltins(
+    await bundle("embedded/backup/node-backup", { ...options, conditions, minify }),
+  );
+}
+
+/** An application that esbuild bundles as an ES module has no `require` for the modules of Node.js. */
+function withBuiltins(code: string): string {
+  return code.replaceAll(/\brequire\(("node:[\w/]+")\)/g, "(process.getBuiltinModule?.($1) ?? $&)");
+}
+
 /** Only ASCII: with one other character, the runtime needs two bytes for each. */
 async function workerLiteral(): Promise<string> {
   const code = await bundleWorker("node");
@@ -125,16 +142,11 @@ async function writeEntryPoint(path: string): Promise<void> {
     minify: { syntax: true, identifiers: path === "testing" },
     plugins: path === "index" ? [] : [sharesIndex],
     conditions,
-    external: [`*/${workerModule}`],
+    external: [`*/${workerModule}`, `*/${backupModule}`],
     define: { bunWorkerFile: JSON.stringify(bunWorkerFile) },
   };
   const banner = `"use strict";${path === "embedded" ? folderOfModule : ""}`;
-  const code = await bundle(path, { ...options, format: "cjs", banner });
-  // An application that esbuild bundles as an ES module has no `require` for the modules of Node.js.
-  const commonJs = code.replaceAll(
-    /\brequire\(("node:[\w/]+")\)/g,
-    "(process.getBuiltinModule?.($1) ?? $&)",
-  );
+  const commonJs = withBuiltins(await bundle(path, { ...options, format: "cjs", banner }));
   write(`${path}.cjs`, commonJs);
   if (path.startsWith("adapters/")) {
     // Adapters are small and also run in browsers, so they are ES modules of their own.

@@ -36,10 +36,6 @@ export class TargetError extends OperatorError {
   }
 }
 
-/** Another URL would silently become a folder. */
-export const isTargetLocation = (text: string): boolean =>
-  /^s3:\/\/[^/]|^(?![a-z][a-z\d+]+:\/)./i.test(text) && !text.startsWith("S3:");
-
 type TargetView = {
   /** `list` returns the files of this store. */
   readonly store?: StoreId;

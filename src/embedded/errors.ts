@@ -7,7 +7,7 @@ const optionsByFlag: Readonly<Record<string, string>> = {
   ...{ data: "data", id: "id", peers: "peers", join: "join", replaces: "replaces" },
   ...{ listen: "listen", advertise: "advertise", repair: "repair", "cluster-id": "clusterId" },
   ...{ "secret-file": "secretFile", "memory-max": "memoryBytes" },
-  ...{ election: "electionMs", heartbeat: "heartbeatMs" },
+  ...{ election: "electionMs", heartbeat: "heartbeatMs", keep: "backupKeepMs" },
 };
 
 export const withOptionNames = (text: string): string =>

@@ -15,7 +15,7 @@ type Listeners = Pick<OpenOptions, "log" | "onFailure" | "signal">;
 /** `close` does not wait for the node. So `open` waits for the thread that still has its folder. */
 const stoppingThreads = new Map<string, Promise<void>>();
 
-function printProblems({ level, message }: LogEntry): void {
+export function printProblems({ level, message }: LogEntry): void {
   if (level !== "info") process.emitWarning(message, "RustyBoatWarning");
 }
 
@@ -75,10 +75,11 @@ export class NodeThread {
     return this.#failed.promise;
   }
 
-  /** A leader first hands over its leadership. Resolves when the thread has ended, and never rejects. */
-  stop(): Promise<void> {
+  /** After `lastWork`, a leader hands over its leadership. Resolves when both have ended, and never rejects. */
+  async stop(lastWork?: Promise<void>): Promise<void> {
     const { promise } = this.#exited;
     if (this.#failure === undefined) stoppingThreads.set(this.#folder, promise);
+    if (lastWork !== undefined) await lastWork;
     this.#post({ kind: "stop" });
     return promise;
   }
@@ -134,7 +135,7 @@ export class NodeThread {
   }
 }
 
-function throwIfAborted(signal: AbortSignal | undefined): void {
+export function throwIfAborted(signal: AbortSignal | undefined): void {
   if (signal?.aborted !== true) return;
   const details = { code: "aborted", applied: "no", cause: signal.reason } as const;
   throw new AbortError("open was aborted", details);

@@ -3,6 +3,7 @@
  * that the application does not load the code of a node.
  */
 import { resolve } from "node:path";
+import { isTargetLocation } from "../backup/location.ts";
 import { Boat, BoatError } from "../index.ts";
 
 /** A line of the log of an embedded node. */
@@ -36,15 +37,21 @@ export type OpenOptions = {
   readonly repair?: boolean;
   /** What the node may add to the memory of the process. The quota of the store follows from it. Default: a quarter of the container's limit, or of the machine. */
   readonly memoryBytes?: number;
+  /** A folder or `s3://BUCKET/PREFIX`, the same for all instances. It gets a full copy, and then each change within about a second. */
+  readonly backup?: string;
+  /** Removes the files of the backup that no restore to a time within this period needs. Default: all stay. */
+  readonly backupKeepMs?: number;
+  /** A store that has never had a key is restored from `backup` before `open` returns. If the target cannot be read, `open` fails. */
+  readonly restoreIfEmpty?: boolean;
   /** Interval between the heartbeats of a leader. Default: 60. */
   readonly heartbeatMs?: number;
   /** Shortest election timeout, at least ten heartbeats. Default: 600. */
   readonly electionMs?: number;
   /** Timeout of calls without the option `timeoutMs`. Default: 5000. */
   readonly timeoutMs?: number;
-  /** Ends `open` while it waits, for a join or a repair. It has no effect afterwards. */
+  /** Ends `open` while it waits, for a join, a repair or a restore. It has no effect afterwards. */
   readonly signal?: AbortSignal;
-  /** Gets the log of the node. Default: warnings and errors go to `process.emitWarning`. */
+  /** Gets the log of the node and its backup. Default: warnings and errors go to `process.emitWarning`. */
   readonly log?: (entry: LogEntry) => void;
   /** Called once if the node fails after `open`, for example because its disk is full. All calls fail with this error from then on. */
   readonly onFailure?: (error: BoatError) => void;
@@ -62,6 +69,15 @@ const ownRules = {
   signal: ["an AbortSignal", (value: unknown) => isFunction(Object(value).addEventListener)],
   log: ["a function", isFunction],
   onFailure: ["a function", isFunction],
+  backup: [
+    "a folder or s3://BUCKET/PREFIX",
+    (value: unknown) => isPath(value) && isTargetLocation(value as string),
+  ],
+  backupKeepMs: [
+    "a number of at least 1000",
+    (value: unknown) => typeof value === "number" && value >= 1000,
+  ],
+  restoreIfEmpty: ["a boolean", (value: unknown) => typeof value === "boolean"],
 } as const;
 
 const pathRules = { data: ["a path", isPath], secretFile: ["a path", isPath] } as const;
@@ -75,12 +91,16 @@ const settingNames: readonly (keyof Settings)[] = [
 /** @internal Throws a BoatError. */
 export function toSettings(options: OpenOptions, call: string): Settings {
   Boat.checkFields(options, [...settingNames, ...Object.keys(ownRules)], call, "the options");
+  const invalid = (problem: string): BoatError =>
+    new BoatError(`${call}: ${problem}`, { code: "invalid-argument", applied: "no" });
   for (const [name, [expected, isValid]] of Object.entries({ ...pathRules, ...ownRules })) {
     const value = options[name as keyof OpenOptions];
     if ((value === undefined && name !== "data") || isValid(value)) continue;
-    const details = { code: "invalid-argument", applied: "no" } as const;
-    throw new BoatError(`${call}: \`${name}\` must be ${expected}`, details);
+    throw invalid(`\`${name}\` must be ${expected}`);
   }
+  for (const name of ["restoreIfEmpty", "backupKeepMs"] as const)
+    if (options[name] && options.backup === undefined)
+      throw invalid(`\`${name}\` needs \`backup\``);
   const { data, secretFile } = options;
   return {
     ...Object.fromEntries(settingNames.map((name) => [name, toCopyable(options[name])])),

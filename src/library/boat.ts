@@ -382,7 +382,7 @@ export class Boat {
     checkOptions(options, callOptions, "status");
     const { signal, timeoutMs = this.#calls.timeoutMs } = options;
     this.#calls.checkCall(options);
-    const status = queryStatus(this.#calls.currentTarget(), timeoutMs);
+    const status = queryStatus(this.#calls.currentTarget(), timeoutMs, this.#calls.backupStatus);
     return this.#calls.machine.wait(
       signal === undefined ? status : untilAborted(status, signal, () => abortError(signal)),
     );

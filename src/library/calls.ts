@@ -95,6 +95,10 @@ export class Calls {
     void node.failed.then((failure) => this.close(failure));
   }
 
+  get backupStatus(): EmbeddedNode["backupStatus"] {
+    return this.#node?.backupStatus;
+  }
+
   /** For loops, which end without an error when the client is closed on purpose. */
   throwIfFailed(): void {
     if (this.closed.reason instanceof BoatError) throw closedError(this.closed);

@@ -6,6 +6,7 @@ import { type ClientMachine, type ClientTarget, realMachine } from "../connectio
 import { resolveCluster } from "../connection/cluster-search.ts";
 import { wellKnownKeys } from "../protocol/encryption.ts";
 import type { BoatError } from "./errors.ts";
+import type { BackupStatus } from "./status.ts";
 
 /** @internal */
 export type EmbeddedNode = {
@@ -18,6 +19,8 @@ export type EmbeddedNode = {
   readonly openSocket: ClientMachine["openSocket"] | null;
   /** Resolves if the node fails. */
   readonly failed: Promise<BoatError>;
+  /** Only with the option `backup`. */
+  readonly backupStatus?: (() => Promise<BackupStatus>) | undefined;
   /** Resolves when the node has stopped. */
   readonly stop: () => Promise<void>;
 };

@@ -15,6 +15,16 @@ export type NodeStatus = {
   readonly error: string | null;
 };
 
+/** The backup of an embedded node. */
+export type BackupStatus = {
+  /** Age of the latest moment that the target can restore. Infinite while none is known. */
+  readonly lagMs: number;
+  /** The revision of that moment. */
+  readonly revision: number;
+  /** What fails now. Only the instance whose node leads knows it. */
+  readonly error: string | null;
+};
+
 /** What `status` returns. */
 export type ClusterStatus = {
   /** The id of the leader; null if no node that answers is the leader. */
@@ -23,14 +33,21 @@ export type ClusterStatus = {
   /** Whether the cluster accepts writes. "unknown": too few nodes answer. */
   readonly quorum: "yes" | "no" | "unknown";
   readonly nodes: readonly NodeStatus[];
+  /** Only for a client that `open` has returned with the option `backup`. */
+  readonly backup?: BackupStatus;
 };
 
 /** @internal */
-export async function queryStatus(target: ClientTarget, timeoutMs: number): Promise<ClusterStatus> {
+export async function queryStatus(
+  target: ClientTarget,
+  timeoutMs: number,
+  backupStatus?: () => Promise<BackupStatus>,
+): Promise<ClusterStatus> {
   const { cluster: clusterId, keys, machine } = target;
   const nodes = target.nodes.map((node) => ({ ...node, pid: null }));
   const query = { nodes, clusterId, keys, machine };
   const status = await queryCluster(query, timeoutMs);
+  const backup = await backupStatus?.();
   return {
     leader: status.leader,
     term: status.term,
@@ -42,5 +59,6 @@ export async function queryStatus(target: ClientTarget, timeoutMs: number): Prom
       role: reported?.role ?? null,
       applied: reported?.applied ?? null,
     })),
+    ...(backup === undefined ? {} : { backup }),
   };
 }

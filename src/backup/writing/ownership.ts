@@ -70,18 +70,15 @@ export async function checkContinues(candidate: Candidate, catalog: Catalog): Pr
   const { newest, owner } = catalog;
   if (newest === undefined) return;
   const current = await source.currentRevision();
-  if (current < newest.to) throw olderStoreError(target, { saved: newest.to, current });
+  if (current < newest.to) throw new OlderStoreError(target, { saved: newest.to, current });
   if (owner.id === noStore) await compareKeys(candidate, catalog, newest);
 }
 
-export const olderStoreError = (
-  target: BackupTarget,
-  { saved, current }: { readonly saved: Revision; readonly current: Revision },
-): OperatorError =>
-  new OtherStoreError(
-    target,
-    `it has revision ${saved}, and the cluster is at revision ${current}`,
-  );
+export class OlderStoreError extends OtherStoreError {
+  constructor(target: BackupTarget, { saved, current }: Record<"saved" | "current", Revision>) {
+    super(target, `it has revision ${saved}, and the cluster is at revision ${current}`);
+  }
+}
 
 /** Keys that are compared, of each file. */
 const samplesMax = 32;

@@ -31,7 +31,7 @@ import { storeWord } from "../stores.ts";
 import { type BackupTarget, TargetError } from "../target.ts";
 import type { BackupEvent } from "./events.ts";
 import { KnownFiles } from "./known-files.ts";
-import { type Candidate, checkContinues, findOwnFiles, olderStoreError } from "./ownership.ts";
+import { type Candidate, checkContinues, findOwnFiles, OlderStoreError } from "./ownership.ts";
 
 export const backupLimits = {
   /** Interval at which the revision of the store is read. It is the precision of the times in a backup. */
@@ -240,7 +240,7 @@ export class StoreBackup {
     const times = { notBeforeMs: this.#fetchedAtMs, notAfterMs: unixMs() };
     if (current < this.#fetched) {
       await this.#confirmStore();
-      throw olderStoreError(target, { saved: this.#fetched, current });
+      throw new OlderStoreError(target, { saved: this.#fetched, current });
     }
     await this.#confirmUnnamed(target);
     while (this.#fetched < current) {

@@ -1,8 +1,9 @@
 /** `cluster backup`: writes a full copy of the keys to a folder or to S3, and with `--follow` every change. */
 import { Backup, type BackupStatus } from "../../../backup/backup.ts";
 import { formatTime } from "../../../backup/backup-file.ts";
+import { isTargetLocation } from "../../../backup/location.ts";
 import { parseStoreWord } from "../../../backup/stores.ts";
-import { BackupTarget, isTargetLocation } from "../../../backup/target.ts";
+import { BackupTarget } from "../../../backup/target.ts";
 import { type BackupEvent, formatEvent, isWarning } from "../../../backup/writing/events.ts";
 import { backupLimits } from "../../../backup/writing/store-backup.ts";
 import { type Address, formatAddress } from "../../../base/address.ts";

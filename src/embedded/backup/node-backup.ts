@@ -1,0 +1,211 @@
+/**
+ * The backup of an embedded node, in the application's thread. In a cluster, the instance whose node leads follows the changes,
+ * and each instance adds the last writes when it ends. Errors leave this module as data: the package has it apart, with its own classes.
+ */
+import { resolve } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+import { Backup, isClusterAway } from "../../backup/backup.ts";
+import { Destination, type DestinationOptions } from "../../backup/destination.ts";
+import { BackupTarget } from "../../backup/target.ts";
+import { type BackupEvent, formatEvent, isWarning } from "../../backup/writing/events.ts";
+import { OlderStoreError, OtherStoreError } from "../../backup/writing/ownership.ts";
+import { errorMessage, OperatorError } from "../../base/error.ts";
+import type { EmbeddedNode } from "../../library/embedded-node.ts";
+import type { BackupStatus } from "../../library/status.ts";
+import { describeFailure } from "../failure.ts";
+import type { Failure } from "../messages.ts";
+import type { LogEntry } from "../options.ts";
+import { OwnNode } from "./own-node.ts";
+import { restoreIfEmpty } from "./restore-if-empty.ts";
+
+const timing = {
+  /** Interval at which the node is asked whether it leads. */
+  pollMs: 500,
+  /** After an error that ends a backup. */
+  restartMs: 10_000,
+  /** An instance that does not lead warns at this lag. */
+  lagWarningMs: 60_000,
+  /** At the end: the time for a leader to answer, and the time after which no request to the target is repeated. */
+  lastReadMs: 1500,
+  lastWriteMs: 10_000,
+} as const;
+
+export type BackupSettings = {
+  readonly location: string;
+  readonly keepMs: number | null;
+  readonly restoresIfEmpty: boolean;
+  readonly signal: AbortSignal | undefined;
+  readonly log: (entry: LogEntry) => void;
+};
+
+type Run = { readonly backup: Backup; readonly stop: () => Promise<void> };
+
+export class NodeBackup {
+  readonly #node: OwnNode;
+  readonly #settings: BackupSettings;
+  readonly #target: BackupTarget;
+  readonly #stopping = new AbortController();
+  #hasNodeFailed = false;
+  #supervised = Promise.resolve();
+  #stopped: Promise<void> | null = null;
+  #run: Run | null = null;
+  /** Why the last run has ended by itself. */
+  #ended: { readonly message: string; readonly at: number } | null = null;
+
+  private constructor(node: OwnNode, settings: BackupSettings) {
+    const { location } = settings;
+    this.#node = node;
+    this.#settings = settings;
+    // The application may change its working directory.
+    this.#target = new BackupTarget(location.startsWith("s3://") ? location : resolve(location));
+  }
+
+  static async start(node: EmbeddedNode, settings: BackupSettings): Promise<NodeBackup | Failure> {
+    let backup: NodeBackup | null = null;
+    const abort = (): void => (backup === null ? undefined : backup.#stopping.abort());
+    try {
+      const started = new NodeBackup(await OwnNode.connect(node), settings);
+      backup = started;
+      void node.failed.then((failure) => {
+        started.#hasNodeFailed = true;
+        started.#stopping.abort(failure);
+      });
+      settings.signal?.throwIfAborted();
+      settings.signal?.addEventListener("abort", abort);
+      if (settings.restoresIfEmpty) await started.#restore();
+      started.#supervised = started.#supervise();
+      return started;
+    } catch (error) {
+      if (backup === null) return describeFailure(error);
+      backup.#node.client.close();
+      return describeFailure(backup.#stopping.signal.reason ?? error);
+    } finally {
+      settings.signal?.removeEventListener("abort", abort);
+    }
+  }
+
+  #restore(): Promise<void> {
+    const { signal } = this.#stopping;
+    const target = this.#target.with({ signal });
+    return restoreIfEmpty({ node: this.#node, target, signal, log: this.#settings.log });
+  }
+
+  /** An instance that does not lead knows what the leader's backup has reported to its node. */
+  async status(): Promise<BackupStatus> {
+    const own = this.#run?.backup.status();
+    const error = own?.error?.message ?? this.#ended?.message ?? null;
+    if (own !== undefined) return { lagMs: own.lagMs, revision: own.revision, error };
+    const reported = (await this.#node.status())?.backup;
+    return {
+      lagMs: reported?.ageMs ?? Number.POSITIVE_INFINITY,
+      revision: reported?.revision ?? 0,
+      error,
+    };
+  }
+
+  async #supervise(): Promise<void> {
+    const { signal } = this.#stopping;
+    const startedAt = performance.now();
+    let wasLate = false;
+    while (!signal.aborted) {
+      const status = await this.#node.status();
+      if (status?.role === "leader") {
+        const isPaused =
+          this.#ended !== null && performance.now() < this.#ended.at + timing.restartMs;
+        if (!isPaused && !signal.aborted) this.#run ??= this.#follow();
+      } else if (status !== null) {
+        await this.#run?.stop();
+        this.#ended = null;
+        const isLate =
+          (status.backup?.ageMs ?? performance.now() - startedAt) > timing.lagWarningMs;
+        if (isLate && !wasLate)
+          this.#log(
+            "warn",
+            "it is more than a minute behind; the instance whose node leads makes it",
+          );
+        wasLate = isLate;
+      }
+      await sleep(timing.pollMs, null, { signal }).catch(() => null);
+    }
+    await this.#run?.stop();
+  }
+
+  #follow(): Run {
+    const [reading, writing] = [new AbortController(), new AbortController()];
+    const backup = this.#create(
+      this.#node.access(reading.signal),
+      this.#target.with({ signal: writing.signal }),
+    );
+    const ended = backup.follow().catch((error) => {
+      this.#run = null;
+      if (reading.signal.aborted) return;
+      const message = errorMessage(error);
+      if (message !== this.#ended?.message)
+        this.#log("error", `it does not run: ${withAdvice(error)}`);
+      this.#ended = { message, at: performance.now() };
+    });
+    const stop = async (): Promise<void> => {
+      reading.abort();
+      this.#node.client.timeOutAll();
+      // The changes that it has read can be read again, unless the node has failed.
+      const timer = setTimeout(() => writing.abort(), this.#hasNodeFailed ? timing.lastWriteMs : 0);
+      await ended;
+      clearTimeout(timer);
+    };
+    return { backup, stop };
+  }
+
+  #create(access: DestinationOptions, target: BackupTarget): Backup {
+    const report = (event: BackupEvent): void => {
+      if (event.kind === "following") this.#ended = null;
+      this.#log(isWarning(event) ? "warn" : "info", formatEvent(event));
+    };
+    const { source } = new Destination("the read of the store", access);
+    return new Backup({ source, target, keepMs: this.#settings.keepMs, report });
+  }
+
+  /** Stores the last writes. It never rejects. */
+  stop(): Promise<void> {
+    this.#stopped ??= (async () => {
+      this.#stopping.abort();
+      await this.#supervised;
+      if (!this.#hasNodeFailed) {
+        await this.#catchUp().catch((error) =>
+          this.#log("error", `it may lack the last writes: ${errorMessage(error)}`),
+        );
+      }
+      this.#node.client.close();
+    })();
+    return this.#stopped;
+  }
+
+  async #catchUp(): Promise<void> {
+    const writing = new AbortController();
+    const endAt = performance.now() + timing.lastWriteMs;
+    const onRetry = ({ details }: OperatorError): void => {
+      if (performance.now() > endAt) writing.abort(new Error(details.reason));
+    };
+    const target = this.#target.with({ signal: writing.signal, onRetry });
+    try {
+      const access = { ...this.#node.access(writing.signal), timeoutMs: timing.lastReadMs };
+      await this.#create(access, target).catchUp();
+    } catch (error) {
+      if (!(error instanceof OperatorError) || !isClusterAway(error)) throw error;
+      // The other instances have ended. What a node has applied is committed, and a target that is ahead of it lacks nothing.
+      await this.#create(this.#node.access(writing.signal, "stale"), target)
+        .catchUp()
+        .catch((failure) => {
+          if (!(failure instanceof OlderStoreError)) throw failure;
+        });
+    }
+  }
+
+  #log(level: LogEntry["level"], message: string): void {
+    this.#settings.log({ level, message: `backup: ${message}` });
+  }
+}
+
+const withAdvice = (error: unknown): string =>
+  error instanceof OtherStoreError
+    ? `${error.message}; use another target, or open an empty folder with \`restoreIfEmpty\``
+    : errorMessage(error);

@@ -1,0 +1,53 @@
+/** The connection of the backup to the embedded node and its cluster. It is apart from the application's, which ends earlier. */
+import type { DestinationOptions } from "../../backup/destination.ts";
+import type { Address } from "../../base/address.ts";
+import { must } from "../../base/assert.ts";
+import { addMs } from "../../base/ids.ts";
+import { type NodeStatus, parseNodeStatus } from "../../client/cluster-status.ts";
+import type { ReadConsistency } from "../../client/request.ts";
+import { Client } from "../../connection/client.ts";
+import { Connection } from "../../connection/connection.ts";
+import { type EmbeddedNode, targetOfEmbedded } from "../../library/embedded-node.ts";
+
+const statusMs = 1000;
+
+export class OwnNode {
+  readonly client: Client;
+  readonly #address: Address;
+
+  private constructor(client: Client, address: Address) {
+    this.client = client;
+    this.#address = address;
+  }
+
+  static async connect(node: EmbeddedNode): Promise<OwnNode> {
+    const target = await targetOfEmbedded(node);
+    const own = target.nodes.find(({ id }) => id === node.nodes[0]?.id);
+    return new OwnNode(await Client.open(target), must(own, "the node has an address").address);
+  }
+
+  /** For work that ends with the reason of `signal`. */
+  access(signal: AbortSignal, consistency: ReadConsistency = "linearizable"): DestinationOptions {
+    const { client } = this;
+    const connection = new Connection({
+      get now() {
+        return client.now;
+      },
+      get levelMax() {
+        return client.levelMax;
+      },
+      submit: (request, onResult) => client.submit({ ...request, consistency }, onResult),
+    });
+    const throwIfAborted = (): void => signal.throwIfAborted();
+    return { connection, nodes: client, throwIfAborted };
+  }
+
+  /** Returns null if the node does not respond. */
+  async status(): Promise<NodeStatus | null> {
+    const deadline = addMs(this.client.now, statusMs);
+    const query = { kind: "status" } as const;
+    const result = await this.client.submitToNode({ address: this.#address, deadline, query });
+    const response = result.kind === "node-response" ? result.response : null;
+    return response?.kind === "status" ? parseNodeStatus(response.text) : null;
+  }
+}

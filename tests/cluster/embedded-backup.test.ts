@@ -1,0 +1,79 @@
+/** The backup of an embedded node in the built package, on Node.js and Bun, with a mock of S3 on loopback. */
+import { beforeAll, expect, test } from "bun:test";
+import { join } from "node:path";
+import { createApplication, packLibrary } from "../../scripts/shared/application.ts";
+import { s3Error, startS3 } from "../harness/s3-mock.ts";
+
+const root = join(import.meta.dir, "../..");
+let folder: string;
+const node = Bun.which("node");
+const runtimes = [
+  { name: "Bun", program: process.execPath },
+  { name: `Node.js${node === null ? ": skipped, it is not on the PATH" : ""}`, program: node },
+];
+
+/** Its values need an upload in parts, and a temporary file. With KILL, it ends as soon as the backup has its writes. */
+const application = `const { open } = require("rusty-boat/embedded");
+  const { DATA: data, BACKUP: backup, KILL } = process.env;
+  open({ data, backup, restoreIfEmpty: backup !== undefined, timeoutMs: 60000, log() {} }).then(async (boat) => {
+    const starts = await boat.increment("starts");
+    if (starts === 1) for (let at = 0; at < 9; at++) await boat.put("large/" + at, "x".repeat(1000000));
+    const { revision } = await boat.put("lease", "1", { ttlMs: 3600000 });
+    const isLoaded = Object.keys(require.cache).some((path) => path.includes("embedded-backup"));
+    console.log(starts, await boat.count(), isLoaded ? "loaded" : "not loaded");
+    while (KILL && (await boat.status()).backup.revision < revision);
+    if (KILL) process.kill(process.pid, "SIGKILL");
+    await boat.dispose();
+  }, (error) => console.log(error.name, error.code));`;
+
+beforeAll(async () => {
+  folder = await createApplication(await packLibrary(), { "app.cjs": application });
+});
+
+let disks = 0;
+
+/** On a new disk. The environment has nothing else, so the program finds no other endpoint. */
+async function run(program: string, variables: Record<string, string>): Promise<string> {
+  const env = { ...variables, DATA: `disk-${++disks}`, NO_COLOR: "1" };
+  const child = Bun.spawn([program, "app.cjs"], { cwd: folder, env, stderr: "pipe" });
+  return (await Promise.all([child.stdout.text(), child.stderr.text()])).join("").trim();
+}
+
+for (const { name, program } of runtimes) {
+  test.skipIf(program === null)(`an application comes back from S3 twice on ${name}`, async () => {
+    using s3 = startS3();
+    const variables = { ...s3.variables, BACKUP: "s3://bucket/app" };
+    expect(await run(program!, { ...variables, KILL: "1" })).toBe("1 11 loaded");
+    for (const kind of ["list", "get", "part"] as const)
+      s3.faults[kind] = [() => s3Error(503, "SlowDown")];
+    expect(await run(program!, variables)).toBe("2 11 loaded");
+    expect(Object.values(s3.faults).flat()).toEqual([]);
+    s3.faults.list = Array(9).fill(() => s3Error(403, "AccessDenied"));
+    expect(await run(program!, variables)).toBe("BoatError backup-target-failed");
+    s3.faults.list = [];
+    expect(await run(program!, variables)).toBe("3 11 loaded");
+  });
+
+  test.skipIf(program === null)(
+    `an application loads the code only for a backup on ${name}`,
+    async () => {
+      expect(await run(program!, {})).toBe("1 11 not loaded");
+      const variables = { BACKUP: `backup-${disks}` };
+      expect([await run(program!, variables), await run(program!, variables)]).toEqual([
+        "1 11 loaded",
+        "2 11 loaded",
+      ]);
+    },
+  );
+}
+
+test("only the module of the backup has its code, also in the source", async () => {
+  for (const file of ["embedded.cjs", "index.cjs", "embedded-worker.cjs"])
+    expect(await Bun.file(join(folder, "node_modules/rusty-boat", file)).text()).not.toMatch(
+      /AWS4-HMAC|RUSTBACK/,
+    );
+  const program = `await (await require("${root}/src/embedded.ts").open({ data: "source" })).dispose();
+    console.log(Object.keys(require.cache).filter((path) => /src.backup|aws4/.test(path)).map((path) => path.split("/").at(-1)).join());`;
+  const { stdout } = Bun.spawnSync([process.execPath, "-e", program], { cwd: folder });
+  expect(stdout.toString()).toBe("location.ts\n");
+});
