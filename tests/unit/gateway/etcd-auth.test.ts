@@ -444,6 +444,29 @@ test("a token needs the operator key of its cluster, and ends an hour after its 
   expect(one.verify(token)).toBeNull();
 });
 
+test.each([1, -1])(
+  "a token in constant use ends when its secret is replaced (the clock runs at %d)",
+  (speed) => {
+    let [now, keys] = [1e6, wellKnownKeys];
+    const tokens = new Tokens({ of: (role) => keys.of(role) }, () => now);
+    const token = tokens.issue("/stamp/alice");
+    const useForAWhile = () =>
+      Array.from({ length: 4 }, () => {
+        now += (speed * tokenLimits.verifiedMs) / 4;
+        return tokens.verify(token);
+      }).at(-1);
+    expect(tokens.verify(token)).toBe("/stamp/alice");
+    const newKeys = keysOf({ kind: "peer", bytes: encodeUtf8("x".repeat(32)) });
+    keys = { of: (role) => [...newKeys.of(role), ...wellKnownKeys.of(role)] };
+    expect(useForAWhile()).toBe("/stamp/alice");
+    const newToken = tokens.issue("/stamp/bob");
+    keys = newKeys;
+    expect(useForAWhile()).toBeNull();
+    expect(useForAWhile()).toBeNull();
+    expect(tokens.verify(newToken)).toBe("/stamp/bob");
+  },
+);
+
 test("only a certificate that the server has verified names a user", () => {
   const getPeerCertificate = () => ({ subject: { CN: "root" } });
   const names = [true, false].map((authorized) =>

@@ -1,0 +1,111 @@
+/** Finds the tables and counters that an idle server never empties. A new field is checked unless it is listed here. */
+import type { World } from "../../../src/simulator/world.ts";
+import { fieldsOf } from "./private-fields.ts";
+
+const names = (...lines: string[]): ReadonlySet<string> => new Set(lines.join(" ").split(" "));
+
+/** Classes and fields that are not searched. */
+const skipped = names(
+  // The simulator, and settings.
+  "SimClock SimCluster SimDisk SimNetwork LocalClock Schema #settings #options settings limits",
+  // The data, which the model checks.
+  "StoreMachine KeyTable Log JournalState Membership AppendCache PackedEntries",
+  // Statistics and estimates.
+  "Counters DurationCounter RecentEvents LinkMonitor BurstSize PathMtu ShrinkDetector LogThrottle",
+  "FactKeeper Replica.#facts ActivityRecorder",
+  // Descriptions of the cluster, of snapshots and of the network.
+  "Peers.#configured Replica.#transportConfiguration SnapshotManager.#currentFile SnapshotSender.source Streams.#host",
+);
+
+/** Fields that may stay filled. Their contents are searched. */
+const lasting = names(
+  // One entry for each peer or client.
+  "AddressMap.#byHost AddressMap.#byHost[] LevelKeeper.#peers PeerAddresses.#members PeerAddresses.#sources PeerAddresses.#sources[]",
+  "Peers.#reported PeerAddresses.#reported Peers.#confirmedBy Peers.#incarnations Peers.#members Replica.state.role.followers Replica.state.role.votes",
+  "SecureChannels.#channels SecureChannels.#channelCount",
+  // A server that was removed or stays cut off never answers. What waits for it is bounded.
+  "AddressMap.#byHost[][].waiting SecureChannels.#channels[].link.waiting SecureChannels.#pendingHandshakes",
+  "SnapshotSenderPool.#senders SnapshotSender.#chunks SnapshotSender.#chunkBytes",
+  "Replica.state.role.followers[].inflight Replica.state.role.followers[].inflightBytes Replica.state.role.followers[].inflight[].bytes",
+  // The writes of a deposed leader wait until the log has an entry at their index.
+  "PendingWrites.#writeBytes PendingWrites.#writeCount PendingWrites.#writeIndexes PendingWrites.#writeIndexes[]",
+  "SequentialMap.#size SequentialMap.#values[].bytes",
+  // Watches are still open.
+  "FilterIndex.#byKey FilterIndex.#byKey[] FilterIndex.#byPrefix FilterIndex.#byPrefix[] FilterIndex.#lengths",
+  "Watcher.filters WatcherGroup.#watchers WatcherScans.#current WatcherScans.#filterCount",
+  // Of a bounded size, or files.
+  "SecureChannels.#cookieKeys StreamReceiver.#ranges SequentialMap.#values Journal.#closedSegments",
+  // Ranges that have arrived after all are dropped when the stream next sends.
+  "StreamSender.#lost",
+  // Totals.
+  "CongestionControl.#deliveredBytes CongestionControl.#limitedUntilBytes CongestionControl.#round.startBytes",
+  "IdentityHandshake.#requestCount Journal.#durableJournalEnd.bytes Journal.#openCount Journal.#recordedCount",
+  "SecureChannels.#channels[].link.channel.sentCount SecureChannels.#channels[].sentCount Watcher.#sentCount",
+  // Sizes.
+  "CongestionControl.#initialWindowBytes RepairServer.#chunkBytes RepairServer.#datagramBytes SnapshotManager.#writtenStateBytes",
+  "Routes.#toFirstRelease.windowBytes Routes.#withoutChannel.windowBytes Stream.windowBytes",
+  "StreamReceiver.currentBytes StreamSender.#baseDatagramBytes",
+);
+
+const counterName = /(?:Bytes|Count)$|^#?(?:bytes|count|size)$/;
+
+/** The names of the filled fields, for each instance of a class that a server refers to. */
+type Filled = Map<object, Set<string>>;
+
+function filledFields(world: World): Filled {
+  const filled: Filled = new Map();
+  const visited = new Set<object>();
+  const note = (owner: object, path: string): void => {
+    if (!lasting.has(path)) filled.set(owner, (filled.get(owner) ?? new Set<string>()).add(path));
+  };
+  const visit = (value: unknown, owner: object, path: string): void => {
+    if (typeof value !== "object" || value === null || ArrayBuffer.isView(value)) return;
+    if (visited.has(value) || skipped.has(path)) return;
+    visited.add(value);
+    if (Array.isArray(value) || value instanceof Map || value instanceof Set) {
+      const elements = [...value.values()];
+      if (elements.length > 0) note(owner, path);
+      for (const element of elements) visit(element, owner, `${path}[]`);
+      return;
+    }
+    const type = value.constructor?.name ?? "Object";
+    if (skipped.has(type)) return;
+    const [holder, prefix] = type === "Object" ? [owner, path] : [value, type];
+    if (!filled.has(holder)) filled.set(holder, new Set());
+    for (const [name, field] of fieldsOf(value)) {
+      if (typeof field === "number" && field !== 0 && counterName.test(name))
+        note(holder, `${prefix}.${name}`);
+      else if (!skipped.has(name)) visit(field, holder, `${prefix}.${name}`);
+    }
+  };
+  // A server that was removed or stays cut off campaigns forever, and asks for a read index as long as it has a watcher.
+  for (const server of world.servers.filter(
+    ({ replica }) => !replica?.state.role.kind.endsWith("candidate"),
+  ))
+    visit(new Map(fieldsOf(server)).get("#running"), server, "SimServer.#running");
+  return filled;
+}
+
+const waitMsMax = 120_000;
+
+/** Heartbeats and watches continue, so a field counts only if it is filled at every look. `world` is from `importWithFields`. */
+export function findLeftovers(world: World): readonly string[] {
+  const suspects = new Map([...filledFields(world)].filter(([, paths]) => paths.size > 0));
+  for (
+    let ms = 1, waitedMs = 0;
+    suspects.size > 0 && waitedMs < waitMsMax;
+    ms = Math.ceil(ms * 1.2)
+  ) {
+    world.cluster.clock.advance(ms);
+    waitedMs += ms;
+    const filled = filledFields(world);
+    for (const [owner, paths] of suspects) {
+      // A stream that holds bytes is closed after some seconds of silence, which would hide that it never freed them.
+      if (!filled.has(owner) && owner.constructor.name === "StreamReceiver") continue;
+      const left = paths.intersection(filled.get(owner) ?? new Set());
+      if (left.size === 0) suspects.delete(owner);
+      else suspects.set(owner, left);
+    }
+  }
+  return [...new Set([...suspects.values()].flatMap((paths) => [...paths]))].sort();
+}

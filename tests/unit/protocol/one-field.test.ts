@@ -1,0 +1,98 @@
+/** Two values that differ in only one field. Independent random values differ in many, and hide a field that is ignored. */
+import { expect, test } from "bun:test";
+import { compareKeys } from "../../../src/backup/difference.ts";
+import { type Random, seededRandom } from "../../../src/base/random.ts";
+import { packValue, unpackValue } from "../../../src/protocol/messagepack.ts";
+import type { AnySchema, Schema } from "../../../src/protocol/schema.ts";
+import type { KeyVersion } from "../../../src/store/operations/command.ts";
+import {
+  keyVersion,
+  operationSchema,
+  replySchema,
+} from "../../../src/store/operations/encoding.ts";
+import { generateField } from "../../fuzz/fields.ts";
+import { schemasByKind } from "../../fuzz/targets/messages.ts";
+
+/** Our MessagePack has no negative zero. */
+function generate(random: Random, schema: AnySchema): unknown {
+  const field = generateField(random, schema);
+  return field === undefined ? undefined : unpackValue(packValue(field));
+}
+
+/** Yields copies of `field` in which one member, at any depth, is drawn again, each with the path of that member. */
+function* variations(
+  random: Random,
+  schema: AnySchema,
+  field: unknown,
+  path = "",
+): Generator<[path: string, field: unknown]> {
+  const { form } = schema;
+  yield [path, generate(random, schema)];
+  if (!Array.isArray(field)) return;
+  if ("inner" in form) return yield* variations(random, form.inner(), field, path);
+  const members: (readonly [string, AnySchema] | null)[] = [];
+  if (form.kind === "array") members.push(...field.map(() => ["[]", form.element] as const));
+  if (form.kind === "variants") {
+    const variant = form.variants.find(({ code }) => code === undefined || code === field[0])!;
+    members.push(...(variant.code === undefined ? [] : [null]), ...variant.members);
+  }
+  for (const [at, member] of members.entries()) {
+    if (member === null || at > field.length) continue;
+    for (const [where, other] of variations(random, member[1], field[at], `${path}.${member[0]}`))
+      yield [where, field.toSpliced(at, 1, ...(other === undefined ? [] : [other]))];
+  }
+}
+
+/** Only pairs that the schema accepts. */
+function* pairsOf<Value>(schema: Schema<Value>, count: number) {
+  const random = seededRandom(1);
+  for (let left = count; left > 0; left--) {
+    const field = generate(random, schema);
+    const one = schema.fromField(field);
+    if (one === undefined) continue;
+    for (const [path, otherField] of variations(random, schema, field)) {
+      const other = schema.fromField(otherField);
+      if (other !== undefined && !Bun.deepEquals(field, otherField)) yield { path, one, other };
+    }
+  }
+}
+
+const schemas = {
+  ...schemasByKind,
+  key: keyVersion,
+  operation: operationSchema,
+  reply: replySchema,
+};
+
+test.each(Object.keys(schemas))("the encoding of %s keeps each field", (name) => {
+  const schema = schemas[name];
+  let count = 0;
+  for (const { path, one, other } of pairsOf(schema, 150)) {
+    count += 1;
+    expect(Bun.deepEquals(one, other), `the values are equal in spite of ${path}`).toBe(false);
+    expect(Bun.deepEquals(schema.decode(schema.encode(other)), other), `${path} is lost`).toBe(
+      true,
+    );
+  }
+  expect(count).toBeGreaterThan(20);
+});
+
+test("a restore changes a key that differs only in its value or its lease, and no other one", async () => {
+  const found: Record<string, Set<string>> = {};
+  for (const { path, one, other } of pairsOf<KeyVersion>(keyVersion, 300)) {
+    if (path === "" || one.value === null || other.value === null) continue;
+    const groups = await Array.fromAsync(compareKeys([[one]], [{ items: [other] }]));
+    const kinds = groups.flat().map(({ kind }) => kind);
+    found[path] = (found[path] ?? new Set()).add(kinds.sort().join(" "));
+  }
+  const [changed, unchanged] = [new Set(["changed"]), new Set(["unchanged"])];
+  expect(found).toEqual({
+    ".key": new Set(["added deleted"]),
+    ".value": changed,
+    ".lease": changed,
+    ".revision": unchanged,
+    ".created": unchanged,
+    ".version": unchanged,
+    ".leaseTag": unchanged,
+  });
+});
