@@ -65,6 +65,6 @@ export type { DeleteOptions, IncrementOptions, PutOptions } from "./library/writ
  */
 export async function connect(options: ConnectOptions | string = {}): Promise<Boat> {
   if (typeof options === "string") return connect({ nodes: options });
-  const { target, hint, findAgain } = await findTarget(options);
-  return Boat.open(target, options.timeoutMs, hint, findAgain);
+  const { target, hint } = await findTarget(options);
+  return Boat.open(target, options.timeoutMs, hint);
 }

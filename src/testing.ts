@@ -151,6 +151,12 @@ export class TestCluster {
     this.#time.start();
   }
 
+  /** @internal Replaces the cluster by a new, empty one at the same addresses. */
+  reinstall(): void {
+    this.#cluster.reinstall();
+    this.#time.start();
+  }
+
   /**
    * Cuts the connections between the groups, until `heal`. Nodes and clients in no group reach all others.
    *

@@ -12,7 +12,7 @@
 import type { Address } from "../base/address.ts";
 import { must, unreachable } from "../base/assert.ts";
 import { exponentialBackoff } from "../base/duration.ts";
-import { addMs, type Millis, millis, minTime, noDeadline } from "../base/ids.ts";
+import { addMs, type Millis, millis, minTime, noDeadline, noStore } from "../base/ids.ts";
 import type { Random } from "../base/random.ts";
 import { firstLevel } from "../machine/feature-level.ts";
 import type { DatagramToSend, ReceivedDatagram } from "../protocol/datagram.ts";
@@ -30,6 +30,7 @@ import type {
 } from "../store/operations/messages.ts";
 import { isEtcdCaller } from "../store/operations/rights.ts";
 import { validateOperation } from "../store/operations/validation.ts";
+import { type KnownStore, type NodeStore, refersToStore, StoreTracker } from "./known-store.ts";
 import {
   isSuspect,
   LeaderFinder,
@@ -68,6 +69,7 @@ import {
   type ClientTransportOptions,
   membersRequestId,
   type ServerMessage,
+  storeTagIn,
 } from "./transport.ts";
 import { Watches } from "./watches/watches.ts";
 
@@ -78,6 +80,8 @@ type ClientCoreOptions = ClientTransportOptions & {
   readonly sessionWindow?: number;
   /** If a session has been idle for this time, new writes register another one. Tests use a shorter time. */
   readonly sessionIdleMsMax?: number;
+  /** Whether the client may change to this cluster, when it has taken over the addresses. Default: never. */
+  readonly mayFollow?: ((cluster: number) => boolean) | undefined;
 };
 
 type ClientOutput = {
@@ -98,6 +102,9 @@ type SendBatch = {
 };
 
 type Replied = Extract<RequestOutcome, { kind: "replied" | "stale-read" }>;
+
+/** As many as a node has in flight for a subscription. It repeats the others. */
+const heldMessagesMax = 64;
 
 export class ClientCore {
   /** After a call of it, call drainOutput(). Its updates are ready after that. */
@@ -128,6 +135,12 @@ export class ClientCore {
   #resumeAt: Millis = noDeadline;
   /** Reads whose last attempt was a request for the node's status. */
   readonly #waitingForLevel = new Set<PendingRequest>();
+  readonly #stores = new StoreTracker();
+  readonly #mayFollow: ClientCoreOptions["mayFollow"];
+  /** Messages of watches that wait until their node has said which store it has. */
+  readonly #held = new WeakMap<NodeStore, ServerMessage[]>();
+  /** Since when only nodes of other clusters have responded. */
+  #otherClusterSince: Millis | null = null;
 
   constructor(options: ClientCoreOptions, now: Millis) {
     this.#nodes = new Nodes(options.nodes);
@@ -136,10 +149,12 @@ export class ClientCore {
     this.#requests = new PendingRequests(options.random);
     this.#transport = new ClientTransport(options, this.#nodes);
     this.#random = options.random;
+    this.#mayFollow = options.mayFollow;
     this.watches = new Watches({
       nodes: this.#nodes,
       leaderFinder: this.#leaderFinder,
       transport: this.#transport,
+      stores: this.#stores,
       random: options.random,
     });
     this.#sessionLimits = {
@@ -155,9 +170,9 @@ export class ClientCore {
    */
   submit(request: Request, now: Millis): RequestHandle {
     this.#advanceTo(now);
-    const { operation, deadline, retryOf, onBehalfOf } = request;
+    const { operation, deadline, retryOf, onBehalfOf, pin } = request;
     const pending = this.#requests.add(
-      { spec: specOf(request), deadline, retryOf, onBehalfOf },
+      { spec: specOf(request), deadline, retryOf, onBehalfOf, pin, store: this.#stores.current },
       this.#now,
     );
     const problem = validateOperation(operation);
@@ -175,9 +190,74 @@ export class ClientCore {
   receive(datagram: ReceivedDatagram, now: Millis): void {
     this.#advanceTo(now);
     const received = this.#transport.receive(datagram, this.#now);
-    if (received !== null) return this.#onMessage(received.node, received.message);
-    const cluster = this.#nodes.findByAddress(datagram.from)?.otherCluster ?? null;
-    if (cluster !== null) this.watches.onOtherCluster(cluster, this.#now);
+    if (received === null) return;
+    const { node, message } = received;
+    if (message.kind === "other-cluster") return this.#onOtherCluster(message);
+    this.#otherClusterSince = null;
+    const store = this.#stores.onDatagram(datagram.sender, storeTagIn(message), this.#now);
+    this.#onMessage(node, store, message);
+  }
+
+  /** null until a node has said which store it has. */
+  get store(): KnownStore | null {
+    return this.#stores.current;
+  }
+
+  /** One stray node must not take the client away from its cluster, so the others get time to respond. */
+  #onOtherCluster({ cluster, parent }: Extract<ServerMessage, { kind: "other-cluster" }>): void {
+    if (this.#otherClusterSince === null) this.#askAllNodes();
+    this.#otherClusterSince ??= this.#now;
+    const isSuccessor = parent !== noStore && parent === this.#stores.current?.id;
+    const waitMs = isSuccessor ? clientTiming.succeededMs : clientTiming.replacedMs;
+    if (this.#now < addMs(this.#otherClusterSince, waitMs)) return;
+    this.watches.endAll({ kind: "other-cluster", cluster });
+    const kinds = this.#nodes.reports(this.#now).map(({ reachability }) => reachability.kind);
+    const gone = kinds.filter((kind) => kind === "other-cluster" || kind === "refused");
+    const hasTakenOver = isSuccessor || 2 * gone.length > kinds.length;
+    if (!hasTakenOver || this.#mayFollow?.(cluster) !== true) return;
+    this.#otherClusterSince = null;
+    this.#transport.changeCluster(cluster);
+    this.#replaceStore(null);
+    this.#askAllNodes();
+  }
+
+  #askAllNodes(): void {
+    for (const node of this.#nodes.all) this.#transport.requestMembers(node);
+  }
+
+  /** A node lags, or has another store. The reply to a linearizable read tells which. */
+  #checkStore(): void {
+    this.#waitForInternal("probe", { deadline: addMs(this.#now, clientTiming.replacedMs) });
+  }
+
+  #replaceStore(by: NodeStore | null): void {
+    const wasUnnamed = this.#stores.current?.id === noStore;
+    this.#stores.replace(by);
+    this.#session = null;
+    this.#nodes.levelMax = Number.POSITIVE_INFINITY;
+    this.watches.onStoreReplaced();
+    // Otherwise the new store knows none of the sessions, and says so.
+    if (!wasUnnamed || (this.#stores.current?.id ?? noStore) !== noStore) return;
+    for (const pending of this.#requests.active) {
+      if (pending.requestId === null) continue;
+      if (!isWrite(pending.spec) || !hasUnknownOutcome(pending)) this.#restart(pending);
+      else {
+        // In the new store, the id can be that of another client's request.
+        pending.requestId = null;
+        this.#completeUnknown(pending, "store-replaced");
+      }
+    }
+  }
+
+  /** Rejects a request that has had no effect, and that belongs to an earlier store. Returns whether it did. */
+  #rejectIfOutdated(pending: PendingRequest): boolean {
+    const { pin, store, spec, requestId } = pending;
+    const isOutdated =
+      pin?.store?.isReplaced === true ||
+      (store?.isReplaced === true && "operation" in spec && refersToStore(spec.operation));
+    if (!isOutdated || requestId !== null) return false;
+    this.#reject(pending, { kind: "store-replaced" });
+    return true;
   }
 
   /**
@@ -287,7 +367,7 @@ export class ClientCore {
     const blocked: PendingRequest[] = [];
     // #nextNode can append an internal request to `queue`. This loop then sends that request too.
     for (const pending of queue) {
-      if (pending.state !== "queued") continue;
+      if (pending.state !== "queued" || this.#rejectIfOutdated(pending)) continue;
       const node = this.#nextNode(pending, batch);
       if (node === null) blocked.push(pending);
       else this.#send(node, pending, batch);
@@ -334,6 +414,7 @@ export class ClientCore {
     if (pending.requestId === null) {
       const session = must(this.#session, "an open session exists");
       pending.session = session;
+      pending.store = this.#stores.current;
       pending.requestId = { session: session.id, sequence: session.nextSequence(this.#now) };
     }
     pending.body ??= bodyOf(pending, this.#random);
@@ -363,7 +444,10 @@ export class ClientCore {
   }
 
   /** Starts the internal request unless it is already pending. Always returns false, as the result of #prepareCommand. */
-  #waitForInternal(kind: "register" | "probe", { deadline }: PendingRequest): false {
+  #waitForInternal(
+    kind: "register" | "probe",
+    { deadline }: Pick<PendingRequest, "deadline">,
+  ): false {
     const spec = { kind };
     this.#internal[kind] ??= this.#requests.add({ spec, deadline, retryOf: null }, this.#now);
     return false;
@@ -395,6 +479,7 @@ export class ClientCore {
       node,
       sentAt: this.#now,
       epoch,
+      store: this.#stores.current,
       mayArriveTwice,
     });
     if (spec.kind === "node-query") this.#transport.sendNodeQuery(node, id, spec.query);
@@ -413,16 +498,17 @@ export class ClientCore {
     else requests.push(request);
   }
 
-  #onMessage(node: Node, message: ServerMessage): void {
+  #onMessage(node: Node, store: NodeStore, message: ServerMessage): void {
     switch (message.kind) {
       case "responses":
-        for (const response of message.responses) this.#onResponse(node, response);
+        for (const response of message.responses) this.#onResponse(node, store, response);
         return;
       case "node-response":
         this.#onNodeResponse(message.id, message.response);
         for (const pending of this.#waitingForLevel)
           if (pending.state === "waiting") this.#requests.enqueue(pending);
         this.#waitingForLevel.clear();
+        if (message.response.kind === "status") this.#onStoreReported(node, store);
         return this.watches.onMessage(node, message, this.#now);
       case "chunk":
         node.lastChunkAt = this.#now;
@@ -430,12 +516,30 @@ export class ClientCore {
       case "watch-events":
       case "watch-part":
       case "watch-end":
-        return this.watches.onMessage(node, message, this.#now);
+        return this.#onWatchMessage(node, store, message);
+      case "other-cluster":
       case "dropped":
         return;
       default:
         return unreachable(message);
     }
+  }
+
+  #onStoreReported(node: Node, store: NodeStore): void {
+    const held = this.#held.get(store) ?? [];
+    this.#held.delete(store);
+    if (!this.#stores.isCurrent(store)) return this.#checkStore();
+    for (const message of held) this.#onWatchMessage(node, store, message);
+  }
+
+  /** These messages have no tag. A node's store changes only with its data folder, or by a restore, which ends its watchers. */
+  #onWatchMessage(node: Node, store: NodeStore, message: ServerMessage): void {
+    if (this.#stores.isCurrent(store)) {
+      if (message.kind === "watch-events") this.#stores.onRevision(message.batch.current);
+      return this.watches.onMessage(node, message, this.#now);
+    }
+    this.#held.set(store, [...(this.#held.get(store) ?? []), message].slice(0, heldMessagesMax));
+    this.#transport.requestMembers(node);
   }
 
   #onNodeResponse(attemptId: number, response: NodeResponse): void {
@@ -444,7 +548,7 @@ export class ClientCore {
     this.#requests.complete(pending, { kind: "node-response", response });
   }
 
-  #onResponse(node: Node, { id, outcome }: ClientResponse): void {
+  #onResponse(node: Node, store: NodeStore, { id, outcome }: ClientResponse): void {
     if (id === membersRequestId && outcome.kind === "denied") {
       for (const pending of this.#waitingForLevel)
         if (pending.state !== "completed") this.#reject(pending, outcome);
@@ -454,6 +558,10 @@ export class ClientCore {
     if (attempt === null) return;
     if (outcome.kind === "replied" || outcome.kind === "stale-read") {
       this.#rtt.addSample(this.#now - attempt.sentAt);
+      if (!this.#stores.isCurrent(store) && !this.#onOtherStore(attempt, store, outcome)) return;
+      const { reply } = outcome;
+      if ("revision" in reply && reply.kind !== "revision-unavailable" && store.tag?.id === noStore)
+        this.#stores.onRevision(reply.revision);
       return this.#onReply(attempt, outcome);
     }
     const { pending, epoch } = attempt;
@@ -487,6 +595,28 @@ export class ClientCore {
       default:
         return unreachable(outcome);
     }
+  }
+
+  /** The node that replies does not have the current store. Returns whether the reply counts. */
+  #onOtherStore(attempt: Attempt, store: NodeStore, { reply }: Replied): boolean {
+    const { pending, node } = attempt;
+    const { spec } = pending;
+    const isStale = spec.kind === "read" && spec.consistency === "stale";
+    const isLate = attempt.store !== this.#stores.current;
+    // Two stores without an id give out the same session ids.
+    const mayBeForeign = pending.store?.id === noStore && store.tag?.id === noStore;
+    const isOwnReply = spec.kind === "command" && !mayBeForeign;
+    if (isWrite(spec) && (mayBeForeign || reply.kind !== "session-unknown"))
+      pending.mayHaveApplied = true;
+    if (!isStale && !isLate && this.#stores.isOtherStore(store, this.#now)) {
+      this.#replaceStore(store);
+      return spec.kind !== "command" || isOwnReply;
+    }
+    if (isLate && isOwnReply) return true;
+    if (store.isInDoubt) this.#askAllNodes();
+    if (isStale) this.#checkStore();
+    if (pending.state === "waiting") this.#tryAnotherNode(node, pending);
+    return false;
   }
 
   /** The node cannot serve the read now, because it knows no leader or is overloaded. */
@@ -612,6 +742,8 @@ export class ClientCore {
         return this.#onCommandReply(attempt, outcome);
       case "read":
         if (outcome.reply.kind === "denied") return this.#reject(pending, outcome.reply);
+        if (this.#rejectIfOutdated(pending)) return;
+        pending.store = this.#stores.current;
         return this.#completeWithReply(pending, outcome);
       case "probe":
       case "node-query":
@@ -628,7 +760,13 @@ export class ClientCore {
       this.#session = null;
     // If the request got a new request id after this attempt was sent, the reply belongs to the old one.
     if (requestId !== pending.requestId) return;
-    if (reply.kind === "session-unknown") this.#onReplyLost(pending, "session-expired");
+    const isReplaced = pending.session !== null && pending.store?.isReplaced === true;
+    if (reply.kind === "session-unknown" && isReplaced) {
+      // The new store has applied nothing of this session, and the earlier one can have got only other copies.
+      if (hasUnknownOutcome(pending) || attempt.mayArriveTwice)
+        this.#onReplyLost(pending, "store-replaced");
+      else this.#restart(pending);
+    } else if (reply.kind === "session-unknown") this.#onReplyLost(pending, "session-expired");
     else if (reply.kind === "already-acknowledged") this.#onReplyLost(pending, "reply-deleted");
     else if (reply.kind === "window-exceeded") {
       // The sequence number is beyond the session window. This happens only with `retryOf`. The request is repeated
@@ -650,7 +788,7 @@ export class ClientCore {
    * or an earlier attempt, so its outcome is unknown. A read that went through the log had no effect, and continues
    * with a new request id.
    */
-  #onReplyLost(pending: PendingRequest, reason: "session-expired" | "reply-deleted"): void {
+  #onReplyLost(pending: PendingRequest, reason: Exclude<UnknownReason, "deadline">): void {
     if (isWrite(pending.spec)) return this.#completeUnknown(pending, reason);
     this.#restart(pending);
   }
@@ -738,7 +876,8 @@ export class ClientCore {
 
   #completeWithReply(pending: PendingRequest, outcome: Replied): void {
     acknowledgeSequence(pending);
-    const { session, requestId, spec } = pending;
+    const { session, requestId, spec, pin } = pending;
+    if (pin !== undefined) pin.store ??= pending.store ?? undefined;
     // A `retryOf` request has resolved an unknown write of our own session, so that write no longer blocks the session
     // window.
     if (session === null && requestId !== null && this.#session?.id === requestId.session) {

@@ -76,6 +76,12 @@ export const errorTable = {
     exitCode: notApplied,
     advice: "when all nodes run the new release, run `rusty-boat cluster upgrade`",
   },
+  "store-replaced": {
+    library: "replaced",
+    commandLine: "store-replaced",
+    exitCode: negative,
+    advice: "read the current values, and begin again",
+  },
   "outcome-unknown": {
     library: "outcome-unknown",
     commandLine: "outcome-unknown",
@@ -139,6 +145,8 @@ export function classifyResult(result: FailedResult, operation?: Operation): Req
         reason.kind,
         `the request needs feature level ${reason.level}, and the cluster has a lower one`,
       );
+    case "store-replaced":
+      return refusal(reason.kind, `${storeReplaced}; the request belongs to the earlier one`);
     case "denied":
       return refusal(reason.kind, explainDenial(reason.denial));
     case "refused":
@@ -167,6 +175,9 @@ export function classifyResult(result: FailedResult, operation?: Operation): Req
       return unreachable(reason);
   }
 }
+
+const storeReplaced =
+  "the nodes have another store now, after a new installation, a restore or a recovery";
 
 type ListedKind = RequestFailure["kind"] & keyof typeof errorTable;
 
@@ -225,6 +236,10 @@ function classifyUnknown({
     const text = `${explainDenial(denial)}; an earlier attempt may have been applied`;
     return { ...refusal("outcome-expired", text), applied: "unknown" };
   }
+  if (reason === "store-replaced") {
+    const text = `${storeReplaced}; the earlier one may have applied the request`;
+    return { ...refusal("outcome-expired", text), applied: "unknown" };
+  }
   const failure =
     reason === "deadline"
       ? timeout("outcome-unknown", formatNodeReports(nodes))
@@ -238,7 +253,7 @@ function explainLostReply(
 ): string {
   const id = requestId === null ? "?" : formatRequestId(requestId);
   return reason === "session-expired"
-    ? `the session of request ${id} does not exist or has expired; an earlier attempt may have been applied`
+    ? `the session of request ${id} does not exist or has expired, or is of another store; an earlier attempt may have been applied`
     : `the cluster no longer has the reply to request ${id}: the client has received it, or newer replies needed the space`;
 }
 

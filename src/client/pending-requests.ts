@@ -18,6 +18,7 @@ import {
 import { encodeCommand } from "../store/operations/encoding.ts";
 import type { OutgoingRequest } from "../store/operations/messages.ts";
 import { isPlainPut } from "../store/plain-put.ts";
+import type { KnownStore, StorePin } from "./known-store.ts";
 import type { Node } from "./nodes.ts";
 import type {
   CompletedRequest,
@@ -53,6 +54,8 @@ export type Attempt = {
   readonly sentAt: Millis;
   /** `LeaderFinder.epoch` when the attempt was sent. */
   readonly epoch: number;
+  /** The store that the client knew then. */
+  readonly store: KnownStore | null;
   /** The node can receive this one attempt twice (`Route.keepsOrder`). */
   readonly mayArriveTwice: boolean;
   /**
@@ -67,6 +70,9 @@ export type PendingRequest = {
   /** A refused write that may have been applied becomes a no-op, see ClientCore.#cancelRefused(). */
   spec: RequestSpec;
   readonly onBehalfOf: string | undefined;
+  readonly pin: StorePin | undefined;
+  /** The store that the client knew when the request was submitted; later, that of its session. */
+  store: KnownStore | null;
   readonly submittedAt: Millis;
   deadline: Millis;
   /** Set when a new write is first sent. Null for a retry by request id (`retryOf`): its session may belong to another client. */
@@ -102,6 +108,8 @@ type NewRequest = Pick<PendingRequest, "spec" | "deadline"> & {
   /** Id of an earlier write that this request retries; null for a new request. */
   readonly retryOf: RequestId | null;
   readonly onBehalfOf?: string | undefined;
+  readonly pin?: StorePin | undefined;
+  readonly store?: KnownStore | null;
 };
 
 const noAttempts: readonly Attempt[] = [];
@@ -132,11 +140,16 @@ export class PendingRequests {
     this.#nextAttemptId = random.below(firstAttemptIdMax) + 1;
   }
 
-  add({ spec, deadline, retryOf, onBehalfOf }: NewRequest, now: Millis): PendingRequest {
+  add(
+    { spec, deadline, retryOf, onBehalfOf, pin, store = null }: NewRequest,
+    now: Millis,
+  ): PendingRequest {
     const pending: PendingRequest = {
       handle: this.#nextHandle++,
       spec,
       onBehalfOf,
+      pin,
+      store,
       submittedAt: now,
       deadline,
       session: null,
@@ -187,7 +200,7 @@ export class PendingRequests {
 
   addAttempt(
     pending: PendingRequest,
-    options: Pick<Attempt, "node" | "sentAt" | "epoch" | "mayArriveTwice">,
+    options: Pick<Attempt, "node" | "sentAt" | "epoch" | "store" | "mayArriveTwice">,
   ): Attempt {
     const { node, sentAt, epoch, mayArriveTwice } = options;
     const { requestId } = pending;
@@ -197,6 +210,7 @@ export class PendingRequests {
       node,
       sentAt,
       epoch,
+      store: options.store,
       mayArriveTwice,
       requestId,
     };

@@ -21,6 +21,7 @@ import type { RequestRefusalReason } from "../protocol/requests.ts";
 import type { Operation, Reply } from "../store/operations/command.ts";
 import type { Denial } from "../store/operations/denial.ts";
 import type { InvalidOperationReason } from "../store/operations/validation.ts";
+import type { StorePin } from "./known-store.ts";
 
 /** Identifies a submitted request within this client. */
 export type RequestHandle = number;
@@ -78,6 +79,11 @@ export type Request = {
    * principals share the session. A shared watch has the client's own rights: check a range with a list of one key on behalf of each watcher.
    */
   readonly onBehalfOf?: string | undefined;
+  /**
+   * Without a pin, a request that contains a revision or a lease id belongs to the store that the client knows when it is submitted.
+   * Any other request goes to the store that is there.
+   */
+  readonly pin?: StorePin | undefined;
 };
 
 /** Why a request had no effect. */
@@ -90,6 +96,8 @@ export type Rejection =
   | { readonly kind: "denied"; readonly denial: Denial }
   /** The operation needs this feature level, and the cluster has a lower one. */
   | { readonly kind: "level-too-low"; readonly level: FeatureLevel }
+  /** The request belongs to a store that another one has replaced. */
+  | { readonly kind: "store-replaced" }
   /** No node has responded since the request was submitted. */
   | { readonly kind: "unreachable" }
   /** The nodes that respond deny that they lead, or a majority does not respond. */
@@ -115,6 +123,8 @@ export type UnknownReason =
   | "deadline"
   /** The session has expired. An earlier attempt may have been applied before that. */
   | "session-expired"
+  /** Another store has replaced the one to which the request was sent. */
+  | "store-replaced"
   /**
    * The cluster has deleted the reply: the client has acknowledged it, or the replies of all clients
    * took too much memory (machine/sessions.ts).

@@ -38,6 +38,10 @@ export const clientTiming = {
   timeoutCheckMsMin: 5,
   /** A node that has not responded for this time is reported as silent. */
   silentMs: 100,
+  /** If only nodes of another cluster or store respond for this time, the store counts as replaced. */
+  replacedMs: 5_000,
+  /** The same if that store is its successor. */
+  succeededMs: 500,
   /** Each node that responds is asked for the members of the cluster at this interval. */
   membersMs: 1_000,
   /**

@@ -7,7 +7,7 @@
 
 import type { Address, ResolveHost } from "../base/address.ts";
 import { must, unreachable } from "../base/assert.ts";
-import { addMs, type Millis, type NodeId } from "../base/ids.ts";
+import { addMs, type Millis, type NodeId, noStore, type StoreId } from "../base/ids.ts";
 import type { Random } from "../base/random.ts";
 import { activityRequestSchema, activitySchema } from "../protocol/activity.ts";
 import { adminRequestSchema, adminResponseSchema } from "../protocol/admin-messages.ts";
@@ -22,11 +22,12 @@ import type { TransferMessage } from "../protocol/reliable-transfer.ts";
 import { Routes, splitMessageBytes } from "../protocol/routes.ts";
 import { statusRequestSchema, statusResponseSchema } from "../protocol/status-messages.ts";
 import { type StreamTo, smallBatchBytes, smallFirst } from "../protocol/stream/status.ts";
+import { identityIn, type StoreTag } from "../store/operations/identity.ts";
 import {
-  type ClientResponse,
   type OutgoingRequest,
   packRequests,
   storeCodec,
+  type TaggedResponses,
 } from "../store/operations/messages.ts";
 import {
   type WatchEnd,
@@ -61,7 +62,9 @@ export type ClientTransportOptions = {
 };
 
 export type ServerMessage =
-  | { readonly kind: "responses"; readonly responses: readonly ClientResponse[] }
+  | ({ readonly kind: "responses" } & TaggedResponses)
+  /** Anything from a node of another cluster. `parent`: that of its store, if the message says it. */
+  | { readonly kind: "other-cluster"; readonly cluster: number; readonly parent: StoreId }
   | { readonly kind: "node-response"; readonly id: number; readonly response: NodeResponse }
   | { readonly kind: "watch-events"; readonly batch: WatchEvents }
   | { readonly kind: "watch-part"; readonly part: WatchPart }
@@ -112,6 +115,11 @@ export class ClientTransport {
     });
   }
 
+  /** From now on, requests go to this cluster. */
+  changeCluster(cluster: number): void {
+    this.#cluster = cluster;
+  }
+
   /** Whether a command of this size does not fit in one datagram. */
   isLarge(bytes: number): boolean {
     return bytes + requestHeaderBytes > this.#bodyBytes;
@@ -158,7 +166,7 @@ export class ClientTransport {
     return host === undefined ? address : { host, port: address.port };
   }
 
-  /** Returns null if the datagram is from an unknown node or another cluster. */
+  /** Returns null if the datagram is from an unknown node. */
   receive(
     { from, sender, kind, body, isStreamed }: ReceivedDatagram,
     now: Millis,
@@ -171,7 +179,9 @@ export class ClientTransport {
     const message = this.#decodeMessage(node, { kind, body }, now);
     if (cluster !== this.#cluster) {
       node.otherCluster = cluster;
-      return null;
+      const status = statusIn(message);
+      const parent = status === null ? noStore : identityIn(status).parent;
+      return { node, message: { kind: "other-cluster", cluster, parent } };
     }
     this.#nodes.onDatagram(node, id, now);
     if (isStreamed && message.kind === "responses") {
@@ -254,14 +264,26 @@ function encodeNodeQuery(id: number, query: NodeQuery): Uint8Array {
   }
 }
 
+const statusIn = (message: ServerMessage): string | null =>
+  message.kind === "node-response" && message.response.kind === "status"
+    ? message.response.text
+    : null;
+
+/** Which store the sender has; null if the message does not say it. */
+export function storeTagIn(message: ServerMessage): StoreTag | null {
+  if (message.kind === "responses") return message.tag;
+  const status = statusIn(message);
+  return status === null ? null : identityIn(status);
+}
+
 const dropped: ServerMessage = { kind: "dropped" };
 
 function decodeServerMessage({ kind, body }: TransferMessage, cluster: number): ServerMessage {
   switch (kind) {
     case "response-batch": {
       // A response of a later release is ignored like a lost one. The others of its batch count.
-      const responses = storeCodec.decodeResponses(body, () => undefined);
-      return responses === null ? dropped : { kind: "responses", responses };
+      const batch = storeCodec.decodeTagged(body, () => undefined);
+      return batch === null ? dropped : { kind: "responses", ...batch };
     }
     case "watch-events": {
       const batch = watchEventsSchema.decode(body);

@@ -8,6 +8,7 @@ import type { Clock } from "../base/clock.ts";
 import { type Millis, noDeadline, type Revision } from "../base/ids.ts";
 import { SequentialMap } from "../base/sequential-map.ts";
 import { ClientCore } from "../client/client-core.ts";
+import type { KnownStore } from "../client/known-store.ts";
 import type { NodeAddress } from "../client/nodes.ts";
 import type {
   CompletedRequest,
@@ -55,6 +56,8 @@ export type ClientTarget = {
   readonly namedNodes?: readonly Address[];
   /** Id of the cluster. 0: the client adopts the id of the first node that responds. */
   readonly cluster: number;
+  /** Whether the client may change to this cluster, when it has taken over the addresses. Default: never. */
+  readonly mayFollow?: ((cluster: number) => boolean) | undefined;
   readonly keys: RoleKeys;
   readonly datagramBytesMax: number;
   /** Default: the real one. */
@@ -76,6 +79,9 @@ export class Client {
   /** The value of `now` while results are delivered; otherwise null. */
   #frozenNow: Millis | null = null;
   #isClosed = false;
+  readonly #storeListeners = new Set<() => void>();
+  /** The store at the start of the last turn. */
+  #store: KnownStore | null = null;
 
   private constructor(core: ClientCore, socket: SecureSocket, clock: Clock) {
     this.clock = clock;
@@ -103,6 +109,17 @@ export class Client {
 
   get levelMax(): number {
     return this.#core.levelMax;
+  }
+
+  /** null until a node has said which store it has. */
+  get store(): KnownStore | null {
+    return this.#core.store;
+  }
+
+  /** Calls the listener when another store has taken over, before any result of that one is delivered. The result removes it. */
+  onStoreReplaced(listener: () => void): () => void {
+    this.#storeListeners.add(listener);
+    return () => void this.#storeListeners.delete(listener);
   }
 
   /** Calls `onResult` once, at the request's deadline at the latest. */
@@ -181,6 +198,9 @@ export class Client {
    * time of the next turn.
    */
   #turn(now: Millis): Millis {
+    const isReplaced = this.#store?.isReplaced === true;
+    this.#store = this.#core.store;
+    if (isReplaced) for (const listener of [...this.#storeListeners]) listener();
     this.#core.tick(now);
     this.#deliverResults(this.#core.drainCompleted());
     if (this.#isClosed) return noDeadline;
@@ -215,6 +235,7 @@ const coreOptions = (target: ClientTarget) => {
   return {
     nodes,
     cluster,
+    mayFollow: target.mayFollow,
     datagramBytesMax,
     ...(addresses === undefined
       ? {}

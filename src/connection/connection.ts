@@ -34,7 +34,8 @@ export function toFailed(result: Exclude<RequestResult, Committed>, operation: O
 }
 
 /** The part of `Client` that a connection needs. */
-export type RequestClient = Pick<Client, "now" | "submit" | "levelMax">;
+export type RequestClient = Pick<Client, "now" | "submit" | "levelMax"> &
+  Partial<Pick<Client, "onStoreReplaced">>;
 
 export class Connection<Own extends RequestClient = RequestClient> implements RenewalHost {
   readonly client: Own;
@@ -44,6 +45,9 @@ export class Connection<Own extends RequestClient = RequestClient> implements Re
   }
 
   readonly submit: Client["submit"] = (request, onResult) => this.client.submit(request, onResult);
+
+  readonly onStoreReplaced: Client["onStoreReplaced"] = (listener) =>
+    this.client.onStoreReplaced?.(listener) ?? (() => undefined);
 
   readonly canShareRenewals = (): boolean => this.supports("shared-renewals");
 
@@ -58,11 +62,13 @@ export class Connection<Own extends RequestClient = RequestClient> implements Re
       retryOf = null,
       ageMsMax,
       onBehalfOf,
+      pin,
     } = request;
     const deadline = addMs(this.client.now, timeoutMs);
     return new Promise((resolve) =>
-      this.submit({ operation, consistency, retryOf, deadline, ageMsMax, onBehalfOf }, (result) =>
-        resolve(toOutcome(result, operation)),
+      this.submit(
+        { operation, consistency, retryOf, deadline, ageMsMax, onBehalfOf, pin },
+        (result) => resolve(toOutcome(result, operation)),
       ),
     );
   }

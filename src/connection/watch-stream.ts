@@ -2,8 +2,10 @@
  * One watch of a `Client`, as promises. Events are delivered when the caller asks for them. The receive window limits how
  * many arrive before that.
  */
+
 import type { Clock } from "../base/clock.ts";
-import { addMs, type Millis, millis, type Revision } from "../base/ids.ts";
+import { addMs, type Millis, millis, noStore, type Revision, type StoreId } from "../base/ids.ts";
+import type { StorePin } from "../client/known-store.ts";
 import type { NodeReport } from "../client/request.ts";
 import { type Watch, type WatchEnded, watchWindowBytes } from "../client/watches/watch.ts";
 import type { KeyVersion } from "../store/operations/command.ts";
@@ -54,6 +56,16 @@ export class WatchStream {
   /** The first revision whose changes have not arrived. */
   get nextRevision(): Revision {
     return this.#watch.next;
+  }
+
+  /** That of the watched store, once the watch has had an update. */
+  get storeId(): StoreId {
+    return this.#watch.store?.id ?? noStore;
+  }
+
+  /** For reads in the watched store. */
+  get pin(): StorePin {
+    return { store: this.#watch.store ?? undefined };
   }
 
   /** Whether a node that is up to date serves the watch. */

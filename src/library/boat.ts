@@ -1,6 +1,7 @@
 /** The client of the library: the operations of the command line as typed calls. */
 
 import { addMs } from "../base/ids.ts";
+import type { StorePin } from "../client/known-store.ts";
 import { Client, type ClientTarget } from "../connection/client.ts";
 import { untilAborted } from "./abort.ts";
 import { checkFields, checkLimits, checkOptions, checkRevision } from "./arguments.ts";
@@ -9,6 +10,7 @@ import {
   type CallOptions,
   Calls,
   callOptions,
+  pinnedRequests,
   type ReadOptions,
   type Requests,
 } from "./calls.ts";
@@ -41,7 +43,6 @@ import { transact as runTransaction } from "./recipes/transact.ts";
 import { Turns } from "./recipes/turns.ts";
 import type { Tx } from "./recipes/tx.ts";
 import { type ClusterStatus, queryStatus } from "./status.ts";
-import { type FindAgain, Successor } from "./successor.ts";
 import { keysOfSecret } from "./target.ts";
 import {
   type Admission,
@@ -61,9 +62,8 @@ import * as writes from "./writes.ts";
 
 const defaultTimeoutMs = 5000;
 
-type Origin =
-  | { readonly findAgain: FindAgain | null }
-  | { readonly root: Boat; readonly prefix: string };
+/** Of a namespace, or of the calls that a recipe keeps in one store. */
+type Origin = { readonly root: Boat; readonly prefix: string; readonly pin?: StorePin };
 
 /** A client of the cluster, from `connect`. One per process is enough: calls at the same time share datagrams. */
 export class Boat {
@@ -75,32 +75,34 @@ export class Boat {
   /** Those of `#calls`, below the prefix. */
   readonly #requests: Requests;
   readonly #host: Host;
-  readonly #successor: Successor;
+  readonly #pin: StorePin | undefined;
 
-  private constructor(calls: Calls, origin: Origin) {
+  private constructor(calls: Calls, origin?: Origin) {
     this.#calls = calls;
-    const callsForMirrors = (): Promise<Boat> => this.#forMirrors();
-    if ("findAgain" in origin) {
-      this.#successor = new Successor(calls, origin.findAgain);
+    this.#pin = origin?.pin;
+    const inOneStore = (pin: StorePin): Host => this.#inOneStore(pin);
+    if (origin === undefined) {
       this.#root = this;
       this.#requests = calls;
       this.#holdings = new Holdings(calls);
       this.#watches = new Watches(calls);
       const { machine, timeoutMs, closed } = calls;
       this.#host = {
-        ...{ boat: this, root: this, prefix: "", timeoutMs, closed, callsForMirrors },
+        ...{ boat: this, root: this, prefix: "", timeoutMs, closed, inOneStore },
+        onStoreReplaced: calls.connection.onStoreReplaced,
         ...{ clock: machine.clock, random: machine.random(), wait: machine.wait },
         ...{ turns: new Turns(), workers: new Set() },
       };
       return;
     }
-    const { root, prefix } = origin;
-    this.#successor = root.#successor;
+    const { root, prefix, pin } = origin;
     this.#root = root;
-    this.#requests = requestsBelow(calls, encodeKey(prefix));
+    const requests = pin === undefined ? calls : pinnedRequests(calls, pin);
+    const isWhole = pin !== undefined && prefix === "";
+    this.#requests = isWhole ? requests : requestsBelow(requests, encodeKey(prefix));
     this.#holdings = root.#holdings;
     this.#watches = root.#watches;
-    this.#host = { ...root.#host, boat: this, prefix, callsForMirrors };
+    this.#host = { ...root.#host, boat: this, prefix, inOneStore };
   }
 
   /** @internal For testing.ts: in the package, it can import only what index.ts exports. */
@@ -109,19 +111,14 @@ export class Boat {
   static readonly keysOfSecret = keysOfSecret;
 
   /** @internal */
-  static async open(
-    target: ClientTarget,
-    timeoutMs = defaultTimeoutMs,
-    hint = "",
-    findAgain: FindAgain | null = null,
-  ): Promise<Boat> {
+  static async open(target: ClientTarget, timeoutMs = defaultTimeoutMs, hint = ""): Promise<Boat> {
     checkLimits({ timeoutMs }, "connect");
     const client = await Client.open(target);
     const deadline = addMs(client.now, timeoutMs);
     // A node names all members. So the client can continue if the nodes that it was given fail.
     for (const { address } of target.nodes)
       void client.submitToNode({ address, deadline, query: { kind: "status" } });
-    return new Boat(new Calls(client, target, timeoutMs, hint), { findAgain });
+    return new Boat(new Calls(client, target, timeoutMs, hint));
   }
 
   /** @internal The client and the node end together. */
@@ -255,7 +252,7 @@ export class Boat {
    * loop waits.
    */
   watch(options: WatchOptions = {}): Watch {
-    return this.#watches.watch(options, encodeKey(this.#host.prefix));
+    return this.#watches.watch(options, encodeKey(this.#host.prefix), this.#pin);
   }
 
   /** Waits for the lock. Release it, or use `await using`. */
@@ -414,11 +411,12 @@ export class Boat {
     return this.dispose();
   }
 
-  async #forMirrors(): Promise<Boat> {
-    const calls = await this.#successor.calls();
-    if (calls === this.#calls) return this;
-    const root = new Boat(calls, { findAgain: null });
-    return this.#root === this ? root : root.namespace(this.#host.prefix);
+  #inOneStore(pin: StorePin): Host {
+    const below = (prefix: string): Boat =>
+      new Boat(this.#calls, { root: this.#root, prefix, pin });
+    const root = below("");
+    const { prefix } = this.#host;
+    return { ...this.#host, root, boat: prefix === "" ? root : below(prefix) };
   }
 
   /** A name that is invalid stays so. */

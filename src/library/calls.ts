@@ -1,6 +1,7 @@
 /** What all calls of a client have in common: time limits, signals, tracing, and an error for each failure. */
 
 import { addMs, type Millis } from "../base/ids.ts";
+import type { StorePin } from "../client/known-store.ts";
 import { isAppliedReply, type ReadConsistency, type RequestId } from "../client/request.ts";
 import {
   type Client,
@@ -41,6 +42,7 @@ type IsApplied = (reply: Reply) => boolean;
 type SendOptions = {
   readonly consistency?: ReadConsistency;
   readonly retryOf?: RequestId | null;
+  readonly pin?: StorePin | undefined;
   /** Whether a reply means that the call took effect, for `settle`. Default: the store has executed the write. */
   readonly isApplied?: IsApplied;
 };
@@ -50,6 +52,12 @@ export const readOptions: readonly (keyof ReadOptions)[] = ["at", "linearizable"
 
 /** @internal What the calls for keys need. A namespace and the command line have their own. */
 export type Requests = Pick<Calls, "read" | "send">;
+
+/** @internal All these requests go to one store. */
+export const pinnedRequests = (requests: Requests, pin: StorePin): Requests => ({
+  read: (operation, options) => requests.read(operation, options, pin),
+  send: (operation, options, how) => requests.send(operation, options, { ...how, pin }),
+});
 
 /** @internal */
 export class Calls {
@@ -118,9 +126,9 @@ export class Calls {
     return { ...this.#target, nodes: this.client.report() };
   }
 
-  read(operation: Operation, options: ReadOptions): Promise<Committed> {
+  read(operation: Operation, options: ReadOptions, pin?: StorePin): Promise<Committed> {
     const consistency = options.linearizable === false ? "stale" : "linearizable";
-    return this.send(operation, options, { consistency });
+    return this.send(operation, options, { consistency, pin });
   }
 
   /** Throws if the call must not begin. */
@@ -148,7 +156,7 @@ export class Calls {
   #request(
     operation: Operation,
     { signal, timeoutMs = this.timeoutMs }: CallOptions,
-    { consistency = "linearizable", retryOf = null, isApplied = isAppliedReply }: SendOptions,
+    { consistency = "linearizable", retryOf = null, pin, isApplied = isAppliedReply }: SendOptions,
   ): Promise<Committed> {
     const isRead = isReadOperation(operation);
     const deadline = addMs(this.client.now, timeoutMs);
@@ -158,7 +166,7 @@ export class Calls {
         if (this.#closed.signal.aborted) return reject(closedError(this.closed));
         if (signal?.aborted === true) return reject(abortError(signal));
         canHaveEffect = !isRead;
-        this.client.submit({ operation, consistency, deadline, retryOf }, (result) => {
+        this.client.submit({ operation, consistency, deadline, retryOf, pin }, (result) => {
           if (result.kind === "committed") resolve(result);
           else reject(this.#toError(toFailed(result, operation), isApplied));
         });

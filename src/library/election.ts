@@ -93,10 +93,11 @@ async function* leaders(
   yield candidateOf(queue.first);
   while (!signal.aborted) {
     yield* changesOfLeader(calls, queue, signal);
-    // The changes were compacted. What can still be known is the current leader.
+    // The changes were compacted, or the store was replaced. What can still be known is the current leader.
     const known = queue.first;
     queue = await readQueueAgain(calls, name, signal);
-    if (queue.first?.revision !== known?.revision) yield candidateOf(queue.first);
+    const leader = candidateOf(queue.first);
+    if (queue.first?.revision !== known?.revision || leader !== candidateOf(known)) yield leader;
   }
 }
 
@@ -115,6 +116,7 @@ async function* changesOfLeader(
       const next = stream.next(Number.POSITIVE_INFINITY);
       const update = await calls.machine.wait(next, () => stream.nextRevision);
       if (update.kind === "closed" || update.kind === "compacted") return;
+      if (update.kind === "replaced" && update.by.kind !== "older-store") return;
       if (update.kind === "silence") continue;
       if (update.kind !== "events") throw endError(update);
       for (const change of queue.apply(update.events)) yield candidateOf(change.leader);
@@ -127,8 +129,9 @@ async function* changesOfLeader(
 
 async function readQueue(calls: Calls, name: string, options: ReadOptions): Promise<LockQueue> {
   const prefix = queuePrefix({ kind: "elect", name });
+  const pin = {};
   const read = async (operation: ListOperation): Promise<ListedReply> => {
-    const { reply } = await calls.read(operation, options);
+    const { reply } = await calls.read(operation, options, pin);
     if (reply.kind !== "listed") throw replyError(reply);
     return reply;
   };
@@ -142,7 +145,10 @@ async function readQueueAgain(calls: Calls, name: string, signal: AbortSignal): 
     try {
       return await readQueue(calls, name, { signal, timeoutMs: Number.POSITIVE_INFINITY });
     } catch (error) {
-      if (!(error instanceof BoatError && error.code === "revision-unavailable")) throw error;
+      if (
+        !(error instanceof BoatError && ["revision-unavailable", "replaced"].includes(error.code))
+      )
+        throw error;
     }
   }
 }

@@ -1,6 +1,7 @@
 /** The locks and the leases of one client, and their orderly end. */
 
 import { addMs } from "../base/ids.ts";
+import type { StorePin } from "../client/known-store.ts";
 import type { LockServices } from "../client/locks/lock-client.ts";
 import { type LockName, queuePrefix, waiterKey } from "../client/locks/lock-queue.ts";
 import { lockServicesOf } from "../connection/lock-runner.ts";
@@ -151,11 +152,14 @@ export class Holdings {
     const { client, closed } = this.#calls;
     const requestedAt = client.now;
     const grant = { kind: "lease-grant", ttlMs, lease: noLease } as const;
-    const { reply } = await this.#calls.send(grant, options);
+    const pin: StorePin = {};
+    const { reply } = await this.#calls.send(grant, options, { pin });
     if (reply.kind !== "lease-granted") throw replyError(reply);
     const { lease: id } = reply;
-    const revoke = (): Promise<unknown> =>
-      this.#calls.send({ kind: "lease-revoke", lease: id }, {});
+    const revoke = async (): Promise<unknown> =>
+      pin.store?.isReplaced === true
+        ? null
+        : this.#calls.send({ kind: "lease-revoke", lease: id }, {});
     const onEnd = (): void => void this.#leases.delete(lease);
     const services = this.#services;
     const lease: Lease = new Lease({ services, id, ttlMs, requestedAt, revoke, closed, onEnd });

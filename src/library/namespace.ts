@@ -25,7 +25,8 @@ export function requestsBelow(requests: Requests, prefix: string): Requests {
     reply: removePrefix(prefix, committed.reply),
   });
   return {
-    read: (operation, options) => requests.read(addPrefix(prefix, operation), options).then(strip),
+    read: (operation, options, pin) =>
+      requests.read(addPrefix(prefix, operation), options, pin).then(strip),
     send: (operation, options, how) =>
       requests.send(addPrefix(prefix, operation), options, how).then(strip),
   };

@@ -1,5 +1,7 @@
 /** The calls that read keys. */
+
 import { idLimits } from "../base/ids.ts";
+import type { StorePin } from "../client/known-store.ts";
 import { countPages, joinPages, type Page, readHistory, readPages } from "../connection/pages.ts";
 import {
   getOperation,
@@ -121,11 +123,11 @@ function prepareList(
 export async function count(calls: Requests, range: Range, options: ReadOptions): Promise<number> {
   const keys: KeyRange = encodeRange(range, "count");
   const revision = checkRead(options, readOptions, "count");
-  const source = {
-    count: reader(calls, options, "counted"),
-    list: reader(calls, options, "listed"),
-  };
-  return (await atOneRevision(options, () => countPages(source, keys, revision))).keys;
+  const source = (pin: StorePin) => ({
+    count: reader(calls, options, "counted", pin),
+    list: reader(calls, options, "listed", pin),
+  });
+  return (await atOneRevision(options, () => countPages(source({}), keys, revision))).keys;
 }
 
 /** @internal */
@@ -184,11 +186,16 @@ export async function readClock(
   return clockReading(reply.kind === "found" ? reply : undefined, now).now;
 }
 
-/** @internal Returns a function that sends a read, and throws unless the reply is of this kind. */
+/** @internal Returns a function that sends a read, and throws unless the reply is of this kind. All its reads go to one store. */
 export const reader =
-  <Kind extends Reply["kind"]>(calls: Requests, options: ReadOptions, kind: Kind) =>
+  <Kind extends Reply["kind"]>(
+    calls: Requests,
+    options: ReadOptions,
+    kind: Kind,
+    pin: StorePin = {},
+  ) =>
   async (operation: Operation): Promise<Extract<Reply, { kind: Kind }>> => {
-    const { reply } = await calls.read(operation, options);
+    const { reply } = await calls.read(operation, options, pin);
     if (reply.kind !== kind) throw replyError(reply, operation);
     return reply as Extract<Reply, { kind: Kind }>;
   };

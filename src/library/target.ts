@@ -23,7 +23,6 @@ import { parseSecrets } from "../platform/secret-text.ts";
 import { keysOf, type RoleKeys, wellKnownKeys } from "../protocol/encryption.ts";
 import { checkArgument, checkFields } from "./arguments.ts";
 import { BoatError } from "./errors.ts";
-import type { FindAgain } from "./successor.ts";
 
 /** Options of `connect`. */
 export type ConnectOptions = {
@@ -44,7 +43,6 @@ export type ConnectOptions = {
 type FoundTarget = {
   readonly target: ClientTarget;
   readonly hint: string;
-  readonly findAgain: FindAgain | null;
 };
 
 /** @internal `hint` is for the error if no node answers. */
@@ -62,13 +60,20 @@ export async function findTarget(options: ConnectOptions): Promise<FoundTarget> 
     const target = await resolveCluster({ ...found, keys: keys ?? wellKnownKeys });
     // An id from cluster.json is not the user's choice. A new cluster in that folder writes its own.
     const isBound = clusterIdOf(options) !== undefined;
-    const findAgain: FindAgain = async () => {
-      const { clusterId } = (found.isLocalCluster ? readClusterFile(dataFolder) : null) ?? found;
-      return await resolveCluster({ ...found, clusterId, keys: target.keys });
-    };
-    return { target, hint: hintFor(found, keys), findAgain: isBound ? null : findAgain };
+    const mayFollow = (cluster: number): boolean =>
+      !isBound && (!found.isLocalCluster || cluster === localClusterId(dataFolder));
+    return { target: { ...target, mayFollow }, hint: hintFor(found, keys) };
   } catch (error) {
     throw error instanceof OperatorError ? toBoatError(error) : error;
+  }
+}
+
+/** The file can be missing or incomplete while a new cluster is created. */
+function localClusterId(dataFolder: string): number | undefined {
+  try {
+    return readClusterFile(dataFolder)?.clusterId;
+  } catch {
+    return undefined;
   }
 }
 

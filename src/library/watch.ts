@@ -1,6 +1,7 @@
 /** Watches, as the users of the library see them. */
 
 import { nextRevision, previousRevision, type Revision } from "../base/ids.ts";
+import type { StorePin } from "../client/known-store.ts";
 import type { NodeReport } from "../client/request.ts";
 import type { WatchEnded } from "../client/watches/watch.ts";
 import {
@@ -70,25 +71,28 @@ export type Watch = AsyncGenerator<WatchedChange, void> & {
   batches(): AsyncGenerator<ChangeBatch, void>;
 };
 
+type Start = WatchStart & { readonly pin: StorePin | undefined };
+
 /** @internal Begins the watches of one client. */
 export class Watches {
   readonly #calls: Calls;
   /** The read of the current revision, while it is not sent yet. Watches that begin together share it. */
-  #unsentRead: Promise<Revision> | null = null;
+  #unsentRead: Promise<Start> | null = null;
 
   constructor(calls: Calls) {
     this.#calls = calls;
   }
 
   /** `namespace` is the prefix of one, as a binary string. */
-  watch(options: WatchOptions, namespace: string): Watch {
+  watch(options: WatchOptions, namespace: string, pin?: StorePin): Watch {
     checkFields(options, ["prefix", "key", "after", "previous", "atLeader", "signal"], "watch");
     checkLimits(options, "watch");
     const { after, previous = false, signal } = options;
     checkArgument(typeof previous === "boolean", "`previous` must be true or false", "watch");
     const atLeader = checkFlag(options.atLeader, { call: "watch", name: "atLeader" }) === true;
     const filter = filterOf(options, namespace);
-    const start = after === undefined ? this.#startNow() : Promise.resolve(startAfter(after));
+    const start =
+      after === undefined ? this.#startNow() : Promise.resolve({ ...startAfter(after), pin });
     const reader = new WatchReader(this.#calls, {
       filter,
       namespace,
@@ -104,18 +108,19 @@ export class Watches {
     }) as Watch;
   }
 
-  async #startNow(): Promise<WatchStart> {
+  #startNow(): Promise<Start> {
     if (this.#unsentRead === null) {
-      this.#unsentRead = this.#readRevision();
+      this.#unsentRead = this.#readStart();
       this.#calls.holdWritesUntil(this.#unsentRead);
       void Promise.resolve().then(() => (this.#unsentRead = null));
     }
-    return { from: nextRevision(await this.#unsentRead), seen: null };
+    return this.#unsentRead;
   }
 
-  async #readRevision(): Promise<Revision> {
-    const { reply } = await this.#calls.read(readRevisionOperation, {});
-    if (reply.kind === "listed") return reply.revision;
+  async #readStart(): Promise<Start> {
+    const pin = {};
+    const { reply } = await this.#calls.read(readRevisionOperation, {}, pin);
+    if (reply.kind === "listed") return { from: nextRevision(reply.revision), seen: null, pin };
     throw replyError(reply);
   }
 }
@@ -164,7 +169,7 @@ function stoppable<T>(
 type ReaderOptions = {
   readonly filter: KeyFilter;
   readonly namespace: string;
-  readonly start: Promise<WatchStart>;
+  readonly start: Promise<Start>;
   readonly previous: boolean;
   readonly atLeader: boolean;
   readonly signal: AbortSignal | undefined;
@@ -246,7 +251,7 @@ class WatchReader {
         if (update.kind !== "events") throw endError(update);
         silentMs = Number.POSITIVE_INFINITY;
         for (const batch of await this.#toBatches(
-          toRevisions(update.events.filter(isNamed), start),
+          toRevisions(update.events.filter(isNamed), start, stream.storeId),
         )) {
           if (this.#hasEnded) return;
           yield batch;
@@ -273,7 +278,7 @@ class WatchReader {
       const start = await Promise.race([this.#options.start, this.#stopped]);
       if (start === null || this.#hasEnded) return null;
       const { filter, atLeader } = this.#options;
-      this.#stream = this.#calls.client.watch({ ...filter, atLeader, from: start.from });
+      this.#stream = this.#calls.client.watch({ ...filter, atLeader, ...start });
       return this.#stream;
     };
     this.#opening ??= open();
@@ -317,7 +322,7 @@ class WatchReader {
   async #readPatiently(operation: GetOperation): Promise<Reply> {
     for (;;) {
       try {
-        return (await this.#calls.read(operation, {})).reply;
+        return (await this.#calls.read(operation, {}, this.#stream?.pin)).reply;
       } catch (error) {
         if (!(error instanceof TimeoutError) || this.#hasEnded) throw error;
       }
@@ -339,9 +344,9 @@ const toChange = ({ key, value, revision, cursor }: CursorChange): WatchedChange
 const toEntry = (key: string, stored: StoredValue | null): Entry | null =>
   stored === null ? null : entryOf({ key, revision: stored.revision, value: stored.value.slice() });
 
-const compactedError = (last: Revision, code = "compacted"): BoatError =>
+const compactedError = (last: Revision): BoatError =>
   new BoatError(`the changes after revision ${last} are not available any more`, {
-    code,
+    code: "compacted",
     applied: "no",
   });
 
@@ -349,7 +354,12 @@ const compactedError = (last: Revision, code = "compacted"): BoatError =>
 export function endError(ended: WatchEnded): BoatError {
   if (ended.kind === "denied") return rejectionError({ reason: ended, nodes: [] });
   const { kind, next } = ended;
-  if (kind !== "refused") return compactedError(previousRevision(next), kind);
+  if (kind === "compacted") return compactedError(previousRevision(next));
+  if (kind === "replaced")
+    return new BoatError(
+      `the nodes have another store than that of revision ${previousRevision(next)}: list the keys, and watch again`,
+      { code: kind, applied: "no" },
+    );
   const { watchersMax, filtersMax } = watcherLimits;
   return new BoatError(
     `every node that answers has reached its limit of ${filtersMax} watched keys and prefixes, or of ${watchersMax} subscriptions`,

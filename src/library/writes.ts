@@ -186,8 +186,9 @@ async function deleteLargeRange(
   range: KeyRange,
   options: CallOptions,
 ): Promise<number> {
+  const pin = {};
   const remove = async (operation: Operation): Promise<number | null> => {
-    const { reply } = await calls.send(operation, options);
+    const { reply } = await calls.send(operation, options, { pin });
     if (reply.kind === "range-too-large") return null;
     if (reply.kind !== "range-deleted") throw replyError(reply);
     return reply.keys;
@@ -195,7 +196,7 @@ async function deleteLargeRange(
   let deleted = 0;
   try {
     for await (const keys of deleteInParts(
-      { remove, list: reader(calls, options, "listed") },
+      { remove, list: reader(calls, options, "listed", pin) },
       range,
     ))
       deleted += keys;

@@ -6,16 +6,19 @@ import { uint } from "./schema.ts";
 const batchLimits = { elementsMax: 4096 } as const;
 
 /**
- * Packs the elements, in order, into as few bodies of up to `bodyBytes` as possible. Elements that are larger than
- * `bodyBytes` are packed into bodies of up to `largeBodyBytes`, or into one of their own if they are larger still. The
- * caller sends such bodies through the stream, or in chunks.
+ * Packs the elements, in order, into as few bodies of up to `bodyBytesMax` as possible. Elements that are larger than
+ * that are packed into bodies of up to `largeBodyBytes`, or into one of their own if they are larger still. The
+ * caller sends such bodies through the stream, or in chunks. `trailer` is an encoded element with which each body ends.
  */
 export function packBatch<Element>(
   elements: readonly Element[],
   write: (element: Element) => void,
-  bodyBytes: number,
-  largeBodyBytes = bodyBytes,
+  bodyBytesMax: number,
+  largeBodyBytes = bodyBytesMax,
+  trailer: Uint8Array | null = null,
 ): readonly Uint8Array[] {
+  const bodyBytes = bodyBytesMax - (trailer?.length ?? 0);
+  const elementsMax = batchLimits.elementsMax - (trailer === null ? 0 : 1);
   const bodies: Uint8Array[] = [];
   let count = 0;
   let hasLargeElements = false;
@@ -25,15 +28,15 @@ export function packBatch<Element>(
     write(element);
     const isLarge = headerBytesMax.array + packer.offset() - from > bodyBytes;
     const isFull =
-      packer.offset() > (isLarge ? largeBodyBytes : bodyBytes) || count === batchLimits.elementsMax;
+      packer.offset() > (isLarge ? largeBodyBytes : bodyBytes) || count === elementsMax;
     if (count > 0 && (isFull || isLarge !== hasLargeElements)) {
-      bodies.push(packer.endBatch(count, from));
+      bodies.push(packer.endBatch(count, from, trailer));
       count = 0;
     }
     count += 1;
     hasLargeElements = isLarge;
   }
-  if (count > 0) bodies.push(packer.endBatch(count, packer.offset()));
+  if (count > 0) bodies.push(packer.endBatch(count, packer.offset(), trailer));
   return bodies;
 }
 

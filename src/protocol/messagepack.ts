@@ -101,13 +101,17 @@ export const packer = {
   beginBatch(): void {
     end = headerBytesMax.array;
   },
-  /** Returns the array of the `count` elements before the offset `to`. The next array starts with the rest. */
-  endBatch(count: number, to: number): Uint8Array {
+  /** Returns the array of the `elements` before the offset `to`, and `last`, an encoded one. The next array starts with the rest. */
+  endBatch(elements: number, to: number, last: Uint8Array | null = null): Uint8Array {
     const restEnd = end;
+    const lastBytes = last?.length ?? 0;
+    ensureCapacity(lastBytes);
+    const count = last === null ? elements : elements + 1;
     const headerBytes = count < 16 ? 1 : count < 0x10000 ? 3 : 5;
     end = headerBytesMax.array - headerBytes;
     writeArrayHeader(count);
-    const batch = buffer.slice(end - headerBytes, to);
+    const batch = buffer.slice(end - headerBytes, to + lastBytes);
+    if (last !== null) batch.set(last, batch.length - lastBytes);
     buffer.copyWithin(end, to, restEnd);
     end += restEnd - to;
     return batch;

@@ -189,8 +189,10 @@ export class RequestCodec<Query, Reply, Denial> {
   packResponses(
     responses: readonly ResponseOf<Reply, Denial>[],
     bodyBytes: number,
+    _isFirstRelease?: () => boolean,
+    trailer: Uint8Array | null = null,
   ): readonly Uint8Array[] {
-    return packBatch(responses, this.#writeResponse, bodyBytes);
+    return packBatch(responses, this.#writeResponse, bodyBytes, bodyBytes, trailer);
   }
 
   readonly #writeResponse = (response: ResponseOf<Reply, Denial>): void => {

@@ -26,6 +26,8 @@ export type MachineDefinition<Machine extends StateMachine = StateMachine> = {
   readChanges?(machine: Machine, query: ChangesQuery): BackupAnswer;
   /** For the recent entries in the activity of a node. Returns null if the command is unknown. */
   summarize?(command: Uint8Array): CommandSummary | null;
+  /** An encoded response with which each batch of responses ends. Called in every turn. */
+  responseTrailer?(machine: Machine): Uint8Array | null;
   /** Fields for the status of a node. */
   describe?(machine: Machine): readonly Sexp[];
   createFacts?(host: FactHost<Machine>): readonly Fact[];
@@ -50,6 +52,7 @@ export type ServerCodec = {
     responses: readonly ResponseOf<unknown>[],
     bodyBytes: number,
     isFirstRelease: () => boolean,
+    trailer: Uint8Array | null,
   ): readonly Uint8Array[];
 };
 

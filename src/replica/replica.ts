@@ -713,6 +713,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       this.#failure = unknownCommandError(this.#settings.me, at);
     }
     this.#deferredTurns = applier.applied < state.commitIndex ? this.#deferredTurns + 1 : 0;
+    if (!applier.isLoading)
+      this.#transport.responseTrailer = this.#definition.responseTrailer?.(applier.machine) ?? null;
     clientService.answerConfirmedReads(this.#now);
     this.#broadcastHash();
     state.log.packApplied(applier.applied);

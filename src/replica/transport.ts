@@ -149,6 +149,8 @@ export class ReplicaTransport {
   readonly bodyBytesMax: number;
   readonly #peerRoutes: Routes<NodeId, NodeId>;
   readonly clients: Routes<Address, string>;
+  /** See `MachineDefinition.responseTrailer`. */
+  responseTrailer: Uint8Array | null = null;
   /** The responses of this turn, by client. `Address` works as a key, because a socket reuses one object per sender. */
   #responses = new Map<Address, ResponseOf<unknown>[]>();
   /** When this server next tells the other members the address at which clients reach it. `noDeadline` if `clientAddress` is not set. */
@@ -431,7 +433,12 @@ export class ReplicaTransport {
     for (const [to, responses] of this.#responses) {
       const batchBytes = responses.length > 1 ? this.clients.batchBytesTo(to) : this.bodyBytesMax;
       const isFirstRelease = () => this.clients.routeTo(to).isFirstRelease;
-      const bodies = this.#codec.packResponses(responses, batchBytes, isFirstRelease);
+      const bodies = this.#codec.packResponses(
+        responses,
+        batchBytes,
+        isFirstRelease,
+        this.responseTrailer,
+      );
       for (const body of smallFirst(bodies)) this.clients.send(to, "response-batch", body);
     }
     // A new Map, not `clear()`: after `clear()`, the runtime links the Map's old hash table to the new one. Once one of

@@ -125,6 +125,15 @@ export class SimCluster {
     for (const server of this.servers.values()) server.start();
   }
 
+  /** Starts the initial members again with empty disks: a new installation at the same addresses, with the same cluster id. */
+  reinstall(): void {
+    for (const server of this.servers.values()) {
+      if (server.isRunning) server.kill();
+      server.disk.wipe();
+    }
+    this.start();
+  }
+
   server(id: number): SimServer {
     return must(this.servers.get(nodeId(id)), `n${id} is in the cluster`);
   }

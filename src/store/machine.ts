@@ -33,9 +33,9 @@ import {
   type StoreLimits,
 } from "./operations/command.ts";
 import { decodeCommand, decodeSent, encodeCommand } from "./operations/encoding.ts";
-import { identityToSexp, type StoreIdCommand } from "./operations/identity.ts";
+import { identityToSexp, type StoreIdCommand, type StoreIdentity } from "./operations/identity.ts";
 import { type LevelTable, levelOfCommand, levelTable, limitsAt } from "./operations/levels.ts";
-import { storeCodec } from "./operations/messages.ts";
+import { encodeStoreTag, storeCodec } from "./operations/messages.ts";
 import { applyNamedPut, applyPlainPut, decodePutKey, viewPlainPut } from "./plain-put.ts";
 import { StoreDeserializer, StoreSerializer } from "./snapshot-sections.ts";
 import type { Store } from "./store.ts";
@@ -88,6 +88,7 @@ export function storeDefinition(options: StoreOptions = {}): MachineDefinition<S
     payloadBytes,
     readChanges: ({ store }, query) => readChangePage(store, query),
     summarize,
+    responseTrailer: (machine) => machine.tag,
     describe: (machine) => machine.describe(),
     createFacts: (host) => [
       capacityFact(host, options.capacity ?? (() => null)),
@@ -103,6 +104,7 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
   #summaryBefore: Summary | null = null;
   readonly access: StoreAccess;
   readonly pacing: MachinePacing;
+  #tag: { readonly of: StoreIdentity; readonly bytes: Uint8Array | null } | null = null;
   readonly #levels: LevelTable;
   readonly #chooseId: () => StoreIdCommand;
   readonly #limitsAt: (level: FeatureLevel) => StoreLimits;
@@ -178,6 +180,13 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
 
   setLevel(level: FeatureLevel): void {
     setLevel(this.store, level, this.#limitsAt(level));
+  }
+
+  /** For the clients (messages.ts). */
+  get tag(): Uint8Array | null {
+    const { identity } = this.store;
+    if (this.#tag?.of !== identity) this.#tag = { of: identity, bytes: encodeStoreTag(identity) };
+    return this.#tag.bytes;
   }
 
   get #needsId(): boolean {

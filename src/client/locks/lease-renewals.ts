@@ -14,6 +14,8 @@ type Renewal = {
 
 export type RenewalHost = {
   readonly canShareRenewals: () => boolean;
+  /** See `Client.onStoreReplaced`. */
+  readonly onStoreReplaced?: (listener: () => void) => () => void;
   readonly submit: (request: Request, onResult: (result: RequestResult) => void) => void;
 };
 

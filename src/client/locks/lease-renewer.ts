@@ -93,6 +93,10 @@ export class LeaseRenewer {
     return addMs(now, this.#ttlMs * leaseFractions.renew);
   }
 
+  lose(): void {
+    this.#isLost = true;
+  }
+
   onRequestSent(now: Millis): void {
     assert(this.#requestedAt === null, "one renewal request is in flight at a time");
     this.#requestedAt = now;

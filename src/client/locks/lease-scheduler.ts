@@ -18,6 +18,13 @@ export class LeaseScheduler {
   constructor(host: RenewalHost & { readonly clock: Clock }) {
     this.#clock = host.clock;
     this.#renewals = new LeaseRenewals(host);
+    // A recovered store still has these leases, but can have lost what their holders rely on.
+    host.onStoreReplaced?.(() => {
+      for (const [renewer, onResult] of [...this.#listeners]) {
+        renewer.lose();
+        onResult();
+      }
+    });
   }
 
   /** Renews the lease until `remove`. Calls `onResult` after each attempt. */

@@ -165,8 +165,10 @@ export class LockClient {
     if (request.operation.kind === "put") return this.#onEnqueued(result, now);
     if (result.kind === "unknown") this.#isFirstRevocation = false;
     // If the key has ended, the entry expires with its lease.
-    if (result.kind !== "committed" && denialIn(result) === null) return;
-    const hasEnded = result.kind === "committed" && result.reply.kind === "lease-unknown";
+    const isReplaced = result.kind === "rejected" && result.reason.kind === "store-replaced";
+    if (result.kind !== "committed" && denialIn(result) === null && !isReplaced) return;
+    const hasEnded =
+      isReplaced || (result.kind === "committed" && result.reply.kind === "lease-unknown");
     // Later, the lease can also have expired after the release began.
     this.#wasGone = hasEnded && this.#isFirstRevocation && now < this.validUntil;
     this.#state = { kind: "ended", reason: this.#releaseReason, result: null };

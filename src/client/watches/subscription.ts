@@ -34,9 +34,9 @@ import {
 } from "../../store/operations/key-filter.ts";
 import type { WatchEnd, WatchEvents, WatchPart } from "../../store/operations/watch-messages.ts";
 import type { Node, Nodes } from "../nodes.ts";
+import { clientTiming } from "../timing.ts";
 import type { ClientTransport } from "../transport.ts";
 import {
-  type OtherStore,
   type Progress,
   type Watch,
   type WatchEnded,
@@ -107,8 +107,8 @@ export class Subscription implements Progress {
    */
   #refusal: { readonly since: Millis; first: Revision | null; readonly tried: Set<Node> } | null =
     null;
-  /** Set when a node with another store responds, until a response shows the watched store. */
-  #otherStore: { readonly since: Millis; readonly by: OtherStore } | null = null;
+  /** Since when nodes that are up to date have lacked the revision before `next`. */
+  #missingSince: Millis | null = null;
 
   constructor(
     host: SubscriptionHost,
@@ -288,7 +288,7 @@ export class Subscription implements Progress {
     for (const watch of this.#reportingProgress) this.#host.onUpdate(watch);
     this.#lastProgressAt = now;
     this.#refusal = null;
-    this.#otherStore = null;
+    this.#missingSince = null;
   }
 
   onEnd(node: Node, { reason, firstAvailable, denial }: WatchEnd, now: Millis): void {
@@ -330,17 +330,14 @@ export class Subscription implements Progress {
     this.#nextRequestAt = now;
   }
 
-  /**
-   * A node can be restarted with another store while the others are unreachable for a moment, so the subscription ends
-   * only if that lasts.
-   */
-  onOtherStore(by: OtherStore, now: Millis): void {
-    this.#otherStore ??= { since: now, by };
-    if (now >= addMs(this.#otherStore.since, watchTiming.replacedMs))
-      this.ended ??= { kind: "replaced", next: this.next, by };
+  /** The watch begins at a revision that the store has not reached. If that lasts, the revision is not one of this store. */
+  #onRevisionMissing(last: Revision, now: Millis): void {
+    this.#missingSince ??= now;
+    if (now >= addMs(this.#missingSince, clientTiming.replacedMs))
+      this.ended ??= { kind: "replaced", next: this.next, by: { kind: "older-store", last } };
   }
 
-  /** Notes what a batch says about the node. Returns false if the node has another store. */
+  /** Notes what a batch says about the node. Returns false if its store lacks the revision before `next`. */
   #onResponse({ from, to, current, ageMs }: WatchEvents, now: Millis): boolean {
     const connection = this.#connection;
     connection.lastResponseAt = now;
@@ -356,11 +353,11 @@ export class Subscription implements Progress {
     this.isCurrent = from <= this.next && to === current && !isBehind;
     if (!this.#isAccepted) this.#onAccepted(current, now);
     if (isOlderStore) {
-      this.onOtherStore({ kind: "older-store", last: current }, now);
+      this.#onRevisionMissing(current, now);
       return false;
     }
     // After a switch, a node does not know the age of its store yet. Its first batch must not cancel an earlier finding.
-    if (!isBehind || this.#otherStore?.by.kind !== "older-store") this.#otherStore = null;
+    if (!isBehind) this.#missingSince = null;
     if (this.#refusal?.first === null) this.#refusal = null;
     this.servedAt = now;
     if (connection.laggingSince === null || to >= this.next) this.upToDateAt = now;

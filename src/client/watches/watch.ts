@@ -1,12 +1,20 @@
 /** One watch of a client: its keys, its position, and the events that its consumer has not read yet. */
 
 import { assert } from "../../base/assert.ts";
-import { distantPast, type Millis, maxRevision, millis, type Revision } from "../../base/ids.ts";
+import {
+  distantPast,
+  type Millis,
+  maxRevision,
+  millis,
+  type Revision,
+  type StoreId,
+} from "../../base/ids.ts";
 import type { KeyVersion } from "../../store/operations/command.ts";
 import type { Denial } from "../../store/operations/denial.ts";
 import type { KeyFilter } from "../../store/operations/key-filter.ts";
 import { toShortFilter } from "../../store/operations/key-filter.ts";
 import { watchEventBytesMax } from "../../store/operations/watch-messages.ts";
+import type { KnownStore, StorePin } from "../known-store.ts";
 
 /** Timeouts of watches. */
 export const watchTiming = {
@@ -26,8 +34,6 @@ export const watchTiming = {
    * example, cannot detect that it is stuck.
    */
   idleMs: 10_000,
-  /** If only nodes with another store respond for this time, the watch ends. */
-  replacedMs: 5_000,
   /** Interval at which a client merges its subscriptions. */
   mergeMs: 1_000,
 } as const;
@@ -47,6 +53,9 @@ export type WatchOptions = {
   readonly requiresLeader?: boolean;
   /** Tell the consumer of new revisions also if they have no events for it. */
   readonly reportsProgress?: boolean;
+  /** The store to which `from` belongs: that of earlier requests, or that of a cursor. Default: the one that the client knows. */
+  readonly pin?: StorePin | undefined;
+  readonly storeId?: StoreId | undefined;
 };
 
 export type WatchEnded =
@@ -61,6 +70,7 @@ export type WatchEnded =
 
 export type OtherStore =
   | { readonly kind: "other-cluster"; readonly cluster: number }
+  | { readonly kind: "other-store"; readonly id: StoreId }
   /** The current revision is `last`, and the watch has received later ones. */
   | { readonly kind: "older-store"; readonly last: Revision };
 
@@ -81,6 +91,8 @@ export class Watch {
   /** Whether a node has accepted it. */
   isAccepted = false;
   ended: WatchEnded | null = null;
+  /** null until a node has responded, if the client knows no store, or the watch has a `storeId`. */
+  store: KnownStore | null = null;
   readonly #createdAt: Millis;
   /** What its former subscriptions have achieved. */
   #earlier: Progress;

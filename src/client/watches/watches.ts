@@ -2,13 +2,15 @@
  * All watches of one client. They share its channel, and a few subscriptions: the watches that begin together get a new
  * one, and subscriptions that are current are merged. So a thousand idle watches cost the node as much as one.
  */
-import { addMs, distantPast, type Millis, minTime, noDeadline } from "../../base/ids.ts";
+
+import { addMs, distantPast, type Millis, minTime, noDeadline, noStore } from "../../base/ids.ts";
 import type { Random } from "../../base/random.ts";
 import type { KeyVersion } from "../../store/operations/command.ts";
+import type { StoreTracker } from "../known-store.ts";
 import type { LeaderFinder, Node, Nodes } from "../nodes.ts";
 import type { ClientTransport, ServerMessage } from "../transport.ts";
 import { Subscription, type SubscriptionHost } from "./subscription.ts";
-import { Watch, type WatchOptions, watchTiming } from "./watch.ts";
+import { type OtherStore, Watch, type WatchOptions, watchTiming } from "./watch.ts";
 
 export const subscriptionLimits = {
   /** Approximate size of the filters of one subscription. They are sent in one message. */
@@ -25,6 +27,7 @@ type WatchesOptions = {
   readonly nodes: Nodes;
   readonly leaderFinder: LeaderFinder;
   readonly transport: ClientTransport;
+  readonly stores: Pick<StoreTracker, "current">;
   readonly random: Random;
 };
 
@@ -35,6 +38,8 @@ export class Watches {
   readonly #subscriptions = new Map<number, Subscription>();
   /** The watches without a subscription. */
   readonly #waiting = new Set<Watch>();
+  /** The watches without a store. */
+  readonly #unbound = new Set<Watch>();
   #updated = new Set<Watch>();
   /** The parts continue until the merged subscription is current, because the node may refuse it. */
   #merge: { readonly merged: Subscription; readonly parts: readonly Subscription[] } | null = null;
@@ -62,12 +67,17 @@ export class Watches {
 
   add(options: WatchOptions, now: Millis): Watch {
     const watch = new Watch(options, now);
+    const known = options.storeId === undefined ? this.#options.stores.current : null;
+    watch.store = options.pin?.store ?? known;
+    if (watch.store === null) this.#unbound.add(watch);
     this.#waiting.add(watch);
+    if (watch.store?.isReplaced === true) this.#endReplaced(watch);
     return watch;
   }
 
   remove(watch: Watch): void {
     this.#waiting.delete(watch);
+    this.#unbound.delete(watch);
     this.#updated.delete(watch);
     for (const subscription of this.#subscriptionsOf(watch)) subscription.remove(watch);
   }
@@ -93,6 +103,7 @@ export class Watches {
   }
 
   onMessage(node: Node, message: ServerMessage, now: Millis): void {
+    if (this.#unbound.size > 0 && message.kind.startsWith("watch-")) this.#bindAll();
     if (message.kind === "watch-events") {
       this.#lastNode = node;
       this.#running(message.batch.id)?.onEvents(node, message.batch, now);
@@ -106,9 +117,34 @@ export class Watches {
       for (const subscription of this.#subscriptions.values()) subscription.onStatus(node, now);
   }
 
-  onOtherCluster(cluster: number, now: Millis): void {
-    for (const subscription of this.#subscriptions.values())
-      subscription.onOtherStore({ kind: "other-cluster", cluster }, now);
+  /** A node with the current store serves watches. */
+  #bindAll(): void {
+    for (const watch of this.#unbound) {
+      watch.store = this.#options.stores.current;
+      const { storeId } = watch.options;
+      if (storeId !== undefined && storeId !== watch.store?.id) this.#endReplaced(watch);
+    }
+    this.#unbound.clear();
+  }
+
+  onStoreReplaced(): void {
+    for (const watch of this.#all()) if (watch.store !== null) this.#endReplaced(watch);
+  }
+
+  endAll(by: OtherStore): void {
+    for (const watch of this.#all()) this.#endReplaced(watch, by);
+  }
+
+  #all(): ReadonlySet<Watch> {
+    const subscribed = [...this.#subscriptions.values()].flatMap(({ watches }) => [...watches]);
+    return new Set([...this.#waiting, ...subscribed]);
+  }
+
+  #endReplaced(watch: Watch, other?: OtherStore): void {
+    const by = other ?? { kind: "other-store", id: this.#options.stores.current?.id ?? noStore };
+    this.remove(watch);
+    watch.ended = { kind: "replaced", next: watch.next, by };
+    this.#updated.add(watch);
   }
 
   onConnectionRefused(node: Node | null, now: Millis): void {

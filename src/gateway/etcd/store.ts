@@ -2,6 +2,7 @@
 
 import { emptyBytes } from "../../base/bytes.ts";
 import { addMs, maxRevision, noRevision, type Revision } from "../../base/ids.ts";
+import type { StorePin } from "../../client/known-store.ts";
 import { LeaseRenewals, type RenewalResult } from "../../client/locks/lease-renewals.ts";
 import type { Request, RequestResult } from "../../client/request.ts";
 import type { Client } from "../../connection/client.ts";
@@ -104,12 +105,19 @@ class Shared {
   readonly reads = new RequestBatches();
   readonly writes = new RequestBatches();
   readonly writesBeforeCompaction = new Set<Promise<unknown>>();
-  readonly remainingKeys = new RemainingKeys();
+  remainingKeys = new RemainingKeys();
   /** The highest revision and term in a response so far. */
   revision = noRevision;
   term = 0;
   compacted = noRevision;
   recent: { readonly until: number; readonly revision: Promise<Revision> } | null = null;
+
+  constructor(connection: Pick<Connection, "onStoreReplaced">) {
+    connection.onStoreReplaced(() => {
+      this.remainingKeys = new RemainingKeys();
+      [this.revision, this.term, this.compacted, this.recent] = [noRevision, 0, noRevision, null];
+    });
+  }
 }
 
 /** The server has one with its own rights, and one for each caller (`onBehalfOf`). */
@@ -143,7 +151,7 @@ export class EtcdStore {
     this.clusterId = clusterId;
     this.own = of?.own ?? this;
     this.caller = of?.caller ?? null;
-    this.#shared = of === undefined ? new Shared() : of.own.#shared;
+    this.#shared = of === undefined ? new Shared(new Connection(client)) : of.own.#shared;
     this.ranges = of?.own.ranges ?? new RangeResources();
   }
 
@@ -173,11 +181,11 @@ export class EtcdStore {
   }
 
   /** Throws an EtcdError if the request has no reply, or if the store is full. */
-  async request(operation: Operation, isStale = false): Promise<Reply> {
+  async request(operation: Operation, isStale = false, pin?: StorePin): Promise<Reply> {
     const consistency = isStale && isReadOperation(operation) ? "stale" : "linearizable";
     const deadline = addMs(this.#client.now, requestMs);
     const reply = this.#replyIn(
-      await this.#send({ operation, deadline, retryOf: null, consistency }),
+      await this.#send({ operation, deadline, retryOf: null, consistency, pin }),
       operation,
     );
     if (reply.kind === "store-full") throw etcdError("noSpace");
@@ -207,10 +215,10 @@ export class EtcdStore {
   #send(request: Request): Promise<RequestResult> {
     // Separate, because a read does not wait for a disk.
     const batches = isReadOperation(request.operation) ? this.#shared.reads : this.#shared.writes;
-    const { operation, deadline, retryOf, consistency } = request;
+    const { operation, deadline, retryOf, consistency, pin } = request;
     const onBehalfOf = this.caller?.onBehalfOf;
     return batches.send(() =>
-      this.#client.request({ operation, deadline, retryOf, consistency, onBehalfOf }),
+      this.#client.request({ operation, deadline, retryOf, consistency, onBehalfOf, pin }),
     );
   }
 
@@ -286,8 +294,9 @@ export class EtcdStore {
     readonly isStale: boolean;
   }): PageReader {
     const [reported, compacted] = [this.#shared.revision, this.#shared.compacted];
+    const pin = {};
     return async (operation) => {
-      const reply = await this.request(operation, isStale);
+      const reply = await this.request(operation, isStale, pin);
       if (reply.kind === "revision-unavailable") {
         // Without a revision: that of the first page was compacted before the next one.
         throw isStale || revision === 0 ? new OutdatedList() : await this.revisionError(revision);

@@ -1,7 +1,9 @@
 /** What a recipe uses of its client: the public calls, and the time and the random numbers of its machine, which tests simulate. */
+
 import type { Clock } from "../../base/clock.ts";
 import { millis } from "../../base/ids.ts";
 import type { Random } from "../../base/random.ts";
+import type { StorePin } from "../../client/known-store.ts";
 import { addAbortListener } from "../abort.ts";
 import type { KeyCalls } from "../key-calls.ts";
 import type { Watch, WatchOptions } from "../watch.ts";
@@ -15,8 +17,10 @@ export type Host = {
   /** The calls in the namespace, and those for the whole store. */
   readonly boat: PublicCalls;
   readonly root: PublicCalls;
-  /** `boat`; if another cluster has taken over the addresses, the same calls of a client of that cluster. */
-  readonly callsForMirrors: () => Promise<PublicCalls>;
+  /** A host whose calls stay with the store of the first reply. In another one, they fail with the code "replaced". */
+  readonly inOneStore: (pin: StorePin) => Host;
+  /** See `Client.onStoreReplaced`. */
+  readonly onStoreReplaced: (listener: () => void) => () => void;
   /** Of the namespace. */
   readonly prefix: string;
   readonly clock: Clock;

@@ -6,7 +6,7 @@ import { abortError, type CallOptions, callOptions } from "../calls.ts";
 import { type Change, type Entry, encodeBound, encodeKey } from "../entry.ts";
 import { BoatError, closedError } from "../errors.ts";
 import type { Watch } from "../watch.ts";
-import { callOnAbort, type Host, notify, type PublicCalls, retryMs, sleep } from "./host.ts";
+import { callOnAbort, type Host, notify, retryMs, sleep } from "./host.ts";
 import { type StandardSchema, type TypedEntry, toTypedEntry } from "./schema.ts";
 
 /** Options of `mirror`. `timeoutMs` applies to the first list; `signal` also closes the mirror. */
@@ -59,9 +59,9 @@ export class Mirror<T = unknown> {
     const endedError = (): Error =>
       signal?.aborted === true ? abortError(signal) : closedError(host.closed);
     try {
-      const served = mirror.#list(host.boat, limits).then(({ ready }) =>
+      const served = mirror.#list(limits).then(({ ready }) =>
         ready.catch((error: unknown) => {
-          if (!isCompacted(error)) throw error;
+          if (!needsNewList(error)) throw error;
         }),
       );
       await untilAborted(served, mirror.#closed.signal, endedError);
@@ -134,8 +134,7 @@ export class Mirror<T = unknown> {
     const { signal } = this.#closed;
     while (!signal.aborted) {
       try {
-        const watch =
-          this.#watch ?? (await this.#list(await this.#host.callsForMirrors(), { signal }));
+        const watch = this.#watch ?? (await this.#list({ signal }));
         for await (const update of watch.batches()) await this.#apply(update);
         // The client of the watch has been closed.
         this.#watch = null;
@@ -143,13 +142,14 @@ export class Mirror<T = unknown> {
         const wasFollowing = this.#watch !== null;
         this.#watch = null;
         if (!signal.aborted) this.#error = error as Error;
-        if (!wasFollowing || !isCompacted(error)) await sleep(this.#host, retryMs, { signal });
+        if (!wasFollowing || !needsNewList(error)) await sleep(this.#host, retryMs, { signal });
       }
     }
   }
 
   /** Makes the copy equal to a new list, and returns the watch that follows it. */
-  async #list(boat: PublicCalls, limits: CallOptions): Promise<Watch> {
+  async #list(limits: CallOptions): Promise<Watch> {
+    const { boat } = this.#host.inOneStore({});
     const prefix = this.#prefix;
     const listed = await boat.list({ prefix }, limits);
     const { revision } = listed;
@@ -183,8 +183,8 @@ export class Mirror<T = unknown> {
   }
 }
 
-const isCompacted = (error: unknown): boolean =>
-  error instanceof BoatError && error.code === "compacted";
+const needsNewList = (error: unknown): boolean =>
+  error instanceof BoatError && (error.code === "compacted" || error.code === "replaced");
 
 /** In a store that was replaced, a revision can belong to another value. */
 const isSame = ({ revision, bytes }: Entry, known: Entry | undefined): boolean =>

@@ -31,12 +31,13 @@ const graceMs = 20;
 
 /** @internal */
 export async function transact<T>(
-  host: Host,
+  anyStore: Host,
   work: (tx: Tx) => T | Promise<T>,
   options: CallOptions,
 ): Promise<T> {
   checkArgument(typeof work === "function", "`work` must be a function", "transact");
   checkOptions(options, callOptions, "transact");
+  const host = anyStore.inOneStore({});
   const commit: Commit = async (conditions, steps, limits) => {
     if (steps.length === 0) return true;
     try {

@@ -2,6 +2,7 @@
  * A worker of a queue. One step of a transaction takes the first jobs that are due, so workers never conflict. due-jobs.ts wakes it,
  * run-job.ts runs a job, and upkeep.ts returns the jobs of dead workers.
  */
+import type { StorePin } from "../../client/known-store.ts";
 import { deferred } from "../../platform/deferred.ts";
 import { checkArgument, checkCount, checkDelay, checkOptions, checkTtl } from "../arguments.ts";
 import { type CallOptions, callOptions } from "../calls.ts";
@@ -45,7 +46,9 @@ export class Worker {
   readonly #host: Host;
   readonly #keys: QueueKeys;
   readonly #settings: Settings;
-  readonly #runner: Runner;
+  /** For the jobs of the current store, which `#pin` names. */
+  #runner: Runner;
+  #pin: StorePin = {};
   readonly #stopping = new AbortController();
   readonly #alarm: Alarm;
   readonly #due: DueJobs;
@@ -69,8 +72,7 @@ export class Worker {
     const onError = (error: unknown, job?: Job): void => {
       if (!host.closed.aborted) notify(() => settings.onError(error, job));
     };
-    const completions = new Completions(host.boat, { keepsOrder: settings.concurrency === 1 });
-    this.#runner = { ...settings, host, handler, completions, onError };
+    this.#runner = this.#createRunner({ handler, onError });
     this.#alarm = new Alarm(host, signal);
     this.#due = new DueJobs(host, {
       prefix: keys.waiting,
@@ -80,6 +82,23 @@ export class Worker {
     });
     this.#upkeep = new Upkeep(host, keys, { ttlMs: settings.ttlMs, signal, onError });
     this.#prefetch = new Prefetch(settings);
+  }
+
+  #createRunner({ handler, onError }: Pick<Runner, "handler" | "onError">): Runner {
+    const host = this.#host.inOneStore(this.#pin);
+    const completions = new Completions(host.boat, {
+      keepsOrder: this.#settings.concurrency === 1,
+    });
+    return { ...this.#settings, host, handler, completions, onError };
+  }
+
+  /** If the new store has these jobs too, they return there when their leases end. */
+  #onStoreReplaced(): void {
+    for (const job of this.#jobs.keys()) {
+      job.abort("the nodes have another store now");
+      job.drop();
+    }
+    this.#returnPrefetched();
   }
 
   /** @internal */
@@ -98,6 +117,7 @@ export class Worker {
     );
     const worker = new Worker(host, keys, handler, settings);
     host.workers.add(worker);
+    const stopListening = host.onStoreReplaced(() => worker.#onStoreReplaced());
     worker.#taking = worker.#takeJobs();
     void worker.#upkeep.run();
     const forget = callOnAbort(
@@ -108,6 +128,7 @@ export class Worker {
       .then(() => Promise.all(worker.#jobs.values()))
       .then(() => {
         forget();
+        stopListening();
         host.workers.delete(worker);
       });
     return worker;
@@ -172,7 +193,12 @@ export class Worker {
   }
 
   async #take(limit: number): Promise<void> {
-    const host = this.#host;
+    if (this.#pin.store?.isReplaced === true) {
+      this.#pin = {};
+      this.#runner = this.#createRunner(this.#runner);
+    }
+    const runner = this.#runner;
+    const { host } = runner;
     const { waiting, running, clock } = this.#keys;
     const sentAt = host.clock.now();
     this.#hasReturned = false;
@@ -194,7 +220,7 @@ export class Worker {
       this.#prefetched.push({ job, decide });
       this.#jobs.set(
         job,
-        promise.then((runs) => this.#finish(job, { runs, takenAt: sentAt })),
+        promise.then((runs) => this.#finish(job, { runner, runs, takenAt: sentAt })),
       );
     }
     if (this.#stopping.signal.aborted || this.#hasReturned) return this.#returnPrefetched();
@@ -226,12 +252,16 @@ export class Worker {
 
   async #finish(
     job: TakenJob,
-    { runs, takenAt }: { readonly runs: boolean; readonly takenAt: number },
+    {
+      runner,
+      runs,
+      takenAt,
+    }: { readonly runner: Runner; readonly runs: boolean; readonly takenAt: number },
   ): Promise<void> {
     try {
       if (!runs) return await job.giveBack();
       await job.hold(this.#settings.ttlMs, takenAt);
-      await runJob(this.#runner, job, () => this.#makeRoom(job));
+      await runJob(runner, job, () => this.#makeRoom(job));
     } catch (error) {
       this.#runner.onError(error);
     } finally {

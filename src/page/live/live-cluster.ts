@@ -1,6 +1,7 @@
 /** A real cluster, through the HTTP server of a node (gateway/server.ts). */
 
 import { errorMessage } from "../../base/error.ts";
+import { noStore } from "../../base/ids.ts";
 import type { FeedMessage } from "../../client/cluster-activity.ts";
 import type { ClientTarget } from "../../connection/client.ts";
 import { ClusterObserver } from "../../connection/cluster-observer.ts";
@@ -8,6 +9,7 @@ import type { Requests } from "../../library/calls.ts";
 import { BoatError } from "../../library/errors.ts";
 import { activityLimits } from "../../protocol/activity.ts";
 import { putOperation, type ReadOperation, type Reply } from "../../store/operations/command.ts";
+import { identityIn } from "../../store/operations/identity.ts";
 import { type Rights, rightsOf } from "../../store/operations/rights.ts";
 import { toKey } from "../format.ts";
 import { expectReply, hasCode } from "../model/reader.ts";
@@ -50,6 +52,7 @@ export class LiveCluster implements ClusterSource {
   readonly rights: Rights;
   isStale = false;
   #staleUntil = 0;
+  #storeId = noStore;
   readonly #key: string;
   /** For links to this page; null: a visitor needs a key. */
   readonly #linkKey: string | null;
@@ -83,6 +86,11 @@ export class LiveCluster implements ClusterSource {
   #add(message: FeedMessage): void {
     this.#clockOffsetMs = Math.max(this.#clockOffsetMs, message.at - performance.now());
     this.recording.add(message);
+    const status = message.activity?.status ?? "";
+    const { id } = identityIn(status.includes("(role leader)") ? status : "");
+    this.#storeId ||= id;
+    // The revisions in all views, and in the recording, are those of the earlier store.
+    if (id !== noStore && id !== this.#storeId) location.reload();
   }
 
   /** Asks the nodes with the key in use, so they leave out the names that it may not read. */

@@ -7,7 +7,7 @@
  * request, which starts with its first attempt.
  */
 
-import { must, unreachable } from "../../base/assert.ts";
+import { assert, must, unreachable } from "../../base/assert.ts";
 import { type Millis, noRevision } from "../../base/ids.ts";
 import {
   formatRequestId,
@@ -105,6 +105,7 @@ export class Oracle {
       case "unknown":
         request.outcome = result.reason === "deadline" ? "unknown" : "outcome-expired";
         this.#coverage.add(request.outcome);
+        assert(result.reason !== "store-replaced", "a simulated run has one store");
         if (result.reason !== "deadline") this.#checkForgotten(request, result.reason);
         return;
       default:

@@ -5,6 +5,7 @@ import { formatStoreId, noRevision, noStore, type Revision, type StoreId } from 
 import {
   getIntegerField,
   getTextField,
+  parseSexp,
   type Sexp,
   type SexpInput,
   tagged,
@@ -31,6 +32,9 @@ export const noIdentity: StoreIdentity = {
   unnamedUntil: noRevision,
   restoreMark: null,
 };
+
+/** What a node tells a client with its responses. */
+export type StoreTag = Pick<StoreIdentity, "id" | "unnamedUntil">;
 
 /** The store that a restore creates. `revision` is the target of its jump (jump.ts). */
 export type Successor = Pick<StoreIdentity, "id" | "parent"> & { readonly revision: Revision };
@@ -116,6 +120,12 @@ export function identityOfSexp(list: Sexp): StoreIdentity | null {
     unnamedUntil: (getIntegerField(list, "unnamed-until") ?? noRevision) as Revision,
     restoreMark: getTextField(list, "restore"),
   };
+}
+
+/** The identity in the status of a node, without its mark. Parses nothing else, because every client does this once a second. */
+export function identityIn(status: string): StoreIdentity {
+  const [fields] = /\(identity\s.*?\(unnamed-until\s+\d+\)/s.exec(status) ?? [];
+  return (fields === undefined ? null : identityOfSexp(parseSexp(`${fields})`))) ?? noIdentity;
 }
 
 /** For `--json`. */

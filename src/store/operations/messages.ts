@@ -13,14 +13,17 @@
  *
  * `created` is the revision that created the key, and `version` counts its writes since then.
  *
+ * If the store has an id, each batch of responses ends with its tag: 0, id, `unnamedUntil`. For earlier clients, that is
+ * a response to a request that they have not made.
+ *
  * Any write can get the reply "store-full", which clients of the first release cannot decode. So it is sent as a
  * "stale-read" with the reply "lease-limit", which occurs nowhere else, and which they report as a write that a limit has
  * refused. `of` is "leases" for the memory and "keys" for the disk; `ageMs` is the quota in bytes.
  */
 
-import { noRevision } from "../../base/ids.ts";
+import { noRevision, noStore, revision as toRevision } from "../../base/ids.ts";
 import { type OnUnknown, packBatch } from "../../protocol/batch.ts";
-import { packer, unpacker } from "../../protocol/messagepack.ts";
+import { packer, packValue, unpacker } from "../../protocol/messagepack.ts";
 import type { OutcomeOf, RequestBodyOf, RequestOf, ResponseOf } from "../../protocol/requests.ts";
 import { RequestCodec, writeOnBehalfHeader, writeRequestCode } from "../../protocol/requests.ts";
 import { type PlainPut, writePut } from "../plain-put.ts";
@@ -39,6 +42,7 @@ import {
 import { type Denial, denialSchema } from "./denial.ts";
 import { operationSchema, replySchema } from "./encoding.ts";
 import { mayNeedLaterRelease, outcomeForFirstRelease } from "./first-release.ts";
+import { noIdentity, type StoreTag, storeIdRange } from "./identity.ts";
 import { validateOperation } from "./validation.ts";
 
 export type RequestBody = RequestBodyOf<ReadOperation>;
@@ -58,18 +62,37 @@ class StoreCodec extends RequestCodec<ReadOperation, Reply, Denial> {
     responses: readonly ClientResponse[],
     bodyBytes: number,
     isFirstRelease?: () => boolean,
+    trailer: Uint8Array | null = null,
   ) {
     const adapt = (response: ClientResponse): ClientResponse =>
       mayNeedLaterRelease(response.outcome) && isFirstRelease?.() === true
         ? { id: response.id, outcome: outcomeForFirstRelease(response.outcome) }
         : encodeStoreFull(response);
-    return super.packResponses(responses.map(adapt), bodyBytes);
+    return super.packResponses(responses.map(adapt), bodyBytes, isFirstRelease, trailer);
   }
 
   override decodeResponses(body: Uint8Array, onUnknown?: OnUnknown) {
-    return super.decodeResponses(body, onUnknown)?.map(decodeStoreFull) ?? null;
+    return this.decodeTagged(body, onUnknown)?.responses ?? null;
+  }
+
+  decodeTagged(body: Uint8Array, onUnknown?: OnUnknown): TaggedResponses | null {
+    const responses = super.decodeResponses(body, onUnknown)?.map(decodeStoreFull);
+    if (responses === undefined) return null;
+    const { id, outcome } = responses.at(-1) ?? {};
+    if (id !== 0 || outcome?.kind !== "replied" || outcome.index < storeIdRange.min)
+      return { responses, tag: noIdentity };
+    responses.pop();
+    return { responses, tag: { id: outcome.index, unnamedUntil: toRevision(outcome.term) } };
   }
 }
+
+export type TaggedResponses = {
+  readonly responses: readonly ClientResponse[];
+  readonly tag: StoreTag;
+};
+
+export const encodeStoreTag = ({ id, unnamedUntil }: StoreTag): Uint8Array | null =>
+  id === noStore ? null : packValue([0, id, unnamedUntil]);
 
 function encodeStoreFull(response: ClientResponse): ClientResponse {
   const { id, outcome } = response;
@@ -88,7 +111,7 @@ function decodeStoreFull(response: ClientResponse): ClientResponse {
   return { id, outcome: { kind: "replied", reply, index, term } };
 }
 
-export const storeCodec: RequestCodec<ReadOperation, Reply, Denial> = new StoreCodec({
+export const storeCodec: StoreCodec = new StoreCodec({
   denial: denialSchema,
   query: operationSchema.convert<ReadOperation>(
     (read) => read,

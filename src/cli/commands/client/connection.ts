@@ -21,7 +21,9 @@ export type CommandConnection = {
   readonly source: string;
   /** Whether the cluster was started on this machine with `cluster up`. */
   readonly isLocalCluster: boolean;
-  readonly openWatch: (watch: WatchOptions) => Promise<Pick<WatchStream, "next" | "close">>;
+  readonly openWatch: (
+    watch: WatchOptions,
+  ) => Promise<Pick<WatchStream, "next" | "close" | "storeId">>;
   /** The members that the client has learned. */
   readonly members?: () => readonly NodeAddress[];
   readonly interruptedBy: () => SignalName | null;

@@ -4,6 +4,7 @@
  * fake cluster.
  */
 
+import type { StorePin } from "../../../client/known-store.ts";
 import type { ReadConsistency, RequestId, RequestResult } from "../../../client/request.ts";
 import { Client, type ClientTarget } from "../../../connection/client.ts";
 import { resolveCluster } from "../../../connection/cluster-search.ts";
@@ -55,6 +56,7 @@ export type OperationRequest = {
   /** Maximum staleness of a stale read. */
   readonly ageMsMax?: number | undefined;
   readonly onBehalfOf?: string;
+  readonly pin?: StorePin;
   /** The read waits for the end of a restore, like a write. */
   readonly needsWholeStore?: boolean;
   /** Request id of the write that this request retries. */

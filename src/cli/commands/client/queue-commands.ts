@@ -26,7 +26,7 @@ type Call = { readonly context: CommandContext; readonly args: ClientFlags };
 /** Requests fail with the errors of the command line. */
 function withKeyCalls(call: Call, work: (boat: KeyCalls) => Promise<void>): Promise<void> {
   return withConnection(call, async (scope) => {
-    const send: Requests["send"] = async (operation: Operation) => {
+    const send: Requests["send"] & Requests["read"] = async (operation: Operation) => {
       const result = await execute(scope, { operation });
       if (operation.kind !== "txn" || result.reply.kind === "transacted") return result;
       throw replyError({ operation, ...scope }, result.requestId, result.reply);

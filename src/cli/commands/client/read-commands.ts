@@ -177,8 +177,13 @@ export async function* readPages(
   scope: OperationScope,
   { operation: first, isLatest, isReversed, keysMax, ...options }: ListRequest,
 ): AsyncGenerator<ListPage> {
+  const pin = {};
   const read = async (operation: ListOperation) => {
-    const { reply, ageMs } = await executeExpecting(scope, { ...options, operation }, "listed");
+    const { reply, ageMs } = await executeExpecting(
+      scope,
+      { ...options, operation, pin },
+      "listed",
+    );
     return { ...reply, ageMs };
   };
   for await (const page of pages.readPages(read, first, {
@@ -220,7 +225,7 @@ async function printCount(
   scope: OperationScope,
   { operation: range, consistency, ageMsMax }: ListRequest,
 ): Promise<void> {
-  const options = { consistency: consistency ?? "linearizable", ageMsMax };
+  const options = { consistency: consistency ?? "linearizable", ageMsMax, pin: {} };
   const source = {
     count: async (operation: Operation) =>
       (await executeExpecting(scope, { ...options, operation }, "counted")).reply,
@@ -252,7 +257,7 @@ export const historyCommand = command({
   },
   run(call) {
     const { key, limit } = call.args;
-    const readOptions = parseConsistency(call);
+    const readOptions = { ...parseConsistency(call), pin: {} };
     return withConnection(call, async (scope) => {
       const read = async (operation: Operation) =>
         (await executeExpecting(scope, { operation, ...readOptions }, "history")).reply;

@@ -91,6 +91,7 @@ export function requestError(request: FailedRequest, failed: Failed): OperatorEr
         command: "cluster key list",
       });
     case "refused":
+    case "store-replaced":
       return notAccepted(advice);
     case "outcome-unknown":
       return noResponseError(request, failure, requestId);

@@ -3,11 +3,20 @@
 import { unreachable } from "../../../base/assert.ts";
 import { bytesJson, keyJson } from "../../../base/bytes.ts";
 import { exitCodes, OperatorError } from "../../../base/error.ts";
-import { formatClusterId, nextRevision, noRevision, type Revision } from "../../../base/ids.ts";
+import {
+  formatClusterId,
+  formatStoreId,
+  nextRevision,
+  noRevision,
+  noStore,
+  type Revision,
+  type StoreId,
+} from "../../../base/ids.ts";
 import { formatNodeReports } from "../../../client/request.ts";
 import type { WatchOptions } from "../../../client/watches/watch.ts";
 import {
   type CursorChange,
+  cursorSuffix,
   parseCursor,
   toRevisions,
   type WatchStart,
@@ -101,31 +110,42 @@ async function printEvents(
   const { prefix = "", exact: isExact = false, count = Number.POSITIVE_INFINITY } = args;
   const { connection, context } = scope;
   const { output, messages } = context;
-  const start = args.after ?? { from: await firstRevision(scope, args.from), seen: null };
+  const start: WatchStart = args.after ?? {
+    from: await firstRevision(scope, args.from),
+    seen: null,
+  };
   const previous = new PreviousValues(
     async (operation) => (await execute(scope, { operation })).reply,
   );
   /** Where another watch must continue. */
   let next = start;
+  let storeId = start.storeId ?? noStore;
   let printed = 0;
   let progressAt = performance.now();
   if (output.format === "text") await messages.printLine(`watching from revision ${start.from}`);
   const finish = async (): Promise<void> => {
-    await printProgress(output, next);
+    await printProgress(output, next, storeId);
     await output.flush();
-    const flag = next.seen === null ? `--from ${next.from}` : `--after ${next.seen}`;
+    const isPlain = next.seen === null && storeId === noStore;
+    const flag = isPlain ? `--from ${next.from}` : `--after ${cursorOf(next, storeId)}`;
     if (output.format === "text") await messages.printLine(`to continue: ${flag}`);
   };
-  for await (const update of readChanges(scope, { prefix, isExact, from: start.from })) {
+  for await (const update of readChanges(scope, {
+    prefix,
+    isExact,
+    from: start.from,
+    storeId: start.storeId,
+  })) {
     if (update.kind === "compacted") throw compactedError(prefix, update);
-    const revisions = toRevisions(update.events, start);
+    ({ storeId } = update);
+    const revisions = toRevisions(update.events, start, storeId);
     const changes = revisions.flat();
     const replaced = args.prev === true ? await previous.of(changes) : [];
     const before = new Map(replaced.map((value, at) => [changes[at]!, value]));
     const parts = args.batches === true ? revisions : changes.map((change) => [change]);
     for (const part of parts) {
       const shown = part.map((change) => showChange(output, change, before.get(change)));
-      await output.print(args.batches === true ? showBatch(part[0]!.revision, shown) : shown[0]!);
+      await output.print(args.batches === true ? showBatch(part.at(-1)!, shown) : shown[0]!);
       printed += 1;
       if (printed < count) continue;
       const last = part.at(-1)!;
@@ -136,7 +156,7 @@ async function printEvents(
     next = { from: update.next, seen: null };
     if (performance.now() >= progressAt + watchCommandLimits.progressMs) {
       progressAt = performance.now();
-      await printProgress(output, next);
+      await printProgress(output, next, storeId);
     }
     await output.flush();
   }
@@ -160,7 +180,9 @@ async function readRevision(scope: OperationScope): Promise<Revision> {
 export async function* readChanges(
   scope: OperationScope,
   watch: WatchOptions,
-): AsyncGenerator<Extract<WatchUpdate, { kind: "events" | "compacted" }>> {
+): AsyncGenerator<
+  Extract<WatchUpdate, { kind: "events" | "compacted" }> & { readonly storeId: StoreId }
+> {
   const { connection, context, timeoutMs } = scope;
   const stream = await connection.openWatch({ ...watch, reportsProgress: true });
   void connection.interrupted.then(() => stream.close());
@@ -174,7 +196,7 @@ export async function* readChanges(
       switch (update.kind) {
         case "events":
         case "compacted":
-          yield update;
+          yield { ...update, storeId: stream.storeId };
           break;
         case "replaced":
           throw storeReplacedError(update);
@@ -203,11 +225,14 @@ export async function* readChanges(
   }
 }
 
+const cursorOf = ({ from, seen }: WatchStart, store: StoreId): string =>
+  `${seen ?? from - 1}${cursorSuffix(store)}`;
+
 /** Prints where to continue, in JSON and s-expressions only. */
-const printProgress = (output: Output, { from, seen }: WatchStart): Promise<void> =>
+const printProgress = (output: Output, next: WatchStart, store: StoreId): Promise<void> =>
   output.print({
     text: () => "",
-    json: () => ({ kind: "progress", next: from, cursor: seen ?? `${from - 1}` }),
+    json: () => ({ kind: "progress", next: next.from, cursor: cursorOf(next, store) }),
   });
 
 const showChange = (
@@ -234,13 +259,16 @@ const showChange = (
   }),
 });
 
-const showBatch = (revision: Revision, changes: readonly ReturnType<typeof showChange>[]) => ({
+const showBatch = (
+  { revision, cursor }: CursorChange,
+  changes: readonly ReturnType<typeof showChange>[],
+) => ({
   text: () => changes.map(({ text }) => text()).join("\n"),
   json: () => ({
     revision,
     kind: "batch",
     changes: changes.map(({ json }) => json()),
-    cursor: `${revision}`,
+    cursor,
   }),
 });
 
@@ -263,14 +291,16 @@ function storeReplacedError({
   return new OperatorError({
     code: "store-replaced",
     message:
-      by.kind === "other-cluster"
+      by.kind !== "older-store"
         ? "the nodes have another store than the one that was watched"
         : "the nodes have not reached the revision of the watch",
     reason:
       by.kind === "other-cluster"
         ? `cluster ${formatClusterId(by.cluster)} answers at their addresses`
-        : `their current revision is ${by.last}, but the next change was expected at revision ${next}; either --from is too high, or the store was replaced`,
-    suggestions: ["read the current values, then watch again without --from"],
+        : by.kind === "other-store"
+          ? `theirs ${by.id === noStore ? "has no id" : `is ${formatStoreId(by.id)}`}; a new installation, a restore and a recovery each create a store`
+          : `their current revision is ${by.last}, but the next change was expected at revision ${next}; either --from is too high, or the store was replaced`,
+    suggestions: ["read the current values, then watch again without --from and --after"],
     exitCode: exitCodes.negative,
     effect: "no further changes can be read",
   });

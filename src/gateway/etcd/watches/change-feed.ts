@@ -43,6 +43,9 @@ export class ChangeFeed {
 
   constructor(client: Client) {
     this.client = client;
+    new Connection(client).onStoreReplaced(() => {
+      this.kept = { revision: noRevision, changes: [] };
+    });
   }
 
   /** Reads the changes from a revision on, which is at most the one after the current one. Close the reader afterwards. */
@@ -185,6 +188,11 @@ export class FeedReader implements Disposable {
       const update = await this.#stream.next(Number.POSITIVE_INFINITY);
       if (this.isClosed || update.kind === "closed") return { kind: "closed" };
       if (update.kind === "refused") throw etcdError("tooManyRequests");
+      // After any other error, a client of etcd would continue at its revision. After this one, it lists the keys again.
+      if (update.kind === "replaced" && update.by.kind === "other-store") {
+        this.close();
+        return { kind: "compacted", first: nextRevision(update.next) };
+      }
       if (update.kind === "replaced" || update.kind === "denied") throw etcdError("noLeader");
       if (update.kind === "silence") continue;
       const versions = update.kind === "events" ? update.events : this.#compactedChanges(update);

@@ -1,0 +1,109 @@
+/**
+ * Which store a client talks to. Another one can take over the addresses: after a new installation, a restore or a recovery.
+ *
+ * Each batch of responses, and each status, says which store the node has. A node can lag, so only a reply that needs a quorum makes
+ * the client change to another store. Below feature level 3, stores have no id. Then the data folders of the nodes stand for it.
+ */
+import { addMs, type Millis, noStore, type StoreId } from "../base/ids.ts";
+import type { Endpoint } from "../protocol/datagram.ts";
+import type { Compare, Operation } from "../store/operations/command.ts";
+import type { StoreTag } from "../store/operations/identity.ts";
+import { operandsOf } from "../store/operations/validation.ts";
+import { clientTiming } from "./timing.ts";
+
+/** One object for as long as the client talks to the same store. `id` changes once, if an upgrade gives the store one. */
+export type KnownStore = { id: StoreId; isReplaced: boolean };
+
+/** Keeps requests and watches in one store: that of the first reply. Start with `{}`. */
+export type StorePin = { store?: KnownStore | undefined };
+
+/** What the client knows about the store of one node. */
+export type NodeStore = {
+  readonly incarnation: number;
+  /** null: it has not said. */
+  tag: StoreTag | null;
+  /** The store has no id, the node has a new data folder, and no node with its earlier one has responded since. */
+  isInDoubt: boolean;
+};
+
+export class StoreTracker {
+  current: KnownStore | null = null;
+  readonly #byNode = new Map<number, NodeStore>();
+  /** The highest revision that the current store has shown while it had no id. */
+  #unnamedRevision = 0;
+  #doubtSince: Millis | null = null;
+
+  /** A node of the client's cluster has sent a datagram. */
+  onDatagram({ node, incarnation }: Endpoint, tag: StoreTag | null, now: Millis): NodeStore {
+    let known = this.#byNode.get(node);
+    if (known?.incarnation !== incarnation) {
+      const isUnnamed = this.current?.id === noStore;
+      const isInDoubt = isUnnamed && (known !== undefined || this.#doubtSince !== null);
+      if (isInDoubt) this.#doubtSince ??= now;
+      known = { incarnation, tag, isInDoubt };
+      this.#byNode.set(node, known);
+    } else if (this.#doubtSince !== null && !known.isInDoubt) this.#endDoubt();
+    known.tag = tag ?? known.tag;
+    return known;
+  }
+
+  /** Whether the node has the current store. The first one that says which it has, decides. */
+  isCurrent({ tag, isInDoubt }: NodeStore): boolean {
+    if (tag === null || isInDoubt) return false;
+    this.current ??= { id: tag.id, isReplaced: false };
+    if (this.current.id === noStore && this.#unnamedRevision <= tag.unnamedUntil)
+      this.current.id = tag.id;
+    return this.current.id === tag.id;
+  }
+
+  /** The current store has this revision. */
+  onRevision(revision: number): void {
+    if (this.current?.id === noStore && revision > this.#unnamedRevision)
+      this.#unnamedRevision = revision;
+  }
+
+  /** For a node that has a quorum, and for which `isCurrent` is false. Until this is true, it may be a member that was replaced. */
+  isOtherStore({ tag, isInDoubt }: NodeStore, now: Millis): boolean {
+    if (!isInDoubt || this.#doubtSince === null) return true;
+    if (tag !== null && tag.id !== noStore && tag.unnamedUntil < this.#unnamedRevision) return true;
+    const areAllNew = [...this.#byNode.values()].every((node) => node.isInDoubt);
+    return areAllNew || now >= addMs(this.#doubtSince, clientTiming.replacedMs);
+  }
+
+  /** `by`: a node that has the new store. null: it belongs to another cluster. */
+  replace(by: NodeStore | null): void {
+    if (this.current !== null) this.current.isReplaced = true;
+    this.current = by?.tag == null ? null : { id: by.tag.id, isReplaced: false };
+    this.#unnamedRevision = 0;
+    this.#endDoubt();
+    for (const [id, node] of this.#byNode) if (node !== by) this.#byNode.delete(id);
+  }
+
+  #endDoubt(): void {
+    this.#doubtSince = null;
+    for (const node of this.#byNode.values()) node.isInDoubt = false;
+  }
+}
+
+/** Whether the operation contains a revision or the id of a lease, which mean something else in another store. */
+export function refersToStore(operation: Operation): boolean {
+  if (operation.kind === "txn")
+    return (
+      comparesNumbers(operation.compare) ||
+      [...operation.success, ...operation.failure].some(refersToStore)
+    );
+  if (operation.kind === "put" || operation.kind === "update")
+    return operation.condition.kind === "revision" || operation.expiry?.kind === "lease";
+  if (operation.kind === "history") return operation.before > 1;
+  if (operation.kind === "jump" || operation.kind === "lease-grant") return false;
+  return (
+    "lease" in operation ||
+    "leases" in operation ||
+    ("revision" in operation && operation.revision !== 0)
+  );
+}
+
+const comparesNumbers = (compare: Compare): boolean =>
+  compare.kind === "number"
+    ? compare.operand !== 0 && compare.field !== "count"
+    : operandsOf(compare).some(comparesNumbers);

@@ -1,0 +1,170 @@
+/** Clients that run on while another store takes over the addresses. */
+import { describe, expect, test } from "bun:test";
+import { featureLevel } from "../../../src/base/ids.ts";
+import { seededRandom } from "../../../src/base/random.ts";
+import { SimCluster } from "../../../src/simulator/cluster.ts";
+import { chooseSuccessor } from "../../../src/store/identity.ts";
+import { putOperation } from "../../../src/store/operations/command.ts";
+import { testCluster } from "../../../src/testing.ts";
+
+/** A new installation with more revisions than the old one had. */
+async function reinstall(cluster) {
+  cluster.reinstall();
+  await cluster.leader();
+  const young = await cluster.connect();
+  for (let at = 0; at < 8; at++) await young.put(`young/${at}`, "1");
+  return young;
+}
+
+test("no write of a running client is acknowledged and missing, and the client goes on", async () => {
+  await using cluster = await testCluster();
+  const old = await Promise.all([1, 2, 3].map(() => cluster.connect()));
+  await Promise.all(old.map((boat, at) => boat.put(`first/${at}`, "1")));
+  const young = await reinstall(cluster);
+  const results = await Promise.allSettled(old.map((boat, at) => boat.put(`second/${at}`, "2")));
+  for (const [at, { status, reason }] of results.entries()) {
+    const isStored = (await young.get(`second/${at}`)) !== null;
+    expect(status === "fulfilled" ? isStored : reason.applied === "unknown").toBe(true);
+    await old[at].put(`third/${at}`, "3");
+  }
+  expect(await young.count({ prefix: "third/" })).toBe(3);
+});
+
+test("a write with an unknown outcome stays unknown", async () => {
+  await using cluster = await testCluster();
+  const boat = await cluster.connect();
+  await boat.put("k", "1");
+  for (const id of [1, 2, 3]) cluster.pause(id);
+  const error = await boat.put("k", "2", { timeoutMs: 500 }).catch((thrown) => thrown);
+  await reinstall(cluster);
+  await expect(error.settle()).rejects.toMatchObject({ applied: "unknown" });
+});
+
+test("a transaction does not commit in another store, although the revisions match", async () => {
+  await using cluster = await testCluster();
+  const boat = await cluster.connect();
+  await boat.put("young/0", "old");
+  let young = boat;
+  const committed = boat.transact(async (tx) => {
+    const { revision } = await tx.get("young/0");
+    young = await reinstall(cluster);
+    expect((await boat.get("young/0")).revision).toBe(revision);
+    tx.put("young/0", "from the old store");
+  });
+  await expect(committed).rejects.toMatchObject({ code: "replaced", applied: "no" });
+  expect((await young.get("young/0")).text()).toBe("1");
+});
+
+test("the pages of a list come from one store", async () => {
+  await using cluster = await testCluster();
+  const boat = await cluster.connect();
+  await boat.txn({ do: Array.from({ length: 1001 }, (_, at) => ({ put: `k/${at}`, value: "" })) });
+  const pages = boat.pages({});
+  await pages.next();
+  await reinstall(cluster);
+  await boat.get("k");
+  await expect(pages.next()).rejects.toMatchObject({ code: "replaced" });
+});
+
+test("a watch ends, its cursor is refused, and a cursor without a store still works", async () => {
+  await using cluster = await testCluster();
+  const boat = await cluster.connect();
+  await boat.put("k", "1");
+  const watch = boat.watch({ after: 1 });
+  const { cursor } = (await watch.next()).value;
+  expect(cursor).toMatch(/^2@[0-9a-f]{12}$/);
+  await boat.put("k", "2");
+  expect((await (await cluster.connect()).watch({ after: cursor }).next()).value.revision).toBe(3);
+  await watch.next();
+  const next = watch.next().catch((error) => error);
+  const young = await reinstall(cluster);
+  await cluster.advance("3s");
+  expect(await next).toMatchObject({ code: "replaced" });
+  await expect(young.watch({ after: cursor }).next()).rejects.toMatchObject({ code: "replaced" });
+  expect((await young.watch({ after: "2" }).next()).value.key).toBe("young/1");
+});
+
+test("a mirror lists again; locks, leases and jobs are lost; the worker goes on", async () => {
+  await using cluster = await testCluster();
+  const boat = await cluster.connect();
+  await boat.put("old", "1");
+  const ttlMs = 600_000;
+  const mirror = await boat.mirror({});
+  const signals = [(await boat.lease({ ttlMs })).signal, (await boat.lock("l", { ttlMs })).signal];
+  const handled = [];
+  const work = async ({ data }, { signal, tx }) => {
+    tx.put(`done/${data}`, "");
+    handled.push(data);
+    if (data !== "old") return;
+    signals.push(signal);
+    await new Promise((resolve) => signal.addEventListener("abort", resolve));
+  };
+  await boat.queue("q").work(work, { ttlMs });
+  await boat.queue("q").add("old");
+  await cluster.advance("1s");
+  const young = await reinstall(cluster);
+  await young.queue("q").add("young");
+  await cluster.advance("5s");
+  expect(signals.map(({ aborted }) => aborted)).toEqual([true, true, true]);
+  expect(handled).toEqual(["old", "young"]);
+  const keys = (await young.list({})).map(({ key }) => key);
+  expect(keys.filter((key) => key.startsWith("done/"))).toEqual(["done/young"]);
+  expect(mirror.list().map(({ key }) => key)).toEqual(keys);
+});
+
+describe("a client", () => {
+  function start(level) {
+    const cluster = new SimCluster({ seed: 3, servers: 3 });
+    const install = (supported) => {
+      for (const server of cluster.servers.values()) {
+        if (server.isRunning) server.kill();
+        server.changeRelease(featureLevel(supported));
+      }
+      cluster.reinstall();
+      cluster.clock.advance(5000);
+    };
+    install(level);
+    const run = (client, operation) => {
+      const request = client.submit(operation, { timeoutMs: 20_000 });
+      cluster.runUntil(() => request.result !== null, 30_000);
+      return request.result;
+    };
+    return { cluster, install, run };
+  }
+  const put = (key, options) => putOperation(key, new Uint8Array(1), options);
+
+  test.each([2, 3])(
+    "of a store without an id gets no foreign reply from one of level %d",
+    (level) => {
+      const { cluster, install, run } = start(2);
+      const old = cluster.client();
+      run(old, put("first"));
+      install(level);
+      const young = cluster.client();
+      for (const key of ["a", "b"]) run(young, put(key));
+      const isStored = (key) => cluster.leaders()[0].replica.machine.store.keys.has(key);
+      const { kind } = run(old, put("second"));
+      expect(kind === "committed" ? isStored("second") : kind === "unknown").toBe(true);
+      expect([run(old, put("third")).kind, isStored("third")]).toEqual(["committed", true]);
+    },
+  );
+
+  test("learns of a restore: a write with a revision is rejected, another one is applied", () => {
+    const { cluster, run } = start(3);
+    const [first, second, restorer] = [cluster.client(), cluster.client(), cluster.client()];
+    for (const client of [first, second]) run(client, { kind: "noop" });
+    const successor = chooseSuccessor({
+      random: seededRandom(1),
+      parent: 0,
+      unixMs: 0,
+      knownRevision: 9,
+    });
+    expect(run(restorer, { kind: "restore-begin", mark: "m", successor }).reply.kind).toBe(
+      "identity",
+    );
+    expect(run(restorer, { kind: "restore-end", mark: "m" }).reply.kind).toBe("identity");
+    const condition = { kind: "revision", revision: 1 };
+    expect(run(first, put("k", { condition })).reason).toEqual({ kind: "store-replaced" });
+    expect(run(second, put("k")).reply.revision).toBe(successor.revision + 1);
+  });
+});
