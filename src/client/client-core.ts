@@ -582,6 +582,9 @@ export class ClientCore {
       case "busy":
         node.reportedRole = { kind: "busy" };
         pending.wasBusy = true;
+        // The status tells a restore from an overload.
+        if (pending.pauses === 2 && this.#now - node.statusAt > clientTiming.busyStatusMs)
+          this.#transport.requestMembers(node);
         if (isLastAttempt && !isForLeader) return this.#tryAnotherNode(node, pending);
         if (isLastAttempt) this.#retryLater(pending);
         return;

@@ -175,6 +175,9 @@ export function memberAddressesIn(text: string): readonly NodeAddress[] {
 export const supportedLevelIn = (text: string): number =>
   Number(/\(supported-level\s+(\d+)\)/.exec(text)?.[1] ?? firstLevel);
 
+/** Whether the store has the mark of a restore. */
+export const isRestoringIn = (text: string): boolean => /\(restore\s+"/.test(text);
+
 /** The feature level of the cluster, as far as the node has applied the log. */
 export const levelIn = (text: string): number =>
   Number(/\(level\s+(\d+)\)/.exec(text)?.[1] ?? firstLevel);

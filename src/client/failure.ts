@@ -57,6 +57,13 @@ export const errorTable = {
     exitCode: notApplied,
     advice: "send fewer requests at a time",
   },
+  restoring: {
+    library: "busy",
+    commandLine: "restore-incomplete",
+    exitCode: notApplied,
+    advice:
+      "wait for it, or repeat its command if it has stopped; `rusty-boat cluster status` names it",
+  },
   refused: {
     library: "refused",
     commandLine: "refused",
@@ -166,6 +173,11 @@ export function classifyResult(result: FailedResult, operation?: Operation): Req
         : timeout("no-quorum", report);
     }
     case "busy":
+      if (nodes.some(({ isRestoring }) => isRestoring))
+        return {
+          ...timeout(reason.kind, "a restore into the store has not finished"),
+          ...errorTable.restoring,
+        };
       return timeout(reason.kind, `the leader is overloaded: ${formatNodeReports(nodes)}`);
     case "no-answer": {
       const who = reason.leader === null ? "the cluster responds" : `node ${reason.leader} leads`;

@@ -47,6 +47,8 @@ export type Node = {
   /** The highest feature level of its release, according to the status that arrived at `statusAt`. */
   supportedLevel: number | null;
   statusAt: Millis;
+  /** According to that status, a restore into the store has not finished. */
+  isRestoring: boolean;
   /** If a node of another cluster responds at this address, the id of that cluster; otherwise null. */
   otherCluster: number | null;
   /** Whether the handshake failed because the node has a different cluster secret. */
@@ -76,6 +78,7 @@ const initialNodeState: Omit<Node, "index" | "address" | "id"> = {
   membersRequestedAt: null,
   supportedLevel: null,
   statusAt: distantPast,
+  isRestoring: false,
   otherCluster: null,
   hasOtherSecret: false,
   lacksNamedKeys: false,
@@ -244,6 +247,7 @@ export class Nodes {
       id: node.id,
       address: node.address,
       reachability: reachabilityOf(node, now),
+      ...(node.isRestoring && node.reportedRole?.kind === "busy" ? { isRestoring: true } : {}),
     }));
   }
 }

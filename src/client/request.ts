@@ -210,6 +210,8 @@ export type NodeReport = {
   readonly id: NodeId | null;
   readonly address: Address;
   readonly reachability: Reachability;
+  /** It is busy because a restore into the store has not finished. */
+  readonly isRestoring?: true;
 };
 
 const appliedReplies: readonly Reply["kind"][] = [

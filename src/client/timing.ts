@@ -27,6 +27,8 @@ export const clientTiming = {
   /** Pause before a request is sent again to a busy node. Doubles up to the maximum. */
   busyMsMin: 10,
   busyMsMax: 250,
+  /** If a node stays busy, and its status is older than this, the client asks for it. */
+  busyStatusMs: 500,
   /** The kernel reports an ICMP error (port unreachable) within this time of the send, or not at all. */
   icmpErrorMsMax: 100,
   /**

@@ -42,7 +42,7 @@ import {
   watchPartSchema,
   watchRequestSchema,
 } from "../store/operations/watch-messages.ts";
-import { levelIn, memberAddressesIn, supportedLevelIn } from "./cluster-status.ts";
+import { isRestoringIn, levelIn, memberAddressesIn, supportedLevelIn } from "./cluster-status.ts";
 import type { Node, Nodes } from "./nodes.ts";
 import type { NodeQuery, NodeResponse } from "./request.ts";
 import { clientLimits, clientTiming } from "./timing.ts";
@@ -193,6 +193,7 @@ export class ClientTransport {
     if (message.kind === "node-response" && message.response.kind === "status") {
       const { text } = message.response;
       node.supportedLevel = supportedLevelIn(text);
+      node.isRestoring = isRestoringIn(text);
       node.statusAt = now;
       if (levelIn(text) > this.#nodes.levelMax) this.#nodes.levelMax = Number.POSITIVE_INFINITY;
       this.#nodes.onMembers(memberAddressesIn(text), now);

@@ -319,11 +319,12 @@ test("other clients wait for a restore, and are told why; no backup and no expor
   for (const call of calls)
     expect(await failureOf(call())).toMatchObject({
       code: "busy",
+      message: expect.stringContaining("a restore into the store has not finished"),
     });
   const count = files.size;
   expect((await failureOf(site.backUp(target)))?.code).toBe("restore-incomplete");
   expect((await failureOf(site.wait(site.destination.source.copy(listAllKeys))))?.code).toBe(
-    "busy",
+    "restore-incomplete",
   );
   expect((await failureOf(site.restore(target, { prefix: "k1" })))?.code).toBe(
     "restore-incomplete",
