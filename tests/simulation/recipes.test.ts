@@ -2,10 +2,11 @@
 import { expect, test } from "bun:test";
 import { runRecipes } from "../../scripts/verify/recipes/world.ts";
 
-const seeds = [1, 2, 3, 6];
+const seeds = [1, 2, 3, 18];
 const floors = [
   ...["commits", "audits", "jobs", "admissions", "mirrorUpdates", "pauses", "delays", "lostParts"],
   ...["locksTakenOver", "backupsRead", "importsBesideLiveKeys", "prefixesRestored"],
+  ...["refusedBackups", "interruptedRestores", "restores"],
 ];
 
 test(`the recipes keep their promises for the seeds ${seeds.join(", ")}`, () => {

@@ -230,11 +230,17 @@ export class Application {
     const { process } = this;
     const { holders } = this.#claims;
     const { site } = this.#run;
+    const { model } = site.world;
+    const { epoch } = model;
     const holder: Holder = {
       ...{ process, kind: "job", name: `job ${name}`, signal },
       isOver: () => site.world.model.runningKeyOf(name) === undefined,
       leaseKey: () => site.world.model.runningKeyOf(name),
-      isExempt: () => !site.world.model.isNative(name),
+      isExempt: () =>
+        model !== site.world.model ||
+        model.epoch !== epoch ||
+        epoch % 2 === 1 ||
+        !model.isNative(name),
     };
     let hasEnded = false;
     const start = (): void => void (hasEnded || holders.onStart(holder));

@@ -2,6 +2,7 @@
  * What the committed log of a run with recipes (world.ts) must show. It applies the log to a store, and checks the promises of
  * the recipes on the keys after each entry, with the entry's time. It knows the values of jobs, but no code of the recipes.
  */
+import { parseRestoreMark } from "../../../src/client/restore-mark.ts";
 import type { Entry } from "../../../src/raft/types.ts";
 import type { MachineModel } from "../../../src/simulator/checkers/committed-log.ts";
 import { Violation } from "../../../src/simulator/checkers/invariants.ts";
@@ -47,16 +48,25 @@ export class RecipesModel implements MachineModel {
   readonly completed = new Set<string>();
   readonly admissions: number[] = [];
   readonly counts = { audits: 0, expiries: 0, retries: 0, failed: 0 };
+  /** All jobs, also those that a restore has removed. */
+  readonly added = new Set<string>();
+  /** Grows when a restore of all keys begins, and when it ends. */
+  epoch = 0;
   readonly #machine: StoreMachine;
+  /** The store whose backup is restored into this one. */
+  readonly #saved: RecipesModel | null;
   readonly #versions: Version[] = [];
   readonly #current = new Map<string, Version>();
   /** The names of the jobs and the entries of the locks that began in this store. */
   readonly #native = new Set<string>();
   /** The last token that was written under each lock. */
   readonly #tokens = new Map<string, number>();
+  /** A restore replaces the rate limit, so earlier admissions do not count. */
+  #windowStart = 0;
   readonly #hashes = [{ index: 0, hash: 0 }];
 
-  constructor(plan: SimulationPlan) {
+  constructor(plan: SimulationPlan, saved: RecipesModel | null) {
+    this.#saved = saved;
     this.#machine = new StoreMachine(createStore(plan.storeLimits), { limitsAt: limitsOf(plan) });
     this.#hashes[0]!.hash = this.#machine.hash;
   }
@@ -64,22 +74,56 @@ export class RecipesModel implements MachineModel {
   onCommitted(entry: Entry): void {
     const { keys } = this.#machine.store;
     const before = keys.revision;
+    const markBefore = this.identity.restoreMark;
     if (entry.kind === "level") this.#machine.setLevel(entry.body);
     if (entry.kind === "command") this.#machine.apply(entry.body, entry, null);
+    const mark = this.identity.restoreMark;
+    if (mark !== markBefore) this.epoch += 1;
+    if (mark === null && markBefore !== null) this.#onRestored(markBefore);
     if (keys.revision === before) return;
     this.#hashes.push({ index: entry.index, hash: this.#machine.hash });
     const changes = this.#readChanges();
     const accounts = this.keys("app/bank/").map((key) => [key.slice(4), this.textOf(key)]);
     const text = accounts.map((account) => account.join("=")).join();
+    this.banks.push({ revision: keys.revision, text });
+    if (mark !== null) return this.#onWhileRestoring(changes);
     check(
       accounts.reduce((sum, [, value]) => sum + Number(value), 0) === 0,
       `the sum of ${text} is not 0`,
     );
-    this.banks.push({ revision: keys.revision, text });
     for (const { key, text } of changes) {
       if (text !== null) this.#onWrite(key, text, entry.time);
       else if (key.startsWith(`${queuePrefix}id/`)) this.#checkUnused(key);
     }
+  }
+
+  get identity() {
+    return this.#machine.store.identity;
+  }
+
+  /** A write that the leader has accepted before it applied the mark follows the mark in the log. The restore then replaces it. */
+  #onWhileRestoring(changes: readonly Version[]): void {
+    for (const { key, text } of changes) {
+      if (text === null) continue;
+      if (key === "app/commit" && !this.#saved!.commits.has(text)) this.commits.add(text);
+      if (jobPattern.test(key)) this.added.add(JSON.parse(text).data.name);
+    }
+  }
+
+  /** The store must equal the saved one, except for keys that expire meanwhile. Its jobs begin anew. */
+  #onRestored(mark: string): void {
+    const { revision } = parseRestoreMark(mark)!;
+    const lasting = (keys: string[]) =>
+      new Set(keys.filter((key) => !lockPattern.test(key) && !key.startsWith("rate-limit/")));
+    const [wrong] = lasting(this.keysAt(Number.POSITIVE_INFINITY)).symmetricDifference(
+      lasting(this.#saved!.keysAt(revision)),
+    );
+    check(wrong === undefined, `the restore of revision ${revision} differs in ${wrong}`);
+    for (const name of this.jobs.keys()) this.#native.delete(name);
+    for (const table of [this.jobs, this.completed, this.#tokens]) table.clear();
+    this.#windowStart = this.admissions.length;
+    for (const key of this.keys(queuePrefix))
+      if (jobPattern.test(key)) this.jobs.set(JSON.parse(this.textOf(key)).data.name, 0);
   }
 
   /** Compares all keys, because the store can have compacted the changes already. */
@@ -175,7 +219,9 @@ export class RecipesModel implements MachineModel {
       this.completed.add(value);
     } else if (key === "rate-limit/app/calls") {
       this.admissions.push(time);
-      const inWindow = this.admissions.filter((at) => at > time - rate.windowMs).length;
+      const inWindow = this.admissions
+        .slice(this.#windowStart)
+        .filter((at) => at > time - rate.windowMs).length;
       check(inWindow <= rate.limit, `${inWindow} calls are allowed in one window`);
     } else if (key.startsWith("app/fenced/")) {
       const last = this.#tokens.get(key) ?? 0;
@@ -188,6 +234,7 @@ export class RecipesModel implements MachineModel {
       if (!this.jobs.has(data.name)) {
         this.jobs.set(data.name, time + data.delayMs);
         this.#native.add(data.name);
+        this.added.add(data.name);
       }
       if (key.includes(":failed/")) this.counts.failed += 1;
       if (!key.includes(":running/")) return;

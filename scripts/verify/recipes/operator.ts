@@ -30,15 +30,18 @@ export class Operator {
   readonly #run: Run;
   readonly #process: Process;
   readonly #target: BackupTarget;
+  readonly #files = new Map<string, Uint8Array>();
   #client: Client | null = null;
   #options!: DestinationOptions;
+  /** While the keys of a lost store are not back. */
+  isRestoring = false;
   #exported: readonly KeyChange[] = [];
 
   constructor(run: Run) {
     this.#run = run;
     this.#process = new Process(run);
     const { random } = this.#process;
-    const files = new Map<string, Uint8Array>();
+    const files = this.#files;
     const reach = async (): Promise<void> => {
       await this.#process.sleep(random.below(10));
       if (random.below(50) === 0) throw new Error("the target is down");
@@ -64,23 +67,79 @@ export class Operator {
 
   async #start(): Promise<void> {
     const process = this.#process;
-    const { clock, unixMs } = process.machine;
+    const { site } = this.#run;
+    const { unixMs } = process.machine;
     const client = await Client.open(process.target);
     this.#client = client;
     const throwIfAborted = (): void => {
-      if (this.#run.isFinishing) throw ended;
+      if (this.#run.isFinishing || site.installations.length > 1) throw ended;
     };
     this.#options = { connection: new Connection(client), nodes: client, unixMs, throwIfAborted };
-    const { source } = new Destination("the backup", this.#options);
-    const report = (): void => undefined;
-    const target = this.#target;
-    const backup = new Backup({ source, target, keepMs: 3000, report, clock, unixMs, limits });
-    process.guard(attempt(backup.follow()));
-    while (!this.#run.isFinishing) {
-      await process.sleep(process.random.below(600));
+    process.guard(attempt(this.#backup().follow()));
+    while (!this.#run.isFinishing && site.installations.length === 1) {
       const tasks = [() => this.#load(), () => this.#import(), () => this.#restorePrefix()];
       await attempt(pick(process.random, tasks)());
+      await process.sleep(process.random.below(600));
     }
+  }
+
+  #backup(options = this.#options): Backup {
+    const { clock, unixMs } = this.#process.machine;
+    const { source } = new Destination("the backup", options);
+    const report = (): void => undefined;
+    return new Backup({
+      source,
+      target: this.#target,
+      keepMs: 3000,
+      report,
+      clock,
+      unixMs,
+      limits,
+    });
+  }
+
+  /**
+   * The new installation is a second cluster with the same id, and its backup meets the files of the lost store. Then these are
+   * restored, with interruptions, over what the applications have written meanwhile.
+   */
+  recover(store: number): void {
+    const process = this.#process;
+    const { random } = process;
+    this.isRestoring = true;
+    process.spawn(async () => {
+      const client = await Client.open(process.target);
+      const options = {
+        connection: new Connection(client),
+        nodes: client,
+        unixMs: process.machine.unixMs,
+      };
+      const refusal = await this.#backup(options)
+        .once()
+        .catch((error) => error);
+      if (refusal?.details?.code === "backup-of-other-store") this.#run.count("refusedBackups");
+      const target = this.#target.with({ store });
+      const isMarked = (): boolean => this.#run.site.world.model.identity.restoreMark !== null;
+      for (let stops = 1 + random.below(3); this.isRestoring && !process.isDead; stops--) {
+        let checksLeft = stops > 0 ? random.below(20) : Number.POSITIVE_INFINITY;
+        const throwIfAborted = (): void => {
+          if (isMarked() && checksLeft-- <= 0) throw ended;
+        };
+        const how = { target, random, throwIfAborted, overwrites: true, batchKeysMax: 2 };
+        const restored = restoreBackup({ ...options, ...how }).then(() => {
+          this.isRestoring = false;
+          this.#run.count("restores");
+        });
+        await attempt(restored);
+        if (isMarked()) this.#run.count("interruptedRestores");
+        await process.sleep(20);
+      }
+      client.close();
+    });
+  }
+
+  /** Whether the target has something to restore. */
+  get hasFullCopy(): boolean {
+    return [...this.#files.keys()].some((name) => name.endsWith(".full"));
   }
 
   async #load(): Promise<void> {
@@ -94,7 +153,7 @@ export class Operator {
     const found = [...copy.pages()]
       .flat()
       .map(({ key, value, lease }) => `${key}=${Buffer.from(value!)} ${lease !== noLease}`);
-    const expected = this.#run.site.world.model.keysAt(copy.revision);
+    const expected = this.#run.site.installations[0]!.model.keysAt(copy.revision);
     const [wrong] = new Set(found).symmetricDifference(new Set(expected));
     check(wrong === undefined, `the backup of revision ${copy.revision} differs in ${wrong}`);
     this.#run.count("backupsRead");

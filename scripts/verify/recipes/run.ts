@@ -8,6 +8,7 @@ export const countNames = [
   ...["jobs", "retries", "expiries", "failed", "reusedIds", "jobsTakenOver"],
   ...["holds", "locksTakenOver", "toldAfterPause", "displaced"],
   ...["backupsRead", "importsBesideLiveKeys", "prefixesRestored"],
+  ...["installations", "refusedBackups", "interruptedRestores", "restores"],
   ...["pauses", "delays", "parts", "lostParts"],
 ] as const;
 

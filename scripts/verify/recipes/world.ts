@@ -21,10 +21,9 @@ import { withStalls } from "./process.ts";
 import { Run } from "./run.ts";
 import { type Installation, Site } from "./site.ts";
 
-function recipeClients(run: Run, claims: Claims): SimulatedClients {
+function recipeClients(run: Run, claims: Claims, operator: Operator): SimulatedClients {
   const { site } = run;
   const applications: Application[] = [];
-  let operator: Operator;
   const throwBugs = (): void => {
     if (run.bugs.length > 0) throw run.bugs[0];
   };
@@ -47,7 +46,6 @@ function recipeClients(run: Run, claims: Claims): SimulatedClients {
   };
   return {
     start() {
-      operator = new Operator(run);
       while (applications.length < site.world.plan.clients)
         applications.push(new Application(run, claims));
     },
@@ -64,7 +62,7 @@ function recipeClients(run: Run, claims: Claims): SimulatedClients {
       for (const process of run.processes) process.resume();
     },
     get unansweredCount() {
-      return applications.reduce((sum, { pending }) => sum + pending, 0);
+      return applications.reduce((sum, { pending }) => sum + pending, Number(operator.isRestoring));
     },
     addressNames: () => run.processes.flatMap(({ addresses }) => addresses),
     canReach: () => true,
@@ -86,28 +84,37 @@ function recipeClients(run: Run, claims: Claims): SimulatedClients {
       operator.kill();
       for (const application of applications) application.kill();
       throwBugs();
-      checkClaims(claims, site.world.model);
+      checkClaims(
+        claims,
+        site.installations.map(({ model }) => model),
+      );
     },
   };
 }
 
-function checkClaims(claims: Claims, model: RecipesModel): void {
-  for (const [id, isApplied] of claims.commits)
+/** A write is in the log of one store, or of none. */
+function checkClaims(claims: Claims, models: readonly RecipesModel[]): void {
+  for (const [id, isApplied] of claims.commits) {
+    const stores = models.filter(({ commits }) => commits.has(id)).length;
     check(
-      model.commits.has(id) === isApplied,
-      `write ${id} is reported as ${isApplied ? "" : "not "}applied`,
+      stores === Number(isApplied),
+      `write ${id} is reported as ${isApplied ? "" : "not "}applied, and ${stores} stores have it`,
     );
+  }
   for (const name of claims.jobs)
-    check(model.jobs.has(name), `job ${name} was added, but is not in the log`);
-  for (const { revision, text } of claims.mirrors)
     check(
-      text === model.bankAt(revision),
-      `a mirror has ${text} at revision ${revision}, the store ${model.bankAt(revision)}`,
+      models.some(({ added }) => added.has(name)),
+      `job ${name} was added, but is not in the log`,
     );
-  check(
-    claims.allowed <= model.admissions.length,
-    "more calls are allowed than the log has counted",
-  );
+  for (const { revision, text } of claims.mirrors) {
+    const banks = models.map((model) => model.bankAt(revision));
+    check(
+      banks.includes(text),
+      `a mirror has ${text} at revision ${revision}, the store ${banks.join(" or ")}`,
+    );
+  }
+  const admissions = models.flatMap((model) => model.admissions);
+  check(claims.allowed <= admissions.length, "more calls are allowed than the log has counted");
 }
 
 /** Under all faults, the applications get little done, and clocks are rarely exact. So every second run has only these. */
@@ -149,15 +156,29 @@ function planOf(seed: number): SimulationPlan {
   };
 }
 
-const install = (plan: SimulationPlan): Installation =>
-  new World(plan, { createModel: () => new RecipesModel(plan) });
+const install = (plan: SimulationPlan, saved: RecipesModel | null = null): Installation =>
+  new World(plan, { createModel: () => new RecipesModel(plan, saved) });
+
+/** In every fourth run, the nodes lose their disks and are installed again, while the applications go on. */
+function runInstallations(run: Run, claims: Claims) {
+  const { site } = run;
+  const { plan, model } = site.world;
+  const operator = new Operator(run);
+  const clients = recipeClients(run, claims, operator);
+  if (plan.seed % 4 !== 2 || plan.start.index > 0) return runPhases(site.world, clients);
+  const lost = runPhases(site.world, clients, { skipsLiveness: true });
+  if (lost.failure !== null) return lost;
+  site.reinstall(install({ ...plan, seed: plan.seed + 2 ** 31, steps: plan.steps / 2 }, model));
+  run.count("installations");
+  if (operator.hasFullCopy) operator.recover(model.identity.id);
+  return runPhases(site.world, clients);
+}
 
 export function runRecipes(seed: number) {
   const site = new Site(install(planOf(seed)));
   const run = new Run(site);
   const claims = new Claims(run);
-  const clients = recipeClients(run, claims);
-  const { failure } = withStalls(run.processes, () => runPhases(site.world, clients));
+  const { failure } = withStalls(run.processes, () => runInstallations(run, claims));
   for (const { model } of site.installations) {
     run.count("commits", model.commits.size);
     run.count("jobs", model.completed.size);
