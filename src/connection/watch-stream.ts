@@ -53,9 +53,9 @@ export class WatchStream {
     this.#deliveredNext = watch.next;
   }
 
-  /** The first revision whose changes have not arrived. */
+  /** The first revision whose changes the consumer has not taken. */
   get nextRevision(): Revision {
-    return this.#watch.next;
+    return this.progressSince(this.#deliveredNext);
   }
 
   /** That of the watched store, once the watch has had an update. */

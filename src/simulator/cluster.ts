@@ -129,6 +129,7 @@ export class SimCluster {
   reinstall(): void {
     for (const server of this.servers.values()) {
       if (server.isRunning) server.kill();
+      server.isPaused = false;
       server.disk.wipe();
     }
     this.start();

@@ -163,10 +163,10 @@ class Sink {
 }
 
 /** A watch stream that returns these updates and then closes. */
-export function watchOf(updates: readonly WatchUpdate[]) {
+export function watchOf(updates: readonly WatchUpdate[], storeId = 0) {
   const remaining = [...updates];
   const next = async (): Promise<WatchUpdate> => remaining.shift() ?? { kind: "closed" };
-  return { next, close: () => undefined };
+  return { next, close: () => undefined, storeId };
 }
 
 function createClientContext(options: ClientTestOptions): ClientContext {

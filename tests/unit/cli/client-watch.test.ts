@@ -84,6 +84,15 @@ test("--count stops the watch; if the last entry has more changes, the next watc
   expect(text.stderr).toContain(`to continue: --after ${cursor}`);
 });
 
+test("the cursor names the store, and the next watch is bound to it", async () => {
+  const { opened, setting } = watching();
+  const openWatch = async () => watchOf(deliveries, 0xabc000000001);
+  const { stderr } = await client(["watch", "--from", "1"], { connection: { openWatch } });
+  expect(stderr).toContain("to continue: --after 9@abc000000001");
+  await client(["watch", "--after", "9@abc000000001"], setting);
+  expect(opened).toMatchObject([{ from: 10, storeId: 0xabc000000001 }]);
+});
+
 test("--batches prints a transaction as one object, and --count does not end inside it", async () => {
   const events = [keyVersion("a", 7, "1"), keyVersion("b", 7, null), keyVersion("c", 8, "1")];
   const { setting } = watching([{ kind: "events", events, next: toRevision(9) }]);

@@ -219,9 +219,9 @@ test("a node at which another cluster responds counts as silent", () => {
     const datagram = { from: node!.address, sender, kind: "status-response", body } as const;
     return transport.receive(datagram, at(10));
   };
-  expect(receive(6)).toBeNull();
+  expect(receive(6)?.message).toEqual({ kind: "other-cluster", cluster: 6, parent: 0 });
   expect(node).toMatchObject({ lastResponseAt: distantPast, otherCluster: 6 });
-  expect(receive(5)).not.toBeNull();
+  expect(receive(5)?.message.kind).toBe("node-response");
   expect(node).toMatchObject({ lastResponseAt: 10, otherCluster: null });
 });
 

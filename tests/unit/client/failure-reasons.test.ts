@@ -141,7 +141,7 @@ test.each([
   [
     { reason: "session-expired", requestId },
     "outcome-expired 5 timeout",
-    `the session of request 4-5 does not exist or has expired; ${perhaps}`,
+    `the session of request 4-5 does not exist or has expired, or is of another store; ${perhaps}`,
   ],
   [
     { reason: "reply-deleted", requestId: null },

@@ -11,6 +11,7 @@ import {
 } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import { ClientCore } from "../../../src/client/client-core.ts";
+import { clientTiming } from "../../../src/client/timing.ts";
 import {
   watchTiming as timing,
   type Watch,
@@ -46,6 +47,8 @@ class Harness {
   isRefusing = false;
   /** The cluster that answers status requests, and its members. */
   status = { cluster, members: [] as readonly number[] };
+  /** The nodes that have said which store they have. */
+  readonly introduced = new Set<number>();
 
   constructor(size = 3, from = 5) {
     const nodes = Array.from({ length: size }, (_, at) => ({
@@ -103,8 +106,16 @@ class Harness {
     this.receive(node, "status-response", statusResponseSchema.encode({ id: 0, text }), cluster);
   }
 
+  /** The client takes events only from a node whose status it has seen. */
+  introduce(node: number): void {
+    this.introduced.add(node);
+    const text = `(node ${node})`;
+    this.receive(node, "status-response", statusResponseSchema.encode({ id: 0, text }));
+  }
+
   receive(node: number, kind: DatagramKind, body: Uint8Array, from = cluster): void {
     const sender = { cluster: from, node: nodeId(node), incarnation: 1, role: "client" } as const;
+    if (!this.introduced.has(node)) this.introduce(node);
     this.client.receive({ from: addressOf(node), sender, kind, body }, this.now);
     this.flush();
   }
@@ -154,6 +165,16 @@ test("contiguous batches are accepted and acknowledged, batches after a gap wait
   harness.batch(node, 10, 12);
   expect(harness.revisions).toEqual([5, 6, 7, 8, 9, 10, 11, 12]);
   expect(Number(harness.watch.next)).toBe(13);
+});
+
+test("events wait until their node has said which store it has", () => {
+  const harness = new Harness();
+  const { node } = harness.last;
+  harness.introduced.add(node);
+  harness.batch(node, 5, 7);
+  expect(harness.revisions).toEqual([]);
+  harness.introduce(node);
+  expect(harness.revisions).toEqual([5, 6, 7]);
 });
 
 test("a range of log entries without events also advances the watch", () => {
@@ -312,7 +333,7 @@ test("the watch ends if another cluster answers at the addresses of its nodes", 
   const harness = new Harness();
   harness.batch(harness.last.node, 5, 7);
   harness.status = { cluster: 99, members: [1] };
-  harness.advance(timing.silentMs + timing.replacedMs + 1_000);
+  harness.advance(timing.silentMs + clientTiming.replacedMs + 1_000);
   const by = { kind: "other-cluster", cluster: 99 } as const;
   expect(harness.watch.ended).toEqual({ kind: "replaced", next: toRevision(8), by });
 });
@@ -328,9 +349,9 @@ test("the watch ends if the log of an up-to-date node has an earlier revision th
     }
   };
   // A follower that lags is no proof.
-  receiveFor(timing.replacedMs + 1_000, null);
+  receiveFor(clientTiming.replacedMs + 1_000, null);
   expect(harness.watch.ended).toBeNull();
-  receiveFor(timing.replacedMs + 1_000, 60);
+  receiveFor(clientTiming.replacedMs + 1_000, 60);
   const by = { kind: "older-store", last: toRevision(20) } as const;
   expect(harness.watch.ended).toEqual({ kind: "replaced", next: toRevision(71), by });
 });
@@ -343,7 +364,7 @@ test.each([
   const first = harness.last.node;
   harness.batch(first, 5, 70);
   let previous = first;
-  for (let passed = 0; passed < timing.replacedMs + 2_000; passed += 100) {
+  for (let passed = 0; passed < clientTiming.replacedMs + 2_000; passed += 100) {
     const { node } = harness.last;
     const current = toRevision(node === first || isEverywhere ? 20 : 70);
     // In its first response, a node does not know how old its store is.

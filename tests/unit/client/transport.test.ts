@@ -47,7 +47,7 @@ test("a malformed chunk is not reported as progress", () => {
 
 test("the chunks of another cluster are acknowledged but not delivered", () => {
   const { transport, node, receive, chunks } = connect();
-  for (const chunk of chunks) expect(receive(chunk, 8)).toBeUndefined();
+  for (const chunk of chunks) expect(receive(chunk, 8)).toBe("other-cluster");
   expect(node.otherCluster).toBe(8);
   expect(transport.drainDatagrams(now)).toMatchObject([{ cluster: 0, kind: "client-chunk-ack" }]);
 });
