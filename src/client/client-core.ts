@@ -30,6 +30,7 @@ import type {
 } from "../store/operations/messages.ts";
 import { isEtcdCaller } from "../store/operations/rights.ts";
 import { validateOperation } from "../store/operations/validation.ts";
+import { revisionIn } from "./cluster-status.ts";
 import { type KnownStore, type NodeStore, refersToStore, StoreTracker } from "./known-store.ts";
 import {
   isSuspect,
@@ -480,6 +481,7 @@ export class ClientCore {
       sentAt: this.#now,
       epoch,
       store: this.#stores.current,
+      storeId: this.#stores.current?.id ?? noStore,
       mayArriveTwice,
     });
     if (spec.kind === "node-query") this.#transport.sendNodeQuery(node, id, spec.query);
@@ -508,7 +510,8 @@ export class ClientCore {
         for (const pending of this.#waitingForLevel)
           if (pending.state === "waiting") this.#requests.enqueue(pending);
         this.#waitingForLevel.clear();
-        if (message.response.kind === "status") this.#onStoreReported(node, store);
+        if (message.response.kind === "status")
+          this.#onStoreReported(node, store, message.response.text);
         return this.watches.onMessage(node, message, this.#now);
       case "chunk":
         node.lastChunkAt = this.#now;
@@ -525,19 +528,20 @@ export class ClientCore {
     }
   }
 
-  #onStoreReported(node: Node, store: NodeStore): void {
+  #onStoreReported(node: Node, store: NodeStore, status: string): void {
     const held = this.#held.get(store) ?? [];
     this.#held.delete(store);
     if (!this.#stores.isCurrent(store)) return this.#checkStore();
+    if (store.tag?.id === noStore) this.#stores.onRevision(revisionIn(status));
     for (const message of held) this.#onWatchMessage(node, store, message);
   }
 
-  /** These messages have no tag. A node's store changes only with its data folder, or by a restore, which ends its watchers. */
+  /**
+   * These messages have no tag. A node's store changes only with its data folder, or by a restore, which ends its watchers. It can
+   * have got an id since the last tag, so their revisions are not for `onRevision`.
+   */
   #onWatchMessage(node: Node, store: NodeStore, message: ServerMessage): void {
-    if (this.#stores.isCurrent(store)) {
-      if (message.kind === "watch-events") this.#stores.onRevision(message.batch.current);
-      return this.watches.onMessage(node, message, this.#now);
-    }
+    if (this.#stores.isCurrent(store)) return this.watches.onMessage(node, message, this.#now);
     this.#held.set(store, [...(this.#held.get(store) ?? []), message].slice(0, heldMessagesMax));
     this.#transport.requestMembers(node);
   }
@@ -605,7 +609,9 @@ export class ClientCore {
     const { pending, node } = attempt;
     const { spec } = pending;
     const isStale = spec.kind === "read" && spec.consistency === "stale";
-    const isLate = attempt.store !== this.#stores.current;
+    const { current } = this.#stores;
+    // The reply can be older than the store, or than its id.
+    const isLate = attempt.store !== current || attempt.storeId !== (current?.id ?? noStore);
     // Two stores without an id give out the same session ids.
     const mayBeForeign = pending.store?.id === noStore && store.tag?.id === noStore;
     const isOwnReply = spec.kind === "command" && !mayBeForeign;

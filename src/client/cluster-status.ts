@@ -182,6 +182,10 @@ export const isRestoringIn = (text: string): boolean => /\(restore\s+"/.test(tex
 export const levelIn = (text: string): number =>
   Number(/\(level\s+(\d+)\)/.exec(text)?.[1] ?? firstLevel);
 
+/** That of the node's store; 0 if the status has none. */
+export const revisionIn = (text: string): number =>
+  Number(/\(store\s+\(revision\s+(\d+)\)/.exec(text)?.[1] ?? 0);
+
 function addressesOf(value: Sexp): readonly NodeAddress[] {
   return (getField(value, "addresses") ?? []).flatMap((member) => {
     const [id, text] = member.kind === "list" ? member.items : [];

@@ -5,7 +5,7 @@
  */
 
 import { assert, must, unreachable } from "../base/assert.ts";
-import { distantPast, type Millis, millis, noDeadline } from "../base/ids.ts";
+import { distantPast, type Millis, millis, noDeadline, type StoreId } from "../base/ids.ts";
 import type { Random } from "../base/random.ts";
 import { SequentialMap } from "../base/sequential-map.ts";
 import {
@@ -54,8 +54,9 @@ export type Attempt = {
   readonly sentAt: Millis;
   /** `LeaderFinder.epoch` when the attempt was sent. */
   readonly epoch: number;
-  /** The store that the client knew then. */
+  /** The store that the client knew then, and the id that it had. */
   readonly store: KnownStore | null;
+  readonly storeId: StoreId;
   /** The node can receive this one attempt twice (`Route.keepsOrder`). */
   readonly mayArriveTwice: boolean;
   /**
@@ -200,7 +201,7 @@ export class PendingRequests {
 
   addAttempt(
     pending: PendingRequest,
-    options: Pick<Attempt, "node" | "sentAt" | "epoch" | "store" | "mayArriveTwice">,
+    options: Pick<Attempt, "node" | "sentAt" | "epoch" | "store" | "storeId" | "mayArriveTwice">,
   ): Attempt {
     const { node, sentAt, epoch, mayArriveTwice } = options;
     const { requestId } = pending;
@@ -211,6 +212,7 @@ export class PendingRequests {
       sentAt,
       epoch,
       store: options.store,
+      storeId: options.storeId,
       mayArriveTwice,
       requestId,
     };

@@ -168,7 +168,7 @@ test("Ctrl-C ends a watch, and the prompt continues", async () => {
   await client(["put", "seen/a", "1"]);
   await prompt.expectText("put seen/a = 1");
   prompt.type("\u0003");
-  await prompt.expectText("to continue: --from");
+  await prompt.expectText("to continue: --after");
   await prompt.expectText("rusty-boat> ");
   prompt.type("get seen/a\r");
   await prompt.expectText("1");

@@ -21,7 +21,7 @@ async function connectWith(variables: Record<string, string>): Promise<Boat> {
   });
 }
 
-test("mirrors follow a new cluster at the same address, unless its id was given; other calls do not", async () => {
+test("mirrors and calls follow a new cluster at the same address, unless its id was given", async () => {
   const folder = temporaryFolder();
   await using ends = new AsyncDisposableStack();
   ends.defer(() => rmSync(folder, { recursive: true }));
@@ -73,7 +73,8 @@ test("mirrors follow a new cluster at the same address, unless its id was given;
   await show("blue");
 
   expect(await watched).toBe("replaced");
-  await expect(byAddress.get("c/color")).rejects.toThrow("belongs to cluster 00000000bbbb");
+  expect((await byAddress.get("c/color"))?.text()).toBe("blue");
+  await expect(byId.get("c/color")).rejects.toThrow("belongs to cluster 00000000bbbb");
   await eventually(
     "the bound mirror has tried to list",
     () => bound.error?.message.includes("belongs to cluster 00000000bbbb") || null,

@@ -84,7 +84,7 @@ test("a leader can be removed through its own address, without an effect on the 
 });
 
 test.each([
-  ["a new store", [], "their current revision is"],
+  ["a new store", [], "theirs is "],
   ["another cluster", ["--cluster-id", "00000000cafe"], "cluster 00000000cafe answers"],
 ])("a watch ends if %s runs at the same address", async (_, flags, reason) => {
   const address = "127.0.0.1:17440";
