@@ -30,7 +30,7 @@ const queuesMax = 10;
 const jobsMax = 10;
 
 function readingCalls(read: Read): KeyCalls {
-  const request: Requests["read"] = async (operation) =>
+  const request: Requests["read"] & Requests["send"] = async (operation: unknown) =>
     ({ kind: "committed", reply: await read(operation as ReadOperation) }) as Committed;
   return keyCallsOf({ read: request, send: request });
 }

@@ -2,7 +2,7 @@
 
 import { Client, type ClientTarget } from "../../connection/client.ts";
 import type { Committed } from "../../connection/connection.ts";
-import { Calls, type Requests } from "../../library/calls.ts";
+import { Calls, type ReadOptions, type Requests } from "../../library/calls.ts";
 import { BoatError } from "../../library/errors.ts";
 import { findTarget } from "../../library/target.ts";
 import { canChangeStore, type Operation } from "../../store/operations/command.ts";
@@ -39,7 +39,7 @@ export async function connectToNodes(
 }
 
 export function throughGateway(key: string): Requests {
-  const read: Requests["read"] = async (operation: Operation, options) => {
+  const read = async (operation: Operation, options: ReadOptions): Promise<Committed> => {
     const timeout = AbortSignal.timeout(options.timeoutMs ?? timeoutMs);
     const failure = (message: string, isRefused: boolean, code?: string): BoatError =>
       new BoatError(message, {
