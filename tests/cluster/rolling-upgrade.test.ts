@@ -94,7 +94,7 @@ describe.skipIf(!hasRelease("f6f3598a"))(
       try {
         await restart(1, executable);
         await restart(2, executable);
-        const heldBack = await run(executable, "cluster", "upgrade");
+        const heldBack = await cluster.upgrade();
         expect([heldBack.exit, heldBack.stderr]).toEqual([
           1,
           expect.stringContaining("node 3 runs release 0.1.0"),
@@ -111,7 +111,7 @@ describe.skipIf(!hasRelease("f6f3598a"))(
         expect(await logOf(2).text()).toContain("snapshot");
         expect(await status()).toMatchObject({ level: 1, possibleLevel: 1, heldBackBy: [2] });
         await restart(2, executable);
-        expect((await run(executable, "cluster", "upgrade")).stdout).toBe(
+        expect((await cluster.upgrade()).stdout).toBe(
           `raised the feature level from 1 to ${latestLevel}\n`,
         );
         await countOn(10);
@@ -135,7 +135,7 @@ describe.skipIf(!hasRelease("f6f3598a"))(
       expect((await run(released.executable, "cluster", "doctor")).stdout).toMatch(
         /^Node \d leads/,
       );
-      expect((await run(executable, "cluster", "upgrade")).stdout).toBe(
+      expect((await cluster.upgrade()).stdout).toBe(
         `the feature level is ${latestLevel} already\n`,
       );
     });

@@ -56,9 +56,16 @@ export function mixedCluster(basePort: number, flags: readonly string[]) {
     await caughtUp(id);
   }
 
+  /** `cluster upgrade`, repeated while a node is too slow to respond. */
+  const upgrade = (program = executable) =>
+    eventually("all nodes respond to `cluster upgrade`", async () => {
+      const result = await run(program, "cluster", "upgrade");
+      return result.exit === 4 || result.stderr.includes("not respond") ? null : result;
+    });
+
   const stopAll = () => Promise.all([...processes.keys()].map(stop));
   return {
     ...{ ids, folder, secretFile, url, peers, dataOf, nodeWords, logOf },
-    ...{ run, status, start, stop, stopAll, caughtUp, restart },
+    ...{ run, status, start, stop, stopAll, caughtUp, restart, upgrade },
   };
 }
