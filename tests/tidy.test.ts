@@ -39,6 +39,17 @@ const impure = layers.slice(layers.indexOf("platform"));
 /** Production code does not import the simulator. */
 const simulatorUsers = ["simulator/", "testing.ts", "page/simulation/", "page/simulator.tsx"];
 
+/** These run a store, or read its files. Other clients know only its operations and encodings. */
+const storeUsers = [
+  "node/",
+  "testing.ts",
+  "page/simulation/",
+  "cli/commands/inspect/",
+  "cli/commands/cluster/recover.ts",
+  "backup/source.ts",
+  "gateway/etcd/first-level.ts",
+];
+
 /** The folders that may import a package. */
 const packages: Record<string, readonly string[]> = {
   preact: ["page"],
@@ -95,8 +106,15 @@ function importErrors(file: string, text: string): string[] {
         errors.push(`${path}: production code does not import the simulator`);
       }
     }
-    if (path.startsWith("../") && layer === "platform" && folder === "client")
+    if (layer === "platform" && folder === "client")
       errors.push(`${path}: the platform knows no client`);
+    const isInsideStore = folder === "store" && !path.includes("/store/operations/");
+    if (
+      isInsideStore &&
+      impure.concat("client").includes(layer) &&
+      !storeUsers.some((user) => file.startsWith(user))
+    )
+      errors.push(`${path}: a client imports only store/operations/`);
     if (path.startsWith(".") || path in manifest.imports) continue;
     const isSystem = path === "bun" || path.startsWith("bun:") || path.startsWith("node:");
     if (isSystem && !impure.includes(layer) && pureModules[file] !== path) {
@@ -168,6 +186,11 @@ test("every file belongs to a layer", () => {
   expect(files.filter((file) => !layers.includes(layerOf(file)))).toEqual([]);
 });
 
+test("no folder has many more than 25 files side by side", () => {
+  const crowded = [...Map.groupBy(files, dirname)].filter(([, inside]) => inside.length > 26);
+  expect(crowded.map(([folder]) => folder)).toEqual([]);
+});
+
 test("no files import each other in a circle", () => {
   const importedBy = (file: string) =>
     importsOf(readFileSync(join(root, file), "utf8")).map(({ path }) => join(dirname(file), path));
@@ -222,6 +245,10 @@ test("each rule reports a violation", () => {
   expect(importErrors("cli/run.ts", 'import { x } from "../simulator/clock.ts";')).toHaveLength(1);
   expect(importErrors("raft/log.ts", 'import { pack } from "msgpackr/pack";')).toHaveLength(1);
   expect(importErrors("cli/run.ts", 'import chalk from "chalk";')).toHaveLength(1);
+  expect(importErrors("library/boat.ts", 'import { x } from "../store/store.ts";')).toHaveLength(1);
+  expect(importErrors("platform/disk.ts", 'import { x } from "../client/nodes.ts";')).toHaveLength(
+    1,
+  );
   expect(withoutComments("// await\nconst x = 1;")).not.toMatch(ambient);
   expect("const now = Date.now();").toMatch(ambient);
 });

@@ -39,7 +39,7 @@ import {
   writeChecksums,
   writeFrame,
 } from "../storage/record.ts";
-import { type ChangePage, changePageSchema } from "../store/watches/change-pages.ts";
+import { type ChangePage, changePageSchema } from "../store/operations/watch-messages.ts";
 
 /** The store that a file belongs to. */
 export type FileOwner = {

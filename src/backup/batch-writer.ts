@@ -2,7 +2,6 @@
 
 import { OperatorError } from "../base/error.ts";
 import { pluralize } from "../base/plural.ts";
-import { chooseJump } from "../store/jump.ts";
 import {
   type Compare,
   firstLevelLimits,
@@ -12,6 +11,7 @@ import {
   putOperation,
   type Reply,
 } from "../store/operations/command.ts";
+import { chooseJump } from "../store/operations/jump.ts";
 import type { Destination } from "./destination.ts";
 import type { SavedLease } from "./export-format.ts";
 import type { LiveKeys } from "./live-keys.ts";

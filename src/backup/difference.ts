@@ -1,7 +1,7 @@
 /** Compares the keys of a backup with those of a cluster. Both are sorted, so one page of each is in memory. */
 import { bytesEqual } from "../base/bytes.ts";
-import { leaseBytes } from "../store/keys/quota.ts";
 import { type KeyVersion, type LeaseId, noLease } from "../store/operations/command.ts";
+import { leaseBytes } from "../store/operations/limits.ts";
 
 /** What a restore does with a key. `version` is that of the backup; for "deleted", that of the cluster. */
 export type Difference = {

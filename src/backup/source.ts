@@ -19,8 +19,8 @@ import {
   ttlQueryLeasesMax,
 } from "../protocol/backup-messages.ts";
 import { SnapshotDecoder } from "../storage/snapshot.ts";
-import { isInRange } from "../store/keys/keyspace.ts";
 import {
+  isInRange,
   type KeyRange,
   type KeyVersion,
   type LeaseId,
@@ -33,8 +33,8 @@ import {
   storeLimits,
 } from "../store/operations/command.ts";
 import { noIdentity, type StoreIdentity } from "../store/operations/identity.ts";
+import { type ChangePage, changePageSchema } from "../store/operations/watch-messages.ts";
 import { type SectionVisitor, visitSection } from "../store/snapshot-sections.ts";
-import { type ChangePage, changePageSchema } from "../store/watches/change-pages.ts";
 import { KeyCopy } from "./key-copy.ts";
 import { TemporaryFileError } from "./spool.ts";
 

@@ -17,7 +17,7 @@ import {
 } from "../store/operations/command.ts";
 import { encodeCommand } from "../store/operations/encoding.ts";
 import type { OutgoingRequest } from "../store/operations/messages.ts";
-import { isPlainPut } from "../store/plain-put.ts";
+import { isPlainPut } from "../store/operations/plain-put.ts";
 import type { KnownStore, StorePin } from "./known-store.ts";
 import type { Node } from "./nodes.ts";
 import type {

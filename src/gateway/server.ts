@@ -32,9 +32,9 @@ import { Connection } from "../connection/connection.ts";
 import { Members } from "../connection/members.ts";
 import { activityLimits } from "../protocol/activity.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
-import { needsOperator } from "../store/access/permissions.ts";
 import { isReadOperation, storeLimits } from "../store/operations/command.ts";
 import { operationSchema, replySchema } from "../store/operations/encoding.ts";
+import { needsOperator } from "../store/operations/validation.ts";
 import {
   type HttpRole,
   includesRole,

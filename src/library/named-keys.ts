@@ -2,8 +2,8 @@
 import { explainDenial } from "../client/denial.ts";
 import * as keys from "../connection/named-keys.ts";
 import { isKeyName, keyNameRule } from "../protocol/named-keys.ts";
-import { keysDenial } from "../store/access/permissions.ts";
 import { accessLimits, areKeyGrants } from "../store/operations/access-commands.ts";
+import { keysDenial } from "../store/operations/denial.ts";
 import { findExcess, type Grant, prefixGrants, rightsOf } from "../store/operations/rights.ts";
 import {
   argumentError,

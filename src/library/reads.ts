@@ -11,7 +11,7 @@ import {
   type Operation,
   type Reply,
 } from "../store/operations/command.ts";
-import { readClock as clockReading } from "../store/schedule.ts";
+import { readClock as clockReading } from "../store/operations/timed-command.ts";
 import { checkCount, checkFlag, checkOptions, checkRevision } from "./arguments.ts";
 import {
   type CallOptions,

@@ -20,7 +20,7 @@ import {
   storeLimits,
 } from "../store/operations/command.ts";
 import type { KeyFilter } from "../store/operations/key-filter.ts";
-import { watcherLimits } from "../store/watches/watcher.ts";
+import { watcherLimits } from "../store/operations/watch-messages.ts";
 import { addAbortListener } from "./abort.ts";
 import { checkArgument, checkFields, checkFlag, checkLimits } from "./arguments.ts";
 import type { Calls } from "./calls.ts";

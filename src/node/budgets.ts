@@ -6,7 +6,7 @@ import type { Capacity } from "../machine/quota.ts";
 import { requestLimits } from "../replica/pending-writes.ts";
 import { defaultSnapshotSettings } from "../replica/snapshots/snapshot-file.ts";
 import { storeLimits } from "../store/operations/command.ts";
-import { watcherLimits } from "../store/watches/watcher.ts";
+import { watcherLimits } from "../store/operations/watch-messages.ts";
 
 const mib = 2 ** 20;
 

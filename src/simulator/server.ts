@@ -32,9 +32,9 @@ import { installRepairedJournal, type RepairedJournal } from "../storage/install
 import type { Journal } from "../storage/journal.ts";
 import { openJournal, type RecoveredJournal } from "../storage/open-journal.ts";
 import { type OpenOrSalvageResult, openOrSalvage } from "../storage/salvage.ts";
-import { chooseStoreId } from "../store/identity.ts";
 import { StoreMachine, storeDefinition } from "../store/machine.ts";
 import type { StoreLimits } from "../store/operations/command.ts";
+import { chooseStoreId } from "../store/operations/jump.ts";
 import type { Store } from "../store/store.ts";
 import { LocalClock, type SimClock, simulatedEpochMs } from "./clock.ts";
 import { PowerCut, SimDisk } from "./disk.ts";

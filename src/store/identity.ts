@@ -6,44 +6,21 @@
  * from the store's id. Lease ids must grow from one store to the next, so they follow the time of day, as after a jump (jump.ts).
  */
 
-import { type LogIndex, noRevision, noStore, type StoreId } from "../base/ids.ts";
-import { between, type Random } from "../base/random.ts";
+import { type LogIndex, maxRevision, noRevision, noStore, type Revision } from "../base/ids.ts";
 import { removeSessions, type Sessions } from "../machine/sessions.ts";
-import { applyJump, chooseJump } from "./jump.ts";
 import type { Keyspace } from "./keys/keyspace.ts";
 import type { EntryContext } from "./leases/lease-commands.ts";
 import { removeLease } from "./leases/leases.ts";
 import type { Reply } from "./operations/command.ts";
-import {
-  type IdentityOperation,
-  type IdentityReply,
-  type StoreIdCommand,
-  type StoreIdentity,
-  type Successor,
-  storeIdRange,
+import type {
+  IdentityOperation,
+  IdentityReply,
+  StoreIdCommand,
+  StoreIdentity,
 } from "./operations/identity.ts";
+import type { JumpOperation } from "./operations/jump.ts";
 
 type Store = Keyspace & { readonly sessions: Sessions<Reply>; identity: StoreIdentity };
-
-export const randomStoreId = (random: Random): StoreId => between(random, storeIdRange);
-
-/** For a store that has no id. */
-export function chooseStoreId(random: Random, unixMs: number): StoreIdCommand {
-  const id = randomStoreId(random);
-  // If the clock is wrong, the random part keeps the lease ids of two stores apart.
-  const leasesAbove = chooseJump({ unixMs, knownRevision: id % 2 ** 40 }).revision;
-  return { kind: "store-id", id, leasesAbove, isRecovery: false };
-}
-
-/** For a "restore-begin". `parent`: the store that was saved. The other arguments are those of `chooseJump`. */
-export const chooseSuccessor = ({
-  random,
-  parent,
-  ...source
-}: Parameters<typeof chooseJump>[0] & {
-  readonly random: Random;
-  readonly parent: StoreId;
-}): Successor => ({ id: randomStoreId(random), parent, revision: chooseJump(source).revision });
 
 export function setIdentity(store: Store, identity: StoreIdentity): void {
   store.identity = identity;
@@ -89,4 +66,16 @@ export function applyRestoreStep(
     removeSessions(store.sessions, { except: store.sessions.lastUsedId });
   }
   return { kind: "identity", identity: store.identity };
+}
+
+export function applyJump(
+  { keys, leases }: Keyspace,
+  { index }: EntryContext,
+  operation: JumpOperation,
+): Reply {
+  const revision: Revision = maxRevision(keys.revision, operation.revision);
+  keys.advanceTo(revision);
+  if (operation.compactsAlways || keys.size === 0) keys.compact(revision);
+  leases.idOffset = Math.max(leases.idOffset, operation.revision - index);
+  return { kind: "jumped", revision };
 }

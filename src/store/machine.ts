@@ -19,9 +19,9 @@ import type {
 import type { Entry } from "../raft/types.ts";
 import type { CommandSummary, MachineDefinition } from "../replica/machine-definition.ts";
 import { StoreAccess } from "./access/store-access.ts";
+import { applyNamedPut, applyPlainPut } from "./apply-plain-put.ts";
 import { capacityFact } from "./facts/capacity.ts";
 import { clientUrlsFact } from "./facts/client-urls.ts";
-import { chooseStoreId } from "./identity.ts";
 import { Slices } from "./keys/slices.ts";
 import { expiredLeases } from "./leases/leases.ts";
 import { commandOffset, directSerial } from "./operations/authored.ts";
@@ -34,9 +34,10 @@ import {
 } from "./operations/command.ts";
 import { decodeCommand, decodeSent, encodeCommand } from "./operations/encoding.ts";
 import { identityToSexp, type StoreIdCommand, type StoreIdentity } from "./operations/identity.ts";
+import { chooseStoreId } from "./operations/jump.ts";
 import { type LevelTable, levelOfCommand, levelTable, limitsAt } from "./operations/levels.ts";
 import { encodeStoreTag, storeCodec } from "./operations/messages.ts";
-import { applyNamedPut, applyPlainPut, decodePutKey, viewPlainPut } from "./plain-put.ts";
+import { decodePutKey, viewPlainPut } from "./operations/plain-put.ts";
 import { StoreDeserializer, StoreSerializer } from "./snapshot-sections.ts";
 import type { Store } from "./store.ts";
 import { beginCommand, createStore, readStore, setLevel } from "./store.ts";

@@ -5,12 +5,11 @@ import { addToIndex } from "../base/ids.ts";
 import type { Random } from "../base/random.ts";
 import { latestLevel } from "../machine/feature-level.ts";
 import type { Entry } from "../raft/types.ts";
-import { randomStoreId } from "./identity.ts";
-import { chooseJump } from "./jump.ts";
 import { hasAuthor } from "./operations/authored.ts";
 import type { Operation, StoreCommand } from "./operations/command.ts";
 import { decodeCommand, encodeCommand } from "./operations/encoding.ts";
-import { viewPlainPut } from "./plain-put.ts";
+import { chooseJump, randomStoreId } from "./operations/jump.ts";
+import { viewPlainPut } from "./operations/plain-put.ts";
 
 type Recovery = {
   readonly snapshotRevision: number;

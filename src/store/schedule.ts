@@ -7,11 +7,13 @@
  * `due` is a time of the clock key, which runs with cluster time. Cluster time itself would not do: a backup can be restored into a
  * cluster of any age. The clock key then has another revision than its value says, and continues from `now`.
  */
-import { emptyBytes, fromBinaryString, toBinaryString } from "../base/bytes.ts";
-import { idLimits, type Revision } from "../base/ids.ts";
+
+import { emptyBytes, fromBinaryString } from "../base/bytes.ts";
+import type { Revision } from "../base/ids.ts";
 import type { KeyView } from "./keys/keyspace.ts";
-import { type LeaseId, noLease, type StoredValue } from "./operations/command.ts";
+import { type LeaseId, noLease } from "./operations/command.ts";
 import type { TimedReply, TimedStep } from "./operations/timed-command.ts";
+import { clockAgeMsMax, digits, formatDue, readClock } from "./operations/timed-command.ts";
 
 /** The store inside a transaction. */
 export type WritableView = KeyView & {
@@ -21,32 +23,8 @@ export type WritableView = KeyView & {
   delete(key: string): void;
 };
 
-/** While keys wait, a "take" writes a clock that is older than this. A restore delays the keys by the age of their clock. */
-export const clockAgeMsMax = 30_000;
-
-const digits = 12;
-const clockBytes = 3 * digits + 2;
-const clockPattern = /^[0-9a-f]{12} [0-9a-f]{12} [0-9a-f]{12}$/;
 const duePattern = /^[0-9a-f]{12}/;
 const arrivalPattern = /^-[0-9a-f]{12}-[0-9a-f]{4}$/;
-
-export const formatDue = (time: number): string =>
-  Math.min(time, idLimits.uint48Max).toString(16).padStart(digits, "0");
-
-type ClockReading = { readonly now: number; readonly ageMs: number };
-
-/** A clock that is missing or malformed begins at the cluster time. */
-export function readClock(
-  stored: Pick<StoredValue, "value" | "revision"> | undefined,
-  clusterTime: number,
-): ClockReading {
-  const text = stored?.value.length === clockBytes ? toBinaryString(stored.value) : "";
-  if (!clockPattern.test(text)) return { now: clusterTime, ageMs: Number.POSITIVE_INFINITY };
-  const [now = 0, writtenAt = 0, revision] = text.split(" ").map((hex) => Number.parseInt(hex, 16));
-  const ageMs = clusterTime - writtenAt;
-  const isRestored = revision !== stored?.revision || ageMs < 0;
-  return isRestored ? { now, ageMs: Number.POSITIVE_INFINITY } : { now: now + ageMs, ageMs };
-}
 
 export function applyScheduleStep(
   view: WritableView,

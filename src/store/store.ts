@@ -33,8 +33,7 @@ import {
 import { actorOfAuthor, isDenial } from "./access/actors.ts";
 import { authorize, isLeaseVisible } from "./access/permissions.ts";
 import { answerUserQuery, applyUserChange } from "./access/user-operations.ts";
-import { applyRestoreStep, applyStoreId } from "./identity.ts";
-import { applyJump } from "./jump.ts";
+import { applyJump, applyRestoreStep, applyStoreId } from "./identity.ts";
 import { countKeys } from "./keys/count.ts";
 import {
   createKeyspace,

@@ -12,7 +12,6 @@ import {
   deleteKey,
   firstKey,
   getKey,
-  isInRange,
   type Keyspace,
   type KeyView,
   keysToDelete,
@@ -32,6 +31,7 @@ import {
 import {
   type Compare,
   type ComparisonOperator,
+  isInRange,
   type KeyExpiry,
   type KeyMetadata,
   type KeyRange,

@@ -30,7 +30,7 @@ import type { JournalEnd } from "../storage/journal.ts";
 import { type ByteSource, fileSource, RecordReader } from "../storage/record-reader.ts";
 import { snapshotVersions } from "../storage/snapshot.ts";
 import { decodeCommand } from "../store/operations/encoding.ts";
-import { viewPlainPut } from "../store/plain-put.ts";
+import { viewPlainPut } from "../store/operations/plain-put.ts";
 import { decodeFormat1Command } from "./format1-commands.ts";
 import { convertedJournalName, convertedStateName, format1Location } from "./format1-files.ts";
 import { readSnapshotVersion } from "./format1-snapshot.ts";

@@ -19,7 +19,7 @@ export const rightsMutants: readonly Mutant[] = [
   {
     name: "plain-put-unchecked-at-apply",
     why: "The fast path of a put trusts the leader.",
-    file: "store/plain-put.ts",
+    file: "store/apply-plain-put.ts",
     before: "actor === undefined || !mayWritePlainPut(actor, put)",
     after: "actor === undefined",
   },

@@ -22,8 +22,6 @@ import {
 import { readPages } from "../../connection/pages.ts";
 import { firstLevel } from "../../machine/feature-level.ts";
 import { systemRandom } from "../../platform/system.ts";
-import { chooseSuccessor } from "../../store/identity.ts";
-import { itemBytes, leaseBytes } from "../../store/keys/quota.ts";
 import {
   type KeyVersion,
   type LeaseId,
@@ -31,6 +29,8 @@ import {
   noLease,
 } from "../../store/operations/command.ts";
 import type { StoreIdentity } from "../../store/operations/identity.ts";
+import { chooseSuccessor } from "../../store/operations/jump.ts";
+import { itemBytes, leaseBytes } from "../../store/operations/limits.ts";
 import { Batches, BatchWriter, type KeyChange } from "../batch-writer.ts";
 import { Destination, type DestinationOptions } from "../destination.ts";
 import { compareKeys, type Difference } from "../difference.ts";

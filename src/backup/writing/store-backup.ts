@@ -9,7 +9,7 @@ import type { Clock } from "../../base/clock.ts";
 import { exitCodes, OperatorError } from "../../base/error.ts";
 import { nextRevision, noRevision, noStore, type Revision, type StoreId } from "../../base/ids.ts";
 import { listAllKeys } from "../../store/operations/command.ts";
-import { changePageSchema } from "../../store/watches/change-pages.ts";
+import { changePageSchema } from "../../store/operations/watch-messages.ts";
 import {
   type BackupFileId,
   backupFileName,

@@ -14,7 +14,7 @@ import {
   SexpError,
   symbol,
 } from "../../base/sexpr.ts";
-import { emptyRevision } from "../../store/keys/key-table.ts";
+import { emptyRevision } from "../../store/operations/command.ts";
 import type { Alias } from "../command.ts";
 import { everyCommand, type FieldAliases, isJsonObject, type JsonObject } from "./alias.ts";
 

@@ -8,9 +8,9 @@ import type { Request, RequestResult } from "../../client/request.ts";
 import type { Client } from "../../connection/client.ts";
 import { Connection, toOutcome } from "../../connection/connection.ts";
 import { joinPages, readPages } from "../../connection/pages.ts";
-import { emptyRevision } from "../../store/keys/key-table.ts";
 import {
   type CountOperation,
+  emptyRevision,
   type GetOperation,
   isReadOperation,
   type KeyRange,

@@ -1,5 +1,5 @@
 /** Tells a worker when its queue has a job that is due: from the result of its last request, and then from a watch. */
-import { clockAgeMsMax } from "../../store/schedule.ts";
+import { clockAgeMsMax } from "../../store/operations/timed-command.ts";
 import { BoatError } from "../errors.ts";
 import { type Host, retryMs, sleep } from "./host.ts";
 

@@ -1,7 +1,6 @@
 /** One run of a function of `transact`: reads at one revision, collects writes, and gives the conditions under which the reads still hold. */
 
-import { isInRange } from "../../store/keys/keyspace.ts";
-import { firstLevelLimits } from "../../store/operations/command.ts";
+import { firstLevelLimits, isInRange } from "../../store/operations/command.ts";
 import { checkArgument, checkCount, checkFields } from "../arguments.ts";
 import type { CallOptions } from "../calls.ts";
 import {

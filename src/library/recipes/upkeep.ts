@@ -2,7 +2,7 @@
  * What every worker does besides its jobs: it returns jobs whose lease has ended, and deletes the ids of completed jobs after their
  * time. It looks at the queue when the first of these is due, so an empty queue costs nothing.
  */
-import { clockAgeMsMax } from "../../store/schedule.ts";
+import { clockAgeMsMax } from "../../store/operations/timed-command.ts";
 import type { Entry } from "../entry.ts";
 import type { Scheduled } from "../transaction.ts";
 import { Alarm } from "./alarm.ts";

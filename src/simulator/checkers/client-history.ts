@@ -6,8 +6,8 @@ import { unreachable } from "../../base/assert.ts";
 import { toBinaryString } from "../../base/bytes.ts";
 import { crc32 } from "../../base/checksum.ts";
 import { noRevision } from "../../base/ids.ts";
-import { isInRange } from "../../store/keys/keyspace.ts";
 import type { Operation, Reply } from "../../store/operations/command.ts";
+import { isInRange } from "../../store/operations/command.ts";
 import type {
   HistoryOperation,
   RegisterAction,

@@ -5,10 +5,10 @@ import { childDigest } from "../../protocol/named-keys.ts";
 import { childSchema } from "../operations/access-commands.ts";
 import type { Author } from "../operations/authored.ts";
 import type { Denial } from "../operations/denial.ts";
+import { keysDenial } from "../operations/denial.ts";
 import { restoringCaller } from "../operations/identity.ts";
 import { findExcess, isEtcdCaller, rightsOf } from "../operations/rights.ts";
 import type { AccessTable, Actor, Principal } from "./access-table.ts";
-import { keysDenial } from "./permissions.ts";
 import type { UserRights } from "./user-table.ts";
 
 export const isDenial = (found: Actor | Denial): found is Denial => "kind" in found;

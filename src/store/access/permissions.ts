@@ -8,10 +8,9 @@
 
 import { unreachable } from "../../base/assert.ts";
 import type { Lease, Leases } from "../leases/leases.ts";
-import type { AccessQuery } from "../operations/access-commands.ts";
 import { type Compare, type LeaseId, noLease, type Operation } from "../operations/command.ts";
 import type { Denial } from "../operations/denial.ts";
-import { deniedBytesMax } from "../operations/denial.ts";
+import { keysDenial } from "../operations/denial.ts";
 import type { KeyInterval } from "../operations/rights.ts";
 import {
   covers,
@@ -21,8 +20,7 @@ import {
   rangeInterval,
 } from "../operations/rights.ts";
 import { keysOfTimedStep } from "../operations/timed-command.ts";
-import type { UserQuery } from "../operations/user-commands.ts";
-import { operandsOf } from "../operations/validation.ts";
+import { needsOperator, operandsOf, readsHash } from "../operations/validation.ts";
 import type { Actor } from "./access-table.ts";
 
 type Check = {
@@ -129,16 +127,6 @@ function mayManageUsers({ name, user }: Actor, operation: AccessOperation): bool
   return query.kind === "role" && user.roles.includes(query.role);
 }
 
-/** The one thing that the role "client" may not do in the store. */
-export const needsOperator = (operation: Operation): boolean =>
-  operation.kind === "access" ||
-  (operation.kind === "access-read" && isOperatorQuery(operation.query));
-
-const readsHash = ({ kind }: UserQuery): boolean => kind === "password" || kind === "hash";
-
-const isOperatorQuery = (query: AccessQuery): boolean =>
-  query.kind === "users" ? readsHash(query.query) : query.kind !== "self";
-
 export const operatorDenial = (name: string): Denial =>
   needsRole({ name }, "manage named keys", "operator");
 
@@ -161,15 +149,6 @@ export function findDenial<Item>(
 
 export const checkKeys = (actor: Actor, right: keyof Rights, keys: KeyInterval): Denial | null =>
   covers(actor.rights[right], keys) ? null : keysDenial(actor.name, { right, ...keys });
-
-export function keysDenial(
-  name: string,
-  { right, from, to }: { readonly right: keyof Rights } & KeyInterval,
-  kind: "keys" | "child" = "keys",
-): Denial {
-  const cut = (bound: string): string => bound.slice(0, deniedBytesMax);
-  return { kind, name, right, from: cut(from), to: cut(to) };
-}
 
 const checkBoth = (actor: Actor, keys: KeyInterval): Denial | null =>
   checkKeys(actor, "write", keys) ?? checkKeys(actor, "read", keys);

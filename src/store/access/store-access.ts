@@ -1,17 +1,19 @@
 /** The store's answers to the access gate of its replica (replica/access-gate.ts). */
 import type { Caller, MachineAccess, QueryContext } from "../../machine/access.ts";
+import { mayWritePlainPut } from "../apply-plain-put.ts";
 import type { AccessAnswer } from "../operations/access-commands.ts";
 import { encodeAuthor, withAuthor } from "../operations/authored.ts";
 import type { Operation, ReadOperation, Reply, StoreCommand } from "../operations/command.ts";
 import type { Denial } from "../operations/denial.ts";
 import { restoringCaller } from "../operations/identity.ts";
+import { decodePutKey, viewPlainPut } from "../operations/plain-put.ts";
 import type { KeyInterval } from "../operations/rights.ts";
 import { keyInterval, prefixGrants } from "../operations/rights.ts";
-import { decodePutKey, mayWritePlainPut, viewPlainPut } from "../plain-put.ts";
+import { needsOperator } from "../operations/validation.ts";
 import { readStore, type Store } from "../store.ts";
 import type { Actor } from "./access-table.ts";
 import { actorOfCaller, isDenial, isUnrestricted } from "./actors.ts";
-import { authorize, checkKeys, findDenial, needsOperator, operatorDenial } from "./permissions.ts";
+import { authorize, checkKeys, findDenial, operatorDenial } from "./permissions.ts";
 
 export class StoreAccess implements MachineAccess<StoreCommand, ReadOperation, Reply> {
   readonly #store: Store;

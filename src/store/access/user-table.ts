@@ -10,19 +10,8 @@
  */
 import { encodeUtf8, toHex } from "../../base/bytes.ts";
 import { computeMac } from "../../protocol/encryption.ts";
-import {
-  etcdCallerPrefix,
-  type Grant,
-  keyInterval,
-  type Rights,
-  rightsOf,
-} from "../operations/rights.ts";
+import { type Grant, keyInterval, type Rights, rightsOf } from "../operations/rights.ts";
 import { type Permission, userLimits } from "../operations/user-commands.ts";
-
-export const anonymousCaller = etcdCallerPrefix;
-
-export const etcdCaller = (name: string, stamp = ""): string =>
-  `${etcdCallerPrefix}${stamp}/${name}`;
 
 /** The user, and the role, that may do everything. The role can be granted although it was not added. */
 export const root = "root";

@@ -3,8 +3,9 @@
  * were created or deleted since then correct that number. If those changes are too many, the keys are passed in pages.
  */
 import type { CountOperation, KeyRange, Reply } from "../operations/command.ts";
+import { isInRange } from "../operations/command.ts";
 import type { KeyTable } from "./key-table.ts";
-import { firstKey, isInRange, type KeyView } from "./keyspace.ts";
+import { firstKey, type KeyView } from "./keyspace.ts";
 
 /** In the time for looking up one key, about this many changes that replace a value can be skipped. */
 const changesPerKey = 32;

@@ -38,15 +38,10 @@ import {
   toBinaryString,
   viewBytesMin,
 } from "../../base/bytes.ts";
-import {
-  maxRevision,
-  nextRevision,
-  noRevision,
-  type Revision,
-  revision as toRevision,
-} from "../../base/ids.ts";
+import { maxRevision, nextRevision, noRevision, type Revision } from "../../base/ids.ts";
 import { joinWords, readU48, writeU48 } from "../../base/little-endian.ts";
 import {
+  emptyRevision,
   type KeyMetadata,
   type KeyVersion,
   type LeaseId,
@@ -119,9 +114,6 @@ export type ExternalValues = {
 };
 
 const handleBytes = 6;
-
-/** The revision of an empty store, as in etcd. */
-export const emptyRevision = toRevision(1);
 
 const headerBytes = 72;
 /** Offsets in a record, in words. */

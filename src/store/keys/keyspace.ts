@@ -5,6 +5,7 @@ import { ownSlice } from "../../base/bytes.ts";
 import { noRevision, type Revision } from "../../base/ids.ts";
 import { attachKey, createLeases, detachKey } from "../leases/leases.ts";
 import {
+  isInRange,
   type KeyRange,
   type KeyVersion,
   type LeaseId,
@@ -165,6 +166,3 @@ export function keysToDelete(
 export const firstKey = ({ prefix, from }: KeyRange): string => maxKey(prefix, from);
 
 const maxKey = (a: string, b: string): string => (b > a ? b : a);
-
-export const isInRange = ({ prefix, from, to }: KeyRange, key: string): boolean =>
-  key >= from && (to === "" || key < to) && key.startsWith(prefix);

@@ -2,9 +2,11 @@
  * The size of the store, and the refusal of writes that would grow it beyond its quota. The size is logical: it depends only
  * on the keys and leases, so all replicas refuse the same writes. Its terms are part of feature level 2.
  */
+
 import { type Capacity, quotaBytesOf, scarceResource } from "../../machine/quota.ts";
 import type { Leases } from "../leases/leases.ts";
 import { type LeaseId, noLease, type Reply } from "../operations/command.ts";
+import { itemBytes, keyOverheadBytes, leaseBytes } from "../operations/limits.ts";
 import type { KeyTable } from "./key-table.ts";
 
 /** Keys and leases with their size. */
@@ -16,14 +18,6 @@ export type SizedKeys = {
   /** null: the log has not set one. */
   quota: Capacity | null;
 };
-
-/** Roughly the memory that a key and a lease take besides their contents. */
-const keyOverheadBytes = 160;
-export const leaseBytes = 512;
-
-/** A key is in memory twice: in its record, and in the sorted index. */
-export const itemBytes = (keyLength: number, valueLength: number): number =>
-  keyOverheadBytes + 2 * keyLength + valueLength;
 
 /** `KeyTable.liveBytes` counts each key once, and 64 bytes of its overhead. */
 export const usedBytes = ({ keys, keyLengths, leases }: SizedKeys): number =>

@@ -1,7 +1,7 @@
 /** Applies the commands that concern leases. */
 import type { LogIndex, Millis, Revision } from "../../base/ids.ts";
 import { deleteKeys, type Keyspace } from "../keys/keyspace.ts";
-import { leaseBytes, refuseGrowth, refuseWrites } from "../keys/quota.ts";
+import { refuseGrowth, refuseWrites } from "../keys/quota.ts";
 import {
   type KeyExpiry,
   type LeaseId,
@@ -9,6 +9,7 @@ import {
   type Operation,
   type Reply,
 } from "../operations/command.ts";
+import { leaseBytes } from "../operations/limits.ts";
 import {
   createLease,
   hasRoomForKeys,

@@ -7,7 +7,7 @@
  */
 
 import { unreachable } from "../../base/assert.ts";
-import { type Millis, noRevision, type Revision } from "../../base/ids.ts";
+import { type Millis, noRevision, type Revision, revision as toRevision } from "../../base/ids.ts";
 import type { Capacity, Resource } from "../../machine/quota.ts";
 import type { SessionId, SessionReply } from "../../machine/sessions.ts";
 import type { ClientUrls } from "../../protocol/client-urls.ts";
@@ -551,3 +551,9 @@ export type TxnOperationReply = Extract<
       | TimedReply["kind"];
   }
 >;
+
+export const isInRange = ({ prefix, from, to }: KeyRange, key: string): boolean =>
+  key >= from && (to === "" || key < to) && key.startsWith(prefix);
+
+/** The revision of an empty store, as in etcd. */
+export const emptyRevision = toRevision(1);

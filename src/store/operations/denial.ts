@@ -1,6 +1,8 @@
 /** Why the store refuses a caller. */
+
 import { callerDenials } from "../../protocol/requests.ts";
 import { byteString, oneOf, text, uint, union, type ValueOf } from "../../protocol/schema.ts";
+import type { KeyInterval, Rights } from "./rights.ts";
 
 /** Of the bounds in a denial. It is above the length of the prefix of a subscription. */
 export const deniedBytesMax = 1100;
@@ -23,3 +25,12 @@ export const denialSchema = union({
   "restore-ended": [7, { name: text }],
 });
 export type Denial = ValueOf<typeof denialSchema>;
+
+export function keysDenial(
+  name: string,
+  { right, from, to }: { readonly right: keyof Rights } & KeyInterval,
+  kind: "keys" | "child" = "keys",
+): Denial {
+  const cut = (bound: string): string => bound.slice(0, deniedBytesMax);
+  return { kind, name, right, from: cut(from), to: cut(to) };
+}

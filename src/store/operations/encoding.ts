@@ -30,7 +30,6 @@ import {
   uint32,
   union,
 } from "../../protocol/schema.ts";
-import { decodePutKey, decodePutValue, isPlainPut, viewPlainPut, writePut } from "../plain-put.ts";
 import { accessAnswerSchema, accessChangeSchema, accessQuerySchema } from "./access-commands.ts";
 import { commandOffset, decodeAuthor, encodeAuthor, hasAuthor, withAuthor } from "./authored.ts";
 import {
@@ -56,6 +55,7 @@ import { denialSchema } from "./denial.ts";
 import { identitySchema, markSchema, storeIdSchema, successorSchema } from "./identity.ts";
 import type { IncrementError } from "./increment.ts";
 import { leaseTagMax } from "./lease-tags.ts";
+import { decodePutKey, decodePutValue, isPlainPut, viewPlainPut, writePut } from "./plain-put.ts";
 import { assertValid, validateOperation } from "./validation.ts";
 
 const { keyBytesMax, valueBytesMax, listKeysMax, txnOperationsMax, incrementMax } = storeLimits;

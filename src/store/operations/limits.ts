@@ -116,3 +116,11 @@ export const firstLevelLimits: StoreLimits = {
 
 /** The limits of the latest level, for clients and encodings. `apply` uses those of the level of its store. */
 export const storeLimits = secondLevelLimits;
+
+/** Roughly the memory that a key and a lease take besides their contents. */
+export const keyOverheadBytes = 160;
+export const leaseBytes = 512;
+
+/** A key is in memory twice: in its record, and in the sorted index. */
+export const itemBytes = (keyLength: number, valueLength: number): number =>
+  keyOverheadBytes + 2 * keyLength + valueLength;

@@ -26,7 +26,6 @@ import { type OnUnknown, packBatch } from "../../protocol/batch.ts";
 import { packer, packValue, unpacker } from "../../protocol/messagepack.ts";
 import type { OutcomeOf, RequestBodyOf, RequestOf, ResponseOf } from "../../protocol/requests.ts";
 import { RequestCodec, writeOnBehalfHeader, writeRequestCode } from "../../protocol/requests.ts";
-import { type PlainPut, writePut } from "../plain-put.ts";
 import {
   type GetOperation,
   getOperation,
@@ -43,6 +42,7 @@ import { type Denial, denialSchema } from "./denial.ts";
 import { operationSchema, replySchema } from "./encoding.ts";
 import { mayNeedLaterRelease, outcomeForFirstRelease } from "./first-release.ts";
 import { noIdentity, type StoreTag, storeIdRange } from "./identity.ts";
+import { type PlainPut, writePut } from "./plain-put.ts";
 import { validateOperation } from "./validation.ts";
 
 export type RequestBody = RequestBodyOf<ReadOperation>;

@@ -141,3 +141,8 @@ export function findExcess(
   }
   return null;
 }
+
+export const anonymousCaller = etcdCallerPrefix;
+
+export const etcdCaller = (name: string, stamp = ""): string =>
+  `${etcdCallerPrefix}${stamp}/${name}`;

@@ -2,8 +2,11 @@
  * The steps of a transaction that use cluster time, and their replies (feature level 2). Queues and rate limits are built on them.
  * A step names every key and prefix that it reads or writes: `keysOfTimedStep`.
  */
+
 import { unreachable } from "../../base/assert.ts";
+import { toBinaryString } from "../../base/bytes.ts";
 import type { Revision } from "../../base/ids.ts";
+import { idLimits } from "../../base/ids.ts";
 
 export type TimedStep =
   /**
@@ -70,4 +73,28 @@ export function keysOfTimedStep(step: TimedStep): Record<"keys" | "prefixes", re
     default:
       return unreachable(step);
   }
+}
+
+/** While keys wait, a "take" writes a clock that is older than this. A restore delays the keys by the age of their clock. */
+export const clockAgeMsMax = 30_000;
+
+export const digits = 12;
+const clockBytes = 3 * digits + 2;
+const clockPattern = /^[0-9a-f]{12} [0-9a-f]{12} [0-9a-f]{12}$/;
+export const formatDue = (time: number): string =>
+  Math.min(time, idLimits.uint48Max).toString(16).padStart(digits, "0");
+
+type ClockReading = { readonly now: number; readonly ageMs: number };
+
+/** A clock that is missing or malformed begins at the cluster time. */
+export function readClock(
+  stored: { readonly value: Uint8Array; readonly revision: Revision } | undefined,
+  clusterTime: number,
+): ClockReading {
+  const text = stored?.value.length === clockBytes ? toBinaryString(stored.value) : "";
+  if (!clockPattern.test(text)) return { now: clusterTime, ageMs: Number.POSITIVE_INFINITY };
+  const [now = 0, writtenAt = 0, revision] = text.split(" ").map((hex) => Number.parseInt(hex, 16));
+  const ageMs = clusterTime - writtenAt;
+  const isRestored = revision !== stored?.revision || ageMs < 0;
+  return isRestored ? { now, ageMs: Number.POSITIVE_INFINITY } : { now: now + ageMs, ageMs };
 }

@@ -5,6 +5,7 @@ import { formatDuration } from "../../base/duration.ts";
 import { isUint48 } from "../../base/ids.ts";
 import { keyNameRule } from "../../protocol/named-keys.ts";
 import type { Schema } from "../../protocol/schema.ts";
+import type { AccessQuery } from "./access-commands.ts";
 import { accessChangeSchema, accessLimits, accessQuerySchema } from "./access-commands.ts";
 import {
   type Compare,
@@ -20,6 +21,7 @@ import {
 import { isValidMark, restoreMarkBytesMax, successorSchema } from "./identity.ts";
 import { namePrefixes } from "./rights.ts";
 import { isTimedStep, keysOfTimedStep, stampBytesMax, type TimedStep } from "./timed-command.ts";
+import type { UserQuery } from "./user-commands.ts";
 
 const { keyBytesMax, valueBytesMax, requestBytesMax, listKeysMax, txnOperationsMax, incrementMax } =
   storeLimits;
@@ -288,3 +290,13 @@ export const isValidTtl = (ttlMs: number, limits: StoreLimits = storeLimits): bo
 
 const validateTtl = (ttlMs: number, limits: StoreLimits): InvalidOperationReason | null =>
   isValidTtl(ttlMs, limits) ? null : "ttl-out-of-range";
+
+/** The one thing that the role "client" may not do in the store. */
+export const needsOperator = (operation: Operation): boolean =>
+  operation.kind === "access" ||
+  (operation.kind === "access-read" && isOperatorQuery(operation.query));
+
+const isOperatorQuery = (query: AccessQuery): boolean =>
+  query.kind === "users" ? readsHash(query.query) : query.kind !== "self";
+
+export const readsHash = ({ kind }: UserQuery): boolean => kind === "password" || kind === "hash";

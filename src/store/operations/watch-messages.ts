@@ -11,6 +11,7 @@ import {
   nullable,
   oneOf,
   optional,
+  positive,
   revision,
   struct,
   uint,
@@ -100,3 +101,56 @@ assert(
       firstLevelLimits.changeBytesMax,
   "the changes of an entry that is not unbounded fit into a message",
 );
+
+export const watcherLimits = {
+  /** Watchers per server, and their filters together. Further ones are refused as "busy". */
+  watchersMax: 8192,
+  filtersMax: 200_000,
+  /** Unacknowledged revisions per watcher. */
+  queueMax: 1024,
+  /** Maximum size and number of unacknowledged batches per watcher. */
+  windowBytesMax: 256 << 10,
+  windowBatchesMax: 64,
+  /** Maximum size of a batch, except for a single revision. */
+  batchBytesMax: 8 << 10,
+  /** A revision with more changes or bytes is sent in parts. The stream holds about `windowBytesMax` of them at a time. */
+  partChangesMax: 4096,
+  partBytesMax: 128 << 10,
+  /** Compacted changes that are kept for watchers. */
+  keptBytesMax: 64 << 20,
+  /** Limit per turn for each scan: changes that are read, and watchers that they are offered to. */
+  scanStepsPerTurn: 4096,
+  nearlyCurrentRevisions: 256,
+  /** Limits per turn for the batches of all watchers together: changes read, bytes sent and batches. */
+  changesPerTurn: 512,
+  bytesPerTurn: 64 << 10,
+  batchesPerTurn: 32,
+  /**
+   * After a turn that reached a limit, watchers wait for this many times its duration. So watchers that are far behind
+   * leave three quarters of the time to requests and heartbeats, on a slow machine too.
+   */
+  pauseTurns: 3,
+  pauseMsMax: 50,
+  /** A watcher that sends nothing for this long is removed. */
+  expiryMs: 15_000,
+  /** Initial and maximum timeout for a batch without an acknowledgement. Doubles with each retry. */
+  resendMsMin: 200,
+  resendMsMax: 2_000,
+  /** Timeout for a batch that is sent in chunks: slightly longer than that of the transfer. */
+  chunkedResendMs: 12_000,
+  /** Time between two checks of all watchers for timeouts. */
+  checkMsMin: 50,
+  checkMsMax: 1_000,
+  /** While there are watchers, the staleness of the store is updated at this interval. */
+  ageRefreshMs: 400,
+} as const;
+
+/** Versions of keys, and the TTLs of their leases, as far as they are known. */
+export const versionsWithLeases = {
+  leases: array(struct({ lease: positive, ttlMs: positive }), Number.POSITIVE_INFINITY),
+  items: array(keyVersion, Number.POSITIVE_INFINITY),
+} as const;
+
+/** All changes from the requested revision up to `to`. A part of a large revision has the `to` before it, except for the last part. */
+export const changePageSchema = struct({ to: revision, ...versionsWithLeases });
+export type ChangePage = ValueOf<typeof changePageSchema>;

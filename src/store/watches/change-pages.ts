@@ -2,23 +2,13 @@
  * The changes of the store in large pages, for backups. A watch is no substitute: it gives way to writers, so it falls behind
  * under full load, and its events do not have the TTLs of their leases.
  */
+
 import { minRevision, previousRevision } from "../../base/ids.ts";
 import type { BackupAnswer, ChangesQuery } from "../../protocol/backup-messages.ts";
-import { array, positive, revision, struct, type ValueOf } from "../../protocol/schema.ts";
 import type { Keyspace } from "../keys/keyspace.ts";
 import { ttlsOf } from "../leases/leases.ts";
 import { type KeyVersion, storeLimits } from "../operations/command.ts";
-import { keyVersion } from "../operations/encoding.ts";
-
-/** Versions of keys, and the TTLs of their leases, as far as they are known. */
-export const versionsWithLeases = {
-  leases: array(struct({ lease: positive, ttlMs: positive }), Number.POSITIVE_INFINITY),
-  items: array(keyVersion, Number.POSITIVE_INFINITY),
-} as const;
-
-/** All changes from the requested revision up to `to`. A part of a large revision has the `to` before it, except for the last part. */
-export const changePageSchema = struct({ to: revision, ...versionsWithLeases });
-export type ChangePage = ValueOf<typeof changePageSchema>;
+import { changePageSchema } from "../operations/watch-messages.ts";
 
 /** A page has whole revisions, or a part of one. The limits keep a turn of the node below about 5 ms. */
 const pageLimits = { bytesMax: 1 << 20, changesMax: 4096 } as const;

@@ -12,8 +12,9 @@ import {
 } from "../../base/ids.ts";
 import type { KeyTable } from "../keys/key-table.ts";
 import { FilterIndex, type KeyFilter } from "../operations/key-filter.ts";
+import { watcherLimits } from "../operations/watch-messages.ts";
 import { ChangeLog, type PartRequest, type RevisionPart } from "./change-log.ts";
-import { type Watcher, watcherLimits } from "./watcher.ts";
+import type { Watcher } from "./watcher.ts";
 
 export class WatcherScans {
   readonly #index = new FilterIndex<Watcher>();

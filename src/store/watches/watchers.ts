@@ -33,6 +33,7 @@ import {
   watchCancelSchema,
   watchEndSchema,
   watchEventsSchema,
+  watcherLimits,
   watchFiltersSchema,
   watchHeaderBytesMax,
   watchPartSchema,
@@ -40,7 +41,7 @@ import {
 } from "../operations/watch-messages.ts";
 import type { Store } from "../store.ts";
 import type { PartRequest } from "./change-log.ts";
-import { Watcher, watcherLimits } from "./watcher.ts";
+import { Watcher } from "./watcher.ts";
 import { WatcherScans } from "./watcher-scans.ts";
 
 /** `count`: revisions of the watcher's queue. `isFull`: the batch ended at its own limit, not at that of the watcher. */

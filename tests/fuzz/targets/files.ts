@@ -29,8 +29,8 @@ import {
 } from "../../../src/storage/record.ts";
 import { openOrSalvage } from "../../../src/storage/salvage.ts";
 import { SnapshotDecoder, SnapshotLoader } from "../../../src/storage/snapshot.ts";
+import { changePageSchema } from "../../../src/store/operations/watch-messages.ts";
 import { visitSection } from "../../../src/store/snapshot-sections.ts";
-import { changePageSchema } from "../../../src/store/watches/change-pages.ts";
 import { isFormat1 } from "../../../src/upgrade/detect-format.ts";
 import { readFormat1Journal, replayFormat1Journal } from "../../../src/upgrade/format1-journal.ts";
 import { me, newDisk, performRandomStep, three, Workbench } from "../../unit/storage/workbench.ts";

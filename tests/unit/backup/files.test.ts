@@ -13,8 +13,9 @@ import { revision } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import { targetType } from "../../../src/cli/commands/cluster/backup.ts";
 import type { KeyVersion } from "../../../src/store/operations/command.ts";
+import { changePageSchema } from "../../../src/store/operations/watch-messages.ts";
 import { createStore } from "../../../src/store/store.ts";
-import { changePageSchema, readChangePage } from "../../../src/store/watches/change-pages.ts";
+import { readChangePage } from "../../../src/store/watches/change-pages.ts";
 import { keyVersion } from "../../harness/key-versions.ts";
 
 const nameOf = (from: number, to: number | null, timeMs: number): string =>

@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { backupFileName, encodeBackupFile } from "../../../src/backup/backup-file.ts";
 import { BackupTarget } from "../../../src/backup/target.ts";
 import { noRevision, revision } from "../../../src/base/ids.ts";
-import { changePageSchema } from "../../../src/store/watches/change-pages.ts";
+import { changePageSchema } from "../../../src/store/operations/watch-messages.ts";
 import { keyVersion } from "../../harness/key-versions.ts";
 import { client } from "../cli/client-support.ts";
 

@@ -8,8 +8,8 @@ import fc from "fast-check";
 import { ExportLines, parseExportLine } from "../../../src/backup/export-format.ts";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
 import { aliasTable as aliases } from "../../../src/cli/aliases/table.ts";
-import { chooseJump } from "../../../src/store/jump.ts";
 import { type KeyVersion, storeLimits } from "../../../src/store/operations/command.ts";
+import { chooseJump } from "../../../src/store/operations/jump.ts";
 import { keyVersion } from "../../harness/key-versions.ts";
 import { client, clusterWith, FakeCluster } from "./client-support.ts";
 

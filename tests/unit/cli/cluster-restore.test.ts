@@ -7,8 +7,8 @@ import { backupFileName, encodeBackupFile } from "../../../src/backup/backup-fil
 import { concat, decodeUtf8 } from "../../../src/base/bytes.ts";
 import { noRevision, revision } from "../../../src/base/ids.ts";
 import { usedBytes } from "../../../src/store/keys/quota.ts";
+import { changePageSchema } from "../../../src/store/operations/watch-messages.ts";
 import { setQuota } from "../../../src/store/store.ts";
-import { changePageSchema } from "../../../src/store/watches/change-pages.ts";
 import { keyVersion } from "../../harness/key-versions.ts";
 import { client, FakeCluster } from "./client-support.ts";
 

@@ -3,8 +3,8 @@ import { describe, expect, test } from "bun:test";
 import { featureLevel } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
-import { chooseSuccessor } from "../../../src/store/identity.ts";
 import { putOperation } from "../../../src/store/operations/command.ts";
+import { chooseSuccessor } from "../../../src/store/operations/jump.ts";
 import { testCluster } from "../../../src/testing.ts";
 
 /** A new installation with more revisions than the old one had. */

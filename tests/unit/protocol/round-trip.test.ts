@@ -27,7 +27,7 @@ import {
   replySchema,
 } from "../../../src/store/operations/encoding.ts";
 import { packRequests, storeCodec } from "../../../src/store/operations/messages.ts";
-import { isPlainPut } from "../../../src/store/plain-put.ts";
+import { isPlainPut } from "../../../src/store/operations/plain-put.ts";
 import { encodeRequestBatch, encodeResponseBatch } from "../../harness/batches.ts";
 import {
   anyAdminCommand,

@@ -8,7 +8,7 @@ import { must } from "../../../src/base/assert.ts";
 import type { ConfigurationChange } from "../../../src/raft/configuration-change.ts";
 import { snapshotLimits } from "../../../src/replica/snapshots/snapshot-file.ts";
 import { putOperation } from "../../../src/store/operations/command.ts";
-import { watcherLimits } from "../../../src/store/watches/watcher.ts";
+import { watcherLimits } from "../../../src/store/operations/watch-messages.ts";
 import {
   chunkBytes,
   commit,

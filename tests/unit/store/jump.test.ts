@@ -1,8 +1,8 @@
 /** Revisions and lease ids after a restore. */
 import { expect, test } from "bun:test";
 import { revision } from "../../../src/base/ids.ts";
-import { chooseJump } from "../../../src/store/jump.ts";
 import { getOperation, storeLimits } from "../../../src/store/operations/command.ts";
+import { chooseJump } from "../../../src/store/operations/jump.ts";
 import { validateOperation } from "../../../src/store/operations/validation.ts";
 import { readStore } from "../../../src/store/store.ts";
 import { put, SessionStore } from "./session-store.ts";

@@ -14,9 +14,10 @@ import { replySchema } from "../../../src/store/operations/encoding.ts";
 import { joinLeaseId, splitLeaseId } from "../../../src/store/operations/lease-tags.ts";
 import { levelOfOperation } from "../../../src/store/operations/levels.ts";
 import { storeCodec } from "../../../src/store/operations/messages.ts";
+import { changePageSchema } from "../../../src/store/operations/watch-messages.ts";
 import { restoreStore, storeSections } from "../../../src/store/snapshot-sections.ts";
 import { applyCommand, createStore, readStore, setLevel } from "../../../src/store/store.ts";
-import { changePageSchema, readChangePage } from "../../../src/store/watches/change-pages.ts";
+import { readChangePage } from "../../../src/store/watches/change-pages.ts";
 
 const bytes = (length) => new Uint8Array(length);
 const all = { prefix: "", from: "", to: "" };

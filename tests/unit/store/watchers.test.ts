@@ -15,7 +15,7 @@ import {
 } from "../../../src/store/operations/command.ts";
 import { encodeCommand } from "../../../src/store/operations/encoding.ts";
 import type { WatchRequest } from "../../../src/store/operations/watch-messages.ts";
-import { watcherLimits } from "../../../src/store/watches/watcher.ts";
+import { watcherLimits } from "../../../src/store/operations/watch-messages.ts";
 import { LoneReplica, type ReplicaOutput } from "../../harness/lone-replica.ts";
 
 const [one, two] = [nodeId(1), nodeId(2)];

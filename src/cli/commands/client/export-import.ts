@@ -11,8 +11,8 @@ import { type BackupSource, CompactedError } from "../../../backup/source.ts";
 import { Spool } from "../../../backup/spool.ts";
 import { appliedState, errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
 import { restoreIncompleteError } from "../../../client/restore-mark.ts";
-import { isPlausibleRevision } from "../../../store/jump.ts";
 import { type ListOperation, putOperation } from "../../../store/operations/command.ts";
+import { isPlausibleRevision } from "../../../store/operations/jump.ts";
 import { validateOperation } from "../../../store/operations/validation.ts";
 import {
   argument,

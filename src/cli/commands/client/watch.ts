@@ -23,14 +23,14 @@ import {
 } from "../../../client/watches/watch-cursor.ts";
 import { type PreviousValue, PreviousValues } from "../../../connection/previous-values.ts";
 import type { WatchUpdate } from "../../../connection/watch-stream.ts";
-import { emptyRevision } from "../../../store/keys/key-table.ts";
 import {
+  emptyRevision,
   getOperation,
   listAllKeys,
   readRevisionOperation,
   storeLimits,
 } from "../../../store/operations/command.ts";
-import { watcherLimits } from "../../../store/watches/watcher.ts";
+import { watcherLimits } from "../../../store/operations/watch-messages.ts";
 import type { ValueType } from "../../args/flag-values.ts";
 import {
   countIn,

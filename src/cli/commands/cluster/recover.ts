@@ -26,7 +26,7 @@ import {
 import { unrecoverableReasons } from "../../../storage/errors.ts";
 import { installRepairedJournal } from "../../../storage/install-repaired.ts";
 import { salvageJournal } from "../../../storage/salvage.ts";
-import { emptyRevision } from "../../../store/keys/key-table.ts";
+import { emptyRevision } from "../../../store/operations/command.ts";
 import { recoveryJumpEntries, revokesKeys } from "../../../store/recovery-jump.ts";
 import { restoreStore, storeSections } from "../../../store/snapshot-sections.ts";
 import { isFormat1, nodesInFolder } from "../../../upgrade/detect-format.ts";

@@ -8,8 +8,8 @@ import {
   type ReadPosition,
   startOfFile,
 } from "../../../storage/record-reader.ts";
-import { isInRange } from "../../../store/keys/keyspace.ts";
 import type { Operation } from "../../../store/operations/command.ts";
+import { isInRange } from "../../../store/operations/command.ts";
 import { operationKinds } from "../../../store/operations/encoding.ts";
 import type { CommandContext, CommandExit } from "../../command.ts";
 import { escapeControl } from "../../output/format-values.ts";

@@ -1,6 +1,6 @@
 /** etcd's Auth service. The nodes have the users and roles, and decide who may change them (store/access/user-table.ts). */
 
-import { etcdCaller } from "../../../store/access/user-table.ts";
+import { etcdCaller } from "../../../store/operations/rights.ts";
 import { isUserName, type UserChange } from "../../../store/operations/user-commands.ts";
 import { EtcdError, etcdError } from "../errors.ts";
 import type { MessageOf } from "../grpc/protobuf.ts";

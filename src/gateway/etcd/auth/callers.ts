@@ -4,8 +4,8 @@
  */
 import type { Socket } from "node:net";
 import type { TLSSocket } from "node:tls";
-import { anonymousCaller, etcdCaller } from "../../../store/access/user-table.ts";
 import { accessLimits } from "../../../store/operations/access-commands.ts";
+import { anonymousCaller, etcdCaller } from "../../../store/operations/rights.ts";
 import { isUserName } from "../../../store/operations/user-commands.ts";
 import type { EtcdErrorName } from "../errors.ts";
 import type { EtcdServices } from "../services.ts";

@@ -1,7 +1,7 @@
 /** Checks the requests of etcd's KV service, in etcd's order, so that an invalid request gets the same error. */
 
-import { isInRange } from "../../../store/keys/keyspace.ts";
 import type { KeyRange } from "../../../store/operations/command.ts";
+import { isInRange } from "../../../store/operations/command.ts";
 import { etcdError } from "../errors.ts";
 import type { Message } from "../grpc/protobuf.ts";
 import type { PutRequest, RangeRequest, RequestOp, TxnRequest } from "../messages.ts";

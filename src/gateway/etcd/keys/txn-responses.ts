@@ -1,13 +1,13 @@
 /** Translates the reply to a transaction (txn-operations.ts) to etcd's response, and reads what the reply had no room for. */
 import { assert, must } from "../../../base/assert.ts";
 import { previousRevision, type Revision } from "../../../base/ids.ts";
-import { isInRange } from "../../../store/keys/keyspace.ts";
 import type {
   KeyRange,
   KeyVersion,
   Reply,
   TxnOperationReply,
 } from "../../../store/operations/command.ts";
+import { isInRange } from "../../../store/operations/command.ts";
 import { EtcdError, etcdError } from "../errors.ts";
 import { toStoreLease } from "../leases/lease-ids.ts";
 import {

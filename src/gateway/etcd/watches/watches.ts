@@ -13,7 +13,7 @@ import {
 } from "../../../base/ids.ts";
 import { PreviousValues } from "../../../connection/previous-values.ts";
 import type { KeyRange, KeyVersion } from "../../../store/operations/command.ts";
-import { watcherLimits } from "../../../store/watches/watcher.ts";
+import { watcherLimits } from "../../../store/operations/watch-messages.ts";
 import { DeniedError, etcdError } from "../errors.ts";
 import {
   type Event,

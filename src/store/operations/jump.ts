@@ -3,10 +3,11 @@
  * does not know those: the old cluster ran on after it, and the same backup may have been restored before. So the target
  * follows the time of day, which all these clusters share. It grows faster than a cluster writes, so no cluster overtakes it.
  */
-import { maxRevision, type Revision, revision as toRevision } from "../base/ids.ts";
-import type { Keyspace } from "./keys/keyspace.ts";
-import type { EntryContext } from "./leases/lease-commands.ts";
-import { type Operation, type Reply, storeLimits } from "./operations/command.ts";
+
+import { type StoreId, revision as toRevision } from "../../base/ids.ts";
+import { between, type Random } from "../../base/random.ts";
+import { type Operation, storeLimits } from "./command.ts";
+import { type StoreIdCommand, type Successor, storeIdRange } from "./identity.ts";
 
 export type JumpOperation = Extract<Operation, { readonly kind: "jump" }>;
 
@@ -44,14 +45,22 @@ export function chooseJump(source: {
   return { kind: "jump", revision, compactsAlways: false };
 }
 
-export function applyJump(
-  { keys, leases }: Keyspace,
-  { index }: EntryContext,
-  operation: JumpOperation,
-): Reply {
-  const revision: Revision = maxRevision(keys.revision, operation.revision);
-  keys.advanceTo(revision);
-  if (operation.compactsAlways || keys.size === 0) keys.compact(revision);
-  leases.idOffset = Math.max(leases.idOffset, operation.revision - index);
-  return { kind: "jumped", revision };
+export const randomStoreId = (random: Random): StoreId => between(random, storeIdRange);
+
+/** For a store that has no id. */
+export function chooseStoreId(random: Random, unixMs: number): StoreIdCommand {
+  const id = randomStoreId(random);
+  // If the clock is wrong, the random part keeps the lease ids of two stores apart.
+  const leasesAbove = chooseJump({ unixMs, knownRevision: id % 2 ** 40 }).revision;
+  return { kind: "store-id", id, leasesAbove, isRecovery: false };
 }
+
+/** For a "restore-begin". `parent`: the store that was saved. The other arguments are those of `chooseJump`. */
+export const chooseSuccessor = ({
+  random,
+  parent,
+  ...source
+}: Parameters<typeof chooseJump>[0] & {
+  readonly random: Random;
+  readonly parent: StoreId;
+}): Successor => ({ id: randomStoreId(random), parent, revision: chooseJump(source).revision });

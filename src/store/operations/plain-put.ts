@@ -5,20 +5,11 @@
  * It is the MessagePack array: 1 (request), session, sequence, acknowledged, 1 (put), key, value.
  */
 
-import { emptyBytes, toBinaryString } from "../base/bytes.ts";
-import type { Millis } from "../base/ids.ts";
-import { nextRevision } from "../base/ids.ts";
-import type { SessionId } from "../machine/sessions.ts";
-import { cacheReply, lookupRequest } from "../machine/sessions.ts";
-import { packer, unpacker } from "../protocol/messagepack.ts";
-import type { Actor } from "./access/access-table.ts";
-import { itemBytes, refuseGrowth, refuseWrites } from "./keys/quota.ts";
-import { limitHistory } from "./keys/retention.ts";
-import { detachKey } from "./leases/leases.ts";
-import { firstLevelLimits, noLease, type Reply, type StoreCommand } from "./operations/command.ts";
-import { coversKeyBytes } from "./operations/rights.ts";
-import { assertValid } from "./operations/validation.ts";
-import type { Store } from "./store.ts";
+import { emptyBytes, toBinaryString } from "../../base/bytes.ts";
+import type { SessionId } from "../../machine/sessions.ts";
+import { packer, unpacker } from "../../protocol/messagepack.ts";
+import { firstLevelLimits, type StoreCommand } from "./command.ts";
+import { assertValid } from "./validation.ts";
 
 /** A larger put needs a higher feature level, and has the general encoding. */
 const { keyBytesMax, valueBytesMax } = firstLevelLimits;
@@ -118,54 +109,3 @@ export const decodePutKey = ({ bytes, keyFrom, keyTo }: EncodedPut): string =>
 /** Returns a copy. */
 export const decodePutValue = ({ bytes, valueFrom, valueTo }: EncodedPut): Uint8Array =>
   bytes.slice(valueFrom, valueTo);
-
-export const mayWritePlainPut = ({ rights }: Actor, put: EncodedPut): boolean =>
-  coversKeyBytes(rights.write, { bytes: put.bytes, from: put.keyFrom, to: put.keyTo });
-
-/** Like `applyPlainPut`, for the holder of a named key. Returns null, and changes nothing, unless the put is permitted. */
-export function applyNamedPut(
-  store: Store,
-  time: Millis,
-  put: EncodedPut,
-  serial: number,
-): Reply | null {
-  const actor = store.access.bySerial.get(serial);
-  if (actor === undefined || !mayWritePlainPut(actor, put)) return null;
-  if (store.sessions.byId.get(put.session)?.owner !== actor.owner) return null;
-  return applyPlainPut(store, time, put, actor.author);
-}
-
-/** Fast path of `applyCommand` for a plain put (no condition, TTL or lease). The result is the same. */
-export function applyPlainPut(store: Store, time: Millis, put: EncodedPut, author = 0): Reply {
-  store.time = time;
-  store.keys.author = author;
-  limitHistory(store);
-  const lookup = lookupRequest(store.sessions, put, time);
-  if (lookup.kind === "reply") return lookup.reply;
-  const reply = refusePlainPut(store, put) ?? writePlainPut(store, put);
-  cacheReply(store.sessions, lookup, put.sequence, reply);
-  return reply;
-}
-
-/** The old value is looked up only if the store has no room for both. */
-function refusePlainPut(store: Store, put: EncodedPut): Reply | null {
-  const bytes = itemBytes(put.keyTo - put.keyFrom, put.valueTo - put.valueFrom);
-  if (refuseGrowth(store, bytes) === null) return null;
-  return refuseWrites(store, [[decodePutKey(put), { value: decodePutValue(put), lease: noLease }]]);
-}
-
-function writePlainPut(store: Store, put: EncodedPut): Reply {
-  const { keys } = store;
-  const { bytes, keyFrom, keyTo, valueFrom, valueTo } = put;
-  const { size } = keys;
-  const revision = nextRevision(keys.revision);
-  const previousLease = keys.putBytes(
-    { bytes, from: keyFrom, to: keyTo },
-    { bytes, from: valueFrom, to: valueTo },
-    { revision, lease: noLease },
-  );
-  if (keys.size > size) store.keyLengths += keyTo - keyFrom;
-  // A put without a lease removes the key from the lease that it had.
-  if (previousLease !== noLease) detachKey(store.leases, previousLease, decodePutKey(put));
-  return { kind: "written", revision, lease: noLease };
-}
