@@ -3,6 +3,7 @@ import { expect, test } from "bun:test";
 import { millis, nodeId, revision } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import { ClientCore } from "../../../src/client/client-core.ts";
+import { statusResponseSchema } from "../../../src/protocol/status-messages.ts";
 import {
   watchPartSchema,
   watchRequestSchema,
@@ -20,6 +21,9 @@ function startWatch() {
   const request = client.drainOutput().datagrams.find(({ kind }) => kind === "watch-request")!;
   const { id } = watchRequestSchema.decode(request.body)!;
   const sender = { cluster, node: node.id, incarnation: 1, role: "client" } as const;
+  // The client takes events only from a node whose status it has seen.
+  const status = statusResponseSchema.encode({ id: 0, text: "(node 1)" });
+  client.receive({ from: node.address, sender, kind: "status-response", body: status }, now);
   /** Receives the parts at these positions, and returns the keys that the watch reports. */
   return (positions: readonly number[]): readonly string[] => {
     for (const position of positions) {
