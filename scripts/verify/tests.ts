@@ -11,7 +11,7 @@ import { buildRelease, hasRelease, releaseNames } from "../shared/releases.ts";
 /** Ends a test that hangs. No test depends on the speed of the machine. */
 const testMsMax = 600_000;
 
-/** Unit tests that simulate thousands of runs. They stay in their folders, where `bun run verify mutants` finds them. */
+/** Unit tests that take several seconds. They stay in their folders, where `bun run verify mutants` finds them. */
 const longUnitTests = [
   "tests/unit/gateway/etcd-ranges.test.ts",
   "tests/unit/gateway/etcd-server.test.ts",
@@ -40,6 +40,31 @@ const longUnitTests = [
   "tests/unit/library/transact.test.ts",
   "tests/unit/embedded/lock.test.ts",
   "tests/unit/embedded/open.test.ts",
+  "tests/unit/store/watchers.test.ts",
+  "tests/unit/upgrade/convert.test.ts",
+  "tests/unit/library/boat.test.ts",
+  "tests/unit/replica/single-loss.test.ts",
+  "tests/unit/cli/client-output.test.ts",
+  "tests/unit/library/holdings.test.ts",
+  "tests/unit/cli/client-export.test.ts",
+  "tests/unit/raft/explore.test.ts",
+  "tests/unit/client/random-faults.test.ts",
+  "tests/unit/library/watch.test.ts",
+  "tests/unit/library/key-calls.test.ts",
+  "tests/unit/page/model.test.ts",
+  "tests/unit/replica/memory.test.ts",
+  "tests/unit/storage/salvage.test.ts",
+  "tests/unit/gateway/etcd-sizes.test.ts",
+  "tests/unit/replica/snapshots.test.ts",
+  "tests/unit/replica/random-snapshots.test.ts",
+  "tests/unit/replica/large-numbers.test.ts",
+  "tests/unit/embedded/backup.test.ts",
+  "tests/unit/backup/s3.test.ts",
+  "tests/unit/backup/stores.test.ts",
+  "tests/unit/library/other-store.test.ts",
+  "tests/unit/storage/fuzz.test.ts",
+  "tests/unit/gateway/fuzz.test.ts",
+  "tests/unit/store/fuzz.test.ts",
 ];
 
 /** They start first, so that no lane is left with one of them at the end. */

@@ -1,8 +1,7 @@
 /** The messages with which a client asks one node for its state. */
 
-import { struct, text, uint, type ValueOf } from "./schema.ts";
+import { struct, text, uint } from "./schema.ts";
 
 export const statusRequestSchema = struct({ id: uint });
 /** `text` is one s-expression. */
 export const statusResponseSchema = struct({ id: uint, text });
-export type StatusResponse = ValueOf<typeof statusResponseSchema>;

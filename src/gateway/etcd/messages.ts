@@ -63,9 +63,7 @@ export const rangeResponse = message({
   count: field(4, int64),
 });
 export type RangeResponse = MessageOf<typeof rangeResponse>;
-export const rangeStreamResponse = message({ rangeResponse: field(1, rangeResponse) });
-
-/** The same bytes, from a response that is encoded already. */
+/** The only field is a `rangeResponse`, which is encoded already. */
 export const encodedRangeStreamResponse = message({ encodedResponse: field(1, bytes) });
 
 export const putRequest = message({
