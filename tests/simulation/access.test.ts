@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { runAccess } from "./access-world.ts";
 
-const [first, last] = (process.env["ACCESS_SEEDS"] ?? "1..12").split("..").map(Number);
+const [first, last] = (process.env["ACCESS_SEEDS"] ?? "9..20").split("..").map(Number);
 
 test(`keys that are created and revoked under faults keep their rights, for the seeds ${first} to ${last}`, () => {
   const totals: Record<string, number> = {};
