@@ -87,7 +87,24 @@ test.each(cases)(
   },
 );
 
-test.each(cases.filter(({ theirs, ours }) => theirs === ours))(
+test("a running backup waits while an empty store has replaced its own, and follows the restored one", async () => {
+  const world = await production();
+  const [parent, before] = [await idOf(world), [...world.files.keys()]];
+  const installed = await createWorld(world.files);
+  Object.assign(world.address, installed.address);
+  await until("it says so", () => world.reports.some((line) => /new, empty store/.test(line)));
+  expect([world.running.backup.status().lagMs, [...world.files.keys()]]).toEqual([
+    Infinity,
+    before,
+  ]);
+  await (await beginRestore(installed, parent))();
+  await world.running.stored(await installed.put("b", "1"));
+  await world.running.stop();
+});
+
+const awaitsRestore = ({ name, ours }) => name === "an empty store" && ours === "an id";
+
+test.each(cases.filter((one) => one.theirs === one.ours && !awaitsRestore(one)))(
   "$name, with $ours, ends a backup under which it replaces the store",
   async ({ name, theirs }) => {
     const world = await production({ hasNoId: theirs === "no id" });

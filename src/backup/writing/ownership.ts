@@ -10,6 +10,20 @@ import type { BackupSource } from "../source.ts";
 import { formatCatalog, isParentOf } from "../stores.ts";
 import type { BackupTarget } from "../target.ts";
 
+/** An empty store has replaced the one that the backup has followed. A restore into it helps. */
+export class EmptyStoreError extends OperatorError {
+  constructor({ location }: BackupTarget) {
+    super({
+      code: "backup-of-other-store",
+      message: `${location} has the backup of another store`,
+      reason: "the cluster now has a new, empty store, which can be restored from there",
+      suggestions: [{ command: "cluster restore", args: [location] }],
+      exitCode: exitCodes.negative,
+      effect: "nothing of this store was added to the backup",
+    });
+  }
+}
+
 /** The cluster does not have the store that the backup is of. A retry does not help. */
 export class OtherStoreError extends OperatorError {
   constructor({ location }: BackupTarget, reason: string) {
