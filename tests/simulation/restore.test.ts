@@ -336,6 +336,23 @@ test("other clients wait for a restore, and are told why; no backup and no expor
   expect(site.content()).toEqual([...old.content(), "mine=1"]);
 });
 
+test("a restore continues after its client has had to find the leader again", async () => {
+  const { old, target } = await savedSite();
+  const site = await createSite();
+  const { connection } = site.options;
+  const send = connection.send.bind(connection);
+  connection.send = async (request, timeoutMs) => {
+    if (request.operation.kind === "restore-end") {
+      await site.cluster.kill(1);
+      await site.wait(send({ operation: { kind: "identity" } }, 3000));
+      await site.cluster.restart(1);
+    }
+    return send(request, timeoutMs);
+  };
+  await site.restore(target);
+  expect([site.content(), site.store().identity.restoreMark]).toEqual([old.content(), null]);
+});
+
 test("a repetition finishes the revision that was begun, although the backup has grown", async () => {
   const { old, target } = await savedSite();
   const [begun, site] = [old.content(), await createSite()];

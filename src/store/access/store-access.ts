@@ -121,6 +121,8 @@ function needsKeys(operation: Operation): boolean {
   // An empty range and an empty history only read the revision.
   if (operation.kind === "list") return operation.to === "" || operation.from < operation.to;
   if (operation.kind === "history") return operation.before !== 1;
+  // Clients of all releases read this key to confirm a leader. Until then they send no write, not even a renewal.
+  if (operation.kind === "get") return operation.key !== "\0";
   return !kindsWithoutKeys.has(operation.kind);
 }
 

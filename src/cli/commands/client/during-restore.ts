@@ -27,7 +27,9 @@ export async function sendDespiteRestore(
   let timer: ReturnType<typeof setTimeout> | undefined;
   const marked = new Promise<string>((resolve) => {
     timer = setTimeout(async () => {
-      const read = await send({ operation: { kind: "identity" }, consistency });
+      // A slow read must not add an entry to the log.
+      const unlogged = consistency === "logged" ? "linearizable" : consistency;
+      const read = await send({ operation: { kind: "identity" }, consistency: unlogged });
       const mark =
         read.kind === "committed" && read.reply.kind === "identity"
           ? read.reply.identity.restoreMark
