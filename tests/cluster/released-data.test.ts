@@ -44,7 +44,10 @@ async function expectToOpen(
       expected.revision = contents.revision;
     }
     expect(contents).toEqual(expected);
-    expect((await json(`incr counter --request-id ${requestId}`)).value).toBe(3);
+    const retry = json(`incr counter --request-id ${requestId}`);
+    // A recovered store is another one, without the sessions. The next revision shows that the retry has no effect.
+    if (hasJumped) await expect(retry).rejects.toThrow("outcome-expired");
+    else expect((await retry).value).toBe(3);
     const { revision } = expected.keys.find(({ key }) => key === "color")!;
     const written = await json(`put color new --if-revision ${revision}`);
     expect(written.revision).toBe(expected.revision + 1);
