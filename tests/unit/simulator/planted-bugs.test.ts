@@ -50,11 +50,15 @@ const invariantsOf = (found: readonly SimulationFailure[]): readonly string[] =>
 
 describe("the checkers detect", () => {
   test("a leader that proposes a command of level 2 at level 1 (I28)", () => {
-    const admitsAll = spyOn(LevelKeeper.prototype, "admitsCommand").mockReturnValue("yes");
+    const { admitsCommand } = LevelKeeper.prototype;
+    const admits = spyOn(LevelKeeper.prototype, "admitsCommand");
+    admits.mockImplementation(function (level) {
+      return level === 2 ? "yes" : admitsCommand.call(this, level);
+    });
     try {
       expect(invariantsOf(failures(() => {}, "I28", 40))).toContain("I28");
     } finally {
-      admitsAll.mockRestore();
+      admits.mockRestore();
     }
   });
 
