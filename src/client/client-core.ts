@@ -136,7 +136,7 @@ export class ClientCore {
   #resumeAt: Millis = noDeadline;
   /** Reads whose last attempt was a request for the node's status. */
   readonly #waitingForLevel = new Set<PendingRequest>();
-  readonly #stores = new StoreTracker();
+  readonly #stores = new StoreTracker(() => this.#nodes.all.length);
   readonly #mayFollow: ClientCoreOptions["mayFollow"];
   /** Messages of watches that wait until their node has said which store it has. */
   readonly #held = new WeakMap<NodeStore, ServerMessage[]>();

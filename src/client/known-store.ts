@@ -33,12 +33,21 @@ export class StoreTracker {
   #unnamedRevision = 0;
   #doubtSince: Millis | null = null;
 
+  readonly #nodeCount: () => number;
+
+  /** `nodeCount`: the nodes that the client knows of. */
+  constructor(nodeCount: () => number) {
+    this.#nodeCount = nodeCount;
+  }
+
   /** A node of the client's cluster has sent a datagram. */
   onDatagram({ node, incarnation }: Endpoint, tag: StoreTag | null, now: Millis): NodeStore {
     let known = this.#byNode.get(node);
     if (known?.incarnation !== incarnation) {
       const isUnnamed = this.current?.id === noStore;
-      const isInDoubt = isUnnamed && (known !== undefined || this.#doubtSince !== null);
+      // A member that was replaced has a new data folder, too. Only a second node that was heard before can tell the difference.
+      const isTelling = known !== undefined && (this.#byNode.size > 1 || this.#nodeCount() === 1);
+      const isInDoubt = isUnnamed && (isTelling || this.#doubtSince !== null);
       if (isInDoubt) this.#doubtSince ??= now;
       known = { incarnation, tag, isInDoubt };
       this.#byNode.set(node, known);

@@ -2,6 +2,7 @@
 import { expect, test } from "bun:test";
 import { seededRandom } from "../../../src/base/random.ts";
 import { ClientCore } from "../../../src/client/client-core.ts";
+import { StoreTracker } from "../../../src/client/known-store.ts";
 import { statusResponseSchema } from "../../../src/protocol/status-messages.ts";
 import { storeCodec } from "../../../src/store/operations/messages.ts";
 import { watchEventsSchema } from "../../../src/store/operations/watch-messages.ts";
@@ -54,3 +55,18 @@ test("a reply from before the id can arrive after it", () => {
   receive("response-batch", encodeResponseBatch([{ id: request.id, outcome }]));
   expect(store).toEqual({ id, isReplaced: false });
 });
+
+test.each([
+  { nodes: 3, heard: [1], isInDoubt: false },
+  { nodes: 3, heard: [1, 2], isInDoubt: true },
+  { nodes: 1, heard: [1], isInDoubt: true },
+])(
+  "without ids, a new data folder of node 1 after $heard of $nodes nodes: doubt $isInDoubt",
+  ({ nodes, heard, isInDoubt }) => {
+    const tracker = new StoreTracker(() => nodes);
+    const tag = { id: 0, unnamedUntil: 0 };
+    for (const node of heard)
+      tracker.isCurrent(tracker.onDatagram({ node, incarnation: 1 }, tag, 0));
+    expect(tracker.onDatagram({ node: 1, incarnation: 2 }, tag, 0).isInDoubt).toBe(isInDoubt);
+  },
+);
