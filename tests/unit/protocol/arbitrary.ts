@@ -211,7 +211,8 @@ const anyOutcome: fc.Arbitrary<RequestOutcome> = fc.oneof(
 );
 
 export const anyResponse: fc.Arbitrary<ClientResponse> = fc.record({
-  id: count,
+  // No request has the id 0: it marks the tag of the store.
+  id: count.filter((id) => id > 0),
   outcome: anyOutcome,
 });
 
