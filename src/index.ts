@@ -20,17 +20,18 @@ export type { Held, Lock, LockOptions } from "./library/lock.ts";
 export type { Identity, KeyOptions, KeyRights, NamedKey } from "./library/named-keys.ts";
 export type { Range } from "./library/range.ts";
 export type { HistoryOptions, ListOptions, Version } from "./library/reads.ts";
-export type { JobOptions } from "./library/recipes/jobs.ts";
 export type { Mirror, MirrorOptions, MirrorUpdate } from "./library/recipes/mirror.ts";
-export type { Queue } from "./library/recipes/queue.ts";
+export type { JobOptions } from "./library/recipes/queue/jobs.ts";
+export type { Queue } from "./library/recipes/queue/queue.ts";
 export type {
   FailedJob,
   FailedOptions,
   FailedSelection,
   QueueCounts,
-} from "./library/recipes/queue-admin.ts";
+} from "./library/recipes/queue/queue-admin.ts";
+export type { Job, JobHandler } from "./library/recipes/queue/run-job.ts";
+export type { Worker, WorkOptions } from "./library/recipes/queue/worker.ts";
 export type { RateLimitOptions } from "./library/recipes/rate-limit.ts";
-export type { Job, JobHandler } from "./library/recipes/run-job.ts";
 export type {
   SchemaIssue,
   SchemaResult,
@@ -38,7 +39,6 @@ export type {
   TypedEntry,
 } from "./library/recipes/schema.ts";
 export type { Tx } from "./library/recipes/tx.ts";
-export type { Worker, WorkOptions } from "./library/recipes/worker.ts";
 export type { BackupStatus, ClusterStatus, NodeStatus } from "./library/status.ts";
 export type { ConnectOptions } from "./library/target.ts";
 export type { CallMessage } from "./library/tracing.ts";

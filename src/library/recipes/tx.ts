@@ -18,7 +18,7 @@ import { encodeRange, type Range } from "../range.ts";
 import type { AnyTxnStep, TxnCondition } from "../transaction.ts";
 import { encodeExpiry, type PutOptions } from "../writes.ts";
 import type { Host } from "./host.ts";
-import { type JobOptions, jobOptions, keysOfQueue, newJob } from "./jobs.ts";
+import { type JobOptions, jobOptions, keysOfQueue, newJob } from "./queue/jobs.ts";
 
 /** `entry` is null for a delete. */
 type Write = { readonly step: AnyTxnStep; readonly entry: Entry | null };

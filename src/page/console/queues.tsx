@@ -1,11 +1,11 @@
-/** Queues with their numbers of jobs, and failed jobs, by the code that `client queue` uses (library/recipes/queue-admin.ts). */
+/** Queues with their numbers of jobs, and failed jobs, by the code that `client queue` uses (library/recipes/queue/queue-admin.ts). */
 import { useEffect, useRef, useState } from "preact/hooks";
 import { encodeUtf8 } from "../../base/bytes.ts";
 import type { Committed } from "../../connection/connection.ts";
 import type { Requests } from "../../library/calls.ts";
 import { type KeyCalls, keyCallsOf } from "../../library/key-calls.ts";
-import { keysOfQueue, nameEnd, queuesPrefix } from "../../library/recipes/jobs.ts";
-import { countJobs, failedJobs, resolveFailed } from "../../library/recipes/queue-admin.ts";
+import { keysOfQueue, nameEnd, queuesPrefix } from "../../library/recipes/queue/jobs.ts";
+import { countJobs, failedJobs, resolveFailed } from "../../library/recipes/queue/queue-admin.ts";
 import type { ReadOperation } from "../../store/operations/command.ts";
 import { askFirst } from "../components/confirmation.tsx";
 import { Name, Pieces, ValuePreview } from "../components/stored-text.tsx";

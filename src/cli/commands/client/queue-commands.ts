@@ -1,16 +1,16 @@
-/** `client queue ls`, `failed`, `retry` and `discard`, by the code of the library (library/recipes/queue-admin.ts). */
+/** `client queue ls`, `failed`, `retry` and `discard`, by the code of the library (library/recipes/queue/queue-admin.ts). */
 import { exitCodes, OperatorError } from "../../../base/error.ts";
 import type { Requests } from "../../../library/calls.ts";
 import { BoatError } from "../../../library/errors.ts";
 import { type KeyCalls, keyCallsOf } from "../../../library/key-calls.ts";
-import { keysOfQueue } from "../../../library/recipes/jobs.ts";
+import { keysOfQueue } from "../../../library/recipes/queue/jobs.ts";
 import {
   countJobs,
   type FailedJob,
   failedJobs,
   queueNames,
   resolveFailed,
-} from "../../../library/recipes/queue-admin.ts";
+} from "../../../library/recipes/queue/queue-admin.ts";
 import type { Operation } from "../../../store/operations/command.ts";
 import { argument, countIn, flag, option, optionalArgument, text } from "../../args/flag-values.ts";
 import { usageError } from "../../args/usage-errors.ts";

@@ -1,8 +1,8 @@
 /** A queue of jobs. jobs.ts has its keys, worker.ts runs the jobs, and queue-admin.ts has the calls for operators. */
-import { checkOptions } from "../arguments.ts";
-import { type CallOptions, callOptions } from "../calls.ts";
-import type { Scheduled } from "../transaction.ts";
-import type { Host } from "./host.ts";
+import { checkOptions } from "../../arguments.ts";
+import { type CallOptions, callOptions } from "../../calls.ts";
+import type { Scheduled } from "../../transaction.ts";
+import type { Host } from "../host.ts";
 import { type JobOptions, jobOptions, keysOfQueue, newJob, type QueueKeys } from "./jobs.ts";
 import {
   countJobs,

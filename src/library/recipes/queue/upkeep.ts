@@ -2,12 +2,12 @@
  * What every worker does besides its jobs: it returns jobs whose lease has ended, and deletes the ids of completed jobs after their
  * time. It looks at the queue when the first of these is due, so an empty queue costs nothing.
  */
-import { clockAgeMsMax } from "../../store/operations/timed-command.ts";
-import type { Entry } from "../entry.ts";
-import type { Scheduled } from "../transaction.ts";
-import { Alarm } from "./alarm.ts";
+import { clockAgeMsMax } from "../../../store/operations/timed-command.ts";
+import type { Entry } from "../../entry.ts";
+import type { Scheduled } from "../../transaction.ts";
+import { Alarm } from "../alarm.ts";
+import { type Host, retryMs } from "../host.ts";
 import { untilAnswered } from "./completions.ts";
-import { type Host, retryMs } from "./host.ts";
 import type { QueueKeys } from "./jobs.ts";
 import { TakenJob } from "./taken-job.ts";
 

@@ -1,7 +1,7 @@
 /** Tells a worker when its queue has a job that is due: from the result of its last request, and then from a watch. */
-import { clockAgeMsMax } from "../../store/operations/timed-command.ts";
-import { BoatError } from "../errors.ts";
-import { type Host, retryMs, sleep } from "./host.ts";
+import { clockAgeMsMax } from "../../../store/operations/timed-command.ts";
+import { BoatError } from "../../errors.ts";
+import { type Host, retryMs, sleep } from "../host.ts";
 
 /** After so many changes without an empty queue, the worker needs no watch: each request tells it that more jobs wait. */
 const watchedChangesMax = 200;

@@ -1,10 +1,10 @@
 /** One attempt of a job: its handler as a transaction that also completes the job; after an error, a retry or the list of failed jobs. */
-import { describeValue } from "../arguments.ts";
+import { describeValue } from "../../arguments.ts";
+import type { Host } from "../host.ts";
+import { type Commit, runUntilCommitted } from "../transact.ts";
+import type { Tx } from "../tx.ts";
 import { type Change, type Completions, sendChange } from "./completions.ts";
-import type { Host } from "./host.ts";
 import type { TakenJob } from "./taken-job.ts";
-import { type Commit, runUntilCommitted } from "./transact.ts";
-import type { Tx } from "./tx.ts";
 
 /** A job as its handler gets it. */
 export type Job<Data = unknown> = {

@@ -2,15 +2,15 @@
  * A worker of a queue. One step of a transaction takes the first jobs that are due, so workers never conflict. due-jobs.ts wakes it,
  * run-job.ts runs a job, and upkeep.ts returns the jobs of dead workers.
  */
-import type { StorePin } from "../../client/known-store.ts";
-import { deferred } from "../../platform/deferred.ts";
-import { checkArgument, checkCount, checkDelay, checkOptions, checkTtl } from "../arguments.ts";
-import { type CallOptions, callOptions } from "../calls.ts";
-import type { Scheduled } from "../transaction.ts";
-import { Alarm } from "./alarm.ts";
+import type { StorePin } from "../../../client/known-store.ts";
+import { deferred } from "../../../platform/deferred.ts";
+import { checkArgument, checkCount, checkDelay, checkOptions, checkTtl } from "../../arguments.ts";
+import { type CallOptions, callOptions } from "../../calls.ts";
+import type { Scheduled } from "../../transaction.ts";
+import { Alarm } from "../alarm.ts";
+import { callAfter, callOnAbort, type Host, notify, retryMs, sleep } from "../host.ts";
 import { Completions, untilAnswered } from "./completions.ts";
 import { DueJobs } from "./due-jobs.ts";
-import { callAfter, callOnAbort, type Host, notify, retryMs, sleep } from "./host.ts";
 import type { QueueKeys } from "./jobs.ts";
 import { Prefetch, prefetchedMsMax } from "./prefetch.ts";
 import { type Job, type JobHandler, type Runner, runJob } from "./run-job.ts";

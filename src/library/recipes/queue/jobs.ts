@@ -9,13 +9,13 @@
  *    id/ID            empty; exists while `add` with this id adds nothing
  *    done/STAMP       the id of a completed job; due when `id/ID` is to be deleted
  */
-import type { Random } from "../../base/random.ts";
-import { stampBytesMax } from "../../store/operations/timed-command.ts";
-import { argumentError, checkArgument, checkDelay, fieldError } from "../arguments.ts";
-import { type Entry, encodeKey, encodeValue } from "../entry.ts";
-import { checkNameType } from "../holdings.ts";
-import { toJson } from "../json-value.ts";
-import type { TxnTimedStep } from "../transaction.ts";
+import type { Random } from "../../../base/random.ts";
+import { stampBytesMax } from "../../../store/operations/timed-command.ts";
+import { argumentError, checkArgument, checkDelay, fieldError } from "../../arguments.ts";
+import { type Entry, encodeKey, encodeValue } from "../../entry.ts";
+import { checkNameType } from "../../holdings.ts";
+import { toJson } from "../../json-value.ts";
+import type { TxnTimedStep } from "../../transaction.ts";
 
 /** Options of a new job. */
 export type JobOptions = {

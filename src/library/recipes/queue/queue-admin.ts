@@ -1,12 +1,12 @@
 /** What an operator does with queues: list them, count their jobs, and retry or discard failed ones. `Queue` and `client queue` both use it. */
-import { formatDue } from "../../store/operations/timed-command.ts";
-import { checkArgument, checkCount, checkOptions } from "../arguments.ts";
-import { type CallOptions, callOptions } from "../calls.ts";
-import type { Entry } from "../entry.ts";
-import { BoatError } from "../errors.ts";
-import type { KeyCalls } from "../key-calls.ts";
-import { atOneRevision } from "../reads.ts";
-import type { AnyTxnStep } from "../transaction.ts";
+import { formatDue } from "../../../store/operations/timed-command.ts";
+import { checkArgument, checkCount, checkOptions } from "../../arguments.ts";
+import { type CallOptions, callOptions } from "../../calls.ts";
+import type { Entry } from "../../entry.ts";
+import { BoatError } from "../../errors.ts";
+import type { KeyCalls } from "../../key-calls.ts";
+import { atOneRevision } from "../../reads.ts";
+import type { AnyTxnStep } from "../../transaction.ts";
 import {
   checkJobId,
   type JobRecord,

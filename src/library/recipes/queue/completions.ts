@@ -2,9 +2,9 @@
  * The completions of a worker's jobs that have read nothing. One transaction is in flight at a time, and carries all that have
  * become ready meanwhile, in their order. If it fails, they are sent one by one.
  */
-import { BoatError } from "../errors.ts";
-import type { KeyCalls } from "../key-calls.ts";
-import type { AnyTxnResult, AnyTxnStep, Transaction } from "../transaction.ts";
+import { BoatError } from "../../errors.ts";
+import type { KeyCalls } from "../../key-calls.ts";
+import type { AnyTxnResult, AnyTxnStep, Transaction } from "../../transaction.ts";
 
 /** @internal */
 export type Change = Transaction<AnyTxnStep>;

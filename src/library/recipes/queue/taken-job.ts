@@ -2,12 +2,12 @@
  * A job that a worker has taken: its key below `running/`, which is due when its lease ends. A renewal replaces the key by a later
  * one. Every change requires that the key is still there, so only one worker can complete the job, and only once.
  */
-import type { Entry } from "../entry.ts";
-import { BoatError } from "../errors.ts";
-import { markAbsolute } from "../namespace.ts";
-import type { AnyTxnResult, AnyTxnStep, Scheduled, TxnCondition } from "../transaction.ts";
+import type { Entry } from "../../entry.ts";
+import { BoatError } from "../../errors.ts";
+import { markAbsolute } from "../../namespace.ts";
+import type { AnyTxnResult, AnyTxnStep, Scheduled, TxnCondition } from "../../transaction.ts";
+import { callAfter, type Host } from "../host.ts";
 import { type Change, sendChange } from "./completions.ts";
-import { callAfter, type Host } from "./host.ts";
 import { type JobRecord, malformedJob, parseJob, type QueueKeys } from "./jobs.ts";
 
 const errorLengthMax = 1000;
