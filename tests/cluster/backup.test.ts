@@ -231,7 +231,9 @@ test("a prefix is restored into the running cluster, and tokens grow with each r
     "backup-of-other-store",
   );
 
-  const file = join("once", readdirSync(join(folder, "once"))[0]!);
+  const copies = readdirSync(join(folder, "once")).filter((name) => name.endsWith(".full"));
+  expect(copies).toHaveLength(1);
+  const file = join("once", copies[0]!);
   expect(await run(source, `inspect ${file} --key user/2`)).toMatch(
     /^\S+Z {2}\d+ {2}put user\/2 Bob\n$/,
   );
