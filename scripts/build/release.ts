@@ -18,6 +18,7 @@ registry, where anyone could publish them.`,
     "for-registry": toggle(
       "make the platforms that were built optional dependencies of the library",
     ),
+    fast: toggle("compress the executables quickly, for a test"),
   },
   operands: { placeholder: "[PLATFORM…]", choices: platforms },
 });
@@ -25,8 +26,17 @@ registry, where anyone could publish them.`,
 const folder = join(root, "dist", "release");
 
 /** Writes the package and its checksum. */
-async function pack(path: string): Promise<void> {
-  const words = ["pm", "pack", "--quiet", "--destination", folder, "--cwd", path];
+async function pack(path: string, gzipLevel = 9): Promise<void> {
+  const words = [
+    "pm",
+    "pack",
+    "--quiet",
+    `--gzip-level=${gzipLevel}`,
+    "--destination",
+    folder,
+    "--cwd",
+    path,
+  ];
   const { success, stdout, stderr } = Bun.spawnSync([process.execPath, ...words]);
   if (!success) throw new Error(`bun pm pack failed: ${stderr}`);
   const file = stdout.toString().trim();
@@ -54,7 +64,7 @@ async function packExecutable(platform: Platform): Promise<void> {
     };
     writeFileSync(join(built, "package.json"), JSON.stringify(content));
     copyFileSync(join(root, "LICENSE"), join(built, "LICENSE"));
-    await pack(built);
+    await pack(built, flags.fast ? 1 : 9);
     packedPlatforms[content.name] = version;
   } else {
     process.stderr.write(`skipped ${platform}, which cannot be built: ${failure}\n`);

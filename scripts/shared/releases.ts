@@ -36,6 +36,10 @@ export function hasRelease(name: ReleaseName): boolean {
   return Bun.spawnSync(words, { cwd: root }).success;
 }
 
+/** Requires `hasRelease`. */
+export const readReleasedFile = (name: ReleaseName, path: string): string =>
+  `${Bun.spawnSync(["git", "show", `${releasedCommits[name]}:${path}`], { cwd: root }).stdout}`;
+
 /** For the name of a test that needs the release. */
 export const skippedWithout = (name: ReleaseName): string =>
   hasRelease(name) ? "" : `: skipped, the history of this clone lacks commit ${name}`;

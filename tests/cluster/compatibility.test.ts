@@ -1,8 +1,9 @@
 /**
  * Programs of released commits keep working (docs/compatibility.md).
  *
- * The command lines of tests/harness/command-lines.ts run with each released executable and with this one, and the results
- * are compared. tests/cluster/public-surface.txt lists the public surface, and no line may disappear from it.
+ * The command lines of tests/harness/command-lines.ts run with this executable, and the results are compared with those that
+ * the last release has recorded. A soak runs each released executable instead.
+ * tests/cluster/public-surface.txt lists the public surface, and no line may disappear from it.
  *
  * After adding a command, flag, field, route, metric or export, add its lines to the listing:
  *
@@ -18,22 +19,22 @@ import {
   buildRelease,
   hasRelease,
   type ReleaseName,
+  readReleasedFile,
   releaseNames,
   skippedWithout,
 } from "../../scripts/shared/releases.ts";
-import { headSymbol, parseSexp, type Sexp } from "../../src/base/sexpr.ts";
 import { aliasTable } from "../../src/cli/aliases/table.ts";
 import { methodsByGrpcPath, methodsByJsonPath } from "../../src/gateway/etcd/services.ts";
 import { neededRoles } from "../../src/gateway/server.ts";
-import { hasLine, type LineResult, objectsIn, runCommandLines } from "../harness/command-lines.ts";
-import {
-  fieldTypes,
-  listHelp,
-  listMetrics,
-  listPackage,
-  listResults,
-} from "../harness/public-surface.ts";
+import { hasLine, type LineResult, runCommandLines } from "../harness/command-lines.ts";
+import { listHelp, listMetrics, listPackage, listResults } from "../harness/public-surface.ts";
 import { buildExecutable, executable, isSoak, runProgram } from "../harness/real-cluster.ts";
+import {
+  type ResultShape,
+  recordedShapes,
+  shapeOf,
+  unexpectedResults,
+} from "../harness/result-shapes.ts";
 
 const root = join(import.meta.dir, "../..");
 const basePort = 24301;
@@ -50,7 +51,7 @@ let metrics = "";
 
 beforeAll(async () => {
   await buildExecutable();
-  for (const [at, release] of releases.filter(hasRelease).entries()) {
+  for (const [at, release] of (isSoak ? releases.filter(hasRelease) : []).entries()) {
     const { executable: program } = await buildRelease(release);
     const running = runCommandLines({ program, release, basePort: basePort + 20 * (at + 1) });
     // The tests of that release report a failure.
@@ -66,12 +67,6 @@ beforeAll(async () => {
   await Promise.allSettled(released.values());
 });
 
-const unexpectedResults = (all: readonly LineResult[]) =>
-  all.filter(({ exit = 0, exitCode, mayBeDegraded, stdout, prints = "" }) => {
-    const isExitExpected = exitCode === exit || (mayBeDegraded === true && exitCode === 1);
-    return !isExitExpected || !stdout.includes(prints);
-  });
-
 test("each command line has the expected exit code and output", () => {
   expect(unexpectedResults(results)).toEqual([]);
 });
@@ -84,46 +79,35 @@ const lostFields: Readonly<Record<ReleaseName, readonly string[]>> = {
 };
 
 /** The old fields that are missing or have another type. */
-function changedFields(old: LineResult, current: LineResult): readonly string[] {
-  const typesOf = ({ stdout, stderr }: LineResult) => fieldTypes(objectsIn(`${stdout}\n${stderr}`));
-  const currentTypes = typesOf(current);
-  return [...typesOf(old)].flatMap(([path, types]) => {
-    const found = currentTypes.get(path);
-    const isKept = [...types].every((type) => (type === "null" ? found : found?.has(type)));
+const changedFields = (old: ResultShape, current: ResultShape): readonly string[] =>
+  Object.entries(old.fields).flatMap(([path, types]) => {
+    const found = current.fields[path];
+    const isKept = types.every((type) => (type === "null" ? found : found?.includes(type)));
     return isKept ? [] : [path];
   });
-}
-
-/** The names of the fields of the s-expressions in a result, and of the fields of an error. */
-function sexprFields({ stdout, stderr }: LineResult): ReadonlySet<string> {
-  const namesIn = (value: Sexp): readonly string[] => {
-    if (value.kind !== "list") return [];
-    return value.items.flatMap((item) => {
-      const name = headSymbol(item);
-      return name === "error" ? namesIn(item) : (name ?? []);
-    });
-  };
-  const lines = `${stdout}\n${stderr}`.split("\n").filter((line) => line.startsWith("("));
-  return new Set(lines.map(parseSexp).flatMap(namesIn));
-}
-
-const errorCodesOf = ({ stderr }: LineResult): readonly string[] =>
-  objectsIn(stderr).map(({ error }) => (error as { code: string }).code);
 
 for (const release of releases)
   describe(`the command lines of ${release}`, () => {
     const withRelease = (name: string, run: () => Promise<void>) =>
-      test.skipIf(!hasRelease(release))(`${name}${skippedWithout(release)}`, run);
+      test.skipIf(isSoak && !hasRelease(release))(
+        `${name}${isSoak ? skippedWithout(release) : ""}`,
+        run,
+      );
 
     /** The results of each line with the released executable and with this one. */
-    async function pairs(): Promise<readonly (readonly [old: LineResult, current: LineResult])[]> {
-      const current = results.filter((line) => hasLine(release, line));
-      return (await released.get(release)!).map((old, at) => [old, current[at]!]);
+    async function pairs(): Promise<
+      readonly (readonly [old: ResultShape, current: ResultShape])[]
+    > {
+      const current = results.filter((line) => hasLine(release, line)).map(shapeOf);
+      const old = (await released.get(release))?.map(shapeOf) ?? recordedShapes(release);
+      expect(current.map(({ line }) => line)).toEqual(old.map(({ line }) => line));
+      return old.map((shape, at) => [shape, current[at]!]);
     }
 
-    withRelease("work with that release", async () => {
-      expect(unexpectedResults(await released.get(release)!)).toEqual([]);
-    });
+    if (isSoak)
+      withRelease("work with that release", async () => {
+        expect(unexpectedResults(await released.get(release)!)).toEqual([]);
+      });
 
     withRelease("print each JSON field of that release, with the same type", async () => {
       const isLost = (path: string) =>
@@ -137,9 +121,9 @@ for (const release of releases)
 
     withRelease("print each field of the s-expressions of that release", async () => {
       const missing = (await pairs()).flatMap(([old, current]) =>
-        [...sexprFields(old).difference(sexprFields(current))].map(
-          (name) => `${old.line}: ${name}`,
-        ),
+        old.sexprFields
+          .filter((name) => !current.sexprFields.includes(name))
+          .map((name) => `${old.line}: ${name}`),
       );
       // c388a25 printed a list `(node …)` for each node.
       expect(missing).toEqual(release === "c388a25" ? ["cluster status --sexpr: node"] : []);
@@ -147,7 +131,7 @@ for (const release of releases)
 
     withRelease("fail with the same error code, unless the document lists it", async () => {
       const renamed = (await pairs()).flatMap(([old, current]) => {
-        const [was, is] = [errorCodesOf(old).join(), errorCodesOf(current).join()];
+        const [was, is] = [old.errorCodes, current.errorCodes];
         return was === is ? [] : [`\`${was}\` → \`${is}\``];
       });
       const isListed = (codes: string) => release === "c388a25" && document.includes(codes);
@@ -209,7 +193,17 @@ describe("the listing of the public surface", () => {
     expect(readListing().filter((line) => !surface.has(line))).toEqual([]);
   });
 
-  for (const release of releases) {
+  const last = releaseNames.at(-1)!;
+  test.skipIf(!hasRelease(last))(
+    `has each line that it had in ${last}${skippedWithout(last)}`,
+    () => {
+      const lines = readReleasedFile(last, "tests/cluster/public-surface.txt").trim().split("\n");
+      expect(lines.length).toBeGreaterThan(1000);
+      expect([...new Set(lines).difference(new Set(readListing()))]).toEqual([]);
+    },
+  );
+
+  for (const release of isSoak ? releases : []) {
     const name = `has the help and the exports of ${release}${skippedWithout(release)}`;
     test.skipIf(!hasRelease(release))(name, async () => {
       const { executable: program, library } = await buildRelease(release);

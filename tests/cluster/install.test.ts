@@ -9,7 +9,7 @@ import manifest from "../../package.json";
 import lockfile from "../../package-lock.json";
 import { entryPoints } from "../../scripts/build/declarations.ts";
 import { UserFolder } from "../harness/installation.ts";
-import { temporaryFolder } from "../harness/real-cluster.ts";
+import { isSoak, temporaryFolder } from "../harness/real-cluster.ts";
 
 const root = join(import.meta.dir, "../..");
 const folder = temporaryFolder();
@@ -78,16 +78,18 @@ testInstallation(`npm installs the command and the library from git${skipped}`, 
   await user.followReadme({ command: ["npx", "rusty-boat"], runtime: node, basePort: 22_100 });
 });
 
-testInstallation(`npm installs the command globally from git${skipped}`, async () => {
-  const user = new UserFolder(join(folder, "global"), env);
-  const prefix = join(folder, "prefix");
-  await user.call("npm", "install", "--allow-git=root", "--global", `--prefix=${prefix}`, url);
-  expect(await user.attempt(join(prefix, "bin", "rusty-boat"), "--version")).toEqual({
-    ...{ exit: 0, stdout: `rusty-boat ${manifest.version}\n`, stderr: "" },
+// It builds twice, and takes a minute of processor time.
+if (isSoak)
+  testInstallation(`npm installs the command globally from git${skipped}`, async () => {
+    const user = new UserFolder(join(folder, "global"), env);
+    const prefix = join(folder, "prefix");
+    await user.call("npm", "install", "--allow-git=root", "--global", `--prefix=${prefix}`, url);
+    expect(await user.attempt(join(prefix, "bin", "rusty-boat"), "--version")).toEqual({
+      ...{ exit: 0, stdout: `rusty-boat ${manifest.version}\n`, stderr: "" },
+    });
+    const library = new UserFolder(join(prefix, "lib"), env);
+    await library.call(node, "-e", loadAll);
   });
-  const library = new UserFolder(join(prefix, "lib"), env);
-  await library.call(node, "-e", loadAll);
-});
 
 testInstallation(`without a build script, the first command builds${skipped}`, async () => {
   const user = new UserFolder(join(folder, "bun"), env);

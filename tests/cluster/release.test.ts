@@ -21,7 +21,9 @@ const executableFile = `rusty-boat-${platform}-${version}.tgz`;
 const withoutNode = node === null ? ": skipped, Node.js is not installed" : "";
 
 function buildPackages(...flags: string[]): void {
-  const built = Bun.spawnSync([bun, "scripts/build/release.ts", platform, ...flags], { cwd: root });
+  const built = Bun.spawnSync([bun, "scripts/build/release.ts", platform, "--fast", ...flags], {
+    cwd: root,
+  });
   expect({ success: built.success, stderr: `${built.stderr}` }).toMatchObject({ success: true });
 }
 

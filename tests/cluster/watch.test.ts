@@ -1,7 +1,6 @@
 /**
  * Watches with real nodes under load, while leaders are killed and logs are compacted. A watch in this
- * process and one of the executable get each change exactly once and in order. RUSTY_BOAT_TEST_WRITES sets
- * the number of writes.
+ * process and one of the executable get each change exactly once and in order.
  */
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
@@ -16,6 +15,7 @@ import {
   datagramBytesMax,
   eventually,
   executable,
+  isSoak,
   keyOf,
   RealCluster,
   request,
@@ -26,7 +26,7 @@ const size = 5;
 const basePort = 17_530;
 const kills = 5;
 const writers = 64;
-const writes = Number(process.env["RUSTY_BOAT_TEST_WRITES"] ?? 200_000);
+const writes = isSoak ? 200_000 : 30_000;
 
 let cluster: RealCluster;
 

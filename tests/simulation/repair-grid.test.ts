@@ -1,8 +1,9 @@
 /**
  * The corruption grid with servers that repair their journals: all combinations of damage to 4
- * entries on 3 servers and 2 entries on 5.
+ * entries on 3 servers and 2 entries on 5. Without a soak, the 3 servers have 3 entries.
  */
 import { expect, test } from "bun:test";
+import { isSoak } from "../harness/real-cluster.ts";
 import { writeJournals } from "./corruption-grid.ts";
 import { playRepair, type RepairSize } from "./repair-grid.ts";
 
@@ -16,11 +17,13 @@ function tallyOf(size: RepairSize): Record<string, number> {
   return tally;
 }
 
-test("three servers repair themselves if every entry has an intact copy (4096 combinations)", () => {
-  // An entry has a good copy in 7 of 8 combinations, and all four have in 7^4 of 8^4.
-  expect(tallyOf({ servers: 3, present: 3, entries: 4 })).toEqual({
-    repaired: 7 ** 4,
-    refused: 8 ** 4 - 7 ** 4,
+const entries = isSoak ? 4 : 3;
+
+test(`three servers repair themselves if every entry has an intact copy (${8 ** entries} combinations)`, () => {
+  // Each entry has a good copy in 7 of 8 combinations.
+  expect(tallyOf({ servers: 3, present: 3, entries })).toEqual({
+    repaired: 7 ** entries,
+    refused: 8 ** entries - 7 ** entries,
   });
 });
 
