@@ -5,7 +5,8 @@
  *    2  adds "update", "leases-keep-alive", "lease-keys", "count", "jump", "abort", "keep-history", a reversed "list",
  *       `isUnbounded`, tags of leases, and a TTL in "incr" and in transactions; the quota; the client URLs of the members;
  *       larger limits (limits.ts); principals, and the authors of commands; the steps of timed-command.ts, and the comparison of a count
- *    3  adds the id of the store, from which the ids of sessions follow, and the mark of a restore (identity.ts)
+ *    3  adds the id of the store, from which the ids of sessions follow, and the mark of a restore (identity.ts); ranks, labels, pauses and
+ *       the value of `unique` in "schedule" and "take"
  */
 
 import { must } from "../../base/assert.ts";
@@ -18,6 +19,7 @@ import {
   ttlOf,
 } from "./command.ts";
 import { firstLevelLimits, type StoreLimits, secondLevelLimits } from "./limits.ts";
+import { hasThirdLevelField } from "./timed-command.ts";
 import { operandsOf, validateOperation } from "./validation.ts";
 
 const operationLevels: Readonly<Record<Operation["kind"], number>> = {
@@ -102,6 +104,7 @@ function levelOfParts(table: LevelTable, operation: Operation): number {
 function levelOfFields(operation: Operation): number {
   if (operation.kind === "access-read" && operation.query.kind === "users")
     return operation.query.query.kind === "hash" ? 3 : 2;
+  if (hasThirdLevelField(operation)) return 3;
   const isExtended =
     ("isUnbounded" in operation && operation.isUnbounded === true) ||
     (operation.kind === "incr" && operation.ttlMs !== undefined) ||

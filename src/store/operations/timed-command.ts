@@ -11,7 +11,7 @@ import { idLimits } from "../../base/ids.ts";
 export type TimedStep =
   /**
    * Creates a key below `prefix` that is due after `delayMs` (schedule.ts). If `unique` is not "", that key is created too; if it
-   * exists, the step does nothing.
+   * exists, the step does nothing. From level 3 on, its value is the stamp of the new key, so that the key can be found.
    */
   | {
       readonly kind: "schedule";
@@ -20,8 +20,15 @@ export type TimedStep =
       readonly unique: string;
       readonly delayMs: number;
       readonly value: Uint8Array;
+      /** Level 3: `prefix` has ranked keys. Of those that are due, a lower rank is taken first. */
+      readonly rank?: number | undefined;
+      /** Level 3: the rest of the key after its time, instead of a new arrival. */
+      readonly arrival?: string | undefined;
     }
-  /** Deletes the first `limit` keys below `prefix` that are due, and schedules their values below `into`. The limit can be 0. */
+  /**
+   * Deletes the first `limit` keys below `prefix` that are due, and schedules their values below `into`. The limit can be 0. From level 3
+   * on, it takes nothing while the key `prefix` + `pauseMark` exists.
+   */
   | {
       readonly kind: "take";
       readonly prefix: string;
@@ -29,6 +36,10 @@ export type TimedStep =
       readonly into: string;
       readonly delayMs: number;
       readonly limit: number;
+      /** Level 3: also takes the ranked keys with this prefix. Those below `prefix` have `plainRank`. */
+      readonly ranked?: string | undefined;
+      /** Level 3: a key keeps its label. If it has none, it gets this one, unless that is "". */
+      readonly label?: string | undefined;
     }
   /** Records `cost` in the key, unless the sum of the last `windowMs` would exceed `limit` (rate-window.ts). */
   | {
@@ -59,6 +70,25 @@ export const isTimedStep = (step: { readonly kind: string }): step is TimedStep 
 /** Room that a prefix must leave for the rest of a scheduled key. */
 export const stampBytesMax = 32;
 
+/** Whether the step has a field of level 3. */
+export const hasThirdLevelField = (step: { readonly kind: string }): boolean =>
+  isTimedStep(step) &&
+  (step.kind === "schedule"
+    ? step.rank !== undefined || step.arrival !== undefined
+    : step.kind === "take" && (step.ranked !== undefined || step.label !== undefined));
+
+export const labelBytesMax = 200;
+/** An arrival with a time and a label. */
+export const arrivalBytesMax = 18 + 14 + labelBytesMax;
+export const rankMax = 2 ** 32 - 1;
+export const plainRank = 2 ** 31;
+export const formatRank = (rank: number): string => rank.toString(16).padStart(8, "0");
+/** The two parts of a prefix of ranked keys. They have the same length, so a key can move in a full store. */
+export const rankedLater = "later/";
+export const rankedReady = "ready/";
+/** Sorts before every stamp. */
+export const pauseMark = "!paused";
+
 /** The step can read and write these keys, and all keys with these prefixes. */
 export function keysOfTimedStep(step: TimedStep): Record<"keys" | "prefixes", readonly string[]> {
   switch (step.kind) {
@@ -66,8 +96,10 @@ export function keysOfTimedStep(step: TimedStep): Record<"keys" | "prefixes", re
       const keys = step.unique === "" ? [step.clock] : [step.clock, step.unique];
       return { keys, prefixes: [step.prefix] };
     }
-    case "take":
-      return { keys: [step.clock], prefixes: [step.prefix, step.into] };
+    case "take": {
+      const ranked = step.ranked === undefined ? [] : [step.ranked];
+      return { keys: [step.clock], prefixes: [step.prefix, step.into, ...ranked] };
+    }
     case "admit":
       return { keys: [step.key], prefixes: [] };
     default:

@@ -20,7 +20,16 @@ import {
 } from "./command.ts";
 import { isValidMark, restoreMarkBytesMax, successorSchema } from "./identity.ts";
 import { namePrefixes } from "./rights.ts";
-import { isTimedStep, keysOfTimedStep, stampBytesMax, type TimedStep } from "./timed-command.ts";
+import {
+  arrivalBytesMax,
+  hasThirdLevelField,
+  isTimedStep,
+  keysOfTimedStep,
+  labelBytesMax,
+  rankMax,
+  stampBytesMax,
+  type TimedStep,
+} from "./timed-command.ts";
 import type { UserQuery } from "./user-commands.ts";
 
 const { keyBytesMax, valueBytesMax, requestBytesMax, listKeysMax, txnOperationsMax, incrementMax } =
@@ -161,7 +170,8 @@ function validateTimedStep(step: TimedStep, limits: StoreLimits): InvalidOperati
   const { keys, prefixes } = keysOfTimedStep(step);
   if (keys.includes("")) return "key-empty";
   if (keys.some((key) => key.length > limits.keyBytesMax)) return "key-too-long";
-  if (prefixes.some((prefix) => prefix.length + stampBytesMax > limits.keyBytesMax))
+  const restBytes = stampBytesMax + (hasThirdLevelField(step) ? arrivalBytesMax : 0);
+  if (prefixes.some((prefix) => prefix.length + restBytes > limits.keyBytesMax))
     return "key-too-long";
   if (payloadBytes(step, limits) > limits.requestBytesMax) return "request-too-large";
   if (step.kind === "admit") {
@@ -169,7 +179,12 @@ function validateTimedStep(step: TimedStep, limits: StoreLimits): InvalidOperati
     return isValid ? validateTtl(step.windowMs, limits) : "count-out-of-range";
   }
   if (!isUint48(step.delayMs)) return "number-out-of-range";
-  if (step.kind === "schedule") return validateValue(step.value, limits);
+  if (step.kind === "schedule") {
+    const { rank = 0, arrival = "" } = step;
+    if (!isUint48(rank) || rank > rankMax) return "number-out-of-range";
+    return arrival.length > arrivalBytesMax ? "key-too-long" : validateValue(step.value, limits);
+  }
+  if ((step.label ?? "").length > labelBytesMax) return "key-too-long";
   return step.limit === 0 ? null : validateLimit(step.limit, limits);
 }
 
