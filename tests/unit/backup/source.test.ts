@@ -1,0 +1,235 @@
+/** `BackupSource` on three simulated nodes, whose answers a test can change: which node it asks, and what it does after each failure. */
+import { afterAll, beforeAll, beforeEach, expect, test } from "bun:test";
+import { BackupSource } from "../../../src/backup/source.ts";
+import { decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
+import { exitCodes } from "../../../src/base/error.ts";
+import { listAllKeys, putOperation } from "../../../src/store/operations/command.ts";
+import { simulatedEtcd } from "../gateway/simulated-etcd.ts";
+
+let world: Awaited<ReturnType<typeof simulatedEtcd>>;
+let leader: number;
+let followers: number[];
+let revision: number;
+/** The questions to nodes, other than for their status. */
+let asked: { node: number; kind: string; query: object }[];
+let progress: { kind: string }[];
+/** Returns the result in place of that of the node. */
+let change: (node: number, kind: string, result) => unknown;
+let isCompacted: boolean;
+let isAborted: boolean;
+
+const silence = { kind: "unknown" };
+const denied = { kind: "unknown", denial: { kind: "role", needed: "reader", action: "read" } };
+const answer = (answer: object) => ({
+  kind: "node-response",
+  response: { kind: "backup", answer },
+});
+const withStatus = (result, from: RegExp, to: string) => ({
+  ...result,
+  response: { ...result.response, text: result.response.text.replace(from, to) },
+});
+
+function createSource() {
+  const { client, store } = world;
+  const ports = client.report().map(({ address }) => JSON.stringify(address));
+  return new BackupSource({
+    read: async (operation) =>
+      isCompacted && operation.kind === "list" ? { kind: "compacted" } : store.request(operation),
+    nodes: {
+      get now() {
+        return client.now;
+      },
+      clock: client.clock,
+      report: () => client.report(),
+      async submitToNode(sent) {
+        const node = ports.indexOf(JSON.stringify(sent.address)) + 1;
+        const query = sent.query.kind === "backup" ? sent.query.query : sent.query;
+        if (query.kind !== "status") asked.push({ node, kind: query.kind, query });
+        const result = await client.submitToNode(sent);
+        return change(node, query.kind, result) ?? result;
+      },
+    },
+    throwIfAborted() {
+      if (isAborted) throw new Error("aborted");
+    },
+    unixMs: () => 10_000,
+    onProgress: (step) => progress.push(step),
+  });
+}
+
+const nodesAsked = (kind: string) =>
+  asked.filter((one) => one.kind === kind).map(({ node }) => node);
+
+async function copyOf(range = {}): Promise<string> {
+  using copy = await createSource().copy({ ...listAllKeys, includeValues: true, ...range });
+  expect(copy.revision).toBe(revision);
+  return [...copy.pages()]
+    .flat()
+    .map(({ key, value }) => `${key}=${decodeUtf8(value!)}`)
+    .join(" ");
+}
+
+beforeEach(() => {
+  [asked, progress, change, isCompacted, isAborted] = [[], [], () => undefined, false, false];
+});
+
+beforeAll(async () => {
+  world = await simulatedEtcd(3);
+  for (const key of "abc")
+    await world.store.request(putOperation(key, encodeUtf8(key.toUpperCase())));
+  revision = world.store.revision;
+  await world.cluster.advance("1s");
+  leader = world.servers.find(({ replica }) => replica.state.role.kind === "leader").id;
+  followers = [1, 2, 3].filter((id) => id !== leader);
+});
+
+afterAll(() => world.cluster.close());
+
+test("a copy is listed, and asks no node while its revision is not compacted", async () => {
+  expect(await copyOf()).toBe("a=A b=B c=C");
+  expect(asked).toEqual([]);
+  expect(progress).toEqual([{ kind: "listing", bytes: expect.any(Number) }]);
+});
+
+test("after a compaction, a copy comes from the snapshot of a follower, and has only its range", async () => {
+  isCompacted = true;
+  expect(await copyOf({ prefix: "b" })).toBe("b=B");
+  expect(new Set(asked.map(({ node }) => node))).toEqual(new Set([followers[0]]));
+  expect(progress[0]).toEqual({ kind: "waiting", node: followers[0] });
+  const { bytes } = progress.at(-1);
+  expect(progress.at(-1)).toEqual({ kind: "fetching", bytes, totalBytes: bytes });
+});
+
+test("a copy of a named revision is not replaced by a later snapshot", async () => {
+  isCompacted = true;
+  await expect(copyOf({ revision: 2 })).rejects.toMatchObject({
+    details: {
+      code: "revision-unavailable",
+      reason: "revision 2 is compacted",
+      exitCode: exitCodes.negative,
+    },
+  });
+  expect(asked).toEqual([]);
+});
+
+const withBytes = (edit: (bytes: Uint8Array) => Uint8Array) => (result) =>
+  answer({ kind: "data", bytes: edit(result.response.answer.bytes) });
+
+test.each([
+  ["does not answer for its snapshot", "snapshot", () => silence],
+  ["does not send a chunk", "chunk", () => silence],
+  ["has removed the snapshot", "chunk", () => answer({ kind: "gone" })],
+  ["sends a short file", "chunk", withBytes((bytes) => bytes.subarray(0, -1))],
+  [
+    "sends a damaged file",
+    "chunk",
+    withBytes((bytes) => bytes.map((byte, at) => (at === bytes.length >> 1 ? ~byte : byte))),
+  ],
+])("if a node %s, the other follower and then the leader are asked", async (_, failing, result) => {
+  isCompacted = true;
+  change = (node, kind, real) => (node !== leader && kind === failing ? result(real) : undefined);
+  expect(await copyOf()).toBe("a=A b=B c=C");
+  expect([...new Set(nodesAsked("snapshot"))]).toEqual([...followers, leader]);
+});
+
+test("a copy fails after five transfers, and says so", async () => {
+  isCompacted = true;
+  change = (_, kind) => (kind === "chunk" ? silence : undefined);
+  await expect(copyOf()).rejects.toMatchObject({
+    details: {
+      reason: expect.stringMatching(
+        /^writes have compacted revision 0, and 5 transfers of a snapshot failed$/,
+      ),
+    },
+  });
+  expect(nodesAsked("chunk")).toEqual([...followers, leader, ...followers]);
+});
+
+test("nodes of the first releases are asked for nothing but their status", async () => {
+  isCompacted = true;
+  change = (_, __, result) => withStatus(result, /\(supported-level \d+\)/, "(supported-level 1)");
+  await expect(copyOf()).rejects.toMatchObject({
+    details: { reason: expect.stringContaining("no node of release 0.2.0 or later responds") },
+  });
+  await createSource().reportStored(revision, 0);
+  expect(asked).toEqual([]);
+});
+
+test("changes come from the first node that has them, which is asked first from then on", async () => {
+  const source = createSource();
+  const results = [silence, answer({ kind: "data", bytes: Uint8Array.of(0xc1) })];
+  change = (node, kind) => (kind === "changes" ? results[node - 1] : undefined);
+  for (let count = 0; count < 2; count++)
+    expect(await source.changes({ from: 2, to: revision })).toEqual({
+      to: revision,
+      pages: [expect.any(Uint8Array)],
+    });
+  expect(nodesAsked("changes")).toEqual([1, 2, 3, 3]);
+  asked = [];
+  change = (_, kind) => (kind === "changes" ? answer({ kind: "pending" }) : undefined);
+  await expect(source.changes({ from: 2, to: revision })).rejects.toMatchObject({
+    message: expect.stringContaining("cannot read the changes from revision 2"),
+    details: { code: "no-changes", exitCode: exitCodes.unreachable },
+  });
+  // The known nodes, and then those that respond now.
+  expect(nodesAsked("changes")).toEqual([3, 1, 2, 1, 2, 3]);
+});
+
+test("compacted changes are not looked for at other nodes", async () => {
+  change = (_, kind) => (kind === "changes" ? answer({ kind: "gone" }) : undefined);
+  expect(await createSource().changes({ from: 2, to: revision })).toBeNull();
+  expect(nodesAsked("changes")).toEqual([1]);
+});
+
+test.each([
+  [7499.5, 2501],
+  [10_000, 0],
+  [12_000, 0],
+])(
+  "a backup of the time %d is reported with the age %d to each node that responds",
+  async (timeMs, ageMs) => {
+    change = (node, kind, result) =>
+      kind !== "status"
+        ? undefined
+        : node === 2
+          ? silence
+          : withStatus(result, /\(supported-level \d+\)/, "(supported-level 2)");
+    await createSource().reportStored(revision, timeMs);
+    expect(asked.toSorted((a, b) => a.node - b.node)).toEqual(
+      [1, 3].map((node) => ({ node, kind: "stored", query: { kind: "stored", revision, ageMs } })),
+    );
+  },
+);
+
+test("a key without the right to the data is an error, and one without the right to report is none", async () => {
+  change = (_, kind) => (kind === "status" ? undefined : denied);
+  await createSource().reportStored(revision, 0);
+  await expect(createSource().changes({ from: 2, to: revision })).rejects.toMatchObject({
+    details: {
+      ...{ code: "not-permitted", exitCode: exitCodes.notApplied },
+      suggestions: [{ command: "cluster client-secret --role reader" }],
+    },
+  });
+});
+
+test("the id of the cluster and the statuses come from the nodes that respond", async () => {
+  const source = createSource();
+  change = (node) => (node === 1 ? silence : undefined);
+  expect(await source.clusterId()).toBe(world.target.cluster);
+  expect((await source.statuses()).map(({ id }) => id)).toEqual([2, 3]);
+  change = () => silence;
+  expect([await source.clusterId(), await source.statuses()]).toEqual([null, []]);
+});
+
+test.each(["status", "snapshot", "chunk", "changes"])(
+  "an abort during the question for %s ends the work",
+  async (last) => {
+    isCompacted = true;
+    change = (_, kind) => {
+      isAborted ||= kind === last;
+    };
+    const work = last === "changes" ? createSource().changes({ from: 2, to: revision }) : copyOf();
+    await expect(work).rejects.toThrow("aborted");
+    expect(asked.at(-1)?.kind ?? "status").toBe(last);
+  },
+);

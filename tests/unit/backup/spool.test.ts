@@ -1,0 +1,61 @@
+import { afterEach, expect, test } from "bun:test";
+import fc from "fast-check";
+import { Spool, TemporaryFileError } from "../../../src/backup/spool.ts";
+import { concat } from "../../../src/base/bytes.ts";
+import { exitCodes } from "../../../src/base/error.ts";
+
+const { TMPDIR = "" } = process.env;
+afterEach(() => {
+  process.env["TMPDIR"] = TMPDIR;
+});
+
+test("each part is read back, in any order and with any size of buffer", () => {
+  const parts = fc.array(fc.uint8Array({ maxLength: 20 }), { maxLength: 12 });
+  fc.assert(
+    fc.property(
+      parts,
+      fc.nat(30),
+      fc.nat(30),
+      fc.array(fc.nat()),
+      (all, bufferBytes, aheadBytes, picks) => {
+        using spool = new Spool(bufferBytes);
+        const offsets = all.map((part) => {
+          const offset = spool.bytes;
+          spool.append(part);
+          return offset;
+        });
+        expect(concat([...spool.chunks()])).toEqual(concat(all));
+        const read = spool.reader(aheadBytes);
+        for (const at of all.length === 0
+          ? []
+          : [...all.keys(), ...picks.map((pick) => pick % all.length)])
+          expect([...read(offsets[at], all[at].length)]).toEqual([...all[at]]);
+      },
+    ),
+    { seed: 1, numRuns: 200 },
+  );
+});
+
+test("a file of several MiB is read in chunks that stay valid", () => {
+  using spool = new Spool(16);
+  const bytes = new Uint8Array((5 << 20) / 2).map((_, at) => at % 251);
+  spool.append(bytes);
+  expect(Buffer.from(concat([...spool.chunks()])).equals(bytes)).toBe(true);
+});
+
+test("a file is needed only for more than the buffer holds, and its failure loses nothing", async () => {
+  process.env["TMPDIR"] = "/dev/null/folder";
+  using spool = new Spool(4);
+  spool.append(Uint8Array.of(1, 2, 3));
+  spool.append(Uint8Array.of(4));
+  const failure = Promise.try(() => spool.append(Uint8Array.of(5)));
+  await expect(failure).rejects.toBeInstanceOf(TemporaryFileError);
+  await expect(failure).rejects.toMatchObject({
+    details: {
+      ...{ code: "temporary-file-failed", exitCode: exitCodes.environment },
+      message: "cannot use a temporary file in /dev/null/folder",
+      suggestions: [expect.stringContaining("TMPDIR")],
+    },
+  });
+  expect([...concat([...spool.chunks()])]).toEqual([1, 2, 3, 4]);
+});

@@ -1,0 +1,30 @@
+import { expect, test } from "bun:test";
+import fc from "fast-check";
+import { Slices } from "../../../src/store/keys/slices.ts";
+
+test("changes happen in order, at once if they are few and first, and otherwise in full slices", () => {
+  fc.assert(
+    fc.property(
+      fc.integer({ min: 1, max: 5 }),
+      fc.array(fc.nat(12), { maxLength: 5 }),
+      (keysMax, counts) => {
+        const slices = new Slices(keysMax);
+        const done = [];
+        for (const [item, count] of counts.entries())
+          slices.add(count, (at) => done.push([item, at]));
+        const all = counts.flatMap((count, item) =>
+          Array.from({ length: count }, (_, at) => [item, at]),
+        );
+        const firstLarge = counts.findIndex((count) => count > keysMax);
+        expect(done).toEqual(all.filter(([item]) => firstLarge < 0 || item < firstLarge));
+        while (slices.hasWork) {
+          const expected = Math.min(all.length, done.length + keysMax);
+          slices.advance();
+          expect(done.length).toBe(expected);
+        }
+        expect(done).toEqual(all);
+      },
+    ),
+    { seed: 1, numRuns: 200 },
+  );
+});
