@@ -62,7 +62,8 @@ function fieldsBelow(prefix: string, operation: Operation): object {
     }
     case "take": {
       const into = prefix + operation.into;
-      return { prefix: prefix + operation.prefix, clock: prefix + operation.clock, into };
+      const ranked = operation.ranked === undefined ? undefined : prefix + operation.ranked;
+      return { prefix: prefix + operation.prefix, clock: prefix + operation.clock, into, ranked };
     }
     case "txn":
       return {

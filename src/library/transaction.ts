@@ -82,6 +82,10 @@ export type TxnTimedStep =
       readonly value: Value;
       readonly delayMs?: number;
       readonly unique?: string;
+      /** @internal */
+      readonly rank?: number | undefined;
+      /** @internal */
+      readonly arrival?: string | undefined;
     }
   /** Deletes the first `limit` (default: 1) keys with the prefix `take` that are due, and schedules their values with the prefix `into`. */
   | {
@@ -90,6 +94,10 @@ export type TxnTimedStep =
       readonly into: string;
       readonly delayMs?: number;
       readonly limit?: number;
+      /** @internal */
+      readonly ranked?: string | undefined;
+      /** @internal */
+      readonly label?: string | undefined;
     }
   /** Counts a call in the key `admit`, unless it exceeds the rate. */
   | ({ readonly admit: string } & Rate);
@@ -275,7 +283,7 @@ function toTimedStep(step: TxnTimedStep, path: string): TxnOperation {
   const clock = key(step.clock, "clock");
   const delayMs = checkDelay(step.delayMs ?? 0, fieldOf(path, "delayMs"));
   if ("take" in step) {
-    allow("take", "clock", "into", "delayMs", "limit");
+    allow("take", "clock", "into", "delayMs", "limit", "ranked", "label");
     const { listKeysMax } = storeLimits;
     const limit =
       step.limit === 0 ? 0 : checkCount(step.limit ?? 1, fieldOf(path, "limit"), listKeysMax);
@@ -286,9 +294,11 @@ function toTimedStep(step: TxnTimedStep, path: string): TxnOperation {
       into: key(step.into, "into"),
       delayMs,
       limit,
+      ranked: step.ranked && key(step.ranked, "ranked"),
+      label: step.label && key(step.label, "label"),
     };
   }
-  allow("schedule", "clock", "value", "delayMs", "unique");
+  allow("schedule", "clock", "value", "delayMs", "unique", "rank", "arrival");
   const unique = step.unique === undefined ? "" : key(step.unique, "unique");
   const value = encodeValue(step.value, fieldOf(path, "value"));
   return {
@@ -298,6 +308,8 @@ function toTimedStep(step: TxnTimedStep, path: string): TxnOperation {
     unique,
     delayMs,
     value,
+    rank: step.rank,
+    arrival: step.arrival && key(step.arrival, "arrival"),
   };
 }
 

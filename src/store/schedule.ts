@@ -2,6 +2,8 @@
  * Keys in the order in which they are due: the steps "schedule" and "take". All numbers are hexadecimal, with a fixed width.
  *
  *    scheduled key    PREFIX due-revision-position     `position` orders the keys of one transaction; "take" changes only `due`
+ *    with a label     PREFIX due-revision-position~earlierDue~label
+ *    ranked key       PREFIX later/due-revision-position-rank, and once it is due: PREFIX ready/rank-due-revision-position
  *    clock value      now clusterTime revision         as of the last write of the clock
  *
  * `due` is a time of the clock key, which runs with cluster time. Cluster time itself would not do: a backup can be restored into a
@@ -13,43 +15,57 @@ import type { Revision } from "../base/ids.ts";
 import type { KeyView } from "./keys/keyspace.ts";
 import { type LeaseId, noLease } from "./operations/command.ts";
 import type { TimedReply, TimedStep } from "./operations/timed-command.ts";
-import { clockAgeMsMax, digits, formatDue, readClock } from "./operations/timed-command.ts";
+import {
+  arrivalBytesMax,
+  clockAgeMsMax,
+  digits,
+  formatDue,
+  formatRank,
+  hasThirdLevelField,
+  pauseMark,
+  plainRank,
+  rankedLater,
+  rankedReady,
+  readClock,
+} from "./operations/timed-command.ts";
 
 /** The store inside a transaction. */
 export type WritableView = KeyView & {
+  readonly level?: number;
   readonly writeRevision: Revision;
   readonly writes: ReadonlyMap<string, unknown>;
   put(key: string, value: Uint8Array, lease: LeaseId): void;
   delete(key: string): void;
 };
 
+type Schedule = Extract<TimedStep, { kind: "schedule" }>;
+type Take = Extract<TimedStep, { kind: "take" }>;
+type Item = { readonly key: string; readonly value: Uint8Array | null };
+type Outcome = { readonly items: readonly Item[]; readonly nextMs: number | null };
+/** `stamp` is the part of the key that begins with its time. */
+type Scheduled = {
+  readonly key: string;
+  readonly stamp: string;
+  readonly value: Uint8Array;
+  readonly due: number;
+};
+
 const duePattern = /^[0-9a-f]{12}/;
 const arrivalPattern = /^-[0-9a-f]{12}-[0-9a-f]{4}$/;
+const labelledPattern = /^-[0-9a-f]{12}-[0-9a-f]{4}~/;
+const rankPattern = /-([0-9a-f]{8})$/;
+const rankBytes = 9;
+/** A worker of level 2 does not notice that a key is deleted. So it is told to ask again. */
+const pausedRetryMs = 1000;
 
 export function applyScheduleStep(
   view: WritableView,
-  step: Extract<TimedStep, { kind: "schedule" | "take" }>,
+  step: Schedule | Take,
   clusterTime: number,
 ): TimedReply {
   const { now, ageMs } = readClock(view.peek(step.clock), clusterTime);
-  const items: { key: string; value: Uint8Array | null }[] = [];
-  let nextMs: number | null = null;
-  if (step.kind === "take") {
-    for (const [key, value] of dueEntries(view, step, now)) {
-      view.delete(key);
-      const arrival = arrivalPattern.exec(key.slice(step.prefix.length + digits))?.[0];
-      items.push({
-        key: putDue(view, step.into, { due: now + step.delayMs, value, arrival }),
-        value,
-      });
-    }
-    const [next] = entriesBelow(view, step.prefix);
-    if (next !== undefined) nextMs = Math.max(0, next.due - now);
-  } else if (step.unique === "" || view.peek(step.unique) === undefined) {
-    if (step.unique !== "") view.put(step.unique, emptyBytes, noLease);
-    const key = putDue(view, step.prefix, { due: now + step.delayMs, value: step.value });
-    items.push({ key, value: null });
-  }
+  const { items, nextMs } =
+    step.kind === "take" ? take(view, step, now) : schedule(view, step, now);
   if (items.length > 0 || (nextMs !== null && ageMs >= clockAgeMsMax)) {
     const text = [now, clusterTime, view.writeRevision].map(formatDue).join(" ");
     view.put(step.clock, fromBinaryString(text), noLease);
@@ -57,47 +73,145 @@ export function applyScheduleStep(
   return { kind: "scheduled", revision: view.revision, items, nextMs };
 }
 
-/** A key that does not begin with a time is due. */
-function* entriesBelow(view: KeyView, prefix: string) {
+function schedule(view: WritableView, step: Schedule, now: number): Outcome {
+  const { prefix, unique, rank, value, arrival } = step;
+  if (unique !== "" && view.peek(unique) !== undefined) return { items: [], nextMs: null };
+  if (unique !== "") view.put(unique, emptyBytes, noLease);
+  const due = now + step.delayMs;
+  const keyOf = (stamp: string): string => {
+    if (rank === undefined) return prefix + stamp;
+    return due > now
+      ? `${prefix}${rankedLater}${stamp}-${formatRank(rank)}`
+      : `${prefix}${rankedReady}${formatRank(rank)}-${stamp}`;
+  };
+  const stamp = putDue(view, keyOf, { due, value, arrival });
+  if (unique !== "" && (view.level ?? 0) >= 3) {
+    const pointer = rank === undefined ? stamp : `${stamp}-${formatRank(rank)}`;
+    view.put(unique, fromBinaryString(pointer), noLease);
+  }
+  return { items: [{ key: keyOf(stamp), value: null }], nextMs: null };
+}
+
+function take(view: WritableView, step: Take, now: number): Outcome {
+  const { prefix, into, ranked, limit } = step;
+  if ((view.level ?? 0) >= 3 && view.peek(prefix + pauseMark) !== undefined)
+    return { items: [], nextMs: hasThirdLevelField(step) ? null : pausedRetryMs };
+  // Until all due keys are in the order of their ranks, the first one is not known.
+  const isSorted = ranked === undefined || limit === 0 || sortDue(view, ranked, now);
+  const candidates =
+    ranked === undefined ? dueBelow(view, prefix, now) : byRank(view, { prefix, ranked }, now);
+  const items = firstPage(view, candidates, { limit: isSorted ? limit : 0, into }).map((entry) => {
+    const { value } = entry;
+    view.delete(entry.key);
+    const next = { due: now + step.delayMs, value, arrival: arrivalAfter(step, entry) };
+    return { key: into + putDue(view, (stamp) => into + stamp, next), value };
+  });
+  const prefixes = ranked === undefined ? [prefix] : [prefix, ranked + rankedLater];
+  const dues = prefixes.flatMap((one) => entriesBelow(view, one).next().value?.due ?? []);
+  if (ranked !== undefined && !entriesBelow(view, ranked + rankedReady).next().done) dues.push(now);
+  return { items, nextMs: dues.length === 0 ? null : Math.max(0, Math.min(...dues) - now) };
+}
+
+/** What follows the new time of a key that is taken; undefined: a new arrival. */
+function arrivalAfter({ label }: Take, { stamp, due }: Scheduled): string | undefined {
+  const arrival = stamp.slice(digits);
+  if (arrivalPattern.test(arrival))
+    return label ? `${arrival}~${formatDue(due)}~${label}` : arrival;
+  const isKept =
+    label !== undefined && labelledPattern.test(arrival) && arrival.length <= arrivalBytesMax;
+  return isKept ? arrival : undefined;
+}
+
+/** Moves a page of the ranked keys that have become due. Returns whether these were all. */
+function sortDue(view: WritableView, ranked: string, now: number): boolean {
+  const [later, into] = [ranked + rankedLater, ranked + rankedReady];
+  const limit = view.limits.listKeysMax;
+  const page = firstPage(view, dueBelow(view, later, now), { limit, into });
+  for (const { key, stamp, value, due } of page) {
+    view.delete(key);
+    const rank = rankPattern.exec(stamp)?.[1] ?? formatRank(plainRank);
+    const arrival = arrivalPattern.exec(stamp.slice(digits, -rankBytes))?.[0];
+    putDue(view, (rest) => `${into}${rank}-${rest}`, { due, value, arrival });
+  }
+  return page.length === 0 || dueBelow(view, later, now).next().done === true;
+}
+
+/** A key that does not begin with a time is due. `skipped`: the bytes between the prefix and the stamp. */
+function* entriesBelow(
+  view: KeyView,
+  prefix: string,
+  skipped = 0,
+): Generator<Scheduled, undefined> {
   for (const key of view.keysFrom(prefix)) {
     if (!key.startsWith(prefix)) return;
     const value = view.peek(key)?.value;
-    const due = Number.parseInt(duePattern.exec(key.slice(prefix.length))?.[0] ?? "0", 16);
-    if (value !== undefined) yield { key, value, due };
+    const stamp = key.slice(prefix.length + skipped);
+    const due = Number.parseInt(duePattern.exec(stamp)?.[0] ?? "0", 16);
+    if (value !== undefined) yield { key, stamp, value, due };
   }
 }
 
-/** At most the size of a page, but at least one. The values are copies, because the commit can reuse the stored bytes. */
-function dueEntries(
+function* dueBelow(view: KeyView, prefix: string, now: number): Generator<Scheduled, undefined> {
+  for (const entry of entriesBelow(view, prefix)) {
+    if (entry.due > now) return;
+    yield entry;
+  }
+}
+
+/** The due keys of both prefixes, by rank and then by stamp. */
+function* byRank(
   view: KeyView,
-  { prefix, into, limit }: Extract<TimedStep, { kind: "take" }>,
+  { prefix, ranked }: { readonly prefix: string; readonly ranked: string },
   now: number,
-): readonly (readonly [key: string, value: Uint8Array])[] {
-  const entries: [string, Uint8Array][] = [];
+): Generator<Scheduled, undefined> {
+  const ready = ranked + rankedReady;
+  const plainStart = `${ready}${formatRank(plainRank)}-`;
+  const others = entriesBelow(view, ready, rankBytes);
+  let other = others.next().value;
+  for (const plain of dueBelow(view, prefix, now)) {
+    for (; other !== undefined && other.key < plainStart + plain.stamp; other = others.next().value)
+      yield other;
+    yield plain;
+  }
+  for (; other !== undefined; other = others.next().value) yield other;
+}
+
+/** At most the size of a page, but at least one. The values are copies, because the commit can reuse the stored bytes. */
+function firstPage(
+  view: KeyView,
+  candidates: Iterable<Scheduled>,
+  { limit, into }: { readonly limit: number; readonly into: string },
+): readonly Scheduled[] {
+  const entries: Scheduled[] = [];
   let bytes = 0;
-  for (const { key, value, due } of limit === 0 ? [] : entriesBelow(view, prefix)) {
+  for (const entry of limit === 0 ? [] : candidates) {
+    const { key, value } = entry;
     bytes += key.length + into.length + value.length + 3 * view.limits.changeHeaderBytes;
-    if (due > now || (entries.length > 0 && bytes > view.limits.listBytesMax)) break;
-    if (entries.push([key, value.slice()]) === limit) break;
+    if (entries.length > 0 && bytes > view.limits.listBytesMax) break;
+    if (entries.push({ ...entry, value: value.slice() }) === limit) break;
   }
   return entries;
 }
 
-/** Returns the new key. */
+/** Returns the stamp of the new key. */
 function putDue(
   view: WritableView,
-  prefix: string,
+  keyOf: (stamp: string) => string,
   {
     due,
     value,
     arrival,
   }: { readonly due: number; readonly value: Uint8Array; readonly arrival?: string | undefined },
 ): string {
-  const start = prefix + formatDue(due);
-  let key = arrival === undefined ? null : start + arrival;
+  const start = formatDue(due);
+  let stamp = arrival === undefined ? null : start + arrival;
   // An import from another cluster can contain the same key.
-  for (let position = view.writes.size; key === null || view.peek(key) !== undefined; position++)
-    key = `${start}-${formatDue(view.writeRevision)}-${position.toString(16).padStart(4, "0")}`;
-  view.put(key, value, noLease);
-  return key;
+  for (
+    let position = view.writes.size;
+    stamp === null || view.peek(keyOf(stamp)) !== undefined;
+    position++
+  )
+    stamp = `${start}-${formatDue(view.writeRevision)}-${position.toString(16).padStart(4, "0")}`;
+  view.put(keyOf(stamp), value, noLease);
+  return stamp;
 }

@@ -56,6 +56,7 @@ import { identitySchema, markSchema, storeIdSchema, successorSchema } from "./id
 import type { IncrementError } from "./increment.ts";
 import { leaseTagMax } from "./lease-tags.ts";
 import { decodePutKey, decodePutValue, isPlainPut, viewPlainPut, writePut } from "./plain-put.ts";
+import { hasThirdLevelField, type TimedStep } from "./timed-command.ts";
 import { assertValid, validateOperation } from "./validation.ts";
 
 const { keyBytesMax, valueBytesMax, listKeysMax, txnOperationsMax, incrementMax } = storeLimits;
@@ -175,13 +176,38 @@ export const operationSchema: Schema<Operation> = union({
   ...operationFields,
   "incr-with-ttl": [18, { key, by, ttlMs }],
   "reversed-list": [19, operationFields.list[1]],
+  "schedule-3": [
+    91,
+    { ...operationFields.schedule[1], rank: nullable(uint), arrival: nullable(key) },
+  ],
+  "take-3": [92, { ...operationFields.take[1], ranked: nullable(key), label: nullable(key) }],
 }).convert<Operation>(
   (operation) => {
     if (isReversedList(operation)) return { ...operation, kind: "reversed-list" };
+    if (operation.kind === "schedule" && hasThirdLevelField(operation))
+      return {
+        ...operation,
+        kind: "schedule-3",
+        rank: operation.rank ?? null,
+        arrival: operation.arrival ?? null,
+      };
+    if (operation.kind === "take" && hasThirdLevelField(operation))
+      return {
+        ...operation,
+        kind: "take-3",
+        ranked: operation.ranked ?? null,
+        label: operation.label ?? null,
+      };
     if (operation.kind !== "incr" || operation.ttlMs === undefined) return operation;
     return { ...operation, kind: "incr-with-ttl", ttlMs: operation.ttlMs };
   },
   (decoded) => {
+    if (decoded.kind === "schedule-3" || decoded.kind === "take-3") {
+      const given = Object.entries(decoded).filter(([, field]) => field !== null);
+      const step = { ...Object.fromEntries(given), kind: decoded.kind.slice(0, -2) } as TimedStep;
+      // Otherwise a command of level 2 would have bytes that its releases cannot decode.
+      return hasThirdLevelField(step) && validateOperation(step) === null ? step : undefined;
+    }
     const operation: Operation =
       decoded.kind === "incr-with-ttl"
         ? { ...decoded, kind: "incr" }

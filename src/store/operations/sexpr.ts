@@ -231,13 +231,23 @@ const syntaxes: Readonly<
   schedule: {
     usage: '(schedule "prefix" "clock" "value" (delay 5000) (unique "key"))',
     values: { prefix, clock: keyField("the clock"), value: bytesField("the value") },
-    options: { delay: ["delayMs", integerField("delay")], unique: ["unique", key] },
+    options: {
+      delay: ["delayMs", integerField("delay")],
+      unique: ["unique", key],
+      rank: ["rank", integerField("rank")],
+      arrival: ["arrival", keyField("the arrival")],
+    },
     defaults: { delayMs: 0, unique: "" },
   },
   take: {
     usage: '(take "prefix" "clock" "new prefix" (delay 5000) (limit 10))',
     values: { prefix, clock: keyField("the clock"), into: keyField("the new prefix") },
-    options: { delay: ["delayMs", integerField("delay")], limit: ["limit", integerField("limit")] },
+    options: {
+      delay: ["delayMs", integerField("delay")],
+      limit: ["limit", integerField("limit")],
+      ranked: ["ranked", prefix],
+      label: ["label", keyField("the label")],
+    },
     defaults: { delayMs: 0, limit: 1 },
   },
   admit: {

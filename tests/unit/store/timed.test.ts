@@ -20,6 +20,18 @@ test.each([
 });
 
 test.each([
+  '(schedule "w/" "clock" "v" (rank 0))',
+  '(schedule "w/" "clock" "v" (delay 5) (arrival "-a"))',
+  '(do (take "w/" "clock" "r/" (ranked "p/")))',
+  '(take "w/" "clock" "r/" (label ""))',
+])("%s keeps its form as bytes, and needs level 3", (text) => {
+  const operation = operationSchema.decode(operationSchema.encode(parse(text)))!;
+  expect([formatSexp(operationToSexp(operation)), levelOfOperation(operation)]).toEqual([text, 3]);
+});
+
+test.each([
+  [`(schedule "w/" "clock" "v" (rank ${2 ** 32}))`, "number-out-of-range"],
+  [`(take "w/" "clock" "r/" (label "${"l".repeat(201)}"))`, "key-too-long"],
   ['(schedule "w/" "" "v")', "key-empty"],
   [`(take "w/" "clock" "${"r".repeat((3 << 19) - 20)}")`, "key-too-long"],
   ['(do (take "w/" "clock" "r/" (limit 1001)))', "limit-out-of-range"],
