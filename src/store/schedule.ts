@@ -31,7 +31,7 @@ import {
 
 /** The store inside a transaction. */
 export type WritableView = KeyView & {
-  readonly level?: number;
+  readonly level: number;
   readonly writeRevision: Revision;
   readonly writes: ReadonlyMap<string, unknown>;
   put(key: string, value: Uint8Array, lease: LeaseId): void;
@@ -85,7 +85,7 @@ function schedule(view: WritableView, step: Schedule, now: number): Outcome {
       : `${prefix}${rankedReady}${formatRank(rank)}-${stamp}`;
   };
   const stamp = putDue(view, keyOf, { due, value, arrival });
-  if (unique !== "" && (view.level ?? 0) >= 3) {
+  if (unique !== "" && view.level >= 3) {
     const pointer = rank === undefined ? stamp : `${stamp}-${formatRank(rank)}`;
     view.put(unique, fromBinaryString(pointer), noLease);
   }
@@ -94,7 +94,7 @@ function schedule(view: WritableView, step: Schedule, now: number): Outcome {
 
 function take(view: WritableView, step: Take, now: number): Outcome {
   const { prefix, into, ranked, limit } = step;
-  if ((view.level ?? 0) >= 3 && view.peek(prefix + pauseMark) !== undefined)
+  if (view.level >= 3 && view.peek(prefix + pauseMark) !== undefined)
     return { items: [], nextMs: hasThirdLevelField(step) ? null : pausedRetryMs };
   // Until all due keys are in the order of their ranks, the first one is not known.
   const isSorted = ranked === undefined || limit === 0 || sortDue(view, ranked, now);

@@ -63,11 +63,12 @@ type SelectedBranch = {
 };
 
 export function applyTransaction(
-  store: Keyspace,
+  store: Keyspace & { readonly level: number },
   entry: EntryContext,
   transaction: Transaction,
 ): Reply {
   const view = new TransactionView(store.keys, store.leases, transaction.isUnbounded === true);
+  view.level = store.level;
   const leases = new TransactionLeases(store.leases, entry);
   const selected = selectBranch(view, transaction);
   if (view.isUnbounded) view.rangeKeysMax = Number.POSITIVE_INFINITY;
@@ -153,6 +154,7 @@ class TransactionView implements KeyView {
   readonly writes = new Map<string, StoredValue | null>();
   /** Written keys that do not exist in the store. */
   readonly #newKeys = new OrderedKeys();
+  level = 0;
   hasWritten = false;
   hasPut = false;
   /** The limit for `#rangeKeys`. */
