@@ -1,4 +1,4 @@
-/** The library for programs in TypeScript and JavaScript (docs/library.md). */
+/** The library for programs in TypeScript and JavaScript (docs/reference/package.md). */
 import { Boat } from "./library/boat.ts";
 import { type ConnectOptions, findTarget } from "./library/target.ts";
 

@@ -1,8 +1,10 @@
-/** Rules for the Markdown documents: their links resolve, and they describe the product without its history. */
+/** Rules for the Markdown documents: their links resolve, they are short and complete, and they describe the product without its history. */
 import { expect, test } from "bun:test";
 import { existsSync, readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { Glob } from "bun";
+import { errorCodes } from "./harness/error-codes.ts";
+import { libraryPages } from "./harness/examples.ts";
 
 const root = join(import.meta.dir, "..");
 const filesOf = (...patterns: string[]): readonly string[] =>
@@ -42,7 +44,7 @@ test("every link in a document leads to a file and a heading", () => {
 
 test("every document that the code names exists", () => {
   const missing = filesOf("{src,scripts,tests}/**/*.{ts,tsx,js}").flatMap((file) =>
-    (read(file).match(/\b(?:docs|tests)\/[\w-]+\.md\b/g) ?? [])
+    (read(file).match(/\b(?:docs|tests)\/[\w/-]+\.md\b/g) ?? [])
       .filter((document) => !documents.includes(document))
       .map((document) => `${file}: ${document}`),
   );
@@ -58,4 +60,60 @@ test("only docs/compatibility.md names commits", () => {
       (proseOf(document).match(commit) ?? []).map((name) => `${document}: ${name}`),
     );
   expect(found).toEqual([]);
+});
+
+const guides = [...filesOf("docs/guides/*.md"), "docs/deploy/README.md"];
+const wordsIn = (text: string): number =>
+  text.split(/\s+/).filter((word) => /\w/.test(word)).length;
+
+test("a guide has at most 1,500 words, and all of them with README and tutorial 22,000", () => {
+  expect(guides.filter((guide) => wordsIn(read(guide)) > 1500)).toEqual([]);
+  const all = ["README.md", "docs/tutorial.md", ...guides].map(read).join("\n");
+  expect(wordsIn(all)).toBeLessThanOrEqual(22_000);
+});
+
+test("the index links to every page", () => {
+  const index = read("docs/README.md");
+  // operations.md only forwards the link in the systemd units of earlier releases.
+  const unlisted = filesOf("docs/**/*.md").filter(
+    (page) => !index.includes(`](${page.slice("docs/".length)})`),
+  );
+  expect(unlisted.toSorted()).toEqual(["docs/README.md", "docs/operations.md"]);
+});
+
+const manual = ["README.md", "docs/tutorial.md", ...guides, ...filesOf("docs/reference/*.md")];
+
+test("a table cell has at most 35 words", () => {
+  const long = [...manual, ...filesOf("docs/internals/*.md")].flatMap((page) =>
+    (proseOf(page).match(/^\|.*/gm) ?? [])
+      .flatMap((row) => row.replace(/\]\([^)]*\)/g, "").split(" | "))
+      .filter((cell) => wordsIn(cell) > 35)
+      .map((cell) => `${page}: ${cell}`),
+  );
+  expect(long).toEqual([]);
+});
+
+test("earlier releases are left to docs/compatibility.md and the formats", () => {
+  expect(manual.filter((page) => /(?<![\d.])0\.[12]\.0\b/.test(proseOf(page)))).toEqual([]);
+});
+
+test("every page with examples in TypeScript is run by a test", () => {
+  const run = [...libraryPages, "guides/testing.md", "reference/adapters.md"];
+  const others = manual.filter(
+    (page) => read(page).includes("```ts\n") && !run.includes(page.slice("docs/".length)),
+  );
+  // The generated page has declarations.
+  expect(others).toEqual(["docs/reference/library.md"]);
+});
+
+test("docs/reference/errors.md has a row with a remedy for every error code, and for no other", () => {
+  const [, table = ""] = read("docs/reference/errors.md").split("\n## Codes\n");
+  const listed = [...table.matchAll(/^\| (`.*?) \| \S.*? \| \S.* \|$/gm)].flatMap(([, cell = ""]) =>
+    [...cell.matchAll(/`([^`]+)`/g)].map(([, code = ""]) => code),
+  );
+  const { codes, isInSource } = errorCodes();
+  expect(codes.size).toBeGreaterThan(150);
+  const missing = [...codes].filter(([code]) => !listed.includes(code));
+  expect(missing.map(([code, file]) => `${code} (${file})`)).toEqual([]);
+  expect(listed.filter((code, at) => !isInSource(code) || listed.indexOf(code) !== at)).toEqual([]);
 });

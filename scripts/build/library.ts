@@ -4,7 +4,7 @@
  */
 
 import {
-  copyFileSync,
+  cpSync,
   existsSync,
   mkdirSync,
   mkdtempSync,
@@ -208,12 +208,12 @@ function writeManifest(): void {
 }
 
 function writeDocuments(): void {
-  write("README.md", readFileSync(join(root, "docs", "library.md"), "utf8"));
-  // The pages link to each other.
-  for (const page of new Bun.Glob("*.md").scanSync(join(root, "docs")))
-    copyFileSync(join(root, "docs", page), join(folder, page));
-  write("CHANGELOG.md", readFileSync(join(root, "CHANGELOG.md"), "utf8").replaceAll("docs/", ""));
-  copyFileSync(join(root, "LICENSE"), join(folder, "LICENSE"));
+  // The pages keep their paths, because they link to each other. The screenshots are left out for their size.
+  const readme = readFileSync(join(root, "README.md"), "utf8");
+  write("README.md", readme.replace(/<picture>.*?<\/picture>\n\n/s, ""));
+  const filter = (path: string): boolean => !path.endsWith(".webp");
+  for (const name of ["docs", "CHANGELOG.md", "LICENSE"])
+    cpSync(join(root, name), join(folder, name), { recursive: true, filter });
   const licenses = bundled.map((dependency) => {
     const files = load.resolve.paths(dependency)!.map((path) => join(path, dependency, "LICENSE"));
     return `${dependency}\n\n${readFileSync(files.find(existsSync)!, "utf8")}`;

@@ -9,7 +9,7 @@ await runSubcommand({
     executable: "dist/rusty-boat (the default)",
     library: "dist/library, the npm package",
     simulator: "dist/simulator.html, the simulator as a web page",
-    reference: "docs/reference.md, from the comments of the library",
+    reference: "the pages on exports, commands and metrics in docs/reference",
     release: "dist/release, the npm packages for all platforms",
     screenshots: "the pictures of the page in README.md",
   },

@@ -1,4 +1,4 @@
-/** `bun run build reference`: turns the declarations of the library into docs/reference.md. */
+/** `bun run build reference`: writes the pages of docs/reference that follow from the source. */
 
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -8,13 +8,14 @@ import { API, type Project, SymbolFlags } from "typescript/unstable/async";
 import { parseCommandLine, toggle } from "../shared/command-line.ts";
 import { root } from "../shared/programs.ts";
 import { entryPoints, writeDeclarations } from "./declarations.ts";
+import { commandsPage, metricsPage } from "./reference-pages.ts";
 
 const { flags } = parseCommandLine({
   name: "build reference",
   description:
-    "Writes docs/reference.md from the comments of the library. An export without a comment is an error.",
+    "Writes library.md, commands.md and metrics.md in docs/reference from the source. An export without a comment is an error.",
   flags: {
-    check: toggle("write nothing; exit code 1 if the page is outdated"),
+    check: toggle("write nothing; exit code 1 if a page is outdated"),
   },
 });
 
@@ -87,12 +88,11 @@ function describeMembers(className: string, members: readonly Node[]): readonly 
   return parts;
 }
 
-const page = join(root, "docs", "reference.md");
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-types-"));
 const missing: string[] = [];
 const parts = [
   "# Reference of the library",
-  "All exports, from the comments of the code (`bun run build reference`). The manual of the library has an example of each call.",
+  "All exports, from the comments of the code (`bun run build reference`). The [guides](../README.md#guides) have an example of each call.",
 ];
 writeDeclarations(folder);
 const api = new API({ cwd: folder });
@@ -107,8 +107,12 @@ for (const [entryPoint, path] of Object.entries(entryPoints)) {
 await api.close();
 rmSync(folder, { recursive: true });
 
-const text = `${parts.join("\n\n")}\n`;
 if (missing.length > 0) throw new Error(`these exports have no comment: ${missing.join(", ")}`);
-if (!flags.check) writeFileSync(page, text);
-else if (readFileSync(page, "utf8") !== text)
-  throw new Error("docs/reference.md is outdated: bun run build reference");
+const pages = { library: parts, commands: await commandsPage(), metrics: metricsPage() };
+for (const [name, blocks] of Object.entries(pages)) {
+  const page = `docs/reference/${name}.md`;
+  const text = `${blocks.join("\n\n")}\n`;
+  if (!flags.check) writeFileSync(join(root, page), text);
+  else if (readFileSync(join(root, page), "utf8") !== text)
+    throw new Error(`${page} is outdated: bun run build reference`);
+}

@@ -40,8 +40,8 @@ export async function createApplication(
   return folder;
 }
 
-/** The programs in docs/embedded.md. */
+/** The programs in docs/guides/embedding.md. */
 export const embeddedExamples = (): readonly string[] =>
-  [...readFileSync(join(root, "docs", "embedded.md"), "utf8").matchAll(/```js\n(.*?)```/gs)].map(
-    ([, code = ""]) => code,
-  );
+  [
+    ...readFileSync(join(root, "docs/guides/embedding.md"), "utf8").matchAll(/```js\n(.*?)```/gs),
+  ].map(([, code = ""]) => code);

@@ -1,6 +1,6 @@
 /**
  * Errors that an operator must solve, such as a port in use. The command line prints message, reason and suggestions,
- * and exits with the exit code (docs/cli.md). Bugs are assertion errors instead; invalid input from the network is not
+ * and exits with the exit code (docs/reference/cli.md). Bugs are assertion errors instead; invalid input from the network is not
  * an error.
  */
 

@@ -1,7 +1,7 @@
 /**
  * The metrics of nodes in the text format of Prometheus. Libraries for that format, such as prom-client, count in their own
  * process; these values are counted by the nodes. Names that begin with `etcd_` have the same meaning as in etcd
- * (docs/etcd.md, "Alerts").
+ * (docs/reference/etcd-api.md, "Alerts").
  */
 import {
   getField,
@@ -58,7 +58,7 @@ const storeNumber =
 const silenceSeconds = ({ now, startedAt }: NodeActivity, { silentMs }: LinkReport): number =>
   (silentMs ?? now - startedAt) / 1000;
 
-const metrics: readonly Metric[] = [
+export const metrics: readonly Metric[] = [
   {
     names: ["rusty_boat_is_leader", "etcd_server_is_leader"],
     type: "gauge",

@@ -1,6 +1,6 @@
 /**
  * Opens the journal of a node. If it is damaged, fetches the lost entries from other nodes first
- * (docs/file-format.md, "Repair").
+ * (docs/internals/file-format.md, "Repair").
  */
 
 import type { Address } from "../base/address.ts";

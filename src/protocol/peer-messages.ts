@@ -337,7 +337,7 @@ export type LinkProbe = ValueOf<typeof linkProbeSchema>;
 /** Where clients reach the sender, if that is not where the other servers reach it. */
 export const clientAddressSchema = struct({ address: addressText });
 
-// Repair: a server that lost part of its log asks its peers for the missing entries (docs/file-format.md, "Repair").
+// Repair: a server that lost part of its log asks its peers for the missing entries (docs/internals/file-format.md, "Repair").
 
 const termRange: Schema<TermRange> = struct({ from: index, to: index, term: startedTerm }).where(
   (range) => range.from > 0 && range.from <= range.to,

@@ -1,5 +1,5 @@
 /**
- * A log with missing entries: the readable part of a damaged journal while the rest is fetched (docs/file-format.md, "Repair").
+ * A log with missing entries: the readable part of a damaged journal while the rest is fetched (docs/internals/file-format.md, "Repair").
  *
  *     base         known entries                         last
  *     (3, t1)      4 t1   5 t1    -      -     8 t2      (9, t2), only index and term are known

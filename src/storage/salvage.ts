@@ -1,6 +1,6 @@
 /**
  * Opens a journal. If it is damaged, finds out which entries are missing, so that the node can fetch them from other nodes
- * (docs/file-format.md, "Repair"). Does not change a damaged journal.
+ * (docs/internals/file-format.md, "Repair"). Does not change a damaged journal.
  */
 
 import { assert } from "../base/assert.ts";

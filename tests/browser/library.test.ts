@@ -65,8 +65,8 @@ describe.skipIf(!hasChromium)(`the library in a browser${skipped}`, () => {
     await cluster?.destroy();
   });
 
-  test("the example of docs/library.md runs", async () => {
-    const document = await Bun.file(join(home, "docs", "library.md")).text();
+  test("the example of docs/reference/package.md runs", async () => {
+    const document = await Bun.file(join(home, "docs", "reference", "package.md")).text();
     const [, example = ""] = /```js\nimport .*\n([\s\S]*?)```/.exec(document) ?? [];
     await page.route("**/boat-key", (route) => route.fulfill({ body: secret }));
     const printed = page.waitForEvent("console");

@@ -9,7 +9,7 @@ import { KeyvBoat } from "../../src/adapters/keyv.ts";
 import { runCoordinator } from "../../src/adapters/node-cron.ts";
 import { boatDriver } from "../../src/adapters/unstorage.ts";
 import { type Boat, connect } from "../../src/index.ts";
-import { libraryExamples } from "../harness/examples.ts";
+import { examplesIn } from "../harness/examples.ts";
 import {
   buildExecutable,
   eventually,
@@ -144,7 +144,7 @@ const interfaces = `
   export const cron = (boat: Boat): RunCoordinator => runCoordinator(boat);
   export const unstorage = (boat: Boat): Driver => boatDriver({ boat });`;
 
-test.skipIf(!isInstalled)(`the adapters in docs/library.md run${skipped}`, async () => {
+test.skipIf(!isInstalled)(`the adapters in docs/reference/adapters.md run${skipped}`, async () => {
   const run = async (...words: string[]): Promise<string> => {
     const env = {
       ...process.env,
@@ -158,7 +158,7 @@ test.skipIf(!isInstalled)(`the adapters in docs/library.md run${skipped}`, async
   const root = join(import.meta.dir, "../..");
   await run(join(root, "scripts", "build", "library.ts"));
   symlinkSync(join(root, "dist", "library"), join(folder, "node_modules", "rusty-boat"));
-  const examples = (await libraryExamples()).adapters;
+  const examples = await examplesIn("reference/adapters.md");
   const files = examples.map((_, at) => `example${at}.ts`);
   for (const [at, code] of examples.entries()) {
     // The clients stay open, so the programs would not end.

@@ -52,9 +52,9 @@ const isJqMissing = Bun.which("jq") === null;
 if (isJqMissing)
   process.stdout.write("  skipped: the move from etcd, because jq is not installed\n");
 test.skipIf(!isEtcdBuilt() || isJqMissing)(
-  "docs/operations.md moves the keys of etcd",
+  "docs/guides/etcd.md moves the keys of etcd",
   async () => {
-    const document = await Bun.file(join(import.meta.dir, "../../docs/operations.md")).text();
+    const document = await Bun.file(join(import.meta.dir, "../../docs/guides/etcd.md")).text();
     const [, commands = ""] = /^```bash\n([\s\S]*?)^```/m.exec(document)!;
     const programs = await prepareEtcd();
     if (programs.kind === "unavailable") throw new Error(programs.reason);

@@ -51,8 +51,8 @@ const alertsOnlyOfEtcd = {
   etcdHighCommitDurations: [/^etcd_disk_backend_commit_duration_seconds_bucket\{/m],
 };
 
-test("docs/etcd.md names every alert", async () => {
-  const document = await Bun.file(`${import.meta.dir}/../../docs/etcd.md`).text();
+test("docs/reference/etcd-api.md names every alert", async () => {
+  const document = await Bun.file(`${import.meta.dir}/../../docs/reference/etcd-api.md`).text();
   for (const name of Object.keys({ ...alerts, ...alertsOnlyOfEtcd }))
     expect(document).toContain(`\`${name}\``);
 });

@@ -1,5 +1,5 @@
 /**
- * Runs the commands of docs/operations.md as they are written. The machines db-1 to db-4 are folders, and their addresses are
+ * Runs the commands of the guides for operators as they are written. The machines db-1 to db-4 are folders, and their addresses are
  * 127.0.0.1 to 127.0.0.4. `ssh` and `systemctl` are replaced by small programs that run the node with its unit and settings.
  */
 import { afterAll, beforeAll, expect, test } from "bun:test";
@@ -57,8 +57,32 @@ afterAll(async () => {
   rmSync(folder, { recursive: true, force: true });
 });
 
+/** The sections whose commands operate one cluster, in the order of its life. */
+const steps = [
+  "guides/deploying.md#Install",
+  "guides/etcd.md#Move from etcd",
+  "guides/upgrading.md#Replace the executable",
+  "guides/upgrading.md#Raise the feature level",
+  "guides/backup.md#Backup",
+  "guides/backup.md#Get a deleted key back",
+  "guides/backup.md#Restore a lost cluster",
+  "guides/access.md#A new secret on several machines",
+  "guides/troubleshooting.md#Replace a node",
+  "guides/troubleshooting.md#Full store or disk",
+  "guides/deploying.md#Memory",
+  "guides/troubleshooting.md#Lost majority",
+];
+
+async function sectionOf(step: string): Promise<string> {
+  const [page = "", heading] = step.split("#");
+  const sections = (await Bun.file(join(root, "docs", page)).text()).split("\n## ");
+  const section = sections.find((text) => text.startsWith(`${heading}\n`)) ?? "";
+  expect({ step, hasCommands: section.includes("```sh\n") }).toEqual({ step, hasCommands: true });
+  return section;
+}
+
 test("every step can be run as written", async () => {
-  const document = await Bun.file(join(root, "docs", "operations.md")).text();
+  const document = (await Promise.all(steps.map(sectionOf))).join("\n");
   const blocks = [...document.matchAll(/^```sh\n([\s\S]*?)^```/gm)].map(([, text = ""]) => text);
   const script = blocks.map(
     (block) =>

@@ -3,12 +3,18 @@
  * installed.
  */
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { rmSync, writeFileSync } from "node:fs";
+import { existsSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { entryPoints } from "../../scripts/build/declarations.ts";
 import { embeddedExamples } from "../../scripts/shared/application.ts";
 import { examplesIn, libraryProgram } from "../harness/examples.ts";
-import { buildExecutable, RealCluster, temporaryFolder } from "../harness/real-cluster.ts";
+import { UserFolder } from "../harness/installation.ts";
+import {
+  buildExecutable,
+  executable,
+  RealCluster,
+  temporaryFolder,
+} from "../harness/real-cluster.ts";
 
 const root = join(import.meta.dir, "../..");
 const folder = temporaryFolder();
@@ -70,8 +76,14 @@ beforeAll(async () => {
 
 afterAll(() => rmSync(folder, { recursive: true, force: true }));
 
-test("docs/reference.md has all exports of the package with their comments", async () => {
+test("docs/reference has all exports with their comments, all commands and all metrics", async () => {
   await run([process.execPath, join(root, "scripts", "build", "reference.ts"), "--check"]);
+});
+
+test("the package has every page of the manual", () => {
+  const pages = [...new Bun.Glob("docs/**/*.md").scanSync(root), "README.md", "CHANGELOG.md"];
+  const installed = join(folder, "node_modules", "rusty-boat");
+  expect(pages.filter((page) => !existsSync(join(installed, page)))).toEqual([]);
 });
 
 const runtimes = [
@@ -99,6 +111,13 @@ for (const [name, command] of runtimes) {
     },
   );
 }
+
+test.skipIf(node === null)(`the tutorial runs in an empty folder${skipped(node)}`, async () => {
+  await buildExecutable();
+  // The package is installed in the folder above.
+  const env = { ...process.env, RUSTY_BOAT_BASE_PORT: `${basePort + 31}` };
+  await new UserFolder(join(folder, "tutorial"), env).followTutorial([executable]);
+});
 
 const tarball = (): string => [...new Bun.Glob("*.tgz").scanSync(folder)][0]!;
 
@@ -227,7 +246,7 @@ const runners = [
 
 for (const { name, module, command } of runners) {
   test.skipIf(command === null)(`testCluster works under ${name}${skipped(command)}`, async () => {
-    const examples = await examplesIn("test-cluster.md");
+    const examples = await examplesIn("guides/testing.md");
     const files = examples.map((_, at) => `./${module.replace(":", "-")}-${at}.test.js`);
     for (const [at, code] of examples.entries())
       await writeProgram(files[at]!, code.replace("node:test", module));
@@ -290,7 +309,7 @@ test.skipIf(node === null)(
     await buildExecutable();
     const cluster = await RealCluster.up({ size: 3, basePort });
     try {
-      const [example = ""] = await examplesIn("library.md");
+      const [example = ""] = await examplesIn("reference/package.md");
       await writeProgram("real.js", example);
       const env = {
         RUSTY_BOAT_URL: `127.0.0.1:${basePort}`,

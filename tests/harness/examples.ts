@@ -10,19 +10,23 @@ const blocksOf = (text: string): readonly string[] =>
 export const examplesIn = async (document: string): Promise<readonly string[]> =>
   blocksOf(await Bun.file(join(docs, document)).text());
 
-/** The blocks of docs/library.md before its section on adapters, and from there on. The latter need other packages. */
-export async function libraryExamples(): Promise<Record<"calls" | "adapters", readonly string[]>> {
-  const text = await Bun.file(join(docs, "library.md")).text();
-  const [calls = "", adapters = ""] = text.split("\n## Adapters\n");
-  return { calls: blocksOf(calls), adapters: blocksOf(adapters) };
-}
+/** The pages whose blocks of TypeScript run as one program. A block can use the keys that earlier ones have written. */
+export const libraryPages = [
+  "reference/package.md",
+  "guides/keys.md",
+  "guides/watches.md",
+  "guides/locks.md",
+  "guides/jobs.md",
+  "guides/rate-limits.md",
+  "reference/errors.md",
+];
 
 /**
- * The examples of docs/library.md, in order, as one program. On a simulated cluster, because it needs none that runs. Another client
+ * The examples of `libraryPages`, in order, as one program. On a simulated cluster, because it needs none that runs. Another client
  * writes the key that the example of `watch` waits for.
  */
 export async function libraryProgram(): Promise<string> {
-  const [first = "", ...others] = (await libraryExamples()).calls;
+  const [first = "", ...others] = (await Promise.all(libraryPages.map(examplesIn))).flat();
   const isImport = (line: string): boolean => line.startsWith("import ");
   const lines = others.flatMap((code) => ["{", ...code.split("\n"), "}"]);
   const setup = `

@@ -1,4 +1,4 @@
-/** An empty folder in which a new user installs the package, and the first steps that the README describes. */
+/** An empty folder in which a new user installs the package, and the first steps that the README and the tutorial describe. */
 import { expect } from "bun:test";
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -21,6 +21,9 @@ function printed(child: Child, text: string): Promise<void> {
   })();
   return promise;
 }
+
+const firstProgramIn = async (page: string): Promise<string> =>
+  /```js\n(.*?)```/s.exec(await Bun.file(join(root, page)).text())![1]!;
 
 export class UserFolder {
   readonly path: string;
@@ -47,7 +50,7 @@ export class UserFolder {
     return stdout;
   }
 
-  /** Starts a cluster, writes and reads a key, kills the leader below the README's program, and inspects a journal. */
+  /** Starts a cluster, writes and reads a key, kills the leader below the program of the guide to locks, and inspects a journal. */
   async followReadme(options: {
     /** The words that stand for `rusty-boat`. */
     readonly command: Words;
@@ -60,11 +63,9 @@ export class UserFolder {
       await printed(cluster, "ready ");
       await this.call(...command, "client", "put", "greeting", "hello");
       expect((await this.call(...command, "client", "get", "greeting")).trim()).toBe("hello");
-      const readme = await Bun.file(join(root, "README.md")).text();
-      const [embedded, connected] = [...readme.matchAll(/```js\n([\s\S]*?)```/g)];
-      await Bun.write(join(this.path, "embedded.mjs"), embedded![1]!);
+      await Bun.write(join(this.path, "embedded.mjs"), await firstProgramIn("README.md"));
       expect(await this.call(runtime, "embedded.mjs")).toContain("only this process");
-      await Bun.write(join(this.path, "example.mjs"), connected![1]!);
+      await Bun.write(join(this.path, "example.mjs"), await firstProgramIn("docs/guides/locks.md"));
       const example = this.#start(runtime, "example.mjs");
       await printed(example, "fencing token");
       await this.call(...command, "cluster", "kill", "leader");
@@ -73,6 +74,30 @@ export class UserFolder {
     } finally {
       process.kill(-cluster.pid, "SIGINT");
       await cluster.exited;
+    }
+  }
+
+  /** Writes the programs of the tutorial, runs its commands, and compares their output, in which `…` is any text. */
+  async followTutorial(command: Words): Promise<void> {
+    const tutorial = await Bun.file(join(root, "docs", "tutorial.md")).text();
+    for (const [, code, file] of tutorial.matchAll(/```js\n(\/\/ (\S+)\n.*?)```/gs))
+      await Bun.write(join(this.path, file!), code!);
+    const steps = [...tutorial.matchAll(/^\$ (.*)\n((?:(?!\$ |```).*\n)*)/gm)];
+    expect(steps.length).toBeGreaterThan(10);
+    try {
+      for (const [, line = "", shown = ""] of steps) {
+        const words = line.split(" ");
+        const output = await this.call(
+          ...(words[0] === "npx" ? [...command, ...words.slice(2)] : words),
+        );
+        const parts = shown.trimEnd().split("…").map(RegExp.escape);
+        expect(`${line}\n${output.trimEnd()}`).toMatch(
+          new RegExp(`^[^\n]*\n${parts.join(".*")}$`, "s"),
+        );
+      }
+    } catch (error) {
+      await this.attempt(...command, "cluster", "down");
+      throw error;
     }
   }
 

@@ -8,7 +8,7 @@ export type CommandLine = {
   readonly line: string;
   /** The command runs until its output contains this text, and then gets SIGINT. */
   readonly until?: string;
-  /** Why the output differs from etcd's. docs/etcd.md has the same reason. */
+  /** Why the output differs from etcd's. docs/reference/etcd-api.md has the same reason. */
   readonly differs?: string;
 };
 

@@ -1,5 +1,5 @@
 /**
- * Repairs a damaged journal before the server starts (docs/file-format.md, "Repair"). It requests missing entries from the other
+ * Repairs a damaged journal before the server starts (docs/internals/file-format.md, "Repair"). It requests missing entries from the other
  * members and answers their repair requests. It takes no part in Raft: it sends no votes and no acknowledgements,
  * and starts no elections.
  *

@@ -1,6 +1,6 @@
 /**
  * Answers requests of servers that repair their journals: with entries of the log, or with chunks of the current
- * snapshot (docs/file-format.md, "Repair"). A server that repairs its own journal answers as well, from what is readable. So
+ * snapshot (docs/internals/file-format.md, "Repair"). A server that repairs its own journal answers as well, from what is readable. So
  * servers with different damage can repair each other.
  */
 import {

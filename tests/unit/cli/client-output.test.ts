@@ -1,4 +1,4 @@
-/** Output of the `client` commands as text, JSON and s-expression (docs/cli.md). */
+/** Output of the `client` commands as text, JSON and s-expression (docs/reference/client.md). */
 
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";

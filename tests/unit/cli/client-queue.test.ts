@@ -27,8 +27,8 @@ test("queue lists the queues with their counts, and the failed jobs in parts", a
   expect(stderr).toContain("continue with --after b");
 });
 
-test("docs/cli.md shows the real output", async () => {
-  const document = await Bun.file(`${import.meta.dir}/../../../docs/cli.md`).text();
+test("docs/reference/client.md shows the real output", async () => {
+  const document = await Bun.file(`${import.meta.dir}/../../../docs/reference/client.md`).text();
   const cluster = clusterWithJobs("no route");
   let transcript = "";
   for (const [line, words = ""] of document.matchAll(/^\$ rusty-boat client (queue.*)\n/gm)) {

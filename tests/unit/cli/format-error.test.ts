@@ -1,4 +1,4 @@
-/** Formatting of errors (docs/cli.md), and colours. */
+/** Formatting of errors (docs/reference/errors.md), and colours. */
 import { expect, test } from "bun:test";
 import { Glob } from "bun";
 import { AssertionError } from "../../../src/base/assert.ts";

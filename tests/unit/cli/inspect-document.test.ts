@@ -1,5 +1,5 @@
 /**
- * The examples of `inspect` in docs/cli.md must be the real output. To update them after a change:
+ * The examples of `inspect` in docs/reference/inspect.md must be the real output. To update them after a change:
  * `REWRITE=1 bun test inspect-document`, then review the diff.
  */
 import { expect, test } from "bun:test";
@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { SimDisk } from "../../../src/simulator/disk.ts";
 import { Folder, inspect, sampleLog, sampleLogWithTail } from "./inspect-support.ts";
 
-const path = join(import.meta.dir, "../../../docs/cli.md");
+const path = join(import.meta.dir, "../../../docs/reference/inspect.md");
 
 /** Logs of node1, of node2, which is shorter, and of node3, which has a flipped bit. */
 function exampleFolder(): Folder {

@@ -81,10 +81,10 @@ describe("the effective configuration", () => {
     expect((await check("--id=1", "--mtu=9000")).datagramBytesMax).toBe(9000);
   });
 
-  test("is printed as in docs/cli.md", async () => {
+  test("is printed as in docs/reference/node.md", async () => {
     const command = ["node", "--id", "1", "--insecure", "--memory-max", "1GiB", "--check"];
     const { stdout } = await runArgv(rootCommand, [...command, "--data", "/srv/boat/data"]);
-    const document = readFileSync(join(import.meta.dir, "../../../docs/cli.md"), "utf8");
+    const document = readFileSync(join(import.meta.dir, "../../../docs/reference/node.md"), "utf8");
     expect(document).toContain(`$ rusty-boat ${command.join(" ")}\n${stdout}\`\`\``);
   });
 

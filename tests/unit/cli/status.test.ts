@@ -1,4 +1,4 @@
-/** `cluster status`: combines the status reports of the nodes and prints them as described in docs/cli.md. */
+/** `cluster status`: combines the status reports of the nodes and prints them as described in docs/reference/cluster.md. */
 import { describe, expect, test } from "bun:test";
 import { OperatorError } from "../../../src/base/error.ts";
 import { nodeId } from "../../../src/base/ids.ts";

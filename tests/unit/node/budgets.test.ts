@@ -38,9 +38,9 @@ test("the snapshot of a store that was larger is no room until it is replaced", 
   expect([0, 500, 1064].map(roomWith)).toEqual([500, 500, 0]);
 });
 
-test("docs/limits.md has the quotas for some sizes of memory", () => {
+test("docs/reference/limits.md has the quotas for some sizes of memory", () => {
   const quotas = [200, 300, 512, 1024, 4096, 16_384].map((size) => budgets(size).storeBytes);
-  const document = readFileSync(join(import.meta.dir, "../../../docs/limits.md"), "utf8");
+  const document = readFileSync(join(import.meta.dir, "../../../docs/reference/limits.md"), "utf8");
   expect(document).toContain(`| quota | ${quotas.map(formatBytes).join(" | ")} |`);
 });
 

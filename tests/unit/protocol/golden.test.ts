@@ -1,5 +1,5 @@
 /**
- * golden.txt contains one message of every kind, and the datagrams of a handshake; docs/protocol.md quotes them. If they
+ * golden.txt contains one message of every kind, and the datagrams of a handshake; docs/internals/protocol.md quotes them. If they
  * change, the protocol changes: that requires a new version, also in the document.
  */
 import { expect, test } from "bun:test";
@@ -9,7 +9,7 @@ import { samples } from "./samples.ts";
 import { addressOf, Wire } from "./wire.ts";
 
 const golden = await Bun.file(`${import.meta.dir}/golden.txt`).text();
-const protocol = await Bun.file(`${import.meta.dir}/../../../docs/protocol.md`).text();
+const protocol = await Bun.file(`${import.meta.dir}/../../../docs/internals/protocol.md`).text();
 
 const goldenHex = new Map(
   golden

@@ -1,4 +1,4 @@
-/** What docs/security.md promises holds for streams and joined datagrams too. Also: who gets a stream. */
+/** What docs/reference/security.md promises holds for streams and joined datagrams too. Also: who gets a stream. */
 import { describe, expect, test } from "bun:test";
 import { concat } from "../../../src/base/bytes.ts";
 import { millis } from "../../../src/base/ids.ts";

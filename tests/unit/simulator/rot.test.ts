@@ -152,7 +152,7 @@ test("damage that spares the peers leaves the records of their identities readab
 
 /**
  * After the repair of its journal, a server without these records waits until every member has confirmed its identity
- * (docs/file-format.md, "Repair"). So it would wait forever for a lost member (seed 17981082210944).
+ * (docs/internals/file-format.md, "Repair"). So it would wait forever for a lost member (seed 17981082210944).
  */
 describe("the records of identities are never damaged while a member is lost", () => {
   const members = 5;

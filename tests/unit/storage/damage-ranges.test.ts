@@ -1,6 +1,6 @@
 /**
  * Damages ranges of small journals. A durable vote or entry may be forgotten only if the damage looks like a torn write: no
- * remaining batch header proves that the changed byte was durable (docs/file-format.md, "Undetected damage").
+ * remaining batch header proves that the changed byte was durable (docs/internals/file-format.md, "Undetected damage").
  *
  * Ranges begin and end near the frames of records. With ALL_RANGES=1, they begin and end at every byte.
  */

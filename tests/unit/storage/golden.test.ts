@@ -1,5 +1,5 @@
 /**
- * The bytes of every kind of record and block, as documented in docs/file-format.md. If a test here fails, the file format
+ * The bytes of every kind of record and block, as documented in docs/internals/file-format.md. If a test here fails, the file format
  * has changed: it needs a new version and a reader for the old one.
  */
 
@@ -248,9 +248,12 @@ test("records of all kinds have the documented bytes", () => {
   expect(goldens()).toEqual([...expected]);
 });
 
-const document = readFileSync(join(import.meta.dir, "../../../docs/file-format.md"), "utf8");
+const document = readFileSync(
+  join(import.meta.dir, "../../../docs/internals/file-format.md"),
+  "utf8",
+);
 
-test("docs/file-format.md contains the code of each operation", () => {
+test("docs/internals/file-format.md contains the code of each operation", () => {
   for (const text of [
     ...["(noop)", '(put "k" "v")', '(delete "k")', '(delete-range "k")', '(cas "k" "v" "w")'],
     ...['(get "k")', '(list "k")', '(history "k")', '(incr "k")', '(do (get "k"))', "(compact 3)"],
@@ -264,7 +267,7 @@ test("docs/file-format.md contains the code of each operation", () => {
   }
 });
 
-test("docs/file-format.md contains these bytes and s-expressions", () => {
+test("docs/internals/file-format.md contains these bytes and s-expressions", () => {
   const text = document.replace(/\s+/g, " ");
   for (const block of snapshotBlocks) expect(text).toContain(inGroups(block));
   for (const golden of [...expected, laterHeader]) {

@@ -201,7 +201,7 @@ function createPlan(call: CommandInput<typeof benchArgs>): LoadPlan {
 
 type BenchFlags = CommandInput<typeof benchArgs>["args"];
 
-/** Scripts rely on these fields (docs/cli.md). */
+/** Scripts rely on these fields (docs/reference/client.md). */
 type BenchReport = ReturnType<typeof createReport>;
 
 function createReport(

@@ -1,5 +1,5 @@
 /**
- * Prints replies as text and JSON. docs/cli.md documents the formats; scripts rely on them.
+ * Prints replies as text and JSON. docs/reference/client.md documents the formats; scripts rely on them.
  */
 
 import { unreachable } from "../../../base/assert.ts";

@@ -158,7 +158,7 @@ const metricsOf = (status: BackupStatus): readonly (readonly [string, string, nu
   ["failures_total", "Failed attempts to reach the cluster or the target.", status.failures],
 ];
 
-const formatMetrics = (status: BackupStatus): string =>
+export const formatBackupMetrics = (status: BackupStatus): string =>
   metricsOf(status)
     .map(([suffix, help, value]) => {
       const name = `rusty_boat_backup_${suffix}`;
@@ -173,7 +173,7 @@ function serveMetrics(listen: Address, backup: Backup): Bun.Server<undefined> {
     return Bun.serve({
       hostname: listen.host,
       port: listen.port,
-      routes: { "/metrics": () => new Response(formatMetrics(backup.status()), { headers }) },
+      routes: { "/metrics": () => new Response(formatBackupMetrics(backup.status()), { headers }) },
       fetch: () => new Response("only /metrics is served\n", { status: 404 }),
     });
   } catch (error) {

@@ -1,4 +1,4 @@
-/** `cluster key`: the named keys of a cluster (docs/security.md). */
+/** `cluster key`: the named keys of a cluster (docs/guides/access.md). */
 import { encodeUtf8, keyJson, toBinaryString } from "../../../base/bytes.ts";
 import { exitCodes, OperatorError, type Suggestion } from "../../../base/error.ts";
 import {
