@@ -1,5 +1,6 @@
 /** The reference pages on commands and metrics, as blocks of Markdown, from the definitions that the program uses. */
 import type { ArgDef, ArgsDef } from "citty";
+import { noRevision } from "../../src/base/ids.ts";
 import { placeholder, usageLine } from "../../src/cli/args/syntax-errors.ts";
 import { globalArgs, type NamedCommand, named } from "../../src/cli/command.ts";
 import { formatBackupMetrics } from "../../src/cli/commands/cluster/backup.ts";
@@ -67,8 +68,17 @@ export const commandsPage = async (): Promise<readonly string[]> => [
 ];
 
 export function metricsPage(): readonly string[] {
-  const status = { lagMs: 0, revision: 0, lastFullMs: 0, fullCopies: 0, gaps: 0, failures: 0 };
-  const backup = formatBackupMetrics(status).matchAll(/# HELP (\S+) (.*)\n# TYPE \S+ (\w+)/g);
+  const status = {
+    lagMs: 0,
+    revision: noRevision,
+    lastFullMs: 0,
+    fullCopies: 0,
+    gaps: 0,
+    failures: 0,
+  };
+  const backup = formatBackupMetrics({ ...status, error: null }).matchAll(
+    /# HELP (\S+) (.*)\n# TYPE \S+ (\w+)/g,
+  );
   return [
     "# Metrics",
     "All metrics for Prometheus, from their definitions (`bun run build reference`).",
