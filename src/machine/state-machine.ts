@@ -39,7 +39,12 @@ export interface StateMachine<Command = unknown, Query = unknown, Reply = unknow
 export type EntryPosition = { readonly index: LogIndex; readonly time: Millis };
 
 /** The request id of a write. `session` is null for a request that registers a session. */
-export type WriteId = { readonly session: SessionId | null; readonly sequence: number };
+export type WriteId = {
+  readonly session: SessionId | null;
+  readonly sequence: number;
+  /** Of a registration: a number that its client repeats in each attempt. */
+  readonly nonce?: number | undefined;
+};
 
 export type Proposal<Command> = WriteId & {
   /** The lowest feature level that has the command. */

@@ -21,6 +21,7 @@ import type { LevelKeeper } from "./level-keeper.ts";
 import { LogThrottle } from "./log-throttle.ts";
 import type { MachineDefinition } from "./machine-definition.ts";
 import { PendingWrites, type RequestOrigin, requestLimits } from "./pending-writes.ts";
+import { Registrations } from "./registrations.ts";
 import { clusterTime } from "./timer-proposer.ts";
 import type { ReplicaTransport } from "./transport.ts";
 
@@ -74,6 +75,7 @@ export class ClientService implements ApplyListener {
   #refreshRequested = false;
   readonly #counters: Counters;
   readonly #throttle: LogThrottle;
+  readonly #registrations = new Registrations();
   /** Requests of this turn that `handleRequests` has not handled yet. */
   #received: {
     readonly from: Address;
@@ -189,24 +191,41 @@ export class ClientService implements ApplyListener {
     }
     if (bytes.length > entryLimits.bodyBytesMax) return this.answer(origin, malformed);
     if (pendingWrites.attachRetry(origin, id, state.term)) return;
+    if (id.nonce !== undefined && this.#attachRegistration(origin, id.nonce)) return;
     if (proposalRefusal(state) !== null) return this.#failWrite(origin, busy);
     if (!pendingWrites.hasRoomForWrite()) return this.#failWrite(origin, busy);
     if (!this.#throttle.admit(bytes.length, id.isUpkeep)) return this.#failWrite(origin, busy);
     this.#commands.push(bytes);
     const index = addToIndex(state.log.lastIndex, this.#commands.length);
-    const { session, sequence } = id;
+    const { session, sequence, nonce } = id;
     const command = bytes === sent ? id.decoded : null;
     const { term } = state;
     if (id.restrictsCallers === true) this.#restriction = { index, term };
+    if (nonce !== undefined) this.#registrations.add(origin.from, nonce, { index, term });
     pendingWrites.addWrite({
       origin,
       index,
       term,
       session,
       sequence,
+      nonce,
       command,
       bytes: bytes.length,
     });
+  }
+
+  /** Returns true if this repeats a registration whose response it can share. */
+  #attachRegistration(origin: RequestOrigin, nonce: number): boolean {
+    const earlier = this.#registrations.find(origin.from, nonce);
+    if (earlier === undefined) return false;
+    if (earlier.outcome !== null) {
+      this.answer(origin, earlier.outcome);
+      return true;
+    }
+    const write = this.pendingWrites.writeAt(earlier.index);
+    if (write?.term !== earlier.term || write.term !== this.#state.term) return false;
+    write.origin = origin;
+    return true;
   }
 
   #failWrite(origin: RequestOrigin, outcome: RequestOutcome): void {
@@ -298,7 +317,11 @@ export class ClientService implements ApplyListener {
     if (write === null) return;
     if (write.term !== term) return this.#failWrite(write.origin, replaced);
     assert(reply !== null, "the entry of a pending write is a command");
-    this.answer(write.origin, { kind: "replied", reply, index, term });
+    const outcome = { kind: "replied", reply, index, term } as const;
+    this.answer(write.origin, outcome);
+    if (write.nonce === undefined) return;
+    const registration = this.#registrations.find(write.origin.from, write.nonce);
+    if (registration !== undefined) registration.outcome ??= outcome;
   }
 
   /** Called at the start of each turn: `readBytesMax` applies to one turn. */

@@ -141,7 +141,8 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
     if (decoded.kind === "register") {
       // The id of a session follows from that of the store.
       const waitsAtLevel = this.store.identity.id === noStore ? identityLevel : undefined;
-      return { session: null, sequence: 0, level, decoded, isUpkeep: true, waitsAtLevel };
+      const { nonce } = decoded;
+      return { session: null, sequence: 0, nonce, level, decoded, isUpkeep: true, waitsAtLevel };
     }
     const { session, sequence, operation } = decoded;
     const restrictsCallers =
