@@ -36,7 +36,16 @@ export const nodeEventCodes = {
 } as const;
 
 /** The other events only appear in the output of the node. */
-export type NodeEventCode = keyof typeof nodeEventCodes | "level-raised" | "quota-near";
+export type NodeEventCode =
+  | keyof typeof nodeEventCodes
+  | "level-raised"
+  | "disk-has-room"
+  | WarningCode;
+
+const warningCodes = ["quota-near", "disk-full"] as const;
+type WarningCode = (typeof warningCodes)[number];
+
+export const isWarning = (code: NodeEventCode): boolean => warningCodes.some((one) => one === code);
 
 export const isActivityCode = (code: NodeEventCode): code is keyof typeof nodeEventCodes =>
   code in nodeEventCodes;

@@ -48,6 +48,8 @@ export type NodeStatus = {
   readonly matches: ReadonlyMap<number, number>;
   /** Whether a write to the journal takes longer than an election timeout. */
   readonly isDiskStalled: boolean;
+  /** Whether its writes wait for room on the disk. It takes no part in Raft meanwhile. */
+  readonly isDiskFull: boolean;
   /** Whether it loads a received snapshot. Until that ends, it has no store. */
   readonly isLoading: boolean;
   /** Initial members that have not confirmed the identity of the node yet. Until then it does not vote. */
@@ -130,6 +132,7 @@ export function parseNodeStatus(text: string): NodeStatus | null {
     secrets: stringsIn(value, "secrets"),
     matches: matchesOf(value),
     isDiskStalled: getTextField(value, "disk") === "stalled",
+    isDiskFull: getTextField(value, "disk") === "full",
     isLoading: getField(value, "loading-snapshot") !== null,
     unconfirmedBy: integersIn(value, "unconfirmed-by"),
     rejectedBy: integersIn(value, "rejected-by"),

@@ -85,6 +85,8 @@ function explainNoLeader(nodes: readonly ObservedNode[]): string {
   const repairing = responding.filter(({ role }) => role === "repairing").map(({ id }) => id);
   if (responding.length - repairing.length < needed)
     return `No leader: ${formatNodes(repairing)} ${verb(repairing, "repairs its journal", "repair their journals")}.`;
+  const unable = responding.filter(({ role, isDiskFull }) => isDiskFull || role === "repairing");
+  if (responding.length - unable.length < needed) return `No leader: ${findFullDisks(responding)}.`;
   const rejected = findRejectedNode(responding);
   if (rejected !== null) return `No leader: ${rejected}.`;
   const waiting = responding.find(({ unconfirmedBy }) => unconfirmedBy.length > 0);
@@ -107,6 +109,13 @@ function findRejectedNode(statuses: readonly NodeStatus[]): string | null {
   return `node ${id} may not vote, because ${formatNodes(rejectedBy)} ${verb(rejectedBy, "knows", "know")} another data folder of it`;
 }
 
+function findFullDisks(statuses: readonly NodeStatus[]): string | null {
+  const ids = statuses.filter(({ isDiskFull }) => isDiskFull).map(({ id }) => id);
+  if (ids.length === 0) return null;
+  const until = verb(ids, "it catches up when it has", "they catch up when they have");
+  return `${verb(ids, "the disk", "the disks")} of ${formatNodes(ids)} ${verb(ids, "is", "are")} full; ${until} room`;
+}
+
 // With a leader.
 
 /** The most serious problem, as the end of a sentence. */
@@ -124,7 +133,10 @@ function findProblem(
   }
   const repairing = members.find(({ status }) => status?.role === "repairing");
   if (repairing !== undefined) return `node ${repairing.id} repairs its journal`;
-  const rejected = findRejectedNode(members.flatMap(({ status }) => status ?? []));
+  const statuses = members.flatMap(({ status }) => status ?? []);
+  const fullDisks = findFullDisks(statuses);
+  if (fullDisks !== null) return fullDisks;
+  const rejected = findRejectedNode(statuses);
   if (rejected !== null) return rejected;
   const cut = cutLinks(members);
   const isolated = findIsolatedNode(cut, members);
@@ -140,7 +152,7 @@ function findProblem(
   if (separated !== undefined) return `node ${separated.id} does not follow it`;
   const [failed] = failedChecks(members.map(({ message }) => message));
   if (failed !== undefined) return formatFailedCheck(failed);
-  const space = clusterSpace(members.flatMap(({ status }) => status ?? []));
+  const space = clusterSpace(statuses);
   if (space?.isNearlyFull === true) return `the store uses ${formatUsage(space)}`;
   return findLag(leader, members) ?? findSlowDisk(members, earlier) ?? findLoss(members);
 }

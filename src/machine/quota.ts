@@ -1,4 +1,4 @@
-/** How much state a server has room for. The smallest capacity of all members is replicated, as the quota of the state machine. */
+/** How much state a server has room for. What the members have room for is replicated, as the quota of the state machine. */
 
 export type Room = {
   /** The size of the state for which the memory is sufficient. */
@@ -15,6 +15,12 @@ export type Capacity = Room & {
 /** The state may grow to this size. */
 export const quotaBytesOf = ({ memoryBytes, diskBytes }: Room): number =>
   Math.min(memoryBytes, diskBytes);
+
+/** What a majority of the voters has room for. If `rooms` are fewer, the smallest of them. */
+export function diskBytesOfMajority(rooms: readonly Room[], voterCount: number): number {
+  const sizes = rooms.map(({ diskBytes }) => diskBytes).sort((a, b) => b - a);
+  return sizes[Math.floor(voterCount / 2)] ?? sizes.at(-1) ?? Number.POSITIVE_INFINITY;
+}
 
 export type Resource = "memory" | "disk";
 

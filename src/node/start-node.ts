@@ -8,6 +8,7 @@ import type { Address } from "../base/address.ts";
 import { formatAddress } from "../base/address.ts";
 import { exitCodes, OperatorError } from "../base/error.ts";
 import type { NodeId } from "../base/ids.ts";
+import { isWarning } from "../base/node-event.ts";
 import { latestLevel } from "../machine/feature-level.ts";
 import type { StateMachine } from "../machine/state-machine.ts";
 import { deferred, sleep } from "../platform/deferred.ts";
@@ -202,7 +203,7 @@ async function serve(
     clock: systemClock,
     disk,
     send: (datagrams) => socket.send(datagrams),
-    log: ({ code, text }) => (code === "quota-near" ? log.warn(text) : log.info(text)),
+    log: ({ code, text }) => (isWarning(code) ? log.warn(text) : log.info(text)),
     onStopped: (error) => failed.reject(error),
   });
   defer(() => driver.stop());

@@ -104,7 +104,13 @@ export class FileDisk implements Disk {
   }
 
   append(name: string, bytes: Uint8Array): void {
-    withDiskErrors("append", name, () => writeAll(this.#descriptor(name), bytes));
+    let done = 0;
+    try {
+      const descriptor = this.#descriptor(name);
+      while (done < bytes.length) done += writeSync(descriptor, bytes, done, bytes.length - done);
+    } catch (error) {
+      throw Object.assign(diskError("append", name, error), { appendedBytes: done });
+    }
     this.#unsynced.set(name, (this.#unsynced.get(name) ?? 0) + bytes.length);
   }
 

@@ -7,11 +7,12 @@ import { type Millis, noDeadline } from "../base/ids.ts";
 import type { NodeEvent } from "../base/node-event.ts";
 import type { DatagramToSend, ReceivedDatagram } from "../protocol/datagram.ts";
 import type { Replica, ReplicaInput } from "../replica/replica.ts";
-import { type Disk, DiskError, performDiskEffect } from "../storage/disk.ts";
+import { type Disk, type DiskEffect, DiskError } from "../storage/disk.ts";
+import { DiskQueue } from "../storage/disk-queue.ts";
 import { EventLoop } from "./event-loop.ts";
 
 /** A replica, or a RepairingReplica while a damaged journal is repaired. */
-type InputHandler = Pick<Replica, "handle">;
+type InputHandler = Pick<Replica, "handle"> & Partial<Pick<Replica, "canWaitForDisk">>;
 
 type ReplicaDriverOptions = {
   readonly replica: InputHandler;
@@ -35,11 +36,17 @@ const inboxBytesMax = 1 << 20;
 export class ReplicaDriver {
   readonly #options: ReplicaDriverOptions;
   readonly #loop: EventLoop;
+  readonly #diskQueue: DiskQueue;
   #inbox: ReplicaInput[] = [];
   #inboxBytes = 0;
 
   constructor(options: ReplicaDriverOptions) {
     this.#options = options;
+    this.#diskQueue = new DiskQueue({
+      disk: options.disk,
+      canWait: () => options.replica.canWaitForDisk === true,
+      report: (input) => this.push(input),
+    });
     this.#loop = new EventLoop(options.clock, (now) => this.#safeTurn(now));
     this.#loop.schedule();
   }
@@ -90,7 +97,7 @@ export class ReplicaDriver {
       this.#options.onStopped(effects.stop);
       return noDeadline;
     }
-    this.#performDiskEffects(effects.disk);
+    this.#performDiskEffects(now, effects.disk);
     // If `wakeAt` has passed, the replica has postponed work, such as applying entries, and the next turn is scheduled
     // at once. If this turn had no inputs, the next turn is left to the timer, so that empty turns cannot form a busy
     // loop.
@@ -100,12 +107,9 @@ export class ReplicaDriver {
   }
 
   /** After a disk error, the remaining effects are not performed, and the replica stops in its next turn. */
-  #performDiskEffects(effects: readonly Parameters<typeof performDiskEffect>[1][]): void {
+  #performDiskEffects(now: Millis, effects: readonly DiskEffect[]): void {
     try {
-      for (const effect of effects) {
-        const completed = performDiskEffect(this.#options.disk, effect);
-        if (completed !== null) this.push(completed);
-      }
+      this.#diskQueue.perform(now, effects);
     } catch (error) {
       if (!(error instanceof DiskError)) throw error;
       this.push({ kind: "disk-failed", error });

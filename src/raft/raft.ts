@@ -77,6 +77,8 @@ export type RaftInput =
   | { readonly kind: "compact-log"; readonly compactIndex: LogIndex }
   /** This server's disk does not respond. A leader steps down. */
   | { readonly kind: "disk-stalled" }
+  /** The server takes no part until its disk has room again. */
+  | { readonly kind: "disk-full" }
   /**
    * Once per turn, after all messages and proposals. The leader sends new entries and due heartbeats; a follower sends
    * its read index requests.
@@ -135,6 +137,8 @@ function handleInput(state: RaftState, input: RaftInput): void {
       return compactLog(state, input.compactIndex);
     case "disk-stalled":
       return onDiskStalled(state);
+    case "disk-full":
+      return becomeFollower(state, null);
     case "flush":
       return flush(state, input.routeTo);
     default:

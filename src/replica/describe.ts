@@ -28,7 +28,7 @@ export function describeReplica(options: {
   /** Peers that have not confirmed this server's incarnation yet. */
   unconfirmed: readonly NodeId[];
   /** Whether a write to the journal takes longer than an election timeout. */
-  isDiskStalled: boolean;
+  disk: "stalled" | "full" | null;
   /** Those of them that know a different incarnation of this server. */
   rejecting: readonly NodeId[];
   addresses: ReadonlyMap<NodeId, string>;
@@ -60,7 +60,7 @@ export function describeReplica(options: {
       ),
       ...service,
       tagged("counters", ...counts),
-      ...(options.isDiskStalled ? [tagged("disk", symbol("stalled"))] : []),
+      ...(options.disk === null ? [] : [tagged("disk", symbol(options.disk))]),
       ...(unconfirmed.length === 0 ? [] : [tagged("unconfirmed-by", ...unconfirmed)]),
       ...(rejecting.length === 0 ? [] : [tagged("rejected-by", ...rejecting)]),
       ...(gatewayProblems.length === 0 ? [] : [tagged("gateway-problems", ...gatewayProblems)]),

@@ -1,4 +1,4 @@
-/** Errors that stop a server. A failed write or fsync is never retried (docs/file-format.md). */
+/** Errors that stop a server. A failed fsync is never retried, and a write only on a full disk (storage/disk-queue.ts). */
 
 import { OperatorError } from "../base/error.ts";
 import type { FeatureLevel, LogIndex, NodeId } from "../base/ids.ts";

@@ -11,6 +11,7 @@ import type { OnUnknown } from "../protocol/batch.ts";
 import type { TransferMessage } from "../protocol/reliable-transfer.ts";
 import type { RequestOf, ResponseOf } from "../protocol/requests.ts";
 import type { Routes } from "../protocol/routes.ts";
+import type { Configuration } from "../raft/types.ts";
 import type { Counters } from "./counters.ts";
 import type { Fact } from "./fact-keeper.ts";
 
@@ -41,6 +42,7 @@ export type FactHost<Machine> = {
   readonly me: NodeId;
   readonly startedAt: Millis;
   readonly members: () => readonly NodeId[];
+  readonly configuration: () => Configuration;
   /** null while a snapshot is loaded. */
   readonly machine: () => Machine | null;
   readonly report: (code: NodeEvent["code"], text: string) => void;

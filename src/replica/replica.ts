@@ -49,6 +49,7 @@ import {
 } from "../raft/state.ts";
 import type { Configuration, Entry, MemberInfo } from "../raft/types.ts";
 import type { DiskEffect, DiskError, ReadCompleted, SyncCompleted } from "../storage/disk.ts";
+import type { DiskRoomChanged } from "../storage/disk-queue.ts";
 import type { Journal } from "../storage/journal.ts";
 import type { RecoveredJournal } from "../storage/open-journal.ts";
 import { AccessGate, type AccessSettings } from "./access-gate.ts";
@@ -96,6 +97,7 @@ export type ReplicaInput =
   /** An fsync has completed. */
   | SyncCompleted
   | ReadCompleted
+  | DiskRoomChanged
   | { readonly kind: "disk-failed"; readonly error: DiskError }
   /** A deadline has passed, or the caller only reports the current time. */
   | { readonly kind: "tick" }
@@ -198,6 +200,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   #failure: OperatorError | null = null;
   /** Set by "prepare-stop". Datagrams are then ignored, because they could cause further writes to the journal. */
   #isStopping = false;
+  /** The server then ignores Raft, so the others treat it as one that is down: they keep no log for it, and do not slow writes. */
+  #isDiskFull = false;
   readonly #events: NodeEvent[] = [];
   /** Number of consecutive turns that ended with committed entries not applied. */
   #deferredTurns = 0;
@@ -320,6 +324,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       me,
       startedAt: now,
       members: () => memberIds(state.membership.current),
+      configuration: () => state.membership.current,
       machine: () => (applier.isLoading ? null : applier.machine),
       report: (code, text) => reportEvent(state, code, text),
     });
@@ -383,6 +388,11 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     return this.applier.applied;
   }
 
+  /** Whether it goes on with a full disk. The only member stops instead, with an error that says why. */
+  get canWaitForDisk(): boolean {
+    return this.#otherMembers().length > 0;
+  }
+
   /** Id of the cluster. */
   get cluster(): number {
     return this.#settings.cluster;
@@ -424,7 +434,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
         ...this.#facts.flatMap((fact) => fact.describe()),
         ...this.#backupServer.describe(this.#now),
       ],
-      isDiskStalled: this.persister.isStalled(this.#now),
+      disk: this.#isDiskFull ? "full" : this.persister.isStalled(this.#now) ? "stalled" : null,
       unconfirmed: this.#identityHandshake.unconfirmed,
       rejecting: this.#identityHandshake.rejectingPeers,
       addresses: this.#transport.peers.memberAddresses(),
@@ -507,6 +517,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       case "disk-failed":
         this.#failure = diskFailedError(input.error);
         return;
+      case "disk-room":
+        return this.#onDiskRoom(input);
       case "tick":
         return;
       case "transfer-leadership":
@@ -518,6 +530,14 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       default:
         return unreachable(input);
     }
+  }
+
+  #onDiskRoom({ isFull }: DiskRoomChanged): void {
+    this.#isDiskFull = isFull;
+    const { me } = this.#settings;
+    if (!isFull) return reportEvent(this.state, "disk-has-room", `n${me} can write again`);
+    const text = `n${me} cannot write, because the disk of its data folder is full. It does not vote, and falls behind; free some space, and it catches up`;
+    reportEvent(this.state, "disk-full", text);
   }
 
   #onDatagram(datagram: ReceivedDatagram): void {
@@ -602,6 +622,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
 
   #onRaftMessage(input: { readonly kind: "message"; readonly message: Message }): void {
     const { message } = input;
+    if (this.#isDiskFull) return this.counters.add("ignored-while-disk-full");
     if (!this.#identityHandshake.mayReceive(message))
       return this.counters.add("dropped-wrong-incarnation");
     // A term or an index that no working server can have sent must not reach Raft.
@@ -661,8 +682,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     const now = this.#now;
     this.#levels.advanceFounding(now, this.#identityHandshake.unconfirmed.length > 0);
     this.clientService.handleRequests(now);
-    const isStalled = this.persister.isStalled(now);
-    this.#step(this.state, now, { kind: isStalled ? "disk-stalled" : "tick" });
+    const kind = this.persister.isStalled(now) ? "disk-stalled" : "tick";
+    this.#step(this.state, now, { kind: this.#isDiskFull ? "disk-full" : kind });
     this.snapshots.activateCompleted(now);
     this.#backupServer.protectDisk();
     // The staleness of the state machine is computed from a recent read index.
@@ -739,9 +760,10 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     if (applier.machine.pacing?.canReclaim() === true) return addMs(this.#now, reclaimMs);
     // While the disk stalls, Raft gets no ticks, so its deadline may be in the past. The server then wakes once per
     // heartbeat interval, and when the fsync completes.
-    const raft = this.persister.isStalled(this.#now)
-      ? addMs(this.#now, this.#settings.timing.heartbeatMs)
-      : nextDeadline(this.state);
+    const raft =
+      this.#isDiskFull || this.persister.isStalled(this.#now)
+        ? addMs(this.#now, this.#settings.timing.heartbeatMs)
+        : nextDeadline(this.state);
     const probes = minTime(
       this.#identityHandshake.nextDeadline(),
       this.#linkMonitor.nextDeadline(),

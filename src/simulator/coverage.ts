@@ -89,6 +89,7 @@ export const coverageCounters = {
   "slow-disks": "disks slowed down",
   "disk-stalls": "syncs that took longer than an election timeout",
   "sync-errors": "servers stopped by a failed sync",
+  "disk-waits": "servers that have waited for room on a full disk",
   "disk-full": "servers stopped by a full disk",
   "corrupted-stores": "servers whose store hash was corrupted",
   "store-diverged": "servers stopped because their store differs from that of the leader",

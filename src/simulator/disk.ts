@@ -127,7 +127,9 @@ export class SimDisk implements Disk {
     const fault = this.#writeFault("append", name);
     const file = this.#existingFile("append", name);
     file.append(fault === null ? bytes : bytes.subarray(0, fault.bytes));
-    if (fault !== null) throw diskError(fault.code, "append", name);
+    if (fault === null) return;
+    const appendedBytes = Math.min(fault.bytes, bytes.length);
+    throw Object.assign(diskError(fault.code, "append", name), { appendedBytes });
   }
 
   truncate(name: string, size: number): void {

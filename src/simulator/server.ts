@@ -26,7 +26,8 @@ import type { AddressSettings } from "../replica/peer-addresses.ts";
 import { RepairingReplica } from "../replica/repair/repairing-replica.ts";
 import { Replica, type ReplicaInput, type ReplicaSettings } from "../replica/replica.ts";
 import { defaultSnapshotSettings } from "../replica/snapshots/snapshot-file.ts";
-import { type DiskEffect, DiskError, performDiskEffect } from "../storage/disk.ts";
+import { type DiskEffect, DiskError } from "../storage/disk.ts";
+import { DiskQueue } from "../storage/disk-queue.ts";
 import { withOpenErrors } from "../storage/errors.ts";
 import { installRepairedJournal, type RepairedJournal } from "../storage/install-repaired.ts";
 import type { Journal } from "../storage/journal.ts";
@@ -146,6 +147,8 @@ export class SimServer {
   /** Those that it announces after its next start. */
   clientUrls: readonly string[] = [];
   isPaused = false;
+  /** That of the running process. */
+  #diskQueue: DiskQueue | null = null;
   #settings: SimServerSettings;
   readonly #clock: SimClock;
   readonly #network: SimNetwork;
@@ -381,6 +384,7 @@ export class SimServer {
   #closeProcess(): void {
     this.#running?.network.close();
     this.#running = null;
+    this.#diskQueue = null;
     this.#inbox = [];
     this.#cancelAlarm();
     this.#resetStreamAlarm();
@@ -513,12 +517,16 @@ export class SimServer {
 
   #performDiskEffects(effects: readonly DiskEffect[]): void {
     try {
-      for (const effect of effects) {
-        if (effect.kind === "remove" && this.replica !== null)
-          for (const hooks of this.hooks) hooks.beforeRemove?.(effect.file);
-        const done = performDiskEffect(this.disk, effect);
-        if (done !== null) this.push(done);
-      }
+      this.#diskQueue ??= new DiskQueue({
+        disk: this.disk,
+        canWait: () => this.replica?.canWaitForDisk === true,
+        report: (input) => this.push(input),
+        beforeEffect: (effect) => {
+          if (effect.kind === "remove" && this.replica !== null)
+            for (const hooks of this.hooks) hooks.beforeRemove?.(effect.file);
+        },
+      });
+      this.#diskQueue.perform(this.localClock.now(), effects);
     } catch (error) {
       if (error instanceof PowerCut) return this.crash(this.#random);
       if (!(error instanceof DiskError)) throw error;

@@ -47,6 +47,7 @@ type StartOutcome =
 const countedEvents: { readonly [Code in NodeEventCode]?: CoverageName } = {
   "quorum-lost": "quorum-lost",
   "disk-stalled": "stalled-leaders",
+  "disk-full": "disk-waits",
   "log-replaced-by-snapshot": "snapshots-over-conflict",
   "follower-restarted": "match-indexes-reset",
   "transfer-campaign-started": "transfers-completed",

@@ -91,6 +91,8 @@ export class DiskError extends Error {
   readonly operation: DiskOperation;
   /** Name of the file; "" for the folder itself. */
   readonly file: string;
+  /** Of a failed append: how many of its bytes are in the file. */
+  appendedBytes = 0;
 
   constructor(parts: {
     code: DiskErrorCode;
@@ -108,8 +110,8 @@ export class DiskError extends Error {
 }
 
 /**
- * A disk operation as data. The simulator and the real node both call performDiskEffect, in the order of the effects. A
- * DiskError stops the node; nothing is retried.
+ * A disk operation as data. The simulator and the real node both pass them to a DiskQueue (disk-queue.ts). A DiskError
+ * stops the node, unless the queue waits for room.
  */
 export type DiskEffect =
   /** `bytes` can be a buffer that the journal reuses. Write them before the next flush, and do not keep them. */

@@ -191,6 +191,7 @@ export class RepairingReplica {
         return;
       case "synced":
       case "tick":
+      case "disk-room":
       case "transfer-leadership":
       case "prepare-stop":
         return;

@@ -149,6 +149,11 @@ export class DiskFaultInjector {
     }
   }
 
+  /** The disk refuses all writes for this time, or until the faults stop. */
+  fill(server: SimServer, ms: number): void {
+    this.#pendingFor(server).diskFullUntil = this.#afterMs(ms);
+  }
+
   /** Whether the disk is corrupted and will not be restored. */
   isCorruptedPermanently(server: SimServer): boolean {
     return this.#pendingFor(server).corruption?.undo === null;

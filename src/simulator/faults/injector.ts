@@ -210,7 +210,9 @@ export class FaultInjector {
         world.recordEvent(kind, name);
         server.capacity = { ...capacity, diskBytes: random.below(2) * random.below(2000) };
         if (random.below(4) === 0) return;
-        return world.after(exponential(random, 5 * this.#electionTimeoutMs), () => {
+        const ms = exponential(random, 5 * this.#electionTimeoutMs);
+        if (server.capacity.diskBytes === 0) this.disks.fill(server, ms);
+        return world.after(ms, () => {
           server.capacity = capacity;
         });
       }

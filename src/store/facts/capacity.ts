@@ -1,14 +1,16 @@
 /**
- * Keeps the quota of the store (machine/quota.ts) at the capacity of the smallest member, from feature level 2 on.
+ * Keeps the quota of the store (machine/quota.ts) at what the members have room for, from feature level 2 on: the memory of
+ * the smallest one, and the disks of a majority. A member whose disk is full falls behind, but one without memory would crash.
  *
  * A silent member keeps its last memory size, because it must be able to start again. Its disk counts only for a while:
  * otherwise one stopped node could keep the whole cluster from growing.
  */
 import { formatBytes } from "../../base/byte-size.ts";
-import { addMs, featureLevel } from "../../base/ids.ts";
+import { addMs, featureLevel, type NodeId } from "../../base/ids.ts";
 import { type Sexp, tagged } from "../../base/sexpr.ts";
 import {
   type Capacity,
+  diskBytesOfMajority,
   quotaBytesOf,
   quotaWarningShare,
   scarceResource,
@@ -57,16 +59,22 @@ export function capacityFact(
       const current = host.machine()?.store.quota ?? null;
       // A member that this process has not heard yet may be the one that has set the quota.
       const unheard = current === null ? [] : [{ ...current, at: host.startedAt }];
-      const reports = host.members().flatMap((id) => {
-        const last = heard.get(id);
-        return last === undefined ? unheard : { ...last.message.capacity, at: last.at };
-      });
+      const reportsOf = (ids: readonly NodeId[]) =>
+        ids.flatMap((id) => {
+          const last = heard.get(id);
+          return last === undefined ? unheard : { ...last.message.capacity, at: last.at };
+        });
+      const reports = reportsOf(host.members());
       if (reports.length === 0) return null;
-      const recent = reports.filter(({ at }) => now < addMs(at, diskSilenceMsMax));
+      const { voters, outgoing } = host.configuration();
+      const disks = [voters, outgoing].map((ids) => {
+        const recent = reportsOf(ids).filter(({ at }) => now < addMs(at, diskSilenceMsMax));
+        return diskBytesOfMajority(recent, ids.length);
+      });
       const memoryBytes = Math.min(...reports.map((report) => report.memoryBytes));
       const quota = {
         memoryBytes,
-        diskBytes: Math.min(memoryBytes, ...recent.map((report) => report.diskBytes)),
+        diskBytes: Math.min(memoryBytes, ...disks),
         historyBytes: Math.min(...reports.map((report) => report.historyBytes)),
       };
       if (current !== null && isSimilar(current, quota)) return null;

@@ -1,4 +1,4 @@
-/** The leader keeps the quota at the capacity of the smallest member. */
+/** The leader keeps the quota at the memory of the smallest member, and at the disks of a majority. */
 import { expect, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
 import { clusterSpace } from "../../../src/client/cluster-space.ts";
@@ -26,20 +26,31 @@ function startCluster(prepare: (cluster: SimCluster) => void = () => {}) {
   };
   const statuses = () =>
     [...cluster.servers.values()].map(({ replica }) => parseNodeStatus(replica!.describe())!);
-  return { cluster, leader, follower: followers[0]!, quotaAfter, statuses };
+  return { cluster, leader, follower: followers[0]!, other: followers[1]!, quotaAfter, statuses };
 }
 
-test("the quota follows the smallest member, down and up, and the status names that member", () => {
+test("the quota follows the smallest memory, down and up, and the status names that member", () => {
   const { follower, quotaAfter, statuses } = startCluster();
   follower.capacity = capacity(4000, 3000, 4500);
-  expect(quotaAfter(2500)).toEqual(capacity(4000, 3000, 4500));
-  expect(clusterSpace(statuses())).toMatchObject({ resource: "disk", limitedBy: [follower.id] });
+  expect(quotaAfter(2500)).toEqual(capacity(4000, 4000, 4500));
+  expect(clusterSpace(statuses())).toMatchObject({ resource: "memory", limitedBy: [follower.id] });
   follower.capacity = capacity(20_000);
   expect(quotaAfter(2500)).toEqual(capacity(9000));
 });
 
+test("the quota follows the disks of a majority, of which a silent member is no part", () => {
+  const { follower, other, quotaAfter } = startCluster();
+  follower.capacity = capacity(9000, 1000);
+  expect(quotaAfter(2500)).toEqual(capacity(9000));
+  other.capacity = capacity(9000, 3000);
+  expect(quotaAfter(2500)).toEqual(capacity(9000, 3000));
+  other.kill();
+  expect(quotaAfter(diskSilenceMsMax + 2000)).toEqual(capacity(9000, 1000));
+});
+
 test("small changes of the free space cause no log entry", () => {
-  const { leader, follower, quotaAfter } = startCluster();
+  const { leader, follower, other, quotaAfter } = startCluster();
+  other.capacity = capacity(9000, 0);
   follower.capacity = capacity(9000, 3000);
   quotaAfter(2500);
   const { lastIndex } = leader().replica!.state.log;
@@ -49,24 +60,26 @@ test("small changes of the free space cause no log entry", () => {
 });
 
 test("a stopped member limits the quota by its memory, also for a new process, but not by its disk", () => {
-  const { cluster, follower, quotaAfter } = startCluster();
+  const { cluster, follower, other, quotaAfter } = startCluster();
   follower.capacity = capacity(4000, 0);
-  quotaAfter(2500);
+  other.capacity = capacity(9000, 0);
+  expect(quotaAfter(2500)).toEqual(capacity(4000, 0));
   follower.kill();
+  other.capacity = capacity(9000);
   for (const server of cluster.servers.values()) {
     if (server === follower) continue;
     server.kill();
     server.start();
   }
-  expect(quotaAfter(4000)).toEqual(capacity(4000, 0));
+  expect(quotaAfter(4000)).toEqual(capacity(4000));
   expect(quotaAfter(diskSilenceMsMax)).toEqual(capacity(4000));
 });
 
 test("a node warns once when the store is near its quota", () => {
-  const { follower, quotaAfter } = startCluster();
+  const { follower, other, quotaAfter } = startCluster();
   const warnings = () => follower.events.filter(({ code }) => code === "quota-near").length;
   expect(warnings()).toBe(0);
-  follower.capacity = capacity(9000, 0);
+  for (const server of [follower, other]) server.capacity = capacity(9000, 0);
   quotaAfter(5000);
   expect(warnings()).toBe(1);
 });
