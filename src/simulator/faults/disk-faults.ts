@@ -233,7 +233,7 @@ export class DiskFaultInjector {
     if (pending.corruption !== null || pending.isTailLost) return;
     const tolerableLosses = this.#tolerableLosses();
     // A server that lost its peer incarnations would accept wiped servers as its old peers
-    // (docs/file-format.md, "Repair").
+    // (docs/internals/file-format.md, "Repair").
     if (tolerableLosses < 0) return;
     if (tolerableLosses <= 0 && kind === "lost-tail") return;
     world.crash(server, random);
@@ -243,7 +243,7 @@ export class DiskFaultInjector {
       return;
     }
     // After the repair, a server without these records waits until every member has confirmed its identity
-    // (docs/file-format.md, "Repair"). A member that is lost permanently never does.
+    // (docs/internals/file-format.md, "Repair"). A member that is lost permanently never does.
     const isMemberLost = world.servers.some(
       (one) => world.isLostPermanently(one.id) || this.isCorruptedPermanently(one),
     );
