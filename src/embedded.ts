@@ -1,12 +1,28 @@
 /** `rusty-boat/embedded`: a node inside the application, in a worker thread (docs/embedded.md). */
 import { loadBackupCode } from "#embedded-backup";
+import { assert } from "./base/assert.ts";
 import type { NodeBackup } from "./embedded/backup/node-backup.ts";
 import { toBoatError, withOptionNames } from "./embedded/errors.ts";
 import { describeFailure } from "./embedded/failure.ts";
-import { NodeThread, printProblems, throwIfAborted } from "./embedded/node-thread.ts";
-import { type LogEntry, type OpenOptions, toSettings } from "./embedded/options.ts";
+import type { Access } from "./embedded/messages.ts";
+import {
+  NodeThread,
+  printProblems,
+  type RunningNode,
+  throwIfAborted,
+} from "./embedded/node-thread.ts";
+import {
+  type LogEntry,
+  type OpenOptions,
+  resolveLocation,
+  type Settings,
+  toSettings,
+} from "./embedded/options.ts";
+import { SharedNode } from "./embedded/sharing/shared-node.ts";
+import { ClientNetwork } from "./embedded/thread-network.ts";
 import { Boat, BoatError } from "./index.ts";
 import type { EmbeddedNode } from "./library/embedded-node.ts";
+import { systemClock } from "./platform/system.ts";
 
 export type { LogEntry, OpenOptions } from "./embedded/options.ts";
 
@@ -19,11 +35,13 @@ export type { LogEntry, OpenOptions } from "./embedded/options.ts";
  */
 export async function open(options: OpenOptions): Promise<Boat> {
   const settings = toSettings(options, "open");
-  const { thread, result } = await NodeThread.start({ call: "open", settings }, options);
-  const openSocket = result.hasPort ? null : thread.network.openSocket;
-  const node = { ...result, openSocket, failed: thread.failed, stop: () => thread.stop() };
+  const network = new ClientNetwork();
+  const { running, access, makesBackup } = await startNode(settings, options, network);
+  const openSocket = access.hasPort ? null : network.openSocket;
+  const failed = running.failed.then((cause) => reportFailure(cause, options));
+  const node = { ...access, openSocket, failed, makesBackup, stop: () => running.stop() };
   let backup: NodeBackup | null = null;
-  const stop = (): Promise<void> => thread.stop(backup?.stop());
+  const stop = (): Promise<void> => running.stop(backup?.stop());
   try {
     backup = await startBackup(node, options);
     const backupStatus = backup?.status.bind(backup);
@@ -32,6 +50,37 @@ export async function open(options: OpenOptions): Promise<Boat> {
     await stop();
     throw error instanceof BoatError ? error : toBoatError(describeFailure(error), settings.data);
   }
+}
+
+async function startNode(
+  settings: Settings,
+  options: OpenOptions,
+  network: ClientNetwork,
+): Promise<{ running: RunningNode; access: Access; makesBackup: () => boolean }> {
+  const backup = options.backup === undefined ? null : resolveLocation(options.backup);
+  if (options.shared === true) {
+    const running = new SharedNode({ settings, backup }, options, network);
+    return { running, access: await running.start(), makesBackup: running.makesBackup };
+  }
+  const task = { call: "open", settings, backup } as const;
+  const { thread, result } = await NodeThread.start(task, options, network);
+  assert(result.kind === "serving", "without `shared`, a folder that is held is an error");
+  return { running: thread, access: result.access, makesBackup: () => true };
+}
+
+/** Returns the error of all further calls. */
+function reportFailure(
+  cause: BoatError,
+  { log = printProblems, onFailure }: OpenOptions,
+): BoatError {
+  const message = `the embedded node has failed: ${cause.message}`;
+  const error = new BoatError(message, { code: "node-failed", applied: "no", cause });
+  // In a later turn, when the client is closed, and where an exception is the application's own.
+  systemClock.defer(() => {
+    log({ level: "error", message });
+    onFailure?.(error);
+  });
+  return error;
 }
 
 async function startBackup(node: EmbeddedNode, options: OpenOptions): Promise<NodeBackup | null> {
@@ -43,7 +92,13 @@ async function startBackup(node: EmbeddedNode, options: OpenOptions): Promise<No
     queueMicrotask(() =>
       (options.log ?? printProblems)({ ...entry, message: withOptionNames(entry.message) }),
     );
-  const settings = { location, keepMs: backupKeepMs, restoresIfEmpty: restoreIfEmpty, signal, log };
+  const settings = {
+    location: resolveLocation(location),
+    keepMs: backupKeepMs,
+    restoresIfEmpty: restoreIfEmpty,
+    signal,
+    log,
+  };
   const started = await NodeBackup.start(node, settings);
   if (started instanceof NodeBackup) return started;
   throwIfAborted(signal);

@@ -63,6 +63,7 @@ import type {
   UnknownReason,
 } from "./request.ts";
 import { ClientSession, type ClientSessionLimits } from "./session.ts";
+import { Stalls } from "./stalls.ts";
 import { timeoutReason } from "./timeout-reason.ts";
 import { clientLimits, clientTiming, responseTimeoutBounds } from "./timing.ts";
 import {
@@ -110,6 +111,8 @@ const heldMessagesMax = 64;
 export class ClientCore {
   /** After a call of it, call drainOutput(). Its updates are ready after that. */
   readonly watches: Watches;
+  /** The caller reports its turns to it. */
+  readonly stalls = new Stalls();
   readonly #nodes: Nodes;
   readonly #leaderFinder: LeaderFinder;
   readonly #transport: ClientTransport;
@@ -918,7 +921,14 @@ export class ClientCore {
     if (reason !== "deadline") acknowledgeSequence(pending);
     else if (session !== null && requestId !== null) session.markUnknown(requestId.sequence);
     const nodes = this.#nodes.reports(this.#now);
-    const result = { kind: "unknown", reason, requestId, nodes } as const;
+    const blockedMs = this.stalls.blockedMsSince(pending.submittedAt, this.#now);
+    const result = {
+      kind: "unknown",
+      reason,
+      requestId,
+      nodes,
+      ...(blockedMs > 0 && { blockedMs }),
+    } as const;
     this.#requests.complete(pending, denial === undefined ? result : { ...result, denial });
   }
 
@@ -964,6 +974,7 @@ export class ClientCore {
     return timeoutReason({
       nodes: spec.kind === "node-query" ? [spec.node] : this.#nodes.all,
       wasDenied: spec.kind === "read" && !requiresLeader(spec) && pending.pauses > 0 && !wasBusy,
+      blockedMs: this.stalls.blockedMsSince(submittedAt, this.#now),
       confirmedLeader: isConfirmed ? target : null,
       needsLeader: spec.kind !== "read" || spec.consistency !== "stale" || spec.ageMsMax !== null,
       ...{ stage: stageOf(), wasBusy, submittedAt, now: this.#now },

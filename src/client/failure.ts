@@ -22,6 +22,7 @@ import { explainDenial } from "./denial.ts";
 import {
   formatNodeReports,
   formatRequestId,
+  formatRoundedDuration,
   type NodeReport,
   type Rejection,
   type RequestId,
@@ -180,6 +181,8 @@ export function classifyResult(result: FailedResult, operation?: Operation): Req
         };
       return timeout(reason.kind, `the leader is overloaded: ${formatNodeReports(nodes)}`);
     case "no-answer": {
+      if (reason.blockedMs !== undefined)
+        return timeout(reason.kind, explainBlocked(reason.blockedMs));
       const who = reason.leader === null ? "the cluster responds" : `node ${reason.leader} leads`;
       return timeout(reason.kind, `${who}, but the time ran out ${stages[reason.stage]}`);
     }
@@ -211,6 +214,9 @@ const stages: Readonly<Record<RequestStage, string>> = {
   sent: "before the response arrived",
 };
 
+const explainBlocked = (ms: number): string =>
+  `the time ran out while the event loop of this process was blocked for ${formatRoundedDuration(ms)}, by synchronous work or because it was suspended`;
+
 const hasAnswered = ({ reachability }: NodeReport): boolean => reachability.kind === "answered";
 
 /** Whether the client has seen one of the nodes fail. If not, the timeout was too short for that. */
@@ -220,7 +226,9 @@ export const hasFailedNode = (nodes: readonly NodeReport[]): boolean =>
 /** What a node has answered before the request does not count. */
 function explainSilence(nodes: readonly NodeReport[]): string {
   if (!hasFailedNode(nodes)) {
-    const addresses = nodes.map(({ address }) => formatAddress(address)).join(", ");
+    const addresses = nodes
+      .map(({ address }) => (address.port === 0 ? "the embedded node" : formatAddress(address)))
+      .join(", ");
     return `the time was too short for a response (${addresses} may be running)`;
   }
   const reachability = { kind: "not-asked" } as const;
@@ -243,6 +251,7 @@ function classifyUnknown({
   requestId,
   nodes,
   denial,
+  blockedMs,
 }: Extract<RequestResult, { kind: "unknown" }>): RequestFailure {
   if (denial !== undefined) {
     const text = `${explainDenial(denial)}; an earlier attempt may have been applied`;
@@ -254,7 +263,10 @@ function classifyUnknown({
   }
   const failure =
     reason === "deadline"
-      ? timeout("outcome-unknown", formatNodeReports(nodes))
+      ? timeout(
+          "outcome-unknown",
+          blockedMs === undefined ? formatNodeReports(nodes) : explainBlocked(blockedMs),
+        )
       : timeout("outcome-expired", explainLostReply(reason, requestId));
   return { ...failure, applied: "unknown" };
 }

@@ -105,7 +105,13 @@ export type Rejection =
   /** Nodes are overloaded. */
   | { readonly kind: "busy" }
   /** The deadline has passed although the cluster responds. `leader` is null if no node is known to lead. */
-  | { readonly kind: "no-answer"; readonly stage: RequestStage; readonly leader: NodeId | null };
+  | {
+      readonly kind: "no-answer";
+      readonly stage: RequestStage;
+      readonly leader: NodeId | null;
+      /** The process of the client has not let it work for most of the time. Then nothing is known of the cluster. */
+      readonly blockedMs?: number;
+    };
 
 /** What a request waits for. */
 export type RequestStage =
@@ -155,6 +161,8 @@ export type RequestResult =
       readonly reason: UnknownReason;
       /** Why the key may not ask for the reply, although the session may still have it. */
       readonly denial?: Denial;
+      /** As in a rejection. */
+      readonly blockedMs?: number;
       readonly requestId: RequestId | null;
       readonly nodes: readonly NodeReport[];
     }
@@ -304,7 +312,7 @@ function formatReportedRole(role: ReportedRole): string {
   }
 }
 
-const formatRoundedDuration = (ms: number): string =>
+export const formatRoundedDuration = (ms: number): string =>
   ms < 1_000 ? `${Math.round(ms)} ms` : `${Math.round(ms / 1_000)} s`;
 
 /** Why the key of the client may not do this, also if an earlier attempt may have been applied. A retry cannot change that. */

@@ -18,12 +18,17 @@ type Observations = {
   readonly wasBusy: boolean;
   /** Whether nodes have answered a read for any node with "not-leader": they know no leader. */
   readonly wasDenied: boolean;
+  /** See `Stalls.blockedMsSince`. */
+  readonly blockedMs?: number;
   readonly submittedAt: Millis;
   readonly now: Millis;
 };
 
 export function timeoutReason(observed: Observations): Rejection {
-  const { nodes, stage, submittedAt, now } = observed;
+  const { nodes, stage, submittedAt, now, blockedMs = 0 } = observed;
+  const haveAllRefused = nodes.every(({ refusedAt }) => refusedAt >= submittedAt);
+  if (blockedMs > 0 && !haveAllRefused)
+    return { kind: "no-answer", stage, leader: null, blockedMs };
   if (nodes.every((node) => node.lastResponseAt < submittedAt) && !wasTooShort(observed))
     return { kind: "unreachable" };
   if (observed.wasDenied) return { kind: "no-leader" };

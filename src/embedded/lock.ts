@@ -17,17 +17,28 @@ import {
   acquireSocketLock,
   type FileLock,
   isOnSharedFileSystem,
+  type LockOptions,
 } from "../platform/locks/socket-lock.ts";
 import { withOpenErrors } from "../storage/errors.ts";
 import { detectFormat, filesOf, hasRaisedLevel, nodesInFolder } from "../upgrade/detect-format.ts";
+import { findHolder, isThisProcess, type Place } from "./sharing/greeting.ts";
+
+/** A process of this machine has the folder. */
+export class FolderHeldError extends OperatorError {}
 
 /** Throws an OperatorError. */
-export async function lockEmbeddedJournal(folder: string, node: NodeId): Promise<FileLock> {
+export async function lockEmbeddedJournal(
+  folder: string,
+  node: NodeId,
+  onConnection?: LockOptions["onConnection"],
+): Promise<FileLock> {
   const name = socketLockName(node);
   let lock: FileLock | null = null;
   try {
     const isShared = isOnSharedFileSystem(folder);
-    const result = await acquireSocketLock(folder, name, { isShared });
+    const result = await acquireSocketLock(folder, name, { isShared, onConnection });
+    if (result.kind === "running")
+      throw new FolderHeldError(nodeLockedError(folder, node, result).details);
     if (result.kind !== "acquired") throw nodeLockedError(folder, node, result);
     lock = result;
     sealOrRefuse(folder, node);
@@ -36,6 +47,25 @@ export async function lockEmbeddedJournal(folder: string, node: NodeId): Promise
     lock?.release();
     throw error instanceof OperatorError ? error : cannotLockError(`${folder}/${name}`, error);
   }
+}
+
+/** A holder that does not answer within this time is named by its lock alone. */
+const helloMs = 2000;
+
+/** For a caller without `shared`. Another folder would split the data, so that is no advice for it. */
+export async function explainHeld(error: FolderHeldError, place: Place): Promise<OperatorError> {
+  const signal = AbortSignal.timeout(helloMs);
+  const holder = await findHolder(place, signal);
+  if (holder.kind === "unshared") return error;
+  const share = "pass `shared: true` to `open`: then all callers use the one node of the folder";
+  if (holder.kind !== "holder")
+    return new OperatorError({ ...error.details, suggestions: [share] });
+  holder.frames.close();
+  const reason = isThisProcess(holder)
+    ? "this process has opened it before, as happens when a module is reloaded or is in two bundles"
+    : `process ${holder.hello.pid} has it open, which is another one than this`;
+  const end = isThisProcess(holder) ? "dispose of the first client before" : "stop that process";
+  return new OperatorError({ ...error.details, reason, suggestions: [share, end] });
 }
 
 function sealOrRefuse(folder: string, node: NodeId): void {

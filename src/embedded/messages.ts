@@ -1,10 +1,21 @@
 /** What the application's thread and the thread of its node tell each other. */
 import type { OperatorErrorDetails } from "../base/error.ts";
+import type { NodeId } from "../base/ids.ts";
 import type { NodeAddress } from "../client/nodes.ts";
 import type { Settings } from "./options.ts";
+import type { NetworkSettings } from "./sharing/network-settings.ts";
 
 /** The work of a thread: the function that the application has called, and its options. */
-export type Task = { readonly call: "open" | "acceptCopiedData"; readonly settings: Settings };
+export type Task = {
+  readonly call: "open" | "acceptCopiedData";
+  readonly settings: Settings;
+  /** A folder that is held is no error. */
+  readonly isShared?: boolean;
+  /** The target of the application's backup. */
+  readonly backup?: string | null;
+  /** At a take-over: the cluster whose journal the folder must still have. */
+  readonly cluster?: number | null;
+};
 
 /** How a client reaches the node. */
 export type Access = {
@@ -15,8 +26,26 @@ export type Access = {
   readonly datagramBytesMax: number;
 };
 
+/** What the holder of a folder tells a guest (sharing/greeting.ts). It is JSON, and the two can be of different releases. */
+export type Welcome = {
+  readonly access: Access;
+  /** Its options for addresses and the secret. */
+  readonly settings: NetworkSettings;
+  readonly backup: string | null;
+};
+
+/** With `shared`: another caller runs the node. `access` follows from the options alone. */
+export type Held = {
+  readonly kind: "held";
+  readonly node: NodeId;
+  readonly access: Omit<Access, "cluster">;
+};
+
 /** What the thread answers to each call. */
-export type Results = { readonly open: Access; readonly acceptCopiedData: boolean };
+export type Results = {
+  readonly open: { readonly kind: "serving"; readonly access: Access } | Held;
+  readonly acceptCopiedData: boolean;
+};
 
 /** An error as data, because a copy for another thread would lose its class and its fields. */
 export type Failure =

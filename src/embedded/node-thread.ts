@@ -1,16 +1,23 @@
 /** The application's side of the thread in which its node runs (worker.ts). A failure of the node ends only that thread. */
 import type { Worker } from "node:worker_threads";
 import { startWorker } from "#start-worker";
-import { unreachable } from "../base/assert.ts";
-import { AbortError, BoatError } from "../index.ts";
+import { AbortError, type BoatError } from "../index.ts";
 import { deferred } from "../platform/deferred.ts";
 import { toBoatError, withOptionNames } from "./errors.ts";
 import { describeFailure } from "./failure.ts";
 import type { Failure, FromNode, Results, Task, ToNode } from "./messages.ts";
 import type { LogEntry, OpenOptions } from "./options.ts";
-import { ClientNetwork } from "./thread-network.ts";
+import type { ClientNetwork } from "./thread-network.ts";
 
-type Listeners = Pick<OpenOptions, "log" | "onFailure" | "signal">;
+export type Listeners = Pick<OpenOptions, "log" | "signal">;
+
+/** The node of a client: its own thread, or that of the folder's holder (sharing/shared-node.ts). */
+export type RunningNode = {
+  /** Resolves with the cause if the node fails after it was ready. The folder is free by then. */
+  readonly failed: Promise<BoatError>;
+  /** After `lastWork`, a leader hands over its leadership. Resolves when both have ended, and never rejects. */
+  readonly stop: (lastWork?: Promise<void>) => Promise<void>;
+};
 
 /** `close` does not wait for the node. So `open` waits for the thread that still has its folder. */
 const stoppingThreads = new Map<string, Promise<void>>();
@@ -19,8 +26,8 @@ export function printProblems({ level, message }: LogEntry): void {
   if (level !== "info") process.emitWarning(message, "RustyBoatWarning");
 }
 
-export class NodeThread {
-  readonly network = new ClientNetwork((message, transfer) => this.#post(message, transfer));
+export class NodeThread implements RunningNode {
+  readonly #network: ClientNetwork | null;
   readonly #worker: Worker;
   readonly #folder: string;
   readonly #listeners: Listeners;
@@ -31,26 +38,29 @@ export class NodeThread {
   /** undefined: the thread has not said why it ends. */
   #failure: Failure | null | undefined;
 
-  private constructor(task: Task, listeners: Listeners) {
+  private constructor(task: Task, listeners: Listeners, network: ClientNetwork | null) {
+    this.#network = network;
     this.#folder = task.settings.data;
     this.#listeners = listeners;
     // Without the application's flags, which can load its instrumentation, or change how the program is read.
-    const { NODE_OPTIONS: _, ...env } = process.env;
+    // With the second variable, which `node --watch` sets, the runtime sends messages of its own from each thread.
+    const { NODE_OPTIONS: _, WATCH_REPORT_DEPENDENCIES: __, ...env } = process.env;
     this.#worker = startWorker({ workerData: task, execArgv: [], env, name: "rusty-boat" });
     this.#worker.on("message", (message: FromNode) => this.#onMessage(message));
     this.#worker.on("error", (error) => this.#end(describeFailure(error)));
     this.#worker.on("exit", () => this.#onExit());
   }
 
-  /** Resolves when the node serves. Otherwise it rejects with a BoatError, after the thread has ended. */
+  /** Resolves when the node serves, and is linked to `network`. Otherwise it rejects with a BoatError, after the thread has ended. */
   static async start<Call extends Task["call"]>(
     task: Task & { readonly call: Call },
     listeners: Listeners,
+    network: ClientNetwork | null = null,
   ): Promise<{ readonly thread: NodeThread; readonly result: Results[Call] }> {
     const { signal } = listeners;
     await stoppingThreads.get(task.settings.data);
     throwIfAborted(signal);
-    const thread = NodeThread.#create(task, listeners);
+    const thread = NodeThread.#create(task, listeners, network);
     const stop = (): void => void thread.stop();
     signal?.addEventListener("abort", stop);
     try {
@@ -62,20 +72,18 @@ export class NodeThread {
     }
   }
 
-  static #create(task: Task, listeners: Listeners): NodeThread {
+  static #create(task: Task, listeners: Listeners, network: ClientNetwork | null): NodeThread {
     try {
-      return new NodeThread(task, listeners);
+      return new NodeThread(task, listeners, network);
     } catch (error) {
       throw toBoatError(describeFailure(error), task.settings.data);
     }
   }
 
-  /** Resolves if the node fails after it was ready. */
   get failed(): Promise<BoatError> {
     return this.#failed.promise;
   }
 
-  /** After `lastWork`, a leader hands over its leadership. Resolves when both have ended, and never rejects. */
   async stop(lastWork?: Promise<void>): Promise<void> {
     const { promise } = this.#exited;
     if (this.#failure === undefined) stoppingThreads.set(this.#folder, promise);
@@ -88,19 +96,21 @@ export class NodeThread {
     if (this.#failure === undefined) this.#worker.postMessage(message, transfer);
   }
 
-  #onMessage(message: FromNode): void {
-    switch (message.kind) {
+  /** Other messages are from the runtime, or from a tool that it has loaded into the thread. */
+  #onMessage(message: FromNode | null): void {
+    switch (message?.kind) {
       case "datagrams":
-        return this.network.receive(message);
+        return this.#network?.receive(new Uint8Array(message.buffer));
       case "log":
         return this.#log({ level: message.level, message: withOptionNames(message.message) });
       case "ready":
         this.#isReady = true;
+        this.#network?.link(({ buffer }) => this.#post({ kind: "datagrams", buffer }, [buffer]));
         return this.#ready.resolve(message.result);
       case "stopped":
         return this.#end(message.failure);
       default:
-        return unreachable(message);
+        return;
     }
   }
 
@@ -119,15 +129,7 @@ export class NodeThread {
     this.#exited.resolve();
     const cause = toBoatError(this.#failure ?? unexplained, this.#folder);
     if (!this.#isReady) return this.#ready.reject(cause);
-    if (this.#failure === null) return;
-    const message = `the embedded node has failed: ${cause.message}`;
-    const error = new BoatError(message, { code: "node-failed", applied: "no", cause });
-    this.#failed.resolve(error);
-    // In a later turn, when the client is closed, and where an exception is the application's own.
-    setImmediate(() => {
-      this.#log({ level: "error", message });
-      this.#listeners.onFailure?.(error);
-    });
+    if (this.#failure !== null) this.#failed.resolve(cause);
   }
 
   #log(entry: LogEntry): void {

@@ -13,6 +13,11 @@ export type LogEntry = { readonly level: "info" | "warn" | "error"; readonly mes
 export type OpenOptions = {
   /** The folder of the node's files, on a disk that persists. It is created if it does not exist. */
   readonly data: string;
+  /**
+   * The folder may be open already, in this process or in another one. Then the client uses that node, and runs it when its
+   * process ends or closes it. Default: `open` fails with `folder-locked`.
+   */
+  readonly shared?: boolean;
   /** From 1 to 65535, and another one for each member. Required with `peers` or `join`. Default: that of the node in the folder, or 1. */
   readonly id?: number;
   /** All initial members, this one too, and the same on each of them: `1=a:7101,2=b:7101,3=c:7101`. */
@@ -77,6 +82,7 @@ const ownRules = {
     "a number of at least 1000",
     (value: unknown) => typeof value === "number" && value >= 1000,
   ],
+  shared: ["true or false", (value: unknown) => typeof value === "boolean"],
   restoreIfEmpty: ["a boolean", (value: unknown) => typeof value === "boolean"],
 } as const;
 
@@ -108,6 +114,10 @@ export function toSettings(options: OpenOptions, call: string): Settings {
     ...(secretFile === undefined ? {} : { secretFile: resolve(secretFile) }),
   };
 }
+
+/** @internal The application may change its working directory. */
+export const resolveLocation = (backup: string): string =>
+  backup.startsWith("s3://") ? backup : resolve(backup);
 
 /** A function cannot be sent to a thread. null takes the place of such a value, and no option accepts null. */
 function toCopyable(value: unknown): unknown {

@@ -1,56 +1,51 @@
 /**
- * Carries the datagrams between a node without a port and the clients of its application, as messages between their threads. Both
- * sides run their usual code on it, with channels and retries. The node sees each client as a port of the loopback address.
+ * Carries the datagrams between a node without a port and its clients. A *link* takes batches of them: as messages between two
+ * threads (node-thread.ts), or through the folder's socket (sharing/). Both sides run their usual code on it, with channels, sessions
+ * and retries. So when another process takes over the node, the clients only get another link.
  *
- * A message has the datagrams of one `send`, each as: port of the client (u16), length (u32), bytes.
+ * A batch has the datagrams of one `send`, each as: port of the client (u16), length (u32), bytes.
  */
 import { type Address, formatAddress } from "../base/address.ts";
 import { readU16, readU32, writeU16, writeU32 } from "../base/little-endian.ts";
 import type { Network, OnDatagram, OutgoingDatagram } from "../base/network.ts";
 import type { SocketEvents, UdpSocket } from "../platform/udp-socket.ts";
-import type { Datagrams } from "./messages.ts";
 
-type Post = (message: Datagrams, transfer: ArrayBuffer[]) => void;
+/** The batch fills its buffer, which the link may keep or transfer. */
+export type SendBatch = (batch: Uint8Array<ArrayBuffer>) => void;
 
 const headerBytes = 6;
 const portMax = 65_535;
 
-function postAll(
-  post: Post,
+function toBatch(
   datagrams: readonly OutgoingDatagram[],
   portOf: (to: Address) => number,
-): void {
-  if (datagrams.length === 0) return;
+): Uint8Array<ArrayBuffer> {
   const size = datagrams.reduce((sum, { bytes }) => sum + headerBytes + bytes.length, 0);
-  const buffer = new ArrayBuffer(size);
-  const all = new Uint8Array(buffer);
+  const batch = new Uint8Array(size);
   let at = 0;
   for (const { to, bytes } of datagrams) {
-    writeU16(all, at, portOf(to));
-    writeU32(all, at + 2, bytes.length);
-    all.set(bytes, at + headerBytes);
+    writeU16(batch, at, portOf(to));
+    writeU32(batch, at + 2, bytes.length);
+    batch.set(bytes, at + headerBytes);
     at += headerBytes + bytes.length;
   }
-  post({ kind: "datagrams", buffer }, [buffer]);
+  return batch;
 }
 
-function forEachIn({ buffer }: Datagrams, use: (port: number, bytes: Uint8Array) => void): void {
-  const all = new Uint8Array(buffer);
-  for (let at = 0; at < all.length; ) {
-    const end = at + headerBytes + readU32(all, at + 2);
-    use(readU16(all, at), all.subarray(at + headerBytes, end));
+function forEachIn(batch: Uint8Array, use: (port: number, bytes: Uint8Array) => void): void {
+  for (let at = 0; at + headerBytes <= batch.length; ) {
+    const end = at + headerBytes + readU32(batch, at + 2);
+    use(readU16(batch, at), batch.subarray(at + headerBytes, end));
     at = end;
   }
 }
 
-/** The side of the node. */
+/** The side of the node. It sees each link as a loopback address, and each client as a port of that address. */
 export class NodeNetwork {
-  readonly #post: Post;
+  /** By host. */
+  readonly #links = new Map<string, SendBatch>();
+  #lastLink = 0;
   #onDatagram: OnDatagram | null = null;
-
-  constructor(post: Post) {
-    this.#post = post;
-  }
 
   readonly openSocket = async (address: Address, events: SocketEvents): Promise<UdpSocket> => {
     this.#onDatagram = events.onDatagram;
@@ -58,27 +53,55 @@ export class NodeNetwork {
       address,
       receiveBuffer: { kind: "default", reason: "the node has no port" },
       refused: () => 0,
-      send: (datagrams) => postAll(this.#post, datagrams, ({ port }) => port),
+      send: (datagrams) => this.#send(datagrams),
       close: () => {
         this.#onDatagram = null;
       },
     };
   };
 
-  receive(message: Datagrams): void {
-    forEachIn(message, (port, bytes) => this.#onDatagram?.({ host: "127.0.0.1", port }, bytes));
+  addLink(send: SendBatch): {
+    readonly receive: (batch: Uint8Array) => void;
+    readonly close: () => void;
+  } {
+    const host = this.#freeHost();
+    this.#links.set(host, send);
+    return {
+      receive: (batch) =>
+        forEachIn(batch, (port, bytes) => this.#onDatagram?.({ host, port }, bytes)),
+      close: () => void this.#links.delete(host),
+    };
+  }
+
+  #freeHost(): string {
+    for (;;) {
+      const number = ++this.#lastLink % 2 ** 24;
+      const host = `127.${number >> 16}.${(number >> 8) & 255}.${number & 255}`;
+      if (!this.#links.has(host)) return host;
+    }
+  }
+
+  #send(datagrams: readonly OutgoingDatagram[]): void {
+    const byHost = new Map<string, OutgoingDatagram[]>();
+    for (const datagram of datagrams) {
+      const { host } = datagram.to;
+      if (byHost.get(host)?.push(datagram) === undefined) byHost.set(host, [datagram]);
+    }
+    for (const [host, some] of byHost) this.#links.get(host)?.(toBatch(some, ({ port }) => port));
   }
 }
 
-/** The side of the application. The node answers at every address, because its log can have one from a time when it had a port. */
+/** The side of the clients. The node answers at every address, because its log can have one from a time when it had a port. */
 export class ClientNetwork {
-  readonly #post: Post;
+  #send: SendBatch | null = null;
   /** Each socket has a port for each address that it has sent to. */
   readonly #receivers = new Map<number, (bytes: Uint8Array) => void>();
+  readonly #sockets = new Set<SocketEvents>();
   #lastPort = 0;
 
-  constructor(post: Post) {
-    this.#post = post;
+  /** Sets the link to the node. While there is none, datagrams are lost. */
+  link(send: SendBatch | null): void {
+    this.#send = send;
   }
 
   readonly openSocket = async (address: Address, events: SocketEvents): Promise<Network> => {
@@ -89,17 +112,25 @@ export class ClientNetwork {
       ports.set(name, port);
       return port;
     };
+    this.#sockets.add(events);
     return {
       address,
-      send: (datagrams) => postAll(this.#post, datagrams, portOf),
+      send: (datagrams) => {
+        if (datagrams.length > 0) this.#send?.(toBatch(datagrams, portOf));
+      },
       close: () => {
+        this.#sockets.delete(events);
         for (const port of ports.values()) this.#receivers.delete(port);
       },
     };
   };
 
-  receive(message: Datagrams): void {
-    forEachIn(message, (port, bytes) => this.#receivers.get(port)?.(bytes));
+  readonly receive = (batch: Uint8Array): void =>
+    forEachIn(batch, (port, bytes) => this.#receivers.get(port)?.(bytes));
+
+  /** Tells the clients that no node runs, as the kernel does for a closed port. */
+  reportRefusal(): void {
+    for (const events of this.#sockets) events.onConnectionRefused?.();
   }
 
   /** If all ports are in use, it returns 0, whose answers are lost. */

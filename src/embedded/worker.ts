@@ -6,16 +6,20 @@ import { must } from "../base/assert.ts";
 import { exitCodes, OperatorError } from "../base/error.ts";
 import type { NodeId } from "../base/ids.ts";
 import type { NodeConfig } from "../node/config.ts";
+import { folderLostError } from "../node/folder-lost.ts";
 import type { Logger } from "../node/logger.ts";
 import { startNode } from "../node/start-node.ts";
-import { FileDisk } from "../platform/disk.ts";
+import { FileDisk, listFolder } from "../platform/disk.ts";
 import { freeStartupMemory } from "../platform/garbage-collector.ts";
 import { thisMachine } from "../platform/secure-socket.ts";
 import { acceptCopy } from "../storage/copy-detection.ts";
+import { nodesInFolder } from "../upgrade/detect-format.ts";
 import { toNodeConfig } from "./config.ts";
 import { describeFailure } from "./failure.ts";
-import { lockEmbeddedJournal } from "./lock.ts";
+import { explainHeld, FolderHeldError, lockEmbeddedJournal } from "./lock.ts";
 import type { Access, FromNode, Task, ToNode } from "./messages.ts";
+import { Guests } from "./sharing/guests.ts";
+import { networkSettings } from "./sharing/network-settings.ts";
 import { NodeNetwork } from "./thread-network.ts";
 
 const application = must(parentPort, "this is a worker thread");
@@ -29,16 +33,38 @@ const log: Logger = {
   warn: (message) => post({ kind: "log", level: "warn", message }),
 };
 
-async function serve(config: NodeConfig): Promise<void> {
+async function serve(config: NodeConfig, task: Task): Promise<void> {
+  const place = { folder: config.dataFolder, node: config.id };
+  const network = new NodeNetwork();
+  const guests = new Guests(place, network);
+  try {
+    await runNode(config, task, { network, guests });
+  } catch (error) {
+    if (!(error instanceof FolderHeldError)) throw error;
+    if (task.isShared !== true) throw await explainHeld(error, place);
+    post({ kind: "ready", result: { kind: "held", node: config.id, access: accessTo(config) } });
+  } finally {
+    guests.close();
+  }
+}
+
+async function runNode(
+  config: NodeConfig,
+  { settings, backup = null, cluster: expected = null }: Task,
+  { network, guests }: { readonly network: NodeNetwork; readonly guests: Guests },
+): Promise<void> {
   const hasPort = config.listen.port !== 0;
-  const network = new NodeNetwork(post);
+  // A take-over must not begin an empty store in the place of the one that its clients know.
+  if (expected !== null && !nodesInFolder(listFolder(config.dataFolder)).includes(config.id))
+    throw folderLostError(config.dataFolder);
   const node = startNode(config, log, {
     machine: hasPort ? thisMachine : { ...thisMachine, openSocket: network.openSocket },
     ownsThreadPool: false,
-    lockJournal: ({ dataFolder, id }) => lockEmbeddedJournal(dataFolder, id),
+    lockJournal: ({ dataFolder, id }) => lockEmbeddedJournal(dataFolder, id, guests.accept),
   });
+  const link = network.addLink(({ buffer }) => post({ kind: "datagrams", buffer }, [buffer]));
   application.on("message", (message: ToNode) => {
-    if (message.kind === "datagrams") network.receive(message);
+    if (message.kind === "datagrams") link.receive(new Uint8Array(message.buffer));
     else node.stop().catch(() => undefined);
   });
   const admission = await Promise.race([node.admitted, node.stopped]);
@@ -51,7 +77,9 @@ async function serve(config: NodeConfig): Promise<void> {
     await node.stop({ transfersLeadership: false });
     throw portNeededError(config.id, members);
   }
-  post({ kind: "ready", result: { ...accessTo(config), cluster } });
+  const access = { ...accessTo(config), cluster };
+  post({ kind: "ready", result: { kind: "serving", access } });
+  guests.admit({ access, settings: networkSettings(settings), backup });
   freeStartupMemory();
   await node.stopped;
 }
@@ -94,9 +122,9 @@ async function acceptCopiedJournal({ dataFolder, id }: NodeConfig): Promise<void
   }
 }
 
-async function run({ call, settings }: Task): Promise<void> {
-  const config = toNodeConfig(settings, call);
-  return call === "open" ? serve(config) : acceptCopiedJournal(config);
+async function run(task: Task): Promise<void> {
+  const config = toNodeConfig(task.settings, task.call);
+  return task.call === "open" ? serve(config, task) : acceptCopiedJournal(config);
 }
 
 run(workerData as Task).then(

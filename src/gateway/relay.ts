@@ -10,10 +10,10 @@
  */
 import type { Server, ServerWebSocket, WebSocketHandler } from "bun";
 import { type Address, formatAddress } from "../base/address.ts";
+import type { Network } from "../base/network.ts";
 import type { NodeAddress } from "../client/nodes.ts";
-import { localAddressFor } from "../connection/client.ts";
+import { type ClientMachine, localAddressFor, realMachine } from "../connection/client.ts";
 import { resolveAddress } from "../platform/resolve-host.ts";
-import { openUdpSocket, type UdpSocket } from "../platform/udp-socket.ts";
 import { decodeFrame, encodeFrame, type Greeting } from "../platform/websocket-network.ts";
 import { stopTiming } from "./stop-timing.ts";
 
@@ -30,7 +30,7 @@ const limits = {
 
 /** Each client has its own socket, because the nodes distinguish clients by their addresses. */
 export type RelayedClient = {
-  readonly udp: UdpSocket;
+  readonly udp: Network;
   /** For the numeric address of a node, the name that the client used last. The client expects responses from that name. */
   readonly names: Map<string, string>;
   webSocket: ServerWebSocket<RelayedClient> | null;
@@ -39,6 +39,8 @@ export type RelayedClient = {
 type RelayOptions = {
   readonly nodes: readonly NodeAddress[];
   readonly datagramBytesMax: number;
+  /** Default: UDP. */
+  readonly openSocket?: ClientMachine["openSocket"];
   /** Asks the cluster for its members. */
   readonly findMembers: () => Promise<readonly NodeAddress[]>;
 };
@@ -53,7 +55,11 @@ export class Relay {
 
   constructor(options: RelayOptions) {
     this.#options = options;
-    for (const { address } of options.nodes) this.#addresses.set(formatAddress(address), address);
+    for (const node of options.nodes) {
+      // Clients accept no port 0. An embedded node without a port answers at every address.
+      const address = { ...node.address, port: node.address.port || 1 };
+      this.#addresses.set(formatAddress(address), address);
+    }
   }
 
   /** `address` is the name of a member, or the numeric address that this name has now. */
@@ -70,7 +76,8 @@ export class Relay {
     this.#refreshedAt = performance.now();
     for (const { address } of await this.#options.findMembers()) {
       const numeric = await resolveAddress(address);
-      if (numeric !== null) this.#addresses.set(formatAddress(address), numeric);
+      if (numeric !== null && numeric.port !== 0)
+        this.#addresses.set(formatAddress(address), numeric);
     }
   }
 
@@ -81,7 +88,8 @@ export class Relay {
     await this.#refreshMembers();
     const client: { webSocket: RelayedClient["webSocket"] } = { webSocket: null };
     const names = new Map<string, string>();
-    const udp = await openUdpSocket(localAddressFor(this.#options), {
+    const { openSocket = realMachine.openSocket } = this.#options;
+    const udp = await openSocket(localAddressFor(this.#options), {
       onDatagram: (from, bytes) => {
         const name = names.get(formatAddress(from));
         if (name !== undefined) client.webSocket?.send(encodeFrame(name, bytes));

@@ -26,7 +26,7 @@ import { errorMessage, OperatorError } from "../base/error.ts";
 import { type FeedMessage, statusOf } from "../client/cluster-activity.ts";
 import { diagnoseCluster } from "../client/diagnosis.ts";
 import type { NodeAddress } from "../client/nodes.ts";
-import { Client } from "../connection/client.ts";
+import { Client, type ClientMachine, realMachine } from "../connection/client.ts";
 import { ClusterObserver } from "../connection/cluster-observer.ts";
 import { Connection } from "../connection/connection.ts";
 import { Members } from "../connection/members.ts";
@@ -71,6 +71,8 @@ export type GatewayOptions = {
   readonly path: string;
   readonly token: string | null;
   readonly datagramBytesMax: number;
+  /** The way to the nodes. Default: UDP. */
+  readonly machine?: ClientMachine | undefined;
   /** Executes an action of the operator. Throws an OperatorError if it is not possible. */
   readonly control: (action: ControlAction, members: readonly NodeAddress[]) => Promise<void>;
   /** Whether `control` can start and stop nodes. */
@@ -119,8 +121,10 @@ export class Gateway {
       followsMembers: ownNode === null,
       wantsEvents: false,
     });
+    const { machine = realMachine } = options;
     this.#relay = new Relay({
       nodes,
+      openSocket: machine.openSocket,
       datagramBytesMax: options.datagramBytesMax,
       findMembers: async () => (await this.#connection).members.refresh(),
     });
@@ -130,9 +134,14 @@ export class Gateway {
     const { clusterId: cluster, keys, datagramBytesMax } = options;
     // With `namedNodes`, the client resolves the host names of the members that it learns.
     const namedNodes = nodes.map(({ address }) => address);
-    this.#connection = Client.open({ nodes, namedNodes, cluster, keys, datagramBytesMax }).then(
-      (client) => ({ cluster: new Connection(client), members: new Members(client) }),
-    );
+    this.#connection = Client.open({
+      nodes,
+      namedNodes,
+      cluster,
+      keys,
+      datagramBytesMax,
+      machine,
+    }).then((client) => ({ cluster: new Connection(client), members: new Members(client) }));
   }
 
   #listen(port: number, tls: Certificates | null): Server<RelayedClient> {
@@ -209,8 +218,15 @@ export class Gateway {
     nodes: readonly NodeAddress[],
     how: { followsMembers: boolean; wantsEvents: boolean; onMessage?: (m: FeedMessage) => void },
   ): ClusterObserver {
-    const { clusterId, keys } = this.#options;
-    return new ClusterObserver({ nodes, clusterId, keys, timeoutMs: limits.responseMs, ...how });
+    const { clusterId, keys, machine = realMachine } = this.#options;
+    return new ClusterObserver({
+      nodes,
+      clusterId,
+      keys,
+      machine,
+      timeoutMs: limits.responseMs,
+      ...how,
+    });
   }
 
   async #respond(request: Request, server: Server<RelayedClient>): Promise<Response | undefined> {

@@ -19,6 +19,8 @@ export type EmbeddedNode = {
   readonly openSocket: ClientMachine["openSocket"] | null;
   /** Resolves if the node fails. */
   readonly failed: Promise<BoatError>;
+  /** False while another opener of the folder makes the backup. */
+  readonly makesBackup: () => boolean;
   /** Only with the option `backup`. */
   readonly backupStatus?: (() => Promise<BackupStatus>) | undefined;
   /** Resolves when the node has stopped. */

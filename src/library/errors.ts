@@ -89,6 +89,20 @@ export class LockLostError extends BoatError {
   override readonly name = "LockLostError";
 }
 
+// Bundlers make copies of the library, and a client of one copy can be used in another. So `instanceof` goes by a mark that all copies know.
+const classes = { BoatError, ConditionFailedError, TimeoutError, AbortError, LockLostError };
+for (const [name, errorClass] of Object.entries(classes)) {
+  const mark = Symbol.for(`rusty-boat.${name}`);
+  Object.defineProperty(errorClass.prototype, mark, { value: true });
+  Object.defineProperty(errorClass, Symbol.hasInstance, {
+    value(this: unknown, value: unknown): boolean {
+      // A subclass of the application inherits this function.
+      if (this !== errorClass) return Function.prototype[Symbol.hasInstance].call(this, value);
+      return typeof value === "object" && value !== null && mark in value;
+    },
+  });
+}
+
 /** @internal `closed` is the signal of the client. If its embedded node has failed, that is the reason of the signal. */
 export function closedError(closed?: AbortSignal, applied: Applied = "no"): BoatError {
   if (!(closed?.reason instanceof BoatError))

@@ -38,6 +38,7 @@ import { nodesInFolder } from "../upgrade/detect-format.ts";
 import { slowLogBytes } from "./budgets.ts";
 import { type CapacityMonitor, startCapacityMonitor } from "./capacity-monitor.ts";
 import { derivedClusterId, electionMsMaxFor, type NodeConfig } from "./config.ts";
+import { findBuildOutput, guardFolder } from "./folder-guard.ts";
 import { discoverClusterId, type StartState, updateMembership } from "./join.ts";
 import type { BlockedLinks } from "./link-filter.ts";
 import { LinkFilter } from "./link-filter.ts";
@@ -121,6 +122,11 @@ export function startNode(config: NodeConfig, log: Logger, host: NodeHost): Node
 async function serveLocked(config: NodeConfig, log: Logger, control: NodeControl): Promise<void> {
   createDataFolder(config.dataFolder);
   const lock = await control.host.lockJournal(config, log);
+  const output = findBuildOutput(config.dataFolder);
+  if (output !== null)
+    log.warn(
+      `the data folder ${config.dataFolder} lies in ${output}, which the next build or installation deletes: pass a path outside of it as --data`,
+    );
   const closers: (() => void)[] = [];
   try {
     await serve(config, log, { control, defer: (close) => closers.unshift(close) });
@@ -204,6 +210,7 @@ async function serve(
     disk,
     send: (datagrams) => socket.send(datagrams),
     log: ({ code, text }) => (isWarning(code) ? log.warn(text) : log.info(text)),
+    beforeTurn: guardFolder(disk, config.id),
     onStopped: (error) => failed.reject(error),
   });
   defer(() => driver.stop());

@@ -49,6 +49,8 @@ export class FileDisk implements Disk {
   readonly folder: string;
   readonly #onSynced: (synced: SyncCompleted) => void;
   readonly #appendDescriptors = new Map<string, number>();
+  /** What the name of each of these files referred to when `isInPlace` first looked. An open file keeps its inode. */
+  readonly #inodes = new Map<string, { readonly dev: bigint; readonly ino: bigint }>();
   readonly #fsyncPolicy: FsyncPolicy;
   readonly #driveFlush: DriveFlush | null;
   /** Bytes appended to each file since its last sync. */
@@ -88,6 +90,20 @@ export class FileDisk implements Disk {
       statSync(this.#path(name), { bigint: true }),
     );
     return { inode: ino, birthTime: birthtimeNs };
+  }
+
+  /** Whether the name still refers to the file that `append` writes to. It keeps that file open. */
+  isInPlace(name: string): boolean {
+    try {
+      this.#descriptor(name);
+      const { dev, ino } = statSync(this.#path(name), { bigint: true });
+      const known = this.#inodes.get(name);
+      if (known === undefined) this.#inodes.set(name, { dev, ino });
+      return known === undefined || (known.dev === dev && known.ino === ino);
+    } catch (error) {
+      // Other errors say nothing about the file.
+      return codeOf(errorCode(error) ?? "") !== "missing";
+    }
   }
 
   read(name: string, offset: number, length: number): Uint8Array {
@@ -265,6 +281,7 @@ export class FileDisk implements Disk {
     const descriptor = this.#appendDescriptors.get(name);
     if (descriptor !== undefined) closeSync(descriptor);
     this.#appendDescriptors.delete(name);
+    this.#inodes.delete(name);
   }
 
   #closeDescriptors(): void {

@@ -20,6 +20,8 @@ type ReplicaDriverOptions = {
   readonly disk: Disk;
   readonly send: (datagrams: readonly DatagramToSend[]) => void;
   readonly log: (event: NodeEvent) => void;
+  /** If it throws, the replica stops without this turn. */
+  readonly beforeTurn?: (now: Millis, inputs: readonly ReplicaInput[]) => void;
   /**
    * Called once when the replica stops: with an OperatorError, or with an unexpected error thrown
    * by the replica. After that the driver sends nothing.
@@ -89,6 +91,7 @@ export class ReplicaDriver {
     const inputs = this.#inbox;
     this.#inbox = [];
     this.#inboxBytes = 0;
+    this.#options.beforeTurn?.(now, inputs);
     const effects = this.#options.replica.handle(now, inputs);
     this.#options.send(effects.datagrams);
     for (const event of effects.events) this.#options.log(event);

@@ -44,7 +44,7 @@ export const watchStatusCommand = command({
     let printed = "";
     await pollUntilSignal(args.every, async () => {
       // The supervisor changes cluster.json when members change.
-      const target = resolveTarget(args);
+      const target = await resolveTarget(args);
       const status = await queryCluster(target, args.timeout);
       const result = statusResult({ status, clusterId: target.clusterId, colors: output.colors });
       const text = formatResult(result, output.format);
@@ -76,11 +76,11 @@ export const targetedReplaceCommand = withTargetFlags(replaceCommand);
 const responseMs = 2000;
 
 async function checkIsLocalCluster(flags: TargetFlags): Promise<void> {
-  const local = resolveTarget({ data: flags.data });
+  const local = await resolveTarget({ data: flags.data });
   // The command reports that there is no supervisor.
   if (!local.isLocalCluster) return;
   // These commands ignore the variables that name another cluster.
-  const target = resolveTarget(flags, {});
+  const target = await resolveTarget(flags, {});
   const { clusterId } = local;
   if (target.clusterId === 0 || target.clusterId === clusterId) {
     const { nodes } = await queryCluster({ ...target, clusterId }, responseMs);

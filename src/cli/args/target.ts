@@ -1,15 +1,17 @@
 /** The flags that select a cluster, and the search for it (connection/cluster-search.ts) with the client's key. */
 
 import { resolve } from "node:path";
-import type { ClientMachine } from "../../connection/client.ts";
+import type { ClientMachine, ClientTarget } from "../../connection/client.ts";
 import {
   addressForms,
   type FoundCluster,
   findCluster,
   readVariable,
   relayedMachine,
+  resolveCluster,
 } from "../../connection/cluster-search.ts";
 import { readClusterFile } from "../../devcluster/cluster-file.ts";
+import { findFolderNode } from "../../embedded/sharing/folder-client.ts";
 import { findSecretFile, followSecretFile } from "../../platform/secret-file.ts";
 import { type RoleKeys, wellKnownKeys } from "../../protocol/encryption.ts";
 import { clusterId, option, parseValue, text } from "./flag-values.ts";
@@ -18,7 +20,7 @@ import { invalidValue } from "./usage-errors.ts";
 /** The values remain text, because suggested commands repeat them. */
 export const targetArgs = {
   nodes: option(
-    "Nodes to connect to, or ws:// URLs of their HTTP servers (default: from cluster.json, or 127.0.0.1:7101)",
+    "Nodes to connect to, or ws:// URLs of their HTTP servers (default: those of the data folder, or 127.0.0.1:7101)",
     text("host:port,…"),
   ),
   "cluster-id": option(
@@ -45,15 +47,15 @@ export type TargetFlags = { readonly data: string } & {
 
 export type Target = FoundCluster & {
   readonly keys: RoleKeys;
-  /** Only if the nodes are reached through gateways. */
+  /** Only if the nodes are reached through gateways, or through the socket of an embedded node's folder. */
   readonly machine?: ClientMachine;
 };
 
 /** RUSTY_BOAT_NODES is the variable of `--nodes`. Like it, RUSTY_BOAT_URL applies only to commands that have this flag. */
-export function resolveTarget(
+export async function resolveTarget(
   args: TargetFlags,
   variables: Readonly<Record<string, string | undefined>> = process.env,
-): Target {
+): Promise<Target> {
   const dataFolder = resolve(args.data);
   const file = readClusterFile(dataFolder);
   const { nodes, "cluster-id": id } = args;
@@ -80,7 +82,29 @@ export function resolveTarget(
         example: `${source}${source === "--nodes" ? " " : "="}127.0.0.1:7101`,
       }),
   });
-  const keys = found.secretFile === null ? wellKnownKeys : followSecretFile(found.secretFile);
-  if (found.gateways.length === 0) return { ...found, keys };
-  return { ...found, keys, machine: relayedMachine(found.gateways) };
+  const embedded = found.isDefaultAddress ? await findFolderNode(dataFolder) : null;
+  if (embedded === null) {
+    const target = { ...found, keys: keysIn(found.secretFile) };
+    return found.gateways.length === 0
+      ? target
+      : { ...target, machine: relayedMachine(found.gateways) };
+  }
+  const { machine } = embedded;
+  const secretFile = args["secret-file"] ?? embedded.secretFile;
+  return {
+    ...{ ...found, secretFile, keys: keysIn(secretFile), isDefaultAddress: false },
+    nodes: embedded.nodes.map((node) => ({ ...node, pid: null })),
+    clusterId: id === undefined ? embedded.cluster : found.clusterId,
+    source: `the application that has ${dataFolder} open`,
+    ...(machine === null ? {} : { machine }),
+  };
+}
+
+const keysIn = (secretFile: string | null): RoleKeys =>
+  secretFile === null ? wellKnownKeys : followSecretFile(secretFile);
+
+/** What a client needs to reach the nodes of this target. */
+export async function endpointOf(target: Target): Promise<ClientTarget> {
+  const endpoint = await resolveCluster(target);
+  return { ...endpoint, machine: endpoint.machine ?? target.machine };
 }

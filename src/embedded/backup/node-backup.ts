@@ -2,7 +2,6 @@
  * The backup of an embedded node, in the application's thread. In a cluster, the instance whose node leads follows the changes,
  * and each instance adds the last writes when it ends. Errors leave this module as data: the package has it apart, with its own classes.
  */
-import { resolve } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Backup, isClusterAway } from "../../backup/backup.ts";
 import { Destination, type DestinationOptions } from "../../backup/destination.ts";
@@ -53,11 +52,9 @@ export class NodeBackup {
   #ended: { readonly message: string; readonly at: number } | null = null;
 
   private constructor(node: OwnNode, settings: BackupSettings) {
-    const { location } = settings;
     this.#node = node;
     this.#settings = settings;
-    // The application may change its working directory.
-    this.#target = new BackupTarget(location.startsWith("s3://") ? location : resolve(location));
+    this.#target = new BackupTarget(settings.location);
   }
 
   static async start(node: EmbeddedNode, settings: BackupSettings): Promise<NodeBackup | Failure> {
@@ -109,7 +106,7 @@ export class NodeBackup {
     let wasLate = false;
     while (!signal.aborted) {
       const status = await this.#node.status();
-      if (status?.role === "leader") {
+      if (this.#node.isInCharge(status)) {
         const isPaused =
           this.#ended !== null && performance.now() < this.#ended.at + timing.restartMs;
         if (!isPaused && !signal.aborted) this.#run ??= this.#follow();

@@ -14,8 +14,10 @@ const statusMs = 1000;
 export class OwnNode {
   readonly client: Client;
   readonly #address: Address;
+  readonly #makesBackup: () => boolean;
 
-  private constructor(client: Client, address: Address) {
+  private constructor(client: Client, address: Address, { makesBackup }: EmbeddedNode) {
+    this.#makesBackup = makesBackup;
     this.client = client;
     this.#address = address;
   }
@@ -23,7 +25,11 @@ export class OwnNode {
   static async connect(node: EmbeddedNode): Promise<OwnNode> {
     const target = await targetOfEmbedded(node);
     const own = target.nodes.find(({ id }) => id === node.nodes[0]?.id);
-    return new OwnNode(await Client.open(target), must(own, "the node has an address").address);
+    return new OwnNode(
+      await Client.open(target),
+      must(own, "the node has an address").address,
+      node,
+    );
   }
 
   /** For work that ends with the reason of `signal`. */
@@ -40,6 +46,11 @@ export class OwnNode {
     });
     const throwIfAborted = (): void => signal.throwIfAborted();
     return { connection, nodes: client, throwIfAborted };
+  }
+
+  /** Whether it is this instance's turn to back up or to restore. */
+  isInCharge(status: NodeStatus | null): boolean {
+    return status?.role === "leader" && this.#makesBackup();
   }
 
   /** Returns null if the node does not respond. */

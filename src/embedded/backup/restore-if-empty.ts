@@ -66,7 +66,7 @@ export async function restoreIfEmpty(context: Context): Promise<void> {
     const now = performance.now();
     if (revision !== progress.revision || state.kind === "unknown")
       progress = { revision, at: now };
-    const isOwnTurn = status?.role === "leader" || now > progress.at + timing.takeOverMs;
+    const isOwnTurn = node.isInCharge(status) || now > progress.at + timing.takeOverMs;
     if (state.kind !== "unknown" && isOwnTurn) {
       if (await restore(context, state.kind === "marked" ? state.store : saved)) return;
       saved = undefined;

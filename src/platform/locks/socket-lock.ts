@@ -32,7 +32,7 @@ import {
   unlinkSync,
   writeFileSync,
 } from "node:fs";
-import { connect, createServer, type Server } from "node:net";
+import { connect, createServer, type Server, type Socket } from "node:net";
 import { join, resolve } from "node:path";
 import { errorCode } from "../../base/error.ts";
 import { isUnixSocketBound } from "../libc.ts";
@@ -54,7 +54,11 @@ export type LockOptions = {
   readonly isShared: boolean;
   /** This process holds the SQLite lock of the journal (file-lock.ts). */
   readonly hasDatabase?: boolean;
+  /** Gets the connections to the socket. Default: they are closed. */
+  readonly onConnection?: ((socket: Socket) => void) | undefined;
 };
+
+const holderName = /^(\d+)-(\w+)-\w+$/;
 
 /** Throws system errors, for example if the file system has no sockets. */
 export async function acquireSocketLock(
@@ -62,14 +66,14 @@ export async function acquireSocketLock(
   name: string,
   options: LockOptions,
 ): Promise<LockResult> {
-  if (process.platform === "win32") return acquirePipe(folder, name);
+  if (process.platform === "win32") return acquirePipe(folder, name, options);
   const socket = `${process.pid}-${bootId()}-${randomBytes(6).toString("hex")}`;
   const own = `${name}.${socket.slice(-12)}`;
   let server: Server | null = null;
   mkdirSync(join(folder, own), { mode: 0o700 });
   try {
     if (options.hasDatabase === true) writeFileSync(join(folder, own, socket), ownIdentity());
-    else server = await withShortPath(folder, join(own, socket), listen);
+    else server = await withShortPath(folder, join(own, socket), (path) => listen(path, options));
     while (!tryRename(join(folder, own), join(folder, name))) {
       const holder = await findHolder(folder, name, options);
       if (holder !== null) return holder;
@@ -91,7 +95,7 @@ export async function findHolder(
 ): Promise<LockHolder | null> {
   try {
     for (const socket of readdirSync(join(folder, name))) {
-      const [, pid, boot] = /^(\d+)-(\w+)-\w+$/.exec(socket) ?? [];
+      const [, pid, boot] = holderName.exec(socket) ?? [];
       // Any other file was left by a program such as a file manager.
       const path = join(folder, name, socket);
       if (pid !== undefined && lstatSync(path, { throwIfNoEntry: false })?.isFile() === true) {
@@ -112,6 +116,25 @@ export async function findHolder(
     if (errorCode(error) !== "ENOENT") throw error;
   }
   return null;
+}
+
+/** Connects to the holder of a lock. "no-socket": it has a plain file. Throws system errors, for example for another user. */
+export async function connectToHolder(
+  folder: string,
+  name: string,
+): Promise<Socket | "free" | "no-socket"> {
+  try {
+    if (process.platform === "win32") return await connectTo(pipeName(folder, name));
+    const socket = readdirSync(join(folder, name)).find((file) => holderName.test(file));
+    if (socket === undefined) return "free";
+    if (lstatSync(join(folder, name, socket)).isFile()) return "no-socket";
+    return await withShortPath(folder, join(name, socket), connectTo);
+  } catch (error) {
+    // A full queue counts as free too: only `acquireSocketLock` decides who holds the lock.
+    const codes = ["ENOENT", "ECONNREFUSED", "ECONNRESET", "EAGAIN", "EPIPE", "ETIMEDOUT"];
+    if (codes.includes(errorCode(error) ?? "")) return "free";
+    throw error;
+  }
 }
 
 /** Returns false if `to` is a folder that is not empty. */
@@ -138,9 +161,9 @@ function release(server: Server | null, folder: string, socket: string): void {
 /** Keeps the servers reachable: garbage collection could close them. */
 const servers = new Set<Server>();
 
-function listen(path: string): Promise<Server> {
+function listen(path: string, { onConnection }: LockOptions): Promise<Server> {
   return new Promise((onListening, onFailed) => {
-    const server = createServer((connection) => connection.destroy());
+    const server = createServer(onConnection ?? ((connection) => connection.destroy()));
     // Later errors, such as too many open files, do not end the lock.
     server.on("error", onFailed);
     server.on("close", () => servers.delete(server));
@@ -152,21 +175,25 @@ function listen(path: string): Promise<Server> {
   });
 }
 
-function isListening(path: string): Promise<boolean> {
-  return new Promise((onAnswer, onFailed) => {
-    const connection = connect({ path }, () => {
-      connection.destroy();
-      onAnswer(true);
-    });
-    connection.on("error", (error) => {
-      const code = errorCode(error);
-      // The queue of a suspended holder fills up. Bun reports that as a refusal.
-      if (code === "EAGAIN" || code === "ECONNRESET") onAnswer(true);
-      else if (code === "ECONNREFUSED") onAnswer(isUnixSocketBound(path) ?? false);
-      else if (code === "ENOENT" || code === "ENOTSOCK") onAnswer(false);
-      else onFailed(error);
-    });
+function connectTo(path: string): Promise<Socket> {
+  return new Promise((onConnected, onFailed) => {
+    const connection = connect({ path }, () => onConnected(connection));
+    connection.on("error", onFailed);
   });
+}
+
+async function isListening(path: string): Promise<boolean> {
+  try {
+    (await connectTo(path)).destroy();
+    return true;
+  } catch (error) {
+    const code = errorCode(error);
+    // The queue of a suspended holder fills up. Bun reports that as a refusal.
+    if (code === "EAGAIN" || code === "ECONNRESET") return true;
+    if (code === "ECONNREFUSED") return isUnixSocketBound(path) ?? false;
+    if (code === "ENOENT" || code === "ENOTSOCK") return false;
+    throw error;
+  }
 }
 
 /** The address of a socket has room for 103 bytes on macOS and 107 on Linux. Node.js silently cuts a longer one. */
@@ -209,11 +236,18 @@ export const isOnSharedFileSystem = (folder: string): boolean =>
   process.platform === "linux" &&
   Object.values(sharedFileSystems).includes(statfsSync(folder).type >>> 0);
 
-async function acquirePipe(folder: string, name: string): Promise<LockResult> {
+function pipeName(folder: string, name: string): string {
   const path = join(realpathSync.native(folder), name).toLowerCase();
-  const id = createHash("sha256").update(path).digest("hex");
+  return `\\\\.\\pipe\\rusty-boat-${createHash("sha256").update(path).digest("hex")}`;
+}
+
+async function acquirePipe(
+  folder: string,
+  name: string,
+  options: LockOptions,
+): Promise<LockResult> {
   try {
-    const server = await listen(`\\\\.\\pipe\\rusty-boat-${id}`);
+    const server = await listen(pipeName(folder, name), options);
     return { kind: "acquired", release: () => void server.close() };
   } catch (error) {
     if (errorCode(error) === "EADDRINUSE") return { kind: "running", pid: null };

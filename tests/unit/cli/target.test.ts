@@ -41,7 +41,7 @@ function setVariables(variables: Variables): void {
 async function nodesWith(variables: Variables): Promise<readonly string[]> {
   setVariables(variables);
   // The parser gives a flag the value of its variable.
-  const { nodes } = resolveTarget({ data, nodes: variables.NODES || undefined });
+  const { nodes } = await resolveTarget({ data, nodes: variables.NODES || undefined });
   return [format(nodes), format((await findTarget({})).target.nodes)];
 }
 
@@ -82,19 +82,22 @@ test.each([
   "127.0.0.1:70000",
 ])("both refuse %j, name the variable, and do not use the local cluster", async (list) => {
   setVariables({ URL: list });
-  expect(() => resolveTarget({ data, nodes: undefined })).toThrow("RUSTY_BOAT_URL");
+  await expect(resolveTarget({ data, nodes: undefined })).rejects.toThrow("RUSTY_BOAT_URL");
   const message = expect.stringContaining("RUSTY_BOAT_URL");
   await expect(findTarget({})).rejects.toMatchObject({ code: "invalid-address", message });
 });
 
-test("the command line accepts the URLs of gateways", () => {
-  const { gateways } = resolveTarget({ data, nodes: "wss://a.example, ws://b.example:7100/x?k=v" });
+test("the command line accepts the URLs of gateways", async () => {
+  const { gateways } = await resolveTarget({
+    data,
+    nodes: "wss://a.example, ws://b.example:7100/x?k=v",
+  });
   expect(gateways).toEqual(["wss://a.example", "ws://b.example:7100/x?k=v"]);
 });
 
-test("a command without --nodes is about the data folder, whatever the variables say", () => {
+test("a command without --nodes is about the data folder, whatever the variables say", async () => {
   setVariables({ URL: one, NODES: two });
-  expect(resolveTarget({ data }).isLocalCluster).toBe(true);
+  expect((await resolveTarget({ data })).isLocalCluster).toBe(true);
 });
 
 test("the library takes the cluster and its secret from RUSTY_BOAT_DATA, and obeys RUSTY_BOAT_CLUSTER_ID", async () => {

@@ -7,14 +7,19 @@
 import type { StorePin } from "../../../client/known-store.ts";
 import type { ReadConsistency, RequestId, RequestResult } from "../../../client/request.ts";
 import { Client, type ClientTarget } from "../../../connection/client.ts";
-import { resolveCluster } from "../../../connection/cluster-search.ts";
 import { Connection } from "../../../connection/connection.ts";
 import { Members } from "../../../connection/members.ts";
 import { queryStatus } from "../../../connection/node-client.ts";
 import { interruptibleBy } from "../../../platform/interruptible.ts";
 import type { Operation, Reply } from "../../../store/operations/command.ts";
 import { durationIn, option, requestIdType } from "../../args/flag-values.ts";
-import { resolveTarget, type Target, type TargetFlags, targetArgs } from "../../args/target.ts";
+import {
+  endpointOf,
+  resolveTarget,
+  type Target,
+  type TargetFlags,
+  targetArgs,
+} from "../../args/target.ts";
 import { usageError } from "../../args/usage-errors.ts";
 import type { CommandContext } from "../../command.ts";
 import { createInterruption, Interrupted, Signals } from "../../signals.ts";
@@ -135,8 +140,8 @@ export async function withConnection<T>(
 
 /** Opens a socket for the cluster. A signal ends all pending requests. */
 async function openConnection(flags: TargetFlags): Promise<CommandConnection> {
-  const target = resolveTarget(flags);
-  const endpoint = await resolveCluster(target);
+  const target = await resolveTarget(flags);
+  const endpoint = await endpointOf(target);
   const client = await Client.open(endpoint);
   // cluster.json names all members, so a short command need not ask for them.
   const members = new Members(client, { asksAtOnce: !target.isLocalCluster });
@@ -163,9 +168,9 @@ async function openConnection(flags: TargetFlags): Promise<CommandConnection> {
   };
 }
 
-/** The nodes of a server for other clients, which reaches them by UDP. */
+/** The nodes of a server for other clients, which reaches them by UDP or through their folder. */
 export function resolveEndpoint(target: Target): Promise<ClientTarget> {
-  if (target.gateways.length === 0) return resolveCluster(target);
+  if (target.gateways.length === 0) return endpointOf(target);
   throw usageError({
     code: "bad-value",
     message: `this command cannot use the URL in ${target.source}`,

@@ -58,7 +58,7 @@ const nodeActionCommand = (action: NodeAction, description: string, pastTense: s
   });
 
 async function findLeader(data: string): Promise<NodeId> {
-  const target = resolveTarget({ data });
+  const target = await resolveTarget({ data });
   const status = await queryCluster(target, statusTimeoutMs);
   throwWithoutQuorum(status, target);
   return must(status.leader, "a cluster with a quorum has a leader");

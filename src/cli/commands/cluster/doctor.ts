@@ -47,7 +47,7 @@ export const doctorCommand = command({
       "also check the files of a node that does not start",
   },
   async run({ args, context }) {
-    const target = resolveTarget(args);
+    const target = await resolveTarget(args);
     const observer = new ClusterObserver({ ...target, timeoutMs: args.timeout });
     const earlier = await observer.observe();
     if (earlier.some(({ activity }) => activity !== null)) await Bun.sleep(observedMs);

@@ -50,15 +50,16 @@ export const gatewayCommand = command({
   },
   examples: {
     "rusty-boat cluster gateway": "a page for the cluster on this machine",
+    "rusty-boat cluster gateway --data ./state": "for the embedded node of an application",
     "rusty-boat cluster gateway --http 0.0.0.0:443 --http-cert c.pem --http-key k.pem --nodes 10.0.0.1:7101":
       "for a cluster on other machines",
   },
   run: ({ args, context }) =>
     reportingFailure(async () => {
-      const target = resolveTarget(args);
+      const target = await resolveTarget(args);
       const { http: listen } = args;
       const tls = readHttpCertificate(args);
-      const { nodes, datagramBytesMax } = await resolveEndpoint(target);
+      const { nodes, datagramBytesMax, machine } = await resolveEndpoint(target);
       const token = readClusterFile(resolve(args.data))?.supervisor?.token ?? null;
       // The process of the server for etcd clients does not need this code.
       const { Gateway } = await import("../../../gateway/server.ts");
@@ -78,6 +79,7 @@ export const gatewayCommand = command({
             keys: target.keys,
             hasSecret: target.secretFile !== null,
             datagramBytesMax,
+            machine,
             control: (action, members) => executeControl(action, args.data, target, members),
             controlsProcesses: target.isLocalCluster,
           }),
@@ -107,7 +109,7 @@ export const etcdCommand = command({
     reportingFailure(async () => {
       const { etcd: listen = { host: "127.0.0.1", port: 2379 } } = args;
       const tls = readEtcdCertificates(args);
-      const target = resolveTarget(args);
+      const target = await resolveTarget(args);
       const endpoint = await resolveEndpoint(target);
       const observer = new ClusterObserver({
         ...target,
@@ -157,6 +159,7 @@ async function executeControl(
     nodes: () => members.map((node) => node.address),
     clusterId: target.clusterId,
     keys: target.keys,
+    machine: target.machine,
     timeoutMs: transferTimeoutMs,
   });
   if (result.kind === "done") return;

@@ -100,7 +100,7 @@ const listCommand = command({
   run: (call) =>
     withConnection(call, async (scope) => {
       const principals = await readPrincipals(sender(scope, "the list of named keys"));
-      const { nodes } = await queryCluster(resolveTarget(call.args), statusMs);
+      const { nodes } = await queryCluster(await resolveTarget(call.args), statusMs);
       const secrets = nodes.flatMap(({ status }) => status?.secrets ?? []);
       const keys = principals.flatMap(({ name, grants, key }) =>
         key === null ? [] : [{ name, grants, key, state: stateOf(key, secrets) }],
@@ -188,9 +188,9 @@ const reissueCommand = command({
     "(umask 077; rusty-boat cluster key reissue billing > billing.key)":
       "between the two steps of rotate-secret, or after it",
   },
-  run(call) {
+  async run(call) {
     const { name } = call.args;
-    const peerKeys = keysOf(...readPeerSecrets(secretFileOf(call.args))).of("peer");
+    const peerKeys = keysOf(...readPeerSecrets(await secretFileOf(call.args))).of("peer");
     return withConnection(call, async (scope) => {
       const send = sender(scope, `the new issue of the key "${name}"`);
       const id = (await readPrincipals(send)).find((one) => one.name === name)?.key?.id;

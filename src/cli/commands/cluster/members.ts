@@ -86,7 +86,7 @@ export const removeCommand = command({
     const { args } = call;
     const { node } = args;
     // After an interrupted `remove` or `replace`, the supervisor still runs a node that is not a member.
-    const { isLocalCluster, nodes } = resolveTarget(args);
+    const { isLocalCluster, nodes } = await resolveTarget(args);
     if (!isLocalCluster || !nodes.some(({ id }) => id === node)) await checkIsMember(args, node);
     await requestChange(call, { kind: "change", changes: [{ kind: "remove", id: node }] });
     await removeFromSupervisor(args, node);
@@ -245,7 +245,7 @@ async function pollStatusUntil(
   const { timeout: timeoutMs } = args;
   const deadline = performance.now() + timeoutMs;
   for (;;) {
-    const status = await queryCluster(resolveTarget(args), pollTiming.responseMs);
+    const status = await queryCluster(await resolveTarget(args), pollTiming.responseMs);
     if (await isDone(status)) return status;
     if (performance.now() > deadline) throw timeoutError(timeoutMs, null, advice);
     await Bun.sleep(pollTiming.intervalMs);
@@ -261,7 +261,7 @@ export async function requestChange(
   action: AdminAction,
 ): Promise<void> {
   const { timeout: timeoutMs } = args;
-  const target = resolveTarget(args);
+  const target = await resolveTarget(args);
   const { clusterId, keys } = target;
   // The change may remove the only node that was given.
   const { nodes } = await queryCluster(target, pollTiming.responseMs);
@@ -340,7 +340,7 @@ async function removeFromSupervisor(args: MemberFlags, node: NodeId): Promise<vo
   if (file === null || !file.nodes.some(({ id }) => id === node)) return;
   const state = await callControl(file.supervisor, { kind: "state" }, controlTimeoutMs);
   if (state === "not-running") return;
-  const target = resolveTarget(args);
+  const target = await resolveTarget(args);
   if (!target.isLocalCluster) {
     const supervised = { ...target, clusterId: file.clusterId };
     const { nodes } = await queryCluster(supervised, pollTiming.responseMs);

@@ -45,7 +45,7 @@ export const clientSecretCommand = command({
       "with this key, clients can read and watch",
   },
   async run({ args, context }) {
-    const secrets = readPeerSecrets(secretFileOf(args));
+    const secrets = readPeerSecrets(await secretFileOf(args));
     const lines = secrets
       .map(({ bytes }) => formatSecret(deriveSecret(bytes, args.role)))
       .join("\n");
@@ -66,7 +66,7 @@ export const rotateSecretCommand = command({
       "the command says when to copy the file to the other machines",
   },
   async run({ args, context }) {
-    const path = secretFileOf(args);
+    const path = await secretFileOf(args);
     const rotation = { args, path, context, deadline: performance.now() + args.timeout };
     let [newest, old] = readPeerSecrets(path) as readonly [Secret, Secret?];
     if (old === undefined && !(await isOldSecretAccepted(args, newest))) {
@@ -95,14 +95,14 @@ export const rotateSecretCommand = command({
 const printOutcome = (context: CommandContext, id: string, text: string): Promise<void> =>
   context.output.print({ text: () => text, json: () => ({ ok: true, secret: id, outcome: text }) });
 
-export const secretFileOf = (args: TargetFlags): string =>
-  resolveTarget(args).secretFile ?? secretPath(resolve(args.data));
+export const secretFileOf = async (args: TargetFlags): Promise<string> =>
+  (await resolveTarget(args)).secretFile ?? secretPath(resolve(args.data));
 
 const idOf = (secret: Secret): string => keysOf(secret).of("peer").map(formatKeyId).join();
 
 /** The command was interrupted after it had removed the old secret from the file. */
 async function isOldSecretAccepted(args: TargetFlags, newest: Secret): Promise<boolean> {
-  const { nodes } = await queryCluster(resolveTarget(args), pollTiming.responseMs);
+  const { nodes } = await queryCluster(await resolveTarget(args), pollTiming.responseMs);
   const accepted = nodes.flatMap(({ status }) => status?.secrets ?? []);
   return accepted.includes(idOf(newest)) && accepted.some((id) => id !== idOf(newest));
 }
@@ -129,7 +129,7 @@ async function waitForNodes(
 ): Promise<void> {
   let reported = "";
   for (;;) {
-    const target = resolveTarget(args);
+    const target = await resolveTarget(args);
     const { nodes } = await queryCluster(target, pollTiming.responseMs);
     // The nodes of `cluster up` share the file. A member that was started in another way can have its own copy.
     const sharesFile = (id: NodeId | null): boolean =>

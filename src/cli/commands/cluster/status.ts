@@ -41,7 +41,7 @@ export const statusCommand = command({
   },
   async run(call) {
     const { output } = call.context;
-    const target = resolveTarget(call.args);
+    const target = await resolveTarget(call.args);
     const { members, queryStatus } = clientOf(call);
     // cluster.json also has the process ids.
     const learned = target.isLocalCluster ? undefined : members?.();

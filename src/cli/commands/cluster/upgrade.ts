@@ -20,7 +20,7 @@ export const upgradeCommand = command({
       "after the last node has the new executable",
   },
   async run(call) {
-    const target = resolveTarget(call.args);
+    const target = await resolveTarget(call.args);
     const status = await queryCluster(target, responseMs);
     throwWithoutQuorum(status, target);
     const before = must(levelOf(status), "a leader is a member");

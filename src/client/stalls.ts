@@ -1,0 +1,31 @@
+/** The times in which a client could not work, because its process was busy or suspended. A timeout in them says nothing about the nodes. */
+import { type Millis, minTime, noDeadline } from "../base/ids.ts";
+
+const limits = { stallMsMin: 100, stallsMax: 64 } as const;
+
+export class Stalls {
+  /** From this time on, the client has work. */
+  #dueAt: Millis = noDeadline;
+  #recent: { readonly from: Millis; readonly to: Millis }[] = [];
+
+  expectTurnAt(time: Millis): void {
+    this.#dueAt = minTime(this.#dueAt, time);
+  }
+
+  onTurn(now: Millis): void {
+    this.#recent = this.#including(now);
+    this.#dueAt = noDeadline;
+  }
+
+  /** Returns how long the client was blocked since `start`, if that was most of the time; otherwise 0. */
+  blockedMsSince(start: Millis, now: Millis): number {
+    let ms = 0;
+    for (const { from, to } of this.#including(now)) ms += Math.max(0, to - Math.max(from, start));
+    return ms >= limits.stallMsMin && 2 * ms > now - start ? ms : 0;
+  }
+
+  #including(now: Millis): { readonly from: Millis; readonly to: Millis }[] {
+    if (now - this.#dueAt < limits.stallMsMin) return this.#recent;
+    return [...this.#recent, { from: this.#dueAt, to: now }].slice(-limits.stallsMax);
+  }
+}

@@ -1,0 +1,135 @@
+/**
+ * How a guest (another opener of a folder, or the command line) begins to use the node of the folder's holder. It connects to the
+ * socket that is the folder's lock (platform/locks/socket-lock.ts):
+ *
+ *    holder ──▶ hello     version, its process, a random number
+ *    holder ◀── enter
+ *    holder ──▶ welcome   when its node serves: how a client reaches it
+ *
+ * Then both send datagrams, unless the node has a port. The connection lasts as long as the node, so its end calls for a take-over.
+ *
+ * Only the owner of the node's files can enter the folder that has the socket. Other users can open a named pipe of Windows, or
+ * take its name. So there, both sides prove that they may write the folder: the guest creates a file that is named by the random
+ * number before `enter`, and the holder removes it before `welcome`.
+ */
+import { randomBytes } from "node:crypto";
+import { existsSync, rmSync, unlinkSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { exitCodes, OperatorError } from "../../base/error.ts";
+import type { NodeId } from "../../base/ids.ts";
+import { cannotLockError, socketLockName } from "../../platform/locks/journal-lock.ts";
+import { connectToHolder } from "../../platform/locks/socket-lock.ts";
+import { ownIdentity } from "../../platform/process-identity.ts";
+import type { Welcome } from "../messages.ts";
+import { Frames } from "./frames.ts";
+
+/** A release that changes the frames or the meaning of a field raises it. Fields can be added. */
+const version = 1;
+
+type Hello = {
+  readonly version: number;
+  readonly pid: number;
+  /** Processes in two containers can have the same pid. */
+  readonly identity: string;
+  readonly challenge: string;
+};
+
+export type Place = {
+  readonly folder: string;
+  readonly node: NodeId;
+  /** Whether both sides prove their rights by a file. Default: on Windows. */
+  readonly needsProof?: boolean;
+};
+
+const proofFile = ({ folder, node, needsProof }: Place, { challenge }: Hello): string | null =>
+  (needsProof ?? process.platform === "win32")
+    ? join(folder, `${socketLockName(node)}.${challenge}`)
+    : null;
+
+/** The holder's side. Resolves when the guest has entered; with false if it has left, or has no right to enter. */
+export async function receiveGuest(frames: Frames, place: Place): Promise<boolean> {
+  const challenge = randomBytes(16).toString("hex");
+  const hello: Hello = { version, pid: process.pid, identity: ownIdentity(), challenge };
+  frames.sendMessage(hello);
+  if ((await frames.nextMessage()) === null) return false;
+  const proof = proofFile(place, hello);
+  try {
+    if (proof !== null) unlinkSync(proof);
+    return true;
+  } catch {
+    return false;
+  }
+}
+
+export type Holder = {
+  readonly kind: "holder";
+  readonly frames: Frames;
+  readonly hello: Hello;
+};
+
+/** "unshared": the executable has the folder, or a release that accepts no guests. */
+type NoHolder = { readonly kind: "free" | "unshared" };
+
+/** A holder that accepts no guests closes each connection. One that ends does so once. */
+const attemptsMax = 3;
+
+/** Waits for the holder's `hello`, also while that process is suspended. After `signal`, the folder counts as free. */
+export async function findHolder(place: Place, signal: AbortSignal): Promise<Holder | NoHolder> {
+  const name = socketLockName(place.node);
+  for (let attempt = 0; attempt < attemptsMax; attempt++) {
+    const socket = await connectToHolder(place.folder, name).catch((error: unknown) => {
+      throw cannotLockError(join(place.folder, name), error);
+    });
+    if (typeof socket === "string") return { kind: socket === "free" ? "free" : "unshared" };
+    const frames = new Frames(socket);
+    const hello = await nextMessage(frames, signal);
+    if (isHello(hello)) return { kind: "holder", frames, hello };
+    frames.close();
+    if (signal.aborted) return { kind: "free" };
+  }
+  return { kind: "unshared" };
+}
+
+const isHello = (message: unknown): message is Hello =>
+  /^[0-9a-f]{32}$/.test(String(Object(message).challenge));
+
+export const isThisProcess = ({ hello }: Holder): boolean =>
+  hello.pid === process.pid && hello.identity === ownIdentity();
+
+/** The guest's side. Waits until the node serves. Returns null if the holder ends first, or after `signal`. Throws an OperatorError. */
+export async function enter(
+  { frames, hello }: Holder,
+  place: Place,
+  signal: AbortSignal,
+): Promise<Welcome | null> {
+  const proof = proofFile(place, hello);
+  const refusal = (reason: string): OperatorError =>
+    new OperatorError({
+      code: "folder-locked",
+      message: `cannot use the node of process ${hello.pid} on ${place.folder}`,
+      reason,
+      suggestions: ["stop that process"],
+      exitCode: exitCodes.environment,
+    });
+  try {
+    if (hello.version !== version) throw refusal("its release shares a folder in another way");
+    if (proof !== null) writeFileSync(proof, "", { flag: "wx" });
+    frames.sendMessage({});
+    const welcome = (await nextMessage(frames, signal)) as Welcome | null;
+    if (welcome !== null && proof !== null && existsSync(proof))
+      throw refusal("it has not proven that it may write the folder");
+    return welcome;
+  } catch (error) {
+    frames.close();
+    throw error instanceof OperatorError ? error : cannotLockError(proof ?? place.folder, error);
+  } finally {
+    if (proof !== null && existsSync(proof)) rmSync(proof, { force: true });
+  }
+}
+
+async function nextMessage(frames: Frames, signal: AbortSignal): Promise<unknown> {
+  const close = (): void => frames.close();
+  if (signal.aborted) close();
+  signal.addEventListener("abort", close);
+  return frames.nextMessage().finally(() => signal.removeEventListener("abort", close));
+}

@@ -1,0 +1,227 @@
+/**
+ * `open({ shared: true })`: runs the node if the folder is free, and otherwise is a guest of its holder. When the holder ends, each
+ * guest tries to start the node, and the folder's lock lets one succeed. For the clients, that is a restart of the node: their sessions
+ * and leases are in its journal.
+ */
+import { formatAddress } from "../../base/address.ts";
+import { exitCodes, OperatorError } from "../../base/error.ts";
+import { addMs } from "../../base/ids.ts";
+import { BoatError } from "../../index.ts";
+import { folderLostError } from "../../node/folder-lost.ts";
+import { deferred } from "../../platform/deferred.ts";
+import { systemClock } from "../../platform/system.ts";
+import { toBoatError } from "../errors.ts";
+import { describeFailure } from "../failure.ts";
+import type { Access, Held, Task, Welcome } from "../messages.ts";
+import {
+  type Listeners,
+  NodeThread,
+  printProblems,
+  type RunningNode,
+  throwIfAborted,
+} from "../node-thread.ts";
+import type { Settings } from "../options.ts";
+import type { ClientNetwork } from "../thread-network.ts";
+import type { Frames } from "./frames.ts";
+import { enter, findHolder, type Place } from "./greeting.ts";
+import { networkSettings } from "./network-settings.ts";
+
+const timing = {
+  /** Pause after the folder was held, but its holder accepted no connection. Doubles up to the maximum. */
+  retryMsMin: 10,
+  retryMsMax: 1000,
+  /** A longer wait for the holder is logged. */
+  warningMs: 5000,
+} as const;
+
+type Role =
+  | { readonly kind: "holder"; readonly thread: NodeThread; readonly access: Access }
+  | ({ readonly kind: "guest"; readonly frames: Frames } & Welcome);
+
+export class SharedNode implements RunningNode {
+  readonly #network: ClientNetwork;
+  readonly #listeners: Listeners;
+  readonly #backup: string | null;
+  #settings: Settings;
+  readonly #stopping = new AbortController();
+  readonly #failed = deferred<BoatError>();
+  /** null: the folder changes hands. */
+  #role: Role | null = null;
+  /** What the options say, once a thread has checked them. */
+  #own: Held | null = null;
+  /** What the clients were told. Every later node must match it. */
+  #access: Access | null = null;
+  #ended = Promise.resolve();
+
+  constructor(
+    { settings, backup = null }: Pick<Task, "settings" | "backup">,
+    listeners: Listeners,
+    network: ClientNetwork,
+  ) {
+    this.#settings = settings;
+    this.#backup = backup;
+    this.#network = network;
+    this.#listeners = listeners;
+  }
+
+  /** Resolves when the node serves. Otherwise it rejects with a BoatError. */
+  async start(): Promise<Access> {
+    const { signal } = this.#listeners;
+    const abort = (): void => this.#stopping.abort(signal?.reason);
+    throwIfAborted(signal);
+    signal?.addEventListener("abort", abort);
+    const role = await this.#attach().finally(() => signal?.removeEventListener("abort", abort));
+    this.#ended = this.#follow(role);
+    return role.access;
+  }
+
+  get failed(): Promise<BoatError> {
+    return this.#failed.promise;
+  }
+
+  /** A holder without the same `backup` leaves it to its guests. */
+  readonly makesBackup = (): boolean =>
+    this.#role?.kind === "holder" || (this.#role !== null && this.#role.backup !== this.#backup);
+
+  async stop(lastWork?: Promise<void>): Promise<void> {
+    // Before the first `await`, so that the next `open` waits for the thread.
+    if (this.#role?.kind === "holder") await this.#role.thread.stop(lastWork);
+    else await lastWork;
+    this.#stopping.abort();
+    await this.#leave();
+    await this.#ended;
+  }
+
+  async #leave(): Promise<void> {
+    if (this.#role?.kind === "guest") this.#role.frames.close();
+    else await this.#role?.thread.stop();
+  }
+
+  /** Ends when this opener stops or fails, or has become the holder. */
+  async #follow(first: Role): Promise<void> {
+    const { signal } = this.#stopping;
+    try {
+      let role = first;
+      while (role.kind === "guest") {
+        await role.frames.closed;
+        this.#role = null;
+        this.#network.link(null);
+        role = await this.#attach();
+        if (role.kind === "holder") this.#log("info", "this process has taken over the node");
+      }
+      void role.thread.failed.then(this.#failed.resolve);
+    } catch (error) {
+      if (!signal.aborted) this.#failed.resolve(error as BoatError);
+    }
+  }
+
+  async #attach(): Promise<Role> {
+    const { signal } = this.#stopping;
+    try {
+      for (let pauseMs = 0; ; ) {
+        throwIfAborted(signal);
+        this.#role = (await this.#visit(false)) ?? (await this.#hold());
+        if (this.#role !== null) break;
+        await pause(pauseMs);
+        pauseMs = Math.min(timing.retryMsMax, Math.max(timing.retryMsMin, 2 * pauseMs));
+      }
+      throwIfAborted(signal);
+      this.#adopt(this.#role);
+      return this.#role;
+    } catch (error) {
+      await this.#leave();
+      throw error instanceof BoatError
+        ? error
+        : toBoatError(describeFailure(error), this.#settings.data);
+    }
+  }
+
+  /** Returns null if the folder was held, and its holder has ended since. */
+  async #hold(): Promise<Role | null> {
+    const cluster = this.#access?.cluster ?? null;
+    const [settings, backup] = [this.#settings, this.#backup];
+    const task = { call: "open", isShared: true, settings, backup, cluster } as const;
+    const listeners = { ...this.#listeners, signal: this.#stopping.signal };
+    const { thread, result } = await NodeThread.start(task, listeners, this.#network);
+    if (result.kind === "serving") return { kind: "holder", thread, access: result.access };
+    await thread.stop();
+    this.#own = result;
+    return this.#visit(true);
+  }
+
+  /** `isHeld`: a thread has just found the folder locked. */
+  async #visit(isHeld: boolean): Promise<Role | null> {
+    if (this.#own === null) return null;
+    const place: Place = { folder: this.#settings.data, node: this.#own.node };
+    const { signal } = this.#stopping;
+    const cancelWarning = systemClock.scheduleAt(addMs(systemClock.now(), timing.warningMs), () =>
+      this.#log(
+        "warn",
+        `waiting for the process that has ${place.folder}: it is suspended, or its node is still starting`,
+      ),
+    );
+    try {
+      const holder = await findHolder(place, signal);
+      if (holder.kind === "unshared" && isHeld) throw unsharedError(place);
+      if (holder.kind !== "holder") return null;
+      const welcome = await enter(holder, place, signal);
+      return welcome && { ...welcome, kind: "guest", frames: holder.frames };
+    } finally {
+      cancelWarning();
+    }
+  }
+
+  /** Throws if the clients cannot use this node as the options say, or as they have used the last one. */
+  #adopt(role: Role): void {
+    const { data } = this.#settings;
+    if (this.#access !== null && this.#access.cluster !== role.access.cluster)
+      throw folderLostError(data);
+    if (role.kind === "guest") {
+      const inherits =
+        this.#access === null && Object.keys(networkSettings(this.#settings)).length === 0;
+      // A script beside a member of a cluster must run that member when it takes over.
+      if (inherits)
+        this.#settings = { ...this.#settings, ...role.settings, id: this.#own?.node ?? 1 };
+      const expected = inherits ? role.access : (this.#access ?? this.#own?.access ?? role.access);
+      if (describeWay(expected) !== describeWay(role.access))
+        throw otherOptionsError(data, { own: expected, holder: role.access });
+      role.frames.onDatagrams = this.#network.receive;
+      this.#network.link(role.frames.sendDatagrams);
+    }
+    this.#access ??= role.access;
+  }
+
+  #log(level: "info" | "warn", message: string): void {
+    // An exception of the application's function does not end the take-over.
+    queueMicrotask(() => (this.#listeners.log ?? printProblems)({ level, message }));
+  }
+}
+
+const pause = (ms: number): Promise<void> =>
+  new Promise((resolve) => systemClock.scheduleAt(addMs(systemClock.now(), ms), resolve));
+
+type Way = Pick<Access, "nodes" | "hasPort" | "secretFile">;
+
+/** What a client depends on. The path of the secret can differ between two releases of an application. */
+const describeWay = ({ nodes: [own], hasPort, secretFile }: Way): string =>
+  `${hasPort && own !== undefined ? `the address ${formatAddress(own.address)}` : "no port"} and ${secretFile === null ? "no" : "a"} secret`;
+
+const otherOptionsError = (folder: string, ways: Record<"own" | "holder", Way>): OperatorError =>
+  new OperatorError({
+    code: "folder-locked",
+    message: `${folder} is open with other options`,
+    reason: `its node has ${describeWay(ways.holder)}, but this caller expects ${describeWay(ways.own)}`,
+    suggestions: [
+      "to change the address or the secret, first stop all processes that use the folder",
+    ],
+    exitCode: exitCodes.environment,
+  });
+
+const unsharedError = ({ folder, node }: Place): OperatorError =>
+  new OperatorError({
+    code: "folder-locked",
+    message: `node ${node} is already running on ${folder}`,
+    reason: "its process cannot share it: that is `rusty-boat node`, or an earlier release",
+    suggestions: ["stop that process", "use `connect`, if the node has a port"],
+    exitCode: exitCodes.environment,
+  });

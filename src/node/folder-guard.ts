@@ -1,0 +1,46 @@
+/**
+ * Notices that the files of a running node are deleted, moved or replaced. The system still accepts writes to an open file then, but
+ * no start would find them. It has no timer: the driver asks before each turn.
+ */
+import { existsSync } from "node:fs";
+import { basename, dirname, join, resolve } from "node:path";
+import { distantPast, type Millis, type NodeId } from "../base/ids.ts";
+import type { FileDisk } from "../platform/disk.ts";
+import type { ReplicaInput } from "../replica/replica.ts";
+import { activeSegmentName } from "../storage/file-names.ts";
+import { folderLostError } from "./folder-lost.ts";
+
+/** A turn that completes no disk operation is checked after this time. */
+const checkMs = 1000;
+
+/** Returns the check for the turns of a node whose journal is open. That throws an OperatorError. */
+export function guardFolder(
+  disk: Pick<FileDisk, "folder" | "isInPlace">,
+  node: NodeId,
+): (now: Millis, inputs: readonly Pick<ReplicaInput, "kind">[]) => void {
+  const journal = activeSegmentName(node);
+  let checkedAt = distantPast;
+  disk.isInPlace(journal);
+  return (now, inputs) => {
+    // Only a completed sync lets the node acknowledge a write.
+    if (now - checkedAt < checkMs && inputs.every(({ kind }) => kind === "datagram")) return;
+    checkedAt = now;
+    if (!disk.isInPlace(journal)) throw folderLostError(disk.folder);
+  };
+}
+
+/** Tools that empty their folder, by its name. */
+const toolFolders = [".next", ".nuxt", ".output", ".svelte-kit", ".vercel", "node_modules"];
+/** These names also have other uses, so they count only beside a package.json. */
+const outputFolders = ["dist", "build", "out"];
+
+/** Returns the folder of a build or an installation that contains this one, or null. */
+export function findBuildOutput(folder: string): string | null {
+  for (let path = resolve(folder); path !== dirname(path); path = dirname(path)) {
+    const name = basename(path);
+    if (toolFolders.includes(name)) return path;
+    if (outputFolders.includes(name) && existsSync(join(dirname(path), "package.json")))
+      return path;
+  }
+  return null;
+}

@@ -1,0 +1,154 @@
+/** `open({ shared: true })` and the folder's socket, in one process. `bun run verify frameworks` adds processes and crashes. */
+import { afterAll, expect, test } from "bun:test";
+import { mkdirSync, mkdtempSync, readdirSync, rmSync, statSync } from "node:fs";
+import type { Socket } from "node:net";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { nodeId } from "../../../src/base/ids.ts";
+import { endpointOf, resolveTarget } from "../../../src/cli/args/target.ts";
+import { Frames } from "../../../src/embedded/sharing/frames.ts";
+import { enter, findHolder, receiveGuest } from "../../../src/embedded/sharing/greeting.ts";
+import { type LogEntry, open } from "../../../src/embedded.ts";
+import { Gateway } from "../../../src/gateway/server.ts";
+import { Boat, connect } from "../../../src/index.ts";
+import { acquireSocketLock } from "../../../src/platform/locks/socket-lock.ts";
+
+const folder = mkdtempSync(join(tmpdir(), "rusty-boat-shared-"));
+afterAll(() => rmSync(folder, { recursive: true }));
+const at = (name: string): string => join(folder, name);
+const common = { shared: true, timeoutMs: 60_000, log: () => {} };
+
+test("through two take-overs, each write counts once, a lock holds, and a watch misses nothing", async () => {
+  const lines: string[] = [];
+  const log = ({ message }: LogEntry): void => void lines.push(message);
+  // The path is too long for the address of a socket.
+  const options = { ...common, data: at("x".repeat(120)), log };
+  const first = await open(options);
+  const [second, last] = await Promise.all([open(options), open(options)]);
+  const lock = await last.lock("job", { ttlMs: 600_000 });
+  const watch = last.watch({ key: "count" });
+  const sums: number[] = [];
+  const add = () => last.increment("count").then((sum) => sums.push(sum));
+  for (const ending of [first, second]) {
+    await add();
+    let hasEnded = false;
+    const writers = [1, 2, 3].map(async () => {
+      while (!hasEnded) await add();
+    });
+    await ending.dispose();
+    hasEnded = true;
+    await Promise.all(writers);
+  }
+  await add();
+  expect(sums.toSorted((a, b) => a - b)).toEqual(sums.map((_, index) => index + 1));
+  for (let sum = 1; sum <= sums.length; sum++)
+    expect((await watch.next()).value.text()).toBe(`${sum}`);
+  expect(lock.signal.aborted).toBe(false);
+  expect(await last.count({ prefix: "lock/job/" })).toBe(1);
+  expect(lines).toContain("this process has taken over the node");
+  await last.dispose();
+  expect(readdirSync(options.data).filter((name) => name.startsWith("."))).toEqual([]);
+});
+
+test("a holder without the option serves guests and the command line, and names the option", async () => {
+  const data = at("plain");
+  const holder = await open({ ...common, data, shared: false });
+  await expect(open({ data })).rejects.toMatchObject({
+    code: "folder-locked",
+    message: expect.stringMatching(/this process has opened it.*`shared: true`/s),
+  });
+  expect(statSync(join(data, ".node1.lock")).mode & 0o777).toBe(0o700);
+  await expect(
+    open({ ...common, data, listen: "127.0.0.1:26601", insecure: true }),
+  ).rejects.toThrow(
+    "its node has no port and no secret, but this caller expects the address 127.0.0.1:26601",
+  );
+
+  const target = await endpointOf(await resolveTarget({ data }));
+  await using command = await Boat.open(target, common.timeoutMs);
+  const large = "x".repeat(1 << 20);
+  await command.put("large", large);
+  const gateway = new Gateway({
+    ...{ ...target, clusterId: target.cluster, listen: { host: "127.0.0.1", port: 0 } },
+    ...{ tls: null, ownNode: null, hasSecret: false, origins: [], path: "", token: null },
+    ...{ control: async () => {}, controlsProcesses: false },
+  });
+  await using page = await connect({ nodes: `ws://127.0.0.1:${gateway.port}`, timeoutMs: 60_000 });
+  expect(await page.count()).toBe(1);
+  page.close();
+  await gateway.drain();
+
+  await holder.dispose();
+  await expect(resolveTarget({ data })).rejects.toThrow("no application has the folder open");
+  await using _ = await open({ ...common, data });
+  expect((await command.get("large"))?.text()).toBe(large);
+});
+
+test("a guest without options takes over a node that has a port, with that port", async () => {
+  const data = at("port");
+  const holder = await open({ ...common, data, id: 7, listen: "127.0.0.1:26602", insecure: true });
+  await using script = await open({ ...common, data });
+  await script.put("k", "v");
+  await holder.dispose();
+  expect((await script.get("k"))?.text()).toBe("v");
+  expect((await resolveTarget({ data })).nodes[0]).toMatchObject({
+    id: 7,
+    address: { port: 26602 },
+  });
+});
+
+/** A lock whose holder is `serve`, and the place for a guest that needs the proofs of Windows. */
+async function withHolder(name: string, serve?: (frames: Frames) => unknown) {
+  mkdirSync(at(name));
+  const onConnection = serve && ((socket: Socket) => void serve(new Frames(socket)));
+  const lock = await acquireSocketLock(at(name), ".node1.lock", { isShared: false, onConnection });
+  const release = () => lock.kind === "acquired" && lock.release();
+  return { folder: at(name), node: nodeId(1), needsProof: true, [Symbol.dispose]: release };
+}
+
+test("a holder that accepts no guests is an error, not a wait", async () => {
+  using place = await withHolder("old");
+  await expect(open({ ...common, data: place.folder })).rejects.toMatchObject({
+    code: "folder-locked",
+    message: expect.stringContaining("cannot share it"),
+  });
+});
+
+test.each([
+  ["both prove that they may write the folder", true, true, "welcome"],
+  ["the guest proves nothing", true, false, null],
+  ["the holder proves nothing", false, true, "refused"],
+])("on a named pipe, %s", async (name, holderProves, guestProves, expected) => {
+  const { signal } = new AbortController();
+  using place = await withHolder(name, async (frames) => {
+    if (await receiveGuest(frames, { ...place, needsProof: holderProves }))
+      frames.sendMessage({ text: "welcome" });
+    else frames.close();
+  });
+  const holder = await findHolder(place, signal);
+  if (holder.kind !== "holder") throw new Error(holder.kind);
+  const result = await enter(holder, { ...place, needsProof: guestProves }, signal).then(
+    (welcome) => (welcome as { text?: string } | null)?.text ?? null,
+    () => "refused",
+  );
+  holder.frames.close();
+  expect(result).toBe(expected);
+  expect(readdirSync(place.folder)).toEqual([".node1.lock"]);
+});
+
+test("a folder in a build's output is warned of; when it is deleted, no write is acknowledged and no guest begins an empty store", async () => {
+  const data = at(".next/state");
+  const warnings: string[] = [];
+  const log = ({ level, message }: LogEntry) => void (level === "warn" && warnings.push(message));
+  await using holder = await open({ ...common, data, log });
+  await using guest = await open({ ...common, data });
+  expect(warnings).toEqual([expect.stringContaining("the next build")]);
+  await guest.put("k", "v");
+  rmSync(data, { recursive: true });
+  for (const boat of [holder, guest])
+    await expect(boat.put("k", "w")).rejects.toMatchObject({
+      code: "node-failed",
+      cause: { code: "folder-lost" },
+    });
+  expect(readdirSync(at(".next"))).toEqual([]);
+});

@@ -1,0 +1,53 @@
+/** A node notices that its files are gone, and warns of a folder that a build deletes. */
+import { afterAll, expect, test } from "bun:test";
+import { cpSync, mkdirSync, mkdtempSync, renameSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { millis, nodeId } from "../../../src/base/ids.ts";
+import { findBuildOutput, guardFolder } from "../../../src/node/folder-guard.ts";
+import { FileDisk } from "../../../src/platform/disk.ts";
+
+const root = mkdtempSync(join(tmpdir(), "rusty-boat-guard-"));
+afterAll(() => rmSync(root, { recursive: true }));
+const [synced, datagram] = [[{ kind: "synced" }], [{ kind: "datagram" }]] as const;
+
+const losses: Record<string, (folder: string) => void> = {
+  deleted: (folder) => rmSync(folder, { recursive: true }),
+  emptied: (folder) => rmSync(join(folder, "node1.log")),
+  moved: (folder) => renameSync(folder, `${folder}.old`),
+  replaced(folder) {
+    cpSync(folder, `${folder}.copy`, { recursive: true });
+    rmSync(folder, { recursive: true });
+    cpSync(`${folder}.copy`, folder, { recursive: true });
+  },
+};
+
+test.each(Object.keys(losses))(
+  "a folder that is %s stops the node before it acknowledges a write, and otherwise within a second",
+  (name) => {
+    const disk = new FileDisk(join(root, name), () => {});
+    disk.create("node1.log", new Uint8Array(1));
+    const check = guardFolder(disk, nodeId(1));
+    // A rotation is no loss.
+    disk.rename("node1.log", "closed");
+    disk.create("node1.log", new Uint8Array(1));
+    check(millis(0), synced);
+    losses[name]!(disk.folder);
+    check(millis(999), datagram);
+    expect(() => check(millis(999), synced)).toThrow("are gone from");
+    expect(() => check(millis(1999), [])).toThrow("are gone from");
+    disk.close();
+  },
+);
+
+test.each([
+  ["app/.next/standalone/state", "app/.next"],
+  ["app/node_modules/.cache/state", "app/node_modules"],
+  ["app/dist/state", "app/dist"],
+  ["build/app/state", null],
+  ["app/state", null],
+])("%s lies in the output %p", (folder, output) => {
+  mkdirSync(join(root, "app"), { recursive: true });
+  writeFileSync(join(root, "app", "package.json"), "{}");
+  expect(findBuildOutput(join(root, folder))).toBe(output && join(root, output));
+});
