@@ -17,7 +17,13 @@ export {
 } from "./library/errors.ts";
 export type { Lease } from "./library/lease.ts";
 export type { Held, Lock, LockOptions } from "./library/lock.ts";
-export type { Identity, KeyOptions, KeyRights, NamedKey } from "./library/named-keys.ts";
+export type {
+  Identity,
+  KeyOptions,
+  KeyRights,
+  NamedKey,
+  NewKeyOptions,
+} from "./library/named-keys.ts";
 export type { Range } from "./library/range.ts";
 export type { HistoryOptions, ListOptions, Version } from "./library/reads.ts";
 export type { Mirror, MirrorOptions, MirrorUpdate } from "./library/recipes/mirror.ts";

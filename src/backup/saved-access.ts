@@ -97,7 +97,9 @@ export class AccessReader {
         return { isAuthEnabled, isComplete: false, roles: [], users: [], keys: [] };
       if (this.#known?.revision === revision && this.#known.isAuthEnabled === isAuthEnabled) {
         const { roles, users } = this.#known;
-        const keys = (await readPrincipals(this.#send)).filter(({ key }) => key !== null);
+        const keys = (await readPrincipals(this.#send)).flatMap(({ quota, ...record }) =>
+          record.key === null ? [] : { ...record, ...(quota && { quotaBytes: quota.bytes }) },
+        );
         return { isAuthEnabled, isComplete: true, roles, users, keys };
       }
       // The next round shows whether they have changed meanwhile.

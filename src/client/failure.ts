@@ -302,8 +302,17 @@ export function classifyReply(reply: Reply, operation?: Operation): Failure {
   const code = "reason" in reply ? reply.reason : reply.kind;
   const rows: Readonly<Record<string, ErrorRow>> = errorTable;
   const row = rows[code] ?? { library: code, commandLine: code, exitCode: negative };
-  return { ...row, reason: explainReply(reply, operation) };
+  const advice = reply.kind === "store-full" ? quotaAdvice[reply.resource] : undefined;
+  return { ...row, ...(advice && { advice }), reason: explainReply(reply, operation) };
 }
+
+/** For the limits within the store's quota. */
+const quotaAdvice: Readonly<Record<string, string>> = {
+  "named-key":
+    "delete keys, or use a named key with a larger quota; `rusty-boat client du` shows the sizes",
+  "rate-limits":
+    "names make room when their windows end: use shorter windows or fewer names, or give the nodes more memory",
+};
 
 function explainReply(reply: Reply, operation: Operation | undefined): string {
   switch (reply.kind) {
@@ -330,6 +339,10 @@ function explainReply(reply: Reply, operation: Operation | undefined): string {
         ? `the cluster has the maximum of ${storeLimits.leasesMax} leases`
         : `at feature level 1, a lease can have at most ${firstLevelLimits.leaseKeysMax} keys, with ${firstLevelLimits.leaseKeyBytesMax >> 10} KiB`;
     case "store-full": {
+      if (reply.resource === "named-key")
+        return `the prefixes of this named key would exceed its quota of ${formatBytes(reply.quotaBytes)}`;
+      if (reply.resource === "rate-limits")
+        return `the rate limits would exceed their share of the store's quota, ${formatBytes(reply.quotaBytes)}`;
       const limit = reply.resource === "memory" ? "memory (--memory-max)" : "free disk space";
       return `the store would exceed its quota of ${formatBytes(reply.quotaBytes)}, which the ${limit} of a node sets`;
     }

@@ -19,6 +19,8 @@ export const featureLevels = {
   principals: 2,
   /** A restore marks the store until it is complete. */
   "restore-mark": 3,
+  /** A named key has a quota. */
+  "key-quotas": 3,
   /** Priorities of jobs, pauses of queues, and the name of the worker in the key of a running job. */
   "ranked-jobs": 3,
 } as const;

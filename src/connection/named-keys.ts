@@ -11,11 +11,12 @@ import {
   type AccessAnswer,
   childSchema,
   isChildSize,
-  type PrincipalRecord,
+  type ListedPrincipal,
 } from "../store/operations/access-commands.ts";
 import type { Operation, Reply } from "../store/operations/command.ts";
 import type { Grant } from "../store/operations/rights.ts";
 import type { ListedUser } from "../store/operations/user-commands.ts";
+import { ifSupported } from "./features.ts";
 
 export type SendAccess = (
   operation: Extract<Operation, { kind: "access" | "access-read" }>,
@@ -36,12 +37,23 @@ function expect<Kind extends AccessAnswer["kind"]>(reply: Reply, ...kinds: reado
 export const readSelf = async (send: SendAccess): Promise<Self> =>
   expect(await send({ kind: "access-read", query: { kind: "self" } }), "self");
 
+/** The principals whose names are greater than `after`. Nodes below feature level 3 know no quotas. For operators. */
+export async function readPrincipalsPage(
+  send: (operation: Extract<Operation, { kind: "access-read" }>) => Promise<Reply>,
+  after: string,
+): Promise<Extract<AccessAnswer, { kind: "principals" }>> {
+  const query = { kind: "principals", after } as const;
+  const reply = await ifSupported(
+    send({ kind: "access-read", query: { ...query, withQuotas: true } }),
+  );
+  return expect(reply ?? (await send({ kind: "access-read", query })), "principals");
+}
+
 /** All principals, by name. Those with a `key` are the named keys. For operators. */
-export async function readPrincipals(send: SendAccess): Promise<readonly PrincipalRecord[]> {
-  const all: PrincipalRecord[] = [];
+export async function readPrincipals(send: SendAccess): Promise<readonly ListedPrincipal[]> {
+  const all: ListedPrincipal[] = [];
   for (;;) {
-    const query = { kind: "principals", after: all.at(-1)?.name ?? "" } as const;
-    const { items, hasMore } = expect(await send({ kind: "access-read", query }), "principals");
+    const { items, hasMore } = await readPrincipalsPage(send, all.at(-1)?.name ?? "");
     all.push(...items);
     if (!hasMore) return all;
   }
@@ -66,6 +78,8 @@ export type NewKey = {
   readonly grants: readonly Grant[];
   /** null: it does not expire. */
   readonly ttlMs: number | null;
+  /** For the keys that it may write. Needs feature level 3. */
+  readonly quotaBytes?: number | undefined;
   /** The time of day. */
   readonly unixMs: number;
   /** It must be unpredictable. */
@@ -75,7 +89,7 @@ export type NewKey = {
 /** Returns the content of the key file, which nobody can ask for again; or why no key was created. For operators. */
 export async function createNamedKey(
   send: SendAccess,
-  { name, grants, ttlMs, unixMs, random }: NewKey,
+  { name, grants, ttlMs, quotaBytes, unixMs, random }: NewKey,
 ): Promise<
   { readonly kind: "created"; readonly text: string } | { readonly kind: "exists" | "full" }
 > {
@@ -84,7 +98,8 @@ export async function createNamedKey(
   const { id, bytes, secret } = expect(issued, "issued");
   const createdAt = Math.floor(unixMs);
   const key = { id, secret, createdAt, expiresAt: ttlMs === null ? null : createdAt + ttlMs };
-  const reply = await send({ kind: "access", change: { kind: "create-key", name, grants, key } });
+  const change = { kind: "create-key", name, grants, key, quotaBytes } as const;
+  const reply = await send({ kind: "access", change });
   const { kind } = expect(reply, "changed", "exists", "full");
   if (kind !== "changed") return { kind };
   const text = formatSecret({ kind: "named", bytes, claim: { id, name, child: null } });

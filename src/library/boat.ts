@@ -28,7 +28,7 @@ import { replyError } from "./errors.ts";
 import { type HoldArguments, Holdings } from "./holdings.ts";
 import type { Lease } from "./lease.ts";
 import type { Held, Lock, LockOptions } from "./lock.ts";
-import type { Identity, KeyOptions, NamedKey } from "./named-keys.ts";
+import type { Identity, KeyOptions, NamedKey, NewKeyOptions } from "./named-keys.ts";
 import * as namedKeys from "./named-keys.ts";
 import { requestsBelow } from "./namespace.ts";
 import type { Range } from "./range.ts";
@@ -347,7 +347,7 @@ export class Boat {
    *
    *     const secret = await boat.createKey("billing", { write: "billing/", read: "config/" });
    */
-  createKey(name: string, options: KeyOptions): Promise<string> {
+  createKey(name: string, options: NewKeyOptions): Promise<string> {
     return namedKeys.createKey({ calls: this.#calls, prefix: this.#host.prefix }, name, options);
   }
 

@@ -27,6 +27,12 @@ export type KeyOptions = CallOptions & {
   readonly ttlMs?: number;
 };
 
+/** Options of `createKey`. */
+export type NewKeyOptions = KeyOptions & {
+  /** Its writes, and those of its children, fail with `store-full` if the prefixes of `write` would hold more. Default: no limit. */
+  readonly quotaBytes?: number;
+};
+
 /** What a key may do. */
 export type KeyRights = {
   /** Prefixes that it may only read. */
@@ -38,7 +44,14 @@ export type KeyRights = {
 };
 
 /** An item of `namedKeys`. */
-export type NamedKey = KeyRights & { readonly name: string; readonly createdAt: Date };
+export type NamedKey = KeyRights & {
+  readonly name: string;
+  readonly createdAt: Date;
+  /** Only for a key with a quota, like `usedBytes`. */
+  readonly quotaBytes?: number;
+  /** What the prefixes of `write` hold. */
+  readonly usedBytes?: number;
+};
 
 /** The result of `identity`. */
 export type Identity = KeyRights & {
@@ -68,7 +81,8 @@ function toRights(grants: readonly Grant[], expiresAt: number | null): KeyRights
 }
 
 function checkKeyOptions({ calls, prefix }: Scope, options: KeyOptions, call: string) {
-  checkOptions(options, ["read", "write", "ttlMs", ...callOptions], call);
+  const more = call === "createKey" ? (["quotaBytes"] as const) : [];
+  checkOptions(options, ["read", "write", "ttlMs", ...more, ...callOptions], call);
   const prefixesOf = (name: "read" | "write"): readonly string[] =>
     [options[name] ?? []]
       .flat()
@@ -87,11 +101,28 @@ function checkName(name: string, call: string): void {
 }
 
 /** @internal */
-export async function createKey(scope: Scope, name: string, options: KeyOptions): Promise<string> {
+export async function createKey(
+  scope: Scope,
+  name: string,
+  options: NewKeyOptions,
+): Promise<string> {
   const call = "createKey";
   checkName(name, call);
   const key = { name, ...checkKeyOptions(scope, options, call) };
-  const result = await keys.createNamedKey(sender(scope.calls, options), key);
+  const { quotaBytes } = options;
+  if (quotaBytes !== undefined) {
+    if (!Number.isInteger(quotaBytes) || quotaBytes < 1 || quotaBytes > accessLimits.quotaBytesMax)
+      throw fieldError(
+        { call, name: "quotaBytes" },
+        `a whole number from 1 to 2^44, not ${describeValue(quotaBytes)}`,
+      );
+    checkArgument(
+      key.grants.some(({ access }) => access !== "read"),
+      "`quotaBytes` needs `write`",
+      call,
+    );
+  }
+  const result = await keys.createNamedKey(sender(scope.calls, options), { ...key, quotaBytes });
   if (result.kind === "created") return result.text;
   if (result.kind === "exists")
     throw argumentError(`the key "${name}" exists; revoke it first`, call, "key-exists");
@@ -113,10 +144,18 @@ export async function revokeKey(
 /** @internal */
 export async function namedKeys(calls: Calls, options: CallOptions): Promise<NamedKey[]> {
   checkOptions(options, callOptions, "namedKeys");
-  return (await keys.readPrincipals(sender(calls, options))).flatMap(({ name, grants, key }) =>
-    key === null
-      ? []
-      : [{ name, ...toRights(grants, key.expiresAt), createdAt: new Date(key.createdAt) }],
+  return (await keys.readPrincipals(sender(calls, options))).flatMap(
+    ({ name, grants, key, quota }) =>
+      key === null
+        ? []
+        : [
+            {
+              name,
+              ...toRights(grants, key.expiresAt),
+              createdAt: new Date(key.createdAt),
+              ...(quota && { quotaBytes: quota.bytes, usedBytes: quota.usedBytes }),
+            },
+          ],
   );
 }
 

@@ -55,6 +55,7 @@ function fieldsBelow(prefix: string, operation: Operation): object {
       return rangeBelow(prefix, operation);
     case "list":
     case "count":
+    case "sizes":
       return { ...rangeBelow(prefix, operation), after: optionalBelow(prefix, operation.after) };
     case "schedule": {
       const unique = optionalBelow(prefix, operation.unique);

@@ -115,6 +115,7 @@ export const coverageCounters = {
   "quotas-set": "quotas committed",
   "full-by-memory": "writes refused at a quota that the memory of a server sets",
   "full-by-disk": "writes refused at a quota that the disk of a server sets",
+  "reserve-used": "locks and leases that a full store has accepted",
   "writes-above-quota":
     "writes that were accepted above the quota, because they do not grow the store",
   jumps: "jumps of the revision",

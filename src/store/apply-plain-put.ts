@@ -26,13 +26,19 @@ export function applyNamedPut(
   const actor = store.access.bySerial.get(serial);
   if (actor === undefined || !mayWritePlainPut(actor, put)) return null;
   if (store.sessions.byId.get(put.session)?.owner !== actor.owner) return null;
-  return applyPlainPut(store, time, put, actor.author);
+  return applyPlainPut(store, time, put, actor);
 }
 
 /** Fast path of `applyCommand` for a plain put (no condition, TTL or lease). The result is the same. */
-export function applyPlainPut(store: Store, time: Millis, put: EncodedPut, author = 0): Reply {
+export function applyPlainPut(
+  store: Store,
+  time: Millis,
+  put: EncodedPut,
+  actor: Actor | null = null,
+): Reply {
   store.time = time;
-  store.keys.author = author;
+  store.keys.author = actor?.author ?? 0;
+  store.keyQuota = actor?.quota ?? null;
   limitHistory(store);
   const lookup = lookupRequest(store.sessions, put, time);
   if (lookup.kind === "reply") return lookup.reply;

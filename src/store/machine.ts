@@ -265,6 +265,7 @@ const leaseItemBytes = 32;
 
 /** A count in pages sends no keys, but takes time. With this size for each key, it uses up the reads of a turn like a list. */
 const countedKeyBytes = 16;
+const measuredKeyBytes = 128;
 
 /** Number of key and value bytes in the reply to a read. */
 function payloadBytes(reply: Reply): number {
@@ -272,6 +273,11 @@ function payloadBytes(reply: Reply): number {
   if (reply.kind === "leases-listed") return reply.items.length * leaseItemBytes;
   if (reply.kind === "counted")
     return reply.continueAfter === null ? 0 : reply.keys * countedKeyBytes;
+  if (reply.kind === "sizes-listed")
+    return reply.items.reduce(
+      (sum, item) => sum + item.prefix.length + item.keys * measuredKeyBytes,
+      0,
+    );
   if (reply.kind === "lease-keys-listed")
     return reply.keys.reduce((sum, key) => sum + key.length, 0);
   if (reply.kind !== "listed") return 0;

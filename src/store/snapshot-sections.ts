@@ -17,6 +17,9 @@
  * QUOTA BLOCK (kind 21): one if the store has a quota (machine/quota.ts), from feature level 2 on
  *    0  u48  size by memory     6  u48  size by disk     12  u48  budget of the history
  *
+ * RESERVE BLOCK (kind 32): one if the store has used its reserve, from feature level 3 on
+ *    0  u48  `reserveBase` of keys/quota.ts
+ *
  * CLIENT URLS BLOCK (kind 22): one if a member has client URLs, from feature level 2 on; `memberUrlsSchema` of encoding.ts
  *
  * RETENTION BLOCK (kind 24): one if the store keeps its history for a time (retention.ts), from feature level 2 on
@@ -162,6 +165,22 @@ function deserializeQuota(store: Store, block: Uint8Array): boolean {
   if (block.length !== quotaBlockBytes || store.quota !== null) return false;
   const [memoryBytes, diskBytes] = [readU48(block, 0), readU48(block, 6)];
   setQuota(store, { memoryBytes, diskBytes, historyBytes: readU48(block, 12) });
+  return true;
+}
+
+// Reserve.
+
+const reserveBlockBytes = 6;
+
+function serializeReserve({ reserveBase }: Store): Iterator<Uint8Array> {
+  const block = new Uint8Array(reserveBlockBytes);
+  writeU48(block, 0, reserveBase ?? 0);
+  return (reserveBase === null ? [] : [block]).values();
+}
+
+function deserializeReserve(store: Store, block: Uint8Array): boolean {
+  if (block.length !== reserveBlockBytes || store.reserveBase !== null) return false;
+  store.reserveBase = readU48(block, 0);
   return true;
 }
 
@@ -386,13 +405,18 @@ const sections: readonly SnapshotSection[] = [
   { kind: 27, name: "identity", serialize: serializeIdentity, deserialize: deserializeIdentity },
   { kind: 20, name: "jump", serialize: serializeJump, deserialize: deserializeJump },
   { kind: 21, name: "quota", serialize: serializeQuota, deserialize: deserializeQuota },
+  { kind: 32, name: "reserve", serialize: serializeReserve, deserialize: deserializeReserve },
   { kind: 22, name: "client-urls", serialize: serializeUrls, deserialize: deserializeUrls },
   { kind: 24, name: "retention", serialize: serializeRetention, deserialize: deserializeRetention },
   {
     kind: 25,
     name: "access",
     serialize: ({ access }) => serializeAccess(access),
-    deserialize: ({ access }, block) => deserializeAccess(access, block),
+    deserialize: ({ access, keys, slices }, block) => {
+      const isValid = deserializeAccess(access, block);
+      keys.sizes.count(keys, slices);
+      return isValid;
+    },
   },
   {
     kind: 30,

@@ -47,7 +47,8 @@ import {
   putValue,
   viewAt,
 } from "./keys/keyspace.ts";
-import { refuseGrowth } from "./keys/quota.ts";
+import { measurePrefixes } from "./keys/prefix-sizes.ts";
+import { changeQuota, refuseGrowth } from "./keys/quota.ts";
 import { keepHistory, limitHistory, type Retention } from "./keys/retention.ts";
 import {
   applyLeaseCommand,
@@ -86,9 +87,7 @@ export type Store = Keyspace & {
   /** Cluster time of the last applied command. */
   time: Millis;
   retention: Retention | null;
-  /** The feature level at which the next command is applied. */
-  level: FeatureLevel;
-  /** The limits of that level. The quota can lower some. */
+  /** The limits of its level. The quota can lower some. */
   levelLimits: StoreLimits;
   clientUrls: ClientUrls;
   readonly access: AccessTable;
@@ -105,10 +104,9 @@ export function createStore(changedLimits: Partial<StoreLimits> = {}, hashSeed?:
     sessions,
     time: millis(0),
     retention: null,
-    level: firstLevel,
     levelLimits: limits,
     clientUrls: [],
-    access: new AccessTable(),
+    access: new AccessTable(keyspace.keys.sizes),
     identity: noIdentity,
   };
 }
@@ -126,7 +124,7 @@ export function setLevel(
 }
 
 export function setQuota(store: Store, quota: Capacity): void {
-  store.quota = quota;
+  changeQuota(store, quota);
   updateLimits(store);
 }
 
@@ -161,6 +159,7 @@ export function beginCommand(
   const actor = author === undefined ? null : actorOfAuthor(store.access, author);
   if (actor !== null && isDenial(actor)) return { kind: "denied", denial: actor };
   store.keys.author = actor?.author ?? 0;
+  store.keyQuota = actor?.quota ?? null;
   // `revision` is used only if the command changes a key.
   const context = { index, time, revision: nextRevision(store.keys.revision), owner: actor?.owner };
   switch (command.kind) {
@@ -277,9 +276,11 @@ function applyWrite(store: Store, context: EntryContext, operation: WriteOperati
     }
     case "access": {
       const { change } = operation;
-      if (change.kind !== "users")
-        return { kind: "access", answer: applyAccessChange(store.access, context.index, change) };
-      return usersReply(applyUserChange(store.access, context.index, change.change));
+      if (change.kind === "users")
+        return usersReply(applyUserChange(store.access, context.index, change.change));
+      const answer = applyAccessChange(store.access, context.index, change);
+      keys.sizes.count(keys, store.slices);
+      return { kind: "access", answer };
     }
     case "noop":
       return { kind: "done" };
@@ -371,11 +372,12 @@ export function readStore(
     if (query.kind === "users")
       return usersReply(answerUserQuery(store.access.users, query.query, actor));
     if (query.kind !== "principals") return { kind: "access", answer: { kind: "missing" } };
-    return { kind: "access", answer: listPrincipals(store.access, query.after) };
+    return { kind: "access", answer: listPrincipals(store.access, query) };
   }
   if (operation.kind === "identity") return { kind: "identity", identity: store.identity };
   if (operation.kind === "lease-keys")
     return { kind: "lease-keys-listed", ...listLeaseKeys(leases, operation) };
+  if (operation.kind === "sizes") return measurePrefixes(keys, operation);
   if (operation.kind === "history") return readHistory(store, operation);
   const view = viewAt(keys, operation.revision);
   if (view === null) return { kind: "revision-unavailable", revision: operation.revision };

@@ -19,7 +19,8 @@ import {
   putValue,
 } from "./keys/keyspace.ts";
 import { mergeKeys, OrderedKeys } from "./keys/ordered-keys.ts";
-import { refuseWrites } from "./keys/quota.ts";
+import { refuseAdmissions, refuseWrites } from "./keys/quota.ts";
+import type { KeyWrite } from "./keys/reserve.ts";
 import type { EntryContext } from "./leases/lease-commands.ts";
 import {
   attachKey,
@@ -83,7 +84,9 @@ export function applyTransaction(
     if (lease !== undefined && !hasRoomForKeys(store.leases, lease, keys))
       return { kind: "lease-limit", of: "keys" };
   }
-  const full = view.hasPut ? refuseWrites(store, view.writes) : null;
+  const full = view.hasPut
+    ? (refuseAdmissions(store, view.admissions) ?? refuseWrites(store, view.writes))
+    : null;
   if (full !== null) return full;
   if (!leases.create(attached)) return { kind: "lease-limit", of: "leases" };
   commit(store, view, attached);
@@ -152,6 +155,8 @@ class TransactionView implements KeyView {
   readonly isUnbounded: boolean;
   /** null: the key is deleted. */
   readonly writes = new Map<string, StoredValue | null>();
+  /** Those of the steps "admit". */
+  readonly admissions = new Map<string, KeyWrite>();
   /** Written keys that do not exist in the store. */
   readonly #newKeys = new OrderedKeys();
   level = 0;
@@ -310,6 +315,7 @@ function runOperation(
       const window = stored && { value: stored.value, elapsedMs: leases.elapsedMs(stored.lease) };
       const { reply, value } = admit(operation, window ?? null);
       if (value !== null) view.put(operation.key, value, leases.idForTtl(operation.windowMs));
+      if (value !== null) view.admissions.set(operation.key, { value, lease: noLease });
       return reply;
     }
     default:

@@ -33,7 +33,7 @@ afterAll(async () => {
 
 const getText = async (url: string): Promise<string> => (await fetch(url)).text();
 
-test("a client that writes without end gets the error, and can still release a lock", async () => {
+test("a client that writes without end gets the error, and can still take and release a lock", async () => {
   const lock = await boat.lock("report");
   for (let at = 0; at < 10; at++) await boat.put(`k/${at}`, value);
   await Promise.allSettled(Array.from({ length: 1000 }, (_, at) => boat.put(`k/${at}`, value)));
@@ -45,7 +45,7 @@ test("a client that writes without end gets the error, and can still release a l
     await expect(fill()).rejects.toMatchObject({ code: "store-full", applied: "no" });
     expect(await boat.get(`k/${count - 1}`)).toBeNull();
   }
-  await expect(boat.lock("other")).rejects.toMatchObject({ code: "store-full" });
+  expect(await boat.lock("other", () => "held")).toBe("held");
   await lock.release();
   expect(await boat.put("small", "")).toHaveProperty("revision");
 });

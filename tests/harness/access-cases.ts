@@ -104,6 +104,7 @@ const permitted = {
     ...keys,
   })),
   count: [range, bounds].map((keys) => ({ ...keys, after: "", revision: 0 })),
+  sizes: [range, bounds].map((keys) => ({ ...keys, after: "" })),
   history: [{ key: "a/key", before: 0, limit: 10 }],
   incr: [{ key: "a/key", by: 1 }],
   txn: [

@@ -67,7 +67,12 @@ export async function planAccess(
   if (relation === "other" && !isEmpty(current))
     return nothing(`${lost}, because the cluster has its own`, ...ifOpened);
   const secrets = (await destination.source.statuses()).flatMap((status) => status.secrets);
-  return planChanges(saved, current, { secrets, relation: isEmpty(current) ? "blank" : relation });
+  const hasQuotas = destination.connection.supports("key-quotas");
+  return planChanges(saved, current, {
+    secrets,
+    hasQuotas,
+    relation: isEmpty(current) ? "blank" : relation,
+  });
 }
 
 const summaryOf = ({ users, roles, keys, isAuthEnabled }: SavedAccess): AccessSummary => ({
@@ -105,7 +110,15 @@ function without(permissions: readonly Permission[], others: readonly Permission
 function planChanges(
   saved: SavedAccess,
   current: SavedAccess,
-  { secrets, relation }: { readonly secrets: readonly string[]; readonly relation: Relation },
+  {
+    secrets,
+    hasQuotas,
+    relation,
+  }: {
+    readonly secrets: readonly string[];
+    readonly hasQuotas: boolean;
+    readonly relation: Relation;
+  },
 ): AccessPlan {
   const [savedRoles, savedUsers, savedKeys] = [
     byName(saved.roles),
@@ -163,6 +176,10 @@ function planChanges(
   const withoutPassword = saved.users.filter(({ isPasswordLost }) => isPasswordLost);
   const remarks = [
     [displaced, "not restored, because the cluster has given the name to another user or key"],
+    [
+      newKeys.filter(({ quotaBytes }) => quotaBytes !== undefined && !hasQuotas),
+      "named keys that are restored without their quota, which needs feature level 3",
+    ],
     [extra, "users and named keys that are not in the backup, and stay"],
     [
       ofOtherSecret,
@@ -185,7 +202,10 @@ function planChanges(
         changes.map((change): AccessChange => ({ kind: "users", change })),
       ),
       newKeys.map(
-        ({ name, grants, key }): AccessChange => ({ kind: "create-key", name, grants, key: key! }),
+        ({ name, grants, key, quotaBytes }): AccessChange => ({
+          ...{ kind: "create-key", name, grants, key: key! },
+          quotaBytes: hasQuotas ? quotaBytes : undefined,
+        }),
       ),
     ],
     warnings: remarks.flatMap(([items, text]) =>

@@ -154,6 +154,8 @@ export function describeOperation(operation: Operation): string {
       return `lease keep-alive ${operation.lease}`;
     case "leases-keep-alive":
       return `the renewal of ${pluralize(operation.leases.length, "lease")}`;
+    case "sizes":
+      return "du";
     case "lease-keys":
       return `the keys of lease ${operation.lease}`;
     case "leases":

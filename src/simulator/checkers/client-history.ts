@@ -70,6 +70,7 @@ function toRegisterOperations(request: RequestRecord): readonly RegisterOperatio
     case "delete-range":
     case "list":
     case "count":
+    case "sizes":
     case "history":
     case "incr":
     case "update":

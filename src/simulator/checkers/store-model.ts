@@ -100,6 +100,8 @@ export class StoreModel {
   readonly #effects = new Map<string, LogIndex>();
   readonly leases: LeaseModel;
   quota: Capacity | null = null;
+  /** The size from which the reserve counts. */
+  #reserveBase = Number.POSITIVE_INFINITY;
   /** Leases that a key has left with the entry that is being applied. */
   readonly #leftLeases = new Set<LeaseId>();
   /** Each feature level, with its limits and the index of the entry that began it. */
@@ -168,8 +170,30 @@ export class StoreModel {
     if (size <= quotaBytes) return null;
     const resource = diskBytes < memoryBytes ? "disk" : "memory";
     const isGrowing = size > this.size;
+    const share = isGrowing && this.level >= 3 ? this.#reserveShare(writes) : 0;
+    if (share > 0) {
+      this.#reserveBase = Math.max(quotaBytes, Math.min(this.#reserveBase, this.size));
+      this.#coverage.add("reserve-used");
+      if (size <= this.#reserveBase + share * Math.max(256 << 10, memoryBytes / 16)) return null;
+    }
     this.#coverage.add(isGrowing ? `full-by-${resource}` : "writes-above-quota");
     return isGrowing ? { kind: "store-full", resource, quotaBytes } : null;
+  }
+
+  /** The part of the reserve that these writes may fill. Without any, the entry grants a lease. Jobs have tests of their own. */
+  #reserveShare(writes: ReadonlyMap<string, ModelWrite | null>): number {
+    const puts = [...writes].flatMap(([key, write]) =>
+      write === null ? [] : { key, ...write, bytes: 160 + 2 * key.length + write.value.length },
+    );
+    const areLocks = puts.every(
+      ({ key, lease, bytes }) =>
+        /^(lock|elect|semaphore)\//.test(key) && lease !== 0 && bytes <= 16_384,
+    );
+    if (writes.size > 0 && areLocks) return 1;
+    const endWithSession = puts.every(
+      ({ lease, bytes }) => this.leases.findOpen(lease)?.origin === "grant" && bytes <= 1024,
+    );
+    return endWithSession ? 0.75 : 0;
   }
 
   raiseLevel(at: LogIndex, level: number, limits: StoreLimits): void {
@@ -271,6 +295,8 @@ export class StoreModel {
     }
     if (command.kind === "quota") {
       this.#coverage.add("quotas-set");
+      const { memoryBytes = 0, diskBytes = 0 } = this.quota ?? {};
+      this.#reserveBase = Math.max(this.#reserveBase, Math.min(memoryBytes, diskBytes));
       this.quota = command.quota;
       return { kind: "done" };
     }
@@ -377,6 +403,7 @@ export class StoreModel {
       return { kind: "lease-keys-listed", keys, hasMore: false };
     }
     assert(operation.kind !== "access-read", "named keys have a simulation of their own");
+    assert(operation.kind !== "sizes", "the clients of the simulator do not ask for sizes");
     if (operation.kind === "identity")
       return {
         kind: "identity",

@@ -6,10 +6,14 @@
 import { unreachable } from "../../base/assert.ts";
 import type { LogIndex } from "../../base/ids.ts";
 import { array, positive, text, union, type ValueOf } from "../../protocol/schema.ts";
+import type { KeyQuota } from "../keys/quota.ts";
+import { RangeSizes } from "../keys/range-sizes.ts";
 import {
   type AccessAnswer,
   type AccessChange,
+  type AccessQuery,
   accessLimits,
+  type ListedPrincipal,
   type PrincipalRecord,
   principalFields,
 } from "../operations/access-commands.ts";
@@ -26,6 +30,8 @@ export type Actor = Pick<PrincipalRecord, "name" | "grants"> & {
   /** Marks the versions that it has written: its position in `AccessTable.authors`, from 1. */
   readonly author: number;
   readonly expiresAt: number | null;
+  /** A child has that of its parent. */
+  readonly quota: KeyQuota | null;
   /** Only for a user of etcd's API. */
   readonly user?: UserRights["user"];
 };
@@ -41,15 +47,26 @@ export class AccessTable {
   /** Every name that a principal has had, because versions outlive their authors. */
   readonly authors: string[] = [];
   readonly #authorNumbers = new Map<string, number>();
+  /** Of the store's keys. It tracks the ranges of the principals with a quota. */
+  readonly sizes: RangeSizes;
 
-  /** Adds the principal, or replaces the one with this name and serial. */
-  set({ name, grants, key }: PrincipalRecord, serial: number): void {
+  constructor(sizes = new RangeSizes()) {
+    this.sizes = sizes;
+  }
+
+  /** Adds the principal, or replaces the one with this name, serial and rights. */
+  set({ name, grants, key, quotaBytes }: PrincipalRecord, serial: number): void {
+    const rights = rightsOf(grants);
+    const quota = quotaBytes === undefined ? null : { bytes: quotaBytes, intervals: rights.write };
+    if (quota !== null && !this.bySerial.has(serial)) this.sizes.track(quota.intervals);
     const principal: Principal = {
       name,
       grants,
       key,
       serial,
-      rights: rightsOf(grants),
+      rights,
+      quotaBytes,
+      quota,
       owner: `${serial}`,
       author: this.addAuthor(name),
       expiresAt: key?.expiresAt ?? null,
@@ -59,7 +76,8 @@ export class AccessTable {
     if (key !== null) this.byKeyId.set(key.id, principal);
   }
 
-  delete({ name, serial, key }: Principal): void {
+  delete({ name, serial, key, quota }: Principal): void {
+    if (quota !== null) this.sizes.untrack(quota.intervals);
     this.byName.delete(name);
     this.bySerial.delete(serial);
     if (key !== null) this.byKeyId.delete(key.id);
@@ -106,11 +124,16 @@ export function applyAccessChange(
   return { kind: "changed" };
 }
 
-export function listPrincipals({ byName }: AccessTable, after: string): AccessAnswer {
+export function listPrincipals(
+  { byName, sizes }: AccessTable,
+  { after, withQuotas }: Extract<AccessQuery, { kind: "principals" }>,
+): AccessAnswer {
   const names = [...byName.keys()].filter((name) => name > after).sort();
-  const items = names.slice(0, accessLimits.pageLength).map((name): PrincipalRecord => {
-    const { grants, key } = byName.get(name)!;
-    return { name, grants, key };
+  const items = names.slice(0, accessLimits.pageLength).map((name): ListedPrincipal => {
+    const { grants, key, quota } = byName.get(name)!;
+    if (quota === null || withQuotas === undefined) return { name, grants, key };
+    const usedBytes = sizes.bytesIn(quota.intervals);
+    return { name, grants, key, quota: { bytes: quota.bytes, usedBytes } };
   });
   return { kind: "principals", items, hasMore: names.length > items.length };
 }
@@ -124,8 +147,8 @@ const itemsPerBlock = 128;
 
 export function serializeAccess({ authors, bySerial }: AccessTable): Iterator<Uint8Array> {
   const items: ValueOf<typeof itemSchema>[] = authors.map((name) => ({ kind: "author", name }));
-  for (const { serial, name, grants, key } of bySerial.values())
-    items.push({ kind: "principal", serial, name, grants, key });
+  for (const { serial, name, grants, key, quotaBytes } of bySerial.values())
+    items.push({ kind: "principal", serial, name, grants, key, quotaBytes });
   return encodeInBlocks(blockSchema, items);
 }
 

@@ -81,7 +81,7 @@ function actorOf(
 
 /** A child with a right that its parent lacks has none. */
 function decodeChild(parent: Principal, bytes: Uint8Array): Actor | Denial {
-  const { name, serial, author } = parent;
+  const { name, serial, author, quota } = parent;
   const child = childSchema.decode(bytes);
   if (child === null) return { kind: "expired", name };
   const { grants } = child;
@@ -89,5 +89,5 @@ function decodeChild(parent: Principal, bytes: Uint8Array): Actor | Denial {
   if (excess !== null) return keysDenial(name, excess, "child");
   const owner = `${parent.owner}/${toHex(childDigest(bytes))}`;
   const expiresAt = Math.min(child.expiresAt, parent.expiresAt ?? child.expiresAt);
-  return { name, grants, serial, rights: rightsOf(grants), owner, author, expiresAt };
+  return { name, grants, serial, rights: rightsOf(grants), owner, author, expiresAt, quota };
 }

@@ -46,6 +46,7 @@ export function authorize(check: Check, operation: Operation): Denial | null {
       return checkKeys(actor, "read", keyInterval(operation.key));
     case "list":
     case "count":
+    case "sizes":
       return checkKeys(actor, "read", rangeInterval(operation));
     case "delete":
       return checkKeys(actor, "write", keyInterval(operation.key));

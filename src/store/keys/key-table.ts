@@ -52,9 +52,11 @@ import {
   storeLimits,
 } from "../operations/command.ts";
 import { withLeaseTag } from "../operations/lease-tags.ts";
+import { itemBytes } from "../operations/limits.ts";
 import { addToHash, hashItem, hashKey, removeFromHash } from "./content-hash.ts";
 import { HashIndex } from "./hash-index.ts";
 import { mergeKeys, OrderedKeys } from "./ordered-keys.ts";
+import { RangeSizes } from "./range-sizes.ts";
 import { RowQueue } from "./row-queue.ts";
 import {
   byteOffset,
@@ -178,6 +180,7 @@ export class KeyTable {
   historyBytes = 0;
   /** Approximate size of the keys that exist now, with their values. It depends only on the contents. */
   liveBytes = 0;
+  readonly sizes = new RangeSizes();
   limits: StoreLimits;
   /** The following writes and deletions get this number (access-table.ts). It is set for each command. */
   author = 0;
@@ -362,6 +365,7 @@ export class KeyTable {
     this.#recordChange(record, historyBytes);
     const bytes = versionOverheadBytes + key.to - key.from + valueLength;
     this.liveBytes += isNew ? bytes : bytes - historyBytes;
+    this.sizes.add(key, isNew ? itemBytes(key.to - key.from, valueLength) : bytes - historyBytes);
     if (!isNew) return previousLease;
     const keyText = toBinaryString(key.bytes, key.from, key.to);
     this.#liveKeys.add(keyText);
@@ -379,6 +383,7 @@ export class KeyTable {
     const previousLease = this.#leaseOf(newest);
     const historyBytes = this.#historyBytesOf(newest) + versionOverheadBytes + key.length;
     this.liveBytes -= this.#historyBytesOf(newest);
+    this.sizes.add(range, -itemBytes(key.length, this.#valueLength(newest)));
     const record = this.#replaceRecord(newest, tombstone);
     this.#newest.set(hash, { previous: newest, record });
     this.#writeMetadata(record, { revision, created: noRevision, version: 0, lease: noLease });
@@ -718,6 +723,7 @@ export class KeyTable {
     this.#liveKeys.add(key);
     this.#size += 1;
     this.liveBytes += this.#historyBytesOf(record);
+    this.sizes.add(range, itemBytes(key.length, value.length));
     return true;
   }
 

@@ -3,6 +3,7 @@
 import { must } from "../../base/assert.ts";
 import { ownSlice } from "../../base/bytes.ts";
 import { noRevision, type Revision } from "../../base/ids.ts";
+import { firstLevel } from "../../machine/feature-level.ts";
 import { attachKey, createLeases, detachKey } from "../leases/leases.ts";
 import {
   isInRange,
@@ -26,7 +27,10 @@ export const createKeyspace = (limits: StoreLimits, hashSeed?: number): Keyspace
   keys: new KeyTable(limits, hashSeed),
   leases: createLeases(limits),
   keyLengths: 0,
+  level: firstLevel,
   quota: null,
+  reserveBase: null,
+  keyQuota: null,
   slices: new Slices(),
 });
 

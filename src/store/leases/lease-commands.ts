@@ -1,7 +1,7 @@
 /** Applies the commands that concern leases. */
 import type { LogIndex, Millis, Revision } from "../../base/ids.ts";
 import { deleteKeys, type Keyspace } from "../keys/keyspace.ts";
-import { refuseGrowth, refuseWrites } from "../keys/quota.ts";
+import { refuseLease, refuseWrites } from "../keys/quota.ts";
 import {
   type KeyExpiry,
   type LeaseId,
@@ -9,7 +9,7 @@ import {
   type Operation,
   type Reply,
 } from "../operations/command.ts";
-import { leaseBytes } from "../operations/limits.ts";
+import { isLockKey, reserveLevel } from "../operations/limits.ts";
 import {
   createLease,
   hasRoomForKeys,
@@ -47,7 +47,7 @@ export function applyLeaseCommand(
     const { ttlMs } = operation;
     if (lease !== undefined) return { kind: "lease-exists", lease: lease.id };
     if (!hasRoomForLease(leases)) return { kind: "lease-limit", of: "leases" };
-    const full = refuseGrowth(store, leaseBytes);
+    const full = refuseLease(store);
     if (full !== null) return full;
     const id = operation.lease === noLease ? unusedLeaseId(leases, index) : operation.lease;
     createLease(leases, { id, tag: operation.leaseTag, owner, origin: "grant", ttlMs, now: time });
@@ -94,7 +94,8 @@ export function leaseForPut(
   const refuseWith = (lease: LeaseId) => refuseWrites(store, [[key, { value, lease }]]);
   if (expiry === null) return refuseWith(noLease) ?? noLease;
   if (expiry.kind === "ttl") {
-    if (!hasRoomForLease(leases)) return { kind: "lease-limit", of: "leases" };
+    const usesReserve = store.level >= reserveLevel && isLockKey(key);
+    if (!hasRoomForLease(leases, { usesReserve })) return { kind: "lease-limit", of: "leases" };
     const id = unusedLeaseId(leases, index);
     const { ttlMs } = expiry;
     return refuseWith(id) ?? createLease(leases, { id, owner, origin: "put", ttlMs, now: time }).id;

@@ -16,6 +16,7 @@ import {
   storeLimits,
 } from "../operations/command.ts";
 import { withLeaseTag } from "../operations/lease-tags.ts";
+import { lockLeasesShare } from "../operations/limits.ts";
 import { EndedLeases } from "./ended-leases.ts";
 import { ExpiryHeap } from "./expiry-heap.ts";
 
@@ -56,8 +57,9 @@ export type NewLease = Pick<Lease, "id" | "tag" | "owner" | "origin" | "ttlMs"> 
   readonly now: Millis;
 };
 
-export function hasRoomForLease(leases: Leases): boolean {
-  return leases.byId.size < leases.limits.leasesMax;
+export function hasRoomForLease(leases: Leases, { usesReserve } = { usesReserve: false }): boolean {
+  const { leasesMax } = leases.limits;
+  return leases.byId.size < leasesMax + (usesReserve ? Math.floor(leasesMax * lockLeasesShare) : 0);
 }
 
 /**
@@ -78,7 +80,7 @@ export function createLease(
   leases: Leases,
   { id, tag, owner, origin, ttlMs, now }: NewLease,
 ): Lease {
-  assert(hasRoomForLease(leases), "the limit for leases is not reached");
+  assert(hasRoomForLease(leases, { usesReserve: true }), "the limit for leases is not reached");
   assert(!leases.byId.has(id), "the id of a new lease is not in use");
   const lease: Lease = {
     id,
@@ -97,7 +99,7 @@ export function createLease(
 
 /** Adds a lease from a snapshot. Returns false if its id is in use, or the limit is reached. */
 export function restoreLease(leases: Leases, lease: Lease): boolean {
-  if (leases.byId.has(lease.id) || !hasRoomForLease(leases)) return false;
+  if (leases.byId.has(lease.id) || !hasRoomForLease(leases, { usesReserve: true })) return false;
   leases.byId.set(lease.id, lease);
   leases.expiryHeap.set(lease.id, lease.deadline);
   return true;

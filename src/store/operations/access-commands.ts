@@ -12,8 +12,11 @@ import {
   boolean,
   byteString,
   bytes,
+  integer,
   nullable,
   oneOf,
+  optional,
+  positive,
   type Schema,
   struct,
   text,
@@ -31,6 +34,7 @@ export const accessLimits = {
   /** The grants of a named key, and the total length of their bounds. */
   grantsMax: 64,
   grantBytesMax: 2048,
+  quotaBytesMax: 2 ** 44,
   /** Principals in one answer. */
   pageLength: 250,
 } as const;
@@ -66,16 +70,25 @@ const namedKey = struct({
 });
 export type NamedKey = ValueOf<typeof namedKey>;
 
-export const principalFields = { name, grants, key: nullable(namedKey) } as const;
+/** From feature level 3 on: what the keys that it may write can take together (keys/quota.ts). */
+const quotaBytes = optional(integer(1, accessLimits.quotaBytesMax));
+
+export const principalFields = { name, grants, key: nullable(namedKey), quotaBytes } as const;
 const principal = struct(principalFields);
 export type PrincipalRecord = ValueOf<typeof principal>;
+
+const listedPrincipal = struct({
+  ...{ name, grants, key: nullable(namedKey) },
+  quota: optional(struct({ bytes: positive, usedBytes: uint })),
+});
+export type ListedPrincipal = ValueOf<typeof listedPrincipal>;
 
 /** Only operators may send these. */
 export const accessChangeSchema = union({
   /** "changed", "exists" or "full". */
   "create-key": [
     0,
-    { name: text.where(isKeyName), grants: grants.where(areKeyGrants), key: namedKey },
+    { name: text.where(isKeyName), grants: grants.where(areKeyGrants), key: namedKey, quotaBytes },
   ],
   /** "changed" or "missing". */
   "revoke-key": [1, { name }],
@@ -90,8 +103,8 @@ export type AccessChange = ValueOf<typeof accessChangeSchema>;
 export const accessQuerySchema = union({
   /** Who the caller is, and what it may do. Every caller may ask. */
   self: [0, {}],
-  /** A page of the principals whose names are greater than `after`. Only for operators. */
-  principals: [1, { after: text }],
+  /** A page of the principals whose names are greater than `after`. Only for operators. `withQuotas` needs feature level 3. */
+  principals: [1, { after: text, withQuotas: optional(boolean) }],
   /** The named key for a seed (protocol/named-keys.ts). Only for operators, and never through the log. */
   issue: [2, { seed: bytes(seedBytes).where(({ length }) => length === seedBytes) }],
   users: [20, { query: userQuerySchema }],
@@ -114,7 +127,7 @@ export const accessAnswerSchema = union({
       expiresAt: nullable(uint),
     },
   ],
-  principals: [5, { items: array(principal, accessLimits.pageLength), hasMore: boolean }],
+  principals: [5, { items: array(listedPrincipal, accessLimits.pageLength), hasMore: boolean }],
   issued: [6, { id: keyId, bytes: bytes(32), secret: uint32 }],
   users: [20, { answer: userAnswerSchema }],
 });

@@ -17,6 +17,7 @@ import type { Denial } from "./denial.ts";
 import type { IdentityOperation, IdentityReply, StoreIdCommand } from "./identity.ts";
 import type { IncrementError } from "./increment.ts";
 import { storeLimits } from "./limits.ts";
+import type { SizesOperation, SizesReply } from "./sizes.ts";
 import { isTimedStep, type TimedReply, type TimedStep } from "./timed-command.ts";
 
 export { firstLevelLimits, type StoreLimits, storeLimits } from "./limits.ts";
@@ -142,6 +143,7 @@ export type Operation =
   | { readonly kind: "keep-history"; readonly durationMs: number }
   | TimedStep
   | IdentityOperation
+  | SizesOperation
   /** Changes or reads the table of principals. */
   | { readonly kind: "access"; readonly change: AccessChange }
   | { readonly kind: "access-read"; readonly query: AccessQuery }
@@ -190,6 +192,7 @@ export type ReadOperation = Extract<
       | "get"
       | "list"
       | "count"
+      | "sizes"
       | "history"
       | "lease-keys"
       | "leases"
@@ -203,6 +206,7 @@ export const isReadOperation = (operation: Operation): operation is ReadOperatio
   operation.kind === "get" ||
   operation.kind === "list" ||
   operation.kind === "count" ||
+  operation.kind === "sizes" ||
   operation.kind === "history" ||
   operation.kind === "lease-keys" ||
   operation.kind === "leases" ||
@@ -506,8 +510,12 @@ export type Reply =
   | { readonly kind: "lease-unknown"; readonly lease: LeaseId }
   /** The limit for leases, or for keys of one lease, is reached. Nothing was changed. */
   | { readonly kind: "lease-limit"; readonly of: "leases" | "keys" }
-  /** The write would grow the store beyond its quota, which a node's memory or disk sets. Nothing was changed. */
-  | { readonly kind: "store-full"; readonly resource: Resource; readonly quotaBytes: number }
+  /** The write would grow the store beyond its quota, which a node's memory or disk sets, or exceed a part of it. Nothing was changed. */
+  | {
+      readonly kind: "store-full";
+      readonly resource: Resource | "named-key" | "rate-limits";
+      readonly quotaBytes: number;
+    }
   /** `now` is the current cluster time. */
   | {
       readonly kind: "leases-listed";
@@ -521,6 +529,7 @@ export type Reply =
   | { readonly kind: "condition-failed"; readonly revision: Revision }
   | TimedReply
   | IdentityReply
+  | SizesReply
   | { readonly kind: "access"; readonly answer: AccessAnswer }
   /** Nothing was changed. A client reports it as a rejection. */
   | { readonly kind: "denied"; readonly denial: Denial }

@@ -162,6 +162,7 @@ const operationFields = {
   "access-read": [61, { query: accessQuerySchema }],
   // From feature level 3 on.
   identity: [70, {}],
+  sizes: [83, { ...range, after: key }],
   "restore-begin": [
     71,
     { mark: markSchema, successor: nullable(successorSchema), replaces: optional(markSchema) },
@@ -369,8 +370,18 @@ export const replySchema: Schema<Reply> = union({
     { reason: oneOf({ "not-empty": 0, "other-restore": 1 }), identity: identitySchema },
   ],
   "lease-keys-listed": [32, { keys: array(key, Number.POSITIVE_INFINITY), hasMore: boolean }],
+  "sizes-listed": [
+    83,
+    {
+      items: array(struct({ prefix: key, keys: uint, bytes: uint }), listKeysMax),
+      continueAfter: nullable(key),
+    },
+  ],
   // Only in snapshots. A response has another form (messages.ts).
-  "store-full": [31, { resource: oneOf({ memory: 0, disk: 1 }), quotaBytes: uint }],
+  "store-full": [
+    31,
+    { resource: oneOf({ memory: 0, disk: 1, "named-key": 2, "rate-limits": 3 }), quotaBytes: uint },
+  ],
 });
 
 /** Asserts that the operation is valid (validateOperation). */

@@ -6,7 +6,8 @@
  *       `isUnbounded`, tags of leases, and a TTL in "incr" and in transactions; the quota; the client URLs of the members;
  *       larger limits (limits.ts); principals, and the authors of commands; the steps of timed-command.ts, and the comparison of a count
  *    3  adds the id of the store, from which the ids of sessions follow, and the mark of a restore (identity.ts); ranks, labels, pauses and
- *       the value of `unique` in "schedule" and "take"
+ *       the value of `unique` in "schedule" and "take"; "sizes"; the reserve, the share of rate limits and the quotas of
+ *       named keys (keys/quota.ts)
  */
 
 import { must } from "../../base/assert.ts";
@@ -51,6 +52,7 @@ const operationLevels: Readonly<Record<Operation["kind"], number>> = {
   admit: 2,
   "leases-keep-alive": 2,
   identity: 3,
+  sizes: 3,
   "restore-begin": 3,
   "restore-end": 3,
 };
@@ -105,6 +107,10 @@ function levelOfFields(operation: Operation): number {
   if (operation.kind === "access-read" && operation.query.kind === "users")
     return operation.query.query.kind === "hash" ? 3 : 2;
   if (hasThirdLevelField(operation)) return 3;
+  if (operation.kind === "access-read" && operation.query.kind === "principals")
+    return operation.query.withQuotas === undefined ? 2 : 3;
+  if (operation.kind === "access" && operation.change.kind === "create-key")
+    return operation.change.quotaBytes === undefined ? 2 : 3;
   const isExtended =
     ("isUnbounded" in operation && operation.isUnbounded === true) ||
     (operation.kind === "incr" && operation.ttlMs !== undefined) ||

@@ -124,3 +124,21 @@ export const leaseBytes = 512;
 /** A key is in memory twice: in its record, and in the sorted index. */
 export const itemBytes = (keyLength: number, valueLength: number): number =>
   keyOverheadBytes + 2 * keyLength + valueLength;
+
+/** From this level on, a full store has a reserve, and rate limits have a share of the quota (keys/quota.ts). */
+export const reserveLevel = 3;
+
+export const reserveBytesOf = (quotaBytes: number): number =>
+  Math.min(16 << 20, Math.max(256 << 10, Math.floor(quotaBytes / 16)));
+
+/** Locks may have this share of `leasesMax` in addition. */
+export const lockLeasesShare = 1 / 10;
+
+/** Of the quota: what all rate limits may take, and up to where a new name is accepted. */
+export const rateLimitShares = { all: 1 / 4, newNames: 1 / 5 } as const;
+
+export const rateLimitPrefix = "rate-limit/";
+export const lockPrefixes: readonly string[] = ["lock/", "elect/", "semaphore/"];
+
+export const isLockKey = (key: string): boolean =>
+  lockPrefixes.some((prefix) => key.startsWith(prefix));

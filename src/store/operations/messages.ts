@@ -18,10 +18,11 @@
  *
  * Any write can get the reply "store-full", which clients of the first release cannot decode. So it is sent as a
  * "stale-read" with the reply "lease-limit", which occurs nowhere else, and which they report as a write that a limit has
- * refused. `of` is "leases" for the memory and "keys" for the disk; `ageMs` is the quota in bytes.
+ * refused. `of` is "leases" for the memory and "keys" for the disk; `ageMs` is the quota in bytes. The quota of a named key and
+ * the share of rate limits have the same two forms with the term 0, so that all releases report a full store.
  */
 
-import { noRevision, noStore, revision as toRevision } from "../../base/ids.ts";
+import { noRevision, noStore, noTerm, revision as toRevision } from "../../base/ids.ts";
 import { type OnUnknown, packBatch } from "../../protocol/batch.ts";
 import { packer, packValue, unpacker } from "../../protocol/messagepack.ts";
 import type { OutcomeOf, RequestBodyOf, RequestOf, ResponseOf } from "../../protocol/requests.ts";
@@ -98,15 +99,19 @@ function encodeStoreFull(response: ClientResponse): ClientResponse {
   const { id, outcome } = response;
   if (outcome.kind !== "replied" || outcome.reply.kind !== "store-full") return response;
   const { resource, quotaBytes } = outcome.reply;
-  const reply = { kind: "lease-limit", of: resource === "memory" ? "leases" : "keys" } as const;
-  return { id, outcome: { ...outcome, kind: "stale-read", reply, ageMs: quotaBytes } };
+  const of = resource === "memory" || resource === "named-key" ? "leases" : "keys";
+  const term = resource === "memory" || resource === "disk" ? outcome.term : noTerm;
+  const reply = { kind: "lease-limit", of } as const;
+  return { id, outcome: { ...outcome, kind: "stale-read", reply, term, ageMs: quotaBytes } };
 }
 
 function decodeStoreFull(response: ClientResponse): ClientResponse {
   const { id, outcome } = response;
   if (outcome.kind !== "stale-read" || outcome.reply.kind !== "lease-limit") return response;
   const { index, term, ageMs } = outcome;
-  const resource = outcome.reply.of === "leases" ? "memory" : "disk";
+  const [first, second] =
+    term === noTerm ? (["named-key", "rate-limits"] as const) : (["memory", "disk"] as const);
+  const resource = outcome.reply.of === "leases" ? first : second;
   const reply = { kind: "store-full", resource, quotaBytes: ageMs ?? 0 } as const;
   return { id, outcome: { kind: "replied", reply, index, term } };
 }

@@ -94,6 +94,15 @@ function merge(intervals: readonly KeyInterval[]): Intervals {
   return merged;
 }
 
+export const intersect = (some: Intervals, others: Intervals): Intervals =>
+  some.flatMap((one) =>
+    others.flatMap((other) => {
+      const from = [one.from, other.from].sort()[1]!;
+      const to = [endOf(one), endOf(other)].sort()[0]!;
+      return from < to ? [{ from, to }] : [];
+    }),
+  );
+
 /** An empty interval is always covered. */
 export function covers(intervals: Intervals, wanted: KeyInterval): boolean {
   const end = endOf(wanted);
@@ -120,7 +129,7 @@ export function coversKeyBytes(intervals: Intervals, key: ByteRange): boolean {
   return low < intervals.length && isAtLeast(key, intervals[low]!.from);
 }
 
-function isAtLeast({ bytes, from, to }: ByteRange, bound: string): boolean {
+export function isAtLeast({ bytes, from, to }: ByteRange, bound: string): boolean {
   const shorter = Math.min(to - from, bound.length);
   for (let at = 0; at < shorter; at++) {
     const difference = bytes[from + at]! - bound.charCodeAt(at);

@@ -216,6 +216,12 @@ const syntaxes: Readonly<
     options: { ...range.options, after: ["after", key], at: ["revision", revision] },
     defaults: { prefix: "", ...range.defaults, after: "", revision: noRevision },
   },
+  sizes: {
+    usage: '(sizes)  (sizes "prefix" (from "a") (to "m") (after "key"))',
+    values: { prefix },
+    options: { ...range.options, after: ["after", key] },
+    defaults: { prefix: "", ...range.defaults, after: "" },
+  },
   history: {
     usage: '(history "key")  (history "key" (before 42) (limit 10))',
     values: { key },
@@ -659,7 +665,9 @@ function accessToSexp(change: AccessChange): Sexp {
   const grants = ("grants" in change ? change.grants : []).map(({ access, from, to }) =>
     tagged(access, keyToSexp(from), keyToSexp(to)),
   );
-  return tagged(change.kind, ...name, ...grants);
+  const quotaBytes = "quotaBytes" in change ? change.quotaBytes : undefined;
+  const quota = quotaBytes === undefined ? [] : [tagged("quota", quotaBytes)];
+  return tagged(change.kind, ...name, ...grants, ...quota);
 }
 
 /** `(session 12) (revision 3)`: those of the fields that the object has. */
@@ -689,6 +697,12 @@ export function replyToSexp(reply: Reply): Sexp {
       const hasMore = reply.kind === "listed" ? reply.continueAfter !== null : reply.hasMore;
       const end = symbol(hasMore ? "more" : "end");
       return tagged(kind, ...numberFields(reply, ["now", "revision"]), ...items, end);
+    }
+    case "sizes-listed": {
+      const items = reply.items.map((item) =>
+        tagged("prefix", keyToSexp(item.prefix), ...numberFields(item, ["keys", "bytes"])),
+      );
+      return tagged(kind, ...items, symbol(reply.continueAfter === null ? "end" : "more"));
     }
     case "counted": {
       const end = symbol(reply.continueAfter === null ? "end" : "more");

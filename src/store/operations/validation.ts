@@ -118,6 +118,8 @@ export function validateOperation(
         validateLimit(operation.limit, limits) ??
         validateNumber(operation.before)
       );
+    case "sizes":
+      return validateRange(operation, limits) ?? validateKeyLength(operation.after, limits);
     case "lease-keys":
       return validateKeyLength(operation.after, limits) ?? validateNumber(operation.lease);
     case "leases":

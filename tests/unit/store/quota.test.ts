@@ -53,7 +53,6 @@ test.each<[string, number, Operation]>([
   ["a cas", 3, { kind: "cas", key: "a", expected: new Uint8Array(10), value: new Uint8Array(13) }],
   ["an increment to a further digit", 1, { kind: "incr", key: "n", by: 1 }],
   ["an increment with a TTL", 163 + 512, { kind: "incr", key: "m", by: 1, ttlMs: 5000 }],
-  ["a lease", 512, grant(0)],
   ["a transaction", 512 + 1, batch({ kind: "delete", key: "a" }, put("b", 11, ttl))],
 ])("%s needs %d bytes, and has no effect without them", (_, bytes, operation) => {
   const quotaBytes = filledBytes + bytes - 1;
@@ -110,13 +109,13 @@ test("a client cannot set the quota", () => {
   ).toBeNull();
 });
 
-test.each(["memory", "disk"] as const)(
+test.each(["memory", "disk", "named-key", "rate-limits"] as const)(
   "a refusal because of the %s is a limit that the first release knows",
   (resource) => {
     const reply = { kind: "store-full", resource, quotaBytes: 2 ** 40 } as const;
     const outcome = { kind: "replied", reply, index: logIndex(7), term: term(2) } as const;
     const [body] = storeCodec.packResponses([{ id: 1, outcome }], 1200);
-    expect(storeCodec.decodeResponses(body!)).toEqual([{ id: 1, outcome }]);
+    expect(storeCodec.decodeResponses(body!)).toMatchObject([{ id: 1, outcome: { reply } }]);
     const plainCodec = new RequestCodec({
       query: operationSchema,
       reply: replySchema,

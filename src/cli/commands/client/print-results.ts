@@ -200,6 +200,18 @@ function effectOf(operation: Operation, reply: Reply, colors: Colors): Effect | 
         lines.push(colors.dim(`continue with (after ${formatSexp(keyToSexp(after))})`));
       return { lines, data: { count, more: after !== null } };
     }
+    case "sizes": {
+      if (reply.kind !== "sizes-listed") return null;
+      const { items, continueAfter: after } = reply;
+      const lines = items.map(
+        ({ prefix, keys, bytes }) =>
+          `${formatKey(prefix)}: ${pluralize(keys, "key")}, ${bytes} bytes`,
+      );
+      if (after !== null)
+        lines.push(colors.dim(`continue with (after ${formatSexp(keyToSexp(after))})`));
+      const prefixes = items.map((item) => ({ ...item, prefix: keyJson(item.prefix) }));
+      return { lines, data: { prefixes, more: after !== null } };
+    }
     case "lease-keys": {
       if (reply.kind !== "lease-keys-listed") return null;
       const lines = reply.keys.map((one) => formatKey(one));

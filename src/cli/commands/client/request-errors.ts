@@ -303,8 +303,11 @@ function explainNegativeReply(request: FailedRequest, reply: Reply): Explanation
     case "lease-unknown":
       return suggest({ command: "client lease ls" }, { command: "client lease grant 30s" });
     case "store-full":
+      if (reply.resource === "named-key" || reply.resource === "rate-limits")
+        return suggest(`${advice}`);
       return suggest(
         { purpose: "see which node sets the quota", command: "cluster doctor" },
+        { purpose: "see which prefixes take the room", command: "client du" },
         { purpose: "delete keys, and writes resume", command: "client del --prefix PREFIX" },
       );
     case "lease-limit":

@@ -1,4 +1,5 @@
 /** `cluster key`: the named keys of a cluster (docs/guides/access.md). */
+import { formatBytes } from "../../../base/byte-size.ts";
 import { encodeUtf8, keyJson, toBinaryString } from "../../../base/bytes.ts";
 import { exitCodes, OperatorError, type Suggestion } from "../../../base/error.ts";
 import {
@@ -23,6 +24,7 @@ import {
   keyType,
   option,
   repeated,
+  sizeIn,
   text,
   type ValueType,
 } from "../../args/flag-values.ts";
@@ -66,19 +68,39 @@ const createCommand = command({
       "The key expires after this time (default: never)",
       durationIn({ min: 1000, max: storeLimits.leaseMsMax, example: 90 * 86_400_000 }),
     ),
+    quota: option(
+      "Refuse its writes if its --write prefixes would hold more than this (default: no limit)",
+      sizeIn({ min: 1024, max: accessLimits.quotaBytesMax, example: 100 << 20 }),
+    ),
   },
   examples: {
     "(umask 077; rusty-boat cluster key create billing --write billing/ --read config/ --ttl 90d > billing.key)":
       "also for the locks and queues whose names begin with billing/",
+    "(umask 077; rusty-boat cluster key create web --write web/ --quota 100MiB > web.key)":
+      "cannot fill the store",
     "(umask 077; rusty-boat cluster key create dashboard --read '*' > dashboard.key)":
       "may read all keys",
   },
   run(call) {
-    const { name, read = [], write = [], ttl = null } = call.args;
+    const { name, read = [], write = [], ttl = null, quota: quotaBytes } = call.args;
     const grants = prefixGrants({ read, write });
     if (grants.length === 0) throw noRightsError();
+    if (quotaBytes !== undefined && write.length === 0)
+      throw usageError({
+        code: "missing-argument",
+        message: "--quota needs --write",
+        reason: "a key that only reads stores nothing",
+        suggestions: ["add --write PREFIX, or leave out --quota"],
+      });
     return withConnection(call, async (scope) => {
-      const key = { name, grants, ttlMs: ttl, unixMs: Date.now(), random: systemRandom() };
+      const key = {
+        name,
+        grants,
+        ttlMs: ttl,
+        quotaBytes,
+        unixMs: Date.now(),
+        random: systemRandom(),
+      };
       const result = await createNamedKey(sender(scope, `the creation of the key "${name}"`), key);
       if (result.kind !== "created") throw notCreatedError(name, result.kind);
       await printKey(scope, name, result.text);
@@ -102,17 +124,29 @@ const listCommand = command({
       const principals = await readPrincipals(sender(scope, "the list of named keys"));
       const { nodes } = await queryCluster(await resolveTarget(call.args), statusMs);
       const secrets = nodes.flatMap(({ status }) => status?.secrets ?? []);
-      const keys = principals.flatMap(({ name, grants, key }) =>
-        key === null ? [] : [{ name, grants, key, state: stateOf(key, secrets) }],
+      const keys = principals.flatMap(({ name, grants, key, quota }) =>
+        key === null ? [] : [{ name, grants, key, quota, state: stateOf(key, secrets) }],
       );
-      const rows = keys.map(({ name, grants, key, state }) => [
+      const hasQuotas = keys.some(({ quota }) => quota !== undefined);
+      const rows = keys.map(({ name, grants, key, quota, state }) => [
         name,
         ...[false, true].map((isRead) => formatPrefixes(prefixesOf(grants, isRead))),
         formatTime(key.createdAt),
         key.expiresAt === null ? "never" : formatTime(key.expiresAt),
         state,
+        ...(hasQuotas
+          ? [quota ? `${formatBytes(quota.usedBytes)} of ${formatBytes(quota.bytes)}` : "-"]
+          : []),
       ]);
-      const titles = ["NAME", "WRITE", "READ", "CREATED", "EXPIRES", "STATE"];
+      const titles = [
+        "NAME",
+        "WRITE",
+        "READ",
+        "CREATED",
+        "EXPIRES",
+        "STATE",
+        ...(hasQuotas ? ["QUOTA"] : []),
+      ];
       const hasUsers = principals.length > keys.length;
       const users = hasUsers ? await readUsers(sender(scope, "the list of users")) : [];
       const userRows = users.map(({ name, roles, hasPassword }) => [
@@ -129,13 +163,14 @@ const listCommand = command({
         text: () => tables.map((table) => formatColumns(table).join("\n")).join("\n\n"),
         json: () => ({
           ok: true,
-          keys: keys.map(({ name, grants, key, state }) => ({
+          keys: keys.map(({ name, grants, key, quota, state }) => ({
             name,
             write: prefixesOf(grants, false).map(keyJson),
             read: prefixesOf(grants, true).map(keyJson),
             created: new Date(key.createdAt).toISOString(),
             expires: key.expiresAt === null ? null : new Date(key.expiresAt).toISOString(),
             state,
+            ...(quota && { quotaBytes: quota.bytes, usedBytes: quota.usedBytes }),
           })),
           users,
         }),

@@ -1,0 +1,33 @@
+/** One page of the read "sizes". It passes a bounded number of keys, so a node serves other requests between the pages. */
+import { isInRange } from "../operations/command.ts";
+import { itemBytes } from "../operations/limits.ts";
+import { groupOf, type SizesOperation, type SizesReply } from "../operations/sizes.ts";
+import type { KeyTable } from "./key-table.ts";
+import { firstKey } from "./keyspace.ts";
+
+/** They take about 5 ms. */
+export const measuredKeysMax = 10_000;
+
+export function measurePrefixes(table: KeyTable, operation: SizesOperation): SizesReply {
+  const { after } = operation;
+  const { listKeysMax, listBytesMax } = table.limits;
+  const groups = new Map<string, { prefix: string; keys: number; bytes: number }>();
+  const first = firstKey(operation);
+  let [passed, keyBytes] = [0, 0];
+  let continueAfter: string | null = null;
+  for (const key of table.keysFrom(after < first ? first : `${after}\0`)) {
+    if (!isInRange(operation, key)) break;
+    const prefix = groupOf(operation.prefix, key);
+    const group = groups.get(prefix) ?? { prefix, keys: 0, bytes: 0 };
+    if (group.keys === 0) groups.set(prefix, group);
+    group.keys += 1;
+    group.bytes += itemBytes(key.length, table.peek(key)!.value.length);
+    passed += 1;
+    keyBytes += key.length;
+    if (passed < measuredKeysMax && groups.size < listKeysMax && keyBytes < listBytesMax / 2)
+      continue;
+    continueAfter = key;
+    break;
+  }
+  return { kind: "sizes-listed", items: [...groups.values()], continueAfter };
+}

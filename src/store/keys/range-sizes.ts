@@ -1,0 +1,125 @@
+/**
+ * The sizes of some ranges of keys, as the quota counts them. Every write keeps them current, so that a quota for a range needs
+ * no scan. They follow from the keys, and are not part of a snapshot.
+ */
+import type { ByteRange } from "../../base/bytes.ts";
+import { itemBytes, lockPrefixes, rateLimitPrefix } from "../operations/limits.ts";
+import { type Intervals, isAtLeast, prefixInterval } from "../operations/rights.ts";
+import type { Slices } from "./slices.ts";
+
+/** The keys from `from` up to the next segment. */
+type Segment = {
+  readonly from: string;
+  /** Right only if the segment is in a tracked interval, and is not `#uncounted`. */
+  bytes: number;
+  /** The tracked intervals that contain it, and those that begin or end at `from`. */
+  covers: number;
+  bounds: number;
+};
+
+type Keys = {
+  keysFrom(from: string): Iterator<string, undefined>;
+  countBetween(from: string, end: string): number;
+  peek(key: string): { readonly value: Uint8Array } | undefined;
+};
+
+/** No byte of a key is as great. */
+const afterAllKeys = "\u0100";
+
+export const lockIntervals: Intervals = lockPrefixes.toSorted().map(prefixInterval);
+export const rateLimitIntervals: Intervals = [prefixInterval(rateLimitPrefix)];
+
+export class RangeSizes {
+  readonly #segments: Segment[] = [{ from: "", bytes: 0, covers: 0, bounds: 1 }];
+  readonly #uncounted = new Set<Segment>();
+
+  /** For a table without keys. */
+  constructor() {
+    this.track([...lockIntervals, ...rateLimitIntervals]);
+    this.#uncounted.clear();
+  }
+
+  add(key: ByteRange, bytes: number): void {
+    if (bytes === 0) return;
+    const segments = this.#segments;
+    let low = 0;
+    for (let high = segments.length - 1; low < high; ) {
+      const middle = (low + high + 1) >>> 1;
+      if (isAtLeast(key, segments[middle]!.from)) low = middle;
+      else high = middle - 1;
+    }
+    segments[low]!.bytes += bytes;
+  }
+
+  /** Each interval is tracked, or is the intersection of tracked ones. */
+  bytesIn(intervals: Intervals): number {
+    let bytes = 0;
+    for (const { from, to } of intervals)
+      for (let at = this.#find(from), end = this.#find(to); at < end; at++)
+        bytes += this.#segments[at]!.bytes;
+    return bytes;
+  }
+
+  /** `count` must follow before `bytesIn`. */
+  track(intervals: Intervals): void {
+    for (const { from, to } of intervals) {
+      const [first, end] = [this.#addBound(from), this.#addBound(to)];
+      for (const segment of this.#segments.slice(first, end))
+        if (segment.covers++ === 0) this.#uncounted.add(segment);
+    }
+  }
+
+  untrack(intervals: Intervals): void {
+    for (const { from, to } of intervals) {
+      const [first, end] = [this.#find(from), this.#find(to)];
+      for (const segment of this.#segments.slice(first, end)) segment.covers -= 1;
+      this.#removeBound(end);
+      this.#removeBound(first);
+    }
+  }
+
+  /** Passes the keys of the intervals that `track` has added or split. */
+  count(keys: Keys, slices: Slices): void {
+    for (const segment of this.#uncounted) {
+      const end = this.#segments[this.#find(segment.from) + 1]?.from ?? afterAllKeys;
+      const remaining = keys.keysFrom(segment.from);
+      segment.bytes = 0;
+      slices.add(keys.countBetween(segment.from, end), () => {
+        const key = remaining.next().value!;
+        segment.bytes += itemBytes(key.length, keys.peek(key)!.value.length);
+      });
+    }
+    this.#uncounted.clear();
+  }
+
+  /** Returns the position of the segment that begins there. */
+  #addBound(from: string): number {
+    let at = this.#find(from);
+    const found = this.#segments[at]!;
+    if (found.from !== from) {
+      const second = { from, bytes: 0, covers: found.covers, bounds: 0 };
+      this.#segments.splice(++at, 0, second);
+      if (found.covers > 0) this.#uncounted.add(found).add(second);
+    }
+    this.#segments[at]!.bounds += 1;
+    return at;
+  }
+
+  #removeBound(at: number): void {
+    const segment = this.#segments[at]!;
+    if (--segment.bounds > 0) return;
+    this.#segments[at - 1]!.bytes += segment.bytes;
+    this.#segments.splice(at, 1);
+  }
+
+  /** The position of the segment that contains the key. */
+  #find(key: string): number {
+    let low = 0;
+    for (let high = this.#segments.length - 1; low < high; ) {
+      const middle = (low + high + 1) >>> 1;
+      if (key >= this.#segments[middle]!.from) low = middle;
+      else high = middle - 1;
+    }
+    return low;
+  }
+}

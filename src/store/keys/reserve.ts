@@ -1,0 +1,60 @@
+/**
+ * Which writes a full store still accepts, from feature level 3 on. They use a reserve above the quota. Each kind may fill it up to
+ * its own share, so the later kinds always find room that the earlier ones cannot take.
+ */
+import { type LeaseId, noLease } from "../operations/command.ts";
+import { isLockKey, itemBytes } from "../operations/limits.ts";
+
+export const reserveShares = {
+  /** The completion of a job, with the writes of its handler. */
+  "job-result": 1 / 4,
+  /** A job is taken, renewed, retried or completed, or has failed. */
+  job: 2 / 4,
+  /** A lease, and small keys that end with it. The sessions, locks and elections of etcd's clients are such. */
+  session: 3 / 4,
+  lock: 1,
+} as const;
+
+export type ReserveUse = keyof typeof reserveShares;
+
+const lockItemBytesMax = 16 << 10;
+const sessionItemBytesMax = 1 << 10;
+/** Room for an error with its stack. */
+const jobGrowthBytesMax = 32 << 10;
+
+/** The keys of library/recipes/queue/jobs.ts that contain a job. */
+const jobKeyPattern = /^queue\/.*?\/:(waiting|waiting-ranked|running|failed)\//s;
+
+/** The new state of a key; null: it is deleted. A lease that does not exist yet is created by the write. */
+export type KeyWrite = { readonly value: Uint8Array; readonly lease: LeaseId } | null;
+
+export type KeyWrites = Iterable<readonly [key: string, write: KeyWrite]>;
+
+/** Returns null if the writes of an entry may not use the reserve. */
+export function reserveUseOf(
+  writes: KeyWrites,
+  growthBytes: number,
+  store: { has(key: string): boolean; isGranted(lease: LeaseId): boolean },
+): ReserveUse | null {
+  let [isLock, isSession, isInQueues, endsRun] = [true, true, true, false];
+  let [removedJobs, addedJobs] = [0, 0];
+  for (const [key, write] of writes) {
+    const jobState = jobKeyPattern.exec(key)?.[1];
+    if (write === null) {
+      if (jobState === undefined || !store.has(key)) continue;
+      removedJobs += 1;
+      endsRun ||= jobState === "running";
+      continue;
+    }
+    const bytes = itemBytes(key.length, write.value.length);
+    isLock &&= isLockKey(key) && write.lease !== noLease && bytes <= lockItemBytesMax;
+    isSession &&= store.isGranted(write.lease) && bytes <= sessionItemBytesMax;
+    isInQueues &&= key.startsWith("queue/");
+    if (jobState !== undefined && !store.has(key)) addedJobs += 1;
+  }
+  if (isLock) return "lock";
+  if (isSession) return "session";
+  if (isInQueues && addedJobs <= removedJobs && growthBytes <= removedJobs * jobGrowthBytesMax)
+    return "job";
+  return endsRun ? "job-result" : null;
+}

@@ -1,0 +1,223 @@
+/** What keeps one program from stopping the others: the reserve, the quotas of named keys, and the share of rate limits. */
+import { expect, test } from "bun:test";
+import fc from "fast-check";
+import { featureLevel } from "../../../src/base/ids.ts";
+import { waiterKey } from "../../../src/client/locks/lock-queue.ts";
+import { usedBytes } from "../../../src/store/keys/quota.ts";
+import { rateLimitIntervals } from "../../../src/store/keys/range-sizes.ts";
+import { Slices } from "../../../src/store/keys/slices.ts";
+import type { Operation, TxnOperation } from "../../../src/store/operations/command.ts";
+import { prefixGrants } from "../../../src/store/operations/rights.ts";
+import { put, SessionStore } from "./session-store.ts";
+
+const kib = 1024;
+const reserveBytes = 256 * kib;
+
+const setQuota = (bench: SessionStore, memoryBytes: number, diskBytes = memoryBytes) =>
+  bench.apply({ kind: "quota", quota: { memoryBytes, diskBytes, historyBytes: 1 << 20 } });
+const batch = (...success: TxnOperation[]): Operation => ({
+  ...{ kind: "txn", compare: { kind: "and", operands: [] } },
+  ...{ success, failure: [] },
+});
+const del = (key: string) => ({ kind: "delete", key }) as const;
+const lock = (at: number, prefix = "lock/a/") =>
+  put(waiterKey(prefix, at), 20, { expiry: { kind: "ttl", ttlMs: 60_000 } });
+const grant = (lease: number) => ({ kind: "lease-grant", ttlMs: 60_000, lease }) as const;
+const onLease = (key: string, bytes: number) =>
+  put(key, bytes, { expiry: { kind: "lease", lease: 7777 } });
+const running = (at: number, queue = "mail") => `queue/${queue}/:running/${at}`;
+const fail = (at: number, queue = "mail") =>
+  batch(del(running(at, queue)), put(`queue/${queue}/:failed/${at}`, 8 * kib));
+
+/** It has jobs, a lease, and no byte left. */
+function fullStore(): SessionStore {
+  const bench = new SessionStore();
+  for (let at = 0; at < 100; at++) bench.write(put(running(at), 50));
+  bench.write(grant(7777));
+  bench.write(put("data", 1000 * kib));
+  setQuota(bench, usedBytes(bench.store));
+  return bench;
+}
+
+/** Returns the number of accepted writes. */
+function repeatUntilRefused(write: (at: number) => { kind: string }): number {
+  for (let at = 0; at < 5000; at++) if (write(at).kind === "store-full") return at;
+  throw new Error("no write is refused");
+}
+
+test.each<[string, Operation]>([
+  ["a lock", lock(1)],
+  ["an election", lock(1, "elect/a/")],
+  ["a semaphore", lock(1, "semaphore/a/")],
+  ["a lease", grant(0)],
+  ["a lock of etcd", batch(onLease("jobs/694d", 0))],
+  ["the failure of a job, with its error", fail(1)],
+  ["the completion of a job, with a write", batch(del(running(1)), put("result", 500))],
+])("a full store accepts %s from level 3 on, also far above a lowered quota", (_, operation) => {
+  expect(fullStore().write(operation).kind).not.toBe("store-full");
+  const lowered = fullStore();
+  setQuota(lowered, 1000 * kib, 0);
+  expect(lowered.write(operation).kind).not.toBe("store-full");
+  const earlier = fullStore();
+  earlier.store.level = featureLevel(2);
+  expect(earlier.write(operation).kind).toBe("store-full");
+});
+
+test.each<[string, Operation]>([
+  ["a plain key below lock/", put("lock/a", 1)],
+  ["a large key with a lease", onLease("k", kib)],
+  ["a new job", batch(put("queue/mail/:waiting/1", 1))],
+  ["data beside a lock", batch(lock(1), put("k", 1))],
+  ["data beside a job that does not exist", batch(del(running(999)), put("k", 1))],
+])("the reserve is not for %s", (_, operation) => {
+  expect(fullStore().write(operation).kind).toBe("store-full");
+});
+
+test("each use of the reserve leaves room for the later ones, and a snapshot does not renew it", () => {
+  const bench = fullStore();
+  const start = usedBytes(bench.store);
+  setQuota(bench, 1000 * kib, 0);
+  const uses = [
+    (at: number) => batch(del(running(at)), put(`result/${at}`, 8 * kib)),
+    (at: number) => fail(50 + at),
+    () => grant(0),
+    (at: number) => lock(at),
+  ];
+  for (const [at, operationAt] of uses.entries()) {
+    repeatUntilRefused((count) => bench.write(operationAt(count)));
+    const leftBytes = start + ((at + 1) / 4) * reserveBytes - usedBytes(bench.store);
+    expect(leftBytes).toBeWithin(0, at < 2 ? 9 * kib : kib);
+    bench.restart();
+  }
+  expect(bench.write(lock(9000)).kind).toBe("store-full");
+  bench.write(del(waiterKey("lock/a/", 0)));
+  expect(bench.write(lock(9000)).kind).toBe("written");
+});
+
+test("the reserve is above what the store has grown to since its last use", () => {
+  const bench = fullStore();
+  bench.write(lock(1));
+  setQuota(bench, 3000 * kib);
+  bench.write(put("more", 1000 * kib));
+  setQuota(bench, 3000 * kib, 0);
+  expect(bench.write(lock(2)).kind).toBe("written");
+});
+
+test("locks have leases when others have taken all", () => {
+  const bench = new SessionStore();
+  const { leases } = bench.store;
+  leases.limits = { ...leases.limits, leasesMax: 20 };
+  for (let at = 0; at < 20; at++) bench.write(grant(0));
+  expect([grant(0), lock(1), lock(2), lock(3)].map((one) => bench.write(one).kind)).toEqual([
+    ...["lease-limit", "written", "written", "lease-limit"],
+  ]);
+});
+
+test("new rate limits take a fifth of the quota, known ones a quarter, and other keys the rest", () => {
+  const bench = new SessionStore();
+  setQuota(bench, 100_000);
+  const admit = (at: number) =>
+    bench.write({ kind: "admit", key: `rate-limit/${at}`, limit: 1e6, windowMs: 1e6, cost: 1 });
+  const taken = () => bench.store.keys.sizes.bytesIn(rateLimitIntervals);
+  const names = repeatUntilRefused(admit);
+  expect(taken()).toBeWithin(19_700, 20_001);
+  bench.restart();
+  const refusal = { kind: "store-full", resource: "rate-limits" } as const;
+  expect(admit(names)).toEqual({ ...refusal, quotaBytes: 20_000 });
+  expect(admit(repeatUntilRefused((at) => admit(at % names)) % names).kind).toBe("store-full");
+  expect(taken()).toBeWithin(24_900, 25_001);
+  expect(bench.write(put("k", 10_000)).kind).toBe("written");
+});
+
+let keyCount = 0;
+
+/** Returns a function that writes with the key. */
+function createKey(bench: SessionStore, name: string, write: string[], quotaBytes: number) {
+  const id = (++keyCount).toString(16).padStart(32, "0");
+  const key = { id, secret: 1, createdAt: 0, expiresAt: null };
+  const grants = prefixGrants({ read: ["config/"], write });
+  bench.write({ kind: "access", change: { kind: "create-key", name, grants, key, quotaBytes } });
+  while (bench.store.slices.hasWork) bench.store.slices.advance();
+  const { serial } = bench.store.access.byName.get(name)!;
+  const author = { serial, name, child: null, isOnBehalf: false };
+  const { session } = bench.apply({ kind: "register", nonce: 1, author }) as { session: number };
+  let sequence = 0;
+  return (operation: Operation) =>
+    bench.apply({
+      kind: "request",
+      session,
+      sequence: ++sequence,
+      acknowledged: 1,
+      operation,
+      author,
+    });
+}
+
+test.each<[string, number, Operation]>([
+  ["a plain put", 160 + 10 + 5, put("web/b", 5)],
+  ["a transaction", 1, batch(del("web/a"), put("web/b", 101))],
+  [
+    "a cas",
+    1,
+    { kind: "cas", key: "web/a", expected: new Uint8Array(100), value: new Uint8Array(101) },
+  ],
+  ["a job", 160 + 2 * 22, put("queue/web/m/:waiting/1", 0)],
+])(
+  "%s needs %d bytes of the quota of its key, which counts earlier keys",
+  (_, bytes, operation) => {
+    for (const missing of [0, 1]) {
+      const bench = new SessionStore();
+      for (const key of ["config/a", "web/a", "web0"]) bench.write(put(key, 100));
+      const quotaBytes = 270 + bytes - missing;
+      const write = createKey(bench, "web", ["web/"], quotaBytes);
+      bench.restart();
+      const reply = write(operation);
+      if (missing === 0) expect(reply.kind).not.toBe("store-full");
+      else expect(reply).toEqual({ kind: "store-full", resource: "named-key", quotaBytes });
+      expect(bench.write(put("web/by-a-role-key", 5000)).kind).toBe("written");
+    }
+  },
+);
+
+test("a key above its quota can delete, fail its jobs, and take a bounded number of locks", () => {
+  const bench = new SessionStore();
+  for (const key of ["web/a", "web/b", running(1, "web/m")]) bench.write(put(key, 500 * kib));
+  bench.write(put(running(2, "web/m"), 50));
+  const write = createKey(bench, "web", ["web/"], kib);
+  expect([del("web/a"), fail(2, "web/m"), put("web/c", 0)].map((one) => write(one).kind)).toEqual([
+    ...["deleted", "transacted", "store-full"],
+  ]);
+  const large = (at: number) => ({ ...lock(at, "lock/web/a/"), value: new Uint8Array(8 * kib) });
+  expect(repeatUntilRefused((at) => write(large(at)))).toBe(31);
+});
+
+test("the sizes of overlapping prefixes stay right while keys and quotas come and go", () => {
+  const name = fc.stringMatching(/^[ab]{1,3}$/);
+  const step = fc.oneof(
+    fc.tuple(fc.constant("put"), name, fc.nat(300)),
+    fc.tuple(fc.constantFrom("delete", "create", "revoke", "restart"), name, fc.nat(3)),
+  );
+  const property = fc.property(fc.array(step, { minLength: 30, maxLength: 60 }), (steps) => {
+    const bench = new SessionStore();
+    for (const [kind, name, number] of steps) {
+      bench.store.slices = new Slices(2);
+      const { byName } = bench.store.access;
+      if (kind === "put") bench.write(put(name, number));
+      else if (kind === "delete") bench.write(del(name));
+      else if (kind === "restart") bench.restart();
+      else if (byName.has(name))
+        bench.write({ kind: "access", change: { kind: "revoke-key", name } });
+      else createKey(bench, name, [name.slice(number)], kib);
+      const { keys, access } = bench.store;
+      for (const { grants, quota } of access.byName.values()) {
+        const own = [...keys].filter(([key]) => key.startsWith(grants[0]!.from));
+        const bytes = own.reduce(
+          (sum, [key, { value }]) => sum + 160 + 2 * key.length + value.length,
+          0,
+        );
+        expect(keys.sizes.bytesIn(quota!.intervals)).toBe(bytes);
+      }
+    }
+  });
+  fc.assert(property, { numRuns: 30 });
+});
