@@ -299,6 +299,7 @@ class SimulatedMachine implements ClientMachine {
   readonly unreachable = new Set<string>();
   isPaused = false;
   readonly clock: Clock;
+  readonly holder: string;
   readonly #time: SimulatedTime;
   readonly #network: SimNetwork;
   readonly #random: Random;
@@ -317,6 +318,7 @@ class SimulatedMachine implements ClientMachine {
     this.#network = network;
     this.#random = random;
     this.#host = host;
+    this.holder = `${host}/1`;
     this.clock = {
       now: time.now,
       scheduleAt: (at, callback) => time.scheduleAt(at, () => this.#run(callback)),

@@ -26,7 +26,7 @@ import {
   type SecureSocket,
   thisMachine,
 } from "../platform/secure-socket.ts";
-import { randomId } from "../platform/system.ts";
+import { processName, randomId } from "../platform/system.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
 import type { StreamTo } from "../protocol/stream/status.ts";
 import { WatchStream } from "./watch-stream.ts";
@@ -41,7 +41,11 @@ export type ClientMachine = Machine & {
   readonly wait: <T>(promise: Promise<T>, nextChange?: () => Revision) => Promise<T>;
   /** The time of day, by which named keys expire. Default: `Date.now`. */
   readonly unixMs?: () => number;
+  /** Names the holder of a lock or a job. Default: the host and the id of this process. */
+  readonly holder?: string;
 };
+
+export const holderOf = (machine: ClientMachine): string => machine.holder ?? processName();
 
 export const realMachine: ClientMachine = { ...thisMachine, wait: (promise) => promise };
 

@@ -2,7 +2,7 @@
 
 import { addMs } from "../base/ids.ts";
 import type { StorePin } from "../client/known-store.ts";
-import { Client, type ClientTarget } from "../connection/client.ts";
+import { Client, type ClientTarget, holderOf } from "../connection/client.ts";
 import { untilAborted } from "./abort.ts";
 import { checkFields, checkLimits, checkOptions, checkRevision } from "./arguments.ts";
 import {
@@ -91,6 +91,11 @@ export class Boat {
         ...{ boat: this, root: this, prefix: "", timeoutMs, closed, inOneStore },
         onStoreReplaced: calls.connection.onStoreReplaced,
         ...{ clock: machine.clock, random: machine.random(), wait: machine.wait },
+        ...{ holder: holderOf(machine), writablePrefixes: namedKeys.writablePrefixes(calls) },
+        ...{
+          supports: (feature) => calls.connection.supports(feature),
+          unixMs: machine.unixMs ?? Date.now,
+        },
         ...{ turns: new Turns(), workers: new Set() },
       };
       return;

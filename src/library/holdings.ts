@@ -4,6 +4,7 @@ import { addMs } from "../base/ids.ts";
 import type { StorePin } from "../client/known-store.ts";
 import type { LockServices } from "../client/locks/lock-client.ts";
 import { type LockName, queuePrefix, waiterKey } from "../client/locks/lock-queue.ts";
+import { holderOf } from "../connection/client.ts";
 import { lockServicesOf } from "../connection/lock-runner.ts";
 import { noLease, storeLimits } from "../store/operations/command.ts";
 import { addAbortListener } from "./abort.ts";
@@ -105,7 +106,8 @@ export class Holdings {
       throw fieldError({ call: name.kind, name: "limit" }, rule, "invalid-limit");
     }
     checkArgument(typeof candidate !== "function", "`candidate` must be a string", name.kind);
-    const value = encodeValue(candidate, { call: "elect", name: "candidate" });
+    const holder = name.kind === "elect" ? candidate : holderOf(this.#calls.machine);
+    const value = encodeValue(holder, { call: "elect", name: "candidate" });
     this.#calls.checkCall(options);
     if (this.#isDisposing) throw closedError();
     const acquire = (): Promise<Lock> => {

@@ -166,6 +166,18 @@ export async function identity(calls: Calls, options: CallOptions): Promise<Iden
   return { role, name, ...toRights(grants, expiresAt) };
 }
 
+/** @internal Returns a function for `Host.writablePrefixes`. The rights of a named key never change, so one answer is enough. */
+export function writablePrefixes(calls: Calls): () => Promise<readonly string[]> {
+  let known: Promise<readonly string[]> | null = null;
+  const ask = async (): Promise<readonly string[]> =>
+    calls.currentTarget().keys.of("named").length === 0 ? [""] : (await identity(calls, {})).write;
+  return () =>
+    (known ??= ask().catch(() => {
+      known = null;
+      return [];
+    }));
+}
+
 /** @internal */
 export async function childKey(scope: Scope, options: KeyOptions): Promise<string> {
   const call = "childKey";

@@ -1,5 +1,6 @@
-/** Time and random numbers of this machine. */
+/** Time, random numbers and the name of this machine. */
 import { randomBytes } from "node:crypto";
+import { hostname } from "node:os";
 import type { Clock } from "../base/clock.ts";
 import { idLimits, type Millis, millis } from "../base/ids.ts";
 import { readU48 } from "../base/little-endian.ts";
@@ -49,3 +50,13 @@ const randomPoolBytes = 6 * 256;
 /** Returns a random 48-bit id, for example for a cluster or an incarnation. Never 0. */
 export const randomId = (random: Random = systemRandom()): number =>
   1 + random.below(idLimits.uint48Max - 1);
+
+/** `HOST/PID`. A runtime that does not tell its host is named by the process alone. */
+export function processName(): string {
+  const pid = globalThis.process?.pid;
+  try {
+    return pid === undefined ? hostname() : `${hostname()}/${pid}`;
+  } catch {
+    return `process ${pid}`;
+  }
+}

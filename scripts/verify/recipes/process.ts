@@ -59,6 +59,7 @@ export class Process {
         },
         defer: (callback) => clock.defer(() => this.step(callback)),
       },
+      holder: "10.0.0.2/1",
       unixMs: () => simulatedEpochMs + Math.floor(site.now()),
       random: () => random,
       wait: (promise) => promise,

@@ -4,6 +4,7 @@ import type { Clock } from "../../base/clock.ts";
 import { millis } from "../../base/ids.ts";
 import type { Random } from "../../base/random.ts";
 import type { StorePin } from "../../client/known-store.ts";
+import type { Feature } from "../../connection/features.ts";
 import { addAbortListener } from "../abort.ts";
 import type { KeyCalls } from "../key-calls.ts";
 import type { Watch, WatchOptions } from "../watch.ts";
@@ -30,6 +31,14 @@ export type Host = {
   readonly timeoutMs: number;
   /** Aborted when the client is closed. */
   readonly closed: AbortSignal;
+  /** The host and the process, as locks and jobs name their holder. */
+  readonly holder: string;
+  /** Prefixes of the keys of the whole store that the key of the client may write; none while that is unknown. */
+  readonly writablePrefixes: () => Promise<readonly string[]>;
+  /** Whether the cluster has the feature, as far as the client knows. */
+  readonly supports: (feature: Feature) => boolean;
+  /** The time of day of this machine. */
+  readonly unixMs: () => number;
   readonly turns: Turns;
   /** `dispose` of the client stops them. */
   readonly workers: Set<{ stop(): Promise<void> }>;

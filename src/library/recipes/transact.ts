@@ -1,14 +1,24 @@
 /**
  * Serializable transactions: runs a function, and commits its writes if what it has read is unchanged (tx.ts). Otherwise it runs the
- * function again. Transactions of one client that would conflict take turns (turns.ts).
+ * function again. Transactions of one client that would conflict take turns (turns.ts); a slow one gets its turn against other
+ * processes by a reservation (reservations.ts).
  */
 import { checkArgument, checkOptions } from "../arguments.ts";
 import { abortError, type CallOptions, callOptions } from "../calls.ts";
 import { BoatError, closedError, TimeoutError } from "../errors.ts";
 import type { AnyTxnStep, TxnCondition } from "../transaction.ts";
 import { callAfter, type Host, sleep } from "./host.ts";
+import { conditionsMax } from "./read-set.ts";
+import {
+  awaitReservations,
+  notReserved,
+  type Patience,
+  reservablesOfReads,
+  reservablesOfWrites,
+  reserve,
+} from "./reservations.ts";
 import type { Turn } from "./turns.ts";
-import { Tx } from "./tx.ts";
+import { Tx, turnKinds } from "./tx.ts";
 
 /** @internal Executes the steps if the conditions hold, and returns whether they did. */
 export type Commit = (
@@ -17,13 +27,31 @@ export type Commit = (
   options: CallOptions,
 ) => Promise<boolean>;
 
+/** @internal Why a function runs again. */
+export type Conflict = {
+  /** With the prefix of the namespace. null: the revision of the reads was compacted, or the key has changed back. */
+  readonly key: string | null;
+  /** Of this call, from 1. */
+  readonly count: number;
+  /** Has the code "conflict", and names the key. */
+  readonly error: BoatError;
+};
+
 type Parts<T> = {
   readonly work: (tx: Tx) => T | Promise<T>;
   readonly commit: Commit;
   /** Writes that the reads must show. */
   readonly readsAfter?: Promise<unknown>;
+  /** The commit has steps of its own, this many at most. So the reads are checked also if the function writes nothing. */
+  readonly reservedSteps?: number;
+  /** The next run waits for it. If it throws, the call ends with that error. */
+  readonly onConflict?: (conflict: Conflict) => void | Promise<void>;
 };
 
+/** After a conflict, a request gets at least this time. The deadline would end it as if the cluster did not answer. */
+const requestMsMin = 500;
+/** A call reserves what it reads after it has lost this many commits to other processes, in runs that took this long together. */
+const reservesAfter = { losses: 2, ms: 100 };
 /** A function that hangs keeps the others waiting for this time, or for two timeouts of the client if that is longer. */
 const turnMsMax = 10_000;
 /** A read that fails at the deadline tells why the cluster does not answer. So a function is abandoned only this much later. */
@@ -39,7 +67,6 @@ export async function transact<T>(
   checkOptions(options, callOptions, "transact");
   const host = anyStore.inOneStore({});
   const commit: Commit = async (conditions, steps, limits) => {
-    if (steps.length === 0) return true;
     try {
       return (await host.boat.txn({ if: conditions, do: steps }, limits)).succeeded;
     } catch (error) {
@@ -62,88 +89,226 @@ function commitError(error: BoatError): BoatError {
 }
 
 /** @internal An error of `commit` ends the call: if its outcome is unknown, another run could apply the writes twice. */
-export async function runUntilCommitted<T>(
+export const runUntilCommitted = <T>(
   host: Host,
-  { work, commit, readsAfter }: Parts<T>,
-  { signal, timeoutMs }: CallOptions,
-): Promise<T> {
-  const deadline = host.clock.now() + (timeoutMs ?? Number.POSITIVE_INFINITY);
-  const limits = (): CallOptions => ({
-    ...(signal === undefined ? {} : { signal }),
-    ...(timeoutMs === undefined ? {} : { timeoutMs: deadline - host.clock.now() }),
-  });
-  let conflicts = 0;
-  const checkGoesOn = (): void => {
-    if (host.closed.aborted) throw closedError(host.closed);
-    if (signal?.aborted === true) throw abortError(signal);
-    if (host.clock.now() >= deadline) throw timeoutError(conflicts);
-  };
-  const limitsOfRead = (): CallOptions => {
-    checkGoesOn();
-    return limits();
-  };
+  parts: Parts<T>,
+  options: CallOptions,
+): Promise<T> => new Runs(host, parts, options).untilCommitted();
+
+/** The runs of one call. */
+class Runs<T> {
+  readonly #host: Host;
+  readonly #parts: Parts<T>;
+  readonly #options: CallOptions;
+  readonly #deadline: number;
+  #conflicts = 0;
+  /** What the last conflict was about, as an error says it. */
+  #obstacle: string | null = null;
   /** What a run after a conflict waits for, at its first read. What the function does before that cannot conflict. */
-  let turnNames: ReadonlySet<string> = new Set();
-  let turn = null as Turn | null;
-  const endTurn = (): void => {
-    turn?.end();
-    turn = null;
-  };
-  const beforeReads = async (): Promise<void> => {
-    if (turnNames.size > 0) turn ??= takeTurn(host, turnNames);
-    await readsAfter;
-    await turn?.ready;
-  };
-  /** Only a function that reads at once keeps the turn of its last run. */
-  const begin = (tx: Tx): T | Promise<T> => {
-    const result = work(tx);
-    if (!tx.hasRead) endTurn();
-    return result;
-  };
-  try {
-    for (; ; conflicts++) {
-      checkGoesOn();
-      const tx = new Tx(host, limitsOfRead, beforeReads);
-      const outcome = await run(tx, async () => {
-        // In a later microtask, so that a function that aborts the signal is noticed.
-        const running = Promise.resolve(tx).then(begin);
-        if (signal === undefined && timeoutMs === undefined) return await running;
-        const ms = deadline + graceMs - host.clock.now();
-        if (!(await sleep(host, ms, { signal, until: running }))) checkGoesOn();
-        return await running;
-      });
-      if (outcome === null) continue;
-      const steps = tx.steps();
-      // Reads of one revision are serializable as they are.
-      if (steps.length > 0) checkGoesOn();
-      let names = tx.readNames("written");
-      const missing = names.filter((name) => !turn?.names.has(name));
-      if (!missing.some((name) => host.turns.isTaken(name))) {
-        const committing = host.turns.join(new Set(missing));
-        const isCommitted = await commit(
-          steps.length === 0 ? [] : tx.conditions(),
-          steps,
-          limits(),
-        ).catch((error: unknown) => {
-          committing.end(error instanceof TimeoutError);
-          throw error;
+  #turnNames: ReadonlySet<string> = new Set();
+  #turn: Turn | null = null;
+  /** The commits that other processes have won, and the time from their first reads on. */
+  readonly #lost = { count: 0, ms: 0, longestMs: 0 };
+  /** The keys of the last lost run, and keys in the ranges that lost runs have listed. */
+  readonly #contended = { keys: [] as string[], listed: [] as string[] };
+  #release: (() => Promise<void>) | null = null;
+  #firstReadAt = 0;
+
+  constructor(host: Host, parts: Parts<T>, options: CallOptions) {
+    this.#host = host;
+    this.#parts = parts;
+    this.#options = options;
+    this.#deadline = host.clock.now() + (options.timeoutMs ?? Number.POSITIVE_INFINITY);
+  }
+
+  async untilCommitted(): Promise<T> {
+    try {
+      for (;;) {
+        this.#checkGoesOn();
+        const tx: Tx = new Tx(this.#host, {
+          options: this.#patience.options,
+          beforeReads: () => this.#beforeReads(tx),
+          reservedSteps: this.#parts.reservedSteps ?? 0,
         });
-        committing.end();
-        if (isCommitted) return outcome.result;
-        names = tx.readNames("all");
+        const outcome = await run(tx, () => this.#work(tx));
+        const conflict = outcome === null ? { key: null } : await this.#commitInTurn(tx);
+        if (conflict === null) return outcome!.result;
+        await this.#endReservation();
+        await this.#report(conflict.key);
       }
-      if (names.every((name) => turnNames.has(name))) continue;
-      endTurn();
-      turnNames = new Set([...turnNames, ...names]);
+    } catch (error) {
+      // If the cluster does not answer, the others would wait for one timeout after the other.
+      if (error instanceof TimeoutError && this.#options.timeoutMs === undefined)
+        this.#turn?.end(true);
+      throw error;
+    } finally {
+      if (this.#release !== null) await this.#endReservation();
+      this.#endTurn();
     }
-  } catch (error) {
-    // If the cluster does not answer, the others would wait for one timeout after the other.
-    if (error instanceof TimeoutError && timeoutMs === undefined) turn?.end(true);
-    throw error;
-  } finally {
-    endTurn();
+  }
+
+  readonly #patience: Patience = {
+    options: () => {
+      this.#checkGoesOn();
+      return this.#limits();
+    },
+    onWait: (name) => {
+      this.#obstacle = `a slower transaction has reserved ${JSON.stringify(name)}`;
+    },
+  };
+
+  #limits(): CallOptions {
+    const { signal, timeoutMs } = this.#options;
+    const leftMs = this.#deadline - this.#host.clock.now();
+    const msMin = this.#obstacle === null ? leftMs : requestMsMin;
+    return {
+      ...(signal === undefined ? {} : { signal }),
+      ...(timeoutMs === undefined ? {} : { timeoutMs: Math.max(leftMs, msMin) }),
+    };
+  }
+
+  #checkGoesOn(): void {
+    const [{ closed, clock }, { signal }] = [this.#host, this.#options];
+    if (closed.aborted) throw closedError(closed);
+    if (signal?.aborted === true) throw abortError(signal);
+    if (clock.now() >= this.#deadline) throw timeoutError(this.#obstacle, this.#conflicts);
+  }
+
+  async #work(tx: Tx): Promise<T> {
+    const { signal, timeoutMs } = this.#options;
+    // In a later microtask, so that a function that aborts the signal is noticed.
+    const running = Promise.resolve().then(() => {
+      const result = this.#parts.work(tx);
+      // Only a function that reads at once keeps the turn of its last run.
+      if (!tx.hasRead) this.#endTurn();
+      return result;
+    });
+    if (signal === undefined && timeoutMs === undefined) return await running;
+    const ms = this.#deadline + graceMs - this.#host.clock.now();
+    if (!(await sleep(this.#host, ms, { signal, until: running }))) this.#checkGoesOn();
+    return await running;
+  }
+
+  async #beforeReads(tx: Tx): Promise<void> {
+    const host = this.#host;
+    if (this.#turnNames.size > 0) this.#turn ??= takeTurn(host, this.#turnNames);
+    await this.#parts.readsAfter;
+    await this.#turn?.ready;
+    const { count, ms, longestMs: runMs } = this.#lost;
+    if (count >= reservesAfter.losses && ms >= reservesAfter.ms) {
+      const reservables = await reservablesOfReads(host, this.#contended);
+      const release = await reserve(host, { reservables, runMs }, this.#patience);
+      if (tx.hasEnded) await release?.();
+      else this.#release = release;
+    }
+    this.#firstReadAt = host.clock.now();
+  }
+
+  #endTurn(): void {
+    this.#turn?.end();
+    this.#turn = null;
+  }
+
+  async #endReservation(): Promise<void> {
+    const release = this.#release;
+    this.#release = null;
+    await release?.();
+  }
+
+  /** Returns null after the commit. No commit is sent while another transaction of this client has the turn. */
+  async #commitInTurn(tx: Tx): Promise<Pick<Conflict, "key"> | null> {
+    const { turns } = this.#host;
+    const missing = tx.readNames("written").filter((name) => !this.#turn?.names.has(name));
+    const taken = missing.findLast((name) => turns.isTaken(name));
+    if (taken !== undefined) {
+      this.#waitsFor(tx.readNames("written"));
+      const isKey = taken.startsWith(turnKinds.key);
+      return { key: isKey ? taken.slice(turnKinds.key.length) : (tx.writtenKeys()[0] ?? null) };
+    }
+    const committing = turns.join(new Set(missing));
+    const conflict = await this.#commit(tx).catch((error: unknown) => {
+      committing.end(error instanceof TimeoutError);
+      throw error;
+    });
+    committing.end();
+    if (conflict !== null) this.#waitsFor(tx.readNames("all"));
+    return conflict;
+  }
+
+  #waitsFor(names: readonly string[]): void {
+    if (names.every((name) => this.#turnNames.has(name))) return;
+    this.#endTurn();
+    this.#turnNames = new Set([...this.#turnNames, ...names]);
+  }
+
+  async #commit(tx: Tx): Promise<Pick<Conflict, "key"> | null> {
+    const [host, { commit, reservedSteps }, { reads }] = [this.#host, this.#parts, tx];
+    const { options } = this.#patience;
+    const steps = tx.steps();
+    // Reads of one revision are serializable as they are.
+    if (steps.length === 0 && reservedSteps === undefined) return null;
+    let conditions = reads.conditions();
+    if (steps.length === 0 && !reads.fitsTransaction) {
+      const key = await reads.findChange(host, options);
+      if (key !== null) return { key };
+      conditions = [];
+    }
+    // Two calls with reservations would wait for each other. A commit of a recipe without conditions can be part of a batch.
+    const yields = this.#release === null && (reservedSteps === undefined || !reads.isEmpty);
+    const awaited = yields ? await reservablesOfWrites(host, tx.writtenKeys()) : [];
+    awaited.splice(Math.max(0, conditionsMax - conditions.length));
+    const runMs = host.clock.now() - this.#firstReadAt;
+    for (;;) {
+      const sentAt = host.clock.now();
+      const isCommitted = await commit(
+        [...conditions, ...awaited.map(notReserved)],
+        steps,
+        options(),
+      ).catch((error: unknown) => tx.explainRefusal(error, options));
+      if (isCommitted) return null;
+      const lostMs = runMs + host.clock.now() - sentAt;
+      this.#obstacle ??= describeConflict(null);
+      // The next run would only lose again while the reservation lasts.
+      let [wasReserved, key] = await Promise.all([
+        awaitReservations(host, awaited, this.#patience),
+        reads.findChange(host, options),
+      ]);
+      if (wasReserved) key ??= await reads.findChange(host, options);
+      if (key === null && awaited.length > 0 && (wasReserved || reads.isEmpty)) continue;
+      if (!wasReserved) this.#noteLoss(tx, { key, ms: lostMs });
+      return { key };
+    }
+  }
+
+  #noteLoss(
+    { reads }: Tx,
+    { key, ms }: { readonly key: string | null; readonly ms: number },
+  ): void {
+    const [{ prefix }, lost, contended] = [this.#host, this.#lost, this.#contended];
+    lost.count += 1;
+    lost.ms += ms;
+    lost.longestMs = Math.max(lost.longestMs, ms);
+    contended.keys = Array.from(reads.keys.keys(), (read) => prefix + read);
+    const isListed = key !== null && !contended.keys.includes(key) && !reads.absoluteKeys.has(key);
+    if (isListed) contended.listed.push(key);
+  }
+
+  async #report(key: string | null): Promise<void> {
+    this.#conflicts += 1;
+    this.#obstacle = describeConflict(key);
+    const { onConflict } = this.#parts;
+    if (onConflict === undefined) return;
+    // Its pause must not keep the others waiting.
+    this.#endTurn();
+    const error = new BoatError(this.#obstacle, { code: "conflict", applied: "no" });
+    await onConflict({ key, count: this.#conflicts, error });
   }
 }
+
+const describeConflict = (key: string | null): string =>
+  key === null
+    ? "what the transaction has read has changed before its commit"
+    : `the key ${JSON.stringify(key)} has changed between its read and the commit`;
 
 /** The turn ends by itself after `turnMsMax`. */
 function takeTurn(host: Host, names: ReadonlySet<string>): Turn {
@@ -175,13 +340,13 @@ async function run<T>(tx: Tx, work: () => Promise<T>): Promise<{ readonly result
   }
 }
 
-const timeoutError = (conflicts: number): TimeoutError =>
-  conflicts === 0
+const timeoutError = (obstacle: string | null, conflicts: number): TimeoutError =>
+  obstacle === null
     ? new TimeoutError("transact: the time ran out before the commit", {
         code: "no-answer",
         applied: "no",
       })
     : new TimeoutError(
-        `transact: the time ran out; other transactions have changed the same keys (conflicts: ${conflicts})`,
+        `transact: the time ran out; ${obstacle}${conflicts > 0 ? ` (conflicts: ${conflicts})` : ""}`,
         { code: "conflict", applied: "no" },
       );

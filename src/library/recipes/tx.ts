@@ -1,7 +1,20 @@
-/** One run of a function of `transact`: reads at one revision, collects writes, and gives the conditions under which the reads still hold. */
+/** One run of a function of `transact`: reads at one revision (read-set.ts), and collects the writes. */
 
-import { firstLevelLimits, isInRange } from "../../store/operations/command.ts";
-import { checkArgument, checkCount, checkFields } from "../arguments.ts";
+import { noRevision } from "../../base/ids.ts";
+import { isInRange, storeLimits } from "../../store/operations/command.ts";
+import {
+  encodeInteger,
+  incrementErrors,
+  incrementValue,
+} from "../../store/operations/increment.ts";
+import {
+  argumentError,
+  checkArgument,
+  checkCount,
+  checkFields,
+  checkIncrement,
+  checkTtl,
+} from "../arguments.ts";
 import type { CallOptions } from "../calls.ts";
 import {
   checkedKey,
@@ -12,25 +25,31 @@ import {
   type Listed,
   type Value,
 } from "../entry.ts";
-import { BoatError } from "../errors.ts";
+import { BoatError, replyError } from "../errors.ts";
 import { markAbsolute } from "../namespace.ts";
 import { encodeRange, type Range } from "../range.ts";
-import type { AnyTxnStep, TxnCondition } from "../transaction.ts";
-import { encodeExpiry, type PutOptions } from "../writes.ts";
+import type { AnyTxnStep } from "../transaction.ts";
+import { encodeExpiry, type IncrementOptions, type PutOptions } from "../writes.ts";
 import type { Host } from "./host.ts";
 import { type JobOptions, jobOptions, keysOfQueue, newJob } from "./queue/jobs.ts";
+import { isInexact, ReadSet, rangeOfKey } from "./read-set.ts";
 
-/** `entry` is null for a delete. */
-type Write = { readonly step: AnyTxnStep; readonly entry: Entry | null };
+type Write =
+  | { readonly put: string; readonly value: Uint8Array }
+  | { readonly delete: string }
+  | { readonly increment: string; readonly by: number; readonly ttlMs?: number };
 
-type ReadRange = {
-  readonly range: Range;
-  readonly revision: number;
-  readonly entries: readonly Entry[];
+/** @internal What a run needs of the call that it belongs to. */
+export type TxContext = {
+  /** The limits of the next read. Throws if the call has ended. */
+  readonly options: () => CallOptions;
+  readonly beforeReads: () => Promise<void>;
+  /** Operations that the commit needs besides the writes. */
+  readonly reservedSteps: number;
 };
 
-/** One is the "and" of all. */
-const conditionsMax = firstLevelLimits.compareNodesMax - 1;
+/** @internal Names for turns begin with one of these. */
+export const turnKinds = { key: "key ", range: "range " } as const;
 
 /** The reads and writes of a transaction. Reads show one revision, and the writes before them. Nothing is written before the function returns. */
 export class Tx {
@@ -38,36 +57,34 @@ export class Tx {
   isOutdated = false;
   /** @internal */
   hasEnded = false;
+  /** @internal */
+  readonly reads = new ReadSet();
   readonly #host: Host;
-  readonly #options: () => CallOptions;
-  readonly #beforeReads: () => Promise<void>;
+  readonly #context: TxContext;
   /** Resolves when the first read has chosen it; to 0 if that has failed. */
   #revision: Promise<number> | null = null;
-  /** The revisions of the keys that were read; 0: absent. */
-  readonly #keys = new Map<string, number>();
-  readonly #ranges = new Map<string, ReadRange>();
   readonly #writes = new Map<string, Write>();
-  readonly #jobs: AnyTxnStep[] = [];
+  /** The steps of recipes, on keys of the whole store. */
+  readonly #absoluteSteps: AnyTxnStep[] = [];
+  /** Of the keys and values of all writes. */
+  #bytes = 0;
 
   /** @internal */
-  constructor(host: Host, options: () => CallOptions, beforeReads: () => Promise<void>) {
-    this.#beforeReads = beforeReads;
+  constructor(host: Host, context: TxContext) {
     this.#host = host;
-    this.#options = options;
+    this.#context = context;
   }
 
   /** Returns the key and its value, or null. The revision of a key that this transaction has written is 0. */
   async get(key: string): Promise<Entry | null> {
     this.#checkRuns("get");
     checkedKey(key, { call: "tx.get", name: "key" });
-    const written = this.#writes.get(key);
-    if (written !== undefined) return written.entry;
-    // Unlike `get`, `list` tells the revision of the store. No key with this prefix comes before the key itself.
-    const range = key.length < 250 ? { from: key, to: `${key}\0` } : { prefix: key };
-    const [first] = await this.#read(range, 1);
+    const write = this.#writes.get(key);
+    if (write !== undefined && !("increment" in write)) return afterWrite(write, null);
+    const [first] = await this.#read(rangeOfKey(key), 1);
     const entry = first?.key === key ? first : null;
-    this.#keys.set(key, entry?.revision ?? 0);
-    return entry;
+    this.reads.keys.set(key, entry?.revision ?? 0);
+    return write === undefined ? entry : afterWrite(write, entry);
   }
 
   /** Returns the entries of a range, or its first `limit` ones. A key that is added to them or deleted before the commit is a conflict. */
@@ -82,13 +99,14 @@ export class Tx {
     let stored = await this.#read(range, limit + written.size);
     // A key that is not UTF-8 cannot be the end of a range.
     if (stored.hasMore && isInexact(stored.at(-1)!)) stored = await this.#read(range, Infinity);
-    this.#addRange(range, stored);
+    this.reads.addRange(range, stored);
     if (written.size === 0) return stored.slice(0, limit);
-    const entries = [
-      ...stored.filter(({ key }) => !written.has(key)),
-      ...[...written.values()].flatMap(({ entry }) => entry ?? []),
-    ];
-    const sorted = entries.map((entry) => ({ entry, bytes: encodeKey(entry.key) }));
+    const entries = new Map<string, Entry | null>(stored.map((entry) => [entry.key, entry]));
+    for (const [key, write] of written)
+      entries.set(key, afterWrite(write, entries.get(key) ?? null));
+    const sorted = [...entries.values()].flatMap((entry) =>
+      entry === null ? [] : { entry, bytes: encodeKey(entry.key) },
+    );
     sorted.sort((a, b) => (a.bytes < b.bytes ? -1 : 1));
     return sorted.slice(0, limit).map(({ entry }) => entry);
   }
@@ -104,19 +122,37 @@ export class Tx {
     checkFields(options, ["ttlMs", "lease"], call, "the options");
     encodeExpiry(options, call);
     const bytes = encodeValue(value as Value, { call, name: "value" });
-    const entry = entryOf({
-      key: checkedKey(key, { call, name: "key" }),
-      revision: 0,
-      value: bytes.slice(),
-    });
-    this.#writes.set(key, { step: { put: key, value: bytes, ...options }, entry });
+    checkedKey(key, { call, name: "key" });
+    this.#write(key, { put: key, value: bytes, ...options }, call);
   }
 
   /** Deletes a key at the commit. */
   delete(key: string): void {
     this.#checkRuns("delete");
     checkedKey(key, { call: "tx.delete", name: "key" });
-    this.#writes.set(key, { step: { delete: key }, entry: null });
+    this.#write(key, { delete: key }, "tx.delete");
+  }
+
+  /**
+   * Adds `by` to a number at the commit, as `boat.increment` does. It does not read the key, so a change of the key is no conflict,
+   * unless the transaction also reads it.
+   */
+  increment(key: string, by = 1, options: Pick<IncrementOptions, "ttlMs"> = {}): void {
+    const call = "tx.increment";
+    this.#checkRuns("increment");
+    checkedKey(key, { call, name: "key" });
+    checkIncrement(by, { call, name: "by" });
+    checkFields(options, ["ttlMs"], call, "the options");
+    const ttlMs = checkTtl(options.ttlMs, { call, name: "ttlMs" });
+    const expiry = ttlMs === undefined ? {} : { ttlMs };
+    const earlier = this.#writes.get(key);
+    let write: Write;
+    if (earlier === undefined) write = { increment: key, by, ...expiry };
+    else if ("increment" in earlier)
+      write = { ...earlier, by: checkIncrement(earlier.by + by, { call, name: "by" }) };
+    else if ("put" in earlier) write = { ...earlier, value: sumOf(key, earlier.value, by) };
+    else write = { put: key, value: sumOf(key, null, by), ...expiry };
+    this.#write(key, write, call);
   }
 
   /** Adds a job to a queue at the commit. Returns its id. */
@@ -134,8 +170,25 @@ export class Tx {
       { data, random: this.#host.random },
       options,
     );
-    this.#jobs.push(markAbsolute(step));
+    this.addSteps([step], "tx.add");
     return id;
+  }
+
+  /** @internal For recipes: reads a key of the whole store, whose change is then a conflict. It does not show `addSteps`. */
+  async getAbsolute(key: string): Promise<Entry | null> {
+    this.#checkRuns("get");
+    const [first] = await this.#read(rangeOfKey(key), 1, this.#host.root);
+    const entry = first?.key === key ? first : null;
+    this.reads.absoluteKeys.set(key, entry?.revision ?? 0);
+    return entry;
+  }
+
+  /** @internal For recipes: steps on keys of the whole store. They follow the other writes, in the order of the calls. */
+  addSteps(steps: readonly AnyTxnStep[], call: string): void {
+    this.#checkRuns(call.replace("tx.", ""));
+    const bytes = steps.reduce((sum, step) => sum + bytesOf(step), 0);
+    this.#grow({ steps: steps.length, bytes }, call);
+    this.#absoluteSteps.push(...steps.map(markAbsolute));
   }
 
   /** @internal */
@@ -145,61 +198,69 @@ export class Tx {
 
   /** @internal */
   steps(): AnyTxnStep[] {
-    return [...Array.from(this.#writes.values(), ({ step }) => step), ...this.#jobs];
+    return [...this.#writes.values(), ...this.#absoluteSteps];
   }
 
-  /**
-   * @internal A range is unchanged if no key in it is newer than the read, and no key is missing. Only the second needs feature
-   * level 2, and only if there are too many keys to name each.
-   */
-  conditions(): TxnCondition[] {
-    const conditions: TxnCondition[] = Array.from(this.#keys, ([key, revision]) => ({
-      key,
-      revision,
-    }));
-    const ranges = [...this.#ranges.values()];
-    const listed = ranges.flatMap(({ entries }) => entries);
-    const namesEach =
-      conditions.length + ranges.length + listed.length <= conditionsMax && !listed.some(isInexact);
-    for (const { range, revision, entries } of ranges) {
-      conditions.push({ ...range, maxRevision: revision });
-      if (namesEach) conditions.push(...entries.map(({ key }) => ({ key, exists: true })));
-      else conditions.push({ ...range, count: entries.length });
+  /** @internal Throws the error of a commit. The store names a refused increment only by its position, so this looks for the key. */
+  async explainRefusal(error: unknown, options: () => CallOptions): Promise<never> {
+    if (!(error instanceof BoatError && incrementErrors.some((code) => code === error.code)))
+      throw error;
+    for (const write of this.#writes.values()) {
+      if (!("increment" in write)) continue;
+      const stored = await this.#host.boat.get(write.increment, options());
+      afterWrite(write, stored);
     }
-    return conditions;
+    throw error;
+  }
+
+  /** @internal With the prefix of the namespace. */
+  writtenKeys(): string[] {
+    return Array.from(this.#writes.keys(), (key) => this.#host.prefix + key);
   }
 
   /** @internal Names for turns: of all that was read, or only of what this transaction also changes. */
   readNames(which: "all" | "written"): string[] {
     const { prefix } = this.#host;
-    const keys = [...this.#keys.keys()];
+    const keys = [...this.reads.keys.keys()];
     const names: string[] = [];
-    for (const [name, { range, entries }] of this.#ranges) {
+    for (const [name, { range, entries }] of this.reads.ranges) {
       for (const { key } of entries) keys.push(key);
       const encoded = encodeRange(range, "tx.list");
       const isWritten = [...this.#writes.keys()].some((key) => isInRange(encoded, encodeKey(key)));
-      if (which === "all" || isWritten) names.push(`range ${prefix}${name}`);
+      if (which === "all" || isWritten) names.push(turnKinds.range + prefix + name);
     }
     for (const key of keys)
-      if (which === "all" || this.#writes.has(key)) names.push(`key ${prefix}${key}`);
+      if (which === "all" || this.#writes.has(key)) names.push(turnKinds.key + prefix + key);
     return names;
   }
 
-  /** What lies behind the last key of a limited list was not read. */
-  #addRange({ prefix = "", from = "", to }: Range, stored: Listed): void {
-    const entries = [...stored];
-    const last = stored.hasMore ? entries.pop() : undefined;
-    if (last !== undefined) this.#keys.set(last.key, last.revision);
-    const end = last?.key ?? to;
-    const range = { prefix, from, ...(end === undefined ? {} : { to: end }) };
-    this.#ranges.set(JSON.stringify(range), { range, revision: stored.revision, entries });
+  #write(key: string, write: Write, call: string): void {
+    const earlier = this.#writes.get(key);
+    const bytes = bytesOf(write) - (earlier === undefined ? 0 : bytesOf(earlier));
+    this.#grow({ steps: earlier === undefined ? 1 : 0, bytes }, call);
+    this.#writes.set(key, write);
   }
 
-  async #read(range: Range, limit: number): Promise<Listed> {
+  /** The commit would refuse the writes too, but only after the function has filled the memory with them. */
+  #grow({ steps, bytes }: Readonly<Record<"steps" | "bytes", number>>, call: string): void {
+    const { txnOperationsMax, requestBytesMax } = storeLimits;
+    const stepsMax = txnOperationsMax - this.#context.reservedSteps;
+    const refuse = (limit: string): never => {
+      const rule = `a transaction can have at most ${limit}; use several transactions`;
+      throw argumentError(rule, call, "transaction-too-large");
+    };
+    if (this.#writes.size + this.#absoluteSteps.length + steps > stepsMax)
+      refuse(`${stepsMax} writes`);
+    if (this.#bytes + bytes > requestBytesMax)
+      refuse(`${requestBytesMax} bytes of keys and values`);
+    this.#bytes += bytes;
+  }
+
+  async #read(range: Range, limit: number, calls = this.#host.boat): Promise<Listed> {
     const read = (at: number): Promise<Listed> =>
-      this.#host.boat.list(range, { ...this.#options(), limit, at });
+      calls.list(range, { ...this.#context.options(), limit, at });
     // A read waits for the one before it only until the revision is chosen.
-    const before = this.#revision ?? this.#beforeReads().then(() => 0);
+    const before = this.#revision ?? this.#context.beforeReads().then(() => 0);
     const listed = before.then(read);
     this.#revision = before.then(
       (at) =>
@@ -227,5 +288,32 @@ export class Tx {
   }
 }
 
-/** Whether the key may have had bytes that are not UTF-8. */
-const isInexact = ({ key }: Entry): boolean => key.includes("\ufffd");
+/** The entry that a read shows after the write. */
+function afterWrite(write: Write, stored: Entry | null): Entry | null {
+  if ("delete" in write) return null;
+  const [key, value] =
+    "put" in write
+      ? [write.put, write.value.slice()]
+      : [write.increment, sumOf(write.increment, stored?.bytes ?? null, write.by)];
+  return entryOf({ key: encodeKey(key), revision: 0, value });
+}
+
+function sumOf(key: string, value: Uint8Array | null, by: number): Uint8Array {
+  const result = incrementValue(value, by);
+  if (result.kind === "incremented") return encodeInteger(result.value);
+  const error = replyError({
+    kind: "not-incremented",
+    reason: result.reason,
+    revision: noRevision,
+  });
+  error.message = `tx.increment of ${JSON.stringify(key)}: ${error.message}`;
+  throw error;
+}
+
+/** A lower bound of its keys and values: a character has at least one byte. */
+const bytesOf = (step: AnyTxnStep): number =>
+  Object.values(step).reduce<number>(
+    (sum, field) =>
+      sum + (typeof field === "string" || field instanceof Uint8Array ? field.length : 0),
+    0,
+  );

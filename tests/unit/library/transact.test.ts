@@ -191,15 +191,159 @@ test("callers whose time runs out in the line are told of the conflicts", async 
   expect(new Set(codes)).toEqual(new Set(["conflict"]));
 });
 
-test("endless conflicts end at the timeout", async () => {
-  const call = t.boat.transact(
-    async (tx) => {
-      await increment(tx);
-      await t.other.increment("n");
-    },
-    { timeoutMs: 200 },
-  );
-  expect(await errorOf(call)).toMatchObject({ name: "TimeoutError" });
+test("endless conflicts end as a conflict that names the key, in whichever request the time ends", async () => {
+  const app = t.boat.namespace("app/");
+  const work = async (tx: Tx) => {
+    await tx.get("quiet");
+    await increment(tx);
+    await t.other.increment("app/n");
+  };
+  for (const timeoutMs of times(25, (at) => 40 + at / 2))
+    expect(await errorOf(app.transact(work, { timeoutMs }))).toMatchObject({
+      ...{ name: "TimeoutError", code: "conflict", applied: "no" },
+      message: expect.stringContaining('the key "app/n" has changed'),
+    });
+});
+
+test.each([
+  ["k/new", (key) => t.other.put(key, "")],
+  ["k/b", (key) => t.other.put(key, "changed")],
+  ["k/b", (key) => t.other.delete(key)],
+  ["k/c", (key) => t.other.delete(key)],
+])("a conflict in a range names %s", async (key, change) => {
+  for (const stored of ["k/a", "k/b", "k/c"]) await t.boat.put(stored, "");
+  let runs = 0;
+  const work = async (tx: Tx) => {
+    await tx.list({ prefix: "k/" });
+    tx.put("out", "");
+    await (++runs === 1 ? change(key) : t.cluster.advance(300));
+  };
+  const error = await errorOf(t.boat.transact(work, { timeoutMs: 200 }));
+  expect(error.message).toContain(`"${key}"`);
+});
+
+test("increments of one key do not conflict, also in jobs", async () => {
+  let runs = 0;
+  const work = async (tx: Tx) => {
+    runs += 1;
+    await tx.get("setting");
+    tx.increment("n");
+  };
+  await Promise.all(times(20, (at) => (at % 2 ? t.boat : t.other).transact(work)));
+  const queue = t.boat.queue("q");
+  await Promise.all(times(20, (at) => queue.add(at)));
+  await queue.work((_, { tx }) => work(tx), { concurrency: 10 });
+  await t.cluster.advance(500);
+  expect([runs, (await t.boat.get("n"))?.text()]).toEqual([40, "40"]);
+});
+
+test("an increment combines with the other writes and reads of its key", async () => {
+  await t.boat.txn({ do: ["a", "b", "c", "d"].map((put) => ({ put, value: "10" })) });
+  const texts = (entries) => entries.map((entry) => entry.text());
+  const seen = await t.boat.transact(async (tx) => {
+    tx.increment("a", 2);
+    tx.increment("a", 3);
+    tx.put("b", 1);
+    tx.increment("b");
+    tx.delete("c");
+    tx.increment("c", -1);
+    tx.increment("d");
+    tx.put("d", 7);
+    tx.increment("e", 4, { ttlMs: 1000 });
+    return texts([await tx.get("a"), ...(await tx.list())]);
+  });
+  expect(seen).toEqual(["15", "15", "2", "-1", "7", "4"]);
+  expect(texts(await t.boat.list())).toEqual(seen.slice(1));
+  expect(await t.boat.ttl("e")).toBeLessThanOrEqual(1000);
+  await t.boat.put("text", "x");
+  const error = await errorOf(t.boat.transact((tx) => tx.increment("text")));
+  expect([error.code, error.message]).toEqual([
+    "not-an-integer",
+    'tx.increment of "text": the value is not a decimal integer',
+  ]);
+});
+
+test("`tx` refuses the first write above its limits", async () => {
+  const acceptedOf = async (write: (tx: Tx, at: number) => void) => {
+    let count = 0;
+    const call = t.boat.transact((tx) => {
+      for (; count < 20_000; count++) write(tx, count);
+    });
+    expect(await errorOf(call)).toMatchObject({ code: "transaction-too-large", applied: "no" });
+    return count;
+  };
+  expect(await acceptedOf((tx, at) => tx.delete(`k${at}`))).toBe(10_000);
+  expect(await acceptedOf((tx, at) => tx.put(`k${at}`, new Uint8Array(1_000_000)))).toBe(3);
+  expect(await acceptedOf((tx) => tx.add(t.boat.queue("q"), "x".repeat(900_000)))).toBe(3);
+  await t.boat.transact((tx) => times(20_000, () => tx.put("one", "x".repeat(200))));
+});
+
+const slowReads = {
+  key: (tx: Tx) => tx.get("app/k/n"),
+  "many keys": (tx: Tx) =>
+    Promise.all(["n", ...times(40, String)].map((n) => tx.get(`app/k/${n}`))),
+  range: (tx: Tx) => tx.list({ prefix: "app/k/" }),
+};
+
+test.each(Object.keys(slowReads))(
+  "a slow transaction that reads a %s gets its turn against a quick client with a named key",
+  async (what) => {
+    const secret = await t.boat.createKey("quick", { write: ["app/", "top"] });
+    const quick = await t.cluster.connect({ secret });
+    let [runs, commits, isDone] = [0, 0, false];
+    const racing = (async () => {
+      for (; !isDone; commits++)
+        await quick.transact((tx) => {
+          tx.increment("top");
+          return commits % 2 ? increment(tx, "app/k/n") : tx.increment("app/k/n");
+        });
+    })();
+    const slow = async (tx: Tx) => {
+      runs += 1;
+      await slowReads[what](tx);
+      await t.cluster.advance(80);
+      tx.put("app/report", "");
+    };
+    await t.boat.transact(slow, { timeoutMs: 1000 }).finally(() => (isDone = true));
+    await racing;
+    expect([runs, (await t.boat.get("app/k/n"))?.json()]).toEqual([3, commits]);
+    expect(await t.boat.count({ prefix: "lock/" })).toBe(0);
+  },
+);
+
+test("a reservation names its holder, is named by those that wait, and ends after its process", async () => {
+  let runs = 0;
+  const reserved = gate();
+  const slow = async (tx: Tx) => {
+    await increment(tx);
+    if (++runs === 3) {
+      reserved.open();
+      await gate().opened;
+    }
+    await t.other.increment("n");
+    await t.cluster.advance(100);
+  };
+  void t.boat.transact(slow);
+  await reserved.opened;
+  t.boat.close();
+  expect((await t.other.list({ prefix: "lock/" })).map((one) => one.text())).toEqual([
+    "127.0.1.1/1",
+  ]);
+  expect(await errorOf(t.other.transact(increment, { timeoutMs: 100 }))).toMatchObject({
+    ...{ code: "conflict", applied: "no" },
+    message: 'transact: the time ran out; a slower transaction has reserved "n"',
+  });
+  await t.other.transact((tx) => increment(tx, "unrelated"), { timeoutMs: 100 });
+  expect(await t.other.transact(increment, { timeoutMs: 2000 })).toBe(3);
+});
+
+test("a lock and a semaphore name their holder", async () => {
+  await t.other.lock("l");
+  await t.other.semaphore("s", 2);
+  expect((await t.boat.list()).map((entry) => entry.text())).toEqual([
+    "127.0.1.2/1",
+    "127.0.1.2/1",
+  ]);
 });
 
 test.each([false, true])(

@@ -1,8 +1,9 @@
 /** The flags of `client lock` and `client elect`, and the choice of what they do (docs/cli.md). */
-import { hostname } from "node:os";
+
 import { encodeUtf8 } from "../../../base/bytes.ts";
 import type { OperatorError } from "../../../base/error.ts";
 import { type LockName, queuePrefix, waiterKey } from "../../../client/locks/lock-queue.ts";
+import { processName } from "../../../platform/system.ts";
 import { storeLimits } from "../../../store/operations/command.ts";
 import {
   argument,
@@ -110,7 +111,7 @@ function runLockCommand(
   const selection = { context, args: { ...args, command: commandLine.length > 0 } };
   const action = pickExclusive(selection, ["--show", "--observe", "COMMAND"]);
   if (action === null && kind !== "elect") throw missingCommandError(name);
-  const owner = encodeUtf8(args.as ?? `${hostname()}/${process.pid}`);
+  const owner = encodeUtf8(args.as ?? processName());
   const options = { lock: { kind, name }, limit, commandLine, owner, ttlMs, waitMs };
   const call = { args, context };
   if (action === "--show") return withConnection(call, (scope) => printLockQueue(scope, options));

@@ -54,7 +54,11 @@ export async function runJob(
       return result;
     });
   try {
-    await runUntilCommitted(host, { work, commit, readsAfter: completions.ended }, {});
+    await runUntilCommitted(
+      host,
+      { work, commit, readsAfter: completions.ended, reservedSteps: 3 },
+      {},
+    );
   } catch (error) {
     runner.onError(error, job);
     if (signal.aborted) return await taken.giveBack();
