@@ -1,5 +1,5 @@
 /**
- * The package `rusty-boat/testing`: a cluster for tests, in the process of the test (docs/test-cluster.md). The nodes and the
+ * The package `rusty-boat/testing`: a cluster for tests, in the process of the test (docs/guides/testing.md). The nodes and the
  * clients are the real ones. Their clock, network and disks are simulated.
  */
 

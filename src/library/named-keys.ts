@@ -1,4 +1,4 @@
-/** The calls for named keys (docs/security.md). */
+/** The calls for named keys (docs/guides/access.md). */
 import { explainDenial } from "../client/denial.ts";
 import * as keys from "../connection/named-keys.ts";
 import { isKeyName, keyNameRule } from "../protocol/named-keys.ts";

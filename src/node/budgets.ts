@@ -1,6 +1,6 @@
 /**
  * Divides the memory and the disk of a node: the budgets of its log and its requests, and the size of the store for which
- * it has room (docs/limits.md, "Quota").
+ * it has room (docs/reference/limits.md, "Quota").
  */
 import type { Capacity } from "../machine/quota.ts";
 import { requestLimits } from "../replica/pending-writes.ts";

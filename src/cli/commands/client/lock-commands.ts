@@ -1,4 +1,4 @@
-/** The flags of `client lock` and `client elect`, and the choice of what they do (docs/cli.md). */
+/** The flags of `client lock` and `client elect`, and the choice of what they do (docs/reference/client.md). */
 
 import { encodeUtf8 } from "../../../base/bytes.ts";
 import type { OperatorError } from "../../../base/error.ts";
