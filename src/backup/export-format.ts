@@ -98,7 +98,7 @@ export type ExportLine =
     }
   | ({ readonly kind: "key" } & SavedKey)
   /** Earlier releases write no checksum. */
-  | { readonly kind: "last"; readonly keys: number; readonly checksum: unknown }
+  | { readonly kind: "last"; readonly keys: number; readonly checksum: string | undefined }
   /** `reason` is the predicate of a sentence whose subject is the line. */
   | { readonly kind: "malformed"; readonly reason: string };
 
@@ -119,8 +119,10 @@ export function parseExportLine(text: string, value = parseObject(text)): Export
   }
   if (value["end"] === formatName) {
     const { keys, checksum } = value;
+    // Any other value differs from each checksum.
+    const checksumText = checksum === undefined || typeof checksum === "string" ? checksum : "";
     return typeof keys === "number"
-      ? { kind: "last", keys, checksum }
+      ? { kind: "last", keys, checksum: checksumText }
       : malformed("has no number of keys");
   }
   const key = bytesFromJson(value["key"]);

@@ -317,7 +317,8 @@ function checkValue(depth: number): boolean {
 
 /** If `count` is higher than the number of elements, the check fails at the end of the bytes. */
 function checkElements(count: number, depth: number): boolean {
-  if (depth > depthMax) return false;
+  // The count itself can be cut off.
+  if (depth > depthMax || offset > source.length) return false;
   for (let checked = 0; checked < count; checked++) if (!checkValue(depth + 1)) return false;
   return true;
 }

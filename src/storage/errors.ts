@@ -1,4 +1,5 @@
 /** Errors of the journal for the operator: the file and its problem, the evidence, and what to do. */
+
 import { unreachable } from "../base/assert.ts";
 import { OperatorError } from "../base/error.ts";
 import { formatClusterId, type NodeId } from "../base/ids.ts";
@@ -6,6 +7,7 @@ import { type Disk, DiskError } from "./disk.ts";
 import { activeSegmentName } from "./file-names.ts";
 import type { JournalEnd } from "./journal.ts";
 import type { Inconsistency } from "./journal-state.ts";
+import { gapEntriesMax } from "./partial-log.ts";
 import type { JournalIdentity } from "./record.ts";
 import type { BadRecordReason } from "./record-reader.ts";
 import type { JournalProblem, ScanResult, SegmentOrderProblem } from "./scan.ts";
@@ -321,4 +323,5 @@ const inconsistencies: Readonly<Record<Inconsistency, string>> = {
   "snapshot-of-unknown-entry": "a snapshot ends after the log that contains its entries",
   "batch-header-mismatch": "a batch header does not match the records before it",
   "commit-of-unknown-entry": "the commit index is after the last entry",
+  "gap-too-long": `more than ${gapEntriesMax} entries are missing before it, which is the limit of a repair`,
 };

@@ -28,6 +28,7 @@ export type Inconsistency =
   | "vote-changed"
   | "commit-decreases"
   | "commit-of-unknown-entry"
+  | "gap-too-long"
   /** Term, vote, last entry or overwritten count of a batch header do not match the records before it. */
   | "batch-header-mismatch"
   /** A snapshot ends after the previous one. */

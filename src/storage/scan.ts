@@ -11,7 +11,7 @@ import type { LogIndex } from "../base/ids.ts";
 import { estimatedEntryBytes } from "../raft/log.ts";
 import type { Configuration, Entry } from "../raft/types.ts";
 import { type HeaderFields, type Inconsistency, JournalState } from "./journal-state.ts";
-import { PartialLog } from "./partial-log.ts";
+import { gapEntriesMax, PartialLog } from "./partial-log.ts";
 import {
   type BatchHeader,
   batchHeaderRecordBytes,
@@ -366,6 +366,7 @@ class JournalScanner {
     if (hardState.term < state.hardState.term) return inconsistent("term-decreases");
     if (commitIndex < state.commitIndex) return inconsistent("commit-decreases");
     if (last.index < commitIndex) return inconsistent("commit-of-unknown-entry");
+    if (last.index - log.last.index > gapEntriesMax) return inconsistent("gap-too-long");
     log.commitIndex = state.commitIndex;
     log.resumeAfterDamage(last, {
       termBefore: state.hardState.term,

@@ -130,7 +130,8 @@ export const messages: Target = {
         const codec = codecOf(kind);
         const message = codec.decode(body);
         note(message === null ? "refused" : kind);
-        if (message === null) return;
+        // A batch of responses can have only the tag of its store.
+        if (message === null || (Array.isArray(message) && message.length === 0)) return;
         const encoded = codec.encode(message as never);
         const again = codec.decode(encoded);
         assert(again !== null, "a decoded message can be sent on");

@@ -111,3 +111,20 @@ test("encoded bytes do not change when other bodies are encoded", () => {
     expect(first.buffer.byteLength).toBe(first.length);
   }
 });
+
+test.each([
+  "dc 0000",
+  "dd 00000000",
+  "91 dc 0000",
+  "c5 0000",
+  "db 00000000",
+  "cd 0001",
+  "d2 00000001",
+  "cb 41f0000000000000",
+])("the value %s is read as the last element of a batch, and no part of it is", (hex) => {
+  const body = bytes(`91 ${hex}`);
+  for (let length = 1; length <= body.length; length++) {
+    unpacker.begin(body.slice(0, length));
+    expect(unpacker.value() !== undefined).toBe(length === body.length);
+  }
+});

@@ -74,7 +74,7 @@ const cases = [
   ]),
   ...each(
     `entry-gap committed-entry-replaced entry-term-decreases entry-of-unknown-term term-decreases vote-changed commit-decreases
-    snapshot-decreases snapshot-of-unknown-entry batch-header-mismatch commit-of-unknown-entry`,
+    snapshot-decreases snapshot-of-unknown-entry batch-header-mismatch commit-of-unknown-entry gap-too-long`,
     (inconsistency) => [
       unreadable({ kind: "inconsistent", inconsistency }),
       "log-damaged 6",

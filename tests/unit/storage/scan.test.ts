@@ -190,6 +190,7 @@ describe("the batch header after damage", () => {
     ["term-decreases", { hardState: { ...hardState, term: term(1) } }],
     ["commit-decreases", { commitIndex: logIndex(2) }],
     ["commit-of-unknown-entry", { commitIndex: logIndex(7) }],
+    ["gap-too-long", { last: { index: logIndex(2 ** 24 + 7), term: term(2) } }],
   ])("must be consistent: %s", (inconsistency, fields) => {
     expect(scan(damaged().batchHeader(6, fields)).problem).toMatchObject({ inconsistency });
   });
