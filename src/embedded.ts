@@ -39,7 +39,9 @@ export async function open(options: OpenOptions): Promise<Boat> {
   const { running, access, makesBackup } = await startNode(settings, options, network);
   const openSocket = access.hasPort ? null : network.openSocket;
   const failed = running.failed.then((cause) => reportFailure(cause, options));
-  const node = { ...access, openSocket, failed, makesBackup, stop: () => running.stop() };
+  const warn = (message: string): void =>
+    queueMicrotask(() => (options.log ?? printProblems)({ level: "warn", message }));
+  const node = { ...access, openSocket, failed, warn, makesBackup, stop: () => running.stop() };
   let backup: NodeBackup | null = null;
   const stop = (): Promise<void> => running.stop(backup?.stop());
   try {

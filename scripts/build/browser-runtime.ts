@@ -18,7 +18,7 @@ const defaults: Replacements = {
 };
 
 const usersOfGlobals =
-  /[\\/]src[\\/](base.bytes|platform.system|simulator.checkers.store-model)\.ts$/;
+  /[\\/]src[\\/](base.bytes|platform.real-time|simulator.checkers.store-model)\.ts$/;
 
 export const browserRuntime = (overrides: Replacements = {}): BunPlugin => ({
   name: "browser-runtime",

@@ -40,8 +40,10 @@ export async function createApplication(
   return folder;
 }
 
-/** The programs in docs/guides/embedding.md. */
-export const embeddedExamples = (): readonly string[] =>
-  [
-    ...readFileSync(join(root, "docs/guides/embedding.md"), "utf8").matchAll(/```js\n(.*?)```/gs),
-  ].map(([, code = ""]) => code);
+/** The programs in a page of the manual. */
+export const programsIn = (page: string): readonly string[] =>
+  [...readFileSync(join(root, page), "utf8").matchAll(/```js\n(.*?)```/gs)].map(
+    ([, code = ""]) => code,
+  );
+
+export const embeddedExamples = (): readonly string[] => programsIn("docs/guides/embedding.md");

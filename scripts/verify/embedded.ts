@@ -10,7 +10,8 @@ import {
   packLibrary,
 } from "../shared/application.ts";
 import { integer, parseCommandLine, pattern } from "../shared/command-line.ts";
-import { buildExecutable, executable, say, stopAtExit } from "../shared/programs.ts";
+import { Program, report, until } from "../shared/processes.ts";
+import { buildExecutable, executable, say } from "../shared/programs.ts";
 import { buildRelease, hasRelease } from "../shared/releases.ts";
 
 const { flags } = parseCommandLine({
@@ -53,57 +54,6 @@ const programs = {
     });
     console.log("opened");`,
 };
-
-const waitMs = 60_000;
-const running = new Set<Program>();
-stopAtExit(() => {
-  for (const program of running) program.child.kill("SIGKILL");
-});
-
-class Program {
-  readonly child: Bun.Subprocess<"ignore", "pipe", "pipe">;
-  /** stdout and stderr. */
-  text = "";
-  readonly ended: Promise<number>;
-
-  constructor(folder: string, words: readonly string[], variables: object = {}) {
-    const env = { ...process.env, ...variables };
-    this.child = Bun.spawn([...words], { cwd: folder, env, stdin: "ignore", stderr: "pipe" });
-    running.add(this);
-    const read = async (stream: ReadableStream<Uint8Array>): Promise<void> => {
-      for await (const chunk of stream) this.text += Buffer.from(chunk).toString();
-    };
-    const { stdout, stderr, exited } = this.child;
-    this.ended = Promise.all([exited, read(stdout), read(stderr)]).then(([code]) => code);
-    void this.ended.then(() => running.delete(this));
-  }
-
-  async printed(expected: RegExp): Promise<this> {
-    await until(() => expected.test(this.text) || !running.has(this), `${expected}`);
-    assert.match(this.text, expected);
-    return this;
-  }
-
-  async exit(signal?: NodeJS.Signals): Promise<number> {
-    if (signal !== undefined) this.child.kill(signal);
-    await until(() => !running.has(this), "the end of a process");
-    return this.ended;
-  }
-
-  /** The output of a program that must succeed. */
-  async output(): Promise<string> {
-    assert.equal(await this.exit(), 0, this.text);
-    return this.text;
-  }
-}
-
-async function until(holds: () => boolean, what: string): Promise<void> {
-  const deadline = performance.now() + waitMs;
-  while (!holds()) {
-    assert.ok(performance.now() < deadline, `waited in vain for ${what}`);
-    await Bun.sleep(10);
-  }
-}
 
 type Place = {
   readonly folder: string;
@@ -297,7 +247,7 @@ for (const { name: runtimeName, path: runtime } of await findRuntimes()) {
     if (flags.only?.test(title) === false) continue;
     const folder = await createApplication(tarball, programs);
     ensureSecretFile(join(folder, "secret"));
-    try {
+    await report(title, async () => {
       await check({
         folder,
         run: (program, variables) => new Program(folder, [runtime, program], variables),
@@ -305,12 +255,6 @@ for (const { name: runtimeName, path: runtime } of await findRuntimes()) {
           new Program(folder, [...prefix, runtime, "hold.mjs", JSON.stringify(options)]),
         command: (line, program = executable) => new Program(folder, [program, ...line.split(" ")]),
       });
-      process.stdout.write(`ok      ${title}\n`);
-    } catch (error) {
-      process.exitCode = 1;
-      process.stdout.write(`FAILED  ${title}\n${(error as Error).stack}\n`);
-      for (const { text } of running) say(text.slice(-2000));
-    }
-    await Promise.all([...running].map((program) => program.exit("SIGKILL")));
+    });
   }
 }

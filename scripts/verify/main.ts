@@ -13,6 +13,8 @@ await runSubcommand({
     fuzz: "the parsers, with generated and damaged inputs",
     linearizable: "recorded histories (also `bun run linearizable`)",
     embedded: "embedded nodes of the packed library, on Node.js and Bun, with crashes",
+    frameworks:
+      "the packed library in Next.js, Vite, watch modes, test runners and process managers",
     "etcd-commands": "the outputs of etcdctl, compared with etcd",
     "etcd-kubernetes": "the API server of Kubernetes, while leaders fail",
     "etcd-kubernetes-storage": "the storage tests of Kubernetes, compared with etcd",

@@ -14,6 +14,7 @@ const testMsMax = 600_000;
 /** Unit tests that take several seconds. They stay in their folders, where `bun run verify mutants` finds them. */
 const longUnitTests = [
   "tests/unit/embedded/shared.test.ts",
+  "tests/unit/embedded/busy-application.test.ts",
   "tests/unit/gateway/etcd-ranges.test.ts",
   "tests/unit/gateway/etcd-server.test.ts",
   "tests/unit/gateway/etcd-http.test.ts",

@@ -128,7 +128,9 @@ export class Client {
 
   /** Calls `onResult` once, at the request's deadline at the latest. */
   submit(request: Request, onResult: OnResult): void {
-    this.#waiting.add(this.#core.submit(request, this.now), onResult);
+    const { now } = this;
+    this.#waiting.add(this.#core.submit(request, now), onResult);
+    this.#core.stalls.expectTurnAt(now);
     // While results are delivered, the request is sent at the end of the same turn.
     if (this.#frozenNow === null) this.#loop.schedule();
   }
@@ -182,6 +184,11 @@ export class Client {
     return this.#core.report(this.now);
   }
 
+  /** See `Stalls.blockedMsSince`. */
+  blockedMsSince(start: Millis): number {
+    return this.#core.stalls.blockedMsSince(start, this.now);
+  }
+
   counters(): ReturnType<ClientCore["counters"]> {
     return this.#core.counters();
   }
@@ -202,6 +209,7 @@ export class Client {
    * time of the next turn.
    */
   #turn(now: Millis): Millis {
+    this.#core.stalls.onTurn(now);
     const isReplaced = this.#store?.isReplaced === true;
     this.#store = this.#core.store;
     if (isReplaced) for (const listener of [...this.#storeListeners]) listener();
@@ -217,6 +225,7 @@ export class Client {
       this.#deliverResults(completed);
       this.#loop.schedule();
     }
+    this.#core.stalls.expectTurnAt(wakeAt);
     return wakeAt;
   }
 

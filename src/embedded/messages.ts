@@ -22,6 +22,7 @@ export type Access = {
   readonly nodes: readonly NodeAddress[];
   readonly cluster: number;
   readonly hasPort: boolean;
+  readonly hasPeers: boolean;
   readonly secretFile: string | null;
   readonly datagramBytesMax: number;
 };
@@ -38,7 +39,7 @@ export type Welcome = {
 export type Held = {
   readonly kind: "held";
   readonly node: NodeId;
-  readonly access: Omit<Access, "cluster">;
+  readonly access: Omit<Access, "cluster" | "hasPeers">;
 };
 
 /** What the thread answers to each call. */

@@ -17,7 +17,7 @@ import { nodesInFolder } from "../upgrade/detect-format.ts";
 import { toNodeConfig } from "./config.ts";
 import { describeFailure } from "./failure.ts";
 import { explainHeld, FolderHeldError, lockEmbeddedJournal } from "./lock.ts";
-import type { Access, FromNode, Task, ToNode } from "./messages.ts";
+import type { FromNode, Held, Task, ToNode } from "./messages.ts";
 import { Guests } from "./sharing/guests.ts";
 import { networkSettings } from "./sharing/network-settings.ts";
 import { NodeNetwork } from "./thread-network.ts";
@@ -77,7 +77,7 @@ async function runNode(
     await node.stop({ transfersLeadership: false });
     throw portNeededError(config.id, members);
   }
-  const access = { ...accessTo(config), cluster };
+  const access = { ...accessTo(config), cluster, hasPeers: !isAlone };
   post({ kind: "ready", result: { kind: "serving", access } });
   guests.admit({ access, settings: networkSettings(settings), backup });
   freeStartupMemory();
@@ -91,7 +91,7 @@ function accessTo({
   join,
   secretFile,
   datagramBytesMax,
-}: NodeConfig): Omit<Access, "cluster"> {
+}: NodeConfig): Held["access"] {
   const loopback = listen.host === "::" ? "::1" : "127.0.0.1";
   const nodes = [
     { id, address: isWildcard(listen.host) ? { ...listen, host: loopback } : listen },

@@ -89,6 +89,7 @@ export class Boat {
       const { machine, timeoutMs, closed } = calls;
       this.#host = {
         ...{ boat: this, root: this, prefix: "", timeoutMs, closed, inOneStore },
+        startTimeoutMs: calls.startTimeoutMs,
         onStoreReplaced: calls.connection.onStoreReplaced,
         ...{ clock: machine.clock, random: machine.random(), wait: machine.wait },
         ...{ holder: holderOf(machine), writablePrefixes: namedKeys.writablePrefixes(calls) },

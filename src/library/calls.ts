@@ -9,6 +9,7 @@ import {
   type ClientTarget,
   machineOf,
 } from "../connection/client.ts";
+import { ClusterStart } from "../connection/cluster-start.ts";
 import { type Committed, Connection, type Failed, toFailed } from "../connection/connection.ts";
 import type { Reply } from "../store/operations/command.ts";
 import { isReadOperation, type Operation } from "../store/operations/command.ts";
@@ -64,6 +65,7 @@ export class Calls {
   /** After `close`: resolves when the embedded node has stopped. */
   nodeStopped: Promise<void> | undefined;
   #node: EmbeddedNode | null = null;
+  #start: ClusterStart | null = null;
   readonly client: Client;
   readonly connection: Connection<Client>;
   readonly machine: ClientMachine;
@@ -101,7 +103,12 @@ export class Calls {
   adopt(node: EmbeddedNode): void {
     this.#node = node;
     void node.failed.then((failure) => this.close(failure));
+    if (node.hasPeers) this.#start = new ClusterStart(this.client, this.closed, node.warn);
   }
+
+  /** The timeout of the first request of a lock, a mirror or a worker. They wait for the other instances of an embedded node. */
+  readonly startTimeoutMs = (): number =>
+    this.#start?.join() === true ? Number.POSITIVE_INFINITY : this.timeoutMs;
 
   get backupStatus(): EmbeddedNode["backupStatus"] {
     return this.#node?.backupStatus;
@@ -203,6 +210,11 @@ export class Calls {
 
   #toError({ failure, requestId }: Failed, isApplied: IsApplied): BoatError {
     const { hint } = this;
+    if (this.#start?.isPending === true && failure.library === "no-leader") {
+      const advice =
+        "to wait until the other instances have started, pass a longer `timeoutMs` to this call or to `open`";
+      return requestError({ ...failure, advice }, { hint });
+    }
     if (failure.applied === "no")
       return this.#closed.signal.aborted
         ? closedError(this.closed)

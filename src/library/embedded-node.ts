@@ -17,6 +17,9 @@ export type EmbeddedNode = {
   readonly datagramBytesMax: number;
   /** The way to a node without a port. null: UDP. */
   readonly openSocket: ClientMachine["openSocket"] | null;
+  readonly warn: (message: string) => void;
+  /** Whether the options or the journal name other members. */
+  readonly hasPeers: boolean;
   /** Resolves if the node fails. */
   readonly failed: Promise<BoatError>;
   /** False while another opener of the folder makes the backup. */

@@ -120,6 +120,7 @@ export class Holdings {
         limit,
         value,
         timeoutMs: this.#calls.timeoutMs,
+        startTimeoutMs: this.#calls.startTimeoutMs(),
         closed: this.#calls.closed,
         hint: this.#calls.hint,
         onEnd: () => this.#locks.delete(lock),

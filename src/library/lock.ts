@@ -1,5 +1,7 @@
 /** Locks, semaphores and elections (client/locks/lock-holder.ts), as promises and abort signals. */
+
 import { must } from "../base/assert.ts";
+import type { Millis } from "../base/ids.ts";
 import type { LockServices } from "../client/locks/lock-client.ts";
 import {
   type HeldLock,
@@ -60,6 +62,8 @@ export type LockRequest = LockOptions & {
   readonly value: Uint8Array;
   /** Maximum time to wait for a response when entering and leaving the queue. */
   readonly timeoutMs: number;
+  /** See `Calls.startTimeoutMs`. */
+  readonly startTimeoutMs?: number;
   /** Aborted when the client is closed. */
   readonly closed: AbortSignal;
   /** Added to the error if no node answers. */
@@ -80,6 +84,7 @@ export class Lock implements Held {
   /** null: not acquired yet. */
   #held: HeldLock | null = null;
   #isReleasing = false;
+  readonly #requestedAt: Millis;
 
   /** @internal */
   constructor(request: LockRequest) {
@@ -88,6 +93,7 @@ export class Lock implements Held {
     const { ttlMs = defaultTtlMs } = request;
     const waitMs = Math.max(0, request.waitMs ?? Number.POSITIVE_INFINITY);
     this.#request = request;
+    this.#requestedAt = client.clock.now();
     const options = {
       prefix,
       value,
@@ -95,6 +101,7 @@ export class Lock implements Held {
       ttlMs,
       waitMs,
       requestTimeoutMs,
+      firstTimeoutMs: request.startTimeoutMs,
       random: machine.random(),
     };
     const listener: LockListener = {
@@ -181,7 +188,8 @@ export class Lock implements Held {
     this.#request.onEnd();
     this.#ended.resolve(result.kind === "released");
     if (result.kind === "lost") this.#onLost();
-    if (this.#held === null) this.#acquired.reject(notAcquiredError(this.#request, result));
+    if (this.#held === null)
+      this.#acquired.reject(notAcquiredError(this.#request, result, this.#requestedAt));
   }
 
   /** Ends the wait. The queue entry is deleted in the background. */
@@ -219,7 +227,11 @@ export const lockLostError = (name: LockName): LockLostError =>
     applied: "unknown",
   });
 
-function notAcquiredError({ name, client, hint }: LockRequest, result: LockOutcome): BoatError {
+function notAcquiredError(
+  { name, client, hint }: LockRequest,
+  result: LockOutcome,
+  requestedAt: Millis,
+): BoatError {
   const failed = "result" in result ? result.result : null;
   if (failed?.kind === "committed") return replyError(failed.reply);
   if (failed?.kind === "rejected") return rejectionError(failed, hint);
@@ -228,6 +240,11 @@ function notAcquiredError({ name, client, hint }: LockRequest, result: LockOutco
     return new TimeoutError(`${holders} the ${formatLockName(name)}`, details);
   }
   const nodes = client.report();
+  const blockedMs = client.blockedMsSince(requestedAt);
+  if (blockedMs > 0) {
+    const reason = { kind: "no-answer", stage: "sent", leader: null, blockedMs } as const;
+    return new TimeoutError(rejectionError({ reason, nodes }).message, details);
+  }
   if (!nodes.some(({ reachability }) => reachability.kind === "answered"))
     return rejectionError({ reason: { kind: "unreachable" }, nodes }, hint);
   return new TimeoutError(

@@ -5,27 +5,29 @@ import type { Clock } from "../base/clock.ts";
 import { idLimits, type Millis, millis } from "../base/ids.ts";
 import { readU48 } from "../base/little-endian.ts";
 import type { Random } from "../base/random.ts";
+import { RealTime } from "./real-time.ts";
 
 /** `setTimeout` does not support more than 2^31 - 1 ms. */
 const timeoutMsMax = 2 ** 30;
 
+const realTime = new RealTime();
+
 /** Milliseconds since the process started. Not affected by changes of the system time. */
-const monotonic = (): Millis => millis(performance.now());
+const monotonic = (): Millis => millis(realTime.now());
 
 export const systemClock: Clock = {
   now: monotonic,
   scheduleAt(time, callback) {
     const delayMs = Math.max(0, Math.ceil(time - monotonic()));
-    const timer =
+    let cancel =
       delayMs <= timeoutMsMax
-        ? setTimeout(callback, delayMs)
-        : setTimeout(() => {
+        ? realTime.after(delayMs, callback)
+        : realTime.after(timeoutMsMax, () => {
             cancel = systemClock.scheduleAt(time, callback);
-          }, timeoutMsMax);
-    let cancel = (): void => clearTimeout(timer);
+          });
     return () => cancel();
   },
-  defer: (callback) => void setImmediate(callback),
+  defer: realTime.defer,
 };
 
 /** Random numbers of the operating system, for timeouts and for cryptography. */

@@ -7,6 +7,7 @@ import { existsSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { entryPoints } from "../../scripts/build/declarations.ts";
 import { embeddedExamples } from "../../scripts/shared/application.ts";
+import { findNode } from "../../scripts/shared/installs.ts";
 import { examplesIn, libraryProgram } from "../harness/examples.ts";
 import { UserFolder } from "../harness/installation.ts";
 import {
@@ -210,6 +211,27 @@ test.skipIf(esbuild === null)(
     expect(await run([process.execPath, program])).toBe("start number 2\n");
     expect(await run([node!, "bundled/app.js"])).toBe("start number 3\n");
     expect(await run([process.execPath, "bundled/app.js"])).toBe("start number 4\n");
+  },
+);
+
+const node24 = findNode(24);
+
+test.skipIf(node24 === null)(
+  `an embedded node runs under node --watch${node24 === null ? " (skipped: Node.js 24 is not installed)" : ""}`,
+  async () => {
+    writeFileSync(
+      join(folder, "watched.js"),
+      embeddedExamples()[0]!.replace("./state", "./watched"),
+    );
+    const child = Bun.spawn([node24!, "--watch", "watched.js"], { cwd: folder });
+    let text = "";
+    for await (const chunk of child.stdout) {
+      text += Buffer.from(chunk).toString();
+      if (/(Completed|Failed) running/.test(text)) break;
+    }
+    child.kill();
+    await child.exited;
+    expect(text).toMatch(/start number 1\n.*Completed running/s);
   },
 );
 

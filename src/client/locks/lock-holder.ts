@@ -64,6 +64,8 @@ export type LockHolderOptions = {
   readonly waitMs: number;
   /** Maximum time to wait for a response when entering and leaving the queue. */
   readonly requestTimeoutMs: number;
+  /** The same for the first response, if the client may wait for the lock. */
+  readonly firstTimeoutMs?: number | undefined;
 };
 
 type Phase =
@@ -90,7 +92,9 @@ export class LockHolder {
     this.#effects = effects;
     this.#waitUntil = options.waitMs === 0 ? noDeadline : addMs(now, options.waitMs);
     this.#lockClient = this.#createLockClient();
-    this.#phase = { kind: "acquiring", responseDeadline: addMs(now, options.requestTimeoutMs) };
+    const firstMs = options.waitMs > 0 ? options.firstTimeoutMs : undefined;
+    const responseDeadline = addMs(now, firstMs ?? options.requestTimeoutMs);
+    this.#phase = { kind: "acquiring", responseDeadline };
   }
 
   get phase(): Phase["kind"] {

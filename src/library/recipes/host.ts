@@ -29,6 +29,8 @@ export type Host = {
   /** See `ClientMachine.wait`. */
   readonly wait: <T>(promise: Promise<T>) => Promise<T>;
   readonly timeoutMs: number;
+  /** See `Calls.startTimeoutMs`. */
+  readonly startTimeoutMs: () => number;
   /** Aborted when the client is closed. */
   readonly closed: AbortSignal;
   /** The host and the process, as locks and jobs name their holder. */

@@ -55,11 +55,11 @@ export class Mirror<T = unknown> {
       "mirror",
     );
     const mirror = new Mirror(host, options);
-    const { signal } = limits;
+    const { signal, timeoutMs = host.startTimeoutMs() } = limits;
     const endedError = (): Error =>
       signal?.aborted === true ? abortError(signal) : closedError(host.closed);
     try {
-      const served = mirror.#list(limits).then(({ ready }) =>
+      const served = mirror.#list({ ...limits, timeoutMs }).then(({ ready }) =>
         ready.catch((error: unknown) => {
           if (!needsNewList(error)) throw error;
         }),

@@ -113,7 +113,7 @@ export class Worker {
     // Takes no job. It fails if the cluster does not answer, has too low a level, or permits this client only to read.
     await host.root.txn(
       { do: [{ take: keys.waiting, clock: keys.clock, into: keys.running, limit: 0 }] },
-      limits,
+      { ...limits, timeoutMs: limits.timeoutMs ?? host.startTimeoutMs() },
     );
     const worker = new Worker(host, keys, handler, settings);
     host.workers.add(worker);

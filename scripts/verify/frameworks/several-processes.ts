@@ -1,0 +1,146 @@
+/** Several processes on one folder, while the one that runs the node is replaced. */
+import assert from "node:assert/strict";
+import { existsSync, readdirSync, readFileSync } from "node:fs";
+import { join } from "node:path";
+import { until } from "../../shared/processes.ts";
+import { say } from "../../shared/programs.ts";
+import type { Project, Row } from "./project.ts";
+
+/** Each process counts, and notes each sum that it gets. The lock's holder also notes if it loses the lock. */
+const counter = `import { appendFileSync } from "node:fs";
+  import { open } from "rusty-boat/embedded";
+  const boat = await open({ data: "./state", shared: true, timeoutMs: 60_000 });
+  const note = (line) => appendFileSync("notes", line + "\\n");
+  let isEnding = false;
+  process.on("SIGINT", () => (isEnding = true));
+  boat.lock("job", { ttlMs: 600_000 }).then((lock) => {
+    note("locked by " + process.pid);
+    lock.signal.addEventListener("abort", () => isEnding || note("lost"));
+  }, () => {});
+  process.send?.("ready");
+  while (!isEnding) {
+    note(await boat.increment("count") + " " + process.pid);
+    await new Promise((resolve) => setTimeout(resolve, 2));
+  }
+  await boat.dispose();
+  process.exit();`;
+
+class Notes {
+  readonly #folder: string;
+
+  constructor({ folder, write }: Project) {
+    this.#folder = folder;
+    write({ "counter.js": counter, notes: "" });
+  }
+
+  get text(): string {
+    return readFileSync(join(this.#folder, "notes"), "utf8");
+  }
+
+  /** The process that runs the node; null while there is none. */
+  get holder(): number | null {
+    const lock = join(this.#folder, "state", ".node1.lock");
+    const [socket] = existsSync(lock) ? readdirSync(lock) : [];
+    return socket === undefined ? null : Number.parseInt(socket, 10);
+  }
+
+  /** Waits until this many processes have counted from now on. Returns their ids. */
+  async counting(count: number): Promise<readonly number[]> {
+    const from = this.text.length;
+    const pids = (): number[] => [
+      ...new Set(
+        [...this.text.slice(from).matchAll(/^\d+ (\d+)\n/gm)].map(([, pid]) => Number(pid)),
+      ),
+    ];
+    await until(() => pids().length >= count, `${count} processes that count`);
+    return pids();
+  }
+
+  /** A process that is killed can have one write whose sum it has not noted. */
+  check({ killed }: { readonly killed: number }): void {
+    const sums = [...this.text.matchAll(/^(\d+) /gm)].map(([, sum]) => Number(sum));
+    assert.equal(new Set(sums).size, sums.length, "a sum was given twice, so a write was lost");
+    const unnoted = sums.reduce((a, b) => Math.max(a, b)) - sums.length;
+    assert.ok(unnoted <= killed, `${unnoted} writes were applied twice`);
+    assert.doesNotMatch(this.text, /lost/);
+    say(`  ${sums.length} writes; ${unnoted} more of ${killed} killed processes`);
+  }
+}
+
+async function killHolders(project: Project): Promise<void> {
+  const notes = new Notes(project);
+  project.write({
+    "primary.js": `import cluster from "node:cluster";
+      cluster.setupPrimary({ exec: "counter.js" });
+      for (let worker = 0; worker < 4; worker++) cluster.fork();
+      cluster.on("exit", (_, code, signal) => signal === "SIGKILL" && cluster.fork());`,
+  });
+  const primary = project.run("primary.js");
+  const killed: number[] = [];
+  const pausesMs: number[] = [];
+  for (let round = 0; round < 5; round++) {
+    await notes.counting(4);
+    killed.push(notes.holder!);
+    process.kill(killed.at(-1)!, "SIGKILL");
+    const killedAt = performance.now();
+    await until(() => ![null, killed.at(-1)].includes(notes.holder), "the next holder");
+    await notes.counting(1);
+    pausesMs.push(Math.round(performance.now() - killedAt));
+  }
+  const pids = await notes.counting(4);
+  // The lease of a holder that was killed outlasts the check.
+  assert.equal(notes.text.match(/locked by/g)?.length, 1);
+  const stored = Number(await project.command("client get count"));
+  for (const pid of pids) process.kill(pid, "SIGINT");
+  assert.equal(await primary.output(), "");
+  assert.ok(stored > 0);
+  notes.check({ killed: killed.length });
+  say(`  from kill -9 to the next write: ${pausesMs.join(", ")} ms`);
+}
+
+export const processRows: readonly Row[] = [
+  ...([22, 24, "bun"] as const).map((runtime) => ({
+    name: "node:cluster, while the holder is killed five times",
+    runtime,
+    check: killHolders,
+  })),
+  {
+    name: "a deployment starts the new process first, and a script runs beside them",
+    runtime: 24,
+    async check(project) {
+      const notes = new Notes(project);
+      const old = project.run("counter.js");
+      await notes.counting(1);
+      const next = project.run("counter.js");
+      await notes.counting(2);
+      project.write({
+        "script.js": `import { boat } from "./lib/boat.js";
+          await boat.put("color", "blue");
+          await boat.dispose();`,
+      });
+      assert.equal(await project.run("script.js").output(), "");
+      assert.equal(await old.exit("SIGINT"), 0);
+      await until(() => notes.text.includes(`locked by ${next.child.pid}`), "the lock");
+      assert.equal(await project.command("client get color"), "blue");
+      assert.equal(await next.exit("SIGINT"), 0);
+      notes.check({ killed: 0 });
+    },
+  },
+  {
+    ...{ name: "PM2 in cluster mode, with a reload", runtime: 24, packages: ["pm2@7.0.4"] },
+    async check(project) {
+      const notes = new Notes(project);
+      const pm2 = (line: string) =>
+        project.run(`node_modules/.bin/pm2 ${line}`, { PM2_HOME: join(project.folder, "pm2") });
+      pm2(
+        "start counter.js -i 2 --no-daemon --wait-ready --listen-timeout 60000 --kill-timeout 60000",
+      );
+      const before = await notes.counting(2);
+      await pm2("reload counter").output();
+      const after = await notes.counting(2);
+      assert.equal(new Set([...before, ...after]).size, 4);
+      await pm2("stop counter").output();
+      notes.check({ killed: 0 });
+    },
+  },
+];

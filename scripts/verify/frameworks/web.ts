@@ -1,0 +1,107 @@
+/** The guide's module in Next.js and in Vite's SSR. */
+import assert from "node:assert/strict";
+import { join } from "node:path";
+import { until } from "../../shared/processes.ts";
+import type { Project, Row } from "./project.ts";
+
+const port = 35_920;
+
+async function request(path: string, method = "GET"): Promise<string> {
+  const response = await fetch(`http://127.0.0.1:${port}${path}`, { method });
+  const text = await response.text();
+  assert.ok(response.ok, text.slice(0, 2000));
+  return text;
+}
+
+const next = ["next@16.5.3", "react@19.3.1", "react-dom@19.3.1"];
+
+const writePages = ({ write }: Project): void =>
+  write({
+    "next.config.js": 'export default { output: "standalone" };',
+    "app/layout.js": "export default ({ children }) => <html><body>{children}</body></html>;",
+    "app/page.js": `import { boat } from "../lib/boat.js";
+      export const dynamic = "force-dynamic";
+      export default async () => <p>{"visits: " + (await boat.get("visits"))?.text()}</p>;`,
+    // A worker of the build renders it.
+    "app/static/page.js": `import { boat } from "../../lib/boat.js";
+      export default async () => <p>{"builds: " + (await boat.increment("builds"))}</p>;`,
+  });
+
+export const webRows: readonly Row[] = [
+  {
+    ...{ name: "Vite's SSR, with a reload and a build", runtime: 24, packages: ["vite@8.4.6"] },
+    async check({ write, run }) {
+      write({
+        "entry.js": `import "./lib/jobs.js";
+          import { boat } from "./lib/boat.js";
+          export async function render() {
+            await boat.queue("mail").add({ to: "ann" });
+            return boat.increment("visits");
+          }`,
+        "develop.js": `import { readFileSync, writeFileSync } from "node:fs";
+          import { createServer } from "vite";
+          const vite = await createServer({ server: { middlewareMode: true, ws: false } });
+          const first = await vite.ssrLoadModule("/entry.js");
+          console.log("visit", await first.render());
+          let second = first;
+          while (second === first) {
+            writeFileSync("lib/boat.js", readFileSync("lib/boat.js") + "\\n");
+            await new Promise((resolve) => setTimeout(resolve, 500));
+            second = await vite.ssrLoadModule("/entry.js");
+          }
+          console.log("visit", await second.render());`,
+        "vite.config.js":
+          "export default { ssr: { noExternal: process.argv.includes('build') || [] } };",
+        "serve.js": `import { render } from "./dist/entry.js"; console.log("visit", await render());`,
+      });
+      const server = await run("develop.js").printed(/visit 1.*visit 2/s);
+      await run("node_modules/.bin/vite build --ssr entry.js").output();
+      await run("serve.js").printed(/visit 3/);
+      assert.doesNotMatch(server.text, /Error|Warning/);
+    },
+  },
+  {
+    ...{ name: "next dev, with a reload", runtime: 24, packages: next },
+    async check(project) {
+      writePages(project);
+      const server = project.run(`node_modules/.bin/next dev -H 127.0.0.1 -p ${port}`);
+      await server.printed(/Ready/);
+      assert.equal(await request("/visits", "POST"), "1");
+      assert.match(await request("/"), /visits: 1/);
+      project.edit("lib/boat.js", {
+        from: "export const",
+        to: 'console.log("reloaded");\nexport const',
+      });
+      let visits = 1;
+      await until(async () => {
+        assert.equal(await request("/visits", "POST"), `${++visits}`);
+        return server.text.includes("reloaded") || Bun.sleep(300).then(() => false);
+      }, "the reload");
+      await server.printed(new RegExp(`(mail to ann.*?){${visits}}`, "s"));
+      assert.equal(await project.command("client get visits"), `${visits}`);
+      assert.doesNotMatch(server.text, /Error|RustyBoatWarning|⚠/);
+    },
+  },
+  {
+    ...{ name: "next build, and its standalone server", runtime: 24, packages: next },
+    async check(project) {
+      writePages(project);
+      assert.doesNotMatch(await project.run("node_modules/.bin/next build").output(), /[Ww]arning/);
+      const start = (variables: object) =>
+        project.run(".next/standalone/server.js", {
+          PORT: port,
+          HOSTNAME: "127.0.0.1",
+          ...variables,
+        });
+      const misplaced = await start({}).printed(/lies in .*\.next, which the next build/);
+      await misplaced.exit("SIGKILL");
+      const server = await start({ STATE: join(project.folder, "state") }).printed(/Ready/);
+      assert.equal(await request("/visits", "POST"), "1");
+      assert.match(await request("/"), /visits: 1/);
+      assert.match(await request("/static"), /builds: 1/);
+      await server.printed(/mail to ann/);
+      assert.equal(await project.command("client get builds"), "1");
+      assert.doesNotMatch(server.text, /Error|Warning/);
+    },
+  },
+];

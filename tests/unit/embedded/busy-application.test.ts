@@ -1,0 +1,71 @@
+/** What an application does to its client: it blocks the event loop, fakes the timers, or starts before the other instances. */
+import { afterAll, expect, jest, test } from "bun:test";
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { millis } from "../../../src/base/ids.ts";
+import { Stalls } from "../../../src/client/stalls.ts";
+import { open } from "../../../src/embedded.ts";
+
+const folder = mkdtempSync(join(tmpdir(), "rusty-boat-busy-"));
+afterAll(() => rmSync(folder, { recursive: true }));
+const timeoutMs = 60_000;
+
+test("a call that times out in a blocked event loop says so", async () => {
+  await using boat = await open({ data: join(folder, "blocked"), timeoutMs });
+  const calls = Promise.allSettled([
+    boat.get("k", { timeoutMs: 50 }),
+    boat.put("k", "v", { timeoutMs: 50 }),
+  ]);
+  Bun.sleepSync(150);
+  const message = expect.stringContaining("the event loop of this process was blocked");
+  for (const result of await calls)
+    expect(result).toMatchObject({ reason: { code: "no-answer", applied: "no", message } });
+});
+
+test.each([
+  [0, 0],
+  [900, 1500],
+  [2450, 0],
+])(
+  "after a stall from 1000 to 2500, a request from %d until 3000 was blocked for %d ms",
+  (start, ms) => {
+    const stalls = new Stalls();
+    stalls.expectTurnAt(millis(1000));
+    stalls.onTurn(millis(2500));
+    expect(stalls.blockedMsSince(millis(start), millis(3000))).toBe(ms);
+  },
+);
+
+test("under fake timers, calls work and time out", async () => {
+  jest.useFakeTimers();
+  try {
+    await using boat = await open({ data: join(folder, "fake"), timeoutMs });
+    await boat.lock("job", { ttlMs: 600_000 });
+    await expect(boat.lock("job", { waitMs: 50 })).rejects.toMatchObject({ name: "TimeoutError" });
+  } finally {
+    jest.useRealTimers();
+  }
+});
+
+test("locks, mirrors and workers of the first instance wait for the others; other calls say what to pass", async () => {
+  const peers = "1=127.0.0.1:26611,2=127.0.0.1:26612";
+  const common = { data: join(folder, "peers"), peers, insecure: true, log: () => {} };
+  await using first = await open({ ...common, id: 1, timeoutMs: 1 });
+  const stop = new AbortController();
+  const { signal } = stop;
+  const waits = [
+    first.lock("job", { signal }),
+    first.mirror({ signal }),
+    first.queue("mail").work(() => {}, { signal }),
+  ].map((call) => call.catch((error) => error.code));
+  // The node needs some time to tell that it knows no leader.
+  for (let message = ""; !message.includes("pass a longer `timeoutMs`"); )
+    message = await first.put("k", "v", { timeoutMs: 200 }).catch((error) => error.message);
+  stop.abort();
+  expect(await Promise.all(waits)).toEqual(["aborted", "aborted", "aborted"]);
+
+  const lock = first.lock("other", { ttlMs: 600_000 });
+  await using _ = await open({ ...common, id: 2 });
+  expect((await lock).signal.aborted).toBe(false);
+});
