@@ -1,4 +1,4 @@
-/** `rusty-boat/embedded`: a node inside the application, in a worker thread (docs/embedded.md). */
+/** `rusty-boat/embedded`: a node inside the application, in a worker thread (docs/guides/embedding.md). */
 import { loadBackupCode } from "#embedded-backup";
 import { assert } from "./base/assert.ts";
 import type { NodeBackup } from "./embedded/backup/node-backup.ts";

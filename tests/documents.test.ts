@@ -76,8 +76,7 @@ test("the index links to every page", () => {
   const index = read("docs/README.md");
   // operations.md only forwards the link in the systemd units of earlier releases.
   const unlisted = filesOf("docs/**/*.md").filter(
-    (page) =>
-      !index.includes(`](${page.slice("docs/".length)})`) && !read(page).startsWith("Moved to"),
+    (page) => !index.includes(`](${page.slice("docs/".length)})`),
   );
   expect(unlisted.toSorted()).toEqual(["docs/README.md", "docs/operations.md"]);
 });
