@@ -17,7 +17,6 @@ import { wellKnownKeys } from "./protocol/encryption.ts";
 import { SecureChannels } from "./protocol/secure-channels.ts";
 import { defaultPacking } from "./raft/log.ts";
 import { defaultRaftTiming, type RaftTiming } from "./raft/state.ts";
-import { simulatedEpochMs } from "./simulator/clock.ts";
 import { SimCluster } from "./simulator/cluster.ts";
 import { randomDelays, type SimNetwork } from "./simulator/network.ts";
 import { storeOf } from "./simulator/server.ts";
@@ -47,9 +46,17 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
 /** Time in which a cluster elects a leader if a majority of its nodes can communicate. */
 const electionMsMax = 60_000;
 const leaderPollMs = 10;
+/** Enough for a few requests, one after the other. */
+const reactionMs = 100;
 const openChannels: ClientMachine["openChannels"] = (options) => new SecureChannels(options);
 /** The elections of production with fewer heartbeats, which take most of the time of `advance`. */
 const timing: RaftTiming = { ...defaultRaftTiming, heartbeatMs: 200 };
+
+function msOf(duration: Duration): number {
+  const ms = typeof duration === "number" ? duration : parseDuration(duration);
+  if (ms === null || !(ms >= 0)) throw new RangeError(`"${duration}" is not a duration like "10s"`);
+  return ms;
+}
 
 /** A simulated cluster, from `testCluster`. */
 export class TestCluster {
@@ -109,10 +116,32 @@ export class TestCluster {
    * several times at once.
    */
   async advance(duration: Duration): Promise<void> {
-    const ms = typeof duration === "number" ? duration : parseDuration(duration);
-    if (ms === null || !(ms >= 0))
-      throw new RangeError(`"${duration}" is not a duration like "10s"`);
-    await this.#time.sleep(ms);
+    await this.#time.sleep(msOf(duration));
+  }
+
+  /** The time of day of all nodes and clients, in milliseconds like `Date.now()`. It begins at 2030-01-01T00:00:00Z. */
+  get timeOfDay(): number {
+    return Math.floor(this.#time.unixMs());
+  }
+
+  /**
+   * Moves the time of day forward at once, by weeks if need be. TTLs, delays of jobs and windows of rate limits count this time.
+   * Locks, leases and running jobs do not, so their holders keep them. Then 100 ms pass, in which the cluster and its workers react.
+   */
+  skip(duration: Duration): Promise<void> {
+    return this.setTimeOfDay(this.#time.unixMs() + msOf(duration));
+  }
+
+  /** Like `skip`, to this moment. If it is earlier, the clocks are set back, and durations keep running. */
+  async setTimeOfDay(moment: Date | number): Promise<void> {
+    const unixMs = moment instanceof Date ? moment.getTime() : moment;
+    if (!(Number.isFinite(unixMs) && unixMs >= 0))
+      throw new RangeError(`"${moment}" is not a Date or a number like that of Date.now()`);
+    const { clock, servers } = this.#cluster;
+    clock.epochMs = unixMs - clock.now();
+    for (const server of servers.values()) server.changeClock(() => {});
+    for (const machine of this.#machines.values()) machine.reportSkip();
+    await this.#time.sleep(reactionMs);
   }
 
   /** Waits until there is a leader, and returns its id. */
@@ -243,6 +272,8 @@ class SimulatedTime implements Clock {
 
   readonly now = (): Millis => this.#cluster.clock.now();
 
+  readonly unixMs = (): number => this.#cluster.clock.unixMs();
+
   readonly scheduleAt = (time: Millis, callback: () => void): (() => void) =>
     this.#cluster.clock.scheduleAt(time, () => {
       this.#hasClientTurn = true;
@@ -304,6 +335,7 @@ class SimulatedMachine implements ClientMachine {
   readonly #network: SimNetwork;
   readonly #random: Random;
   readonly #host: string;
+  readonly #skipListeners = new Set<() => void>();
   #socketCount = 0;
   #delayed: (() => void)[] = [];
 
@@ -328,7 +360,16 @@ class SimulatedMachine implements ClientMachine {
 
   readonly openChannels = openChannels;
 
-  readonly unixMs = (): number => simulatedEpochMs + this.#time.now();
+  readonly unixMs = (): number => this.#time.unixMs();
+
+  readonly onTimeSkipped = (listener: () => void): (() => void) => {
+    this.#skipListeners.add(listener);
+    return () => void this.#skipListeners.delete(listener);
+  };
+
+  reportSkip(): void {
+    for (const listener of [...this.#skipListeners]) this.#run(listener);
+  }
 
   readonly random = (): Random => this.#random;
 

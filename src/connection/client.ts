@@ -43,6 +43,11 @@ export type ClientMachine = Machine & {
   readonly unixMs?: () => number;
   /** Names the holder of a lock or a job. Default: the host and the id of this process. */
   readonly holder?: string;
+  /**
+   * Calls the listener when a test has changed the time of day, which the timers of `clock` do not notice. What waits for a
+   * deadline in real time then asks the store again. Returns a function that removes the listener.
+   */
+  readonly onTimeSkipped?: (listener: () => void) => () => void;
 };
 
 export const holderOf = (machine: ClientMachine): string => machine.holder ?? processName();

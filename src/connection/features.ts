@@ -21,6 +21,8 @@ export const featureLevels = {
   "restore-mark": 3,
   /** A named key has a quota. */
   "key-quotas": 3,
+  /** The store knows the time of day, and delays count downtime. */
+  "time-of-day": 3,
   /** Priorities of jobs, pauses of queues, and the name of the worker in the key of a running job. */
   "ranked-jobs": 3,
 } as const;

@@ -116,6 +116,14 @@ export function checkDelay(ms: number, argument: Argument): number {
   throw fieldError(argument, `milliseconds, at most 100 years, not ${describeValue(ms)}`);
 }
 
+/** @internal Returns Unix milliseconds. A number of seconds is a moment in January 1970, so such a one is refused. */
+export function checkMoment(moment: Date | number, argument: Argument): number {
+  const ms = moment instanceof Date ? moment.getTime() : moment;
+  if (typeof ms === "number" && ms >= 1e11 && ms < Date.UTC(4000, 0)) return Math.ceil(ms);
+  const rule = "a Date or milliseconds like those of Date.now(), from 1974 to 3999";
+  throw fieldError(argument, `${rule}, not ${describeValue(ms)}`);
+}
+
 /** @internal */
 export function checkIncrement(by: number, argument: Argument): number {
   if (isValidIncrement(by)) return by + 0;

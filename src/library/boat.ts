@@ -91,6 +91,7 @@ export class Boat {
         ...{ boat: this, root: this, prefix: "", timeoutMs, closed, inOneStore },
         startTimeoutMs: calls.startTimeoutMs,
         onStoreReplaced: calls.connection.onStoreReplaced,
+        onTimeSkipped: machine.onTimeSkipped ?? (() => () => undefined),
         ...{ clock: machine.clock, random: machine.random(), wait: machine.wait },
         ...{ holder: holderOf(machine), writablePrefixes: namedKeys.writablePrefixes(calls) },
         ...{
@@ -204,6 +205,11 @@ export class Boat {
   ): Promise<TxnResult<Listed | Scheduled | Admission>>;
   txn(transaction: Transaction<AnyTxnStep>, options: CallOptions = {}): Promise<AnyTxnResult> {
     return transact(this.#requests, transaction, options);
+  }
+
+  /** Returns the time of day of the store, in milliseconds like `Date.now()`. A majority of the nodes decides it. Needs feature level 3. */
+  now(options: CallOptions = {}): Promise<number> {
+    return reads.now(this.#requests, options);
   }
 
   /** Returns the time of a key that the steps `schedule` and `take` use as their `clock`, in milliseconds. */

@@ -59,12 +59,21 @@ function fieldsBelow(prefix: string, operation: Operation): object {
       return { ...rangeBelow(prefix, operation), after: optionalBelow(prefix, operation.after) };
     case "schedule": {
       const unique = optionalBelow(prefix, operation.unique);
-      return { prefix: prefix + operation.prefix, clock: prefix + operation.clock, unique };
+      return {
+        prefix: prefix + operation.prefix,
+        clock: operation.clock && prefix + operation.clock,
+        unique,
+      };
     }
     case "take": {
       const into = prefix + operation.into;
       const ranked = operation.ranked === undefined ? undefined : prefix + operation.ranked;
-      return { prefix: prefix + operation.prefix, clock: prefix + operation.clock, into, ranked };
+      return {
+        prefix: prefix + operation.prefix,
+        clock: operation.clock && prefix + operation.clock,
+        into,
+        ranked,
+      };
     }
     case "txn":
       return {
@@ -80,6 +89,7 @@ function fieldsBelow(prefix: string, operation: Operation): object {
     case "abort":
     case "keep-history":
     case "identity":
+    case "time":
     case "restore-begin":
     case "restore-end":
     case "lease-grant":

@@ -171,6 +171,12 @@ export async function remainingTtl(
 }
 
 /** @internal */
+export async function now(calls: Requests, options: CallOptions): Promise<number> {
+  checkOptions(options, callOptions, "now");
+  return (await reader(calls, options, "time")({ kind: "time" })).unixMs;
+}
+
+/** @internal */
 export async function readClock(
   calls: Requests,
   key: string,

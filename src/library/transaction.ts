@@ -13,6 +13,7 @@ import {
   type TxnOperation,
   type TxnOperationReply,
 } from "../store/operations/command.ts";
+import type { TimeScale } from "../store/operations/timed-command.ts";
 import { invalidOperationReasons, validateOperation } from "../store/operations/validation.ts";
 import {
   type Argument,
@@ -23,6 +24,7 @@ import {
   checkFields,
   checkFlag,
   checkIncrement,
+  checkMoment,
   checkOptions,
   checkRevision,
   checkTtl,
@@ -73,14 +75,20 @@ export type TxnListStep = { readonly list: Range; readonly limit?: number };
 /** At most `limit` in any `windowMs`. A call counts as `cost`, by default 1. */
 export type Rate = { readonly limit: number; readonly windowMs: number; readonly cost?: number };
 
-/** The steps on which queues and rate limits are built. They use the time of the cluster, and need feature level 2. */
+/**
+ * The steps on which queues and rate limits are built. They need feature level 2. Without a `clock`, they need level 3, and delays count
+ * real time, downtime included. With one, they count cluster time, which that key carries through a restore.
+ */
 export type TxnTimedStep =
-  /** Creates a key with the prefix `schedule` that is due after `delayMs`, and the key `unique`; nothing if that one exists. */
+  /** Creates a key with the prefix `schedule` that is due after `delayMs` or at `runAt`, and the key `unique`; nothing if that one exists. */
   | {
       readonly schedule: string;
-      readonly clock: string;
+      readonly clock?: string;
       readonly value: Value;
       readonly delayMs?: number;
+      readonly runAt?: Date | number | undefined;
+      /** @internal */
+      readonly time?: TimeScale | undefined;
       readonly unique?: string;
       /** @internal */
       readonly rank?: number | undefined;
@@ -90,8 +98,10 @@ export type TxnTimedStep =
   /** Deletes the first `limit` (default: 1) keys with the prefix `take` that are due, and schedules their values with the prefix `into`. */
   | {
       readonly take: string;
-      readonly clock: string;
+      readonly clock?: string;
       readonly into: string;
+      /** @internal */
+      readonly time?: TimeScale | undefined;
       readonly delayMs?: number;
       readonly limit?: number;
       /** @internal */
@@ -280,10 +290,13 @@ function toTimedStep(step: TxnTimedStep, path: string): TxnOperation {
     allow("admit", "limit", "windowMs", "cost");
     return { kind: "admit", key: key(step.admit, "admit"), ...checkRate(step, call, `${path}.`) };
   }
-  const clock = key(step.clock, "clock");
+  const clock = step.clock === undefined ? "" : key(step.clock, "clock");
+  const moment = "schedule" in step ? step.runAt : undefined;
+  const runAt = moment === undefined ? undefined : checkMoment(moment, fieldOf(path, "runAt"));
+  const time = step.time ?? (clock === "" || runAt !== undefined ? "real" : undefined);
   const delayMs = checkDelay(step.delayMs ?? 0, fieldOf(path, "delayMs"));
   if ("take" in step) {
-    allow("take", "clock", "into", "delayMs", "limit", "ranked", "label");
+    allow("take", "clock", "into", "delayMs", "limit", "ranked", "label", "time");
     const { listKeysMax } = storeLimits;
     const limit =
       step.limit === 0 ? 0 : checkCount(step.limit ?? 1, fieldOf(path, "limit"), listKeysMax);
@@ -294,11 +307,12 @@ function toTimedStep(step: TxnTimedStep, path: string): TxnOperation {
       into: key(step.into, "into"),
       delayMs,
       limit,
+      time,
       ranked: step.ranked && key(step.ranked, "ranked"),
       label: step.label && key(step.label, "label"),
     };
   }
-  allow("schedule", "clock", "value", "delayMs", "unique", "rank", "arrival");
+  allow("schedule", "clock", "value", "delayMs", "unique", "rank", "arrival", "time", "runAt");
   const unique = step.unique === undefined ? "" : key(step.unique, "unique");
   const value = encodeValue(step.value, fieldOf(path, "value"));
   return {
@@ -308,6 +322,8 @@ function toTimedStep(step: TxnTimedStep, path: string): TxnOperation {
     unique,
     delayMs,
     value,
+    time,
+    runAt,
     rank: step.rank,
     arrival: step.arrival && key(step.arrival, "arrival"),
   };

@@ -13,5 +13,8 @@ export const firstLevel: FeatureLevel = featureLevel(1);
 /** From this level on, a store has an id. */
 export const identityLevel: FeatureLevel = featureLevel(3);
 
+/** From this level on, a store knows the time of day. */
+export const timeLevel: FeatureLevel = featureLevel(3);
+
 /** The highest level that this release supports. */
 export const latestLevel: FeatureLevel = featureLevel(3);

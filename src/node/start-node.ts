@@ -170,6 +170,7 @@ async function serve(
       watchBytesMax: monitor.budgets.watchBytes,
       capacity: monitor.capacity,
       chooseId: () => chooseStoreId(systemRandom(), Date.now()),
+      unixMs: Date.now,
       clientUrls: () => config.clientUrls ?? [],
     }),
     disk,

@@ -316,6 +316,8 @@ export const levelMessageSchema = union({
   capacity: [2, { capacity: struct({ memoryBytes: uint, diskBytes: uint, historyBytes: uint }) }],
   // At every level (store/facts/client-urls.ts).
   "client-urls": [3, { urls: clientUrlsSchema, wantsAnswer: boolean }],
+  // From feature level 3 on (store/facts/time-of-day.ts).
+  clock: [6, { unixMs: uint, askedAt: uint, wantsAnswer: boolean }],
 });
 export type LevelMessage = ValueOf<typeof levelMessageSchema>;
 /** See replica/fact-keeper.ts. */

@@ -140,6 +140,11 @@ const countedHeartbeatsMax = 2;
  * jumped, and clients could not renew their leases, which therefore must not expire.
  */
 export function advanceClusterTime(state: RaftState, role: Leader, elapsedMs: number): void {
+  role.clusterTime = clusterTimeAfter(state, role, elapsedMs);
+}
+
+/** The cluster time that the leader has if its next input comes after this time. */
+export function clusterTimeAfter(state: RaftState, role: Leader, elapsedMs: number): Millis {
   const countedMs = Math.min(elapsedMs, countedHeartbeatsMax * state.settings.timing.heartbeatMs);
-  role.clusterTime = addMs(role.clusterTime, countedMs);
+  return addMs(role.clusterTime, countedMs);
 }

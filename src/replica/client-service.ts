@@ -116,6 +116,12 @@ export class ClientService implements ApplyListener {
     this.#received.push({ from, caller, requests });
   }
 
+  /** Instead of `handleRequests`: keeps them for a later turn, as far as there is room. */
+  holdRequests(): void {
+    for (const { from, requests } of this.#received.splice(heldDatagramsMax))
+      for (const { id } of requests) this.answer({ from, id }, busy);
+  }
+
   /** Handles the requests of all datagrams of a turn. Their writes are proposed in one Raft step. */
   handleRequests(now: Millis): void {
     for (const { from, caller, requests } of this.#received)
@@ -350,6 +356,8 @@ export class ClientService implements ApplyListener {
     return this.#gate.query(caller, operation, role.kind === "leader" ? clusterTime(role) : null);
   }
 }
+
+const heldDatagramsMax = 256;
 
 const busy: RequestOutcome = { kind: "busy" };
 /** Another entry was committed at the index of the write, so this attempt had no effect. */

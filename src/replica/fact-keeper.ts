@@ -28,6 +28,10 @@ export type Fact<Message extends Announcement = Announcement> = {
   readonly isUrgent: boolean;
   /** What this server tells a member. `wantsAnswer`: it has not heard that one yet. null: it takes no part. */
   announcement(wantsAnswer: boolean): Message | null;
+  /** The answer to an announcement that wants one, if it is not an announcement like the others. */
+  answer?(question: Message): Message;
+  /** For a fact that must be in the log before the leader handles requests. */
+  readonly precondition?: Precondition;
   /** Called before each round of announcements. Returns false if there is no need for it. */
   beginRound(heard: Heard<Message>): boolean;
   /** On the leader. Returns null if the machine is up to date. */
@@ -36,11 +40,21 @@ export type Fact<Message extends Announcement = Announcement> = {
   describe(heard: Heard<Message>): readonly Sexp[];
 };
 
+/** These methods are called in every turn of the leader, so they must be fast. */
+export type Precondition = {
+  /** Called before the inputs of a turn, and again before its requests if the inputs have made this server the leader. */
+  beginTurn(now: Millis): void;
+  /** Whether a round of announcements, or a call of `command`, must not wait for the next regular one. */
+  needsRound(now: Millis): boolean;
+  needsCheck(now: Millis): boolean;
+  isMet(): boolean;
+};
+
 type FactKeeperOptions = {
   readonly state: RaftState;
-  readonly applier: Pick<Applier, "level">;
+  readonly applier: Pick<Applier, "level" | "applied">;
   readonly transport: { sendLevelMessage(to: NodeId, message: Announcement): void };
-  readonly proposer: Pick<TimerProposer, "proposeIfReady">;
+  readonly proposer: Pick<TimerProposer, "proposeIfReady" | "proposeBeforeRequests">;
 };
 
 export class FactKeeper {
@@ -52,6 +66,9 @@ export class FactKeeper {
   #urgentUntil: Millis = distantPast;
   /** Whether the machine is to be compared with the announcements, as soon as this server can propose. */
   #isCheckDue = false;
+  /** Requests wait until this server has applied the entries of earlier terms. */
+  #awaitsApply = false;
+  #wasLeader = false;
 
   constructor(fact: Fact, options: FactKeeperOptions) {
     this.#fact = fact;
@@ -61,9 +78,44 @@ export class FactKeeper {
   /** Ignores the announcements of other facts. */
   onMessage(now: Millis, from: NodeId, message: Announcement): void {
     if (message.kind !== this.#fact.kind) return;
+    const wantsAnswer = "wantsAnswer" in message && message.wantsAnswer;
+    const answer = wantsAnswer ? this.#fact.answer?.(message) : undefined;
+    if (answer !== undefined) return this.#options.transport.sendLevelMessage(from, answer);
     this.#heard.set(from, { message, at: now });
     this.#isCheckDue = true;
-    if ("wantsAnswer" in message && message.wantsAnswer) this.#send(from);
+    if (wantsAnswer) this.#send(from);
+  }
+
+  beginTurn(now: Millis): void {
+    this.#wasLeader = this.#options.state.role.kind === "leader";
+    if (this.#wasLeader) this.#fact.precondition?.beginTurn(now);
+  }
+
+  /** Called once per turn, before the requests of clients are handled. Returns false if they must wait. */
+  prepareRequests(now: Millis): boolean {
+    const { applier, proposer, state } = this.#options;
+    const { precondition, levels } = this.#fact;
+    const { role } = state;
+    this.#awaitsApply = false;
+    if (precondition === undefined || role.kind !== "leader") return true;
+    if (!this.#wasLeader) precondition.beginTurn(now);
+    if (applier.level >= levels.announced && precondition.needsRound(now)) this.#announce(now);
+    // Until then, not even the level is known.
+    this.#awaitsApply = applier.applied < role.firstIndexOfTerm;
+    if (this.#awaitsApply) return false;
+    if (applier.level < levels.proposed) return true;
+    if (this.#isCheckDue || precondition.needsCheck(now)) {
+      const command = () => this.#fact.command(this.#heard, now);
+      this.#isCheckDue = !proposer.proposeBeforeRequests(now, command);
+    }
+    return precondition.isMet();
+  }
+
+  /** Whether `prepareRequests` can go on, because of the entries that this turn has applied. */
+  get needsTurn(): boolean {
+    const { applier, state } = this.#options;
+    const { role } = state;
+    return this.#awaitsApply && role.kind === "leader" && applier.applied >= role.firstIndexOfTerm;
   }
 
   /** Called once per turn. */
@@ -77,6 +129,7 @@ export class FactKeeper {
       this.#announceAt = now;
     }
     if (now >= this.#announceAt) this.#announce(now);
+    if (this.#fact.precondition !== undefined) return;
     if (!this.#isCheckDue || state.role.kind !== "leader" || applier.level < levels.proposed)
       return;
     this.#isCheckDue = !proposer.proposeIfReady(now, () => this.#fact.command(this.#heard, now));

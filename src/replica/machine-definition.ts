@@ -1,7 +1,7 @@
 /** Everything that a replica needs in order to run one kind of state machine. */
 
 import type { Address } from "../base/address.ts";
-import type { Millis, NodeId } from "../base/ids.ts";
+import type { Millis, NodeId, Term } from "../base/ids.ts";
 import type { NodeEvent } from "../base/node-event.ts";
 import type { Sexp } from "../base/sexpr.ts";
 import type { AnyDenial, Caller, Verdict } from "../machine/access.ts";
@@ -41,7 +41,12 @@ export type CommandSummary = { readonly operation: string; readonly key: string 
 export type FactHost<Machine> = {
   readonly me: NodeId;
   readonly startedAt: Millis;
+  /** The time of the current turn. */
+  readonly now: () => Millis;
   readonly members: () => readonly NodeId[];
+  readonly voters: () => readonly NodeId[];
+  /** null unless this server leads. `clusterTime` is that of the entries of this turn. */
+  readonly leadership: () => { readonly term: Term; readonly clusterTime: Millis } | null;
   readonly configuration: () => Configuration;
   /** null while a snapshot is loaded. */
   readonly machine: () => Machine | null;

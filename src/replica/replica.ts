@@ -37,9 +37,10 @@ import type { LevelMessage, LinkProbe, RepairRequest } from "../protocol/peer-me
 import type { TransferMessage } from "../protocol/reliable-transfer.ts";
 import { bestTransferTarget } from "../raft/leadership-transfer.ts";
 import { estimatedEntryBytes, type PackingOptions } from "../raft/log.ts";
-import { memberIds } from "../raft/membership.ts";
+import { isVoter, memberIds } from "../raft/membership.ts";
 import type { Message } from "../raft/message.ts";
 import { drainEffects, nextDeadline, step } from "../raft/raft.ts";
+import { clusterTimeAfter } from "../raft/roles.ts";
 import {
   createRaftState,
   type RaftEffects,
@@ -323,7 +324,17 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     const facts = definition.createFacts?.({
       me,
       startedAt: now,
+      now: () => this.#now,
       members: () => memberIds(state.membership.current),
+      voters: () => {
+        const { current } = state.membership;
+        return memberIds(current).filter((id) => isVoter(current, id));
+      },
+      leadership: () => {
+        const { role, term } = state;
+        if (role.kind !== "leader") return null;
+        return { term, clusterTime: clusterTimeAfter(state, role, this.#now - state.now) };
+      },
       configuration: () => state.membership.current,
       machine: () => (applier.isLoading ? null : applier.machine),
       report: (code, text) => reportEvent(state, code, text),
@@ -472,6 +483,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   handle(now: Millis, inputs: readonly ReplicaInput[]): ReplicaEffects {
     if (now > this.#now) this.#now = now;
     this.#gate.advanceTo(this.#now);
+    for (const fact of this.#facts) fact.beginTurn(this.#now);
     this.clientService.resetReadBudget();
     const defersApply = this.#canDeferApply(inputs);
     for (const input of inputs) {
@@ -681,7 +693,10 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   #handleRequestsAndTimers(): void {
     const now = this.#now;
     this.#levels.advanceFounding(now, this.#identityHandshake.unconfirmed.length > 0);
-    this.clientService.handleRequests(now);
+    let isPrepared = true;
+    for (const fact of this.#facts) isPrepared = fact.prepareRequests(now) && isPrepared;
+    if (isPrepared) this.clientService.handleRequests(now);
+    else this.clientService.holdRequests();
     const kind = this.persister.isStalled(now) ? "disk-stalled" : "tick";
     this.#step(this.state, now, { kind: this.#isDiskFull ? "disk-full" : kind });
     this.snapshots.activateCompleted(now);
@@ -736,7 +751,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     this.#deferredTurns = applier.applied < state.commitIndex ? this.#deferredTurns + 1 : 0;
     if (!applier.isLoading)
       this.#transport.responseTrailer = this.#definition.responseTrailer?.(applier.machine) ?? null;
-    clientService.answerConfirmedReads(this.#now);
+    if (!this.#timerProposer.holdsReads) clientService.answerConfirmedReads(this.#now);
     this.#broadcastHash();
     state.log.packApplied(applier.applied);
     if (applier.isSettled) this.#service?.serve(this.#now);
@@ -757,6 +772,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   #wakeAt(): Millis {
     const { applier } = this;
     if (applier.applied < this.state.commitIndex && !applier.isLoading) return this.#now;
+    if (this.#facts.some((fact) => fact.needsTurn)) return this.#now;
     if (applier.machine.pacing?.canReclaim() === true) return addMs(this.#now, reclaimMs);
     // While the disk stalls, Raft gets no ticks, so its deadline may be in the past. The server then wakes once per
     // heartbeat interval, and when the fsync completes.

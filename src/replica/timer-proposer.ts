@@ -22,6 +22,7 @@ export class TimerProposer {
   readonly #applier: Applier;
   /** The last entry that this server has proposed for the timer. */
   #lastProposal: EntryId | null = null;
+  #precondition: EntryId | null = null;
 
   constructor(options: { state: RaftState; applier: Applier; step: typeof step }) {
     this.#step = options.step;
@@ -50,6 +51,25 @@ export class TimerProposer {
     const bytes = command();
     if (bytes !== null) this.#append(now, bytes);
     return true;
+  }
+
+  /**
+   * Like `proposeIfReady`, for a command that the following requests depend on. It does not wait for a command in flight. The
+   * caller has checked that the entries of earlier terms are applied.
+   */
+  proposeBeforeRequests(now: Millis, command: () => Uint8Array | null): boolean {
+    if (proposalRefusal(this.#state) !== null) return false;
+    const bytes = command();
+    if (bytes === null) return true;
+    this.#append(now, bytes);
+    this.#precondition = this.#lastProposal;
+    return true;
+  }
+
+  /** Whether reads must wait, because a command of `proposeBeforeRequests` is not applied yet. */
+  get holdsReads(): boolean {
+    const entry = this.#precondition;
+    return entry?.term === this.#state.term && this.#applier.applied < entry.index;
   }
 
   #append(now: Millis, command: Uint8Array): void {

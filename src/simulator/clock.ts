@@ -16,7 +16,12 @@ export class SimClock implements Clock {
   /** The next alarm is the last one. */
   readonly #alarms: Alarm[] = [];
 
+  /** The true time of day at time 0. */
+  epochMs = simulatedEpochMs;
+
   readonly now = (): Millis => this.#time;
+
+  readonly unixMs = (): number => this.epochMs + this.#time;
 
   readonly scheduleAt = (time: Millis, callback: () => void): (() => void) => {
     const at = time > this.#time ? time : this.#time;

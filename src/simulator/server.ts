@@ -37,7 +37,7 @@ import { StoreMachine, storeDefinition } from "../store/machine.ts";
 import type { StoreLimits } from "../store/operations/command.ts";
 import { chooseStoreId } from "../store/operations/jump.ts";
 import type { Store } from "../store/store.ts";
-import { LocalClock, type SimClock, simulatedEpochMs } from "./clock.ts";
+import { LocalClock, type SimClock } from "./clock.ts";
 import { PowerCut, SimDisk } from "./disk.ts";
 import { type SimNetwork, simStreams } from "./network.ts";
 
@@ -147,6 +147,9 @@ export class SimServer {
   /** Those that it announces after its next start. */
   clientUrls: readonly string[] = [];
   isPaused = false;
+  /** By how much the time of day of its machine is ahead. */
+  skewMs = 0;
+  readonly unixMs = (): number => this.#clock.unixMs() + this.skewMs;
   /** That of the running process. */
   #diskQueue: DiskQueue | null = null;
   #settings: SimServerSettings;
@@ -174,8 +177,9 @@ export class SimServer {
         limitsAt: limitsOf(parts.settings),
         sliceKeys: parts.settings.sliceKeys,
         capacity: () => this.capacity,
-        chooseId: () => chooseStoreId(this.#random, simulatedEpochMs + this.#clock.now()),
+        chooseId: () => chooseStoreId(this.#random, this.unixMs()),
         clientUrls: () => this.clientUrls,
+        unixMs: this.unixMs,
       });
     this.#clock = parts.clock;
     this.#network = parts.network;
@@ -297,7 +301,7 @@ export class SimServer {
     const settings = {
       ...own,
       ...recovered.identity,
-      unixMs: () => simulatedEpochMs + this.#clock.now(),
+      unixMs: this.unixMs,
     };
     const step = this.runRaftStep;
     const replica = new Replica({ settings, definition, journal, recovered, random, now, step });

@@ -12,6 +12,7 @@ import { itemBytes } from "./operations/limits.ts";
 import { decodePutKey, decodePutValue, type EncodedPut } from "./operations/plain-put.ts";
 import { coversKeyBytes } from "./operations/rights.ts";
 import type { Store } from "./store.ts";
+import { markTime } from "./time/revision-times.ts";
 
 export const mayWritePlainPut = ({ rights }: Actor, put: EncodedPut): boolean =>
   coversKeyBytes(rights.write, { bytes: put.bytes, from: put.keyFrom, to: put.keyTo });
@@ -39,6 +40,7 @@ export function applyPlainPut(
   store.time = time;
   store.keys.author = actor?.author ?? 0;
   store.keyQuota = actor?.quota ?? null;
+  markTime(store);
   limitHistory(store);
   const lookup = lookupRequest(store.sessions, put, time);
   if (lookup.kind === "reply") return lookup.reply;

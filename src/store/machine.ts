@@ -22,6 +22,7 @@ import { StoreAccess } from "./access/store-access.ts";
 import { applyNamedPut, applyPlainPut } from "./apply-plain-put.ts";
 import { capacityFact } from "./facts/capacity.ts";
 import { clientUrlsFact } from "./facts/client-urls.ts";
+import { timeOfDayFact } from "./facts/time-of-day.ts";
 import { Slices } from "./keys/slices.ts";
 import { expiredLeases } from "./leases/leases.ts";
 import { commandOffset, directSerial } from "./operations/authored.ts";
@@ -68,6 +69,8 @@ type StoreOptions = {
   readonly clientUrls?: () => readonly string[];
   /** For a store without an id, if this server leads. The default is the same for all stores, so only tests use it. */
   readonly chooseId?: () => StoreIdCommand;
+  /** The time of day of this server's machine. Default: the server takes no part in the time of day of the store. */
+  readonly unixMs?: () => number;
 };
 
 export function storeDefinition(options: StoreOptions = {}): MachineDefinition<StoreMachine> {
@@ -94,6 +97,7 @@ export function storeDefinition(options: StoreOptions = {}): MachineDefinition<S
     createFacts: (host) => [
       capacityFact(host, options.capacity ?? (() => null)),
       clientUrlsFact(host, options.clientUrls?.() ?? []),
+      ...(options.unixMs === undefined ? [] : [timeOfDayFact(host, options.unixMs)]),
     ],
     createService: (host) => new WatcherGroup(host, options.watchBytesMax, options.sliceKeys),
   };
@@ -128,7 +132,7 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
     this.#limitsAt = options.limitsAt ?? ((level) => limitsAt(level, this.#levels));
   }
 
-  /** Clients may not send an "expire", a "quota", "client-urls" or a "store-id", or name an author: only the leader decides on them. */
+  /** Clients may not send an "expire", a "quota", "client-urls", a "store-id" or a "time", or name an author: only the leader decides on them. */
   validate(bytes: Uint8Array): Proposal<StoreCommand> | null {
     const put = viewPlainPut(bytes);
     if (put !== null)
@@ -136,6 +140,7 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
     const decoded = decodeSent(bytes);
     if (decoded === null || decoded.kind === "expire" || decoded.kind === "quota") return null;
     if (decoded.kind === "client-urls" || decoded.kind === "store-id") return null;
+    if (decoded.kind === "time") return null;
     const level = levelOfCommand(decoded, this.#levels);
     // A new client needs a session before it can delete anything.
     if (decoded.kind === "register") {

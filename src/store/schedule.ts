@@ -6,14 +6,18 @@
  *    ranked key       PREFIX later/due-revision-position-rank, and once it is due: PREFIX ready/rank-due-revision-position
  *    clock value      now clusterTime revision         as of the last write of the clock
  *
- * `due` is a time of the clock key, which runs with cluster time. Cluster time itself would not do: a backup can be restored into a
- * cluster of any age. The clock key then has another revision than its value says, and continues from `now`.
+ * From feature level 3 on, a `due` from `realTimeMin` on is real time (time/clock.ts). A prefix can have keys of both scales.
+ *
+ * A lower `due` is a time of the clock key, which runs with cluster time; without that key, it is cluster time. Only steps of level 2
+ * create the key. It is for a restore into a cluster of another age: it then has another revision than its value says, and continues
+ * from `now`.
  */
 
 import { emptyBytes, fromBinaryString } from "../base/bytes.ts";
 import type { Revision } from "../base/ids.ts";
 import type { KeyView } from "./keys/keyspace.ts";
 import { type LeaseId, noLease } from "./operations/command.ts";
+import { realTimeMin } from "./operations/time.ts";
 import type { TimedReply, TimedStep } from "./operations/timed-command.ts";
 import {
   arrivalBytesMax,
@@ -28,6 +32,7 @@ import {
   rankedReady,
   readClock,
 } from "./operations/timed-command.ts";
+import { deadlineAt, realTime, type StoreClock } from "./time/clock.ts";
 
 /** The store inside a transaction. */
 export type WritableView = KeyView & {
@@ -42,6 +47,8 @@ type Schedule = Extract<TimedStep, { kind: "schedule" }>;
 type Take = Extract<TimedStep, { kind: "take" }>;
 type Item = { readonly key: string; readonly value: Uint8Array | null };
 type Outcome = { readonly items: readonly Item[]; readonly nextMs: number | null };
+/** The time on both scales. `cluster` is that of the clock key. */
+type Now = { readonly cluster: number; readonly real: number; readonly clock: StoreClock };
 /** `stamp` is the part of the key that begins with its time. */
 type Scheduled = {
   readonly key: string;
@@ -61,26 +68,45 @@ const pausedRetryMs = 1000;
 export function applyScheduleStep(
   view: WritableView,
   step: Schedule | Take,
-  clusterTime: number,
+  { time: clusterTime, clock }: { readonly time: number; readonly clock: StoreClock },
 ): TimedReply {
-  const { now, ageMs } = readClock(view.peek(step.clock), clusterTime);
+  const stored = step.clock === "" ? undefined : view.peek(step.clock);
+  const { now: cluster, ageMs } = readClock(stored, clusterTime);
+  const now = { cluster, real: realTime(clock, clusterTime), clock };
   const { items, nextMs } =
     step.kind === "take" ? take(view, step, now) : schedule(view, step, now);
-  if (items.length > 0 || (nextMs !== null && ageMs >= clockAgeMsMax)) {
-    const text = [now, clusterTime, view.writeRevision].map(formatDue).join(" ");
+  const isOld = ageMs >= clockAgeMsMax;
+  const writesClock =
+    step.time === undefined
+      ? items.length > 0 || (nextMs !== null && isOld)
+      : stored !== undefined && isOld && (items.length > 0 || nextMs !== null);
+  if (writesClock) {
+    const text = [cluster, clusterTime, view.writeRevision].map(formatDue).join(" ");
     view.put(step.clock, fromBinaryString(text), noLease);
   }
   return { kind: "scheduled", revision: view.revision, items, nextMs };
 }
 
-function schedule(view: WritableView, step: Schedule, now: number): Outcome {
+/** When the keys that the step creates are due. */
+function dueOf(step: Schedule | Take, now: Now): number {
+  const onCluster = now.cluster + step.delayMs;
+  if (step.time !== "real" && (onCluster < realTimeMin || !now.clock.isSet)) return onCluster;
+  const runAt = step.kind === "schedule" ? step.runAt : undefined;
+  return Math.max(now.real + step.delayMs, runAt === undefined ? 0 : deadlineAt(now.clock, runAt));
+}
+
+/** The time until `due`; negative if it has passed. */
+const waitMs = (due: number, now: Now): number =>
+  due - (due >= realTimeMin && now.clock.isSet ? now.real : now.cluster);
+
+function schedule(view: WritableView, step: Schedule, now: Now): Outcome {
   const { prefix, unique, rank, value, arrival } = step;
   if (unique !== "" && view.peek(unique) !== undefined) return { items: [], nextMs: null };
   if (unique !== "") view.put(unique, emptyBytes, noLease);
-  const due = now + step.delayMs;
+  const due = dueOf(step, now);
   const keyOf = (stamp: string): string => {
     if (rank === undefined) return prefix + stamp;
-    return due > now
+    return waitMs(due, now) > 0
       ? `${prefix}${rankedLater}${stamp}-${formatRank(rank)}`
       : `${prefix}${rankedReady}${formatRank(rank)}-${stamp}`;
   };
@@ -92,7 +118,7 @@ function schedule(view: WritableView, step: Schedule, now: number): Outcome {
   return { items: [{ key: keyOf(stamp), value: null }], nextMs: null };
 }
 
-function take(view: WritableView, step: Take, now: number): Outcome {
+function take(view: WritableView, step: Take, now: Now): Outcome {
   const { prefix, into, ranked, limit } = step;
   if (view.level >= 3 && view.peek(prefix + pauseMark) !== undefined)
     return { items: [], nextMs: hasThirdLevelField(step) ? null : pausedRetryMs };
@@ -103,13 +129,15 @@ function take(view: WritableView, step: Take, now: number): Outcome {
   const items = firstPage(view, candidates, { limit: isSorted ? limit : 0, into }).map((entry) => {
     const { value } = entry;
     view.delete(entry.key);
-    const next = { due: now + step.delayMs, value, arrival: arrivalAfter(step, entry) };
+    const next = { due: dueOf(step, now), value, arrival: arrivalAfter(step, entry) };
     return { key: into + putDue(view, (stamp) => into + stamp, next), value };
   });
   const prefixes = ranked === undefined ? [prefix] : [prefix, ranked + rankedLater];
-  const dues = prefixes.flatMap((one) => entriesBelow(view, one).next().value?.due ?? []);
-  if (ranked !== undefined && !entriesBelow(view, ranked + rankedReady).next().done) dues.push(now);
-  return { items, nextMs: dues.length === 0 ? null : Math.max(0, Math.min(...dues) - now) };
+  const waits = prefixes
+    .flatMap((one) => inTimeOrder(view, one, now).next().value ?? [])
+    .map(({ due }) => waitMs(due, now));
+  if (ranked !== undefined && !entriesBelow(view, ranked + rankedReady).next().done) waits.push(0);
+  return { items, nextMs: waits.length === 0 ? null : Math.max(0, Math.min(...waits)) };
 }
 
 /** What follows the new time of a key that is taken; undefined: a new arrival. */
@@ -123,7 +151,7 @@ function arrivalAfter({ label }: Take, { stamp, due }: Scheduled): string | unde
 }
 
 /** Moves a page of the ranked keys that have become due. Returns whether these were all. */
-function sortDue(view: WritableView, ranked: string, now: number): boolean {
+function sortDue(view: WritableView, ranked: string, now: Now): boolean {
   const [later, into] = [ranked + rankedLater, ranked + rankedReady];
   const limit = view.limits.listKeysMax;
   const page = firstPage(view, dueBelow(view, later, now), { limit, into });
@@ -140,10 +168,10 @@ function sortDue(view: WritableView, ranked: string, now: number): boolean {
 function* entriesBelow(
   view: KeyView,
   prefix: string,
-  skipped = 0,
+  { skipped = 0, from = prefix, to }: { skipped?: number; from?: string; to?: string } = {},
 ): Generator<Scheduled, undefined> {
-  for (const key of view.keysFrom(prefix)) {
-    if (!key.startsWith(prefix)) return;
+  for (const key of view.keysFrom(from)) {
+    if (!key.startsWith(prefix) || (to !== undefined && key >= to)) return;
     const value = view.peek(key)?.value;
     const stamp = key.slice(prefix.length + skipped);
     const due = Number.parseInt(duePattern.exec(stamp)?.[0] ?? "0", 16);
@@ -151,9 +179,24 @@ function* entriesBelow(
   }
 }
 
-function* dueBelow(view: KeyView, prefix: string, now: number): Generator<Scheduled, undefined> {
-  for (const entry of entriesBelow(view, prefix)) {
-    if (entry.due > now) return;
+/** Merges the keys of both scales, so that neither can starve the other. */
+function* inTimeOrder(view: KeyView, prefix: string, now: Now): Generator<Scheduled, undefined> {
+  if (!now.clock.isSet) return yield* entriesBelow(view, prefix);
+  const border = prefix + formatDue(realTimeMin);
+  const others = entriesBelow(view, prefix, { to: border });
+  let other = others.next().value;
+  for (const real of entriesBelow(view, prefix, { from: border })) {
+    const realMs = waitMs(real.due, now);
+    for (; other !== undefined && waitMs(other.due, now) <= realMs; other = others.next().value)
+      yield other;
+    yield real;
+  }
+  for (; other !== undefined; other = others.next().value) yield other;
+}
+
+function* dueBelow(view: KeyView, prefix: string, now: Now): Generator<Scheduled, undefined> {
+  for (const entry of inTimeOrder(view, prefix, now)) {
+    if (waitMs(entry.due, now) > 0) return;
     yield entry;
   }
 }
@@ -162,11 +205,11 @@ function* dueBelow(view: KeyView, prefix: string, now: number): Generator<Schedu
 function* byRank(
   view: KeyView,
   { prefix, ranked }: { readonly prefix: string; readonly ranked: string },
-  now: number,
+  now: Now,
 ): Generator<Scheduled, undefined> {
   const ready = ranked + rankedReady;
   const plainStart = `${ready}${formatRank(plainRank)}-`;
-  const others = entriesBelow(view, ready, rankBytes);
+  const others = entriesBelow(view, ready, { skipped: rankBytes });
   let other = others.next().value;
   for (const plain of dueBelow(view, prefix, now)) {
     for (; other !== undefined && other.key < plainStart + plain.stamp; other = others.next().value)

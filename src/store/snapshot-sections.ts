@@ -11,6 +11,10 @@
  *
  * IDENTITY BLOCK (kind 27): one if the store has an id or a mark, from feature level 3 on; `identitySchema` of operations/identity.ts
  *
+ * CLOCK BLOCK (kind 28): one if the store knows the time of day, from feature level 3 on; see time/time-blocks.ts
+ *
+ * REVISION TIMES BLOCK (kind 29): one for each tier of time/revision-times.ts that has marks; see time/time-blocks.ts
+ *
  * JUMP BLOCK (kind 20): one if the store has jumped (jump.ts), from feature level 2 on
  *    0  u48  what is added to the log index for the id of a new lease, at least 1
  *
@@ -79,6 +83,12 @@ import { identitySchema, noIdentity, type StoreIdentity } from "./operations/ide
 import { withLeaseTag } from "./operations/lease-tags.ts";
 import { isValidTtl } from "./operations/validation.ts";
 import { createStore, type Store, setLevel, setQuota } from "./store.ts";
+import {
+  deserializeClock,
+  deserializeRevisionTimes,
+  serializeClock,
+  serializeRevisionTimes,
+} from "./time/time-blocks.ts";
 
 /** Approximate length of a block. One block is encoded at a time. */
 const blockBytesDefault = 1 << 15;
@@ -403,6 +413,13 @@ const deserializeOwners = (store: Store, block: Uint8Array): boolean =>
 const sections: readonly SnapshotSection[] = [
   { kind: 19, name: "store", serialize: serializeHead, deserialize: deserializeHead },
   { kind: 27, name: "identity", serialize: serializeIdentity, deserialize: deserializeIdentity },
+  { kind: 28, name: "clock", serialize: serializeClock, deserialize: deserializeClock },
+  {
+    kind: 29,
+    name: "revision-times",
+    serialize: serializeRevisionTimes,
+    deserialize: deserializeRevisionTimes,
+  },
   { kind: 20, name: "jump", serialize: serializeJump, deserialize: deserializeJump },
   { kind: 21, name: "quota", serialize: serializeQuota, deserialize: deserializeQuota },
   { kind: 32, name: "reserve", serialize: serializeReserve, deserialize: deserializeReserve },

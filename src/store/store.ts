@@ -78,14 +78,26 @@ import {
 import { noIdentity, type StoreIdentity } from "./operations/identity.ts";
 import { encodeInteger, incrementValue } from "./operations/increment.ts";
 import { limitsAt } from "./operations/levels.ts";
+import { isPlainPut } from "./operations/plain-put.ts";
 import type { UserAnswer } from "./operations/user-commands.ts";
 import { replyBytes } from "./reply-bytes.ts";
+import {
+  realTime,
+  type StoreClock,
+  setClock,
+  timeOfDay,
+  unsetClock,
+  useClock,
+} from "./time/clock.ts";
+import { createRevisionTimes, markTime, type RevisionTimes } from "./time/revision-times.ts";
 import { applyTransaction, replyToCache } from "./transaction.ts";
 
 export type Store = Keyspace & {
   readonly sessions: Sessions<Reply>;
   /** Cluster time of the last applied command. */
   time: Millis;
+  clock: StoreClock;
+  readonly revisionTimes: RevisionTimes;
   retention: Retention | null;
   /** The limits of its level. The quota can lower some. */
   levelLimits: StoreLimits;
@@ -103,6 +115,8 @@ export function createStore(changedLimits: Partial<StoreLimits> = {}, hashSeed?:
     ...keyspace,
     sessions,
     time: millis(0),
+    clock: unsetClock,
+    revisionTimes: createRevisionTimes(),
     retention: null,
     levelLimits: limits,
     clientUrls: [],
@@ -154,14 +168,23 @@ export function beginCommand(
   command: StoreCommand,
 ): Reply {
   store.time = time;
+  markTime(store);
   limitHistory(store);
   const author = "author" in command ? command.author : undefined;
   const actor = author === undefined ? null : actorOfAuthor(store.access, author);
   if (actor !== null && isDenial(actor)) return { kind: "denied", denial: actor };
   store.keys.author = actor?.author ?? 0;
   store.keyQuota = actor?.quota ?? null;
+  if (command.kind === "request" && !isPlainPut(command)) store.clock = useClock(store.clock);
+  const { clock } = store;
   // `revision` is used only if the command changes a key.
-  const context = { index, time, revision: nextRevision(store.keys.revision), owner: actor?.owner };
+  const context = {
+    index,
+    time,
+    clock,
+    revision: nextRevision(store.keys.revision),
+    owner: actor?.owner,
+  };
   switch (command.kind) {
     case "register": {
       const session = registerSession(store.sessions, index, time);
@@ -177,6 +200,9 @@ export function beginCommand(
       return { kind: "done" };
     case "store-id":
       applyStoreId(store, index, command);
+      return { kind: "done" };
+    case "time":
+      store.clock = setClock(clock, time, command);
       return { kind: "done" };
     case "quota":
       setQuota(store, command.quota);
@@ -375,6 +401,10 @@ export function readStore(
     return { kind: "access", answer: listPrincipals(store.access, query) };
   }
   if (operation.kind === "identity") return { kind: "identity", identity: store.identity };
+  if (operation.kind === "time") {
+    const { clock } = store;
+    return { kind: "time", unixMs: timeOfDay(clock, now), realTime: realTime(clock, now) };
+  }
   if (operation.kind === "lease-keys")
     return { kind: "lease-keys-listed", ...listLeaseKeys(leases, operation) };
   if (operation.kind === "sizes") return measurePrefixes(keys, operation);

@@ -105,6 +105,10 @@ class TransactionLeases {
     this.#entry = entry;
   }
 
+  get clock(): EntryContext["clock"] {
+    return this.#entry.clock;
+  }
+
   get time(): number {
     return this.#entry.time;
   }
@@ -309,7 +313,7 @@ function runOperation(
     }
     case "schedule":
     case "take":
-      return applyScheduleStep(view, operation, leases.time);
+      return applyScheduleStep(view, operation, leases);
     case "admit": {
       const stored = view.peek(operation.key);
       const window = stored && { value: stored.value, elapsedMs: leases.elapsedMs(stored.lease) };

@@ -82,6 +82,7 @@ export function applyFormat1Command(
     }
     case "client-urls":
     case "store-id":
+    case "time":
     case "quota": // Format 1 cannot encode them.
       return null;
     default:

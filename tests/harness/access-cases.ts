@@ -122,6 +122,7 @@ const permitted = {
   leases: [{ after: 0, limit: 100 }],
   "access-read": [{ query: { kind: "self" } }],
   identity: [{}],
+  time: [{}],
 };
 
 /** What needs a role key. */

@@ -137,6 +137,8 @@ export function describeOperation(operation: Operation): string {
     case "abort":
     case "keep-history":
       return operation.kind;
+    case "time":
+      return "the request for the time of the store";
     case "identity":
       return "the request for the id of the store";
     case "restore-begin":

@@ -22,6 +22,8 @@ export type Host = {
   readonly inOneStore: (pin: StorePin) => Host;
   /** See `Client.onStoreReplaced`. */
   readonly onStoreReplaced: (listener: () => void) => () => void;
+  /** See `ClientMachine.onTimeSkipped`. */
+  readonly onTimeSkipped: (listener: () => void) => () => void;
   /** Of the namespace. */
   readonly prefix: string;
   readonly clock: Clock;

@@ -62,6 +62,7 @@ function toRegisterOperations(request: RequestRecord): readonly RegisterOperatio
     case "abort":
     case "keep-history":
     case "identity":
+    case "time":
     case "restore-begin":
     case "restore-end":
     case "schedule":

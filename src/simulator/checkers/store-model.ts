@@ -282,7 +282,7 @@ export class StoreModel {
 
   #reply(at: CommitPoint, command: StoreCommand): Reply {
     if (command.kind === "register") return this.#register(at.index, at.time);
-    if (command.kind === "client-urls") return { kind: "done" };
+    if (command.kind === "client-urls" || command.kind === "time") return { kind: "done" };
     if (command.kind === "store-id") {
       const { identity } = this;
       if (identity.id !== 0 && !command.isRecovery) return { kind: "done" };
@@ -404,6 +404,7 @@ export class StoreModel {
     }
     assert(operation.kind !== "access-read", "named keys have a simulation of their own");
     assert(operation.kind !== "sizes", "the clients of the simulator do not ask for sizes");
+    assert(operation.kind !== "time", "the time of day has a simulation of its own");
     if (operation.kind === "identity")
       return {
         kind: "identity",

@@ -38,6 +38,7 @@ export function authorize(check: Check, operation: Operation): Denial | null {
     case "noop":
     case "abort":
     case "identity":
+    case "time":
     // The list is filtered (`isLeaseVisible`).
     case "leases":
       return null;

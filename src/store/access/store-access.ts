@@ -114,7 +114,7 @@ const isRestorer = (caller: Caller): boolean =>
 /** The holders of leases go on, and so does whatever shows or changes the state of the restore, or the rights. */
 const kindsWithoutKeys: ReadonlySet<Operation["kind"]> = new Set([
   ...(["noop", "identity", "restore-begin", "restore-end", "access", "access-read"] as const),
-  ...(["leases", "lease-keep-alive", "leases-keep-alive", "lease-revoke"] as const),
+  ...(["time", "leases", "lease-keep-alive", "leases-keep-alive", "lease-revoke"] as const),
 ] as const);
 
 function needsKeys(operation: Operation): boolean {

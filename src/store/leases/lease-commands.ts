@@ -1,4 +1,5 @@
 /** Applies the commands that concern leases. */
+
 import type { LogIndex, Millis, Revision } from "../../base/ids.ts";
 import { deleteKeys, type Keyspace } from "../keys/keyspace.ts";
 import { refuseLease, refuseWrites } from "../keys/quota.ts";
@@ -10,6 +11,7 @@ import {
   type Reply,
 } from "../operations/command.ts";
 import { isLockKey, reserveLevel } from "../operations/limits.ts";
+import type { StoreClock } from "../time/clock.ts";
 import {
   createLease,
   hasRoomForKeys,
@@ -25,6 +27,8 @@ export type EntryContext = {
   readonly index: LogIndex;
   /** Cluster time. */
   readonly time: Millis;
+  /** Turns cluster time into real time. */
+  readonly clock: StoreClock;
   /** Revision of the keys that the entry changes. */
   readonly revision: Revision;
   /** `Actor.owner`, unless a role key has sent the command. */

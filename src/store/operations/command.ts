@@ -18,6 +18,7 @@ import type { IdentityOperation, IdentityReply, StoreIdCommand } from "./identit
 import type { IncrementError } from "./increment.ts";
 import { storeLimits } from "./limits.ts";
 import type { SizesOperation, SizesReply } from "./sizes.ts";
+import type { TimeCommand, TimeOperation, TimeReply } from "./time.ts";
 import { isTimedStep, type TimedReply, type TimedStep } from "./timed-command.ts";
 
 export { firstLevelLimits, type StoreLimits, storeLimits } from "./limits.ts";
@@ -144,6 +145,7 @@ export type Operation =
   | TimedStep
   | IdentityOperation
   | SizesOperation
+  | TimeOperation
   /** Changes or reads the table of principals. */
   | { readonly kind: "access"; readonly change: AccessChange }
   | { readonly kind: "access-read"; readonly query: AccessQuery }
@@ -197,6 +199,7 @@ export type ReadOperation = Extract<
       | "lease-keys"
       | "leases"
       | "access-read"
+      | "time"
       | "identity";
   }
 >;
@@ -211,6 +214,7 @@ export const isReadOperation = (operation: Operation): operation is ReadOperatio
   operation.kind === "lease-keys" ||
   operation.kind === "leases" ||
   operation.kind === "access-read" ||
+  operation.kind === "time" ||
   operation.kind === "identity";
 
 /** False for reads, and for transactions that only read in all branches. They can be repeated safely. */
@@ -373,6 +377,7 @@ export type StoreCommand =
   | { readonly kind: "quota"; readonly quota: Capacity }
   /** Proposed by the leader, never by a client: replaces the client URLs of all members. */
   | { readonly kind: "client-urls"; readonly members: ClientUrls }
+  | TimeCommand
   | StoreIdCommand;
 
 /**
@@ -530,6 +535,7 @@ export type Reply =
   | TimedReply
   | IdentityReply
   | SizesReply
+  | TimeReply
   | { readonly kind: "access"; readonly answer: AccessAnswer }
   /** Nothing was changed. A client reports it as a rejection. */
   | { readonly kind: "denied"; readonly denial: Denial }

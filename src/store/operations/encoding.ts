@@ -79,6 +79,8 @@ const renewedLeases = array(lease, storeLimits.renewedLeasesMax);
 const ttlMs = uint;
 const time = integer<Millis>(0, idLimits.uint48Max);
 
+const timeScale = nullable(oneOf({ real: 0, cluster: 1 }));
+
 const condition: Schema<PutCondition> = union({
   always: [0, {}],
   absent: [1, {}],
@@ -168,6 +170,7 @@ const operationFields = {
     { mark: markSchema, successor: nullable(successorSchema), replaces: optional(markSchema) },
   ],
   "restore-end": [72, { mark: markSchema }],
+  time: [73, {}],
 } as const;
 
 export const operationKinds: readonly string[] = Object.keys(operationFields);
@@ -179,9 +182,18 @@ export const operationSchema: Schema<Operation> = union({
   "reversed-list": [19, operationFields.list[1]],
   "schedule-3": [
     91,
-    { ...operationFields.schedule[1], rank: nullable(uint), arrival: nullable(key) },
+    {
+      ...operationFields.schedule[1],
+      rank: nullable(uint),
+      arrival: nullable(key),
+      time: timeScale,
+      runAt: nullable(uint),
+    },
   ],
-  "take-3": [92, { ...operationFields.take[1], ranked: nullable(key), label: nullable(key) }],
+  "take-3": [
+    92,
+    { ...operationFields.take[1], ranked: nullable(key), label: nullable(key), time: timeScale },
+  ],
 }).convert<Operation>(
   (operation) => {
     if (isReversedList(operation)) return { ...operation, kind: "reversed-list" };
@@ -191,6 +203,8 @@ export const operationSchema: Schema<Operation> = union({
         kind: "schedule-3",
         rank: operation.rank ?? null,
         arrival: operation.arrival ?? null,
+        time: operation.time ?? null,
+        runAt: operation.runAt ?? null,
       };
     if (operation.kind === "take" && hasThirdLevelField(operation))
       return {
@@ -198,6 +212,7 @@ export const operationSchema: Schema<Operation> = union({
         kind: "take-3",
         ranked: operation.ranked ?? null,
         label: operation.label ?? null,
+        time: operation.time ?? null,
       };
     if (operation.kind !== "incr" || operation.ttlMs === undefined) return operation;
     return { ...operation, kind: "incr-with-ttl", ttlMs: operation.ttlMs };
@@ -243,6 +258,7 @@ const command: Schema<StoreCommand> = union({
   quota: [3, { quota: struct({ memoryBytes: uint, diskBytes: uint, historyBytes: uint }) }],
   "client-urls": [4, { members: memberUrlsSchema }],
   "store-id": [5, { id: storeIdSchema, leasesAbove: uint, isRecovery: boolean }],
+  time: [6, { unixMs: integer<number>(0, 2 ** 47), doubtMs: uint }],
 });
 
 const metadata = { revision, created: revision, version: uint32, lease };
@@ -369,6 +385,7 @@ export const replySchema: Schema<Reply> = union({
     71,
     { reason: oneOf({ "not-empty": 0, "other-restore": 1 }), identity: identitySchema },
   ],
+  time: [73, { unixMs: uint, realTime: uint }],
   "lease-keys-listed": [32, { keys: array(key, Number.POSITIVE_INFINITY), hasMore: boolean }],
   "sizes-listed": [
     83,

@@ -7,7 +7,7 @@
  *       larger limits (limits.ts); principals, and the authors of commands; the steps of timed-command.ts, and the comparison of a count
  *    3  adds the id of the store, from which the ids of sessions follow, and the mark of a restore (identity.ts); ranks, labels, pauses and
  *       the value of `unique` in "schedule" and "take"; "sizes"; the reserve, the share of rate limits and the quotas of
- *       named keys (keys/quota.ts)
+ *       named keys (keys/quota.ts); the time of day (time.ts)
  */
 
 import { must } from "../../base/assert.ts";
@@ -53,6 +53,7 @@ const operationLevels: Readonly<Record<Operation["kind"], number>> = {
   "leases-keep-alive": 2,
   identity: 3,
   sizes: 3,
+  time: 3,
   "restore-begin": 3,
   "restore-end": 3,
 };
@@ -68,7 +69,15 @@ export type LevelTable = {
 export const levelTable: LevelTable = {
   limits: [firstLevelLimits, secondLevelLimits, secondLevelLimits],
   operations: operationLevels,
-  commands: { register: 1, request: 1, expire: 1, quota: 2, "client-urls": 2, "store-id": 3 },
+  commands: {
+    register: 1,
+    request: 1,
+    expire: 1,
+    quota: 2,
+    "client-urls": 2,
+    "store-id": 3,
+    time: 3,
+  },
 };
 
 /** The highest level that any part of the command needs: its kind, its author, its operation. */

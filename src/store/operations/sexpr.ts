@@ -155,6 +155,17 @@ const putOptions: Syntax["options"] = {
   lease: ["expiry", variantField("lease", "lease", lease)],
 };
 
+const scaleFlag = (scale: string): Field<string | undefined> => ({
+  isFlag: true,
+  parse: () => scale,
+  format: (value) => (value === scale ? [] : null),
+});
+
+const timeScaleOptions: Syntax["options"] = {
+  "real-time": ["time", scaleFlag("real")],
+  "cluster-time": ["time", scaleFlag("cluster")],
+};
+
 type RestoreStep = Exclude<IdentityOperation, { readonly kind: "identity" }>;
 
 const syntaxes: Readonly<
@@ -242,6 +253,8 @@ const syntaxes: Readonly<
       unique: ["unique", key],
       rank: ["rank", integerField("rank")],
       arrival: ["arrival", keyField("the arrival")],
+      ...timeScaleOptions,
+      "run-at": ["runAt", integerField("time of day in milliseconds")],
     },
     defaults: { delayMs: 0, unique: "" },
   },
@@ -253,6 +266,7 @@ const syntaxes: Readonly<
       limit: ["limit", integerField("limit")],
       ranked: ["ranked", prefix],
       label: ["label", keyField("the label")],
+      ...timeScaleOptions,
     },
     defaults: { delayMs: 0, limit: 1 },
   },
@@ -263,6 +277,7 @@ const syntaxes: Readonly<
     defaults: { cost: 1 },
   },
   identity: { usage: "(identity)", values: {}, options: {}, defaults: {} },
+  time: { usage: "(time)", values: {}, options: {}, defaults: {} },
   noop: { usage: "(noop)", values: {}, options: {}, defaults: {} },
   abort: { usage: '(if (absent "key") (abort))', values: {}, options: {}, defaults: {} },
   "keep-history": {
@@ -630,6 +645,10 @@ export function commandToSexp(command: StoreCommand): Sexp {
         tagged("leases-above", command.leasesAbove),
         ...(command.isRecovery ? [tagged("recovery")] : []),
       );
+    case "time": {
+      const doubt = command.doubtMs === 0 ? [] : [tagged("doubt", command.doubtMs)];
+      return tagged(command.kind, new Date(command.unixMs).toISOString(), ...doubt);
+    }
     case "quota": {
       const { memoryBytes, diskBytes, historyBytes } = command.quota;
       const sizes = { memory: memoryBytes, disk: diskBytes, history: historyBytes };
@@ -722,6 +741,8 @@ export function replyToSexp(reply: Reply): Sexp {
       return tagged(kind, symbol(reply.answer.kind));
     case "identity":
       return identityToSexp(reply.identity);
+    case "time":
+      return tagged(kind, tagged("unix", reply.unixMs), tagged("real", reply.realTime));
     case "restore-refused":
       return tagged(kind, symbol(reply.reason), identityToSexp(reply.identity));
     case "denied":

@@ -1,5 +1,5 @@
 /**
- * The steps of a transaction that use cluster time, and their replies (feature level 2). Queues and rate limits are built on them.
+ * The steps of a transaction that depend on time, and their replies (feature level 2). Queues and rate limits are built on them.
  * A step names every key and prefix that it reads or writes: `keysOfTimedStep`.
  */
 
@@ -7,6 +7,12 @@ import { unreachable } from "../../base/assert.ts";
 import { toBinaryString } from "../../base/bytes.ts";
 import type { Revision } from "../../base/ids.ts";
 import { idLimits } from "../../base/ids.ts";
+
+/**
+ * Level 3: the scale on which the keys that a step creates are due. Real time counts downtime; cluster time is for keys that a process
+ * renews. A step that names one creates no clock key, and its `clock` can be "".
+ */
+export type TimeScale = "real" | "cluster";
 
 export type TimedStep =
   /**
@@ -24,6 +30,9 @@ export type TimedStep =
       readonly rank?: number | undefined;
       /** Level 3: the rest of the key after its time, instead of a new arrival. */
       readonly arrival?: string | undefined;
+      readonly time?: TimeScale | undefined;
+      /** Level 3, with the time "real": the key is not due before this time of day. */
+      readonly runAt?: number | undefined;
     }
   /**
    * Deletes the first `limit` keys below `prefix` that are due, and schedules their values below `into`. The limit can be 0. From level 3
@@ -40,6 +49,7 @@ export type TimedStep =
       readonly ranked?: string | undefined;
       /** Level 3: a key keeps its label. If it has none, it gets this one, unless that is "". */
       readonly label?: string | undefined;
+      readonly time?: TimeScale | undefined;
     }
   /** Records `cost` in the key, unless the sum of the last `windowMs` would exceed `limit` (rate-window.ts). */
   | {
@@ -74,8 +84,8 @@ export const stampBytesMax = 32;
 export const hasThirdLevelField = (step: { readonly kind: string }): boolean =>
   isTimedStep(step) &&
   (step.kind === "schedule"
-    ? step.rank !== undefined || step.arrival !== undefined
-    : step.kind === "take" && (step.ranked !== undefined || step.label !== undefined));
+    ? (step.rank ?? step.arrival ?? step.time ?? step.runAt) !== undefined
+    : step.kind === "take" && (step.ranked ?? step.label ?? step.time) !== undefined);
 
 export const labelBytesMax = 200;
 /** An arrival with a time and a label. */
@@ -89,16 +99,19 @@ export const rankedReady = "ready/";
 /** Sorts before every stamp. */
 export const pauseMark = "!paused";
 
+const clockKeys = ({ clock, time }: Exclude<TimedStep, { kind: "admit" }>): readonly string[] =>
+  clock === "" && time !== undefined ? [] : [clock];
+
 /** The step can read and write these keys, and all keys with these prefixes. */
 export function keysOfTimedStep(step: TimedStep): Record<"keys" | "prefixes", readonly string[]> {
   switch (step.kind) {
     case "schedule": {
-      const keys = step.unique === "" ? [step.clock] : [step.clock, step.unique];
+      const keys = step.unique === "" ? clockKeys(step) : [...clockKeys(step), step.unique];
       return { keys, prefixes: [step.prefix] };
     }
     case "take": {
       const ranked = step.ranked === undefined ? [] : [step.ranked];
-      return { keys: [step.clock], prefixes: [step.prefix, step.into, ...ranked] };
+      return { keys: clockKeys(step), prefixes: [step.prefix, step.into, ...ranked] };
     }
     case "admit":
       return { keys: [step.key], prefixes: [] };

@@ -139,6 +139,7 @@ export function validateOperation(
     case "noop":
     case "abort":
     case "identity":
+    case "time":
       return null;
     case "restore-begin":
     case "restore-end": {
@@ -182,7 +183,9 @@ function validateTimedStep(step: TimedStep, limits: StoreLimits): InvalidOperati
   }
   if (!isUint48(step.delayMs)) return "number-out-of-range";
   if (step.kind === "schedule") {
-    const { rank = 0, arrival = "" } = step;
+    const { rank = 0, arrival = "", runAt } = step;
+    if (runAt !== undefined && !(isUint48(runAt) && step.time === "real"))
+      return "number-out-of-range";
     if (!isUint48(rank) || rank > rankMax) return "number-out-of-range";
     return arrival.length > arrivalBytesMax ? "key-too-long" : validateValue(step.value, limits);
   }

@@ -234,6 +234,11 @@ function effectOf(operation: Operation, reply: Reply, colors: Colors): Effect | 
       const lines = [`${pluralize(keys.length, "key")} scheduled`, ...keys.map(formatKey)];
       return { lines, data: { keys: keys.map(keyJson), nextMs: result.nextMs } };
     }
+    case "time": {
+      if (reply.kind !== "time") return null;
+      const time = new Date(reply.unixMs).toISOString();
+      return { lines: [time], data: { time } };
+    }
     case "identity":
       if (reply.kind !== "identity") return null;
       return { lines: [formatIdentity(reply.identity)], data: identityJson(reply.identity) };

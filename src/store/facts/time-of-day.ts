@@ -1,0 +1,171 @@
+/**
+ * Keeps the time of day of the store (time/clock.ts) at that of a majority of the voters, from feature level 3 on.
+ *
+ * The leader asks the others for their clocks. An answer gives an interval, because it was sent between the question and its
+ * arrival. If a majority of the clocks is right, the true time is not before what a majority has reached, and not after what a
+ * majority has not passed. The leader moves the time of the store into that range, by the shortest way. So one wrong clock moves nothing.
+ *
+ * Cluster time loses time at an election and when the leader stalls. Requests wait until a "time" command has made up for that.
+ */
+import { addMs, distantPast, type Millis, type NodeId, type Term } from "../../base/ids.ts";
+import { list, tagged } from "../../base/sexpr.ts";
+import { timeLevel } from "../../machine/feature-level.ts";
+import type { Announcement } from "../../protocol/peer-messages.ts";
+import type { Fact, Heard } from "../../replica/fact-keeper.ts";
+import type { FactHost } from "../../replica/machine-definition.ts";
+import { encodeCommand } from "../operations/encoding.ts";
+import type { Store } from "../store.ts";
+import { timeOfDay } from "../time/clock.ts";
+
+export const clockLimits = {
+  /** A smaller difference between the store and the clocks causes no log entry, and is no jump of a clock. */
+  driftMsMax: 100,
+  /** The same for the time that a stall of the leader has lost. */
+  lostMsMax: 2,
+  /** The answer to an older question is ignored. */
+  answerAgeMsMax: 2000,
+  /** While requests wait, the leader repeats its question at this interval. */
+  askMs: 50,
+  /** Requests wait this long for a further answer if the clocks differ by more than `skewMsMax`, or if no majority answers. */
+  waitMsMax: 500,
+  skewMsMax: 1000,
+  /** Later times of day (from the year 4199 on) count as this one, so that every deadline has 48 bits. */
+  unixMsMax: 2 ** 46,
+} as const;
+
+type Message = Extract<Announcement, { kind: "clock" }>;
+
+/** By how much a clock is at least and at most ahead of the leader's. */
+type Skew = { readonly min: number; readonly max: number };
+
+/** What the leader has last put into the log. The offsets are to its monotonic clock. */
+type Stamp = {
+  readonly term: Term;
+  readonly unixOffset: number;
+  readonly clusterOffset: number;
+  readonly doubtMs: number;
+};
+
+/** `ownClock` returns the time of day of this machine. */
+export function timeOfDayFact(
+  host: FactHost<{ readonly store: Store }>,
+  ownClock: () => number,
+): Fact<Message> {
+  const readClock = (): number =>
+    Math.min(Math.max(0, Math.floor(ownClock())), clockLimits.unixMsMax);
+  /** The term of the questions, and this machine's time of day minus its monotonic clock. */
+  let own: { readonly term: Term; readonly offset: number } | null = null;
+  /** Earlier answers are from before an election, or before a jump of this machine's clock. */
+  let validFrom: Millis = distantPast;
+  let askedAt: Millis = distantPast;
+  let isWaiting = false;
+  let stamp: Stamp | null = null;
+
+  function skewsOf(heard: Heard<Message>, now: Millis): Map<NodeId, Skew> {
+    const skews = new Map<NodeId, Skew>([[host.me, { min: 0, max: 0 }]]);
+    const oldest = Math.max(Math.floor(validFrom), now - clockLimits.answerAgeMsMax);
+    for (const [id, { message, at }] of heard) {
+      if (own === null || message.wantsAnswer || message.askedAt < oldest) continue;
+      // Otherwise the answer was meant for an earlier process of this server.
+      if (message.askedAt > at) continue;
+      const ahead = message.unixMs - own.offset;
+      // Both clocks were rounded down.
+      skews.set(id, { min: ahead - at - 1, max: ahead - message.askedAt + 1 });
+    }
+    return skews;
+  }
+
+  /** Returns the range of the true time, relative to this machine's clock; null while the leader waits for further answers. */
+  function rangeOf(heard: Heard<Message>, now: Millis): Skew | null {
+    const [voters, skews] = [host.voters(), skewsOf(heard, now)];
+    const known = voters.flatMap((id) => skews.get(id) ?? []);
+    const range = majorityRange(known, (voters.length >> 1) + 1);
+    const isClear =
+      known.length === voters.length || range.max - range.min <= clockLimits.skewMsMax;
+    return isClear || !isWaiting || now >= addMs(validFrom, clockLimits.waitMsMax) ? range : null;
+  }
+
+  return {
+    kind: "clock",
+    levels: { announced: timeLevel, proposed: timeLevel },
+    isUrgent: false,
+    announcement: () => ({
+      kind: "clock",
+      unixMs: readClock(),
+      askedAt: Math.floor(host.now()),
+      wantsAnswer: true,
+    }),
+    answer: (question) => ({ ...question, unixMs: readClock(), wantsAnswer: false }),
+    beginRound() {
+      askedAt = host.now();
+      return host.leadership() !== null;
+    },
+    precondition: {
+      beginTurn(now) {
+        const term = host.leadership()?.term;
+        if (term === undefined) return;
+        const offset = readClock() - now;
+        if (own?.term === term && Math.abs(offset - own.offset) <= clockLimits.driftMsMax) return;
+        own = { term, offset };
+        [validFrom, askedAt, isWaiting] = [now, distantPast, true];
+      },
+      isMet: () => !isWaiting && own?.term === host.leadership()?.term,
+      needsRound: (now) => isWaiting && now >= addMs(askedAt, clockLimits.askMs),
+      needsCheck: (now) =>
+        isWaiting ||
+        now - (host.leadership()?.clusterTime ?? now) + (stamp?.clusterOffset ?? 0) >
+          clockLimits.lostMsMax,
+    },
+    command(heard, now) {
+      const [leadership, clock] = [host.leadership(), host.machine()?.store.clock];
+      if (leadership === null || clock === undefined || own?.term !== leadership.term) return null;
+      const range = rangeOf(heard, now);
+      if (range === null) return null;
+      isWaiting = false;
+      const { term, clusterTime } = leadership;
+      const last = stamp?.term === term ? stamp : null;
+      const current =
+        last !== null ? now + last.unixOffset : clock.isSet ? timeOfDay(clock, clusterTime) : 0;
+      const ownMs = now + own.offset;
+      const [earliest, latest] = [ownMs + range.min, ownMs + range.max];
+      // Without the answers of a majority, this machine's clock decides only what nothing else can.
+      const fallback = last === null && !clock.isSet ? ownMs : current;
+      const target = Number.isFinite(earliest)
+        ? Math.min(Math.max(current, earliest), latest)
+        : fallback;
+      const isDrifted = Math.abs(target - current) > clockLimits.driftMsMax;
+      const unixMs = last === null || isDrifted ? target : current;
+      const laterMs = (Number.isFinite(latest) ? latest : ownMs) - unixMs;
+      const doubtMs = laterMs > clockLimits.driftMsMax ? Math.floor(laterMs) : 0;
+      if (last !== null && !isDrifted) {
+        const isLost = now - clusterTime + last.clusterOffset > clockLimits.lostMsMax;
+        const isResolved = last.doubtMs > 0 && doubtMs === 0 && Number.isFinite(latest);
+        if (!isLost && !isResolved) return null;
+      }
+      stamp = { term, unixOffset: unixMs - now, clusterOffset: clusterTime - now, doubtMs };
+      return encodeCommand({ kind: "time", unixMs: Math.max(0, Math.floor(unixMs)), doubtMs });
+    },
+    /** On the leader: by how many milliseconds each clock is ahead of the store's. `(clocks (1 0) (2 -3500))` */
+    describe(heard) {
+      if (own === null || stamp === null || stamp.term !== host.leadership()?.term) return [];
+      const ownAheadMs = own.offset - stamp.unixOffset;
+      const skews = [...skewsOf(heard, host.now())].sort(([a], [b]) => a - b);
+      const items = skews.map(([id, { min, max }]) =>
+        list(id, Math.round(Math.min(Math.max(0, ownAheadMs + min), ownAheadMs + max)) || 0),
+      );
+      return [tagged("clocks", ...items)];
+    },
+  };
+}
+
+/**
+ * Every majority contains a right clock, so the true time is between the slowest and the fastest clock of each. The leader's own
+ * clock has no error of measurement, and is preferred where it fits. Without a majority, the range is unbounded.
+ */
+export function majorityRange(skews: readonly Skew[], majority: number): Skew {
+  if (skews.length < majority)
+    return { min: Number.NEGATIVE_INFINITY, max: Number.POSITIVE_INFINITY };
+  const values = skews.map(({ min, max }) => (min <= 0 && max >= 0 ? 0 : min));
+  values.sort((a, b) => a - b);
+  return { min: values[values.length - majority]!, max: values[majority - 1]! };
+}
