@@ -26,7 +26,7 @@ export const heartbeatMs = 60;
 export const chunkBytes = 1000;
 
 /** These are sent at intervals, or belong to the search for members. */
-const periodic = /^(heartbeat.*|link-probe|store-hash|status-response)$/;
+const periodic = /^(heartbeat.*|level-exchange|link-probe|store-hash|status-response)$/;
 
 export class SteadyCluster {
   readonly cluster: SimCluster;

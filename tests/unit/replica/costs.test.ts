@@ -52,7 +52,7 @@ const requestCosts: readonly Cost[] = [
 /** With these seeds, the client asks the leader first. */
 const clusters = [
   { name: "a new cluster", rounds: 0, seed: 2 },
-  { name: "a cluster after faults", rounds: 3, seed: 11 },
+  { name: "a cluster after faults", rounds: 3, seed: 15 },
 ];
 
 describe.each(clusters)("in $name", ({ rounds, seed }) => {
@@ -62,9 +62,12 @@ describe.each(clusters)("in $name", ({ rounds, seed }) => {
   // Until then, servers send events to watchers that have ended.
   steady.cluster.clock.advance(watcherLimits.expiryMs);
 
-  test("idle servers send heartbeats, probes of their links, and the hash of the store", () => {
+  test("idle servers send heartbeats, probes of their links, the hash of the store, and their clocks", () => {
     const seconds = 12;
-    expect(steady.sentIn(seconds * 1000)).toEqual({
+    const { "level-exchange": clocks, ...others } = steady.sentIn(seconds * 1000);
+    // Every 900 ms, the leader asks two others, which answer.
+    expect([4 * 13, 4 * 14]).toContain(clocks);
+    expect(others).toEqual({
       heartbeat: (2 * seconds * 1000) / heartbeatMs,
       "heartbeat-response": (2 * seconds * 1000) / heartbeatMs,
       // Three servers probe two others, which answer.

@@ -84,7 +84,7 @@ const installs = ({ events }: SimServer): number =>
 
 test("a follower that lags a little is sent entries instead of a snapshot", () => {
   const trio = new Trio(every);
-  trio.put(every - 6);
+  trio.put(every - 7);
   const { follower, leader } = trio;
   trio.until(() => appliedOf(follower) === appliedOf(leader));
   const had = appliedOf(follower);
