@@ -647,7 +647,7 @@ export function commandToSexp(command: StoreCommand): Sexp {
       );
     case "time": {
       const doubt = command.doubtMs === 0 ? [] : [tagged("doubt", command.doubtMs)];
-      return tagged(command.kind, new Date(command.unixMs).toISOString(), ...doubt);
+      return tagged(command.kind, tagged("unix", command.unixMs), ...doubt);
     }
     case "quota": {
       const { memoryBytes, diskBytes, historyBytes } = command.quota;
