@@ -208,8 +208,13 @@ export class Boat {
   }
 
   /** Returns the time of day of the store, in milliseconds like `Date.now()`. A majority of the nodes decides it. Needs feature level 3. */
-  now(options: CallOptions = {}): Promise<number> {
-    return reads.now(this.#requests, options);
+  async now(options: CallOptions = {}): Promise<number> {
+    return (await this.readTime(options)).unixMs;
+  }
+
+  /** @internal */
+  readTime(options: CallOptions = {}): ReturnType<typeof reads.readTime> {
+    return reads.readTime(this.#requests, options);
   }
 
   /** Returns the time of a key that the steps `schedule` and `take` use as their `clock`, in milliseconds. */

@@ -2,7 +2,7 @@
 import type { CallOptions, ReadOptions, Requests } from "./calls.ts";
 import type { Entry, Listed, ListedKey } from "./entry.ts";
 import type { Range } from "./range.ts";
-import { count, get, type ListOptions, list, readClock } from "./reads.ts";
+import { count, get, type ListOptions, list, readClock, readTime } from "./reads.ts";
 import { type AnyTxnResult, type AnyTxnStep, type Transaction, transact } from "./transaction.ts";
 
 /** @internal */
@@ -13,6 +13,8 @@ export type KeyCalls = {
   count(range: Range, options?: ReadOptions): Promise<number>;
   txn(transaction: Transaction<AnyTxnStep>, options?: CallOptions): Promise<AnyTxnResult>;
   readClock(key: string, options?: CallOptions): Promise<number>;
+  /** Needs the feature "time-of-day". */
+  readTime(options?: CallOptions): ReturnType<typeof readTime>;
 };
 
 /** @internal */
@@ -23,4 +25,5 @@ export const keyCallsOf = (requests: Requests): KeyCalls => ({
   count: (range, options = {}) => count(requests, range, options),
   txn: (transaction, options = {}) => transact(requests, transaction, options),
   readClock: (key, options = {}) => readClock(requests, key, options),
+  readTime: (options = {}) => readTime(requests, options),
 });

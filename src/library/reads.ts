@@ -11,6 +11,7 @@ import {
   type Operation,
   type Reply,
 } from "../store/operations/command.ts";
+import type { TimeReply } from "../store/operations/time.ts";
 import { readClock as clockReading } from "../store/operations/timed-command.ts";
 import { checkCount, checkFlag, checkOptions, checkRevision } from "./arguments.ts";
 import {
@@ -171,9 +172,9 @@ export async function remainingTtl(
 }
 
 /** @internal */
-export async function now(calls: Requests, options: CallOptions): Promise<number> {
+export async function readTime(calls: Requests, options: CallOptions): Promise<TimeReply> {
   checkOptions(options, callOptions, "now");
-  return (await reader(calls, options, "time")({ kind: "time" })).unixMs;
+  return reader(calls, options, "time")({ kind: "time" });
 }
 
 /** @internal */
