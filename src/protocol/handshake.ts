@@ -13,6 +13,8 @@
  * Bit 0 of the features announces streams. A release without them sends 0 and ignores the field. The MAC covers the code of
  * the challenge, and the tag covers the features of the open, so both processes agree on them.
  *
+ * Bit 2 in the open of a client announces that it decodes the times of keys (`Route.knowsTimes`).
+ *
  * Bit 1 in a hello announces the ticket of a named key (named-keys.ts). Its role is then "reader", so that a release without named
  * keys answers too, and the client can report that.
  */
@@ -63,6 +65,7 @@ export const codes = {
 /** A bit of the features in `hello` and `open`. */
 export const streamFeature = 1;
 export const namedKeyFeature = 2;
+const timesFeature = 4;
 
 export const identityBytes = 14;
 export const challengeBytes = handshakeAt + nonceBytes + macBytes + identityBytes + macBytes;
@@ -135,17 +138,18 @@ export type OpenProof = {
   readonly nonce: Uint8Array;
   readonly cookie: Uint8Array;
   readonly hasStream: boolean;
+  readonly knowsTimes?: boolean;
 };
 
 export function encodeOpen(
   { id, toResponder }: ChannelKeys,
-  { role, nonce, cookie, hasStream }: OpenProof,
+  { role, nonce, cookie, hasStream, knowsTimes = false }: OpenProof,
   { node, incarnation }: Endpoint,
   claim?: KeyClaim,
 ): Uint8Array {
   const bytes = new Uint8Array(claim === undefined ? openBytes : openNamedBytes);
   const code = claim === undefined ? codes.open : codes.openNamed;
-  writeHeader(bytes, code, id, hasStream ? streamFeature : 0);
+  writeHeader(bytes, code, id, (hasStream ? streamFeature : 0) | (knowsTimes ? timesFeature : 0));
   bytes[headerBytes] = roles.indexOf(role);
   bytes.set(nonce, headerBytes + 1);
   bytes.set(cookie, headerBytes + 1 + nonceBytes);
@@ -201,6 +205,7 @@ export function decodeOpen(bytes: Uint8Array, cluster: number) {
       nonce: bytes.subarray(nonceAt, cookieAt),
       cookie: bytes.subarray(cookieAt, cookieAt + macBytes),
       hasStream: (readU32(bytes, 10) & streamFeature) !== 0,
+      knowsTimes: (readU32(bytes, 10) & timesFeature) !== 0,
     },
     initiator: { cluster, node, incarnation } satisfies Endpoint,
   };

@@ -5,7 +5,7 @@
  *    struct({ a, b })                         an array with the fields in this order
  *    union({ x: [0, { a }], y: [1, {}] })     an array: the code of the kind, then its fields
  *    oneOf({ x: 0, y: 1 })                    the code
- *    optional(a)                              as the last field of a struct or union: left out if it is undefined
+ *    optional(a)                              at the end of a struct or union. If undefined, left out; nil if a later one is not
  *
  * Codes are part of the protocol and of the files. A code is never changed or reused.
  */
@@ -263,9 +263,14 @@ const membersOf = (shape: object): Members =>
   Object.entries<Schema<unknown>>(shape as Record<string, Schema<unknown>>);
 
 function pushFields(members: Members, value: object, fields: unknown[]): unknown[] {
+  let missing = 0;
   for (const [name, schema] of members) {
     const field = schema.toField((value as Record<string, unknown>)[name]);
-    if (field !== undefined) fields.push(field);
+    if (field === undefined) missing += 1;
+    else {
+      for (; missing > 0; missing--) fields.push(null);
+      fields.push(field);
+    }
   }
   return fields;
 }
@@ -278,11 +283,11 @@ function readFields(
 ): object | undefined {
   if (!Array.isArray(fields)) return undefined;
   const count = fields.length - from;
-  const lacksOptional =
-    count === members.length - 1 && members[count]?.[1].form.kind === "optional";
+  const lacksOptional = members[count]?.[1].form.kind === "optional";
   if (count !== members.length && !lacksOptional) return undefined;
   for (let at = 0; at < count; at++) {
     const [name, schema] = members[at]!;
+    if (fields[from + at] === null && schema.form.kind === "optional" && at < count - 1) continue;
     const member = schema.fromField(fields[from + at]);
     if (member === undefined) return undefined;
     value[name] = member;

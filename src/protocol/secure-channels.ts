@@ -187,6 +187,8 @@ type Channel = {
   /** Where its stream sends to: the address of its last datagram, in either direction. */
   address: Address;
   readonly hasStream: boolean;
+  /** See `Route`. */
+  readonly knowsTimes: boolean;
   /** Null until it is used. */
   stream: Stream<Channel> | null;
   /** A closed channel counts as unknown. It is kept, so that a recorded `open` cannot create it again. */
@@ -299,7 +301,8 @@ export class SecureChannels {
     const channel = this.#links.get(to, receiver)?.channel ?? null;
     if (channel === null || channel.isClosed || channel.openMessage !== null) return null;
     if (!channel.hasStream) return "first-release";
-    return channel.stream ?? unusedStreams[receiver === 0 ? "client" : "peer"];
+    const client = channel.knowsTimes ? "clientWithTimes" : "client";
+    return channel.stream ?? unusedStreams[receiver === 0 ? client : "peer"];
   };
 
   /** Datagrams for a destination without a channel wait until there is one. */
@@ -440,6 +443,7 @@ export class SecureChannels {
   #streamOf(channel: Channel): Stream<Channel> {
     const group = channel.remote.role === "peer" ? "peer" : "client";
     channel.stream ??= this.#streams.create(channel, group);
+    channel.stream.knowsTimes = channel.knowsTimes;
     return channel.stream;
   }
 
@@ -700,7 +704,7 @@ export class SecureChannels {
     const cookie = bytes.slice(cookieAt, cookieAt + macBytes);
     const hasStream = this.#options.streams !== undefined && bytes[3] === codes.challengeWithStream;
     const [role, { claim }] = [roleInHandshake(this.#role), roleKey];
-    const proof = { role, nonce, cookie, hasStream };
+    const proof = { role, nonce, cookie, hasStream, knowsTimes: hasStream && me.node === 0 };
     const keys = deriveKeys(roleKey, proof, { initiator: me, responder });
     const channel = this.#addChannel(keys, {
       remote: claim === undefined ? { ...responder, role } : { ...responder, role: "named", claim },
@@ -711,6 +715,7 @@ export class SecureChannels {
       openMessage: encodeOpen(keys, proof, me, claim),
       address: link.to,
       hasStream,
+      knowsTimes: false,
     });
     this.#use(link, channel);
     return null;
@@ -747,6 +752,7 @@ export class SecureChannels {
         openMessage: null,
         address: from,
         hasStream: proof.hasStream && this.#options.streams !== undefined,
+        knowsTimes: proof.knowsTimes,
       });
       this.#bindToAddress(channel, from);
     }
@@ -787,6 +793,7 @@ export class SecureChannels {
       | "openMessage"
       | "address"
       | "hasStream"
+      | "knowsTimes"
     >,
   ): Channel {
     this.#makeRoom();

@@ -60,7 +60,9 @@ export function generateField(random: Random, root: AnySchema): unknown {
       case "variants": {
         const { code, members } = pick(random, form.variants);
         const fields = members.map(([, member]) => generate(member, depth));
-        return [code, ...fields].filter((field) => field !== undefined);
+        // A missing field before a later one is nil.
+        const given = fields.slice(0, fields.findLastIndex((field) => field !== undefined) + 1);
+        return [...(code === undefined ? [] : [code]), ...given.map((field) => field ?? null)];
       }
     }
   };

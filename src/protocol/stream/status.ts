@@ -8,6 +8,8 @@ import { streamLimits } from "./packets.ts";
 export type Route = {
   /** The other process has announced no features in its handshake, like the first releases, which decode less. */
   readonly isFirstRelease: boolean;
+  /** The other process is a client that has announced that it decodes the times of keys, unlike those up to release 0.2.0. */
+  readonly knowsTimes: boolean;
   /** Whether messages arrive in order. If not, one above `wholeBytesMax` can also arrive twice. */
   readonly keepsOrder: boolean;
   /** The largest message that the other process accepts. */
@@ -43,6 +45,7 @@ export type StreamTo = (to: Address, receiver: NodeId | 0) => Route | "first-rel
 /** A stream that has not been used. */
 export const idleRoute = (windowBytes: number): Route => ({
   isFirstRelease: false,
+  knowsTimes: false,
   keepsOrder: true,
   messageBytesMax: streamLimits.messageBytesMax,
   wholeBytesMax: streamLimits.messageBytesMax,

@@ -46,10 +46,12 @@ export type StreamHost<Channel> = {
 export const unusedStreams = {
   peer: idleRoute(streamBudgets.pendingBytesMax.peer / 2),
   client: idleRoute(streamBudgets.pendingBytesMax.client / 2),
+  clientWithTimes: { ...idleRoute(streamBudgets.pendingBytesMax.client / 2), knowsTimes: true },
 } as const;
 
 export class Stream<Channel> implements Route {
   readonly isFirstRelease = false;
+  knowsTimes = false;
   readonly keepsOrder = true;
   readonly messageBytesMax = streamLimits.messageBytesMax;
   readonly wholeBytesMax = streamLimits.messageBytesMax;
