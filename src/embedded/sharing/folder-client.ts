@@ -2,6 +2,7 @@
 import { exitCodes, OperatorError } from "../../base/error.ts";
 import { errorTable } from "../../client/failure.ts";
 import { type ClientMachine, realMachine } from "../../connection/client.ts";
+import { sleep } from "../../platform/deferred.ts";
 import { listFolder } from "../../platform/disk.ts";
 import { isSealed } from "../../platform/locks/journal-lock.ts";
 import { nodesInFolder } from "../../upgrade/detect-format.ts";
@@ -13,29 +14,40 @@ import { enter, findHolder, type Place } from "./greeting.ts";
 /** `machine`: only for a node without a port. */
 export type FolderNode = Access & { readonly machine: ClientMachine | null };
 
-const greetingMs = 5000;
+const timing = {
+  greetingMs: 5000,
+  /** A folder that is free may be changing hands. */
+  takeOverMs: 3000,
+  pollMs: 50,
+} as const;
 
 /** Returns null if no application has used the folder, or the executable has it now. Throws an OperatorError if the application does not answer. */
-export async function findFolderNode(folder: string): Promise<FolderNode | null> {
+export async function findFolderNode(
+  folder: string,
+  takeOverMs: number = timing.takeOverMs,
+): Promise<FolderNode | null> {
   const nodes = embeddedNodesIn(folder);
-  const signal = AbortSignal.timeout(greetingMs);
-  for (const node of nodes) {
-    const place = { folder, node };
-    const holder = await findHolder(place, signal);
-    if (holder.kind === "unshared") return null;
-    if (holder.kind !== "holder") continue;
-    const welcome = await enter(holder, place, signal);
-    holder.frames.close();
-    if (welcome === null) continue;
-    const { access } = welcome;
-    return { ...access, machine: access.hasPort ? null : folderMachine(place) };
-  }
   if (nodes.length === 0) return null;
+  const signal = AbortSignal.timeout(timing.greetingMs);
+  for (const endAt = performance.now() + takeOverMs; ; await sleep(timing.pollMs)) {
+    for (const node of nodes) {
+      const place = { folder, node };
+      const holder = await findHolder(place, signal);
+      if (holder.kind === "unshared") return null;
+      if (holder.kind !== "holder") continue;
+      const welcome = await enter(holder, place, signal);
+      holder.frames.close();
+      if (welcome === null) continue;
+      const { access } = welcome;
+      return { ...access, machine: access.hasPort ? null : folderMachine(place) };
+    }
+    if (performance.now() >= endAt) break;
+  }
   throw new OperatorError({
     code: errorTable.unreachable.commandLine,
     message: `cannot reach the embedded node of ${folder}`,
     reason: signal.aborted
-      ? `its application has not answered for ${greetingMs / 1000} s: it is suspended, or its node is still starting`
+      ? `its application has not answered for ${timing.greetingMs / 1000} s: it is suspended, or its node is still starting`
       : "no application has the folder open",
     suggestions: [
       signal.aborted ? "try again" : "start the application",

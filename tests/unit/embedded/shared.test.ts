@@ -6,6 +6,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { nodeId } from "../../../src/base/ids.ts";
 import { endpointOf, resolveTarget } from "../../../src/cli/args/target.ts";
+import { findFolderNode } from "../../../src/embedded/sharing/folder-client.ts";
 import { Frames } from "../../../src/embedded/sharing/frames.ts";
 import { enter, findHolder, receiveGuest } from "../../../src/embedded/sharing/greeting.ts";
 import { type LogEntry, open } from "../../../src/embedded.ts";
@@ -79,7 +80,7 @@ test("a holder without the option serves guests and the command line, and names 
   await gateway.drain();
 
   await holder.dispose();
-  await expect(resolveTarget({ data })).rejects.toThrow("no application has the folder open");
+  await expect(findFolderNode(data, 0)).rejects.toThrow("no application has the folder open");
   await using _ = await open({ ...common, data });
   expect((await command.get("large"))?.text()).toBe(large);
 });
