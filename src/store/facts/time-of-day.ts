@@ -22,11 +22,11 @@ export const clockLimits = {
   driftMsMax: 100,
   /** The same for the time that a stall of the leader has lost. */
   lostMsMax: 2,
-  /** The answer to an older question is ignored. */
+  /** The answer to an older question is ignored, unless requests wait for it. */
   answerAgeMsMax: 2000,
   /** While requests wait, the leader repeats its question at this interval. */
   askMs: 50,
-  /** Requests wait this long for a further answer if the clocks differ by more than `skewMsMax`, or if no majority answers. */
+  /** Requests wait this long for a further answer if the clocks differ by more than `skewMsMax`. */
   waitMsMax: 500,
   skewMsMax: 1000,
   /** Later times of day (from the year 4199 on) count as this one, so that every deadline has 48 bits. */
@@ -37,6 +37,8 @@ type Message = Extract<Announcement, { kind: "clock" }>;
 
 /** By how much a clock is at least and at most ahead of the leader's. */
 type Skew = { readonly min: number; readonly max: number };
+
+const unbounded: Skew = { min: Number.NEGATIVE_INFINITY, max: Number.POSITIVE_INFINITY };
 
 /** What the leader has last put into the log. The offsets are to its monotonic clock. */
 type Stamp = {
@@ -63,7 +65,10 @@ export function timeOfDayFact(
 
   function skewsOf(heard: Heard<Message>, now: Millis): Map<NodeId, Skew> {
     const skews = new Map<NodeId, Skew>([[host.me, { min: 0, max: 0 }]]);
-    const oldest = Math.max(Math.floor(validFrom), now - clockLimits.answerAgeMsMax);
+    const oldest = Math.max(
+      Math.floor(validFrom),
+      isWaiting ? 0 : now - clockLimits.answerAgeMsMax,
+    );
     for (const [id, { message, at }] of heard) {
       if (own === null || message.wantsAnswer || message.askedAt < oldest) continue;
       // Otherwise the answer was meant for an earlier process of this server.
@@ -80,9 +85,11 @@ export function timeOfDayFact(
     const [voters, skews] = [host.voters(), skewsOf(heard, now)];
     const known = voters.flatMap((id) => skews.get(id) ?? []);
     const range = majorityRange(known, (voters.length >> 1) + 1);
+    if (!isWaiting) return range;
+    if (range === unbounded) return null;
     const isClear =
       known.length === voters.length || range.max - range.min <= clockLimits.skewMsMax;
-    return isClear || !isWaiting || now >= addMs(validFrom, clockLimits.waitMsMax) ? range : null;
+    return isClear || now >= addMs(validFrom, clockLimits.waitMsMax) ? range : null;
   }
 
   return {
@@ -106,8 +113,10 @@ export function timeOfDayFact(
         if (term === undefined) return;
         const offset = readClock() - now;
         if (own?.term === term && Math.abs(offset - own.offset) <= clockLimits.driftMsMax) return;
+        // A clock that jumps all the time must not keep the requests waiting.
+        if (own?.term !== term || !isWaiting) [validFrom, askedAt] = [now, distantPast];
         own = { term, offset };
-        [validFrom, askedAt, isWaiting] = [now, distantPast, true];
+        isWaiting = true;
       },
       isMet: () => !isWaiting && own?.term === host.leadership()?.term,
       needsRound: (now) => isWaiting && now >= addMs(askedAt, clockLimits.askMs),
@@ -128,18 +137,14 @@ export function timeOfDayFact(
         last !== null ? now + last.unixOffset : clock.isSet ? timeOfDay(clock, clusterTime) : 0;
       const ownMs = now + own.offset;
       const [earliest, latest] = [ownMs + range.min, ownMs + range.max];
-      // Without the answers of a majority, this machine's clock decides only what nothing else can.
-      const fallback = last === null && !clock.isSet ? ownMs : current;
-      const target = Number.isFinite(earliest)
-        ? Math.min(Math.max(current, earliest), latest)
-        : fallback;
+      const target = Math.min(Math.max(current, earliest), latest);
       const isDrifted = Math.abs(target - current) > clockLimits.driftMsMax;
       const unixMs = last === null || isDrifted ? target : current;
-      const laterMs = (Number.isFinite(latest) ? latest : ownMs) - unixMs;
+      const laterMs = range === unbounded ? (last?.doubtMs ?? 0) : latest - unixMs;
       const doubtMs = laterMs > clockLimits.driftMsMax ? Math.floor(laterMs) : 0;
       if (last !== null && !isDrifted) {
         const isLost = now - clusterTime + last.clusterOffset > clockLimits.lostMsMax;
-        const isResolved = last.doubtMs > 0 && doubtMs === 0 && Number.isFinite(latest);
+        const isResolved = last.doubtMs > 0 && doubtMs === 0;
         if (!isLost && !isResolved) return null;
       }
       stamp = { term, unixOffset: unixMs - now, clusterOffset: clusterTime - now, doubtMs };
@@ -162,10 +167,9 @@ export function timeOfDayFact(
  * Every majority contains a right clock, so the true time is between the slowest and the fastest clock of each. The leader's own
  * clock has no error of measurement, and is preferred where it fits. Without a majority, the range is unbounded.
  */
-export function majorityRange(skews: readonly Skew[], majority: number): Skew {
-  if (skews.length < majority)
-    return { min: Number.NEGATIVE_INFINITY, max: Number.POSITIVE_INFINITY };
-  const values = skews.map(({ min, max }) => (min <= 0 && max >= 0 ? 0 : min));
-  values.sort((a, b) => a - b);
-  return { min: values[values.length - majority]!, max: values[majority - 1]! };
+function majorityRange(skews: readonly Skew[], majority: number): Skew {
+  if (skews.length < majority) return unbounded;
+  const ends = (end: keyof Skew): number[] =>
+    skews.map((skew) => (skew.min <= 0 && skew.max >= 0 ? 0 : skew[end])).sort((a, b) => a - b);
+  return { min: ends("min")[skews.length - majority]!, max: ends("max")[majority - 1]! };
 }

@@ -62,11 +62,10 @@ export function setClock(
 ): StoreClock {
   const unixOffset = unixMs - clusterTime;
   const stepMs = unixOffset - clock.unixOffset;
-  const isDoubtKept = 2 * doubtMs >= clock.doubtMs;
-  const next = { isSet: true, unixOffset, doubtMs, isDoubtUsed: clock.isDoubtUsed && isDoubtKept };
+  const next = { isSet: true, unixOffset, doubtMs, isDoubtUsed: clock.isDoubtUsed && doubtMs > 0 };
   if (stepMs < 0)
     return { ...next, realOffset: clock.realOffset, setBackMs: clock.setBackMs - stepMs };
-  const resolvedMs = clock.isDoubtUsed && !isDoubtKept ? correctionIn(stepMs, clock.doubtMs) : 0;
+  const resolvedMs = clock.isDoubtUsed ? correctionIn(stepMs, clock.doubtMs) : 0;
   const undoneMs = correctionIn(stepMs - resolvedMs, clock.setBackMs);
   const realOffset = clock.realOffset + stepMs - resolvedMs - undoneMs;
   return { ...next, realOffset, setBackMs: clock.setBackMs - undoneMs };

@@ -18,23 +18,26 @@ import { decodeAnyCommand, type EntryOutcome, type LogRecord } from "./log-reade
 /** `outcome` is null in a list of records, which does not determine it. */
 export type SelectedRecord = LogRecord & { readonly outcome: EntryOutcome | null };
 
-export const recordSexp = ({ located, replaces, outcome }: SelectedRecord): Sexp =>
+export const recordSexp = ({ located, replaces, outcome, unixMs }: SelectedRecord): Sexp =>
   list(
-    ...recordToSexp(located).items,
+    ...recordToSexp(located, unixMs).items,
     ...(replaces === null ? [] : [tagged("replaces", replaces.from, replaces.to)]),
     ...(outcome === null ? [] : [outcomeSexp(outcome)]),
   );
 
-export function recordToSexp({
-  record,
-  offset,
-}: Pick<LocatedRecord, "record" | "offset">): SexpList {
+export function recordToSexp(
+  { record, offset }: Pick<LocatedRecord, "record" | "offset">,
+  unixMs?: number,
+): SexpList {
   if (record.kind !== "entry")
     return tagged(record.kind, ...jsonToSexpFields({ offset, ...fieldsJson(record) }));
   const { index, term, time } = record.entry;
-  const fields = jsonToSexpFields({ offset, index, term, time });
+  const fields = jsonToSexpFields({ offset, index, term, time, ...momentJson(unixMs) });
   return tagged(record.kind, ...fields, bodySexp(record.entry));
 }
+
+const momentJson = (unixMs: number | undefined): object =>
+  unixMs === undefined ? {} : { at: new Date(unixMs).toISOString() };
 
 function outcomeSexp(outcome: EntryOutcome): Sexp {
   switch (outcome.kind) {
@@ -59,7 +62,7 @@ function bodySexp(entry: Entry): Sexp {
 }
 
 /** Every line contains the first seven fields. They are null if the record does not have them. */
-export function recordJson({ path, located, replaces, outcome }: SelectedRecord): object {
+export function recordJson({ path, located, replaces, outcome, unixMs }: SelectedRecord): object {
   const { record, offset, length } = located;
   const { kind } = record;
   return {
@@ -71,6 +74,7 @@ export function recordJson({ path, located, replaces, outcome }: SelectedRecord)
     term: null,
     command: null,
     ...(record.kind === "entry" ? entryJson(record.entry) : fieldsJson(record)),
+    ...momentJson(unixMs),
     ...(replaces === null ? {} : { replaces }),
     ...(outcome === null ? {} : outcomeJson(outcome)),
   };

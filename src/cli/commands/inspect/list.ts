@@ -1,4 +1,5 @@
 /** Prints the records of files or logs, or the history of a key, one record per line. `--follow` also prints new records. */
+
 import { formatSexp, type Sexp, symbolOrString, tagged } from "../../../base/sexpr.ts";
 import type { OpenFile } from "../../../platform/disk.ts";
 import type { Entry } from "../../../raft/types.ts";
@@ -15,6 +16,7 @@ import type { CommandContext, CommandExit } from "../../command.ts";
 import { escapeControl } from "../../output/format-values.ts";
 import type { Output } from "../../output/output.ts";
 import { pollUntilSignal, signalExitCode } from "../../signals.ts";
+import { EntryTimes } from "./entry-times.ts";
 import { logReplacedError, notFollowableError } from "./errors.ts";
 import { operationOf, recordJson, recordSexp, type SelectedRecord } from "./format-record.ts";
 import {
@@ -102,6 +104,7 @@ class RecordPrinter {
   readonly #options: ListOptions & { readonly showsFileNames: boolean };
   /** Determines the outcome of the entries of a key. */
   #tracker = new EntryTracker();
+  #times: EntryTimes | null = null;
   #recordCount = 0;
   #path = "";
 
@@ -111,12 +114,15 @@ class RecordPrinter {
   }
 
   startLog(scan: LogScan, location: ValueLocation = "files"): void {
+    this.#times = new EntryTimes(scan);
     if (this.#options.key !== null) this.#tracker = new EntryTracker(startReplay(scan, location));
   }
 
   async add(record: LogRecord): Promise<void> {
-    if (this.#options.key === null) await this.#print({ ...record, outcome: null });
-    else await this.#printEntries(this.#tracker.add(record));
+    const read = record.located.record;
+    const unixMs = (read.kind === "entry" ? this.#times?.next(read.entry) : null) ?? undefined;
+    if (this.#options.key === null) await this.#print({ ...record, outcome: null, unixMs });
+    else await this.#printEntries(this.#tracker.add({ ...record, unixMs }));
     this.#recordCount += 1;
     if (this.#recordCount % recordsPerTurn === 0)
       await new Promise((resolve) => setImmediate(resolve));

@@ -156,6 +156,8 @@ export const unfinishedWriteText = ({ file, offset, bytes }: UnreadablePart): st
 
 /** A record with its file, its offset and the entries that it replaces. */
 export type LogRecord = {
+  /** The time of day of an entry, if it is known (entry-times.ts). */
+  readonly unixMs?: number | undefined;
   readonly path: string;
   readonly source: ByteSource;
   readonly located: LocatedRecord;

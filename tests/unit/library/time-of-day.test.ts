@@ -1,0 +1,173 @@
+/** The time of day of a cluster, as programs see it: after downtime, with wrong clocks, and in tests that skip weeks. */
+import { describe, expect, test } from "bun:test";
+import type { Scheduled } from "../../../src/index.ts";
+import type { SimServer } from "../../../src/simulator/server.ts";
+import { errorOf, useBench } from "./recipe-support.ts";
+
+const bench = useBench();
+const [hourMs, dayMs] = [3_600_000, 86_400_000];
+const yearMs = 365 * dayMs;
+
+let servers: SimServer[] = [];
+
+async function start(nodes: number, skews: Record<number, number> = {}): Promise<void> {
+  servers = [];
+  const prepare = (server: SimServer): void => {
+    server.skewMs = skews[server.id] ?? 0;
+    servers[server.id] = server;
+  };
+  await bench.restart({ nodes, prepare });
+}
+
+const schedule = (when: { delayMs?: number; runAt?: Date | number }, prefix = "due/") =>
+  bench.boat.txn({ do: [{ schedule: prefix, value: "", ...when }] });
+
+/** By the clock of the test, so that the result does not depend on when it is asked. */
+async function dueAt(prefix = "due/"): Promise<number> {
+  const { results } = await bench.boat.txn({ do: [{ take: prefix, into: "taken/", limit: 0 }] });
+  return bench.cluster.now + (results[0] as Scheduled).nextMs!;
+}
+
+/** A request takes a few milliseconds. */
+function expectNear(actual: number, expected: number, lateMs = 30): void {
+  expect(actual - expected).toBeGreaterThanOrEqual(-2);
+  expect(actual - expected).toBeLessThanOrEqual(lateMs);
+}
+
+async function delay(delayMs: number, prefix = "due/"): Promise<number> {
+  await bench.boat.now();
+  await bench.boat.put("session", "");
+  const expected = bench.cluster.now + delayMs;
+  await schedule({ delayMs }, prefix);
+  return expected;
+}
+
+async function stopAll(ms: number): Promise<void> {
+  for (const server of servers.filter((one) => one.isRunning)) bench.cluster.kill(server.id);
+  await bench.cluster.advance(ms);
+}
+
+const expectRightTime = async (): Promise<void> =>
+  expectNear(await bench.boat.now().then((now) => bench.cluster.timeOfDay - now), 0);
+
+describe.each([1, 3])("with %d nodes", (nodes) => {
+  test("a delay counts downtime, and a lock does not", async () => {
+    await start(nodes);
+    const lock = await bench.other.lock("a", { ttlMs: 10_000 });
+    const expected = await delay(60_000);
+    await stopAll(0);
+    await bench.cluster.skip(30_000);
+    bench.cluster.restart();
+    expectNear(await dueAt(), expected - 30_000);
+    await expectRightTime();
+    expect(await bench.boat.count({ prefix: "lock/" })).toBe(1);
+    await lock.release();
+  });
+
+  test("a delay that begins right after a stall of the leader is complete", async () => {
+    await start(nodes);
+    await bench.boat.put("session", "");
+    const leader = await bench.cluster.leader();
+    bench.cluster.pause(leader);
+    await bench.cluster.advance(550);
+    const scheduled = schedule({ delayMs: 60_000 });
+    await bench.cluster.advance(10);
+    const expected = bench.cluster.now + 60_000;
+    bench.cluster.resume(leader);
+    await scheduled;
+    await bench.cluster.advance(2000);
+    expectNear(await dueAt(), expected);
+  });
+
+  test("durations keep running after the clocks are set back, and after they are corrected", async () => {
+    await start(nodes);
+    const first = await delay(hourMs);
+    await bench.cluster.setTimeOfDay(bench.cluster.timeOfDay - yearMs);
+    await expectRightTime();
+    const second = await delay(hourMs, "second/");
+    await stopAll(5000);
+    bench.cluster.restart();
+    expectNear(await dueAt(), first);
+    await bench.cluster.skip(yearMs);
+    await expectRightTime();
+    expectNear(await dueAt(), first);
+    expectNear(await dueAt("second/"), second);
+  });
+
+  test("an idle cluster writes nothing", async () => {
+    await start(nodes);
+    await bench.boat.now();
+    await bench.cluster.advance(100);
+    const { log } = servers[1]!.replica!.state;
+    const before = log.lastIndex;
+    await bench.cluster.advance(5000);
+    expect(log.lastIndex).toBe(before);
+  });
+});
+
+describe.each([yearMs, -yearMs, 5000, -5000])("one clock of three is off by %d ms", (skewMs) => {
+  test.each([1, 2, 3])("node %d, from the start", async (id) => {
+    await start(3, { [id]: skewMs });
+    const expected = await delay(hourMs);
+    await expectRightTime();
+    await stopAll(10_000);
+    bench.cluster.restart();
+    expectNear(await dueAt(), expected);
+  });
+
+  test.each([0, 1])("later, %d nodes after the leader", async (distance) => {
+    await start(3);
+    const expected = await delay(hourMs);
+    servers[1 + (((await bench.cluster.leader()) - 1 + distance) % 3)]!.skewMs = skewMs;
+    await bench.cluster.advance(1000);
+    await expectRightTime();
+    await bench.cluster.killLeader();
+    expectNear(await dueAt(), expected, 5000);
+  });
+
+  test("while another node is down, nothing ends early, also when that one returns", async () => {
+    await start(3);
+    const first = await delay(hourMs);
+    await stopAll(20_000);
+    servers[1]!.skewMs = skewMs;
+    for (const id of [1, 2]) bench.cluster.restart(id);
+    const second = await delay(hourMs, "second/");
+    bench.cluster.restart(3);
+    await bench.cluster.advance(2000);
+    await expectRightTime();
+    // Two clocks do not tell how long the cluster was down, if the wrong one is behind.
+    expectNear(await dueAt(), first, skewMs > 0 ? 30 : 25_000);
+    expectNear(await dueAt("second/"), second);
+  });
+});
+
+test("a single node trusts its machine", async () => {
+  await start(1);
+  const expected = await delay(2 * dayMs);
+  servers[1]!.skewMs = dayMs;
+  expectNear(await dueAt(), expected - dayMs);
+});
+
+test("a step accepts a moment, and writes no clock key", async () => {
+  const { cluster, boat } = bench;
+  const expected = cluster.now + dayMs;
+  await schedule({ runAt: new Date(cluster.timeOfDay + dayMs) });
+  expectNear(await dueAt(), expected);
+  expect(await boat.count({ prefix: "" })).toBe(1);
+  const inSeconds = await errorOf(schedule({ runAt: cluster.timeOfDay / 1000 }));
+  expect(inSeconds.message).toContain("milliseconds like those of Date.now()");
+});
+
+test("a test skips weeks, and locks and watches go on", async () => {
+  await start(3);
+  const { cluster, boat, other } = bench;
+  const lock = await boat.lock("a", { ttlMs: 5000 });
+  const watch = other.watch({ key: "k", after: (await boat.put("k", "1")).revision });
+  const [startedAt, timeOfDay] = [cluster.now, cluster.timeOfDay];
+  await cluster.skip("6w");
+  expect(cluster.now - startedAt).toBe(100);
+  expectNear(await boat.now(), timeOfDay + 42 * dayMs + 100);
+  await boat.put("k", "2");
+  expect((await watch[Symbol.asyncIterator]().next()).value.text()).toBe("2");
+  expect(lock.signal.aborted).toBe(false);
+});
