@@ -33,6 +33,7 @@ export type Body =
   | { readonly kind: "raw"; readonly bytes: string }
   | "leader"
   | "level-2"
+  | "level-3"
   | Configuration;
 
 /** Writes a log as a node does. Each call of `write` is one batch, which is durable when the call returns. */
@@ -133,6 +134,7 @@ export class LogWriter {
     const id = { index: logIndex(index), term: term(this.#term), time: millis(1000 + index) };
     if (body === "leader") return { ...id, kind: "noop", body: null };
     if (body === "level-2") return { ...id, kind: "level", body: featureLevel(2) };
+    if (body === "level-3") return { ...id, kind: "level", body: featureLevel(3) };
     if ("voters" in body) return { ...id, kind: "configuration", body };
     if (body.kind === "raw") return { ...id, kind: "command", body: fromBinaryString(body.bytes) };
     if (body.kind === "register") {

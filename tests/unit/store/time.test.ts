@@ -1,0 +1,132 @@
+/** The clock of the store, the times of its revisions, and scheduled keys on both scales. */
+import { expect, test } from "bun:test";
+import { encodeCommand } from "../../../src/store/operations/encoding.ts";
+import { realTime, setClock, unsetClock, useClock } from "../../../src/store/time/clock.ts";
+import {
+  createRevisionTimes,
+  markLimits,
+  markTime,
+  timeOfRevision,
+} from "../../../src/store/time/revision-times.ts";
+import { put, SessionStore } from "./session-store.ts";
+
+const start = Date.UTC(2030, 0);
+const hourMs = 3_600_000;
+const time = (unixMs: number, doubtMs = 0) => ({ kind: "time", unixMs, doubtMs }) as const;
+
+/** Each step is a time of day in hours after the start, with a doubt; "use" is a request. */
+test.each([
+  ["a step forward has passed", [[5]], 5],
+  ["a step back changes nothing", [[-5]], 0],
+  ["its correction neither", [[-5], [0]], 0],
+  ["nor a correction by a little less", [[-5], [-1]], 0],
+  ["what exceeds the correction has passed", [[-5], [2]], 2],
+  ["a short downtime after a step back has passed", [[-5], [-4]], 1],
+  ["a doubt that no request has seen hides no downtime", [[0, 5], [5]], 5],
+  ["after a request, the same step is a correction", [[0, 5], "use", [5]], 0],
+  ["also if another doubt follows", [[0, 5], "use", [5, 1000]], 0],
+  ["a downtime has passed while one clock is far ahead", [[0, 1000], "use", [5, 1000]], 5],
+  ["a doubt ends when the clocks agree", [[0, 5], "use", [0], "use", [5]], 5],
+] as const)("real time: %s", (_, steps, hours) => {
+  let clock = setClock(unsetClock, 0, time(start));
+  for (const step of steps)
+    clock =
+      step === "use"
+        ? useClock(clock)
+        : setClock(clock, 0, time(start + step[0] * hourMs, (step[1] ?? 0) * hourMs));
+  expect(realTime(clock, 0)).toBe(start + hours * hourMs);
+});
+
+test("a client cannot set the time", () => {
+  expect(new SessionStore().machine.validate(encodeCommand(time(start)))).toBeNull();
+});
+
+test("a snapshot keeps the clock and the time of each revision", () => {
+  const one = new SessionStore();
+  one.write(put("before", 1));
+  one.apply(time(start));
+  one.write(put("a", 1));
+  one.apply(time(start - hourMs, 7));
+  one.write(put("b", 1, { condition: { kind: "absent" } }));
+  const { clock } = one.store;
+  one.restart();
+  expect(one.store.clock).toEqual(clock);
+  const times = [2, 3, 4].map((revision) => timeOfRevision(one.store, revision));
+  expect(times).toEqual([undefined, start + 1, start - hourMs + 1]);
+});
+
+test("the table of times stays bounded: recent times are exact, and older ones rounded down", () => {
+  const store = {
+    ...{ time: 0, clock: setClock(unsetClock, 0, time(start)) },
+    ...{ keys: { revision: 0 }, revisionTimes: createRevisionTimes() },
+  };
+  const [count, stepMs] = [100_000, 701];
+  for (let revision = 1; revision <= count; revision++) {
+    store.time = revision * stepMs;
+    markTime(store);
+    store.keys.revision = revision;
+  }
+  for (const { times } of store.revisionTimes)
+    expect(times.length).toBeLessThan(markLimits.kept + markLimits.moved);
+  for (const [revision, unitMs] of [
+    [count, 1],
+    [count - markLimits.kept + 1, 1],
+    [count - 2 * markLimits.kept, 1000],
+    [1234, 60_000],
+    [1, 60_000],
+  ])
+    expect(timeOfRevision(store, revision)).toBe(
+      start + Math.floor((revision * stepMs) / unitMs) * unitMs,
+    );
+});
+
+const schedule = (value: number, delayMs: number, fields = {}) =>
+  ({
+    ...{ kind: "schedule", prefix: "w/", clock: "clock", unique: "", delayMs },
+    ...{ value: Uint8Array.of(value), ...fields },
+  }) as const;
+
+function take(one: SessionStore, fields = {}) {
+  const step = { kind: "take", prefix: "w/", clock: "clock", into: "r/", delayMs: 9000, limit: 10 };
+  const [{ items, nextMs }] = one.write({ ...step, ...fields }).replies;
+  return { values: items.map(({ value }) => value[0]), nextMs };
+}
+
+test("keys of level 2 keep their remaining time when the store learns the time of day", () => {
+  const one = new SessionStore();
+  one.write(schedule(1, 1000));
+  one.apply(time(start));
+  expect(take(one, { time: "cluster" })).toEqual({ values: [], nextMs: 998 });
+});
+
+test("a take of either level gets the keys of both scales in the order in which they were due", () => {
+  for (const fields of [{}, { time: "cluster" }]) {
+    const one = new SessionStore();
+    one.apply(time(start));
+    for (const value of [1, 2, 3, 4])
+      one.write(schedule(value, 0, value % 2 ? { time: "real" } : {}));
+    one.write(schedule(5, hourMs));
+    one.write(schedule(6, 500, { time: "real" }));
+    expect(take(one, fields)).toEqual({ values: [1, 2, 3, 4], nextMs: 499 });
+  }
+});
+
+test("downtime makes a delayed key due, but not a running one, and no clock key is needed", () => {
+  const one = new SessionStore();
+  one.apply(time(start));
+  one.write(schedule(1, 0, { time: "real" }));
+  one.write(schedule(2, hourMs, { time: "real" }));
+  expect(take(one, { time: "cluster" }).values).toEqual([1]);
+  one.apply(time(start + 2 * hourMs));
+  expect(take(one, { prefix: "r/", time: "cluster" })).toEqual({ values: [], nextMs: 8998 });
+  expect(take(one, { time: "cluster" }).values).toEqual([2]);
+  expect(one.store.keys.has("clock")).toBe(false);
+});
+
+test("a moment is one of the time of day, also after the clock was set back", () => {
+  const one = new SessionStore();
+  one.apply(time(start + hourMs));
+  one.apply(time(start));
+  one.write(schedule(1, 0, { time: "real", runAt: start + 1000 }));
+  expect(take(one).nextMs).toBe(998);
+});
