@@ -6,6 +6,7 @@ import { integer, parseCommandLine, text, toggle } from "../shared/command-line.
 import { buildExecutable, machine, say, watchLoad } from "../shared/programs.ts";
 import { failoverRow } from "./footprint/failover.ts";
 import { largeStoreRows } from "./footprint/large-store.ts";
+import { quotaRows } from "./footprint/quota.ts";
 import { type Row, rowsTable } from "./footprint/row.ts";
 import { measureSeries, type Sample, samplesTable } from "./footprint/series.ts";
 import { snapshotRows } from "./footprint/snapshot.ts";
@@ -14,7 +15,7 @@ import { startRows } from "./footprint/start.ts";
 const { flags } = parseCommandLine({
   name: "measure footprint",
   description: `Measures the resources of a node: memory, files, start times, and the gap after a leader fails. The parts are
-start, failover, memory, snapshot and large-store. The files have just been written, so they are read from the page cache.
+start, failover, memory, snapshot, large-store and quota. The files have just been written, so they are read from the page cache.
 Exit code 1: a goal is missed.`,
   flags: {
     only: text("PART", "only the parts whose names contain this", ""),
@@ -23,7 +24,10 @@ Exit code 1: a goal is missed.`,
     entries: integer("length of the log of the part start (default: 1000000)"),
     turns: integer("turns of the parts start and failover (default: 5)"),
     megabytes: integer("size of the store of the part large-store (default: 1000)"),
-    "base-port": integer("first port of the part large-store", { default: usualBasePort }),
+    size: text("TEXT", 'only these runs of the part quota, such as "512MiB, tiny"', ""),
+    "base-port": integer("first port of the parts large-store and quota", {
+      default: usualBasePort,
+    }),
     quick: toggle("200000 puts in 8 steps, 100000 entries, one turn, 100 MB"),
     json: text("FILE", "also write the figures to this file"),
   },
@@ -59,6 +63,7 @@ const parts: readonly Part[] = [
   },
   { name: "snapshot", measure: () => snapshotRows(snapshotKeys) },
   { name: "large-store", measure: () => largeStoreRows(megabytes, flags["base-port"]) },
+  { name: "quota", measure: () => quotaRows(flags.size, flags["base-port"]) },
 ];
 
 await buildExecutable();

@@ -12,7 +12,15 @@
 import type { Address } from "../base/address.ts";
 import { must, unreachable } from "../base/assert.ts";
 import { exponentialBackoff } from "../base/duration.ts";
-import { addMs, type Millis, millis, minTime, noDeadline, noStore } from "../base/ids.ts";
+import {
+  addMs,
+  distantPast,
+  type Millis,
+  millis,
+  minTime,
+  noDeadline,
+  noStore,
+} from "../base/ids.ts";
 import type { Random } from "../base/random.ts";
 import { firstLevel } from "../machine/feature-level.ts";
 import type { DatagramToSend, ReceivedDatagram } from "../protocol/datagram.ts";
@@ -21,6 +29,7 @@ import type { RequestRefusalReason } from "../protocol/requests.ts";
 import { RoundTrip } from "../protocol/round-trip.ts";
 import { smallBatchBytes } from "../protocol/stream/status.ts";
 import { isReadOperation, storeLimits } from "../store/operations/command.ts";
+import { isCoordination } from "../store/operations/coordination.ts";
 import type { Denial } from "../store/operations/denial.ts";
 import { levelOfOperation } from "../store/operations/levels.ts";
 import type {
@@ -125,6 +134,9 @@ export class ClientCore {
   #now: Millis;
   /** Session of new writes. */
   #session: ClientSession | null = null;
+  /** For locks and renewals, while writes that a busy leader delays fill the window of `#session`. */
+  #spareSession: ClientSession | null = null;
+  #busyAt: Millis = distantPast;
   /**
    * The pending requests that the client makes for itself: "register" creates a session, and "probe" is a read that
    * confirms the leader.
@@ -238,6 +250,7 @@ export class ClientCore {
     const wasUnnamed = this.#stores.current?.id === noStore;
     this.#stores.replace(by);
     this.#session = null;
+    this.#spareSession = null;
     this.#nodes.levelMax = Number.POSITIVE_INFINITY;
     this.watches.onStoreReplaced();
     // Otherwise the new store knows none of the sessions, and says so.
@@ -409,14 +422,15 @@ export class ClientCore {
    * unsent, and can be reported as rejected instead of unknown.
    */
   #prepareCommand(pending: PendingRequest, batch: SendBatch): boolean {
+    const own = pending.requestId === null ? this.#sessionFor(pending) : null;
     if (pending.requestId === null) {
-      const state = this.#session?.state(this.#now) ?? "exhausted";
+      const state = own?.state(this.#now) ?? "exhausted";
       if (state === "exhausted") return this.#waitForInternal("register", pending);
       if (state === "full") return false;
     }
     if (!this.#leaderFinder.isConfirmed) return this.#waitForInternal("probe", pending);
     if (pending.requestId === null) {
-      const session = must(this.#session, "an open session exists");
+      const session = must(own, "an open session exists");
       pending.session = session;
       pending.store = this.#stores.current;
       pending.requestId = { session: session.id, sequence: session.nextSequence(this.#now) };
@@ -432,6 +446,15 @@ export class ClientCore {
       return this.#hasPassed(addMs(this.#now, clientTiming.timeoutCheckMsMin));
     batch.largeBytes += bytes;
     return true;
+  }
+
+  #sessionFor({ spec }: PendingRequest): ClientSession | null {
+    const session = this.#session;
+    if (this.#now >= addMs(this.#busyAt, clientTiming.retryMsMax)) return session;
+    const isBlocked = session?.state(this.#now) === "full";
+    return isBlocked && spec.kind === "command" && isCoordination(spec.operation)
+      ? this.#spareSession
+      : session;
   }
 
   /** A node of the first releases drops a command that is too large for it, without a response. So this asks for its level first. */
@@ -589,8 +612,9 @@ export class ClientCore {
       case "busy":
         node.reportedRole = { kind: "busy" };
         pending.wasBusy = true;
-        // The status tells a restore from an overload.
-        if (pending.pauses === 2 && this.#now - node.statusAt > clientTiming.busyStatusMs)
+        this.#busyAt = this.#now;
+        // The status tells a restore and a slowdown from an overload.
+        if (pending.pauses >= 2 && this.#now - node.statusAt > clientTiming.busyStatusMs)
           this.#transport.requestMembers(node);
         if (isLastAttempt && !isForLeader) return this.#tryAnotherNode(node, pending);
         if (isLastAttempt) this.#retryLater(pending);
@@ -684,6 +708,7 @@ export class ClientCore {
     const isForOtherKey = denial.kind === "session" && pending.session !== null;
     // The key file has changed since the session began.
     if (isForOtherKey && this.#session === pending.session) this.#session = null;
+    if (isForOtherKey && this.#spareSession === pending.session) this.#spareSession = null;
     const mayBeApplied = isWrite(pending.spec) && hasUnknownOutcome(pending);
     if (isForOtherKey && !mayBeApplied) return this.#restart(pending);
     const mayAskForReply =
@@ -748,7 +773,7 @@ export class ClientCore {
       case "register":
         if (outcome.reply.kind === "denied") return this.#onRefused(pending, outcome.reply, true);
         if (outcome.reply.kind !== "registered") return;
-        this.#session = new ClientSession(outcome.reply.session, this.#now, this.#sessionLimits);
+        this.#addSession(new ClientSession(outcome.reply.session, this.#now, this.#sessionLimits));
         return this.#completeInternal(pending, "register");
       case "command":
         return this.#onCommandReply(attempt, outcome);
@@ -765,11 +790,18 @@ export class ClientCore {
     }
   }
 
+  #addSession(session: ClientSession): void {
+    if ((this.#session?.state(this.#now) ?? "exhausted") === "exhausted") this.#session = session;
+    else this.#spareSession = session;
+  }
+
   #onCommandReply(attempt: Attempt, outcome: Replied): void {
     const { pending, requestId } = attempt;
     const { reply } = outcome;
     if (reply.kind === "session-unknown" && this.#session?.id === requestId?.session)
       this.#session = null;
+    if (reply.kind === "session-unknown" && this.#spareSession?.id === requestId?.session)
+      this.#spareSession = null;
     // If the request got a new request id after this attempt was sent, the reply belongs to the old one.
     if (requestId !== pending.requestId) return;
     const isReplaced = pending.session !== null && pending.store?.isReplaced === true;

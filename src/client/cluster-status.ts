@@ -16,6 +16,7 @@ import {
 } from "../base/sexpr.ts";
 import { firstLevel } from "../machine/feature-level.ts";
 import type { Room } from "../machine/quota.ts";
+import { type Slowdown, slowdownIn } from "../machine/slowdown.ts";
 import { identityOfSexp, type StoreIdentity } from "../store/operations/identity.ts";
 import type { NodeAddress } from "./nodes.ts";
 
@@ -58,6 +59,8 @@ export type NodeStatus = {
   readonly rejectedBy: readonly number[];
   /** Why clients cannot use its HTTP server, or that for etcd. */
   readonly gatewayProblems: readonly string[];
+  /** Only on a leader that slows writes. */
+  readonly slowdown?: Slowdown;
   /** The version of the node's program; null for a simulated node. */
   readonly release: string | null;
   /** The feature level of its store, and the highest one that its release supports. */
@@ -108,7 +111,9 @@ export function parseNodeStatus(text: string): NodeStatus | null {
   const snapshot = getListField(value, "snapshot");
   const members = getListField(value, "members");
   const supportedLevel = getIntegerField(value, "supported-level");
+  const slowdown = slowdownIn(text);
   return {
+    ...(slowdown === null ? {} : { slowdown }),
     id: id.value,
     role,
     term,

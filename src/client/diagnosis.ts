@@ -2,6 +2,7 @@
  * One sentence about the state of a cluster: who leads, why there is no leader, or which node needs attention.
  * `cluster doctor` and the page show it.
  */
+import { formatSlowdown } from "../machine/slowdown.ts";
 import type { Durations, LinkReport } from "../protocol/activity.ts";
 import { type FeedMessage, statusOf } from "./cluster-activity.ts";
 import { type ClusterSpace, clusterSpace, formatUsage } from "./cluster-space.ts";
@@ -150,6 +151,7 @@ function findProblem(
     ({ status }) => status !== null && status.id !== leader.id && status.leader !== leader.id,
   );
   if (separated !== undefined) return `node ${separated.id} does not follow it`;
+  if (leader.slowdown !== undefined) return formatSlowdown(leader.slowdown);
   const [failed] = failedChecks(members.map(({ message }) => message));
   if (failed !== undefined) return formatFailedCheck(failed);
   const space = clusterSpace(statuses);

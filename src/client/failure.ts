@@ -7,6 +7,7 @@ import { formatAddress } from "../base/address.ts";
 import { unreachable } from "../base/assert.ts";
 import { formatBytes } from "../base/byte-size.ts";
 import { type ExitCode, exitCodes } from "../base/error.ts";
+import { formatSlowdown, slowdownAdvice } from "../machine/slowdown.ts";
 import {
   firstLevelLimits,
   type Operation,
@@ -179,6 +180,10 @@ export function classifyResult(result: FailedResult, operation?: Operation): Req
           ...timeout(reason.kind, "a restore into the store has not finished"),
           ...errorTable.restoring,
         };
+      for (const { slowdown } of nodes) {
+        if (slowdown === undefined) continue;
+        return { ...timeout(reason.kind, formatSlowdown(slowdown)), advice: slowdownAdvice };
+      }
       return timeout(reason.kind, `the leader is overloaded: ${formatNodeReports(nodes)}`);
     case "no-answer": {
       if (reason.blockedMs !== undefined)
@@ -306,8 +311,10 @@ export function classifyReply(reply: Reply, operation?: Operation): Failure {
   return { ...row, ...(advice && { advice }), reason: explainReply(reply, operation) };
 }
 
-/** For the limits within the store's quota. */
+/** By the limit that a write has reached. */
 const quotaAdvice: Readonly<Record<string, string>> = {
+  memory:
+    "delete keys, or give that node more (`memoryBytes`, if it is embedded); `rusty-boat cluster doctor` names it",
   "named-key":
     "delete keys, or use a named key with a larger quota; `rusty-boat client du` shows the sizes",
   "rate-limits":
@@ -343,7 +350,7 @@ function explainReply(reply: Reply, operation: Operation | undefined): string {
         return `the prefixes of this named key would exceed its quota of ${formatBytes(reply.quotaBytes)}`;
       if (reply.resource === "rate-limits")
         return `the rate limits would exceed their share of the store's quota, ${formatBytes(reply.quotaBytes)}`;
-      const limit = reply.resource === "memory" ? "memory (--memory-max)" : "free disk space";
+      const limit = reply.resource === "memory" ? "memory limit" : "free disk space";
       return `the store would exceed its quota of ${formatBytes(reply.quotaBytes)}, which the ${limit} of a node sets`;
     }
     case "done":

@@ -9,6 +9,7 @@ import { assert, must } from "../base/assert.ts";
 import { exponentialBackoff } from "../base/duration.ts";
 import { addMs, distantPast, type Millis, type NodeId } from "../base/ids.ts";
 import type { Random } from "../base/random.ts";
+import type { Slowdown } from "../machine/slowdown.ts";
 import type { NodeReport, Reachability, ReportedRole } from "./request.ts";
 import { clientLimits, clientTiming } from "./timing.ts";
 
@@ -49,6 +50,8 @@ export type Node = {
   statusAt: Millis;
   /** According to that status, a restore into the store has not finished. */
   isRestoring: boolean;
+  /** Why it slows writes, by its last status. */
+  slowdown: Slowdown | null;
   /** If a node of another cluster responds at this address, the id of that cluster; otherwise null. */
   otherCluster: number | null;
   /** Whether the handshake failed because the node has a different cluster secret. */
@@ -79,6 +82,7 @@ const initialNodeState: Omit<Node, "index" | "address" | "id"> = {
   supportedLevel: null,
   statusAt: distantPast,
   isRestoring: false,
+  slowdown: null,
   otherCluster: null,
   hasOtherSecret: false,
   lacksNamedKeys: false,
@@ -248,6 +252,7 @@ export class Nodes {
       address: node.address,
       reachability: reachabilityOf(node, now),
       ...(node.isRestoring && node.reportedRole?.kind === "busy" ? { isRestoring: true } : {}),
+      ...(node.slowdown === null ? {} : { slowdown: node.slowdown }),
     }));
   }
 }

@@ -14,6 +14,7 @@ import {
   type NodeId,
   type Term,
 } from "../base/ids.ts";
+import type { Slowdown } from "../machine/slowdown.ts";
 import type { ActivityRequest, NodeActivity } from "../protocol/activity.ts";
 import type { AdminCommand, AdminOutcome } from "../protocol/admin-messages.ts";
 import type { BackupAnswer, BackupQuery } from "../protocol/backup-messages.ts";
@@ -220,6 +221,8 @@ export type NodeReport = {
   readonly reachability: Reachability;
   /** It is busy because a restore into the store has not finished. */
   readonly isRestoring?: true;
+  /** It has reported that it slows writes. */
+  readonly slowdown?: Slowdown;
 };
 
 const appliedReplies: readonly Reply["kind"][] = [

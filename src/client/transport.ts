@@ -9,6 +9,7 @@ import type { Address, ResolveHost } from "../base/address.ts";
 import { must, unreachable } from "../base/assert.ts";
 import { addMs, type Millis, type NodeId, noStore, type StoreId } from "../base/ids.ts";
 import type { Random } from "../base/random.ts";
+import { slowdownIn } from "../machine/slowdown.ts";
 import { activityRequestSchema, activitySchema } from "../protocol/activity.ts";
 import { adminRequestSchema, adminResponseSchema } from "../protocol/admin-messages.ts";
 import { backupRequestSchema, backupResponseSchema } from "../protocol/backup-messages.ts";
@@ -194,6 +195,7 @@ export class ClientTransport {
       const { text } = message.response;
       node.supportedLevel = supportedLevelIn(text);
       node.isRestoring = isRestoringIn(text);
+      node.slowdown = slowdownIn(text);
       node.statusAt = now;
       if (levelIn(text) > this.#nodes.levelMax) this.#nodes.levelMax = Number.POSITIVE_INFINITY;
       this.#nodes.onMembers(memberAddressesIn(text), now);

@@ -23,8 +23,6 @@ const mib = 2 ** 20;
 const memoryLimits = {
   /** The default leaves three quarters to the application. */
   share: 1 / 4,
-  /** The budgets of a node include its runtime (node/budgets.ts). The application has loaded this much of it anyway. */
-  sharedRuntimeBytes: 72 * mib,
   bytesMin: 128 * mib,
 } as const;
 
@@ -142,7 +140,8 @@ function configOf(options: Settings, refuse: Refuse): NodeConfig {
     repair: options.repair ?? false,
     heartbeatMs: options.heartbeatMs ?? nodeDefaults.heartbeatMs,
     electionMsMin: options.electionMs ?? nodeDefaults.electionMsMin,
-    memoryBytesMax: memoryBytes + memoryLimits.sharedRuntimeBytes,
+    memoryBytesMax: memoryBytes,
+    isEmbedded: true,
     datagramBytesMax: defaultDatagramBytes([listen, ...peers.values(), ...(addresses ?? [])]),
     ...{ isMtuFixed: false, advertiseClient: null, http: null, etcd: null },
   };

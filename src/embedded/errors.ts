@@ -10,12 +10,30 @@ const optionsByFlag: Readonly<Record<string, string>> = {
   ...{ election: "electionMs", heartbeat: "heartbeatMs", keep: "backupKeepMs" },
 };
 
+/** What `open` has no option for is named with the command that can do it. */
+const commandsByFlag: Readonly<Record<string, string>> = {
+  ...{ at: "cluster restore", prefix: "cluster restore", overwrite: "cluster restore" },
+  ...{ store: "cluster restore", follow: "cluster backup" },
+};
+
+function replaceFlag(flag: string, name: string): string {
+  if (Object.hasOwn(optionsByFlag, name)) return `\`${optionsByFlag[name]}\``;
+  return Object.hasOwn(commandsByFlag, name)
+    ? `\`rusty-boat ${commandsByFlag[name]} ${flag}\``
+    : flag;
+}
+
+/** A command in backticks stays as it is. */
 export const withOptionNames = (text: string): string =>
   text
     .replace("run the same command once with --accept-copied-data", "call acceptCopiedData() once")
     .replace(", or --base-port for a whole cluster", "")
-    .replaceAll(/(?<=^|[ (])--([a-z-]+)(?: [A-Z][A-Z:]*\b)?/g, (flag, name: string) =>
-      Object.hasOwn(optionsByFlag, name) ? `\`${optionsByFlag[name]}\`` : flag,
+    .replace("repeat the command to finish it", "call `open` again to finish it")
+    .replace("give the nodes more memory", "raise `memoryBytes`")
+    .replace("the host names in --nodes", "the host names in --peers or --join")
+    .replace(/(?<=use IP addresses): --nodes \S+/, "")
+    .replaceAll(/`[^`]*`|(?<=^|[ (])--([a-z-]+)(?: [A-Z][A-Z:]*\b)?/g, (match, name?: string) =>
+      name === undefined ? match : replaceFlag(match, name),
     );
 
 function formatSuggestion(suggestion: Suggestion, folder: string): readonly string[] {
@@ -26,7 +44,9 @@ function formatSuggestion(suggestion: Suggestion, folder: string): readonly stri
   if (command.startsWith("cluster replace "))
     return ["open an empty folder with a new `id`, `join`, and this node's id as `replaces`"];
   const words = [command, ...dataFiles.map((file) => `${folder}/${file}`), ...args, ...flags];
-  return [`${purpose === undefined ? "" : `${purpose}: `}rusty-boat ${words.join(" ")}`];
+  return [
+    `${purpose === undefined ? "" : `${withOptionNames(purpose)}: `}rusty-boat ${words.join(" ")}`,
+  ];
 }
 
 /** The error has the code that the command line reports. */

@@ -362,7 +362,7 @@ export function endError(ended: WatchEnded): BoatError {
     );
   const { watchersMax, filtersMax } = watcherLimits;
   return new BoatError(
-    `every node that answers has reached its limit of ${filtersMax} watched keys and prefixes, or of ${watchersMax} subscriptions`,
+    `every node that answers has reached its limit of ${filtersMax} watched keys and prefixes, of the memory for their names, or of ${watchersMax} subscriptions`,
     { code: "too-many-watches", applied: "no" },
   );
 }

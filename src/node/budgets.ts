@@ -6,14 +6,15 @@ import type { Capacity } from "../machine/quota.ts";
 import { requestLimits } from "../replica/pending-writes.ts";
 import { defaultSnapshotSettings } from "../replica/snapshots/snapshot-file.ts";
 import { storeLimits } from "../store/operations/command.ts";
+import { reserveBytesOf } from "../store/operations/limits.ts";
 import { watcherLimits } from "../store/operations/watch-messages.ts";
 
 const mib = 2 ** 20;
 
-/** The runtime, its compiled code and its uncollected garbage. */
-const runtimeBytes = 160 * mib;
-/** While a snapshot is written, writes can replace every version, and the log is kept. The rest is unused space in slabs. */
-const memoryCopies = 3.5;
+/** The runtime, its compiled code and its uncollected garbage. An application has loaded most of that anyway. */
+const runtimeBytes = { process: 152 * mib, thread: 48 * mib } as const;
+/** Memory for each byte of the quota: slabs have unused space, and garbage grows with the heap. */
+const memoryPerStoreByte = 1.25;
 /** The snapshot, the next one, the log between them, and the log while the next one is written. Older snapshots give way to these. */
 const diskCopies = 4;
 /** A node with less memory than it needs can still serve locks and configuration. */
@@ -29,6 +30,8 @@ export type Budgets = {
   readonly historyBytes: number;
   /** Compacted changes that watchers still need. */
   readonly watchBytes: number;
+  /** The log and the old versions that a snapshot or a follower holds, if the store is full. Writes are slowed to stay within it. */
+  readonly backlogBytes: number;
   /** The size of the store for which the memory is sufficient. */
   readonly storeBytes: number;
 };
@@ -38,6 +41,8 @@ export function budgetsFor(machine: {
   readonly memoryBytes: number;
   readonly diskBytes: number;
   readonly segmentBytesMax: number;
+  /** The node is a thread of an application, and `memoryBytes` is what it may add. */
+  readonly isEmbedded?: boolean | undefined;
 }): Budgets {
   const share = Math.max(mib, wholeMib(Math.min(machine.memoryBytes, machine.diskBytes) / 32));
   const logBytes = Math.min(defaultSnapshotSettings.everyBytes, share);
@@ -45,22 +50,22 @@ export function budgetsFor(machine: {
   const pendingBytes = Math.min(requestLimits.writeBytesMax, share);
   const historyBytes = Math.min(storeLimits.historyBytesMax, Math.max(2 * mib, share));
   const watchBytes = Math.min(watcherLimits.keptBytesMax, Math.max(2 * mib, share));
-  // An old version takes up to twice the size that it counts. The streams to the clients hold `pendingBytes` too.
-  const otherBytes =
-    runtimeBytes + logBytes + keptLogBytes + 2 * pendingBytes + 2 * historyBytes + watchBytes;
-  const storeBytes = wholeMib((machine.memoryBytes - otherBytes) / memoryCopies);
+  const backlogBytes = 3 * wholeMib(machine.memoryBytes / 32);
+  // An old version takes up to twice the size that it counts. The streams to the clients hold `pendingBytes` too, and
+  // the keys of watches take `watchBytes` too.
+  const budgetBytes = backlogBytes + 2 * pendingBytes + 2 * historyBytes + 2 * watchBytes;
+  const ownBytes = runtimeBytes[machine.isEmbedded === true ? "thread" : "process"];
+  const roomBytes = (machine.memoryBytes - ownBytes - budgetBytes) / memoryPerStoreByte;
+  // Locks and jobs have a reserve above the quota.
+  const storeBytes = wholeMib(roomBytes - reserveBytesOf(roomBytes));
   return {
     ...{ logBytes, keptLogBytes, pendingBytes, historyBytes },
-    watchBytes,
+    ...{ watchBytes, backlogBytes },
     // A node that starts reads whole segments.
     segmentBytes: Math.min(machine.segmentBytesMax, share),
     storeBytes: Math.max(quotaBytesMin, storeBytes),
   };
 }
-
-/** Above this size of its log in memory, a leader slows writes. It is several times what the log has unless a follower lags. */
-export const slowLogBytes = ({ storeBytes, logBytes }: Budgets): number =>
-  storeBytes / 2 + logBytes;
 
 export type DiskUse = {
   /** Free space plus the node's own files. It does not change when the node writes or removes a file. */

@@ -21,7 +21,7 @@ export type CapacityMonitor = {
 };
 
 export async function startCapacityMonitor(config: NodeConfig): Promise<CapacityMonitor> {
-  const { id, dataFolder, memoryBytesMax: memoryBytes, segmentBytesMax } = config;
+  const { id, dataFolder, memoryBytesMax: memoryBytes, segmentBytesMax, isEmbedded } = config;
   // Only segments and snapshots: the node never removes the copies of damaged files.
   const ownFiles = (names: readonly string[]): readonly string[] => [
     activeSegmentName(id),
@@ -33,7 +33,12 @@ export async function startCapacityMonitor(config: NodeConfig): Promise<Capacity
     return { ...space, ...diskUseOf(space) };
   };
   let disk = await measure();
-  const budgets = budgetsFor({ memoryBytes, diskBytes: disk.roomBytes, segmentBytesMax });
+  const budgets = budgetsFor({
+    memoryBytes,
+    diskBytes: disk.roomBytes,
+    segmentBytesMax,
+    isEmbedded,
+  });
   let isMeasuring = false;
   const timer = setInterval(async () => {
     if (isMeasuring) return;

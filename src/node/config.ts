@@ -56,6 +56,8 @@ export type NodeConfig = {
   readonly snapshotEntries: number;
   /** The memory of the process. The budgets of the node and the quota of the store follow from it (budgets.ts). */
   readonly memoryBytesMax: number;
+  /** The node is a thread of an application, and `memoryBytesMax` is what it may add to the process. */
+  readonly isEmbedded?: true;
   readonly datagramBytesMax: number;
   /** If true, streams do not try larger datagrams. */
   readonly isMtuFixed: boolean;

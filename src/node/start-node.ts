@@ -35,7 +35,6 @@ import { type OpenedJournal, openJournal, type RecoveredJournal } from "../stora
 import { storeDefinition } from "../store/machine.ts";
 import { chooseStoreId } from "../store/operations/jump.ts";
 import { nodesInFolder } from "../upgrade/detect-format.ts";
-import { slowLogBytes } from "./budgets.ts";
 import { type CapacityMonitor, startCapacityMonitor } from "./capacity-monitor.ts";
 import { derivedClusterId, electionMsMaxFor, type NodeConfig } from "./config.ts";
 import { findBuildOutput, guardFolder } from "./folder-guard.ts";
@@ -51,9 +50,6 @@ import { openOrRepair, type RepairOptions } from "./repair.ts";
 const transferTiming = { waitMs: 1500, pollMs: 10 } as const;
 /** A node that stops waits up to `waitMs` for its last fsync. */
 const lastSyncTiming = { waitMs: 1000, pollMs: 5 } as const;
-
-/** A large write is copied several times, and garbage can grow faster than the collector's timer sees it. */
-const garbageCheckBytes = 1 << 20;
 
 /** What runs the node: the executable (process-host.ts), or a thread of an application (embedded/). */
 export type NodeHost = {
@@ -187,7 +183,6 @@ async function serve(
   const { identity } = journal;
   control.running = replica;
   const failed = deferred<never>();
-  let uncheckedBytes = 0;
   const socket = await openSecureSocket(machine, config.listen, {
     me: identity,
     keys,
@@ -197,10 +192,7 @@ async function serve(
     clientBytesMax: monitor.budgets.pendingBytes,
     onDatagram: (datagram) => {
       driver.onDatagram(datagram);
-      uncheckedBytes += datagram.body.length;
-      if (uncheckedBytes < garbageCheckBytes) return;
-      uncheckedBytes = 0;
-      garbageCollector.collectIfDue();
+      garbageCollector.onTraffic(datagram.body.length);
     },
     onDropped: (reason) => replica.counters.add(`dropped-${reason}`),
   });
@@ -209,7 +201,10 @@ async function serve(
     replica,
     clock: systemClock,
     disk,
-    send: (datagrams) => socket.send(datagrams),
+    send: (datagrams) => {
+      socket.send(datagrams);
+      for (const { body } of datagrams) garbageCollector.onTraffic(body.length);
+    },
     log: ({ code, text }) => (isWarning(code) ? log.warn(text) : log.info(text)),
     beforeTurn: guardFolder(disk, config.id),
     onStopped: (error) => failed.reject(error),
@@ -425,10 +420,10 @@ const replicaSettings = (
     keptEntriesMax: config.snapshotEntries,
     everyBytes: budgets.logBytes,
     keptBytesMax: budgets.keptLogBytes,
-    heldLogBytesMax: 1.5 * slowLogBytes(budgets),
+    backlogBytesMax: budgets.backlogBytes,
+    stateBytesMax: budgets.storeBytes,
   },
   pendingBytesMax: budgets.pendingBytes,
-  logBytesMax: slowLogBytes(budgets),
   spareDiskBytes,
   datagramBytesMax: config.datagramBytesMax,
   timing: {

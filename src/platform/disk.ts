@@ -108,7 +108,7 @@ export class FileDisk implements Disk {
 
   read(name: string, offset: number, length: number): Uint8Array {
     // A node that starts reads all its files before any timer runs.
-    garbageCollector.collectIfDue();
+    garbageCollector.onTraffic(length);
     return withDiskErrors("read", name, () => readBytes(this.#path(name), offset, length));
   }
 
@@ -128,6 +128,7 @@ export class FileDisk implements Disk {
       throw Object.assign(diskError("append", name, error), { appendedBytes: done });
     }
     this.#unsynced.set(name, (this.#unsynced.get(name) ?? 0) + bytes.length);
+    garbageCollector.onTraffic(bytes.length);
   }
 
   truncate(name: string, size: number): void {

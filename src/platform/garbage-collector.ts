@@ -2,6 +2,8 @@
  * Bounds the garbage of this process. By itself, the runtime lets the heap grow to twice its live size before it collects,
  * which would double the memory for a large store. And it does not look for garbage while the process is idle.
  */
+import { setFlagsFromString } from "node:v8";
+import { runInNewContext } from "node:vm";
 import { isMainThread } from "node:worker_threads";
 import { must } from "../base/assert.ts";
 import { loadJsc } from "./bun-modules.ts";
@@ -22,11 +24,16 @@ export const garbageLimits = {
   ampleBytes: 256 << 20,
   /** Objects can become garbage without any growth, so a large process is collected at this interval too. */
   intervalMs: 15_000,
+  /** A large write is copied several times, and garbage can grow faster than the timer sees it. So it is also checked after this much traffic. */
+  uncheckedBytesMax: 1 << 20,
+  /** A thread is collected when its traffic has this share of its memory. */
+  threadTrafficShare: 1 / 20,
 } as const;
 
 export type Heap = {
   readonly now: () => number;
-  readonly residentBytes: () => number;
+  /** null: this is a thread of an application, about which the resident size says nothing. */
+  readonly residentBytes: (() => number) | null;
   /** Runs a full collection. Returns the size of the live objects. */
   readonly collect: () => number;
 };
@@ -38,23 +45,40 @@ export class GarbageCollector {
   #allowedBytes = 0;
   /** The lowest resident size since the last collection. The system gets freed memory back with a delay. */
   #lowestBytes = 0;
+  #trafficBytes = 0;
+  #trafficBytesMax: number;
   #last: { readonly endedAt: number; readonly durationMs: number };
 
   constructor(heap: Heap) {
     this.#heap = heap;
+    this.#trafficBytesMax =
+      heap.residentBytes === null ? Number.POSITIVE_INFINITY : garbageLimits.uncheckedBytesMax;
     this.#last = { endedAt: heap.now(), durationMs: 0 };
   }
 
   /** Tells how much memory the process may use. */
   setMemoryMax(bytes: number): void {
     this.#allowedBytes = Math.min(garbageLimits.ampleBytes, bytes / 4);
+    if (this.#heap.residentBytes === null)
+      this.#trafficBytesMax = garbageLimits.threadTrafficShare * bytes;
+  }
+
+  /** Bytes have come from or gone to the network or the disk. Their copies are most of the garbage. */
+  onTraffic(bytes: number): void {
+    this.#trafficBytes += bytes;
+    if (this.#trafficBytes < this.#trafficBytesMax) return;
+    this.#trafficBytes = 0;
+    if (this.#heap.residentBytes === null) this.#heap.collect();
+    else this.collectIfDue();
   }
 
   /** Long synchronous work calls this, because no timer runs meanwhile. Returns the resident size. */
   collectIfDue(): number {
     const { overheadBytes, overheadShare, growthBytesMin, timeShareMax, intervalMs } =
       garbageLimits;
-    const bytes = this.#heap.residentBytes();
+    const { residentBytes } = this.#heap;
+    if (residentBytes === null) return 0;
+    const bytes = residentBytes();
     this.#lowestBytes = Math.min(this.#lowestBytes, bytes);
     const now = this.#heap.now();
     const sinceMs = now - this.#last.endedAt;
@@ -68,7 +92,7 @@ export class GarbageCollector {
     const isUrgent = bytes > bytesMax + garbageLimits.urgentBytes;
     if (!isUrgent && sinceMs * timeShareMax < this.#last.durationMs) return bytes;
     this.#liveBytes = this.#heap.collect();
-    this.#lowestBytes = this.#heap.residentBytes();
+    this.#lowestBytes = residentBytes();
     const endedAt = this.#heap.now();
     this.#last = { endedAt, durationMs: endedAt - now };
     return this.#lowestBytes;
@@ -85,14 +109,29 @@ export class GarbageCollector {
   }
 }
 
+function collectOnBun(): number {
+  Bun.gc(true);
+  return must(loadJsc(), "the runtime is Bun").heapSize();
+}
+
+/** Collects the heap of this thread. V8 gives that function only to contexts that are created while a flag is set. */
+function collectorOnNode(): Heap["collect"] {
+  let collect = (globalThis as { gc?: () => void }).gc;
+  return () => {
+    if (collect === undefined) {
+      setFlagsFromString("--expose-gc");
+      collect = runInNewContext("globalThis.gc ?? (() => {})") as () => void;
+      setFlagsFromString("--no-expose-gc");
+    }
+    collect();
+    return 0;
+  };
+}
+
 export const garbageCollector = new GarbageCollector({
   now: () => performance.now(),
-  // The resident size says nothing about a node in a thread of an application, so that node is left to the runtime.
-  residentBytes: () => (isMainThread ? process.memoryUsage.rss() : 0),
-  collect: () => {
-    Bun.gc(true);
-    return must(loadJsc(), "the executable is Bun").heapSize();
-  },
+  residentBytes: isMainThread ? () => process.memoryUsage.rss() : null,
+  collect: process.versions.bun === undefined ? collectorOnNode() : collectOnBun,
 });
 
 /** On Bun: frees the compiled code and the garbage of this thread's start, once, a second from now. */

@@ -318,10 +318,12 @@ export const levelMessageSchema = union({
   "client-urls": [3, { urls: clientUrlsSchema, wantsAnswer: boolean }],
   // From feature level 3 on (store/facts/time-of-day.ts).
   clock: [6, { unixMs: uint, askedAt: uint, wantsAnswer: boolean }],
+  // From feature level 3 on, to the leader (replica/snapshots/backlog.ts).
+  "slow-writes": [9, { step: uint }],
 });
 export type LevelMessage = ValueOf<typeof levelMessageSchema>;
 /** See replica/fact-keeper.ts. */
-export type Announcement = Exclude<LevelMessage, { kind: "request" | "response" }>;
+export type Announcement = Exclude<LevelMessage, { kind: "request" | "response" | "slow-writes" }>;
 
 /** The leader sends the hash of its store after it applied the entry at `index`, so that followers detect divergence. */
 export const storeHashSchema = struct({

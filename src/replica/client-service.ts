@@ -18,10 +18,11 @@ import type { AccessGate } from "./access-gate.ts";
 import type { Applier, ApplyListener } from "./applier.ts";
 import type { Counters } from "./counters.ts";
 import type { LevelKeeper } from "./level-keeper.ts";
-import { LogThrottle } from "./log-throttle.ts";
+import { isPreferred, LogThrottle, weightOf } from "./log-throttle.ts";
 import type { MachineDefinition } from "./machine-definition.ts";
 import { PendingWrites, type RequestOrigin, requestLimits } from "./pending-writes.ts";
 import { Registrations } from "./registrations.ts";
+import type { Backlog } from "./snapshots/backlog.ts";
 import { clusterTime } from "./timer-proposer.ts";
 import type { ReplicaTransport } from "./transport.ts";
 
@@ -98,9 +99,9 @@ export class ClientService implements ApplyListener {
     counters: Counters;
     step: typeof step;
     pendingBytesMax?: number | undefined;
-    logBytesMax?: number | undefined;
+    slowdown: () => Backlog["slowdown"];
   }) {
-    this.#throttle = new LogThrottle(options.state, options.logBytesMax);
+    this.#throttle = new LogThrottle(options.state, options.slowdown);
     this.pendingWrites = new PendingWrites(options.pendingBytesMax);
     this.#step = options.step;
     this.#state = options.state;
@@ -199,8 +200,12 @@ export class ClientService implements ApplyListener {
     if (pendingWrites.attachRetry(origin, id, state.term)) return;
     if (id.nonce !== undefined && this.#attachRegistration(origin, id.nonce)) return;
     if (proposalRefusal(state) !== null) return this.#failWrite(origin, busy);
-    if (!pendingWrites.hasRoomForWrite()) return this.#failWrite(origin, busy);
-    if (!this.#throttle.admit(bytes.length, id.isUpkeep)) return this.#failWrite(origin, busy);
+    if (!pendingWrites.hasRoomForWrite(isPreferred(bytes.length, id)))
+      return this.#failWrite(origin, busy);
+    if (!this.#throttle.admit(bytes.length, id)) {
+      this.#counters.add("writes-slowed");
+      return this.#failWrite(origin, busy);
+    }
     this.#commands.push(bytes);
     const index = addToIndex(state.log.lastIndex, this.#commands.length);
     const { session, sequence, nonce } = id;
@@ -216,7 +221,7 @@ export class ClientService implements ApplyListener {
       sequence,
       nonce,
       command,
-      bytes: bytes.length,
+      bytes: command === null ? bytes.length : weightOf(bytes.length, id),
     });
   }
 

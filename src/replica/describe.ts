@@ -4,6 +4,7 @@ import { indexAfter, type NodeId } from "../base/ids.ts";
 import type { Sexp } from "../base/sexpr.ts";
 import { formatSexp, list, type SexpList, symbol, symbolOrString, tagged } from "../base/sexpr.ts";
 import { latestLevel } from "../machine/feature-level.ts";
+import { slowdownToSexp } from "../machine/slowdown.ts";
 import { describeState } from "../raft/describe.ts";
 import type { RaftState } from "../raft/state.ts";
 import type { Journal } from "../storage/journal.ts";
@@ -38,6 +39,7 @@ export function describeReplica(options: {
 }): string {
   const { state, applier, journal, snapshots, waiting, service } = options;
   const { counters, unconfirmed, rejecting, gatewayProblems } = options;
+  const { slowdown } = snapshots.backlog;
   const counts = counters.sorted().map(([name, count]) => list(symbolOrString(name), count));
   return formatSexp(
     tagged(
@@ -61,6 +63,7 @@ export function describeReplica(options: {
       ...service,
       tagged("counters", ...counts),
       ...(options.disk === null ? [] : [tagged("disk", symbol(options.disk))]),
+      ...(slowdown === null ? [] : [slowdownToSexp(slowdown)]),
       ...(unconfirmed.length === 0 ? [] : [tagged("unconfirmed-by", ...unconfirmed)]),
       ...(rejecting.length === 0 ? [] : [tagged("rejected-by", ...rejecting)]),
       ...(gatewayProblems.length === 0 ? [] : [tagged("gateway-problems", ...gatewayProblems)]),

@@ -1,54 +1,84 @@
 /**
- * Slows the writes of clients while the leader's log in memory is above its budget. The log cannot be compacted while a
- * snapshot is written or sent, and clients can write faster than that. Writes never stop completely, because the log is
- * only compacted as it grows; the snapshot manager enforces the hard limit.
+ * Slows the writes of clients while the backlog of a server is large (snapshots/backlog.ts). Clients can write faster than a
+ * snapshot is written or sent. One kind of writes cannot use up the rate of another.
  */
 import { addMs, distantPast, type Millis, millis } from "../base/ids.ts";
-import type { RaftState } from "../raft/state.ts";
+import { formatSlowdown, type Slowdown, slowdownAdvice } from "../machine/slowdown.ts";
+import type { Proposal } from "../machine/state-machine.ts";
+import { type RaftState, reportEvent } from "../raft/state.ts";
 
 export const throttleLimits = {
-  bytesPerMs: 2048,
-  /** Writes up to this size, such as a new lock, may run ahead of the rate for this time, so that large ones do not starve them. */
+  /** For each kind of write, in the first and in the second step. In the third, only coordination goes on, as in the second. */
+  bytesPerMs: [2048, 128],
+  /** What each step of a command takes in memory, besides its bytes. */
+  stepBytes: 160,
   smallBytesMax: 16 << 10,
-  smallAheadMs: 1000,
-  checkMs: 20,
+  /** Small writes may run ahead of the rate for this time. */
+  smallAheadMs: 200,
+  /** A slowdown is logged when it has delayed writes for this time, and then at most at this interval. */
+  reportAfterMs: 1000,
+  reportMs: 60_000,
 } as const;
 
-export class LogThrottle {
-  readonly #state: Pick<RaftState, "log" | "now">;
-  readonly #logBytesMax: number;
-  #isOverBudget = false;
-  /** Measuring the log takes time. So it is done after some bytes, and at an interval while it is too large. */
-  #uncheckedBytes = 0;
-  #checkAt: Millis = distantPast;
-  /** When the writes so far have been paid for at the limited rate. */
-  #paidAt: Millis = distantPast;
+export type WriteKind = Pick<Proposal<unknown>, "isUpkeep" | "isCoordination" | "steps">;
 
-  constructor(state: Pick<RaftState, "log" | "now">, logBytesMax = Number.POSITIVE_INFINITY) {
+/** The memory that a write takes while it waits for its commit, and in the backlog. */
+export const weightOf = (bytes: number, { steps = 1 }: WriteKind): number =>
+  bytes + steps * throttleLimits.stepBytes;
+
+/** A flood of other writes must not keep these out. */
+export const isPreferred = (bytes: number, kind: WriteKind): boolean =>
+  bytes <= throttleLimits.smallBytesMax && (kind.isUpkeep === true || kind.isCoordination === true);
+
+type Lane = "large" | "small" | "coordination";
+
+export class LogThrottle {
+  readonly #state: RaftState;
+  readonly #slowdown: () => (Slowdown & { readonly step: number }) | null;
+  /** While writes are slowed: since when, and when those of each kind so far have been paid for at the rate of the step. */
+  #period: { readonly since: Millis; step: number; paidAt: Record<Lane, Millis> } | null = null;
+  #reportAt: Millis = distantPast;
+
+  constructor(state: RaftState, slowdown: () => (Slowdown & { readonly step: number }) | null) {
     this.#state = state;
-    this.#logBytesMax = logBytesMax;
+    this.#slowdown = slowdown;
   }
 
-  /** Returns whether a write of this size may be proposed now, and counts it if so. `isUpkeep`: see `Proposal`. */
-  admit(bytes: number, isUpkeep = false): boolean {
+  /** Returns whether a write of this size may be proposed now, and counts it if so. */
+  admit(bytes: number, kind: WriteKind): boolean {
+    const slowdown = this.#slowdown();
+    if (slowdown === null) {
+      this.#period = null;
+      return true;
+    }
     const { now } = this.#state;
     const { bytesPerMs, smallBytesMax, smallAheadMs } = throttleLimits;
-    this.#uncheckedBytes += bytes;
-    if (this.#isOverBudget ? now >= this.#checkAt : this.#uncheckedBytes > this.#logBytesMax / 16)
-      this.#check();
-    if (!this.#isOverBudget) return true;
+    const { step } = slowdown;
+    this.#period ??= { since: now, step, paidAt: { large: now, small: now, coordination: now } };
+    const period = this.#period;
+    if (step < period.step) period.paidAt = { large: now, small: now, coordination: now };
+    period.step = step;
     // A transaction that only deletes can still have large values in its conditions.
-    if (isUpkeep && bytes <= smallBytesMax) return true;
-    if (this.#paidAt > addMs(now, bytes <= smallBytesMax ? smallAheadMs : 0)) return false;
-    this.#paidAt = millis(Math.max(this.#paidAt, now) + bytes / bytesPerMs);
+    const isSmall = bytes <= smallBytesMax;
+    if (isSmall && kind.isUpkeep === true) return true;
+    const smallLane = kind.isCoordination === true ? "coordination" : "small";
+    const lane = isSmall ? smallLane : "large";
+    const paidAt = period.paidAt[lane];
+    const isStopped = step > bytesPerMs.length && lane !== "coordination";
+    if (isStopped || paidAt > addMs(now, isSmall ? smallAheadMs : 0)) {
+      this.#report(slowdown, period.since);
+      return false;
+    }
+    const ms = weightOf(bytes, kind) / bytesPerMs[Math.min(step, bytesPerMs.length) - 1]!;
+    period.paidAt[lane] = millis(Math.max(paidAt, now) + ms);
     return true;
   }
 
-  #check(): void {
-    const { log, now } = this.#state;
-    const budget = { entries: Number.POSITIVE_INFINITY, bytes: this.#logBytesMax };
-    this.#isOverBudget = log.compactionPoint(log.lastIndex, budget) > log.base.index;
-    this.#uncheckedBytes = 0;
-    this.#checkAt = addMs(now, throttleLimits.checkMs);
+  #report(slowdown: Slowdown, since: Millis): void {
+    const { now, settings } = this.#state;
+    if (now < addMs(since, throttleLimits.reportAfterMs) || now < this.#reportAt) return;
+    this.#reportAt = addMs(now, throttleLimits.reportMs);
+    const text = `n${settings.me}: ${formatSlowdown(slowdown)}; ${slowdownAdvice}`;
+    reportEvent(this.#state, "writes-slowed", text);
   }
 }

@@ -30,7 +30,7 @@ export type PendingWrite = WriteId & {
   readonly term: Term;
   /** The decoded command, kept so that it is not decoded again; null if the state machine has kept none. */
   readonly command: unknown;
-  /** Size of the command. */
+  /** Size of the command, with its decoded form. */
   readonly bytes: number;
 };
 
@@ -55,8 +55,10 @@ export class PendingWrites {
     return this.#writes.get(index);
   }
 
-  hasRoomForWrite(): boolean {
-    return this.#writeCount < requestLimits.writesMax && this.#writeBytes < this.#writeBytesMax;
+  /** A preferred write, such as a renewal, has some room of its own. */
+  hasRoomForWrite(isPreferred = false): boolean {
+    const bytesMax = isPreferred ? 2 * this.#writeBytesMax : this.#writeBytesMax;
+    return this.#writeCount < requestLimits.writesMax && this.#writeBytes < bytesMax;
   }
 
   /**

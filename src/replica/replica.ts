@@ -160,8 +160,6 @@ export type ReplicaSettings = ReplicaTransportSettings &
     readonly snapshots?: Partial<SnapshotSettings>;
     /** Size of the writes that may wait for their commit. Default: that of `requestLimits`. */
     readonly pendingBytesMax?: number;
-    /** Above this size of its log in memory, a leader slows the writes of clients. Default: never. */
-    readonly logBytesMax?: number;
     /** The free space of the disk that a snapshot may use. Default: unlimited. */
     readonly spareDiskBytes?: () => number;
     /** How old log entries are packed in memory. Only tests change it. */
@@ -283,7 +281,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       transport,
       counters,
       pendingBytesMax: settings.pendingBytesMax,
-      logBytesMax: settings.logBytesMax,
+      slowdown: () => this.snapshots.backlog.slowdown,
     });
     this.adminHandler = new AdminHandler({ state, transport, levels, step: this.#step });
     this.snapshots = this.#createSnapshotManager(recovered, definition);
@@ -629,6 +627,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   #onLevelMessage(from: NodeId, message: LevelMessage): void {
     if (message.kind === "request" || message.kind === "response")
       return this.#levels.onMessage(from, message);
+    if (message.kind === "slow-writes") return this.snapshots.backlog.onRequest(from, message.step);
     for (const fact of this.#facts) fact.onMessage(this.#now, from, message);
   }
 
@@ -642,6 +641,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       return this.counters.add("dropped-implausible");
     // The server must not store or acknowledge a level that it cannot apply. Raft rejects an append of an earlier term.
     const isAppend = message.kind === "append-request" && message.term >= this.state.term;
+    if (isAppend && this.snapshots.backlog.refusesEntries && message.term === this.state.term)
+      return this.counters.add("ignored-while-backlog-full");
     if (!isAppend || this.#checkLevelsOf(message.entries)) this.#step(this.state, this.#now, input);
   }
 
@@ -735,6 +736,9 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       this.#transport.sendMessage(message);
     }
     this.#identityHandshake.sendDue(this.#now);
+    const request = snapshots.backlog.drainRequest();
+    if (request !== null)
+      this.#transport.sendLevelMessage(request.to, { kind: "slow-writes", step: request.step });
     const probe = this.#linkMonitor.nextProbe(this.#now);
     if (probe === null) return;
     for (const to of this.#otherMembers()) this.#transport.sendLinkProbe(to, probe);

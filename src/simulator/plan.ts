@@ -270,6 +270,10 @@ function drawSnapshots(seed: number, hasLargeValues: boolean): Partial<SnapshotS
       ? { everyBytes: pick(memory, [2000, 20_000]), keptBytesMax: pick(memory, [300, 1500]) }
       : {}),
     ...(bernoulli(memory, 0.5) ? { secondStateBytesMax: 0 } : {}),
+    // Large values would wait for seconds while writes are slowed.
+    ...(bernoulli(memory, 0.3) && !hasLargeValues
+      ? { backlogBytesMax: pick(memory, [4000, 40_000]) }
+      : {}),
     everyEntries,
     keptEntriesMax: pick(random, [0, 1, 4, 15]),
     blockBytes: pick(random, [1, 60, 1000, 1 << 15]),

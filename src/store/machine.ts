@@ -23,6 +23,7 @@ import { applyNamedPut, applyPlainPut } from "./apply-plain-put.ts";
 import { capacityFact } from "./facts/capacity.ts";
 import { clientUrlsFact } from "./facts/client-urls.ts";
 import { timeOfDayFact } from "./facts/time-of-day.ts";
+import { usedBytes } from "./keys/quota.ts";
 import { Slices } from "./keys/slices.ts";
 import { expiredLeases } from "./leases/leases.ts";
 import { commandOffset, directSerial } from "./operations/authored.ts";
@@ -33,6 +34,7 @@ import {
   type StoreCommand,
   type StoreLimits,
 } from "./operations/command.ts";
+import { countSteps, isCoordination } from "./operations/coordination.ts";
 import { decodeCommand, decodeSent, encodeCommand } from "./operations/encoding.ts";
 import { identityToSexp, type StoreIdCommand, type StoreIdentity } from "./operations/identity.ts";
 import { chooseStoreId } from "./operations/jump.ts";
@@ -124,6 +126,9 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
       advance: () => store.slices.advance(),
       prefetch: (entries) => prefetch(store, entries),
       stateBytes: () => store.keys.liveBytes + store.keys.historyBytes,
+      memoryBytes: () =>
+        usedBytes(store) + Math.max(0, store.keys.historyBytes - store.keys.limits.historyBytesMax),
+      heldBytes: () => store.keys.heldBytes,
       canReclaim: () => store.keys.canReclaim,
       reclaim: () => store.keys.reclaim(),
     };
@@ -157,7 +162,16 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
         operation.change.change.kind === "enable-auth");
     // Its answer depends on the caller, and a seed must not be in the log.
     if (operation.kind === "access-read") return null;
-    return { session, sequence, level, decoded, isUpkeep: isUpkeep(operation), restrictsCallers };
+    return {
+      session,
+      sequence,
+      level,
+      decoded,
+      isUpkeep: isUpkeep(operation),
+      isCoordination: isCoordination(operation),
+      steps: countSteps(operation),
+      restrictsCallers,
+    };
   }
 
   apply(bytes: Uint8Array, position: EntryPosition, decoded: StoreCommand | null): Reply | null {

@@ -13,7 +13,7 @@ import {
 
 const basePort = 22_410;
 const etcd = `127.0.0.1:${basePort + 5}`;
-const memoryMib = 300;
+const memoryMib = 250;
 const value = new Uint8Array(32 << 10);
 
 let cluster: RealCluster;

@@ -8,9 +8,9 @@ import { must } from "../../../src/base/assert.ts";
 import { connect } from "../../../src/index.ts";
 import { secretPath } from "../../../src/platform/secret-file.ts";
 import { type Cluster, nodesOf, withCluster } from "../../shared/cluster.ts";
-import { output, procFile, say } from "../../shared/programs.ts";
+import { output, say } from "../../shared/programs.ts";
 import { bytes, number } from "../table.ts";
-import { filesOf, memoryOf } from "./memory.ts";
+import { filesOf, memoryOf, peakOf } from "./memory.ts";
 import { bounded, notMeasured, type Row } from "./row.ts";
 
 const mebibyte = 2 ** 20;
@@ -177,7 +177,3 @@ class Run {
     }
   }
 }
-
-/** The highest resident size since the process started, or since its `clear_refs` was written. */
-const peakOf = (pid: number): number =>
-  1024 * Number(/^VmHWM:\s+(\d+) kB$/m.exec(procFile(`/proc/${pid}/status`) ?? "")?.[1]);

@@ -38,3 +38,7 @@ export function filesOf(folder: string, node: number): number {
   const sizes = names.map((name) => statSync(join(folder, name), { throwIfNoEntry: false })?.size);
   return sizes.reduce<number>((sum, size) => sum + (size ?? 0), 0);
 }
+
+/** The highest resident size since the process started, or since its `clear_refs` was written. */
+export const peakOf = (pid: number): number =>
+  1024 * Number(/^VmHWM:\s+(\d+) kB$/m.exec(procFile(`/proc/${pid}/status`) ?? "")?.[1]);

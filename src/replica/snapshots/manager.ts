@@ -42,6 +42,7 @@ import {
 } from "../../storage/snapshot.ts";
 import type { Applier } from "../applier.ts";
 import type { Counters } from "../counters.ts";
+import { Backlog, type SnapshotWork } from "./backlog.ts";
 import { FileLoader } from "./file-loader.ts";
 import { SnapshotReceiver } from "./receiver.ts";
 import { SnapshotSenderPool } from "./sender.ts";
@@ -100,6 +101,7 @@ type IncomingSnapshot = {
 export class SnapshotManager {
   readonly chunkReader: ChunkReader;
   readonly senders: SnapshotSenderPool;
+  readonly backlog: Backlog;
   readonly #options: SnapshotManagerOptions;
   readonly #me: NodeId;
   readonly #nextOperationId: () => number;
@@ -135,6 +137,7 @@ export class SnapshotManager {
   constructor(options: SnapshotManagerOptions) {
     const { settings, state, counters, journal, recovered } = options;
     this.#options = options;
+    this.backlog = new Backlog(options);
     this.#me = state.settings.me;
     this.#nextOperationId = () => journal.nextOperationId();
     this.chunkReader = new ChunkReader(this.#nextOperationId);
@@ -217,7 +220,7 @@ export class SnapshotManager {
   }: Pick<RaftEffects, "needsSnapshot" | "snapshotMessages">): readonly Message[] {
     if (needsSnapshot.length === 0 && snapshotMessages.length === 0) return none;
     for (const to of needsSnapshot) {
-      if (this.isContinuedByLog) this.senders.start(to, this.#currentFile);
+      if (this.isContinuedByLog) this.#startSender(to);
       else this.#waitingFollowers.add(to);
     }
     const responses: Message[] = [];
@@ -360,9 +363,14 @@ export class SnapshotManager {
       if (followerProgress(state, to)?.mode !== "snapshot") this.#waitingFollowers.delete(to);
       else if (this.isContinuedByLog) {
         this.#waitingFollowers.delete(to);
-        this.senders.start(to, this.#currentFile);
+        this.#startSender(to);
       } else if (this.#isResponsive(to)) this.request(state.log.base.index);
     }
+  }
+
+  #startSender(to: NodeId): void {
+    this.backlog.observe(to, null);
+    this.senders.start(to, this.#currentFile);
   }
 
   #isResponsive(follower: NodeId): boolean {
@@ -424,14 +432,25 @@ export class SnapshotManager {
       this.#cancelWriter();
   }
 
+  /** The snapshot that this server writes or loads. */
+  get #work(): SnapshotWork | null {
+    if (this.#loader !== null) return { kind: "loading", bytes: this.#loader.loadedBytes };
+    return this.#writer && { kind: "writing", bytes: this.#writer.writtenBytes };
+  }
+
   /**
    * Drops the oldest applied entries from memory; the journal keeps them. It spares those after a snapshot that is being
-   * taken, and up to `heldLogBytesMax` those that a responsive follower needs.
+   * taken, and those that a responsive follower needs, as far as the backlog has room.
    */
   #limitLog(now: Millis): void {
     const { settings, state, applier, journal, counters } = this.#options;
-    const bytes = Math.max(settings.keptBytesMax, this.#stateBytes * snapshotLimits.logShareMax);
-    if (journal.bytesWritten - this.#journalBytesAtLimit < bytes / 8) return;
+    const { backlog } = this;
+    const isUrgent = backlog.measure(journal.bytesWritten, this.#work) && backlog.isLarge;
+    const bytes = Math.min(
+      Math.max(settings.keptBytesMax, this.#stateBytes * snapshotLimits.logShareMax),
+      backlog.keptLogBytesMax,
+    );
+    if (!isUrgent && journal.bytesWritten - this.#journalBytesAtLimit < bytes / 8) return;
     this.#journalBytesAtLimit = journal.bytesWritten;
     if (this.#activation !== null || applier.applied <= state.log.base.index) return;
     const last = minIndex(indexBefore(applier.applied), state.durableIndex);
@@ -441,29 +460,39 @@ export class SnapshotManager {
     });
     if (this.#writer !== null)
       compactIndex = minIndex(compactIndex, this.#writer.metadata.last.index);
-    const heldIndex = this.#oldestHeldIndex(last);
-    for (const [id, { matchIndex }] of state.role.kind === "leader" ? state.role.followers : []) {
-      if (matchIndex >= heldIndex && this.#isResponsive(id))
-        compactIndex = minIndex(compactIndex, matchIndex);
-    }
-    for (const { to, last: sentIndex } of this.senders.targets) {
-      if (sentIndex >= compactIndex || (sentIndex >= heldIndex && this.#isResponsive(to))) continue;
-      this.senders.stop(to);
-      this.#waitingFollowers.add(to);
-      this.#isCleanupDue = true;
-    }
-    compactIndex = this.senders.oldestNeededIndex(compactIndex);
+    compactIndex = this.#holdForFollowers(compactIndex, last);
     if (compactIndex <= state.log.base.index) return;
     this.#options.step(state, now, { kind: "compact-log", compactIndex });
     if (!this.isContinuedByLog) counters.add("log-dropped-after-snapshot");
+    backlog.measure(journal.bytesWritten, this.#work);
   }
 
-  /** A follower that needs entries before this index is too slow to wait for. It starts again with a newer snapshot. */
-  #oldestHeldIndex(last: LogIndex): LogIndex {
-    const { state, settings } = this.#options;
-    const bytes = settings.heldLogBytesMax;
-    if (bytes === undefined || state.role.kind !== "leader") return state.log.base.index;
-    return state.log.compactionPoint(last, { entries: Number.POSITIVE_INFINITY, bytes });
+  /** Lowers `compactIndex` for the followers that are worth waiting for. The others start again with a newer snapshot. */
+  #holdForFollowers(compactIndex: LogIndex, last: LogIndex): LogIndex {
+    const { role, log } = this.#options.state;
+    const { backlog, senders } = this;
+    const { targets } = senders;
+    let lagging: NodeId | null = null;
+    for (const [id, { matchIndex }] of role.kind === "leader" ? role.followers : []) {
+      const target = targets.find(({ to }) => to === id);
+      const index = target?.last ?? matchIndex;
+      const mark = matchIndex + (target?.receivedBytes ?? 0);
+      backlog.observe(id, this.#waitingFollowers.has(id) ? null : mark);
+      if (index >= compactIndex) continue;
+      if (
+        index >= log.base.index &&
+        this.#isResponsive(id) &&
+        backlog.holdsLog(id, { index, last })
+      )
+        [compactIndex, lagging] = [index, id];
+      else if (target !== undefined) {
+        senders.stop(id);
+        this.#waitingFollowers.add(id);
+        this.#isCleanupDue = true;
+      }
+    }
+    backlog.setLagging(lagging);
+    return senders.oldestNeededIndex(compactIndex);
   }
 
   isSnapshotDue(): boolean {
@@ -488,7 +517,9 @@ export class SnapshotManager {
   get #dueSnapshotBytes(): number {
     const { journal, settings } = this.#options;
     const bytes = journal.bytesWritten - this.#journalBytesAtSnapshot - settings.everyBytes / 8;
-    return bytes * snapshotLimits.bytesPerJournalByte;
+    const { bytesPerJournalByte, hurryFactor } = snapshotLimits;
+    const sliceBytes = this.backlog.isLarge ? hurryFactor * settings.sliceBytes : 0;
+    return Math.max(bytes * bytesPerJournalByte, (this.#writer?.writtenBytes ?? 0) + sliceBytes);
   }
 
   #startWriter(now: Millis): void {

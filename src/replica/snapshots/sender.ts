@@ -50,9 +50,10 @@ export class SnapshotSenderPool {
   }
 
   /** The receivers, and the last index of each snapshot. */
-  get targets(): readonly { readonly to: NodeId; readonly last: LogIndex }[] {
-    return [...this.#senders.values()].map(({ to, source }) => ({
+  get targets(): readonly { to: NodeId; last: LogIndex; receivedBytes: number }[] {
+    return [...this.#senders.values()].map(({ to, source, receivedBytes }) => ({
       to,
+      receivedBytes,
       last: source.id.last.index,
     }));
   }
@@ -197,6 +198,11 @@ export class SnapshotSender {
     this.#resendMs = this.#initialResendMs;
     this.#reader = options.reader;
     this.#progressAt = options.now;
+  }
+
+  /** The most that the follower has acknowledged. */
+  get receivedBytes(): number {
+    return this.#highestOffset;
   }
 
   get lastProgressAt(): Millis {

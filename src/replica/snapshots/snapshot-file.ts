@@ -32,8 +32,10 @@ export type SnapshotSettings = {
    */
   readonly keptEntriesMax: number;
   readonly keptBytesMax: number;
-  /** Size of the log that a leader holds in memory for a follower that is slow or receives a snapshot. Default: unlimited. */
-  readonly heldLogBytesMax?: number;
+  /** Room for the backlog (backlog.ts) if the state is full. Default: unlimited. */
+  readonly backlogBytesMax?: number;
+  /** The size of a full state. The backlog may use a part of what the state leaves free. Default: 0. */
+  readonly stateBytesMax?: number;
   /** Approximate size of a block, which is encoded at once. */
   readonly blockBytes: number;
   /** A snapshot is written in slices of this size. The server handles other inputs between two slices. */
@@ -67,6 +69,8 @@ export const snapshotLimits = {
    */
   bytesPerJournalByte: 16,
   sliceBytesMax: 1 << 22,
+  /** While writes are slowed for a snapshot, its slices are this many times the usual size. */
+  hurryFactor: 8,
   /** With a large state, the log in memory may have this share of its size, so that a restarted follower rarely needs a snapshot. */
   logShareMax: 1 / 8,
   /** A file is synced after this many bytes, because a sync of the journal can wait for it on the same disk. */

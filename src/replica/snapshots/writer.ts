@@ -55,6 +55,10 @@ export class SnapshotWriter {
     return this.#slices;
   }
 
+  get writtenBytes(): number {
+    return this.#bytes;
+  }
+
   nextDeadline(): Millis {
     return this.file.state === "open" && this.file.canAppend() ? this.#nextSliceAt : noDeadline;
   }

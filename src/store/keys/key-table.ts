@@ -181,6 +181,8 @@ export class KeyTable {
   /** Approximate size of the keys that exist now, with their values. It depends only on the contents. */
   liveBytes = 0;
   readonly sizes = new RangeSizes();
+  /** Size of the compacted versions that are kept for a scan, as the quota would count them. It differs between replicas. */
+  heldBytes = 0;
   limits: StoreLimits;
   /** The following writes and deletions get this number (access-table.ts). It is set for each command. */
   author = 0;
@@ -520,6 +522,10 @@ export class KeyTable {
     return versionOverheadBytes + this.#wordOf(record, atKeyLength) + this.#valueLength(record);
   }
 
+  #itemBytesOf(record: SlabPointer): number {
+    return itemBytes(this.#wordOf(record, atKeyLength), Math.max(0, this.#valueLength(record)));
+  }
+
   /** Frees a version that no readable revision shows, if there is one. */
   #releaseNext(): void {
     if (this.#nextRelease === this.#firstChange) return this.#releaseHeld();
@@ -530,7 +536,10 @@ export class KeyTable {
     if (scan === null) this.#changes.dropBefore(this.#nextRelease);
     if (replaced === noRecord) return;
     if (scan !== null) {
-      if (this.#existedAtScanStart(replaced)) return this.#held.push([replaced]);
+      if (this.#existedAtScanStart(replaced)) {
+        this.heldBytes += this.#itemBytesOf(replaced);
+        return this.#held.push([replaced]);
+      }
       // The scan still follows the links from the newest version to the one that it reads.
       const written = this.#changes.get(position, columns.written);
       this.#setWord(written, atPrevious, this.#previousOf(replaced) + 1);
@@ -545,6 +554,7 @@ export class KeyTable {
     if (held.begin === this.#releasableHeldEnd) return;
     const version = held.get(held.begin, 0);
     held.dropBefore(held.begin + 1);
+    this.heldBytes -= this.#itemBytesOf(version);
     this.#releaseTombstone(this.#keyRange(version));
     this.#slabs.free(version);
   }

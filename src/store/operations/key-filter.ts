@@ -19,24 +19,30 @@ export const toShortFilter = (filter: KeyFilter): KeyFilter =>
 export const filterInterval = ({ prefix, isExact }: KeyFilter): KeyInterval =>
   isExact ? keyInterval(prefix) : prefixInterval(prefix);
 
+export const filterBytesOf = (filters: readonly KeyFilter[]): number =>
+  filters.reduce((sum, { prefix }) => sum + prefix.length, 0);
+
+/** Most filters have one item, and a set for each would take more memory than the filter. */
+type Group<Item> = Item | Set<Item>;
+
 export class FilterIndex<Item> {
-  readonly #byKey = new Map<string, Set<Item>>();
-  readonly #byPrefix = new Map<string, Set<Item>>();
+  readonly #byKey = new Map<string, Group<Item>>();
+  readonly #byPrefix = new Map<string, Group<Item>>();
   /** Number of prefixes of each length. A search costs one lookup per length. */
   readonly #lengths = new Map<number, number>();
 
   add({ prefix, isExact }: KeyFilter, item: Item): void {
     const groups = isExact ? this.#byKey : this.#byPrefix;
     const group = groups.get(prefix);
-    if (group !== undefined) return void group.add(item);
-    groups.set(prefix, new Set([item]));
-    if (!isExact) this.#count(prefix.length, 1);
+    if (group instanceof Set) return void group.add(item);
+    groups.set(prefix, group === undefined ? item : new Set([group, item]));
+    if (group === undefined && !isExact) this.#count(prefix.length, 1);
   }
 
   delete({ prefix, isExact }: KeyFilter, item: Item): void {
     const groups = isExact ? this.#byKey : this.#byPrefix;
     const group = groups.get(prefix);
-    if (group === undefined || !group.delete(item) || group.size > 0) return;
+    if (group instanceof Set ? !group.delete(item) || group.size > 0 : group !== item) return;
     groups.delete(prefix);
     if (!isExact) this.#count(prefix.length, -1);
   }
@@ -44,10 +50,10 @@ export class FilterIndex<Item> {
   /** For each filter that selects the key, its items. */
   find(key: string): readonly ReadonlySet<Item>[] {
     const exact = this.#byKey.get(key);
-    const found = exact === undefined ? [] : [exact];
+    const found = exact === undefined ? [] : [toSet(exact)];
     for (const length of this.#lengths.keys()) {
       const group = length > key.length ? undefined : this.#byPrefix.get(key.slice(0, length));
-      if (group !== undefined) found.push(group);
+      if (group !== undefined) found.push(toSet(group));
     }
     return found;
   }
@@ -66,6 +72,9 @@ export class FilterIndex<Item> {
     else this.#lengths.set(length, count);
   }
 }
+
+const toSet = <Item>(group: Group<Item>): ReadonlySet<Item> =>
+  group instanceof Set ? group : new Set<Item>().add(group);
 
 /** The longest prefix of all keys that the filters select. */
 export function commonPrefixOf(filters: readonly KeyFilter[]): string {

@@ -106,6 +106,8 @@ export const watcherLimits = {
   /** Watchers per server, and their filters together. Further ones are refused as "busy". */
   watchersMax: 8192,
   filtersMax: 200_000,
+  /** The keys of the filters may have this length together, or that of the budget for compacted changes if it is larger. */
+  filterBytesMin: 12 << 20,
   /** Unacknowledged revisions per watcher. */
   queueMax: 1024,
   /** Maximum size and number of unacknowledged batches per watcher. */

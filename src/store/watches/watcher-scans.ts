@@ -11,7 +11,7 @@ import {
   type Revision,
 } from "../../base/ids.ts";
 import type { KeyTable } from "../keys/key-table.ts";
-import { FilterIndex, type KeyFilter } from "../operations/key-filter.ts";
+import { FilterIndex, filterBytesOf, type KeyFilter } from "../operations/key-filter.ts";
 import { watcherLimits } from "../operations/watch-messages.ts";
 import { ChangeLog, type PartRequest, type RevisionPart } from "./change-log.ts";
 import type { Watcher } from "./watcher.ts";
@@ -29,6 +29,7 @@ export class WatcherScans {
   #head: Revision;
   #tail = noRevision;
   #filterCount = 0;
+  #filterBytes = 0;
 
   constructor(table: KeyTable, keptBytesMax: number, onDue: (watcher: Watcher) => void) {
     this.#keptBytesMax = keptBytesMax;
@@ -39,6 +40,11 @@ export class WatcherScans {
 
   get filterCount(): number {
     return this.#filterCount;
+  }
+
+  /** Total length of the keys and prefixes of the filters. */
+  get filterBytes(): number {
+    return this.#filterBytes;
   }
 
   get keptBytes(): number {
@@ -78,6 +84,7 @@ export class WatcherScans {
     for (const filter of watcher.filters) this.#index.delete(filter, watcher);
     for (const filter of filters) this.#index.add(filter, watcher);
     this.#filterCount += filters.length - watcher.filters.length;
+    this.#filterBytes += filterBytesOf(filters) - filterBytesOf(watcher.filters);
     watcher.filters = filters;
   }
 

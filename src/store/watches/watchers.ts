@@ -25,7 +25,7 @@ import type { StoreAccess } from "../access/store-access.ts";
 import type { KeyTable } from "../keys/key-table.ts";
 import type { KeyVersion } from "../operations/command.ts";
 import { isLargeVersion, withoutTag } from "../operations/first-release.ts";
-import { filterInterval, type KeyFilter } from "../operations/key-filter.ts";
+import { filterBytesOf, filterInterval, type KeyFilter } from "../operations/key-filter.ts";
 import {
   type WatchEnd,
   type WatchEvents,
@@ -170,9 +170,8 @@ export class WatcherGroup implements MachineService {
     const watcher = isNew ? new Watcher(from, caller, request, now) : existing;
     const wanted = filters ?? (isNew ? [{ prefix, isExact: false }] : watcher.filters);
     if (wanted !== watcher.filters && !this.#mayRead(watcher, wanted)) return;
-    const filterCount = (this.#scans?.filterCount ?? 0) - watcher.filters.length + wanted.length;
     const isFull = isNew && this.#watchers.size >= watcherLimits.watchersMax;
-    if (isFull || filterCount > watcherLimits.filtersMax) return this.#end(watcher, "busy");
+    if (isFull || !this.#hasRoomFor(watcher, wanted)) return this.#end(watcher, "busy");
     if (isNew && request.next < this.#table.firstKnownRevision)
       return this.#end(watcher, "compacted");
     this.#scans ??= new WatcherScans(this.#table, this.#keptBytesMax, (due) => this.#due.add(due));
@@ -189,6 +188,16 @@ export class WatcherGroup implements MachineService {
       this.#checkBy(watcher.resendAt);
     }
     this.#due.add(watcher);
+  }
+
+  #hasRoomFor({ filters }: Watcher, wanted: readonly KeyFilter[]): boolean {
+    if (wanted === filters) return true;
+    const { filterCount = 0, filterBytes = 0 } = this.#scans ?? {};
+    const bytesMax = Math.max(watcherLimits.filterBytesMin, this.#keptBytesMax);
+    return (
+      filterCount - filters.length + wanted.length <= watcherLimits.filtersMax &&
+      filterBytes - filterBytesOf(filters) + filterBytesOf(wanted) <= bytesMax
+    );
   }
 
   /** Otherwise the watcher is removed. If the server cannot tell, the client's next request creates it again. */

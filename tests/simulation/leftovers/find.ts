@@ -12,7 +12,7 @@ const skipped = names(
   "StoreMachine KeyTable Log JournalState Membership AppendCache PackedEntries",
   // Statistics and estimates.
   "Counters DurationCounter RecentEvents LinkMonitor BurstSize PathMtu ShrinkDetector LogThrottle",
-  "FactKeeper Replica.#facts ActivityRecorder",
+  "Backlog FactKeeper Replica.#facts ActivityRecorder",
   // Descriptions of the cluster, of snapshots and of the network.
   "Peers.#configured Replica.#transportConfiguration SnapshotManager.#currentFile SnapshotSender.source Streams.#host",
 );
@@ -32,7 +32,7 @@ const lasting = names(
   "SequentialMap.#size SequentialMap.#values[].bytes",
   // Watches are still open.
   "FilterIndex.#byKey FilterIndex.#byKey[] FilterIndex.#byPrefix FilterIndex.#byPrefix[] FilterIndex.#lengths",
-  "Watcher.filters WatcherGroup.#watchers WatcherScans.#current WatcherScans.#filterCount",
+  "Watcher.filters WatcherGroup.#watchers WatcherScans.#current WatcherScans.#filterCount WatcherScans.#filterBytes",
   // Of a bounded size, or files.
   "SecureChannels.#cookieKeys StreamReceiver.#ranges SequentialMap.#values Journal.#closedSegments",
   // Ranges that have arrived after all are dropped when the stream next sends.

@@ -212,7 +212,7 @@ test.each([
   [
     { kind: "store-full", resource: "memory", quotaBytes: 1 << 20 },
     "store-full",
-    /1(\.0)? MiB, which the memory \(--memory-max\)/,
+    /1(\.0)? MiB, which the memory limit of a node sets/,
   ],
   [
     { kind: "store-full", resource: "disk", quotaBytes: 9 },

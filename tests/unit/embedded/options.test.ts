@@ -7,6 +7,8 @@ import { formatAddress } from "../../../src/base/address.ts";
 import { defaultMemoryBytes, toNodeConfig } from "../../../src/embedded/config.ts";
 import { withOptionNames } from "../../../src/embedded/errors.ts";
 import { type OpenOptions, toSettings } from "../../../src/embedded/options.ts";
+import { replyError } from "../../../src/library/errors.ts";
+import { budgetsFor } from "../../../src/node/budgets.ts";
 import { ensureSecretFile } from "../../../src/platform/secret-file.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-options-"));
@@ -74,6 +76,42 @@ test("a node leaves three quarters of the memory to its application", () => {
   expect([256, 1024, 8192].map((mib) => defaultMemoryBytes(mib * 2 ** 20) / 2 ** 20)).toEqual([
     128, 256, 2048,
   ]);
+});
+
+test("no text of the code that an embedded node runs keeps a flag without its command", async () => {
+  const root = join(import.meta.dir, "../../../src");
+  const folders = "node,storage,replica,platform,store,backup,upgrade,embedded,connection,protocol";
+  // Flags that only the executable has, and what is no message.
+  const unreachable =
+    /--advertise-client|node --http|expose-gc|--no-\$|--external|--accept-copied-data"/;
+  const bare: string[] = [];
+  for (const file of new Bun.Glob(`{${folders}}/**/*.ts`).scanSync(root)) {
+    if (file === join("embedded", "errors.ts")) continue;
+    for (const line of (await Bun.file(join(root, file)).text()).split("\n")) {
+      if (/^\s*(\/?\*|\/\/)|\b(command|flags):/.test(line)) continue;
+      for (const [, quoted, template] of line.matchAll(/"([^"]*)"|`((?:\\`|[^`])*)`/g)) {
+        const text = (quoted ?? template!).replaceAll("\\`", "`");
+        const outside = withOptionNames(text).replaceAll(/`[^`]*`/g, "");
+        if (/(^|[ (])--[a-z]/.test(outside) && !unreachable.test(text))
+          bare.push(`${file}: ${text}`);
+      }
+    }
+  }
+  expect(bare).toEqual([]);
+});
+
+test("a full store names the option, and a restore the command that has the flag", () => {
+  const { message } = replyError({ kind: "store-full", resource: "memory", quotaBytes: 1 << 25 });
+  expect([message.includes("`memoryBytes`"), message.includes("--")]).toEqual([true, false]);
+  expect(withOptionNames("give the nodes more memory, or restore a part with --prefix")).toBe(
+    "raise `memoryBytes`, or restore a part with `rusty-boat cluster restore --prefix`",
+  );
+});
+
+test("in a container of 512 MiB, a node has a quota of at least 32 MiB", () => {
+  const config = configOf({ memoryBytes: defaultMemoryBytes(512 * 2 ** 20) });
+  const machine = { ...config, memoryBytes: config.memoryBytesMax, diskBytes: Infinity };
+  expect(budgetsFor(machine).storeBytes).toBeGreaterThanOrEqual(32 * 2 ** 20);
 });
 
 test("errors name options instead of flags, and leave paths alone", () => {

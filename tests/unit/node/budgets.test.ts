@@ -44,6 +44,13 @@ test("docs/reference/limits.md has the quotas for some sizes of memory", () => {
   expect(document).toContain(`| quota | ${quotas.map(formatBytes).join(" | ")} |`);
 });
 
+test.each([
+  [512, 160],
+  [1024, 430],
+])("%d MiB of memory give a quota of at least %d MiB", (memoryMib, quotaMib) => {
+  expect(budgets(memoryMib).storeBytes).toBeGreaterThanOrEqual(quotaMib * mib);
+});
+
 test("the changes that are kept for watchers follow the memory", () => {
   expect([300, 16_384].map((size) => budgets(size).watchBytes / mib)).toEqual([9, 64]);
 });

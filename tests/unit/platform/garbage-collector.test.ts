@@ -67,3 +67,14 @@ test("an idle process is collected once per interval, also if that frees too lit
   run(20, { ms: garbageLimits.intervalMs / 10, bytes: 0 });
   expect(heap.collections).toBe(2);
 });
+
+test("a thread of an application is collected by its traffic, in proportion to its memory", () => {
+  let collections = 0;
+  const collect = () => collections++;
+  const collector = new GarbageCollector({ now: () => 0, residentBytes: null, collect });
+  collector.onTraffic(100 * mib);
+  expect(collections).toBe(0);
+  collector.setMemoryMax(200 * mib);
+  for (let count = 0; count < 100; count++) collector.onTraffic(mib);
+  expect(collections).toBe(10);
+});

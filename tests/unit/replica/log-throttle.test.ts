@@ -1,37 +1,55 @@
-/** A leader slows writes while its log in memory is above its budget. */
+/** The rates at which a leader that slows writes admits each kind of them. */
 import { expect, test } from "bun:test";
 import { millis } from "../../../src/base/ids.ts";
 import type { RaftState } from "../../../src/raft/state.ts";
-import { LogThrottle } from "../../../src/replica/log-throttle.ts";
+import { LogThrottle, type WriteKind } from "../../../src/replica/log-throttle.ts";
 
 const mib = 1 << 20;
 
-test("large writes are slowed, small ones go on, and a compaction ends it", () => {
-  let logBytes = 0;
-  const compactionPoint = (_: number, { bytes }: { bytes: number }) => (logBytes > bytes ? 1 : 0);
-  const log = { base: { index: 0 }, compactionPoint } as unknown as RaftState["log"];
-  const state = { log, now: millis(0) };
-  const throttle = new LogThrottle(state, 8 * mib);
-  const admitted = (count: number, bytes: number): number =>
-    Array.from({ length: count }).filter(() => throttle.admit(bytes)).length;
+function throttleAt(firstStep: number) {
+  const world = { step: firstStep };
+  const state = { now: millis(0), settings: { me: 1 }, effects: { events: [] } };
+  const throttle = new LogThrottle(state as unknown as RaftState, () =>
+    world.step === 0 ? null : { step: world.step, cause: "lag", node: 2 },
+  );
+  /** Offers 20 writes in each millisecond. */
+  const admitted = (ms: number, bytes: number, kind: WriteKind = {}): number => {
+    let count = 0;
+    for (const end = state.now + ms; state.now < end; state.now++)
+      for (let at = 0; at < 20; at++) count += Number(throttle.admit(bytes, kind));
+    return count;
+  };
+  return { world, admitted, events: state.effects.events };
+}
 
-  expect(admitted(20, mib)).toBe(20);
-  logBytes = 9 * mib;
-  expect([admitted(20, mib), admitted(20, 100)]).toEqual([1, 20]);
-  state.now = millis(600);
-  expect(admitted(20, mib)).toBe(1);
-  logBytes = 0;
-  state.now = millis(620);
-  expect(admitted(20, mib)).toBe(20);
+test("large writes get 2 MB a second, then a sixteenth, and all pass when the backlog is gone", () => {
+  const { world, admitted } = throttleAt(1);
+  expect(admitted(5000, mib)).toBe(10);
+  world.step = 2;
+  expect(admitted(17_000, mib)).toBe(3);
+  world.step = 1;
+  expect(admitted(1, mib)).toBe(1);
+  world.step = 0;
+  expect(admitted(1, mib)).toBe(20);
 });
 
-test("a flood of small writes does not stop renewals and deletes", () => {
-  const log = { base: { index: 0 }, compactionPoint: () => 1 } as unknown as RaftState["log"];
-  const throttle = new LogThrottle({ log, now: millis(0) }, 0);
-  for (let count = 0; count < 1000; count++) throttle.admit(4096);
-  expect([throttle.admit(30), throttle.admit(30, true), throttle.admit(mib, true)]).toEqual([
-    false,
-    true,
-    false,
+test("no flood of one kind of writes stops another", () => {
+  const { admitted } = throttleAt(2);
+  expect([admitted(1, mib), admitted(1, 16_000), admitted(1, 100)]).toEqual([1, 2, 0]);
+  expect(admitted(1, 100, { isCoordination: true })).toBe(20);
+  expect([admitted(1, 30, { isUpkeep: true }), admitted(1, mib, { isUpkeep: true })]).toEqual([
+    20, 0,
   ]);
+});
+
+test("a transaction pays for the versions of its steps", () => {
+  expect(throttleAt(1).admitted(1000, 4000, { steps: 400 })).toBe(37);
+});
+
+test("a slowdown that lasts is logged, once a minute", () => {
+  const { admitted, events } = throttleAt(1);
+  admitted(900, mib);
+  expect(events).toEqual([]);
+  admitted(10_000, mib);
+  expect(events).toMatchObject([{ text: expect.stringContaining("until node 2 has caught up") }]);
 });

@@ -180,7 +180,7 @@ test("a follower keeps its store until a large snapshot is complete, and answers
 });
 
 test("a transfer that is too slow releases the log, and the follower gets a newer snapshot", () => {
-  const trio = new Trio({ ...noSnapshots, heldLogBytesMax: 20 * valueBytes });
+  const trio = new Trio({ ...noSnapshots, backlogBytesMax: 20 * valueBytes });
   const { leader, follower } = trio;
   follower.kill();
   trio.cluster.clock.advance(2000);
@@ -190,8 +190,8 @@ test("a transfer that is too slow releases the log, and the follower gets a newe
   const onResponse = spyOn(senders, "onResponse").mockReturnValue();
   const onChunk = spyOn(replicaOf(follower).snapshots, "onRaftEffects").mockReturnValue([]);
   trio.until(() => senders.targets.length > 0);
-  trio.put(15);
-  expect(logLength(leader)).toBeGreaterThanOrEqual(15);
+  trio.put(8);
+  expect(logLength(leader)).toBeGreaterThanOrEqual(8);
   trio.put(40);
   expect(logLength(leader)).toBeLessThan(25);
   for (const spy of [onResponse, onChunk]) spy.mockRestore();

@@ -309,6 +309,7 @@ function explainNegativeReply(request: FailedRequest, reply: Reply): Explanation
         { purpose: "see which node sets the quota", command: "cluster doctor" },
         { purpose: "see which prefixes take the room", command: "client du" },
         { purpose: "delete keys, and writes resume", command: "client del --prefix PREFIX" },
+        ...(reply.resource === "memory" ? ["raise --memory-max of that node"] : []),
       );
     case "lease-limit":
       return suggest(

@@ -277,7 +277,7 @@ function tooManyWatchesError(): OperatorError {
   return new OperatorError({
     code: "too-many-watches",
     message: "the nodes accept no further watch",
-    reason: `every node that answers has reached its limit of ${filtersMax} watched keys and prefixes, or of ${watchersMax} subscriptions`,
+    reason: `every node that answers has reached its limit of ${filtersMax} watched keys and prefixes, of the memory for their names, or of ${watchersMax} subscriptions`,
     suggestions: ["end watches that are not needed, or add a node"],
     exitCode: exitCodes.negative,
     effect: "no further changes can be read",

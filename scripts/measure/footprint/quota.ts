@@ -1,0 +1,249 @@
+/**
+ * Measures the quota that a size of memory gives, and the peak of three such nodes whose store is at that quota. The load
+ * comes from this process. For embedded nodes, the peak is what they add to an application that only waits. Linux only.
+ */
+import { readFileSync, rmSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { must } from "../../../src/base/assert.ts";
+import { BoatError, connect } from "../../../src/index.ts";
+import { createApplication, findRuntimes, packLibrary } from "../../shared/application.ts";
+import { temporaryFolder } from "../../shared/cluster.ts";
+import { executable, fail, output, say, stopAtExit } from "../../shared/programs.ts";
+import { number } from "../table.ts";
+import { memoryOf, peakOf } from "./memory.ts";
+import { bounded, notMeasured, type Row } from "./row.ts";
+
+const mib = 2 ** 20;
+const ids = [1, 2, 3] as const;
+const watchCount = 200_000;
+const options = { timeoutMs: 120_000 };
+/** Longer than a leader waits for a follower. */
+const pauseMsMin = 3000;
+
+/** Tiny keys are written in transactions, which is faster, and replaces more versions for each byte of the log. */
+const shapes = [
+  { name: "tiny keys", valueBytes: 1, keysPerRequest: 200, writers: 16 },
+  { name: "values of 1 MiB", valueBytes: mib, keysPerRequest: 1, writers: 16 },
+] as const;
+type Shape = (typeof shapes)[number];
+
+type Member = { readonly id: number } & Readonly<Record<"peers" | "listen" | "data", string>>;
+
+type Site = {
+  readonly name: string;
+  readonly memoryBytes: number;
+  readonly quotaBytesMin: number;
+  /** Returns the command line of a node, and the memory that its process has without it. */
+  readonly prepare: () => Promise<Program>;
+};
+type Program = { readonly words: (member: Member) => string[]; readonly bareBytes: number };
+
+const standalone = (memoryMib: number, quotaMib: number): Site => ({
+  name: `--memory-max ${memoryMib}MiB`,
+  memoryBytes: memoryMib * mib,
+  quotaBytesMin: quotaMib * mib,
+  prepare: async () => ({
+    words: ({ id, peers, listen, data }) => [
+      ...[executable, "node", "--id", `${id}`, "--peers", peers, "--data", data, "--insecure"],
+      ...["--listen", listen, "--memory-max", `${memoryMib}MiB`],
+    ],
+    bareBytes: 0,
+  }),
+});
+
+const programs = {
+  "bare.mjs": "setTimeout(() => console.log(process.memoryUsage.rss()), 200);",
+  "node.mjs": `
+    import { open } from "rusty-boat/embedded";
+    await open(JSON.parse(process.argv[2]));
+    setInterval(() => {}, 1000);`,
+};
+
+async function embeddedSites(memoryMib: number, quotaMib: number): Promise<readonly Site[]> {
+  const memoryBytes = memoryMib * mib;
+  let application: string | undefined;
+  return (await findRuntimes()).map(({ name, path }) => ({
+    name: `memoryBytes of ${memoryMib} MiB on ${name}`,
+    memoryBytes,
+    quotaBytesMin: quotaMib * mib,
+    async prepare() {
+      application ??= await createApplication(await packLibrary(), programs);
+      const [bare, node] = [join(application, "bare.mjs"), join(application, "node.mjs")];
+      return {
+        words: (member) => [path, node, JSON.stringify({ ...member, insecure: true, memoryBytes })],
+        bareBytes: Number(await output([path, bare])),
+      };
+    },
+  }));
+}
+
+/** `only`: a part of the name of a size and a shape, such as "512MiB, tiny". */
+export async function quotaRows(only: string, basePort: number): Promise<readonly Row[]> {
+  if (memoryOf(process.pid) === null) return [notMeasured("quota", "needs /proc")];
+  const sites = [
+    ...(await embeddedSites(128, 32)),
+    ...[standalone(200, 4), standalone(512, 160), standalone(1024, 430)],
+  ];
+  const rows: Row[] = [];
+  for (const site of sites) {
+    for (const shape of shapes) {
+      const name = `${site.name}, ${shape.name}`;
+      if (!name.includes(only)) continue;
+      say(name);
+      const run = new Run(site, await site.prepare(), shape, basePort);
+      rows.push(...(await run.measure()).map((row) => ({ ...row, what: `${name}: ${row.what}` })));
+    }
+  }
+  return rows;
+}
+
+const sized = (value: number) => ({ value, shown: `${number(value / mib)} MiB` });
+const keyOf = (at: number): string => at.toString(36).padStart(5, "0");
+type Boat = Awaited<ReturnType<typeof connect>>;
+
+class Run {
+  readonly #rows: Row[] = [];
+  readonly #site: Site;
+  readonly #program: Program;
+  readonly #shape: Shape;
+  readonly #addresses: readonly string[];
+  readonly #folder = temporaryFolder();
+  readonly #processes = new Map<number, Bun.Subprocess>();
+  /** Requests that have filled the store. */
+  #requests = Number.POSITIVE_INFINITY;
+
+  constructor(site: Site, program: Program, shape: Shape, basePort: number) {
+    this.#site = site;
+    this.#program = program;
+    this.#shape = shape;
+    this.#addresses = ids.map((id) => `127.0.0.1:${basePort + id}`);
+  }
+
+  async measure(): Promise<readonly Row[]> {
+    const kill = (): void => {
+      for (const child of this.#processes.values()) child.kill("SIGKILL");
+    };
+    const cancel = stopAtExit(kill);
+    try {
+      for (const id of ids) this.#start(id);
+      await using boat = await connect({ nodes: this.#addresses, ...options });
+      await this.#measure(boat);
+    } finally {
+      cancel();
+      kill();
+      await Promise.all([...this.#processes.values()].map(({ exited }) => exited));
+      rmSync(this.#folder, { recursive: true, force: true });
+    }
+    return this.#rows;
+  }
+
+  async #measure(boat: Boat): Promise<void> {
+    await boat.put("first", "", options);
+    await this.#readQuota();
+    const { term } = await boat.status();
+    await this.#peak("while it is filled", () => this.#writeAll(boat));
+    // The log then has the size of the store, so each node writes a snapshot meanwhile.
+    await this.#peak("while all keys are overwritten", () => this.#writeAll(boat));
+    const { leader, term: termAfter } = await boat.status();
+    const follower = (must(leader, "the cluster has a leader") % ids.length) + 1;
+    await this.#peak("with a paused follower, and while that catches up", async () => {
+      const child = must(this.#processes.get(follower), "the follower runs");
+      child.kill("SIGSTOP");
+      await Promise.all([this.#writeAll(boat), Bun.sleep(pauseMsMin)]);
+      child.kill("SIGCONT");
+      await Promise.all([this.#writeAll(boat, 1 / 2), this.#catchUp(boat)]);
+    });
+    await this.#peak("at a start", async () => {
+      const child = must(this.#processes.get(follower), "the follower runs");
+      child.kill("SIGKILL");
+      await child.exited;
+      this.#start(follower);
+      await this.#catchUp(boat);
+    });
+    await this.#peak(`with ${number(watchCount)} watches, during writes`, async () => {
+      const watches = Array.from({ length: watchCount }, (_, at) =>
+        boat.watch({ key: `watched/${keyOf(at)}` }),
+      );
+      await Promise.all(watches.map(({ ready }) => ready));
+      await this.#writeAll(boat, 1 / 2);
+    });
+    const elections = { value: termAfter - term, shown: `${termAfter - term}` };
+    this.#rows.push(bounded("elections while it is written", elections, { value: 0, shown: "0" }));
+  }
+
+  #start(id: number): void {
+    const peers = this.#addresses.map((address, at) => `${ids[at]}=${address}`).join(",");
+    const [listen, data] = [this.#addresses[id - 1]!, join(this.#folder, `${id}`)];
+    const child = Bun.spawn(this.#program.words({ id, peers, listen, data }), {
+      stdout: "ignore",
+      stderr: Bun.file(`${data}.log`),
+      onExit: (_, code) => {
+        if (code !== null) fail(`node ${id} has ended: ${readFileSync(`${data}.log`, "utf8")}`);
+      },
+    });
+    this.#processes.set(id, child);
+  }
+
+  /** Waits until the log has the quota of all members. */
+  async #readQuota(): Promise<void> {
+    const status = [executable, "cluster", "status", "--json", "--nodes"];
+    for (; ; await Bun.sleep(200)) {
+      const { space } = JSON.parse(await output([...status, this.#addresses.join(",")]));
+      if (space?.isEnforced !== true) continue;
+      const { quotaBytesMin } = this.#site;
+      return void this.#rows.push({
+        what: "quota",
+        measured: sized(space.quotaBytes).shown,
+        goal: `at least ${sized(quotaBytesMin).shown}`,
+        verdict: space.quotaBytes >= quotaBytesMin ? "met" : "missed",
+      });
+    }
+  }
+
+  /** The first call writes new keys until the store is full. Later ones overwrite this share of them. */
+  async #writeAll(boat: Boat, share = 1): Promise<void> {
+    const { valueBytes, keysPerRequest, writers } = this.#shape;
+    const value = crypto.getRandomValues(new Uint8Array(valueBytes));
+    const request = (at: number): Promise<unknown> => {
+      if (keysPerRequest === 1) return boat.put(keyOf(at), value, options);
+      const keys = Array.from({ length: keysPerRequest }, (_, k) => keyOf(at * keysPerRequest + k));
+      return boat.txn({ do: keys.map((put) => ({ put, value })) }, options);
+    };
+    let next = 0;
+    const write = async (): Promise<void> => {
+      while (next < share * this.#requests) {
+        const at = next++;
+        await request(at).catch((error: unknown) => {
+          if (!(error instanceof BoatError) || error.code !== "store-full") throw error;
+          this.#requests = Math.min(this.#requests, at);
+        });
+      }
+    };
+    await Promise.all(Array.from({ length: writers }, write));
+  }
+
+  /** Waits until every node has applied what the leader has now. */
+  async #catchUp(boat: Boat): Promise<void> {
+    const applied = async () => (await boat.status()).nodes.map((node) => node.applied ?? 0);
+    const target = Math.max(...(await applied()));
+    while (Math.min(...(await applied())) < target) await Bun.sleep(300);
+    // A node that loads a snapshot already reports its index.
+    for (const address of this.#addresses)
+      await output([
+        ...[executable, "client", "get", "first", "--nodes", address],
+        ...["--stale", "--timeout", "60s"],
+      ]);
+  }
+
+  async #peak(when: string, work: () => Promise<void>): Promise<void> {
+    const pids = (): number[] => [...this.#processes.values()].map(({ pid }) => pid);
+    for (const pid of pids()) writeFileSync(`/proc/${pid}/clear_refs`, "5");
+    const startedAt = performance.now();
+    await work();
+    const peaks = pids().map((pid) => peakOf(pid) - this.#program.bareBytes);
+    const seconds = number((performance.now() - startedAt) / 1000);
+    say(`  ${when} (${seconds} s): ${peaks.map((peak) => sized(peak).shown).join(", ")}`);
+    const goal = sized(this.#site.memoryBytes);
+    this.#rows.push(bounded(`peak of a node ${when}`, sized(Math.max(...peaks)), goal));
+  }
+}

@@ -1,0 +1,195 @@
+/** While a snapshot is written or a follower lags, the log and the old versions of each server stay within their room, and locks go on. */
+import { expect, spyOn, test } from "bun:test";
+import { must } from "../../../src/base/assert.ts";
+import { parseNodeStatus } from "../../../src/client/cluster-status.ts";
+import { classifyResult } from "../../../src/client/failure.ts";
+import { enqueueOperation } from "../../../src/client/locks/lock-queue.ts";
+import { estimatedEntryBytes } from "../../../src/raft/log.ts";
+import type { SnapshotSettings } from "../../../src/replica/snapshots/snapshot-file.ts";
+import { SimCluster } from "../../../src/simulator/cluster.ts";
+import { type SimServer, storeOf } from "../../../src/simulator/server.ts";
+import {
+  type Operation,
+  putOperation,
+  storeLimits,
+} from "../../../src/store/operations/command.ts";
+
+const roomBytes = 1 << 19;
+const keyCount = 60;
+const value = new Uint8Array(17_000);
+
+const replicaOf = ({ replica }: SimServer) => must(replica, "the server runs");
+
+function backlogOf(server: SimServer): number {
+  const replica = replicaOf(server);
+  const { log, commitIndex } = replica.state;
+  const entries = log
+    .entriesFrom(log.firstIndex, Infinity)
+    .filter((one) => one.index <= commitIndex);
+  const { heldBytes } = storeOf(replica).keys;
+  return entries.reduce((sum, entry) => sum + estimatedEntryBytes(entry), heldBytes);
+}
+
+/** Three servers with a store of twice the room. One client writes and takes locks. */
+class Trio {
+  readonly cluster: SimCluster;
+  readonly client;
+  readonly leader: SimServer;
+  readonly follower: SimServer;
+  #next = 0;
+
+  constructor(
+    snapshots: Partial<SnapshotSettings> = {},
+    sessionWindow = storeLimits.sessionWindow,
+  ) {
+    const settings = {
+      snapshots: {
+        ...{
+          everyEntries: 2 ** 40,
+          everyBytes: 2 ** 40,
+          backlogBytesMax: roomBytes,
+          keptBytesMax: roomBytes / 8,
+        },
+        ...snapshots,
+      },
+      storeLimits: { ...storeLimits, historyBytesMax: value.length, sessionWindow },
+    };
+    this.cluster = new SimCluster({ seed: 5, servers: 3, settings });
+    this.cluster.start();
+    this.client = this.cluster.client();
+    this.until(() => this.cluster.leaders().length === 1);
+    this.leader = this.cluster.leaders()[0]!;
+    this.follower = this.cluster.server((this.leader.id % 3) + 1);
+    for (let at = 0; at < keyCount; at++) this.run(this.overwrite());
+  }
+
+  until(done: () => boolean, ms = 60_000): void {
+    expect(this.cluster.runUntil(done, ms)).toBe(true);
+  }
+
+  overwrite(): Operation {
+    return putOperation(`k${this.#next++ % keyCount}`, value);
+  }
+
+  run(operation: Operation, timeoutMs = 5000) {
+    const request = this.client.submit(operation, { timeoutMs });
+    this.until(() => request.result !== null);
+    return request.result!;
+  }
+
+  /** The snapshot of this server gets a slice in every 100 ms. */
+  startSlowSnapshot(server: SimServer): () => boolean {
+    const { snapshots, state, applied } = replicaOf(server);
+    const advance = snapshots.advance.bind(snapshots);
+    let nextAt = 0;
+    spyOn(snapshots, "nextDeadline").mockImplementation((now) => (now + 10) as typeof now);
+    spyOn(snapshots, "advance").mockImplementation((now) => {
+      if (state.now < nextAt) return [];
+      nextAt = state.now + 100;
+      return advance(now);
+    });
+    snapshots.request(applied);
+    return () => snapshots.current !== null;
+  }
+
+  /** Overwrites as fast as possible until `isDone`, and takes a lock every 100 ms. */
+  flood(isDone: () => boolean, writers = 4) {
+    const { client, cluster } = this;
+    const { term } = replicaOf(this.leader).state;
+    const seen = { peakBytes: 0, slowestLockMs: 0, causes: new Set<string>(), writes: 0 };
+    const write = (): void => {
+      seen.writes += 1;
+      if (!isDone()) client.submit(this.overwrite(), { timeoutMs: 60_000, onResult: write });
+    };
+    for (let at = 0; at < writers; at++) write();
+    for (let round = 0; !isDone(); round++) {
+      expect(round).toBeLessThan(600);
+      cluster.clock.advance(100);
+      const startedAt = cluster.clock.now();
+      const key = `lock/a/${round.toString(16).padStart(12, "0")}`;
+      const result = this.run(enqueueOperation({ key, value: new Uint8Array(), ttlMs: 1000 }));
+      expect(result.kind).toBe("committed");
+      seen.slowestLockMs = Math.max(seen.slowestLockMs, cluster.clock.now() - startedAt);
+      const running = [...cluster.servers.values()].filter(({ replica }) => replica !== null);
+      seen.peakBytes = Math.max(seen.peakBytes, ...running.map(backlogOf));
+      const slowdown = parseNodeStatus(replicaOf(this.leader).describe())?.slowdown;
+      if (slowdown !== undefined) seen.causes.add(`${slowdown.cause} ${slowdown.node}`);
+    }
+    expect(replicaOf(this.leader).state).toMatchObject({ term, role: { kind: "leader" } });
+    return seen;
+  }
+}
+
+const smallSlices = { sliceBytes: 10_000 };
+
+test.each(["leader", "follower"] as const)(
+  "writes are slowed for the snapshot of a %s, and locks are not",
+  (role) => {
+    const trio = new Trio(smallSlices);
+    const seen = trio.flood(trio.startSlowSnapshot(trio[role]));
+    expect(seen.peakBytes).toBeLessThan(1.15 * roomBytes);
+    expect([...seen.causes]).toEqual([`snapshot ${trio[role].id}`]);
+    expect(seen.slowestLockMs).toBeLessThan(200);
+    trio.cluster.clock.advance(1000);
+    expect(replicaOf(trio.leader).describe()).not.toContain("slows-writes");
+  },
+);
+
+test("a client whose window is full of slowed writes still takes locks", () => {
+  const trio = new Trio(smallSlices, 4);
+  expect(trio.flood(trio.startSlowSnapshot(trio.leader), 12).slowestLockMs).toBeLessThan(200);
+});
+
+test("a write that times out says why", () => {
+  const trio = new Trio({ sliceBytes: 1000 });
+  trio.startSlowSnapshot(trio.leader);
+  let result = trio.run(trio.overwrite());
+  for (let at = 0; at < keyCount && result.kind === "committed"; at++)
+    result = trio.run(trio.overwrite(), 1000);
+  if (result.kind !== "rejected") throw new Error("the write was not rejected");
+  expect(classifyResult(result)).toMatchObject({
+    library: "busy",
+    reason: expect.stringContaining(`until node ${trio.leader.id} has written its snapshot`),
+  });
+});
+
+test("a follower whose snapshot hangs takes no more entries, and slows the others only for seconds", () => {
+  const trio = new Trio(smallSlices);
+  const { snapshots, applied, counters } = replicaOf(trio.follower);
+  const onSynced = spyOn(snapshots, "onSynced").mockReturnValue();
+  snapshots.request(applied);
+  const { backlog } = replicaOf(trio.leader).snapshots;
+  const isIgnoring = () => counters.get("ignored-while-backlog-full") > 0;
+  const { peakBytes } = trio.flood(() => isIgnoring() && backlog.slowdown === null);
+  expect(peakBytes).toBeLessThan(1.25 * roomBytes);
+  const calls = [...onSynced.mock.calls];
+  onSynced.mockRestore();
+  for (const [id] of calls) snapshots.onSynced(id);
+  trio.until(() => replicaOf(trio.follower).applied === replicaOf(trio.leader).applied);
+});
+
+test("writes are slowed for a follower that receives a snapshot, so one transfer is enough", () => {
+  const trio = new Trio({ chunkBytes: 1000 });
+  const { leader, follower } = trio;
+  follower.kill();
+  trio.cluster.clock.advance(2000);
+  for (let at = 0; at < 10; at++) trio.run(trio.overwrite());
+  expect(replicaOf(leader).counters.get("writes-slowed")).toBe(0);
+  follower.start();
+  const seen = trio.flood(() => replicaOf(follower).snapshots.current !== null);
+  expect(seen.peakBytes).toBeLessThan(1.1 * roomBytes);
+  expect(seen.causes).toContain(`lag ${follower.id}`);
+  expect(replicaOf(leader).counters.get("snapshot-sends")).toBe(1);
+});
+
+test("room that the store leaves free, or frees during the snapshot, slows nothing", () => {
+  const trio = new Trio({ sliceBytes: 1000, stateBytesMax: 1.02 * keyCount * value.length });
+  trio.startSlowSnapshot(trio.leader);
+  trio.cluster.clock.advance(200);
+  trio.run({ kind: "delete-range", prefix: "k", from: "", to: "" });
+  for (let at = 0; at < 3; at++) trio.run(trio.overwrite());
+  const { keys } = storeOf(replicaOf(trio.leader));
+  expect(keys.heldBytes / (keyCount * value.length)).toBeCloseTo(1, 1);
+  expect(replicaOf(trio.leader).snapshots.backlog.slowdown).toBeNull();
+  trio.until(() => keys.heldBytes === 0);
+});
