@@ -39,6 +39,7 @@ const longUnitTests = [
   "tests/unit/gateway/certificates.test.ts",
   "tests/unit/library/named-keys.test.ts",
   "tests/unit/library/queue.test.ts",
+  "tests/unit/library/time-of-day.test.ts",
   "tests/unit/library/recipes.test.ts",
   "tests/unit/library/transact.test.ts",
   "tests/unit/embedded/lock.test.ts",

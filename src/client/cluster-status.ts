@@ -18,6 +18,7 @@ import { firstLevel } from "../machine/feature-level.ts";
 import type { Room } from "../machine/quota.ts";
 import { type Slowdown, slowdownIn } from "../machine/slowdown.ts";
 import { identityOfSexp, type StoreIdentity } from "../store/operations/identity.ts";
+import { type ClockSkew, clockSkewsOf } from "./cluster-clocks.ts";
 import type { NodeAddress } from "./nodes.ts";
 
 export type NodeStatus = {
@@ -47,6 +48,8 @@ export type NodeStatus = {
   readonly secrets: readonly string[];
   /** Only for a leader: the match index of each follower. */
   readonly matches: ReadonlyMap<number, number>;
+  /** Only for a leader: the clocks that it has measured. */
+  readonly clocks: readonly ClockSkew[];
   /** Whether a write to the journal takes longer than an election timeout. */
   readonly isDiskStalled: boolean;
   /** Whether its writes wait for room on the disk. It takes no part in Raft meanwhile. */
@@ -136,6 +139,7 @@ export function parseNodeStatus(text: string): NodeStatus | null {
     clientUrls: clientUrlsOf(value),
     secrets: stringsIn(value, "secrets"),
     matches: matchesOf(value),
+    clocks: clockSkewsOf(value),
     isDiskStalled: getTextField(value, "disk") === "stalled",
     isDiskFull: getTextField(value, "disk") === "full",
     isLoading: getField(value, "loading-snapshot") !== null,

@@ -2,9 +2,11 @@
  * One sentence about the state of a cluster: who leads, why there is no leader, or which node needs attention.
  * `cluster doctor` and the page show it.
  */
+
 import { formatSlowdown } from "../machine/slowdown.ts";
 import type { Durations, LinkReport } from "../protocol/activity.ts";
 import { type FeedMessage, statusOf } from "./cluster-activity.ts";
+import { explainSkews } from "./cluster-clocks.ts";
 import { type ClusterSpace, clusterSpace, formatUsage } from "./cluster-space.ts";
 import { combineStatuses, type NodeStatus } from "./cluster-status.ts";
 import { failedChecks, formatFailedCheck } from "./health-checks.ts";
@@ -156,7 +158,12 @@ function findProblem(
   if (failed !== undefined) return formatFailedCheck(failed);
   const space = clusterSpace(statuses);
   if (space?.isNearlyFull === true) return `the store uses ${formatUsage(space)}`;
-  return findLag(leader, members) ?? findSlowDisk(members, earlier) ?? findLoss(members);
+  return (
+    explainSkews(leader.clocks) ??
+    findLag(leader, members) ??
+    findSlowDisk(members, earlier) ??
+    findLoss(members)
+  );
 }
 
 /** What happens at the quota, and what the operator can do. */

@@ -37,7 +37,7 @@ import type { LevelMessage, LinkProbe, RepairRequest } from "../protocol/peer-me
 import type { TransferMessage } from "../protocol/reliable-transfer.ts";
 import { bestTransferTarget } from "../raft/leadership-transfer.ts";
 import { estimatedEntryBytes, type PackingOptions } from "../raft/log.ts";
-import { isVoter, memberIds } from "../raft/membership.ts";
+import { memberIds } from "../raft/membership.ts";
 import type { Message } from "../raft/message.ts";
 import { drainEffects, nextDeadline, step } from "../raft/raft.ts";
 import { clusterTimeAfter } from "../raft/roles.ts";
@@ -324,10 +324,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       startedAt: now,
       now: () => this.#now,
       members: () => memberIds(state.membership.current),
-      voters: () => {
-        const { current } = state.membership;
-        return memberIds(current).filter((id) => isVoter(current, id));
-      },
+      voters: () => state.membership.current.voters,
       leadership: () => {
         const { role, term } = state;
         if (role.kind !== "leader") return null;

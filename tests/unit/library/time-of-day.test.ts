@@ -1,5 +1,7 @@
 /** The time of day of a cluster, as programs see it: after downtime, with wrong clocks, and in tests that skip weeks. */
+
 import { describe, expect, test } from "bun:test";
+import { diagnoseCluster } from "../../../src/client/diagnosis.ts";
 import type { Scheduled } from "../../../src/index.ts";
 import type { SimServer } from "../../../src/simulator/server.ts";
 import { errorOf, useBench } from "./recipe-support.ts";
@@ -170,4 +172,26 @@ test("a test skips weeks, and locks and watches go on", async () => {
   await boat.put("k", "2");
   expect((await watch[Symbol.asyncIterator]().next()).value.text()).toBe("2");
   expect(lock.signal.aborted).toBe(false);
+});
+
+test("doctor names the clocks that are wrong", async () => {
+  await start(3, { 1: yearMs, 2: 300 });
+  const diagnose = async () => {
+    await bench.cluster.advance(3000);
+    const request = { id: 1, after: 0, entriesAfter: 0 };
+    return diagnoseCluster(
+      servers
+        .slice(1)
+        .map(({ id, replica }) => ({ node: id, activity: replica!.activity(request) })),
+    );
+  };
+  const ahead = await diagnose();
+  expect(ahead.state).toBe("degraded");
+  expect(ahead.text).toEndWith(
+    "but the clock of node 1 is 365 days ahead; synchronize the clocks with NTP.",
+  );
+  servers[1]!.skewMs = -3500;
+  expect((await diagnose()).text).toContain("but the clock of node 1 is 3.5 s behind;");
+  servers[1]!.skewMs = 0;
+  expect((await diagnose()).state).toBe("well");
 });

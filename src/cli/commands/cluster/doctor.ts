@@ -8,8 +8,10 @@ import { must } from "../../../base/assert.ts";
 import { type ExitCode, exitCodes, type OperatorError } from "../../../base/error.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import { type FeedMessage, statusOf } from "../../../client/cluster-activity.ts";
+import { explainSkews } from "../../../client/cluster-clocks.ts";
 import { clusterLevel } from "../../../client/cluster-level.ts";
 import { clusterSpace } from "../../../client/cluster-space.ts";
+import { mostUpToDate } from "../../../client/cluster-status.ts";
 import { type Diagnosis, diagnoseCluster } from "../../../client/diagnosis.ts";
 import { failedChecks, formatFailedCheck } from "../../../client/health-checks.ts";
 import { restoreMarkOf } from "../../../client/restore-mark.ts";
@@ -61,6 +63,8 @@ export const doctorCommand = command({
     const notReady = failedChecks(messages);
     const space = clusterSpace(statuses);
     const mark = restoreMarkOf(statuses);
+    const clocks = mostUpToDate(statuses)?.clocks ?? [];
+    const skews = explainSkews(clocks);
     const isNew = (line: string): boolean => !diagnosis.text.includes(line.slice(1));
     await context.output.print({
       text: () =>
@@ -73,6 +77,7 @@ export const doctorCommand = command({
           ...stopped.map(formatStoppedNode),
           ...restoreLines(mark).slice(diagnosis.state === "degraded" ? 1 : 0),
           ...spaceLines(space).filter(isNew),
+          ...(skews === null || !isNew(skews) ? [] : [`  ${skews}`]),
           ...levelLines(level),
         ].join("\n"),
       json: () => ({
@@ -83,6 +88,7 @@ export const doctorCommand = command({
         restore: restoreJson(mark),
         ...levelJson(level),
         releases,
+        clocks,
       }),
     });
     return exitCodeOf(diagnosis, messages);
