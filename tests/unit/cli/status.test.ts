@@ -63,6 +63,7 @@ describe("a node's description", () => {
       members: { voters: [1, 2, 3], outgoing: [], learners: [4], isChanging: false },
       addresses: [],
       secrets: [],
+      clocks: [],
       matches: new Map(),
       isDiskStalled: false,
       isLoading: false,
