@@ -27,16 +27,24 @@ export type {
 export type { Range } from "./library/range.ts";
 export type { HistoryOptions, ListOptions, Version } from "./library/reads.ts";
 export type { Mirror, MirrorOptions, MirrorUpdate } from "./library/recipes/mirror.ts";
-export type { JobOptions } from "./library/recipes/queue/jobs.ts";
+export { type JobError, PermanentError } from "./library/recipes/queue/job-errors.ts";
+export type { JobList, JobListOptions } from "./library/recipes/queue/job-list.ts";
+export type { Job, JobInfo, JobState, JobTimes } from "./library/recipes/queue/job-types.ts";
+export type { JobOptions, JobRules, JobTime } from "./library/recipes/queue/jobs.ts";
 export type { Queue } from "./library/recipes/queue/queue.ts";
 export type {
   FailedJob,
   FailedOptions,
   FailedSelection,
   QueueCounts,
+  QueueSummary,
 } from "./library/recipes/queue/queue-admin.ts";
-export type { Job, JobHandler } from "./library/recipes/queue/run-job.ts";
-export type { Worker, WorkOptions } from "./library/recipes/queue/worker.ts";
+export type { ScheduleTiming } from "./library/recipes/queue/schedule-times.ts";
+export type { RepeatOptions, Schedule } from "./library/recipes/queue/schedules.ts";
+export type { QueueOf, TxJobOptions } from "./library/recipes/queue/tx-jobs.ts";
+export type { JobContext, JobHandler } from "./library/recipes/queue/worker/run-job.ts";
+export type { JobLimit, WorkOptions } from "./library/recipes/queue/worker/work-options.ts";
+export type { Worker } from "./library/recipes/queue/worker/worker.ts";
 export type { RateLimitOptions } from "./library/recipes/rate-limit.ts";
 export type {
   SchemaIssue,

@@ -38,7 +38,7 @@ const adapted: Readonly<Record<string, string>> = {
 };
 
 /** The packages whose code is part of the modules. */
-const bundled = ["@noble/ciphers", "@noble/hashes", "aws4fetch", "msgpackr"];
+const bundled = ["@noble/ciphers", "@noble/hashes", "aws4fetch", "croner", "msgpackr"];
 
 /** Selects the modules for Node.js, Deno and Bun in the `imports` of package.json. */
 const conditions = ["rusty-boat-package"];

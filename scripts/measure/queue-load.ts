@@ -1,6 +1,7 @@
 /**
  * The program of `measure queue`, for Node.js and Bun. For each line of its input, it fills a queue, lets workers empty it, and prints
- * the jobs per second from the start of the first job to the completion of the last one. Each worker has its own connection.
+ * the jobs per second from the start of the first job to the completion of the last one. Each worker has its own connection. A load
+ * without workers only adds jobs, each after the last one is acknowledged.
  */
 import { createRequire } from "node:module";
 import { createInterface } from "node:readline";
@@ -47,7 +48,7 @@ const systems: Record<string, System> = {
 
   async bullmq({ jobs, workers, concurrency }, onJob) {
     const queue = new library.Queue("jobs", { connection });
-    // As in rusty-boat, a completed job is deleted.
+    // Its fastest setting. rusty-boat keeps the latest completed jobs.
     const job = { name: "job", data, opts: { removeOnComplete: true } };
     for (let added = 0; added < jobs; added += partJobs)
       await queue.addBulk(times(Math.min(partJobs, jobs - added), () => job));
@@ -68,8 +69,47 @@ const systems: Record<string, System> = {
   },
 };
 
+type Producer = { add(): Promise<unknown>; count(): Promise<number>; end(): Promise<unknown> };
+
+const producers: Record<string, () => Promise<Producer>> = {
+  async "rusty-boat"() {
+    const boat: Boat = await library.connect(connection);
+    const queue = boat.queue("added");
+    return {
+      add: () => queue.add(data),
+      count: async () => (await queue.counts()).waiting,
+      end: () => boat.delete({ prefix: "queue/added/:" }).finally(() => boat.close()),
+    };
+  },
+
+  async bullmq() {
+    const queue = new library.Queue("added", { connection });
+    return {
+      add: () => queue.add("job", data),
+      count: () => queue.getWaitingCount(),
+      end: () => queue.obliterate().finally(() => queue.close()),
+    };
+  },
+};
+
+async function addOneByOne(jobs: number): Promise<number> {
+  const producer = await producers[system]!();
+  await producer.add();
+  const startedAt = performance.now();
+  for (let added = 0; added < jobs; added++) await producer.add();
+  const rate = (1000 * jobs) / (performance.now() - startedAt);
+  const count = await producer.count();
+  await producer.end();
+  if (count !== jobs + 1) throw new Error(`${count} of ${jobs + 1} jobs are in the queue`);
+  return rate;
+}
+
 for await (const line of createInterface({ input: process.stdin })) {
   const load = JSON.parse(line);
+  if (load.workers === 0) {
+    process.stdout.write(`${await addOneByOne(Math.ceil(load.jobs / 5))}\n`);
+    continue;
+  }
   let [runs, startedAt] = [0, 0];
   const { endedAt, left } = await systems[system]!(load, () => {
     if (runs === 0) startedAt = performance.now();

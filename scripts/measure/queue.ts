@@ -23,8 +23,8 @@ const packages = ["bullmq@6.9.0", "ioredis@6.2.0"];
 const { flags } = parseCommandLine({
   name: "measure queue",
   description: `Workers with an empty handler empty a queue: on three nodes, and with ${packages[0]} on one Valkey server with
-appendfsync always. The two take turns. Needs npm, and valkey-server on the PATH (Debian, conda-forge). Exit code 1:
-BullMQ is faster.`,
+appendfsync always. The two take turns. One producer also adds a fifth of the jobs, one after the other. Needs npm, and
+valkey-server on the PATH (Debian, conda-forge). Exit code 1: BullMQ's workers are faster.`,
   flags: {
     workers: integer("jobs at the same time", { default: 8 }),
     jobs: integer("jobs in each measurement", { default: 10_000 }),
@@ -48,6 +48,7 @@ await buildLibrary();
 const shapes = [
   { name: `${flags.workers} workers`, workers: flags.workers, concurrency: 1 },
   { name: `1 worker, concurrency ${flags.workers}`, workers: 1, concurrency: flags.workers },
+  { name: "adding one by one", workers: 0, concurrency: 0 },
 ].map((shape) => ({ ...shape, rates: [[], []] as [number[], number[]] }));
 
 // Node.js 20 reads no TypeScript.
@@ -112,8 +113,9 @@ await withCluster({ nodes: 3, basePort: flags["base-port"] }, async (cluster) =>
   }
 });
 
-const rows = shapes.map(({ name, rates }) => ({
+const rows = shapes.map(({ name, workers, rates }) => ({
   name,
+  workers,
   own: median(rates[0]),
   other: median(rates[1]),
 }));
@@ -124,4 +126,4 @@ const table = markdownTable(
 process.stdout.write(
   `${table}\n\n${machine()}, workers on ${flags.node ? "Node.js" : "Bun"}, ${loadAverage()}\n`,
 );
-process.exit(rows.every(({ own, other }) => own >= other) ? 0 : 1);
+process.exit(rows.every(({ workers, own, other }) => workers === 0 || own >= other) ? 0 : 1);

@@ -236,8 +236,9 @@ export class Boat {
   }
 
   /** Returns the queue with this name, which must not contain `/:`. Sends nothing: a queue exists from its first job on. */
-  queue<Data = unknown>(name: string): Queue<Data> {
-    return new Queue(this.#host, this.#named(name));
+  queue<Data = unknown, Result = unknown>(name: string): Queue<Data, Result>;
+  queue(name: string, ...surplus: unknown[]): Queue {
+    return new Queue(this.#host, this.#named(name), surplus);
   }
 
   /** Returns the names of the queues that have had a job. */

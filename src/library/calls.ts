@@ -11,6 +11,7 @@ import {
 } from "../connection/client.ts";
 import { ClusterStart } from "../connection/cluster-start.ts";
 import { type Committed, Connection, type Failed, toFailed } from "../connection/connection.ts";
+import type { Feature } from "../connection/features.ts";
 import type { Reply } from "../store/operations/command.ts";
 import { isReadOperation, type Operation } from "../store/operations/command.ts";
 import { untilAborted } from "./abort.ts";
@@ -52,10 +53,13 @@ export const callOptions: readonly (keyof CallOptions)[] = ["signal", "timeoutMs
 export const readOptions: readonly (keyof ReadOptions)[] = ["at", "linearizable", ...callOptions];
 
 /** @internal What the calls for keys need. A namespace and the command line have their own. */
-export type Requests = Pick<Calls, "read" | "send">;
+export type Requests = Pick<Calls, "read" | "send"> & {
+  readonly supports?: Calls["supports"] | undefined;
+};
 
 /** @internal All these requests go to one store. */
 export const pinnedRequests = (requests: Requests, pin: StorePin): Requests => ({
+  supports: requests.supports,
   read: (operation, options) => requests.read(operation, options, pin),
   send: (operation, options, how) => requests.send(operation, options, { ...how, pin }),
 });
@@ -85,6 +89,8 @@ export class Calls {
     this.timeoutMs = timeoutMs;
     this.hint = hint;
   }
+
+  readonly supports = (feature: Feature): boolean => this.connection.supports(feature);
 
   /** Aborted when the client is closed. */
   get closed(): AbortSignal {

@@ -25,6 +25,7 @@ export function requestsBelow(requests: Requests, prefix: string): Requests {
     reply: removePrefix(prefix, committed.reply),
   });
   return {
+    supports: requests.supports,
     read: (operation, options, pin) =>
       requests.read(addPrefix(prefix, operation), options, pin).then(strip),
     send: (operation, options, how) =>

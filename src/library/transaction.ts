@@ -2,6 +2,8 @@
 
 import { emptyBytes } from "../base/bytes.ts";
 import { idLimits } from "../base/ids.ts";
+import type { Committed } from "../connection/connection.ts";
+import { ifSupported } from "../connection/features.ts";
 import {
   type Compare,
   getOperation,
@@ -175,12 +177,33 @@ export async function transact(
   };
   const problem = validateOperation(operation);
   if (problem !== null) throw argumentError(invalidOperationReasons[problem], call, problem);
-  const { reply } = await calls.send(operation, options);
+  const { reply } = await sendAtBestLevel(calls, operation, options);
   if (reply.kind !== "transacted") throw replyError(reply, operation);
   const succeeded = reply.branch === "then";
   const executed = succeeded ? operation.success : operation.failure;
   const results = reply.replies.map((result, at) => toResult(executed[at]!, result));
   return { succeeded, revision: reply.revision, results };
+}
+
+/** A step that schedules a key in real time, and also names a `clock`, counts the time of that key if the cluster has no other. */
+const hasFallback = (step: TxnOperation): step is Extract<TxnOperation, { kind: "schedule" }> =>
+  step.kind === "schedule" && step.time === "real" && step.clock !== "" && step.runAt === undefined;
+
+async function sendAtBestLevel(
+  calls: Requests,
+  operation: Extract<Operation, { kind: "txn" }>,
+  options: CallOptions,
+): Promise<Committed> {
+  if (!operation.success.some(hasFallback)) return await calls.send(operation, options);
+  const committed =
+    calls.supports?.("time-of-day") === false
+      ? null
+      : await ifSupported(calls.send(operation, options));
+  if (committed !== null) return committed;
+  const success = operation.success.map((step) =>
+    hasFallback(step) ? { ...step, time: undefined } : step,
+  );
+  return await calls.send({ ...operation, success }, options);
 }
 
 function encodeEach<Part, Encoded extends object>(

@@ -118,12 +118,13 @@ test("an import and a restore of a prefix change no lock, queue or rate limit of
 
 test("a queue arrives whole in another store, and a repetition does not bring back completed jobs", async () => {
   const old = await start();
-  for (const job of [1, 2, 3, 4, 5]) await old.boat.queue("q").add(job);
+  for (const job of [1, 2, 3, 4, 5]) await old.boat.queue("q").add(job, { keepIdMs: 0 });
   await old.boat.rateLimit("r", rate);
   await old.boat.put("lock/door/a4cf12345678", "a key that only looks like an entry");
   const saved = await old.save();
   const { boat, load, work } = await start();
-  await load(saved.slice(0, 4), { isOwn: false, ends: false });
+  // An entry of a lock, five ids, and two jobs.
+  await load(saved.slice(0, 8), { isOwn: false, ends: false });
   expect(await work()).toEqual([1, 2]);
   expect(await load(saved, { isOwn: false })).toEqual([]);
   expect((await boat.rateLimit("r", rate)).allowed).toBe(false);

@@ -5,7 +5,8 @@ import { Boat, BoatError, type Held, type Mirror, type Tx } from "../../../src/i
 import { pick } from "../../../src/simulator/distributions.ts";
 import { type Operation, putOperation } from "../../../src/store/operations/command.ts";
 import { type Holder, Holders } from "./holders.ts";
-import { check, type JobData, rate } from "./model.ts";
+import { type JobData, jobLimit } from "./jobs-model.ts";
+import { check, rate } from "./model.ts";
 import { Process } from "./process.ts";
 import type { Run } from "./run.ts";
 
@@ -14,6 +15,7 @@ export class Claims {
   /** Whether the write with this id was applied. */
   readonly commits = new Map<string, boolean>();
   readonly jobs = new Set<string>();
+  readonly cancelled = new Set<string>();
   readonly mirrors: { revision: number; text: string }[] = [];
   /** The entries of locks that a writer has changed on purpose. */
   readonly displaced = new Set<string>();
@@ -91,6 +93,7 @@ export class Application {
     this.#client = await Client.open(process.target);
     process.guard(this.#startPatiently(() => this.#openMirror()));
     process.guard(this.#startPatiently(() => this.#work()));
+    process.guard(this.#startPatiently(() => this.#workTimed()));
     process.guard(this.#repeat(() => this.#hold(), this.#run.ttlMs / 2));
     for (let caller = 0; caller < Math.min(3, plan.requestsInFlight); caller++)
       process.guard(this.#repeat(() => this.#callAtRandom(), 2 * plan.thinkTimeMsMean));
@@ -119,6 +122,9 @@ export class Application {
       () => this.#addJob(),
       () => this.#addJob(),
       () => Promise.all([1, 2, 3, 4].map(() => this.#addJob())),
+      () => this.#addAndChangeJob(),
+      () => this.#addAndChangeJob(),
+      () => this.#changeQueue(),
       () => this.#callLimited(),
       () => this.#callLimited(),
       () => this.#boat.queue("jobs").retry({ all: true }),
@@ -206,12 +212,19 @@ export class Application {
     const { ttlMs } = this.#run;
     const queue = this.#boat.queue<JobData>("jobs");
     return queue.work(
-      async ({ data, attempt }, { tx, signal }) => {
+      async ({ data, attempt }, { tx, signal, progress }) => {
         using _ = this.#beginJob(data.name, signal);
         tx.put(`completed/${data.name.at(-1)}`, data.name);
+        if (data.isCancellable) void progress(attempt);
         if (data.transfers) await this.#transfer(tx);
         if (data.addsJob)
-          tx.add(queue, { ...data, name: `${data.name}+`, addsJob: false, delayMs: 0 });
+          tx.add(queue, {
+            ...data,
+            name: `${data.name}+`,
+            addsJob: false,
+            delayMs: 0,
+            isCancellable: false,
+          });
         const workMsMax = this.#run.isFinishing ? 0 : pick(random, [0, 0, 0, 0, ttlMs, 4 * ttlMs]);
         if (workMsMax > 0) await process.sleep(random.below(workMsMax));
         if (attempt <= data.throws && !this.#run.isFinishing) throw new Error("the job fails");
@@ -224,6 +237,67 @@ export class Application {
         },
       },
     );
+  }
+
+  /** The jobs of a schedule, and others that keep the limit busy. */
+  #workTimed(): Promise<unknown> {
+    const { site, bugs, ttlMs } = this.#run;
+    const onError = (error: unknown): void => void (error instanceof BoatError || bugs.push(error));
+    const handler = ({ id }: { id: string }): void => site.world.model.jobs.onLimitedStart(id);
+    return this.#boat
+      .queue("timed")
+      .work(handler, { limit: jobLimit, concurrency: 2, ttlMs, onError });
+  }
+
+  async #changeQueue(): Promise<unknown> {
+    const { random } = this.process;
+    const [jobs, timed] = [this.#boat.queue("jobs"), this.#boat.queue("timed")];
+    // Without its id, nothing but the schedule prevents a second job of a moment.
+    const timing = {
+      ...pick(random, [{ everyMs: 400 }, { everyMs: 400 }, { cron: "* * * * * *" }]),
+      keepIdMs: 0,
+    };
+    return await pick<() => Promise<unknown>>(random, [
+      () =>
+        jobs
+          .pause()
+          .then(() => this.process.sleep(random.below(200)))
+          .finally(() => jobs.resume()),
+      () => jobs.resume(),
+      () => timed.repeat("beat", random.below(2), timing),
+      () => timed.repeat("beat", 0, timing),
+      () => Promise.all([1, 2, 3].map((data) => timed.add(data))),
+    ])();
+  }
+
+  /** The change meets the job in any state. */
+  async #addAndChangeJob(): Promise<void> {
+    const { process } = this;
+    const { random } = process;
+    const queue = this.#boat.queue<JobData>("jobs");
+    const [name, delayMs, movedMs] = [
+      this.#run.newId(),
+      pick(random, [0, 0, 300]),
+      pick(random, [0, 500]),
+    ];
+    const data = {
+      name,
+      delayMs,
+      movedMs,
+      throws: random.below(2),
+      addsJob: false,
+      transfers: false,
+      isCancellable: true,
+    };
+    const { id } = await queue.add(data, { delayMs, priority: random.below(3) - 1 });
+    this.#claims.jobs.add(name);
+    await process.sleep(random.below(pick(random, [5, 100])));
+    const isCancelled = await pick<() => Promise<boolean>>(random, [
+      () => queue.cancel(id),
+      () => this.#boat.transact((tx) => tx.cancel(queue, id)),
+      () => queue.reschedule(id, { delayMs: movedMs }).then(() => false),
+    ])();
+    if (isCancelled) this.#claims.cancelled.add(name);
   }
 
   #beginJob(name: string, signal: AbortSignal): Disposable {
@@ -240,6 +314,7 @@ export class Application {
         model !== site.world.model ||
         model.epoch !== epoch ||
         epoch % 2 === 1 ||
+        model.jobs.cancelled.has(name) ||
         !model.isNative(name),
     };
     let hasEnded = false;

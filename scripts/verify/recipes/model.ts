@@ -5,19 +5,14 @@
 import { parseRestoreMark } from "../../../src/client/restore-mark.ts";
 import type { Entry } from "../../../src/raft/types.ts";
 import type { MachineModel } from "../../../src/simulator/checkers/committed-log.ts";
-import { Violation } from "../../../src/simulator/checkers/invariants.ts";
 import type { SimulationPlan } from "../../../src/simulator/plan.ts";
 import { limitsOf } from "../../../src/simulator/server.ts";
 import { StoreMachine } from "../../../src/store/machine.ts";
 import { createStore } from "../../../src/store/store.ts";
+import { realTime } from "../../../src/store/time/clock.ts";
+import { check, isJobKey, JobsModel, queuePrefix } from "./jobs-model.ts";
 
-export type JobData = {
-  name: string;
-  delayMs: number;
-  throws: number;
-  addsJob: boolean;
-  transfers: boolean;
-};
+export { check };
 
 /** `text` null: the key was deleted. */
 type Version = {
@@ -28,28 +23,18 @@ type Version = {
   readonly ttlMs: number;
 };
 
-export const queuePrefix = "queue/app/jobs/:";
-const jobPattern = /^queue\/.*:(waiting|running|failed)\//;
 export const lockPattern = /^(lock|elect|semaphore)\//;
 
 export const rate = { limit: 3, windowMs: 700 };
-
-export const check = (isTrue: boolean, problem: string): void => {
-  if (!isTrue) throw new Violation("I29", problem);
-};
 
 export class RecipesModel implements MachineModel {
   /** The accounts as text, from each revision on. */
   readonly banks = [{ revision: 0, text: "" }];
   /** The ids of the calls of `transact` that have committed. */
   readonly commits = new Set<string>();
-  /** The time at which each job may start. */
-  readonly jobs = new Map<string, number>();
-  readonly completed = new Set<string>();
+  readonly jobs = new JobsModel();
   readonly admissions: number[] = [];
-  readonly counts = { audits: 0, expiries: 0, retries: 0, failed: 0 };
-  /** All jobs, also those that a restore has removed. */
-  readonly added = new Set<string>();
+  readonly counts = { audits: 0 };
   /** Grows when a restore of all keys begins, and when it ends. */
   epoch = 0;
   readonly #machine: StoreMachine;
@@ -57,7 +42,7 @@ export class RecipesModel implements MachineModel {
   readonly #saved: RecipesModel | null;
   readonly #versions: Version[] = [];
   readonly #current = new Map<string, Version>();
-  /** The names of the jobs and the entries of the locks that began in this store. */
+  /** The entries of the locks that began in this store. */
   readonly #native = new Set<string>();
   /** The last token that was written under each lock. */
   readonly #tokens = new Map<string, number>();
@@ -95,6 +80,8 @@ export class RecipesModel implements MachineModel {
       if (text !== null) this.#onWrite(key, text, entry.time);
       else if (key.startsWith(`${queuePrefix}id/`)) this.#checkUnused(key);
     }
+    const { clock } = this.#machine.store;
+    this.jobs.onEntry(this.#current, { cluster: entry.time, real: realTime(clock, entry.time) });
   }
 
   get identity() {
@@ -106,7 +93,7 @@ export class RecipesModel implements MachineModel {
     for (const { key, text } of changes) {
       if (text === null) continue;
       if (key === "app/commit" && !this.#saved!.commits.has(text)) this.commits.add(text);
-      if (jobPattern.test(key)) this.added.add(JSON.parse(text).data.name);
+      if (isJobKey(key)) this.jobs.added.add(JSON.parse(text).data.name);
     }
   }
 
@@ -114,16 +101,14 @@ export class RecipesModel implements MachineModel {
   #onRestored(mark: string): void {
     const { revision } = parseRestoreMark(mark)!;
     const lasting = (keys: string[]) =>
-      new Set(keys.filter((key) => !lockPattern.test(key) && !key.startsWith("rate-limit/")));
+      new Set(keys.filter((key) => !lockPattern.test(key) && !/^rate-limit\/|:limit\//.test(key)));
     const [wrong] = lasting(this.keysAt(Number.POSITIVE_INFINITY)).symmetricDifference(
       lasting(this.#saved!.keysAt(revision)),
     );
     check(wrong === undefined, `the restore of revision ${revision} differs in ${wrong}`);
-    for (const name of this.jobs.keys()) this.#native.delete(name);
-    for (const table of [this.jobs, this.completed, this.#tokens]) table.clear();
+    this.#tokens.clear();
     this.#windowStart = this.admissions.length;
-    for (const key of this.keys(queuePrefix))
-      if (jobPattern.test(key)) this.jobs.set(JSON.parse(this.textOf(key)).data.name, 0);
+    this.jobs.onRestored(this.#current);
   }
 
   /** Compares all keys, because the store can have compacted the changes already. */
@@ -183,7 +168,7 @@ export class RecipesModel implements MachineModel {
   }
 
   isNative(jobOrEntry: string): boolean {
-    return this.#native.has(jobOrEntry);
+    return this.#native.has(jobOrEntry) || this.jobs.native.has(jobOrEntry);
   }
 
   bankAt(revision: number): string {
@@ -198,8 +183,8 @@ export class RecipesModel implements MachineModel {
   #checkUnused(idKey: string): void {
     const id = idKey.slice(`${queuePrefix}id/`.length);
     for (const { key, text } of this.#current.values()) {
-      const isDone = key.startsWith(`${queuePrefix}done/`) && text === id;
-      const isJob = jobPattern.test(key) && JSON.parse(text!).id === id;
+      const isDone = /:(done|recent)\//.test(key) && text === id;
+      const isJob = isJobKey(key) && JSON.parse(text!).id === id;
       check(!isDone && !isJob, `the id ${id} is deleted, but ${key} has it`);
     }
   }
@@ -215,8 +200,7 @@ export class RecipesModel implements MachineModel {
         `an audit has seen ${value}, but commits at ${this.banks.at(-1)!.text}`,
       );
     } else if (key.startsWith("app/completed/")) {
-      check(!this.completed.has(value), `job ${value} is completed twice`);
-      this.completed.add(value);
+      this.jobs.onCompleted(value);
     } else if (key === "rate-limit/app/calls") {
       this.admissions.push(time);
       const inWindow = this.admissions
@@ -228,22 +212,5 @@ export class RecipesModel implements MachineModel {
       check(Number(value) >= last, `${key} gets the token ${value} after ${last}`);
       this.#tokens.set(key, Number(value));
     } else if (lockPattern.test(key)) this.#native.add(key);
-    else if (jobPattern.test(key)) {
-      const { data, failures, expiries } = JSON.parse(value);
-      check(!this.completed.has(data.name), `job ${data.name} returns after its completion`);
-      if (!this.jobs.has(data.name)) {
-        this.jobs.set(data.name, time + data.delayMs);
-        this.#native.add(data.name);
-        this.added.add(data.name);
-      }
-      if (key.includes(":failed/")) this.counts.failed += 1;
-      if (!key.includes(":running/")) return;
-      check(
-        time >= this.jobs.get(data.name)!,
-        `job ${data.name} starts before its delay has passed`,
-      );
-      if (failures > 0) this.counts.retries += 1;
-      if (expiries > 0) this.counts.expiries += 1;
-    }
   }
 }

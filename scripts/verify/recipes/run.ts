@@ -6,6 +6,15 @@ import type { Site } from "./site.ts";
 export const countNames = [
   ...["commits", "unknownCommits", "audits", "admissions", "mirrorUpdates"],
   ...["jobs", "retries", "expiries", "failed", "reusedIds", "jobsTakenOver"],
+  ...[
+    "cancelled",
+    "cancelledRunning",
+    "rescheduled",
+    "heldByPause",
+    "passedByPriority",
+    "ticks",
+    "limitedStarts",
+  ],
   ...["holds", "locksTakenOver", "toldAfterPause", "displaced"],
   ...["backupsRead", "importsBesideLiveKeys", "prefixesRestored"],
   ...["installations", "refusedBackups", "interruptedRestores", "restores"],

@@ -15,10 +15,11 @@ import { runPhases } from "../../../src/simulator/run.ts";
 import type { SimulatedClients } from "../../../src/simulator/workload/clients.ts";
 import { World } from "../../../src/simulator/world.ts";
 import { Application, Claims, textOf } from "./application.ts";
-import { check, queuePrefix, RecipesModel } from "./model.ts";
+import { queuePrefix, timedPrefix } from "./jobs-model.ts";
+import { check, RecipesModel } from "./model.ts";
 import { Operator } from "./operator.ts";
 import { withStalls } from "./process.ts";
-import { Run } from "./run.ts";
+import { type CountName, Run } from "./run.ts";
 import { type Installation, Site } from "./site.ts";
 
 function recipeClients(run: Run, claims: Claims, operator: Operator): SimulatedClients {
@@ -34,7 +35,16 @@ function recipeClients(run: Run, claims: Claims, operator: Operator): SimulatedC
     const failed = model.keys(`${queuePrefix}failed/`).length;
     if (!hasLowQuota && failed > 0 && applications[0]!.pending === 0)
       applications[0]!.call((boat) => boat.queue("jobs").retry({ all: true }));
-    const open = [...model.jobs.keys()].filter((name) => !model.completed.has(name));
+    const isHeld =
+      model.keys(`${queuePrefix}waiting/!paused`).length +
+        model.keys(`${timedPrefix}repeat/`).length >
+      0;
+    if (isHeld && applications[0]!.pending === 0)
+      applications[0]!.call((boat) =>
+        Promise.all([boat.queue("jobs").resume(), boat.queue("timed").removeSchedule("beat")]),
+      );
+    if (isHeld) return "a queue is paused or has a schedule";
+    const { open } = model.jobs;
     if (open.length > (hasLowQuota ? failed : 0))
       return `the jobs ${open.join(", ")} are not completed`;
     const prefixes = ["rate-limit/", `${queuePrefix}running/`, "lock/", "elect/", "semaphore/"];
@@ -103,8 +113,13 @@ function checkClaims(claims: Claims, models: readonly RecipesModel[]): void {
   }
   for (const name of claims.jobs)
     check(
-      models.some(({ added }) => added.has(name)),
+      models.some(({ jobs }) => jobs.added.has(name)),
       `job ${name} was added, but is not in the log`,
+    );
+  for (const name of claims.cancelled)
+    check(
+      models.some(({ jobs, epoch }) => jobs.everCancelled.has(name) || epoch > 0),
+      `job ${name} is reported as cancelled, but is not in the log`,
     );
   for (const { revision, text } of claims.mirrors) {
     const banks = models.map((model) => model.bankAt(revision));
@@ -181,10 +196,10 @@ export function runRecipes(seed: number) {
   const { failure } = withStalls(run.processes, () => runInstallations(run, claims));
   for (const { model } of site.installations) {
     run.count("commits", model.commits.size);
-    run.count("jobs", model.completed.size);
+    run.count("jobs", model.jobs.completed.size);
     run.count("admissions", model.admissions.length);
-    for (const name of ["audits", "expiries", "retries", "failed"] as const)
-      run.count(name, model.counts[name]);
+    for (const [name, count] of Object.entries({ ...model.counts, ...model.jobs.counts }))
+      run.count(name as CountName, count);
   }
   run.count("mirrorUpdates", claims.mirrors.length);
   return { failure, hash: site.world.trace.hash, counts: run.counts };

@@ -25,6 +25,7 @@ export type Commit = (
   conditions: TxnCondition[],
   steps: AnyTxnStep[],
   options: CallOptions,
+  tx: Tx,
 ) => Promise<boolean>;
 
 /** @internal Why a function runs again. */
@@ -66,9 +67,11 @@ export async function transact<T>(
   checkArgument(typeof work === "function", "`work` must be a function", "transact");
   checkOptions(options, callOptions, "transact");
   const host = anyStore.inOneStore({});
-  const commit: Commit = async (conditions, steps, limits) => {
+  const commit: Commit = async (conditions, steps, limits, tx) => {
     try {
-      return (await host.boat.txn({ if: conditions, do: steps }, limits)).succeeded;
+      const { succeeded, results } = await host.boat.txn({ if: conditions, do: steps }, limits);
+      if (succeeded) tx.jobs.onCommitted(results);
+      return succeeded;
     } catch (error) {
       throw error instanceof BoatError && error.applied === "unknown" ? commitError(error) : error;
     }
@@ -181,7 +184,7 @@ class Runs<T> {
       const result = this.#parts.work(tx);
       // Only a function that reads at once keeps the turn of its last run.
       if (!tx.hasRead) this.#endTurn();
-      return result;
+      return tx.jobs.after(result);
     });
     if (signal === undefined && timeoutMs === undefined) return await running;
     const ms = this.#deadline + graceMs - this.#host.clock.now();
@@ -261,9 +264,10 @@ class Runs<T> {
     for (;;) {
       const sentAt = host.clock.now();
       const isCommitted = await commit(
-        [...conditions, ...awaited.map(notReserved)],
+        [...conditions, ...tx.jobs.conditions, ...awaited.map(notReserved)],
         steps,
         options(),
+        tx,
       ).catch((error: unknown) => tx.explainRefusal(error, options));
       if (isCommitted) return null;
       const lostMs = runMs + host.clock.now() - sentAt;

@@ -26,12 +26,14 @@ import {
   type Value,
 } from "../entry.ts";
 import { BoatError, replyError } from "../errors.ts";
-import { markAbsolute } from "../namespace.ts";
 import { encodeRange, type Range } from "../range.ts";
 import type { AnyTxnStep } from "../transaction.ts";
 import { encodeExpiry, type IncrementOptions, type PutOptions } from "../writes.ts";
 import type { Host } from "./host.ts";
-import { type JobOptions, jobOptions, keysOfQueue, newJob } from "./queue/jobs.ts";
+import { findJob } from "./queue/job-lookup.ts";
+import type { StoredJob } from "./queue/job-types.ts";
+import type { QueueKeys } from "./queue/jobs.ts";
+import { type QueueOf, type TxJobOptions, TxJobs } from "./queue/tx-jobs.ts";
 import { isInexact, ReadSet, rangeOfKey } from "./read-set.ts";
 
 type Write =
@@ -59,13 +61,14 @@ export class Tx {
   hasEnded = false;
   /** @internal */
   readonly reads = new ReadSet();
+  /** @internal */
+  readonly jobs: TxJobs;
   readonly #host: Host;
   readonly #context: TxContext;
   /** Resolves when the first read has chosen it; to 0 if that has failed. */
   #revision: Promise<number> | null = null;
   readonly #writes = new Map<string, Write>();
-  /** The steps of recipes, on keys of the whole store. */
-  readonly #absoluteSteps: AnyTxnStep[] = [];
+  #jobSteps = 0;
   /** Of the keys and values of all writes. */
   #bytes = 0;
 
@@ -73,6 +76,14 @@ export class Tx {
   constructor(host: Host, context: TxContext) {
     this.#host = host;
     this.#context = context;
+    const reserve = (steps: readonly AnyTxnStep[], call: string): void => {
+      this.#grow(
+        { steps: steps.length, bytes: steps.reduce((sum, step) => sum + bytesOf(step), 0) },
+        call,
+      );
+      this.#jobSteps += steps.length;
+    };
+    this.jobs = new TxJobs(host, { reserve, find: (keys, id) => this.#findJob(keys, id) });
   }
 
   /** Returns the key and its value, or null. The revision of a key that this transaction has written is 0. */
@@ -156,39 +167,26 @@ export class Tx {
   }
 
   /** Adds a job to a queue at the commit. Returns its id. */
-  add<Data>(
-    queue: { readonly name: string; add(data: Data): unknown },
-    data: NoInfer<Data>,
-    options: JobOptions = {},
-  ): string {
+  add<Data>(queue: QueueOf<Data>, data: NoInfer<Data>, options: TxJobOptions = {}): string {
     this.#checkRuns("add");
-    const isQueue = typeof queue?.add === "function";
-    checkArgument(isQueue, "`queue` must be the result of `boat.queue(name)`", "tx.add");
-    checkFields(options, jobOptions, "tx.add", "the options");
-    const { id, step } = newJob(
-      keysOfQueue(queue.name),
-      { data, random: this.#host.random },
-      options,
-    );
-    this.addSteps([step], "tx.add");
-    return id;
+    return this.jobs.add(queue, data, options);
   }
 
-  /** @internal For recipes: reads a key of the whole store, whose change is then a conflict. It does not show `addSteps`. */
-  async getAbsolute(key: string): Promise<Entry | null> {
-    this.#checkRuns("get");
-    const [first] = await this.#read(rangeOfKey(key), 1, this.#host.root);
-    const entry = first?.key === key ? first : null;
-    this.reads.absoluteKeys.set(key, entry?.revision ?? 0);
-    return entry;
+  /**
+   * Cancels a job at the commit, as `queue.cancel` does. Returns whether it is waiting, delayed or running; if that changes before the commit,
+   * it is a conflict. Needs feature level 3.
+   */
+  async cancel(queue: QueueOf<never>, id: string): Promise<boolean> {
+    this.#checkRuns("cancel");
+    return await this.jobs.cancel(queue, id);
   }
 
-  /** @internal For recipes: steps on keys of the whole store. They follow the other writes, in the order of the calls. */
-  addSteps(steps: readonly AnyTxnStep[], call: string): void {
-    this.#checkRuns(call.replace("tx.", ""));
-    const bytes = steps.reduce((sum, step) => sum + bytesOf(step), 0);
-    this.#grow({ steps: steps.length, bytes }, call);
-    this.#absoluteSteps.push(...steps.map(markAbsolute));
+  async #findJob(keys: QueueKeys, id: string): Promise<StoredJob | null> {
+    const key = keys.id + id;
+    const listed = await this.#read(rangeOfKey(key), 1, this.#host.root);
+    this.reads.absoluteKeys.set(key, listed[0]?.key === key ? listed[0].revision : 0);
+    const options = { ...this.#context.options(), at: listed.revision };
+    return (await this.#atRevision(findJob(this.#host.root, keys, id, options))).job;
   }
 
   /** @internal */
@@ -198,7 +196,7 @@ export class Tx {
 
   /** @internal */
   steps(): AnyTxnStep[] {
-    return [...this.#writes.values(), ...this.#absoluteSteps];
+    return [...this.#writes.values(), ...this.jobs.steps()];
   }
 
   /** @internal Throws the error of a commit. The store names a refused increment only by its position, so this looks for the key. */
@@ -249,8 +247,7 @@ export class Tx {
       const rule = `a transaction can have at most ${limit}; use several transactions`;
       throw argumentError(rule, call, "transaction-too-large");
     };
-    if (this.#writes.size + this.#absoluteSteps.length + steps > stepsMax)
-      refuse(`${stepsMax} writes`);
+    if (this.#writes.size + this.#jobSteps + steps > stepsMax) refuse(`${stepsMax} writes`);
     if (this.#bytes + bytes > requestBytesMax)
       refuse(`${requestBytesMax} bytes of keys and values`);
     this.#bytes += bytes;
@@ -270,8 +267,12 @@ export class Tx {
           () => 0,
         ),
     );
+    return await this.#atRevision(listed);
+  }
+
+  async #atRevision<Result>(read: Promise<Result>): Promise<Result> {
     try {
-      return await listed;
+      return await read;
     } catch (error) {
       if (error instanceof BoatError && error.code === "revision-unavailable")
         this.isOutdated = true;

@@ -8,7 +8,7 @@ import { isLockKey, itemBytes } from "../operations/limits.ts";
 export const reserveShares = {
   /** The completion of a job, with the writes of its handler. */
   "job-result": 1 / 4,
-  /** A job is taken, renewed, retried or completed, or has failed. */
+  /** A job is taken, renewed, retried or completed, or has failed; a queue is paused. */
   job: 2 / 4,
   /** A lease, and small keys that end with it. The sessions, locks and elections of etcd's clients are such. */
   session: 3 / 4,
@@ -23,7 +23,10 @@ const sessionItemBytesMax = 1 << 10;
 const jobGrowthBytesMax = 32 << 10;
 
 /** The keys of library/recipes/queue/jobs.ts that contain a job. */
-const jobKeyPattern = /^queue\/.*?\/:(waiting|waiting-ranked|running|failed)\//s;
+const jobKeyPattern = /^queue\/.*?\/:(waiting|waiting_ranked|running|failed)\//s;
+
+/** The keys that pause a queue. */
+const pausePattern = /^queue\/.*?\/:(waiting\/!paused|signal)$/s;
 
 /** The new state of a key; null: it is deleted. A lease that does not exist yet is created by the write. */
 export type KeyWrite = { readonly value: Uint8Array; readonly lease: LeaseId } | null;
@@ -36,7 +39,7 @@ export function reserveUseOf(
   growthBytes: number,
   store: { has(key: string): boolean; isGranted(lease: LeaseId): boolean },
 ): ReserveUse | null {
-  let [isLock, isSession, isInQueues, endsRun] = [true, true, true, false];
+  let [isLock, isSession, isInQueues, isPause, endsRun] = [true, true, true, true, false];
   let [removedJobs, addedJobs] = [0, 0];
   for (const [key, write] of writes) {
     const jobState = jobKeyPattern.exec(key)?.[1];
@@ -50,10 +53,12 @@ export function reserveUseOf(
     isLock &&= isLockKey(key) && write.lease !== noLease && bytes <= lockItemBytesMax;
     isSession &&= store.isGranted(write.lease) && bytes <= sessionItemBytesMax;
     isInQueues &&= key.startsWith("queue/");
+    isPause &&= pausePattern.test(key) && bytes <= sessionItemBytesMax;
     if (jobState !== undefined && !store.has(key)) addedJobs += 1;
   }
   if (isLock) return "lock";
   if (isSession) return "session";
+  if (isPause) return "job";
   if (isInQueues && addedJobs <= removedJobs && growthBytes <= removedJobs * jobGrowthBytesMax)
     return "job";
   return endsRun ? "job-result" : null;

@@ -1,19 +1,13 @@
 /** Queues, on a simulated cluster. */
 import { expect, test } from "bun:test";
-import type { Job, Queue } from "../../../src/index.ts";
+import type { Job } from "../../../src/index.ts";
+import { collect, earlierRelease, none, useWarnings } from "./jobs/support.ts";
 import { errorOf, gate, requestsOf, times, useBench } from "./recipe-support.ts";
 
 const t = useBench();
-const none = { waiting: 0, delayed: 0, running: 0, failed: 0 };
+useWarnings();
 
-/** Starts a worker, and returns the data of the jobs that it has run so far. */
-async function collect(queue: Queue, options = {}): Promise<unknown[]> {
-  const seen: unknown[] = [];
-  await queue.work(({ data }) => void seen.push(data), options);
-  return seen;
-}
-
-test("jobs run in the order of their arrival, and leave only the clock of the queue", async () => {
+test("jobs run in the order of their arrival, and leave only the clock of the queue after five minutes", async () => {
   const queue = t.boat.queue<number>("q");
   await Promise.all(times(20, (at) => queue.add(at)));
   await t.other.transact((tx) => times(20, (at) => tx.add(queue, 20 + at)));
@@ -21,6 +15,7 @@ test("jobs run in the order of their arrival, and leave only the clock of the qu
   const seen = await collect(queue);
   await t.cluster.advance("1s");
   expect(seen).toEqual(times(40, (at) => at));
+  await t.cluster.skip("5m");
   expect((await t.boat.list()).map(({ key }) => key)).toEqual(["queue/q/:clock"]);
 });
 
@@ -180,16 +175,16 @@ test("a delayed job waits by the time of the cluster, and lets later jobs pass",
 });
 
 test.each([0, 60])(
-  "jobs that are copied into a cluster of the age of %d s keep their order and their delay",
+  "jobs of feature level 2 that are copied into a cluster of the age of %d s keep their order and their delay",
   async (age) => {
     await t.cluster.advance("30s");
-    await t.boat.queue("q").add("old");
-    await t.boat.queue("q").add("delayed", { delayMs: 3000 });
+    await earlierRelease(t.boat).add("a", "old");
+    await earlierRelease(t.boat).add("b", "delayed", 3000);
     const backup = await t.boat.list();
     await t.restart({});
     await t.cluster.advance(age * 1000);
     await t.boat.txn({ do: backup.map(({ key, bytes }) => ({ put: key, value: bytes })) });
-    await t.boat.queue("q").add("new");
+    await earlierRelease(t.boat).add("c", "new");
     const seen = await collect(t.boat.queue("q"));
     await t.cluster.advance(2800);
     expect(seen).toEqual(["old", "new"]);

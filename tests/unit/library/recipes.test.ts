@@ -221,7 +221,7 @@ test("bad arguments are refused before anything is sent", async () => {
     [inTx((tx) => tx.put("a", "", { ifAbsent: true })), "`ifAbsent` is unknown"],
     [inTx((tx) => tx.list({}, { limit: 0 })), "tx.list: `limit`"],
     [inTx((tx) => tx.add("q", 1)), "tx.add: `queue` must be"],
-    [inTx((tx) => times(10_001, (at) => tx.put(`${at}`, ""))), "at most 10000 operations"],
+    [inTx((tx) => times(10_001, (at) => tx.put(`${at}`, ""))), "at most 10000 writes"],
     [() => boat.mirror("c/"), "mirror: the options must be an object"],
     [() => boat.mirror({ schema: {} }), "`schema` must be a Standard Schema"],
     [() => boat.queue(""), "queue: `name` is empty"],

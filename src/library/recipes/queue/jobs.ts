@@ -1,36 +1,94 @@
 /**
- * The keys of a queue. All begin with `queue/NAME/:`, and no name contains `/:`, so no queue has keys in the ranges of another one.
- * STAMP orders keys by the time at which they are due, and then by arrival (store/schedule.ts).
+ * The keys of a queue, and the record of a job. All keys begin with `queue/NAME/:`, and no name contains `/:`, so no queue has keys in the
+ * ranges of another one. STAMP orders keys by the time at which they are due, and then by arrival (store/schedule.ts).
  *
- *    clock            the time of the queue
- *    waiting/STAMP    a job; due when it may start
- *    running/STAMP    a job that a worker has taken; due when its lease ends
- *    failed/ID        a job that has no attempt left
- *    id/ID            empty; exists while `add` with this id adds nothing
- *    done/STAMP       the id of a completed job; due when `id/ID` is to be deleted
+ *    clock              the time for the leases of jobs; below feature level 3, also for delays
+ *    waiting/STAMP      a job; due when it may start
+ *    waiting/!paused    exists while the queue is paused
+ *    waiting_ranked/…   a job with options that workers of feature level 2 do not know; they do not take it
+ *    running/STAMP      a job that a worker has taken; due when its lease ends. Its label has the start and the worker.
+ *    failed/ID          a job that has no attempt left
+ *    failure/TIME-ID    empty; orders the failed jobs by time
+ *    id/ID              exists while `add` with this id adds nothing: the stamp of the job in `waiting`, or the completed job
+ *    done/STAMP         the id of a completed job; due when `id/ID` is to be deleted
+ *    recent/STAMP       the same for a job that is kept only while few have been completed after it
+ *    repeat/NAME        a schedule
+ *    tick/TIME-NAME     empty; orders the schedules by their next run
+ *    limit/WINDOW       the jobs that have started in the window of a `limit`
+ *    signal             tells the workers of a cancellation, a pause, or a new schedule
  */
 import type { Random } from "../../../base/random.ts";
-import { stampBytesMax } from "../../../store/operations/timed-command.ts";
-import { argumentError, checkArgument, checkDelay, fieldError } from "../../arguments.ts";
+import {
+  digits,
+  pauseMark,
+  plainRank,
+  stampBytesMax,
+} from "../../../store/operations/timed-command.ts";
+import {
+  argumentError,
+  checkArgument,
+  checkCount,
+  checkDelay,
+  checkMoment,
+  checkTtl,
+  describeValue,
+  fieldError,
+} from "../../arguments.ts";
+import type { CallOptions } from "../../calls.ts";
 import { type Entry, encodeKey, encodeValue } from "../../entry.ts";
+import { BoatError } from "../../errors.ts";
 import { checkNameType } from "../../holdings.ts";
 import { toJson } from "../../json-value.ts";
-import type { TxnTimedStep } from "../../transaction.ts";
+import type { KeyCalls } from "../../key-calls.ts";
+import type { AnyTxnStep, TxnTimedStep } from "../../transaction.ts";
+import { warnOnce } from "../warnings.ts";
+import type { JobError } from "./job-errors.ts";
 
-/** Options of a new job. */
-export type JobOptions = {
-  /** While the queue has a job with this id, and for `keepIdMs` after its completion, nothing is added. Default: a random id. */
-  readonly id?: string;
+/** When a job may start. Give at most one of the two. */
+export type JobTime = {
   /** The job starts no earlier than after this time, by the clock of the cluster. Default: 0. */
   readonly delayMs?: number;
-  /** With `id`: the time for which a completed job is remembered. Default: 300000, five minutes. */
-  readonly keepIdMs?: number;
+  /** The job starts no earlier than at this moment: a Date, or milliseconds since 1970. Needs feature level 3. */
+  readonly runAt?: Date | number;
 };
 
-/** @internal */
-export const jobOptions: readonly (keyof JobOptions)[] = ["id", "delayMs", "keepIdMs"];
+/** How a job is run and kept. */
+export type JobRules = {
+  /** Of the jobs that are due, one with a lower number starts first. An integer. Default: 0. Needs feature level 3. */
+  readonly priority?: number;
+  /** Replaces `attempts` of the worker. Needs feature level 3. */
+  readonly attempts?: number;
+  /**
+   * The time for which the completed job and its id are kept. Default: 300000, five minutes; for a job without `id`, less if thousands are
+   * completed after it.
+   */
+  readonly keepIdMs?: number;
+  /** The time after which the job is deleted if it has failed. Default: that of the worker. Needs feature level 3. */
+  readonly keepFailedMs?: number;
+};
 
-/** @internal The value of a job's key, as JSON. */
+/** Options of a new job. */
+export type JobOptions = JobTime &
+  JobRules & {
+    /** While the queue has a job with this id, and for `keepIdMs` after its completion, nothing is added. Default: a random id. */
+    readonly id?: string;
+  };
+
+/** @internal */
+export const timeOptions: readonly (keyof JobTime)[] = ["delayMs", "runAt"];
+
+/** @internal */
+export const ruleOptions: readonly (keyof JobRules)[] = [
+  "priority",
+  "attempts",
+  "keepIdMs",
+  "keepFailedMs",
+];
+
+/** @internal */
+export const jobOptions: readonly (keyof JobOptions)[] = ["id", ...timeOptions, ...ruleOptions];
+
+/** @internal The value of a job's key, as JSON. Workers of feature level 2 keep the fields that they do not know. */
 export type JobRecord = {
   readonly id: string;
   /** Attempts that have thrown. */
@@ -39,15 +97,44 @@ export type JobRecord = {
   readonly expiries: number;
   /** Only if the job has a key `id/ID`. */
   readonly keepIdMs?: number | undefined;
+  /** After its completion, the job is kept below `recent/`. `keepIdMs` is then 0, for workers of feature level 2. */
+  readonly isRecent?: true | undefined;
+  readonly addedAt?: number | undefined;
+  readonly priority?: number | undefined;
+  readonly attempts?: number | undefined;
+  readonly keepFailedMs?: number | undefined;
+  readonly schedule?: string | undefined;
+  readonly errors?: readonly JobError[] | undefined;
+  readonly progress?: unknown;
   /** Only in a failed job. */
   readonly error?: string | undefined;
+  /** Only in a failed or completed job. */
+  readonly end?: JobEnd | undefined;
+  /** Only in a completed job: what its handler has returned, or why that is not kept. */
+  readonly result?: unknown;
+  readonly lostResult?: string | undefined;
   readonly data: unknown;
 };
 
-/** @internal */
-export type QueueKeys = Readonly<
-  Record<"clock" | "waiting" | "running" | "failed" | "id" | "done", string>
->;
+/** @internal The last run of a job. */
+export type JobEnd = {
+  readonly startedAt?: number | undefined;
+  readonly worker?: string | undefined;
+  readonly finishedAt: number;
+};
+
+const keyNames = {
+  ...{ clock: "clock", signal: "signal", paused: `waiting/${pauseMark}` },
+  ...{ waiting: "waiting/", ranked: "waiting_ranked/", anyWaiting: "waiting", running: "running/" },
+  ...{ failed: "failed/", failure: "failure/", id: "id/", done: "done/", recent: "recent/" },
+  ...{ repeat: "repeat/", tick: "tick/", limit: "limit/" },
+};
+
+/** @internal `name` is that of the queue. */
+export type QueueKeys = Readonly<Record<keyof typeof keyNames | "name", string>>;
+
+/** @internal What the calls of a queue need. `Host` has it, and the command line has its own. */
+export type QueueCalls = { readonly root: KeyCalls; readonly unixMs: () => number };
 
 /** @internal */
 export const queuesPrefix = "queue/";
@@ -55,11 +142,19 @@ export const queuesPrefix = "queue/";
 /** @internal */
 export const nameEnd = "/:";
 
-/** The rest of a transaction is for the keys, the error of a failed job, and the writes of its handler. */
+/** @internal Its group is the name. */
+export const queueKeyPattern =
+  /^queue\/(.+?)\/:(?:(?:clock|signal)$|(?:waiting|waiting_ranked|running|failed|failure|id|done|recent|repeat|tick|limit)\/)/s;
+
+/** @internal */
+export const keepIdMsDefault = 300_000;
+
+/** The rest of a transaction is for the keys, the errors of the job, and the writes of its handler. */
 const jobBytesMax = 1_000_000;
+/** The fields of the record that every job has, besides the id and the counts. */
+const recordBytes = 56;
 /** A job has several keys, and a request can take hundreds of jobs. */
 const keyBytesMax = 1024;
-const keepIdMsDefault = 300_000;
 
 /** @internal Checks the name. */
 export function keysOfQueue(name: string): QueueKeys {
@@ -67,16 +162,11 @@ export function keysOfQueue(name: string): QueueKeys {
   if (name === "") throw argumentError("`name` is empty", "queue", "name-empty");
   checkArgument(!name.includes(nameEnd), `\`name\` must not contain "${nameEnd}"`, "queue");
   const start = queuesPrefix + name + nameEnd;
-  const keys = {
-    clock: `${start}clock`,
-    waiting: `${start}waiting/`,
-    running: `${start}running/`,
-    failed: `${start}failed/`,
-    id: `${start}id/`,
-    done: `${start}done/`,
-  };
-  checkRoom({ call: "queue", name: "name" }, name, encodeKey(keys.waiting).length + stampBytesMax);
-  return keys;
+  const keys: Record<string, string> = { name };
+  for (const [field, rest] of Object.entries(keyNames)) keys[field] = start + rest;
+  const keyBytes = encodeKey(start + keyNames.waiting).length + stampBytesMax;
+  checkRoom({ call: "queue", name: "name" }, name, keyBytes);
+  return keys as QueueKeys;
 }
 
 function checkRoom(argument: { call: string; name: string }, text: string, keyBytes: number): void {
@@ -90,57 +180,187 @@ function checkRoom(argument: { call: string; name: string }, text: string, keyBy
 }
 
 /** @internal */
-export function checkJobId(keys: QueueKeys, id: string, call: string): void {
+export function checkJobId(keys: QueueKeys, id: string, call: string, name = "id"): void {
   const isValid = typeof id === "string" && id !== "" && id.isWellFormed();
-  checkArgument(isValid, "`id` must be a string that is not empty, without lone surrogates", call);
-  checkRoom({ call, name: "id" }, id, encodeKey(keys.failed + id).length);
+  checkArgument(
+    isValid,
+    `\`${name}\` must be a string that is not empty, without lone surrogates`,
+    call,
+  );
+  checkRoom({ call, name }, id, encodeKey(keys.failed + id).length);
+}
+
+/** @internal The options of a call that its requests get. */
+export const limitsIn = ({ signal, timeoutMs }: CallOptions): CallOptions => ({
+  ...(signal === undefined ? {} : { signal }),
+  ...(timeoutMs === undefined ? {} : { timeoutMs }),
+});
+
+/** @internal */
+export const randomIdPattern = /^[0-9a-f]{24}$/;
+
+/** @internal The time of a step `schedule`. */
+export type DueTime = { readonly delayMs: number } | { readonly runAt: number };
+
+/** @internal */
+export function checkJobTime({ delayMs, runAt }: JobTime, call: string): DueTime {
+  if (runAt === undefined)
+    return { delayMs: checkDelay(delayMs === undefined ? 0 : delayMs, { call, name: "delayMs" }) };
+  checkArgument(delayMs === undefined, "give `delayMs` or `runAt`, not both", call);
+  return { runAt: checkMoment(runAt, { call, name: "runAt" }) };
+}
+
+/** @internal Returns the fields of the record. */
+export function checkJobRules(
+  { priority = 0, attempts, keepIdMs, keepFailedMs }: JobRules,
+  { call, hasId }: { readonly call: string; readonly hasId: boolean },
+): Partial<JobRecord> {
+  if (!Number.isInteger(priority) || Math.abs(priority) >= plainRank) {
+    const rule = `an integer from -${plainRank - 1} to ${plainRank - 1}, not ${describeValue(priority)}`;
+    throw fieldError({ call, name: "priority" }, rule);
+  }
+  const isRecent = !hasId && keepIdMs === undefined;
+  const keptMs = isRecent ? 0 : keepIdMs === undefined ? keepIdMsDefault : keepIdMs;
+  return {
+    keepIdMs: checkDelay(keptMs, { call, name: "keepIdMs" }),
+    isRecent: isRecent || undefined,
+    priority: priority || undefined,
+    attempts:
+      attempts === undefined
+        ? undefined
+        : Math.min(checkCount(attempts, { call, name: "attempts" }), Number.MAX_SAFE_INTEGER),
+    keepFailedMs: checkTtl(keepFailedMs, { call, name: "keepFailedMs" }),
+  };
+}
+
+/** @internal Returns the JSON of the data. */
+export function checkJobData(keys: QueueKeys, data: unknown, call: string): string {
+  const json = toJson(data, { call, name: "data" });
+  if (json.includes('{"type":"Buffer","data":[')) {
+    const text = `a job of the queue ${JSON.stringify(keys.name)} contains a Buffer. Jobs are JSON, so the handler gets { type: "Buffer", data: [numbers] }: pass buffer.toString("base64") instead`;
+    warnOnce("buffer-in-job", text);
+  }
+  return json;
+}
+
+/** @internal */
+export function encodeJob(record: Omit<JobRecord, "data">, json: string, call: string): Uint8Array {
+  const argument = { call, name: "data" };
+  const value = encodeValue(`${JSON.stringify(record).slice(0, -1)},"data":${json}}`, argument);
+  if (value.length <= jobBytesMax + recordBytes) return value;
+  throw fieldError(argument, `at most ${jobBytesMax} bytes of JSON, with the id`, "value-too-long");
 }
 
 /** @internal Checks the arguments, and returns the step that adds the job. */
 export function newJob(
   keys: QueueKeys,
-  { data, random }: { readonly data: unknown; readonly random: Random },
+  { data, random, now }: { readonly data: unknown; readonly random: Random; readonly now: number },
   options: JobOptions,
 ): { readonly id: string; readonly step: TxnTimedStep } {
   const call = "add";
-  const isUnique = options.id !== undefined;
   const hex = (): string =>
     random
       .below(2 ** 48)
       .toString(16)
       .padStart(12, "0");
-  const { id = hex() + hex(), delayMs = 0, keepIdMs = keepIdMsDefault } = options;
+  const { id = hex() + hex() } = options;
   checkJobId(keys, id, call);
-  checkArgument(isUnique || options.keepIdMs === undefined, "`keepIdMs` needs an `id`", call);
-  const record: Omit<JobRecord, "data"> = {
-    ...{ id, failures: 0, expiries: 0 },
-    keepIdMs: isUnique ? checkDelay(keepIdMs, { call, name: "keepIdMs" }) : undefined,
+  const rules = checkJobRules(options, { call, hasId: options.id !== undefined });
+  const record = { id, failures: 0, expiries: 0, ...rules, addedAt: now };
+  const value = encodeJob(record, checkJobData(keys, data, call), call);
+  return { id, step: scheduleStep(keys, record, { value, ...checkJobTime(options, call) }) };
+}
+
+/** @internal undefined: the job waits below `waiting/`. */
+export const rankOf = ({
+  priority,
+  attempts,
+  keepFailedMs,
+}: Omit<JobRecord, "data">): number | undefined =>
+  (priority ?? attempts ?? keepFailedMs) === undefined ? undefined : plainRank + (priority ?? 0);
+
+/** @internal With a `clock`, the step counts cluster time below feature level 3. */
+export const inRealTime = { time: "real" } as const;
+
+/** @internal Adds nothing if the job has a key `id/ID` already. */
+export function scheduleStep(
+  keys: QueueKeys,
+  record: Omit<JobRecord, "data">,
+  fields: DueTime & { readonly value: Uint8Array | object },
+): TxnTimedStep {
+  const rank = rankOf(record);
+  return {
+    ...{
+      schedule: rank === undefined ? keys.waiting : keys.ranked,
+      clock: keys.clock,
+      rank,
+      ...inRealTime,
+    },
+    ...(record.keepIdMs === undefined ? {} : { unique: keys.id + record.id }),
+    ...fields,
   };
-  const argument = { call, name: "data" };
-  const json = `${JSON.stringify(record).slice(0, -1)},"data":${toJson(data, argument)}}`;
-  const value = encodeValue(json, argument);
-  if (value.length > jobBytesMax)
-    throw fieldError(
-      argument,
-      `at most ${jobBytesMax} bytes of JSON, with the id`,
-      "value-too-long",
-    );
-  const step = {
-    ...{ schedule: keys.waiting, clock: keys.clock, value },
-    delayMs: checkDelay(delayMs, { call, name: "delayMs" }),
-  };
-  return { id, step: isUnique ? { ...step, unique: keys.id + id } : step };
+}
+
+/** @internal The steps that let a job wait again, after its key was deleted. */
+export const enqueueAgain = (keys: QueueKeys, record: JobRecord, time: DueTime): AnyTxnStep[] => [
+  ...deleteId(keys, record),
+  scheduleStep(keys, record, { value: record, ...time }),
+];
+
+/** @internal */
+export const deleteId = (keys: QueueKeys, { id, keepIdMs }: JobRecord): AnyTxnStep[] =>
+  keepIdMs === undefined ? [] : [{ delete: keys.id + id }];
+
+/** @internal Takes no job. It fails below feature level 3. */
+export const needsLevel3 = ({ waiting, clock, running }: QueueKeys): AnyTxnStep => ({
+  take: waiting,
+  clock,
+  into: running,
+  limit: 0,
+  label: "",
+});
+
+/** @internal Returns null if the store is full. */
+export const unlessFull = <Result>(write: Promise<Result>): Promise<Result | null> =>
+  write.catch((error: unknown) => {
+    if (isFullError(error)) return null;
+    throw error;
+  });
+
+/** @internal */
+export const isFullError = (error: unknown): error is BoatError =>
+  error instanceof BoatError && error.code === "store-full";
+
+/** @internal The value of the key `signal`. */
+export type Signal = { readonly cancelled?: readonly string[]; readonly isPaused?: true };
+
+/** @internal The time with which a stamp begins; 0 if there is none. */
+export const timeOfStamp = (stamp: string): number =>
+  Number.parseInt(stamp.slice(0, digits), 16) || 0;
+
+/** @internal The parts of a key below `running/`. Without a label, it has only an arrival. */
+export function parseRunning(keys: QueueKeys, key: string) {
+  const [arrival = "", due, startedAt, ...worker] = key
+    .slice(keys.running.length + digits)
+    .split("~");
+  const start =
+    startedAt === undefined
+      ? {}
+      : { startedAt: Number.parseInt(startedAt, 36), worker: worker.join("~") };
+  return { arrival, due, start };
 }
 
 /** @internal Returns null if another program has written the value, and it is no job. */
 export function parseJob(entry: Entry): JobRecord | null {
   try {
     const record = entry.json<JobRecord>();
-    const { id, failures, expiries, keepIdMs = 0 } = record;
+    const { id, failures, expiries, keepIdMs = 0, priority = 0, errors = [] } = record;
     const areCounts = [failures, expiries, keepIdMs].every(
       (n) => Number.isSafeInteger(n) && n >= 0,
     );
-    return typeof id === "string" && id !== "" && areCounts ? record : null;
+    const areOthersValid =
+      Number.isInteger(priority) && Math.abs(priority) < plainRank && Array.isArray(errors);
+    return typeof id === "string" && id !== "" && areCounts && areOthersValid ? record : null;
   } catch {
     return null;
   }

@@ -1,21 +1,27 @@
 /** What an operator does with queues: list them, count their jobs, and retry or discard failed ones. `Queue` and `client queue` both use it. */
-import { formatDue } from "../../../store/operations/timed-command.ts";
 import { checkArgument, checkCount, checkOptions } from "../../arguments.ts";
 import { type CallOptions, callOptions } from "../../calls.ts";
 import type { Entry } from "../../entry.ts";
 import { BoatError } from "../../errors.ts";
 import type { KeyCalls } from "../../key-calls.ts";
+import type { Range } from "../../range.ts";
 import { atOneRevision } from "../../reads.ts";
 import type { AnyTxnStep } from "../../transaction.ts";
+import { failureKey } from "./job-list.ts";
+import { failedJob } from "./job-lookup.ts";
+import { stampOfQueued } from "./job-types.ts";
 import {
   checkJobId,
-  type JobRecord,
-  malformedJob,
+  deleteId,
+  enqueueAgain,
   nameEnd,
-  parseJob,
+  type QueueCalls,
   type QueueKeys,
+  queueKeyPattern,
   queuesPrefix,
+  timeOfStamp,
 } from "./jobs.ts";
+import { msUntil, queuedRanges, readQueueTime } from "./queue-time.ts";
 
 /** The jobs of a queue at one moment. */
 export type QueueCounts = {
@@ -26,6 +32,15 @@ export type QueueCounts = {
   /** Jobs that a worker has taken. Those of a dead worker count until another one returns them. */
   readonly running: number;
   readonly failed: number;
+};
+
+/** `QueueCounts`, and what else a dashboard shows. */
+export type QueueSummary = QueueCounts & {
+  /** The completed jobs that are still kept. */
+  readonly completed: number;
+  readonly isPaused: boolean;
+  /** The time since the oldest waiting job became due; 0 if none waits. Of the jobs with a priority, it sees the first and the last priority. */
+  readonly oldestWaitingMs: number;
 };
 
 /** A job that has no attempt left. */
@@ -51,7 +66,6 @@ export type FailedSelection = CallOptions & {
   readonly onProgress?: (jobs: number) => void;
 };
 
-const namePattern = /^(.+?)\/:(?:clock$|(?:waiting|running|failed|id|done)\/)/s;
 const partJobsMax = 500;
 
 /** @internal The names that begin with the prefix. Reads one page of keys for a queue, however many jobs it has. */
@@ -65,7 +79,7 @@ export async function queueNames(
   for (let from = ""; ; ) {
     const range = { prefix: queuesPrefix + prefix, from };
     const page = await boat.list(range, { ...options, keysOnly: true, limit: 200 });
-    const found = page.map(({ key }) => namePattern.exec(key.slice(queuesPrefix.length))?.[1]);
+    const found = page.map(({ key }) => queueKeyPattern.exec(key)?.[1]);
     for (const name of found)
       if (name?.startsWith(prefix) && !name.includes(nameEnd)) names.add(name);
     if (!page.hasMore) return [...names].sort();
@@ -85,24 +99,56 @@ export async function countJobs(
   options: CallOptions,
 ): Promise<QueueCounts> {
   checkOptions(options, callOptions, "counts");
-  return await atOneRevision({}, async () => {
-    const { revision: at } = await boat.list({ prefix: keys.clock }, { ...options, limit: 1 });
-    // After the revision is chosen, so that no job without a delay is later than this time.
-    const later = keys.waiting + formatDue((await boat.readClock(keys.clock, options)) + 1);
-    const ranges = [
-      { prefix: keys.waiting, to: later },
-      { prefix: keys.waiting, from: later },
-      { prefix: keys.running },
-      { prefix: keys.failed },
-    ];
-    const counts = await Promise.all(ranges.map((range) => boat.count(range, { ...options, at })));
-    const [waiting = 0, delayed = 0, running = 0, failed = 0] = counts;
-    return { waiting, delayed, running, failed };
-  });
+  // The counts do not depend on the time of day.
+  const calls = { root: boat, unixMs: () => 0 };
+  return (await atOneRevision({}, () => readCounts(calls, keys, options))).counts;
 }
 
-const recordOf = (keys: QueueKeys, entry: Entry): JobRecord =>
-  parseJob(entry) ?? malformedJob(entry.key.slice(keys.failed.length), entry);
+async function readCounts(calls: QueueCalls, keys: QueueKeys, options: CallOptions) {
+  const boat = calls.root;
+  const { revision: at } = await boat.list({ prefix: keys.clock }, { ...options, limit: 1 });
+  const now = await readQueueTime(calls, keys, options);
+  const count = async (...ranges: Range[]): Promise<number> => {
+    const counts = await Promise.all(ranges.map((range) => boat.count(range, { ...options, at })));
+    return counts.reduce((sum, one) => sum + one);
+  };
+  const { plain, ready, unsorted, delayed: later } = queuedRanges(keys, now);
+  const [waiting, delayed, running, failed] = await Promise.all([
+    count(...plain, ready, unsorted),
+    count(...later),
+    count({ prefix: keys.running }),
+    count({ prefix: keys.failed }),
+  ]);
+  return { counts: { waiting, delayed, running, failed }, count, at, now };
+}
+
+/** @internal */
+export async function summarizeQueue(
+  calls: QueueCalls,
+  keys: QueueKeys,
+  options: CallOptions,
+): Promise<QueueSummary> {
+  checkOptions(options, callOptions, "summary");
+  return await atOneRevision({}, async () => {
+    const { counts, count, at, now } = await readCounts(calls, keys, options);
+    const edge = async (range: Range, reverse = false): Promise<string | undefined> =>
+      (await calls.root.list(range, { ...options, at, limit: 1, keysOnly: true, reverse }))[0]?.key;
+    const { plain, ready, unsorted } = queuedRanges(keys, now);
+    const firstOfLastRank = edge(ready, true).then(
+      (key) => key && edge({ prefix: key.slice(0, key.indexOf("-", ready.prefix.length)) }),
+    );
+    const [completed, pauses, ...firsts] = await Promise.all([
+      count({ prefix: keys.done }, { prefix: keys.recent }),
+      count({ prefix: keys.paused }),
+      ...[...plain, ready, unsorted].map((range) => edge(range)),
+      firstOfLastRank,
+    ]);
+    // A job that a worker of feature level 2 has given back has the time 0.
+    const dues = firsts.flatMap((key) => (key && timeOfStamp(stampOfQueued(keys, key))) || []);
+    const oldestWaitingMs = Math.max(0, ...dues.map((due) => -msUntil(due, now)));
+    return { ...counts, completed, isPaused: pauses > 0, oldestWaitingMs };
+  });
+}
 
 /** @internal In the order of their ids. */
 export async function failedJobs(
@@ -120,7 +166,7 @@ export async function failedJobs(
     .filter(({ key }) => key !== from)
     .slice(0, count)
     .map((entry) => {
-      const { id, data, failures, error = "" } = recordOf(keys, entry);
+      const { id, data, failures, error = "" } = failedJob(keys, entry).record;
       return { id, data, attempts: failures, error };
     });
 }
@@ -137,11 +183,21 @@ export async function resolveFailed(
   checkArgument(typeof onProgress === "function", "`onProgress` must be a function", call);
   let count = 0;
   const resolve = async (entry: Entry): Promise<void> => {
-    const record = recordOf(keys, entry);
-    const steps: AnyTxnStep[] = [{ delete: entry.key }];
-    const value = { ...record, failures: 0, expiries: 0, error: undefined };
-    if (call === "retry") steps.push({ schedule: keys.waiting, clock: keys.clock, value });
-    else if (record.keepIdMs !== undefined) steps.push({ delete: keys.id + record.id });
+    const record = failedJob(keys, entry).record;
+    const again = {
+      ...record,
+      failures: 0,
+      expiries: 0,
+      error: undefined,
+      end: undefined,
+      progress: undefined,
+    };
+    const steps: AnyTxnStep[] = [
+      ...[entry.key, failureKey(keys, record)].flatMap((key) =>
+        key === null ? [] : { delete: key },
+      ),
+      ...(call === "retry" ? enqueueAgain(keys, again, { delayMs: 0 }) : deleteId(keys, record)),
+    ];
     const isUnchanged = { key: entry.key, revision: entry.revision };
     if ((await boat.txn({ if: [isUnchanged], do: steps }, limits)).succeeded) count += 1;
   };

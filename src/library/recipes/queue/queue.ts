@@ -3,7 +3,21 @@ import { checkOptions } from "../../arguments.ts";
 import { type CallOptions, callOptions } from "../../calls.ts";
 import type { Scheduled } from "../../transaction.ts";
 import type { Host } from "../host.ts";
-import { type JobOptions, jobOptions, keysOfQueue, newJob, type QueueKeys } from "./jobs.ts";
+import { warnOnce } from "../warnings.ts";
+import { cancelJob, rescheduleJob, setPaused } from "./job-changes.ts";
+import { type JobList, type JobListOptions, listJobs } from "./job-list.ts";
+import { getJob } from "./job-lookup.ts";
+import { awaitResult } from "./job-result.ts";
+import type { JobInfo } from "./job-types.ts";
+import {
+  type JobOptions,
+  type JobTime,
+  jobOptions,
+  keysOfQueue,
+  limitsIn,
+  newJob,
+  type QueueKeys,
+} from "./jobs.ts";
 import {
   countJobs,
   type FailedJob,
@@ -11,34 +25,66 @@ import {
   type FailedSelection,
   failedJobs,
   type QueueCounts,
+  type QueueSummary,
   resolveFailed,
+  summarizeQueue,
 } from "./queue-admin.ts";
-import type { JobHandler } from "./run-job.ts";
-import { Worker, type WorkOptions } from "./worker.ts";
+import {
+  listSchedules,
+  type RepeatOptions,
+  removeSchedule,
+  type Schedule,
+  setSchedule,
+} from "./schedules.ts";
+import type { JobHandler } from "./worker/run-job.ts";
+import type { WorkOptions } from "./worker/work-options.ts";
+import { Worker } from "./worker/worker.ts";
 
-/** A queue of jobs whose data is JSON, from `queue`. Adding and working need feature level 2. */
-export class Queue<Data = unknown> {
+/** A queue of jobs whose data and results are JSON, from `queue`. Adding and working need feature level 2. */
+export class Queue<Data = unknown, Result = unknown> {
   /** The name, with the prefix of its namespace. */
   readonly name: string;
   readonly #host: Host;
   readonly #keys: QueueKeys;
 
   /** @internal */
-  constructor(host: Host, name: string) {
+  constructor(host: Host, name: string, surplus: readonly unknown[]) {
     this.name = name;
     this.#host = host;
     this.#keys = keysOfQueue(name);
+    // `names.map(boat.queue)` passes a number.
+    if (typeof surplus[0] === "object" && surplus[0] !== null)
+      warnOnce(
+        "queue-options",
+        `queue(${JSON.stringify(name)}, options) ignores its options: pass them to \`work\` or \`add\``,
+      );
   }
 
   /** Adds a job. `added` is false if the queue knows the id. */
+  add(data: Data, options?: JobOptions & CallOptions): Promise<{ id: string; added: boolean }>;
   async add(
     data: Data,
-    options: JobOptions & CallOptions = {},
+    options?: JobOptions & CallOptions,
+    ...surplus: unknown[]
+  ): Promise<{ id: string; added: boolean }> {
+    if (mayBeNameAndData(data, options, surplus)) {
+      const text = `add(string, object) of the queue ${JSON.stringify(this.name)}: the string is the data of the job, and the object its options. Jobs have no name as in BullMQ: call add({ name, ...data })`;
+      warnOnce("job-name", text);
+    }
+    return await this.#add(data, options === undefined ? {} : options);
+  }
+
+  async #add(
+    data: Data,
+    options: JobOptions & CallOptions,
   ): Promise<{ id: string; added: boolean }> {
     checkOptions(options, [...jobOptions, ...callOptions], "add");
-    const { id, step } = newJob(this.#keys, { data, random: this.#host.random }, options);
-    const { id: _id, delayMs: _delayMs, keepIdMs: _keepIdMs, ...limits } = options;
-    const { results } = await this.#host.root.txn({ do: [step] }, limits);
+    const { id, step } = newJob(
+      this.#keys,
+      { data, random: this.#host.random, now: this.#host.unixMs() },
+      options,
+    );
+    const { results } = await this.#host.root.txn({ do: [step] }, limitsIn(options));
     return { id, added: (results[0] as Scheduled).entries.length > 0 };
   }
 
@@ -48,6 +94,74 @@ export class Queue<Data = unknown> {
    */
   work(handler: JobHandler<Data>, options: WorkOptions<Data> = {}): Promise<Worker> {
     return Worker.start(this.#host, this.#keys, handler as JobHandler, options as WorkOptions);
+  }
+
+  /** Returns the job, or null if the queue does not know the id. A completed job is known for its `keepIdMs`. */
+  get(id: string, options: CallOptions = {}): Promise<JobInfo<Data, Result> | null> {
+    return getJob(this.#host, this.#keys, id, options) as Promise<JobInfo<Data, Result> | null>;
+  }
+
+  /** Returns a page of the jobs in one state: waiting and delayed ones in the order of their start, failed and completed ones the latest first. */
+  list(options: JobListOptions): Promise<JobList<Data, Result>> {
+    return listJobs(this.#host, this.#keys, options) as Promise<JobList<Data, Result>>;
+  }
+
+  /**
+   * Waits until the job has ended, and returns what its handler has returned. If the job is failed, the error has the code "job-failed", and
+   * the last error of the handler as its `cause`. Without `timeoutMs`, it waits as long as that takes.
+   */
+  result(id: string, options: CallOptions = {}): Promise<Result> {
+    return awaitResult(this.#host, this.#keys, id, options) as Promise<Result>;
+  }
+
+  /**
+   * Deletes a job that is waiting, delayed or running, and returns whether there was one. A running job gets its signal, and its writes
+   * through `tx` are not committed. The id can be added again. Needs feature level 3.
+   */
+  cancel(id: string, options: CallOptions = {}): Promise<boolean> {
+    return cancelJob(this.#host, this.#keys, id, options);
+  }
+
+  /** Gives a waiting or delayed job another time, and returns whether there was one. Needs feature level 3. */
+  reschedule(id: string, options: JobTime & CallOptions): Promise<boolean> {
+    return rescheduleJob(this.#host, this.#keys, id, options);
+  }
+
+  /** No worker takes a job until `resume`. Running jobs go on, and jobs can be added. Needs feature level 3. */
+  pause(options: CallOptions = {}): Promise<void> {
+    return setPaused(this.#host, this.#keys, true, options);
+  }
+
+  /** Ends a pause. */
+  resume(options: CallOptions = {}): Promise<void> {
+    return setPaused(this.#host, this.#keys, false, options);
+  }
+
+  /**
+   * Creates or changes the schedule with this name. The workers add one job for each of its moments; if several have passed without a worker,
+   * one for all. Every process can call it at every start. Needs feature level 3.
+   */
+  repeat(
+    name: string,
+    data: Data,
+    options: RepeatOptions,
+  ): Promise<{ changed: boolean; nextAt: number | null }> {
+    return setSchedule(this.#host, this.#keys, { name, data }, options);
+  }
+
+  /** Returns the schedules, sorted by name. */
+  schedules(options: CallOptions = {}): Promise<Schedule<Data>[]> {
+    return listSchedules(this.#host, this.#keys, options) as Promise<Schedule<Data>[]>;
+  }
+
+  /** Ends a schedule, and returns whether there was one. The jobs that it has added stay. */
+  removeSchedule(name: string, options: CallOptions = {}): Promise<boolean> {
+    return removeSchedule(this.#host, this.#keys, name, options);
+  }
+
+  /** Returns `counts`, the number of completed jobs, whether the queue is paused, and how long its oldest job has waited. */
+  summary(options: CallOptions = {}): Promise<QueueSummary> {
+    return summarizeQueue(this.#host, this.#keys, options);
   }
 
   /** Returns the numbers of jobs. */
@@ -74,6 +188,19 @@ export class Queue<Data = unknown> {
       options,
     );
   }
+}
+
+/** A string with options of this library, or with itself as the id, is meant as data. `id` alone is also a common field of data. */
+function mayBeNameAndData(
+  data: unknown,
+  options: JobOptions | undefined,
+  surplus: readonly unknown[],
+): boolean {
+  if (typeof data !== "string" || typeof options !== "object" || options === null) return false;
+  if (surplus.length > 0) return true;
+  const known: readonly string[] = [...jobOptions, ...callOptions];
+  const hasOption = Object.keys(options).some((field) => field !== "id" && known.includes(field));
+  return !hasOption && options.id !== data && /^[A-Za-z_][\w .:/-]{0,63}$/.test(data);
 }
 
 /** An id that is undefined or null by mistake must not select all jobs. */

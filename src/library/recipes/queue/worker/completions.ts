@@ -2,9 +2,9 @@
  * The completions of a worker's jobs that have read nothing. One transaction is in flight at a time, and carries all that have
  * become ready meanwhile, in their order. If it fails, they are sent one by one.
  */
-import { BoatError } from "../../errors.ts";
-import type { KeyCalls } from "../../key-calls.ts";
-import type { AnyTxnResult, AnyTxnStep, Transaction } from "../../transaction.ts";
+import { BoatError } from "../../../errors.ts";
+import type { KeyCalls } from "../../../key-calls.ts";
+import type { AnyTxnResult, AnyTxnStep, Transaction } from "../../../transaction.ts";
 
 /** @internal */
 export type Change = Transaction<AnyTxnStep>;
@@ -23,7 +23,7 @@ export async function sendChange(boat: KeyCalls, change: Change): Promise<AnyTxn
   }
 }
 
-const batchStepsMax = 1000;
+const batchStepsMax = 2000;
 const batchBytesMax = 256 << 10;
 
 type Waiting = {
@@ -76,7 +76,12 @@ export class Completions {
       };
       const result = await sendChange(this.#boat, all).catch(() => null);
       if (result?.succeeded === true) {
-        for (const { resolve } of batch) resolve(result);
+        let end = 0;
+        for (const { change, resolve } of batch) {
+          const start = end;
+          end += change.do.length;
+          resolve({ ...result, results: result.results.slice(start, end) });
+        }
         return;
       }
     }
@@ -87,21 +92,25 @@ export class Completions {
     }
   }
 
-  /** No key is written twice: a revision has one version of it, so watches and the history would miss a write. */
+  /** No key is written twice: a revision has one version of it, so watches and the history would miss a write. Increments add up. */
   #nextBatch(): Waiting[] {
-    const keys = new Set<unknown>();
+    const [keys, counters] = [new Set<unknown>(), new Set<unknown>()];
     let [count, steps, bytes] = [0, 0, 0];
     for (const { change } of this.#waiting) {
       const written = change.do.flatMap((step) =>
         "put" in step ? [step.put] : "delete" in step ? [step.delete] : [],
       );
+      const raised = change.do.flatMap((step) => ("increment" in step ? [step.increment] : []));
       steps += change.do.length;
       for (const step of change.do)
         if ("value" in step && step.value instanceof Uint8Array) bytes += step.value.length;
-      const fits =
-        steps <= batchStepsMax && bytes <= batchBytesMax && !written.some((key) => keys.has(key));
+      const overlaps =
+        written.some((key) => keys.has(key) || counters.has(key)) ||
+        raised.some((key) => keys.has(key));
+      const fits = steps <= batchStepsMax && bytes <= batchBytesMax && !overlaps;
       if (count > 0 && !fits) break;
       for (const key of written) keys.add(key);
+      for (const key of raised) counters.add(key);
       count += 1;
     }
     return this.#waiting.splice(0, count);

@@ -1,45 +1,41 @@
 /**
  * A worker of a queue. One step of a transaction takes the first jobs that are due, so workers never conflict. due-jobs.ts wakes it,
- * run-job.ts runs a job, and upkeep.ts returns the jobs of dead workers.
+ * run-job.ts runs a job, upkeep.ts returns the jobs of dead workers, and ticker.ts adds those of schedules.
  */
-import type { StorePin } from "../../../client/known-store.ts";
-import { deferred } from "../../../platform/deferred.ts";
-import { checkArgument, checkCount, checkDelay, checkOptions, checkTtl } from "../../arguments.ts";
-import { type CallOptions, callOptions } from "../../calls.ts";
-import type { Scheduled } from "../../transaction.ts";
-import { Alarm } from "../alarm.ts";
-import { callAfter, callOnAbort, type Host, notify, retryMs, sleep } from "../host.ts";
-import { Completions, untilAnswered } from "./completions.ts";
-import { DueJobs } from "./due-jobs.ts";
-import type { QueueKeys } from "./jobs.ts";
+import type { StorePin } from "../../../../client/known-store.ts";
+import { deferred } from "../../../../platform/deferred.ts";
+import { checkArgument, checkOptions } from "../../../arguments.ts";
+import { type CallOptions, callOptions } from "../../../calls.ts";
+import { Alarm } from "../../alarm.ts";
+import { callAfter, callOnAbort, type Host, retryMs, sleep } from "../../host.ts";
+import type { QueueKeys, Signal } from "../jobs.ts";
+import { Completions } from "./completions.ts";
+import { DueJobs, waitMsMax } from "./due-jobs.ts";
+import { FullStore } from "./full-store.ts";
+import { Reports } from "./job-reports.ts";
+import { admitJobs, takeJobs } from "./job-source.ts";
 import { Prefetch, prefetchedMsMax } from "./prefetch.ts";
-import { type Job, type JobHandler, type Runner, runJob } from "./run-job.ts";
+import { type JobHandler, JobRun, type Runner } from "./run-job.ts";
+import { followSignals } from "./signals.ts";
 import { TakenJob } from "./taken-job.ts";
+import { Ticker } from "./ticker.ts";
 import { Upkeep } from "./upkeep.ts";
+import {
+  checkWorkOptions,
+  type JobLimit,
+  type Settings,
+  type WorkOptions,
+} from "./work-options.ts";
 
-/** Options of `work`. `timeoutMs` applies to the start; `signal` also stops the worker, without waiting for its jobs. */
-export type WorkOptions<Data = unknown> = CallOptions & {
-  /** Jobs that run at the same time. Default: 1. */
-  readonly concurrency?: number;
-  /** A job whose handler has thrown this often is failed. Default: 3. */
-  readonly attempts?: number;
-  /** The delay before the second attempt. It doubles with each further one, up to an hour. Default: 1000. */
-  readonly backoffMs?: number;
-  /** The lease of a job: the time after which it returns if this process dies. The worker renews it. Default: 10000. */
-  readonly ttlMs?: number;
-  /** The most jobs that are taken ahead, while jobs are shorter than a request. 0: none. Default: 100. */
-  readonly prefetch?: number;
-  /** Called with each error of a handler, and without a job for errors of the worker itself. The worker continues. */
-  readonly onError?: (error: unknown, job?: Job<Data>) => void;
-};
-
-type Settings = Required<Omit<WorkOptions, keyof CallOptions>>;
-
+/** A job whose lease has ended this often runs alone. After one end, all jobs of a process that was killed for another reason would. */
+const expiriesBeforeAlone = 2;
 const takenJobsMax = 500;
 const stopMsDefault = 10_000;
 
 /** A job that has not begun. `decide` tells it whether to run or to go back. */
 type Prefetched = { readonly job: TakenJob; readonly decide: (runs: boolean) => void };
+
+type SeenSignal = { readonly signal: Signal; readonly revision: number };
 
 /** Takes jobs from a queue and runs them, from `work`. */
 export class Worker {
@@ -50,6 +46,7 @@ export class Worker {
   #runner: Runner;
   #pin: StorePin = {};
   readonly #stopping = new AbortController();
+  readonly #ended = new AbortController();
   readonly #alarm: Alarm;
   readonly #due: DueJobs;
   readonly #upkeep: Upkeep;
@@ -59,6 +56,16 @@ export class Worker {
   readonly #prefetched: Prefetched[] = [];
   /** The jobs that count for the concurrency, with their start: their handler runs, or may run again. */
   readonly #busy = new Map<TakenJob, number>();
+  readonly #ticker: Ticker;
+  readonly #fullStore: FullStore;
+  readonly #waitingForRoom = new Set<TakenJob>();
+  /** While this job runs, or waits for the others to end, no job is taken. */
+  #alone: TakenJob | null = null;
+  /** By the local clock: the `limit` admits no job before. */
+  #limitedUntil = 0;
+  #hasBacklog = false;
+  /** Those since the current request for jobs was sent. */
+  #signalsOfTake: SeenSignal[] | null = null;
   #returningCount = 0;
   /** Whether jobs were returned since the last request for jobs was sent. Those that it brings are later ones. */
   #hasReturned = false;
@@ -69,27 +76,45 @@ export class Worker {
     this.#keys = keys;
     this.#settings = settings;
     const { signal } = this.#stopping;
-    const onError = (error: unknown, job?: Job): void => {
-      if (!host.closed.aborted) notify(() => settings.onError(error, job));
-    };
-    this.#runner = this.#createRunner({ handler, onError });
+    const reports = new Reports(host, keys, settings.onError);
+    const { onError } = reports;
+    this.#fullStore = new FullStore(host, signal);
+    this.#runner = this.#createRunner({ handler, reports });
     this.#alarm = new Alarm(host, signal);
-    this.#due = new DueJobs(host, {
-      prefix: keys.waiting,
-      signal,
-      onDue: () => this.#alarm.ring(),
-      onError,
-    });
-    this.#upkeep = new Upkeep(host, keys, { ttlMs: settings.ttlMs, signal, onError });
+    this.#due = new DueJobs(host, { keys, signal, onDue: () => this.#alarm.ring(), onError });
+    const { ttlMs, keepFailedMs } = settings;
+    this.#upkeep = new Upkeep(host, keys, { ttlMs, keepFailedMs, signal, reports });
+    this.#ticker = new Ticker(host, keys, { signal, onError });
     this.#prefetch = new Prefetch(settings);
   }
 
-  #createRunner({ handler, onError }: Pick<Runner, "handler" | "onError">): Runner {
-    const host = this.#host.inOneStore(this.#pin);
-    const completions = new Completions(host.boat, {
-      keepsOrder: this.#settings.concurrency === 1,
-    });
-    return { ...this.#settings, host, handler, completions, onError };
+  #createRunner({ handler, reports }: Pick<Runner, "handler" | "reports">): Runner {
+    const [host, settings] = [this.#host.inOneStore(this.#pin), this.#settings];
+    return {
+      ...{ host, keys: this.#keys, settings, handler, reports, fullStore: this.#fullStore },
+      completions: new Completions(host.boat, { keepsOrder: settings.concurrency === 1 }),
+      onKeptRecent: (bytes) => this.#upkeep.onKeptRecent(bytes),
+    };
+  }
+
+  #onSignal(signal: Signal, revision: number): void {
+    // The reply with a job can come after the signal.
+    this.#signalsOfTake?.push({ signal, revision });
+    if (signal.cancelled === undefined) this.#ticker.wake();
+    this.#obey(signal, revision);
+  }
+
+  #obey({ cancelled = [], isPaused }: Signal, revision: number): void {
+    const isEarlier = (job: TakenJob): boolean => job.original.revision < revision;
+    const ids = new Set(cancelled);
+    for (const job of this.#jobs.keys())
+      if (ids.has(job.record.id) && isEarlier(job)) job.onCancelled();
+    if (isPaused && this.#prefetched.some(({ job }) => isEarlier(job))) this.#returnPrefetched();
+  }
+
+  #onTimeSkipped(): void {
+    this.#limitedUntil = 0;
+    for (const part of [this.#due, this.#upkeep, this.#ticker]) part.wake();
   }
 
   /** If the new store has these jobs too, they return there when their leases end. */
@@ -99,6 +124,7 @@ export class Worker {
       job.drop();
     }
     this.#returnPrefetched();
+    this.#ticker.wake();
   }
 
   /** @internal */
@@ -110,9 +136,9 @@ export class Worker {
   ): Promise<Worker> {
     checkArgument(typeof handler === "function", "`handler` must be a function", "work");
     const { settings, limits } = checkWorkOptions(options);
-    // Takes no job. It fails if the cluster does not answer, has too low a level, or permits this client only to read.
-    await host.root.txn(
-      { do: [{ take: keys.waiting, clock: keys.clock, into: keys.running, limit: 0 }] },
+    // Writes nothing. It fails if the cluster does not answer, has too low a level, or permits this client only to read.
+    const { revision } = await host.root.txn(
+      { do: [], else: [{ take: keys.waiting, clock: keys.clock, into: keys.running, limit: 0 }] },
       { ...limits, timeoutMs: limits.timeoutMs ?? host.startTimeoutMs() },
     );
     const worker = new Worker(host, keys, handler, settings);
@@ -120,6 +146,11 @@ export class Worker {
     const stopListening = host.onStoreReplaced(() => worker.#onStoreReplaced());
     worker.#taking = worker.#takeJobs();
     void worker.#upkeep.run();
+    void worker.#ticker.run();
+    const stopFollowingTime = host.onTimeSkipped(() => worker.#onTimeSkipped());
+    const onSignal = (signal: Signal, at: number): void => worker.#onSignal(signal, at);
+    // Also while it stops, its jobs can be cancelled.
+    void followSignals(host, keys, { after: revision, signal: worker.#ended.signal, onSignal });
     const forget = callOnAbort(
       [limits.signal, host.closed],
       () => void worker.stop({ timeoutMs: 0 }),
@@ -129,6 +160,8 @@ export class Worker {
       .then(() => {
         forget();
         stopListening();
+        stopFollowingTime();
+        worker.#ended.abort();
         host.workers.delete(worker);
       });
     return worker;
@@ -158,6 +191,7 @@ export class Worker {
     const until = Promise.all([giveBack(), this.#taking.then(giveBack)]);
     await host.wait(sleep(host, host.timeoutMs, { until }));
     for (const job of this.#jobs.keys()) job.drop();
+    this.#ended.abort();
     host.workers.delete(this);
   }
 
@@ -168,10 +202,11 @@ export class Worker {
   async #takeJobs(): Promise<void> {
     const host = this.#host;
     while (!this.#stopping.signal.aborted) {
-      const [room, { dueAt }] = [this.#room(), this.#due];
+      const [room, dueAt] = [this.#room(), Math.max(this.#due.dueAt, this.#limitedUntil)];
       if (room > 0 && dueAt <= host.clock.now()) {
         await this.#take(Math.min(room, takenJobsMax)).catch((error: unknown) => {
-          this.#runner.onError(error);
+          this.#signalsOfTake = null;
+          this.#runner.reports.onError(error);
           this.#due.dueAt = host.clock.now() + retryMs;
         });
       } else if (room > 0 && Number.isFinite(dueAt)) await host.wait(this.#alarm.wait(dueAt));
@@ -184,10 +219,11 @@ export class Worker {
     const { count } = this.#prefetch;
     // Later jobs must not pass those that are on their way back.
     if (this.#returningCount > 0) return 0;
+    if (this.#alone !== null || this.#fullStore.isLineFull) return 0;
     const wanted = this.#settings.concurrency + count;
     const room = Math.min(
       wanted - this.#busy.size - this.#prefetched.length,
-      2 * wanted - this.#jobs.size,
+      2 * wanted - (this.#jobs.size - this.#waitingForRoom.size),
     );
     return room > count / 2 ? room : 0;
   }
@@ -199,12 +235,18 @@ export class Worker {
     }
     const runner = this.#runner;
     const { host } = runner;
-    const { waiting, running, clock } = this.#keys;
+    const { ttlMs, limit: jobLimit } = this.#settings;
     const sentAt = host.clock.now();
     this.#hasReturned = false;
-    const step = { take: waiting, clock, into: running, delayMs: this.#settings.ttlMs, limit };
-    const { results, revision } = await host.root.txn({ do: [step] }, untilAnswered);
-    const { entries, nextMs } = results[0] as Scheduled;
+    const signals: SeenSignal[] = [];
+    this.#signalsOfTake = signals;
+    const how = {
+      limit: Math.min(limit, jobLimit?.jobs ?? limit),
+      ttlMs,
+      hasBacklog: this.#hasBacklog,
+    };
+    const { entries, nextMs, revision } = await takeJobs(host, this.#keys, how);
+    this.#hasBacklog = nextMs === 0;
     this.#due.onTaken(revision, nextMs);
     this.#upkeep.onTake();
     // Without a backlog, jobs that are taken ahead would be missing at idle workers.
@@ -214,6 +256,9 @@ export class Worker {
         requestMs: host.clock.now() - sentAt,
         unsent: this.#runner.completions.waitingCount,
       });
+    const admitted =
+      jobLimit === undefined ? entries.length : await this.#admit(entries.length, jobLimit);
+    this.#signalsOfTake = null;
     for (const entry of entries) {
       const job = new TakenJob(host, this.#keys, entry);
       const { promise, resolve: decide } = deferred<boolean>();
@@ -224,6 +269,9 @@ export class Worker {
       );
     }
     if (this.#stopping.signal.aborted || this.#hasReturned) return this.#returnPrefetched();
+    if (admitted < entries.length) this.#returnPrefetched(admitted);
+    for (const seen of signals) this.#obey(seen.signal, seen.revision);
+    this.#isolateSuspect();
     this.#beginJobs();
     // One of these may have ended its last worker. The others must not lose their lease with it again.
     if (this.#prefetched.some(({ job }) => job.record.expiries > 0)) this.#returnPrefetched();
@@ -235,6 +283,28 @@ export class Worker {
     void this.#jobs.get(last.job)?.then(cancel);
   }
 
+  /** Returns how many of the jobs may start. */
+  async #admit(jobs: number, limit: JobLimit): Promise<number> {
+    const { host, reports } = this.#runner;
+    const { admitted, retryAfterMs } = await admitJobs(host, this.#keys, { jobs, limit }).catch(
+      (error: unknown) => {
+        reports.onError(error);
+        return { admitted: 0, retryAfterMs: retryMs };
+      },
+    );
+    if (admitted < jobs) this.#limitedUntil = host.clock.now() + Math.min(retryAfterMs, waitMsMax);
+    return admitted;
+  }
+
+  /** A job that may have ended its last workers runs alone. The jobs beside it would lose their leases as often, and fail with it. */
+  #isolateSuspect(): void {
+    const at = this.#prefetched.findIndex(({ job }) => job.record.expiries >= expiriesBeforeAlone);
+    if (at < 0) return;
+    if (at === 0 && this.#busy.size < this.#settings.concurrency)
+      this.#alone = this.#prefetched[0]!.job;
+    this.#returnPrefetched(this.#alone === null ? at : 1);
+  }
+
   #beginJobs(): void {
     while (this.#busy.size < this.#settings.concurrency && this.#prefetched.length > 0) {
       const { job, decide } = this.#prefetched.shift()!;
@@ -243,9 +313,10 @@ export class Worker {
     }
   }
 
-  #returnPrefetched(): void {
-    this.#returningCount += this.#prefetched.length;
-    for (const { decide } of this.#prefetched.splice(0)) decide(false);
+  #returnPrefetched(keptCount = 0): void {
+    const returned = this.#prefetched.splice(keptCount);
+    this.#returningCount += returned.length;
+    for (const { decide } of returned) decide(false);
     this.#hasReturned = true;
     this.#prefetch.reset();
   }
@@ -261,15 +332,31 @@ export class Worker {
     try {
       if (!runs) return await job.giveBack();
       await job.hold(this.#settings.ttlMs, takenAt);
-      await runJob(runner, job, () => this.#makeRoom(job));
+      if (job === this.#alone) await this.#endOfOthers(job);
+      await new JobRun(runner, job, (waitsForRoom) => this.#onHandled(job, waitsForRoom)).run();
     } catch (error) {
-      this.#runner.onError(error);
+      runner.reports.onError(error);
     } finally {
+      if (job === this.#alone) this.#alone = null;
+      this.#waitingForRoom.delete(job);
       if (!runs) this.#returningCount -= 1;
       job.drop();
       this.#jobs.delete(job);
       this.#makeRoom(job);
     }
+  }
+
+  async #endOfOthers(job: TakenJob): Promise<void> {
+    const others = [...this.#jobs].filter(
+      ([other]) => other !== job && !this.#waitingForRoom.has(other),
+    );
+    await Promise.all(others.map(([, ended]) => ended));
+  }
+
+  #onHandled(job: TakenJob, waitsForRoom: boolean): void {
+    if (waitsForRoom) this.#waitingForRoom.add(job);
+    if (waitsForRoom && job === this.#alone) this.#alone = null;
+    this.#makeRoom(job);
   }
 
   #makeRoom(job: TakenJob): void {
@@ -279,32 +366,4 @@ export class Worker {
     this.#beginJobs();
     if (this.#room() > 0) this.#alarm.ring();
   }
-}
-
-function checkWorkOptions(options: WorkOptions): {
-  readonly settings: Settings;
-  readonly limits: CallOptions;
-} {
-  const call = "work";
-  checkOptions(
-    options,
-    ["concurrency", "attempts", "backoffMs", "ttlMs", "prefetch", "onError", ...callOptions],
-    call,
-  );
-  const {
-    concurrency = 1,
-    attempts = 3,
-    backoffMs = 1000,
-    ttlMs = 10_000,
-    prefetch = 100,
-    onError = () => undefined,
-    ...limits
-  } = options;
-  checkCount(concurrency, { call, name: "concurrency" }, 10_000);
-  checkCount(attempts, { call, name: "attempts" });
-  checkDelay(backoffMs, { call, name: "backoffMs" });
-  checkTtl(ttlMs, { call, name: "ttlMs" });
-  if (prefetch !== 0) checkCount(prefetch, { call, name: "prefetch" }, 10_000);
-  checkArgument(typeof onError === "function", "`onError` must be a function", call);
-  return { settings: { concurrency, attempts, backoffMs, ttlMs, prefetch, onError }, limits };
 }

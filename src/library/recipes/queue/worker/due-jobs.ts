@@ -1,13 +1,17 @@
 /** Tells a worker when its queue has a job that is due: from the result of its last request, and then from a watch. */
-import { clockAgeMsMax } from "../../../store/operations/timed-command.ts";
-import { BoatError } from "../../errors.ts";
-import { type Host, retryMs, sleep } from "../host.ts";
+import { clockAgeMsMax } from "../../../../store/operations/timed-command.ts";
+import { BoatError } from "../../../errors.ts";
+import { type Host, retryMs, sleep } from "../../host.ts";
+import type { QueueKeys } from "../jobs.ts";
 
 /** After so many changes without an empty queue, the worker needs no watch: each request tells it that more jobs wait. */
 const watchedChangesMax = 200;
 
+/** @internal A timer does not follow the clock of the cluster when that is set. So a worker that waits for a time looks again after this one. */
+export const waitMsMax = 2 * clockAgeMsMax;
+
 type DueJobsOptions = {
-  readonly prefix: string;
+  readonly keys: QueueKeys;
   readonly signal: AbortSignal;
   readonly onDue: () => void;
   readonly onError: (error: unknown) => void;
@@ -32,8 +36,7 @@ export class DueJobs {
 
   /** At this revision, the next job was due after `nextMs`; null: there was none. */
   onTaken(revision: number, nextMs: number | null): void {
-    // While jobs are delayed, the request also keeps the clock of the queue recent, for backups.
-    const waitMs = nextMs === null ? Number.POSITIVE_INFINITY : Math.min(nextMs, 2 * clockAgeMsMax);
+    const waitMs = nextMs === null ? Number.POSITIVE_INFINITY : Math.min(nextMs, waitMsMax);
     this.#takenRevision = revision;
     this.dueAt = this.#addedRevision > revision ? 0 : this.#host.clock.now() + waitMs;
     if (nextMs === 0) return;
@@ -42,15 +45,18 @@ export class DueJobs {
   }
 
   async #watch(after: number): Promise<void> {
-    const { prefix, signal, onError } = this.#options;
+    const { keys, signal, onError } = this.#options;
     this.#isWatching = true;
     try {
       for await (const { revision, changes } of this.#host.root
-        .watch({ prefix, after, signal, atLeader: true })
+        .watch({ prefix: keys.anyWaiting, after, signal, atLeader: true })
         .batches()) {
         this.#watchedChanges += changes.length;
         if (this.#watchedChanges > watchedChangesMax) break;
-        if (revision > this.#takenRevision && changes.some(({ type }) => type === "put"))
+        if (
+          revision > this.#takenRevision &&
+          changes.some(({ type, key }) => type === "put" || key === keys.paused)
+        )
           this.#wake(revision);
       }
     } catch (error) {
@@ -62,6 +68,11 @@ export class DueJobs {
     // The next request that leaves no job begins another watch.
     this.#isWatching = false;
     this.#wake(0);
+  }
+
+  /** The time of day has jumped. */
+  wake(): void {
+    this.#wake(this.#takenRevision + 1);
   }
 
   #wake(revision: number): void {

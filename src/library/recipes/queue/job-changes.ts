@@ -1,0 +1,102 @@
+/** Cancelling and rescheduling a job, and pausing a queue. All need feature level 3. */
+import { checkArgument, checkOptions } from "../../arguments.ts";
+import { type CallOptions, callOptions } from "../../calls.ts";
+import type { AnyTxnStep } from "../../transaction.ts";
+import { findJob } from "./job-lookup.ts";
+import type { StoredJob } from "./job-types.ts";
+import {
+  checkJobId,
+  checkJobTime,
+  deleteId,
+  enqueueAgain,
+  type JobTime,
+  needsLevel3,
+  type QueueCalls,
+  type QueueKeys,
+  type Signal,
+  timeOptions,
+} from "./jobs.ts";
+
+/** @internal */
+export const signalStep = (keys: QueueKeys, signal: Signal): AnyTxnStep => ({
+  put: keys.signal,
+  value: signal,
+});
+
+/** @internal Returns null if the job has ended. Every change by its worker requires its key, so that worker commits nothing afterwards. */
+export const cancelSteps = (
+  keys: QueueKeys,
+  { place, entry, record }: StoredJob,
+): AnyTxnStep[] | null =>
+  place === "queued" || place === "running"
+    ? [{ delete: entry.key }, ...deleteId(keys, record)]
+    : null;
+
+/** @internal */
+export async function cancelJob(
+  calls: QueueCalls,
+  keys: QueueKeys,
+  id: string,
+  options: CallOptions,
+): Promise<boolean> {
+  checkJobId(keys, id, "cancel");
+  checkOptions(options, callOptions, "cancel");
+  return await changeJob(calls, keys, { id, options }, (job) => {
+    const steps = cancelSteps(keys, job);
+    // With this key, the queue still exists after its only job. So an import does not bring that back.
+    return (
+      steps && [...steps, signalStep(keys, { cancelled: job.place === "running" ? [id] : [] })]
+    );
+  });
+}
+
+/** @internal */
+export async function rescheduleJob(
+  calls: QueueCalls,
+  keys: QueueKeys,
+  id: string,
+  options: JobTime & CallOptions,
+): Promise<boolean> {
+  const call = "reschedule";
+  checkJobId(keys, id, call);
+  checkOptions(options, [...timeOptions, ...callOptions], call);
+  const { delayMs, runAt, ...limits } = options;
+  checkArgument((delayMs ?? runAt) !== undefined, "give `delayMs` or `runAt`", call);
+  const time = checkJobTime(options, call);
+  return await changeJob(calls, keys, { id, options: limits }, ({ place, entry, record }) =>
+    place === "queued" ? [{ delete: entry.key }, ...enqueueAgain(keys, record, time)] : null,
+  );
+}
+
+/** Returns whether the job was changed. If it moves meanwhile, it is found again. */
+async function changeJob(
+  { root }: QueueCalls,
+  keys: QueueKeys,
+  { id, options }: { readonly id: string; readonly options: CallOptions },
+  stepsFor: (job: StoredJob) => AnyTxnStep[] | null,
+): Promise<boolean> {
+  for (;;) {
+    const { job } = await findJob(root, keys, id, options);
+    const steps = job && stepsFor(job);
+    if (job === null || steps === null) return false;
+    // The progress of a running job changes only its revision.
+    const { key, revision } = job.entry;
+    const isThere = job.place === "running" ? { key, exists: true } : { key, revision };
+    const change = { if: [isThere], do: steps, else: [needsLevel3(keys)] };
+    if ((await root.txn(change, options)).succeeded) return true;
+  }
+}
+
+/** @internal */
+export async function setPaused(
+  { root }: QueueCalls,
+  keys: QueueKeys,
+  isPaused: boolean,
+  options: CallOptions,
+): Promise<void> {
+  checkOptions(options, callOptions, isPaused ? "pause" : "resume");
+  const steps = isPaused
+    ? [{ put: keys.paused, value: "" }, signalStep(keys, { isPaused })]
+    : [{ delete: keys.paused }];
+  await root.txn({ do: steps, else: [needsLevel3(keys)] }, options);
+}

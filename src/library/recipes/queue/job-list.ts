@@ -1,0 +1,183 @@
+/** `list`: a page of the jobs in one state. It merges the ranges that have them, and reads at most a page of each. */
+import {
+  digits,
+  formatDue,
+  formatRank,
+  plainRank,
+} from "../../../store/operations/timed-command.ts";
+import { checkArgument, checkCount, checkOptions } from "../../arguments.ts";
+import { type CallOptions, callOptions, type ReadOptions } from "../../calls.ts";
+import { type Entry, encodeKey } from "../../entry.ts";
+import type { KeyCalls } from "../../key-calls.ts";
+import type { Range } from "../../range.ts";
+import { atOneRevision } from "../../reads.ts";
+import { bareCompletedJob, completedJob, failedJob } from "./job-lookup.ts";
+import {
+  describeJob,
+  type JobInfo,
+  type JobState,
+  jobStates,
+  type StoredJob,
+} from "./job-types.ts";
+import { type JobRecord, malformedJob, parseJob, type QueueCalls, type QueueKeys } from "./jobs.ts";
+import { type QueueTime, queuedRanges, readQueueTime } from "./queue-time.ts";
+
+/** Options of `list` of a queue. */
+export type JobListOptions = CallOptions & {
+  readonly state: JobState;
+  /** At most this many jobs, up to 1,000. Default: 100. */
+  readonly limit?: number;
+  /** `next` of the previous page. */
+  readonly after?: string | undefined;
+};
+
+/** A page of jobs. `next` is missing on the last one. */
+export type JobList<Data = unknown, Result = unknown> = JobInfo<Data, Result>[] & {
+  readonly next?: string;
+};
+
+/** Keys in the order of the list. The position of a key is `section` and its rest after the prefix; positions order all sources. */
+type Source = Range & {
+  readonly prefix: string;
+  readonly section: string;
+  /** Returns null if the key stands for no job of the list. */
+  readonly read: (entry: Entry) => StoredJob | null | Promise<StoredJob | null>;
+};
+
+type Reader = { readonly boat: KeyCalls; readonly keys: QueueKeys; readonly at: ReadOptions };
+
+const limitMax = 1000;
+
+/** @internal */
+export const failureKey = (keys: QueueKeys, { id, end }: JobRecord): string | null =>
+  end === undefined ? null : `${keys.failure}${formatDue(end.finishedAt)}-${id}`;
+
+/** @internal */
+export async function listJobs(
+  calls: QueueCalls,
+  keys: QueueKeys,
+  options: JobListOptions,
+): Promise<JobList> {
+  const [call, boat] = ["list", calls.root];
+  checkOptions(options, ["state", "limit", "after", ...callOptions], call);
+  const { state, limit = 100, after = "", ...limits } = options;
+  checkArgument(
+    jobStates.includes(state),
+    `\`state\` must be one of: ${jobStates.join(", ")}`,
+    call,
+  );
+  checkArgument(typeof after === "string", "`after` must be `next` of the previous page", call);
+  checkCount(limit, { call, name: "limit" }, limitMax);
+  return await atOneRevision({}, async () => {
+    const { revision } = await boat.list({ prefix: keys.clock }, { ...limits, limit: 1 });
+    const now = await readQueueTime(calls, keys, limits);
+    const reader = { boat, keys, at: { ...limits, at: revision } };
+    const sources = await sourcesOf(reader, { state, now });
+    const isReversed = state === "failed" || state === "completed";
+    const jobs: JobInfo[] = [];
+    for (let position = after; ; ) {
+      const wanted = limit - jobs.length;
+      const page = await mergedPage(reader, sources, {
+        after: position,
+        limit: wanted + 1,
+        isReversed,
+      });
+      const found = await Promise.all(
+        page.slice(0, wanted).map(({ source, entry }) => source.read(entry)),
+      );
+      for (const job of found) if (job !== null) jobs.push(describeJob(keys, job, now));
+      if (page.length <= wanted) return jobs;
+      position = page[wanted - 1]!.position;
+      if (jobs.length === limit) return Object.defineProperty(jobs, "next", { value: position });
+    }
+  });
+}
+
+async function sourcesOf(
+  reader: Reader,
+  { state, now }: { readonly state: JobState; readonly now: QueueTime },
+): Promise<Source[]> {
+  const { boat, keys, at } = reader;
+  const jobsIn = (
+    range: Range & { prefix: string },
+    place: StoredJob["place"],
+    section = "",
+  ): Source => ({
+    ...range,
+    section,
+    read: (entry) => ({
+      place,
+      entry,
+      record: parseJob(entry) ?? malformedJob(entry.key.slice(range.prefix.length), entry),
+    }),
+  });
+  const { plain, ready, unsorted, delayed } = queuedRanges(keys, now);
+  if (state === "running") return [jobsIn({ prefix: keys.running }, "running")];
+  if (state === "delayed") return delayed.map((range) => jobsIn(range, "queued"));
+  // The next request of a worker sorts the ranked jobs that have become due. Until then they come last.
+  if (state === "waiting")
+    return [
+      ...plain.map((range) => jobsIn(range, "queued", `${formatRank(plainRank)}-`)),
+      jobsIn(ready, "queued"),
+      jobsIn(unsorted, "queued", "z"),
+    ];
+  if (state === "failed") return failedSources(reader);
+  const read = async (note: Entry): Promise<StoredJob | null> => {
+    const entry = await boat.get(keys.id + note.text(), at);
+    return entry && (completedJob(entry) ?? bareCompletedJob(note.text(), entry));
+  };
+  return [keys.done, keys.recent].map((prefix) => ({ prefix, section: "", read }));
+}
+
+/** Programs of feature level 2 do not keep the keys below `failure/`. The jobs that they have failed come last. */
+async function failedSources({ boat, keys, at }: Reader): Promise<Source[]> {
+  const byTime: Source = {
+    ...{ prefix: keys.failure, section: "t" },
+    read: async ({ key }) => {
+      const entry = await boat.get(keys.failed + key.slice(keys.failure.length + digits + 1), at);
+      const job = entry && failedJob(keys, entry);
+      return job !== null && failureKey(keys, job.record) === key ? job : null;
+    },
+  };
+  const others: Source = {
+    ...{ prefix: keys.failed, section: "i" },
+    read: (entry) => {
+      const job = failedJob(keys, entry);
+      return job.record.end === undefined ? job : null;
+    },
+  };
+  const counts = await Promise.all(
+    [byTime, others].map(({ prefix }) => boat.count({ prefix }, at)),
+  );
+  return counts[0] === counts[1] ? [byTime] : [byTime, others];
+}
+
+async function mergedPage(
+  { boat, at }: Reader,
+  sources: readonly Source[],
+  {
+    after,
+    limit,
+    isReversed,
+  }: { readonly after: string; readonly limit: number; readonly isReversed: boolean },
+) {
+  const precedes = (a: string, b: string): boolean => (isReversed ? a > b : a < b);
+  const pages = sources.map(async (source) => {
+    const { prefix, section, from = prefix, to } = source;
+    const range = { prefix, from, ...(to === undefined ? {} : { to }) };
+    if (after !== "" && after.startsWith(section)) {
+      const last = prefix + after.slice(section.length);
+      if (isReversed) range.to = last;
+      else if (last >= from) range.from = `${last}\0`;
+    } else if (after !== "" && precedes(section, after)) return [];
+    const entries = await boat.list(range, { ...at, limit, reverse: isReversed });
+    return entries.map((entry) => ({
+      source,
+      entry,
+      position: section + entry.key.slice(prefix.length),
+    }));
+  });
+  const all = (await Promise.all(pages)).flat();
+  all.sort((a, b) => (precedes(encodeKey(a.position), encodeKey(b.position)) ? -1 : 1));
+  return all.slice(0, limit);
+}

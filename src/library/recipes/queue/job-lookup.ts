@@ -1,0 +1,187 @@
+/**
+ * Finds a job by its id, with a few reads. `id/ID` has the stamp with which the job began to wait, and a job keeps the arrival in that stamp
+ * while it runs. Only a job that a program of feature level 2 has added or moved must be searched.
+ */
+import {
+  digits,
+  formatDue,
+  rankedLater,
+  rankedReady,
+} from "../../../store/operations/timed-command.ts";
+import { checkOptions } from "../../arguments.ts";
+import { type CallOptions, callOptions, type ReadOptions } from "../../calls.ts";
+import type { Entry } from "../../entry.ts";
+import type { KeyCalls } from "../../key-calls.ts";
+import { atOneRevision } from "../../reads.ts";
+import { describeJob, type JobInfo, type StoredJob } from "./job-types.ts";
+import {
+  checkJobId,
+  malformedJob,
+  parseJob,
+  type QueueCalls,
+  type QueueKeys,
+  randomIdPattern,
+} from "./jobs.ts";
+import { readQueueTime } from "./queue-time.ts";
+
+const pointerPattern = /^([0-9a-f]{12})(-[0-9a-f]{12}-[0-9a-f]{4})(?:-([0-9a-f]{8}))?$/;
+const searchedPageKeys = 1000;
+
+/** @internal */
+export async function getJob(
+  calls: QueueCalls,
+  keys: QueueKeys,
+  id: string,
+  options: CallOptions,
+): Promise<JobInfo | null> {
+  checkJobId(keys, id, "get");
+  checkOptions(options, callOptions, "get");
+  const { job } = await findJob(calls.root, keys, id, options);
+  if (job === null) return null;
+  return describeJob(
+    keys,
+    job,
+    job.place === "queued" ? await readQueueTime(calls, keys, options) : null,
+  );
+}
+
+/** @internal The job at one revision. */
+export function findJob(
+  boat: KeyCalls,
+  keys: QueueKeys,
+  id: string,
+  options: ReadOptions,
+): Promise<{ readonly job: StoredJob | null; readonly revision: number }> {
+  const idKey = keys.id + id;
+  return atOneRevision(options, async () => {
+    const listed = await boat.list({ from: idKey, to: `${idKey}\0` }, options);
+    const { revision } = listed;
+    const job = await new Search(boat, keys, id, { ...options, at: revision }).find(listed[0]);
+    return { job, revision };
+  });
+}
+
+/** @internal The value of `id/ID` is a completed job. Returns null if it is a stamp. */
+export function completedJob(entry: Entry): StoredJob | null {
+  const record = entry.text().startsWith("{") ? parseJob(entry) : null;
+  return record === null ? null : { place: "completed", entry, record };
+}
+
+/** @internal A worker of feature level 2 keeps only the id. */
+export const bareCompletedJob = (id: string, entry: Entry): StoredJob => ({
+  place: "completed",
+  entry,
+  record: {
+    id,
+    failures: 0,
+    expiries: 0,
+    data: undefined,
+    lostResult: "its worker has an earlier release",
+  },
+});
+
+/** @internal */
+export const failedJob = (keys: QueueKeys, entry: Entry): StoredJob => ({
+  place: "failed",
+  entry,
+  record: parseJob(entry) ?? malformedJob(entry.key.slice(keys.failed.length), entry),
+});
+
+class Search {
+  readonly #boat: KeyCalls;
+  readonly #keys: QueueKeys;
+  readonly #id: string;
+  readonly #options: ReadOptions;
+
+  constructor(boat: KeyCalls, keys: QueueKeys, id: string, options: ReadOptions) {
+    this.#boat = boat;
+    this.#keys = keys;
+    this.#id = id;
+    this.#options = options;
+  }
+
+  async find(idEntry: Entry | undefined): Promise<StoredJob | null> {
+    const completed = idEntry === undefined ? null : completedJob(idEntry);
+    if (completed !== null) return completed;
+    const [, due, arrival, rank] = pointerPattern.exec(idEntry?.text() ?? "") ?? [];
+    const places = arrival === undefined ? [] : this.#queuedKeys({ due: due!, arrival, rank });
+    const [failed, ...queued] = await Promise.all(
+      [this.#keys.failed + this.#id, ...places].map((key) => this.#boat.get(key, this.#options)),
+    );
+    if (failed) return failedJob(this.#keys, failed);
+    const found =
+      this.#among(queued, "queued") ??
+      (arrival === undefined ? null : await this.#running(arrival));
+    if (found !== null) return found;
+    if (idEntry !== undefined)
+      return (await this.#searchAll()) ?? bareCompletedJob(this.#id, idEntry);
+    return randomIdPattern.test(this.#id) && (await this.#hasJobsWithoutId())
+      ? this.#searchAll()
+      : null;
+  }
+
+  /** A job that was given back without a label has the time 0. */
+  #queuedKeys({
+    due,
+    arrival,
+    rank,
+  }: {
+    due: string;
+    arrival: string;
+    rank: string | undefined;
+  }): string[] {
+    const { waiting, ranked } = this.#keys;
+    const stamps = [due + arrival, formatDue(0) + arrival];
+    if (rank === undefined) return stamps.map((stamp) => waiting + stamp);
+    const ready = stamps.map((stamp) => `${ranked}${rankedReady}${rank}-${stamp}`);
+    return [`${ranked}${rankedLater}${stamps[0]}-${rank}`, ...ready];
+  }
+
+  #among(entries: readonly (Entry | null)[], place: StoredJob["place"]): StoredJob | null {
+    for (const entry of entries) {
+      const record = entry === null ? null : parseJob(entry);
+      if (record?.id === this.#id) return { place, entry: entry!, record };
+    }
+    return null;
+  }
+
+  /** The workers bound the number of these keys. */
+  async #running(arrival: string): Promise<StoredJob | null> {
+    const prefix = this.#keys.running;
+    const listed = await this.#boat.list({ prefix }, { ...this.#options, keysOnly: true });
+    const matches = listed.filter(({ key }) => key.startsWith(arrival, prefix.length + digits));
+    const entries = await Promise.all(matches.map(({ key }) => this.#boat.get(key, this.#options)));
+    return this.#among(entries, "running");
+  }
+
+  /** A producer of feature level 2 creates no key `id/ID` for a random id. */
+  async #hasJobsWithoutId(): Promise<boolean> {
+    const { id, paused, anyWaiting, running, failed, done, recent } = this.#keys;
+    const counts = await Promise.all(
+      [id, paused, anyWaiting, running, failed, done, recent].map((prefix) =>
+        this.#boat.count({ prefix }, this.#options),
+      ),
+    );
+    return counts.slice(2).reduce((sum, count) => sum + count) > counts[0]! + counts[1]!;
+  }
+
+  async #searchAll(): Promise<StoredJob | null> {
+    const { running, waiting } = this.#keys;
+    for (const [prefix, place] of [
+      [running, "running"],
+      [waiting, "queued"],
+    ] as const) {
+      for (let from = ""; ; ) {
+        const page = await this.#boat.list(
+          { prefix, from },
+          { ...this.#options, limit: searchedPageKeys },
+        );
+        const found = this.#among(page, place);
+        if (found !== null) return found;
+        if (!page.hasMore) break;
+        from = page.at(-1)!.key;
+      }
+    }
+    return null;
+  }
+}

@@ -1,0 +1,108 @@
+/** A job as its handler gets it, and as `get` and `list` show it. */
+import { rankedLater, rankedReady } from "../../../store/operations/timed-command.ts";
+import type { Entry } from "../../entry.ts";
+import type { JobError } from "./job-errors.ts";
+import { type JobRecord, parseRunning, type QueueKeys, timeOfStamp } from "./jobs.ts";
+import { msUntil, type QueueTime } from "./queue-time.ts";
+
+/** A job as its handler gets it. */
+export type Job<Data = unknown> = {
+  readonly id: string;
+  readonly data: Data;
+  /** 1, and one more for each earlier attempt that has failed. */
+  readonly attempt: number;
+};
+
+/** "waiting": it can start now. "delayed": its delay or backoff has not passed. "running": a worker has taken it. */
+export type JobState = "waiting" | "delayed" | "running" | "failed" | "completed";
+
+/** @internal */
+export const jobStates: readonly JobState[] = [
+  "waiting",
+  "delayed",
+  "running",
+  "failed",
+  "completed",
+];
+
+/** Milliseconds since 1970. `runAt` is by the clock of the cluster, the others by those of the producer and the worker. */
+export type JobTimes = {
+  readonly addedAt?: number;
+  /** Of a waiting or delayed job: when it was or will be due. */
+  readonly runAt?: number;
+  /** Of the last attempt, unless the job waits. */
+  readonly startedAt?: number;
+  readonly finishedAt?: number;
+};
+
+/** What the queue knows of a job. */
+export type JobInfo<Data = unknown, Result = unknown> = {
+  readonly id: string;
+  readonly state: JobState;
+  /** A completed job keeps at most 16 KiB of data. If it had more, this is undefined. */
+  readonly data: Data;
+  readonly priority: number;
+  /** The attempts that have failed. */
+  readonly attempts: number;
+  readonly times: JobTimes;
+  /** The oldest first. */
+  readonly errors: readonly JobError[];
+  /** The last value that the handler has passed to `progress`. */
+  readonly progress?: unknown;
+  /** What the handler has returned. */
+  readonly result?: Result;
+  /** The host and the process that runs the job, or that has ended it. */
+  readonly worker?: string;
+  /** The name of the schedule that has added the job. */
+  readonly schedule?: string;
+};
+
+/** @internal A job with its key. That of a completed job is `id/ID`. */
+export type StoredJob = {
+  readonly place: "queued" | Exclude<JobState, "waiting" | "delayed">;
+  readonly entry: Entry;
+  readonly record: JobRecord;
+};
+
+/** @internal The stamp in the key of a queued job, followed by its rank if it has one. */
+export function stampOfQueued(keys: QueueKeys, key: string): string {
+  const [ready, later] = [keys.ranked + rankedReady, keys.ranked + rankedLater];
+  if (key.startsWith(ready)) return key.slice(ready.length).replace(/^(\w+)-(.*)/s, "$2-$1");
+  return key.slice(key.startsWith(later) ? later.length : keys.waiting.length);
+}
+
+const withoutUndefined = <Fields extends object>(fields: object): Fields =>
+  Object.fromEntries(Object.entries(fields).filter(([, value]) => value !== undefined)) as Fields;
+
+/** @internal `now` is needed only for a queued job. */
+export function describeJob(
+  keys: QueueKeys,
+  { place, entry, record }: StoredJob,
+  now: QueueTime | null,
+): JobInfo {
+  const { id, data, priority = 0, failures, addedAt, progress, result, schedule, error } = record;
+  const due = place === "queued" ? timeOfStamp(stampOfQueued(keys, entry.key)) : 0;
+  // A job that was given back without a label has the time 0.
+  const waitMs = now === null || due === 0 ? null : msUntil(due, now);
+  const run =
+    place === "running"
+      ? parseRunning(keys, entry.key).start
+      : place === "queued"
+        ? {}
+        : record.end;
+  const { worker, ...times }: Partial<NonNullable<JobRecord["end"]>> = run ?? {};
+  // A worker of feature level 2 keeps only the message of the last error.
+  const {
+    errors = error === undefined ? [] : [{ attempt: failures, name: "Error", message: error }],
+  } = record;
+  return withoutUndefined({
+    ...{ id, state: place !== "queued" ? place : (waitMs ?? 0) > 0 ? "delayed" : "waiting" },
+    ...{ data, priority, attempts: failures },
+    times: withoutUndefined({
+      addedAt,
+      runAt: waitMs === null ? undefined : now!.unixMs + waitMs,
+      ...times,
+    }),
+    ...{ errors, progress, result, worker, schedule },
+  });
+}

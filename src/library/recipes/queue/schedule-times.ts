@@ -1,0 +1,76 @@
+/** The moments of a schedule. The library `croner` parses cron expressions and knows the time zones; it runs no timer here. */
+import { Cron } from "croner";
+import { argumentError, checkArgument, checkTtl } from "../../arguments.ts";
+
+/** When a schedule adds its jobs. Give `cron` or `everyMs`. */
+export type ScheduleTiming = {
+  /** Five fields, from minute to day of the week, or six with seconds first: "0 7 * * MON-FRI". */
+  readonly cron?: string;
+  /** Of `cron`, such as "Europe/Berlin". Default: "UTC". */
+  readonly timeZone?: string;
+  /** The time between runs, at least 100. The first one is this long after the schedule is created. */
+  readonly everyMs?: number;
+};
+
+/** @internal Returns only the fields that are given, and the time zone of `cron`. */
+export function checkTiming(
+  { cron, timeZone, everyMs }: ScheduleTiming,
+  now: number,
+): ScheduleTiming {
+  const call = "repeat";
+  checkArgument(
+    (cron === undefined) !== (everyMs === undefined),
+    "give either `cron` or `everyMs`",
+    call,
+  );
+  if (cron === undefined) {
+    checkArgument(timeZone === undefined, "`timeZone` needs `cron`", call);
+    return { everyMs: checkTtl(everyMs, { call, name: "everyMs" })! };
+  }
+  // With a colon, the library would take the text for a date.
+  checkArgument(
+    typeof cron === "string" && !cron.includes(":"),
+    '`cron` must be an expression such as "0 7 * * *"',
+    call,
+  );
+  const timing = { cron, timeZone: timeZone === undefined ? "UTC" : timeZone };
+  checkArgument(
+    isTimeZone(timing.timeZone),
+    '`timeZone` must be a name such as "Europe/Berlin"',
+    call,
+  );
+  let next: number | null;
+  try {
+    next = nextRun(timing, { last: now, now });
+  } catch (error) {
+    throw argumentError(
+      `\`cron\` is invalid: ${(error as Error).message.replace(/^\w+: /, "")}`,
+      call,
+    );
+  }
+  checkArgument(
+    next !== null,
+    `\`cron\` ${JSON.stringify(cron)} matches no day in the future`,
+    call,
+  );
+  return timing;
+}
+
+function isTimeZone(timeZone: string): boolean {
+  try {
+    return typeof timeZone === "string" && new Intl.DateTimeFormat("en", { timeZone }) !== null;
+  } catch {
+    return false;
+  }
+}
+
+/** @internal The first moment after both `last` and `now`; null: there is none. With `everyMs`, the moments keep their distance from `last`. */
+export function nextRun(
+  { cron, timeZone = "UTC", everyMs = 0 }: ScheduleTiming,
+  { last, now }: { readonly last: number; readonly now: number },
+): number | null {
+  const after = Math.max(last, now);
+  if (cron === undefined) return last + everyMs * (Math.floor((after - last) / everyMs) + 1);
+  const next = new Cron(cron, { timezone: timeZone }).nextRun(new Date(after));
+  return next?.getTime() ?? null;
+}

@@ -1,0 +1,79 @@
+/** What remains of a completed job: its record under `id/ID`, and a key that says when that is deleted. */
+import { toJson } from "../../../json-value.ts";
+import { markAbsolute } from "../../../namespace.ts";
+import type { AnyTxnStep } from "../../../transaction.ts";
+import {
+  inRealTime,
+  type JobEnd,
+  type JobRecord,
+  keepIdMsDefault,
+  type QueueKeys,
+} from "../jobs.ts";
+
+const dataBytesMax = 16 << 10;
+const resultLengthMax = 256 << 10;
+const encoder = new TextEncoder();
+
+/** @internal `storedBytes`: the size of the job when it was taken. */
+export function encodeCompleted(
+  record: JobRecord,
+  {
+    result,
+    end,
+    storedBytes,
+  }: { readonly result: unknown; readonly end: JobEnd; readonly storedBytes: number },
+): Uint8Array {
+  const { id, failures, addedAt, priority, schedule, errors, progress } = record;
+  const hasData =
+    storedBytes <= dataBytesMax ||
+    encoder.encode(JSON.stringify(record.data)).length <= dataBytesMax;
+  const fields = {
+    id,
+    failures,
+    expiries: 0,
+    addedAt,
+    priority,
+    schedule,
+    errors,
+    progress,
+    end,
+    data: hasData ? record.data : undefined,
+  };
+  return encoder.encode(`${JSON.stringify(fields).slice(0, -1)}${resultField(result)}}`);
+}
+
+/** A handler may return anything. */
+function resultField(result: unknown): string {
+  if (result === undefined) return "";
+  let reason = `it has more than ${resultLengthMax} characters of JSON`;
+  try {
+    const json = toJson(result, { call: "handler", name: "result" });
+    if (json.length <= resultLengthMax) return `,"result":${json}`;
+  } catch (error) {
+    reason = (error as Error).message.replace("handler: ", "").slice(0, 500);
+  }
+  return `,"lostResult":${JSON.stringify(reason)}`;
+}
+
+/** @internal Smaller than the job, for a full store. */
+export const encodeBare = ({ id, failures }: JobRecord): Uint8Array =>
+  encoder.encode(JSON.stringify({ id, failures, expiries: 0, lostResult: "the store was full" }));
+
+/** @internal `value` null: only the id is kept, and only if the producer has asked for that. */
+export function keepSteps(
+  keys: QueueKeys,
+  { id, keepIdMs, isRecent }: JobRecord,
+  value: Uint8Array | null,
+): AnyTxnStep[] {
+  if (keepIdMs === undefined) return [];
+  const delayMs = isRecent && value !== null ? keepIdMsDefault : keepIdMs;
+  if (delayMs === 0) return [markAbsolute({ delete: keys.id + id })];
+  const note = markAbsolute({
+    schedule: isRecent ? keys.recent : keys.done,
+    clock: keys.clock,
+    value: id,
+    delayMs,
+    ...inRealTime,
+  });
+  return value === null ? [note] : [markAbsolute({ put: keys.id + id, value }), note];
+}

@@ -1,0 +1,222 @@
+/** One attempt of a job: its handler as a transaction that also completes the job; after an error, a retry or the list of failed jobs. */
+import { checkDelay } from "../../../arguments.ts";
+import { BoatError } from "../../../errors.ts";
+import { markAbsolute } from "../../../namespace.ts";
+import type { AnyTxnStep, TxnCondition } from "../../../transaction.ts";
+import { callAfter, type Host, sleep } from "../../host.ts";
+import { type Conflict, runUntilCommitted } from "../../transact.ts";
+import type { Tx } from "../../tx.ts";
+import { describeThrown, isPermanent } from "../job-errors.ts";
+import type { Job } from "../job-types.ts";
+import { deleteId, isFullError, type QueueKeys, unlessFull } from "../jobs.ts";
+import { type Change, type Completions, sendChange } from "./completions.ts";
+import type { FullStore } from "./full-store.ts";
+import type { Reports } from "./job-reports.ts";
+import { encodeBare, encodeCompleted, keepSteps } from "./kept-jobs.ts";
+import type { TakenJob } from "./taken-job.ts";
+import { backoffMsDefault, type Settings } from "./work-options.ts";
+
+/** What a handler gets besides its job. */
+export type JobContext = {
+  /** Aborted when the job is cancelled, when its `runTimeoutMs` has passed, and when another worker may get it. */
+  readonly signal: AbortSignal;
+  /** Its writes are committed with the completion of the job. */
+  readonly tx: Tx;
+  /** Stores a small JSON value, which `get` shows. It need not be awaited, and does not reject. */
+  readonly progress: (value: unknown) => Promise<void>;
+};
+
+/** Runs a job. What it returns is the result of the job. If it throws, nothing of `tx` is written. */
+export type JobHandler<Data = unknown> = (job: Job<Data>, context: JobContext) => unknown;
+
+/** @internal What the jobs of a worker share. */
+export type Runner = {
+  readonly host: Host;
+  readonly keys: QueueKeys;
+  readonly handler: JobHandler;
+  readonly settings: Settings;
+  readonly completions: Completions;
+  readonly fullStore: FullStore;
+  readonly reports: Reports;
+  readonly onKeptRecent: (valueBytes: number) => void;
+};
+
+/** @internal Tells the worker that the handler does not run again: its job is being completed, or waits for room in the store. */
+export type OnHandled = (waitsForRoom: boolean) => void;
+
+const backoffMsMax = 3_600_000;
+/** After this many conflicts, an attempt has failed. */
+const conflictsMax = 10;
+const conflictBackoff = { firstMs: 4, maxMs: 1000 };
+/** A handler that has met the full store itself runs again after this time. */
+const fullStoreDelayMs = 10_000;
+/** The deletion of the job, and what is kept of it. */
+const reservedSteps = 4;
+
+/** @internal */
+export class JobRun {
+  readonly #runner: Runner;
+  readonly #taken: TakenJob;
+  readonly #onHandled: OnHandled;
+  /** Of the last run of the handler. */
+  #tx!: Tx;
+  #result: unknown;
+
+  constructor(runner: Runner, taken: TakenJob, onHandled: OnHandled) {
+    this.#runner = runner;
+    this.#taken = taken;
+    this.#onHandled = onHandled;
+  }
+
+  async run(): Promise<void> {
+    const [{ host, completions }, taken] = [this.#runner, this.#taken];
+    const { error } = taken.record;
+    if (error !== undefined) return await this.#fail(new Error(error));
+    if (taken.loss !== null) return await taken.giveBack();
+    const parts = {
+      work: (tx: Tx) => this.#work(tx),
+      commit: (conditions: TxnCondition[], steps: AnyTxnStep[]) => this.#commit(conditions, steps),
+      onConflict: (conflict: Conflict) => this.#onConflict(conflict),
+      ...{ readsAfter: completions.ended, reservedSteps },
+    };
+    await runUntilCommitted(host, parts, {}).catch((thrown: unknown) => this.#onThrown(thrown));
+  }
+
+  async #work(tx: Tx): Promise<void> {
+    const [{ host, handler, settings, reports }, taken] = [this.#runner, this.#taken];
+    const { record, signal } = taken;
+    const progress = (value: unknown): Promise<void> =>
+      taken.setProgress(value).then(() => undefined, reports.onError);
+    // Each run gets its own data, because the handler can change it.
+    const job = { id: record.id, data: taken.copyOfData(), attempt: record.failures + 1 };
+    this.#tx = tx;
+    const running = handler(job, { signal, tx, progress });
+    const { runTimeoutMs } = settings;
+    if (runTimeoutMs === Number.POSITIVE_INFINITY) {
+      this.#result = await running;
+      return;
+    }
+    let cancel = (): void => undefined;
+    const timeout = new Promise((_, reject) => {
+      cancel = callAfter(host, runTimeoutMs, () => {
+        const text = `the handler has not returned within \`runTimeoutMs\`, ${runTimeoutMs} ms`;
+        const error = new BoatError(text, { code: "job-timeout", applied: "no" });
+        reject(error);
+        taken.abortAttempt(error);
+      });
+    });
+    this.#result = await Promise.race([timeout, running]).finally(cancel);
+  }
+
+  /** Returns false after a conflict. */
+  async #commit(conditions: TxnCondition[], steps: AnyTxnStep[]): Promise<boolean> {
+    const [{ host, keys, completions, fullStore, reports }, taken] = [this.#runner, this.#taken];
+    const { record } = taken;
+    // A handler that adds its next run under its own id hands the id over.
+    const isAddedAgain = steps.some(
+      (step) => "unique" in step && step.unique === keys.id + record.id,
+    );
+    const before = isAddedAgain ? deleteId(keys, record).map(markAbsolute) : [];
+    const alone = (change: Change) => sendChange(host.boat, change);
+    const complete = async (value: Uint8Array | null, send = alone) => {
+      const after = isAddedAgain ? [] : keepSteps(keys, record, value);
+      const outcome = await taken.complete(conditions, [...before, ...steps, ...after], send);
+      if (typeof outcome === "string") return outcome;
+      if (record.isRecent && after.length > 1) this.#runner.onKeptRecent(value!.length);
+      this.#tx.jobs.onCommitted(outcome.slice(0, before.length + steps.length));
+      return "completed";
+    };
+    // Without conditions there is no conflict.
+    const shared = (change: Change) => {
+      const result = completions.send(change);
+      this.#onHandled(false);
+      return result;
+    };
+    const kept = {
+      result: this.#result,
+      end: taken.end(),
+      storedBytes: taken.original.bytes.length,
+    };
+    const value = record.keepIdMs === 0 && !record.isRecent ? null : encodeCompleted(record, kept);
+    let outcome = await complete(value, conditions.length === 0 ? shared : alone).catch(
+      async (error: unknown) => {
+        if (!isFullError(error)) throw error;
+        const smaller =
+          (await unlessFull(complete(encodeBare(record)))) ?? (await unlessFull(complete(null)));
+        if (smaller === null && fullStore.count === 0)
+          reports.onSetback(
+            error,
+            taken,
+            "and others that must write wait until the store has room",
+          );
+        return smaller;
+      },
+    );
+    if (outcome === null) {
+      const retried = fullStore.retry(() => complete(value));
+      this.#onHandled(true);
+      outcome = await retried;
+      // The place of this job is taken, so its handler cannot run again here.
+      if (outcome === null || outcome === "conflict")
+        return await taken.giveBack().then(() => true);
+    }
+    if (outcome === "left" && taken.loss === "lost")
+      reports.onSetback(taken.signal.reason, taken, "has run, but is not completed");
+    return outcome !== "conflict";
+  }
+
+  async #onConflict({ count, error }: Conflict): Promise<void> {
+    const [{ host, reports }, taken] = [this.#runner, this.#taken];
+    if (count >= conflictsMax)
+      throw new BoatError(`${count} runs could not commit; in the last one, ${error.message}`, {
+        code: error.code,
+        applied: "no",
+      });
+    reports.onSetback(error, taken, "runs again after a conflict");
+    const ms = Math.min(conflictBackoff.firstMs * 2 ** (count - 1), conflictBackoff.maxMs);
+    await host.wait(sleep(host, ms / 2 + host.random.below(ms / 2), { signal: taken.signal }));
+    taken.signal.throwIfAborted();
+  }
+
+  async #onThrown(thrown: unknown): Promise<void> {
+    const [{ host, settings, reports }, taken] = [this.#runner, this.#taken];
+    if (taken.loss === "cancelled") return;
+    if (taken.loss === "lost") {
+      reports.onRetried(thrown, taken);
+      return await taken.giveBack();
+    }
+    if (isFullError(thrown)) {
+      reports.onSetback(thrown, taken, "is delayed, and keeps its attempt");
+      return await taken.retryAfter(fullStoreDelayMs);
+    }
+    const { failures, attempts = settings.attempts } = taken.record;
+    if (failures + 1 >= attempts || isPermanent(thrown)) return await this.#fail(thrown);
+    reports.onRetried(thrown, taken);
+    await taken.retryAfter(
+      this.#backoffMs(failures + 1, thrown),
+      describeThrown(thrown, failures + 1, host.unixMs()),
+    );
+  }
+
+  async #fail(thrown: unknown): Promise<void> {
+    const [{ host, settings, reports }, taken] = [this.#runner, this.#taken];
+    const described = describeThrown(thrown, taken.record.failures + 1, host.unixMs());
+    reports.onFailed(thrown, taken, described);
+    await taken.fail(described, settings.keepFailedMs);
+  }
+
+  /** A function that fails is reported, and the default applies. */
+  #backoffMs(attempt: number, thrown: unknown): number {
+    const { settings, reports } = this.#runner;
+    const doubled = (firstMs: number): number =>
+      Math.min(firstMs * 2 ** Math.min(attempt - 1, 32), Math.max(firstMs, backoffMsMax));
+    const { backoffMs } = settings;
+    if (typeof backoffMs === "number") return doubled(backoffMs);
+    try {
+      return checkDelay(backoffMs(attempt, thrown), { call: "work", name: "backoffMs()" });
+    } catch (error) {
+      reports.onError(error);
+      return doubled(backoffMsDefault);
+    }
+  }
+}

@@ -1,0 +1,262 @@
+/**
+ * A job that a worker has taken: its key below `running/`, which is due when its lease ends. A renewal replaces the key by a later
+ * one. Every change requires that the key is still there, so only one worker can complete the job, and only once.
+ */
+import { formatDue, formatRank, rankedReady } from "../../../../store/operations/timed-command.ts";
+import { fieldError } from "../../../arguments.ts";
+import type { Entry } from "../../../entry.ts";
+import { BoatError } from "../../../errors.ts";
+import { toJson } from "../../../json-value.ts";
+import { markAbsolute } from "../../../namespace.ts";
+import type { AnyTxnResult, AnyTxnStep, Scheduled, TxnCondition } from "../../../transaction.ts";
+import { callAfter, type Host } from "../../host.ts";
+import { type JobError, withError } from "../job-errors.ts";
+import { failureKey } from "../job-list.ts";
+import {
+  enqueueAgain,
+  type JobEnd,
+  type JobRecord,
+  malformedJob,
+  parseJob,
+  parseRunning,
+  type QueueKeys,
+  rankOf,
+  unlessFull,
+} from "../jobs.ts";
+import { type Change, sendChange } from "./completions.ts";
+
+const progressLengthMax = 10_000;
+
+type Send = (change: Change) => Promise<AnyTxnResult>;
+
+/** "left": another worker may have the job, or it is cancelled. Otherwise the results of the steps. */
+type Outcome = "left" | "conflict" | AnyTxnResult["results"];
+
+type Replacement = {
+  readonly conditions?: TxnCondition[];
+  /** The job stays with this worker. Returns its key. */
+  readonly keeps?: (results: AnyTxnResult["results"], key: string) => string;
+  readonly send?: Send;
+};
+
+/** @internal */
+export class TakenJob {
+  /** Has an `error` if the value is no job. */
+  record: JobRecord;
+  /** Why the job has left this worker, or must leave it. */
+  loss: "lost" | "cancelled" | null = null;
+  readonly original: Entry;
+  readonly #host: Host;
+  readonly #keys: QueueKeys;
+  readonly #aborted = new AbortController();
+  /** null: the job has left this worker. */
+  #entry: Pick<Entry, "key" | "revision"> | null;
+  /** The value of the key, which a renewal copies. */
+  #stored: Uint8Array | JobRecord;
+  /** The last change. They are sent one after the other, because each replaces the key. */
+  #change: Promise<unknown> = Promise.resolve();
+  #unsentProgress: Promise<unknown> | null = null;
+  #cancelTimer = (): void => undefined;
+
+  constructor(host: Host, keys: QueueKeys, entry: Entry) {
+    this.#host = host;
+    this.#keys = keys;
+    this.original = entry;
+    this.#entry = entry;
+    this.#stored = entry.bytes;
+    this.record =
+      parseJob(entry) ?? malformedJob(entry.key.slice(keys.running.length).split("~")[0]!, entry);
+  }
+
+  get signal(): AbortSignal {
+    return this.#aborted.signal;
+  }
+
+  get name(): string {
+    return `job ${JSON.stringify(this.record.id)} of the queue ${JSON.stringify(this.#keys.name)}`;
+  }
+
+  copyOfData(): unknown {
+    return parseJob(this.original)?.data;
+  }
+
+  /** Renews the lease, which has begun no earlier than `since`, until the job leaves. If it is old, resolves after a first renewal. */
+  async hold(ttlMs: number, since: number): Promise<void> {
+    const now = this.#host.clock.now();
+    const isOld = now >= since + ttlMs / 2;
+    // Only once: on a cluster that is slower than that, the job would never begin.
+    if (isOld) await this.#renew(ttlMs);
+    // The reply can be so late that another worker has the job.
+    if (this.#host.clock.now() >= now + ttlMs) this.abort("its lease was not renewed in time");
+    this.#renewLater(ttlMs, isOld ? now : since);
+  }
+
+  #renewLater(ttlMs: number, renewedAt: number): void {
+    if (this.#entry === null) return;
+    const host = this.#host;
+    this.#cancelTimer = callAfter(host, renewedAt + ttlMs / 3 - host.clock.now(), async () => {
+      const sentAt = host.clock.now();
+      const onLate = (): void => this.abort("its lease was not renewed in time");
+      this.#cancelTimer = callAfter(host, renewedAt + ttlMs - sentAt, onLate);
+      await this.#renew(ttlMs);
+      this.#cancelTimer();
+      this.#renewLater(ttlMs, sentAt);
+    });
+  }
+
+  abort(reason: string): void {
+    this.loss ??= "lost";
+    const text = `job ${JSON.stringify(this.record.id)} may run elsewhere: ${reason}`;
+    this.#aborted.abort(new BoatError(text, { code: "job-lost", applied: "no" }));
+  }
+
+  /** The job has no key any more. */
+  onCancelled(): void {
+    this.loss = "cancelled";
+    this.drop();
+    this.#aborted.abort(
+      new BoatError(`${this.name} is cancelled`, { code: "job-cancelled", applied: "no" }),
+    );
+  }
+
+  /** Ends the attempt. The job stays with this worker. */
+  abortAttempt(reason: Error): void {
+    this.#aborted.abort(reason);
+  }
+
+  /** Ends the renewals. If the job has not left this worker yet, it returns when its lease ends. */
+  drop(): void {
+    this.#entry = null;
+    this.#cancelTimer();
+  }
+
+  /** Of the values that are given while a request is on its way, the last one is stored. */
+  setProgress(value: unknown): Promise<unknown> {
+    const argument = { call: "progress", name: "value" };
+    const json = toJson(value, argument);
+    if (json.length > progressLengthMax)
+      throw fieldError(
+        argument,
+        `at most ${progressLengthMax} characters of JSON`,
+        "value-too-long",
+      );
+    this.record = { ...this.record, progress: JSON.parse(json) };
+    const store = (key: string): AnyTxnStep[] => {
+      this.#unsentProgress = null;
+      return [{ put: key, value: this.record }];
+    };
+    const keeps = (_: unknown, key: string): string => {
+      this.#stored = this.record;
+      return key;
+    };
+    this.#unsentProgress ??= this.#replace(store, { keeps });
+    return this.#unsentProgress;
+  }
+
+  /** The fields of the record that describe this run, which ends now. */
+  end(): JobEnd {
+    return {
+      ...parseRunning(this.#keys, this.original.key).start,
+      finishedAt: this.#host.unixMs(),
+    };
+  }
+
+  /** Commits the steps with the deletion of the job. */
+  complete(conditions: TxnCondition[], steps: AnyTxnStep[], send: Send): Promise<Outcome> {
+    return this.#replace(() => steps, { conditions, send });
+  }
+
+  /** Puts the job back at its place in the queue. Without a label, that is unknown, and it goes to the front: no key has an earlier time than 0. */
+  async giveBack(changes: Partial<JobRecord> = {}): Promise<void> {
+    const keys = this.#keys;
+    const { arrival, due = formatDue(0) } = parseRunning(keys, this.original.key);
+    const rank = rankOf(this.record);
+    const start =
+      rank === undefined ? keys.waiting : `${keys.ranked}${rankedReady}${formatRank(rank)}-`;
+    const value = { ...this.record, progress: undefined, ...changes };
+    await this.#replace(() => [{ put: start + due + arrival, value }]);
+  }
+
+  /** `error`: that of an attempt which has failed. */
+  async retryAfter(delayMs: number, error?: JobError): Promise<void> {
+    const record = {
+      ...this.record,
+      failures: error?.attempt ?? this.record.failures,
+      progress: undefined,
+    };
+    const retry = (next: JobRecord) =>
+      this.#replace(() => enqueueAgain(this.#keys, next, { delayMs }));
+    const errors = error && withError(record.errors, error);
+    // In a full store without a reserve, the record must not grow.
+    if (errors === undefined || (await unlessFull(retry({ ...record, errors }))) === null)
+      await retry(record);
+  }
+
+  async fail(error: JobError, keepFailedMs: number | undefined): Promise<void> {
+    const keys = this.#keys;
+    const { id, keepIdMs, errors, keepFailedMs: ttlMs = keepFailedMs } = this.record;
+    const bare = { ...this.record, failures: error.attempt, expiries: 0 };
+    const record = {
+      ...bare,
+      error: error.message,
+      errors: withError(errors, error),
+      end: this.end(),
+    };
+    const put = keys.failed + id;
+    const expiry = ttlMs === undefined ? {} : { ttlMs };
+    const steps = [
+      { put, value: record, ...expiry },
+      { put: failureKey(keys, record)!, value: "", ...expiry },
+      ...(ttlMs === undefined || keepIdMs === undefined
+        ? []
+        : [{ put: keys.id + id, value: "", ttlMs }]),
+    ];
+    if ((await unlessFull(this.#replace(() => steps))) === null)
+      await this.#replace(() => [
+        { put, value: { ...bare, error: undefined, progress: undefined } },
+      ]);
+  }
+
+  async #renew(delayMs: number): Promise<void> {
+    const { running, clock } = this.#keys;
+    const tail = this.original.key.slice(running.length + formatDue(0).length);
+    const arrival = tail.includes("~") ? tail : undefined;
+    const keeps = (results: AnyTxnResult["results"]): string =>
+      (results[0] as Scheduled).entries[0]!.key;
+    await this.#replace(
+      () => [{ schedule: running, clock, value: this.#stored, delayMs, arrival }],
+      { keeps },
+    ).catch(() => {
+      this.abort("its lease could not be renewed");
+      this.drop();
+    });
+  }
+
+  /** Deletes the key of the job and executes the steps, if this worker still has the job and the conditions hold. */
+  #replace(stepsFor: (key: string) => AnyTxnStep[], how: Replacement = {}): Promise<Outcome> {
+    const { conditions = [], keeps, send = (one) => sendChange(this.#host.root, one) } = how;
+    const replace = async (): Promise<Outcome> => {
+      if (this.#entry === null) return "left";
+      const { key, revision } = this.#entry;
+      const reply = await send({
+        if: [markAbsolute({ key, revision }), ...conditions],
+        do: [markAbsolute({ delete: key }), ...stepsFor(key)],
+        else: conditions.length === 0 ? [] : [markAbsolute({ get: key })],
+      });
+      if (reply.succeeded) {
+        const results = reply.results.slice(1);
+        if (keeps === undefined || this.#entry === null) this.drop();
+        else this.#entry = { key: keeps(results, key), revision: reply.revision };
+        return results;
+      }
+      if (this.#entry === null) return "left";
+      if ((reply.results[0] as Entry | null | undefined)?.revision === revision) return "conflict";
+      this.abort("its lease has ended, or it was cancelled");
+      this.drop();
+      return "left";
+    };
+    const change = this.#change.then(replace);
+    this.#change = change.catch(() => undefined);
+    return change;
+  }
+}

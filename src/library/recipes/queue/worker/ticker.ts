@@ -1,0 +1,66 @@
+/** Waits for the next moment of a queue's schedules, and adds its job (schedules.ts). A queue without schedules costs one read. */
+import { Alarm } from "../../alarm.ts";
+import { type Host, retryMs } from "../../host.ts";
+import { type QueueKeys, timeOfStamp } from "../jobs.ts";
+import { runTick } from "../schedules.ts";
+import { waitMsMax } from "./due-jobs.ts";
+
+const ticksMax = 100;
+
+type TickerOptions = { readonly signal: AbortSignal; readonly onError: (error: unknown) => void };
+
+/** @internal */
+export class Ticker {
+  readonly #host: Host;
+  readonly #keys: QueueKeys;
+  readonly #options: TickerOptions;
+  readonly #alarm: Alarm;
+  /** By the local clock. */
+  #dueAt = 0;
+
+  constructor(host: Host, keys: QueueKeys, options: TickerOptions) {
+    this.#host = host;
+    this.#keys = keys;
+    this.#options = options;
+    this.#alarm = new Alarm(host, options.signal);
+  }
+
+  /** The schedules may have changed. */
+  wake(): void {
+    this.#dueAt = 0;
+    this.#alarm.ring();
+  }
+
+  async run(): Promise<void> {
+    const { clock } = this.#host;
+    const { signal, onError } = this.#options;
+    while (!signal.aborted) {
+      if (this.#dueAt > clock.now()) {
+        await this.#alarm.wait(this.#dueAt);
+        continue;
+      }
+      this.#dueAt = Number.POSITIVE_INFINITY;
+      const waitMs = await this.#runDueTicks().catch((error: unknown) => {
+        onError(error);
+        return retryMs;
+      });
+      this.#dueAt = Math.min(this.#dueAt, clock.now() + waitMs);
+    }
+  }
+
+  /** Returns the time until the next look. */
+  async #runDueTicks(): Promise<number> {
+    const [{ root }, keys] = [this.#host.inOneStore({}), this.#keys];
+    const ticks = await root.list({ prefix: keys.tick }, { limit: ticksMax, keysOnly: true });
+    if (ticks.length === 0) return Number.POSITIVE_INFINITY;
+    const { unixMs: now } = await root.readTime();
+    const waitMsOf = ({ key }: { key: string }): number =>
+      timeOfStamp(key.slice(keys.tick.length)) - now;
+    const due = ticks.filter((tick) => waitMsOf(tick) <= 0);
+    for (const outcome of await Promise.allSettled(
+      due.map(({ key }) => runTick(root, keys, { key, now })),
+    ))
+      if (outcome.status === "rejected") throw outcome.reason;
+    return Math.min(Math.max(0, waitMsOf(ticks[0]!)), waitMsMax);
+  }
+}

@@ -1,0 +1,161 @@
+/**
+ * What every worker does besides its jobs: it returns jobs whose lease has ended, and deletes completed jobs after their
+ * time. It looks at the queue when the first of these is due, so an empty queue costs nothing.
+ */
+import { ifSupported } from "../../../../connection/features.ts";
+import { itemBytes } from "../../../../store/operations/limits.ts";
+import type { Entry } from "../../../entry.ts";
+import { BoatError } from "../../../errors.ts";
+import type { Scheduled } from "../../../transaction.ts";
+import { Alarm } from "../../alarm.ts";
+import { type Host, retryMs } from "../../host.ts";
+import { describeThrown } from "../job-errors.ts";
+import type { QueueKeys } from "../jobs.ts";
+import { untilAnswered } from "./completions.ts";
+import type { Reports } from "./job-reports.ts";
+import { TakenJob } from "./taken-job.ts";
+
+/** A job whose lease has ended this often is failed: it may be what ends its workers. */
+const expiriesMax = 10;
+const takenKeysMax = 250;
+/** Ids wait this much longer, so that one transaction deletes many. */
+const idBatchMs = 1000;
+const waitMsMax = 3_600_000;
+/** The jobs below `recent/` take about this much of the store. A worker looks when it has added an eighth of that. */
+const recentBytesMax = 4 << 20;
+const trimmedJobsMax = 1000;
+
+type UpkeepOptions = {
+  readonly ttlMs: number;
+  readonly keepFailedMs: number | undefined;
+  readonly signal: AbortSignal;
+  readonly reports: Reports;
+};
+
+/** @internal */
+export class Upkeep {
+  readonly #host: Host;
+  readonly #keys: QueueKeys;
+  readonly #options: UpkeepOptions;
+  readonly #alarm: Alarm;
+  /** By the local clock. */
+  #dueAt = 0;
+  /** What this worker has added below `recent/` since it last looked at their number. */
+  #recent = { jobs: 0, bytes: 0 };
+
+  constructor(host: Host, keys: QueueKeys, options: UpkeepOptions) {
+    this.#host = host;
+    this.#keys = keys;
+    this.#options = options;
+    this.#alarm = new Alarm(host, options.signal);
+  }
+
+  /** Each job wakes all idle workers. So a worker that has asked for one knows that some worker may have it now. */
+  onTake(): void {
+    this.#lookAfter(this.#options.ttlMs);
+  }
+
+  /** The time of day has jumped. */
+  wake(): void {
+    this.#lookAfter(0);
+  }
+
+  onKeptRecent(valueBytes: number): void {
+    this.#recent.jobs += 1;
+    this.#recent.bytes += valueBytes + 2 * itemBytes(this.#keys.recent.length + 32, 0);
+    if (this.#mustTrim) this.#alarm.ring();
+  }
+
+  get #mustTrim(): boolean {
+    return this.#recent.bytes >= recentBytesMax / 8;
+  }
+
+  async run(): Promise<void> {
+    const { signal, reports } = this.#options;
+    const onError = (error: unknown): void => {
+      reports.onError(error);
+      this.#lookAfter(retryMs);
+    };
+    while (!signal.aborted) {
+      if (this.#dueAt <= this.#host.clock.now()) {
+        this.#dueAt = Number.POSITIVE_INFINITY;
+        await this.#handleDueKeys().catch(onError);
+      } else if (this.#mustTrim) await this.#trimRecent().catch(onError);
+      else await this.#alarm.wait(this.#dueAt);
+    }
+  }
+
+  #lookAfter(ms: number): void {
+    const time = this.#host.clock.now() + Math.min(ms, waitMsMax);
+    if (time >= this.#dueAt) return;
+    this.#dueAt = time;
+    this.#alarm.ring();
+  }
+
+  async #handleDueKeys(): Promise<void> {
+    const [jobs, ...notes] = await this.#takeDue();
+    if (jobs!.nextMs !== null) this.#lookAfter(jobs!.nextMs);
+    for (const { nextMs } of notes)
+      if (nextMs !== null) this.#lookAfter(nextMs === 0 ? 0 : nextMs + idBatchMs);
+    const outcomes = await Promise.allSettled([
+      ...jobs!.entries.map((entry) => this.#returnJob(entry)),
+      this.#deleteCompleted(notes.flatMap(({ entries }) => entries)),
+    ]);
+    for (const outcome of outcomes) if (outcome.status === "rejected") throw outcome.reason;
+  }
+
+  /** The keys get a new lease, so that other workers leave them alone. */
+  async #takeDue(): Promise<Scheduled[]> {
+    const [host, { running, done, recent, clock }] = [this.#host, this.#keys];
+    const { ttlMs: delayMs } = this.#options;
+    const take = (label?: string) => {
+      const steps = [running, done, recent].map((into) => ({
+        take: into,
+        clock,
+        into,
+        delayMs,
+        limit: takenKeysMax,
+        label,
+      }));
+      return host.root.txn({ do: steps }, untilAnswered);
+    };
+    const reply =
+      (host.supports("ranked-jobs") ? await ifSupported(take("")) : null) ?? (await take());
+    return reply.results as Scheduled[];
+  }
+
+  async #returnJob(entry: Entry): Promise<void> {
+    const job = new TakenJob(this.#host, this.#keys, entry);
+    const { failures, expiries } = job.record;
+    if (expiries + 1 < expiriesMax) return await job.giveBack({ expiries: expiries + 1 });
+    const error = new BoatError(`its worker died or lost the lease ${expiriesMax} times`, {
+      code: "job-lost",
+      applied: "no",
+    });
+    const { stack: _stack, ...described } = describeThrown(error, failures, this.#host.unixMs());
+    await job.fail(described, this.#options.keepFailedMs);
+    if (job.loss === null) this.#options.reports.onFailed(error, job, described);
+  }
+
+  /** `notes`: keys below `done/` or `recent/`. Returns false if another worker has changed one of them. */
+  async #deleteCompleted(notes: readonly Entry[]): Promise<boolean> {
+    if (notes.length === 0) return true;
+    const steps = notes.flatMap((entry) => [
+      { delete: entry.key },
+      { delete: this.#keys.id + entry.text() },
+    ]);
+    const conditions = notes.map(({ key, revision }) => ({ key, revision }));
+    return (await this.#host.root.txn({ if: conditions, do: steps }, untilAnswered)).succeeded;
+  }
+
+  /** The latest jobs tell how many fit. */
+  async #trimRecent(): Promise<void> {
+    const [{ root }, { recent: prefix }, { jobs, bytes }] = [this.#host, this.#keys, this.#recent];
+    this.#recent = { jobs: 0, bytes: 0 };
+    let excess = (await root.count({ prefix })) - Math.ceil((recentBytesMax * jobs) / bytes);
+    for (; excess > 0; excess -= trimmedJobsMax) {
+      const notes = await root.list({ prefix }, { limit: Math.min(excess, trimmedJobsMax) });
+      if (!(await this.#deleteCompleted(notes))) return;
+    }
+  }
+}

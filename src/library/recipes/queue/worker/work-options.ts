@@ -1,0 +1,118 @@
+/** The options of `work`. */
+import {
+  checkArgument,
+  checkCount,
+  checkDelay,
+  checkFields,
+  checkOptions,
+  checkTtl,
+} from "../../../arguments.ts";
+import { type CallOptions, callOptions } from "../../../calls.ts";
+import type { Job } from "../job-types.ts";
+
+/** At most `jobs` start in any `windowMs`. */
+export type JobLimit = { readonly jobs: number; readonly windowMs: number };
+
+/** Options of `work`. `timeoutMs` applies to the start; `signal` also stops the worker, without waiting for its jobs. */
+export type WorkOptions<Data = unknown> = CallOptions & {
+  /** Jobs that run at the same time. Default: 1. */
+  readonly concurrency?: number;
+  /** A job whose handler has thrown this often is failed, unless it has its own `attempts`. Default: 3. */
+  readonly attempts?: number;
+  /**
+   * The delay before the second attempt, which doubles with each further one, up to an hour. Or a function that gets the attempt that has
+   * failed, from 1, and returns the delay. Default: 1000.
+   */
+  readonly backoffMs?: number | ((attempt: number, error: unknown) => number);
+  /** After this time, the signal of a handler is aborted and its attempt has failed. Default: no limit. */
+  readonly runTimeoutMs?: number;
+  /** Shared by all workers of the queue that have it. A job that must wait for it stays in the queue. Default: no limit. */
+  readonly limit?: JobLimit;
+  /** The time after which a failed job is deleted, unless it has its own `keepFailedMs`. Default: never. */
+  readonly keepFailedMs?: number;
+  /** The lease of a job: the time after which it returns if this process dies. The worker renews it. Default: 10000. */
+  readonly ttlMs?: number;
+  /** The most jobs that are taken ahead, while jobs are shorter than a request. 0: none. Default: 100. */
+  readonly prefetch?: number;
+  /**
+   * Called with each error of a handler and each conflict, and without a job for errors of the worker itself. The worker continues.
+   * Default: a warning of the process, except for an error after which the job has another attempt.
+   */
+  readonly onError?: (error: unknown, job?: Job<Data>) => void;
+};
+
+type WithoutDefault = "limit" | "keepFailedMs" | "onError";
+
+/** @internal */
+export type Settings = Required<Omit<WorkOptions, keyof CallOptions | WithoutDefault>> & {
+  readonly [Name in WithoutDefault]: WorkOptions[Name] | undefined;
+};
+
+/** @internal */
+export const backoffMsDefault = 1000;
+
+const workOptions: readonly (keyof Settings)[] = [
+  "concurrency",
+  "attempts",
+  "backoffMs",
+  "runTimeoutMs",
+  "limit",
+  "keepFailedMs",
+  "ttlMs",
+  "prefetch",
+  "onError",
+];
+
+/** @internal */
+export function checkWorkOptions(options: WorkOptions): {
+  readonly settings: Settings;
+  readonly limits: CallOptions;
+} {
+  const call = "work";
+  checkOptions(options, [...workOptions, ...callOptions], call);
+  const {
+    concurrency = 1,
+    attempts = 3,
+    backoffMs = backoffMsDefault,
+    runTimeoutMs = Number.POSITIVE_INFINITY,
+    limit,
+    keepFailedMs,
+    ttlMs = 10_000,
+    prefetch = 100,
+    onError,
+    ...limits
+  } = options;
+  checkCount(concurrency, { call, name: "concurrency" }, 10_000);
+  checkCount(attempts, { call, name: "attempts" });
+  if (typeof backoffMs !== "function") checkDelay(backoffMs, { call, name: "backoffMs" });
+  checkCount(runTimeoutMs, { call, name: "runTimeoutMs" });
+  if (limit !== undefined) {
+    checkFields(limit, ["jobs", "windowMs"], call, "`limit`");
+    checkCount(limit.jobs ?? 0, { call, name: "limit.jobs" }, 2 ** 32);
+    checkTtl(limit.windowMs ?? 0, { call, name: "limit.windowMs" });
+  }
+  checkTtl(keepFailedMs, { call, name: "keepFailedMs" });
+  checkTtl(ttlMs, { call, name: "ttlMs" });
+  if (prefetch !== 0) checkCount(prefetch, { call, name: "prefetch" }, 10_000);
+  checkArgument(
+    onError === undefined || typeof onError === "function",
+    "`onError` must be a function",
+    call,
+  );
+  // A job that is taken ahead would be counted before it starts.
+  const ahead = limit === undefined ? prefetch : 0;
+  return {
+    settings: {
+      concurrency,
+      attempts,
+      backoffMs,
+      runTimeoutMs,
+      limit,
+      keepFailedMs,
+      ttlMs,
+      prefetch: ahead,
+      onError,
+    },
+    limits,
+  };
+}

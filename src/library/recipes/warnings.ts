@@ -1,0 +1,38 @@
+/** Warnings of the recipes, for what is no error but must not go unnoticed. They are those of the process, so its flags can silence them. */
+import type { Clock } from "../../base/clock.ts";
+
+/** @internal `detail` is printed below the text. A browser has only its console. */
+export function warn(code: string, text: string, detail?: string): void {
+  const emitWarning = globalThis.process?.emitWarning;
+  if (emitWarning === undefined) console.warn(`rusty-boat: ${text}`, detail ?? "");
+  else emitWarning(text, { type: "RustyBoatWarning", code, ...(detail ? { detail } : {}) });
+}
+
+const printed = new Set<string>();
+const printedMax = 1000;
+
+/** @internal For a mistake in a program, which each call would repeat. */
+export function warnOnce(code: string, text: string): void {
+  if (printed.has(text) || printed.size >= printedMax) return;
+  printed.add(text);
+  warn(code, text);
+}
+
+const burst = { warnings: 10, ms: 60_000 };
+
+/** @internal Like `warn`, for at most ten warnings of a code in a minute. */
+export function limitedWarnings(clock: Clock): typeof warn {
+  const bursts = new Map<string, { readonly since: number; count: number }>();
+  return (code, text, detail) => {
+    const last = bursts.get(code);
+    const isOver = last === undefined || clock.now() >= last.since + burst.ms;
+    const current = isOver ? { since: clock.now(), count: 0 } : last;
+    bursts.set(code, current);
+    current.count += 1;
+    const skipped = isOver ? (last?.count ?? 0) - burst.warnings : 0;
+    let note = skipped > 0 ? ` (${skipped} such warnings before this one were not printed)` : "";
+    if (current.count === burst.warnings)
+      note = " (further ones are not printed for a minute; `onError` gets all)";
+    if (current.count <= burst.warnings) warn(code, text + note, detail);
+  };
+}
