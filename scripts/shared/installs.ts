@@ -1,5 +1,6 @@
 /** Installs programs into the cache folder, once. Each function throws with the reason if that is impossible. */
-import { existsSync, mkdirSync, rmSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, readdirSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import { userInfo } from "node:os";
 import { join } from "node:path";
 import { cache } from "./go-programs.ts";
 import { output, say } from "./programs.ts";
@@ -7,10 +8,10 @@ import { output, say } from "./programs.ts";
 /** An interrupted installation lacks this file. */
 const doneFile = ".installed";
 
-async function installOnce(
+export async function installOnce(
   name: string,
   tool: string,
-  words: (folder: string) => readonly string[],
+  install: (folder: string) => Promise<unknown>,
 ): Promise<string> {
   const folder = join(cache, name);
   if (existsSync(join(folder, doneFile))) return folder;
@@ -18,19 +19,29 @@ async function installOnce(
   say(`installing ${name} in ${cache} …`);
   rmSync(folder, { recursive: true, force: true });
   mkdirSync(cache, { recursive: true });
-  await output([tool, ...words(folder)]);
+  await install(folder);
   writeFileSync(join(folder, doneFile), "");
   return folder;
 }
 
-/** From conda-forge. Returns the path of the executable. */
-export async function installNode(major: number): Promise<string> {
-  const folder = await installOnce(`node-${major}`, "micromamba", (prefix) => [
-    ...["create", "--yes", "--prefix", prefix, "--override-channels", "--channel", "conda-forge"],
-    `nodejs=${major}`,
-  ]);
-  return join(folder, "bin", "node");
-}
+/** From conda-forge. Returns the folder. */
+export const installConda = (
+  name: string,
+  packages: readonly string[],
+  platform?: string,
+): Promise<string> =>
+  installOnce(name, "micromamba", (prefix) =>
+    output([
+      ...["micromamba", "create", "--yes", "--prefix", prefix],
+      ...["--override-channels", "--channel", "conda-forge"],
+      ...(platform === undefined ? [] : ["--platform", platform]),
+      ...packages,
+    ]),
+  );
+
+/** Returns the path of the executable. */
+export const installNode = async (major: number): Promise<string> =>
+  join(await installConda(`node-${major}`, [`nodejs=${major}`]), "bin", "node");
 
 /** The Node.js of this major version on the path or in the cache; null if there is none. Installs nothing. */
 export function findNode(major: number): string | null {
@@ -41,12 +52,64 @@ export function findNode(major: number): string | null {
   return [Bun.which("node"), join(cache, `node-${major}`, "bin", "node")].find(isWanted) ?? null;
 }
 
-/** Takes names with exact versions. Returns the folder `node_modules`. */
-export async function installPackages(packages: readonly string[]): Promise<string> {
-  const name = packages.join("-").replaceAll(/[@/]/g, "-");
-  const folder = await installOnce(name, "npm", (prefix) => [
-    ...["install", `--prefix=${prefix}`, "--ignore-scripts", "--no-audit", "--no-fund"],
-    ...packages,
-  ]);
+/** Takes names with exact versions, also of packages for another platform. Returns the folder `node_modules`. */
+export async function installPackages(
+  packages: readonly string[],
+  { isForeign = false } = {},
+): Promise<string> {
+  const name = packages.join("-").replace(/^@/, "").replaceAll(/[@/]/g, "-");
+  const folder = await installOnce(name, "npm", (prefix) =>
+    output([
+      ...["npm", "install", `--prefix=${prefix}`, "--ignore-scripts", "--no-audit", "--no-fund"],
+      ...(isForeign ? ["--force"] : []),
+      ...packages,
+    ]),
+  );
   return join(folder, "node_modules");
+}
+
+const debianRelease = "trixie";
+
+/**
+ * Unpacks packages of Debian 13 from the mirror that this machine uses, and returns their root folder. Nothing is installed
+ * on the machine, and no script of a package runs.
+ */
+export async function unpackDebian(
+  name: string,
+  wanted: {
+    readonly architecture: "amd64" | "arm64";
+    readonly packages: readonly string[];
+    readonly withDependencies?: boolean;
+  },
+): Promise<string> {
+  const { architecture, packages, withDependencies = false } = wanted;
+  const installed = await installOnce(name, "apt-get", async (folder) => {
+    const find = ["apt-get", "indextargets", "--format", "$(REPO_URI)", "Label: Debian"];
+    const [mirror = ""] = (await output(find)).split("\n");
+    if (mirror === "") throw new Error(`${name} needs Debian, after apt-get update`);
+    const state = join(folder, "apt");
+    const archives = join(state, "archives");
+    for (const part of ["lists", "archives"])
+      mkdirSync(join(state, part, "partial"), { recursive: true });
+    const keys = "/usr/share/keyrings/debian-archive-keyring.gpg";
+    writeFileSync(join(state, "list"), `deb [signed-by=${keys}] ${mirror} ${debianRelease} main\n`);
+    writeFileSync(join(state, "status"), "");
+    const apt = [
+      ...[`Dir::Etc::sourcelist=${state}/list`, "Dir::Etc::sourceparts=/dev/null"],
+      ...[`Dir::State::lists=${state}/lists`, `Dir::State::status=${state}/status`],
+      ...[`Dir::Cache=${state}`, `APT::Sandbox::User=${userInfo().username}`],
+      ...[`APT::Architecture=${architecture}`, `APT::Architectures::=${architecture}`],
+    ].flatMap((setting) => ["-o", setting]);
+    await output(["apt-get", ...apt, "update"]);
+    const download = withDependencies
+      ? ["install", "--yes", "--download-only", "--no-install-recommends"]
+      : ["download"];
+    await output(["env", "-C", archives, "apt-get", ...apt, ...download, ...packages]);
+    const root = join(folder, "root");
+    for (const file of readdirSync(archives).filter((one) => one.endsWith(".deb")))
+      await output(["dpkg-deb", "--extract", join(archives, file), root]);
+    if (!existsSync(join(root, "lib"))) symlinkSync("usr/lib", join(root, "lib"));
+    rmSync(state, { recursive: true });
+  });
+  return join(installed, "root");
 }
