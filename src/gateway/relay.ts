@@ -91,8 +91,11 @@ export class Relay {
     const { openSocket = realMachine.openSocket } = this.#options;
     const udp = await openSocket(localAddressFor(this.#options), {
       onDatagram: (from, bytes) => {
-        const name = names.get(formatAddress(from));
-        if (name !== undefined) client.webSocket?.send(encodeFrame(name, bytes));
+        const source = formatAddress(from);
+        // A node may respond from another address of its machine. The client knows it by its channel.
+        const mayBeNode =
+          names.has(source) || this.#addresses.values().some(({ port }) => port === from.port);
+        if (mayBeNode) client.webSocket?.send(encodeFrame(names.get(source) ?? source, bytes));
       },
     });
     if (server.upgrade(request, { data: Object.assign(client, { udp, names }) })) return undefined;

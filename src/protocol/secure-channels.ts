@@ -22,6 +22,8 @@
  * - `open` is repeated before every datagram until the responder has answered.
  * - After a restart, a process has no channels. It answers a datagram of an unknown channel with `unknown`, and the sender
  *   starts a new handshake. This answer is not authenticated, but a forged one costs only a handshake.
+ * - A process that listens on all addresses responds from the one that its kernel chooses. For the initiator, the datagrams from
+ *   the source of the challenge count as from the address to which it has sent the hello.
  * - Besides datagrams, which can be lost, a channel has a reliable stream in each direction (stream/streams.ts), if both
  *   processes announce that in the handshake.
  *
@@ -186,6 +188,8 @@ type Channel = {
   openMessage: Uint8Array | null;
   /** Where its stream sends to: the address of its last datagram, in either direction. */
   address: Address;
+  /** At the initiator, if the challenge has not come from the address of the hello. */
+  readonly alias: { readonly source: Address; readonly asked: Address } | null;
   readonly hasStream: boolean;
   /** See `Route`. */
   readonly knowsTimes: boolean;
@@ -516,7 +520,7 @@ export class SecureChannels {
         return this.#mayAnswer(from) ? this.#onHello(from, bytes) : "too-many-from-source";
       case codes.challenge:
       case codes.challengeWithStream:
-        return this.#onChallenge(bytes);
+        return this.#onChallenge(from, bytes);
       case codes.open:
       case codes.openNamed:
         return this.#mayAnswer(from) ? this.#onOpen(from, bytes) : "too-many-from-source";
@@ -550,14 +554,15 @@ export class SecureChannels {
     return "unknown-channel";
   }
 
-  #onDatagram(from: Address, bytes: Uint8Array): DropReason | null {
+  #onDatagram(source: Address, bytes: Uint8Array): DropReason | null {
     if (bytes.length < headerBytes + tagBytes) return "too-short";
     const code = bytes[3]!;
     const kind = kindOfCode(code);
     const isAck = code === streamCodes["stream-ack"];
     if (kind === null && code !== codes.accepted && !isAck) return "unknown-kind";
     const channel = this.#openChannel(readU48(bytes, 4));
-    if (channel === null) return this.#answerUnknown(from, readU48(bytes, 4));
+    if (channel === null) return this.#answerUnknown(source, readU48(bytes, 4));
+    const from = askedAddressOf(channel, source);
     const number = readU32(bytes, 10);
     if (channel.received.isRepeated(number)) return "repeated";
     const body = decryptSealed(channel.receiveKey, nonceIn(bytes), bytes, headerBytes);
@@ -568,12 +573,13 @@ export class SecureChannels {
     return this.#deliver({ from: sourceOf(channel, from), sender: channel.remote, kind, body });
   }
 
-  #onPartOfBurst(from: Address, { bytes, from: at, to }: ByteRange): DropReason | null {
+  #onPartOfBurst(origin: Address, { bytes, from: at, to }: ByteRange): DropReason | null {
     if (partLengthAt(bytes, at) !== to - at) return "wrong-length";
     const id = readU48(bytes, at + 4);
     const channel = this.#openChannel(id);
     if (channel === null)
-      return partIndexAt(bytes, at) === 0 ? this.#answerUnknown(from, id) : "unknown-channel";
+      return partIndexAt(bytes, at) === 0 ? this.#answerUnknown(origin, id) : "unknown-channel";
+    const from = askedAddressOf(channel, origin);
     if (!channel.hasStream) return "unknown-kind";
     const number = readU32(bytes, at + 10);
     if (channel.received.isRepeated(number)) return "repeated";
@@ -682,11 +688,24 @@ export class SecureChannels {
     return null;
   }
 
-  #onChallenge(bytes: Uint8Array): DropReason | null {
-    const { me, keys: roleKeys } = this.#options;
+  #onChallenge(from: Address, bytes: Uint8Array): DropReason | null {
     const nonce = bytes.slice(handshakeAt, handshakeAt + nonceBytes);
     const link = this.#pendingHandshakes.get(toBinaryString(nonce));
     if (link === undefined) return "late-challenge";
+    const dropped = this.#answerChallenge(link, { from, nonce, bytes });
+    if (dropped !== null) this.#options.onDropped?.(dropped, link.to);
+    return null;
+  }
+
+  #answerChallenge(
+    link: Link,
+    {
+      from,
+      nonce,
+      bytes,
+    }: { readonly from: Address; readonly nonce: Uint8Array; readonly bytes: Uint8Array },
+  ): DropReason | null {
+    const { me, keys: roleKeys } = this.#options;
     const macAt = challengeBytes - macBytes;
     const roleKey = roleKeys
       .of(this.#role)
@@ -714,6 +733,7 @@ export class SecureChannels {
       receiveKey: keys.toInitiator,
       openMessage: encodeOpen(keys, proof, me, claim),
       address: link.to,
+      alias: addressesEqual(from, link.to) ? null : { source: from, asked: link.to },
       hasStream,
       knowsTimes: false,
     });
@@ -751,6 +771,7 @@ export class SecureChannels {
         receiveKey: keys.toResponder,
         openMessage: null,
         address: from,
+        alias: null,
         hasStream: proof.hasStream && this.#options.streams !== undefined,
         knowsTimes: proof.knowsTimes,
       });
@@ -792,6 +813,7 @@ export class SecureChannels {
       | "receiveKey"
       | "openMessage"
       | "address"
+      | "alias"
       | "hasStream"
       | "knowsTimes"
     >,
@@ -876,6 +898,9 @@ function acceptedKeys(
   if (role !== roleInHandshake("named")) return [];
   return keys.of("peer").map((roleKey) => ({ key: keyOfTicket(roleKey, ticket), roleKey }));
 }
+
+const askedAddressOf = ({ alias }: Channel, source: Address): Address =>
+  alias !== null && addressesEqual(alias.source, source) ? alias.asked : source;
 
 /** Returns the same object while the address stays, as a socket does. */
 function sourceOf(channel: Channel, from: Address): Address {

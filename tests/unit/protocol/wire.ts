@@ -105,6 +105,11 @@ export class Wire {
     return process;
   }
 
+  /** The process also receives at this address. It still sends from its first one. */
+  addAddress(process: Process, host: number): void {
+    this.#processes.set(formatAddress(addressOf(host)), process);
+  }
+
   move(process: Process, host: number): void {
     this.#processes.delete(formatAddress(process.address));
     process.address = addressOf(host);
