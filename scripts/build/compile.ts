@@ -8,17 +8,18 @@ import { buildLivePage, livePage } from "./pages.ts";
 /** The platforms of releases: operating system and processor as Node.js names them, and the C library if it is not glibc. */
 export const platforms = [
   ...(["linux-x64", "linux-arm64", "linux-x64-musl", "linux-arm64-musl"] as const),
-  ...(["darwin-x64", "darwin-arm64", "win32-x64"] as const),
+  ...(["darwin-x64", "darwin-arm64", "win32-x64", "win32-arm64"] as const),
 ];
 export type Platform = (typeof platforms)[number];
 
 /**
- * Returns null, or the output of the compiler if it failed. For another platform, Bun downloads its runtime. Default: this
- * platform.
+ * Returns null, or the output of the compiler if it failed. For another platform, Bun downloads its runtime, unless `runtime` is
+ * the path of it. Default: this platform.
  */
 export async function compileExecutable(
   outfile: string,
   platform?: Platform,
+  runtime?: string,
 ): Promise<string | null> {
   await buildLivePage();
   // The current bun executable, which need not be on the PATH.
@@ -26,6 +27,7 @@ export async function compileExecutable(
     [
       ...[process.execPath, "build", "--compile"],
       ...(platform === undefined ? [] : [`--target=bun-${platform.replace("win32", "windows")}`]),
+      ...(runtime === undefined ? [] : [`--compile-executable-path=${runtime}`]),
       ...["--minify-syntax", "--minify-whitespace", "--sourcemap=inline"],
       // Otherwise each command begins with 0.2 s in which it parses the code of all commands.
       ...["--bytecode", "--format=esm", "--splitting"],

@@ -247,13 +247,21 @@ export class Nodes {
 
   reports(now: Millis): readonly NodeReport[] {
     const members = this.all.filter(({ isFormer }) => !isFormer);
-    return (members.length === 0 ? this.all : members).map((node) => ({
-      id: node.id,
-      address: node.address,
-      reachability: reachabilityOf(node, now),
-      ...(node.isRestoring && node.reportedRole?.kind === "busy" ? { isRestoring: true } : {}),
-      ...(node.slowdown === null ? {} : { slowdown: node.slowdown }),
-    }));
+    const known = members.length === 0 ? this.all : members;
+    // A node with several addresses counts once, with the one that has responded last.
+    const latestOf = (id: NodeId): Node =>
+      known
+        .filter((node) => node.id === id)
+        .reduce((best, next) => (next.lastResponseAt > best.lastResponseAt ? next : best));
+    return known
+      .filter((node) => node.id === null || latestOf(node.id) === node)
+      .map((node) => ({
+        id: node.id,
+        address: node.address,
+        reachability: reachabilityOf(node, now),
+        ...(node.isRestoring && node.reportedRole?.kind === "busy" ? { isRestoring: true } : {}),
+        ...(node.slowdown === null ? {} : { slowdown: node.slowdown }),
+      }));
   }
 }
 

@@ -291,7 +291,8 @@ const openSocket = (
 
 /**
  * Returns the address to bind to: loopback if all nodes are on loopback, otherwise the wildcard address. With both IPv4
- * and IPv6 nodes it is always `::`, because an IPv6 socket that is bound to `::1` cannot send to IPv4 addresses.
+ * and IPv6 nodes it is always `::`, because an IPv6 socket that is bound to `::1` cannot send to IPv4 addresses. So it is
+ * with host names, which can get addresses of either family.
  */
 export function localAddressFor({
   nodes,
@@ -303,6 +304,7 @@ export function localAddressFor({
   ];
   const v6Count = hosts.filter((host) => host.includes(":")).length;
   const isLocal = hosts.every(isLoopback);
-  if (v6Count === 0) return { host: isLocal ? "127.0.0.1" : "0.0.0.0", port: 0 };
+  const hasName = !isLocal && hosts.some((host) => /[a-z]/i.test(host) && !isLoopback(host));
+  if (v6Count === 0 && !hasName) return { host: isLocal ? "127.0.0.1" : "0.0.0.0", port: 0 };
   return { host: isLocal && v6Count === hosts.length ? "::1" : "::", port: 0 };
 }

@@ -2,10 +2,12 @@
  * The nodes that `cluster up` will start, computed and validated before any file is changed. If the data
  * folder contains a cluster, its cluster.json determines the nodes and the cluster id.
  */
+
 import { type Address, formatAddress } from "../base/address.ts";
 import { errorCode, errorMessage, exitCodes, OperatorError } from "../base/error.ts";
 import { type NodeId, nodeId } from "../base/ids.ts";
 import { nodeLimits } from "../node/config.ts";
+import { hostToBind, loopbackHost } from "../platform/local-hosts.ts";
 import { randomId } from "../platform/system.ts";
 import {
   type ClusterFile,
@@ -15,7 +17,6 @@ import {
 } from "./cluster-file.ts";
 
 export const clusterDefaults = { nodes: 3, basePort: 7101 } as const;
-const host = "127.0.0.1";
 const portMax = 65_535;
 
 /** Flags of `cluster up`. null: use the value in cluster.json, else the default. */
@@ -111,7 +112,7 @@ export const initialAddresses = ({
   );
 
 export const addressAt = (basePort: number, id: NodeId): Address => ({
-  host,
+  host: loopbackHost(),
   port: basePort + id - 1,
 });
 
@@ -241,7 +242,11 @@ export function findFreeTcpAddress(address: Address): Address {
 
 /** With port 0, the system chooses a port. */
 function listenBriefly({ host, port }: Address): Address {
-  const server = Bun.listen({ hostname: host, port, socket: { data: () => undefined } });
+  const server = Bun.listen({
+    hostname: hostToBind(host),
+    port,
+    socket: { data: () => undefined },
+  });
   server.stop(true);
   return { host, port: server.port };
 }

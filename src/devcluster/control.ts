@@ -3,8 +3,10 @@
  * port chosen by the system. Requests must carry the token from `cluster.json`. The token proves that the other side is
  * this program, started by the same user, so requests and replies are not validated.
  */
+
 import { timingSafeEqual } from "node:crypto";
 import { request as httpRequest } from "node:http";
+import { formatAddress } from "../base/address.ts";
 import {
   type ExitCode,
   errorCode,
@@ -15,6 +17,7 @@ import {
 } from "../base/error.ts";
 import type { NodeId } from "../base/ids.ts";
 import type { NodeAction, Partition } from "../gateway/control-action.ts";
+import { loopbackHost } from "../platform/local-hosts.ts";
 import type { SupervisorRecord } from "./cluster-file.ts";
 
 export type ControlRequest =
@@ -67,8 +70,9 @@ export function serveControl(
   token: string,
   execute: (request: ControlRequest) => Promise<ClusterState>,
 ): ControlServer {
+  const host = loopbackHost();
   const server = Bun.serve({
-    hostname: "127.0.0.1",
+    hostname: host,
     port: 0,
     idleTimeout: 60,
     async fetch(request) {
@@ -81,7 +85,10 @@ export function serveControl(
       return Response.json(reply);
     },
   });
-  return { url: `http://127.0.0.1:${server.port}`, close: () => server.stop(false) };
+  return {
+    url: `http://${formatAddress({ host, port: server.port ?? 0 })}`,
+    close: () => server.stop(false),
+  };
 }
 
 function isValidToken(header: string | null, token: string): boolean {

@@ -7,7 +7,7 @@
  */
 import { statSync } from "node:fs";
 import { join } from "node:path";
-import { type ExitCode, errorCode, exitCodes } from "../base/error.ts";
+import { type ExitCode, errorCode, exitCodes, OperatorError } from "../base/error.ts";
 import type { NodeId } from "../base/ids.ts";
 import type { GatewayProblems } from "../gateway/gateway-process.ts";
 import type { BlockedLinks } from "../node/link-filter.ts";
@@ -17,6 +17,12 @@ import { readBytes } from "../platform/disk.ts";
 import { type OrphanReaper, startOrphanReaper } from "../platform/orphan-reaper.ts";
 
 export type NodeSignal = "SIGTERM" | "SIGKILL" | "SIGSTOP" | "SIGCONT";
+
+/** Takes the place of SIGTERM on Windows. */
+type StopRequest = { readonly kind: "stop" };
+
+export const isStopRequest = (message: unknown): boolean =>
+  (message as Partial<StopRequest> | null)?.kind === "stop";
 
 /** A running node. Tests use an implementation without processes. */
 export interface NodeProcess {
@@ -34,9 +40,21 @@ export function spawnNode(args: readonly string[], logPath: string): NodeProcess
     reaper?.disarm();
     reaper = null;
   };
+  const send = (message: BlockedLinks | GatewayProblems | StopRequest): void => {
+    try {
+      child.send(message);
+    } catch {
+      // The channel is closed, because the node is stopping. `exited` reports the end of the process.
+    }
+  };
   return {
     pid: child.pid,
     signal: (signal) => {
+      if (process.platform === "win32") {
+        if (signal === "SIGSTOP") throw cannotPauseError();
+        // There, SIGTERM ends a process at once.
+        if (signal === "SIGTERM") return send({ kind: "stop" });
+      }
       if (signal === "SIGSTOP") {
         reaper ??= startOrphanReaper(0);
         reaper?.watch(child.pid);
@@ -44,19 +62,23 @@ export function spawnNode(args: readonly string[], logPath: string): NodeProcess
       child.kill(signal);
       if (signal === "SIGCONT") disarmReaper();
     },
-    send: (message) => {
-      try {
-        child.send(message);
-      } catch {
-        // The channel is closed, because the node is stopping. `exited` reports the end of the process.
-      }
-    },
+    send,
     exited: child.exited.then(() => {
       disarmReaper();
       return exitOf(child);
     }),
   };
 }
+
+const cannotPauseError = (): OperatorError =>
+  new OperatorError({
+    code: "not-on-windows",
+    message: "a node cannot be paused on Windows",
+    reason: "Windows has no signal that suspends a process",
+    suggestions: [{ purpose: "cut the node off instead", command: "cluster partition NODE" }],
+    exitCode: exitCodes.environment,
+    effect: "nothing was changed",
+  });
 
 /** The exit code with which to report that a child process has ended unexpectedly with `code`. */
 export const failureExitCode = (code: number | null): ExitCode =>

@@ -1,4 +1,5 @@
 /** Checks the options of `open`, and turns them into the configuration of a node. It runs before anything is created. */
+
 import { type Address, isLoopback, isWildcard, parseAddress } from "../base/address.ts";
 import { exitCodes, OperatorError } from "../base/error.ts";
 import { isNodeId, type NodeId, nodeId } from "../base/ids.ts";
@@ -13,6 +14,7 @@ import {
   parsePeers,
 } from "../node/config.ts";
 import { listFolder } from "../platform/disk.ts";
+import { loopbackHost } from "../platform/local-hosts.ts";
 import { memoryLimitBytes } from "../platform/resources.ts";
 import { createSecretAdvice, findSecretFile, readPeerSecrets } from "../platform/secret-file.ts";
 import { nodesInFolder } from "../upgrade/detect-format.ts";
@@ -132,7 +134,7 @@ function configOf(options: Settings, refuse: Refuse): NodeConfig {
   const memoryBytes = options.memoryBytes ?? defaultMemoryBytes(memoryLimitBytes());
   return {
     ...{ ...nodeDefaults, id, advertise, peers, dataFolder },
-    listen: listen.host === "localhost" ? { ...listen, host: "127.0.0.1" } : listen,
+    listen: listen.host === "localhost" ? { ...listen, host: loopbackHost() } : listen,
     join: addresses === null ? null : { addresses, as, replaces },
     clusterId:
       parseClusterId(options.clusterId ?? "") ?? (given === null ? 0 : derivedClusterId(given)),
@@ -155,9 +157,9 @@ function idInFolder(folder: string, refuse: Refuse): NodeId {
   return first;
 }
 
-/** A name may have no address yet, or one that only this machine knows. */
+/** A name may have no address yet, or one that only this machine knows, and of either family. */
 const bindTo = (own: Address): Address =>
-  isLoopback(own.host) || /^[\d.]+$|:/.test(own.host) ? own : { ...own, host: "0.0.0.0" };
+  isLoopback(own.host) || /^[\d.]+$|:/.test(own.host) ? own : { ...own, host: "::" };
 
 /** The first node that joins puts this address into the log. */
 function checkReachable({ advertise }: NodeConfig, refuse: Refuse): void {

@@ -1,7 +1,7 @@
 /** The program of the thread in which an embedded node runs. The application's side is node-thread.ts. */
+
 import { existsSync } from "node:fs";
 import { parentPort, workerData } from "node:worker_threads";
-import { isWildcard } from "../base/address.ts";
 import { must } from "../base/assert.ts";
 import { exitCodes, OperatorError } from "../base/error.ts";
 import type { NodeId } from "../base/ids.ts";
@@ -11,6 +11,7 @@ import type { Logger } from "../node/logger.ts";
 import { startNode } from "../node/start-node.ts";
 import { FileDisk, listFolder } from "../platform/disk.ts";
 import { freeStartupMemory } from "../platform/garbage-collector.ts";
+import { hostToReach } from "../platform/local-hosts.ts";
 import { thisMachine } from "../platform/secure-socket.ts";
 import { acceptCopy } from "../storage/copy-detection.ts";
 import { nodesInFolder } from "../upgrade/detect-format.ts";
@@ -92,9 +93,8 @@ function accessTo({
   secretFile,
   datagramBytesMax,
 }: NodeConfig): Held["access"] {
-  const loopback = listen.host === "::" ? "::1" : "127.0.0.1";
   const nodes = [
-    { id, address: isWildcard(listen.host) ? { ...listen, host: loopback } : listen },
+    { id, address: { ...listen, host: hostToReach(listen.host) } },
     ...[...peers].map(([peer, address]) => ({ id: peer, address })),
     ...(join?.addresses ?? []).map((address) => ({ id: null, address })),
   ];

@@ -78,6 +78,10 @@ export function startChildProcess(options: ChildProcessOptions): ChildProcess {
     return exit;
   });
   const signal = (name: ChildProcessSignal): void => {
+    if (process.platform === "win32") {
+      if (treeSignals.includes(name) && !hasEnded) killTreeOnWindows(child);
+      return;
+    }
     if (hasOwnGroup && !applicationSignals.includes(name)) {
       // Before the signal, because the descendants of an ended process cannot be found.
       const descendants = tree.listDescendants();
@@ -102,6 +106,16 @@ export const exitOf = ({ exitCode, signalCode }: Bun.Subprocess): ProcessExit =>
   signalCode === null
     ? { code: exitCode, signal: null }
     : { code: null, signal: String(signalCode) };
+
+/** Windows has no signals, and the console gives Ctrl-C to all its processes. A process can only be ended at once. */
+function killTreeOnWindows(child: Bun.Subprocess): void {
+  try {
+    Bun.spawnSync(["taskkill", "/pid", `${child.pid}`, "/t", "/f"]);
+  } catch {
+    // Without that program, no descendants are found.
+  }
+  child.kill("SIGKILL");
+}
 
 function send(target: number, name: ChildProcessSignal): void {
   try {
@@ -195,6 +209,7 @@ class ProcessTree {
 
 /** Does not contain zombies: they have ended, and may never be reaped in a container. */
 function processTable(): readonly ProcessRow[] {
+  if (process.platform === "win32") return [];
   return process.platform === "linux" ? readProc() : readPs();
 }
 

@@ -6,6 +6,7 @@
  * Files contain all keys and values, so only their owner may read them (0600).
  */
 import {
+  type BigIntStats,
   close,
   closeSync,
   constants,
@@ -86,10 +87,9 @@ export class FileDisk implements Disk {
   }
 
   identity(name: string): FileIdentity {
-    const { ino, birthtimeNs } = withDiskErrors("identity", name, () =>
-      statSync(this.#path(name), { bigint: true }),
-    );
-    return { inode: ino, birthTime: birthtimeNs };
+    const path = resolve(this.#path(name));
+    const file = withDiskErrors("identity", name, () => statSync(path, { bigint: true }));
+    return { inode: file.ino, birthTime: keepsBirthTimes(path, file) ? file.birthtimeNs : 0n };
   }
 
   /** Whether the name still refers to the file that `append` writes to. It keeps that file open. */
@@ -234,7 +234,8 @@ export class FileDisk implements Disk {
    * name is removed, and the thread pool closes it: one file at a time, because syncs need the same threads.
    */
   remove(name: string): void {
-    const descriptor = tryOpen(this.#path(name));
+    // Windows keeps the name of an open file, and refuses to create another one with it.
+    const descriptor = process.platform === "win32" ? null : tryOpen(this.#path(name));
     try {
       withDiskErrors("remove", name, () => unlinkSync(this.#path(name)));
       this.#closeDescriptor(name);
@@ -324,6 +325,23 @@ function withFile<T>(path: string, flags: number, use: (descriptor: number) => T
     return use(descriptor);
   } finally {
     closeSync(descriptor);
+  }
+}
+
+/**
+ * Without `statx`, the runtimes report the time of the last change as the creation time. A new file has equal times too, so the
+ * folders above it on its file system decide. Windows gives a new file the creation time of an earlier one with its name, and
+ * does not reuse the ids of files.
+ */
+function keepsBirthTimes(path: string, file: BigIntStats): boolean {
+  if (process.platform === "win32") return false;
+  if (file.birthtimeNs !== file.ctimeNs) return true;
+  const parent = dirname(path);
+  try {
+    const folder = statSync(parent, { bigint: true });
+    return parent !== path && folder.dev === file.dev && keepsBirthTimes(parent, folder);
+  } catch {
+    return false;
   }
 }
 
@@ -490,13 +508,15 @@ export class FsyncPolicy {
  */
 function createFolder(folder: string): void {
   const path = resolve(folder);
-  const made = mkdirSync(path, { recursive: true, mode: 0o700 });
-  if (made === undefined) return syncReadableFolder(dirname(path));
-  for (let parent = dirname(path); ; parent = dirname(parent)) {
-    syncFolder(parent);
-    if (parent === dirname(made)) return;
-  }
+  // Not the result of `mkdirSync`, which is another form of the path on Windows.
+  const missing = missingFolders(path);
+  mkdirSync(path, { recursive: true, mode: 0o700 });
+  if (missing.length === 0) syncParentIfPossible(path);
+  for (const made of missing) syncFolder(dirname(made));
 }
+
+const missingFolders = (path: string): readonly string[] =>
+  existsSync(path) || dirname(path) === path ? [] : [path, ...missingFolders(dirname(path))];
 
 /** Like createFolder, but throws an OperatorError. */
 export function createDataFolder(folder: string): void {
@@ -515,13 +535,14 @@ export function createDataFolder(folder: string): void {
 
 /**
  * Syncs the parent of an existing data folder, because the process that created the folder may have ended before it did
- * so. Without read permission, `path` cannot be synced and is assumed to be durable.
+ * so. A parent that may not be read, or whose file system has no sync, such as a read-only root, is assumed to be durable.
  */
-function syncReadableFolder(path: string): void {
+function syncParentIfPossible(path: string): void {
   try {
-    syncFolder(path);
+    syncFolder(dirname(path));
   } catch (error) {
-    if (errorCode(error) !== "EACCES") throw error;
+    const codes = ["EACCES", "EPERM", "EINVAL", "EROFS", "ENOTSUP"];
+    if (!codes.includes(errorCode(error) ?? "")) throw error;
   }
 }
 

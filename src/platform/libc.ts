@@ -31,8 +31,22 @@ export function libc(): Libc | null {
   return loaded;
 }
 
-function load<Wanted extends Signatures>(wanted: Wanted) {
-  for (const name of candidates[process.platform] ?? []) {
+/** A socket of Windows is a handle of 64 bits. */
+const winsockSignatures = {
+  setsockopt: { args: ["i64", i32, i32, ptr, u32], returns: i32 },
+  getsockopt: { args: ["i64", i32, i32, ptr, ptr], returns: i32 },
+} as const;
+
+let loadedWinsock: ReturnType<typeof load<typeof winsockSignatures>> | undefined;
+
+/** The socket functions of Windows, or null. */
+export function winsock() {
+  loadedWinsock ??= load(winsockSignatures, ["ws2_32.dll"]);
+  return loadedWinsock;
+}
+
+function load<Wanted extends Signatures>(wanted: Wanted, names = candidates[process.platform]) {
+  for (const name of names ?? []) {
     try {
       return loadFfi()?.dlopen(name, wanted).symbols ?? null;
     } catch {

@@ -1,8 +1,10 @@
 /** Resolves host names, because sockets take numeric addresses only. */
+
 import { lookup } from "node:dns/promises";
 import { type Address, isLoopback } from "../base/address.ts";
 import type { Clock } from "../base/clock.ts";
 import { addMs, type Millis, noDeadline } from "../base/ids.ts";
+import { loopbackHost } from "./local-hosts.ts";
 import { systemClock } from "./system.ts";
 
 /** Returns the canonical form of an IPv6 address, as sockets report it. */
@@ -15,7 +17,7 @@ function canonicalV6(host: string): string | null {
 function numericHost(host: string): string | null {
   if (/^[\d.]+$/.test(host)) return host;
   if (host.includes(":")) return canonicalV6(host) ?? host;
-  return isLoopback(host) ? "127.0.0.1" : null;
+  return isLoopback(host) ? loopbackHost() : null;
 }
 
 /** Returns the address with a numeric host, or null if the name cannot be resolved. */

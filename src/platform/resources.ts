@@ -1,5 +1,5 @@
 /** How much memory and disk space this machine gives a process. */
-import { readFileSync } from "node:fs";
+import { readFileSync, type StatsFs } from "node:fs";
 import { readdir, stat, statfs } from "node:fs/promises";
 import { totalmem } from "node:os";
 import { dirname, join } from "node:path";
@@ -13,9 +13,12 @@ export function memoryLimitBytes(root = "/"): number {
       const isVersion2 = controllers === "";
       if (!isVersion2 && controllers?.split(",").includes("memory") !== true) return [];
       const mount = join(root, "sys/fs/cgroup", isVersion2 ? "" : "memory");
-      const file = isVersion2 ? "memory.max" : "memory.limit_in_bytes";
+      // Above `memory.high`, the kernel slows the process down until it misses its heartbeats.
+      const files = isVersion2 ? ["memory.max", "memory.high"] : ["memory.limit_in_bytes"];
       // In a container, the mount can be the cgroup itself, whatever the path says.
-      return withAncestors(path).map((group) => Number(readOrEmpty(join(mount, group, file))));
+      return withAncestors(path).flatMap((group) =>
+        files.map((file) => Number(readOrEmpty(join(mount, group, file)))),
+      );
     });
   return Math.min(totalmem(), ...limits.filter((bytes) => bytes > 0));
 }
@@ -37,6 +40,12 @@ export type FolderSpace = {
   readonly fileBytes: ReadonlyMap<string, number>;
 };
 
+/** Linux counts blocks of `frsize` bytes, which FUSE can set below `bsize`. Only newer runtimes report it. */
+export const freeBytesOf = (
+  space: Pick<StatsFs, "bavail" | "bsize" | "blocks"> & { readonly frsize?: number },
+): number =>
+  space.blocks === 0 ? Number.POSITIVE_INFINITY : space.bavail * (space.frsize || space.bsize);
+
 /** The free space in a folder, and the sizes of some of its files. It uses the thread pool, so a disk that hangs does not block the caller. */
 export async function measureFolder(
   folder: string,
@@ -44,10 +53,10 @@ export async function measureFolder(
 ): Promise<FolderSpace> {
   const fileBytes = new Map<string, number>();
   try {
-    const { bavail, bsize, blocks } = await statfs(folder);
+    const freeBytes = freeBytesOf(await statfs(folder));
     for (const name of selectFiles(await readdir(folder)))
       fileBytes.set(name, (await stat(join(folder, name)).catch(() => null))?.size ?? 0);
-    return { freeBytes: blocks === 0 ? Number.POSITIVE_INFINITY : bavail * bsize, fileBytes };
+    return { freeBytes, fileBytes };
   } catch {
     return { freeBytes: Number.POSITIVE_INFINITY, fileBytes };
   }

@@ -31,7 +31,8 @@ export function runExecutable(executable) {
   const child = spawn(executable, process.argv.slice(2), { stdio: "inherit" });
   for (const signal of /** @type {const} */ (["SIGINT", "SIGTERM", "SIGHUP"])) {
     // The executable stops its nodes before it exits. It ignores the second signal if a terminal has sent Ctrl-C to both processes.
-    process.on(signal, () => child.kill(signal));
+    // On Windows, the console gives it to both, and `kill` would end the executable at once.
+    process.on(signal, () => process.platform === "win32" || child.kill(signal));
   }
   child.on("error", ({ message }) => fail(`the executable cannot be started: ${message}`));
   child.on("exit", (code, signal) => {

@@ -104,7 +104,9 @@ const otherKindError = (
 
 /** The redirection is inside the parentheses, so that the mask applies to the file. `set -C` keeps an existing secret. */
 export const createSecretAdvice =
-  "create a secret: (umask 077; set -C; echo \"peer:$(od -An -tx1 -N32 /dev/urandom | tr -d ' \\n')\" > secret)";
+  process.platform === "win32"
+    ? `create a secret: node -e "fs.writeFileSync('secret', 'peer:' + require('crypto').randomBytes(32).toString('hex'), { flag: 'wx' })"`
+    : "create a secret: (umask 077; set -C; echo \"peer:$(od -An -tx1 -N32 /dev/urandom | tr -d ' \\n')\" > secret)";
 
 export function readSecrets(path: string): readonly Secret[] {
   const text = readSmallFile(path);

@@ -3,7 +3,7 @@
  * datagram arrives. Datagrams that the kernel rejects are counted.
  */
 
-import { type Address, isLoopback } from "../base/address.ts";
+import type { Address } from "../base/address.ts";
 import { errorCode } from "../base/error.ts";
 import {
   type Network,
@@ -11,8 +11,10 @@ import {
   type OutgoingDatagram,
   splitSegments,
 } from "../base/network.ts";
-import { libc } from "./libc.ts";
+import { libc, winsock } from "./libc.ts";
 import { listenError } from "./listen-error.ts";
+import { hostToBind } from "./local-hosts.ts";
+import { type ReceiveBuffer, setLargestBuffer } from "./socket-buffers.ts";
 import { UdpOffload } from "./udp-offload.ts";
 
 export type UdpSocket = Network & {
@@ -37,8 +39,7 @@ export type SocketEvents = {
 /** Port 0 selects any free port. */
 export async function openUdpSocket(listen: Address, events: SocketEvents): Promise<UdpSocket> {
   const sources = new AddressCache();
-  const hostname =
-    isLoopback(listen.host) && listen.host === "localhost" ? "127.0.0.1" : listen.host;
+  const hostname = hostToBind(listen.host);
   const udp = await bind(listen, {
     port: listen.port,
     hostname,
@@ -55,7 +56,10 @@ export async function openUdpSocket(listen: Address, events: SocketEvents): Prom
     },
   });
   const receiveBuffer = enlargeBuffers(udp);
-  const offload = UdpOffload.open(descriptorOf(udp), { isIpv6: hostname.includes(":") });
+  const isIpv6 = udp.address.family === "IPv6";
+  const offload = UdpOffload.open(descriptorOf(udp), { isIpv6 });
+  // Only Linux lets an IPv6 socket send to a plain IPv4 address.
+  const mapsIpv4 = isIpv6 && process.platform !== "linux";
   if (events.acceptsJoined === true) offload?.joinReceived();
   let refused = 0;
   return {
@@ -65,7 +69,8 @@ export async function openUdpSocket(listen: Address, events: SocketEvents): Prom
     receiveBuffer,
     refused: () => refused,
     close: () => udp.close(),
-    send(datagrams) {
+    send(given) {
+      const datagrams = mapsIpv4 ? given.map(mapIpv4) : given;
       const isLimited = datagrams.some(isForUnauthenticated) && isSendBufferFilling(udp);
       const allowed = isLimited ? datagrams.filter((one) => !isForUnauthenticated(one)) : datagrams;
       refused += offload === null ? sendAll(udp, allowed) : sendWithOffload(udp, offload, allowed);
@@ -93,6 +98,11 @@ async function bind(
 const unmapIpv4 = (host: string): string =>
   host.startsWith(mappedPrefix) && host.includes(".") ? host.slice(mappedPrefix.length) : host;
 const mappedPrefix = "::ffff:";
+
+function mapIpv4(datagram: OutgoingDatagram): OutgoingDatagram {
+  const { host, port } = datagram.to;
+  return host.includes(":") ? datagram : { ...datagram, to: { host: mappedPrefix + host, port } };
+}
 
 /** The size of the segments that the kernel has to cut; 0 for one datagram. */
 const segmentsOf = ({ bytes, segmentBytes = 0 }: OutgoingDatagram): number =>
@@ -200,44 +210,36 @@ class AddressCache {
   }
 }
 
-const bufferBytes = 4 << 20;
-
-type ReceiveBuffer =
-  | { readonly kind: "enlarged"; readonly bytes: number }
-  | { readonly kind: "default"; readonly reason: string };
-
 /** SOL_SOCKET, SO_RCVBUF and SO_SNDBUF, which differ between systems. */
 const bufferOptions: Readonly<
   Partial<Record<NodeJS.Platform, { level: number; receive: number; send: number }>>
 > = {
   linux: { level: 1, receive: 8, send: 7 },
   darwin: { level: 0xffff, receive: 0x1002, send: 0x1001 },
+  win32: { level: 0xffff, receive: 0x1002, send: 0x1001 },
 };
 
 const descriptorOf = (socket: object): number =>
   "fd" in socket && typeof socket.fd === "number" ? socket.fd : -1;
 
-/**
- * Enlarges the buffers of a UDP socket. Bun has no function for it, so libc is used if available; otherwise the default
- * sizes remain.
- *
- * The default receive buffer holds fewer than a hundred full datagrams, and the kernel silently drops the rest. In the send
- * buffer, datagrams wait for seconds if a host of the local network does not answer. One such host can fill the default size,
- * and then nothing is sent to any other host.
- */
+/** Bun has no function for it, so the C library is used if available; otherwise the default sizes remain. */
 function enlargeBuffers(socket: object): ReceiveBuffer {
-  const library = libc();
+  const library = process.platform === "win32" ? winsock() : libc();
   const options = bufferOptions[process.platform];
   if (library === null || options === undefined) {
     return { kind: "default", reason: `not supported on ${process.platform}` };
   }
   const descriptor = descriptorOf(socket);
   if (descriptor < 0) return { kind: "default", reason: "the socket has no file descriptor" };
-  const value = new Int32Array([bufferBytes]);
-  const length = new Uint32Array([4]);
   const { level, receive, send } = options;
-  for (const option of [receive, send]) library.setsockopt(descriptor, level, option, value, 4);
-  const status = library.getsockopt(descriptor, level, receive, value, length);
+  const enlarge = (option: number): boolean =>
+    setLargestBuffer(
+      (bytes) => library.setsockopt(descriptor, level, option, Int32Array.of(bytes), 4) === 0,
+    );
+  enlarge(send);
+  if (!enlarge(receive)) return { kind: "default", reason: "setsockopt failed" };
+  const value = new Int32Array(1);
+  const status = library.getsockopt(descriptor, level, receive, value, Uint32Array.of(4));
   if (status !== 0) return { kind: "default", reason: "getsockopt failed" };
   return { kind: "enlarged", bytes: value[0] ?? 0 };
 }

@@ -1,9 +1,10 @@
 /** Runs a node as a process: adds signals, the messages of a supervisor, and the gateways to node/start-node.ts. */
 
-import { formatAddress, isWildcard } from "../../base/address.ts";
+import { formatAddress } from "../../base/address.ts";
 import { formatDuration } from "../../base/duration.ts";
 import type { ExitCode } from "../../base/error.ts";
 import { exitCodes } from "../../base/error.ts";
+import { isStopRequest } from "../../devcluster/node-process.ts";
 import { GatewayProcess, gatewayNames, isGatewayProblems } from "../../gateway/gateway-process.ts";
 import type { NodeConfig } from "../../node/config.ts";
 import { formatFlags } from "../../node/config.ts";
@@ -12,6 +13,7 @@ import type { Logger } from "../../node/logger.ts";
 import { createLogger } from "../../node/logger.ts";
 import { processHost } from "../../node/process-host.ts";
 import { startNode } from "../../node/start-node.ts";
+import { hostToReach } from "../../platform/local-hosts.ts";
 import { duplicateSignalMs } from "../signals.ts";
 
 /** Returns when the node has stopped: after SIGTERM or SIGINT, or because its supervisor (`cluster up`) has ended. */
@@ -40,6 +42,7 @@ export async function runNode(config: NodeConfig): Promise<ExitCode> {
   process.on("SIGUSR1", () => log.print(node.describe()));
   if (process.send !== undefined) {
     process.on("message", (message) => {
+      if (isStopRequest(message)) stop(true);
       if (isBlockedLinks(message)) node.blockLinks(message);
       if (isGatewayProblems(message)) sharedProblems = message.problems;
     });
@@ -63,7 +66,7 @@ export async function runNode(config: NodeConfig): Promise<ExitCode> {
  */
 function startGateways(config: NodeConfig, log: Logger): readonly GatewayProcess[] {
   const { http, etcd, id, listen, dataFolder: data, secretFile } = config;
-  const host = isWildcard(listen.host) ? "127.0.0.1" : listen.host;
+  const host = hostToReach(listen.host);
   const nodes = `${id}=${formatAddress({ ...listen, host })}`;
   const servers = [
     { server: http, command: "gateway", extra: { local: true } },

@@ -8,6 +8,7 @@ import type { FeedMessage } from "../../client/cluster-activity.ts";
 import type { NodeAddress } from "../../client/nodes.ts";
 import { Client, type ClientTarget } from "../../connection/client.ts";
 import { Members } from "../../connection/members.ts";
+import { hostToBind } from "../../platform/local-hosts.ts";
 import type { Certificates } from "../certificates.ts";
 import type { ControlAction } from "../control-action.ts";
 import { stopTiming } from "../stop-timing.ts";
@@ -143,7 +144,7 @@ export class EtcdServer {
     });
     await new Promise<void>((resolve, reject) => {
       server.#server.once("error", reject);
-      server.#server.listen(listen.port, listen.host, resolve);
+      server.#server.listen(listen.port, hostToBind(listen.host), resolve);
     });
     return server;
   }

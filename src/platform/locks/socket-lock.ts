@@ -11,6 +11,9 @@
  * `fs.cp` and the like fail on a socket, and scripts copy the folders of the executable. So a holder that the SQLite lock protects as well
  * has a plain file instead, which identifies its process (process-identity.ts). Among such holders, that lock decides.
  *
+ * macOS also refuses a connection if the queue of a suspended holder is full. So a holder there has the folder of the lock open with
+ * `O_EXLOCK` as well, which the kernel releases in the same way.
+ *
  * On Windows the lock is a named pipe, whose name only one process can have.
  */
 
@@ -73,7 +76,10 @@ export async function acquireSocketLock(
   mkdirSync(join(folder, own), { mode: 0o700 });
   try {
     if (options.hasDatabase === true) writeFileSync(join(folder, own, socket), ownIdentity());
-    else server = await withShortPath(folder, join(own, socket), (path) => listen(path, options));
+    else {
+      server = await withShortPath(folder, join(own, socket), (path) => listen(path, options));
+      holdFolder(join(folder, own), server);
+    }
     while (!tryRename(join(folder, own), join(folder, name))) {
       const holder = await findHolder(folder, name, options);
       if (holder !== null) return holder;
@@ -82,7 +88,7 @@ export async function acquireSocketLock(
     server = null;
     return { kind: "acquired", release: () => release(held, join(folder, name), socket) };
   } finally {
-    server?.close();
+    closeServer(server);
     rmSync(join(folder, own), { recursive: true, force: true });
   }
 }
@@ -105,7 +111,8 @@ export async function findHolder(
         if (state === "hidden") return { kind: "elsewhere" };
       } else if (
         pid !== undefined &&
-        (await withShortPath(folder, join(name, socket), isListening))
+        ((await withShortPath(folder, join(name, socket), isListening)) ||
+          isFolderHeld(join(folder, name)))
       )
         return { kind: "running", pid: Number(pid) };
       if (pid !== undefined && isShared && boot !== bootId()) return { kind: "elsewhere" };
@@ -131,7 +138,7 @@ export async function connectToHolder(
     return await withShortPath(folder, join(name, socket), connectTo);
   } catch (error) {
     // A full queue counts as free too: only `acquireSocketLock` decides who holds the lock.
-    const codes = ["ENOENT", "ECONNREFUSED", "ECONNRESET", "EAGAIN", "EPIPE", "ETIMEDOUT"];
+    const codes = ["ENOENT", "ECONNREFUSED", "ECONNRESET", "EAGAIN", "EPIPE", "ETIMEDOUT", "EBUSY"];
     if (codes.includes(errorCode(error) ?? "")) return "free";
     throw error;
   }
@@ -155,7 +162,39 @@ function release(server: Server | null, folder: string, socket: string): void {
   } catch {
     // The next holder has the folder already, or will remove the socket.
   }
-  server?.close();
+  closeServer(server);
+}
+
+/** O_SHLOCK and O_EXLOCK of macOS, with O_NONBLOCK: `open` also takes the lock of `flock`. */
+const lockingFlags = { shared: 0x10 | 0x4, exclusive: 0x20 | 0x4 } as const;
+
+const heldFolders = new Map<Server, number>();
+
+/** Until `closeServer`. */
+function holdFolder(path: string, server: Server): void {
+  try {
+    if (process.platform === "darwin")
+      heldFolders.set(server, openSync(path, lockingFlags.exclusive));
+  } catch {
+    // The file system has no such locks.
+  }
+}
+
+function isFolderHeld(path: string): boolean {
+  try {
+    if (process.platform === "darwin") closeSync(openSync(path, lockingFlags.shared));
+    return false;
+  } catch (error) {
+    return errorCode(error) === "EAGAIN";
+  }
+}
+
+function closeServer(server: Server | null): void {
+  if (server === null) return;
+  server.close();
+  const descriptor = heldFolders.get(server);
+  if (descriptor !== undefined) closeSync(descriptor);
+  heldFolders.delete(server);
 }
 
 /** Keeps the servers reachable: garbage collection could close them. */

@@ -2,21 +2,25 @@
  * The UDP socket of the npm package on Node.js and Deno, for its clients and its embedded nodes. It is udp-socket.ts without the
  * options that need the C library. The build of the library adds the choice between the two (scripts/build/library.ts).
  */
+
 import { createSocket, type Socket, type SocketOptions } from "node:dgram";
 import { lookup } from "node:dns";
 import { isIP } from "node:net";
 import type { Address } from "../../base/address.ts";
-import { errorCode, errorMessage } from "../../base/error.ts";
+import { errorCode } from "../../base/error.ts";
 import { listenError } from "../listen-error.ts";
+import { hostToBind } from "../local-hosts.ts";
+import { resolveAddress } from "../resolve-host.ts";
+import { bufferBytes, type ReceiveBuffer, setLargestBuffer } from "../socket-buffers.ts";
 import type { SocketEvents, UdpSocket } from "../udp-socket.ts";
-
-const bufferBytes = 4 << 20;
 
 /** Port 0 selects any free port. */
 export async function openUdpSocket(listen: Address, events: SocketEvents): Promise<UdpSocket> {
-  const isIpv6 = listen.host.includes(":");
+  // The family of a name is that of its address.
+  const local = (await resolveAddress({ ...listen, host: hostToBind(listen.host) })) ?? listen;
+  const isIpv6 = local.host.includes(":");
   const socket = createSocket({ type: isIpv6 ? "udp6" : "udp4", lookup: lookupName });
-  await bind(socket, listen);
+  await bind(socket, local);
   let refused = 0;
   const onError = (error: unknown): void => {
     if (error !== null) refused += 1;
@@ -27,7 +31,7 @@ export async function openUdpSocket(listen: Address, events: SocketEvents): Prom
   );
   socket.on("error", onError);
   return {
-    address: { host: listen.host, port: socket.address().port },
+    address: { host: local.host, port: socket.address().port },
     receiveBuffer: enlargeBuffers(socket),
     refused: () => refused,
     close: () => socket.close(),
@@ -67,13 +71,18 @@ const bind = (socket: Socket, { host, port }: Address): Promise<void> =>
     });
   });
 
-/** The default holds fewer than a hundred full datagrams. */
-function enlargeBuffers(socket: Socket): UdpSocket["receiveBuffer"] {
-  try {
-    socket.setRecvBufferSize(bufferBytes);
-    socket.setSendBufferSize(bufferBytes);
-    return { kind: "enlarged", bytes: socket.getRecvBufferSize() };
-  } catch (error) {
-    return { kind: "default", reason: errorMessage(error) };
-  }
+function enlargeBuffers(socket: Socket): ReceiveBuffer {
+  const enlarge = (method: "setRecvBufferSize" | "setSendBufferSize"): boolean =>
+    setLargestBuffer((bytes) => {
+      try {
+        socket[method](bytes);
+        return true;
+      } catch {
+        return false;
+      }
+    });
+  enlarge("setSendBufferSize");
+  return enlarge("setRecvBufferSize")
+    ? { kind: "enlarged", bytes: socket.getRecvBufferSize() }
+    : { kind: "default", reason: "the runtime cannot set it" };
 }

@@ -156,5 +156,5 @@ test("the socket of a client can reach all of its nodes", () => {
   expect(boundTo("fd00::1")).toBe("::");
   // The node can move, and then its name has an address elsewhere.
   const nodes = [{ id: null, address: { host: "127.0.0.1", port: 1 } }];
-  expect(localAddressFor({ nodes, namedNodes: [{ host: "db-1", port: 1 }] }).host).toBe("0.0.0.0");
+  expect(localAddressFor({ nodes, namedNodes: [{ host: "db-1", port: 1 }] }).host).toBe("::");
 });

@@ -54,11 +54,11 @@ test.each([
 
 test.each([
   [{}, "127.0.0.1:0"],
-  [{ id: 1, peers, secretFile }, "0.0.0.0:7101"],
+  [{ id: 1, peers, secretFile }, "[::]:7101"],
   [{ id: 2, peers, secretFile }, "10.0.0.2:7102"],
   [{ id: 3, peers, insecure: true }, "127.0.0.1:7103"],
   [{ id: 2, peers, secretFile, listen: "[::]:9" }, "[::]:9"],
-  [{ advertise: "a:7101", secretFile }, "0.0.0.0:7101"],
+  [{ advertise: "a:7101", secretFile }, "[::]:7101"],
 ])("with %j, the node binds to %s", (options, address) => {
   expect(formatAddress(configOf(options).listen)).toBe(address);
 });

@@ -76,6 +76,15 @@ test.each<[string, Record<string, string>, number]>([
     7000,
   ],
   [
+    "a throttle below its limit",
+    {
+      "proc/self/cgroup": "0::/\n",
+      "sys/fs/cgroup/memory.max": "5000\n",
+      "sys/fs/cgroup/memory.high": "4000\n",
+    },
+    4000,
+  ],
+  [
     "version 1 in a container",
     {
       "proc/self/cgroup": "5:cpu:/\n4:memory:/docker/1f\n0::/\n",

@@ -146,8 +146,8 @@ describe.if(process.platform === "linux")("the operating system is asked to sync
     });
   });
 
-  test("the name of the folder itself", () => {
-    expect(() => new FileDisk("/proc/self", () => {})).toThrow("syncFolder : io");
+  test("but not the name of the folder itself, in a parent whose file system has no sync", () => {
+    expect(new FileDisk("/proc/self", () => {}).list()).toContain("status");
   });
 });
 

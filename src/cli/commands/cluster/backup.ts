@@ -1,4 +1,5 @@
 /** `cluster backup`: writes a full copy of the keys to a folder or to S3, and with `--follow` every change. */
+
 import { Backup, type BackupStatus } from "../../../backup/backup.ts";
 import { formatTime } from "../../../backup/backup-file.ts";
 import { isTargetLocation } from "../../../backup/location.ts";
@@ -10,6 +11,7 @@ import { type Address, formatAddress } from "../../../base/address.ts";
 import { errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
 import type { StoreId } from "../../../base/ids.ts";
 import { sleep } from "../../../platform/deferred.ts";
+import { hostToBind } from "../../../platform/local-hosts.ts";
 import {
   address,
   argument,
@@ -171,7 +173,7 @@ function serveMetrics(listen: Address, backup: Backup): Bun.Server<undefined> {
   const headers = { "content-type": "text/plain; version=0.0.4; charset=utf-8" };
   try {
     return Bun.serve({
-      hostname: listen.host,
+      hostname: hostToBind(listen.host),
       port: listen.port,
       routes: { "/metrics": () => new Response(formatBackupMetrics(backup.status()), { headers }) },
       fetch: () => new Response("only /metrics is served\n", { status: 404 }),

@@ -1,6 +1,8 @@
 /** `cluster up`: starts the nodes and supervises them until a signal, the `q` key or `cluster down`. */
+
 import { readFileSync, writeFileSync } from "node:fs";
 import { join, resolve } from "node:path";
+import packageJson from "../../../../package.json" with { type: "json" };
 import { type Address, isLoopback, parseAddress } from "../../../base/address.ts";
 import { exitCodes, OperatorError } from "../../../base/error.ts";
 import { readClusterFile } from "../../../devcluster/cluster-file.ts";
@@ -24,6 +26,7 @@ import {
 import { convertClusterFiles } from "../../../node/convert-files.ts";
 import { spawnProgram } from "../../../platform/child-process.ts";
 import { createDataFolder } from "../../../platform/disk.ts";
+import { loopbackHost } from "../../../platform/local-hosts.ts";
 import { lockSupervisor } from "../../../platform/locks/file-lock.ts";
 import {
   ensureSecretFile,
@@ -198,6 +201,7 @@ async function supervise(
   if (etcd !== null) assertTcpPortFree("--etcd", etcd.listen);
   const httpAddress = httpAddressFor(args.http, plan.file.basePort);
   const signals = new Signals();
+  const stopWatching = watchStartScript(() => signals.raise("SIGTERM"));
   let view: EventView | null = null;
   const cluster = new LocalCluster({
     plan,
@@ -225,14 +229,33 @@ async function supervise(
     cluster.killAll();
     throw error;
   } finally {
+    stopWatching();
     signals.close();
     await view.close();
   }
 }
 
+const scriptVariable = "npm_lifecycle_script";
+const parentCheckMs = 200;
+
+/**
+ * `npm start` passes SIGTERM only to the shell of its script, and the script cannot use `exec`, which the shells of Windows lack.
+ * So this process ends with that shell. Returns a function that stops watching.
+ */
+function watchStartScript(onEnded: () => void): () => void {
+  if (process.env[scriptVariable] !== packageJson.scripts.start) return () => {};
+  const shell = process.ppid;
+  const timer = setInterval(() => {
+    if (process.ppid === shell) return;
+    clearInterval(timer);
+    onEnded();
+  }, parentCheckMs);
+  return () => clearInterval(timer);
+}
+
 function httpAddressFor(http: Address | "off" | undefined, basePort: number): Address | null {
   if (http === "off") return null;
-  if (http === undefined) return findFreeTcpAddress({ host: "127.0.0.1", port: basePort - 1 });
+  if (http === undefined) return findFreeTcpAddress({ host: loopbackHost(), port: basePort - 1 });
   assertTcpPortFree("--http", http);
   return http;
 }
@@ -262,6 +285,7 @@ async function startDetached(
   // If another supervisor is running, this throws before the log of that one is deleted.
   lockSupervisor(dataFolder).release();
   writeFileSync(logPath, "", { mode: 0o600 });
+  delete process.env[scriptVariable];
   const supervisor = spawnProgram(argv, logPath);
   const signals = new Signals();
   try {

@@ -1,0 +1,168 @@
+/** What differs on Windows, on macOS and on unusual machines, with stand-ins. `verify platforms` runs the real ones that it can. */
+import { afterEach, beforeEach, describe, expect, test } from "bun:test";
+import { mkdirSync, mkdtempSync, realpathSync, rmSync, statSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { FileDisk } from "../../../src/platform/disk.ts";
+import { hostToBind, hostToReach, loopbackHost } from "../../../src/platform/local-hosts.ts";
+import { freeBytesOf } from "../../../src/platform/resources.ts";
+import { runAs, startAs } from "../../harness/stand-ins.ts";
+
+let folder: string;
+beforeEach(() => {
+  folder = realpathSync(mkdtempSync(join(tmpdir(), "rusty-boat-system-")));
+});
+afterEach(() => rmSync(folder, { recursive: true }));
+
+const onLinux = describe.skipIf(process.platform !== "linux");
+const disk = `const { FileDisk } = await load("platform/disk.ts");`;
+
+onLinux("Windows (needs Linux)", () => {
+  test("creates a new folder, and a file with the name of one that was just removed", async () => {
+    const code = `${disk}
+      const disk = new FileDisk("a/b", () => {});
+      disk.create("x", new Uint8Array(1));
+      disk.append("x", new Uint8Array(1));
+      disk.remove("x");
+      disk.create("x", new Uint8Array(3));
+      disk.syncFolder();
+      console.log(disk.size("x"), disk.identity("x").birthTime);`;
+    expect(await runAs("windows", folder, code)).toBe("3 0n");
+  });
+
+  test("asks a node to stop, and says that it cannot pause one", async () => {
+    const code = `
+      Bun.spawn = () => ({ exited: new Promise(() => {}), kill: console.log, send: (message) => console.log(isStopRequest(message)) });
+      const { spawnNode, isStopRequest } = await load("devcluster/node-process.ts");
+      const node = spawnNode([], "log");
+      node.signal("SIGTERM");
+      try { node.signal("SIGSTOP"); } catch ({ details }) { console.log(details.code, details.exitCode); }
+      node.signal("SIGKILL");`;
+    expect(await runAs("windows", folder, code)).toBe("true\nnot-on-windows 7\nSIGKILL");
+  });
+
+  test("ends the command of a lock with its descendants", async () => {
+    const code = `
+      Bun.spawn = () => ({ pid: 2 ** 30, exited: new Promise(() => {}), kill: console.log });
+      Bun.spawnSync = (words) => console.log(words.join(" "));
+      const { startChildProcess } = await load("platform/child-process.ts");
+      const child = startChildProcess({ argv: ["npm"], gracePeriodMs: 0 });
+      child.signal("SIGINT");
+      child.signal("SIGTERM");`;
+    expect(await runAs("windows", folder, code)).toBe("taskkill /pid 1073741824 /t /f\nSIGKILL");
+  });
+
+  test("sets the buffers of a socket, and maps IPv4 addresses on an IPv6 socket", async () => {
+    const code = `
+      const sizes = {};
+      const symbols = {
+        setsockopt: (socket, level, option, [bytes]) => ((sizes[[socket, level, option]] = bytes), 0),
+        getsockopt: (socket, level, option, value) => ((value[0] = sizes[[socket, level, option]]), 0),
+      };
+      process.getBuiltinModule = () => ({ dlopen: (name) => name === "ws2_32.dll" ? { symbols } : fail("ENOENT") });
+      Bun.udpSocket = () => ({ fd: 9, address: { family: "IPv6" }, send: (_, port, host) => console.log(host) });
+      const socket = await (await load("platform/udp-socket.ts")).openUdpSocket({ host: "::", port: 0 }, {});
+      socket.send([{ to: { host: "127.0.0.1", port: 1 }, bytes: new Uint8Array(1) }]);
+      console.log(socket.receiveBuffer.bytes, JSON.stringify(sizes));`;
+    expect(await runAs("windows", folder, code)).toBe(
+      '::ffff:127.0.0.1\n4194304 {"9,65535,4097":4194304,"9,65535,4098":4194304}',
+    );
+  });
+});
+
+onLinux("macOS (needs Linux)", () => {
+  test("a suspended holder keeps its lock when its queue is full, and a killed one loses it", async () => {
+    const locks = `const { acquireSocketLock, findHolder } = await load("platform/locks/socket-lock.ts");`;
+    const holder = startAs(
+      "macos",
+      folder,
+      `${locks}
+      (await acquireSocketLock(".", "lock", {})).release();
+      console.log((await acquireSocketLock(".", "lock", {})).kind);
+      setInterval(() => {}, 1000);`,
+    );
+    try {
+      await holder.stdout.getReader().read();
+      holder.kill("SIGSTOP");
+      const code = `${locks}
+        const kinds = new Set();
+        for (let attempt = 0; attempt < 600; attempt++) kinds.add((await findHolder(".", "lock", {}))?.kind);
+        console.log([...kinds].join(" or "));`;
+      expect(await runAs("macos", folder, code)).toBe("running");
+    } finally {
+      holder.kill("SIGKILL");
+      await holder.exited;
+    }
+    const code = `${locks} console.log((await acquireSocketLock(".", "lock", {})).kind);`;
+    expect(await runAs("macos", folder, code)).toBe("acquired");
+  });
+
+  test("takes the largest buffers that the kernel does not refuse", async () => {
+    const code = `
+      const sizes = {};
+      const { Socket } = require("node:dgram");
+      for (const name of ["Recv", "Send"])
+        Socket.prototype["set" + name + "BufferSize"] = (bytes) => bytes > 3_700_000 ? fail("ENOBUFS") : (sizes[name] = bytes);
+      const { openUdpSocket } = await load("platform/packaged/dgram-socket.ts");
+      (await openUdpSocket({ host: "127.0.0.1", port: 0 }, {})).close();
+      console.log(sizes.Recv, sizes.Send);`;
+    expect(await runAs("macos", folder, code)).toBe("2097152 2097152");
+  });
+});
+
+describe("the creation time of a file", () => {
+  test("is unknown without statx, so a change of the file does not make it a copy", async () => {
+    const code = `${disk}
+      const disk = new FileDisk("data", () => {});
+      disk.create("x", new Uint8Array(1));
+      console.log(disk.identity("x").birthTime);`;
+    expect(await runAs("withoutStatx", folder, code)).toBe("0n");
+  });
+
+  test.skipIf(process.platform === "win32")("counts for a new file, whose times are equal", () => {
+    // Until the clock of the file system has advanced.
+    const timesOf = (path: string) => statSync(path, { bigint: true });
+    for (let count = 0; timesOf(folder).ctimeNs === timesOf(folder).birthtimeNs; count++) {
+      writeFileSync(join(folder, "tick"), "");
+      rmSync(join(folder, "tick"));
+      if (count === 100_000)
+        return void process.stderr.write("skipped: this machine has no creation times\n");
+    }
+    const path = join(folder, "data");
+    mkdirSync(path);
+    writeFileSync(join(path, "x"), "");
+    const { birthTime } = new FileDisk(path, () => {}).identity("x");
+    expect(birthTime).toBe(timesOf(join(path, "x")).birthtimeNs);
+  });
+});
+
+onLinux("the parents of a data folder (needs Linux)", () => {
+  test("are synced if they have a new name, and only a real failure of that counts", async () => {
+    const code = `
+      let failure = null;
+      wrap(fs, "fsyncSync", (_, file) => failure ? fail(failure) : console.log(fs.readlinkSync("/proc/self/fd/" + file)));
+      ${disk}
+      new FileDisk("a/b", () => {});
+      for (failure of ["EINVAL", "EROFS", "EIO"])
+        try { new FileDisk("a/b", () => {}); } catch ({ code }) { console.log(failure, code); }`;
+    expect(await runAs("none", folder, code)).toBe(`${folder}/a\n${folder}\nEIO io`);
+  });
+});
+
+test.each([
+  ["both families", ["127.0.0.1", "::1"], "127.0.0.1", "::"],
+  ["only IPv4", ["127.0.0.1", "10.0.0.1"], "127.0.0.1", "0.0.0.0"],
+  ["only IPv6", ["::1", "fd00::1"], "::1", "::"],
+  ["addresses that it does not tell", [], "127.0.0.1", "::"],
+])("the hosts of a machine with %s", (_, own, loopback, all) => {
+  expect([loopbackHost(own), hostToBind("localhost", own), hostToReach("::", own)]).toEqual(
+    Array(3).fill(loopback),
+  );
+  expect([hostToBind("::", own), hostToBind("0.0.0.0", own)]).toEqual([all, "0.0.0.0"]);
+  expect([hostToReach("0.0.0.0", own), hostToReach("db", own)]).toEqual(["127.0.0.1", "db"]);
+});
+
+test("free space is counted in fragments where the runtime reports their size", () => {
+  const space = { blocks: 9, bavail: 2, bsize: 1 << 20 };
+  expect([freeBytesOf(space), freeBytesOf({ ...space, frsize: 4096 })]).toEqual([2 << 20, 8192]);
+});
