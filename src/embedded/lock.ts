@@ -63,7 +63,7 @@ export async function explainHeld(error: FolderHeldError, place: Place): Promise
   holder.frames.close();
   const reason = isThisProcess(holder)
     ? "this process has opened it before, as happens when a module is reloaded or is in two bundles"
-    : `process ${holder.hello.pid} has it open, which is another one than this`;
+    : `process ${holder.hello.pid} has it open, and that is not this one`;
   const end = isThisProcess(holder) ? "dispose of the first client before" : "stop that process";
   return new OperatorError({ ...error.details, reason, suggestions: [share, end] });
 }

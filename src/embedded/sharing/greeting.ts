@@ -15,9 +15,9 @@
 import { randomBytes } from "node:crypto";
 import { existsSync, rmSync, unlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { exitCodes, OperatorError } from "../../base/error.ts";
+import { errorMessage, exitCodes, OperatorError } from "../../base/error.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { cannotLockError, socketLockName } from "../../platform/locks/journal-lock.ts";
+import { socketLockName } from "../../platform/locks/journal-lock.ts";
 import { connectToHolder } from "../../platform/locks/socket-lock.ts";
 import { ownIdentity } from "../../platform/process-identity.ts";
 import type { Welcome } from "../messages.ts";
@@ -78,7 +78,7 @@ export async function findHolder(place: Place, signal: AbortSignal): Promise<Hol
   const name = socketLockName(place.node);
   for (let attempt = 0; attempt < attemptsMax; attempt++) {
     const socket = await connectToHolder(place.folder, name).catch((error: unknown) => {
-      throw cannotLockError(join(place.folder, name), error);
+      throw cannotConnectError(place, error);
     });
     if (typeof socket === "string") return { kind: socket === "free" ? "free" : "unshared" };
     const frames = new Frames(socket);
@@ -121,11 +121,21 @@ export async function enter(
     return welcome;
   } catch (error) {
     frames.close();
-    throw error instanceof OperatorError ? error : cannotLockError(proof ?? place.folder, error);
+    throw error instanceof OperatorError ? error : cannotConnectError(place, error);
   } finally {
     if (proof !== null && existsSync(proof)) rmSync(proof, { force: true });
   }
 }
+
+const cannotConnectError = ({ folder }: Place, error: unknown): OperatorError =>
+  new OperatorError({
+    code: "permission",
+    message: `cannot connect to the embedded node of ${folder}`,
+    reason: errorMessage(error),
+    suggestions: ["run this as the user that owns the files of the node"],
+    exitCode: exitCodes.environment,
+    effect: "nothing was sent",
+  });
 
 async function nextMessage(frames: Frames, signal: AbortSignal): Promise<unknown> {
   const close = (): void => frames.close();

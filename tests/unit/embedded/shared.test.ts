@@ -9,6 +9,8 @@ import { endpointOf, resolveTarget } from "../../../src/cli/args/target.ts";
 import { findFolderNode } from "../../../src/embedded/sharing/folder-client.ts";
 import { Frames } from "../../../src/embedded/sharing/frames.ts";
 import { enter, findHolder, receiveGuest } from "../../../src/embedded/sharing/greeting.ts";
+import { SharedNode } from "../../../src/embedded/sharing/shared-node.ts";
+import { ClientNetwork } from "../../../src/embedded/thread-network.ts";
 import { type LogEntry, open } from "../../../src/embedded.ts";
 import { Gateway } from "../../../src/gateway/server.ts";
 import { Boat, connect } from "../../../src/index.ts";
@@ -152,4 +154,18 @@ test("a folder in a build's output is warned of; when it is deleted, no write is
       cause: { code: "folder-lost" },
     });
   expect(readdirSync(at(".next"))).toEqual([]);
+});
+
+test("one opener makes the backup: the holder, or a guest whose target the holder does not have", async () => {
+  const settings = { data: at("backup") };
+  const start = async (backup: string | null) => {
+    const node = new SharedNode({ settings, backup }, common, new ClientNetwork());
+    await node.start();
+    return node;
+  };
+  const holder = await start("target");
+  const guests = await Promise.all([start("target"), start("other target")]);
+  expect([holder, ...guests].map((node) => node.makesBackup())).toEqual([true, false, true]);
+  await Promise.all(guests.map((node) => node.stop()));
+  await holder.stop();
 });
