@@ -138,13 +138,12 @@ function scanFiles(files: readonly SegmentFile[], scanner: JournalScanner): Jour
 /** The first segments may be missing only if a snapshot covers them. */
 function findMissingBeginning(
   files: readonly SegmentFile[],
-  { first, state }: ScanResult,
+  { first, state, baseConfiguration }: ScanResult,
   { from }: ScanOptions,
 ): JournalProblem | null {
   const file = files[0]?.name;
-  if (from === "any-segment" || file === undefined || first === null || first.segment === 1) {
-    return null;
-  }
+  if (from === "any-segment" || file === undefined || first === null) return null;
+  if (first.segment === 1 && baseConfiguration !== null) return null;
   if ((state?.snapshot?.last.index ?? 0) >= first.previous.index) return null;
   return { file, offset: 0, kind: "segment-order", reason: "segment-missing" };
 }

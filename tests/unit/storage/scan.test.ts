@@ -364,3 +364,13 @@ describe("a salvage", () => {
     expect(plan.commitIndex).toBe(logIndex(6));
   });
 });
+
+test("a first segment that replaces entries before its start needs a snapshot of them", () => {
+  const problemWith = (fields: Partial<SegmentHeader>) => {
+    const segment = new Segment({ segment: 1, snapshot: null, ...fields }).entry(4);
+    const { files } = findSegmentFiles(diskWith(segment), me);
+    return scanJournal(files, { from: "first-segment", keep: "entries" }).problem;
+  };
+  expect(problemWith({})).toMatchObject({ reason: "segment-missing" });
+  expect(problemWith({ previous: id(3) })).toBeNull();
+});
