@@ -155,3 +155,21 @@ test("a named key imports and restores below its prefixes", async () => {
     details: { code: "not-permitted" },
   });
 });
+
+test("a restore keeps the schedules of a queue, its pause, and the moments of its jobs", async () => {
+  const old = await start();
+  const queue = old.boat.queue("q");
+  await queue.add(1, { id: "a", runAt: old.cluster.timeOfDay + 86_400_000 });
+  await queue.add(2, { id: "b", priority: 1 });
+  await queue.repeat("hourly", 3, { cron: "0 * * * *" });
+  await queue.pause();
+  const look = (one: typeof queue) => Promise.all([one.get("a"), one.get("b"), one.schedules()]);
+  const [before, target] = [await look(queue), await old.backUp()];
+  const { cluster, boat, options, work } = await start();
+  await cluster.skip("30m");
+  await restoreBackup({ ...options, target });
+  expect([await look(boat.queue("q")), await work()]).toEqual([before, []]);
+  await boat.queue("q").resume();
+  await cluster.skip("1d");
+  expect((await work()).toSorted()).toEqual([1, 2, 3]);
+});

@@ -1,0 +1,128 @@
+/** Queues with the rest of the product: many jobs, named keys, and feature level 2. */
+import { expect, spyOn, test } from "bun:test";
+import { featureLevel } from "../../../../src/base/ids.ts";
+import { KeyTable } from "../../../../src/store/keys/key-table.ts";
+import { errorOf, gate, requestsOf, times, useBench } from "../recipe-support.ts";
+import { collect, none, useWarnings } from "./support.ts";
+
+const t = useBench();
+const warnings = useWarnings();
+
+/** The requests of each call, and the keys that the store passes or looks up for it. */
+async function workOfCalls(name: string, jobs: number): Promise<Record<string, number[]>> {
+  const queue = t.boat.queue(name);
+  for (let added = 0; added < jobs; added += 1000)
+    await t.boat.transact((tx) =>
+      times(Math.min(1000, jobs - added), (at) =>
+        tx.add(queue, at, { priority: at % 2 && at + added, delayMs: at % 4 < 2 ? 0 : 9e9 }),
+      ),
+    );
+  for (const id of ["a", "b"]) await queue.add(0, { id, delayMs: 8e9 });
+  const calls = {
+    add: () => queue.add(0, { id: "c", priority: -1 }),
+    get: () => queue.get("a"),
+    unknown: () => queue.get("0".repeat(24)),
+    waiting: () => queue.list({ state: "waiting", limit: 10 }),
+    delayed: () => queue.list({ state: "delayed", limit: 10 }),
+    summary: () => queue.summary(),
+    reschedule: () => queue.reschedule("a", { delayMs: 7e9 }),
+    cancel: () => queue.cancel("a"),
+    "tx.cancel": () => t.boat.transact((tx) => tx.cancel(queue, "b")),
+    pause: () => queue.pause().then(() => queue.resume()),
+    repeat: () => queue.repeat("s", 0, { everyMs: 9e9 }).then(() => queue.schedules()),
+    async result() {
+      const signal = new AbortController();
+      await queue.work(({ id }) => id === "c" || gate().opened, {
+        prefetch: 0,
+        signal: signal.signal,
+      });
+      await queue.result("c");
+      await t.cluster.advance(50);
+      signal.abort();
+      await t.cluster.advance(50);
+    },
+  };
+  let keys = 0;
+  const spies = (["keysFrom", "keysBefore"] as const).map((method) => {
+    const original = KeyTable.prototype[method];
+    return spyOn(KeyTable.prototype, method).mockImplementation(function* (
+      this: KeyTable,
+      ...rest
+    ) {
+      for (const key of original.apply(this, rest)) yield ++keys && key;
+    });
+  });
+  const work = {};
+  try {
+    for (const [call, run] of Object.entries(calls)) {
+      keys = 0;
+      work[call] = [(await requestsOf(run)).length, keys];
+    }
+  } finally {
+    for (const spy of spies) spy.mockRestore();
+  }
+  return work;
+}
+
+// `JOBS=1000000 bun test --timeout 600000` takes some minutes.
+const many = Number(process.env.JOBS ?? 2000);
+
+test(`each call takes the same work with 100 and with ${many} jobs`, async () => {
+  const few = await workOfCalls("q", 100);
+  await t.restart({});
+  expect([await workOfCalls("q", many), few.waiting[1] > 10]).toEqual([few, true]);
+});
+
+test("a named key can use all of its queues", async () => {
+  const secret = await t.boat.createKey("app", { write: "app/" });
+  const boat = (await t.cluster.connect({ secret })).namespace("app/");
+  const queue = boat.queue("q");
+  await queue.work((_, { progress }) => progress(1).then(() => "done"), {
+    limit: { jobs: 5, windowMs: 100 },
+  });
+  await queue.pause();
+  await queue.repeat("beat", 0, { everyMs: 100, priority: 1 });
+  for (const id of ["a", "b", "c"]) await queue.add(0, { id, delayMs: 9000 });
+  const changes = [
+    await queue.reschedule("a", { delayMs: 0 }),
+    await queue.cancel("b"),
+    await boat.transact((tx) => tx.cancel(queue, "c")),
+  ];
+  await t.cluster.advance(120);
+  await queue.removeSchedule("beat");
+  await queue.resume();
+  expect([changes, await queue.result("a")]).toEqual([[true, true, true], "done"]);
+  await t.cluster.advance(50);
+  expect([
+    (await queue.list({ state: "completed" })).length,
+    (await queue.summary()).completed,
+    warnings,
+  ]).toEqual([2, 2, []]);
+});
+
+test("at feature level 2, plain jobs work, and what needs level 3 says so", async () => {
+  await t.restart({ prepare: (server) => server.changeRelease(featureLevel(2)) });
+  const queue = t.boat.queue("q");
+  const { id } = await queue.add(1, { delayMs: 300 });
+  await t.other.transact((tx) => tx.add(queue, 2));
+  expect([await queue.counts(), (await queue.get(id))?.state]).toEqual([
+    { ...none, waiting: 1, delayed: 1 },
+    "delayed",
+  ]);
+  const errors = await Promise.all(
+    [
+      queue.add(0, { priority: 1 }),
+      queue.add(0, { attempts: 1 }),
+      queue.add(0, { runAt: new Date() }),
+      queue.cancel(id),
+      t.boat.transact((tx) => tx.cancel(queue, id)),
+      queue.reschedule(id, { delayMs: 0 }),
+      queue.pause(),
+      queue.repeat("a", 0, { everyMs: 1000 }),
+    ].map(errorOf),
+  );
+  expect(errors.map(({ code }) => code)).toEqual(errors.map(() => "level-too-low"));
+  const seen = await collect(queue);
+  await queue.result(id);
+  expect([seen, warnings]).toEqual([[2, 1], []]);
+});
