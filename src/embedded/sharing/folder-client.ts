@@ -1,61 +1,52 @@
 /** How the command line reaches the embedded node of a folder. It is a guest that never takes over, and connects again after a restart. */
-import { exitCodes, OperatorError } from "../../base/error.ts";
-import { errorTable } from "../../client/failure.ts";
 import { type ClientMachine, realMachine } from "../../connection/client.ts";
-import { sleep } from "../../platform/deferred.ts";
 import { listFolder } from "../../platform/disk.ts";
 import { isSealed } from "../../platform/locks/journal-lock.ts";
+import { findSecretFile } from "../../platform/secret-file.ts";
 import { nodesInFolder } from "../../upgrade/detect-format.ts";
 import type { Access } from "../messages.ts";
 import { ClientNetwork } from "../thread-network.ts";
 import type { Frames } from "./frames.ts";
 import { enter, findHolder, type Place } from "./greeting.ts";
 
-/** `machine`: only for a node without a port. */
-export type FolderNode = Access & { readonly machine: ClientMachine | null };
+export type FolderNode = Pick<Access, "nodes" | "cluster" | "secretFile"> & {
+  /** Only for a node without a port. */
+  readonly machine: ClientMachine | null;
+  /** For error messages. */
+  readonly source: string;
+};
 
-const timing = {
-  greetingMs: 5000,
-  /** A folder that is free may be changing hands. */
-  takeOverMs: 3000,
-  pollMs: 50,
-} as const;
+const greetingMs = 5000;
 
-/** Returns null if no application has used the folder, or the executable has it now. Throws an OperatorError if the application does not answer. */
-export async function findFolderNode(
-  folder: string,
-  takeOverMs: number = timing.takeOverMs,
-): Promise<FolderNode | null> {
+/**
+ * Returns null if no application has used the folder, or the executable has it now. If no application answers, the node counts as one
+ * without a port: the folder may be changing hands, and some commands need only its files.
+ */
+export async function findFolderNode(folder: string): Promise<FolderNode | null> {
   const nodes = embeddedNodesIn(folder);
-  if (nodes.length === 0) return null;
-  const signal = AbortSignal.timeout(timing.greetingMs);
-  for (const endAt = performance.now() + takeOverMs; ; await sleep(timing.pollMs)) {
-    for (const node of nodes) {
-      const place = { folder, node };
-      const holder = await findHolder(place, signal);
-      if (holder.kind === "unshared") return null;
-      if (holder.kind !== "holder") continue;
-      const welcome = await enter(holder, place, signal);
-      holder.frames.close();
-      if (welcome === null) continue;
-      const { access } = welcome;
-      return { ...access, machine: access.hasPort ? null : folderMachine(place) };
-    }
-    if (performance.now() >= endAt) break;
+  const [id] = nodes;
+  if (id === undefined) return null;
+  const signal = AbortSignal.timeout(greetingMs);
+  for (const node of nodes) {
+    const place = { folder, node };
+    const holder = await findHolder(place, signal);
+    if (holder.kind === "unshared") return null;
+    if (holder.kind !== "holder") continue;
+    const welcome = await enter(holder, place, signal);
+    holder.frames.close();
+    if (welcome === null) continue;
+    const machine = welcome.access.hasPort ? null : folderMachine(place);
+    return { ...welcome.access, machine, source: `the application that has ${folder} open` };
   }
-  throw new OperatorError({
-    code: errorTable.unreachable.commandLine,
-    message: `cannot reach the embedded node of ${folder}`,
-    reason: signal.aborted
-      ? `its application has not answered for ${timing.greetingMs / 1000} s: it is suspended, or its node is still starting`
-      : "no application has the folder open",
-    suggestions: [
-      signal.aborted ? "try again" : "start the application",
-      { purpose: "read its files", command: "inspect", dataFiles: [`node${nodes[0]}.log`] },
-    ],
-    exitCode: exitCodes.unreachable,
-    effect: "nothing was sent",
-  });
+  return {
+    nodes: [{ id, address: { host: "127.0.0.1", port: 0 } }],
+    cluster: 0,
+    secretFile: findSecretFile(folder),
+    machine: folderMachine({ folder, node: id }),
+    source: signal.aborted
+      ? `${folder}, whose application is suspended or still starting`
+      : `${folder}, which no application has open`,
+  };
 }
 
 /** A folder that this user cannot read has none: it is often only the default of the flag. */

@@ -6,7 +6,6 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { nodeId } from "../../../src/base/ids.ts";
 import { endpointOf, resolveTarget } from "../../../src/cli/args/target.ts";
-import { findFolderNode } from "../../../src/embedded/sharing/folder-client.ts";
 import { Frames } from "../../../src/embedded/sharing/frames.ts";
 import { enter, findHolder, receiveGuest } from "../../../src/embedded/sharing/greeting.ts";
 import { SharedNode } from "../../../src/embedded/sharing/shared-node.ts";
@@ -82,9 +81,11 @@ test("a holder without the option serves guests and the command line, and names 
   await gateway.drain();
 
   await holder.dispose();
-  await expect(findFolderNode(data, 0)).rejects.toThrow("no application has the folder open");
+  const stopped = await resolveTarget({ data });
+  expect(stopped.source).toContain("no application has open");
+  await using early = await Boat.open(await endpointOf(stopped), common.timeoutMs);
   await using _ = await open({ ...common, data });
-  expect((await command.get("large"))?.text()).toBe(large);
+  for (const boat of [command, early]) expect((await boat.get("large"))?.text()).toBe(large);
 });
 
 test("a guest without options takes over a node that has a port, with that port", async () => {
