@@ -95,7 +95,7 @@ export async function resolveTarget(
     ...{ ...found, secretFile, keys: keysIn(secretFile), isDefaultAddress: false },
     nodes: embedded.nodes.map((node) => ({ ...node, pid: null })),
     clusterId: id === undefined ? embedded.cluster : found.clusterId,
-    source: `the application that has ${dataFolder} open`,
+    source: embedded.source,
     ...(machine === null ? {} : { machine }),
   };
 }
