@@ -16,6 +16,7 @@ import type { Destination } from "./destination.ts";
 import type { SavedLease } from "./export-format.ts";
 import type { LiveKeys } from "./live-keys.ts";
 import { NewLeases } from "./new-leases.ts";
+import { expiryOf, SavedExpiry } from "./saved-expiry.ts";
 
 /** `value` null: the key is deleted, and `lease` is its present one. */
 export type KeyChange = {
@@ -74,6 +75,7 @@ export class BatchWriter {
   readonly #destination: Destination;
   readonly #onlyAdds: boolean;
   readonly leases: NewLeases;
+  readonly expiry: SavedExpiry;
   #inFlight: InFlight[] = [];
   #failure: { readonly error: unknown } | null = null;
   /** The highest revision of the input that a jump has passed. */
@@ -94,6 +96,7 @@ export class BatchWriter {
     this.#onlyAdds = onlyAdds;
     this.#destination = destination;
     this.leases = new NewLeases(destination);
+    this.expiry = new SavedExpiry(destination, this.leases);
   }
 
   /** `onlyAdds` needs a comparison for each key, and one that joins them. */
@@ -118,6 +121,7 @@ export class BatchWriter {
           ]
         : []),
       ...(this.#live?.warnings ?? []),
+      ...this.expiry.warnings,
       ...(this.#expiredKeys > 0 ? [`the leases of ${expired} expired during ${name}`] : []),
       ...(this.keptKeys > 0
         ? [`${name} has left ${pluralize(this.keptKeys, "key")} as clients wrote them meanwhile`]
@@ -144,10 +148,11 @@ export class BatchWriter {
 
   /** Resolves when the batch is sent. Throws if an earlier one has failed. `cluster` is the one that was saved, if known, and `revision` that of the keys. */
   async write(
-    all: readonly KeyChange[],
+    given: readonly KeyChange[],
     from: { readonly line?: number; readonly cluster: number | null; readonly revision?: number },
   ): Promise<void> {
     const { line = 0, cluster, revision = this.#knownRevision } = from;
+    const all = await this.expiry.remaining(given, cluster);
     const sorted = await this.#live?.sort(all, {
       revision,
       isOwn: () => this.leases.isOwn(cluster),
@@ -229,7 +234,7 @@ export class BatchWriter {
   async #leaseFor({ key, value, lease }: KeyChange, batch: Batch) {
     if (lease === undefined || value === null) return undefined;
     return this.leases.find(lease, batch.cluster, async () => {
-      const put = putOperation(key, value!, { expiry: { kind: "ttl", ttlMs: lease.ttlMs } });
+      const put = putOperation(key, value!, { expiry: expiryOf(lease) });
       const { operation, reply } = await this.#execute([put], batch);
       if (!doneKinds.has(reply.kind)) throw this.#destination.errorOf(operation, reply);
       return reply.kind === "written" ? reply.lease : noLease;

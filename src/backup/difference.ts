@@ -1,7 +1,7 @@
 /** Compares the keys of a backup with those of a cluster. Both are sorted, so one page of each is in memory. */
 import { bytesEqual } from "../base/bytes.ts";
-import { type KeyVersion, type LeaseId, noLease } from "../store/operations/command.ts";
-import { leaseBytes } from "../store/operations/limits.ts";
+import { type KeyVersion, noLease } from "../store/operations/command.ts";
+import { leaseBytes, ttlBytes } from "../store/operations/limits.ts";
 
 /** What a restore does with a key. `version` is that of the backup; for "deleted", that of the cluster. */
 export type Difference = {
@@ -20,7 +20,7 @@ type Page = { readonly items: readonly KeyVersion[] };
 export async function* compareKeys(
   saved: Iterable<readonly KeyVersion[]>,
   current: AsyncIterable<Page> | Iterable<Page>,
-  isSameLease = (saved: LeaseId, current: LeaseId): boolean => saved === current,
+  isSameLease = (saved: KeyVersion, current: KeyVersion): boolean => saved.lease === current.lease,
 ): AsyncGenerator<readonly Difference[]> {
   const rest = versionsOf(saved);
   let next = rest.next().value;
@@ -46,9 +46,10 @@ export async function* compareKeys(
       for (; next !== undefined && next.key < item.key; next = rest.next().value)
         if (add("added", next)) yield take();
       if (next?.key === item.key) {
-        const hasSameLease = isSameLease(next.lease, item.lease);
+        const hasSameLease = isSameLease(next, item);
         const isEqual = hasSameLease && bytesEqual(next.value!, item.value!);
-        const addedBytes = next.lease === noLease || hasSameLease ? 0 : leaseBytes;
+        const newLeaseBytes = next.expiresAt === undefined ? leaseBytes : ttlBytes;
+        const addedBytes = next.lease === noLease || hasSameLease ? 0 : newLeaseBytes;
         const grows = next.value!.length + addedBytes > item.value!.length;
         add(isEqual ? "unchanged" : "changed", next, grows);
         next = rest.next().value;

@@ -5,25 +5,38 @@
  *                                                                  if etcd's API needs a password, "etcdAuth":true
  *   {"key":"color","value":"blue","revision":7}                    a key; if it is not UTF-8: {"b64":"…"}
  *   {"key":"lock","value":"","revision":9,"lease":5,"ttlMs":10000} a key with its lease
+ *   {"key":"s","value":"","revision":9,"lease":6,"ttlMs":60000,"expiresAt":"2030-01-31T17:00:00.000Z"}      a key with a TTL
  *   {"end":"rusty-boat","checksum":"1a2b3c4d","keys":2}            last line; shows that the export is complete
  *
  * A file without the first and last line is valid too. The order of keys, empty lines and unknown fields are ignored.
  * A value may also be a number, a boolean, an array or an object; it stands for its JSON text.
  *
  * The checksum is the sum of a CRC-32 for each key with its value and lease, and one for the revision and the cluster of the first
- * line. So it covers all that an import uses, and stays valid if the keys are sorted or the lines are formatted.
+ * line. So it covers all that an import uses, and stays valid if the keys are sorted or the lines are formatted. Release 0.2.0
+ * knows no `expiresAt`, so that has a sum of its own, `expiryChecksum`.
  */
 import { bytesJson, emptyBytes, encodeUtf8, keyJson, toBinaryString } from "../base/bytes.ts";
 import { crc32, crc32OfText } from "../base/checksum.ts";
 import { formatClusterId, formatHash, isUint48 } from "../base/ids.ts";
 import { fieldText, parseJson } from "../base/json-text.ts";
 import { type KeyVersion, type LeaseId, noLease } from "../store/operations/command.ts";
+import { withExpiry } from "../store/operations/times.ts";
 
 const formatName = "rusty-boat";
 export const exportVersion = 1;
 
-/** A lease of the cluster that was saved. */
-export type SavedLease = { readonly id: LeaseId; readonly ttlMs: number };
+/** A lease of the cluster that was saved. `id` and `ttlMs` are 0 if the input has only `expiresAt`. */
+export type SavedLease = {
+  readonly id: LeaseId;
+  readonly ttlMs: number;
+  readonly expiresAt?: number | undefined;
+};
+
+export const savedLeaseOf = (
+  { lease: id, expiresAt }: KeyVersion,
+  ttlOf: (lease: LeaseId) => number,
+): SavedLease | undefined =>
+  id === noLease ? undefined : withExpiry({ id, ttlMs: ttlOf(id) }, expiresAt);
 
 type SavedKey = {
   readonly key: string;
@@ -31,8 +44,14 @@ type SavedKey = {
   readonly lease?: SavedLease | undefined;
 };
 
+type Checksums = {
+  readonly checksum: string | undefined;
+  readonly expiryChecksum?: string | undefined;
+};
+
 export class ExportChecksum {
   #sum = 0;
+  #expirySum: number | undefined;
 
   addFirst({ revision, cluster }: { revision: number; cluster: number | null }): void {
     this.#sum = (this.#sum + crc32OfText(`first ${revision} ${cluster}`)) >>> 0;
@@ -41,10 +60,18 @@ export class ExportChecksum {
   addKey({ key, value, lease }: SavedKey): void {
     const head = `${lease?.id ?? noLease} ${lease?.ttlMs ?? 0} ${key.length} ${key}`;
     this.#sum = (this.#sum + crc32(value, crc32OfText(head))) >>> 0;
+    if (lease?.expiresAt === undefined) return;
+    this.#expirySum = ((this.#expirySum ?? 0) + crc32OfText(`${lease.expiresAt} ${key}`)) >>> 0;
   }
 
-  get text(): string {
-    return formatHash(this.#sum);
+  get fields(): Checksums {
+    const checksum = formatHash(this.#sum);
+    if (this.#expirySum === undefined) return { checksum };
+    return { checksum, expiryChecksum: formatHash(this.#expirySum) };
+  }
+
+  matches({ checksum, expiryChecksum }: Checksums): boolean {
+    return checksum === this.fields.checksum && expiryChecksum === this.fields.expiryChecksum;
   }
 }
 
@@ -74,17 +101,20 @@ export class ExportLines {
   }
 
   key(item: KeyVersion, ttlOf: (lease: LeaseId) => number): object {
-    const { key, revision, lease: id } = item;
+    const { key, revision } = item;
     const value = item.value ?? emptyBytes;
-    const lease = id === noLease ? undefined : { id, ttlMs: ttlOf(id) };
+    const lease = savedLeaseOf(item, ttlOf);
     this.#keys += 1;
     this.#checksum.addKey({ key, value, lease });
     const line = { key: keyJson(key), value: bytesJson(value), revision };
-    return lease === undefined ? line : { ...line, lease: id, ttlMs: lease.ttlMs };
+    if (lease === undefined) return line;
+    const { id, ttlMs, expiresAt } = lease;
+    const expiry = expiresAt === undefined ? {} : { expiresAt: new Date(expiresAt).toISOString() };
+    return { ...line, lease: id, ttlMs, ...expiry };
   }
 
   last(): object {
-    return { end: formatName, checksum: this.#checksum.text, keys: this.#keys };
+    return { end: formatName, ...this.#checksum.fields, keys: this.#keys };
   }
 }
 
@@ -98,7 +128,7 @@ export type ExportLine =
     }
   | ({ readonly kind: "key" } & SavedKey)
   /** Earlier releases write no checksum. */
-  | { readonly kind: "last"; readonly keys: number; readonly checksum: string | undefined }
+  | ({ readonly kind: "last"; readonly keys: number } & Checksums)
   /** `reason` is the predicate of a sentence whose subject is the line. */
   | { readonly kind: "malformed"; readonly reason: string };
 
@@ -118,11 +148,9 @@ export function parseExportLine(text: string, value = parseObject(text)): Export
     return value["etcdAuth"] === true ? { ...first, hasAuth: true } : first;
   }
   if (value["end"] === formatName) {
-    const { keys, checksum } = value;
-    // Any other value differs from each checksum.
-    const checksumText = checksum === undefined || typeof checksum === "string" ? checksum : "";
+    const { keys, checksum, expiryChecksum } = value;
     return typeof keys === "number"
-      ? { kind: "last", keys, checksum: checksumText }
+      ? { kind: "last", keys, checksum: textOf(checksum), expiryChecksum: textOf(expiryChecksum) }
       : malformed("has no number of keys");
   }
   const key = bytesFromJson(value["key"]);
@@ -136,8 +164,27 @@ export function parseExportLine(text: string, value = parseObject(text)): Export
     );
   const { lease: id, ttlMs } = value;
   const hasLease = isUint48(id) && id !== noLease && typeof ttlMs === "number";
-  const lease = hasLease ? { id, ttlMs } : undefined;
+  const expiresAt = parseExpiresAt(value["expiresAt"]);
+  if (expiresAt === null)
+    return malformed(
+      'has an "expiresAt" that is neither milliseconds since 1970 nor a time like "2030-01-31T17:00:00Z"',
+    );
+  const saved = hasLease ? { id, ttlMs } : { id: noLease, ttlMs: 0 };
+  const lease = hasLease || expiresAt !== undefined ? withExpiry(saved, expiresAt) : undefined;
   return { kind: "key", key: toBinaryString(key), value: bytes, lease };
+}
+
+/** Any other value differs from each checksum. */
+const textOf = (checksum: unknown): string | undefined =>
+  checksum === undefined || typeof checksum === "string" ? checksum : "";
+
+/** Returns null if it is invalid. A time without a zone would depend on the machine. */
+function parseExpiresAt(field: unknown): number | undefined | null {
+  if (field === undefined || field === null) return undefined;
+  if (typeof field === "number") return field;
+  const isIso =
+    typeof field === "string" && /^\d{4}-\d\d-\d\dT[\d:.]+(Z|[+-]\d\d:\d\d)$/.test(field);
+  return (isIso && Date.parse(field)) || null;
 }
 
 export const malformed = (reason: string): ExportLine => ({ kind: "malformed", reason });

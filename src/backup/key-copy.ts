@@ -23,22 +23,34 @@ const lengthBytes = 4;
 const unknownTtlMs = 10_000;
 const shownKeysMax = 3;
 
-/** Counts the keys for which `ttlOf` returns no real TTL. */
-export class UnknownTtls {
-  #count = 0;
+/** Counts keys for a warning, and names the first ones. */
+export class KeyExamples {
+  count = 0;
   readonly #shown: string[] = [];
 
-  check(copy: KeyCopy, { key, lease }: KeyVersion): void {
-    if (lease === noLease || copy.ttls.has(lease)) return;
-    this.#count += 1;
-    if (this.#count <= shownKeysMax) this.#shown.push(formatInterval(keyInterval(key)));
+  add(key: string): void {
+    this.count += 1;
+    if (this.count <= shownKeysMax) this.#shown.push(formatInterval(keyInterval(key)));
+  }
+
+  get text(): string {
+    return `${this.#shown.join(", ")}${this.count > shownKeysMax ? ", …" : ""}`;
+  }
+}
+
+/** Counts the keys whose expiry depends on `ttlOf`, and for which it returns no real TTL. */
+export class UnknownTtls {
+  readonly #keys = new KeyExamples();
+
+  check(copy: KeyCopy, { key, lease, expiresAt }: KeyVersion): void {
+    if (lease !== noLease && expiresAt === undefined && !copy.ttls.has(lease)) this.#keys.add(key);
   }
 
   get warnings(): readonly string[] {
-    if (this.#count === 0) return [];
-    const keys = `${this.#shown.join(", ")}${this.#count > shownKeysMax ? ", …" : ""}`;
+    const { count, text: keys } = this.#keys;
+    if (count === 0) return [];
     return [
-      `the TTL of ${pluralize(this.#count, "key")} is unknown, because the lease had ended before it was read; ${formatDuration(unknownTtlMs)} stands in for it: ${keys}`,
+      `the TTL of ${pluralize(count, "key")} is unknown, because the lease had ended before it was read; ${formatDuration(unknownTtlMs)} stands in for it: ${keys}`,
     ];
   }
 }

@@ -24,6 +24,7 @@ import {
 import { splitLeaseId } from "../store/operations/lease-tags.ts";
 import type { Destination } from "./destination.ts";
 import type { SavedLease } from "./export-format.ts";
+import { expiryOf } from "./saved-expiry.ts";
 
 /** `value` null: the key is deleted, and `lease` is its present one. */
 type Change = {
@@ -287,4 +288,4 @@ const txn = (
 ): TxnOperation => ({ kind: "txn", compare, success, failure });
 
 const toPut = ({ key, value, lease }: Change): TxnOperation =>
-  putOperation(key, value!, lease && { expiry: { kind: "ttl", ttlMs: lease.ttlMs } });
+  putOperation(key, value!, lease && { expiry: expiryOf(lease) });

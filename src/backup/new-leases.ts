@@ -18,6 +18,7 @@ export class NewLeases {
   /** The first key of each of these is being written. */
   readonly #creating = new Map<LeaseId, Promise<unknown>>();
   readonly #adopted = new Set<LeaseId>();
+  readonly #ended = new Set<LeaseId>();
   #existing: Promise<ReadonlyMap<LeaseId, ListedLease>> | null = null;
   #ownCluster: Promise<number | null> | null = null;
 
@@ -34,6 +35,10 @@ export class NewLeases {
     if (cluster === null) return false;
     this.#ownCluster ??= this.#destination.source.clusterId();
     return (await this.#ownCluster) === cluster;
+  }
+
+  async isAlive({ id, ttlMs }: SavedLease, cluster: number | null): Promise<boolean> {
+    return (await this.isOwn(cluster)) && (await this.#listExisting()).get(id)?.ttlMs === ttlMs;
   }
 
   /**
@@ -64,13 +69,13 @@ export class NewLeases {
     cluster: number | null,
     create: () => Promise<LeaseId>,
   ): Promise<LeaseId | "created" | null> {
-    const { id, ttlMs } = saved;
-    const isAlive =
-      (await this.isOwn(cluster)) && (await this.#listExisting()).get(id)?.ttlMs === ttlMs;
+    const { id } = saved;
+    if (id === noLease) return create().then(() => "created");
+    const isAlive = await this.isAlive(saved, cluster);
     while (this.#creating.has(id)) await this.#creating.get(id);
     const known = this.#bySaved.get(id);
     if (known !== undefined) return known === "expired" ? null : known.id;
-    if (isAlive) return id;
+    if (isAlive && !this.#ended.has(id)) return id;
     const createdAt = this.#destination.connection.client.now;
     const created = create()
       .then((lease) => void (lease !== noLease && this.#bySaved.set(id, { id: lease, createdAt })))
@@ -81,11 +86,14 @@ export class NewLeases {
   }
 
   /** The cluster does not know `lease`. Before its time, it has ended because its keys were written again; the next key gets a new one. */
-  onEnded({ id, ttlMs }: SavedLease, lease: LeaseId): void {
+  onEnded({ id, ttlMs, expiresAt }: SavedLease, lease: LeaseId): void {
     const known = this.#bySaved.get(id) ?? { id };
     if (known === "expired" || known.id !== lease) return;
     const { now } = this.#destination.connection.client;
-    if (now < (known.createdAt ?? Number.NEGATIVE_INFINITY) + ttlMs) this.#bySaved.delete(id);
+    // A lease with a moment is created again for that moment, so it cannot live longer.
+    if (expiresAt !== undefined) this.#ended.add(id);
+    if (expiresAt !== undefined || now < (known.createdAt ?? Number.NEGATIVE_INFINITY) + ttlMs)
+      this.#bySaved.delete(id);
     else this.#bySaved.set(id, "expired");
   }
 }

@@ -34,7 +34,7 @@ import {
 } from "../store/operations/command.ts";
 import { noIdentity, type StoreIdentity } from "../store/operations/identity.ts";
 import { type ChangePage, changePageSchema } from "../store/operations/watch-messages.ts";
-import { type SectionVisitor, visitSection } from "../store/snapshot-sections.ts";
+import { type SectionVisitor, visitSections } from "../store/snapshot-sections.ts";
 import { KeyCopy } from "./key-copy.ts";
 import { TemporaryFileError } from "./spool.ts";
 
@@ -151,13 +151,18 @@ export class BackupSource {
 
   async leases(): Promise<ReadonlyMap<LeaseId, ListedLease>> {
     const leases = new Map<LeaseId, ListedLease>();
+    for await (const items of this.leasePages())
+      for (const item of items) leases.set(item.lease, item);
+    return leases;
+  }
+
+  async *leasePages(): AsyncGenerator<readonly ListedLease[]> {
     for (let after = noLease, hasMore = true; hasMore; ) {
       const operation = { kind: "leases", after, limit: storeLimits.listKeysMax } as const;
       const page = must(await this.read(operation, "leases-listed"), "leases can be listed");
-      for (const item of page.items) leases.set(item.lease, item);
+      yield page.items;
       [after, hasMore] = [page.items.at(-1)?.lease ?? after, page.hasMore];
     }
-    return leases;
   }
 
   /** Asks the nodes for the TTLs of leases that have ended, and adds them to `ttls`. A named key may not ask. */
@@ -189,7 +194,8 @@ export class BackupSource {
       const leases = page.items.map(({ lease }) => lease).filter((lease) => lease !== noLease);
       if (!hasLeases && leases.length > 0) {
         hasLeases = true;
-        for (const { lease, ttlMs } of (await this.leases()).values()) ttls.set(lease, ttlMs);
+        for await (const items of this.leasePages())
+          for (const { lease, ttlMs } of items) ttls.set(lease, ttlMs);
       }
       await this.#addEndedTtls(leases, ttls);
       yield page;
@@ -208,7 +214,10 @@ export class BackupSource {
         listed = revision;
         copy.revision = revision;
         for (const item of items) copy.add(item);
-        lacksTtl ||= items.some(({ lease }) => lease !== noLease && !copy.ttls.has(lease));
+        lacksTtl ||= items.some(
+          ({ lease, expiresAt }) =>
+            lease !== noLease && expiresAt === undefined && !copy.ttls.has(lease),
+        );
         this.#options.onProgress?.({ kind: "listing", bytes: copy.bytes });
       }
     }).catch((error: unknown) => {
@@ -288,7 +297,7 @@ export class BackupSource {
       onVersion: (version) => (isInRange(range, version.key) ? copy.add(version) : undefined),
     };
     const { index, bytes: totalBytes } = await this.#awaitSnapshot(node);
-    const decoder = new SnapshotDecoder();
+    const [decoder, visit] = [new SnapshotDecoder(), visitSections(visitor)];
     const inFlight: Promise<BackupAnswer | null>[] = [];
     for (let offset = 0; offset < totalBytes || inFlight.length > 0; ) {
       while (offset < totalBytes && inFlight.length < sourceLimits.chunksInFlight) {
@@ -299,7 +308,7 @@ export class BackupSource {
       this.throwIfAborted();
       if (answer?.kind !== "data") throw new FetchFailed();
       for (const part of decoder.push(answer.bytes))
-        if (part.kind === "section" && !visitSection(part.block, visitor)) throw new FetchFailed();
+        if (part.kind === "section" && !visit(part.block)) throw new FetchFailed();
       if (decoder.problem !== null) throw new FetchFailed();
       this.#options.onProgress?.({ kind: "fetching", bytes: decoder.offset, totalBytes });
     }

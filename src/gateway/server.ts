@@ -34,6 +34,7 @@ import { activityLimits } from "../protocol/activity.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
 import { isReadOperation, storeLimits } from "../store/operations/command.ts";
 import { operationSchema, replySchema } from "../store/operations/encoding.ts";
+import { replyWithoutTimes } from "../store/operations/times.ts";
 import { needsOperator } from "../store/operations/validation.ts";
 import {
   type HttpRole,
@@ -294,7 +295,7 @@ export class Gateway {
         if (isHead) return new Response(null, { headers: feedHeaders });
         return this.#feed(request.signal, await this.#knownMembers());
       case "POST /request":
-        return this.#execute(request, role, searchParams.has("stale"));
+        return this.#execute(request, role, searchParams);
       default:
         return this.#control(request);
     }
@@ -342,7 +343,11 @@ export class Gateway {
     return new Response(lines, { headers: feedHeaders });
   }
 
-  async #execute(request: Request, role: HttpRole | null, isStale: boolean): Promise<Response> {
+  async #execute(
+    request: Request,
+    role: HttpRole | null,
+    query: URLSearchParams,
+  ): Promise<Response> {
     const operation = operationSchema.decode(new Uint8Array(await request.arrayBuffer()));
     if (operation === null) return errorResponse(400, "the body is not an operation");
     if (!isReadOperation(operation) && !includesRole(role, "client"))
@@ -350,10 +355,13 @@ export class Gateway {
     if (needsOperator(operation) && role !== "operator")
       return errorResponse(403, "only an operator key may manage named keys");
     const { cluster } = await this.#connection;
-    const consistency = isStale ? "stale" : "linearizable";
+    const consistency = query.has("stale") ? "stale" : "linearizable";
     const outcome = await cluster.send({ operation, consistency }, limits.requestMs);
-    if (outcome.kind === "committed")
-      return new Response(replySchema.encode(outcome.reply), { headers: binary });
+    if (outcome.kind === "committed") {
+      // Programs that were written for an earlier release cannot decode them.
+      const reply = query.has("times") ? outcome.reply : replyWithoutTimes(outcome.reply);
+      return new Response(replySchema.encode(reply), { headers: binary });
+    }
     const { applied, reason, kind: code } = outcome.failure;
     const effect = applied === "no" ? "nothing was changed" : "the outcome is unknown";
     return Response.json({ error: `${effect}: ${reason}`, code, applied }, { status: 503 });

@@ -1,7 +1,7 @@
 /** Keys and values as the library's users see them. Keys are text; values are bytes, text or JSON. */
 
 import { encodeUtf8, fromBinaryString, toBinaryString } from "../base/bytes.ts";
-import { type KeyVersion, storeLimits } from "../store/operations/command.ts";
+import { type KeyTimes, type KeyVersion, storeLimits } from "../store/operations/command.ts";
 import { type Argument, checkArgument, describeValue, fieldError } from "./arguments.ts";
 import { tagOf, toJson } from "./json-value.ts";
 
@@ -13,6 +13,8 @@ export type Entry = {
   readonly key: string;
   /** Grows with every write to the store. Pass it as `ifRevision` to write only if the key has not changed since. */
   readonly revision: number;
+  /** When its TTL ends, in milliseconds since 1970. Missing without a TTL, with a `lease`, and below feature level 3. */
+  readonly expiresAt?: number;
   /** The value. */
   readonly bytes: Uint8Array;
   /** Decodes the value as UTF-8. */
@@ -22,7 +24,7 @@ export type Entry = {
 };
 
 /** An item of a list with `keysOnly`. */
-export type ListedKey = Pick<Entry, "key" | "revision">;
+export type ListedKey = Pick<Entry, "key" | "revision" | "expiresAt">;
 
 /** The result of `list`: an array with two more fields, which are not enumerable. */
 export type Listed<Item = Entry> = Item[] & {
@@ -101,14 +103,21 @@ function toBytes(value: Value, argument: Argument): Uint8Array {
   return encodeUtf8(toJson(value, argument));
 }
 
+/** @internal Only the fields that are known. */
+export const timesOf = ({ expiresAt }: KeyTimes): Pick<Entry, "expiresAt"> =>
+  expiresAt === undefined ? {} : { expiresAt };
+
 /** @internal */
-export const entryOf = (stored: {
-  readonly key: string;
-  readonly revision: number;
-  readonly value: Uint8Array;
-}): Entry => ({
+export const entryOf = (
+  stored: {
+    readonly key: string;
+    readonly revision: number;
+    readonly value: Uint8Array;
+  } & KeyTimes,
+): Entry => ({
   key: decodeKey(stored.key),
   revision: stored.revision,
+  ...timesOf(stored),
   bytes: stored.value,
   text: () => decoder.decode(stored.value),
   json: <T>() => JSON.parse(decoder.decode(stored.value).replace(/^\ufeff/, "")) as T,
@@ -120,8 +129,10 @@ export function toListed(page: {
   readonly revision: number;
   readonly hasMore: boolean;
 }): Listed<ListedKey> {
-  const items: ListedKey[] = page.items.map(({ key, revision, value }) =>
-    value === null ? { key: decodeKey(key), revision } : entryOf({ key, revision, value }),
+  const items: ListedKey[] = page.items.map((item) =>
+    item.value === null
+      ? { key: decodeKey(item.key), revision: item.revision, ...timesOf(item) }
+      : entryOf(item as KeyVersion & { value: Uint8Array }),
   );
   const fields = { revision: { value: page.revision }, hasMore: { value: page.hasMore } };
   return Object.defineProperties(items, fields) as Listed<ListedKey>;

@@ -142,10 +142,10 @@ export async function history(
   checkRead(options, ["limit", "linearizable", ...callOptions], call);
   const limit = checkCount(options.limit, { call, name: "limit" });
   const { items } = await readHistory(reader(calls, options, "history"), encoded, limit);
-  return items.map(({ revision, value, author }) => ({
+  return items.map(({ revision, value, author, ...item }) => ({
     ...(value === null
       ? { type: "delete", key: decodeKey(encoded), revision }
-      : { type: "put", ...entryOf({ key: encoded, revision, value }) }),
+      : { type: "put", ...entryOf({ ...item, revision, value }) }),
     ...(author === undefined ? {} : { author }),
   }));
 }

@@ -47,7 +47,7 @@ import { replyError } from "./errors.ts";
 import type { Lease } from "./lease.ts";
 import { isAbsolute, markAbsolute } from "./namespace.ts";
 import { encodeExplicitRange, encodeRange, type Range, rangeFields } from "./range.ts";
-import { encodeExpiry } from "./writes.ts";
+import { checkOwnExpiry, encodeExpiry } from "./writes.ts";
 
 /**
  * A condition of a transaction: on the value or the revision of a key, or whether it exists. With a range, `exists` asks
@@ -64,12 +64,23 @@ export type TxnCondition = ({ readonly key: string } | Range) &
     | { readonly count: number }
   );
 
-/** A step of a transaction. `ttlMs` needs feature level 2. */
+/** A step of a transaction. `ttlMs` needs feature level 2, and `expiresAt` level 3. */
 export type TxnStep =
-  | { readonly put: string; readonly value: Value; readonly ttlMs?: number; readonly lease?: Lease }
+  | {
+      readonly put: string;
+      readonly value: Value;
+      readonly ttlMs?: number;
+      readonly expiresAt?: Date | number;
+      readonly lease?: Lease;
+    }
   | { readonly delete: string | Range }
   | { readonly get: string }
-  | { readonly increment: string; readonly by?: number; readonly ttlMs?: number };
+  | {
+      readonly increment: string;
+      readonly by?: number;
+      readonly ttlMs?: number;
+      readonly expiresAt?: Date | number;
+    };
 
 /** A step that reads one page of a range: at most 1,000 keys and 1 MiB. `hasMore` of its result says whether there are more. */
 export type TxnListStep = { readonly list: Range; readonly limit?: number };
@@ -356,7 +367,7 @@ function toOperation(step: AnyTxnStep, path: string): TxnOperation {
   if ("schedule" in step || "take" in step || "admit" in step) return toTimedStep(step, path);
   const allow = (...fields: string[]): void => checkFields(step, fields, call, `\`${path}\``);
   if ("put" in step) {
-    allow("put", "value", "ttlMs", "lease");
+    allow("put", "value", "ttlMs", "expiresAt", "lease");
     const key = checkedKey(step.put, fieldOf(path, "put"));
     const expiry = encodeExpiry(step, call, `${path}.`);
     return putOperation(key, encodeValue(step.value, fieldOf(path, "value")), { expiry });
@@ -386,11 +397,11 @@ function toOperation(step: AnyTxnStep, path: string): TxnOperation {
     `\`${path}\` must have one of: put, delete, get, list, increment, schedule, take, admit`,
     call,
   );
-  allow("increment", "by", "ttlMs");
+  allow("increment", "by", "ttlMs", "expiresAt");
   return {
     kind: "incr",
     key: checkedKey(step.increment, fieldOf(path, "increment")),
     by: checkIncrement(step.by ?? 1, fieldOf(path, "by")),
-    ttlMs: checkTtl(step.ttlMs, fieldOf(path, "ttlMs")),
+    ...checkOwnExpiry(step, call, `${path}.`),
   };
 }

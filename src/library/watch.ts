@@ -336,13 +336,13 @@ const isNeverServed = (nodes: readonly NodeReport[]): boolean =>
   nodes.every(({ reachability }) => reachability.kind !== "answered");
 
 /** The value is copied, because other watches can get the same one. */
-const toChange = ({ key, value, revision, cursor }: CursorChange): WatchedChange =>
+const toChange = ({ key, value, revision, cursor, ...item }: CursorChange): WatchedChange =>
   value === null
     ? { type: "delete", key: decodeKey(key), revision, cursor }
-    : { type: "put", ...entryOf({ key, revision, value: value.slice() }), cursor };
+    : { type: "put", ...entryOf({ ...item, key, revision, value: value.slice() }), cursor };
 
 const toEntry = (key: string, stored: StoredValue | null): Entry | null =>
-  stored === null ? null : entryOf({ key, revision: stored.revision, value: stored.value.slice() });
+  stored === null ? null : entryOf({ ...stored, key, value: stored.value.slice() });
 
 const compactedError = (last: Revision): BoatError =>
   new BoatError(`the changes after revision ${last} are not available any more`, {

@@ -13,6 +13,7 @@ import {
   checkArgument,
   checkFlag,
   checkIncrement,
+  checkMoment,
   checkOptions,
   checkRevision,
   checkTtl,
@@ -30,8 +31,10 @@ export type PutOptions = CallOptions & {
   readonly ifAbsent?: boolean;
   /** Write only if this is the revision of the key; 0: if it does not exist. */
   readonly ifRevision?: number;
-  /** Delete the key after this time. */
+  /** Delete the key after this time. Downtime of the cluster counts. */
   readonly ttlMs?: number;
+  /** Delete the key at this moment: a Date, or milliseconds since 1970. Needs feature level 3. */
+  readonly expiresAt?: Date | number;
   /** Delete the key when this lease ends. */
   readonly lease?: Lease;
   /** The key must exist, and keeps its lease or TTL. Needs feature level 2. */
@@ -50,12 +53,15 @@ export type DeleteOptions = CallOptions & {
 export type IncrementOptions = CallOptions & {
   /** If the increment creates the key, delete it after this time. Later increments do not extend it. Needs feature level 2. */
   readonly ttlMs?: number;
+  /** The same for a moment. Needs feature level 3. */
+  readonly expiresAt?: Date | number;
 };
 
 const putOptions: readonly (keyof PutOptions)[] = [
   "ifAbsent",
   "ifRevision",
   "ttlMs",
+  "expiresAt",
   "lease",
   "keepLease",
   ...callOptions,
@@ -74,7 +80,7 @@ export async function put(
   const keepLease = checkFlag(options.keepLease, { call, name: "keepLease" }) === true;
   checkArgument(
     !keepLease || (options.ifAbsent !== true && expiry === null),
-    "`keepLease` excludes `ifAbsent`, `ttlMs` and `lease`",
+    "`keepLease` excludes `ifAbsent`, `ttlMs`, `expiresAt` and `lease`",
     call,
   );
   const write = putOperation(
@@ -103,19 +109,33 @@ function encodeCondition({ ifAbsent, ifRevision }: PutOptions): PutCondition {
   return revision === noRevision ? { kind: "absent" } : { kind: "revision", revision };
 }
 
+/** @internal */
+export function checkOwnExpiry(
+  { ttlMs, expiresAt }: Pick<PutOptions, "ttlMs" | "expiresAt">,
+  call: string,
+  path = "",
+): { readonly ttlMs?: number | undefined; readonly expiresAt?: number | undefined } {
+  if (expiresAt === undefined) return { ttlMs: checkTtl(ttlMs, { call, name: `${path}ttlMs` }) };
+  const conflict = `\`${path}ttlMs\` and \`${path}expiresAt\` exclude each other`;
+  checkArgument(ttlMs === undefined, conflict, call);
+  return { expiresAt: checkMoment(expiresAt, { call, name: `${path}expiresAt` }) };
+}
+
 /** @internal `path` comes before the names of the fields in errors. */
 export function encodeExpiry(
-  { ttlMs, lease }: Pick<PutOptions, "ttlMs" | "lease">,
+  options: Pick<PutOptions, "ttlMs" | "expiresAt" | "lease">,
   call: string,
   path = "",
 ): KeyExpiry | null {
+  const { lease } = options;
+  const { ttlMs, expiresAt } = checkOwnExpiry(options, call, path);
   if (lease === undefined) {
-    checkTtl(ttlMs, { call, name: `${path}ttlMs` });
+    if (expiresAt !== undefined) return { kind: "at", expiresAt };
     return ttlMs === undefined ? null : { kind: "ttl", ttlMs };
   }
   checkArgument(
-    ttlMs === undefined,
-    `\`${path}ttlMs\` and \`${path}lease\` exclude each other`,
+    (ttlMs ?? expiresAt) === undefined,
+    `\`${path}${ttlMs === undefined ? "expiresAt" : "ttlMs"}\` and \`${path}lease\` exclude each other`,
     call,
   );
   checkArgument(
@@ -223,12 +243,12 @@ export async function increment(
   options: IncrementOptions,
 ): Promise<number> {
   const call = "increment";
-  checkOptions(options, ["ttlMs", ...callOptions], call);
+  checkOptions(options, ["ttlMs", "expiresAt", ...callOptions], call);
   const operation = {
     kind: "incr",
     key: checkedKey(key, { call, name: "key" }),
     by: checkIncrement(by, { call, name: "by" }),
-    ttlMs: checkTtl(options.ttlMs, { call, name: "ttlMs" }),
+    ...checkOwnExpiry(options, call),
   } as const;
   const { reply } = await calls.send(operation, options);
   if (reply.kind === "incremented") return reply.value;

@@ -29,6 +29,8 @@ export interface StateMachine<Command = unknown, Query = unknown, Reply = unknow
   setLevel?(level: FeatureLevel): void;
   /** For commands that the passing of time causes. */
   readonly timer?: MachineTimer;
+  /** For a machine whose state must not be seen after its time, until a command of the timer has removed it. */
+  readonly expiry?: MachineExpiry<Command, Query>;
   /** For a machine that has named keys. */
   readonly access?: MachineAccess<Command, Query, Reply>;
   /** For a machine whose state can be large. */
@@ -70,6 +72,14 @@ export type MachineTimer = {
   command(now: Millis): Uint8Array;
   /** Proposed when the leader stops while something waits, so that the log contains the time that has passed. */
   commandAtStop(): Uint8Array;
+};
+
+/** `time` is cluster time. */
+export type MachineExpiry<Command = unknown, Query = unknown> = {
+  /** Whether the query would see what has expired, also by this machine's time of day if that is given. */
+  delaysQuery(query: Query, time: Millis, unixMs?: number): boolean;
+  /** On the leader: a command that must precede this one. `time` null: an entry that is not applied yet changes the time. */
+  commandBefore(command: Command, time: Millis | null): Uint8Array | "wait" | null;
 };
 
 /** How a machine spreads its work over turns. Unlike the other members, this may differ between servers with the same state. */

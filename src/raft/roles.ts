@@ -88,7 +88,7 @@ export function becomeLeader(state: RaftState): void {
  * Otherwise it continues from the time of that entry. In that case the heartbeat may be from an older leader whose
  * cluster time was higher, and continuing from it would expire the newer leader's leases early.
  */
-function initialClusterTime({ log, lastClusterTime: { term, time } }: RaftState): Millis {
+export function initialClusterTime({ log, lastClusterTime: { term, time } }: RaftState): Millis {
   return term === log.lastTerm && time > log.lastTime ? time : log.lastTime;
 }
 

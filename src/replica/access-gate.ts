@@ -64,6 +64,11 @@ export class AccessGate {
     this.#unixMs = this.#options.settings.unixMs?.() ?? Number.POSITIVE_INFINITY;
   }
 
+  /** This machine's time of day; Infinity if it has none. */
+  get unixMs(): number {
+    return this.#unixMs;
+  }
+
   callerOf(sender: Exclude<Sender, { role: "peer" }>): Caller {
     if (sender.role !== "named") return roleCallers[sender.role];
     const { role, claim } = sender;

@@ -35,7 +35,7 @@ type BackupServerOptions = {
   readonly snapshots: Pick<SnapshotManager, "current" | "chunkReader" | "request" | "onUnpinned">;
   /** Whether the free space of the disk is sufficient for the next snapshot. */
   readonly hasDiskRoom: () => boolean;
-  readonly readChanges: (query: ChangesQuery) => BackupAnswer;
+  readonly readChanges: (query: ChangesQuery, from: Address) => BackupAnswer;
 };
 
 export class BackupServer {
@@ -74,7 +74,7 @@ export class BackupServer {
       }
       case "changes":
       case "ttls":
-        return respond(readChanges(query));
+        return respond(readChanges(query, from));
       case "stored":
         if (this.#stored === null || now - query.ageMs >= this.#stored.at)
           this.#stored = { revision: query.revision, at: now - query.ageMs };

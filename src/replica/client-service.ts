@@ -12,6 +12,7 @@ import { type Caller, isRestricted } from "../machine/access.ts";
 import { entryLimits } from "../protocol/entry.ts";
 import type { OutcomeOf, RequestBodyOf, RequestOf } from "../protocol/requests.ts";
 import { proposalRefusal, type step } from "../raft/raft.ts";
+import { initialClusterTime } from "../raft/roles.ts";
 import { knownLeader, type RaftState, type ReadId } from "../raft/state.ts";
 import type { EntryId } from "../raft/types.ts";
 import type { AccessGate } from "./access-gate.ts";
@@ -37,6 +38,8 @@ type PendingRead = {
   readonly caller: Caller;
   readonly operation: unknown;
   readonly withAge: boolean;
+  /** The cluster time at which it was confirmed, if it has waited for an expiry since. */
+  readonly heldAt?: Millis;
 };
 
 /** Reads that share a read index request. */
@@ -49,7 +52,7 @@ type ReadBatch = {
 
 type ResponseTransport = Pick<ReplicaTransport, "addressText" | "respond">;
 
-type Gate = Pick<AccessGate, "isAnyone" | "admitWrite" | "mayReadLocally" | "query">;
+type Gate = Pick<AccessGate, "isAnyone" | "admitWrite" | "mayReadLocally" | "query" | "unixMs">;
 
 export class ClientService implements ApplyListener {
   readonly pendingWrites: PendingWrites;
@@ -64,6 +67,10 @@ export class ClientService implements ApplyListener {
   #newReads: PendingRead[] = [];
   readonly #readBatches = new Map<ReadId, ReadBatch>();
   #readCount = 0;
+  /** Confirmed reads that wait for an expiry (`MachineExpiry`), and the last entry at which they were tried. */
+  #heldReads: PendingRead[] = [];
+  #heldReadsTriedAt: LogIndex | null = null;
+  readonly #isTimePending: () => boolean;
   #nextReadId: ReadId = 1;
   /**
    * The store contains everything that was committed before this time; null: unknown since the server started. When the
@@ -97,6 +104,7 @@ export class ClientService implements ApplyListener {
     levels: Pick<LevelKeeper, "admitsCommand">;
     gate: Gate;
     counters: Counters;
+    isTimePending?: () => boolean;
     step: typeof step;
     pendingBytesMax?: number | undefined;
     slowdown: () => Backlog["slowdown"];
@@ -111,6 +119,7 @@ export class ClientService implements ApplyListener {
     this.#levels = options.levels;
     this.#gate = options.gate;
     this.#counters = options.counters;
+    this.#isTimePending = options.isTimePending ?? (() => false);
   }
 
   receive(from: Address, caller: Caller, requests: readonly ClientRequest[]): void {
@@ -141,7 +150,7 @@ export class ClientService implements ApplyListener {
       return this.answer(origin, notPermitted);
     const caller = onBehalfOf === undefined || isNamed ? sender : { ...sender, onBehalfOf };
     if (body.kind === "read" && body.consistency === "stale") {
-      if (!this.#gate.mayReadLocally(caller))
+      if (!this.#mayReadLocally(caller, body.operation))
         return this.#handleBoundedRead(now, { origin, caller }, { ...body, ageMsMax: 0 });
       this.requestReadIndexIfOlder(now, this.#state.settings.timing.heartbeatMs);
       return this.answerRead(now, { origin, caller, operation: body.operation, withAge: true });
@@ -161,9 +170,23 @@ export class ClientService implements ApplyListener {
     const read = { origin, caller, operation, withAge: true };
     const ageMs = this.ageMs(now);
     const isRecent = ageMsMax > 0 && ageMs !== null && ageMs <= ageMsMax;
-    if (isRecent && this.#gate.mayReadLocally(caller)) return this.answerRead(now, read);
+    if (isRecent && this.#mayReadLocally(caller, operation)) return this.answerRead(now, read);
     if (knownLeader(this.#state) === null) return this.answer(origin, this.#notLeader());
     this.#addRead(read);
+  }
+
+  /** Without a leader, only this machine's clock tells what has expired. If it is wrong, the leader confirms the read. */
+  #mayReadLocally(caller: Caller, operation: unknown): boolean {
+    if (!this.#gate.mayReadLocally(caller)) return false;
+    const { machine, isSettled } = this.#applier;
+    const unixMs = Number.isFinite(this.#gate.unixMs) ? this.#gate.unixMs : undefined;
+    return !isSettled || machine.expiry?.delaysQuery(operation, this.#clusterTime, unixMs) !== true;
+  }
+
+  /** On a follower, as of the last heartbeat or entry. */
+  get #clusterTime(): Millis {
+    const { role } = this.#state;
+    return role.kind === "leader" ? clusterTime(role) : initialClusterTime(this.#state);
   }
 
   #addRead(read: PendingRead): void {
@@ -205,6 +228,12 @@ export class ClientService implements ApplyListener {
     if (!this.#throttle.admit(bytes.length, id)) {
       this.#counters.add("writes-slowed");
       return this.#failWrite(origin, busy);
+    }
+    if (id.decoded !== null && this.#applier.isSettled) {
+      const time = this.#isTimePending() ? null : this.#clusterTime;
+      const before = this.#applier.machine.expiry?.commandBefore(id.decoded, time) ?? null;
+      if (before === "wait") return this.#failWrite(origin, busy);
+      if (before !== null) this.#commands.push(before);
     }
     this.#commands.push(bytes);
     const index = addToIndex(state.log.lastIndex, this.#commands.length);
@@ -313,8 +342,27 @@ export class ClientService implements ApplyListener {
       this.#readBatches.delete(readId);
       this.#readCount -= reads.length;
       if (this.#upToDateAt === null || startedAt > this.#upToDateAt) this.#upToDateAt = startedAt;
-      for (const read of reads) this.answerRead(now, read);
+      for (const read of reads) this.#answerOrHold(now, read);
     }
+    if (this.#heldReads.length === 0) return;
+    const isLate = this.#clusterTime > this.#heldReads[0]!.heldAt! + heldReadMsMax;
+    if (this.#heldReadsTriedAt === this.#applier.applied && !isLate) return;
+    this.#heldReadsTriedAt = this.#applier.applied;
+    const held = this.#heldReads;
+    this.#heldReads = [];
+    this.#readCount -= held.length;
+    for (const read of held) this.#answerOrHold(now, read);
+  }
+
+  /** What expires later than the read does not delay it, so that a steady stream of expiries cannot starve it. */
+  #answerOrHold(now: Millis, read: PendingRead): void {
+    const { machine, isSettled } = this.#applier;
+    const { operation, heldAt = this.#clusterTime } = read;
+    if (!isSettled || machine.expiry?.delaysQuery(operation, heldAt) !== true)
+      return this.answerRead(now, read);
+    if (this.#clusterTime > heldAt + heldReadMsMax) return this.answer(read.origin, busy);
+    this.#heldReads.push({ ...read, heldAt });
+    this.#readCount += 1;
   }
 
   decodedCommand({ index, term }: EntryId): unknown {
@@ -362,6 +410,7 @@ export class ClientService implements ApplyListener {
   }
 }
 
+const heldReadMsMax = 1000;
 const heldDatagramsMax = 256;
 
 const busy: RequestOutcome = { kind: "busy" };

@@ -24,7 +24,7 @@ export type MachineDefinition<Machine extends StateMachine = StateMachine> = {
   /** Size of the data in the reply to a query. The reads of one turn have a limit for it. Default: 0. */
   payloadBytes?(reply: unknown): number;
   /** For backups that follow the changes of the machine. Default: no changes are kept. */
-  readChanges?(machine: Machine, query: ChangesQuery): BackupAnswer;
+  readChanges?(machine: Machine, query: ChangesQuery, knowsTimes: boolean): BackupAnswer;
   /** For the recent entries in the activity of a node. Returns null if the command is unknown. */
   summarize?(command: Uint8Array): CommandSummary | null;
   /** An encoded response with which each batch of responses ends. Called in every turn. */
@@ -60,6 +60,7 @@ export type ServerCodec = {
     bodyBytes: number,
     isFirstRelease: () => boolean,
     trailer: Uint8Array | null,
+    knowsTimes: () => boolean,
   ): readonly Uint8Array[];
 };
 

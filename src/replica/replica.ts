@@ -272,6 +272,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       refresh: () => this.clientService.requestReadIndexIfOlder(this.#now, -1),
     });
     this.clientService = new ClientService({
+      isTimePending: () => this.#timerProposer.holdsReads,
       gate: this.#gate,
       levels,
       definition,
@@ -304,7 +305,12 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       hasDiskRoom: () =>
         (settings.spareDiskBytes?.() ?? Number.POSITIVE_INFINITY) >=
         (applier.machine.pacing?.stateBytes() ?? 0),
-      readChanges: (query) => definition.readChanges?.(applier.machine, query) ?? { kind: "gone" },
+      readChanges: (query, from) =>
+        definition.readChanges?.(
+          applier.machine,
+          query,
+          this.#transport.clients.routeTo(from).knowsTimes,
+        ) ?? { kind: "gone" },
     });
     this.#transportConfiguration = recovered.configuration;
     this.#applyConfiguration();

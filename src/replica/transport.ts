@@ -438,6 +438,7 @@ export class ReplicaTransport {
         batchBytes,
         isFirstRelease,
         this.responseTrailer,
+        () => this.clients.routeTo(to).knowsTimes,
       );
       for (const body of smallFirst(bodies)) this.clients.send(to, "response-batch", body);
     }

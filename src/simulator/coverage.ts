@@ -163,6 +163,8 @@ export const coverageCounters = {
   "would-lose-quorum": "membership changes refused because the quorum would be lost",
   "voters-1": "configurations with one voter",
   "voters-many": "configurations with six or seven voters",
+  "ttls-set": "TTLs of keys in real time",
+  "ttls-converted": "leases of puts that became TTLs at an upgrade",
   "leases-granted": "leases granted",
   "leases-renewed": "leases renewed",
   "leases-renewed-across-terms": "leases renewed in another term than before",

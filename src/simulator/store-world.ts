@@ -16,6 +16,12 @@ export class StoreWorld extends World<StoreChecker> {
     const { safety, coverage } = this;
     const model = this.model.reference;
     this.storeModel = model;
-    this.oracle = new Oracle({ safety, model, maxClockSlowdown: maxClockSlowdown(plan), coverage });
+    this.oracle = new Oracle({
+      safety,
+      model,
+      maxClockSlowdown: maxClockSlowdown(plan),
+      coverage,
+      hasOldClients: plan.hasOldClients,
+    });
   }
 }

@@ -23,9 +23,10 @@ import { applyNamedPut, applyPlainPut } from "./apply-plain-put.ts";
 import { capacityFact } from "./facts/capacity.ts";
 import { clientUrlsFact } from "./facts/client-urls.ts";
 import { timeOfDayFact } from "./facts/time-of-day.ts";
+import { addToHash } from "./keys/content-hash.ts";
 import { usedBytes } from "./keys/quota.ts";
 import { Slices } from "./keys/slices.ts";
-import { expiredLeases } from "./leases/leases.ts";
+import { StoreExpiry } from "./leases/store-expiry.ts";
 import { commandOffset, directSerial } from "./operations/authored.ts";
 import {
   isUpkeep,
@@ -44,6 +45,7 @@ import { decodePutKey, viewPlainPut } from "./operations/plain-put.ts";
 import { StoreDeserializer, StoreSerializer } from "./snapshot-sections.ts";
 import type { Store } from "./store.ts";
 import { beginCommand, createStore, readStore, setLevel } from "./store.ts";
+import { clusterTimeOf } from "./time/clock.ts";
 import { readChangePage } from "./watches/change-pages.ts";
 import { WatcherGroup } from "./watches/watchers.ts";
 
@@ -92,7 +94,7 @@ export function storeDefinition(options: StoreOptions = {}): MachineDefinition<S
     restore,
     codec: storeCodec,
     payloadBytes,
-    readChanges: ({ store }, query) => readChangePage(store, query),
+    readChanges: ({ store }, query, knowsTimes) => readChangePage(store, query, knowsTimes),
     summarize,
     responseTrailer: (machine) => machine.tag,
     describe: (machine) => machine.describe(),
@@ -110,6 +112,7 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
   /** For the status, while a command is applied in slices. */
   #summaryBefore: Summary | null = null;
   readonly access: StoreAccess;
+  readonly expiry: StoreExpiry;
   readonly pacing: MachinePacing;
   #tag: { readonly of: StoreIdentity; readonly bytes: Uint8Array | null } | null = null;
   readonly #levels: LevelTable;
@@ -119,6 +122,7 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
   constructor(store: Store, options: Pick<StoreOptions, "levels" | "limitsAt" | "chooseId"> = {}) {
     this.store = store;
     this.access = new StoreAccess(store);
+    this.expiry = new StoreExpiry(store);
     this.pacing = {
       get hasWork() {
         return store.slices.hasWork;
@@ -196,7 +200,7 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
   }
 
   get hash(): number {
-    return this.store.keys.contentHash;
+    return addToHash(this.store.keys.contentHash, this.store.leases.ttls.hash);
   }
 
   setLevel(level: FeatureLevel): void {
@@ -218,17 +222,20 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
   readonly timer: MachineTimer = {
     dueAt: () => {
       if (this.#needsId) return millis(0);
-      const { keys, leases, time } = this.store;
+      const { keys, leases, time, clock } = this.store;
+      const { ttls } = leases;
+      const ttlDueAt = ttls.isEmpty ? noDeadline : clusterTimeOf(clock, ttls.firstDeadline);
       // What a large delete has removed stays in the history until the next entry, which an idle cluster would never write.
       const hasLargeHistory = keys.historyBytes > 2 * keys.limits.historyBytesMax;
-      if (leases.byId.size === 0 && !hasLargeHistory) return noDeadline;
-      return minTime(leases.expiryHeap.firstDeadline, addMs(time, clockEntryIntervalMs));
+      if (leases.byId.size === 0 && !hasLargeHistory) return ttlDueAt;
+      return minTime(
+        minTime(ttlDueAt, leases.expiryHeap.firstDeadline),
+        addMs(time, clockEntryIntervalMs),
+      );
     },
     command: (now) =>
       encodeCommand(
-        this.#needsId
-          ? this.#chooseId()
-          : { kind: "expire", leases: expiredLeases(this.store.leases, now) },
+        this.#needsId ? this.#chooseId() : { kind: "expire", leases: this.expiry.takeExpired(now) },
       ),
     commandAtStop: () => encodeCommand({ kind: "expire", leases: [] }),
   };

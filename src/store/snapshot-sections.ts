@@ -40,6 +40,8 @@
  * LEASE TAGS BLOCK (kind 23): one if a lease has a tag (lease-tags.ts), from feature level 2 on
  *    0  u48  id of a lease     6  u16  its tag, at least 1
  *
+ * TTLS BLOCK (kind 31), and EXPIRIES BLOCK (kind 35) among the keys blocks: see leases/ttl-blocks.ts
+ *
  * KEYS BLOCK (kind 16): versions of keys, in the order of `KeyTable.readScan`. Lengths are within the limits of
  * command.ts.
  *    0  u16  length of the key; 0: see 28
@@ -77,12 +79,27 @@ import { deserializeUsers, serializeUsers } from "./access/user-operations.ts";
 import { setIdentity } from "./identity.ts";
 import type { AuthoredVersion, VersionView } from "./keys/key-table.ts";
 import { attachKey, type Lease, restoreLease } from "./leases/leases.ts";
-import { emptyRevision, type KeyVersion, storeLimits } from "./operations/command.ts";
+import {
+  deserializeTtls,
+  encodeExpiries,
+  PendingExpiries,
+  readTtls,
+  serializeTtls,
+} from "./leases/ttl-blocks.ts";
+import {
+  emptyRevision,
+  type KeyVersion,
+  type LeaseId,
+  noLease,
+  storeLimits,
+} from "./operations/command.ts";
 import { memberUrlsSchema, replySchema } from "./operations/encoding.ts";
 import { identitySchema, noIdentity, type StoreIdentity } from "./operations/identity.ts";
 import { withLeaseTag } from "./operations/lease-tags.ts";
+import { withExpiry } from "./operations/times.ts";
 import { isValidTtl } from "./operations/validation.ts";
 import { createStore, type Store, setLevel, setQuota } from "./store.ts";
+import { momentOf, unsetClock } from "./time/clock.ts";
 import {
   deserializeClock,
   deserializeRevisionTimes,
@@ -101,9 +118,12 @@ type SnapshotSection = {
    * Returns the current state of this part in blocks of about `blockBytes`. A block is valid until the next one. An empty
    * block is not written: it only bounds the time of a call.
    */
-  readonly serialize: (store: Store, blockBytes: number) => Iterator<Uint8Array, unknown>;
+  readonly serialize: (
+    store: Store,
+    blockBytes: number,
+  ) => Iterator<Uint8Array | SectionBlock, unknown>;
   /** Adds the items of a block to a new store. Returns false if the block is malformed. */
-  readonly deserialize: (store: Store, block: Uint8Array) => boolean;
+  readonly deserialize: (store: Store, block: Uint8Array, expiries: PendingExpiries) => boolean;
 };
 
 // Store.
@@ -295,25 +315,38 @@ const versionHeaderBytes = 28;
 const extensionBytes = 10;
 const isExtended = ({ keyLength, leaseTag, authorNumber }: VersionView): boolean =>
   keyLength > 0xffff || leaseTag !== undefined || authorNumber !== 0;
+const expiriesKind = 35;
 const deletedLength = 2 ** 32 - 1;
 
-function serializeKeys({ keys }: Store, blockBytes: number): Iterator<Uint8Array, unknown> {
+function serializeKeys(
+  { keys }: Store,
+  blockBytes: number,
+): Iterator<Uint8Array | SectionBlock, unknown> {
   const scan = keys.beginScan();
   let buffer: Uint8Array = new Uint8Array(2 * blockBytes);
   /** Length of the current block, and the size of its keys and values. */
   let length = 0;
   let contentBytes = 0;
+  let expiries: number[] = [];
+  /** It follows the block of its expiries. */
+  let waiting: Uint8Array | null = null;
   const add = (version: VersionView): void => {
     const itemBytes = version.keyLength + (version.valueLength ?? 0);
     const end =
       length + versionHeaderBytes + (isExtended(version) ? extensionBytes : 0) + itemBytes;
     if (end > buffer.length) buffer = concat([buffer, new Uint8Array(end)]);
     writeVersion(version, buffer, length);
+    if (version.lease !== noLease) expiries.push(version.expiresAt ?? 0);
     contentBytes += itemBytes;
     length = end;
   };
   return {
     next: () => {
+      if (waiting !== null) {
+        const value = waiting;
+        waiting = null;
+        return { done: false, value };
+      }
       keys.readScan(scan, blockBytes - contentBytes, add);
       const isComplete = keys.isScanComplete(scan);
       if (contentBytes < blockBytes && !isComplete) return { done: false, value: emptyBytes };
@@ -322,8 +355,11 @@ function serializeKeys({ keys }: Store, blockBytes: number): Iterator<Uint8Array
         return { done: true, value: undefined };
       }
       const block = buffer.subarray(0, length);
-      [length, contentBytes] = [0, 0];
-      return { done: false, value: block };
+      const written = expiries;
+      [length, contentBytes, expiries] = [0, 0, []];
+      if (written.every((expiresAt) => expiresAt === 0)) return { done: false, value: block };
+      waiting = block;
+      return { done: false, value: { kind: expiriesKind, bytes: encodeExpiries(written) } };
     },
     return: () => {
       keys.endScan();
@@ -349,13 +385,28 @@ function writeVersion(view: VersionView, target: Uint8Array, at: number): void {
   copyRange(keyAndValue, target, restAt + extensionBytes);
 }
 
-const deserializeKeys = (store: Store, block: Uint8Array): boolean =>
-  readVersions(block, (version) => {
+const deserializeKeys = (store: Store, block: Uint8Array, expiries: PendingExpiries): boolean =>
+  readVersionsWith(block, expiries, (version) => {
     const { size } = store.keys;
+    const { ttls } = store.leases;
+    const previous = ttls.isEmpty ? noLease : store.keys.leaseOf(version.key);
     const isAdded = store.keys.restore(version);
+    // Here and not in `finish`, because a million keys would stop the server.
+    if (version.value !== null && version.lease !== noLease && ttls.has(version.lease))
+      ttls.attach(version.lease, version.key);
+    if (previous !== noLease && ttls.has(previous)) ttls.detachAndKeep(previous, version.key);
     store.keyLengths += (store.keys.size - size) * version.key.length;
     return isAdded;
   });
+
+const readVersionsWith = (
+  block: Uint8Array,
+  expiries: PendingExpiries,
+  add: (version: AuthoredVersion) => boolean,
+): boolean =>
+  readVersions(block, (version) =>
+    add(version.lease === noLease ? version : withExpiry(version, expiries.take())),
+  ) && expiries.isEmpty;
 
 const readVersions = (block: Uint8Array, add: (version: AuthoredVersion) => boolean): boolean =>
   readItems(block, (at) => {
@@ -448,6 +499,7 @@ const sections: readonly SnapshotSection[] = [
     serialize: serializeLeaseTags,
     deserialize: deserializeLeaseTags,
   },
+  { kind: 31, name: "ttls", serialize: serializeTtls, deserialize: deserializeTtls },
   { kind: 16, name: "keys", serialize: serializeKeys, deserialize: deserializeKeys },
   {
     kind: 17,
@@ -460,7 +512,10 @@ const sections: readonly SnapshotSection[] = [
 
 /** Serializes the state that the store has now, while the store continues to change. */
 export class StoreSerializer implements SectionReader {
-  readonly #remaining: { readonly kind: number; readonly blocks: Iterator<Uint8Array, unknown> }[];
+  readonly #remaining: {
+    readonly kind: number;
+    readonly blocks: Iterator<Uint8Array | SectionBlock, unknown>;
+  }[];
 
   constructor(store: Store, blockBytes: number = blockBytesDefault) {
     this.#remaining = sections.map(({ kind, serialize }) => ({
@@ -473,7 +528,10 @@ export class StoreSerializer implements SectionReader {
   next(): SectionBlock | null {
     for (let current = this.#remaining[0]; current !== undefined; current = this.#remaining[0]) {
       const block = current.blocks.next();
-      if (block.done !== true) return { kind: current.kind, bytes: block.value };
+      if (block.done !== true)
+        return block.value instanceof Uint8Array
+          ? { kind: current.kind, bytes: block.value }
+          : block.value;
       this.#remaining.shift();
     }
     return null;
@@ -490,6 +548,7 @@ export class StoreDeserializer implements SectionLoader<Store> {
   readonly store: Store;
   /** Position in `sections` of the last block; -1 before the first one. */
   #at = -1;
+  readonly #expiries = new PendingExpiries();
 
   /** `store` is empty. */
   constructor(store: Store) {
@@ -498,24 +557,28 @@ export class StoreDeserializer implements SectionLoader<Store> {
 
   /** Copies the data from `bytes`. If the result is not "added", the store is incomplete and must be discarded. */
   add({ kind, bytes }: SectionBlock): "added" | "unknown-section" | "malformed" {
+    if (kind === expiriesKind) return this.#expiries.add(bytes) ? "added" : "malformed";
     const at = sections.findIndex((section) => section.kind === kind);
     if (at < 0) return "unknown-section";
     // The store section has exactly one block, the first one.
     const isFirst = this.#at < 0;
     if (at < this.#at || isFirst !== (at === 0)) return "malformed";
     this.#at = at;
-    return sections[at]?.deserialize(this.store, bytes) === true ? "added" : "malformed";
+    return sections[at]?.deserialize(this.store, bytes, this.#expiries) === true
+      ? "added"
+      : "malformed";
   }
 
   /** Attaches the keys to their leases, after the last block. Returns null if a lease does not exist. */
   finish(): Store | null {
     const { keys, leases } = this.store;
+    if (leases.ttls.isHolding || !this.#expiries.isEmpty) return null;
     if (leases.byId.size === 0) return this.store;
     for (const key of keys.keysFrom("")) {
       const id = keys.leaseOf(key);
       const lease = leases.byId.get(id);
       if (lease !== undefined) attachKey(lease, key);
-      else if (id !== 0) return null;
+      else if (id !== 0 && !leases.ttls.has(id)) return null;
     }
     return this.store;
   }
@@ -525,12 +588,40 @@ export class StoreDeserializer implements SectionLoader<Store> {
 export type SectionVisitor = {
   readonly onRevision: (current: Revision) => void;
   readonly onIdentity?: (identity: StoreIdentity) => void;
-  readonly onLease: (lease: Lease) => void;
+  readonly onLease: (lease: Pick<Lease, "id" | "ttlMs">) => void;
   readonly onVersion: (version: KeyVersion) => void;
 };
 
-/** Reads a block without building a store. Skips the sections that the visitor has no call for. Returns false if it is malformed. */
-export function visitSection({ kind, bytes }: SectionBlock, visitor: SectionVisitor): boolean {
+/**
+ * Returns a function that reads the next block without building a store, and returns false if it is malformed. It skips the sections
+ * that the visitor has no call for. A version whose TTL exists has its present `expiresAt`.
+ */
+export function visitSections(visitor: SectionVisitor): (block: SectionBlock) => boolean {
+  const [expiries, moments, time] = [
+    new PendingExpiries(),
+    new Map<LeaseId, number>(),
+    { clock: unsetClock },
+  ];
+  return (block) => {
+    const { kind, bytes } = block;
+    const name = sectionName(kind);
+    if (name === "expiries") return expiries.add(bytes);
+    if (name === "clock") return deserializeClock(time, bytes);
+    if (name === "ttls")
+      return readTtls(bytes, ({ lease, deadline, ttlMs }) => {
+        moments.set(lease, momentOf(time.clock, deadline));
+        visitor.onLease({ id: lease, ttlMs });
+        return true;
+      });
+    if (name !== "keys") return visitSection(block, visitor);
+    return readVersionsWith(bytes, expiries, (version) => {
+      visitor.onVersion(withExpiry(version, moments.get(version.lease)));
+      return true;
+    });
+  };
+}
+
+function visitSection({ kind, bytes }: SectionBlock, visitor: SectionVisitor): boolean {
   const always =
     <Item>(visit: (item: Item) => void) =>
     (item: Item): boolean => {
@@ -539,7 +630,6 @@ export function visitSection({ kind, bytes }: SectionBlock, visitor: SectionVisi
     };
   const name = sectionName(kind);
   if (name === "leases") return readLeases(bytes, always(visitor.onLease));
-  if (name === "keys") return readVersions(bytes, always(visitor.onVersion));
   if (name === "identity") {
     const identity = identitySchema.decode(bytes);
     if (identity !== null) visitor.onIdentity?.(identity);
@@ -560,4 +650,5 @@ export const restoreStore: Restore<Store> = (level) => {
 };
 
 export const sectionName = (kind: number): string =>
-  sections.find((section) => section.kind === kind)?.name ?? `section-${kind}`;
+  sections.find((section) => section.kind === kind)?.name ??
+  (kind === expiriesKind ? "expiries" : `section-${kind}`);

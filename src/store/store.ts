@@ -50,6 +50,7 @@ import {
 import { measurePrefixes } from "./keys/prefix-sizes.ts";
 import { changeQuota, refuseGrowth } from "./keys/quota.ts";
 import { keepHistory, limitHistory, type Retention } from "./keys/retention.ts";
+import { convertLeases, listLeasesAndTtls } from "./leases/key-ttls.ts";
 import {
   applyLeaseCommand,
   type EntryContext,
@@ -57,7 +58,7 @@ import {
   leaseForPut,
   renewLeases,
 } from "./leases/lease-commands.ts";
-import { type Lease, listLeaseKeys, listLeases } from "./leases/leases.ts";
+import { hasLease, type Lease, listLeaseKeys } from "./leases/leases.ts";
 import {
   canChangeStore,
   type HistoryItem,
@@ -68,6 +69,7 @@ import {
   type LeaseId,
   noLease,
   type Operation,
+  ownExpiryOf,
   type ReadOperation,
   type Reply,
   type StoreCommand,
@@ -82,6 +84,7 @@ import { isPlainPut } from "./operations/plain-put.ts";
 import type { UserAnswer } from "./operations/user-commands.ts";
 import { replyBytes } from "./reply-bytes.ts";
 import {
+  momentOf,
   realTime,
   type StoreClock,
   setClock,
@@ -111,7 +114,7 @@ export function createStore(changedLimits: Partial<StoreLimits> = {}, hashSeed?:
   const limits = { ...limitsAt(firstLevel), ...changedLimits };
   const sessions = createSessions<Reply>(limits, replyBytes);
   const keyspace = createKeyspace(limits, hashSeed);
-  return {
+  const store: Store = {
     ...keyspace,
     sessions,
     time: millis(0),
@@ -123,6 +126,11 @@ export function createStore(changedLimits: Partial<StoreLimits> = {}, hashSeed?:
     access: new AccessTable(keyspace.keys.sizes),
     identity: noIdentity,
   };
+  store.keys.expiryOf = (lease) => {
+    const ttl = store.leases.ttls.get(lease);
+    return ttl && momentOf(store.clock, ttl.deadline);
+  };
+  return store;
 }
 
 /** From now on, the store has this level and its limits. Only the simulator and tests pass other limits. */
@@ -203,6 +211,7 @@ export function beginCommand(
       return { kind: "done" };
     case "time":
       store.clock = setClock(clock, time, command);
+      if (!clock.isSet) convertLeases(store, store.clock);
       return { kind: "done" };
     case "quota":
       setQuota(store, command.quota);
@@ -269,7 +278,7 @@ function applyWrite(store: Store, context: EntryContext, operation: WriteOperati
       return { kind: "written", revision, lease };
     }
     case "incr": {
-      const { key, by, ttlMs } = operation;
+      const { key, by } = operation;
       const stored = keys.peek(key);
       const result = incrementValue(stored?.value ?? null, by);
       if (result.kind === "refused") {
@@ -277,7 +286,7 @@ function applyWrite(store: Store, context: EntryContext, operation: WriteOperati
         return { kind: "not-incremented", reason, revision: stored?.revision ?? noRevision };
       }
       const value = encodeInteger(result.value);
-      const expiry: KeyExpiry | null = ttlMs === undefined ? null : { kind: "ttl", ttlMs };
+      const expiry = ownExpiryOf(operation);
       // The limits of a lease are not checked for a key that it has: one from format 1 can be above them.
       const lease =
         stored === undefined
@@ -363,7 +372,7 @@ const expiryOf = (lease: LeaseId): KeyExpiry | null =>
 /** As in etcd, an unknown lease is reported before a missing key. */
 function applyUpdate(store: Store, context: EntryContext, operation: UpdateOperation): Reply {
   const { key, condition, expiry } = operation;
-  if (expiry?.kind === "lease" && !store.leases.byId.has(expiry.lease))
+  if (expiry?.kind === "lease" && !hasLease(store.leases, expiry.lease))
     return { kind: "lease-unknown", lease: expiry.lease };
   const stored = store.keys.peek(key);
   if (stored === undefined) return { kind: "absent" };
@@ -389,8 +398,14 @@ export function readStore(
 ): Reply {
   const { keys, leases } = store;
   if (operation.kind === "leases") {
-    const isVisible = actor === null ? undefined : (lease: Lease) => isLeaseVisible(actor, lease);
-    return { kind: "leases-listed", now, ...listLeases(leases, operation, isVisible) };
+    const reader =
+      actor === null || actor.user?.isRoot === true
+        ? null
+        : {
+            readable: actor.rights.read,
+            isVisible: (lease: Lease) => isLeaseVisible(actor, lease),
+          };
+    return { kind: "leases-listed", now, ...listLeasesAndTtls(store, operation, reader) };
   }
   if (operation.kind === "access-read") {
     // The other queries depend on the caller (store-access.ts).

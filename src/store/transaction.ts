@@ -4,7 +4,7 @@
  * store. A key that a transaction writes several times gets one new version.
  */
 
-import { must, unreachable } from "../base/assert.ts";
+import { unreachable } from "../base/assert.ts";
 import { bytesEqual } from "../base/bytes.ts";
 import { nextRevision, noRevision, type Revision } from "../base/ids.ts";
 import { type KeyTable, nextVersion } from "./keys/key-table.ts";
@@ -22,24 +22,19 @@ import { mergeKeys, OrderedKeys } from "./keys/ordered-keys.ts";
 import { refuseAdmissions, refuseWrites } from "./keys/quota.ts";
 import type { KeyWrite } from "./keys/reserve.ts";
 import type { EntryContext } from "./leases/lease-commands.ts";
-import {
-  attachKey,
-  createLease,
-  hasRoomForKeys,
-  type Leases,
-  unusedLeaseId,
-} from "./leases/leases.ts";
+import { hasRoomForKeys, type Leases } from "./leases/leases.ts";
+import { TransactionLeases } from "./leases/transaction-leases.ts";
 import {
   type Compare,
   type ComparisonOperator,
   isInRange,
-  type KeyExpiry,
   type KeyMetadata,
   type KeyRange,
   type LeaseId,
   type ListOperation,
   noLease,
   type Operation,
+  ownExpiryOf,
   type Reply,
   type StoredValue,
   type StoreLimits,
@@ -48,6 +43,7 @@ import {
 } from "./operations/command.ts";
 import { encodeInteger, incrementValue } from "./operations/increment.ts";
 import { joinLeaseId, withLeaseTag } from "./operations/lease-tags.ts";
+import { withExpiry } from "./operations/times.ts";
 import { admit } from "./rate-window.ts";
 import { replyBytes } from "./reply-bytes.ts";
 import { applyScheduleStep } from "./schedule.ts";
@@ -88,68 +84,9 @@ export function applyTransaction(
     ? (refuseAdmissions(store, view.admissions) ?? refuseWrites(store, view.writes))
     : null;
   if (full !== null) return full;
-  if (!leases.create(attached)) return { kind: "lease-limit", of: "leases" };
-  commit(store, view, attached);
+  if (!leases.prepare(attached)) return { kind: "lease-limit", of: "leases" };
+  commit(store, view);
   return reply;
-}
-
-/** The leases that the writes of a transaction name. Those for TTLs get an id at once, and are created at the commit. */
-class TransactionLeases {
-  readonly #leases: Leases;
-  readonly #entry: EntryContext;
-  readonly #idsByTtl = new Map<number, LeaseId>();
-  #lastId: LeaseId | undefined;
-
-  constructor(leases: Leases, entry: EntryContext) {
-    this.#leases = leases;
-    this.#entry = entry;
-  }
-
-  get clock(): EntryContext["clock"] {
-    return this.#entry.clock;
-  }
-
-  get time(): number {
-    return this.#entry.time;
-  }
-
-  /** The time since the lease was created or renewed; 0 for one that this transaction creates. */
-  elapsedMs(id: LeaseId): number {
-    const lease = this.#leases.byId.get(id);
-    return lease === undefined ? 0 : Math.max(0, this.time - (lease.deadline - lease.ttlMs));
-  }
-
-  /** Returns null if the lease does not exist. */
-  idFor(expiry: KeyExpiry | null): LeaseId | null {
-    if (expiry?.kind === "ttl") return this.idForTtl(expiry.ttlMs);
-    const id = expiry?.lease ?? noLease;
-    return id === noLease || this.#leases.byId.has(id) ? id : null;
-  }
-
-  idForTtl(ttlMs: number): LeaseId {
-    const known = this.#idsByTtl.get(ttlMs);
-    if (known !== undefined) return known;
-    this.#lastId = unusedLeaseId(this.#leases, this.#entry.index, this.#lastId);
-    this.#idsByTtl.set(ttlMs, this.#lastId);
-    return this.#lastId;
-  }
-
-  /** Creates the new leases that have a key. If they are too many, creates none and returns false. */
-  create(attached: ReadonlyMap<LeaseId, unknown>): boolean {
-    const leases = this.#leases;
-    const needed = [...this.#idsByTtl].filter(([, id]) => attached.has(id));
-    if (needed.length > 0 && leases.byId.size + needed.length > leases.limits.leasesMax)
-      return false;
-    for (const [ttlMs, id] of needed)
-      createLease(leases, {
-        id,
-        owner: this.#entry.owner,
-        origin: "put",
-        ttlMs,
-        now: this.#entry.time,
-      });
-    return true;
-  }
 }
 
 /** The store with the writes of the transaction so far. */
@@ -209,13 +146,16 @@ class TransactionView implements KeyView {
     }
   }
 
-  put(key: string, value: Uint8Array, lease: LeaseId): void {
+  put(key: string, value: Uint8Array, lease: LeaseId, expiresAt?: number): void {
     const stored = this.#keys.peek(key);
     if (stored === undefined && !this.writes.has(key)) this.#newKeys.add(key);
     const revision = this.writeRevision;
     const { created, version } = stored ?? { created: revision, version: 0 };
     const written = { value, revision, created, version: nextVersion(version), lease };
-    this.writes.set(key, withLeaseTag(written, this.#leases.byId.get(lease)?.tag));
+    this.writes.set(
+      key,
+      withExpiry(withLeaseTag(written, this.#leases.byId.get(lease)?.tag), expiresAt),
+    );
     this.hasPut = true;
     this.hasWritten = true;
   }
@@ -267,6 +207,8 @@ function runOperation(
   operation: Exclude<TxnOperation, Transaction>,
 ): TxnOperationReply | Refused["reason"] {
   const revision = view.writeRevision;
+  const put = (key: string, value: Uint8Array, lease: LeaseId): void =>
+    view.put(key, value, lease, leases.expiryOf(lease));
   switch (operation.kind) {
     case "get":
       return getKey(view, operation.key);
@@ -276,20 +218,20 @@ function runOperation(
       return "aborted";
     case "put": {
       const { key, value, expiry } = operation;
-      const lease = leases.idFor(expiry);
+      const lease = leases.idFor(key, expiry);
       if (lease === null) return "no-such-lease";
-      view.put(key, value, lease);
+      put(key, value, lease);
       return { kind: "written", revision, lease };
     }
     case "update": {
       const { key, value, expiry } = operation;
-      const given = expiry?.kind === "keep" ? noLease : leases.idFor(expiry);
+      const given = expiry?.kind === "keep" ? noLease : leases.idFor(key, expiry);
       if (given === null) return "no-such-lease";
       const stored = view.peek(key);
       if (stored === undefined) return "no-such-key";
       const lease = expiry?.kind === "keep" ? stored.lease : given;
       // A copy, because the commit can reuse the bytes of the stored value.
-      view.put(key, value ?? stored.value.slice(), lease);
+      put(key, value ?? stored.value.slice(), lease);
       return { kind: "written", revision, lease };
     }
     case "delete":
@@ -306,9 +248,10 @@ function runOperation(
       const stored = view.peek(operation.key);
       const result = incrementValue(stored?.value ?? null, operation.by);
       if (result.kind === "refused") return result.reason;
-      const { ttlMs } = operation;
-      const lease = stored?.lease ?? (ttlMs === undefined ? noLease : leases.idForTtl(ttlMs));
-      view.put(operation.key, encodeInteger(result.value), lease);
+      const expiry = ownExpiryOf(operation);
+      const lease =
+        stored?.lease ?? (expiry === null ? noLease : leases.newId(operation.key, expiry));
+      put(operation.key, encodeInteger(result.value), lease);
       return { kind: "incremented", revision, value: result.value };
     }
     case "schedule":
@@ -318,7 +261,12 @@ function runOperation(
       const stored = view.peek(operation.key);
       const window = stored && { value: stored.value, elapsedMs: leases.elapsedMs(stored.lease) };
       const { reply, value } = admit(operation, window ?? null);
-      if (value !== null) view.put(operation.key, value, leases.idForTtl(operation.windowMs));
+      if (value !== null)
+        put(
+          operation.key,
+          value,
+          leases.newId(operation.key, { kind: "ttl", ttlMs: operation.windowMs }),
+        );
       if (value !== null) view.admissions.set(operation.key, { value, lease: noLease });
       return reply;
     }
@@ -370,16 +318,7 @@ function attachedKeys(writes: Writes): ReadonlyMap<LeaseId, readonly string[]> {
   return attached;
 }
 
-function commit(
-  store: Keyspace,
-  { writes, writeRevision }: TransactionView,
-  attached: ReadonlyMap<LeaseId, readonly string[]>,
-): void {
-  // First, because a lease that was created by a put ends when its last key leaves it.
-  for (const [id, keys] of attached) {
-    const lease = must(store.leases.byId.get(id), "the lease of a put was checked");
-    for (const key of keys) attachKey(lease, key);
-  }
+function commit(store: Keyspace, { writes, writeRevision }: TransactionView): void {
   store.keys.advanceTo(writeRevision);
   const remaining = writes.entries();
   store.slices.add(writes.size, () => {

@@ -19,6 +19,7 @@ import { machineOf } from "../../src/connection/client.ts";
 import { Connection } from "../../src/connection/connection.ts";
 import { storeOf } from "../../src/simulator/server.ts";
 import { usedBytes } from "../../src/store/keys/quota.ts";
+import { keysOfLease } from "../../src/store/leases/leases.ts";
 import { listAllKeys, type Operation, putOperation } from "../../src/store/operations/command.ts";
 import { splitLeaseId } from "../../src/store/operations/lease-tags.ts";
 import type { UserChange } from "../../src/store/operations/user-commands.ts";
@@ -55,7 +56,11 @@ async function createSite(level?: number) {
   const { cluster, servers, boat, client, target } = await simulatedEtcd(1, level, ++seed);
   cleanups.push(() => cluster.close());
   const wait = <T>(work: Promise<T>): Promise<T> => machineOf(target).wait(work);
-  const options = { connection: new Connection(client), nodes: client };
+  const options = {
+    connection: new Connection(client),
+    nodes: client,
+    unixMs: () => cluster.timeOfDay,
+  };
   const destination = new Destination("the test", options);
   const send = (operation: Operation) => wait(destination.send(operation));
   const store = () => storeOf(servers[0]!.replica!);
@@ -97,8 +102,9 @@ async function createSite(level?: number) {
     content: () =>
       [...store().keys]
         .map(([key, { value, lease: id }]) => {
-          const lease = store().leases.byId.get(id);
-          return `${key}=${decodeUtf8(value)}${lease ? ` ${lease.ttlMs} ${[...lease.keys].sort()[0]}` : ""}`;
+          const { leases } = store();
+          const lease = leases.byId.get(id) ?? leases.ttls.get(id);
+          return `${key}=${decodeUtf8(value)}${lease ? ` ${lease.ttlMs} ${[...keysOfLease(leases, id)].sort()[0]}` : ""}`;
         })
         .sort(),
   };
@@ -111,6 +117,11 @@ const failureOf = (work: Promise<unknown>) =>
     () => null,
     (error: OperatorError) => error.details ?? error,
   );
+
+/** At level 3, the 20 keys of the two granted leases come back with TTLs. */
+const restoredGrowth = 20 * 40 - 2 * 512;
+
+const leaseCount = ({ leases }): number => leases.byId.size + [...leases.ttls.freeze()].length;
 
 /** Plain keys, keys with a TTL of their own, and keys that share a lease, one with an id of etcd. */
 async function fill(site: Site, count = 40): Promise<void> {
@@ -147,12 +158,12 @@ test.each([2, 3])(
     await site.restore(target);
     expect([site.content(), usedBytes(site.store())]).toEqual([
       old.content(),
-      usedBytes(old.store()),
+      usedBytes(old.store()) + (level === 3 ? restoredGrowth : 0),
     ]);
     const again = await site.restore(target, { overwrites: true });
-    expect([again.counts.unchanged, site.store().leases.byId.size]).toEqual([40, 12]);
+    expect([again.counts.unchanged, leaseCount(site.store())]).toEqual([40, 12]);
     await site.send({ kind: "delete-range", prefix: "k", from: "", to: "" });
-    expect(site.store().leases.byId.size).toBe(0);
+    expect(leaseCount(site.store())).toBe(0);
   },
 );
 
@@ -166,8 +177,8 @@ test("a key gets its TTL although its lease had ended before the backup read the
   expect([old.content().at(-1), warnings]).toEqual([`licence=valid ${30 * day} licence`, []]);
 });
 
-test("a TTL that no node knows any more is named in a warning", async () => {
-  const { old, target } = await savedSite();
+test("at level 2, a TTL that no node knows any more is named in a warning", async () => {
+  const { old, target } = await savedSite(2);
   await old.put("licence", "valid", { kind: "ttl", ttlMs: 30 * day });
   const moment = { kind: "revision", revision: old.store().keys.revision } as const;
   await old.send({ kind: "delete", key: "licence" });
@@ -183,8 +194,11 @@ test.each([2, 3])(
     const site = await createSite(level);
     await site.put("session", "1", { kind: "ttl", ttlMs: day });
     const { source } = site.destination;
-    const leases = source.leases.bind(source);
-    source.leases = () => site.put("session", "2", { kind: "ttl", ttlMs: day }).then(leases);
+    const leasePages = source.leasePages.bind(source);
+    source.leasePages = async function* () {
+      await site.put("session", "2", { kind: "ttl", ttlMs: day });
+      yield* leasePages();
+    };
     using copy = await site.wait(source.copy({ ...listAllKeys, includeValues: true }));
     const [item] = [...copy.pages()].flat();
     // Only the older nodes need a snapshot, which has the later value.
@@ -295,8 +309,8 @@ test("wherever a restore stops, the store is marked or untouched, and the repeti
       expect(site.store().identity.restoreMark !== null).toBe(entries > 0);
       expect((await site.restore(target)).warnings).toEqual([]);
     }
-    const { identity, leases } = site.store();
-    expect([site.content(), leases.byId.size, await site.access()]).toEqual([
+    const { identity } = site.store();
+    expect([site.content(), leaseCount(site.store()), await site.access()]).toEqual([
       old.content(),
       12,
       access,
@@ -425,7 +439,7 @@ test("an abandoned restore lets clients use the keys that are there", async () =
 
 test("a restore that does not fit into the quota writes nothing, and one that just fits succeeds", async () => {
   const { old, target } = await savedSite();
-  const needed = usedBytes(old.store());
+  const needed = usedBytes(old.store()) + restoredGrowth;
   for (const [quota, prefix, code] of [
     [needed - 1, "", "store-full"],
     [needed, "", undefined],
@@ -567,7 +581,10 @@ test("a restore says that a backup has no users, and refuses a cluster that cann
   for (const name of files.keys()) if (name.endsWith(".access")) files.delete(name);
   const { warnings } = await first.restore(target, { batchKeysMax: undefined });
   expect(warnings[0]).toStartWith("the backup has no users of etcd and no named keys");
-  expect(first.content()).toEqual(old.content());
+  // Level 1 knows no moments, so the remaining time becomes the TTL.
+  const rounded = (line: string) =>
+    line.replace(/ \d+ /, (ms) => ` ${Math.round(Number(ms) / 60_000)} `);
+  expect(first.content().map(rounded)).toEqual(old.content().map(rounded));
 });
 
 test("a damaged file of users stops a restore before its first write, and the next backup replaces it", async () => {

@@ -30,10 +30,11 @@ import {
 } from "../../store/operations/command.ts";
 import type { StoreIdentity } from "../../store/operations/identity.ts";
 import { chooseSuccessor } from "../../store/operations/jump.ts";
-import { itemBytes, leaseBytes } from "../../store/operations/limits.ts";
+import { itemBytes, leaseBytes, ttlBytes } from "../../store/operations/limits.ts";
 import { Batches, BatchWriter, type KeyChange } from "../batch-writer.ts";
 import { Destination, type DestinationOptions } from "../destination.ts";
 import { compareKeys, type Difference } from "../difference.ts";
+import { savedLeaseOf } from "../export-format.ts";
 import { UnknownTtls } from "../key-copy.ts";
 import { isQueueKey, LiveKeys } from "../live-keys.ts";
 import { type Loaded, loadAccess, loadBackup } from "../load.ts";
@@ -159,7 +160,7 @@ class Restore {
         for (const [at, difference] of group.entries())
           if (!changes[at]!.isLeftOut) await dryRun(difference);
       }
-      await this.#warn(...(live?.warnings ?? []));
+      await this.#warn(...(live?.warnings ?? []), ...writer.expiry.warnings);
     } else {
       const mark =
         isResumed && onlyAdds
@@ -277,7 +278,7 @@ class Restore {
   /** Throws if the result would exceed the quota, and warns of TTLs that the backup lacks. */
   async #checkFit(work: Work): Promise<void> {
     const { copy } = work.loaded;
-    const [saved, unknownTtls] = [new Size(), new UnknownTtls()];
+    const [saved, unknownTtls] = [new Size(work.store.identity.id !== noStore), new UnknownTtls()];
     for (const page of copy.pages()) {
       saved.add(page);
       for (const item of page) unknownTtls.check(copy, item);
@@ -286,7 +287,7 @@ class Restore {
     const statuses = await this.#destination.source.statuses();
     const space = clusterSpace(statuses);
     if (space === null || space.usedBytes + saved.bytes <= space.quotaBytes) return;
-    const replaced = new Size();
+    const replaced = new Size(false);
     for await (const { items } of this.#listCurrent(work)) replaced.add(items);
     const neededBytes = Math.max(0, space.usedBytes - replaced.bytes) + saved.bytes;
     // A store above its quota still takes writes that do not grow it.
@@ -315,13 +316,16 @@ class Restore {
     const stage =
       pass === "freeing" || this.#options.dryRun !== undefined ? "compared" : "restored";
     const adopts = store.hasKeys ? await writer.leases.matcher(cluster) : null;
-    const isSameLease = (id: LeaseId, current: LeaseId): boolean =>
-      id === noLease || current === noLease
-        ? id === current
-        : adopts?.({ id, ttlMs: copy.ttlOf(id) }, current) === true;
+    const isSameLease = ({ lease: id, expiresAt }: KeyVersion, current: KeyVersion): boolean => {
+      if (id === noLease || current.lease === noLease) return id === current.lease;
+      const isOtherMoment = (expiresAt ?? current.expiresAt) !== (current.expiresAt ?? expiresAt);
+      if (isOtherMoment && id !== current.lease) return false;
+      return adopts?.({ id, ttlMs: copy.ttlOf(id) }, current.lease) === true;
+    };
     let bytes = 0;
-    for await (const group of compareKeys(copy.pages(), this.#listCurrent(work), isSameLease)) {
+    for await (const compared of compareKeys(copy.pages(), this.#listCurrent(work), isSameLease)) {
       this.#destination.throwIfAborted();
+      const group = await withoutExpired(compared, work, pass !== "growing");
       for (const { kind, version } of group) {
         if (pass !== "growing") this.#counts[kind] += 1;
         if (kind !== "deleted") bytes += version.key.length + version.value!.length;
@@ -435,9 +439,31 @@ class Restore {
 type RestoredChange = KeyChange & { readonly kind: Difference["kind"]; isLeftOut: boolean };
 
 function toChange({ kind, version }: Difference, { copy }: Loaded): RestoredChange {
-  const { key, lease: id } = version;
-  const lease = id === noLease ? undefined : { id, ttlMs: copy.ttlOf(id) };
+  const { key } = version;
+  // The expiry of a key that is deleted does not matter.
+  const saved = kind === "deleted" ? { ...version, expiresAt: undefined } : version;
+  const lease = savedLeaseOf(saved, (id) => copy.ttlOf(id));
   return { kind, key, value: kind === "deleted" ? null : version.value, lease, isLeftOut: false };
+}
+
+/** A saved key whose TTL has passed counts as missing in the backup. */
+async function withoutExpired(
+  group: readonly Difference[],
+  { loaded, writer: { expiry }, cluster }: Work,
+  isCounted: boolean,
+): Promise<readonly Difference[]> {
+  const remaining: Difference[] = [];
+  for (const difference of group) {
+    const { kind, version } = difference;
+    const mayExpire = version.expiresAt !== undefined && (kind === "added" || kind === "changed");
+    if (!mayExpire || !(await expiry.hasPassed(toChange(difference, loaded), cluster))) {
+      remaining.push(difference);
+      continue;
+    }
+    if (isCounted) expiry.noteLeftOut(version.key);
+    if (kind === "changed") remaining.push({ kind: "deleted", version, grows: false });
+  }
+  return remaining;
 }
 
 type Work = {
@@ -456,15 +482,23 @@ type Work = {
 class Size {
   #keyBytes = 0;
   readonly #leases = new Set<LeaseId>();
+  readonly #becomeTtls: boolean;
+
+  /** `becomeTtls`: the keys are written at feature level 3, where no saved lease takes one of the store. */
+  constructor(becomeTtls: boolean) {
+    this.#becomeTtls = becomeTtls;
+  }
 
   get bytes(): number {
     return this.#keyBytes + this.#leases.size * leaseBytes;
   }
 
   add(items: readonly KeyVersion[]): void {
-    for (const { key, value, lease } of items) {
+    for (const { key, value, lease, expiresAt } of items) {
       this.#keyBytes += itemBytes(key.length, value!.length);
-      if (lease !== noLease) this.#leases.add(lease);
+      if (lease === noLease) continue;
+      if (expiresAt !== undefined || this.#becomeTtls) this.#keyBytes += ttlBytes;
+      else this.#leases.add(lease);
     }
   }
 }

@@ -126,11 +126,11 @@ export class Tx {
   put(
     key: string,
     value: Value | number | boolean | null,
-    options: Pick<PutOptions, "ttlMs" | "lease"> = {},
+    options: Pick<PutOptions, "ttlMs" | "expiresAt" | "lease"> = {},
   ): void {
     const call = "tx.put";
     this.#checkRuns("put");
-    checkFields(options, ["ttlMs", "lease"], call, "the options");
+    checkFields(options, ["ttlMs", "expiresAt", "lease"], call, "the options");
     encodeExpiry(options, call);
     const bytes = encodeValue(value as Value, { call, name: "value" });
     checkedKey(key, { call, name: "key" });

@@ -28,6 +28,13 @@ import {
   useShortcuts,
 } from "./controls.tsx";
 import { drafts, Editor } from "./editor.tsx";
+import {
+  describeExpiryChange,
+  expiryToRestore,
+  formatExpiry,
+  hasSameExpiry,
+  TtlForm,
+} from "./key-expiry.tsx";
 import { navigate, route, routeTo, routeToKey } from "./route.ts";
 import { canWrite, changedMeanwhile, deleteVersion, liveCluster, replaceValue } from "./store.ts";
 import { Difference, kindOf, Value } from "./value.tsx";
@@ -39,7 +46,11 @@ async function readKey(read: Read, name: string, previous: KeyState | null): Pro
   const known = previous?.current ?? null;
   const [listed] = known === null ? [] : (await listPage(read, { prefix: name, limit: 1 })).items;
   let current = known;
-  if (listed?.key !== name || listed.revision !== known?.revision) {
+  if (
+    listed?.key !== name ||
+    listed.revision !== known?.revision ||
+    listed.expiresAt !== known.expiresAt
+  ) {
     const reply = expectReply(await read(getOperation(name)), "found", "absent");
     current = reply.kind === "found" ? reply : null;
   }
@@ -49,6 +60,7 @@ async function readKey(read: Read, name: string, previous: KeyState | null): Pro
 export function KeyDetail({ name }: { readonly name: string }) {
   const loaded = useLoaded<KeyState>((read, previous) => readKey(read, name, previous), [name]);
   const [isEditing, setIsEditing] = useState(drafts.has(name));
+  const [isSettingTtl, setIsSettingTtl] = useState(false);
   const [isAsStored, setIsAsStored] = useState(false);
   const { isBusy, run } = useAction();
   const current = loaded.value?.current ?? null;
@@ -97,6 +109,15 @@ export function KeyDetail({ name }: { readonly name: string }) {
                     {current === null ? "Create" : "Edit"}
                   </button>
                 ) : null}
+                {isWritable && current !== null ? (
+                  <button
+                    type="button"
+                    aria-expanded={isSettingTtl}
+                    onClick={() => setIsSettingTtl(!isSettingTtl)}
+                  >
+                    TTL
+                  </button>
+                ) : null}
                 {current === null ? null : <Export name={name} value={current.value} />}
                 {kind !== "JSON" ? null : (
                   <button
@@ -118,6 +139,9 @@ export function KeyDetail({ name }: { readonly name: string }) {
                   </button>
                 ) : null}
               </div>
+              {isSettingTtl && current !== null ? (
+                <TtlForm name={name} current={current} onClose={() => setIsSettingTtl(false)} />
+              ) : null}
               {current === null ? null : <Value value={current.value} isAsStored={isAsStored} />}
             </>
           )}
@@ -147,10 +171,12 @@ function KeyTitle({ name }: { readonly name: string }) {
 }
 
 function describeKey({ current, remainingMs }: KeyState, kind: string): string {
-  const { value, revision, version, lease } = current!;
+  const { value, revision, version, lease, expiresAt } = current!;
   const facts = [`${formatBytes(value.length)} of ${kind === "binary" ? "binary data" : kind}`];
   facts.push(`revision ${formatNumber(revision)}`, formatCount(version, "write"));
-  if (lease !== noLease)
+  if (expiresAt !== undefined)
+    facts.push(`expires in ${formatSpan(remainingMs ?? 0)}, at ${formatExpiry(expiresAt)}`);
+  else if (lease !== noLease)
     facts.push(`expires in ${formatSpan(remainingMs ?? 0)} unless lease ${lease} is renewed`);
   return facts.join(" · ");
 }
@@ -266,23 +292,21 @@ function History(props: {
   const { isBusy, run } = useAction();
   const { items = [], hasMore = false, compacted = 0 } = loaded.value ?? {};
   const shown = hasMore ? items.slice(0, -1) : items;
-  const restore = async ({ value, revision, lease }: KeyVersion): Promise<void> => {
-    const question = {
-      title: "Restore it without a lease?",
-      text: "This value had a lease, so it would have expired. The restored key stays until it is deleted. If it belonged to a lock, it blocks that lock.",
-      action: "Restore it",
-    };
-    const losesLease = lease !== noLease && (current?.lease ?? noLease) === noLease;
-    if (losesLease && !(await askFirst(question))) return;
-    await run(async () => {
-      if ((await replaceValue(name, value!, current)) === null) throw changedMeanwhile();
-      return `The key has the value of revision ${formatNumber(revision)} again.`;
+  const restore = (version: KeyVersion): Promise<void> =>
+    run(async () => {
+      const keepsLease = current !== null && version.lease === current.lease;
+      const expiry = keepsLease ? undefined : await expiryToRestore(version);
+      if (expiry === "cancelled") return null;
+      if ((await replaceValue(name, version.value!, current, expiry)) === null)
+        throw changedMeanwhile();
+      return `The key has the value of revision ${formatNumber(version.revision)} again.`;
     });
-  };
   const canRestoreTo = (version: KeyVersion | undefined): version is KeyVersion =>
     canRestore &&
     version?.value != null &&
-    (current === null || !bytesEqual(version.value, current.value));
+    (current === null ||
+      !bytesEqual(version.value, current.value) ||
+      !hasSameExpiry(version, current));
   return (
     <section class="versions" aria-labelledby="history-title">
       <header>
@@ -309,6 +333,9 @@ function History(props: {
                 <span>
                   <strong>Revision {formatNumber(version.revision)}</strong> {verb}{" "}
                   <Author version={version} />
+                  {version.value === null ? null : (
+                    <span class="note">{describeExpiryChange(version, earlier)}</span>
+                  )}
                   {isFirstKnown ? (
                     <span class="note">; the value before it is compacted</span>
                   ) : null}

@@ -2,6 +2,7 @@
 import { noRevision, type Revision } from "../../base/ids.ts";
 import { putKeepingLease } from "../../connection/pages.ts";
 import {
+  type KeyExpiry,
   type LeaseId,
   noLease,
   type Operation,
@@ -26,17 +27,20 @@ export const send = async (operation: Operation): Promise<Reply> =>
 /** The version that the user has seen; null: the key did not exist. */
 export type Seen = { readonly revision: Revision; readonly lease: LeaseId } | null;
 
-/** Returns the new revision, or null if the key has changed since. The key keeps its lease. */
+/** Returns the new revision, or null if the key has changed since. By default, the key keeps its lease. */
 export async function replaceValue(
   key: string,
   value: Uint8Array,
   seen: Seen,
+  changed?: KeyExpiry | null,
 ): Promise<Revision | null> {
   const { revision = noRevision, lease = noLease } = seen ?? {};
   const condition =
     seen === null ? ({ kind: "absent" } as const) : ({ kind: "revision", revision } as const);
   const expiry = lease === noLease ? null : ({ kind: "lease", lease } as const);
-  const reply = await putKeepingLease(send, putOperation(key, value, { condition, expiry }));
+  const reply = await (changed === undefined
+    ? putKeepingLease(send, putOperation(key, value, { condition, expiry }))
+    : send(putOperation(key, value, { condition, expiry: changed })));
   if (["condition-failed", "absent", "lease-unknown"].includes(reply.kind)) return null;
   return expectReply(reply, "written").revision;
 }

@@ -16,6 +16,8 @@ import {
   type RequestResult,
 } from "../../client/request.ts";
 import { isReadOperation, type Operation, type Reply } from "../../store/operations/command.ts";
+import { replyWithoutTimes } from "../../store/operations/times.ts";
+import { timeOfDay } from "../../store/time/clock.ts";
 import type { Coverage } from "../coverage.ts";
 import type { CommittedLog } from "./committed-log.ts";
 import { type Invariant, Violation } from "./invariants.ts";
@@ -48,13 +50,23 @@ export class Oracle {
   readonly #model: StoreModel;
   /** Upper limit of the simulated time that passes while a server's clock advances by one unit. */
   readonly #maxClockSlowdown: number;
+  /** They get no times of keys. */
+  readonly #hasOldClients: boolean;
 
   constructor({
     safety,
     model,
     maxClockSlowdown,
     coverage,
-  }: { safety: CommittedLog; model: StoreModel; maxClockSlowdown: number; coverage: Coverage }) {
+    hasOldClients = false,
+  }: {
+    safety: CommittedLog;
+    model: StoreModel;
+    maxClockSlowdown: number;
+    coverage: Coverage;
+    hasOldClients?: boolean;
+  }) {
+    this.#hasOldClients = hasOldClients;
     this.#model = model;
     this.#coverage = coverage;
     this.#safety = safety;
@@ -140,12 +152,27 @@ export class Oracle {
     }
     const correct = this.#model.read(operation, index);
     this.#checkReply(request, result, correct);
-    if (!("revision" in operation) || operation.revision === noRevision) return;
+    if (!("revision" in operation)) return;
+    if (operation.revision === noRevision) return this.#checkNotOverdue(request, correct, index);
     if (correct.kind === "revision-unavailable") this.#coverage.add("revisions-unavailable");
     const now = this.#model.read({ ...operation, revision: noRevision }, index);
     if (correct.kind !== now.kind || !repliesEqual(now, correct)) {
       this.#coverage.add("reads-at-earlier-revisions");
     }
+  }
+
+  /** The entries that were committed before a read show how much time had passed. */
+  #checkNotOverdue(request: RequestRecord, reply: Reply, index: number): void {
+    const known = this.#model.outcomeAt(Math.min(request.committedAtStart, index))?.at;
+    if (known === undefined) return;
+    const now = timeOfDay(this.#model.leases.clockAt(index), known.time);
+    const items = reply.kind === "found" ? [reply] : reply.kind === "listed" ? reply.items : [];
+    if (items.some(({ expiresAt = Infinity }) => expiresAt <= now))
+      throw violation(
+        "I19",
+        request,
+        `was answered with a key whose TTL had passed at entry ${known.index}`,
+      );
   }
 
   #countKind(reply: Reply): void {
@@ -212,6 +239,7 @@ export class Oracle {
 
   #checkReply(request: RequestRecord, result: Committed, expected: Reply): void {
     if (repliesEqual(result.reply, expected)) return;
+    if (this.#hasOldClients && repliesEqual(result.reply, replyWithoutTimes(expected))) return;
     const what = `was answered ${formatReply(result.reply)}, expected ${formatReply(expected)}`;
     throw violation(isReadOperation(request.operation) ? "I19" : "I18", request, what);
   }

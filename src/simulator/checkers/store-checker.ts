@@ -95,16 +95,34 @@ export function storeDifference(store: Store, model: StoreModel): string | null 
   if (keys.revision !== model.revision)
     return `has revision ${keys.revision} instead of ${model.revision}`;
   for (const { index: _, key, ...expected } of versions) {
-    if (!valuesEqual(keys.get(key), expected))
+    if (
+      !valuesEqual(keys.get(key), {
+        ...expected,
+        ...model.leases.expiryOf(expected.lease, Infinity),
+      })
+    )
       return `does not have the value of key "${key}" written at revision ${expected.revision}`;
   }
   const leasesHere = [...leases.byId]
     .map(([id, { deadline }]) => `${id} until ${deadline}`)
     .join(", ");
   const openLeases = model.leases.openIds
+    .filter((id) => !model.leases.isTtl(id))
     .map((id) => `${id} until ${model.leases.deadlineOf(id)}`)
     .join(", ");
   if (leasesHere !== openLeases) return `has the leases ${leasesHere} instead of ${openLeases}`;
+  const ttlsHere = [...leases.ttls.freeze()]
+    .map(({ lease, ttlMs }) => `${lease} of ${ttlMs} for ${[...leases.ttls.keysOf(lease)].sort()}`)
+    .join("; ");
+  const openTtls = model.leases.openIds
+    .filter((id) => model.leases.isTtl(id))
+    .sort((a, b) => a - b)
+    .map(
+      (id) =>
+        `${id} of ${model.leases.findOpen(id)!.ttlMs} for ${versions.filter(({ lease }) => lease === id).map(({ key }) => key)}`,
+    )
+    .join("; ");
+  if (ttlsHere !== openTtls) return `has the TTLs ${ttlsHere} instead of ${openTtls}`;
   // The order matters: it determines which session is evicted next.
   const [ids, expectedIds] = [[...sessions.byId.keys()].join(", "), model.sessionIds.join(", ")];
   if (ids !== expectedIds) return `has the sessions ${ids} instead of ${expectedIds}`;

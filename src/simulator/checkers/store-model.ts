@@ -1,7 +1,7 @@
 /**
  * Reference model of the store, as simple as possible. It applies the committed log and returns the
  * correct reply at any index. Shares no code with store/: integers are bigints, and a transaction
- * collects a list of changes.
+ * collects a list of changes. Only the scales of time are those of the store; they have a simulation of their own.
  */
 
 import { assert, must } from "../../base/assert.ts";
@@ -31,6 +31,7 @@ import {
   type ListedLease,
   type ListOperation,
   type Operation,
+  type OwnExpiry,
   type ReadOperation,
   type Reply,
   type StoreCommand,
@@ -41,7 +42,18 @@ import {
   type WriteOperation,
 } from "../../store/operations/command.ts";
 import type { IdentityOperation, StoreIdentity } from "../../store/operations/identity.ts";
+import { isPlainPut } from "../../store/operations/plain-put.ts";
 import { isTimedStep } from "../../store/operations/timed-command.ts";
+import {
+  clusterTimeOf,
+  deadlineAt,
+  momentOf,
+  realTime,
+  type StoreClock,
+  setClock,
+  unsetClock,
+  useClock,
+} from "../../store/time/clock.ts";
 import { Coverage } from "../coverage.ts";
 
 type Request = Extract<StoreCommand, { kind: "request" }>;
@@ -156,7 +168,8 @@ export class StoreModel {
       const held = writes.has(key) ? writes.get(key) : this.#valueAt(key, Number.POSITIVE_INFINITY);
       if (held == null) continue;
       size += 160 + 2 * key.length + held.value.length;
-      leases.add(held.lease);
+      if (held.expiresAt === undefined) leases.add(held.lease);
+      else size += 40;
     }
     return size + 512 * (leases.size - 1);
   }
@@ -202,6 +215,8 @@ export class StoreModel {
 
   apply(at: CommitPoint, command: StoreCommand): void {
     this.#limitHistory(at);
+    if (command.kind === "request" && !isPlainPut(command))
+      this.leases.setClock(at.index, useClock(this.leases.clockAt(at.index)));
     const before = this.#changes.length;
     this.#leftLeases.clear();
     this.#outcomes.set(at.index, { command, execute: this.#reply(at, command), at });
@@ -282,7 +297,14 @@ export class StoreModel {
 
   #reply(at: CommitPoint, command: StoreCommand): Reply {
     if (command.kind === "register") return this.#register(at.index, at.time);
-    if (command.kind === "client-urls" || command.kind === "time") return { kind: "done" };
+    if (command.kind === "client-urls") return { kind: "done" };
+    if (command.kind === "time") {
+      const before = this.leases.clockAt(at.index);
+      this.leases.setClock(at.index, setClock(before, at.time, command));
+      for (const id of before.isSet ? [] : this.leases.openIds)
+        if (!this.#keysOfLease(id, at.index).some(isLockEntry)) this.leases.convert(id, at.index);
+      return { kind: "done" };
+    }
     if (command.kind === "store-id") {
       const { identity } = this;
       if (identity.id !== 0 && !command.isRecovery) return { kind: "done" };
@@ -420,7 +442,7 @@ export class StoreModel {
     const view: View = {
       revision: revision === 0 ? this.#revisionAt(index) : revision,
       keys: this.keys,
-      read: (key) => this.#valueAt(key, readAt),
+      read: (key) => this.#valueAt(key, readAt, index),
     };
     if (operation.kind === "count") {
       const keys = view.keys.filter(
@@ -457,11 +479,12 @@ export class StoreModel {
     return this.#versions.get(key)?.findLast((version) => version.index <= index) ?? null;
   }
 
-  #valueAt(key: string, index: number): StoredValue | null {
+  /** Has the expiry that its TTL has at the entry `now`, unless that TTL has ended. */
+  #valueAt(key: string, index: number, now = index): StoredValue | null {
     const version = this.versionAt(key, index);
     if (version === null || version.value === null) return null;
     const { index: _index, key: _key, value, ...metadata } = version;
-    return { ...metadata, value };
+    return { ...metadata, value, ...this.leases.expiryOf(version.lease, now) };
   }
 
   /** Returns the changes of keys with this prefix at the revisions in the range, ordered by revision and key. */
@@ -602,9 +625,11 @@ export class StoreModel {
       case "lease-keep-alive":
         return this.#writeLease(at, operation);
       case "leases-keep-alive": {
-        const unknown = operation.leases.filter((id) => this.leases.findOpen(id) === null);
+        const unknown = operation.leases.filter((id) => !this.leases.canRenew(id, at));
         for (const id of operation.leases) if (!unknown.includes(id)) this.leases.renew(id, at);
-        const ttlsMs = operation.leases.flatMap((id) => this.leases.findOpen(id)?.ttlMs ?? []);
+        const ttlsMs = operation.leases.flatMap((id) =>
+          unknown.includes(id) ? [] : this.leases.findOpen(id)!.ttlMs,
+        );
         return { kind: "leases-renewed", unknown, ttlsMs };
       }
       default:
@@ -615,8 +640,15 @@ export class StoreModel {
     const held = this.#valueAt(key, index);
     const revision = held?.revision ?? noRevision;
     const next = toRevision(this.revision + 1);
-    const refusal = (value: Uint8Array, lease: LeaseId) =>
-      this.#refusal(new Map([[key, { value, lease }]]));
+    const refusal = (value: Uint8Array, lease: LeaseId, created: NewLease | null = null) => {
+      const expiry =
+        created === null
+          ? this.leases.expiryOf(lease, index)
+          : this.leases.expiryOfNew(created, index);
+      return this.#refusal(
+        new Map([[key, { value, lease: created === null ? lease : unopenedLease, ...expiry }]]),
+      );
+    };
     if (operation.kind === "delete") {
       if (held === null) return { kind: "absent" };
       this.#change(index, key, null);
@@ -625,13 +657,14 @@ export class StoreModel {
     if (operation.kind === "incr") {
       const result = addInteger(held, operation.by);
       if (typeof result === "string") return { kind: "not-incremented", reason: result, revision };
-      const { ttlMs } = operation;
+      const created =
+        held === null ? this.leases.describeNew(key, expiryOfIncrement(operation), at) : null;
       const value = encodeUtf8(`${result}`);
-      const full = refusal(value, held?.lease ?? (ttlMs === undefined ? 0 : unopenedLease));
+      const full = refusal(value, held?.lease ?? 0, created);
       if (full !== null) return full;
       const lease =
         held?.lease ??
-        (ttlMs === undefined ? 0 : this.leases.grant({ id: 0, origin: "put", ttlMs }, at));
+        (created === null ? 0 : this.leases.grant({ id: 0, origin: "put", ...created }, at));
       this.#change(index, key, { value, lease });
       return { kind: "incremented", revision: next, value: Number(result) };
     }
@@ -665,12 +698,12 @@ export class StoreModel {
     if (!isMet) return { kind: "condition-failed", revision };
     if (expiry?.kind === "lease" && this.leases.findOpen(expiry.lease) === null)
       return { kind: "lease-unknown", lease: expiry.lease };
-    const full = refusal(value, expiry?.kind === "ttl" ? unopenedLease : (expiry?.lease ?? 0));
+    const named = expiry?.kind === "lease" ? expiry.lease : 0;
+    const created = expiry?.kind === "lease" ? null : this.leases.describeNew(key, expiry, at);
+    const full = refusal(value, named, created);
     if (full !== null) return full;
     const lease =
-      expiry?.kind === "ttl"
-        ? this.leases.grant({ id: 0, origin: "put", ttlMs: expiry.ttlMs }, at)
-        : (expiry?.lease ?? 0);
+      created === null ? named : this.leases.grant({ id: 0, origin: "put", ...created }, at);
     this.#change(index, key, { value, lease });
     return { kind: "written", revision: next, lease };
   }
@@ -701,6 +734,7 @@ export class StoreModel {
       const keys = this.#endLease(lease, at.index);
       return { kind: "lease-revoked", revision: this.revision, lease, keys };
     }
+    if (!this.leases.canRenew(lease, at)) return { kind: "lease-unknown", lease };
     this.leases.renew(lease, at);
     return { kind: "lease-renewed", lease, ttlMs: known.ttlMs };
   }
@@ -739,6 +773,7 @@ export class StoreModel {
       created,
       version,
       ...this.leases.tagOf(lease),
+      ...this.leases.expiryOf(lease, index),
     };
     this.#changes.push(changed);
     this.#versions.set(key, [...(this.#versions.get(key) ?? []), changed]);
@@ -755,6 +790,9 @@ export class StoreModel {
       read: (key) => this.#valueAt(key, index),
       hasLease: (id) => this.leases.findOpen(id) !== null,
       tagOf: (id) => this.leases.tagOf(id),
+      expiryOf: (id) => this.leases.expiryOf(id, index),
+      describeNew: (key, expiry) => this.leases.describeNew(key, expiry, at),
+      expiryOfNew: (created) => this.leases.expiryOfNew(created, index),
     });
     const reply = transaction.execute(operation);
     if (reply.kind === "txn-refused") return reply;
@@ -762,9 +800,9 @@ export class StoreModel {
     const full = this.#refusal(writes);
     if (full !== null) return full;
     if (writes.size > 0) this.#newRevision(index);
-    for (const [ttlMs, id] of transaction.newLeases) {
+    for (const { id, created } of transaction.newLeases) {
       const isUsed = [...writes.values()].some((write) => write?.lease === id);
-      if (isUsed) this.leases.grant({ id, origin: "put", ttlMs }, at);
+      if (isUsed) this.leases.grant({ id, origin: "put", ...created }, at);
     }
     for (const [key, write] of writes)
       if (write !== null || this.#valueAt(key, index) !== null) this.#change(index, key, write);
@@ -834,7 +872,21 @@ export function valuesEqual(a: unknown, b: unknown): boolean {
 type Transaction = Extract<Operation, { kind: "txn" }>;
 type Transacted = Extract<Reply, { kind: "transacted" }>;
 type Refused = Extract<Reply, { kind: "txn-refused" }>;
-type ModelWrite = { readonly value: Uint8Array; readonly lease: LeaseId };
+type Expiry = { readonly expiresAt?: number | undefined };
+type ModelWrite = { readonly value: Uint8Array; readonly lease: LeaseId } & Expiry;
+/** `deadline`: in real time, if it is the TTL of a key. */
+type NewLease = { readonly ttlMs: number; readonly deadline?: number };
+
+const isLockEntry = (key: string): boolean =>
+  /^(lock|elect|semaphore)\/(.*\/)?[0-9a-f]{12}$/s.test(key);
+
+function expiryOfIncrement({
+  ttlMs,
+  expiresAt,
+}: Extract<Operation, { kind: "incr" }>): OwnExpiry | null {
+  if (expiresAt !== undefined) return { kind: "at", expiresAt };
+  return ttlMs === undefined ? null : { kind: "ttl", ttlMs };
+}
 
 const maxInteger = 2n ** 53n - 1n;
 
@@ -855,14 +907,17 @@ type TransactionStart = View & {
   readonly firstLeaseId: LeaseId;
   readonly hasLease: (id: LeaseId) => boolean;
   readonly tagOf: (id: LeaseId) => LeaseTag;
+  readonly expiryOf: (id: LeaseId) => Expiry;
+  readonly describeNew: (key: string, expiry: OwnExpiry) => NewLease | null;
+  readonly expiryOfNew: (created: NewLease) => Expiry;
 };
 
 /** Evaluates a transaction without changing the model of the store. */
 class TransactionModel {
   /** null: the key is deleted. */
   readonly writes = new Map<string, ModelWrite | null>();
-  /** The id of the lease for each TTL. */
-  readonly newLeases = new Map<number, LeaseId>();
+  /** Writes with the same duration share one. */
+  readonly newLeases: { id: LeaseId; created: NewLease; isShared: boolean }[] = [];
   readonly #store: TransactionStart;
   #replyBytes = 0;
 
@@ -913,12 +968,24 @@ class TransactionModel {
     };
   }
 
-  #leaseFor(ttlMs: number): LeaseId {
+  #leaseFor(key: string, expiry: OwnExpiry): LeaseId {
+    const [created, isShared] = [this.#store.describeNew(key, expiry)!, expiry.kind === "ttl"];
+    const same = this.newLeases.find(
+      (one) => isShared && one.isShared && valuesEqual(one.created, created),
+    );
+    if (same !== undefined) return same.id;
     let id: LeaseId = this.#store.firstLeaseId;
-    while (this.#store.hasLease(id) || [...this.newLeases.values()].includes(id))
+    while (this.#store.hasLease(id) || this.newLeases.some((one) => one.id === id))
       id = (id + 2 ** 40 + 1) % 2 ** 48;
-    if (!this.newLeases.has(ttlMs)) this.newLeases.set(ttlMs, id);
-    return this.newLeases.get(ttlMs)!;
+    this.newLeases.push({ id, created, isShared });
+    return id;
+  }
+
+  #put(key: string, value: Uint8Array, lease: LeaseId): void {
+    const { created } = this.newLeases.find(({ id }) => id === lease) ?? {};
+    const expiry =
+      created === undefined ? this.#store.expiryOf(lease) : this.#store.expiryOfNew(created);
+    this.writes.set(key, { value, lease, ...expiry });
   }
 
   #apply(operation: Exclude<TxnOperation, Transaction>): TxnOperationReply | Refused["reason"] {
@@ -941,8 +1008,9 @@ class TransactionModel {
         const { expiry } = operation;
         const named = expiry?.kind === "lease" ? expiry.lease : 0;
         if (named !== 0 && !this.#store.hasLease(named)) return "no-such-lease";
-        const lease = expiry?.kind === "ttl" ? this.#leaseFor(expiry.ttlMs) : named;
-        this.writes.set(key, { value: operation.value, lease });
+        const lease =
+          expiry?.kind === "ttl" || expiry?.kind === "at" ? this.#leaseFor(key, expiry) : named;
+        this.#put(key, operation.value, lease);
         return { kind: "written", revision, lease };
       }
       case "update": {
@@ -952,16 +1020,17 @@ class TransactionModel {
         if (isUnknown) return "no-such-lease";
         if (held === null) return "no-such-key";
         const named = expiry === null ? 0 : expiry.kind === "lease" ? expiry.lease : held.lease;
-        const lease = expiry?.kind === "ttl" ? this.#leaseFor(expiry.ttlMs) : named;
-        this.writes.set(key, { value: value ?? held.value, lease });
+        const lease =
+          expiry?.kind === "ttl" || expiry?.kind === "at" ? this.#leaseFor(key, expiry) : named;
+        this.#put(key, value ?? held.value, lease);
         return { kind: "written", revision, lease };
       }
       case "incr": {
         const result = addInteger(held, operation.by);
         if (typeof result === "string") return result;
-        const { ttlMs } = operation;
-        const lease = held?.lease ?? (ttlMs === undefined ? 0 : this.#leaseFor(ttlMs));
-        this.writes.set(key, { value: encodeUtf8(`${result}`), lease });
+        const expiry = expiryOfIncrement(operation);
+        const lease = held?.lease ?? (expiry === null ? 0 : this.#leaseFor(key, expiry));
+        this.#put(key, encodeUtf8(`${result}`), lease);
         return { kind: "incremented", revision, value: Number(result) };
       }
       case "delete":
@@ -1031,6 +1100,8 @@ type LeaseRecord = {
   readonly ttlMs: number;
   /** The entries that granted and renewed the lease. */
   readonly renewals: CommitPoint[];
+  /** Empty unless it is the TTL of a key: its deadlines in real time, from each entry on. */
+  readonly deadlines: { readonly index: LogIndex; readonly deadline: number }[];
   endedAt: LogIndex | null;
 };
 
@@ -1041,18 +1112,81 @@ type LeaseRecord = {
 class LeaseModel {
   idOffset = 0;
   readonly #leases: LeaseRecord[] = [];
+  readonly #clocks = [{ index: noIndex, clock: unsetClock }];
   readonly #coverage: Coverage;
 
   constructor(coverage: Coverage) {
     this.#coverage = coverage;
   }
 
+  clockAt(index: number): StoreClock {
+    return this.#clocks.findLast((one) => one.index <= index)!.clock;
+  }
+
+  setClock(index: LogIndex, clock: StoreClock): void {
+    if (clock !== this.clockAt(index)) this.#clocks.push({ index, clock });
+  }
+
+  /** The lease that a write with this expiry creates. */
+  describeNew(
+    key: string,
+    expiry: OwnExpiry | null,
+    { index, time }: CommitPoint,
+  ): NewLease | null {
+    if (expiry === null) return null;
+    const clock = this.clockAt(index);
+    const now = realTime(clock, time);
+    if (expiry.kind === "ttl") {
+      const { ttlMs } = expiry;
+      return clock.isSet && !isLockEntry(key) ? { ttlMs, deadline: now + ttlMs } : { ttlMs };
+    }
+    const deadline = deadlineAt(clock, expiry.expiresAt);
+    return { ttlMs: expiry.ttlMs ?? Math.min(9e12, Math.max(100, deadline - now)), deadline };
+  }
+
+  expiryOfNew({ deadline }: Pick<NewLease, "deadline">, index: number): Expiry {
+    return deadline === undefined ? {} : { expiresAt: momentOf(this.clockAt(index), deadline) };
+  }
+
+  /** Empty unless the lease is a TTL after this entry. */
+  expiryOf(id: LeaseId, index: number): Expiry {
+    if (id === 0) return {};
+    const lease = this.#leases.findLast(
+      (one) =>
+        one.id === id &&
+        one.renewals[0]!.index <= index &&
+        (one.endedAt === null || one.endedAt > index),
+    );
+    return this.expiryOfNew(lease?.deadlines.findLast((one) => one.index <= index) ?? {}, index);
+  }
+
+  /** The lease of a put becomes a TTL. */
+  convert(id: LeaseId, index: LogIndex): void {
+    const { origin, deadlines } = this.findOpen(id)!;
+    if (origin !== "put" || deadlines.length > 0) return;
+    deadlines.push({ index, deadline: realTime(this.clockAt(index), this.deadlineOf(id)) });
+    this.#coverage.add("ttls-converted");
+  }
+
+  isTtl(id: LeaseId): boolean {
+    return (this.findOpen(id)?.deadlines.length ?? 0) > 0;
+  }
+
+  canRenew(id: LeaseId, { time }: CommitPoint): boolean {
+    return this.isTtl(id) ? this.deadlineOf(id) > time : this.findOpen(id) !== null;
+  }
+
   /** Id 0: the log index plus `idOffset`, or if that is in use, an id far above all log indexes. */
-  grant(parts: Pick<LeaseRecord, "id" | "tag" | "origin" | "ttlMs">, at: CommitPoint): LeaseId {
+  grant(
+    { deadline, ...parts }: Pick<LeaseRecord, "id" | "tag" | "origin"> & NewLease,
+    at: CommitPoint,
+  ): LeaseId {
     let { id } = parts;
     if (id === 0)
       for (id = at.index + this.idOffset; this.findOpen(id) !== null; ) id += 2 ** 40 + 1;
-    this.#leases.push({ ...parts, id, renewals: [at], endedAt: null });
+    const deadlines = deadline === undefined ? [] : [{ index: at.index, deadline }];
+    this.#leases.push({ ...parts, id, renewals: [at], deadlines, endedAt: null });
+    if (deadline !== undefined) this.#coverage.add("ttls-set");
     this.#coverage.add("leases-granted");
     return id;
   }
@@ -1067,7 +1201,13 @@ class LeaseModel {
   }
 
   renew(id: LeaseId, at: CommitPoint): void {
-    const { renewals } = must(this.findOpen(id), "a lease that is renewed is open");
+    const { renewals, deadlines, ttlMs } = must(
+      this.findOpen(id),
+      "a lease that is renewed is open",
+    );
+    const deadline = realTime(this.clockAt(at.index), at.time) + ttlMs;
+    if (deadline > (deadlines.at(-1)?.deadline ?? Infinity))
+      deadlines.push({ index: at.index, deadline });
     this.#coverage.add("leases-renewed");
     if (renewals.at(-1)?.term !== at.term) {
       this.#coverage.add("leases-renewed-across-terms");
@@ -1079,10 +1219,12 @@ class LeaseModel {
     must(this.findOpen(id), "a lease that ends is open").endedAt = at;
   }
 
-  /** Returns `noDeadline` if the lease is not open. */
+  /** In cluster time. Returns `noDeadline` if the lease is not open. */
   deadlineOf(id: LeaseId): Millis {
     const lease = this.findOpen(id);
     if (lease === null) return noDeadline;
+    const real = lease.deadlines.at(-1);
+    if (real !== undefined) return clusterTimeOf(this.clockAt(Infinity), real.deadline);
     return addMs(must(lease.renewals.at(-1), "a lease was granted").time, lease.ttlMs);
   }
 
@@ -1097,18 +1239,24 @@ class LeaseModel {
         return isGranted && id > asked.after && (endedAt === null || endedAt > index);
       })
       .sort((a, b) => a.id - b.id);
-    const items = all.slice(0, asked.limit).map(({ id, tag, origin, ttlMs, renewals }) => {
-      const renewed = renewals.findLast((one) => one.index <= index);
-      const { time } = must(renewed, "a listed lease was granted before");
-      return {
-        lease: id,
-        origin,
-        ttlMs,
-        deadline: addMs(time, ttlMs),
-        keys: keysOf(id),
-        ...tagField(tag),
-      };
-    });
+    const items = all
+      .slice(0, asked.limit)
+      .map(({ id, tag, origin, ttlMs, renewals, deadlines }) => {
+        const real = deadlines.findLast((one) => one.index <= index);
+        const renewed = renewals.findLast((one) => one.index <= index);
+        const { time } = must(renewed, "a listed lease was granted before");
+        return {
+          lease: id,
+          origin,
+          ttlMs,
+          deadline:
+            real === undefined
+              ? addMs(time, ttlMs)
+              : clusterTimeOf(this.clockAt(index), real.deadline),
+          keys: keysOf(id),
+          ...tagField(tag),
+        };
+      });
     return { items, hasMore: all.length > items.length };
   }
 

@@ -323,7 +323,12 @@ export class RequestGenerator {
         return { kind: "lease-keys", lease, after: this.#updateRandom.below(2) === 0 ? "" : key };
       default: {
         const expiry = pick(random, [
-          { kind: "ttl", ttlMs },
+          ttlMs % 4 > 0
+            ? ({ kind: "ttl", ttlMs } as const)
+            : ({
+                kind: "at",
+                expiresAt: Math.floor(this.#world.cluster.clock.unixMs()) + ttlMs - 200,
+              } as const),
           { kind: "lease", lease },
         ] as const);
         const condition = { kind: pick(random, ["always", "always", "absent"] as const) };

@@ -21,6 +21,7 @@ import {
   listAllKeys,
 } from "../../store/operations/command.ts";
 import type { KeyFilter } from "../../store/operations/key-filter.ts";
+import { withoutTimes } from "../../store/operations/times.ts";
 import { Violation } from "../checkers/invariants.ts";
 import { valuesEqual } from "../checkers/store-model.ts";
 import type { SimClient, SimWatch } from "../client.ts";
@@ -195,7 +196,12 @@ export class WatchWorkload {
     }
     const revisions = toRevisions(events, start);
     const expected = this.#committed(consumer, { from: start.from, to: next - 1 });
-    checkChanges(name, [...consumed, ...revisions.flat().map(withoutCursor)], expected);
+    checkChanges(
+      name,
+      [...consumed, ...revisions.flat().map(withoutCursor)],
+      expected,
+      this.#world.plan.hasOldClients,
+    );
     coverage.add("watch-events", events.length);
     coverage.add("watch-deletions", events.filter(({ value }) => value === null).length);
     consumer.startsLater = false;
@@ -233,7 +239,11 @@ export class WatchWorkload {
   #checkMirror({ name, mirror }: Consumer, revision: Revision): void {
     const { own, model } = must(mirror, "it is a mirror");
     const keys = new Set([...own.keys(), ...model.keys()]);
-    const wrong = [...keys].find((key) => !valuesEqual(own.get(key), model.get(key)));
+    // A renewal changes the expiry that a list shows, and is no change for a watch.
+    const timeless = (version: KeyVersion | undefined) => version && withoutTimes(version);
+    const wrong = [...keys].find(
+      (key) => !valuesEqual(timeless(own.get(key)), timeless(model.get(key))),
+    );
     this.#world.coverage.add("mirror-revisions");
     if (wrong === undefined) return;
     const what = `${formatChange(own.get(wrong))} instead of ${formatChange(model.get(wrong))}`;
@@ -259,13 +269,17 @@ function checkChanges(
   name: string,
   changes: readonly KeyVersion[],
   expected: readonly KeyVersion[],
+  mayLackTimes: boolean,
 ): void {
   if (changes.some(({ revision }, at) => revision < (changes[at - 1]?.revision ?? 0)))
     throw new Violation("I25", `${name} received revisions out of order`);
   const actual = changes.toSorted(byRevisionAndKey);
   for (let at = 0; at < Math.max(expected.length, actual.length); at++) {
     const [is, should] = [actual[at], expected[at]];
-    if (!valuesEqual(is, should))
+    if (
+      !valuesEqual(is, should) &&
+      !(mayLackTimes && should && valuesEqual(is, withoutTimes(should)))
+    )
       throw new Violation(
         "I25",
         `${name} received ${formatChange(is)} instead of ${formatChange(should)}`,

@@ -4,10 +4,11 @@
  *
  * It does not depend on the keys in the store, so a refusal reveals nothing about them: a range must be covered as a whole, and both
  * branches of a transaction count. Only leases differ. A principal may use those that it has created, and others if it may write all their keys.
+ * The TTL of a key (key-ttls.ts) has no creator.
  */
 
 import { unreachable } from "../../base/assert.ts";
-import type { Lease, Leases } from "../leases/leases.ts";
+import { hasLease, keysOfLease, type Lease, type Leases } from "../leases/leases.ts";
 import { type Compare, type LeaseId, noLease, type Operation } from "../operations/command.ts";
 import type { Denial } from "../operations/denial.ts";
 import { keysDenial } from "../operations/denial.ts";
@@ -28,7 +29,7 @@ type Check = {
   readonly isOnBehalf: boolean;
   readonly leases: Leases;
   /** The leases of others that were found usable, so that a transaction looks at their keys once. */
-  usable?: Set<Lease>;
+  usable?: Set<LeaseId>;
 };
 
 /** Returns null if the operation is permitted. */
@@ -91,8 +92,7 @@ export function authorize(check: Check, operation: Operation): Denial | null {
     case "leases-keep-alive":
       return findDenial(operation.leases, (lease) => checkLease(check, lease));
     case "lease-keys": {
-      const lease = check.leases.byId.get(operation.lease);
-      const isReadable = lease === undefined || coversLease(actor, "read", lease);
+      const isReadable = coversKeys(actor, "read", keysOfLease(check.leases, operation.lease));
       return isReadable ? null : { kind: "lease", name: actor.name, lease: operation.lease };
     }
     case "compact":
@@ -168,30 +168,30 @@ function checkCompare(actor: Actor, compare: Compare): Denial | null {
 
 /** A lease that does not exist has its usual reply. */
 function checkLease(check: Check, id: LeaseId): Denial | null {
-  const { actor } = check;
-  const lease = check.leases.byId.get(id);
-  if (lease === undefined || actor.user?.isRoot === true || check.usable?.has(lease)) return null;
-  const isOwn = lease.owner === actor.owner;
+  const { actor, leases } = check;
+  if (!hasLease(leases, id) || actor.user?.isRoot === true || check.usable?.has(id)) return null;
+  const lease = leases.byId.get(id);
+  const isOwn = lease !== undefined && lease.owner === actor.owner;
   // A user can lose the right to the keys of its lease.
   if (isOwn && actor.user === undefined) return null;
-  if ((lease.keys.size === 0 && !isOwn) || !coversLease(actor, "write", lease))
+  if ((lease?.keys.size === 0 && !isOwn) || !coversKeys(actor, "write", keysOfLease(leases, id)))
     return { kind: "lease", name: actor.name, lease: id };
   check.usable ??= new Set();
-  check.usable.add(lease);
+  check.usable.add(id);
   return null;
 }
 
 /** Node.js 20 has no `some` for iterators, and a copy of the keys could be large. */
-function hasKey({ keys }: Lease, isWanted: (key: string) => boolean): boolean {
+function hasKey(keys: Iterable<string>, isWanted: (key: string) => boolean): boolean {
   for (const key of keys) if (isWanted(key)) return true;
   return false;
 }
 
-const coversLease = ({ rights }: Actor, right: keyof Rights, lease: Lease): boolean =>
-  !hasKey(lease, (key) => !covers(rights[right], keyInterval(key)));
+const coversKeys = ({ rights }: Actor, right: keyof Rights, keys: Iterable<string>): boolean =>
+  !hasKey(keys, (key) => !covers(rights[right], keyInterval(key)));
 
 /** One readable key is enough, because the lease determines the TTL of that key. */
 export const isLeaseVisible = ({ owner, rights, user }: Actor, lease: Lease): boolean =>
   lease.owner === owner ||
   user?.isRoot === true ||
-  hasKey(lease, (key) => covers(rights.read, keyInterval(key)));
+  hasKey(lease.keys, (key) => covers(rights.read, keyInterval(key)));

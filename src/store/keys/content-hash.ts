@@ -16,6 +16,13 @@ export function hashItem(keyHash: number, value: ByteRange, revision: Revision):
   return finalizeHash(crc32OfRange(value, keyHash) ^ Math.imul(revision, 0x9e3779b1) ^ high);
 }
 
+/** The share of a key in the hash of the TTLs (ttl-table.ts). */
+export const hashTtl = (lease: number, ttl: { deadline: number; ttlMs: number }): number =>
+  mixNumber(mixNumber(mixNumber(0, lease), ttl.deadline), ttl.ttlMs);
+
+const mixNumber = (hash: number, number: number): number =>
+  finalizeHash(hash ^ number ^ Math.imul(number / 2 ** 32, 0x9e3779b1));
+
 /** The finalizer of MurmurHash3: every input bit affects every output bit. */
 function finalizeHash(bits: number): number {
   let h = bits ^ (bits >>> 16);

@@ -61,6 +61,17 @@ export class HashIndex {
     return recordIn(buckets, bucket);
   }
 
+  /** Returns the records of all keys with this hash. */
+  findAll(hash: number): SlabPointer[] {
+    const buckets = this.#shards[shardOf(hash)]!;
+    const records: SlabPointer[] = [];
+    for (let bucket = firstBucket(buckets, hash); ; bucket = nextBucket(buckets, bucket)) {
+      const record = recordIn(buckets, bucket);
+      if (record === noRecord) return records;
+      if (buckets[bucket] === hash) records.push(record);
+    }
+  }
+
   /** `previous` is the result of `find` for the key of `record`. */
   set(hash: number, { previous, record }: { previous: SlabPointer; record: SlabPointer }): void {
     const shard = shardOf(hash);

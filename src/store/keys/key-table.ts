@@ -11,6 +11,7 @@
  * is written in its place. So the newest versions stay in the same memory, and old ones are written and freed sequentially.
  *
  * RECORD, in a slab (slab-allocator.ts). A number is two words, the low one first.
+ * A number has 48 bits. The highest 16 bits at 8, 32 and 56 together are `expiresAt` as of the write; 0: none.
  *    0  word    hash of the key, the seed for the hash of the item (content-hash.ts)
  *    4  word    hash of the item, its share of the content hash
  *    8  number  revision
@@ -53,6 +54,7 @@ import {
 } from "../operations/command.ts";
 import { withLeaseTag } from "../operations/lease-tags.ts";
 import { itemBytes } from "../operations/limits.ts";
+import { withExpiry } from "../operations/times.ts";
 import { addToHash, hashItem, hashKey, removeFromHash } from "./content-hash.ts";
 import { HashIndex } from "./hash-index.ts";
 import { mergeKeys, OrderedKeys } from "./ordered-keys.ts";
@@ -68,6 +70,7 @@ import {
 } from "./slab-allocator.ts";
 
 export type WriteOptions = LeaseTag & {
+  readonly expiresAt?: number | undefined;
   readonly revision: Revision;
   /** 0: none. */
   readonly lease: LeaseId;
@@ -133,6 +136,7 @@ const atMilestone = 13;
 const atMilestoneRevision = 14;
 const atChange = 16;
 const atAuthor = 17;
+const expiryWords = [atRevision + 1, atCreated + 1, atMilestoneRevision + 1] as const;
 
 /** Columns of `#changes`, in the order in which `#recordChange` writes them. They contain all that compaction needs, so it does not read the versions. */
 const columns = {
@@ -188,6 +192,8 @@ export class KeyTable {
   author = 0;
   /** Called while the changes up to the revision can still be read. It must not change the table. */
   beforeCompaction: ((revision: Revision) => void) | null = null;
+  /** The time of day at which a TTL (key-ttls.ts) ends now. A renewal changes it, and no version. */
+  expiryOf: (lease: LeaseId) => number | undefined = () => undefined;
   readonly #slabs = new SlabAllocator();
   /** The newest version of each key. */
   readonly #newest: HashIndex;
@@ -280,6 +286,21 @@ export class KeyTable {
     return record === noRecord ? 0 : this.#leaseOf(record);
   }
 
+  hashOf(key: string): number {
+    return this.#newest.bucketHash(toScratchKey(key));
+  }
+
+  /** The keys of a lease that have this `hashOf`. */
+  keysWith(hash: number, lease: LeaseId): readonly string[] {
+    const keys: string[] = [];
+    for (const record of this.#newest.findAll(hash)) {
+      if (this.#leaseOf(record) !== lease) continue;
+      const { bytes, from, to } = this.#keyRange(record);
+      keys.push(toBinaryString(bytes, from, to));
+    }
+    return keys;
+  }
+
   /** Returns the keys >= `from`, in order. The table must not change before the last one is read. */
   keysFrom(from: string): Generator<string, undefined> {
     return this.#liveKeys.keysFrom(from);
@@ -344,7 +365,8 @@ export class KeyTable {
     return this.putBytes(toScratchKey(key), { bytes: value, from: 0, to: value.length }, options);
   }
 
-  putBytes(key: ByteRange, value: ByteRange, { revision, lease, leaseTag }: WriteOptions): LeaseId {
+  putBytes(key: ByteRange, value: ByteRange, options: WriteOptions): LeaseId {
+    const { revision, lease, leaseTag, expiresAt } = options;
     const hash = this.#newest.bucketHash(key);
     const newest = this.#newest.find(key, hash);
     const isNew = newest === noRecord || this.#isTombstone(newest);
@@ -362,6 +384,7 @@ export class KeyTable {
       version: isNew ? 1 : nextVersion(this.#versionNumberOf(record)),
       lease,
       leaseTag,
+      expiresAt,
     });
     this.#writeValue(record, value);
     this.#recordChange(record, historyBytes);
@@ -794,7 +817,7 @@ export class KeyTable {
 
   #writeMetadata(
     record: SlabPointer,
-    { revision, created, version, lease, leaseTag = 0 }: KeyMetadata,
+    { revision, created, version, lease, leaseTag = 0, expiresAt }: KeyMetadata,
   ): void {
     this.#setNumber(record, atRevision, revision);
     this.#setNumber(record, atCreated, created);
@@ -802,6 +825,20 @@ export class KeyTable {
     this.#setWord(record, atAuthor, this.author);
     this.#setWord(record, atLease, lease);
     this.#setWord(record, atLease + 1, (leaseTag << 16) | (lease / uint32Range));
+    const milestone = this.#wordOf(record, atMilestoneRevision + 1) & 0xffff;
+    this.#setWord(record, atMilestoneRevision + 1, milestone);
+    if (expiresAt === undefined) return;
+    for (let part = 0, rest = expiresAt; part < 3; part++, rest = Math.floor(rest / 0x10000)) {
+      const at = expiryWords[part]!;
+      this.#setWord(record, at, this.#wordOf(record, at) | (rest << 16));
+    }
+  }
+
+  #writtenExpiry(record: SlabPointer): number | undefined {
+    let expiresAt = 0;
+    for (let part = 2; part >= 0; part--)
+      expiresAt = expiresAt * 0x10000 + (this.#wordOf(record, expiryWords[part]!) >>> 16);
+    return expiresAt === 0 ? undefined : expiresAt;
   }
 
   #writeValue(record: SlabPointer, value: ByteRange): void {
@@ -846,7 +883,7 @@ export class KeyTable {
   }
 
   #numberOf(record: SlabPointer, at: number): number {
-    return joinWords(this.#wordOf(record, at) >>> 0, this.#wordOf(record, at + 1));
+    return joinWords(this.#wordOf(record, at) >>> 0, this.#wordOf(record, at + 1) & 0xffff);
   }
 
   #setNumber(record: SlabPointer, at: number, value: number): void {
@@ -859,10 +896,7 @@ export class KeyTable {
   }
 
   #leaseOf(record: SlabPointer): LeaseId {
-    return joinWords(
-      this.#wordOf(record, atLease) >>> 0,
-      this.#wordOf(record, atLease + 1) & 0xffff,
-    );
+    return this.#numberOf(record, atLease);
   }
 
   #leaseTagOf(record: SlabPointer): number {
@@ -895,7 +929,10 @@ export class KeyTable {
     const value = this.#readValue(this.#keyRange(record), this.#valueLength(record));
     const { revision, created, version, lease } = this.#metadataOf(record);
     // Here and in `#versionOf`, a spread would be several times as slow.
-    return withLeaseTag({ value, revision, created, version, lease }, this.#leaseTagOf(record));
+    const stored = { value, revision, created, version, lease };
+    if (lease === noLease) return stored;
+    const expiresAt = this.expiryOf(lease) ?? this.#writtenExpiry(record);
+    return withExpiry(withLeaseTag(stored, this.#leaseTagOf(record)), expiresAt);
   }
 
   #metadataOf(record: SlabPointer): KeyMetadata {
@@ -913,10 +950,12 @@ export class KeyTable {
     const valueLength = this.#valueLength(record);
     const value = valueLength === tombstone ? null : this.#readValue(range, valueLength);
     const { revision, created, version, lease } = this.#metadataOf(record);
-    return withLeaseTag(
-      { key, value, revision, created, version, lease },
-      this.#leaseTagOf(record),
-    );
+    return this.#withLease({ key, value, revision, created, version, lease }, record);
+  }
+
+  #withLease<Item extends KeyMetadata>(item: Item, record: SlabPointer): Item {
+    if (item.lease === noLease) return item;
+    return withExpiry(withLeaseTag(item, this.#leaseTagOf(record)), this.#writtenExpiry(record));
   }
 
   #viewOf(record: SlabPointer): VersionView {
@@ -935,7 +974,7 @@ export class KeyTable {
       version,
       lease,
     };
-    return withLeaseTag(view, this.#leaseTagOf(record));
+    return this.#withLease(view, record);
   }
 
   /** Returns the version that `revision` shows, which can be a tombstone. */

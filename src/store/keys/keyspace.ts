@@ -1,6 +1,5 @@
 /** The keys and their leases, and what reads see of them. All changes to keys go through the functions below. */
 
-import { must } from "../../base/assert.ts";
 import { ownSlice } from "../../base/bytes.ts";
 import { noRevision, type Revision } from "../../base/ids.ts";
 import { firstLevel } from "../../machine/feature-level.ts";
@@ -17,24 +16,28 @@ import {
   type StoreLimits,
 } from "../operations/command.ts";
 import { withLeaseTag } from "../operations/lease-tags.ts";
+import { withExpiry } from "../operations/times.ts";
 import { KeyTable } from "./key-table.ts";
 import type { SizedKeys } from "./quota.ts";
 import { Slices } from "./slices.ts";
 
 export type Keyspace = SizedKeys & { slices: Slices };
 
-export const createKeyspace = (limits: StoreLimits, hashSeed?: number): Keyspace => ({
-  keys: new KeyTable(limits, hashSeed),
-  leases: createLeases(limits),
-  keyLengths: 0,
-  level: firstLevel,
-  quota: null,
-  reserveBase: null,
-  keyQuota: null,
-  slices: new Slices(),
-});
+export const createKeyspace = (limits: StoreLimits, hashSeed?: number): Keyspace => {
+  const keys = new KeyTable(limits, hashSeed);
+  return {
+    keys,
+    leases: createLeases(limits, keys),
+    keyLengths: 0,
+    level: firstLevel,
+    quota: null,
+    reserveBase: null,
+    keyQuota: null,
+    slices: new Slices(),
+  };
+};
 
-/** Writes a key and attaches it to a lease that exists; 0: none. */
+/** Writes a key and attaches it to a lease or a TTL that exists; 0: none. */
 export function putValue(
   store: Keyspace,
   key: string,
@@ -43,11 +46,14 @@ export function putValue(
 ): void {
   const { keys, leases } = store;
   const { size } = keys;
-  const owner = lease === noLease ? null : must(leases.byId.get(lease), "the lease exists");
-  const previous = keys.put(key, value, { revision, lease, leaseTag: owner?.tag });
+  const owner = lease === noLease ? undefined : leases.byId.get(lease);
+  const hasTtl = lease !== noLease && owner === undefined;
+  const expiresAt = hasTtl ? keys.expiryOf(lease) : undefined;
+  const previous = keys.put(key, value, { revision, lease, leaseTag: owner?.tag, expiresAt });
   if (keys.size > size) store.keyLengths += key.length;
-  if (owner !== null) attachKey(owner, key);
-  if (previous !== noLease && previous !== lease) detachKey(leases, previous, key);
+  if (owner !== undefined) attachKey(owner, key);
+  if (hasTtl) leases.ttls.attach(lease, key);
+  if (previous !== noLease && previous !== owner?.id) detachKey(leases, previous, key);
 }
 
 /** Returns false if the key does not exist. */
@@ -93,7 +99,7 @@ export function getKey(view: KeyView, key: string): Extract<Reply, { kind: "foun
   const { revision, created, version, lease } = stored;
   const value = ownSlice(stored.value);
   const found = { kind: "found", revision, created, version, lease, value } as const;
-  return withLeaseTag(found, stored.leaseTag);
+  return withExpiry(withLeaseTag(found, stored.leaseTag), stored.expiresAt);
 }
 
 export function listKeys(
@@ -140,7 +146,7 @@ function fillPage(
     const { created, version, lease } = stored;
     const value = includeValues ? ownSlice(stored.value) : null;
     const item = { key, value, revision: stored.revision, created, version, lease };
-    items.push(withLeaseTag(item, stored.leaseTag));
+    items.push(withExpiry(withLeaseTag(item, stored.leaseTag), stored.expiresAt));
   }
   return { kind: "listed", revision, items, continueAfter: null };
 }

@@ -15,11 +15,18 @@ import {
   rateLimitShares,
   reserveBytesOf,
   reserveLevel,
+  ttlBytes,
 } from "../operations/limits.ts";
 import { type Intervals, intersect } from "../operations/rights.ts";
 import type { KeyTable } from "./key-table.ts";
 import { lockIntervals, rateLimitIntervals } from "./range-sizes.ts";
-import { type KeyWrites, type ReserveUse, reserveShares, reserveUseOf } from "./reserve.ts";
+import {
+  type KeyWrite,
+  type KeyWrites,
+  type ReserveUse,
+  reserveShares,
+  reserveUseOf,
+} from "./reserve.ts";
 
 /** What a named key may store in the ranges that it may write. */
 export type KeyQuota = { readonly bytes: number; readonly intervals: Intervals };
@@ -42,7 +49,11 @@ export type SizedKeys = {
 
 /** `KeyTable.liveBytes` counts each key once, and 64 bytes of its overhead. */
 export const usedBytes = ({ keys, keyLengths, leases }: SizedKeys): number =>
-  keys.liveBytes + keyLengths + keys.size * (keyOverheadBytes - 64) + leases.byId.size * leaseBytes;
+  keys.liveBytes +
+  keyLengths +
+  keys.size * (keyOverheadBytes - 64) +
+  leases.byId.size * leaseBytes +
+  leases.ttls.size * ttlBytes;
 
 export type StoreFull = Extract<Reply, { kind: "store-full" }>;
 
@@ -102,17 +113,20 @@ export function refuseWrites(store: SizedKeys, writes: KeyWrites): StoreFull | n
   if (store.quota === null && store.keyQuota === null) return null;
   let keyGrowthBytes = 0;
   const addedKeys = new Map<LeaseId, number>();
-  const add = (id: LeaseId, count: number): void => {
-    if (id !== noLease) addedKeys.set(id, (addedKeys.get(id) ?? 0) + count);
+  let addedTtls = 0;
+  const add = (version: KeyWrite | undefined, count: number): void => {
+    const id = version?.lease ?? noLease;
+    if (version?.expiresAt !== undefined) addedTtls += count;
+    else if (id !== noLease) addedKeys.set(id, (addedKeys.get(id) ?? 0) + count);
   };
   for (const [key, write] of writes) {
     const stored = store.keys.peek(key);
     if (stored !== undefined) keyGrowthBytes -= itemBytes(key.length, stored.value.length);
     if (write !== null) keyGrowthBytes += itemBytes(key.length, write.value.length);
-    add(stored?.lease ?? noLease, -1);
-    add(write?.lease ?? noLease, 1);
+    add(stored, -1);
+    add(write, 1);
   }
-  let growthBytes = keyGrowthBytes;
+  let growthBytes = keyGrowthBytes + addedTtls * ttlBytes;
   // A put that renews the TTL of its key replaces one lease by another.
   for (const [id, count] of addedKeys) {
     const lease = store.leases.byId.get(id);

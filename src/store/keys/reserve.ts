@@ -29,7 +29,11 @@ const jobKeyPattern = /^queue\/.*?\/:(waiting|waiting_ranked|running|failed)\//s
 const pausePattern = /^queue\/.*?\/:(waiting\/!paused|signal)$/s;
 
 /** The new state of a key; null: it is deleted. A lease that does not exist yet is created by the write. */
-export type KeyWrite = { readonly value: Uint8Array; readonly lease: LeaseId } | null;
+export type KeyWrite = {
+  readonly value: Uint8Array;
+  readonly lease: LeaseId;
+  readonly expiresAt?: number | undefined;
+} | null;
 
 export type KeyWrites = Iterable<readonly [key: string, write: KeyWrite]>;
 

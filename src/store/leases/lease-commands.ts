@@ -1,5 +1,6 @@
 /** Applies the commands that concern leases. */
 
+import { assert } from "../../base/assert.ts";
 import type { LogIndex, Millis, Revision } from "../../base/ids.ts";
 import { deleteKeys, type Keyspace } from "../keys/keyspace.ts";
 import { refuseLease, refuseWrites } from "../keys/quota.ts";
@@ -12,12 +13,16 @@ import {
 } from "../operations/command.ts";
 import { isLockKey, reserveLevel } from "../operations/limits.ts";
 import type { StoreClock } from "../time/clock.ts";
+import { momentOf, realTime } from "../time/clock.ts";
+import { renewTtl, ttlFor } from "./key-ttls.ts";
 import {
   createLease,
+  hasLease,
   hasRoomForKeys,
   hasRoomForLease,
   keepAlive,
-  type Lease,
+  keysOfLease,
+  type Leases,
   removeLease,
   unusedLeaseId,
 } from "./leases.ts";
@@ -42,14 +47,14 @@ type LeaseCommand = Extract<
 
 export function applyLeaseCommand(
   store: Keyspace,
-  { index, time, revision, owner }: EntryContext,
+  context: EntryContext,
   operation: LeaseCommand,
 ): Reply {
+  const { index, time, revision, owner } = context;
   const { leases, keys } = store;
-  const lease = leases.byId.get(operation.lease);
   if (operation.kind === "lease-grant") {
     const { ttlMs } = operation;
-    if (lease !== undefined) return { kind: "lease-exists", lease: lease.id };
+    if (hasLease(leases, operation.lease)) return { kind: "lease-exists", lease: operation.lease };
     if (!hasRoomForLease(leases)) return { kind: "lease-limit", of: "leases" };
     const full = refuseLease(store);
     if (full !== null) return full;
@@ -57,29 +62,39 @@ export function applyLeaseCommand(
     createLease(leases, { id, tag: operation.leaseTag, owner, origin: "grant", ttlMs, now: time });
     return { kind: "lease-granted", revision: keys.revision, lease: id };
   }
-  if (lease === undefined) return { kind: "lease-unknown", lease: operation.lease };
-  if (operation.kind === "lease-revoke") {
-    const deleted = endLease(store, lease, revision);
-    return { kind: "lease-revoked", revision: keys.revision, lease: lease.id, keys: deleted };
+  const id = operation.lease;
+  if (operation.kind === "lease-keep-alive") {
+    const ttlMs = renew(leases, id, context);
+    return ttlMs === null
+      ? { kind: "lease-unknown", lease: id }
+      : { kind: "lease-renewed", lease: id, ttlMs };
   }
-  keepAlive(leases, lease, time);
-  return { kind: "lease-renewed", lease: lease.id, ttlMs: lease.ttlMs };
+  if (!hasLease(leases, id)) return { kind: "lease-unknown", lease: id };
+  const deleted = [...keysOfLease(leases, id)].sort();
+  deleteKeys(store, deleted, revision);
+  removeWhenEmpty(store, id);
+  return { kind: "lease-revoked", revision: keys.revision, lease: id, keys: deleted.length };
+}
+
+/** Returns the TTL; null if the lease has ended. */
+function renew(leases: Leases, id: LeaseId, context: EntryContext): number | null {
+  const lease = leases.byId.get(id);
+  if (lease === undefined) return renewTtl(leases, id, context);
+  keepAlive(leases, lease, context.time);
+  return lease.ttlMs;
 }
 
 export function renewLeases(
   { leases }: Keyspace,
-  { time }: EntryContext,
+  context: EntryContext,
   ids: readonly LeaseId[],
 ): Reply {
   const unknown: LeaseId[] = [];
   const ttlsMs: number[] = [];
   for (const id of ids) {
-    const lease = leases.byId.get(id);
-    if (lease === undefined) unknown.push(id);
-    else {
-      keepAlive(leases, lease, time);
-      ttlsMs.push(lease.ttlMs);
-    }
+    const ttlMs = renew(leases, id, context);
+    if (ttlMs === null) unknown.push(id);
+    else ttlsMs.push(ttlMs);
   }
   return { kind: "leases-renewed", unknown, ttlsMs };
 }
@@ -90,13 +105,22 @@ export function renewLeases(
  */
 export function leaseForPut(
   store: Keyspace,
-  { index, time, owner }: EntryContext,
+  context: EntryContext,
   put: { readonly key: string; readonly value: Uint8Array; readonly expiry: KeyExpiry | null },
 ): LeaseId | Extract<Reply, { kind: "lease-unknown" | "lease-limit" | "store-full" }> {
   const { leases } = store;
+  const { index, time, owner } = context;
   const { key, value, expiry } = put;
-  const refuseWith = (lease: LeaseId) => refuseWrites(store, [[key, { value, lease }]]);
+  const refuseWith = (lease: LeaseId, expiresAt?: number) =>
+    refuseWrites(store, [[key, { value, lease, expiresAt }]]);
   if (expiry === null) return refuseWith(noLease) ?? noLease;
+  const ttl = expiry.kind === "lease" ? null : ttlFor(key, expiry, context);
+  if (ttl !== null) {
+    const id = unusedLeaseId(leases, index);
+    const full = refuseWith(id, momentOf(context.clock, ttl.deadline));
+    if (full === null) leases.ttls.hold(id, ttl);
+    return full ?? id;
+  }
   if (expiry.kind === "ttl") {
     const usesReserve = store.level >= reserveLevel && isLockKey(key);
     if (!hasRoomForLease(leases, { usesReserve })) return { kind: "lease-limit", of: "leases" };
@@ -104,8 +128,11 @@ export function leaseForPut(
     const { ttlMs } = expiry;
     return refuseWith(id) ?? createLease(leases, { id, owner, origin: "put", ttlMs, now: time }).id;
   }
+  assert(expiry.kind === "lease", "a moment is no ordinary lease");
+  if (!hasLease(leases, expiry.lease)) return { kind: "lease-unknown", lease: expiry.lease };
   const lease = leases.byId.get(expiry.lease);
-  if (lease === undefined) return { kind: "lease-unknown", lease: expiry.lease };
+  if (lease === undefined)
+    return refuseWith(expiry.lease, store.keys.expiryOf(expiry.lease)) ?? expiry.lease;
   if (!hasRoomForKeys(leases, lease, [key])) return { kind: "lease-limit", of: "keys" };
   return refuseWith(lease.id) ?? lease.id;
 }
@@ -117,31 +144,36 @@ export function leaseForPut(
  */
 export function expireLeases(
   store: Keyspace,
-  { time, revision }: EntryContext,
+  { time, clock, revision }: EntryContext,
   proposed: readonly LeaseId[],
 ): Reply {
-  const { limits } = store.leases;
+  const { limits, byId, ttls } = store.leases;
   const leases: LeaseId[] = [];
-  let [keys, keyBytes] = [0, 0];
-  for (const id of proposed) {
-    const lease = store.leases.byId.get(id);
-    if (lease === undefined || lease.deadline > time) continue;
-    keyBytes += lease.keyBytes;
+  const deleted: string[] = [];
+  let keyBytes = 0;
+  const now = realTime(clock, time);
+  // The leases of locks come first, so that they never wait behind TTLs.
+  const ordinary = proposed.filter((id) => (byId.get(id)?.deadline ?? Infinity) <= time);
+  const passed = proposed.filter((id) => (ttls.get(id)?.deadline ?? Infinity) <= now);
+  for (const id of [...ordinary, ...passed]) {
+    const keys = [...keysOfLease(store.leases, id)];
+    for (const key of keys) keyBytes += key.length;
     const isFull =
-      keys + lease.keys.size > limits.expiryKeysMax || keyBytes > limits.deletedKeyBytesMax;
+      deleted.length + keys.length > limits.expiryKeysMax || keyBytes > limits.deletedKeyBytesMax;
     if (leases.length > 0 && isFull) break;
-    keys += endLease(store, lease, revision);
+    // Watchers see the deletions of a lease in this order.
+    for (const key of keys.sort()) deleted.push(key);
     leases.push(id);
   }
-  return { kind: "expired", leases, keys };
+  deleteKeys(store, deleted, revision);
+  for (const id of leases.slice(0, ordinary.length)) removeWhenEmpty(store, id);
+  return { kind: "expired", leases: leases.sort((a, b) => a - b), keys: deleted.length };
 }
 
-/** Ends the lease and deletes its keys, sorted: watchers see the deletions in this order. Returns their number. */
-function endLease(store: Keyspace, lease: Lease, revision: Revision): number {
-  const keys = [...lease.keys].sort();
-  deleteKeys(store, keys, revision);
-  store.slices.add(1, () => {
-    if (store.leases.byId.has(lease.id)) removeLease(store.leases, lease);
+/** Ends a lease after the deletion of its keys, unless it has ended with the last one. */
+function removeWhenEmpty({ leases, slices }: Keyspace, id: LeaseId): void {
+  slices.add(1, () => {
+    const lease = leases.byId.get(id);
+    if (lease !== undefined) removeLease(leases, lease);
   });
-  return keys.length;
 }

@@ -3,6 +3,8 @@
  * client, or an expiry that the leader proposes when the TTL has passed. Time is cluster time, which is stamped on
  * entries; no replica uses its own clock. Whether a lease has expired is decided when the expiry entry is applied: a
  * renewal earlier in the log wins, and a late or duplicated expiry has no effect (P30).
+ *
+ * From feature level 3 on, most leases of puts are in `ttls` instead (key-ttls.ts). The ids of both are distinct.
  */
 
 import { assert, must } from "../../base/assert.ts";
@@ -19,6 +21,7 @@ import { withLeaseTag } from "../operations/lease-tags.ts";
 import { lockLeasesShare } from "../operations/limits.ts";
 import { EndedLeases } from "./ended-leases.ts";
 import { ExpiryHeap } from "./expiry-heap.ts";
+import { type HashedKeys, TtlTable } from "./ttl-table.ts";
 
 export type Lease = {
   readonly id: LeaseId;
@@ -40,15 +43,17 @@ export type Leases = {
   /** In the order in which they were created. */
   readonly byId: Map<LeaseId, Lease>;
   readonly expiryHeap: ExpiryHeap;
+  readonly ttls: TtlTable;
   readonly ended: EndedLeases;
   /** Added to the log index for the id of a new lease. Only a jump (jump.ts) raises it. */
   idOffset: number;
 };
 
-export const createLeases = (limits: Partial<StoreLimits> = {}): Leases => ({
+export const createLeases = (limits: Partial<StoreLimits>, keys: HashedKeys): Leases => ({
   limits: { ...storeLimits, ...limits },
   byId: new Map(),
   expiryHeap: new ExpiryHeap(),
+  ttls: new TtlTable(keys),
   ended: new EndedLeases(),
   idOffset: 0,
 });
@@ -56,6 +61,13 @@ export const createLeases = (limits: Partial<StoreLimits> = {}): Leases => ({
 export type NewLease = Pick<Lease, "id" | "tag" | "owner" | "origin" | "ttlMs"> & {
   readonly now: Millis;
 };
+
+export const hasLease = ({ byId, ttls }: Leases, id: LeaseId): boolean =>
+  byId.has(id) || ttls.has(id);
+
+/** In no particular order. None if there is no such lease or TTL. */
+export const keysOfLease = ({ byId, ttls }: Leases, id: LeaseId): Iterable<string> =>
+  byId.get(id)?.keys ?? ttls.keysOf(id);
 
 export function hasRoomForLease(leases: Leases, { usesReserve } = { usesReserve: false }): boolean {
   const { leasesMax } = leases.limits;
@@ -72,7 +84,7 @@ const leaseIdStep = 2 ** 40 + 1;
 export function unusedLeaseId(leases: Leases, index: LogIndex, previous?: LeaseId): LeaseId {
   let id: LeaseId =
     (previous === undefined ? index + leases.idOffset : previous + leaseIdStep) % 2 ** 48;
-  while (id === 0 || leases.byId.has(id)) id = (id + leaseIdStep) % 2 ** 48;
+  while (id === 0 || hasLease(leases, id)) id = (id + leaseIdStep) % 2 ** 48;
   return id;
 }
 
@@ -130,7 +142,12 @@ export function attachKey(lease: Lease, key: string): void {
 
 /** A lease that was created by a put ends with its last key. */
 export function detachKey(leases: Leases, id: LeaseId, key: string): void {
-  const lease = must(leases.byId.get(id), "the lease of a key exists");
+  const lease = leases.byId.get(id);
+  if (lease === undefined) {
+    const ended = leases.ttls.detach(id, key);
+    if (ended !== null) noteEnded(leases, id, ended.ttlMs);
+    return;
+  }
   lease.keys.delete(key);
   lease.keyBytes -= key.length;
   if (lease.origin === "put" && lease.keys.size === 0) removeLease(leases, lease);
@@ -140,21 +157,26 @@ export function detachKey(leases: Leases, id: LeaseId, key: string): void {
 export function removeLease(leases: Leases, lease: Lease): void {
   leases.byId.delete(lease.id);
   leases.expiryHeap.remove(lease.id);
+  noteEnded(leases, lease.id, lease.ttlMs);
+}
+
+function noteEnded(leases: Leases, id: LeaseId, ttlMs: number): void {
   // As many as the history can have changes.
   const { historyChangesMax, historyBytesMax, changeHeaderBytes } = leases.limits;
   const countMax = Math.min(historyChangesMax, historyBytesMax / changeHeaderBytes);
-  leases.ended.add(lease.id, lease.ttlMs, countMax);
+  leases.ended.add(id, ttlMs, countMax);
 }
 
 /** The TTLs of those of the leases that exist, or have ended recently. */
 export function ttlsOf(
-  { byId, ended }: Leases,
+  leases: Leases,
   ids: Iterable<LeaseId>,
 ): { readonly lease: LeaseId; readonly ttlMs: number }[] {
+  const { byId, ttls, ended } = leases;
   const distinct = [...new Set(ids)].filter((id) => id !== noLease);
-  const endedTtls = ended.find(distinct.filter((id) => !byId.has(id)));
+  const endedTtls = ended.find(distinct.filter((id) => !hasLease(leases, id)));
   return distinct.flatMap((lease) => {
-    const ttlMs = byId.get(lease)?.ttlMs ?? endedTtls.get(lease);
+    const ttlMs = (byId.get(lease) ?? ttls.get(lease))?.ttlMs ?? endedTtls.get(lease);
     return ttlMs === undefined ? [] : [{ lease, ttlMs }];
   });
 }
@@ -195,14 +217,14 @@ export function listLeases(
 
 /** Returns the keys of a lease that are greater than `after`, sorted: one page of them, and at least one. */
 export function listLeaseKeys(
-  { byId, limits }: Leases,
+  leases: Leases,
   { lease, after }: { readonly lease: LeaseId; readonly after: string },
 ): { readonly keys: readonly string[]; readonly hasMore: boolean } {
-  const later = [...(byId.get(lease)?.keys ?? [])].filter((key) => key > after).sort();
+  const later = [...keysOfLease(leases, lease)].filter((key) => key > after).sort();
   let bytes = 0;
   const end = later.findIndex((key, at) => {
     bytes += listedKeyHeaderBytes + key.length;
-    return at > 0 && bytes > limits.listBytesMax;
+    return at > 0 && bytes > leases.limits.listBytesMax;
   });
   return { keys: end < 0 ? later : later.slice(0, end), hasMore: end >= 0 };
 }

@@ -36,10 +36,16 @@ export type LeaseTag = { readonly leaseTag?: number | undefined };
  */
 type Unbounded = { readonly isUnbounded?: true | undefined };
 
+/** The write creates a lease for its key, which can be renewed. From feature level 3 on, that is a TTL (leases/key-ttls.ts). */
+export type OwnExpiry =
+  /** After this time. */
+  | { readonly kind: "ttl"; readonly ttlMs: number }
+  /** At this time of day. `ttlMs` is for renewals; default: the time until then. */
+  | { readonly kind: "at"; readonly expiresAt: number; readonly ttlMs?: number | undefined };
+
 /** When a key is deleted automatically. */
 export type KeyExpiry =
-  /** After this time. The write creates a lease for this key alone, which can be renewed. */
-  | { readonly kind: "ttl"; readonly ttlMs: number }
+  | OwnExpiry
   /** When an existing lease ends. */
   | { readonly kind: "lease"; readonly lease: LeaseId };
 
@@ -119,12 +125,13 @@ export type Operation =
       readonly before: Revision;
       readonly limit: number;
     }
-  /** Adds `by` to a decimal integer. A missing key counts as 0, and gets `ttlMs`; a key that exists keeps its lease. */
+  /** Adds `by` to a decimal integer. A missing key counts as 0, and gets `ttlMs` or `expiresAt`; a key that exists keeps its lease. */
   | {
       readonly kind: "incr";
       readonly key: string;
       readonly by: number;
       readonly ttlMs?: number | undefined;
+      readonly expiresAt?: number | undefined;
     }
   /**
    * Executes all operations of `success` if `compare` is true, otherwise all of `failure`. If one operation fails, none
@@ -325,12 +332,15 @@ export type TxnOperation = Extract<
   }
 >;
 
-/** The TTL of the lease that a write of a key can create. */
-export function ttlOf(operation: Operation): number | undefined {
-  if (operation.kind === "incr") return operation.ttlMs;
-  return "expiry" in operation && operation.expiry?.kind === "ttl"
-    ? operation.expiry.ttlMs
-    : undefined;
+/** The expiry for which a write of a key can create a lease. */
+export function ownExpiryOf(operation: Operation): OwnExpiry | null {
+  if (operation.kind === "incr") {
+    const { ttlMs, expiresAt } = operation;
+    if (expiresAt !== undefined) return { kind: "at", expiresAt };
+    return ttlMs === undefined ? null : { kind: "ttl", ttlMs };
+  }
+  const expiry = "expiry" in operation ? operation.expiry : null;
+  return expiry?.kind === "ttl" || expiry?.kind === "at" ? expiry : null;
 }
 
 export const isTxnOperation = (operation: Operation): operation is TxnOperation => {
@@ -395,16 +405,23 @@ export type ListedLease = LeaseTag & {
   readonly keys: number;
 };
 
-/** What the store knows about an existing key besides its value. */
-export type KeyMetadata = LeaseTag & {
-  /** Revision of the last write. */
-  readonly revision: Revision;
-  readonly created: Revision;
-  /** Number of writes since then, from 1 to 2^32 - 1, where it stops. */
-  readonly version: number;
-  /** 0: none. */
-  readonly lease: LeaseId;
+/** In milliseconds since 1970, from feature level 3 on. See times.ts. */
+export type KeyTimes = {
+  /** The end of its TTL. A version in the history or in a watch has it as of its write, before any renewal. */
+  readonly expiresAt?: number | undefined;
 };
+
+/** What the store knows about an existing key besides its value. */
+export type KeyMetadata = LeaseTag &
+  KeyTimes & {
+    /** Revision of the last write. */
+    readonly revision: Revision;
+    readonly created: Revision;
+    /** Number of writes since then, from 1 to 2^32 - 1, where it stops. */
+    readonly version: number;
+    /** 0: none. */
+    readonly lease: LeaseId;
+  };
 
 export type StoredValue = KeyMetadata & { readonly value: Uint8Array };
 

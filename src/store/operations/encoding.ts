@@ -55,6 +55,7 @@ import { denialSchema } from "./denial.ts";
 import { identitySchema, markSchema, storeIdSchema, successorSchema } from "./identity.ts";
 import type { IncrementError } from "./increment.ts";
 import { leaseTagMax } from "./lease-tags.ts";
+import { expiryTtlsMax } from "./limits.ts";
 import { decodePutKey, decodePutValue, isPlainPut, viewPlainPut, writePut } from "./plain-put.ts";
 import { hasThirdLevelField, type TimedStep } from "./timed-command.ts";
 import { assertValid, validateOperation } from "./validation.ts";
@@ -74,6 +75,7 @@ export const key = byteString(keyBytesMax);
 export const value = bytes(valueBytesMax);
 const lease = uint;
 const leaseTag = optional(integer(1, leaseTagMax));
+const times = { expiresAt: optional(positive) };
 const isUnbounded = optional(boolean.where((flag) => flag) as Schema<true>);
 const renewedLeases = array(lease, storeLimits.renewedLeasesMax);
 const ttlMs = uint;
@@ -86,7 +88,11 @@ const condition: Schema<PutCondition> = union({
   absent: [1, {}],
   revision: [2, { revision }],
 });
-const expiries = { ttl: [0, { ttlMs }], lease: [1, { lease }] } as const;
+const expiries = {
+  ttl: [0, { ttlMs }],
+  lease: [1, { lease }],
+  at: [3, { expiresAt: uint, ttlMs: optional(ttlMs) }],
+} as const;
 const expiry = union(expiries);
 const updateExpiry = union({ ...expiries, keep: [2, {}] });
 const range = { prefix: key, from: key, to: key };
@@ -179,6 +185,7 @@ export const operationKinds: readonly string[] = Object.keys(operationFields);
 export const operationSchema: Schema<Operation> = union({
   ...operationFields,
   "incr-with-ttl": [18, { key, by, ttlMs }],
+  "incr-until": [77, { key, by, expiresAt: uint }],
   "reversed-list": [19, operationFields.list[1]],
   "schedule-3": [
     91,
@@ -214,6 +221,8 @@ export const operationSchema: Schema<Operation> = union({
         label: operation.label ?? null,
         time: operation.time ?? null,
       };
+    if (operation.kind === "incr" && operation.expiresAt !== undefined)
+      return { ...operation, kind: "incr-until", expiresAt: operation.expiresAt };
     if (operation.kind !== "incr" || operation.ttlMs === undefined) return operation;
     return { ...operation, kind: "incr-with-ttl", ttlMs: operation.ttlMs };
   },
@@ -225,7 +234,7 @@ export const operationSchema: Schema<Operation> = union({
       return hasThirdLevelField(step) && validateOperation(step) === null ? step : undefined;
     }
     const operation: Operation =
-      decoded.kind === "incr-with-ttl"
+      decoded.kind === "incr-with-ttl" || decoded.kind === "incr-until"
         ? { ...decoded, kind: "incr" }
         : decoded.kind === "reversed-list"
           ? { ...decoded, kind: "list", isReversed: true }
@@ -236,7 +245,9 @@ export const operationSchema: Schema<Operation> = union({
 
 const areAscending = (ids: readonly number[]): boolean =>
   ids.every((id, at) => at === 0 || id > ids[at - 1]!);
-const leaseIds = (lengthMax: number) => array(positive, lengthMax).where(areAscending);
+const expiredLeases = array(positive, storeLimits.expiryLeasesMax + expiryTtlsMax).where(
+  areAscending,
+);
 
 export const memberUrlsSchema = array(
   struct({ id: node, urls: clientUrlsSchema }),
@@ -254,7 +265,7 @@ const command: Schema<StoreCommand> = union({
       operation: operationSchema,
     },
   ],
-  expire: [2, { leases: leaseIds(storeLimits.expiryLeasesMax) }],
+  expire: [2, { leases: expiredLeases }],
   quota: [3, { quota: struct({ memoryBytes: uint, diskBytes: uint, historyBytes: uint }) }],
   "client-urls": [4, { members: memberUrlsSchema }],
   "store-id": [5, { id: storeIdSchema, leasesAbove: uint, isRecovery: boolean }],
@@ -267,6 +278,7 @@ export const keyVersion: Schema<KeyVersion> = struct({
   ...metadata,
   value: nullable(value),
   leaseTag,
+  ...times,
 });
 const versions = array(keyVersion, listKeysMax);
 const authoredVersion = struct({ version: keyVersion, author: text });
@@ -293,7 +305,7 @@ const operationReplies = {
   written: [1, { revision, lease }],
   deleted: [2, { revision }],
   "range-deleted": [3, { revision, keys: uint }],
-  found: [4, { ...metadata, value, leaseTag }],
+  found: [4, { ...metadata, value, leaseTag, ...times }],
   listed: [5, { revision, items: versions, continueAfter: nullable(key) }],
   incremented: [6, { revision, value: safeInteger }],
   scheduled: [
@@ -370,7 +382,7 @@ export const replySchema: Schema<Reply> = union({
       hasMore: boolean,
     },
   ],
-  expired: [27, { leases: leaseIds(storeLimits.expiryLeasesMax), keys: uint }],
+  expired: [27, { leases: expiredLeases, keys: uint }],
   "leases-renewed": [
     28,
     { unknown: renewedLeases, ttlsMs: array(ttlMs, storeLimits.renewedLeasesMax) },

@@ -7,7 +7,7 @@
  *       larger limits (limits.ts); principals, and the authors of commands; the steps of timed-command.ts, and the comparison of a count
  *    3  adds the id of the store, from which the ids of sessions follow, and the mark of a restore (identity.ts); ranks, labels, pauses and
  *       the value of `unique` in "schedule" and "take"; "sizes"; the reserve, the share of rate limits and the quotas of
- *       named keys (keys/quota.ts); the time of day (time.ts)
+ *       named keys (keys/quota.ts); the time of day (time.ts); TTLs in real time, and moments of expiry (leases/key-ttls.ts)
  */
 
 import { must } from "../../base/assert.ts";
@@ -16,8 +16,8 @@ import {
   type Compare,
   isReversedList,
   type Operation,
+  ownExpiryOf,
   type StoreCommand,
-  ttlOf,
 } from "./command.ts";
 import { firstLevelLimits, type StoreLimits, secondLevelLimits } from "./limits.ts";
 import { hasThirdLevelField } from "./timed-command.ts";
@@ -86,6 +86,9 @@ export function levelOfCommand(command: StoreCommand, table = levelTable): Featu
     Math.max(
       table.commands[command.kind],
       "author" in command ? 2 : 1,
+      command.kind === "expire" && command.leases.length > secondLevelLimits.expiryLeasesMax
+        ? 3
+        : 1,
       command.kind === "request" ? levelIn(table, command.operation) : 1,
     ),
   );
@@ -107,12 +110,13 @@ function levelOfParts(table: LevelTable, operation: Operation): number {
   let level = Math.max(table.operations[operation.kind], levelOfFields(operation));
   if (operation.kind !== "txn") return level;
   for (const inner of [...operation.success, ...operation.failure])
-    level = Math.max(level, levelOfParts(table, inner), ttlOf(inner) === undefined ? 1 : 2);
+    level = Math.max(level, levelOfParts(table, inner), ownExpiryOf(inner) === null ? 1 : 2);
   return level;
 }
 
 /** The level of the fields that an operation has got later than its kind. */
 function levelOfFields(operation: Operation): number {
+  if (ownExpiryOf(operation)?.kind === "at") return 3;
   if (operation.kind === "access-read" && operation.query.kind === "users")
     return operation.query.query.kind === "hash" ? 3 : 2;
   if (hasThirdLevelField(operation)) return 3;

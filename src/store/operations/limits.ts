@@ -120,6 +120,12 @@ export const storeLimits = secondLevelLimits;
 /** Roughly the memory that a key and a lease take besides their contents. */
 export const keyOverheadBytes = 160;
 export const leaseBytes = 512;
+/** From feature level 3 on, a key with a TTL takes this instead of a lease (leases/ttl-table.ts). */
+export const ttlBytes = 40;
+/** TTLs that one log entry ends, besides `expiryLeasesMax` leases. Their keys are more than one slice. */
+export const expiryTtlsMax = 4000;
+/** Of the moment at which a key expires, in milliseconds since 1970: 1974 to 3999. A number of seconds is below it. */
+export const expiryRange = { min: 1e11, max: Date.UTC(4000, 0) } as const;
 
 /** A key is in memory twice: in its record, and in the sorted index. */
 export const itemBytes = (keyLength: number, valueLength: number): number =>
@@ -139,6 +145,10 @@ export const rateLimitShares = { all: 1 / 4, newNames: 1 / 5 } as const;
 
 export const rateLimitPrefix = "rate-limit/";
 export const lockPrefixes: readonly string[] = ["lock/", "elect/", "semaphore/"];
+
+/** The key of a holder or a waiter (client/locks/lock-queue.ts), in all releases. */
+export const isLockEntry = (key: string): boolean =>
+  isLockKey(key) && /^\/[0-9a-f]{12}$/.test(key.slice(-13));
 
 export const isLockKey = (key: string): boolean =>
   lockPrefixes.some((prefix) => key.startsWith(prefix));

@@ -40,10 +40,11 @@ import {
   storeLimits,
 } from "./command.ts";
 import { type Denial, denialSchema } from "./denial.ts";
-import { operationSchema, replySchema } from "./encoding.ts";
+import { keyVersion, operationSchema, replySchema } from "./encoding.ts";
 import { mayNeedLaterRelease, outcomeForFirstRelease } from "./first-release.ts";
 import { noIdentity, type StoreTag, storeIdRange } from "./identity.ts";
 import { type PlainPut, writePut } from "./plain-put.ts";
+import { hasTimes, replyHasTimes, replyWithoutTimes } from "./times.ts";
 import { validateOperation } from "./validation.ts";
 
 export type RequestBody = RequestBodyOf<ReadOperation>;
@@ -64,12 +65,18 @@ class StoreCodec extends RequestCodec<ReadOperation, Reply, Denial> {
     bodyBytes: number,
     isFirstRelease?: () => boolean,
     trailer: Uint8Array | null = null,
+    knowsTimes?: () => boolean,
   ) {
     const adapt = (response: ClientResponse): ClientResponse =>
       mayNeedLaterRelease(response.outcome) && isFirstRelease?.() === true
         ? { id: response.id, outcome: outcomeForFirstRelease(response.outcome) }
         : encodeStoreFull(response);
-    return super.packResponses(responses.map(adapt), bodyBytes, isFirstRelease, trailer);
+    return super.packResponses(
+      responses.map((response) => adapt(withKnownTimes(response, knowsTimes))),
+      bodyBytes,
+      isFirstRelease,
+      trailer,
+    );
   }
 
   override decodeResponses(body: Uint8Array, onUnknown?: OnUnknown) {
@@ -85,6 +92,13 @@ class StoreCodec extends RequestCodec<ReadOperation, Reply, Denial> {
     responses.pop();
     return { responses, tag: { id: outcome.index, unnamedUntil: toRevision(outcome.term) } };
   }
+}
+
+function withKnownTimes(response: ClientResponse, knowsTimes?: () => boolean): ClientResponse {
+  const { id, outcome } = response;
+  if (outcome.kind !== "replied" && outcome.kind !== "stale-read") return response;
+  if (!replyHasTimes(outcome.reply) || knowsTimes?.() !== false) return response;
+  return { id, outcome: { ...outcome, reply: replyWithoutTimes(outcome.reply) } };
 }
 
 export type TaggedResponses = {
@@ -211,7 +225,8 @@ function writeResponse({ id, outcome }: ClientResponse): boolean {
   } else if (
     outcome.kind === "replied" &&
     reply?.kind === "found" &&
-    reply.leaseTag === undefined
+    reply.leaseTag === undefined &&
+    !hasTimes(reply)
   ) {
     const { revision, created, version, lease } = reply;
     packer.array(8, [id, outcome.index, outcome.term, revision, created, version, lease]);
@@ -243,7 +258,11 @@ function writePage(
   packer.array(4, [codes.listed, revision]);
   packer.array(items.length, []);
   for (const item of items) {
-    packer.array(item.leaseTag === undefined ? 6 : 7, []);
+    if (item.leaseTag !== undefined || hasTimes(item)) {
+      packer.value(keyVersion.toField(item));
+      continue;
+    }
+    packer.array(6, []);
     packer.byteString(item.key);
     packer.number(item.revision);
     packer.number(item.created);
@@ -251,7 +270,6 @@ function writePage(
     packer.number(item.lease);
     if (item.value === null) packer.nil();
     else packer.binary(item.value);
-    if (item.leaseTag !== undefined) packer.number(item.leaseTag);
   }
   if (continueAfter === null) packer.nil();
   else packer.byteString(continueAfter);
@@ -261,7 +279,7 @@ function writePage(
 
 const isLastPageWithValues = (page: Extract<Reply, { kind: "listed" }>): boolean =>
   page.continueAfter === null &&
-  page.items.every(({ value, leaseTag }) => value !== null && leaseTag === undefined);
+  page.items.every((item) => item.value !== null && item.leaseTag === undefined && !hasTimes(item));
 
 function writeItems(items: readonly KeyVersion[]): void {
   packer.array(items.length, []);

@@ -48,6 +48,7 @@ import {
 } from "./command.ts";
 import { type IdentityOperation, identityToSexp } from "./identity.ts";
 import { leaseTagMax } from "./lease-tags.ts";
+import { expiryRange } from "./limits.ts";
 import type { UserChange } from "./user-commands.ts";
 
 /** How the value of a field is written. */
@@ -148,10 +149,18 @@ const range: Syntax = {
 
 const tagSyntax: Syntax = { values: {}, options: { tag: ["leaseTag", leaseTag] }, defaults: {} };
 
+const expiresAt = integerField(
+  "moment in milliseconds since 1970",
+  expiryRange.min,
+  expiryRange.max,
+);
+const momentField = variantField("at", "expiresAt", expiresAt);
+
 const putOptions: Syntax["options"] = {
   "if-absent": ["condition", variantFlag("absent")],
   "if-revision": ["condition", variantField("revision", "revision", revision)],
   ttl: ["expiry", variantField("ttl", "ttlMs", ttlMs)],
+  "expires-at": ["expiry", momentField],
   lease: ["expiry", variantField("lease", "lease", lease)],
 };
 
@@ -242,7 +251,7 @@ const syntaxes: Readonly<
   incr: {
     usage: '(incr "key")  (incr "key" -5)  (incr "key" (ttl 5000))',
     values: { key, by: integerField("whole number", Number.MIN_SAFE_INTEGER) },
-    options: { ttl: ["ttlMs", ttlMs] },
+    options: { ttl: ["ttlMs", ttlMs], "expires-at": ["expiresAt", expiresAt] },
     defaults: { by: 1 },
   },
   schedule: {
@@ -695,10 +704,28 @@ const numberFields = (value: object, names: readonly string[]): readonly Sexp[] 
     const number = (value as Readonly<Record<string, unknown>>)[name];
     const isLeftOut = number === 0 && ["created", "version", "lease"].includes(name);
     if (typeof number !== "number" || isLeftOut) return [];
-    return [tagged(name === "ttlMs" ? "ttl" : name === "leaseTag" ? "tag" : name, number)];
+    return [
+      tagged(
+        name === "ttlMs"
+          ? "ttl"
+          : name === "leaseTag"
+            ? "tag"
+            : name === "expiresAt"
+              ? "expires-at"
+              : name,
+        number,
+      ),
+    ];
   });
 
-const metadataFields = ["revision", "created", "version", "lease", "leaseTag"] as const;
+const metadataFields = [
+  "revision",
+  "created",
+  "version",
+  "lease",
+  "leaseTag",
+  "expiresAt",
+] as const;
 
 export function replyToSexp(reply: Reply): Sexp {
   const { kind } = reply;

@@ -14,11 +14,14 @@ import {
   type KeyRange,
   noLease,
   type Operation,
+  type OwnExpiry,
+  ownExpiryOf,
   type StoreLimits,
   storeLimits,
   type TxnOperation,
 } from "./command.ts";
 import { isValidMark, restoreMarkBytesMax, successorSchema } from "./identity.ts";
+import { expiryRange } from "./limits.ts";
 import { namePrefixes } from "./rights.ts";
 import {
   arrivalBytesMax,
@@ -34,6 +37,8 @@ import type { UserQuery } from "./user-commands.ts";
 
 const { keyBytesMax, valueBytesMax, requestBytesMax, listKeysMax, txnOperationsMax, incrementMax } =
   storeLimits;
+
+export const expiryRule = "from 1974 to 3999";
 
 /** Why an operation is invalid. Clients and servers make the same checks. */
 export const invalidOperationReasons = {
@@ -52,7 +57,7 @@ export const invalidOperationReasons = {
   "invalid-access": `${keyNameRule}; a named key has at most ${accessLimits.grantsMax} prefixes, with ${accessLimits.grantBytesMax / 2} bytes together, none of which is only the beginning of ${namePrefixes.join(", ")}`,
   "invalid-restore": `the mark of a restore has 1 to ${restoreMarkBytesMax} bytes, and the id of a store is from 2^44 to 2^47 - 1`,
   "too-many-leases": `one request can renew at most ${storeLimits.renewedLeasesMax} leases`,
-  "ttl-out-of-range": `the TTL of a lease must be between ${formatDuration(storeLimits.leaseMsMin)} and ${formatDuration(storeLimits.leaseMsMax)}`,
+  "ttl-out-of-range": `the TTL of a lease must be between ${formatDuration(storeLimits.leaseMsMin)} and ${formatDuration(storeLimits.leaseMsMax)}, and a moment of expiry in milliseconds ${expiryRule}`,
 } as const;
 
 export type InvalidOperationReason = keyof typeof invalidOperationReasons;
@@ -69,7 +74,7 @@ export function validateOperation(
     case "put":
     case "update": {
       const { key, value, condition, expiry } = operation;
-      const ttlProblem = expiry?.kind === "ttl" ? validateTtl(expiry.ttlMs, limits) : null;
+      const ttlProblem = validateExpiry(ownExpiryOf(operation), limits);
       return (
         validateKey(key, limits) ??
         validateValue(value, limits) ??
@@ -103,8 +108,8 @@ export function validateOperation(
     case "delete-range":
       return validateRange(operation, limits);
     case "incr": {
-      const { key, by, ttlMs } = operation;
-      const ttlProblem = ttlMs === undefined ? null : validateTtl(ttlMs, limits);
+      const { key, by } = operation;
+      const ttlProblem = validateExpiry(ownExpiryOf(operation), limits);
       return (
         validateKey(key, limits) ??
         (isValidIncrement(by, limits) ? ttlProblem : "count-out-of-range")
@@ -307,6 +312,17 @@ export const isValidIncrement = (by: number, limits: StoreLimits = storeLimits):
 
 export const isValidTtl = (ttlMs: number, limits: StoreLimits = storeLimits): boolean =>
   Number.isInteger(ttlMs) && ttlMs >= limits.leaseMsMin && ttlMs <= limits.leaseMsMax;
+
+export const isValidExpiry = (unixMs: number): boolean =>
+  Number.isInteger(unixMs) && unixMs >= expiryRange.min && unixMs <= expiryRange.max;
+
+function validateExpiry(
+  expiry: OwnExpiry | null,
+  limits: StoreLimits,
+): InvalidOperationReason | null {
+  if (expiry?.kind === "at" && !isValidExpiry(expiry.expiresAt)) return "ttl-out-of-range";
+  return expiry?.ttlMs === undefined ? null : validateTtl(expiry.ttlMs, limits);
+}
 
 const validateTtl = (ttlMs: number, limits: StoreLimits): InvalidOperationReason | null =>
   isValidTtl(ttlMs, limits) ? null : "ttl-out-of-range";

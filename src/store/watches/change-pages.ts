@@ -8,12 +8,17 @@ import type { BackupAnswer, ChangesQuery } from "../../protocol/backup-messages.
 import type { Keyspace } from "../keys/keyspace.ts";
 import { ttlsOf } from "../leases/leases.ts";
 import { type KeyVersion, storeLimits } from "../operations/command.ts";
+import { withoutTimes } from "../operations/times.ts";
 import { changePageSchema } from "../operations/watch-messages.ts";
 
 /** A page has whole revisions, or a part of one. The limits keep a turn of the node below about 5 ms. */
 const pageLimits = { bytesMax: 1 << 20, changesMax: 4096 } as const;
 
-export function readChangePage({ keys, leases }: Keyspace, query: ChangesQuery): BackupAnswer {
+export function readChangePage(
+  { keys, leases }: Keyspace,
+  query: ChangesQuery,
+  knowsTimes = true,
+): BackupAnswer {
   if (query.kind === "ttls") {
     const page = { to: keys.revision, leases: ttlsOf(leases, query.leases), items: [] };
     return { kind: "data", bytes: changePageSchema.encode(page) };
@@ -38,7 +43,7 @@ export function readChangePage({ keys, leases }: Keyspace, query: ChangesQuery):
       to = previousRevision(change.revision);
       break;
     }
-    items.push(change);
+    items.push(knowsTimes ? change : withoutTimes(change));
   }
   const ttls = ttlsOf(
     leases,

@@ -26,6 +26,7 @@ import type { KeyTable } from "../keys/key-table.ts";
 import type { KeyVersion } from "../operations/command.ts";
 import { isLargeVersion, withoutTag } from "../operations/first-release.ts";
 import { filterBytesOf, filterInterval, type KeyFilter } from "../operations/key-filter.ts";
+import { withoutTimes } from "../operations/times.ts";
 import {
   type WatchEnd,
   type WatchEvents,
@@ -291,11 +292,12 @@ export class WatcherGroup implements MachineService {
     watcher: Watcher,
     { events, count }: Pick<WatchEvents, "events"> & { readonly count: number },
   ): WatchEvents {
+    const { knowsTimes } = this.#host.clients.routeTo(watcher.address);
     return {
       id: watcher.id,
       from: watcher.nextToSend,
       to: previousRevision(watcher.unsent(count) ?? scans.nextToScan(watcher)),
-      events,
+      events: knowsTimes ? events : events.map(withoutTimes),
       current: this.#table.revision,
       ageMs: this.#host.ageMs(now),
     };

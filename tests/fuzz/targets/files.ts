@@ -30,7 +30,7 @@ import {
 import { openOrSalvage } from "../../../src/storage/salvage.ts";
 import { SnapshotDecoder, SnapshotLoader } from "../../../src/storage/snapshot.ts";
 import { changePageSchema } from "../../../src/store/operations/watch-messages.ts";
-import { visitSection } from "../../../src/store/snapshot-sections.ts";
+import { visitSections } from "../../../src/store/snapshot-sections.ts";
 import { isFormat1 } from "../../../src/upgrade/detect-format.ts";
 import { readFormat1Journal, replayFormat1Journal } from "../../../src/upgrade/format1-journal.ts";
 import { me, newDisk, performRandomStep, three, Workbench } from "../../unit/storage/workbench.ts";
@@ -233,9 +233,9 @@ export const snapshot: Target = {
       input: [...variants.flat(), ...later],
       check(note) {
         for (const chunks of variants) {
-          const visitor = { onRevision() {}, onLease() {}, onVersion() {} };
+          const visit = visitSections({ onRevision() {}, onLease() {}, onVersion() {} });
           for (const part of new SnapshotDecoder().push(concat(chunks)))
-            if (part.kind === "section") visitSection(part.block, visitor);
+            if (part.kind === "section") visit(part.block);
           const loader = new SnapshotLoader(definition.restore);
           chunks.every((chunk) => loader.push(chunk));
           const loaded = loader.finish(null);

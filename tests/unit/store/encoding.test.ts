@@ -223,7 +223,7 @@ for (const [description, operation, problem] of table) {
 const key = new Uint8Array([0x6b]);
 const tooLong = new Uint8Array(storeLimits.keyBytesMax + 1);
 
-const tooManyLeases = Array.from({ length: storeLimits.expiryLeasesMax + 1 }, (_, at) => at + 1);
+const tooManyLeases = Array.from({ length: 256 + 4000 + 1 }, (_, at) => at + 1);
 
 /** Kinds in the order of their declaration. */
 const operations = [

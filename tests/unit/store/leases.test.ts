@@ -251,7 +251,10 @@ test("a retry of a grant returns the same lease", () => {
 
 test("the number of leases and the number of keys per lease are limited", () => {
   const bench = new Bench();
-  const tight = { ...bench.store, leases: createLeases({ leasesMax: 2, leaseKeysMax: 2 }) };
+  const tight = {
+    ...bench.store,
+    leases: createLeases({ leasesMax: 2, leaseKeysMax: 2 }, bench.store.keys),
+  };
   Object.assign(bench, { store: tight });
   const lease = bench.grant(0, 500);
   bench.put(0, "a", lease);
@@ -267,7 +270,7 @@ test("the number of leases and the number of keys per lease are limited", () => 
 });
 
 test("one expiry names a limited number of leases, and the rest follows later", () => {
-  const leases = createLeases();
+  const leases = createStore().leases;
   const many = firstLevelLimits.expiryLeasesMax + 10;
   for (let id = 1; id <= many; id++) {
     createLease(leases, { id, origin: "grant", ttlMs: 500, now: millis(0) });

@@ -1,4 +1,5 @@
 /** `client export` prints all keys at one revision, and `client import` writes them. backup/export-format.ts has the format. */
+
 import { statSync } from "node:fs";
 import { Batches, BatchWriter, type KeyChange } from "../../../backup/batch-writer.ts";
 import { Destination } from "../../../backup/destination.ts";
@@ -7,6 +8,7 @@ import { ImportParser, type ImportRemarks, importFormats } from "../../../backup
 import { type JsonRecord, JsonRecords } from "../../../backup/json-records.ts";
 import { UnknownTtls } from "../../../backup/key-copy.ts";
 import { LiveKeys } from "../../../backup/live-keys.ts";
+import { expiryOf } from "../../../backup/saved-expiry.ts";
 import { type BackupSource, CompactedError } from "../../../backup/source.ts";
 import { Spool } from "../../../backup/spool.ts";
 import { appliedState, errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
@@ -428,7 +430,7 @@ async function* readBatches(
         if (parsed.keys !== keys)
           throw invalidRecordError(record, `counts ${parsed.keys} keys, but there are ${keys}`);
         if (parsed.checksum !== undefined)
-          reading.checksum = parsed.checksum === checksum.text ? "matches" : "differs";
+          reading.checksum = checksum.matches(parsed) ? "matches" : "differs";
         break;
       case "key": {
         keys += 1;
@@ -457,7 +459,7 @@ function validatePut(
   { key, value, lease }: KeyChange & { value: Uint8Array },
   record: JsonRecord,
 ): void {
-  const put = putOperation(key, value, lease && { expiry: { kind: "ttl", ttlMs: lease.ttlMs } });
+  const put = putOperation(key, value, lease && { expiry: expiryOf(lease) });
   const problem = validateOperation(put);
   if (problem === null) return;
   const { details } = invalidOperationError(problem, put);

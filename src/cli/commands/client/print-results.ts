@@ -114,6 +114,11 @@ function effectOf(operation: Operation, reply: Reply, colors: Colors): Effect | 
       const { expiry } = operation;
       const { lease } = reply;
       if (expiry === null || lease === noLease) return { lines: [text], data: { key } };
+      if (expiry.kind === "at") {
+        const expiresAt = new Date(expiry.expiresAt).toISOString();
+        const verb = expiry.expiresAt > Date.now() ? "expires at" : "expires at once: it is after";
+        return { lines: [`${text}, ${verb} ${expiresAt}`], data: { key, lease, expiresAt } };
+      }
       if (expiry.kind !== "ttl")
         return { lines: [`${text}, with lease ${lease}`], data: { key, lease } };
       const { ttlMs } = expiry;
@@ -276,11 +281,12 @@ function resultsOf(
   return results.length === operations.length && results.length === replies.length ? results : null;
 }
 
-const metadataJson = ({ revision, created, version, lease }: KeyMetadata) => ({
+const metadataJson = ({ revision, created, version, lease, expiresAt }: KeyMetadata) => ({
   revision,
   created,
   version,
   lease: lease === noLease ? undefined : lease,
+  expiresAt: expiresAt === undefined ? undefined : new Date(expiresAt).toISOString(),
 });
 
 const storedJson = ({ value, ...metadata }: KeyMetadata & { readonly value: Uint8Array }) => ({

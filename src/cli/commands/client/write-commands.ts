@@ -1,6 +1,7 @@
 /** `client put`, `del`, `cas`, `incr`, `mput`, `txn` and `compact`, and `client outcome` for a write without a response. */
 
 import { createReadStream } from "node:fs";
+import { parseMoment } from "../../../backup/moment.ts";
 import { concat, emptyBytes } from "../../../base/bytes.ts";
 import { errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
 import { noRevision } from "../../../base/ids.ts";
@@ -15,6 +16,7 @@ import {
   storeLimits,
 } from "../../../store/operations/command.ts";
 import { operationToSexp, parseOperation } from "../../../store/operations/sexpr.ts";
+import { expiryRule, isValidExpiry } from "../../../store/operations/validation.ts";
 import {
   argument,
   duration,
@@ -41,6 +43,16 @@ import { execute, executeExpecting, runOperation } from "./run-operation.ts";
 
 const keyDescription = "Key of 1 byte to 1.5 MiB";
 
+const expiryMoment: ValueType<number> = {
+  valueHint: "time",
+  parse(text) {
+    const moment = parseMoment(text, { unixMs: Date.now() });
+    return moment.kind === "time" && isValidExpiry(moment.timeMs) ? moment.timeMs : null;
+  },
+  expected: `a date with a time of day ${expiryRule}, like "2030-01-31 18:00" (local), 2030-01-31T17:00Z or @1896109200`,
+  example: "2030-01-31T17:00Z",
+};
+
 export const putCommand = command({
   description: "Write a key.",
   args: {
@@ -54,6 +66,7 @@ export const putCommand = command({
       revisionType,
     ),
     ttl: option("Delete the key after this time, like 30s", duration),
+    "expires-at": option("Delete the key at this time, like 2030-01-31T17:00Z", expiryMoment),
     lease: option("Delete the key when this lease expires", leaseId),
     "keep-value": flag("Change only the TTL or lease of a key that exists"),
     "keep-lease": flag("Change only the value of a key that exists"),
@@ -71,7 +84,7 @@ export const putCommand = command({
   async run(call) {
     const { key, value, file, "if-revision": revision, ttl, lease } = call.args;
     const condition = pickExclusive(call, ["--if-absent", "--if-revision"]);
-    const expiry = pickExclusive(call, ["--ttl", "--lease", "--keep-lease"]);
+    const expiry = pickExclusive(call, ["--ttl", "--expires-at", "--lease", "--keep-lease"]);
     const source = pickExclusive(call, ["VALUE", "--file", "--stdin", "--keep-value"]);
     for (const name of ["--keep-value", "--keep-lease"]) pickExclusive(call, ["--if-absent", name]);
     if (source === null) throw missingValueError();
@@ -87,11 +100,13 @@ export const putCommand = command({
           ? { kind: "revision", revision: revision! }
           : { kind: condition === null ? "always" : "absent" },
       expiry:
-        ttl !== undefined
-          ? { kind: "ttl", ttlMs: ttl }
-          : lease === undefined
-            ? null
-            : { kind: "lease", lease },
+        expiry === "--expires-at"
+          ? { kind: "at", expiresAt: call.args["expires-at"]! }
+          : ttl !== undefined
+            ? { kind: "ttl", ttlMs: ttl }
+            : lease === undefined
+              ? null
+              : { kind: "lease", lease },
     });
     const keepsLease = expiry === "--keep-lease";
     const operation: Operation =
@@ -226,6 +241,7 @@ export const incrCommand = command({
     key: argument(keyDescription, keyType),
     by: optionalArgument("Increment (default: 1)", increment),
     ttl: option("If this creates the key, delete it after this time, like 1m", duration),
+    "expires-at": option("If this creates the key, delete it at this time", expiryMoment),
     ...writeArgs,
   },
   examples: {
@@ -237,7 +253,9 @@ export const incrCommand = command({
     const { key, by = 1 } = call.args;
     // RUSTY_BOAT_TTL is meant for `put` or `lock`. Scripts that set it rely on counters that stay.
     const ttlMs = call.context.line.commandLineFlags.has("ttl") ? call.args.ttl : undefined;
-    return runOperation(call, { operation: { kind: "incr", key, by, ttlMs } });
+    pickExclusive(call, ["--ttl", "--expires-at"]);
+    const expiry = ttlMs === undefined ? { expiresAt: call.args["expires-at"] } : { ttlMs };
+    return runOperation(call, { operation: { kind: "incr", key, by, ...expiry } });
   },
 });
 

@@ -72,6 +72,7 @@ export async function inspectBackups(
             ...item,
             key: keyJson(item.key),
             value: item.value && bytesJson(item.value),
+            expiresAt: item.expiresAt && formatTime(item.expiresAt),
             ttlMs: ttls.get(item.lease) ?? null,
           }),
         });
@@ -95,9 +96,10 @@ async function* readBlocks(path: string): AsyncGenerator<BackupBlock> {
   }
 }
 
-function formatVersion({ key, value, lease }: KeyVersion): string {
+function formatVersion({ key, value, lease, expiresAt }: KeyVersion): string {
   if (value === null) return `delete ${formatKey(key)}`;
-  const suffix = lease === noLease ? "" : `  (lease ${lease})`;
+  const expiry = expiresAt === undefined ? "" : `, expires at ${formatTime(expiresAt)}`;
+  const suffix = lease === noLease ? "" : `  (lease ${lease}${expiry})`;
   return `put ${formatKey(key)} ${formatValue(value)}${suffix}`;
 }
 

@@ -11,6 +11,7 @@ import { formatSexp } from "../../../base/sexpr.ts";
 import type { Session } from "../../../machine/sessions.ts";
 import type { Lease } from "../../../store/leases/leases.ts";
 import type { Reply } from "../../../store/operations/command.ts";
+import { noLease } from "../../../store/operations/command.ts";
 import { replyToSexp } from "../../../store/operations/sexpr.ts";
 import type { Store } from "../../../store/store.ts";
 import type { CommandContext, CommandExit } from "../../command.ts";
@@ -94,7 +95,15 @@ function* sectionsOf(
   yield ["keys", keyItems(store, key)];
   if (key !== null) return;
   yield ["sessions", store.sessions.byId.values().map(sessionJson)];
-  yield ["leases", store.leases.byId.values().map(leaseJson)];
+  yield ["leases", leaseItems(store)];
+}
+
+function* leaseItems({ leases: { byId, ttls }, keys }: Store): Generator<object> {
+  yield* byId.values().map(leaseJson);
+  for (let id = ttls.after(noLease); id !== null; id = ttls.after(id)) {
+    const [{ ttlMs }, expiresAt] = [ttls.get(id)!, new Date(keys.expiryOf(id)!).toISOString()];
+    yield { id, origin: "put", ttlMs, expiresAt, keys: [...ttls.keysOf(id)].sort().map(keyJson) };
+  }
 }
 
 function* keyItems(store: Store, selected: string | null): Generator<object> {

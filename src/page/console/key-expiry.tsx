@@ -1,0 +1,123 @@
+/** The expiry of a key: the form that sets or removes its TTL, and what a restored version gets. */
+import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import { parseDuration } from "../../base/duration.ts";
+import {
+  type KeyExpiry,
+  type KeyMetadata,
+  noLease,
+  type StoredValue,
+} from "../../store/operations/command.ts";
+import { isValidTtl } from "../../store/operations/validation.ts";
+import { askFirst } from "../components/confirmation.tsx";
+import { formatSpan } from "../format.ts";
+import { remainingMsOf } from "../model/lock-list.ts";
+import { expectReply } from "../model/reader.ts";
+import { useAction } from "./controls.tsx";
+import { changedMeanwhile, replaceValue, send } from "./store.ts";
+
+/** In the zone of the browser: `2030-01-31 18:00:00` */
+export const formatExpiry = (unixMs: number): string => new Date(unixMs).toLocaleString("sv");
+
+export function TtlForm(props: {
+  readonly name: string;
+  readonly current: StoredValue;
+  readonly onClose: () => void;
+}) {
+  const { name, current, onClose } = props;
+  const [text, setText] = useState("");
+  const { isBusy, run } = useAction();
+  const field = useRef<HTMLInputElement>(null);
+  useLayoutEffect(() => field.current!.focus(), []);
+  const ttlMs = parseDuration(text) ?? 0;
+  const save = async (expiry: KeyExpiry | null): Promise<void> => {
+    const question = {
+      title: `Take the key from lease ${current.lease}?`,
+      text: "A process renews that lease. The key will no longer end with that process, and if it belongs to a lock, its holder loses the lock.",
+      action: "Change the expiry",
+    };
+    const hasOwner = current.lease !== noLease && current.expiresAt === undefined;
+    if (hasOwner && !(await askFirst(question))) return;
+    await run(async () => {
+      if ((await replaceValue(name, current.value, current, expiry)) === null)
+        throw changedMeanwhile();
+      onClose();
+      return expiry === null
+        ? "The key stays until it is deleted."
+        : `The key expires in ${text.trim()}.`;
+    });
+  };
+  const onSubmit = (event: Event): void => {
+    event.preventDefault();
+    if (isValidTtl(ttlMs) && !isBusy) void save({ kind: "ttl", ttlMs });
+  };
+  return (
+    <form
+      class="actions"
+      onSubmit={onSubmit}
+      onKeyDown={(event) => event.key === "Escape" && onClose()}
+    >
+      <input
+        ref={field}
+        type="text"
+        aria-label="Time to live"
+        placeholder="30s, 15m, 7d"
+        size={14}
+        autocapitalize="off"
+        spellcheck={false}
+        value={text}
+        onInput={(event) => setText(event.currentTarget.value)}
+      />
+      <button type="submit" class="primary" disabled={isBusy || !isValidTtl(ttlMs)}>
+        Set the TTL
+      </button>
+      {current.lease === noLease ? null : (
+        <button type="button" disabled={isBusy} onClick={() => save(null)}>
+          Remove the TTL
+        </button>
+      )}
+      <button type="button" onClick={onClose}>
+        Cancel
+      </button>
+      {text.trim() === "" || isValidTtl(ttlMs) ? null : (
+        <span class="note">Write a duration with a unit, from 100ms on.</span>
+      )}
+    </form>
+  );
+}
+
+/** The expiry that a version had. If that has passed, asks whether the key may stay instead. */
+export async function expiryToRestore(
+  version: KeyMetadata,
+): Promise<KeyExpiry | null | "cancelled"> {
+  const { lease, expiresAt } = version;
+  if (lease === noLease) return null;
+  if ((await remainingMsOf(send, lease)) !== null) return { kind: "lease", lease };
+  let question = {
+    title: "Restore it without a lease?",
+    text: "This value had a lease, so it would have expired. The restored key stays until it is deleted. If it belonged to a lock, it blocks that lock.",
+  };
+  if (expiresAt !== undefined) {
+    const agoMs = expectReply(await send({ kind: "time" }), "time").unixMs - expiresAt;
+    if (agoMs < 0) return { kind: "at", expiresAt };
+    question = {
+      title: "Restore it without its TTL?",
+      text: `The TTL of this value ended ${formatSpan(agoMs)} ago. The restored key stays until it is deleted.`,
+    };
+  }
+  return (await askFirst({ ...question, action: "Restore it" })) ? null : "cancelled";
+}
+
+export const hasSameExpiry = (a: KeyMetadata, b: KeyMetadata): boolean =>
+  a.lease === b.lease || (a.expiresAt !== undefined && a.expiresAt === b.expiresAt);
+
+/** For a version in the history, if it has changed the expiry. */
+export function describeExpiryChange(
+  version: KeyMetadata,
+  earlier: KeyMetadata | undefined,
+): string {
+  if (earlier === undefined ? version.lease === noLease : hasSameExpiry(version, earlier))
+    return "";
+  if (version.lease === noLease) return "; no longer expires";
+  if (version.expiresAt === undefined) return `; with lease ${version.lease}`;
+  return `; expires at ${formatExpiry(version.expiresAt)}`;
+}

@@ -1,0 +1,119 @@
+/**
+ * The TTLs of keys as clients see them: leases that count real time (time/clock.ts), and are not limited in number. ttl-table.ts
+ * stores them. The entry of a lock also has a TTL, but its holder renews it, so it gets an ordinary lease.
+ */
+import type { Millis } from "../../base/ids.ts";
+import type { Keyspace } from "../keys/keyspace.ts";
+import type { LeaseId, ListedLease, OwnExpiry } from "../operations/command.ts";
+import { isLockEntry, storeLimits } from "../operations/limits.ts";
+import { covers, type Intervals, keyInterval } from "../operations/rights.ts";
+import { clusterTimeOf, deadlineAt, realTime, type StoreClock } from "../time/clock.ts";
+import { hasLease, type Lease, type Leases, listLeases } from "./leases.ts";
+import type { Ttl } from "./ttl-table.ts";
+
+/** `time` is cluster time. */
+export type Instant = { readonly clock: StoreClock; readonly time: Millis };
+
+/** Returns null if the key gets an ordinary lease. */
+export function ttlFor(key: string, expiry: OwnExpiry, { clock, time }: Instant): Ttl | null {
+  const now = realTime(clock, time);
+  if (expiry.kind === "ttl")
+    return clock.isSet && !isLockEntry(key)
+      ? { deadline: now + expiry.ttlMs, ttlMs: expiry.ttlMs }
+      : null;
+  const deadline = deadlineAt(clock, expiry.expiresAt);
+  const { leaseMsMin, leaseMsMax } = storeLimits;
+  const { ttlMs = Math.min(Math.max(deadline - now, leaseMsMin), leaseMsMax) } = expiry;
+  return { deadline, ttlMs };
+}
+
+/** Returns its length; null if it does not exist or has passed. A renewal never shortens it. */
+export function renewTtl({ ttls }: Leases, id: LeaseId, { clock, time }: Instant): number | null {
+  const [ttl, now] = [ttls.get(id), realTime(clock, time)];
+  if (ttl === undefined || ttl.deadline <= now) return null;
+  if (now + ttl.ttlMs > ttl.deadline) ttls.setDeadline(id, now + ttl.ttlMs);
+  return ttl.ttlMs;
+}
+
+/** When the store learns the time of day, the leases that TTLs have created before become TTLs with the same remaining time. */
+export function convertLeases({ leases, slices }: Keyspace, clock: StoreClock): void {
+  const created = [...leases.byId.values()].filter(({ origin }) => origin === "put");
+  slices.add(created.length, (at) => {
+    const { id, deadline, ttlMs, keys } = created[at]!;
+    if (keys.size === 0 || [...keys].some(isLockEntry)) return;
+    leases.byId.delete(id);
+    leases.expiryHeap.remove(id);
+    leases.ttls.hold(id, { deadline: realTime(clock, deadline), ttlMs });
+    for (const key of keys) leases.ttls.attach(id, key);
+  });
+}
+
+type Reader = { readonly readable: Intervals; isVisible(lease: Lease): boolean };
+
+/** Lists leases and TTLs together, ordered by id. `reader`: null if it may see all. */
+export function listLeasesAndTtls(
+  store: Keyspace & { readonly clock: StoreClock },
+  page: { readonly after: LeaseId; readonly limit: number },
+  reader: Reader | null,
+): { readonly items: readonly ListedLease[]; readonly hasMore: boolean } {
+  const { after, limit } = page;
+  const { leases, clock } = store;
+  // A client asks for one lease by the id before it. A reader with few keys must not pass all others for that.
+  const isLookup = limit === 1 && reader !== null && hasLease(leases, after + 1);
+  const readable = reader?.readable;
+  const ordinary = listLeases(leases, page, reader?.isVisible);
+  if (isLookup && !leases.ttls.isEmpty) {
+    const isTtl = hasKeyIn(leases.ttls.keysOf(after + 1), readable!);
+    const items = isTtl ? listTtls(store, clock, { after, count: 1 }) : ordinary.items;
+    if (items[0]?.lease === after + 1) return { items, hasMore: true };
+  }
+  const ttls = listTtls(store, clock, { after, count: limit + 1, readable });
+  if (ttls.length === 0) return ordinary;
+  const all = [...ordinary.items, ...ttls].sort((a, b) => a.lease - b.lease);
+  return { items: all.slice(0, limit), hasMore: ordinary.hasMore || all.length > limit };
+}
+
+/** After this many TTLs that a reader may not see, it is faster to pass its own keys. */
+const hiddenTtlsMax = 10_000;
+
+/** The first `count` TTLs with ids above `after`. `readable`: only those with one of these keys. */
+function listTtls(
+  store: Keyspace,
+  clock: StoreClock,
+  { after, count, readable }: { after: LeaseId; count: number; readable?: Intervals | undefined },
+): readonly ListedLease[] {
+  const { ttls } = store.leases;
+  const ids: LeaseId[] = [];
+  for (let [id, hidden] = [ttls.after(after), 0]; id !== null && ids.length < count; ) {
+    const isVisible = readable === undefined || hasKeyIn(ttls.keysOf(id), readable);
+    if (isVisible) ids.push(id);
+    hidden = isVisible ? 0 : hidden + 1;
+    if (hidden === hiddenTtlsMax) {
+      ids.push(...ttlsOfKeys(store, readable!, id).subarray(0, count - ids.length));
+      break;
+    }
+    id = ttls.after(id);
+  }
+  return ids.map((lease) => {
+    const { deadline, ttlMs } = ttls.get(lease)!;
+    const keys = ttls.countOf(lease);
+    return { lease, origin: "put", ttlMs, deadline: clusterTimeOf(clock, deadline), keys };
+  });
+}
+
+function hasKeyIn(keys: Iterable<string>, intervals: Intervals): boolean {
+  for (const key of keys) if (covers(intervals, keyInterval(key))) return true;
+  return false;
+}
+
+function ttlsOfKeys({ keys, leases }: Keyspace, intervals: Intervals, after: LeaseId) {
+  const ids = new Set<LeaseId>();
+  for (const { from, to } of intervals) {
+    for (const key of keys.keysFrom(from)) {
+      if (key >= to) break;
+      const id = keys.leaseOf(key);
+      if (id > after && !leases.byId.has(id)) ids.add(id);
+    }
+  }
+  return Float64Array.from(ids).sort();
+}

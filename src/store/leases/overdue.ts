@@ -1,0 +1,109 @@
+/**
+ * A key whose TTL has passed exists until the log deletes it. That takes one round of the log, or seconds after a long downtime.
+ * No request may see it meanwhile. Hiding it would give one revision two contents, so its deletion goes first: a read waits for it,
+ * and a write follows it in the log. Requests for other keys do not wait.
+ */
+import { noRevision } from "../../base/ids.ts";
+import { firstKey, type Keyspace } from "../keys/keyspace.ts";
+import {
+  type Compare,
+  isInRange,
+  type KeyRange,
+  type LeaseId,
+  noLease,
+  type Operation,
+} from "../operations/command.ts";
+import { expiryTtlsMax } from "../operations/limits.ts";
+import { rangeInterval } from "../operations/rights.ts";
+import { keysOfTimedStep } from "../operations/timed-command.ts";
+import { operandsOf } from "../operations/validation.ts";
+
+/** Keys that one check passes for a range. */
+const checkedKeysMax = 1000;
+
+/** The TTLs that have passed at this real time, and whose keys the operation could see. "many": too many to tell. */
+export function overdueTtls(
+  store: Keyspace,
+  operation: Operation,
+  now: number,
+): readonly LeaseId[] | "many" {
+  const { keys, leases } = store;
+  if (leases.ttls.firstDeadline > now) return [];
+  const found = new Set<LeaseId>();
+  const check = (key: string): void => {
+    const id = keys.leaseOf(key);
+    if (id !== noLease && (leases.ttls.get(id)?.deadline ?? Infinity) <= now) found.add(id);
+  };
+  const ranges: KeyRange[] = [];
+  for (const seen of keysSeenBy(operation))
+    if (typeof seen === "string") check(seen);
+    else ranges.push(seen);
+  if (ranges.length > 0) {
+    const keysLeft = ranges.reduce((left, range) => left - countIn(store, range), checkedKeysMax);
+    const due = dueKeys(store, now, keysLeft >= 0 ? checkedKeysMax - keysLeft : checkedKeysMax);
+    if (due !== null) for (const key of due.filter(isInAny(ranges))) check(key);
+    else if (keysLeft < 0) return "many";
+    else for (const range of ranges) for (const key of keysIn(store, range)) check(key);
+  }
+  return found.size > expiryTtlsMax ? "many" : [...found].sort((a, b) => a - b);
+}
+
+const isInAny = (ranges: readonly KeyRange[]) => (key: string) =>
+  ranges.some((range) => isInRange(range, key));
+
+function countIn({ keys }: Keyspace, range: KeyRange): number {
+  const { from, to } = rangeInterval(range);
+  // No byte of a key is as great as U+0100.
+  return keys.countBetween(from, to === "" ? "\u0100" : to);
+}
+
+function* keysIn({ keys }: Keyspace, range: KeyRange): Generator<string> {
+  for (const key of keys.keysFrom(firstKey(range))) {
+    if (!isInRange(range, key)) return;
+    yield key;
+  }
+}
+
+/** Returns null if they are more than `countMax`. */
+function dueKeys({ leases: { ttls } }: Keyspace, now: number, countMax: number): string[] | null {
+  const ids: LeaseId[] = [];
+  for (const id of ttls.due(now)) if (ids.push(id) > countMax) return null;
+  const keys: string[] = [];
+  for (const id of ids)
+    for (const key of ttls.keysOf(id)) if (keys.push(key) > countMax) return null;
+  return keys;
+}
+
+/** The keys and ranges on whose present state its result depends. The window of a rate limit knows its own age. */
+function* keysSeenBy(operation: Operation): Generator<string | KeyRange> {
+  switch (operation.kind) {
+    case "get":
+    case "list":
+    case "count":
+      if (operation.revision === noRevision)
+        yield operation.kind === "get" ? operation.key : operation;
+      return;
+    case "put":
+      if (operation.condition.kind !== "always") yield operation.key;
+      return;
+    case "update":
+    case "cas":
+    case "incr":
+    case "delete":
+      return yield operation.key;
+    case "delete-range":
+      return yield operation;
+    case "schedule":
+      return yield* keysOfTimedStep(operation).keys;
+    case "txn":
+      yield* keysComparedBy(operation.compare);
+      for (const step of [...operation.success, ...operation.failure]) yield* keysSeenBy(step);
+      return;
+    default:
+  }
+}
+
+function* keysComparedBy(compare: Compare): Generator<string | KeyRange> {
+  if ("keys" in compare) yield compare.keys;
+  for (const operand of operandsOf(compare)) yield* keysComparedBy(operand);
+}

@@ -1,0 +1,52 @@
+/** Chooses the leases and TTLs that the leader ends, and holds back the requests that would see them (overdue.ts). */
+import type { Millis } from "../../base/ids.ts";
+import type { MachineExpiry } from "../../machine/state-machine.ts";
+import type { LeaseId, ReadOperation, StoreCommand } from "../operations/command.ts";
+import { encodeCommand } from "../operations/encoding.ts";
+import { expiryTtlsMax } from "../operations/limits.ts";
+import type { Store } from "../store.ts";
+import { deadlineAt, realTime } from "../time/clock.ts";
+import { expiredLeases } from "./leases.ts";
+import { overdueTtls } from "./overdue.ts";
+
+export class StoreExpiry implements MachineExpiry<StoreCommand, ReadOperation> {
+  readonly #store: Store;
+  /** Reads wait for these, so they end before the others. */
+  readonly #awaited = new Set<LeaseId>();
+
+  constructor(store: Store) {
+    this.#store = store;
+  }
+
+  /** For the next command "expire". `now` is cluster time. */
+  takeExpired(now: Millis): readonly LeaseId[] {
+    const { leases, clock } = this.#store;
+    const ids = new Set(this.#awaited);
+    this.#awaited.clear();
+    for (const id of leases.ttls.due(realTime(clock, now))) {
+      if (ids.size >= expiryTtlsMax) break;
+      ids.add(id);
+    }
+    for (const id of expiredLeases(leases, now)) ids.add(id);
+    return [...ids].sort((a, b) => a - b);
+  }
+
+  delaysQuery(query: ReadOperation, time: Millis, unixMs?: number): boolean {
+    const { clock, leases } = this.#store;
+    if (leases.ttls.isEmpty) return false;
+    const now = Math.max(realTime(clock, time), deadlineAt(clock, unixMs ?? -Infinity));
+    const overdue = overdueTtls(this.#store, query, now);
+    if (overdue === "many") return true;
+    for (const id of overdue) if (this.#awaited.size < expiryTtlsMax) this.#awaited.add(id);
+    return overdue.length > 0;
+  }
+
+  commandBefore(command: StoreCommand, time: Millis | null): Uint8Array | "wait" | null {
+    if (command.kind !== "request") return null;
+    // The store checks each deadline again.
+    const now = time === null ? Number.MAX_SAFE_INTEGER : realTime(this.#store.clock, time);
+    const leases = overdueTtls(this.#store, command.operation, now);
+    if (leases === "many") return "wait";
+    return leases.length === 0 ? null : encodeCommand({ kind: "expire", leases });
+  }
+}

@@ -1,0 +1,86 @@
+/** The leases that the writes of a transaction name. New ones get an id at once, and are created at the commit. */
+import { type KeyExpiry, type LeaseId, noLease, type OwnExpiry } from "../operations/command.ts";
+import { momentOf, realTime, type StoreClock } from "../time/clock.ts";
+import { ttlFor } from "./key-ttls.ts";
+import type { EntryContext } from "./lease-commands.ts";
+import { attachKey, createLease, hasLease, type Leases, unusedLeaseId } from "./leases.ts";
+import type { Ttl } from "./ttl-table.ts";
+
+export class TransactionLeases {
+  readonly #leases: Leases;
+  readonly #entry: EntryContext;
+  /** Keys with the same duration share a lease. */
+  readonly #ordinaryByTtl = new Map<number, LeaseId>();
+  readonly #ttlsByTtl = new Map<number, LeaseId>();
+  readonly #newTtls = new Map<LeaseId, Ttl>();
+  #lastId: LeaseId | undefined;
+
+  constructor(leases: Leases, entry: EntryContext) {
+    this.#leases = leases;
+    this.#entry = entry;
+  }
+
+  get time(): number {
+    return this.#entry.time;
+  }
+
+  get clock(): StoreClock {
+    return this.#entry.clock;
+  }
+
+  #ttlOf(id: LeaseId): Ttl | undefined {
+    return id === noLease ? undefined : (this.#newTtls.get(id) ?? this.#leases.ttls.get(id));
+  }
+
+  /** See `KeyMetadata`. */
+  expiryOf(id: LeaseId): number | undefined {
+    const ttl = this.#ttlOf(id);
+    return ttl && momentOf(this.clock, ttl.deadline);
+  }
+
+  /** The time since the lease was created or renewed; 0 for one that this transaction creates. */
+  elapsedMs(id: LeaseId): number {
+    const ttl = this.#ttlOf(id);
+    const lease = ttl ?? this.#leases.byId.get(id);
+    const now = ttl === undefined ? this.time : realTime(this.clock, this.time);
+    return lease === undefined ? 0 : Math.max(0, now - (lease.deadline - lease.ttlMs));
+  }
+
+  /** Returns null if the lease does not exist. */
+  idFor(key: string, expiry: KeyExpiry | null): LeaseId | null {
+    if (expiry !== null && expiry.kind !== "lease") return this.newId(key, expiry);
+    const id = expiry?.lease ?? noLease;
+    return id === noLease || hasLease(this.#leases, id) ? id : null;
+  }
+
+  newId(key: string, expiry: OwnExpiry): LeaseId {
+    const ttl = ttlFor(key, expiry, this.#entry);
+    const shared = ttl === null ? this.#ordinaryByTtl : this.#ttlsByTtl;
+    const known = expiry.kind === "ttl" ? shared.get(expiry.ttlMs) : undefined;
+    if (known !== undefined) return known;
+    const id = unusedLeaseId(this.#leases, this.#entry.index, this.#lastId);
+    this.#lastId = id;
+    if (expiry.kind === "ttl") shared.set(expiry.ttlMs, id);
+    if (ttl !== null) this.#newTtls.set(id, ttl);
+    return id;
+  }
+
+  /**
+   * Creates the new leases that have a key. Keeps all from ending before their keys are written: the lease of a put ends when its
+   * last key leaves it. If the new ones are too many, changes nothing and returns false.
+   */
+  prepare(attached: ReadonlyMap<LeaseId, readonly string[]>): boolean {
+    const leases = this.#leases;
+    const { owner, time: now } = this.#entry;
+    const needed = [...this.#ordinaryByTtl].filter(([, id]) => attached.has(id));
+    if (needed.length > 0 && leases.byId.size + needed.length > leases.limits.leasesMax)
+      return false;
+    for (const [ttlMs, id] of needed) createLease(leases, { id, owner, origin: "put", ttlMs, now });
+    for (const [id, keys] of attached) {
+      const ttl = this.#ttlOf(id);
+      if (ttl !== undefined) leases.ttls.hold(id, ttl);
+      else for (const key of keys) attachKey(leases.byId.get(id)!, key);
+    }
+    return true;
+  }
+}

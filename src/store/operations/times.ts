@@ -1,0 +1,30 @@
+/** The times of keys are new in feature level 3. A client that has not announced them (`Route.knowsTimes`) could not decode them. */
+import type { KeyTimes, Reply } from "./command.ts";
+
+export const hasTimes = ({ expiresAt }: KeyTimes): boolean => expiresAt !== undefined;
+
+export function withoutTimes<Item extends KeyTimes>(item: Item): Item {
+  if (!hasTimes(item)) return item;
+  const { expiresAt: _, ...rest } = item;
+  return rest as Item;
+}
+
+/** Few keys expire. The others keep their shape. */
+export const withExpiry = <Item extends object>(
+  item: Item,
+  expiresAt: number | undefined,
+): Item & KeyTimes => (expiresAt === undefined ? item : { ...item, expiresAt });
+
+export function replyHasTimes(reply: Reply): boolean {
+  if (reply.kind === "found") return hasTimes(reply);
+  if (reply.kind === "transacted") return reply.replies.some(replyHasTimes);
+  return (reply.kind === "listed" || reply.kind === "history") && reply.items.some(hasTimes);
+}
+
+export function replyWithoutTimes<One extends Reply>(reply: One): One {
+  if (reply.kind === "found") return withoutTimes<One & KeyTimes>(reply);
+  if (reply.kind === "transacted")
+    return { ...reply, replies: reply.replies.map(replyWithoutTimes) };
+  if (reply.kind !== "listed" && reply.kind !== "history") return reply;
+  return { ...reply, items: reply.items.map(withoutTimes) };
+}

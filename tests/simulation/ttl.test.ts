@@ -1,0 +1,208 @@
+/** TTLs of keys through the library: downtime, moments, reads that must not see an overdue key, and backups. */
+import { afterEach, expect, test } from "bun:test";
+import { Backup } from "../../src/backup/backup.ts";
+import { BatchWriter } from "../../src/backup/batch-writer.ts";
+import { Destination } from "../../src/backup/destination.ts";
+import { ExportChecksum, ExportLines, parseExportLine } from "../../src/backup/export-format.ts";
+import { restoreBackup } from "../../src/backup/restore/restore.ts";
+import { BackupTarget } from "../../src/backup/target.ts";
+import { concat } from "../../src/base/bytes.ts";
+import { machineOf } from "../../src/connection/client.ts";
+import { Connection } from "../../src/connection/connection.ts";
+import { timeToLive } from "../../src/gateway/etcd/leases/leases.ts";
+import { getOperation, listAllKeys } from "../../src/store/operations/command.ts";
+import { simulatedEtcd } from "../unit/gateway/simulated-etcd.ts";
+
+const cleanups: (() => void)[] = [];
+afterEach(() => {
+  for (const cleanup of cleanups.splice(0)) cleanup();
+});
+
+const [hourMs, weekMs] = [3_600_000, 604_800_000];
+
+async function start(nodes = 1, level?: number) {
+  const world = await simulatedEtcd(nodes, level);
+  const { cluster, client, target, boat } = world;
+  cleanups.push(() => cluster.close());
+  const connection = new Connection(client);
+  const send = connection.send.bind(connection);
+  connection.send = (...request) => machineOf(target).wait(send(...request));
+  const options = { connection, nodes: client, unixMs: () => cluster.timeOfDay };
+  const expiries = async () =>
+    Object.fromEntries((await boat.list()).map(({ key, expiresAt }) => [key, expiresAt]));
+  return { ...world, options, expiries, source: new Destination("the export", options).source };
+}
+
+test("every write takes a moment, and entries, history and watches show it", async () => {
+  const { cluster, boat, expiries } = await start();
+  const expiresAt = cluster.timeOfDay + 4 * weekMs;
+  const watch = boat.watch({ key: "a" }, { after: 1 });
+  await boat.put("a", "1", { expiresAt: new Date(expiresAt) });
+  await boat.put("a", "2", { keepLease: true });
+  await boat.increment("b", 1, { expiresAt });
+  await boat.txn({
+    do: [
+      { put: "c", value: "", expiresAt },
+      { increment: "d", expiresAt },
+    ],
+  });
+  await boat.transact((tx) => tx.put("e", "", { expiresAt }));
+  await boat.put("past", "", { expiresAt: Date.UTC(2020, 0) });
+  expect(await boat.get("past")).toBeNull();
+  expect(await expiries()).toEqual(Object.fromEntries([..."abcde"].map((key) => [key, expiresAt])));
+  expect(await boat.history("a")).toMatchObject([{ expiresAt }, { expiresAt }]);
+  await cluster.setTimeOfDay(expiresAt - 1000);
+  expect(await boat.ttl("a")).toBeWithin(500, 1000);
+  await cluster.advance("1s");
+  expect(await boat.count()).toBe(0);
+  const changes = [];
+  for await (const change of watch) if (changes.push(change) === 3) break;
+  expect(changes).toMatchObject([{ expiresAt }, { expiresAt }, { type: "delete" }]);
+  for (const options of [{ expiresAt: expiresAt / 1000 }, { expiresAt, ttlMs: 1000 }])
+    expect(await boat.put("a", "", options).catch(String)).toContain("`expiresAt`");
+});
+
+test("after a downtime, no request sees an overdue key, while locks and leases go on", async () => {
+  const { cluster, boat } = await start(3);
+  const lease = await boat.lease({ ttlMs: 60_000 });
+  await boat.put("member", "", { lease });
+  const lock = await boat.lock("job", { ttlMs: 60_000 });
+  const expiresAt = cluster.timeOfDay + hourMs;
+  await boat.txn({
+    do: Array.from({ length: 4100 }, (_, at) => ({ put: `s/${at}`, value: "", expiresAt })),
+  });
+  for (const key of ["read", "stale", "created", "counted", "listed/1"])
+    await boat.put(key, "5", { ttlMs: hourMs });
+  await boat.put("later", "", { ttlMs: 2 * weekMs });
+  for (const node of [1, 2, 3]) cluster.kill(node);
+  await cluster.skip("1w");
+  cluster.restart();
+  const results = await Promise.all([
+    boat.get("read"),
+    boat.get("stale", { linearizable: false }),
+    boat.put("created", "", { ifAbsent: true }).then(() => "written"),
+    boat.increment("counted"),
+    boat.list({ prefix: "listed/" }),
+    boat.count({ prefix: "s/" }),
+  ]);
+  expect(results).toEqual([null, null, "written", 1, [], 0]);
+  expect(await boat.ttl("later")).toBeWithin(weekMs - 10_000, weekMs);
+  expect([await boat.count({ prefix: "lock/" }), lock.signal.aborted]).toEqual([1, false]);
+  expect(await boat.get("member")).not.toBeNull();
+});
+
+test("a follower that is cut off does not serve a key after its TTL", async () => {
+  const { cluster, boat } = await start(3);
+  await boat.put("token", "", { ttlMs: 2000 });
+  await boat.put("plain", "");
+  await cluster.advance("500ms");
+  const follower = ((await cluster.leader()) % 3) + 1;
+  cluster.partition(
+    [follower, boat],
+    [1, 2, 3].filter((node) => node !== follower),
+  );
+  await cluster.advance("1600ms");
+  const stale = { linearizable: false, timeoutMs: 3000 };
+  expect(await boat.get("plain", stale)).not.toBeNull();
+  await expect(boat.get("token", stale)).rejects.toMatchObject({ applied: "no" });
+});
+
+test("a clock that is a year ahead hides no key from stale reads", async () => {
+  const { cluster, boat, servers } = await start(3);
+  await boat.put("token", "", { ttlMs: hourMs });
+  const follower = ((await cluster.leader()) % 3) + 1;
+  servers[follower - 1].skewMs = 52 * weekMs;
+  await cluster.advance("1s");
+  for (const node of [1, 2, 3]) if (node !== follower) cluster.partition([boat], [node]);
+  expect(await boat.get("token", { linearizable: false })).not.toBeNull();
+});
+
+test("etcd's clients and named keys see the lease of a TTL, as far as they may", async () => {
+  const { cluster, boat, store } = await start();
+  const own = await cluster.connect({ secret: await boat.createKey("web", { write: "web/" }) });
+  const steps = Array.from({ length: 10_000 }, (_, at) => ({
+    put: `x/${at}`,
+    value: "",
+    ttlMs: hourMs + at,
+  }));
+  await own.put("web/first", "", { ttlMs: hourMs });
+  await boat.txn({ do: steps });
+  await own.put("web/second", "", { ttlMs: hourMs });
+  expect(await own.ttl("web/second")).toBeWithin(hourMs - 1000, hourMs);
+  const { lease: ID } = await store.request(getOperation("web/first"));
+  const expected = { grantedTTL: 3600, TTL: 3599, keys: ["web/first"] };
+  expect(await timeToLive(store, { ID, keys: true })).toMatchObject(expected);
+});
+
+async function backUp(source): Promise<BackupTarget> {
+  const files = new Map<string, Uint8Array>();
+  const target = new BackupTarget("memory", {
+    prepare: async () => undefined,
+    list: async () => [...files].map(([name, { length }]) => ({ name, bytes: length })),
+    async *read({ name }) {
+      yield files.get(name)!;
+    },
+    write: async (name, blocks) => void files.set(name, concat([...blocks])),
+    remove: async (name) => void files.delete(name),
+  });
+  await new Backup({ source, target, keepMs: null, report: () => undefined }).once();
+  return target;
+}
+
+async function writeSessions() {
+  const old = await start();
+  await old.boat.put("s/short", "", { ttlMs: hourMs });
+  await old.boat.txn({ do: ["s/a", "s/b"].map((put) => ({ put, value: "", ttlMs: weekMs })) });
+  const { "s/short": _, ...remaining } = await old.expiries();
+  return { old, remaining };
+}
+
+const leftOut = (name: string) => [`${name} leaves out 1 key whose TTL has passed: "s/short"`];
+
+test("a restore keeps the moments, and names the keys that have expired meanwhile", async () => {
+  const { old, remaining } = await writeSessions();
+  const target = await backUp(old.source);
+  const { cluster, boat, options, expiries } = await start();
+  await cluster.skip("2h");
+  const { counts, warnings } = await restoreBackup({ ...options, target });
+  expect([counts.added, warnings, await expiries()]).toEqual([
+    2,
+    leftOut("the restore"),
+    remaining,
+  ]);
+  await boat.put("s/a", "", { ttlMs: weekMs });
+  await boat.put("s/short", "newer");
+  const again = await restoreBackup({ ...options, target, prefix: "s/" });
+  expect(again.counts).toMatchObject({ changed: 1, deleted: 1, unchanged: 1 });
+  expect(await expiries()).toEqual(remaining);
+});
+
+test.each([3, 2])("an import at level %d keeps the remaining times", async (level) => {
+  const { old, remaining } = await writeSessions();
+  using copy = await old.source.copy({ ...listAllKeys, includeValues: true });
+  const lines = new ExportLines();
+  const texts = [...copy.pages()]
+    .flat()
+    .map((item) => JSON.stringify(lines.key(item, (id) => copy.ttlOf(id))));
+  const matches = (edited: readonly string[]) => {
+    const checksum = new ExportChecksum();
+    for (const text of edited) checksum.addKey(parseExportLine(text));
+    return checksum.matches(lines.last());
+  };
+  expect([matches(texts), matches(texts.map((text) => text.replace("2030", "2031")))]).toEqual([
+    true,
+    false,
+  ]);
+  const { cluster, boat, options } = await start(1, level);
+  await cluster.skip("2h");
+  const writer = new BatchWriter(new Destination("the import", options));
+  const byHand = JSON.stringify({ key: "s/c", value: "", expiresAt: remaining["s/a"] });
+  await writer.write(
+    [...texts, byHand].map((text) => parseExportLine(text)),
+    { cluster: null },
+  );
+  await writer.finish();
+  expect([writer.warnings, await boat.count()]).toEqual([leftOut("the import"), 3]);
+  for (const key of ["s/a", "s/b", "s/c"])
+    expect((await boat.ttl(key))! + cluster.timeOfDay - remaining["s/a"]).toBeWithin(-1, 200);
+});
