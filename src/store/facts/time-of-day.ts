@@ -104,6 +104,8 @@ export function timeOfDayFact(
     }),
     answer: (question) => ({ ...question, unixMs: readClock(), wantsAnswer: false }),
     beginRound() {
+      // Below level 3, the leader has not asked.
+      if (askedAt === distantPast) validFrom = host.now();
       askedAt = host.now();
       return host.leadership() !== null;
     },
@@ -170,6 +172,10 @@ export function timeOfDayFact(
 function majorityRange(skews: readonly Skew[], majority: number): Skew {
   if (skews.length < majority) return unbounded;
   const ends = (end: keyof Skew): number[] =>
-    skews.map((skew) => (skew.min <= 0 && skew.max >= 0 ? 0 : skew[end])).sort((a, b) => a - b);
+    skews.map((skew) => (confirmsOwn(skew) ? 0 : skew[end])).sort((a, b) => a - b);
   return { min: ends("min")[skews.length - majority]!, max: ends("max")[majority - 1]! };
 }
+
+/** A slow answer would confirm a clock that is wrong by seconds. */
+const confirmsOwn = ({ min, max }: Skew): boolean =>
+  min <= 0 && max >= 0 && max - min <= clockLimits.skewMsMax;
