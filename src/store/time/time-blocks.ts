@@ -49,12 +49,15 @@ const tierSchema = struct({
 type WithTimes = { readonly revisionTimes: RevisionTimes };
 
 /** One block for each tier that has marks. They are copied at once, and encoded later. */
-export const serializeRevisionTimes = ({ revisionTimes }: WithTimes): Iterator<Uint8Array> =>
-  revisionTimes
+export function serializeRevisionTimes({ revisionTimes }: WithTimes): Iterator<Uint8Array> {
+  const tiers = revisionTimes
     .map(({ revisions, times }, tier) => ({ tier, revisions: [...revisions], times: [...times] }))
-    .filter(({ times }) => times.length > 0)
-    .values()
-    .map((tier) => tierSchema.encode(tier));
+    .filter(({ times }) => times.length > 0);
+  // Iterators have no `map` on Node.js 20.
+  return (function* () {
+    for (const tier of tiers) yield tierSchema.encode(tier);
+  })();
+}
 
 export function deserializeRevisionTimes({ revisionTimes }: WithTimes, block: Uint8Array): boolean {
   const decoded = tierSchema.decode(block);
