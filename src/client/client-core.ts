@@ -12,15 +12,7 @@
 import type { Address } from "../base/address.ts";
 import { must, unreachable } from "../base/assert.ts";
 import { exponentialBackoff } from "../base/duration.ts";
-import {
-  addMs,
-  distantPast,
-  type Millis,
-  millis,
-  minTime,
-  noDeadline,
-  noStore,
-} from "../base/ids.ts";
+import { addMs, type Millis, millis, minTime, noDeadline, noStore } from "../base/ids.ts";
 import type { Random } from "../base/random.ts";
 import { firstLevel } from "../machine/feature-level.ts";
 import type { DatagramToSend, ReceivedDatagram } from "../protocol/datagram.ts";
@@ -39,6 +31,7 @@ import type {
 } from "../store/operations/messages.ts";
 import { isEtcdCaller } from "../store/operations/rights.ts";
 import { validateOperation } from "../store/operations/validation.ts";
+import { BusyLeader } from "./busy-leader.ts";
 import { revisionIn } from "./cluster-status.ts";
 import { type KnownStore, type NodeStore, refersToStore, StoreTracker } from "./known-store.ts";
 import {
@@ -136,7 +129,7 @@ export class ClientCore {
   #session: ClientSession | null = null;
   /** For locks and renewals, while writes that a busy leader delays fill the window of `#session`. */
   #spareSession: ClientSession | null = null;
-  #busyAt: Millis = distantPast;
+  readonly #busyLeader = new BusyLeader();
   /**
    * The pending requests that the client makes for itself: "register" creates a session, and "probe" is a read that
    * confirms the leader.
@@ -444,13 +437,15 @@ export class ClientCore {
     if (routes.pendingBytesTo(target) + batch.largeBytes >= routes.routeTo(target).windowBytes)
       // The acknowledgements of a stream do not wake the client.
       return this.#hasPassed(addMs(this.#now, clientTiming.timeoutCheckMsMin));
+    const isSlowed = target.slowdown !== null;
+    if (!this.#hasPassed(this.#busyLeader.takeTurn(pending, isSlowed, this.#now))) return false;
     batch.largeBytes += bytes;
     return true;
   }
 
   #sessionFor({ spec }: PendingRequest): ClientSession | null {
     const session = this.#session;
-    if (this.#now >= addMs(this.#busyAt, clientTiming.retryMsMax)) return session;
+    if (!this.#busyLeader.isBusy(this.#now)) return session;
     const isBlocked = session?.state(this.#now) === "full";
     return isBlocked && spec.kind === "command" && isCoordination(spec.operation)
       ? this.#spareSession
@@ -612,7 +607,7 @@ export class ClientCore {
       case "busy":
         node.reportedRole = { kind: "busy" };
         pending.wasBusy = true;
-        this.#busyAt = this.#now;
+        this.#busyLeader.onBusy(this.#now);
         // The status tells a restore and a slowdown from an overload.
         if (pending.pauses >= 2 && this.#now - node.statusAt > clientTiming.busyStatusMs)
           this.#transport.requestMembers(node);

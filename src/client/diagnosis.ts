@@ -173,7 +173,8 @@ export function formatSpaceAdvice({ resource, limitedBy, isEnforced }: ClusterSp
   const effect = isEnforced
     ? "At the quota, writes that grow the store are refused"
     : "No write is refused until `cluster upgrade`";
-  return `${effect}: delete keys, or ${remedy} ${nodes}.`;
+  const option = resource === "memory" ? " (`memoryBytes` if embedded)" : "";
+  return `${effect}: delete keys, or ${remedy} ${nodes}${option}.`;
 }
 
 function findLag(leader: NodeStatus, members: readonly ObservedNode[]): string | null {

@@ -45,10 +45,10 @@ export class NodeThread implements RunningNode {
     // Without the application's flags, which can load its instrumentation, or change how the program is read.
     // With the second variable, which `node --watch` sets, the runtime sends messages of its own from each thread.
     const { NODE_OPTIONS: _, WATCH_REPORT_DEPENDENCIES: __, ...env } = process.env;
-    // On Node.js, the young generation alone would grow to 48 MiB.
+    // On Node.js, the young generation alone would grow to 48 MiB. `smol` has a similar effect on Bun.
     const resourceLimits = { maxYoungGenerationSizeMb: 6 };
     const options = { workerData: task, execArgv: [], env, name: "rusty-boat", resourceLimits };
-    this.#worker = startWorker(options);
+    this.#worker = startWorker(Object.assign(options, { smol: true }));
     this.#worker.on("message", (message: FromNode) => this.#onMessage(message));
     this.#worker.on("error", (error) => this.#end(describeFailure(error)));
     this.#worker.on("exit", () => this.#onExit());

@@ -1,6 +1,12 @@
 /** Why a leader slows writes (replica/snapshots/backlog.ts), as its status and its log say it, and as clients read it. */
 import { type Sexp, symbol, tagged } from "../base/sexpr.ts";
 
+export const slowedWrites = {
+  /** For each kind of write, in the first and in the second step. In the third, only coordination goes on, as in the second. */
+  bytesPerMs: [2048, 128],
+  smallBytesMax: 16 << 10,
+} as const;
+
 export type Slowdown = {
   /** "snapshot": the node writes one. "lag": it is a follower that catches up. */
   readonly cause: "snapshot" | "lag";

@@ -12,7 +12,7 @@ import { watcherLimits } from "../store/operations/watch-messages.ts";
 const mib = 2 ** 20;
 
 /** The runtime, its compiled code and its uncollected garbage. An application has loaded most of that anyway. */
-const runtimeBytes = { process: 152 * mib, thread: 48 * mib } as const;
+const runtimeBytes = { process: 152 * mib, thread: 53 * mib } as const;
 /** Memory for each byte of the quota: slabs have unused space, and garbage grows with the heap. */
 const memoryPerStoreByte = 1.25;
 /** The snapshot, the next one, the log between them, and the log while the next one is written. Older snapshots give way to these. */
@@ -47,7 +47,9 @@ export function budgetsFor(machine: {
   const share = Math.max(mib, wholeMib(Math.min(machine.memoryBytes, machine.diskBytes) / 32));
   const logBytes = Math.min(defaultSnapshotSettings.everyBytes, share);
   const keptLogBytes = Math.min(defaultSnapshotSettings.keptBytesMax, share / 2);
-  const pendingBytes = Math.min(requestLimits.writeBytesMax, share);
+  // A pending write has several copies, for which a thread has no reserve.
+  const pendingShare = machine.isEmbedded === true ? share / 2 : share;
+  const pendingBytes = Math.min(requestLimits.writeBytesMax, pendingShare);
   const historyBytes = Math.min(storeLimits.historyBytesMax, Math.max(2 * mib, share));
   const watchBytes = Math.min(watcherLimits.keptBytesMax, Math.max(2 * mib, share));
   const backlogBytes = 3 * wholeMib(machine.memoryBytes / 32);

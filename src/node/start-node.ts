@@ -190,10 +190,7 @@ async function serve(
     datagramBytesMax: config.datagramBytesMax,
     isMtuFixed: config.isMtuFixed,
     clientBytesMax: monitor.budgets.pendingBytes,
-    onDatagram: (datagram) => {
-      driver.onDatagram(datagram);
-      garbageCollector.onTraffic(datagram.body.length);
-    },
+    onDatagram: (datagram) => driver.onDatagram(datagram),
     onDropped: (reason) => replica.counters.add(`dropped-${reason}`),
   });
   defer(() => socket.close());

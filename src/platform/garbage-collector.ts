@@ -27,7 +27,7 @@ export const garbageLimits = {
   /** A large write is copied several times, and garbage can grow faster than the timer sees it. So it is also checked after this much traffic. */
   uncheckedBytesMax: 1 << 20,
   /** A thread is collected when its traffic has this share of its memory. */
-  threadTrafficShare: 1 / 20,
+  threadTrafficShare: 1 / 64,
 } as const;
 
 export type Heap = {

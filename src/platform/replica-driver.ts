@@ -2,6 +2,7 @@
  * Runs a replica: collects inputs, calls `handle`, sends the datagrams, and then performs the disk effects. Sending
  * comes first, so that followers write while the leader's own disk does. The driver makes no decisions.
  */
+
 import type { Clock } from "../base/clock.ts";
 import { type Millis, noDeadline } from "../base/ids.ts";
 import type { NodeEvent } from "../base/node-event.ts";
@@ -10,6 +11,7 @@ import type { Replica, ReplicaInput } from "../replica/replica.ts";
 import { type Disk, type DiskEffect, DiskError } from "../storage/disk.ts";
 import { DiskQueue } from "../storage/disk-queue.ts";
 import { EventLoop } from "./event-loop.ts";
+import { garbageCollector } from "./garbage-collector.ts";
 
 /** A replica, or a RepairingReplica while a damaged journal is repaired. */
 type InputHandler = Pick<Replica, "handle"> & Partial<Pick<Replica, "canWaitForDisk">>;
@@ -34,6 +36,8 @@ type ReplicaDriverOptions = {
  * receiver of a snapshot would take turns with the whole window, instead of working at the same time.
  */
 const inboxBytesMax = 1 << 20;
+/** The filters of watches are decoded into small objects, which take this many times their bytes. */
+const filtersWeight = 20;
 
 export class ReplicaDriver {
   readonly #options: ReplicaDriverOptions;
@@ -55,8 +59,10 @@ export class ReplicaDriver {
 
   onDatagram(datagram: ReceivedDatagram): void {
     this.push({ kind: "datagram", datagram });
-    this.#inboxBytes += datagram.body.length;
+    const bytes = datagram.body.length * (datagram.kind === "watch-filters" ? filtersWeight : 1);
+    this.#inboxBytes += bytes;
     if (this.#inboxBytes >= inboxBytesMax) this.#loop.run();
+    garbageCollector.onTraffic(bytes);
   }
 
   push(input: ReplicaInput): void {

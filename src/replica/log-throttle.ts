@@ -3,16 +3,19 @@
  * snapshot is written or sent. One kind of writes cannot use up the rate of another.
  */
 import { addMs, distantPast, type Millis, millis } from "../base/ids.ts";
-import { formatSlowdown, type Slowdown, slowdownAdvice } from "../machine/slowdown.ts";
+import {
+  formatSlowdown,
+  type Slowdown,
+  slowdownAdvice,
+  slowedWrites,
+} from "../machine/slowdown.ts";
 import type { Proposal } from "../machine/state-machine.ts";
 import { type RaftState, reportEvent } from "../raft/state.ts";
 
 export const throttleLimits = {
-  /** For each kind of write, in the first and in the second step. In the third, only coordination goes on, as in the second. */
-  bytesPerMs: [2048, 128],
+  ...slowedWrites,
   /** What each step of a command takes in memory, besides its bytes. */
   stepBytes: 160,
-  smallBytesMax: 16 << 10,
   /** Small writes may run ahead of the rate for this time. */
   smallAheadMs: 200,
   /** A slowdown is logged when it has delayed writes for this time, and then at most at this interval. */

@@ -85,6 +85,8 @@ export type ReplicaTransportSettings = AddressSettings & {
   readonly release?: string;
   /** Default: `latestLevel`. The simulator and tests run servers of earlier releases with a lower one. */
   readonly supportedLevel?: FeatureLevel;
+  /** The copies of entries on their way to a follower take at most half of this. */
+  readonly pendingBytesMax?: number;
 };
 
 /** A decoded message of a client. The replica handles it only as far as its `AccessGate` admits it. */
@@ -237,7 +239,7 @@ export class ReplicaTransport {
     return {
       appendBytesMax: Math.min(entriesBytesMax(wholeBytesMax), splitMessageBytes),
       splitBytesMax: splitMessageBytes,
-      inflightBytesMax: windowBytes,
+      inflightBytesMax: Math.min(windowBytes, (this.#settings.pendingBytesMax ?? Infinity) / 2),
       keepsOrder,
       pendingSince,
     };

@@ -2,6 +2,7 @@
  * Measures the quota that a size of memory gives, and the peak of three such nodes whose store is at that quota. The load
  * comes from this process. For embedded nodes, the peak is what they add to an application that only waits. Linux only.
  */
+import { randomBytes } from "node:crypto";
 import { readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { must } from "../../../src/base/assert.ts";
@@ -22,8 +23,8 @@ const pauseMsMin = 3000;
 
 /** Tiny keys are written in transactions, which is faster, and replaces more versions for each byte of the log. */
 const shapes = [
-  { name: "tiny keys", valueBytes: 1, keysPerRequest: 200, writers: 16 },
-  { name: "values of 1 MiB", valueBytes: mib, keysPerRequest: 1, writers: 16 },
+  { name: "tiny keys", value: randomBytes(1), keysPerRequest: 200, writers: 16 },
+  { name: "values of 1 MiB", value: randomBytes(mib), keysPerRequest: 1, writers: 16 },
 ] as const;
 type Shape = (typeof shapes)[number];
 
@@ -55,7 +56,8 @@ const programs = {
   "bare.mjs": "setTimeout(() => console.log(process.memoryUsage.rss()), 200);",
   "node.mjs": `
     import { open } from "rusty-boat/embedded";
-    await open(JSON.parse(process.argv[2]));
+    const onFailure = (error) => { throw error; };
+    await open({ ...JSON.parse(process.argv[2]), onFailure });
     setInterval(() => {}, 1000);`,
 };
 
@@ -109,8 +111,8 @@ class Run {
   readonly #addresses: readonly string[];
   readonly #folder = temporaryFolder();
   readonly #processes = new Map<number, Bun.Subprocess>();
-  /** Requests that have filled the store. */
-  #requests = Number.POSITIVE_INFINITY;
+  /** The numbers of the requests that have filled the store. */
+  readonly #stored: number[] = [];
 
   constructor(site: Site, program: Program, shape: Shape, basePort: number) {
     this.#site = site;
@@ -141,7 +143,7 @@ class Run {
     await boat.put("first", "", options);
     await this.#readQuota();
     const { term } = await boat.status();
-    await this.#peak("while it is filled", () => this.#writeAll(boat));
+    await this.#peak("while it is filled", () => this.#fill(boat));
     // The log then has the size of the store, so each node writes a snapshot meanwhile.
     await this.#peak("while all keys are overwritten", () => this.#writeAll(boat));
     const { leader, term: termAfter } = await boat.status();
@@ -200,26 +202,40 @@ class Run {
     }
   }
 
-  /** The first call writes new keys until the store is full. Later ones overwrite this share of them. */
-  async #writeAll(boat: Boat, share = 1): Promise<void> {
-    const { valueBytes, keysPerRequest, writers } = this.#shape;
-    const value = crypto.getRandomValues(new Uint8Array(valueBytes));
-    const request = (at: number): Promise<unknown> => {
-      if (keysPerRequest === 1) return boat.put(keyOf(at), value, options);
-      const keys = Array.from({ length: keysPerRequest }, (_, k) => keyOf(at * keysPerRequest + k));
-      return boat.txn({ do: keys.map((put) => ({ put, value })) }, options);
-    };
+  /** Writes new keys until the store refuses them. */
+  #fill(boat: Boat): Promise<void> {
     let next = 0;
-    const write = async (): Promise<void> => {
-      while (next < share * this.#requests) {
-        const at = next++;
-        await request(at).catch((error: unknown) => {
-          if (!(error instanceof BoatError) || error.code !== "store-full") throw error;
-          this.#requests = Math.min(this.#requests, at);
-        });
+    return this.#withWriters(async () => {
+      for (let at = next++; ; at = next++) {
+        try {
+          await this.#write(boat, at);
+          this.#stored.push(at);
+        } catch (error) {
+          if (error instanceof BoatError && error.code === "store-full") return;
+          throw error;
+        }
       }
-    };
-    await Promise.all(Array.from({ length: writers }, write));
+    });
+  }
+
+  /** Overwrites this share of the keys. */
+  #writeAll(boat: Boat, share = 1): Promise<void> {
+    const stored = this.#stored;
+    let next = 0;
+    return this.#withWriters(async () => {
+      while (next < share * stored.length) await this.#write(boat, stored[next++]!);
+    });
+  }
+
+  async #withWriters(write: () => Promise<void>): Promise<void> {
+    await Promise.all(Array.from({ length: this.#shape.writers }, write));
+  }
+
+  #write(boat: Boat, at: number): Promise<unknown> {
+    const { value, keysPerRequest } = this.#shape;
+    if (keysPerRequest === 1) return boat.put(keyOf(at), value, options);
+    const keys = Array.from({ length: keysPerRequest }, (_, k) => keyOf(at * keysPerRequest + k));
+    return boat.txn({ do: keys.map((put) => ({ put, value })) }, options);
   }
 
   /** Waits until every node has applied what the leader has now. */

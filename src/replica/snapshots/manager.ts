@@ -519,7 +519,10 @@ export class SnapshotManager {
     const bytes = journal.bytesWritten - this.#journalBytesAtSnapshot - settings.everyBytes / 8;
     const { bytesPerJournalByte, hurryFactor } = snapshotLimits;
     const sliceBytes = this.backlog.isLarge ? hurryFactor * settings.sliceBytes : 0;
-    return Math.max(bytes * bytesPerJournalByte, (this.#writer?.writtenBytes ?? 0) + sliceBytes);
+    const writtenBytes = this.#writer?.writtenBytes ?? 0;
+    // The buffer of a slice counts on a node with little memory.
+    const dueBytesMax = writtenBytes + (settings.backlogBytesMax ?? Infinity) / 16;
+    return Math.max(Math.min(bytes * bytesPerJournalByte, dueBytesMax), writtenBytes + sliceBytes);
   }
 
   #startWriter(now: Millis): void {

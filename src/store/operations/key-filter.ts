@@ -19,8 +19,11 @@ export const toShortFilter = (filter: KeyFilter): KeyFilter =>
 export const filterInterval = ({ prefix, isExact }: KeyFilter): KeyInterval =>
   isExact ? keyInterval(prefix) : prefixInterval(prefix);
 
-export const filterBytesOf = (filters: readonly KeyFilter[]): number =>
-  filters.reduce((sum, { prefix }) => sum + prefix.length, 0);
+/** The total length of the keys. Packed filters know it. */
+export const filterBytesOf = (
+  filters: readonly KeyFilter[] | { readonly bytes: number },
+): number =>
+  "bytes" in filters ? filters.bytes : filters.reduce((sum, { prefix }) => sum + prefix.length, 0);
 
 /** Most filters have one item, and a set for each would take more memory than the filter. */
 type Group<Item> = Item | Set<Item>;

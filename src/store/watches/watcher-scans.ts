@@ -14,10 +14,13 @@ import type { KeyTable } from "../keys/key-table.ts";
 import { FilterIndex, filterBytesOf, type KeyFilter } from "../operations/key-filter.ts";
 import { watcherLimits } from "../operations/watch-messages.ts";
 import { ChangeLog, type PartRequest, type RevisionPart } from "./change-log.ts";
+import { PackedFilters, packedFiltersMin } from "./packed-filters.ts";
 import type { Watcher } from "./watcher.ts";
 
 export class WatcherScans {
   readonly #index = new FilterIndex<Watcher>();
+  /** The watchers whose filters are not in the index. */
+  readonly #packed = new Map<Watcher, PackedFilters>();
   readonly #current = new Set<Watcher>();
   /** The lagging watchers that have room in their queue. */
   readonly #catchingUp = new Set<Watcher>();
@@ -81,11 +84,24 @@ export class WatcherScans {
 
   /** A client only narrows the filters of a watcher, so what was scanned stays complete. */
   setFilters(watcher: Watcher, filters: readonly KeyFilter[]): void {
-    for (const filter of watcher.filters) this.#index.delete(filter, watcher);
-    for (const filter of filters) this.#index.add(filter, watcher);
+    if (watcher.filters instanceof PackedFilters) this.#packed.delete(watcher);
+    else for (const filter of watcher.filters) this.#index.delete(filter, watcher);
+    const packed = filters.length < packedFiltersMin ? null : new PackedFilters(filters);
+    if (packed === null) for (const filter of filters) this.#index.add(filter, watcher);
+    else this.#packed.set(watcher, packed);
     this.#filterCount += filters.length - watcher.filters.length;
     this.#filterBytes += filterBytesOf(filters) - filterBytesOf(watcher.filters);
-    watcher.filters = filters;
+    watcher.filters = packed ?? filters;
+  }
+
+  /** Groups that together have all watchers of the key. */
+  #find(key: string): readonly ReadonlySet<Watcher>[] {
+    const groups = this.#index.find(key);
+    let selected: Set<Watcher> | undefined;
+    if (this.#packed.size === 0) return groups;
+    for (const [watcher, filters] of this.#packed)
+      if (filters.selects(key)) selected = (selected ?? new Set<Watcher>()).add(watcher);
+    return selected === undefined ? groups : [...groups, selected];
   }
 
   /** A lagging watcher continues when half of its queue is free. */
@@ -111,6 +127,7 @@ export class WatcherScans {
   ): RevisionPart {
     return this.#log.changesAt(revision, part, (key) => {
       onRead();
+      if (watcher.filters instanceof PackedFilters) return watcher.filters.selects(key);
       return this.#index.find(key).some((group) => group.has(watcher));
     });
   }
@@ -171,9 +188,9 @@ export class WatcherScans {
     for (const { revision, keys } of this.#log.keysFrom(from)) {
       if (revision >= end || readers.size === 0) break;
       if (steps >= watcherLimits.scanStepsPerTurn) return revision;
-      steps += keys.length;
+      steps += keys.length * (1 + this.#packed.size / 8);
       const groups = new Set<ReadonlySet<Watcher>>();
-      for (const key of keys) for (const group of this.#index.find(key)) groups.add(group);
+      for (const key of keys) for (const group of this.#find(key)) groups.add(group);
       for (const group of groups) {
         const [fewer, more] = group.size < readers.size ? [group, readers] : [readers, group];
         steps += fewer.size;
@@ -195,7 +212,7 @@ export class WatcherScans {
 
   #logOf(table: KeyTable): ChangeLog {
     const isNeeded = (key: string, revision: Revision): boolean =>
-      this.#index.find(key).some((group) => {
+      this.#find(key).some((group) => {
         for (const watcher of group) if (this.#firstNeeded(watcher) <= revision) return true;
         return false;
       });

@@ -13,6 +13,7 @@ import type { Caller } from "../../machine/access.ts";
 import type { KeyFilter } from "../operations/key-filter.ts";
 import type { WatchRequest } from "../operations/watch-messages.ts";
 import { watcherLimits } from "../operations/watch-messages.ts";
+import type { PackedFilters } from "./packed-filters.ts";
 
 /** An unacknowledged batch. */
 type InflightBatch = {
@@ -38,7 +39,7 @@ export class Watcher {
   readonly id: number;
   readonly prefix: string;
   /** A part of the keys with the prefix, if the client has named one. */
-  filters: readonly KeyFilter[] = [];
+  filters: readonly KeyFilter[] | PackedFilters = [];
   /** A scan offers it this revision and later ones. While the watcher is current, the position of that scan counts, if it is higher. */
   nextToScan: Revision;
   /** Whether the watcher waits for a batch, even one without events. */

@@ -169,16 +169,17 @@ export class WatcherGroup implements MachineService {
     if (existing !== undefined && existing.prefix !== prefix) this.#remove(existing);
     const isNew = existing?.prefix !== prefix;
     const watcher = isNew ? new Watcher(from, caller, request, now) : existing;
-    const wanted = filters ?? (isNew ? [{ prefix, isExact: false }] : watcher.filters);
-    if (wanted !== watcher.filters && !this.#mayRead(watcher, wanted)) return;
+    const wanted = filters ?? (isNew ? [{ prefix, isExact: false }] : null);
+    if (wanted !== null && !this.#mayRead(watcher, wanted)) return;
     const isFull = isNew && this.#watchers.size >= watcherLimits.watchersMax;
-    if (isFull || !this.#hasRoomFor(watcher, wanted)) return this.#end(watcher, "busy");
+    if (isFull || (wanted !== null && !this.#hasRoomFor(watcher, wanted)))
+      return this.#end(watcher, "busy");
     if (isNew && request.next < this.#table.firstKnownRevision)
       return this.#end(watcher, "compacted");
     this.#scans ??= new WatcherScans(this.#table, this.#keptBytesMax, (due) => this.#due.add(due));
     const scans = this.#scans;
     scans.follow(this.#table);
-    if (wanted !== watcher.filters) scans.setFilters(watcher, wanted);
+    if (wanted !== null) scans.setFilters(watcher, wanted);
     if (isNew) {
       this.#host.counters.add("watchers");
       this.#watchers.set(watcherKey(from, id), watcher);
@@ -192,7 +193,6 @@ export class WatcherGroup implements MachineService {
   }
 
   #hasRoomFor({ filters }: Watcher, wanted: readonly KeyFilter[]): boolean {
-    if (wanted === filters) return true;
     const { filterCount = 0, filterBytes = 0 } = this.#scans ?? {};
     const bytesMax = Math.max(watcherLimits.filterBytesMin, this.#keptBytesMax);
     return (

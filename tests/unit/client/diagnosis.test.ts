@@ -231,7 +231,7 @@ test.each([
     ],
     [500, 500],
     "its quota of 500 bytes (19 %)",
-    `${refusing} raise --memory-max of nodes 1 and 3.`,
+    `${refusing} raise --memory-max of nodes 1 and 3 (\`memoryBytes\` if embedded).`,
   ],
   [
     [
@@ -247,7 +247,7 @@ test.each([
     [[900, 900]],
     [0, 0],
     "its quota of 0 bytes",
-    `${refusing} raise --memory-max of a node that does not respond.`,
+    `${refusing} raise --memory-max of a node that does not respond (\`memoryBytes\` if embedded).`,
   ],
   [
     [
@@ -258,7 +258,7 @@ test.each([
     ],
     undefined,
     "at most 300 bytes (33 %)",
-    `${accepting} raise --memory-max of node 2.`,
+    `${accepting} raise --memory-max of node 2 (\`memoryBytes\` if embedded).`,
   ],
 ])("the capacities %j with the quota %j", (capacities, quota, usage, advice) => {
   const faults = capacities.map((capacity, at) => says(at + 1, space(99 - at, capacity, quota)));

@@ -74,7 +74,7 @@ test("a thread of an application is collected by its traffic, in proportion to i
   const collector = new GarbageCollector({ now: () => 0, residentBytes: null, collect });
   collector.onTraffic(100 * mib);
   expect(collections).toBe(0);
-  collector.setMemoryMax(200 * mib);
+  collector.setMemoryMax(640 * mib);
   for (let count = 0; count < 100; count++) collector.onTraffic(mib);
   expect(collections).toBe(10);
 });

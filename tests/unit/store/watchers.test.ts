@@ -328,6 +328,26 @@ test("filters narrow a watcher to some keys and prefixes, and later requests kee
   expect(eventRevisions(follower.append())).toEqual([15]);
 });
 
+test("thousands of filters, which are packed, select the same revisions, and can be narrowed", () => {
+  const follower = withPuts(12);
+  follower.append();
+  const others = exactly(...Array.from({ length: 5000 }, (_, at) => `other-${at}`));
+  const filters = [...others, ...exactly("key-1", "key-"), { prefix: "key-11", isExact: false }];
+  expect(eventRevisions(follower.watchFilters({ request: watch(1), filters }))).toEqual([3, 13]);
+  follower.watchFilters({ request: watch(14), filters: exactly("key-1") });
+  for (const key of ["other-7", "key-1"]) follower.put(key, new Uint8Array(1));
+  expect(eventRevisions(follower.append())).toEqual([15]);
+});
+
+test("long keys of filters are refused before they fill the memory", () => {
+  const follower = withPuts(0);
+  follower.append();
+  const filters = exactly(...Array.from({ length: 500 }, (_, at) => `${at}`.padEnd(1024)));
+  let id = 1;
+  while (follower.watchFilters({ request: watch(2, { id }), filters }).ends.length === 0) id++;
+  expect(id - 1).toBe(Math.floor(watcherLimits.keptBytesMax / (500 * 1024)));
+});
+
 test("filters beyond the limit of all watchers together are refused, until some have ended", () => {
   const follower = withPuts(0);
   follower.append();

@@ -1,0 +1,32 @@
+/** A client does not flood a leader that refuses its large writes. */
+import { expect, test } from "bun:test";
+import { millis } from "../../../src/base/ids.ts";
+import { BusyLeader } from "../../../src/client/busy-leader.ts";
+import type { PendingRequest } from "../../../src/client/pending-requests.ts";
+
+const command = new Uint8Array(1 << 20);
+const write = (bytes = command.length) =>
+  ({
+    ...{ state: "waiting", openAttempts: [{}], wasBusy: false },
+    body: { kind: "write", command: command.subarray(0, bytes) },
+  }) as unknown as PendingRequest;
+
+test("after a refusal, 2 MiB of large writes are in flight, for a second", () => {
+  const leader = new BusyLeader();
+  const sent = (now: number, writes: PendingRequest[]) =>
+    writes.filter((one) => leader.takeTurn(one, false, millis(now)) === now).length;
+  const writes = Array.from({ length: 8 }, () => write());
+  expect(sent(0, writes)).toBe(8);
+  leader.onBusy(millis(0));
+  expect([sent(1, writes), sent(1, [write(16_000)])]).toEqual([2, 1]);
+  writes[0]!.state = "completed";
+  expect([sent(2, writes.slice(2)), sent(1000, writes.slice(3))]).toEqual([1, 5]);
+});
+
+test("while the leader slows writes, they are sent at its rate, and a timeout has that reason", () => {
+  const leader = new BusyLeader();
+  const second = write();
+  expect(leader.takeTurn(write(), true, millis(0))).toBe(millis(0));
+  expect([leader.takeTurn(second, true, millis(1)), second.wasBusy]).toEqual([millis(512), true]);
+  expect(leader.takeTurn(second, false, millis(2))).toBe(millis(2));
+});
