@@ -49,6 +49,7 @@ const scheduledFaults = {
   "address-change": [0.25, 4],
   upgrade: [0.35, 40],
   "disk-fill": [0.15, 6],
+  "wrong-time": [0.4, 5],
 } as const;
 
 export type ScheduledFaultKind = keyof typeof scheduledFaults;
@@ -353,6 +354,7 @@ const ownStreamOffsets: Partial<Record<ScheduledFaultKind, number>> = {
   "address-change": 2 ** 37,
   upgrade: 2 ** 38,
   "disk-fill": 2 ** 41,
+  "wrong-time": 2 ** 30,
 };
 
 function drawFaultRates(

@@ -1,6 +1,7 @@
 /** A simulated world whose servers run the store. The oracle checks the responses that its clients get. */
 
 import { Oracle } from "./checkers/oracle.ts";
+import { RealTimeChecker } from "./checkers/real-time.ts";
 import { StoreChecker } from "./checkers/store-checker.ts";
 import type { StoreModel } from "./checkers/store-model.ts";
 import type { SimulationPlan } from "./plan.ts";
@@ -16,6 +17,8 @@ export class StoreWorld extends World<StoreChecker> {
     const { safety, coverage } = this;
     const model = this.model.reference;
     this.storeModel = model;
+    const realTime = new RealTimeChecker(this);
+    this.model.onCommand = (entry, command) => realTime.onCommitted(entry, command);
     this.oracle = new Oracle({
       safety,
       model,

@@ -30,6 +30,7 @@ export const invariants = {
   I28: "a command is appended only at its feature level, and a level only if all members have supported it; no server takes a level that it does not support",
   I29: "transactions of the library are serializable, a job completes once, a mirror equals the store, and a rate limit holds",
   I30: "a named key reads and writes only within its rights, and not after its revocation or expiry; a version names its author",
+  I31: "real time follows true time, also with one wrong clock, so no TTL, delay or window ends early or much too late",
   L1: "a healed quorum elects one leader in time",
   L2: "a healed quorum answers every request in time",
   L3: "a healed quorum converges to one log and one store",

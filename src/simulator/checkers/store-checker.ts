@@ -6,7 +6,7 @@ import type { Entry } from "../../raft/types.ts";
 import { computeContentHash } from "../../store/keys/content-hash.ts";
 import { usedBytes } from "../../store/keys/quota.ts";
 import { StoreMachine } from "../../store/machine.ts";
-import type { Operation } from "../../store/operations/command.ts";
+import type { Operation, StoreCommand } from "../../store/operations/command.ts";
 import { decodeCommand } from "../../store/operations/encoding.ts";
 import type { Store } from "../../store/store.ts";
 import type { Coverage } from "../coverage.ts";
@@ -37,6 +37,8 @@ const needsLevel2 = (operation: Operation, isInTransaction = false): boolean => 
 
 export class StoreChecker implements MachineModel {
   readonly reference: StoreModel;
+  /** Called for each committed command. */
+  onCommand: (entry: Entry, command: StoreCommand) => void = () => {};
   readonly #limitsAt: ReturnType<typeof limitsOf>;
   readonly #coverage: Coverage;
 
@@ -66,6 +68,7 @@ export class StoreChecker implements MachineModel {
         `entry ${entry.index} registers a session before the store has its id`,
       );
     reference.apply(entry, command);
+    this.onCommand(entry, command);
   }
 
   differenceOf(machine: StateMachine, index: number): string | null {

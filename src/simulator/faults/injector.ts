@@ -44,6 +44,11 @@ const filterableKinds: readonly VisibleKind[] = [
   "stream-ack",
 ];
 
+/** Seconds, an hour, a year. */
+const wrongTimesMs = [5000, 3_600_000, 365 * 86_400_000];
+/** Of the clocks that are right. */
+const skewMsMax = 20;
+
 export class FaultInjector {
   readonly disks: DiskFaultInjector;
   readonly #membership: MembershipChanger;
@@ -69,6 +74,12 @@ export class FaultInjector {
 
   start(): void {
     for (const server of this.#world.servers) this.#installHooks(server);
+    if (this.#world.plan.faultRates["wrong-time"] > 0) {
+      const random = this.#world.randomStream("skew");
+      for (const server of this.#world.servers)
+        server.skewMs = random.below(2 * skewMsMax) - skewMsMax;
+      this.#setWrongTime(random);
+    }
     for (const kind of scheduledFaultKinds) {
       const rate = this.#world.plan.faultRates[kind];
       if (rate > 0)
@@ -166,6 +177,8 @@ export class FaultInjector {
         return this.#after(exponential(random, 3 * this.#electionTimeoutMs), () => {
           server.changeClock((time) => time.setRate(1));
         });
+      case "wrong-time":
+        return this.#setWrongTime(random);
       case "pause":
         if (server.replica === null || server.isPaused) return;
         coverage.add("pauses");
@@ -228,6 +241,15 @@ export class FaultInjector {
       default:
         return this.disks.inject(kind, server, random);
     }
+  }
+
+  /** Only one machine has a wrong time of day. It is ahead, behind, or right again. */
+  #setWrongTime(random: Random): void {
+    const { servers, plan, coverage } = this.#world;
+    const server = servers[plan.seed % plan.servers]!;
+    server.skewMs = pick(random, [-1, 0, 1]) * pick(random, wrongTimesMs);
+    coverage.add("wrong-times");
+    this.#world.recordEvent("wrong-time", `n${server.id}`, `${server.skewMs}`);
   }
 
   #partition(random: Random): void {
