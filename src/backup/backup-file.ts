@@ -15,7 +15,7 @@
  *    8  u16  format version. The bytes up to here are the same in all versions.
  *   10  u48  cluster
  *   16  u48  last revision of the previous file of changes; 0: none. It shows whether a file is missing.
- *   22       the name of the file, in ASCII
+ *   22       the name of the file, in ASCII. If the store has a lead (`BackupSource.leadMs`), a space and that number follow.
  *
  * PAGE (kind 3)
  *    0  u48  time before which no change of the page happened, in milliseconds since 1970
@@ -111,6 +111,7 @@ export type BackupHeader = {
   readonly name: string;
   readonly cluster: number;
   readonly previous: Revision;
+  readonly leadMs?: number;
 };
 
 export type PageTimes = { readonly notBeforeMs: number; readonly notAfterMs: number };
@@ -130,7 +131,7 @@ const partBytesMax = 1 << 20;
 
 /** Yields the blocks of a file. */
 export function* encodeBackupFile(
-  { name, cluster, previous }: BackupHeader,
+  { name, cluster, previous, leadMs = 0 }: BackupHeader,
   pages: Iterable<EncodedPage>,
   access: Uint8Array = emptyBytes,
 ): Generator<Uint8Array> {
@@ -149,7 +150,11 @@ export function* encodeBackupFile(
   writeU16(header, 8, formatVersion);
   writeU48(header, 10, cluster);
   writeU48(header, 16, previous);
-  yield encodeBlock(blockKinds.header, header, fromBinaryString(name));
+  yield encodeBlock(
+    blockKinds.header,
+    header,
+    fromBinaryString(leadMs === 0 ? name : `${name} ${leadMs}`),
+  );
   const times = new Uint8Array(timesBytes);
   for (const { notBeforeMs, notAfterMs, bytes } of pages) {
     writeU48(times, 0, notBeforeMs);
@@ -218,7 +223,9 @@ function decodeHeader(payload: Uint8Array, path: string): BackupBlock | null {
   if (version !== formatVersion) throw laterVersionError(path, version);
   if (payload.length < nameAt) return null;
   const [cluster, previous] = [readU48(payload, 10), readU48(payload, 16) as Revision];
-  return { kind: "header", name: toBinaryString(payload, nameAt), cluster, previous };
+  const [, name = "", lead] = /^(.*?)(?: (-?\d{1,15}))?$/s.exec(toBinaryString(payload, nameAt))!;
+  const header = { kind: "header", name, cluster, previous } as const;
+  return lead === undefined ? header : { ...header, leadMs: Number(lead) };
 }
 
 function decodeContent(kind: number | undefined, payload: Uint8Array): BackupBlock | null {

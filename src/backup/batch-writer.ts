@@ -14,6 +14,7 @@ import {
 import { chooseJump } from "../store/operations/jump.ts";
 import type { Destination } from "./destination.ts";
 import type { SavedLease } from "./export-format.ts";
+import { JobKeys } from "./job-keys.ts";
 import type { LiveKeys } from "./live-keys.ts";
 import { NewLeases } from "./new-leases.ts";
 import { expiryOf, SavedExpiry } from "./saved-expiry.ts";
@@ -86,6 +87,7 @@ export class BatchWriter {
   #knownRevision = 0;
   #expiredKeys = 0;
   readonly #live: LiveKeys | undefined;
+  readonly #jobKeys: JobKeys;
 
   /** `onlyAdds`: no key that exists is written. All changes must then be puts. `live` decides on the keys of running programs. */
   constructor(
@@ -93,6 +95,7 @@ export class BatchWriter {
     { onlyAdds = false, live }: { onlyAdds?: boolean; live?: LiveKeys | undefined } = {},
   ) {
     this.#live = live;
+    this.#jobKeys = new JobKeys(destination);
     this.#onlyAdds = onlyAdds;
     this.#destination = destination;
     this.leases = new NewLeases(destination);
@@ -149,15 +152,26 @@ export class BatchWriter {
   /** Resolves when the batch is sent. Throws if an earlier one has failed. `cluster` is the one that was saved, if known, and `revision` that of the keys. */
   async write(
     given: readonly KeyChange[],
-    from: { readonly line?: number; readonly cluster: number | null; readonly revision?: number },
+    from: {
+      readonly line?: number;
+      readonly cluster: number | null;
+      readonly revision?: number;
+      readonly leadMs?: number;
+    },
   ): Promise<void> {
     const { line = 0, cluster, revision = this.#knownRevision } = from;
     const all = await this.expiry.remaining(given, cluster);
+    const puts = all.filter(({ value }) => value !== null).map(({ key }) => key);
+    const names = await this.#jobKeys.rename(puts, from.leadMs ?? 0);
+    const nameOf = (key: string): string => names.get(key) ?? key;
     const sorted = await this.#live?.sort(all, {
       revision,
+      nameOf,
       isOwn: () => this.leases.isOwn(cluster),
     });
-    const changes = sorted?.rest ?? all;
+    const changes = (sorted?.rest ?? all).map((change) =>
+      names.has(change.key) ? { ...change, key: nameOf(change.key) } : change,
+    );
     if (sorted !== undefined) {
       this.done.keys += sorted.written.length;
       this.done.entries += sorted.revisions.length;

@@ -2,7 +2,8 @@
  * The format of backups, from `client export` and from `etcdctl snapshot save`. It is one JSON object per line:
  *
  *   {"export":"rusty-boat","version":1,"prefix":"","revision":42}  first line; if keys have leases, also "cluster";
- *                                                                  if etcd's API needs a password, "etcdAuth":true
+ *                                                                  if etcd's API needs a password, "etcdAuth":true;
+ *                                                                  if a clock of the store was wrong, "leadMs" (source.ts)
  *   {"key":"color","value":"blue","revision":7}                    a key; if it is not UTF-8: {"b64":"…"}
  *   {"key":"lock","value":"","revision":9,"lease":5,"ttlMs":10000} a key with its lease
  *   {"key":"s","value":"","revision":9,"lease":6,"ttlMs":60000,"expiresAt":"2030-01-31T17:00:00.000Z"}      a key with a TTL
@@ -89,6 +90,7 @@ export class ExportLines {
     revision: number;
     cluster: number | null;
     hasAuth?: boolean;
+    leadMs?: number;
   }): object {
     const { prefix, revision, cluster } = head;
     this.#checksum.addFirst(head);
@@ -97,6 +99,7 @@ export class ExportLines {
       ...line,
       ...(cluster === null ? {} : { cluster: formatClusterId(cluster) }),
       ...(head.hasAuth === true ? { etcdAuth: true } : {}),
+      ...(head.leadMs ? { leadMs: head.leadMs } : {}),
     };
   }
 
@@ -125,6 +128,7 @@ export type ExportLine =
       readonly revision: number;
       readonly cluster: number | null;
       readonly hasAuth?: true;
+      readonly leadMs?: number;
     }
   | ({ readonly kind: "key" } & SavedKey)
   /** Earlier releases write no checksum. */
@@ -145,7 +149,8 @@ export function parseExportLine(text: string, value = parseObject(text)): Export
       revision: isUint48(revision) ? revision : 0,
       cluster: id,
     } as const;
-    return value["etcdAuth"] === true ? { ...first, hasAuth: true } : first;
+    const lead = Number.isSafeInteger(value["leadMs"]) ? { leadMs: value["leadMs"] as number } : {};
+    return { ...first, ...lead, ...(value["etcdAuth"] === true ? { hasAuth: true } : {}) };
   }
   if (value["end"] === formatName) {
     const { keys, checksum, expiryChecksum } = value;

@@ -36,6 +36,8 @@ type Change = {
 /** Where the keys are from. */
 export type Origin = {
   readonly revision: number;
+  /** The name that a key gets in this store (job-keys.ts). */
+  readonly nameOf?: (key: string) => string;
   /** Whether that is the store itself. */
   readonly isOwn: () => Promise<boolean>;
 };
@@ -175,11 +177,11 @@ export class LiveKeys<Item extends Change = Change> {
   /** Returns the groups to write again: the queues that an interrupted attempt has begun. */
   async #write(
     candidates: readonly Group<Item>[],
-    { revision }: Origin,
+    origin: Origin,
     sorted: Sorted<Item>,
   ): Promise<readonly Group<Item>[]> {
     const destination = this.#destination;
-    const steps = candidates.flatMap((group) => this.#stepOf(group, revision, sorted) ?? []);
+    const steps = candidates.flatMap((group) => this.#stepOf(group, origin, sorted) ?? []);
     if (steps.length === 0) return [];
     const operation = txn(
       always,
@@ -198,7 +200,7 @@ export class LiveKeys<Item extends Change = Change> {
     for (const [at, { group, queue }] of steps.entries()) {
       const inner = reply.replies[at] as Extract<TxnOperationReply, { kind: "transacted" }>;
       const isWritten = inner.branch === "then";
-      const own = isWritten ? queue : parseMark(inner.replies[0], revision);
+      const own = isWritten ? queue : parseMark(inner.replies[0], origin.revision);
       if (group.kind === "queue") this.#queues.set(group.name, own);
       if (isWritten) sorted.written.push(...group.changes);
       else if (own === null) this.#leaveOut(group);
@@ -209,10 +211,10 @@ export class LiveKeys<Item extends Change = Change> {
   }
 
   /** `queue`: its state after the step. Returns null if there is nothing to write. */
-  #stepOf(group: Group<Item>, revision: number, sorted: Sorted<Item>) {
+  #stepOf(group: Group<Item>, { revision, nameOf = (key) => key }: Origin, sorted: Sorted<Item>) {
     const { kind, name } = group;
     const step = (compare: Compare, changes: Item[], queue: OwnQueue | null = null) => {
-      const puts = changes.map(toPut);
+      const puts = changes.map((change) => toPut({ ...change, key: nameOf(change.key) }));
       if (queue !== null)
         puts.push(putOperation(markKey(name), fromBinaryString(`${queue.revision} ${queue.last}`)));
       const failure = queue === null ? [] : [getOperation(markKey(name))];

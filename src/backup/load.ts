@@ -26,6 +26,8 @@ export type Loaded = {
   readonly copy: KeyCopy;
   readonly cluster: number;
   readonly store: StoreId;
+  /** See `BackupSource.leadMs`. */
+  readonly leadMs: number;
   /** The store had reached the revision by this time. */
   readonly timeMs: number;
   /** The highest revision in the backup. */
@@ -161,7 +163,7 @@ async function loadRevision(
   target: BackupTarget,
   listed: Catalog,
   options: ReadOptions & { readonly revision: Revision; readonly prefix: string },
-): Promise<Pick<Loaded, "copy" | "cluster" | "timeMs">> {
+): Promise<Pick<Loaded, "copy" | "cluster" | "timeMs" | "leadMs">> {
   const { revision, prefix, onProgress } = options;
   let catalog = listed;
   const full = catalog.fulls.findLast(({ to }) => to <= revision);
@@ -170,7 +172,7 @@ async function loadRevision(
     throw notInBackupError(`revision ${revision}`, catalog, unixTimeHint(revision));
   const changes = catalog.changes.filter(({ from, to }) => to > full.to && from <= revision);
   const totalBytes = [full, ...changes].reduce((sum, { bytes }) => sum + bytes, 0);
-  const found = { cluster: 0, timeMs: 0 };
+  const found = { cluster: 0, timeMs: 0, leadMs: 0 };
   let bytes = 0;
   /** The nearest revisions that the store is known to have had. */
   const near = { before: 0, after: Number.POSITIVE_INFINITY };
@@ -187,6 +189,7 @@ async function loadRevision(
         if (block.kind === "header") {
           if (file === full) found.cluster = block.cluster;
           if (block.cluster !== found.cluster) throw mixedClustersError(target, file);
+          found.leadMs = block.leadMs ?? 0;
         }
         if (block.kind !== "page") continue;
         // Clients can use the id of a lease again, so a later page only fills gaps.

@@ -122,6 +122,16 @@ export class BackupSource {
     return reply?.identity ?? noIdentity;
   }
 
+  /**
+   * By how much the real time of the store is ahead of its time of day (store/time/clock.ts). It is 0 unless a clock was wrong by more
+   * than a second, and below feature level 3.
+   */
+  async leadMs(): Promise<number> {
+    const reply = await ifSupported(this.read({ kind: "time" }, "time"));
+    const leadMs = reply === null ? 0 : reply.realTime - reply.unixMs;
+    return Math.abs(leadMs) > 1000 ? leadMs : 0;
+  }
+
   /** Whether clients of etcd's API must authenticate. False for a named key, which may not ask. */
   async hasEtcdAuth(): Promise<boolean> {
     const query = {

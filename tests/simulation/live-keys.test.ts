@@ -173,3 +173,40 @@ test("a restore keeps the schedules of a queue, its pause, and the moments of it
   await cluster.skip("1d");
   expect((await work()).toSorted()).toEqual([1, 2, 3]);
 });
+
+test.each([
+  ["no clock was wrong", 0, 0, ""],
+  ["the clocks of the saved store were set back", 365, 0, ""],
+  ["the clocks of the new store were set back", 0, 365, ""],
+  ["only the queues are restored", 30, 365, "queue/"],
+])("a restored job keeps its moment if %s", async (_, savedDays, newDays, prefix) => {
+  const dayMs = 86_400_000;
+  const [old, fresh] = [await start(), await start()];
+  const today = old.cluster.timeOfDay;
+  for (const [{ cluster }, days] of [
+    [old, savedDays],
+    [fresh, newDays],
+  ] as const) {
+    await cluster.skip(days * dayMs);
+    await cluster.setTimeOfDay(today);
+  }
+  await old.boat.queue("q").add("later", { runAt: today + 10 * dayMs });
+  await old.boat.queue("q").add("missed", { delayMs: dayMs });
+  const target = await old.backUp();
+  await fresh.cluster.skip(2 * dayMs);
+  await restoreBackup({ ...fresh.options, target, prefix });
+  expect(await fresh.work()).toEqual(["missed"]);
+  await fresh.cluster.setTimeOfDay(today + 10 * dayMs - 2000);
+  expect(await fresh.work()).toEqual([]);
+  await fresh.cluster.advance(1000);
+  expect(await fresh.work()).toEqual(["later"]);
+});
+
+test("a running job without a clock key is due in a store with less cluster time", async () => {
+  const [old, fresh] = [await start(), await start()];
+  const [running, time] = ["queue/q/:running/", "cluster"] as const;
+  await old.boat.txn({ do: [{ schedule: running, value: "job", delayMs: 86_400_000, time }] });
+  await fresh.load(await old.save(), { isOwn: false });
+  const { results } = await fresh.boat.txn({ do: [{ take: running, into: "taken/" }] });
+  expect(results).toMatchObject([{ entries: [{ bytes: encodeUtf8("job") }] }]);
+});

@@ -412,7 +412,7 @@ class Restore {
     const batches = new Batches(
       Math.min(writer.batchKeysMax, this.#options.batchKeysMax ?? Number.POSITIVE_INFINITY),
     );
-    const from = { cluster, revision: loaded.copy.revision };
+    const from = { cluster, revision: loaded.copy.revision, leadMs: loaded.leadMs };
     // In this order, the store is never larger than before or after the restore, so the quota does not stop it halfway.
     const passes: readonly Pass[] = store.hasKeys && !onlyAdds ? ["freeing", "growing"] : ["all"];
     for (const pass of passes) {

@@ -116,6 +116,7 @@ export class StoreBackup {
   #fetchedAtMs: number;
   /** By the monotonic clock: when the cluster last had this store. */
   #observedAt: number;
+  #leadMs = 0;
   #wasMarked = false;
   readonly #accessReader: AccessReader;
   /** As last listed or written, and the content of one of them. */
@@ -213,11 +214,14 @@ export class StoreBackup {
 
   /** Throws unless the cluster still has this store, and all of it. What was read before this call is then of this store. */
   async #confirmStore(): Promise<void> {
-    const { id, restoreMark } = await this.#context.source.identity();
+    const { source } = this.#context;
+    const { id, restoreMark } = await source.identity();
     if (id !== this.#store.identity.id) throw new StoreChangedError();
-    if (restoreMark === null) return;
-    this.#wasMarked = true;
-    throw new RestoreMarkError();
+    if (restoreMark !== null) {
+      this.#wasMarked = true;
+      throw new RestoreMarkError();
+    }
+    if (id !== noStore) this.#leadMs = await source.leadMs();
   }
 
   /** Below feature level 3, only the keys show whether the store is still the same after a pause or a gap. */
@@ -303,7 +307,12 @@ export class StoreBackup {
     access?: Uint8Array,
   ): ReturnType<BackupTarget["write"]> {
     const name = backupFileName({ ...file, owner: this.#owner });
-    const header = { name, cluster: this.#store.cluster, previous: file.previous };
+    const header = {
+      name,
+      cluster: this.#store.cluster,
+      previous: file.previous,
+      leadMs: this.#leadMs,
+    };
     return target.write(name, encodeBackupFile(header, pages, access));
   }
 

@@ -81,6 +81,7 @@ async function exportAll(
   const { restoreMark } = await source.identity();
   if (restoreMark !== null) throw restoreIncompleteError("cannot export the keys", restoreMark);
   const hasAuth = await source.hasEtcdAuth();
+  const leadMs = await source.leadMs();
   const unknownTtls = new UnknownTtls();
   let exported: number | null = null;
   const onNoFile = ({ message }: OperatorError): void =>
@@ -90,7 +91,7 @@ async function exportAll(
       const { revision } = copy;
       if (exported === null) {
         const cluster = copy.ttls.size === 0 ? null : await source.clusterId();
-        await output.printJson(lines.first({ prefix, revision, cluster, hasAuth }));
+        await output.printJson(lines.first({ prefix, revision, cluster, hasAuth, leadMs }));
       }
       exported = revision;
       for (const item of items) await output.printJson(lines.key(item, (id) => copy.ttlOf(id)));
@@ -383,6 +384,7 @@ type ImportBatch = {
   /** What the input has said so far about the store that it is from. */
   readonly knownRevision: number;
   readonly cluster: number | null;
+  readonly leadMs: number;
 };
 
 async function* readRecords(
@@ -405,6 +407,7 @@ async function* readBatches(
   const checksum = new ExportChecksum();
   let keys = 0;
   let cluster: number | null = null;
+  let leadMs = 0;
   let lastLine: "optional" | "expected" | "seen" = "optional";
   let isEmpty = true;
   for await (const record of readRecords(readText(input), records)) {
@@ -422,6 +425,7 @@ async function* readBatches(
           throw invalidRecordError(record, `has the unsupported version ${parsed.version}`);
         lastLine = "expected";
         cluster = parsed.cluster;
+        leadMs = parsed.leadMs ?? 0;
         reading.hasAuth = parsed.hasAuth === true;
         checksum.addFirst(parsed);
         break;
@@ -439,7 +443,13 @@ async function* readBatches(
         validatePut(parsed, record);
         const puts = batches.add(parsed);
         if (puts !== null)
-          yield { puts, line: record.line - 1, knownRevision: reading.knownRevision, cluster };
+          yield {
+            puts,
+            line: record.line - 1,
+            knownRevision: reading.knownRevision,
+            cluster,
+            leadMs,
+          };
       }
     }
     isEmpty = false;
@@ -451,6 +461,7 @@ async function* readBatches(
     line: records.lines,
     knownRevision: reading.knownRevision,
     cluster,
+    leadMs,
   };
   if (lastLine === "expected") throw truncatedImportError(keys);
 }
