@@ -27,6 +27,8 @@ export interface StateMachine<Command = unknown, Query = unknown, Reply = unknow
 
   /** Called at the start and after each "level" entry (feature-level.ts). */
   setLevel?(level: FeatureLevel): void;
+  /** Whether the answer to the query needs a higher feature level than the machine has. */
+  isQueryTooNew?(query: Query): boolean;
   /** For commands that the passing of time causes. */
   readonly timer?: MachineTimer;
   /** For a machine whose state must not be seen after its time, until a command of the timer has removed it. */

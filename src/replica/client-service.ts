@@ -393,6 +393,7 @@ export class ClientService implements ApplyListener {
     if (this.#readBytes >= requestLimits.readBytesMax) return this.answer(origin, busy);
     const { applied } = this.#applier;
     const term = this.#state.log.termAt(applied) ?? this.#state.term;
+    if (this.#applier.machine.isQueryTooNew?.(operation)) return this.answer(origin, levelTooLow);
     const reply = this.#read(caller, operation);
     if (reply === null) return this.answer(origin, notPermitted);
     if (reply === "wait") return this.answer(origin, busy);

@@ -5,7 +5,7 @@ import { addMs, formatHash, millis, minTime, noDeadline, noStore } from "../base
 import { seededRandom } from "../base/random.ts";
 import type { Sexp } from "../base/sexpr.ts";
 import { tagged } from "../base/sexpr.ts";
-import { firstLevel, identityLevel } from "../machine/feature-level.ts";
+import { firstLevel, identityLevel, timeLevel } from "../machine/feature-level.ts";
 import type { Capacity } from "../machine/quota.ts";
 import type {
   EntryPosition,
@@ -193,6 +193,10 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
   /** The leader lists leases with its current cluster time: the time of the last applied entry would overstate their remaining TTL. */
   query(operation: ReadOperation, leaderTime: Millis | null): Reply {
     return readStore(this.store, operation, leaderTime ?? this.store.time);
+  }
+
+  isQueryTooNew(operation: ReadOperation): boolean {
+    return operation.kind === "time" && this.store.level < timeLevel;
   }
 
   snapshot(blockBytes: number): SectionReader {

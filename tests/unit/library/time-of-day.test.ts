@@ -1,6 +1,7 @@
 /** The time of day of a cluster, as programs see it: after downtime, with wrong clocks, and in tests that skip weeks. */
 
 import { describe, expect, test } from "bun:test";
+import { featureLevel } from "../../../src/base/ids.ts";
 import { diagnoseCluster } from "../../../src/client/diagnosis.ts";
 import type { Scheduled } from "../../../src/index.ts";
 import type { SimServer } from "../../../src/simulator/server.ts";
@@ -194,4 +195,13 @@ test("doctor names the clocks that are wrong", async () => {
   expect((await diagnose()).text).toContain("but the clock of node 1 is 3.5 s behind;");
   servers[1]!.skewMs = 0;
   expect((await diagnose()).state).toBe("well");
+});
+
+test("until the feature level is raised, the store tells no time of day", async () => {
+  const prepare = (server: SimServer): void => {
+    if (server.id === 3) server.changeRelease(featureLevel(2));
+  };
+  await bench.restart({ nodes: 3, prepare });
+  bench.cluster.kill(3);
+  expect((await errorOf(bench.boat.now())).code).toBe("level-too-low");
 });
