@@ -6,6 +6,7 @@ import { globalArgs, type NamedCommand, named } from "../../src/cli/command.ts";
 import { formatBackupMetrics } from "../../src/cli/commands/cluster/backup.ts";
 import { rootCommand } from "../../src/cli/commands/root.ts";
 import { metrics } from "../../src/gateway/metrics.ts";
+import { queueGauges } from "../../src/gateway/queue-metrics.ts";
 
 type Row = readonly string[];
 
@@ -90,6 +91,12 @@ export function metricsPage(): readonly string[] {
         ...[code(name), type, help],
         others.map(code).join(", "),
       ]),
+    ),
+    "## Queues",
+    "The same server reads these from the store, so every server of a cluster reports the same values: use `max by (queue, state)`.",
+    table(
+      ["metric", "type", "meaning"],
+      queueGauges.map(({ name, help }) => [code(name), "gauge", help]),
     ),
     "## Backup",
     "[`cluster backup --follow --metrics HOST:PORT`](backups.md#watching-a-backup) serves these.",

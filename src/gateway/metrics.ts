@@ -312,9 +312,10 @@ export function histogramLines(
   ];
 }
 
+/** Unlike JSON, the format has only three escapes, and refuses others. */
 export const sampleLine = (name: string, labels: Labels, value: number): string => {
   const texts = Object.entries(labels).map(
-    ([label, text]) => `${label}=${JSON.stringify(`${text}`)}`,
+    ([label, text]) => `${label}="${`${text}`.replace(/["\\]/g, "\\$&").replaceAll("\n", "\\n")}"`,
   );
   return texts.length === 0 ? `${name} ${value}` : `${name}{${texts.join(",")}} ${value}`;
 };

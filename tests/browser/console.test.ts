@@ -184,7 +184,8 @@ describe.skipIf(!hasChromium)(`the console${skipped}`, () => {
     const lock = await boat.lock("deploy");
     const waiting = boat.lock("deploy", async () => undefined);
     const queue = boat.queue("mail");
-    await queue.add({ to: "a" });
+    const id = "<img src=x>";
+    await queue.add({ to: "<img src=y>" }, { id });
     const stop = new AbortController();
     const working = queue.work(() => Promise.reject(new Error("<b>no route</b>")), {
       attempts: 1,
@@ -201,11 +202,38 @@ describe.skipIf(!hasChromium)(`the console${skipped}`, () => {
     await button(page, "Release").click();
     await button(page, "Revoke its lease").click();
     await waiting;
+    await link("Queues").click();
     await link("1 failed").click();
     await page.getByText("<b>no route</b>").waitFor();
+    await link(id).click();
+    await page.locator("pre", { hasText: /Error: <b>no route<\/b>\s+at / }).waitFor();
+    await link("1 Failed").click();
     await button(page, "Retry").click();
-    await page.getByText("No failed job is left.").waitFor();
+    await page.getByText("No failed job.").waitFor();
     expect(await queue.counts()).toMatchObject({ waiting: 1, failed: 0 });
+  });
+
+  test("a queue is paused, a delayed job is run and cancelled, and a schedule is removed", async () => {
+    const queue = boat.queue("reminders");
+    await queue.add({}, { id: "later", delayMs: 3_600_000 });
+    await queue.repeat("digest", {}, { cron: "0 7 1 1 *", timeZone: "Europe/Berlin" });
+    await show("#view=queues&queue=reminders");
+    await button(page, "Pause").click();
+    await button(page, "Resume").waitFor();
+    await button(page, "Run now").click();
+    await link("1 Waiting").click();
+    await button(page, "Cancel").click();
+    await button(page, "Cancel the job").click();
+    await page.getByText("No waiting job.").waitFor();
+    await page.getByText("0 7 1 1 * (Europe/Berlin)").waitFor();
+    await button(page, "Remove").click();
+    await button(page, "Remove the schedule").click();
+    await page.getByText("The schedule is removed.").waitFor();
+    expect([
+      await queue.get("later"),
+      await queue.schedules(),
+      (await queue.summary()).isPaused,
+    ]).toEqual([null, [], true]);
   });
 
   test("Operation has the members, and the last backup once it has reported", async () => {
@@ -222,7 +250,9 @@ describe.skipIf(!hasChromium)(`the console${skipped}`, () => {
     await page.setViewportSize({ width: 390, height: 800 });
     for (const [view, text] of [
       ["keys&name=config/color", "History"],
-      ["locks", "mail"],
+      ["locks", "Leases"],
+      ["queues", "reminders"],
+      ["queues&queue=mail", "Schedules"],
       ["operation", "Node 1"],
       ["cluster", "Node 1 leads"],
     ] as const) {

@@ -49,6 +49,8 @@ export type Target = FoundCluster & {
   readonly keys: RoleKeys;
   /** Only if the nodes are reached through gateways, or through the socket of an embedded node's folder. */
   readonly machine?: ClientMachine;
+  /** The node runs in the application that has the data folder open. */
+  readonly isEmbedded?: true;
 };
 
 /** RUSTY_BOAT_NODES is the variable of `--nodes`. Like it, RUSTY_BOAT_URL applies only to commands that have this flag. */
@@ -96,6 +98,7 @@ export async function resolveTarget(
     nodes: embedded.nodes.map((node) => ({ ...node, pid: null })),
     clusterId: id === undefined ? embedded.cluster : found.clusterId,
     source: embedded.source,
+    isEmbedded: true,
     ...(machine === null ? {} : { machine }),
   };
 }

@@ -64,11 +64,13 @@ function colorOf(element: HTMLElement, property: string): string {
   return color;
 }
 
-function Chart(props: {
+export function Chart(props: {
   readonly label: string;
   readonly times: readonly number[];
   readonly series: readonly (readonly (number | null)[])[];
   readonly lines: readonly Line[];
+  /** Default: the lines of new leaders, and the click that shows a moment. */
+  readonly hooks?: uPlot.Hooks.Arrays;
 }) {
   const { times, series, lines, label } = props;
   const element = useRef<HTMLDivElement>(null);
@@ -107,7 +109,7 @@ function Chart(props: {
             spanGaps: true,
           })),
         ],
-        hooks: { drawClear: [drawLeaders], ready: [showOnClick] },
+        hooks: props.hooks ?? { drawClear: [drawLeaders], ready: [showOnClick] },
       },
       [[], ...lines.map(() => [])],
       parent,

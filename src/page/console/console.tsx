@@ -10,13 +10,15 @@ import { Link, Message, useShortcuts } from "./controls.tsx";
 import { KeysView } from "./keys-view.tsx";
 import { LocksView } from "./locks-view.tsx";
 import { OperationView } from "./operation-view.tsx";
+import { QueuesView } from "./queues/queues-view.tsx";
 import { navigate, type Route, route, routeTo, routeToKey, views } from "./route.ts";
 import { liveCluster } from "./store.ts";
 
 const titles: Readonly<Record<Route["view"], string>> = {
   cluster: "Cluster",
   keys: "Keys",
-  locks: "Locks, leases and queues",
+  locks: "Locks and leases",
+  queues: "Queues",
   operation: "Operation",
 };
 
@@ -41,8 +43,8 @@ export function Console({ onSignOut }: { readonly onSignOut: () => void }) {
         <nav aria-label="Views">
           {views.map((other) => (
             <Link key={other} to={placeOf(other)} isCurrent={other === view}>
-              {titles[other].replace(/,.*/, "")}
-              <span class="wide">{/,.*/.exec(titles[other])?.[0]}</span>
+              {titles[other].replace(/ and .*/, "")}
+              <span class="wide">{/ and .*/.exec(titles[other])?.[0]}</span>
             </Link>
           ))}
         </nav>
@@ -59,6 +61,7 @@ export function Console({ onSignOut }: { readonly onSignOut: () => void }) {
       {view === "cluster" ? <App keys={<Keys linkTo={linkToKey} />} /> : <Trouble view={view} />}
       {view === "keys" ? <KeysView /> : null}
       {view === "locks" ? <LocksView /> : null}
+      {view === "queues" ? <QueuesView /> : null}
       {view === "operation" ? <OperationView /> : null}
       <Message />
       <Confirmation />

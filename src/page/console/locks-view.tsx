@@ -1,4 +1,4 @@
-/** The view "Locks, leases and queues": who holds what, who waits, and when a lease ends. */
+/** The view "Locks and leases": who holds what, who waits, and when a lease ends. */
 import { useState } from "preact/hooks";
 import { toBinaryString } from "../../base/bytes.ts";
 import { type LeaseId, type ListedLease, noLease } from "../../store/operations/command.ts";
@@ -18,7 +18,6 @@ import {
   useShortcuts,
 } from "./controls.tsx";
 import { Scope } from "./named-keys.tsx";
-import { Queues } from "./queues.tsx";
 import { navigate, route, routeToKey } from "./route.ts";
 import { canWrite, liveCluster, send } from "./store.ts";
 
@@ -55,7 +54,7 @@ export function LocksView() {
       <input
         type="search"
         aria-label="Names that begin with"
-        placeholder="Locks and queues whose names begin with"
+        placeholder="Locks whose names begin with"
         autocapitalize="off"
         spellcheck={false}
         value={formatKey(find)}
@@ -70,7 +69,6 @@ export function LocksView() {
         ))}
       </div>
       <div class="stack">
-        <Queues find={find} />
         <Leases />
       </div>
     </main>

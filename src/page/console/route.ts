@@ -5,9 +5,9 @@
 import { signal } from "@preact/signals";
 import { parentOf } from "../model/folders.ts";
 
-export const views = ["cluster", "keys", "locks", "operation"] as const;
+export const views = ["cluster", "keys", "locks", "operation", "queues"] as const;
 
-const fields = ["folder", "find", "from", "name", "queue"] as const;
+const fields = ["folder", "find", "from", "name", "queue", "state"] as const;
 
 /** "" is the default of each field. */
 export type Route = Readonly<Record<(typeof fields)[number], string>> & {
@@ -17,7 +17,16 @@ export type Route = Readonly<Record<(typeof fields)[number], string>> & {
 };
 
 export const routeTo = (place: Partial<Route>): Route => ({
-  ...{ view: "cluster", folder: "", find: "", from: "", name: "", queue: "", earlier: [] },
+  ...{
+    view: "cluster",
+    folder: "",
+    find: "",
+    from: "",
+    name: "",
+    queue: "",
+    state: "",
+    earlier: [],
+  },
   ...place,
 });
 
@@ -44,10 +53,13 @@ export function formatRoute(place: Route): string {
 export function parseRoute(hash: string): Route {
   const textOf = (field: string): string =>
     decode(new RegExp(`[#&]${field}=([^&]*)`).exec(hash)?.[1] ?? "");
-  return routeTo({
+  const place = routeTo({
     view: views.find((view) => view === textOf("view")) ?? "cluster",
     ...Object.fromEntries(fields.map((field) => [field, textOf(field)])),
   });
+  // The link of an earlier release to the failed jobs of a queue.
+  const isOfFailedJobs = place.view === "locks" && place.queue !== "";
+  return isOfFailedJobs ? { ...place, view: "queues", state: "failed" } : place;
 }
 
 export const route = signal(routeTo({}));

@@ -20,5 +20,5 @@ export const clientCommands = {
   watch: async () => (await import("./watch.ts")).watchCommand,
   lock: async () => (await import("./lock-commands.ts")).lockCommand,
   elect: async () => (await import("./lock-commands.ts")).electCommand,
-  queue: async () => (await import("./queue-commands.ts")).queueGroup,
+  queue: async () => (await import("./queue/queue-commands.ts")).queueGroup,
 } satisfies CommandLoaders;

@@ -3,6 +3,7 @@
  * them as separate processes.
  */
 
+import { randomBytes } from "node:crypto";
 import { resolve } from "node:path";
 import { type Address, formatAddress } from "../../../base/address.ts";
 import { errorCode, errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
@@ -60,7 +61,14 @@ export const gatewayCommand = command({
       const { http: listen } = args;
       const tls = readHttpCertificate(args);
       const { nodes, datagramBytesMax, machine } = await resolveEndpoint(target);
-      const token = readClusterFile(resolve(args.data))?.supervisor?.token ?? null;
+      // Such a node has no key that its user could paste into the page.
+      const ownToken =
+        target.isEmbedded && target.secretFile === null
+          ? randomBytes(24).toString("base64url")
+          : null;
+      const token = target.isLocalCluster
+        ? (readClusterFile(resolve(args.data))?.supervisor?.token ?? null)
+        : ownToken;
       // The process of the server for etcd clients does not need this code.
       const { Gateway } = await import("../../../gateway/server.ts");
       const gateway = await listenOn(
@@ -71,7 +79,7 @@ export const gatewayCommand = command({
             listen,
             tls,
             nodes,
-            token: target.isLocalCluster ? token : null,
+            token,
             origins: args["http-origin"] ?? [],
             path: args["http-path"] ?? "",
             ownNode: args.local === true ? (nodes[0] ?? null) : null,
@@ -87,6 +95,8 @@ export const gatewayCommand = command({
       const { port } = gateway;
       const url = `${tls === null ? "http" : "https"}://${formatAddress({ ...listen, port })}/`;
       await context.messages.printLine(`serving ${url}`);
+      if (ownToken !== null)
+        await context.messages.printLine(`the console: ${url}#key=${ownToken}`);
       await serveUntilStopped(gateway, context, { files: httpFiles(args), tls });
     }),
 });

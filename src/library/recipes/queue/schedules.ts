@@ -126,9 +126,12 @@ export async function listSchedules(
   { root }: QueueCalls,
   keys: QueueKeys,
   options: CallOptions,
+  { from = "", ...page }: { readonly from?: string; readonly limit?: number } = {},
 ): Promise<Schedule[]> {
   checkOptions(options, callOptions, "schedules");
-  return (await root.list({ prefix: keys.repeat }, options)).flatMap((entry) => {
+  return (
+    await root.list({ prefix: keys.repeat, from: keys.repeat + from }, { ...options, ...page })
+  ).flatMap((entry) => {
     const record = parseSchedule(entry);
     if (record === null) return [];
     const { timing, data, nextAt, lastAt } = record;

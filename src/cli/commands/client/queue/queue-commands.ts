@@ -1,62 +1,22 @@
-/** `client queue ls`, `failed`, `retry` and `discard`, by the code of the library (library/recipes/queue/queue-admin.ts). */
-import { exitCodes, OperatorError } from "../../../base/error.ts";
-import type { Requests } from "../../../library/calls.ts";
-import { BoatError } from "../../../library/errors.ts";
-import { type KeyCalls, keyCallsOf } from "../../../library/key-calls.ts";
-import { keysOfQueue } from "../../../library/recipes/queue/jobs.ts";
+/** `client queue`, with `ls` and the commands for failed jobs, by the code of the library (library/recipes/queue/). */
+import { exitCodes, OperatorError } from "../../../../base/error.ts";
+import { keysOfQueue } from "../../../../library/recipes/queue/jobs.ts";
 import {
   countJobs,
   type FailedJob,
   failedJobs,
   queueNames,
   resolveFailed,
-} from "../../../library/recipes/queue/queue-admin.ts";
-import type { Operation } from "../../../store/operations/command.ts";
-import { argument, countIn, flag, option, optionalArgument, text } from "../../args/flag-values.ts";
-import { usageError } from "../../args/usage-errors.ts";
-import { type CommandContext, command, group } from "../../command.ts";
-import { escapeControl, pluralize, shellQuote, shorten } from "../../output/format-values.ts";
-import { createProgress } from "../../output/progress.ts";
-import { type ClientFlags, clientArgs, withConnection } from "./context.ts";
-import { replyError } from "./request-errors.ts";
-import { execute } from "./run-operation.ts";
+} from "../../../../library/recipes/queue/queue-admin.ts";
+import { countIn, flag, option, optionalArgument, text } from "../../../args/flag-values.ts";
+import { usageError } from "../../../args/usage-errors.ts";
+import { command, group } from "../../../command.ts";
+import { escapeControl, pluralize, shellQuote, shorten } from "../../../output/format-values.ts";
+import { createProgress } from "../../../output/progress.ts";
+import { clientArgs } from "../context.ts";
+import { jobCommands } from "./job-commands.ts";
+import { name, warnIfMissing, withKeyCalls } from "./queue-calls.ts";
 
-type Call = { readonly context: CommandContext; readonly args: ClientFlags };
-
-/** Requests fail with the errors of the command line. */
-function withKeyCalls(call: Call, work: (boat: KeyCalls) => Promise<void>): Promise<void> {
-  return withConnection(call, async (scope) => {
-    const send: Requests["send"] & Requests["read"] = async (operation: Operation) => {
-      const result = await execute(scope, { operation });
-      if (operation.kind !== "txn" || result.reply.kind === "transacted") return result;
-      throw replyError({ operation, ...scope }, result.requestId, result.reply);
-    };
-    try {
-      await work(keyCallsOf({ read: send, send }));
-    } catch (error) {
-      if (!(error instanceof BoatError)) throw error;
-      const { code, message: reason } = error;
-      if (code !== "revision-unavailable")
-        throw usageError({
-          code: "bad-value",
-          message: "invalid queue name or job id",
-          reason,
-          suggestions: [listSuggestion],
-        });
-      const message = "the jobs change too fast to be read at one revision";
-      throw new OperatorError({
-        code,
-        message,
-        reason,
-        suggestions: ["repeat the command"],
-        exitCode: exitCodes.negative,
-        effect: "nothing to show",
-      });
-    }
-  });
-}
-
-const listSuggestion = { command: "client queue ls", args: [], flags: [] };
 const countNames = ["waiting", "delayed", "running", "failed"] as const;
 /** Queues that are counted at the same time. */
 const partQueuesMax = 50;
@@ -72,6 +32,7 @@ const listCommand = command({
       const count = async (name: string) => ({
         name,
         ...(await countJobs(boat, keysOfQueue(name), {})),
+        ...((await boat.get(keysOfQueue(name).paused)) === null ? {} : { isPaused: true }),
       });
       const queues: Awaited<ReturnType<typeof count>>[] = [];
       for (let at = 0; at < names.length; at += partQueuesMax)
@@ -83,7 +44,7 @@ const listCommand = command({
       const rows = queues.map((queue) =>
         line(
           countNames.map((state) => queue[state]),
-          queue.name,
+          queue.isPaused === true ? `${queue.name}  (paused)` : queue.name,
         ),
       );
       await output.print({
@@ -92,8 +53,6 @@ const listCommand = command({
       });
     }),
 });
-
-const name = argument("Name of the queue");
 
 const formatJob = ({ id, attempts, error, data }: FailedJob): string =>
   [
@@ -126,11 +85,12 @@ const failedCommand = command({
       const options = { limit: limit + 1, ...(after === undefined ? {} : { after }) };
       const jobs = await failedJobs(boat, keysOfQueue(queue), options);
       const more = jobs.splice(limit).length > 0;
+      const missing = jobs.length > 0 ? {} : await warnIfMissing(call.context, boat, queue);
       if (jobs.length === 0 && output.format === "text")
-        return await messages.printLine("no failed jobs");
+        return "exists" in missing ? undefined : await messages.printLine("no failed jobs");
       await output.print({
         text: () => jobs.map(formatJob).join("\n"),
-        json: () => ({ ok: true, name: queue, jobs, more }),
+        json: () => ({ ok: true, name: queue, jobs, more, ...missing }),
       });
       if (more && output.format === "text")
         await messages.printLine(
@@ -180,6 +140,7 @@ const resolveCommand = (verb: "retry" | "discard", done: string, description: st
             );
           throw error;
         }
+        const missing = jobs > 0 ? {} : await warnIfMissing(call.context, boat, queue);
         if (id !== null && jobs === 0)
           throw new OperatorError({
             code: "no-such-job",
@@ -191,16 +152,17 @@ const resolveCommand = (verb: "retry" | "discard", done: string, description: st
           });
         await output.print({
           text: () => `${output.colors.green("ok")}  ${pluralize(jobs, "job")} ${done}`,
-          json: () => ({ ok: true, name: queue, count: jobs }),
+          json: () => ({ ok: true, name: queue, count: jobs, ...missing }),
         });
       });
     },
   });
 
 export const queueGroup = group({
-  description: "Show the job queues of the library, and retry failed jobs.",
+  description: "Show the job queues of the library and their jobs; pause, cancel and retry.",
   examples: {
     "rusty-boat client queue": "list the queues with their numbers of jobs",
+    "rusty-boat client queue show mail welcome/7": "show a job with its data and errors",
     "rusty-boat client queue failed mail": "list the failed jobs of the queue mail",
     "rusty-boat client queue retry mail --all": "run them again",
     "rusty-boat client queue discard mail welcome/7": "delete one of them",
@@ -208,6 +170,7 @@ export const queueGroup = group({
   defaultCommand: "ls",
   commands: {
     ls: async () => listCommand,
+    ...jobCommands,
     failed: async () => failedCommand,
     retry: async () =>
       resolveCommand(

@@ -1,0 +1,93 @@
+/** Queues, jobs and schedules as text. Whatever a program has written has its control characters escaped. */
+import { formatDuration } from "../../../../base/duration.ts";
+import { type JobInfo, jobStates } from "../../../../library/recipes/queue/job-types.ts";
+import type { QueueSummary } from "../../../../library/recipes/queue/queue-admin.ts";
+import type { Schedule } from "../../../../library/recipes/queue/schedules.ts";
+import { escapeControl, formatColumns, pluralize, shorten } from "../../../output/format-values.ts";
+
+/** In UTC, to the second. */
+const formatMoment = (at: number | null | undefined): string | undefined =>
+  typeof at === "number" ? new Date(at).toJSON()?.replace(/\.\d+Z$/, "Z") : undefined;
+
+const formatJson = (value: unknown): string | undefined => JSON.stringify(value);
+
+const table = (rows: readonly (readonly (string | undefined)[])[]): string =>
+  formatColumns(rows.map((row) => row.map((cell) => escapeControl(`${cell ?? "-"}`)))).join("\n");
+
+/** Leaves out the facts that are undefined. */
+const factsOf = (facts: Readonly<Record<string, string | number | undefined>>): string =>
+  table(
+    Object.entries(facts).flatMap(([title, fact]) =>
+      fact === undefined ? [] : [[title, `${fact}`]],
+    ),
+  );
+
+export const formatSummary = (summary: QueueSummary): string =>
+  factsOf({
+    state: summary.isPaused ? "paused" : "active",
+    ...Object.fromEntries(jobStates.map((state) => [state, summary[state]])),
+    "longest wait":
+      summary.waiting === 0
+        ? undefined
+        : formatDuration(1000 * Math.floor(summary.oldestWaitingMs / 1000)),
+  });
+
+/** The time is that by which the list is ordered, or the start of a running job. */
+export const formatJobs = (jobs: readonly JobInfo[]): string =>
+  table(
+    jobs.map(({ id, state, times, attempts, priority, worker, progress, errors, result, data }) => {
+      const error = state === "completed" ? undefined : errors.at(-1);
+      const notes = [
+        priority !== 0 && `priority ${priority}`,
+        attempts > 0 && pluralize(attempts, "failed attempt"),
+        error !== undefined && shorten(error.message || error.name, 100),
+        state === "running" && worker !== undefined && `on ${worker}`,
+        state === "running" &&
+          progress !== undefined &&
+          `progress ${shorten(formatJson(progress)!, 40)}`,
+        result !== undefined && `result ${shorten(formatJson(result)!, 40)}`,
+      ].filter(Boolean);
+      const at = formatMoment(times.finishedAt ?? times.startedAt ?? times.runAt);
+      return [
+        id,
+        at,
+        shorten(formatJson(data) ?? "-", 60),
+        ...(notes.length > 0 ? [notes.join(", ")] : []),
+      ];
+    }),
+  );
+
+export function formatJob(job: JobInfo): string {
+  const { id, state, times, priority, attempts, worker, schedule } = job;
+  const facts = factsOf({
+    ...{ id, state, priority, "failed attempts": attempts, worker, schedule },
+    ...{ added: formatMoment(times.addedAt), due: formatMoment(times.runAt) },
+    ...{ started: formatMoment(times.startedAt), finished: formatMoment(times.finishedAt) },
+    ...{
+      data: formatJson(job.data),
+      progress: formatJson(job.progress),
+      result: formatJson(job.result),
+    },
+  });
+  const errors = job.errors.map(({ attempt, at, name, message, code, stack, cause }) => {
+    const title = [`attempt ${attempt}`, formatMoment(at), code].filter(Boolean).join("  ");
+    const heading = `${name}: ${message}`;
+    const text = [stack?.includes(message) ? null : heading, stack, cause && `caused by: ${cause}`]
+      .filter(Boolean)
+      .join("\n");
+    return [title, ...text.split("\n").map((line) => `  ${line}`)].map(escapeControl).join("\n");
+  });
+  return [facts, ...errors].join("\n\n");
+}
+
+export const formatSchedules = (schedules: readonly Schedule[]): string =>
+  table([
+    ["schedule", "runs", "next", "last", "data"],
+    ...schedules.map(({ name, cron, timeZone = "UTC", everyMs, nextAt, lastAt, data }) => [
+      name,
+      everyMs === undefined ? `${cron} (${timeZone})` : `every ${formatDuration(everyMs)}`,
+      formatMoment(nextAt),
+      formatMoment(lastAt),
+      shorten(formatJson(data) ?? "-", 60),
+    ]),
+  ]);

@@ -1,0 +1,225 @@
+/** The commands of `client queue` for the jobs of any state, for pauses, and for schedules. */
+import { exitCodes, OperatorError } from "../../../../base/error.ts";
+import {
+  cancelJob,
+  rescheduleJob,
+  setPaused,
+} from "../../../../library/recipes/queue/job-changes.ts";
+import { listJobs } from "../../../../library/recipes/queue/job-list.ts";
+import { getJob } from "../../../../library/recipes/queue/job-lookup.ts";
+import { type JobState, jobStates } from "../../../../library/recipes/queue/job-types.ts";
+import { summarizeQueue } from "../../../../library/recipes/queue/queue-admin.ts";
+import { listSchedules, removeSchedule } from "../../../../library/recipes/queue/schedules.ts";
+import {
+  argument,
+  countIn,
+  duration,
+  option,
+  optionalArgument,
+  text,
+  type ValueType,
+} from "../../../args/flag-values.ts";
+import { type CommandContext, command } from "../../../command.ts";
+import { escapeControl, shellQuote } from "../../../output/format-values.ts";
+import { clientArgs } from "../context.ts";
+import { formatJob, formatJobs, formatSchedules, formatSummary } from "./format-jobs.ts";
+import { name, withQueue } from "./queue-calls.ts";
+
+const job = argument("Id of the job");
+
+const stateType: ValueType<JobState> = {
+  valueHint: "state",
+  parse: (given) => jobStates.find((state) => state === given) ?? null,
+  expected: `one of ${jobStates.join(", ")}`,
+  example: "delayed",
+};
+
+const printDone = ({ output }: CommandContext, done: string, fields: object): Promise<void> =>
+  output.print({
+    text: () => `${output.colors.green("ok")}  ${done}`,
+    json: () => ({ ok: true, ...fields }),
+  });
+
+/** `found`: the state in which the job is, if it exists. */
+const noSuchJob = (
+  queue: string,
+  { id, found }: { readonly id: string; readonly found?: JobState | undefined },
+): OperatorError =>
+  new OperatorError({
+    code: "no-such-job",
+    message:
+      found === undefined
+        ? `queue ${JSON.stringify(queue)} has no job ${JSON.stringify(id)}`
+        : `job ${JSON.stringify(id)} of queue ${JSON.stringify(queue)} is ${found}`,
+    reason:
+      found === undefined
+        ? "a job is forgotten when it is cancelled or discarded, and some time after its completion"
+        : "the command is not for a job in this state",
+    suggestions: [
+      {
+        command: "client queue show",
+        args: found === undefined ? [queue] : [queue, id],
+        flags: [],
+      },
+    ],
+    exitCode: exitCodes.negative,
+    effect: "nothing was written",
+  });
+
+const showCommand = command({
+  description: "Show the state of a queue, or one job with its data, progress, result and errors.",
+  args: { name, job: optionalArgument("Id of a job"), ...clientArgs },
+  examples: {
+    "rusty-boat client queue show mail": "",
+    "rusty-boat client queue show mail welcome/7": "",
+  },
+  run: (call) =>
+    withQueue(call, async (calls, keys) => {
+      const [{ output }, { name: queue, job: id }] = [call.context, call.args];
+      if (id === undefined) {
+        const summary = await summarizeQueue(calls, keys, {});
+        return await output.print({
+          text: () => formatSummary(summary),
+          json: () => ({ ok: true, name: queue, ...summary }),
+        });
+      }
+      const found = await getJob(calls, keys, id, {});
+      if (found === null) throw noSuchJob(queue, { id });
+      await output.print({
+        text: () => formatJob(found),
+        json: () => ({ ok: true, name: queue, job: found }),
+      });
+    }),
+});
+
+const jobsCommand = command({
+  description:
+    "List the jobs in one state: waiting and delayed ones in the order of their start, failed and completed ones the newest first.",
+  args: {
+    name,
+    state: argument(`One of ${jobStates.join(", ")}`, stateType),
+    limit: option("Maximum number of jobs", countIn({ min: 1, max: 1000, example: 1000 }), {
+      default: "100",
+    }),
+    after: option("Continue at the position that the last call has printed", text("position")),
+    ...clientArgs,
+  },
+  examples: {
+    "rusty-boat client queue jobs mail delayed": "",
+    "rusty-boat client queue jobs mail failed --json": "with data and stacks",
+  },
+  run: (call) =>
+    withQueue(call, async (calls, keys) => {
+      const [{ output, messages }, { name: queue, state, limit, after }] = [
+        call.context,
+        call.args,
+      ];
+      const jobs = await listJobs(calls, keys, { state, limit, after });
+      const { next = null } = jobs;
+      if (jobs.length === 0 && output.format === "text")
+        return await messages.printLine(`no ${state} jobs`);
+      await output.print({
+        text: () => formatJobs(jobs),
+        json: () => ({ ok: true, name: queue, jobs, next }),
+      });
+      if (next !== null && output.format === "text")
+        await messages.printLine(
+          `there are more jobs; continue with --after ${escapeControl(shellQuote(next))}`,
+        );
+    }),
+});
+
+const cancelCommand = command({
+  description:
+    "Delete a job that has not ended. If it runs, its handler gets the signal, and its writes are not committed.",
+  args: { name, job, ...clientArgs },
+  examples: { "rusty-boat client queue cancel mail reminder/7": "" },
+  run: (call) =>
+    withQueue(call, async (calls, keys) => {
+      const { name: queue, job: id } = call.args;
+      if (!(await cancelJob(calls, keys, id, {})))
+        throw noSuchJob(queue, { id, found: (await getJob(calls, keys, id, {}))?.state });
+      await printDone(call.context, "job cancelled", { name: queue, id });
+    }),
+});
+
+const rescheduleCommand = command({
+  description: "Change the time at which a waiting or delayed job is due.",
+  args: { name, job, delay: option("Time from now", duration, { default: "0s" }), ...clientArgs },
+  examples: {
+    "rusty-boat client queue reschedule mail reminder/7": "run it now",
+    "rusty-boat client queue reschedule mail reminder/7 --delay 2h": "",
+  },
+  run: (call) =>
+    withQueue(call, async (calls, keys) => {
+      const { name: queue, job: id, delay: delayMs } = call.args;
+      if (!(await rescheduleJob(calls, keys, id, { delayMs })))
+        throw noSuchJob(queue, { id, found: (await getJob(calls, keys, id, {}))?.state });
+      await printDone(call.context, "job rescheduled", { name: queue, id });
+    }),
+});
+
+const pauseCommand = (verb: "pause" | "resume", description: string) =>
+  command({
+    description,
+    args: { name, ...clientArgs },
+    examples: { [`rusty-boat client queue ${verb} mail`]: "" },
+    run: (call) =>
+      withQueue(call, async (calls, keys) => {
+        const isPaused = verb === "pause";
+        await setPaused(calls, keys, isPaused, {});
+        await printDone(call.context, `queue ${verb}d`, { name: call.args.name, isPaused });
+      }),
+  });
+
+const schedulesCommand = command({
+  description: "List the schedules of a queue, with their next and last run.",
+  args: { name, ...clientArgs },
+  examples: { "rusty-boat client queue schedules mail": "" },
+  run: (call) =>
+    withQueue(call, async (calls, keys) => {
+      const { output, messages } = call.context;
+      const schedules = await listSchedules(calls, keys, {});
+      if (schedules.length === 0 && output.format === "text")
+        return await messages.printLine("no schedules");
+      await output.print({
+        text: () => formatSchedules(schedules),
+        json: () => ({ ok: true, name: call.args.name, schedules }),
+      });
+    }),
+});
+
+const unscheduleCommand = command({
+  description: "Remove a schedule. Jobs that it has added stay.",
+  args: { name, schedule: argument("Name of the schedule"), ...clientArgs },
+  examples: { "rusty-boat client queue unschedule mail digest": "" },
+  run: (call) =>
+    withQueue(call, async (calls, keys) => {
+      const { name: queue, schedule } = call.args;
+      if (await removeSchedule(calls, keys, schedule, {}))
+        return await printDone(call.context, "schedule removed", { name: queue, schedule });
+      throw new OperatorError({
+        code: "no-such-schedule",
+        message: `queue ${JSON.stringify(queue)} has no schedule ${JSON.stringify(schedule)}`,
+        reason: "it was removed, or no program has called `repeat` with this name",
+        suggestions: [{ command: "client queue schedules", args: [queue], flags: [] }],
+        exitCode: exitCodes.negative,
+        effect: "nothing was written",
+      });
+    }),
+});
+
+export const jobCommands = {
+  show: async () => showCommand,
+  jobs: async () => jobsCommand,
+  cancel: async () => cancelCommand,
+  reschedule: async () => rescheduleCommand,
+  pause: async () =>
+    pauseCommand(
+      "pause",
+      "Let no worker start a job of the queue. Running jobs go on to their end.",
+    ),
+  resume: async () => pauseCommand("resume", "End the pause of a queue."),
+  schedules: async () => schedulesCommand,
+  unschedule: async () => unscheduleCommand,
+};

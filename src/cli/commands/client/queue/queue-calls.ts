@@ -1,0 +1,103 @@
+/** What the commands of `client queue` share: the calls of the library with the errors of the command line, and the check that a queue exists. */
+import { exitCodes, OperatorError } from "../../../../base/error.ts";
+import type { Requests } from "../../../../library/calls.ts";
+import { BoatError } from "../../../../library/errors.ts";
+import { type KeyCalls, keyCallsOf } from "../../../../library/key-calls.ts";
+import {
+  keysOfQueue,
+  type QueueCalls,
+  type QueueKeys,
+} from "../../../../library/recipes/queue/jobs.ts";
+import { pageOfQueues, queueExists } from "../../../../library/recipes/queue-names.ts";
+import type { Operation } from "../../../../store/operations/command.ts";
+import { argument } from "../../../args/flag-values.ts";
+import { usageError } from "../../../args/usage-errors.ts";
+import type { CommandContext } from "../../../command.ts";
+import { escapeControl } from "../../../output/format-values.ts";
+import { type ClientFlags, withConnection } from "../context.ts";
+import { replyError } from "../request-errors.ts";
+import { execute } from "../run-operation.ts";
+
+type Call = { readonly context: CommandContext; readonly args: ClientFlags };
+
+/** Requests fail with the errors of the command line. */
+export function withKeyCalls(call: Call, work: (boat: KeyCalls) => Promise<void>): Promise<void> {
+  return withConnection(call, async (scope) => {
+    const send: Requests["send"] & Requests["read"] = async (operation: Operation) => {
+      const result = await execute(scope, { operation });
+      if (operation.kind !== "txn" || result.reply.kind === "transacted") return result;
+      throw replyError({ operation, ...scope }, result.requestId, result.reply);
+    };
+    try {
+      await work(keyCallsOf({ read: send, send }));
+    } catch (error) {
+      if (!(error instanceof BoatError)) throw error;
+      const { code, message: reason } = error;
+      if (code !== "revision-unavailable")
+        throw usageError({
+          code: "bad-value",
+          message: "invalid queue name or job id",
+          reason,
+          suggestions: [listSuggestion],
+        });
+      const message = "the jobs change too fast to be read at one revision";
+      throw new OperatorError({
+        code,
+        message,
+        reason,
+        suggestions: ["repeat the command"],
+        exitCode: exitCodes.negative,
+        effect: "nothing to show",
+      });
+    }
+  });
+}
+
+const listSuggestion = { command: "client queue ls", args: [], flags: [] };
+
+export const name = argument("Name of the queue");
+
+const namedQueuesMax = 5;
+
+/** Returns null if the queue exists. */
+async function explainMissing(boat: KeyCalls, queue: string) {
+  if (await queueExists(boat, queue, {})) return null;
+  // A named key may not list all queues.
+  const page = await pageOfQueues(boat, { prefix: "", from: "", limit: namedQueuesMax }, {}).catch(
+    () => null,
+  );
+  const others = page?.names.map((one) => JSON.stringify(one)).join(", ") ?? "";
+  const reason =
+    others === ""
+      ? "a queue exists from its first job on"
+      : `the store has ${others}${page?.next === null ? "" : " and others"}`;
+  return { message: `queue ${JSON.stringify(queue)} does not exist`, reason };
+}
+
+/** For the commands that succeed without a queue. Returns the field that their JSON then has. */
+export async function warnIfMissing(
+  { messages }: CommandContext,
+  boat: KeyCalls,
+  queue: string,
+): Promise<{ readonly exists?: false }> {
+  const missing = await explainMissing(boat, queue);
+  if (missing === null) return {};
+  await messages.printLine(escapeControl(`warning: ${missing.message}; ${missing.reason}`));
+  return { exists: false };
+}
+
+/** Fails if the queue does not exist. */
+export function withQueue(
+  call: Call & { readonly args: { readonly name: string } },
+  work: (calls: QueueCalls, keys: QueueKeys) => Promise<void>,
+): Promise<void> {
+  return withKeyCalls(call, async (root) => {
+    const keys = keysOfQueue(call.args.name);
+    const missing = await explainMissing(root, call.args.name);
+    if (missing === null) return await work({ root, unixMs: Date.now }, keys);
+    throw new OperatorError({
+      ...{ code: "no-such-queue", ...missing, suggestions: [listSuggestion] },
+      ...{ exitCode: exitCodes.negative, effect: "nothing was written" },
+    });
+  });
+}

@@ -1,0 +1,117 @@
+/** The metrics of the library's queues. All scrapes share one reading, whose cost does not depend on the number of jobs. */
+import type { Clock } from "../base/clock.ts";
+import { addMs } from "../base/ids.ts";
+import type { KeyCalls } from "../library/key-calls.ts";
+import { jobStates } from "../library/recipes/queue/job-types.ts";
+import { keysOfQueue } from "../library/recipes/queue/jobs.ts";
+import { type QueueSummary, summarizeQueue } from "../library/recipes/queue/queue-admin.ts";
+import { pageOfQueues } from "../library/recipes/queue-names.ts";
+import { sampleLine } from "./metrics.ts";
+
+export const queueMetricLimits = {
+  queuesMax: 200,
+  /** Queues that are read at the same time. */
+  partQueuesMax: 20,
+  /** A reading serves all scrapes of this time. */
+  freshMs: 2000,
+  /** A scrape waits this long for a reading. It then gets the one before it, unless that is older than `staleMs`. */
+  waitMs: 1000,
+  staleMs: 60_000,
+} as const;
+
+type Queue = QueueSummary & { readonly name: string };
+type Reading = { readonly queues: readonly Queue[]; readonly isComplete: boolean };
+
+const noReading: Reading = { queues: [], isComplete: false };
+
+type Gauge = {
+  readonly name: string;
+  readonly help: string;
+  readonly samples: (reading: Reading) => readonly (readonly [Record<string, string>, number])[];
+};
+
+const ofEach =
+  (value: (queue: Queue) => number): Gauge["samples"] =>
+  ({ queues }) =>
+    queues.map((queue) => [{ queue: queue.name }, value(queue)]);
+
+export const queueGauges: readonly Gauge[] = [
+  {
+    name: "rusty_boat_queue_jobs",
+    help: "Jobs of a queue, by state: waiting, delayed, running, failed, and completed as far as they are kept.",
+    samples: ({ queues }) =>
+      queues.flatMap((queue) =>
+        jobStates.map((state) => [{ queue: queue.name, state }, queue[state]] as const),
+      ),
+  },
+  {
+    name: "rusty_boat_queue_oldest_due_seconds",
+    help: "Time since the oldest waiting job became due; 0 if none waits.",
+    samples: ofEach(({ oldestWaitingMs }) => oldestWaitingMs / 1000),
+  },
+  {
+    name: "rusty_boat_queue_paused",
+    help: "1 if the queue is paused.",
+    samples: ofEach(({ isPaused }) => Number(isPaused)),
+  },
+  {
+    name: "rusty_boat_queue_metrics_complete",
+    help: `0 if queues are missing here: the store cannot be read, or it has more than ${queueMetricLimits.queuesMax}.`,
+    samples: ({ isComplete }) => [[{}, Number(isComplete)]],
+  },
+];
+
+export class QueueMetrics {
+  readonly #boat: KeyCalls;
+  readonly #clock: Clock;
+  #last = { reading: noReading, at: Number.NEGATIVE_INFINITY };
+  #pending: Promise<void> | null = null;
+
+  constructor(boat: KeyCalls, clock: Clock) {
+    this.#boat = boat;
+    this.#clock = clock;
+  }
+
+  /** Does not fail: the metrics of the nodes matter most while the store cannot be read. */
+  async format(): Promise<string> {
+    const { freshMs, waitMs, staleMs } = queueMetricLimits;
+    const ageMs = (): number => this.#clock.now() - this.#last.at;
+    if (ageMs() >= freshMs) {
+      this.#pending ??= this.#read()
+        .catch(() => noReading)
+        .then((reading) => {
+          this.#last = { reading, at: this.#clock.now() };
+          this.#pending = null;
+        });
+      const late = Promise.withResolvers<void>();
+      const cancel = this.#clock.scheduleAt(addMs(this.#clock.now(), waitMs), late.resolve);
+      await Promise.race([this.#pending, late.promise]);
+      cancel();
+    }
+    const reading = ageMs() < staleMs ? this.#last.reading : noReading;
+    const lines = queueGauges.flatMap(({ name, help, samples }) => [
+      `# HELP ${name} ${help}`,
+      `# TYPE ${name} gauge`,
+      ...samples(reading).map(([labels, value]) => sampleLine(name, labels, value)),
+    ]);
+    return `${lines.join("\n")}\n`;
+  }
+
+  async #read(): Promise<Reading> {
+    const { queuesMax: limit, partQueuesMax } = queueMetricLimits;
+    const { names, next } = await pageOfQueues(this.#boat, { prefix: "", from: "", limit }, {});
+    const calls = { root: this.#boat, unixMs: Date.now };
+    const summarize = async (name: string): Promise<Queue> => ({
+      name,
+      ...(await summarizeQueue(calls, keysOfQueue(name), {})),
+    });
+    const queues: Queue[] = [];
+    for (let at = 0; at < names.length; at += partQueuesMax) {
+      const part = await Promise.allSettled(names.slice(at, at + partQueuesMax).map(summarize));
+      const read = part.flatMap((one) => (one.status === "fulfilled" ? one.value : []));
+      if (read.length === 0) break;
+      queues.push(...read);
+    }
+    return { queues, isComplete: next === null && queues.length === names.length };
+  }
+}

@@ -1,0 +1,62 @@
+/** What the parts of the view "Queues" share: the calls of the library (library/recipes/queue/), which `client queue` uses too, and texts. */
+import { encodeUtf8 } from "../../../base/bytes.ts";
+import type { Committed } from "../../../connection/connection.ts";
+import type { Requests } from "../../../library/calls.ts";
+import { keyCallsOf } from "../../../library/key-calls.ts";
+import {
+  keysOfQueue,
+  nameEnd,
+  type QueueCalls,
+  queuesPrefix,
+} from "../../../library/recipes/queue/jobs.ts";
+import { type QueueSummary, summarizeQueue } from "../../../library/recipes/queue/queue-admin.ts";
+import type { ReadOperation } from "../../../store/operations/command.ts";
+import { formatSpan, toKey } from "../../format.ts";
+import { CountHistory } from "../../model/count-history.ts";
+import type { Read } from "../../model/reader.ts";
+import { canWrite, liveCluster } from "../store.ts";
+
+export function readingCalls(read: Read): QueueCalls {
+  const request: Requests["read"] & Requests["send"] = async (operation: unknown) =>
+    ({ kind: "committed", reply: await read(operation as ReadOperation) }) as Committed;
+  return { root: keyCallsOf({ read: request, send: request }), unixMs: Date.now };
+}
+
+export const writingCalls = (): QueueCalls => ({
+  root: keyCallsOf(liveCluster().requests),
+  unixMs: Date.now,
+});
+
+export const canChange = (queue: string): boolean =>
+  canWrite(toKey(queuesPrefix + queue + nameEnd));
+
+const histories = new WeakMap<object, CountHistory>();
+
+/** It ends with the sign-in. */
+export function countHistory(): CountHistory {
+  if (!histories.has(liveCluster())) histories.set(liveCluster(), new CountHistory());
+  return histories.get(liveCluster())!;
+}
+
+export async function readSummary(read: Read, queue: string): Promise<QueueSummary> {
+  const summary = await summarizeQueue(readingCalls(read), keysOfQueue(queue), {});
+  countHistory().add(queue, { ...summary, at: Date.now() });
+  return summary;
+}
+
+export const jsonBytes = (value: unknown): Uint8Array => encodeUtf8(JSON.stringify(value) ?? "");
+
+/** `2026-03-01 07:00:00`, in the time zone of the browser. */
+export const formatMoment = (at: number): string => new Date(at).toLocaleString("sv");
+
+/** `5 min ago`, `in 3 days` */
+export function Moment({ at }: { readonly at: number }) {
+  const ms = at - Date.now();
+  return (
+    <time title={formatMoment(at)}>
+      {ms >= 1000 ? `in ${formatSpan(ms)}` : `${formatSpan(Math.max(0, -ms))} ago`}
+    </time>
+  );
+}
+
+export const Paused = () => <span class="paused">paused</span>;

@@ -1,0 +1,164 @@
+/** One job: its lines in a list, and all that the queue knows of it. Whatever a program has written stays text. */
+import type { ComponentChildren } from "preact";
+import { useMemo } from "preact/hooks";
+import { encodeUtf8 } from "../../../base/bytes.ts";
+import type { JobInfo } from "../../../library/recipes/queue/job-types.ts";
+import { Name, Pieces, ValuePreview } from "../../components/stored-text.tsx";
+import { formatCount, formatMs, toKey } from "../../format.ts";
+import { previewOf } from "../../model/folders.ts";
+import { textPieces } from "../../model/value-text.ts";
+import { Value } from "../value.tsx";
+import { formatMoment, jsonBytes, Moment } from "./calls.tsx";
+
+const Text = ({ text }: { readonly text: unknown }) => (
+  <Pieces pieces={textPieces(String(text), true)} />
+);
+
+/** Another program can have written anything into the key of a job. */
+const errorsOf = ({ errors }: JobInfo): JobInfo["errors"] =>
+  Array.isArray(errors)
+    ? errors.filter((error) => typeof error === "object" && error !== null)
+    : [];
+
+const messageLengthMax = 300;
+
+export function JobSummary({ job }: { readonly job: JobInfo }) {
+  const { state, times, attempts, priority, worker, schedule, data, result } = job;
+  const at = times.finishedAt ?? times.startedAt ?? times.runAt;
+  const verb = {
+    waiting: "due",
+    delayed: "due",
+    running: "started",
+    failed: "failed",
+    completed: "completed",
+  }[state];
+  const facts: ComponentChildren[] = [
+    at !== undefined && (
+      <>
+        {verb} <Moment at={at} />
+      </>
+    ),
+    times.finishedAt !== undefined &&
+      times.startedAt !== undefined &&
+      `took ${formatMs(times.finishedAt - times.startedAt)}`,
+    attempts > 0 && formatCount(attempts, "failed attempt"),
+    priority !== 0 && `priority ${priority}`,
+    worker !== undefined && (
+      <>
+        on <Name name={toKey(worker)} />
+      </>
+    ),
+    schedule !== undefined && (
+      <>
+        by schedule <Name name={toKey(schedule)} />
+      </>
+    ),
+  ].filter(Boolean);
+  const error = state === "completed" ? undefined : errorsOf(job).at(-1);
+  const message = String(error?.message || error?.name);
+  return (
+    <>
+      <p class="note">{facts.flatMap((fact, at) => (at === 0 ? [fact] : [" · ", fact]))}</p>
+      {state === "completed" ? null : <Progress value={job.progress} />}
+      {error === undefined ? null : (
+        <p class="error stored">
+          <Text text={message.slice(0, messageLengthMax).toWellFormed()} />
+          {message.length > messageLengthMax ? <span class="escape">…</span> : null}
+        </p>
+      )}
+      {data === undefined ? null : <ValuePreview preview={previewOf(jsonBytes(data))} />}
+      {result === undefined ? null : <Labelled label="Result" value={result} />}
+    </>
+  );
+}
+
+const Labelled = ({ label, value }: { readonly label: string; readonly value: unknown }) => (
+  <p class="labelled">
+    <span class="note">{label}</span>
+    <ValuePreview preview={previewOf(jsonBytes(value))} />
+  </p>
+);
+
+/** A number from 0 to 100 counts as a percentage, as in BullMQ. */
+function Progress({ value }: { readonly value: unknown }) {
+  if (value === undefined) return null;
+  if (typeof value !== "number" || value < 0 || value > 100)
+    return <Labelled label="Progress" value={value} />;
+  return (
+    <p class="labelled">
+      <span class="note">Progress {Number(value.toFixed(1))}</span>
+      <span class="meter">
+        <span style={{ width: `${value}%` }} />
+      </span>
+    </p>
+  );
+}
+
+export function JobFacts({ job }: { readonly job: JobInfo }) {
+  const { times, worker, schedule, priority, attempts } = job;
+  const moment = (at: number | undefined) =>
+    at === undefined ? undefined : (
+      <>
+        {formatMoment(at)}{" "}
+        <span class="note wide">
+          (<Moment at={at} />)
+        </span>
+      </>
+    );
+  const facts: Readonly<Record<string, ComponentChildren>> = {
+    Added: moment(times.addedAt),
+    Due: moment(times.runAt),
+    Started: moment(times.startedAt),
+    Finished: moment(times.finishedAt),
+    Worker: worker && <Name name={toKey(worker)} />,
+    Schedule: schedule && <Name name={toKey(schedule)} />,
+    Priority: `${priority}`,
+    "Failed attempts": `${attempts}`,
+  };
+  return (
+    <div class="job-facts">
+      <dl>
+        {Object.entries(facts).map(([title, fact]) =>
+          fact === undefined ? null : (
+            <div key={title}>
+              <dt class="note">{title}</dt>
+              <dd>{fact}</dd>
+            </div>
+          ),
+        )}
+      </dl>
+      {errorsOf(job)
+        .toReversed()
+        .map(({ attempt, at, name, message, code, stack, cause }, position) => (
+          <section key={position}>
+            <h3>
+              Attempt {`${attempt}`}{" "}
+              {at === undefined ? null : <span class="note">failed at {formatMoment(at)}</span>}
+            </h3>
+            <p class="error stored">
+              <Text text={`${name}${code === undefined ? "" : ` (${code})`}: ${message}`} />
+            </p>
+            {stack === undefined && cause === undefined ? null : (
+              <pre class="value-text stored">
+                <Text text={[stack, cause && `Caused by: ${cause}`].filter(Boolean).join("\n")} />
+              </pre>
+            )}
+          </section>
+        ))}
+      <Json title="Data" value={job.data} />
+      <Json title="Progress" value={job.progress} />
+      <Json title="Result" value={job.result} />
+    </div>
+  );
+}
+
+function Json({ title, value }: { readonly title: string; readonly value: unknown }) {
+  const text = JSON.stringify(value);
+  const bytes = useMemo(() => encodeUtf8(text ?? ""), [text]);
+  return text === undefined ? null : (
+    <section>
+      <h3>{title}</h3>
+      <Value value={bytes} isAsStored={false} />
+    </section>
+  );
+}

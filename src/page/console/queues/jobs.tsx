@@ -1,0 +1,191 @@
+/** The jobs of a queue in one state, or the one with an id, and what an operator can do with them. */
+import { useState } from "preact/hooks";
+import { cancelJob, rescheduleJob } from "../../../library/recipes/queue/job-changes.ts";
+import { listJobs } from "../../../library/recipes/queue/job-list.ts";
+import { getJob } from "../../../library/recipes/queue/job-lookup.ts";
+import {
+  type JobInfo,
+  type JobState,
+  jobStates,
+} from "../../../library/recipes/queue/job-types.ts";
+import { keysOfQueue } from "../../../library/recipes/queue/jobs.ts";
+import { type QueueSummary, resolveFailed } from "../../../library/recipes/queue/queue-admin.ts";
+import { askFirst } from "../../components/confirmation.tsx";
+import { Name } from "../../components/stored-text.tsx";
+import { formatCount, formatKey, formatNumber, toKey, upperFirst } from "../../format.ts";
+import { useLoaded } from "../../loading.ts";
+import { Link, Pager, ReadingState, report, useAction, usePaging } from "../controls.tsx";
+import { navigate, route } from "../route.ts";
+import { canChange, readingCalls, writingCalls } from "./calls.tsx";
+import { JobFacts, JobSummary } from "./job.tsx";
+
+const jobsMax = 20;
+
+const orders: Readonly<Record<JobState, string>> = {
+  waiting: "In the order in which they start.",
+  delayed: "The next one first.",
+  running: "Workers take some jobs ahead of their start.",
+  failed: "The newest first.",
+  completed: "The newest first, as long as they are kept.",
+};
+
+type Action = { readonly label: string; readonly perform: () => Promise<void> };
+
+export function Jobs({
+  queue,
+  summary,
+}: {
+  readonly queue: string;
+  readonly summary: QueueSummary;
+}) {
+  const place = route.value;
+  const [firstState] = useState(jobStates.find((state) => summary[state] > 0) ?? "waiting");
+  const state = jobStates.find((one) => one === place.state) ?? firstState;
+  const id = formatKey(place.name);
+  const keys = keysOfQueue(queue);
+  const [paging, setPaging] = usePaging(state);
+  const loaded = useLoaded<readonly JobInfo[] & { readonly next?: string }>(
+    async (read) => {
+      const calls = readingCalls(read);
+      if (id === "")
+        return await listJobs(calls, keys, { state, limit: jobsMax, after: paging.from });
+      const job = await getJob(calls, keys, id, {});
+      return job === null ? [] : [job];
+    },
+    [state, id, paging.from],
+  );
+  const jobs = loaded.isCurrent ? loaded.value : null;
+  const { isBusy, actionsFor, forAllFailed } = useJobActions(queue);
+  const buttons = (actions: readonly Action[]) =>
+    !canChange(queue) ? null : (
+      <span class="actions">
+        {actions.map(({ label, perform }) => (
+          <button key={label} type="button" disabled={isBusy} onClick={perform}>
+            {label}
+          </button>
+        ))}
+      </span>
+    );
+  const find = (event: SubmitEvent): void => {
+    event.preventDefault();
+    const { value } = (event.currentTarget as HTMLFormElement).querySelector("input")!;
+    navigate({ ...place, state, name: toKey(value) });
+  };
+  return (
+    <section class="panel jobs" aria-label="Jobs">
+      <nav class="states" aria-label="States">
+        {jobStates.map((one) => (
+          <Link
+            key={one}
+            to={{ ...place, state: one, name: "" }}
+            isCurrent={one === state && id === ""}
+          >
+            <span class={one === "failed" && summary.failed > 0 ? "figure error" : "figure"}>
+              {formatNumber(summary[one])}
+            </span>{" "}
+            {upperFirst(one)}
+          </Link>
+        ))}
+      </nav>
+      <header>
+        <form onSubmit={find}>
+          <input
+            key={id}
+            type="search"
+            aria-label="Id of a job"
+            placeholder="Find a job by its id"
+            autocapitalize="off"
+            spellcheck={false}
+            defaultValue={id}
+          />
+        </form>
+        {id === "" && state === "failed" && summary.failed > 0 ? buttons(forAllFailed) : null}
+      </header>
+      <ReadingState loaded={{ ...loaded, value: jobs }} />
+      {jobs?.length === 0 ? (
+        <p class="empty">
+          {id === ""
+            ? `No ${state} job${paging.from === "" ? "" : " on this page"}.`
+            : "The queue has no job with this id. A job is forgotten when it is cancelled, and some time after its completion."}
+        </p>
+      ) : null}
+      <ul>
+        {jobs?.map((job) => (
+          <li key={job.id}>
+            <header>
+              <span>
+                <Link to={{ ...place, state, name: toKey(job.id) }}>
+                  <Name name={toKey(job.id)} />
+                </Link>
+                {id === "" ? null : <strong> {job.state}</strong>}
+              </span>
+              {buttons(actionsFor(job))}
+            </header>
+            {id === "" ? <JobSummary job={job} /> : <JobFacts job={job} />}
+          </li>
+        ))}
+      </ul>
+      {id === "" && jobs !== null && (jobs.length > 0 || paging.from !== "") ? (
+        <footer class="coverage">
+          <span class="note">{orders[state]}</span>
+          <Pager paging={paging} first="" next={jobs.next ?? null} onChange={setPaging} />
+        </footer>
+      ) : null}
+    </section>
+  );
+}
+
+function useJobActions(queue: string) {
+  const keys = keysOfQueue(queue);
+  const { isBusy, run } = useAction();
+  const titleOf = (verb: string, id: string) => (
+    <>
+      {verb} job <Name name={toKey(id)} />?
+    </>
+  );
+  const resolve = async (call: "retry" | "discard", id: string | null): Promise<void> => {
+    const question = {
+      title: id === null ? "Discard all failed jobs of this queue?" : titleOf("Discard", id),
+      text: "This deletes the data of the job, and no worker tries it again.",
+      action: "Discard",
+    };
+    if (call === "discard" && !(await askFirst(question))) return;
+    const describe = (count: number): string =>
+      `${formatCount(count, "job")} ${call === "retry" ? "returned to the queue" : "discarded"}`;
+    const onProgress = (count: number): void => report(`${describe(count)} so far …`);
+    await run(
+      async () =>
+        `${describe(await resolveFailed(writingCalls().root, keys, { call, id }, { onProgress }))}.`,
+    );
+  };
+  const change = (text: string, call: () => Promise<boolean>): Promise<void> =>
+    run(async () => {
+      if (await call()) return text;
+      throw new Error("the job has left this state a moment ago");
+    });
+  const cancel = async (id: string): Promise<void> => {
+    const text =
+      "This deletes the job. If it runs, its handler gets the signal, and its writes are not committed.";
+    if (await askFirst({ title: titleOf("Cancel", id), text, action: "Cancel the job" }))
+      await change("The job is cancelled.", () => cancelJob(writingCalls(), keys, id, {}));
+  };
+  const start = (id: string) =>
+    change("The job is due now.", () => rescheduleJob(writingCalls(), keys, id, { delayMs: 0 }));
+  const actionsFor = ({ id, state }: JobInfo): readonly Action[] => {
+    if (state === "completed") return [];
+    if (state === "failed")
+      return [
+        { label: "Retry", perform: () => resolve("retry", id) },
+        { label: "Discard", perform: () => resolve("discard", id) },
+      ];
+    return [
+      ...(state === "delayed" ? [{ label: "Run now", perform: () => start(id) }] : []),
+      { label: "Cancel", perform: () => cancel(id) },
+    ];
+  };
+  const forAllFailed: readonly Action[] = [
+    { label: "Retry all", perform: () => resolve("retry", null) },
+    { label: "Discard all", perform: () => resolve("discard", null) },
+  ];
+  return { isBusy, actionsFor, forAllFailed };
+}

@@ -1,0 +1,183 @@
+/** One queue: its numbers over time, its schedules, and its jobs. */
+
+import { formatDuration } from "../../../base/duration.ts";
+import { setPaused } from "../../../library/recipes/queue/job-changes.ts";
+import { jobStates } from "../../../library/recipes/queue/job-types.ts";
+import { keysOfQueue } from "../../../library/recipes/queue/jobs.ts";
+import { listSchedules, removeSchedule } from "../../../library/recipes/queue/schedules.ts";
+import { queueExists } from "../../../library/recipes/queue-names.ts";
+import { Chart } from "../../components/charts.tsx";
+import { askFirst } from "../../components/confirmation.tsx";
+import { Name, ValuePreview } from "../../components/stored-text.tsx";
+import { formatSpan, toKey } from "../../format.ts";
+import { useLoaded } from "../../loading.ts";
+import { chartedStates } from "../../model/count-history.ts";
+import { previewOf } from "../../model/folders.ts";
+import { Link, Pager, ReadingState, useAction, usePaging } from "../controls.tsx";
+import { route, routeTo } from "../route.ts";
+import {
+  canChange,
+  countHistory,
+  jsonBytes,
+  Moment,
+  Paused,
+  readingCalls,
+  readSummary,
+  writingCalls,
+} from "./calls.tsx";
+import { Jobs } from "./jobs.tsx";
+
+const lines = {
+  waiting: { color: "--leader" },
+  delayed: { color: "--asks", dash: [4, 3] },
+  running: { color: "--stored" },
+  failed: { color: "--broken", dash: [4, 3] },
+};
+
+export function QueueDetail({ name }: { readonly name: string }) {
+  const loaded = useLoaded(
+    async (read) => ({
+      exists: await queueExists(readingCalls(read).root, name, {}),
+      ...(await readSummary(read, name)),
+    }),
+    [],
+  );
+  const { value: summary } = loaded;
+  const { isBusy, run } = useAction();
+  const pause = (isPaused: boolean) =>
+    run(async () => {
+      await setPaused(writingCalls(), keysOfQueue(name), isPaused, {});
+      return isPaused
+        ? "The queue is paused. Running jobs go on to their end."
+        : "The queue runs again.";
+    });
+  const samples = countHistory().of(name);
+  return (
+    <>
+      <header class="queue-title">
+        <h2>
+          <Link to={routeTo({ view: "queues", find: route.value.find })}>Queues</Link> ›{" "}
+          <Name name={toKey(name)} /> {summary?.isPaused ? <Paused /> : null}
+        </h2>
+        {summary?.exists && canChange(name) ? (
+          <button type="button" disabled={isBusy} onClick={() => pause(!summary.isPaused)}>
+            {summary.isPaused ? "Resume" : "Pause"}
+          </button>
+        ) : null}
+      </header>
+      <ReadingState loaded={loaded} />
+      {summary === null ? null : !summary.exists ? (
+        <p class="empty">This queue does not exist. A queue appears with its first job.</p>
+      ) : (
+        <div class="queue-parts">
+          <Jobs queue={name} summary={summary} />
+          <div class="stack">
+            <section class="panel charts" aria-label="Jobs over time">
+              <header>
+                <h2>Jobs over time</h2>
+                <span class="note">while this page shows the queue</span>
+              </header>
+              <p>
+                {summary.waiting === 0
+                  ? "No job waits."
+                  : `The oldest waiting job has been due for ${formatSpan(summary.oldestWaitingMs)}.`}
+              </p>
+              <Chart
+                label={`Number of jobs: ${jobStates.map((state) => `${summary[state]} ${state}`).join(", ")}`}
+                times={samples.map(({ at }) => at)}
+                series={chartedStates.map((state) => samples.map((sample) => sample[state]))}
+                lines={chartedStates.map((label) => ({ label, ...lines[label] }))}
+                hooks={{}}
+              />
+            </section>
+            <Schedules queue={name} />
+          </div>
+        </div>
+      )}
+    </>
+  );
+}
+
+const schedulesMax = 10;
+
+function Schedules({ queue }: { readonly queue: string }) {
+  const keys = keysOfQueue(queue);
+  const [paging, setPaging] = usePaging(queue);
+  const loaded = useLoaded(
+    (read) =>
+      listSchedules(readingCalls(read), keys, {}, { from: paging.from, limit: schedulesMax + 1 }),
+    [paging.from],
+  );
+  const { isBusy, run } = useAction();
+  const remove = async (name: string): Promise<void> => {
+    const title = (
+      <>
+        Remove schedule <Name name={toKey(name)} />?
+      </>
+    );
+    const text = "It adds no further jobs, until a program calls repeat with this name again.";
+    if (!(await askFirst({ title, text, action: "Remove the schedule" }))) return;
+    await run(async () =>
+      (await removeSchedule(writingCalls(), keys, name, {}))
+        ? "The schedule is removed."
+        : "The schedule was removed before.",
+    );
+  };
+  return (
+    <section class="panel jobs" aria-label="Schedules">
+      <header>
+        <h2>Schedules</h2>
+        <Pager
+          paging={paging}
+          first=""
+          next={loaded.value?.[schedulesMax]?.name ?? null}
+          onChange={setPaging}
+        />
+      </header>
+      <ReadingState loaded={loaded} />
+      {loaded.value?.length === 0 ? (
+        <p class="note">
+          None. A program makes one with <code>queue.repeat(name, data, {"{ cron }"})</code>.
+        </p>
+      ) : null}
+      <ul>
+        {loaded.value
+          ?.slice(0, schedulesMax)
+          .map(({ name, data, cron, timeZone, everyMs, nextAt, lastAt }) => (
+            <li key={name}>
+              <header>
+                <Name name={toKey(name)} />
+                {canChange(queue) ? (
+                  <button type="button" disabled={isBusy} onClick={() => remove(name)}>
+                    Remove
+                  </button>
+                ) : null}
+              </header>
+              <p>
+                {everyMs === undefined ? (
+                  <Name name={toKey(`${cron} (${timeZone ?? "UTC"})`)} />
+                ) : (
+                  `Every ${formatDuration(everyMs)}`
+                )}
+              </p>
+              <p class="note">
+                {nextAt === null ? (
+                  "No further run"
+                ) : (
+                  <>
+                    Next run <Moment at={nextAt} />
+                  </>
+                )}
+                {lastAt === undefined ? null : (
+                  <>
+                    , last run <Moment at={lastAt} />
+                  </>
+                )}
+              </p>
+              <ValuePreview preview={previewOf(jsonBytes(data))} />
+            </li>
+          ))}
+      </ul>
+    </section>
+  );
+}

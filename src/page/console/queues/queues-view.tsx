@@ -1,0 +1,143 @@
+/** The view "Queues": all queues with their numbers of jobs, or one of them. */
+import { jobStates } from "../../../library/recipes/queue/job-types.ts";
+import { pageOfQueues } from "../../../library/recipes/queue-names.ts";
+import { Name } from "../../components/stored-text.tsx";
+import { formatKey, formatNumber, formatSpan, toKey, upperFirst } from "../../format.ts";
+import { useLoaded } from "../../loading.ts";
+import type { CountSample } from "../../model/count-history.ts";
+import type { Read } from "../../model/reader.ts";
+import { Link, Pager, ReadingState, usePaging, useShortcuts } from "../controls.tsx";
+import { Scope } from "../named-keys.tsx";
+import { navigate, route, routeTo } from "../route.ts";
+import { countHistory, Paused, readingCalls, readSummary } from "./calls.tsx";
+import { QueueDetail } from "./queue-detail.tsx";
+
+const queuesMax = 20;
+
+export function QueuesView() {
+  const { queue } = route.value;
+  useShortcuts({
+    "/": () => document.querySelector<HTMLInputElement>(".queues-view input")?.select(),
+  });
+  return (
+    <main class="queues-view">
+      {queue === "" ? <Overview /> : <QueueDetail key={queue} name={formatKey(queue)} />}
+    </main>
+  );
+}
+
+async function readQueues(read: Read, range: Readonly<Record<"prefix" | "from", string>>) {
+  const { names, next } = await pageOfQueues(
+    readingCalls(read).root,
+    { ...range, limit: queuesMax },
+    {},
+  );
+  const queues = names.map(async (name) => ({ name, ...(await readSummary(read, name)) }));
+  return { queues: await Promise.all(queues), next };
+}
+
+type Queue = Awaited<ReturnType<typeof readQueues>>["queues"][number];
+
+function Overview() {
+  const find = formatKey(route.value.find);
+  const [paging, setPaging] = usePaging(find);
+  const loaded = useLoaded(
+    (read) => readQueues(read, { prefix: find, from: paging.from }),
+    [find, paging.from],
+  );
+  const { value: page } = loaded;
+  return (
+    <>
+      <input
+        type="search"
+        aria-label="Names that begin with"
+        placeholder="Queues whose names begin with"
+        autocapitalize="off"
+        spellcheck={false}
+        value={find}
+        onInput={(event) =>
+          navigate({ ...route.value, find: toKey(event.currentTarget.value) }, { replaces: true })
+        }
+      />
+      <Scope />
+      <section class="panel" aria-label="Queues">
+        <header>
+          <h2>Queues</h2>
+          <Pager paging={paging} first="" next={page?.next ?? null} onChange={setPaging} />
+        </header>
+        <ReadingState loaded={loaded} />
+        {page === null ? null : page.queues.length > 0 ? (
+          <table class="grid cards queue-table">
+            <thead>
+              <tr>
+                {["queue", ...jobStates, "longest wait", "waiting over time"].map((title) => (
+                  <th key={title} scope="col">
+                    {upperFirst(title)}
+                  </th>
+                ))}
+              </tr>
+            </thead>
+            <tbody>
+              {page.queues.map((queue) => (
+                <Row key={queue.name} queue={queue} />
+              ))}
+            </tbody>
+          </table>
+        ) : find === "" && page.next === null ? (
+          <p class="note">
+            There are no queues. One appears with its first job:{" "}
+            <code>boat.queue("mail").add(data)</code>.
+          </p>
+        ) : (
+          <p class="note">None on this page has such a name.</p>
+        )}
+      </section>
+    </>
+  );
+}
+
+function Row({ queue }: { readonly queue: Queue }) {
+  const place = routeTo({ view: "queues", queue: toKey(queue.name), find: route.value.find });
+  return (
+    <tr>
+      <th scope="row">
+        <Link to={place}>
+          <Name name={toKey(queue.name)} />
+        </Link>{" "}
+        {queue.isPaused ? <Paused /> : null}
+      </th>
+      {jobStates.map((state) => (
+        <td key={state} data-title={upperFirst(state)}>
+          {queue[state] === 0 ? (
+            <span class="note">0</span>
+          ) : (
+            <Link class={state === "failed" ? "error" : ""} to={{ ...place, state }}>
+              {formatNumber(queue[state])}
+              <span class="visually-hidden"> {state}</span>
+            </Link>
+          )}
+        </td>
+      ))}
+      <td data-title="Longest wait">
+        {queue.waiting === 0 ? <span class="note">–</span> : formatSpan(queue.oldestWaitingMs)}
+      </td>
+      <td class="wide">
+        <Sparkline samples={countHistory().of(queue.name)} />
+      </td>
+    </tr>
+  );
+}
+
+function Sparkline({ samples }: { readonly samples: readonly CountSample[] }) {
+  const [start, end] = [samples[0]?.at ?? 0, samples.at(-1)?.at ?? 0];
+  const most = Math.max(1, ...samples.map(({ waiting }) => waiting));
+  const points = samples.map(
+    ({ at, waiting }) =>
+      `${(120 * (at - start)) / (end - start || 1)},${23 - (22 * waiting) / most}`,
+  );
+  return (
+    <svg class="sparkline" viewBox="0 0 120 24" aria-hidden="true">
+      <polyline points={points.join(" ")} />
+    </svg>
+  );
+}

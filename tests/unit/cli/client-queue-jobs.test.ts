@@ -1,0 +1,96 @@
+/** The commands of `client queue` for jobs, pauses and schedules, beside the library on a simulated cluster. */
+import { expect, spyOn, test } from "bun:test";
+import { Client } from "../../../src/connection/client.ts";
+import { gate, useBench } from "../library/recipe-support.ts";
+import { client } from "./client-support.ts";
+
+const t = useBench();
+
+async function commandLine() {
+  const open = spyOn(Client, "open");
+  await t.cluster.connect();
+  const cluster = await open.mock.results[0]!.value;
+  open.mockRestore();
+  return async (line: string) => {
+    let hasEnded = false;
+    const result = client(["queue", ...line.split(" ")], { cluster }).finally(
+      () => (hasEnded = true),
+    );
+    while (!hasEnded) await t.cluster.advance(5);
+    const { exit, stdout, stderr } = await result;
+    return { exit, stderr, stdout: stdout.replace(/\d{4}-[\d-]+T[\d:]+Z/g, "TIME") };
+  };
+}
+
+test("every command says that a queue does not exist, and creates none", async () => {
+  await t.boat.queue("mail").add(1);
+  const run = await commandLine();
+  const warning = 'warning: queue "mial" does not exist; the store has "mail"\n';
+  for (const line of ["failed mial", "retry mial --all", "discard mial --all"])
+    expect(await run(line)).toMatchObject({ exit: 0, stderr: warning });
+  expect(JSON.parse((await run("failed mial --json")).stdout).exists).toBe(false);
+  expect((await run("failed mail")).stderr).toBe("no failed jobs\n");
+  const others =
+    "show mial,jobs mial failed,cancel mial a,reschedule mial a,pause mial,resume mial,schedules mial,unschedule mial a";
+  for (const line of others.split(","))
+    expect(await run(line)).toMatchObject({
+      exit: 1,
+      stderr: expect.stringContaining("error[no-such-queue]"),
+    });
+  expect(await t.boat.queues()).toEqual(["mail"]);
+});
+
+test("a failed and a running job are shown, with the texts of programs escaped", async () => {
+  const queue = t.boat.queue("mail");
+  await queue.add({ to: "\u009b" }, { id: "a\x1b" });
+  await queue.add(2, { id: "b" });
+  let signal!: AbortSignal;
+  const handler = async ({ id }, context) => {
+    if (id !== "b") throw new Error("no\x1b[2Jroute", { cause: new Error("refused") });
+    signal = context.signal;
+    await context.progress(40);
+    await gate().opened;
+  };
+  await queue.work(handler, { attempts: 1, concurrency: 2, onError: () => {} });
+  await t.cluster.advance(1500);
+  const run = await commandLine();
+  const texts = [];
+  for (const line of ["jobs mail failed", "jobs mail running", "show mail a\x1b"])
+    texts.push((await run(line)).stdout);
+  expect(texts[0]).toMatch(
+    /^a\\\S+ {2}TIME {2}\{"to":"\\\S+"\} {2}1 failed attempt, no\\\S+\[2Jroute\n$/,
+  );
+  expect(texts[1]).toBe("b  TIME  2  on 127.0.1.1/1, progress 40\n");
+  expect(texts[2]).toMatch(
+    /state +failed\n.*\n\nattempt 1 {2}TIME\n {2}Error: no\\.* at .*caused by: .*refused/s,
+  );
+  expect(texts.join("").replaceAll("\n", "")).not.toMatch(/\p{Cc}/u);
+  expect((await run("cancel mail a\x1b")).stderr).toContain("is failed");
+  expect((await run("cancel mail b")).stdout).toBe("ok  job cancelled\n");
+  await t.cluster.advance(300);
+  expect([signal.aborted, (await run("show mail b")).exit]).toEqual([true, 1]);
+});
+
+test("a queue is paused, its delayed jobs are listed in pages and rescheduled, and a schedule is removed", async () => {
+  const queue = t.boat.queue("mail");
+  for (const [at, id] of ["c", "b", "a"].entries())
+    await queue.add(at, { id, delayMs: 60_000 * (at + 1) });
+  await queue.repeat("digest", {}, { everyMs: 3_600_000 });
+  const run = await commandLine();
+  const first = await run("jobs mail delayed --limit 2");
+  const rest = await run(`jobs mail delayed ${/--after \S+/.exec(first.stderr)![0]}`);
+  expect(first.stdout + rest.stdout).toBe("c  TIME  0\nb  TIME  1\na  TIME  2\n");
+  await run("pause mail");
+  await run("reschedule mail a");
+  expect((await run("ls")).stdout).toContain(
+    "       1        2        0        0  mail  (paused)\n",
+  );
+  expect((await run("show mail")).stdout).toMatch(/^state +paused\nwaiting +1\ndelayed +2\n/);
+  await run("resume mail");
+  expect((await queue.summary()).isPaused).toBe(false);
+  expect((await run("schedules mail")).stdout).toMatch(/\ndigest +every 1h +TIME +- +\{\}\n$/);
+  expect([
+    (await run("unschedule mail digest")).exit,
+    (await run("unschedule mail digest")).exit,
+  ]).toEqual([0, 1]);
+});

@@ -1,0 +1,85 @@
+/** The metrics of queues, on a simulated cluster. */
+import { expect, test } from "bun:test";
+import { millis } from "../../../src/base/ids.ts";
+import { QueueMetrics, queueMetricLimits } from "../../../src/gateway/queue-metrics.ts";
+import { pageOfQueues } from "../../../src/library/recipes/queue-names.ts";
+import { requestsOf, times, useBench } from "../library/recipe-support.ts";
+
+const t = useBench();
+
+function metrics() {
+  const timers = new Set<() => void>();
+  const clock = {
+    now: () => millis(t.cluster.now),
+    scheduleAt(_: number, call: () => void) {
+      timers.add(call);
+      return () => void timers.delete(call);
+    },
+    defer: queueMicrotask,
+  };
+  const source = new QueueMetrics(t.other, clock);
+  const scrape = async () => (await source.format()).split("\n").filter((line) => /^\w/.test(line));
+  return { scrape, endWait: () => [...timers].map((call) => call()) };
+}
+
+test("a queue has its depth, its failures and the age of its oldest due job, under an escaped name", async () => {
+  const queue = t.boat.queue('a"\\\n\tb');
+  await queue.add(0);
+  const worker = await queue.work(() => Promise.reject(new Error("no")), {
+    attempts: 1,
+    onError: () => {},
+  });
+  await t.cluster.advance(100);
+  await worker.stop();
+  await Promise.all([queue.add(1), queue.add(2), queue.add(3, { delayMs: 60_000 })]);
+  await t.cluster.advance(3300);
+  const label = 'queue="a\\"\\\\\\n\tb"';
+  expect((await metrics().scrape()).map((line) => line.replace(/\.\d+$/, ""))).toEqual([
+    ...Object.entries({ waiting: 2, delayed: 1, running: 0, failed: 1, completed: 0 }).map(
+      ([state, count]) => `rusty_boat_queue_jobs{${label},state="${state}"} ${count}`,
+    ),
+    `rusty_boat_queue_oldest_due_seconds{${label}} 3`,
+    `rusty_boat_queue_paused{${label}} 0`,
+    "rusty_boat_queue_metrics_complete 1",
+  ]);
+});
+
+test("scrapes share a reading, whose requests do not grow with the jobs", async () => {
+  const queue = t.boat.queue("q");
+  const { scrape } = metrics();
+  const cost = async () => (await requestsOf(() => Promise.all(times(5, scrape)))).length;
+  await t.boat.transact((tx) => times(30, () => tx.add(queue, 0)));
+  const few = await cost();
+  expect(await cost()).toBe(0);
+  await t.boat.transact((tx) => times(1500, () => tx.add(queue, 0)));
+  await t.cluster.advance(queueMetricLimits.freshMs);
+  expect(await cost()).toBe(few);
+});
+
+test("without a leader, a scrape does not wait, and soon says that the queues are missing", async () => {
+  await t.boat.queue("q").add(0);
+  const { scrape, endWait } = metrics();
+  const first = await scrape();
+  t.cluster.kill(1);
+  await t.cluster.advance(queueMetricLimits.freshMs);
+  const waiting = scrape();
+  endWait();
+  expect(await waiting).toEqual(first);
+  expect(await scrape()).toEqual(["rusty_boat_queue_metrics_complete 0"]);
+});
+
+test("pages of queues have each name once, among other keys", async () => {
+  const names = ["a", "a-b", "a/b", "b", "c", "é"];
+  for (const name of names)
+    await t.boat.transact((tx) =>
+      times(name === "b" ? 30 : 1, () => tx.add(t.boat.queue(name), 0)),
+    );
+  await t.boat.txn({ do: times(150, (at) => ({ put: `queue/bb${at}`, value: "" })) });
+  const pages: string[][] = [];
+  for (let from: string | null = ""; from !== null; ) {
+    const page = await pageOfQueues(t.boat, { prefix: "", from, limit: 2 }, {});
+    pages.push([...page.names]);
+    from = page.next;
+  }
+  expect([pages.flat().sort(), Math.max(...pages.map((page) => page.length))]).toEqual([names, 2]);
+});
