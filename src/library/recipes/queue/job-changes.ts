@@ -9,6 +9,7 @@ import {
   checkJobTime,
   deleteId,
   enqueueAgain,
+  type JobRecord,
   type JobTime,
   needsLevel3,
   type QueueCalls,
@@ -64,9 +65,15 @@ export async function rescheduleJob(
   checkArgument((delayMs ?? runAt) !== undefined, "give `delayMs` or `runAt`", call);
   const time = checkJobTime(options, call);
   return await changeJob(calls, keys, { id, options: limits }, ({ place, entry, record }) =>
-    place === "queued" ? [{ delete: entry.key }, ...enqueueAgain(keys, record, time)] : null,
+    place === "queued"
+      ? [{ delete: entry.key }, ...enqueueAgain(keys, withIdKey(record), time)]
+      : null,
   );
 }
+
+/** A producer of feature level 2 creates no key `id/ID` for a random id. */
+const withIdKey = (record: JobRecord): JobRecord =>
+  record.keepIdMs === undefined ? { ...record, keepIdMs: 0, isRecent: true } : record;
 
 /** Returns whether the job was changed. If it moves meanwhile, it is found again. */
 async function changeJob(

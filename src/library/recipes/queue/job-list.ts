@@ -19,7 +19,14 @@ import {
   jobStates,
   type StoredJob,
 } from "./job-types.ts";
-import { type JobRecord, malformedJob, parseJob, type QueueCalls, type QueueKeys } from "./jobs.ts";
+import {
+  idsOfNote,
+  type JobRecord,
+  malformedJob,
+  parseJob,
+  type QueueCalls,
+  type QueueKeys,
+} from "./jobs.ts";
 import { type QueueTime, queuedRanges, readQueueTime } from "./queue-time.ts";
 
 /** Options of `list` of a queue. */
@@ -40,8 +47,10 @@ export type JobList<Data = unknown, Result = unknown> = JobInfo<Data, Result>[] 
 type Source = Range & {
   readonly prefix: string;
   readonly section: string;
+  /** For a key that stands for several jobs. `read` is called with each id. */
+  readonly idsOf?: (entry: Entry) => string[];
   /** Returns null if the key stands for no job of the list. */
-  readonly read: (entry: Entry) => StoredJob | null | Promise<StoredJob | null>;
+  readonly read: (entry: Entry, id: string) => StoredJob | null | Promise<StoredJob | null>;
 };
 
 type Reader = { readonly boat: KeyCalls; readonly keys: QueueKeys; readonly at: ReadOptions };
@@ -83,7 +92,7 @@ export async function listJobs(
         isReversed,
       });
       const found = await Promise.all(
-        page.slice(0, wanted).map(({ source, entry }) => source.read(entry)),
+        page.slice(0, wanted).map(({ source, entry, id }) => source.read(entry, id)),
       );
       for (const job of found) if (job !== null) jobs.push(describeJob(keys, job, now));
       if (page.length <= wanted) return jobs;
@@ -122,11 +131,16 @@ async function sourcesOf(
       jobsIn(unsorted, "queued", "z"),
     ];
   if (state === "failed") return failedSources(reader);
-  const read = async (note: Entry): Promise<StoredJob | null> => {
-    const entry = await boat.get(keys.id + note.text(), at);
-    return entry && (completedJob(entry) ?? bareCompletedJob(note.text(), entry));
+  const read = async (_note: Entry, id: string): Promise<StoredJob | null> => {
+    const entry = await boat.get(keys.id + id, at);
+    return entry && (completedJob(entry) ?? bareCompletedJob(id, entry));
   };
-  return [keys.done, keys.recent].map((prefix) => ({ prefix, section: "", read }));
+  return [keys.done, keys.recent].map((prefix) => ({
+    prefix,
+    section: "",
+    idsOf: (note) => idsOfNote(keys, note),
+    read,
+  }));
 }
 
 /** Programs of feature level 2 do not keep the keys below `failure/`. The jobs that they have failed come last. */
@@ -170,12 +184,20 @@ async function mergedPage(
       if (isReversed) range.to = last;
       else if (last >= from) range.from = `${last}\0`;
     } else if (after !== "" && precedes(section, after)) return [];
-    const entries = await boat.list(range, { ...at, limit, reverse: isReversed });
-    return entries.map((entry) => ({
-      source,
-      entry,
-      position: section + entry.key.slice(prefix.length),
-    }));
+    // The key of the last page can have no further id.
+    const entries = await boat.list(range, {
+      ...at,
+      limit: limit + (source.idsOf ? 1 : 0),
+      reverse: isReversed,
+    });
+    return entries.flatMap((entry) => {
+      const position = section + entry.key.slice(prefix.length);
+      if (source.idsOf === undefined) return { source, entry, id: "", position };
+      const jobs = source
+        .idsOf(entry)
+        .map((id, index) => ({ source, entry, id, position: `${position}:${formatRank(index)}` }));
+      return jobs.filter((job) => after === "" || precedes(after, job.position));
+    });
   });
   const all = (await Promise.all(pages)).flat();
   all.sort((a, b) => (precedes(encodeKey(a.position), encodeKey(b.position)) ? -1 : 1));

@@ -2,12 +2,8 @@
  * Finds a job by its id, with a few reads. `id/ID` has the stamp with which the job began to wait, and a job keeps the arrival in that stamp
  * while it runs. Only a job that a program of feature level 2 has added or moved must be searched.
  */
-import {
-  digits,
-  formatDue,
-  rankedLater,
-  rankedReady,
-} from "../../../store/operations/timed-command.ts";
+import { realTimeMin } from "../../../store/operations/time.ts";
+import { formatDue, rankedLater, rankedReady } from "../../../store/operations/timed-command.ts";
 import { checkOptions } from "../../arguments.ts";
 import { type CallOptions, callOptions, type ReadOptions } from "../../calls.ts";
 import type { Entry } from "../../entry.ts";
@@ -18,9 +14,11 @@ import {
   checkJobId,
   malformedJob,
   parseJob,
+  parseRunning,
   type QueueCalls,
   type QueueKeys,
   randomIdPattern,
+  timeOfStamp,
 } from "./jobs.ts";
 import { readQueueTime } from "./queue-time.ts";
 
@@ -109,15 +107,11 @@ class Search {
       [this.#keys.failed + this.#id, ...places].map((key) => this.#boat.get(key, this.#options)),
     );
     if (failed) return failedJob(this.#keys, failed);
-    const found =
-      this.#among(queued, "queued") ??
-      (arrival === undefined ? null : await this.#running(arrival));
-    if (found !== null) return found;
-    if (idEntry !== undefined)
-      return (await this.#searchAll()) ?? bareCompletedJob(this.#id, idEntry);
-    return randomIdPattern.test(this.#id) && (await this.#hasJobsWithoutId())
-      ? this.#searchAll()
-      : null;
+    const found = this.#among(queued, "queued");
+    // A producer of feature level 2 creates no key `id/ID` for a random id.
+    if (found !== null || (idEntry === undefined && !randomIdPattern.test(this.#id))) return found;
+    const other = (await this.#running(arrival)) ?? (await this.#searchEarlierScale());
+    return other ?? (idEntry === undefined ? null : bareCompletedJob(this.#id, idEntry));
   }
 
   /** A job that was given back without a label has the time 0. */
@@ -145,43 +139,37 @@ class Search {
     return null;
   }
 
-  /** The workers bound the number of these keys. */
-  async #running(arrival: string): Promise<StoredJob | null> {
-    const prefix = this.#keys.running;
-    const listed = await this.#boat.list({ prefix }, { ...this.#options, keysOnly: true });
-    const matches = listed.filter(({ key }) => key.startsWith(arrival, prefix.length + digits));
-    const entries = await Promise.all(matches.map(({ key }) => this.#boat.get(key, this.#options)));
-    return this.#among(entries, "running");
-  }
-
-  /** A producer of feature level 2 creates no key `id/ID` for a random id. */
-  async #hasJobsWithoutId(): Promise<boolean> {
-    const { id, paused, anyWaiting, running, failed, done, recent } = this.#keys;
-    const counts = await Promise.all(
-      [id, paused, anyWaiting, running, failed, done, recent].map((prefix) =>
-        this.#boat.count({ prefix }, this.#options),
-      ),
+  /** The workers bound the number of these keys. Another arrival is possible only for a job that has not waited in real time. */
+  async #running(arrival: string | undefined): Promise<StoredJob | null> {
+    const listed = await this.#boat.list(
+      { prefix: this.#keys.running },
+      { ...this.#options, keysOnly: true },
     );
-    return counts.slice(2).reduce((sum, count) => sum + count) > counts[0]! + counts[1]!;
+    const among = async (isCandidate: (parts: ReturnType<typeof parseRunning>) => boolean) => {
+      const matches = listed.filter(({ key }) => isCandidate(parseRunning(this.#keys, key)));
+      return this.#among(
+        await Promise.all(matches.map(({ key }) => this.#boat.get(key, this.#options))),
+        "running",
+      );
+    };
+    return (
+      (await among((parts) => parts.arrival === arrival)) ??
+      (await among(({ due = "" }) => timeOfStamp(due) < realTimeMin))
+    );
   }
 
-  async #searchAll(): Promise<StoredJob | null> {
-    const { running, waiting } = this.#keys;
-    for (const [prefix, place] of [
-      [running, "running"],
-      [waiting, "queued"],
-    ] as const) {
-      for (let from = ""; ; ) {
-        const page = await this.#boat.list(
-          { prefix, from },
-          { ...this.#options, limit: searchedPageKeys },
-        );
-        const found = this.#among(page, place);
-        if (found !== null) return found;
-        if (!page.hasMore) break;
-        from = page.at(-1)!.key;
-      }
+  /** Programs of feature level 2 schedule by the clock key. */
+  async #searchEarlierScale(): Promise<StoredJob | null> {
+    const { waiting: prefix } = this.#keys;
+    const to = prefix + formatDue(realTimeMin);
+    for (let from = ""; ; ) {
+      const page = await this.#boat.list(
+        { prefix, from, to },
+        { ...this.#options, limit: searchedPageKeys },
+      );
+      const found = this.#among(page, "queued");
+      if (found !== null || !page.hasMore) return found;
+      from = page.at(-1)!.key;
     }
-    return null;
   }
 }

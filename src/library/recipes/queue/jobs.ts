@@ -11,7 +11,7 @@
  *    failure/TIME-ID    empty; orders the failed jobs by time
  *    id/ID              exists while `add` with this id adds nothing: the stamp of the job in `waiting`, or the completed job
  *    done/STAMP         the id of a completed job; due when `id/ID` is to be deleted
- *    recent/STAMP       the same for a job that is kept only while few have been completed after it
+ *    recent/STAMP       the same for jobs that are kept only while few are completed after them: an array of the ids of one transaction
  *    repeat/NAME        a schedule
  *    tick/TIME-NAME     empty; orders the schedules by their next run
  *    limit/WINDOW       the jobs that have started in the window of a `limit`
@@ -34,7 +34,7 @@ import {
   describeValue,
   fieldError,
 } from "../../arguments.ts";
-import type { CallOptions } from "../../calls.ts";
+import type { CallOptions, ReadOptions } from "../../calls.ts";
 import { type Entry, encodeKey, encodeValue } from "../../entry.ts";
 import { BoatError } from "../../errors.ts";
 import { checkNameType } from "../../holdings.ts";
@@ -294,9 +294,9 @@ export function scheduleStep(
       schedule: rank === undefined ? keys.waiting : keys.ranked,
       clock: keys.clock,
       rank,
-      ...inRealTime,
     },
-    ...(record.keepIdMs === undefined ? {} : { unique: keys.id + record.id }),
+    // A job without `id/ID` stays among the keys that job-lookup.ts searches.
+    ...(record.keepIdMs === undefined ? {} : { unique: keys.id + record.id, ...inRealTime }),
     ...fields,
   };
 }
@@ -330,6 +330,32 @@ export const unlessFull = <Result>(write: Promise<Result>): Promise<Result | nul
 /** @internal */
 export const isFullError = (error: unknown): error is BoatError =>
   error instanceof BoatError && error.code === "store-full";
+
+/** @internal The completed jobs that a key below `done/` or `recent/` stands for. */
+export function idsOfNote(keys: QueueKeys, note: Entry): string[] {
+  if (note.key.startsWith(keys.done)) return [note.text()];
+  try {
+    return note.json<unknown[]>().filter((id) => typeof id === "string");
+  } catch {
+    return [];
+  }
+}
+
+/** @internal The ids that are those of no other job. Jobs without `id/ID` make it too low. */
+export async function countCompleted(
+  root: KeyCalls,
+  keys: QueueKeys,
+  options: ReadOptions,
+): Promise<number> {
+  const { id, paused, anyWaiting, running, failed } = keys;
+  const counts = await Promise.all(
+    [id, paused, anyWaiting, running, failed].map((prefix) => root.count({ prefix }, options)),
+  );
+  return Math.max(
+    0,
+    counts.reduce((sum, count, at) => sum + (at < 2 ? count : -count), 0),
+  );
+}
 
 /** @internal The value of the key `signal`. */
 export type Signal = { readonly cancelled?: readonly string[]; readonly isPaused?: true };

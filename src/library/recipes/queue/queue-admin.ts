@@ -12,6 +12,7 @@ import { failedJob } from "./job-lookup.ts";
 import { stampOfQueued } from "./job-types.ts";
 import {
   checkJobId,
+  countCompleted,
   deleteId,
   enqueueAgain,
   nameEnd,
@@ -138,7 +139,7 @@ export async function summarizeQueue(
       (key) => key && edge({ prefix: key.slice(0, key.indexOf("-", ready.prefix.length)) }),
     );
     const [completed, pauses, ...firsts] = await Promise.all([
-      count({ prefix: keys.done }, { prefix: keys.recent }),
+      countCompleted(calls.root, keys, { ...options, at }),
       count({ prefix: keys.paused }),
       ...[...plain, ready, unsorted].map((range) => edge(range)),
       firstOfLastRank,

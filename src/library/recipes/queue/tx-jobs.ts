@@ -150,11 +150,14 @@ export class TxJobs {
   }
 }
 
+const knownKeys = new WeakMap<object, QueueKeys>();
+
 function keysOf(queue: QueueOf<never>, call: string): QueueKeys {
   checkArgument(
     typeof queue?.add === "function",
     "`queue` must be the result of `boat.queue(name)`",
     call,
   );
-  return keysOfQueue(queue.name);
+  if (knownKeys.get(queue)?.name !== queue.name) knownKeys.set(queue, keysOfQueue(queue.name));
+  return knownKeys.get(queue)!;
 }

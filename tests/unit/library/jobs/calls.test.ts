@@ -366,3 +366,19 @@ test.each([
 ])("the invalid call %# is refused", async (call, text) => {
   expect((await errorOf(call(t.boat.queue("q")))).message).toContain(text);
 });
+
+test("jobs that are completed together are listed in pages", async () => {
+  const queue = t.boat.queue("q");
+  await t.boat.transact((tx) => times(40, (at) => tx.add(queue, at)));
+  await collect(queue);
+  await t.cluster.advance(200);
+  const pages = [await queue.list({ state: "completed", limit: 3 })];
+  while (pages.at(-1)!.next)
+    pages.push(await queue.list({ state: "completed", limit: 3, after: pages.at(-1)!.next }));
+  const notes = await t.boat.count({ prefix: "queue/q/:recent/" });
+  expect([
+    pages.flat().map(({ data }) => data),
+    (await queue.summary()).completed,
+    notes < 30,
+  ]).toEqual([times(40, (at) => 39 - at), 40, true]);
+});

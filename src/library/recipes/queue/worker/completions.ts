@@ -5,6 +5,8 @@
 import { BoatError } from "../../../errors.ts";
 import type { KeyCalls } from "../../../key-calls.ts";
 import type { AnyTxnResult, AnyTxnStep, Transaction } from "../../../transaction.ts";
+import type { QueueKeys } from "../jobs.ts";
+import { joinCompletions } from "./kept-jobs.ts";
 
 /** @internal */
 export type Change = Transaction<AnyTxnStep>;
@@ -36,12 +38,14 @@ export class Completions {
   /** Resolves when the completions so far have ended. */
   ended: Promise<unknown> = Promise.resolve();
   readonly #boat: KeyCalls;
+  readonly #keys: QueueKeys;
   readonly #keepsOrder: boolean;
   readonly #waiting: Waiting[] = [];
   #isSending = false;
 
   /** Without `keepsOrder`, completions that cannot share a transaction are sent at the same time. */
-  constructor(boat: KeyCalls, { keepsOrder }: { readonly keepsOrder: boolean }) {
+  constructor(boat: KeyCalls, keys: QueueKeys, { keepsOrder }: { readonly keepsOrder: boolean }) {
+    this.#keys = keys;
     this.#boat = boat;
     this.#keepsOrder = keepsOrder;
   }
@@ -70,18 +74,15 @@ export class Completions {
 
   async #sendBatch(batch: readonly Waiting[]): Promise<void> {
     if (batch.length > 1) {
-      const all = {
-        if: batch.flatMap(({ change }) => change.if ?? []),
-        do: batch.flatMap(({ change }) => change.do),
-      };
+      const { steps, at } = joinCompletions(
+        this.#keys,
+        batch.map(({ change }) => change.do),
+      );
+      const all = { if: batch.flatMap(({ change }) => change.if ?? []), do: steps };
       const result = await sendChange(this.#boat, all).catch(() => null);
       if (result?.succeeded === true) {
-        let end = 0;
-        for (const { change, resolve } of batch) {
-          const start = end;
-          end += change.do.length;
-          resolve({ ...result, results: result.results.slice(start, end) });
-        }
+        for (const [index, { resolve }] of batch.entries())
+          resolve({ ...result, results: result.results.slice(at[index], at[index + 1]) });
         return;
       }
     }
@@ -97,13 +98,14 @@ export class Completions {
     const [keys, counters] = [new Set<unknown>(), new Set<unknown>()];
     let [count, steps, bytes] = [0, 0, 0];
     for (const { change } of this.#waiting) {
-      const written = change.do.flatMap((step) =>
-        "put" in step ? [step.put] : "delete" in step ? [step.delete] : [],
-      );
-      const raised = change.do.flatMap((step) => ("increment" in step ? [step.increment] : []));
+      const [written, raised]: [unknown[], unknown[]] = [[], []];
       steps += change.do.length;
-      for (const step of change.do)
+      for (const step of change.do) {
+        if ("put" in step) written.push(step.put);
+        else if ("delete" in step) written.push(step.delete);
+        else if ("increment" in step) raised.push(step.increment);
         if ("value" in step && step.value instanceof Uint8Array) bytes += step.value.length;
+      }
       const overlaps =
         written.some((key) => keys.has(key) || counters.has(key)) ||
         raised.some((key) => keys.has(key));

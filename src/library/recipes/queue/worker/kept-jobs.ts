@@ -45,6 +45,7 @@ export function encodeCompleted(
 /** A handler may return anything. */
 function resultField(result: unknown): string {
   if (result === undefined) return "";
+  if (typeof result === "boolean" || result === null) return `,"result":${result}`;
   let reason = `it has more than ${resultLengthMax} characters of JSON`;
   try {
     const json = toJson(result, { call: "handler", name: "result" });
@@ -71,9 +72,28 @@ export function keepSteps(
   const note = markAbsolute({
     schedule: isRecent ? keys.recent : keys.done,
     clock: keys.clock,
-    value: id,
+    value: isRecent ? [id] : id,
     delayMs,
     ...inRealTime,
   });
   return value === null ? [note] : [markAbsolute({ put: keys.id + id, value }), note];
+}
+
+/** @internal The steps of several completions, with one key below `recent/` for all. `at`: where the steps of each begin. */
+export function joinCompletions(
+  keys: QueueKeys,
+  completions: readonly (readonly AnyTxnStep[])[],
+): { readonly steps: AnyTxnStep[]; readonly at: number[] } {
+  const [steps, at, ids]: [AnyTxnStep[], number[], string[]] = [[], [], []];
+  let note: AnyTxnStep | undefined;
+  for (const completion of completions) {
+    at.push(steps.length);
+    for (const step of completion) {
+      if ("schedule" in step && step.schedule === keys.recent) {
+        ids.push(...(step.value as string[]));
+        note ??= { ...step, value: ids };
+      } else steps.push(step);
+    }
+  }
+  return { steps: note === undefined ? steps : [...steps, note], at };
 }

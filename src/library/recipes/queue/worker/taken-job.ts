@@ -77,7 +77,9 @@ export class TakenJob {
   }
 
   copyOfData(): unknown {
-    return parseJob(this.original)?.data;
+    return this.record.error === undefined
+      ? this.original.json<JobRecord>().data
+      : this.record.data;
   }
 
   /** Renews the lease, which has begun no earlier than `since`, until the job leaves. If it is old, resolves after a first renewal. */

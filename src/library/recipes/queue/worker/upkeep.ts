@@ -6,11 +6,12 @@ import { ifSupported } from "../../../../connection/features.ts";
 import { itemBytes } from "../../../../store/operations/limits.ts";
 import type { Entry } from "../../../entry.ts";
 import { BoatError } from "../../../errors.ts";
-import type { Scheduled } from "../../../transaction.ts";
+import { atOneRevision } from "../../../reads.ts";
+import type { AnyTxnStep, Scheduled, TxnCondition } from "../../../transaction.ts";
 import { Alarm } from "../../alarm.ts";
 import { type Host, retryMs } from "../../host.ts";
 import { describeThrown } from "../job-errors.ts";
-import type { QueueKeys } from "../jobs.ts";
+import { countCompleted, idsOfNote, type QueueKeys } from "../jobs.ts";
 import { untilAnswered } from "./completions.ts";
 import type { Reports } from "./job-reports.ts";
 import { TakenJob } from "./taken-job.ts";
@@ -23,7 +24,8 @@ const idBatchMs = 1000;
 const waitMsMax = 3_600_000;
 /** The jobs below `recent/` take about this much of the store. A worker looks when it has added an eighth of that. */
 const recentBytesMax = 4 << 20;
-const trimmedJobsMax = 1000;
+const trimmedNotesMax = 100;
+const deletedKeysMax = 1000;
 
 type UpkeepOptions = {
   readonly ttlMs: number;
@@ -62,7 +64,7 @@ export class Upkeep {
 
   onKeptRecent(valueBytes: number): void {
     this.#recent.jobs += 1;
-    this.#recent.bytes += valueBytes + 2 * itemBytes(this.#keys.recent.length + 32, 0);
+    this.#recent.bytes += valueBytes + itemBytes(this.#keys.recent.length + 32, 0);
     if (this.#mustTrim) this.#alarm.ring();
   }
 
@@ -139,23 +141,44 @@ export class Upkeep {
 
   /** `notes`: keys below `done/` or `recent/`. Returns false if another worker has changed one of them. */
   async #deleteCompleted(notes: readonly Entry[]): Promise<boolean> {
-    if (notes.length === 0) return true;
-    const steps = notes.flatMap((entry) => [
-      { delete: entry.key },
-      { delete: this.#keys.id + entry.text() },
-    ]);
-    const conditions = notes.map(({ key, revision }) => ({ key, revision }));
-    return (await this.#host.root.txn({ if: conditions, do: steps }, untilAnswered)).succeeded;
+    const keys = this.#keys;
+    for (let next = 0; next < notes.length; ) {
+      const [conditions, steps]: [TxnCondition[], AnyTxnStep[]] = [[], []];
+      while (next < notes.length && steps.length < deletedKeysMax) {
+        const note = notes[next++]!;
+        conditions.push({ key: note.key, revision: note.revision });
+        steps.push(
+          { delete: note.key },
+          ...idsOfNote(keys, note).map((id) => ({ delete: keys.id + id })),
+        );
+      }
+      if (!(await this.#host.root.txn({ if: conditions, do: steps }, untilAnswered)).succeeded)
+        return false;
+    }
+    return true;
   }
 
   /** The latest jobs tell how many fit. */
   async #trimRecent(): Promise<void> {
-    const [{ root }, { recent: prefix }, { jobs, bytes }] = [this.#host, this.#keys, this.#recent];
+    const [{ root }, keys, { jobs, bytes }] = [this.#host, this.#keys, this.#recent];
     this.#recent = { jobs: 0, bytes: 0 };
-    let excess = (await root.count({ prefix })) - Math.ceil((recentBytesMax * jobs) / bytes);
-    for (; excess > 0; excess -= trimmedJobsMax) {
-      const notes = await root.list({ prefix }, { limit: Math.min(excess, trimmedJobsMax) });
-      if (!(await this.#deleteCompleted(notes))) return;
+    const [completed, done] = await atOneRevision({}, async () => {
+      const { revision: at } = await root.list({ prefix: keys.clock }, { limit: 1 });
+      return await Promise.all([
+        countCompleted(root, keys, { at }),
+        root.count({ prefix: keys.done }, { at }),
+      ]);
+    });
+    for (let excess = completed - done - Math.ceil((recentBytesMax * jobs) / bytes); excess > 0; ) {
+      const oldest = await root.list(
+        { prefix: keys.recent },
+        { limit: Math.min(excess, trimmedNotesMax) },
+      );
+      const notes = oldest.filter((note) => {
+        excess -= idsOfNote(keys, note).length;
+        return excess >= 0;
+      });
+      if (notes.length === 0 || !(await this.#deleteCompleted(notes))) return;
     }
   }
 }

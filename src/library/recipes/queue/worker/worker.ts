@@ -92,7 +92,9 @@ export class Worker {
     const [host, settings] = [this.#host.inOneStore(this.#pin), this.#settings];
     return {
       ...{ host, keys: this.#keys, settings, handler, reports, fullStore: this.#fullStore },
-      completions: new Completions(host.boat, { keepsOrder: settings.concurrency === 1 }),
+      completions: new Completions(host.boat, this.#keys, {
+        keepsOrder: settings.concurrency === 1,
+      }),
       onKeptRecent: (bytes) => this.#upkeep.onKeptRecent(bytes),
     };
   }
