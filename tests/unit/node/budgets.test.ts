@@ -51,6 +51,18 @@ test.each([
   expect(budgets(memoryMib).storeBytes).toBeGreaterThanOrEqual(quotaMib * mib);
 });
 
+test.each([
+  ["Bun", false],
+  ["Node.js", true],
+])("docs/reference/limits.md has the quotas of an embedded node on %s", (name, isOnNode) => {
+  const machine = { diskBytes: Infinity, segmentBytesMax: mib, isEmbedded: true, isOnNode };
+  const quotas = [128, 160, 256, 512, 1024].map((size) =>
+    formatBytes(budgetsFor({ ...machine, memoryBytes: size * mib }).storeBytes),
+  );
+  const document = readFileSync(join(import.meta.dir, "../../../docs/reference/limits.md"), "utf8");
+  expect(document).toContain(`| quota on ${name} | ${quotas.join(" | ")} |`);
+});
+
 test("the changes that are kept for watchers follow the memory", () => {
   expect([300, 16_384].map((size) => budgets(size).watchBytes / mib)).toEqual([9, 64]);
 });
