@@ -65,8 +65,9 @@ export class RecipesModel implements MachineModel {
     const mark = this.identity.restoreMark;
     if (mark !== markBefore) this.epoch += 1;
     if (mark === null && markBefore !== null) this.#onRestored(markBefore);
+    const { hash } = this.#machine;
+    if (hash !== this.#hashes.at(-1)!.hash) this.#hashes.push({ index: entry.index, hash });
     if (keys.revision === before) return;
-    this.#hashes.push({ index: entry.index, hash: this.#machine.hash });
     const changes = this.#readChanges();
     const accounts = this.keys("app/bank/").map((key) => [key.slice(4), this.textOf(key)]);
     const text = accounts.map((account) => account.join("=")).join();
@@ -76,12 +77,12 @@ export class RecipesModel implements MachineModel {
       accounts.reduce((sum, [, value]) => sum + Number(value), 0) === 0,
       `the sum of ${text} is not 0`,
     );
+    const real = realTime(this.#machine.store.clock, entry.time);
     for (const { key, text } of changes) {
-      if (text !== null) this.#onWrite(key, text, entry.time);
+      if (text !== null) this.#onWrite(key, text, real);
       else if (key.startsWith(`${queuePrefix}id/`)) this.#checkUnused(key);
     }
-    const { clock } = this.#machine.store;
-    this.jobs.onEntry(this.#current, { cluster: entry.time, real: realTime(clock, entry.time) });
+    this.jobs.onEntry(this.#current, { cluster: entry.time, real });
   }
 
   get identity() {
@@ -97,11 +98,15 @@ export class RecipesModel implements MachineModel {
     }
   }
 
-  /** The store must equal the saved one, except for keys that expire meanwhile. Its jobs begin anew. */
+  /** The store must equal the saved one, except for keys that expire meanwhile. Its jobs begin anew, and the leases of running ones end. */
   #onRestored(mark: string): void {
     const { revision } = parseRestoreMark(mark)!;
     const lasting = (keys: string[]) =>
-      new Set(keys.filter((key) => !lockPattern.test(key) && !/^rate-limit\/|:limit\//.test(key)));
+      new Set(
+        keys
+          .filter((key) => !lockPattern.test(key) && !/^rate-limit\/|:limit\//.test(key))
+          .map((key) => key.replace(/\/:running\/\w{12}/, "/:running/")),
+      );
     const [wrong] = lasting(this.keysAt(Number.POSITIVE_INFINITY)).symmetricDifference(
       lasting(this.#saved!.keysAt(revision)),
     );
@@ -121,7 +126,7 @@ export class RecipesModel implements MachineModel {
     for (const key of keys.keysFrom("")) {
       if (keys.revisionOf(key) !== revision) continue;
       const { value, lease } = keys.peek(key)!;
-      const ttlMs = leases.byId.get(lease)?.ttlMs ?? 0;
+      const ttlMs = (leases.byId.get(lease) ?? leases.ttls.get(lease))?.ttlMs ?? 0;
       changes.push({ key, revision, text: new TextDecoder().decode(value), ttlMs });
     }
     for (const change of changes) {
