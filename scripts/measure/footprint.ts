@@ -11,11 +11,12 @@ import { type Row, rowsTable } from "./footprint/row.ts";
 import { measureSeries, type Sample, samplesTable } from "./footprint/series.ts";
 import { snapshotRows } from "./footprint/snapshot.ts";
 import { startRows } from "./footprint/start.ts";
+import { ttlRows } from "./footprint/ttl-keys.ts";
 
 const { flags } = parseCommandLine({
   name: "measure footprint",
   description: `Measures the resources of a node: memory, files, start times, and the gap after a leader fails. The parts are
-start, failover, memory, snapshot, large-store and quota. The files have just been written, so they are read from the page cache.
+start, failover, memory, snapshot, large-store, quota and ttl. The files have just been written, so they are read from the page cache.
 Exit code 1: a goal is missed.`,
   flags: {
     only: text("PART", "only the parts whose names contain this", ""),
@@ -25,7 +26,7 @@ Exit code 1: a goal is missed.`,
     turns: integer("turns of the parts start and failover (default: 5)"),
     megabytes: integer("size of the store of the part large-store (default: 1000)"),
     size: text("TEXT", 'only these runs of the part quota, such as "512MiB, tiny"', ""),
-    "base-port": integer("first port of the parts large-store and quota", {
+    "base-port": integer("first port of the parts large-store, quota and ttl", {
       default: usualBasePort,
     }),
     quick: toggle("200000 puts in 8 steps, 100000 entries, one turn, 100 MB"),
@@ -62,6 +63,7 @@ const parts: readonly Part[] = [
     },
   },
   { name: "snapshot", measure: () => snapshotRows(snapshotKeys) },
+  { name: "ttl", measure: () => ttlRows(flags.quick ? 100_000 : 1_000_000, flags["base-port"]) },
   { name: "large-store", measure: () => largeStoreRows(megabytes, flags["base-port"]) },
   { name: "quota", measure: () => quotaRows(flags.size, flags["base-port"]) },
 ];

@@ -20,6 +20,19 @@ describe("put with a lease", () => {
     expect(cluster.store.leases.byId.get(2)?.ttlMs).toBe(90_000);
   });
 
+  test("--expires-at takes a time, which get shows; it excludes --ttl, and refuses a duration", async () => {
+    const [flag, expiresAt] = ["--expires-at=2130-01-31T18:00+01:00", "2130-01-31T17:00:00.000Z"];
+    const cluster = await clusterAfter(["put", "a", "", flag], ["incr", "b", flag]);
+    for (const key of ["a", "b"])
+      expect((await client(["get", key, "--json"], { cluster })).stdout).toContain(expiresAt);
+    for (const flags of [[flag, "--ttl=1s"], ["--expires-at=5m"], ["--expires-at=@1"]])
+      for (const words of [
+        ["put", "a", ""],
+        ["incr", "b"],
+      ])
+        expect((await client([...words, ...flags], { cluster })).exit).toBe(2);
+  });
+
   test("prints the lease as JSON", async () => {
     const json = await client(["put", "color", "blue", "--ttl", "5s", "--json"]);
     expect(json.stdout).toBe(
