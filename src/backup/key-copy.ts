@@ -81,7 +81,7 @@ export class KeyCopy implements Disposable {
 
   /** Replaces earlier versions of the key. A version without a value deletes it. */
   add(version: KeyVersion): void {
-    const encoded = keyVersion.encode(version);
+    const encoded = keyVersion.encode({ ...version, changedAt: undefined });
     const offset = this.bytes;
     writeU32(this.#length, 0, encoded.length);
     this.#spool.append(this.#length);

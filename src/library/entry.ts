@@ -15,6 +15,11 @@ export type Entry = {
   readonly revision: number;
   /** When its TTL ends, in milliseconds since 1970. Missing without a TTL, with a `lease`, and below feature level 3. */
   readonly expiresAt?: number;
+  /**
+   * When it was written, in milliseconds since 1970. Old times are rounded down, so the field is not enumerable: it does not make two reads
+   * of one entry differ. Missing in the results of `txn`, and for a write below feature level 3.
+   */
+  readonly changedAt?: number;
   /** The value. */
   readonly bytes: Uint8Array;
   /** Decodes the value as UTF-8. */
@@ -24,7 +29,7 @@ export type Entry = {
 };
 
 /** An item of a list with `keysOnly`. */
-export type ListedKey = Pick<Entry, "key" | "revision" | "expiresAt">;
+export type ListedKey = Pick<Entry, "key" | "revision" | "expiresAt" | "changedAt">;
 
 /** The result of `list`: an array with two more fields, which are not enumerable. */
 export type Listed<Item = Entry> = Item[] & {
@@ -37,7 +42,12 @@ export type Listed<Item = Entry> = Item[] & {
 /** A write to a key, or its deletion. */
 export type Change =
   | (Entry & { readonly type: "put" })
-  | { readonly type: "delete"; readonly key: string; readonly revision: number };
+  | {
+      readonly type: "delete";
+      readonly key: string;
+      readonly revision: number;
+      readonly changedAt?: number;
+    };
 
 /** @internal */
 export function encodeKey(key: string): string {
@@ -107,6 +117,10 @@ function toBytes(value: Value, argument: Argument): Uint8Array {
 export const timesOf = ({ expiresAt }: KeyTimes): Pick<Entry, "expiresAt"> =>
   expiresAt === undefined ? {} : { expiresAt };
 
+/** @internal Adds `Entry.changedAt`, which a spread does not copy. */
+export const dated = <Item extends object>(item: Item, { changedAt }: KeyTimes): Item =>
+  changedAt === undefined ? item : Object.defineProperty(item, "changedAt", { value: changedAt });
+
 /** @internal */
 export const entryOf = (
   stored: {
@@ -114,14 +128,18 @@ export const entryOf = (
     readonly revision: number;
     readonly value: Uint8Array;
   } & KeyTimes,
-): Entry => ({
-  key: decodeKey(stored.key),
-  revision: stored.revision,
-  ...timesOf(stored),
-  bytes: stored.value,
-  text: () => decoder.decode(stored.value),
-  json: <T>() => JSON.parse(decoder.decode(stored.value).replace(/^\ufeff/, "")) as T,
-});
+): Entry =>
+  dated(
+    {
+      key: decodeKey(stored.key),
+      revision: stored.revision,
+      ...timesOf(stored),
+      bytes: stored.value,
+      text: () => decoder.decode(stored.value),
+      json: <T>() => JSON.parse(decoder.decode(stored.value).replace(/^\ufeff/, "")) as T,
+    },
+    stored,
+  );
 
 /** @internal The items are entries if the list includes values. */
 export function toListed(page: {
@@ -131,7 +149,7 @@ export function toListed(page: {
 }): Listed<ListedKey> {
   const items: ListedKey[] = page.items.map((item) =>
     item.value === null
-      ? { key: decodeKey(item.key), revision: item.revision, ...timesOf(item) }
+      ? dated({ key: decodeKey(item.key), revision: item.revision, ...timesOf(item) }, item)
       : entryOf(item as KeyVersion & { value: Uint8Array }),
   );
   const fields = { revision: { value: page.revision }, hasMore: { value: page.hasMore } };

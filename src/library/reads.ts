@@ -23,6 +23,7 @@ import {
 } from "./calls.ts";
 import {
   checkedKey,
+  dated,
   decodeKey,
   type Entry,
   entryOf,
@@ -142,12 +143,17 @@ export async function history(
   checkRead(options, ["limit", "linearizable", ...callOptions], call);
   const limit = checkCount(options.limit, { call, name: "limit" });
   const { items } = await readHistory(reader(calls, options, "history"), encoded, limit);
-  return items.map(({ revision, value, author, ...item }) => ({
-    ...(value === null
-      ? { type: "delete", key: decodeKey(encoded), revision }
-      : { type: "put", ...entryOf({ ...item, revision, value }) }),
-    ...(author === undefined ? {} : { author }),
-  }));
+  return items.map(({ revision, value, author, ...item }) =>
+    dated<Version>(
+      {
+        ...(value === null
+          ? { type: "delete", key: decodeKey(encoded), revision }
+          : { type: "put", ...entryOf({ ...item, revision, value }) }),
+        ...(author === undefined ? {} : { author }),
+      },
+      item,
+    ),
+  );
 }
 
 /** @internal */

@@ -24,7 +24,7 @@ import { watcherLimits } from "../store/operations/watch-messages.ts";
 import { addAbortListener } from "./abort.ts";
 import { checkArgument, checkFields, checkFlag, checkLimits } from "./arguments.ts";
 import type { Calls } from "./calls.ts";
-import { type Change, decodeKey, type Entry, encodeKey, entryOf } from "./entry.ts";
+import { type Change, dated, decodeKey, type Entry, encodeKey, entryOf } from "./entry.ts";
 import {
   BoatError,
   invalidOperationError,
@@ -337,9 +337,12 @@ const isNeverServed = (nodes: readonly NodeReport[]): boolean =>
 
 /** The value is copied, because other watches can get the same one. */
 const toChange = ({ key, value, revision, cursor, ...item }: CursorChange): WatchedChange =>
-  value === null
-    ? { type: "delete", key: decodeKey(key), revision, cursor }
-    : { type: "put", ...entryOf({ ...item, key, revision, value: value.slice() }), cursor };
+  dated<WatchedChange>(
+    value === null
+      ? { type: "delete", key: decodeKey(key), revision, cursor }
+      : { type: "put", ...entryOf({ ...item, key, revision, value: value.slice() }), cursor },
+    item,
+  );
 
 const toEntry = (key: string, stored: StoredValue | null): Entry | null =>
   stored === null ? null : entryOf({ ...stored, key, value: stored.value.slice() });

@@ -92,7 +92,12 @@ import {
   unsetClock,
   useClock,
 } from "./time/clock.ts";
-import { createRevisionTimes, markTime, type RevisionTimes } from "./time/revision-times.ts";
+import {
+  createRevisionTimes,
+  markTime,
+  type RevisionTimes,
+  withTimesOfChanges,
+} from "./time/revision-times.ts";
 import { applyTransaction, replyToCache } from "./transaction.ts";
 
 export type Store = Keyspace & {
@@ -423,12 +428,14 @@ export function readStore(
   if (operation.kind === "lease-keys")
     return { kind: "lease-keys-listed", ...listLeaseKeys(leases, operation) };
   if (operation.kind === "sizes") return measurePrefixes(keys, operation);
-  if (operation.kind === "history") return readHistory(store, operation);
+  if (operation.kind === "history") return withTimesOfChanges(store, readHistory(store, operation));
   const view = viewAt(keys, operation.revision);
   if (view === null) return { kind: "revision-unavailable", revision: operation.revision };
   if (operation.kind === "count") return countKeys(keys, view, operation);
-  if (isReversedList(operation)) return listKeysReversed(keys, view, operation);
-  return operation.kind === "get" ? getKey(view, operation.key) : listKeys(view, operation);
+  if (isReversedList(operation))
+    return withTimesOfChanges(store, listKeysReversed(keys, view, operation));
+  const reply = operation.kind === "get" ? getKey(view, operation.key) : listKeys(view, operation);
+  return withTimesOfChanges(store, reply);
 }
 
 function readHistory(

@@ -70,7 +70,9 @@ test("a key is created, used, reissued for a new secret, and revoked", async () 
   expect((await asKey("put", "config/1", "x")).stderr).toContain(
     'the key "billing" has no right to write "config/1"',
   );
-  expect((await asKey("history", "billing/1")).stdout).toMatch(/^\d+ {2}billing {2}paid\n$/);
+  expect((await asKey("history", "billing/1")).stdout).toMatch(
+    /^\d+ {2}\S+Z {2}billing {2}paid\n$/,
+  );
   const log = await run("inspect", cluster.file(await cluster.leader()), "--key", "billing/1");
   expect(log.stdout).toContain('(author "billing") (put "billing/1" "paid")');
   const bytes = readFileSync(file, "utf8").trim().slice(-64);

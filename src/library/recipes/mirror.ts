@@ -1,9 +1,10 @@
 /** A local copy of the keys with a prefix: a list, and then the changes of a watch, one whole revision at a time. */
+
 import { bytesEqual } from "../../base/bytes.ts";
 import { untilAborted } from "../abort.ts";
 import { checkArgument, checkOptions } from "../arguments.ts";
 import { abortError, type CallOptions, callOptions } from "../calls.ts";
-import { type Change, type Entry, encodeBound, encodeKey } from "../entry.ts";
+import { type Change, dated, type Entry, encodeBound, encodeKey } from "../entry.ts";
 import { BoatError, closedError } from "../errors.ts";
 import type { Watch } from "../watch.ts";
 import { callOnAbort, type Host, notify, retryMs, sleep } from "./host.ts";
@@ -157,7 +158,8 @@ export class Mirror<T = unknown> {
     const changes: Change[] = [];
     for (const entry of listed) {
       gone.delete(entry.key);
-      if (!isSame(entry, this.#entries.get(entry.key))) changes.push({ ...entry, type: "put" });
+      if (!isSame(entry, this.#entries.get(entry.key)))
+        changes.push(dated({ ...entry, type: "put" } as const, entry));
     }
     for (const key of gone) changes.push({ type: "delete", key, revision });
     await this.#apply({ revision, changes });

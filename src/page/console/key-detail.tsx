@@ -171,9 +171,10 @@ function KeyTitle({ name }: { readonly name: string }) {
 }
 
 function describeKey({ current, remainingMs }: KeyState, kind: string): string {
-  const { value, revision, version, lease, expiresAt } = current!;
+  const { value, revision, version, lease, expiresAt, changedAt } = current!;
   const facts = [`${formatBytes(value.length)} of ${kind === "binary" ? "binary data" : kind}`];
   facts.push(`revision ${formatNumber(revision)}`, formatCount(version, "write"));
+  if (changedAt !== undefined) facts.push(`written at ${formatExpiry(changedAt)}`);
   if (expiresAt !== undefined)
     facts.push(`expires in ${formatSpan(remainingMs ?? 0)}, at ${formatExpiry(expiresAt)}`);
   else if (lease !== noLease)
@@ -332,6 +333,9 @@ function History(props: {
               <header>
                 <span>
                   <strong>Revision {formatNumber(version.revision)}</strong> {verb}{" "}
+                  {version.changedAt === undefined
+                    ? null
+                    : `at ${formatExpiry(version.changedAt)} `}
                   <Author version={version} />
                   {version.value === null ? null : (
                     <span class="note">{describeExpiryChange(version, earlier)}</span>

@@ -857,12 +857,13 @@ export const repliesEqual = (a: Reply, b: Reply): boolean =>
     ? valuesEqual({ ...a, now: 0 }, { ...b, now: 0 })
     : valuesEqual(a, b);
 
-/** Compares objects, arrays and bytes by content. The order of the fields does not matter. */
+/** Compares objects, arrays and bytes by content. The order of the fields does not matter. The model has no `changedAt`. */
 export function valuesEqual(a: unknown, b: unknown): boolean {
   if (a === b) return true;
   if (a instanceof Uint8Array && b instanceof Uint8Array) return bytesEqual(a, b);
   if (typeof a !== "object" || typeof b !== "object" || a === null || b === null) return false;
-  const [fields, others] = [Object.entries(a), new Map(Object.entries(b))];
+  const fieldsOf = (one: object) => Object.entries(one).filter(([name]) => name !== "changedAt");
+  const [fields, others] = [fieldsOf(a), new Map(fieldsOf(b))];
   return (
     fields.length === others.size &&
     fields.every(([name, value]) => others.has(name) && valuesEqual(value, others.get(name)))

@@ -409,6 +409,8 @@ export type ListedLease = LeaseTag & {
 export type KeyTimes = {
   /** The end of its TTL. A version in the history or in a watch has it as of its write, before any renewal. */
   readonly expiresAt?: number | undefined;
+  /** The time of day of `revision` (time/revision-times.ts). Missing in the reply to a transaction. */
+  readonly changedAt?: number | undefined;
 };
 
 /** What the store knows about an existing key besides its value. */

@@ -75,7 +75,7 @@ export const key = byteString(keyBytesMax);
 export const value = bytes(valueBytesMax);
 const lease = uint;
 const leaseTag = optional(integer(1, leaseTagMax));
-const times = { expiresAt: optional(positive) };
+const times = { expiresAt: optional(positive), changedAt: optional(uint) };
 const isUnbounded = optional(boolean.where((flag) => flag) as Schema<true>);
 const renewedLeases = array(lease, storeLimits.renewedLeasesMax);
 const ttlMs = uint;

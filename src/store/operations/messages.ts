@@ -11,7 +11,8 @@
  *               id, index, term, revision, items     the last page of a list with values;
  *                                                    item: revision, created, version, lease, key, value
  *
- * `created` is the revision that created the key, and `version` counts its writes since then.
+ * `created` is the revision that created the key, and `version` counts its writes since then. `changedAt` can follow
+ * the value, for a client that knows it (times.ts).
  *
  * If the store has an id, each batch of responses ends with its tag: 0, id, `unnamedUntil`. For earlier clients, that is
  * a response to a request that they have not made.
@@ -44,7 +45,7 @@ import { keyVersion, operationSchema, replySchema } from "./encoding.ts";
 import { mayNeedLaterRelease, outcomeForFirstRelease } from "./first-release.ts";
 import { noIdentity, type StoreTag, storeIdRange } from "./identity.ts";
 import { type PlainPut, writePut } from "./plain-put.ts";
-import { hasTimes, replyHasTimes, replyWithoutTimes } from "./times.ts";
+import { hasTimes, replyHasTimes, replyWithoutTimes, withChangedAt } from "./times.ts";
 import { validateOperation } from "./validation.ts";
 
 export type RequestBody = RequestBodyOf<ReadOperation>;
@@ -226,11 +227,20 @@ function writeResponse({ id, outcome }: ClientResponse): boolean {
     outcome.kind === "replied" &&
     reply?.kind === "found" &&
     reply.leaseTag === undefined &&
-    !hasTimes(reply)
+    reply.expiresAt === undefined
   ) {
-    const { revision, created, version, lease } = reply;
-    packer.array(8, [id, outcome.index, outcome.term, revision, created, version, lease]);
+    const { revision, created, version, lease, changedAt } = reply;
+    packer.array(changedAt === undefined ? 8 : 9, [
+      id,
+      outcome.index,
+      outcome.term,
+      revision,
+      created,
+      version,
+      lease,
+    ]);
     packer.binary(reply.value);
+    if (changedAt !== undefined) packer.number(changedAt);
   } else if (outcome.kind === "replied" && reply?.kind === "absent") {
     packer.array(3, [id, outcome.index, outcome.term]);
   } else if (
@@ -279,19 +289,23 @@ function writePage(
 
 const isLastPageWithValues = (page: Extract<Reply, { kind: "listed" }>): boolean =>
   page.continueAfter === null &&
-  page.items.every((item) => item.value !== null && item.leaseTag === undefined && !hasTimes(item));
+  page.items.every(
+    (item) => item.value !== null && item.leaseTag === undefined && item.expiresAt === undefined,
+  );
 
 function writeItems(items: readonly KeyVersion[]): void {
   packer.array(items.length, []);
-  for (const { revision, created, version, lease, key, value } of items) {
-    packer.array(6, [revision, created, version, lease]);
+  for (const { revision, created, version, lease, key, value, changedAt } of items) {
+    packer.array(changedAt === undefined ? 6 : 7, [revision, created, version, lease]);
     packer.byteString(key);
     packer.binary(value!);
+    if (changedAt !== undefined) packer.number(changedAt);
   }
 }
 
 function readItem(): KeyVersion | null {
-  if (unpacker.arrayLength() !== 6) return null;
+  const fieldCount = unpacker.arrayLength();
+  if (fieldCount !== 6 && fieldCount !== 7) return null;
   const revision = unpacker.revision();
   const created = unpacker.revision();
   const version = unpacker.uint48();
@@ -301,7 +315,9 @@ function readItem(): KeyVersion | null {
   if (revision === null || created === null || version === null || lease === null) return null;
   if (version >= 2 ** 32 || !key || key.length > storeLimits.keyBytesMax) return null;
   if (value === null || value.length > storeLimits.valueBytesMax) return null;
-  return { key, value, revision, created, version, lease };
+  if (fieldCount === 6) return { key, value, revision, created, version, lease };
+  const changedAt = unpacker.uint48();
+  return changedAt === null ? null : { key, value, revision, created, version, lease, changedAt };
 }
 
 function readResponse(id: number, fieldCount: number | null): ClientResponse | null {
@@ -324,14 +340,17 @@ function readResponse(id: number, fieldCount: number | null): ClientResponse | n
     const reply = { kind: "listed", revision, items, continueAfter: null } as const;
     return { id, outcome: { kind: "replied", reply, index, term } };
   }
-  if (fieldCount !== 8) return null;
+  if (fieldCount !== 8 && fieldCount !== 9) return null;
   const created = unpacker.revision();
   const version = unpacker.uint48();
   const lease = unpacker.uint48();
   const value = unpacker.binary();
   if (created === null || version === null || lease === null || value === null) return null;
   if (version >= 2 ** 32 || value.length > storeLimits.valueBytesMax) return null;
-  const reply = { kind: "found", revision, created, version, lease, value } as const;
+  const changedAt = fieldCount === 9 ? unpacker.uint48() : undefined;
+  if (changedAt === null) return null;
+  const found = { kind: "found", revision, created, version, lease, value } as const;
+  const reply = withChangedAt(found, changedAt);
   return { id, outcome: { kind: "replied", reply, index, term } };
 }
 

@@ -1,11 +1,12 @@
 /** The times of keys are new in feature level 3. A client that has not announced them (`Route.knowsTimes`) could not decode them. */
 import type { KeyTimes, Reply } from "./command.ts";
 
-export const hasTimes = ({ expiresAt }: KeyTimes): boolean => expiresAt !== undefined;
+export const hasTimes = ({ expiresAt, changedAt }: KeyTimes): boolean =>
+  expiresAt !== undefined || changedAt !== undefined;
 
 export function withoutTimes<Item extends KeyTimes>(item: Item): Item {
   if (!hasTimes(item)) return item;
-  const { expiresAt: _, ...rest } = item;
+  const { expiresAt: _, changedAt: __, ...rest } = item;
   return rest as Item;
 }
 
@@ -14,6 +15,11 @@ export const withExpiry = <Item extends object>(
   item: Item,
   expiresAt: number | undefined,
 ): Item & KeyTimes => (expiresAt === undefined ? item : { ...item, expiresAt });
+
+export const withChangedAt = <Item extends object>(
+  item: Item,
+  changedAt: number | undefined,
+): Item & KeyTimes => (changedAt === undefined ? item : { ...item, changedAt });
 
 export function replyHasTimes(reply: Reply): boolean {
   if (reply.kind === "found") return hasTimes(reply);

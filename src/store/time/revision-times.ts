@@ -2,7 +2,10 @@
  * When each revision was made, so that no key has to carry a time. A *mark* says that the revisions from one on, up to the next mark,
  * were made at one time of day. The table has a bounded size: older marks are merged, and their times rounded down to a larger unit.
  */
+
 import { type Millis, nextRevision, type Revision } from "../../base/ids.ts";
+import type { Reply } from "../operations/command.ts";
+import { withChangedAt } from "../operations/times.ts";
 import { type StoreClock, timeOfDay } from "./clock.ts";
 
 /** The unit of each tier: millisecond, second, minute, hour, day. */
@@ -71,4 +74,16 @@ export function timeOfRevision(
     return times[low];
   }
   return undefined;
+}
+
+export const withTimeOfChange = <Item extends { readonly revision: number }>(
+  store: Pick<TimedStore, "revisionTimes">,
+  item: Item,
+): Item => withChangedAt(item, timeOfRevision(store, item.revision));
+
+/** For the reply to a read. */
+export function withTimesOfChanges(store: Pick<TimedStore, "revisionTimes">, reply: Reply): Reply {
+  if (reply.kind === "found") return withTimeOfChange(store, reply);
+  if (reply.kind !== "listed" && reply.kind !== "history") return reply;
+  return { ...reply, items: reply.items.map((item) => withTimeOfChange(store, item)) };
 }

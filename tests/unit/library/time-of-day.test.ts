@@ -205,3 +205,30 @@ test("until the feature level is raised, the store tells no time of day", async 
   bench.cluster.kill(3);
   expect((await errorOf(bench.boat.now())).code).toBe("level-too-low");
 });
+
+test("entries, versions and changes say when they were made, also after a restart", async () => {
+  const { cluster, boat } = bench;
+  const { revision: after } = await boat.put("other", "");
+  const moments: number[] = [];
+  for (const write of [
+    () => boat.put("k", "1"),
+    () => boat.delete("k"),
+    () => boat.put("k", "2"),
+  ]) {
+    await cluster.skip("1d");
+    moments.push(cluster.timeOfDay);
+    await write();
+  }
+  cluster.restart(1);
+  const changes = [];
+  for await (const change of boat.watch({ key: "k", after })) if (changes.push(change) === 3) break;
+  for (const items of [changes, (await boat.history("k")).reverse()])
+    for (const [at, moment] of moments.entries()) expectNear(items[at]!.changedAt!, moment);
+  const range = { prefix: "k" };
+  for (const entry of [
+    await boat.get("k"),
+    (await boat.list(range))[0],
+    (await boat.list(range, { keysOnly: true }))[0],
+  ])
+    expect(entry!.changedAt).toBe(changes[2]!.changedAt!);
+});

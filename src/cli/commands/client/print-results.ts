@@ -281,12 +281,15 @@ function resultsOf(
   return results.length === operations.length && results.length === replies.length ? results : null;
 }
 
+const momentOf = (unixMs: number | undefined): string | undefined =>
+  unixMs === undefined ? undefined : new Date(unixMs).toISOString();
+
 const metadataJson = ({ revision, created, version, lease, expiresAt }: KeyMetadata) => ({
   revision,
   created,
   version,
   lease: lease === noLease ? undefined : lease,
-  expiresAt: expiresAt === undefined ? undefined : new Date(expiresAt).toISOString(),
+  expiresAt: momentOf(expiresAt),
 });
 
 const storedJson = ({ value, ...metadata }: KeyMetadata & { readonly value: Uint8Array }) => ({
@@ -383,14 +386,16 @@ export async function printHistory(
   { items, hasMore, compacted, revision }: Omit<Extract<Reply, { kind: "history" }>, "kind">,
 ): Promise<void> {
   const { dim } = output.colors;
+  const hasTimes = items.some(({ changedAt }) => changedAt !== undefined);
   const authorWidth = items.reduce((width, { author }) => Math.max(width, author?.length ?? 0), 0);
   await output.print({
     text: () =>
       items
-        .map(({ revision: at, value, author = "-" }) => {
+        .map(({ revision: at, value, changedAt, author = "-" }) => {
           const text = value === null ? dim("(deleted)") : formatValue(value);
           const by = authorWidth === 0 ? "" : `${dim(escapeControl(author).padEnd(authorWidth))}  `;
-          return `${dim(String(at))}  ${by}${text}`;
+          const when = hasTimes ? `${dim((momentOf(changedAt) ?? "-").padEnd(24))}  ` : "";
+          return `${dim(String(at))}  ${when}${by}${text}`;
         })
         .join("\n"),
     json: () => ({
@@ -403,6 +408,7 @@ export async function printHistory(
         ...(value === null
           ? { revision: metadata.revision, value: null }
           : storedJson({ ...metadata, value })),
+        changedAt: momentOf(metadata.changedAt),
         ...(author === undefined ? {} : { author }),
       })),
     }),
