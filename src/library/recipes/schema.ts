@@ -1,6 +1,6 @@
 /** Values that are validated by a Standard Schema (standardschema.dev), the interface that Zod, Valibot and ArkType share. */
 import { errorMessage } from "../../base/error.ts";
-import type { Entry } from "../entry.ts";
+import { dated, type Entry, timesOf } from "../entry.ts";
 import { BoatError } from "../errors.ts";
 
 /** What a schema has found wrong with a value. */
@@ -45,7 +45,8 @@ export async function toTypedEntry<T>(
       applied: "no",
     });
   };
-  const typed = { key, revision, bytes, text, json, issues: result?.issues ?? null };
+  const issues = result?.issues ?? null;
+  const typed = dated({ key, revision, ...timesOf(entry), bytes, text, json, issues }, entry);
   // Not enumerable, so that an invalid entry can be copied and printed.
   return Object.defineProperty(typed, "value", { get: value }) as TypedEntry<T>;
 }

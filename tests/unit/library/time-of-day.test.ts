@@ -227,6 +227,7 @@ test("entries, versions and changes say when they were made, also after a restar
   const range = { prefix: "k" };
   for (const entry of [
     await boat.get("k"),
+    (await boat.mirror(range)).get("k"),
     (await boat.list(range))[0],
     (await boat.list(range, { keysOnly: true }))[0],
   ])

@@ -94,5 +94,8 @@ test("a restore changes a key that differs only in its value or its lease, and n
     ".created": unchanged,
     ".version": unchanged,
     ".leaseTag": unchanged,
+    // Here the lease is the same, and it decides.
+    ".expiresAt": unchanged,
+    ".changedAt": unchanged,
   });
 });
