@@ -12,8 +12,8 @@
  *    POST /request           an operation on the store, encoded as in requests (store/operations/encoding.ts)
  *    POST /control           kill, partition and so on, as JSON (ControlAction)
  *
- * The page and the health checks need no key, and on loopback also /metrics and /status, which contain no data of the store. The
- * nodes check the key of a WebSocket client. All other requests need a key (access.ts). On a network, a server without a certificate
+ * The page and the health checks need no key, and on loopback also /metrics and /status, which contain no data of the store but
+ * the names of queues. The nodes check the key of a WebSocket client. All other requests need a key (access.ts). On a network, a server without a certificate
  * only answers health checks. HEAD is answered as GET, without the body.
  */
 
@@ -28,11 +28,13 @@ import { diagnoseCluster } from "../client/diagnosis.ts";
 import type { NodeAddress } from "../client/nodes.ts";
 import { Client, type ClientMachine, realMachine } from "../connection/client.ts";
 import { ClusterObserver } from "../connection/cluster-observer.ts";
-import { Connection } from "../connection/connection.ts";
+import { type Committed, Connection } from "../connection/connection.ts";
 import { Members } from "../connection/members.ts";
+import { requestError } from "../library/errors.ts";
+import { keyCallsOf } from "../library/key-calls.ts";
 import { activityLimits } from "../protocol/activity.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
-import { isReadOperation, storeLimits } from "../store/operations/command.ts";
+import { isReadOperation, type Operation, storeLimits } from "../store/operations/command.ts";
 import { operationSchema, replySchema } from "../store/operations/encoding.ts";
 import { replyWithoutTimes } from "../store/operations/times.ts";
 import { needsOperator } from "../store/operations/validation.ts";
@@ -51,6 +53,7 @@ import type { Certificates } from "./certificates.ts";
 import { type ControlAction, parseControlAction } from "./control-action.ts";
 import { healthResponse } from "./health.ts";
 import { formatMetrics, metricsContentType } from "./metrics.ts";
+import { QueueMetrics } from "./queue-metrics.ts";
 import { Relay, type RelayedClient } from "./relay.ts";
 import { stopTiming } from "./stop-timing.ts";
 
@@ -98,6 +101,7 @@ export class Gateway {
   readonly #isPrivate: boolean;
   readonly #observer: ClusterObserver;
   readonly #relay: Relay;
+  readonly #queueMetrics: QueueMetrics;
   readonly #page = readPage();
   readonly #hostNames: readonly string[];
   /** The first one listens. The others have earlier certificates, and finish their requests. */
@@ -143,6 +147,13 @@ export class Gateway {
       datagramBytesMax,
       machine,
     }).then((client) => ({ cluster: new Connection(client), members: new Members(client) }));
+    const read = async (operation: Operation): Promise<Committed> => {
+      const { cluster } = await this.#connection;
+      const outcome = await cluster.send({ operation }, limits.requestMs);
+      if (outcome.kind === "committed") return outcome;
+      throw requestError(outcome.failure, { hint: "" });
+    };
+    this.#queueMetrics = new QueueMetrics(keyCallsOf({ read, send: read }), machine.clock);
   }
 
   #listen(port: number, tls: Certificates | null): Server<RelayedClient> {
@@ -278,10 +289,15 @@ export class Gateway {
         const messages = await this.#observeMembers();
         return healthResponse(pathname as "/livez", messages, searchParams.has("verbose"));
       }
-      case "GET /metrics":
-        return new Response(formatMetrics(await this.#observeMembers()), {
+      case "GET /metrics": {
+        const [nodes, queues] = await Promise.all([
+          this.#observeMembers(),
+          this.#queueMetrics.format(),
+        ]);
+        return new Response(formatMetrics(nodes) + queues, {
           headers: { "content-type": metricsContentType },
         });
+      }
       case "GET /status":
         return Response.json(statusJson(await this.#observeMembers()));
       case "GET /session": {
