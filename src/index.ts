@@ -45,7 +45,7 @@ export type { QueueOf, TxJobOptions } from "./library/recipes/queue/tx-jobs.ts";
 export type { JobContext, JobHandler } from "./library/recipes/queue/worker/run-job.ts";
 export type { JobLimit, WorkOptions } from "./library/recipes/queue/worker/work-options.ts";
 export type { Worker } from "./library/recipes/queue/worker/worker.ts";
-export type { RateLimitOptions } from "./library/recipes/rate-limit.ts";
+export type { RateLimitOptions, RateLimitResult } from "./library/recipes/rate-limit.ts";
 export type {
   SchemaIssue,
   SchemaResult,

@@ -25,6 +25,8 @@ export const featureLevels = {
   "time-of-day": 3,
   /** Priorities of jobs, pauses of queues, and the name of the worker in the key of a running job. */
   "ranked-jobs": 3,
+  /** Several windows under the name of one rate limit; a look and a refund. */
+  "rate-windows": 3,
 } as const;
 
 export type Feature = keyof typeof featureLevels;

@@ -38,7 +38,13 @@ import type { Host } from "./recipes/host.ts";
 import { Mirror, type MirrorOptions } from "./recipes/mirror.ts";
 import { Queue } from "./recipes/queue/queue.ts";
 import { queueNames } from "./recipes/queue/queue-admin.ts";
-import { type RateLimitOptions, rateLimit } from "./recipes/rate-limit.ts";
+import {
+  type RateLimitOptions,
+  type RateLimitResult,
+  rateLimit,
+  refundRateLimit,
+  resetRateLimit,
+} from "./recipes/rate-limit.ts";
 import { transact as runTransaction } from "./recipes/transact.ts";
 import { Turns } from "./recipes/turns.ts";
 import type { Tx } from "./recipes/tx.ts";
@@ -248,9 +254,22 @@ export class Boat {
     return names.filter((name) => name !== prefix).map((name) => name.slice(prefix.length));
   }
 
-  /** Counts a call, unless there have been `limit` calls with this name in the last `windowMs`. Needs feature level 2. */
-  rateLimit(name: string, options: RateLimitOptions): Promise<Admission> {
+  /**
+   * Counts a call, unless there have been `limit` calls with this name in the last `windowMs`. Needs feature level 2.
+   * With `cost: 0`, it only looks whether a call would be allowed; that needs level 3.
+   */
+  rateLimit(name: string, options: RateLimitOptions): Promise<RateLimitResult> {
     return rateLimit(this.#host, name, options);
+  }
+
+  /** Takes `cost` back from the newest calls in this window of a rate limit. Returns what a look would. Needs feature level 3. */
+  refundRateLimit(name: string, options: RateLimitOptions): Promise<RateLimitResult> {
+    return refundRateLimit(this.#host, name, options);
+  }
+
+  /** Forgets the calls of a rate limit, in all its windows. Returns whether it had any. */
+  resetRateLimit(name: string, options: CallOptions = {}): Promise<boolean> {
+    return resetRateLimit(this.#host, name, options);
   }
 
   /**

@@ -16,6 +16,7 @@ import {
   type TxnOperationReply,
 } from "../store/operations/command.ts";
 import type { TimeScale } from "../store/operations/timed-command.ts";
+import { admitModes } from "../store/operations/timed-command.ts";
 import { invalidOperationReasons, validateOperation } from "../store/operations/validation.ts";
 import {
   type Argument,
@@ -122,8 +123,8 @@ export type TxnTimedStep =
       /** @internal */
       readonly label?: string | undefined;
     }
-  /** Counts a call in the key `admit`, unless it exceeds the rate. */
-  | ({ readonly admit: string } & Rate);
+  /** Counts a call in the key `admit`, unless it exceeds the rate. With a `mode`, the result has `resetMs`; that needs feature level 3. */
+  | ({ readonly admit: string; readonly mode?: "count" | "look" | "refund" } & Rate);
 
 /** The result of `schedule` and `take`. */
 export type Scheduled = {
@@ -238,8 +239,13 @@ function toResult(step: TxnOperation, reply: TxnOperationReply) {
   if (reply.kind === "found" && step.kind === "get") return entryOf({ ...reply, key: step.key });
   if (reply.kind === "listed") return toListed({ ...reply, hasMore: reply.continueAfter !== null });
   if (reply.kind === "admitted") {
-    const { remaining, retryAfterMs } = reply;
-    return { allowed: retryAfterMs === 0, remaining, retryAfterMs };
+    const { remaining, retryAfterMs, resetMs } = reply;
+    return {
+      allowed: retryAfterMs === 0,
+      remaining,
+      retryAfterMs,
+      ...(resetMs === undefined ? {} : { resetMs }),
+    };
   }
   if (reply.kind === "scheduled") {
     const { items, revision, nextMs } = reply;
@@ -321,8 +327,16 @@ function toTimedStep(step: TxnTimedStep, path: string): TxnOperation {
   const allow = (...fields: string[]): void => checkFields(step, fields, call, `\`${path}\``);
   const key = (text: string, name: string): string => checkedKey(text, fieldOf(path, name));
   if ("admit" in step) {
-    allow("admit", "limit", "windowMs", "cost");
-    return { kind: "admit", key: key(step.admit, "admit"), ...checkRate(step, call, `${path}.`) };
+    allow("admit", "limit", "windowMs", "cost", "mode");
+    const { mode } = step;
+    if (mode !== undefined && !admitModes.includes(mode))
+      throw fieldError(fieldOf(path, "mode"), `one of: ${admitModes.join(", ")}`);
+    return {
+      kind: "admit",
+      key: key(step.admit, "admit"),
+      ...checkRate(step, call, `${path}.`),
+      ...(mode && { mode }),
+    };
   }
   const clock = step.clock === undefined ? "" : key(step.clock, "clock");
   const moment = "schedule" in step ? step.runAt : undefined;

@@ -260,14 +260,12 @@ function runOperation(
     case "admit": {
       const stored = view.peek(operation.key);
       const window = stored && { value: stored.value, elapsedMs: leases.elapsedMs(stored.lease) };
-      const { reply, value } = admit(operation, window ?? null);
-      if (value !== null)
-        put(
-          operation.key,
-          value,
-          leases.newId(operation.key, { kind: "ttl", ttlMs: operation.windowMs }),
-        );
-      if (value !== null) view.admissions.set(operation.key, { value, lease: noLease });
+      const { reply, value, ttlMs } = admit(operation, window ?? null, view.level);
+      if (value?.length === 0) view.delete(operation.key);
+      else if (value !== null) {
+        put(operation.key, value, leases.newId(operation.key, { kind: "ttl", ttlMs }));
+        view.admissions.set(operation.key, { value, lease: noLease });
+      }
       return reply;
     }
     default:

@@ -165,7 +165,16 @@ const operationFields = {
   "keep-history": [31, { durationMs: uint }],
   schedule: [40, { prefix: key, clock: key, unique: key, delayMs: uint, value }],
   take: [41, { prefix: key, clock: key, into: key, delayMs: uint, limit: uint }],
-  admit: [42, { key, limit: uint, windowMs: uint, cost: uint }],
+  admit: [
+    42,
+    {
+      key,
+      limit: uint,
+      windowMs: uint,
+      cost: uint,
+      mode: optional(oneOf({ count: 0, look: 1, refund: 2 })),
+    },
+  ],
   access: [60, { change: accessChangeSchema }],
   "access-read": [61, { query: accessQuerySchema }],
   // From feature level 3 on.
@@ -316,7 +325,7 @@ const operationReplies = {
       nextMs: nullable(uint),
     },
   ],
-  admitted: [51, { remaining: uint, retryAfterMs: uint }],
+  admitted: [51, { remaining: uint, retryAfterMs: uint, resetMs: optional(uint) }],
   transacted: [
     7,
     {

@@ -120,6 +120,7 @@ function levelOfFields(operation: Operation): number {
   if (operation.kind === "access-read" && operation.query.kind === "users")
     return operation.query.query.kind === "hash" ? 3 : 2;
   if (hasThirdLevelField(operation)) return 3;
+  if (operation.kind === "admit") return operation.mode === undefined ? 2 : 3;
   if (operation.kind === "access-read" && operation.query.kind === "principals")
     return operation.query.withQuotas === undefined ? 2 : 3;
   if (operation.kind === "access" && operation.change.kind === "create-key")

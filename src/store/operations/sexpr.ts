@@ -49,6 +49,7 @@ import {
 import { type IdentityOperation, identityToSexp } from "./identity.ts";
 import { leaseTagMax } from "./lease-tags.ts";
 import { expiryRange } from "./limits.ts";
+import { admitModes } from "./timed-command.ts";
 import type { UserChange } from "./user-commands.ts";
 
 /** How the value of a field is written. */
@@ -89,6 +90,13 @@ const flagField: Field<boolean> = {
   parse: () => true,
   format: (isSet) => (isSet ? [] : null),
 };
+
+/** One of several flags that set the same field. */
+const choiceFlag = (choice: string): Field<string | undefined> => ({
+  isFlag: true,
+  parse: () => choice,
+  format: (value) => (value === choice ? [] : null),
+});
 
 const repeatedField = (field: Field): Field => ({
   isRepeated: true,
@@ -280,9 +288,13 @@ const syntaxes: Readonly<
     defaults: { delayMs: 0, limit: 1 },
   },
   admit: {
-    usage: '(admit "key" 100 60000)  (admit "key" 100 60000 (cost 5))',
+    usage:
+      '(admit "key" 100 60000)  (admit "key" 100 60000 (cost 5))  (admit "key" 100 60000 (look))',
     values: { key, limit: integerField("limit", 1), windowMs: ttlMs },
-    options: { cost: ["cost", integerField("cost", 1)] },
+    options: {
+      cost: ["cost", integerField("cost", 1)],
+      ...Object.fromEntries(admitModes.map((mode) => [mode, ["mode", choiceFlag(mode)] as const])),
+    },
     defaults: { cost: 1 },
   },
   identity: { usage: "(identity)", values: {}, options: {}, defaults: {} },
@@ -763,7 +775,7 @@ export function replyToSexp(reply: Reply): Sexp {
       return tagged(kind, ...numberFields(reply, ["revision", "nextMs"]), ...items);
     }
     case "admitted":
-      return tagged(kind, ...numberFields(reply, ["remaining", "retryAfterMs"]));
+      return tagged(kind, ...numberFields(reply, ["remaining", "retryAfterMs", "resetMs"]));
     case "access":
       return tagged(kind, symbol(reply.answer.kind));
     case "identity":

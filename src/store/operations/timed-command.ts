@@ -58,7 +58,13 @@ export type TimedStep =
       readonly limit: number;
       readonly windowMs: number;
       readonly cost: number;
+      /** From feature level 3 on. The reply then has `resetMs`. */
+      readonly mode?: AdmitMode | undefined;
     };
+
+/** "look" records nothing. "refund" takes the cost back from the newest admissions. */
+export const admitModes = ["count", "look", "refund"] as const;
+export type AdmitMode = (typeof admitModes)[number];
 
 export type TimedReply =
   /**
@@ -71,8 +77,13 @@ export type TimedReply =
       readonly items: readonly { readonly key: string; readonly value: Uint8Array | null }[];
       readonly nextMs: number | null;
     }
-  /** `retryAfterMs` is 0 if the cost was admitted. */
-  | { readonly kind: "admitted"; readonly remaining: number; readonly retryAfterMs: number };
+  /** `retryAfterMs` is 0 if the cost was admitted. `resetMs`: the time until the window is empty. */
+  | {
+      readonly kind: "admitted";
+      readonly remaining: number;
+      readonly retryAfterMs: number;
+      readonly resetMs?: number | undefined;
+    };
 
 export const isTimedStep = (step: { readonly kind: string }): step is TimedStep =>
   step.kind === "schedule" || step.kind === "take" || step.kind === "admit";

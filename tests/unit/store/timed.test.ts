@@ -24,6 +24,8 @@ test.each([
   '(schedule "w/" "clock" "v" (delay 5) (arrival "-a"))',
   '(do (take "w/" "clock" "r/" (ranked "p/")))',
   '(take "w/" "clock" "r/" (label ""))',
+  '(do (admit "k" 100 60000 (look)))',
+  '(admit "k" 100 60000 (cost 2) (refund))',
 ])("%s keeps its form as bytes, and needs level 3", (text) => {
   const operation = operationSchema.decode(operationSchema.encode(parse(text)))!;
   expect([formatSexp(operationToSexp(operation)), levelOfOperation(operation)]).toEqual([text, 3]);
@@ -44,7 +46,7 @@ test("a window with more calls than records is never exceeded, and loses at most
   const admitted: number[] = [];
   let value: Uint8Array | null = null;
   for (let now = 0; now < 2500; now += 2) {
-    const result = admit(step, value && { value, elapsedMs: now - admitted.at(-1)! });
+    const result = admit(step, value && { value, elapsedMs: now - admitted.at(-1)! }, 3);
     const ageMs = now - (admitted.at(-step.limit) ?? Number.NEGATIVE_INFINITY);
     if (result.value === null) {
       expect(ageMs).toBeLessThan((step.windowMs * 64) / 63);
