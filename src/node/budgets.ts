@@ -12,7 +12,7 @@ import { watcherLimits } from "../store/operations/watch-messages.ts";
 const mib = 2 ** 20;
 
 /** The runtime, its compiled code and its uncollected garbage. An application has loaded most of that anyway. */
-const runtimeBytes = { process: 152 * mib, bunThread: 53 * mib, nodeThread: 74 * mib } as const;
+const runtimeBytes = { process: 152 * mib, bunThread: 129 * mib, nodeThread: 74 * mib } as const;
 /** Memory for each byte of the quota: slabs have unused space, and garbage grows with the heap. */
 const memoryPerStoreByte = 1.25;
 /** The snapshot, the next one, the log between them, and the log while the next one is written. Older snapshots give way to these. */
@@ -43,7 +43,7 @@ export function budgetsFor(machine: {
   readonly segmentBytesMax: number;
   /** The node is a thread of an application, and `memoryBytes` is what it may add. */
   readonly isEmbedded?: boolean | undefined;
-  /** The runtime is Node.js, whose threads keep more of the memory that they have freed. */
+  /** The runtime is Node.js, whose threads need less memory under a load of tiny keys. */
   readonly isOnNode?: boolean;
 }): Budgets {
   const share = Math.max(mib, wholeMib(Math.min(machine.memoryBytes, machine.diskBytes) / 32));
