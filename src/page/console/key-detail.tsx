@@ -333,10 +333,10 @@ function History(props: {
               <header>
                 <span>
                   <strong>Revision {formatNumber(version.revision)}</strong> {verb}{" "}
+                  <Author version={version} />
                   {version.changedAt === undefined
                     ? null
-                    : `at ${formatExpiry(version.changedAt)} `}
-                  <Author version={version} />
+                    : ` at ${formatExpiry(version.changedAt)}`}
                   {version.value === null ? null : (
                     <span class="note">{describeExpiryChange(version, earlier)}</span>
                   )}

@@ -41,6 +41,7 @@ import {
   watchRequestSchema,
 } from "../operations/watch-messages.ts";
 import type { Store } from "../store.ts";
+import { withTimeOfChange } from "../time/revision-times.ts";
 import type { PartRequest } from "./change-log.ts";
 import { Watcher } from "./watcher.ts";
 import { WatcherScans } from "./watcher-scans.ts";
@@ -297,7 +298,9 @@ export class WatcherGroup implements MachineService {
       id: watcher.id,
       from: watcher.nextToSend,
       to: previousRevision(watcher.unsent(count) ?? scans.nextToScan(watcher)),
-      events: knowsTimes ? events : events.map(withoutTimes),
+      events: events.map((event) =>
+        knowsTimes ? withTimeOfChange(this.#host.machine().store, event) : withoutTimes(event),
+      ),
       current: this.#table.revision,
       ageMs: this.#host.ageMs(now),
     };

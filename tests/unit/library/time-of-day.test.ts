@@ -223,7 +223,7 @@ test("entries, versions and changes say when they were made, also after a restar
   const changes = [];
   for await (const change of boat.watch({ key: "k", after })) if (changes.push(change) === 3) break;
   const versions = (await boat.history("k")).reverse();
-  for (const items of [versions])
+  for (const items of [versions, changes])
     for (const [at, moment] of moments.entries()) expectNear(items[at]!.changedAt!, moment);
   const range = { prefix: "k" };
   for (const entry of [
