@@ -5,7 +5,7 @@ import { featureLevel } from "../../../src/base/ids.ts";
 import { diagnoseCluster } from "../../../src/client/diagnosis.ts";
 import type { Scheduled } from "../../../src/index.ts";
 import type { SimServer } from "../../../src/simulator/server.ts";
-import { errorOf, useBench } from "./recipe-support.ts";
+import { errorOf, requestsOf, useBench } from "./recipe-support.ts";
 
 const bench = useBench();
 const [hourMs, dayMs] = [3_600_000, 86_400_000];
@@ -233,4 +233,16 @@ test("entries, versions and changes say when they were made, also after a restar
     (await boat.list(range, { keysOnly: true }))[0],
   ])
     expect(entry!.changedAt).toBe(versions[2]!.changedAt!);
+});
+
+test("after a skip, a worker runs what has become due, and is idle again", async () => {
+  const { cluster, boat } = bench;
+  const seen: unknown[] = [];
+  await boat.queue("q").add("later", { delayMs: 3 * dayMs });
+  await boat.queue("q").work(({ data }) => void seen.push(data));
+  await cluster.skip("2d");
+  expect(seen).toEqual([]);
+  expect(await requestsOf(() => cluster.advance("1s"))).toEqual([]);
+  await cluster.skip("1d");
+  expect(seen).toEqual(["later"]);
 });

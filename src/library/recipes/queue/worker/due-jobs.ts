@@ -26,6 +26,8 @@ export class DueJobs {
   /** The revision of the last request, and that of the last job that the watch has reported. */
   #takenRevision = 0;
   #addedRevision = 0;
+  /** The next reply can be from before a jump of the time of day. */
+  #hasJumped = false;
   #isWatching = false;
   #watchedChanges = 0;
 
@@ -38,7 +40,9 @@ export class DueJobs {
   onTaken(revision: number, nextMs: number | null): void {
     const waitMs = nextMs === null ? Number.POSITIVE_INFINITY : Math.min(nextMs, waitMsMax);
     this.#takenRevision = revision;
-    this.dueAt = this.#addedRevision > revision ? 0 : this.#host.clock.now() + waitMs;
+    const isOutdated = this.#hasJumped || this.#addedRevision > revision;
+    this.#hasJumped = false;
+    this.dueAt = isOutdated ? 0 : this.#host.clock.now() + waitMs;
     if (nextMs === 0) return;
     this.#watchedChanges = 0;
     if (!this.#isWatching) void this.#watch(revision);
@@ -72,7 +76,8 @@ export class DueJobs {
 
   /** The time of day has jumped. */
   wake(): void {
-    this.#wake(this.#takenRevision + 1);
+    this.#hasJumped = true;
+    this.#wake(this.#addedRevision);
   }
 
   #wake(revision: number): void {
