@@ -15,6 +15,7 @@ const defaults: Replacements = {
   "node:diagnostics_channel": "platform/browser/unavailable.ts",
   "node:dns/promises": "platform/browser/unavailable.ts",
   "node:events": "platform/browser/unavailable.ts",
+  "node:os": "platform/browser/unavailable.ts",
 };
 
 const usersOfGlobals =

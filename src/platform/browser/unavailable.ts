@@ -18,3 +18,6 @@ export function tracingChannel() {
   const tracePromise = <T>(call: () => Promise<T>): Promise<T> => call();
   return { start: channel, asyncEnd: channel, error: channel, tracePromise };
 }
+
+/** node:os */
+export const hostname = (): string => "browser";
