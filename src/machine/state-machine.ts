@@ -78,6 +78,8 @@ export type MachineTimer = {
 
 /** `time` is cluster time. */
 export type MachineExpiry<Command = unknown, Query = unknown> = {
+  /** The last entry that has set the time of day. Each leader appends one, and until then a downtime is not counted. */
+  readonly timeSetAt: LogIndex | null;
   /** Whether the query would see what has expired, also by this machine's time of day if that is given. */
   delaysQuery(query: Query, time: Millis, unixMs?: number): boolean;
   /** On the leader: a command that must precede this one. `time` null: an entry that is not applied yet changes the time. */

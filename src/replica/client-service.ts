@@ -70,6 +70,7 @@ export class ClientService implements ApplyListener {
   /** Confirmed reads that wait for an expiry (`MachineExpiry`), and the last entry at which they were tried. */
   #heldReads: PendingRead[] = [];
   #heldReadsTriedAt: LogIndex | null = null;
+  #timeSetInTerm: EntryId["term"] | null = null;
   readonly #isTimePending: () => boolean;
   #nextReadId: ReadId = 1;
   /**
@@ -179,8 +180,13 @@ export class ClientService implements ApplyListener {
   #mayReadLocally(caller: Caller, operation: unknown): boolean {
     if (!this.#gate.mayReadLocally(caller)) return false;
     const { machine, isSettled } = this.#applier;
-    const unixMs = Number.isFinite(this.#gate.unixMs) ? this.#gate.unixMs : undefined;
-    return !isSettled || machine.expiry?.delaysQuery(operation, this.#clusterTime, unixMs) !== true;
+    return (
+      !isSettled || machine.expiry?.delaysQuery(operation, this.#clusterTime, this.#unixMs) !== true
+    );
+  }
+
+  get #unixMs(): number | undefined {
+    return Number.isFinite(this.#gate.unixMs) ? this.#gate.unixMs : undefined;
   }
 
   /** On a follower, as of the last heartbeat or entry. */
@@ -229,7 +235,7 @@ export class ClientService implements ApplyListener {
       this.#counters.add("writes-slowed");
       return this.#failWrite(origin, busy);
     }
-    if (id.decoded !== null && this.#applier.isSettled) {
+    if (id.decoded !== null) {
       const time = this.#isTimePending() ? null : this.#clusterTime;
       const before = this.#applier.machine.expiry?.commandBefore(id.decoded, time) ?? null;
       if (before === "wait") return this.#failWrite(origin, busy);
@@ -358,9 +364,14 @@ export class ClientService implements ApplyListener {
   #answerOrHold(now: Millis, read: PendingRead): void {
     const { machine, isSettled } = this.#applier;
     const { operation, heldAt = this.#clusterTime } = read;
-    if (!isSettled || machine.expiry?.delaysQuery(operation, heldAt) !== true)
+    const isLate = this.#clusterTime > heldAt + heldReadMsMax;
+    // A new leader gives its followers a read index before it has set the time.
+    const { role, term } = this.#state;
+    const isTimeKnown = role.kind === "leader" || this.#timeSetInTerm === term || isLate;
+    const unixMs = isTimeKnown ? undefined : this.#unixMs;
+    if (!isSettled || machine.expiry?.delaysQuery(operation, heldAt, unixMs) !== true)
       return this.answerRead(now, read);
-    if (this.#clusterTime > heldAt + heldReadMsMax) return this.answer(read.origin, busy);
+    if (isLate) return this.answer(read.origin, busy);
     this.#heldReads.push({ ...read, heldAt });
     this.#readCount += 1;
   }
@@ -372,6 +383,7 @@ export class ClientService implements ApplyListener {
 
   /** Answers the write that waits for the entry. */
   onApplied({ index, term }: EntryId, reply: unknown): void {
+    if (index === this.#applier.machine.expiry?.timeSetAt) this.#timeSetInTerm = term;
     const write = this.pendingWrites.removeWrite(index);
     if (write === null) return;
     if (write.term !== term) return this.#failWrite(write.origin, replaced);

@@ -186,6 +186,7 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
     if (reply !== null) return reply;
     const command = decoded ?? decodeCommand(bytes);
     if (command === null || levelOfCommand(command, this.#levels) > this.store.level) return null;
+    if (command.kind === "time") this.expiry.timeSetAt = position.index;
     this.#summaryBefore = this.#summary();
     return beginCommand(this.store, position, command);
   }

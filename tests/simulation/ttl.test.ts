@@ -91,6 +91,29 @@ test("after a downtime, no request sees an overdue key, while locks and leases g
   expect(await boat.get("member")).not.toBeNull();
 });
 
+test("after a downtime, no node serves an overdue key before the leader has set the time", async () => {
+  const { cluster, boat, servers } = await start(3);
+  await boat.put("token", "", { ttlMs: hourMs });
+  const readers = [];
+  for (const node of [1, 2]) {
+    const reader = await cluster.connect();
+    for (const other of [1, 2, 3]) if (other !== node) cluster.partition([reader], [other]);
+    await reader.get("token", { linearizable: false });
+    readers.push(reader);
+  }
+  for (const node of [1, 2, 3]) cluster.kill(node);
+  await cluster.skip("1w");
+  // The clocks disagree, so the leader waits for that of the third node.
+  servers[0].skewMs = weekMs;
+  for (const node of [1, 2]) cluster.restart(node);
+  const [end, served] = [cluster.now + 3000, []];
+  const poll = async (reader) => {
+    while (cluster.now < end) served.push(await reader.get("token", { linearizable: false }));
+  };
+  await Promise.all(readers.map(poll));
+  expect([served.length > 100, served.filter(Boolean)]).toEqual([true, []]);
+});
+
 test("a follower that is cut off does not serve a key after its TTL", async () => {
   const { cluster, boat } = await start(3);
   await boat.put("token", "", { ttlMs: 2000 });

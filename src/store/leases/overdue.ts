@@ -18,8 +18,9 @@ import { rangeInterval } from "../operations/rights.ts";
 import { keysOfTimedStep } from "../operations/timed-command.ts";
 import { operandsOf } from "../operations/validation.ts";
 
-/** Keys that one check passes for a range. */
-const checkedKeysMax = 1000;
+/** A check of ranges passes the overdue keys if they are few, and otherwise the keys of the ranges, in about 5 ms. */
+const dueKeysMax = 1000;
+const rangeKeysMax = 10_000;
 
 /** The TTLs that have passed at this real time, and whose keys the operation could see. "many": too many to tell. */
 export function overdueTtls(
@@ -39,10 +40,10 @@ export function overdueTtls(
     if (typeof seen === "string") check(seen);
     else ranges.push(seen);
   if (ranges.length > 0) {
-    const keysLeft = ranges.reduce((left, range) => left - countIn(store, range), checkedKeysMax);
-    const due = dueKeys(store, now, keysLeft >= 0 ? checkedKeysMax - keysLeft : checkedKeysMax);
+    const rangeKeys = ranges.reduce((sum, range) => sum + countIn(store, range), 0);
+    const due = dueKeys(store, now, Math.min(rangeKeys, dueKeysMax));
     if (due !== null) for (const key of due.filter(isInAny(ranges))) check(key);
-    else if (keysLeft < 0) return "many";
+    else if (rangeKeys > rangeKeysMax) return "many";
     else for (const range of ranges) for (const key of keysIn(store, range)) check(key);
   }
   return found.size > expiryTtlsMax ? "many" : [...found].sort((a, b) => a - b);

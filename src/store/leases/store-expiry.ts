@@ -1,5 +1,5 @@
 /** Chooses the leases and TTLs that the leader ends, and holds back the requests that would see them (overdue.ts). */
-import type { Millis } from "../../base/ids.ts";
+import type { LogIndex, Millis } from "../../base/ids.ts";
 import type { MachineExpiry } from "../../machine/state-machine.ts";
 import type { LeaseId, ReadOperation, StoreCommand } from "../operations/command.ts";
 import { encodeCommand } from "../operations/encoding.ts";
@@ -10,6 +10,7 @@ import { expiredLeases } from "./leases.ts";
 import { overdueTtls } from "./overdue.ts";
 
 export class StoreExpiry implements MachineExpiry<StoreCommand, ReadOperation> {
+  timeSetAt: LogIndex | null = null;
   readonly #store: Store;
   /** Reads wait for these, so they end before the others. */
   readonly #awaited = new Set<LeaseId>();
