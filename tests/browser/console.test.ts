@@ -85,6 +85,29 @@ describe.skipIf(!hasChromium)(`the console${skipped}`, () => {
     await boat.delete(key);
   });
 
+  test("a TTL is set and removed, and an undo restores the expiry with the value", async () => {
+    const expiry = async () => (await boat.get("limit"))!.expiresAt;
+    const shows = (facts: RegExp) => page.locator(".facts", { hasText: facts }).waitFor();
+    await boat.put("limit", "100");
+    await boat.put("limit", "0", { ttlMs: 600_000 });
+    await show("#view=keys&name=limit");
+    await button(page, "Undo this change").click();
+    await shows(/3 writes/);
+    expect([await textOf("limit"), await expiry()]).toEqual(["100", undefined]);
+    await button(page, /^TTL$/).click();
+    await page.getByLabel("Time to live").fill("3 weeks");
+    await page.keyboard.press("Enter");
+    await shows(/4 writes.* expires in 2[01] days/);
+    const expiresAt = await expiry();
+    await button(page, /^TTL$/).click();
+    await button(page, "Remove the TTL").click();
+    await page.locator(".versions li:first-child", { hasText: "no longer expires" }).waitFor();
+    await button(page, "Undo this change").click();
+    await shows(/6 writes.* expires/);
+    expect([await textOf("limit"), await expiry()]).toEqual(["100", expiresAt]);
+    await boat.delete("limit");
+  });
+
   test("a named key sees and may change only its part, in every view, until it is revoked", async () => {
     const secret = await boat.createKey("shop", { write: "shop/", read: "prices/" });
     for (const key of ["shop/open", "prices/tea", "hidden/hidden"])
@@ -146,7 +169,7 @@ describe.skipIf(!hasChromium)(`the console${skipped}`, () => {
     await button(page, "Edit").click();
     await page.getByLabel("Value").fill("blue");
     // The other write arrives between the user's last look and the save.
-    await page.route(/\/request$/, async (route) => {
+    await page.route(/\/request\?times$/, async (route) => {
       if (route.request().postDataBuffer()?.includes("blue"))
         await boat.put("config/color", "green", { keepLease: true });
       await route.continue();

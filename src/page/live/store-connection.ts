@@ -47,7 +47,7 @@ export function throughGateway(key: string): Requests {
         applied: isRefused || !canChangeStore(operation) ? "no" : "unknown",
       });
     const response = await fetch(
-      urlOf(options.linearizable === false ? "request?stale" : "request"),
+      urlOf(options.linearizable === false ? "request?times&stale" : "request?times"),
       {
         method: "POST",
         headers: headersFor(key),

@@ -237,7 +237,7 @@ const printProgress = (output: Output, next: WatchStart, store: StoreId): Promis
 
 const showChange = (
   output: Output,
-  { revision, key, value, cursor }: CursorChange,
+  { revision, key, value, cursor, expiresAt }: CursorChange,
   previous: PreviousValue,
 ) => ({
   text: () => {
@@ -254,6 +254,7 @@ const showChange = (
     kind: value === null ? "del" : "put",
     key: keyJson(key),
     value: value === null ? undefined : bytesJson(value),
+    expiresAt: expiresAt === undefined ? undefined : new Date(expiresAt).toISOString(),
     previous: previous == null ? previous : bytesJson(previous.value),
     cursor,
   }),
