@@ -22,7 +22,9 @@ const keyAt = (at: number): string => `session/${10_000_000 + at}`;
 
 export async function ttlRows(keys: number, basePort: number): Promise<readonly Row[]> {
   say(`${number(keys)} keys with a TTL`);
-  return [...storeRows(keys), ...(await clusterRows(keys, basePort))];
+  const rows = storeRows(keys);
+  for (const { what, measured } of rows) say(`${what}: ${measured}`);
+  return [...rows, ...(await clusterRows(keys, basePort))];
 }
 
 function liveBytes(): number {
@@ -94,7 +96,7 @@ function clusterRows(keys: number, basePort: number): Promise<readonly Row[]> {
     // The first keys show how long the writing takes.
     const [startedAt, sampleKeys] = [Date.now(), Math.min(keys, 50 * batchKeys)];
     await write(0, sampleKeys, startedAt + 3_600_000);
-    const expiresAt = Date.now() + 5000 + (1.2 * (Date.now() - startedAt) * keys) / sampleKeys;
+    const expiresAt = Date.now() + 5000 + ((Date.now() - startedAt) * keys) / sampleKeys;
     await write(0, keys, expiresAt);
     say(`written; they expire in ${Math.round((expiresAt - Date.now()) / 1000)} s`);
     const { term } = await statusOf(cluster);
@@ -109,7 +111,12 @@ function clusterRows(keys: number, basePort: number): Promise<readonly Row[]> {
         });
       }
     })();
-    while ((await boat.count({ prefix: "session/" })) > 0) await Bun.sleep(100);
+    // A count waits while so many keys are overdue.
+    const count = () =>
+      boat
+        .count({ prefix: "session/" })
+        .catch((error) => (error.code === "busy" ? keys : Promise.reject(error)));
+    while ((await count()) > 0) await Bun.sleep(100);
     const deletionMs = Date.now() - expiresAt;
     isDone = true;
     await locking;
