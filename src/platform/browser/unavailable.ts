@@ -21,3 +21,4 @@ export function tracingChannel() {
 
 /** node:os */
 export const hostname = (): string => "browser";
+export const networkInterfaces = (): Record<string, never> => ({});
