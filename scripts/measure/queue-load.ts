@@ -33,7 +33,7 @@ const systems: Record<string, System> = {
       );
     let started!: Promise<Worker[]>;
     await new Promise<void>((resolve, onError) => {
-      const handler = () => onJob() === jobs && resolve();
+      const handler = () => void (onJob() === jobs && resolve());
       started = Promise.all(
         boats.map((boat) => boat.queue("jobs").work(handler, { ...options, onError })),
       );
@@ -48,7 +48,7 @@ const systems: Record<string, System> = {
 
   async bullmq({ jobs, workers, concurrency }, onJob) {
     const queue = new library.Queue("jobs", { connection });
-    // Its fastest setting. rusty-boat keeps the latest completed jobs.
+    // Its fastest setting. rusty-boat has its defaults.
     const job = { name: "job", data, opts: { removeOnComplete: true } };
     for (let added = 0; added < jobs; added += partJobs)
       await queue.addBulk(times(Math.min(partJobs, jobs - added), () => job));

@@ -188,7 +188,9 @@ export class RecipesModel implements MachineModel {
   #checkUnused(idKey: string): void {
     const id = idKey.slice(`${queuePrefix}id/`.length);
     for (const { key, text } of this.#current.values()) {
-      const isDone = /:(done|recent)\//.test(key) && text === id;
+      const isDone = key.includes(":recent/")
+        ? text!.includes(JSON.stringify(id))
+        : key.includes(":done/") && text === id;
       const isJob = isJobKey(key) && JSON.parse(text!).id === id;
       check(!isDone && !isJob, `the id ${id} is deleted, but ${key} has it`);
     }

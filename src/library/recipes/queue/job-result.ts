@@ -36,7 +36,7 @@ export async function awaitResult(
       const hasEnded = job.place === "completed" || job.place === "failed";
       const last = hasEnded
         ? job
-        : await host.wait(watchEnd(host, keys, { id, name, revision, signal: ended.signal }));
+        : await host.wait(watchEnd(host, keys, { job, name, revision, signal: ended.signal }));
       if (last !== null) return outcomeOf(keys, last, name);
     }
   } finally {
@@ -50,7 +50,7 @@ export async function awaitResult(
 }
 
 type Watched = {
-  readonly id: string;
+  readonly job: StoredJob;
   readonly name: string;
   readonly revision: number;
   readonly signal: AbortSignal;
@@ -60,8 +60,9 @@ type Watched = {
 async function watchEnd(
   host: Host,
   keys: QueueKeys,
-  { id, name, revision, signal }: Watched,
+  { job, name, revision, signal }: Watched,
 ): Promise<StoredJob | null> {
+  const { id } = job.record;
   const ended = new AbortController();
   const forget = callOnAbort([signal], () => ended.abort());
   const watch = (key: string) =>
@@ -69,11 +70,14 @@ async function watchEnd(
   const completion = async (): Promise<StoredJob | null> => {
     for await (const change of watch(keys.id + id)) {
       if (change.type === "delete") {
+        const unkept = await host.root.get(keys.unkept, { at: change.revision });
+        if (job.record.isRecent && unkept?.revision === change.revision)
+          return { ...job, place: "completed" };
         const text = `${call}: ${name} is gone: it was cancelled, or completed without being kept`;
         throw new BoatError(text, { code: "job-cancelled", applied: "no" });
       }
-      const job = completedJob(change);
-      if (job !== null) return job;
+      const completed = completedJob(change);
+      if (completed !== null) return completed;
     }
     return null;
   };
@@ -85,7 +89,11 @@ async function watchEnd(
   try {
     return await Promise.race([failure(), completion()]);
   } catch (error) {
-    if (signal.aborted || (error instanceof BoatError && error.code === "compacted")) return null;
+    if (
+      signal.aborted ||
+      (error instanceof BoatError && ["compacted", "revision-unavailable"].includes(error.code))
+    )
+      return null;
     throw error;
   } finally {
     forget();

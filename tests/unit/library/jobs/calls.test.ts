@@ -382,3 +382,16 @@ test("jobs that are completed together are listed in pages", async () => {
     notes < 30,
   ]).toEqual([times(40, (at) => 39 - at), 40, true]);
 });
+
+test("in a rush, jobs without a result are not kept, and a call that waits for one returns", async () => {
+  const queue = t.boat.queue<number>("q");
+  const ids = await t.boat.transact((tx) => times(1000, (at) => tx.add(queue, at)));
+  const waiting = queue.result(ids[800]!);
+  await queue.get(ids[800]!);
+  await queue.work(({ data }) => (data === 801 ? "kept" : undefined));
+  expect([await waiting, await queue.result(ids[801]!)]).toEqual([undefined, "kept"]);
+  expect([(await queue.get(ids[400]!))?.state, await queue.get(ids[800]!)]).toEqual([
+    "completed",
+    null,
+  ]);
+});
