@@ -6,6 +6,7 @@ import {
   type Resource,
   scarceResource,
 } from "../machine/quota.ts";
+import type { TopUser } from "../machine/shared-limits.ts";
 import { mostUpToDate, type NodeStatus } from "./cluster-status.ts";
 
 export type ClusterSpace = {
@@ -17,6 +18,8 @@ export type ClusterSpace = {
   /** False at feature level 1: `quotaBytes` is then only what the members have room for. */
   readonly isEnforced: boolean;
   readonly isNearlyFull: boolean;
+  /** The prefix that takes most. Only while the store is nearly full, and for a caller that may read all keys. */
+  readonly top?: TopUser;
 };
 
 /** A disk counts as one of the smallest if it is within this factor of the quota, which follows it with a delay. */
@@ -40,13 +43,19 @@ export function clusterSpace(statuses: readonly NodeStatus[]): ClusterSpace | nu
     resource === "memory" ? memoryBytes <= quotaBytes : diskBytes <= diskSpread * quotaBytes,
   );
   const { usedBytes } = newest.space;
+  const top = newest.limits.find(({ limit }) => limit === "bytes")?.top;
   return {
+    ...(top && { top }),
     ...{ usedBytes, quotaBytes, resource },
     limitedBy: limiting.map(({ id }) => id),
     isEnforced: newest.space.quota !== null,
     isNearlyFull: usedBytes >= quotaWarningShare * quotaBytes,
   };
 }
+
+/** A sentence and a space, or nothing. */
+export const formatLargest = ({ top }: ClusterSpace): string =>
+  top === undefined ? "" : `The largest is ${top.name}, with ${formatBytes(top.used)}. `;
 
 /** `12 MiB of its quota of 40 MiB (30 %)` */
 export function formatUsage({ usedBytes, quotaBytes, isEnforced }: ClusterSpace): string {

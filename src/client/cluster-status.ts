@@ -16,6 +16,7 @@ import {
 } from "../base/sexpr.ts";
 import { firstLevel } from "../machine/feature-level.ts";
 import type { Room } from "../machine/quota.ts";
+import { type LimitUse, limitUseOfSexp } from "../machine/shared-limits.ts";
 import { type Slowdown, slowdownIn } from "../machine/slowdown.ts";
 import { identityOfSexp, type StoreIdentity } from "../store/operations/identity.ts";
 import { type ClockSkew, clockSkewsOf } from "./cluster-clocks.ts";
@@ -71,6 +72,8 @@ export type NodeStatus = {
   readonly supportedLevel: number;
   /** null: the node does not report it. */
   readonly space: NodeSpace | null;
+  /** Empty if the node does not report them. */
+  readonly limits: readonly LimitUse[];
   /** The newest backup that has reported to the node since it started. */
   readonly backup: { readonly revision: number; readonly ageMs: number } | null;
 };
@@ -150,6 +153,7 @@ export function parseNodeStatus(text: string): NodeStatus | null {
     level: getIntegerField(value, "level") ?? firstLevel,
     supportedLevel: supportedLevel ?? firstLevel,
     space: spaceOf(getListField(value, "space")),
+    limits: (getField(value, "limits") ?? []).flatMap((use) => limitUseOfSexp(use) ?? []),
     backup: backupOf(getListField(value, "backup")),
   };
 }

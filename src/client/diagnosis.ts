@@ -10,6 +10,7 @@ import { explainSkews } from "./cluster-clocks.ts";
 import { type ClusterSpace, clusterSpace, formatUsage } from "./cluster-space.ts";
 import { combineStatuses, type NodeStatus } from "./cluster-status.ts";
 import { failedChecks, formatFailedCheck } from "./health-checks.ts";
+import { clusterLimits, formatClusterLimit, nearLimits } from "./limit-warnings.ts";
 import { explainRestore } from "./restore-mark.ts";
 
 export type Diagnosis = {
@@ -158,6 +159,8 @@ function findProblem(
   if (failed !== undefined) return formatFailedCheck(failed);
   const space = clusterSpace(statuses);
   if (space?.isNearlyFull === true) return `the store uses ${formatUsage(space)}`;
+  const [near] = nearLimits(clusterLimits(statuses));
+  if (near !== undefined) return formatClusterLimit(near);
   return (
     explainSkews(leader.clocks) ??
     findLag(leader, members) ??

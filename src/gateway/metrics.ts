@@ -15,6 +15,7 @@ import type { FeedMessage } from "../client/cluster-activity.ts";
 import { clusterSpace } from "../client/cluster-space.ts";
 import { type NodeStatus, parseNodeStatus } from "../client/cluster-status.ts";
 import { quotaBytesOf } from "../machine/quota.ts";
+import { isNearLimit, type LimitUse } from "../machine/shared-limits.ts";
 import {
   type Durations,
   durationBucketsMs,
@@ -54,6 +55,11 @@ const storeNumber =
   (name: string) =>
   ({ status, number }: NodeValues): number | readonly Sample[] =>
     status.revision === null ? [] : number("store", name);
+
+const limitSamples =
+  (numberOf: (use: LimitUse) => number) =>
+  ({ status }: NodeValues): readonly Sample[] =>
+    status.limits.map((use) => ({ labels: { limit: use.limit }, value: numberOf(use) }));
 
 const silenceSeconds = ({ now, startedAt }: NodeActivity, { silentMs }: LinkReport): number =>
   (silentMs ?? now - startedAt) / 1000;
@@ -219,8 +225,41 @@ export const metrics: readonly Metric[] = [
   {
     names: ["rusty_boat_capacity_bytes"],
     type: "gauge",
-    help: "Size of the store for which this node has room. The smallest one sets the quota.",
+    help: "Size of the store for which this node has room. The smallest memory and the disks of a majority set the quota.",
     samples: ({ status: { space } }) => (space === null ? [] : quotaBytesOf(space.capacity)),
+  },
+  {
+    names: ["rusty_boat_limit_used"],
+    type: "gauge",
+    help: "Use of a limit that the clients share, by its name.",
+    samples: limitSamples(({ used }) => used),
+  },
+  {
+    names: ["rusty_boat_limit_max"],
+    type: "gauge",
+    help: "Value of that limit.",
+    samples: limitSamples(({ max }) => max),
+  },
+  {
+    names: ["rusty_boat_limit_warning"],
+    type: "gauge",
+    help: "1 if 80 % of that limit or more are in use.",
+    samples: limitSamples((use) => Number(isNearLimit(use))),
+  },
+  {
+    names: ["rusty_boat_limit_top_user"],
+    type: "gauge",
+    help: "Who uses most of a limit with a warning, and how much.",
+    samples: ({ status }) =>
+      status.limits.flatMap(({ limit, top }) =>
+        top === null ? [] : { labels: { limit, user: top.name }, value: top.used },
+      ),
+  },
+  {
+    names: ["rusty_boat_disk_full"],
+    type: "gauge",
+    help: "1 if the node waits for room on its disk, and falls behind.",
+    samples: ({ status }) => Number(status.isDiskFull),
   },
   {
     names: ["rusty_boat_leases", "etcd_debugging_lease_total"],

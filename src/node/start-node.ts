@@ -194,6 +194,7 @@ async function serve(
     onDropped: (reason) => replica.counters.add(`dropped-${reason}`),
   });
   defer(() => socket.close());
+  replica.channelUse = socket.limitUse;
   const driver = new ReplicaDriver({
     replica,
     clock: systemClock,

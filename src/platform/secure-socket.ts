@@ -33,6 +33,7 @@ export const thisMachine: Machine<UdpSocket> = {
 
 export type SecureSocket<Socket extends Network = Network> = Omit<Socket, "send"> & {
   readonly streamTo: StreamTo;
+  readonly limitUse: Channels["limitUse"];
   readonly send: (datagrams: readonly DatagramToSend[]) => void;
 };
 
@@ -88,6 +89,7 @@ export async function openSecureSocket<Socket extends Network>(
   return {
     ...socket,
     streamTo: channels.streamTo,
+    limitUse: channels.limitUse,
     send: (datagrams) => {
       if (datagrams.length === 0) return;
       channels.send(clock.now(), datagrams);

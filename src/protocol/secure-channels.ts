@@ -44,6 +44,7 @@ import { addMs, distantPast, type Millis, type NodeId } from "../base/ids.ts";
 import { readU16, readU32, readU48, writeU32, writeU48 } from "../base/little-endian.ts";
 import { type OutgoingDatagram, splitSegments } from "../base/network.ts";
 import type { Random } from "../base/random.ts";
+import { findTopUser, type MeasuredUse, nameOfClient } from "../machine/shared-limits.ts";
 import {
   codeOfKind,
   type DatagramToSend,
@@ -234,7 +235,7 @@ export type SecureChannelsOptions = {
 
 export type Channels = Pick<
   SecureChannels,
-  "send" | "receive" | "streamTo" | "nextDeadline" | "prepareClose"
+  "send" | "receive" | "streamTo" | "limitUse" | "nextDeadline" | "prepareClose"
 >;
 
 const keyKinds = [...roles, "named"] as const;
@@ -836,6 +837,15 @@ export class SecureChannels {
     this.#channels.set(id, channel);
     return channel;
   }
+
+  /** Counts the channels that `#makeRoom` cannot remove. */
+  readonly limitUse = (now: Millis): MeasuredUse => {
+    const busy = [...this.#channels.values()].filter(
+      ({ usedAt }) => now < addMs(usedAt, 2 * channelLimits.cookieMs),
+    );
+    const findTop = () => findTopUser(busy, ({ remote, address }) => nameOfClient(remote, address));
+    return { limit: "channels", used: busy.length, max: channelLimits.channelsMax, findTop };
+  };
 
   /**
    * At `channelsMax`, removes the least recently used channel. Returns whether there is room. A channel stays while its

@@ -5,6 +5,7 @@ import type { Millis, NodeId, Term } from "../base/ids.ts";
 import type { NodeEvent } from "../base/node-event.ts";
 import type { Sexp } from "../base/sexpr.ts";
 import type { AnyDenial, Caller, Verdict } from "../machine/access.ts";
+import type { MeasuredUse } from "../machine/shared-limits.ts";
 import type { Restore, StateMachine } from "../machine/state-machine.ts";
 import type { BackupAnswer, ChangesQuery } from "../protocol/backup-messages.ts";
 import type { OnUnknown } from "../protocol/batch.ts";
@@ -31,6 +32,8 @@ export type MachineDefinition<Machine extends StateMachine = StateMachine> = {
   responseTrailer?(machine: Machine): Uint8Array | null;
   /** Fields for the status of a node. */
   describe?(machine: Machine): readonly Sexp[];
+  /** For the warnings of shared limits. */
+  createLimitMeter?(): { measure(machine: Machine, now: Millis): readonly MeasuredUse[] };
   createFacts?(host: FactHost<Machine>): readonly Fact[];
   createService?(host: ServiceHost<Machine>): MachineService;
 };
@@ -78,6 +81,7 @@ export type MachineService = {
   nextDeadline(): Millis;
   /** The replica refreshes `ServiceHost.ageMs` when it is higher than this. null: the service does not need it now. */
   readonly ageMsMax: number | null;
+  limitUses(): readonly MeasuredUse[];
   /** Fields for the status of a node. */
   describe(): readonly Sexp[];
 };

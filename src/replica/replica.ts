@@ -27,8 +27,10 @@ import {
 } from "../base/ids.ts";
 import type { NodeEvent } from "../base/node-event.ts";
 import type { Random } from "../base/random.ts";
-import type { Caller } from "../machine/access.ts";
+import { type Caller, isRestricted } from "../machine/access.ts";
 import { latestLevel } from "../machine/feature-level.ts";
+import { LimitMonitor } from "../machine/limit-monitor.ts";
+import type { MeasuredUse } from "../machine/shared-limits.ts";
 import type { StateMachine } from "../machine/state-machine.ts";
 import type { ActivityRequest, NodeActivity } from "../protocol/activity.ts";
 import { isChangesQuery } from "../protocol/backup-messages.ts";
@@ -170,6 +172,9 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   readonly state: RaftState;
   readonly #step: typeof step;
   readonly counters = new Counters();
+  /** The channels are outside the replica, and are opened after it. */
+  channelUse: (now: Millis) => MeasuredUse | null = () => null;
+  readonly #limitMonitor: LimitMonitor;
   readonly #settings: ReplicaSettings;
   readonly #definition: MachineDefinition<Machine>;
   readonly #journal: Journal;
@@ -340,6 +345,19 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       machine: () => (applier.isLoading ? null : applier.machine),
       report: (code, text) => reportEvent(state, code, text),
     });
+    const meter = definition.createLimitMeter?.();
+    this.#limitMonitor = new LimitMonitor({
+      me,
+      measure: (at) =>
+        applier.isSettled
+          ? [
+              meter?.measure(applier.machine, at),
+              this.#service?.limitUses(),
+              this.channelUse(at),
+            ].flatMap((uses) => uses ?? [])
+          : null,
+      warn: (text) => report({ code: "quota-near", text }),
+    });
     const keeping = { state, applier, transport, proposer: this.#timerProposer };
     this.#facts = (facts ?? []).map((fact) => new FactKeeper(fact, keeping));
     this.#step(this.state, now, { kind: "start" });
@@ -425,7 +443,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   }
 
   /** The node's status as an s-expression, for status requests and SIGUSR1. Equal states give equal text. */
-  describe(): string {
+  describe({ showsUsers } = { showsUsers: true }): string {
     const { state, applier, counters } = this;
     const { pendingWrites, pendingReadCount } = this.clientService;
     const waiting = {
@@ -445,6 +463,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
         ...(this.#service?.describe() ?? []),
         ...this.#facts.flatMap((fact) => fact.describe()),
         ...this.#backupServer.describe(this.#now),
+        ...this.#limitMonitor.describe(this.#now, { showsUsers }),
       ],
       disk: this.#isDiskFull ? "full" : this.persister.isStalled(this.#now) ? "stalled" : null,
       unconfirmed: this.#identityHandshake.unconfirmed,
@@ -457,14 +476,14 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   }
 
   /** For the web page that shows the cluster: the events and entries since the page's previous request. */
-  activity({ id, after, entriesAfter }: ActivityRequest): NodeActivity {
+  activity({ id, after, entriesAfter }: ActivityRequest, showsUsers = true): NodeActivity {
     const { startedAt, sync, commit } = this.#recorder;
     this.#recorder.recordCurrentProgress(this.#now, this.state, this.applied);
     return {
       id,
       startedAt,
       now: this.#now,
-      status: this.describe(),
+      status: this.describe({ showsUsers }),
       ...this.#recorder.eventsAfter(after),
       links: this.#otherMembers().map((from) => {
         const heardAt = this.#transport.peers.addresses.lastHeardAt(from);
@@ -580,10 +599,15 @@ export class Replica<Machine extends StateMachine = StateMachine> {
         return this.clientService.receive(from, caller, message.requests);
       case "service":
         return this.#onServiceMessage(from, caller, message.message);
-      case "status-request":
-        return this.#transport.sendStatus({ to: from, id: message.id, text: this.describe() });
+      case "status-request": {
+        const text = this.describe({ showsUsers: !isRestricted(caller) });
+        return this.#transport.sendStatus({ to: from, id: message.id, text });
+      }
       case "activity-request": {
-        const activity = this.#gate.redact(caller, this.activity(message.request));
+        const activity = this.#gate.redact(
+          caller,
+          this.activity(message.request, !isRestricted(caller)),
+        );
         return this.#transport.sendActivity(from, activity);
       }
       case "admin-request": {
@@ -760,6 +784,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       this.#transport.responseTrailer = this.#definition.responseTrailer?.(applier.machine) ?? null;
     if (!this.#timerProposer.holdsReads) clientService.answerConfirmedReads(this.#now);
     this.#broadcastHash();
+    this.#limitMonitor.advance(this.#now);
     state.log.packApplied(applier.applied);
     if (applier.isSettled) this.#service?.serve(this.#now);
     const { pacing } = applier.machine;
@@ -791,7 +816,10 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       this.#identityHandshake.nextDeadline(),
       this.#linkMonitor.nextDeadline(),
     );
-    const network = minTime(this.#transport.nextDeadline(), probes);
+    const network = minTime(
+      this.#transport.nextDeadline(),
+      minTime(probes, this.#limitMonitor.nextDeadline()),
+    );
     const machine = minTime(
       (applier.isSettled ? this.#service?.nextDeadline() : undefined) ?? noDeadline,
       this.#timerProposer.nextDeadline(),

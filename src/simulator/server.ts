@@ -305,6 +305,7 @@ export class SimServer {
     };
     const step = this.runRaftStep;
     const replica = new Replica({ settings, definition, journal, recovered, random, now, step });
+    replica.channelUse = (at) => this.#running?.channels.limitUse(at) ?? null;
     return { kind: "replica", replica, journal } as const;
   }
 

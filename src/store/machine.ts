@@ -22,6 +22,7 @@ import { StoreAccess } from "./access/store-access.ts";
 import { applyNamedPut, applyPlainPut } from "./apply-plain-put.ts";
 import { capacityFact } from "./facts/capacity.ts";
 import { clientUrlsFact } from "./facts/client-urls.ts";
+import { StoreUses } from "./facts/limit-uses.ts";
 import { timeOfDayFact } from "./facts/time-of-day.ts";
 import { addToHash } from "./keys/content-hash.ts";
 import { usedBytes } from "./keys/quota.ts";
@@ -98,6 +99,12 @@ export function storeDefinition(options: StoreOptions = {}): MachineDefinition<S
     summarize,
     responseTrailer: (machine) => machine.tag,
     describe: (machine) => machine.describe(),
+    createLimitMeter: () => {
+      const uses = new StoreUses();
+      return {
+        measure: ({ store }, now) => uses.measure(store, options.capacity?.() ?? null, now),
+      };
+    },
     createFacts: (host) => [
       capacityFact(host, options.capacity ?? (() => null)),
       clientUrlsFact(host, options.clientUrls?.() ?? []),

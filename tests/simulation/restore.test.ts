@@ -478,7 +478,7 @@ async function protect(site: Site, { isEnabled = true } = {}): Promise<string> {
     { kind: "add-user", name: "by-certificate", passwordHash: null },
     ...(isEnabled ? [{ kind: "enable-auth" } as const] : []),
   );
-  return site.boat.createKey("worker", { write: ["k/", "jobs/"] });
+  return site.boat.createKey("worker", { write: ["k/", "jobs/"], quotaBytes: 1 << 20 });
 }
 
 test("users and named keys are those of the end of the backup, whatever the moment is", async () => {
@@ -502,6 +502,7 @@ test("users and named keys are those of the end of the backup, whatever the mome
   ]);
   const { users, byName } = site.store().access;
   expect([...byName.keys()].sort()).toEqual(["ann", "by-certificate", "root", "worker"]);
+  expect(byName.get("worker")!.quota?.bytes).toBe(1 << 20);
   expect(users.byName.get("ann")).toMatchObject({ passwordHash: hash("b"), roles: ["readers"] });
   expect(users.byName.get("by-certificate")?.passwordHash).toBeNull();
   expect(users.roles).toEqual(old.store().access.users.roles);

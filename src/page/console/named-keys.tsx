@@ -1,19 +1,21 @@
 /** The named keys of the cluster, for an operator; for every other key, its own rights. */
 import { useEffect, useRef, useState } from "preact/hooks";
+import { formatBytes } from "../../base/byte-size.ts";
 import { statusOf } from "../../client/cluster-activity.ts";
 import { formatInterval } from "../../client/denial.ts";
-import { revokeNamedKey } from "../../connection/named-keys.ts";
+import { readPrincipalsPage, revokeNamedKey } from "../../connection/named-keys.ts";
 import { formatKeyId } from "../../protocol/encryption.ts";
-import type { NamedKey, PrincipalRecord } from "../../store/operations/access-commands.ts";
+import type { ListedPrincipal, NamedKey } from "../../store/operations/access-commands.ts";
 import { type Grant, prefixOfInterval } from "../../store/operations/rights.ts";
 import { askFirst } from "../components/confirmation.tsx";
 import { Name } from "../components/stored-text.tsx";
 import { formatKey, formatSpan, toKey } from "../format.ts";
 import { useLoaded } from "../loading.ts";
 import { parentOf } from "../model/folders.ts";
-import { expectReply, type Read } from "../model/reader.ts";
+import type { Read } from "../model/reader.ts";
 import { messagesAt } from "../model/recording.ts";
 import { Link, Pager, ReadingState, useAction, usePaging, useShortcuts } from "./controls.tsx";
+import { Meter } from "./limits.tsx";
 import { navigate, route, routeTo } from "./route.ts";
 import { liveCluster, send } from "./store.ts";
 
@@ -29,9 +31,7 @@ async function readNamedKeys(
     prefix === ""
       ? ""
       : `${prefix.slice(0, -1)}${String.fromCharCode(prefix.charCodeAt(prefix.length - 1) - 1)}~`;
-  const query = { kind: "principals", after: from || before.toWellFormed() } as const;
-  const { answer } = expectReply(await read({ kind: "access-read", query }), "access");
-  const { items, hasMore } = answer.kind === "principals" ? answer : { items: [], hasMore: false };
+  const { items, hasMore } = await readPrincipalsPage(read, from || before.toWellFormed());
   const keys = items.flatMap(({ key, ...rest }) =>
     key !== null && rest.name.startsWith(prefix) ? { ...rest, key } : [],
   );
@@ -85,7 +85,7 @@ export function NamedKeys() {
         <table class="grid cards">
           <thead>
             <tr>
-              {["Name", "Writes", "Only reads", "Created", "Expires"].map((title) => (
+              {["Name", "Writes", "Only reads", "Quota", "Created", "Expires"].map((title) => (
                 <th key={title} scope="col">
                   {title}
                 </th>
@@ -117,9 +117,9 @@ export function NamedKeys() {
 function NamedKeyRow({
   record,
 }: {
-  readonly record: PrincipalRecord & { readonly key: NamedKey };
+  readonly record: ListedPrincipal & { readonly key: NamedKey };
 }) {
-  const { name, grants, key } = record;
+  const { name, grants, key, quota } = record;
   const { isBusy, run } = useAction();
   const revoke = async (): Promise<void> => {
     const text =
@@ -144,6 +144,16 @@ function NamedKeyRow({
       </td>
       <td data-title="Only reads">
         <Prefixes grants={grants.filter(({ access }) => access === "read")} />
+      </td>
+      <td data-title="Quota">
+        {quota === undefined ? (
+          <span class="note">–</span>
+        ) : (
+          <>
+            <Meter used={quota.usedBytes} of={quota.bytes} />
+            {formatBytes(quota.usedBytes)} <span class="note">of {formatBytes(quota.bytes)}</span>
+          </>
+        )}
       </td>
       <td data-title="Created">{new Date(key.createdAt).toLocaleDateString("sv")}</td>
       <td data-title="Expires">

@@ -3,14 +3,14 @@ import { formatAddress } from "../../base/address.ts";
 import { formatBytes } from "../../base/byte-size.ts";
 import { type FeedMessage, statusOf } from "../../client/cluster-activity.ts";
 import { clusterLevel, formatLevelNote } from "../../client/cluster-level.ts";
-import { clusterSpace, formatUsage } from "../../client/cluster-space.ts";
+import { clusterSpace, formatLargest, formatUsage } from "../../client/cluster-space.ts";
 import { mostUpToDate, type NodeStatus } from "../../client/cluster-status.ts";
 import { formatSpaceAdvice } from "../../client/diagnosis.ts";
-import { quotaWarningShare } from "../../machine/quota.ts";
 import { WithCommands } from "../components/stored-text.tsx";
 import { formatCount, formatNodes, formatNumber, formatSpan } from "../format.ts";
 import { messagesAt } from "../model/recording.ts";
 import { currentSource } from "../state.ts";
+import { Limits, Meter, Sizes } from "./limits.tsx";
 import { NamedKeys, OwnKey } from "./named-keys.tsx";
 import { liveCluster } from "./store.ts";
 
@@ -18,6 +18,7 @@ export function OperationView() {
   return (
     <main class="operation-view">
       <Nodes />
+      <Sizes />
       {liveCluster().permissions.members ? <NamedKeys /> : <OwnKey />}
     </main>
   );
@@ -32,6 +33,7 @@ function Nodes() {
       <Members messages={messages} statuses={statuses} />
       <Space statuses={statuses} />
       <LastBackup messages={messages} statuses={statuses} />
+      <Limits statuses={statuses} />
     </>
   );
 }
@@ -108,7 +110,7 @@ function Members({ messages, statuses }: Reports) {
       </table>
       <p class="note">
         Room is the size of the store that a node can hold, besides its log and its snapshots. The
-        smallest room is the quota.
+        quota follows the smallest memory, and the disks of a majority.
       </p>
     </section>
   );
@@ -152,14 +154,6 @@ function MemberCells(props: {
   );
 }
 
-function Meter({ used, of }: { readonly used: number; readonly of: number }) {
-  return (
-    <span class="meter" data-is-high={used >= quotaWarningShare * of} aria-hidden="true">
-      <span style={{ width: `${Math.min(100, (100 * used) / Math.max(1, of))}%` }} />
-    </span>
-  );
-}
-
 function Space({ statuses }: Pick<Reports, "statuses">) {
   const space = clusterSpace(statuses);
   return (
@@ -177,6 +171,7 @@ function Space({ statuses }: Pick<Reports, "statuses">) {
             {space.limitedBy.length === 0
               ? ""
               : `The ${space.resource} of ${formatNodes(space.limitedBy)} sets the quota. `}
+            {formatLargest(space)}
             <WithCommands text={formatSpaceAdvice(space)} />
           </p>
         </>

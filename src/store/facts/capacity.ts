@@ -5,16 +5,9 @@
  * A silent member keeps its last memory size, because it must be able to start again. Its disk counts only for a while:
  * otherwise one stopped node could keep the whole cluster from growing.
  */
-import { formatBytes } from "../../base/byte-size.ts";
 import { addMs, featureLevel, type NodeId } from "../../base/ids.ts";
 import { type Sexp, tagged } from "../../base/sexpr.ts";
-import {
-  type Capacity,
-  diskBytesOfMajority,
-  quotaBytesOf,
-  quotaWarningShare,
-  scarceResource,
-} from "../../machine/quota.ts";
+import { type Capacity, diskBytesOfMajority, scarceResource } from "../../machine/quota.ts";
 import type { Announcement } from "../../protocol/peer-messages.ts";
 import type { Fact } from "../../replica/fact-keeper.ts";
 import type { FactHost } from "../../replica/machine-definition.ts";
@@ -32,7 +25,6 @@ export function capacityFact(
   host: FactHost<{ readonly store: Store }>,
   ownCapacity: () => Capacity | null,
 ): Fact<Extract<Announcement, { kind: "capacity" }>> {
-  let hasWarned = false;
   return {
     kind: "capacity",
     levels: { announced: featureLevel(2), proposed: featureLevel(2) },
@@ -41,20 +33,7 @@ export function capacityFact(
       const capacity = ownCapacity();
       return capacity && { kind: "capacity", capacity };
     },
-    beginRound() {
-      const store = host.machine()?.store;
-      if (store?.quota == null) return true;
-      const [used, allowed] = [usedBytes(store), quotaBytesOf(store.quota)];
-      const isNear = used >= quotaWarningShare * allowed;
-      if (isNear && !hasWarned) {
-        const text =
-          `n${host.me} has ${formatBytes(used)} in its store; above ${formatBytes(allowed)}, ` +
-          `writes are refused to protect the ${scarceResource(store.quota)} of a node. \`cluster doctor\` says what to do`;
-        host.report("quota-near", text);
-      }
-      hasWarned = isNear;
-      return true;
-    },
+    beginRound: () => true,
     command(heard, now) {
       const current = host.machine()?.store.quota ?? null;
       // A member that this process has not heard yet may be the one that has set the quota.

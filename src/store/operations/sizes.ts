@@ -25,11 +25,52 @@ export function groupOf(prefix: string, key: string): string {
   return end < 0 ? prefix : key.slice(0, end + 1);
 }
 
-export function addSize(sizes: Map<string, PrefixSize>, { prefix, keys, bytes }: PrefixSize): void {
-  const known = sizes.get(prefix) ?? { keys: 0, bytes: 0 };
-  sizes.set(prefix, { prefix, keys: known.keys + keys, bytes: known.bytes + bytes });
+/** What is below `total` and not among `items`. */
+export const remainderOf = (total: PrefixSize, items: readonly PrefixSize[]): PrefixSize =>
+  items.reduce(
+    (rest, { keys, bytes }) => ({
+      prefix: rest.prefix,
+      keys: rest.keys - keys,
+      bytes: rest.bytes - bytes,
+    }),
+    total,
+  );
+
+/** Adds up the items of pages. Its memory is bounded, also if each of a million keys has a prefix of its own. */
+export class LargestPrefixes {
+  total: PrefixSize;
+  readonly #count: number;
+  #sizes = new Map<string, PrefixSize>();
+
+  /** Keeps the `count` largest groups below `prefix`. */
+  constructor(prefix: string, count: number) {
+    this.total = { prefix, keys: 0, bytes: 0 };
+    this.#count = count;
+  }
+
+  add(item: PrefixSize): void {
+    const { prefix } = item;
+    // The keys of a group follow each other. So a new group ends all others, except that of the prefix itself.
+    const isNew = prefix !== this.total.prefix && !this.#sizes.has(prefix);
+    if (isNew && this.#sizes.size > 2 * this.#count + 100) {
+      const own = this.#sizes.get(this.total.prefix);
+      this.#sizes = new Map(
+        [...this.largest(), ...(own ? [own] : [])].map((one) => [one.prefix, one]),
+      );
+    }
+    this.#sizes.set(prefix, sumOf(this.#sizes.get(prefix) ?? { prefix, keys: 0, bytes: 0 }, item));
+    this.total = sumOf(this.total, item);
+  }
+
+  /** The largest one first. */
+  largest(): readonly PrefixSize[] {
+    const sizes = [...this.#sizes.values()];
+    return sizes
+      .sort((a, b) => b.bytes - a.bytes || (a.prefix < b.prefix ? -1 : 1))
+      .slice(0, this.#count);
+  }
 }
 
-/** The largest one first. */
-export const largestSizes = (sizes: Iterable<PrefixSize>, count: number): PrefixSize[] =>
-  [...sizes].sort((a, b) => b.bytes - a.bytes || (a.prefix < b.prefix ? -1 : 1)).slice(0, count);
+const sumOf = (sum: PrefixSize, { keys, bytes }: PrefixSize): PrefixSize => ({
+  ...{ prefix: sum.prefix, keys: sum.keys + keys, bytes: sum.bytes + bytes },
+});

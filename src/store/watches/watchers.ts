@@ -18,6 +18,7 @@ import {
 } from "../../base/ids.ts";
 import { type Sexp, tagged } from "../../base/sexpr.ts";
 import { type Caller, isRestricted } from "../../machine/access.ts";
+import { findTopUser, type MeasuredUse, nameOfClient } from "../../machine/shared-limits.ts";
 import type { TransferMessage } from "../../protocol/reliable-transfer.ts";
 import type { Route } from "../../protocol/stream/status.ts";
 import type { MachineService, ServiceHost } from "../../replica/machine-definition.ts";
@@ -86,6 +87,26 @@ export class WatcherGroup implements MachineService {
   /** Watchers are told the staleness of the store. */
   get ageMsMax(): number | null {
     return this.#watchers.size === 0 ? null : watcherLimits.ageRefreshMs;
+  }
+
+  limitUses(): readonly MeasuredUse[] {
+    const { filtersMax, watchersMax } = watcherLimits;
+    const findTop = (usedBy?: (watcher: Watcher) => number) => () =>
+      findTopUser(
+        this.#watchers.values(),
+        ({ caller, address }) => nameOfClient(caller, address),
+        usedBy,
+      );
+    const used = this.#scans?.filterCount ?? 0;
+    return [
+      {
+        limit: "watches",
+        used,
+        max: filtersMax,
+        findTop: findTop(({ filters }) => filters.length),
+      },
+      { limit: "subscriptions", used: this.#watchers.size, max: watchersMax, findTop: findTop() },
+    ];
   }
 
   describe(): readonly Sexp[] {

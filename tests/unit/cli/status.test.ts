@@ -55,6 +55,7 @@ describe("a node's description", () => {
       contentHash: null,
       identity: null,
       space: null,
+      limits: [],
       backup: null,
       clientUrls: new Map(),
       snapshotBytes: 0,
@@ -66,6 +67,7 @@ describe("a node's description", () => {
       clocks: [],
       matches: new Map(),
       isDiskStalled: false,
+      isDiskFull: false,
       isLoading: false,
       gatewayProblems: [],
       unconfirmedBy: [],
@@ -163,6 +165,7 @@ test("the JSON has the documented fields", () => {
     possibleLevel: 1,
     heldBackBy: [1, 2, 3],
     space: null,
+    limits: [],
     restore: null,
     nodes: [
       {

@@ -119,6 +119,25 @@ test("the arguments are checked, and a name is used once", async () => {
   expect(await operator.revokeKey("other")).toBe(false);
 });
 
+test("a quota bounds a key and its children, but not its locks or other keys", async () => {
+  const { cluster, operator, billing } = await setUp();
+  const create = (options: object) => operator.createKey("web", options);
+  await expect(create({ read: "web/", quotaBytes: 1 })).rejects.toThrow("needs `write`");
+  for (const quotaBytes of [0, 1.5, "1MiB", 2 ** 48])
+    await expect(create({ write: "web/", quotaBytes })).rejects.toThrow("a whole number from 1");
+  const web = await cluster.connect({ secret: await create({ write: "web/", quotaBytes: 1000 }) });
+  const secret = await web.childKey({ write: "web/7/", ttlMs: 60_000 });
+  await web.put("web/a", "x".repeat(700));
+  for (const boat of [web, await cluster.connect({ secret })])
+    await expect(boat.put("web/7/b", "")).rejects.toMatchObject({
+      ...{ code: "store-full", applied: "no" },
+      message: expect.stringContaining("named key would exceed its quota of 1000 bytes"),
+    });
+  expect(await web.lock("web/deploy", () => "held")).toBe("held");
+  await billing.put("billing/a", "x".repeat(5000));
+  expect((await operator.namedKeys())[1]).toMatchObject({ quotaBytes: 1000, usedBytes: 870 });
+});
+
 test("a revocation ends a wait for a lock, the lock of a holder, and a lease", async () => {
   const { cluster, operator, billing } = await setUp();
   await operator.lock("billing/taken");

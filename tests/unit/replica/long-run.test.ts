@@ -44,7 +44,7 @@ test("after many faults, servers and clients hold no more in memory than after a
 /** The status without what belongs to the process, and the names of the files. */
 function stateOf({ replica, disk }: SimServer): readonly string[] {
   const status = must(replica, "the server runs").describe();
-  const lasting = status.replace(/\(journal .*?\)\) /, "").replace(/\(counters .*/, "");
+  const lasting = status.replace(/\(journal .*?\)\) /, "").replace(/\(channels .*/, "");
   return [...lasting.split(" ("), ...disk.list()];
 }
 

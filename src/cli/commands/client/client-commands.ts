@@ -10,6 +10,7 @@ export const clientCommands = {
   mput: async () => (await import("./write-commands.ts")).mputCommand,
   txn: async () => (await import("./write-commands.ts")).txnCommand,
   ls: async () => (await import("./read-commands.ts")).listCommand,
+  du: async () => (await import("./du.ts")).duCommand,
   export: async () => (await import("./export-import.ts")).exportCommand,
   import: async () => (await import("./export-import.ts")).importCommand,
   history: async () => (await import("./read-commands.ts")).historyCommand,

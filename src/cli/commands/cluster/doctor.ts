@@ -14,6 +14,7 @@ import { clusterSpace } from "../../../client/cluster-space.ts";
 import { mostUpToDate } from "../../../client/cluster-status.ts";
 import { type Diagnosis, diagnoseCluster } from "../../../client/diagnosis.ts";
 import { failedChecks, formatFailedCheck } from "../../../client/health-checks.ts";
+import { clusterLimits } from "../../../client/limit-warnings.ts";
 import { restoreMarkOf } from "../../../client/restore-mark.ts";
 import { ClusterObserver } from "../../../connection/cluster-observer.ts";
 import { nodesWithJournal } from "../../../devcluster/cluster-file.ts";
@@ -27,6 +28,8 @@ import { findStartError } from "../inspect/verify.ts";
 import {
   levelJson,
   levelLines,
+  limitLines,
+  limitsJson,
   restoreJson,
   restoreLines,
   spaceLines,
@@ -62,6 +65,7 @@ export const doctorCommand = command({
     const releases = statuses.map(({ id: node, release }) => ({ node, release }));
     const notReady = failedChecks(messages);
     const space = clusterSpace(statuses);
+    const limits = clusterLimits(statuses);
     const mark = restoreMarkOf(statuses);
     const clocks = mostUpToDate(statuses)?.clocks ?? [];
     const skews = explainSkews(clocks);
@@ -69,7 +73,7 @@ export const doctorCommand = command({
     await context.output.print({
       text: () =>
         [
-          diagnosis.text,
+          escapeControl(diagnosis.text),
           ...notReady
             .map(formatFailedCheck)
             .filter(isNew)
@@ -78,6 +82,7 @@ export const doctorCommand = command({
           ...restoreLines(mark).slice(diagnosis.state === "degraded" ? 1 : 0),
           ...spaceLines(space).filter(isNew),
           ...(skews === null || !isNew(skews) ? [] : [`  ${skews}`]),
+          ...limitLines(limits).filter(isNew),
           ...levelLines(level),
         ].join("\n"),
       json: () => ({
@@ -85,6 +90,7 @@ export const doctorCommand = command({
         stopped: stopped.map(stoppedNodeJson),
         notReady,
         space,
+        limits: limitsJson(limits),
         restore: restoreJson(mark),
         ...levelJson(level),
         releases,

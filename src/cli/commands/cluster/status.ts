@@ -9,15 +9,27 @@ import {
   formatLevelNote,
   heldBackBy,
 } from "../../../client/cluster-level.ts";
-import { type ClusterSpace, clusterSpace, formatUsage } from "../../../client/cluster-space.ts";
+import {
+  type ClusterSpace,
+  clusterSpace,
+  formatLargest,
+  formatUsage,
+} from "../../../client/cluster-space.ts";
 import type {
   ClusterStatus,
   NodeStatusReport,
   ReportedMembers,
 } from "../../../client/cluster-status.ts";
 import { formatSpaceAdvice } from "../../../client/diagnosis.ts";
+import {
+  type ClusterLimit,
+  clusterLimits,
+  formatClusterLimit,
+  nearLimits,
+} from "../../../client/limit-warnings.ts";
 import { explainRestore, parseRestoreMark, restoreMarkOf } from "../../../client/restore-mark.ts";
 import { queryCluster } from "../../../connection/node-client.ts";
+import { isNearLimit, limitKind } from "../../../machine/shared-limits.ts";
 import { duration, option } from "../../args/flag-values.ts";
 import { resolveTarget, type Target, targetArgs } from "../../args/target.ts";
 import { command } from "../../command.ts";
@@ -114,6 +126,7 @@ function statusJson({ status, clusterId }: StatusView): object {
     members: membersJson(status.members),
     ...levelJson(levelOf(status)),
     space: spaceOf(status),
+    limits: limitsJson(limitsOf(status)),
     restore: restoreJson(markOf(status)),
     nodes: status.nodes.map((node) => ({
       id: node.id,
@@ -143,6 +156,9 @@ export const levelOf = ({ nodes }: ClusterStatus): ClusterLevel | null =>
 const spaceOf = ({ nodes }: ClusterStatus): ClusterSpace | null =>
   clusterSpace(nodes.flatMap(({ status }) => status ?? []));
 
+const limitsOf = ({ nodes }: ClusterStatus): readonly ClusterLimit[] =>
+  clusterLimits(nodes.flatMap(({ status }) => status ?? []));
+
 const markOf = ({ nodes }: ClusterStatus): string | null =>
   restoreMarkOf(nodes.flatMap(({ status }) => status ?? []));
 
@@ -165,8 +181,22 @@ export function restoreJson(mark: string | null): object | null {
 /** No line unless the store is nearly full. */
 export const spaceLines = (space: ClusterSpace | null): readonly string[] =>
   space?.isNearlyFull === true
-    ? [`The store uses ${formatUsage(space)}.`, formatSpaceAdvice(space)]
+    ? [
+        `The store uses ${formatUsage(space)}.`,
+        escapeControl(formatLargest(space) + limitKind("bytes").advice),
+        formatSpaceAdvice(space),
+      ]
     : [];
+
+/** Two lines for each other limit that is near. */
+export const limitLines = (limits: readonly ClusterLimit[]): readonly string[] =>
+  nearLimits(limits).flatMap((use) => [
+    escapeControl(`T${formatClusterLimit(use).slice(1)}.`),
+    limitKind(use.limit).advice,
+  ]);
+
+export const limitsJson = (limits: readonly ClusterLimit[]): readonly object[] =>
+  limits.map((use) => ({ ...use, warning: isNearLimit(use) }));
 
 export const levelJson = (status: ClusterLevel | null): object => ({
   level: status?.level ?? null,
@@ -213,6 +243,7 @@ function statusText({ status, clusterId, colors }: StatusView): string {
     ...body,
     ...restoreLines(markOf(status)).map((line) => colors.yellow(line)),
     ...spaceLines(spaceOf(status)).map((line) => colors.yellow(line)),
+    ...limitLines(limitsOf(status)).map((line) => colors.yellow(line)),
     ...levelLines(levelOf(status)),
   ].join("\n");
 }

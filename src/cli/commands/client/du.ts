@@ -1,0 +1,80 @@
+/** `client du`: which prefixes take the room of the store. */
+import { formatBytes } from "../../../base/byte-size.ts";
+import { keyJson } from "../../../base/bytes.ts";
+import { ifSupported } from "../../../connection/features.ts";
+import { readSelf } from "../../../connection/named-keys.ts";
+import { type PrefixSizes, readPrefixSizes } from "../../../connection/prefix-sizes.ts";
+import type { Operation } from "../../../store/operations/command.ts";
+import { rightsOf } from "../../../store/operations/rights.ts";
+import { remainderOf } from "../../../store/operations/sizes.ts";
+import { countIn, keyType, option, optionalArgument } from "../../args/flag-values.ts";
+import { command } from "../../command.ts";
+import { formatKey, pluralize } from "../../output/format-values.ts";
+import { createProgress } from "../../output/progress.ts";
+import { clientArgs, withConnection } from "./context.ts";
+import { execute, executeExpecting } from "./run-operation.ts";
+
+export const duCommand = command({
+  description:
+    "Show the size of the keys by prefix, up to the next /, the largest first. Sizes are those that quotas count, without leases.",
+  args: {
+    prefix: optionalArgument("Measure only keys with this prefix", keyType),
+    limit: option("Maximum number of prefixes", countIn({ min: 1, max: 1_000_000, example: 20 }), {
+      default: "20",
+    }),
+    ...clientArgs,
+  },
+  examples: {
+    "rusty-boat client du": "what takes the room of the store",
+    "rusty-boat client du queue/": "the size of each queue",
+  },
+  run: (call) =>
+    withConnection(call, async (scope) => {
+      const { prefix = "", limit: count } = call.args;
+      const { output, messages } = scope.context;
+      const self = await ifSupported(
+        readSelf(async (operation) => (await execute(scope, { operation })).reply),
+      );
+      const source = {
+        sizes: async (operation: Operation) =>
+          (await executeExpecting(scope, { operation }, "sizes-listed")).reply,
+        list: async (operation: Operation) =>
+          (await executeExpecting(scope, { operation }, "listed")).reply,
+      };
+      const progress = createProgress(messages);
+      const sizes = await readPrefixSizes(source, {
+        ...{ prefix, count, readable: self && rightsOf(self.grants).read },
+        onProgress: ({ keys }) => progress(() => `measured ${pluralize(keys, "key")}`),
+      });
+      const { items, total, isPartial } = sizes;
+      await output.print({
+        text: () => formatSizes(sizes).join("\n"),
+        json: () => ({
+          ...{ ok: true, ...total, prefix: keyJson(prefix), partial: isPartial },
+          prefixes: items.map((item) => ({ ...item, prefix: keyJson(item.prefix) })),
+        }),
+      });
+    }),
+});
+
+function formatSizes({ items, total, isPartial }: PrefixSizes): readonly string[] {
+  const nameOf = (prefix: string): string =>
+    prefix !== total.prefix
+      ? formatKey(prefix)
+      : prefix === ""
+        ? "(keys without /)"
+        : `${formatKey(prefix)} (keys without a further /)`;
+  const rest = remainderOf(total, items);
+  const rows = [
+    ...items.map((item) => ({ ...item, name: nameOf(item.prefix) })),
+    ...(rest.keys === 0 ? [] : [{ ...rest, name: "(other prefixes; see --limit)" }]),
+    { ...total, name: isPartial ? "(total of the keys that you may read)" : "(total)" },
+  ];
+  const keysWidth = Math.max(4, `${total.keys}`.length);
+  const line = (size: string, keys: string, name: string): string =>
+    `${size.padStart(10)}  ${keys.padStart(keysWidth)}  ${name}`;
+  return [
+    line("SIZE", "KEYS", "PREFIX"),
+    ...rows.map(({ bytes, keys, name }) => line(formatBytes(bytes), `${keys}`, name)),
+  ];
+}

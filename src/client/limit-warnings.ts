@@ -1,0 +1,32 @@
+/** The shared limits of a cluster, from the statuses of its nodes. `status`, `doctor` and the page warn of those that are near. */
+import { formatLimitUse, isNearLimit, type LimitUse, limitKind } from "../machine/shared-limits.ts";
+import { mostUpToDate, type NodeStatus } from "./cluster-status.ts";
+
+/** `node`: the one that has reported it. */
+export type ClusterLimit = LimitUse & { readonly node: number };
+
+/** A limit that each node has for itself is that of the fullest member. */
+export function clusterLimits(statuses: readonly NodeStatus[]): readonly ClusterLimit[] {
+  const newest = mostUpToDate(statuses);
+  const { voters = [], outgoing = [], learners = [] } = newest?.members ?? {};
+  const members = statuses.filter(({ id }) => [...voters, ...outgoing, ...learners].includes(id));
+  const reporter = mostUpToDate(members.filter(({ limits }) => limits.length > 0));
+  const fullest = new Map<string, ClusterLimit>();
+  for (const status of [...(reporter === null ? [] : [reporter]), ...members]) {
+    for (const use of status.limits) {
+      if (status !== reporter && limitKind(use.limit).isOfNode !== true) continue;
+      const known = fullest.get(use.limit);
+      if (known === undefined || shareOf(use) > shareOf(known))
+        fullest.set(use.limit, { ...use, node: status.id });
+    }
+  }
+  return [...fullest.values()];
+}
+
+const shareOf = ({ used, max }: LimitUse): number => (used + 1) / (max + 1);
+
+/** Without the size of the store, which cluster-space.ts explains. */
+export const nearLimits = (limits: readonly ClusterLimit[]): readonly ClusterLimit[] =>
+  limits.filter((use) => use.limit !== "bytes" && isNearLimit(use));
+
+export const formatClusterLimit = (use: ClusterLimit): string => formatLimitUse(use, use.node);

@@ -1,0 +1,165 @@
+/**
+ * How much of each limit is in use that the clients of a cluster share, and who uses most. A node reports it in its status, from
+ * which `status`, `doctor`, the metrics and the page take it.
+ */
+import { formatBytes } from "../base/byte-size.ts";
+import {
+  getIntegerField,
+  getListField,
+  getTextField,
+  headSymbol,
+  type Sexp,
+  tagged,
+} from "../base/sexpr.ts";
+import { quotaWarningShare } from "./quota.ts";
+
+type LimitKind = {
+  readonly title: string;
+  /** Each node has its own. */
+  readonly isOfNode?: true;
+  /** What it counts; missing for bytes. */
+  readonly unit?: string;
+  /** What happens at the limit, and what the operator can do. */
+  readonly advice: string;
+};
+
+export const sharedLimits = {
+  bytes: {
+    title: "the quota of the store",
+    advice: "`rusty-boat client du` shows the sizes by prefix.",
+  },
+  "rate-limits": {
+    title: "the share of rate limits",
+    advice:
+      "At the limit, `rateLimit` refuses new names: use shorter windows or fewer names, or give the nodes more memory.",
+  },
+  "named-key": {
+    title: "the quota of a named key",
+    advice:
+      "At its quota, its writes are refused: delete keys, or create the key again with a larger --quota.",
+  },
+  disk: {
+    title: "the room on the disk",
+    isOfNode: true,
+    advice:
+      "Free disk space on that node. With a full disk, it falls behind while the others go on.",
+  },
+  leases: {
+    title: "the limit of leases",
+    unit: "leases",
+    advice: "At the limit, only locks get new leases: revoke leases, or let keys share one.",
+  },
+  sessions: {
+    title: "the limit of sessions",
+    unit: "clients that have written in the last hour",
+    advice:
+      "At the limit, a write that is retried can end with an unknown outcome: let each program keep one client.",
+  },
+  watches: {
+    title: "the limit of watches",
+    isOfNode: true,
+    unit: "watched keys and prefixes",
+    advice: "If all nodes are at the limit, new watches fail: watch a prefix instead of its keys.",
+  },
+  subscriptions: {
+    title: "the limit of subscriptions",
+    isOfNode: true,
+    unit: "subscriptions of watches",
+    advice: "If all nodes are at the limit, new watches fail: let each program keep one client.",
+  },
+  channels: {
+    title: "the limit of channels",
+    isOfNode: true,
+    unit: "clients of the last 10 s",
+    advice: "At the limit, the node rejects new clients: let each program keep one client.",
+  },
+} as const satisfies Record<string, LimitKind>;
+
+export type SharedLimit = keyof typeof sharedLimits;
+
+export const limitKind = (limit: SharedLimit): LimitKind => sharedLimits[limit];
+
+/** `name` is for people: `prefix "web/"`, `key "billing"`, `host 10.0.0.7`. */
+export type TopUser = { readonly name: string; readonly used: number };
+
+export type LimitUse = {
+  readonly limit: SharedLimit;
+  readonly used: number;
+  readonly max: number;
+  /** null unless the limit is near. Only callers that may read all keys learn it. */
+  readonly top: TopUser | null;
+};
+
+/** `findTop` can take some milliseconds. "pending": it continues with the next call. */
+export type MeasuredUse = Omit<LimitUse, "top"> & {
+  readonly findTop: () => TopUser | null | "pending";
+};
+
+export const isNearLimit = ({ used, max }: Pick<LimitUse, "used" | "max">): boolean =>
+  used >= quotaWarningShare * max && (used > 0 || max === 0);
+
+export function findTopUser<Item>(
+  items: Iterable<Item>,
+  nameOf: (item: Item) => string,
+  usedBy: (item: Item) => number = () => 1,
+): TopUser | null {
+  const sums = new Map<string, number>();
+  let top: TopUser | null = null;
+  for (const item of items) {
+    const name = nameOf(item);
+    const used = (sums.get(name) ?? 0) + usedBy(item);
+    sums.set(name, used);
+    if (used > (top?.used ?? 0)) top = { name, used };
+  }
+  return top;
+}
+
+export const nameOfKey = (name: string): string => `key "${name}"`;
+
+/** A role key says nothing about the program, so its host stands for it. */
+export const nameOfClient = (
+  caller: { readonly role: string; readonly claim?: { readonly name: string } },
+  { host }: { readonly host: string },
+): string => (caller.claim === undefined ? `host ${host}` : nameOfKey(caller.claim.name));
+
+export const formatAmount = (limit: SharedLimit, amount: number): string =>
+  limitKind(limit).unit === undefined ? formatBytes(amount) : amount.toLocaleString("en");
+
+export const formatTopUser = ({ limit, top }: LimitUse): string | null =>
+  top && `${top.name} has ${formatAmount(limit, top.used)}`;
+
+/** `the limit of leases is 90 % used (90,000 of 100,000 leases; key "web" has 89,000)` */
+export function formatLimitUse(use: LimitUse, node: number): string {
+  const { limit, used, max } = use;
+  if (limit === "disk")
+    return `the disk of node ${node} is nearly full (the store has ${formatBytes(used)}, and the node has room for ${formatBytes(max)})`;
+  const { title, unit, isOfNode } = limitKind(limit);
+  const share = used >= max ? "used up" : `${Math.floor((100 * used) / max)} % used`;
+  const amounts = `${formatAmount(limit, used)} of ${formatAmount(limit, max)}${unit ? ` ${unit}` : ""}`;
+  const details = use.top === null ? amounts : `${amounts}; ${formatTopUser(use)}`;
+  return `${title}${isOfNode ? ` of node ${node}` : ""} is ${share} (${details})`;
+}
+
+/** `(leases (used 90000) (max 100000) (top (name "key \"web\"") (used 89000)))` */
+export const limitUseToSexp = ({ limit, used, max, top }: LimitUse): Sexp =>
+  tagged(
+    limit,
+    ...[tagged("used", used), tagged("max", max)],
+    ...(top === null
+      ? []
+      : [tagged("top", tagged("name", withoutLists(top.name)), tagged("used", top.used))]),
+  );
+
+/** Clients search the text of a status for some lists, without parsing it. */
+const withoutLists = (name: string): string => name.replaceAll("(", "\\x28");
+
+/** Returns null for a limit of a later release. */
+export function limitUseOfSexp(list: Sexp): LimitUse | null {
+  const limit = headSymbol(list) ?? "";
+  const [used, max] = [getIntegerField(list, "used"), getIntegerField(list, "max")];
+  if (!Object.hasOwn(sharedLimits, limit) || used === null || max === null) return null;
+  const user = getListField(list, "top");
+  const name = getTextField(user, "name");
+  const top = name === null ? null : { name, used: getIntegerField(user, "used") ?? 0 };
+  return { limit: limit as SharedLimit, used, max, top };
+}

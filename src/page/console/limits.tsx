@@ -1,0 +1,172 @@
+/** The panels of the view "Operation" that say what uses the cluster's room: the shared limits, and the sizes by prefix. */
+import { useState } from "preact/hooks";
+import { formatBytes } from "../../base/byte-size.ts";
+import type { NodeStatus } from "../../client/cluster-status.ts";
+import { clusterLimits } from "../../client/limit-warnings.ts";
+import { type PrefixSizes, readPrefixSizes } from "../../connection/prefix-sizes.ts";
+import {
+  formatAmount,
+  formatTopUser,
+  isNearLimit,
+  limitKind,
+} from "../../machine/shared-limits.ts";
+import { rightsOf } from "../../store/operations/rights.ts";
+import { remainderOf } from "../../store/operations/sizes.ts";
+import { Name, WithCommands } from "../components/stored-text.tsx";
+import { formatNumber, upperFirst } from "../format.ts";
+import { useLoaded } from "../loading.ts";
+import { parentOf } from "../model/folders.ts";
+import { expectReply, type Read } from "../model/reader.ts";
+import { ReadingState } from "./controls.tsx";
+import { liveCluster } from "./store.ts";
+
+export function Meter(props: {
+  readonly used: number;
+  readonly of: number;
+  readonly warns?: boolean;
+}) {
+  const { used, of, warns = true } = props;
+  return (
+    <span class="meter" data-is-high={warns && isNearLimit({ used, max: of })} aria-hidden="true">
+      <span style={{ width: `${Math.min(100, (100 * used) / Math.max(1, of))}%` }} />
+    </span>
+  );
+}
+
+export function Limits({ statuses }: { readonly statuses: readonly NodeStatus[] }) {
+  const limits = clusterLimits(statuses).filter(({ limit }) => limit !== "bytes");
+  return (
+    <section class="panel limits" aria-labelledby="limits-title">
+      <header>
+        <h2 id="limits-title">Shared limits</h2>
+      </header>
+      {limits.length === 0 ? <p class="note">No node reports them.</p> : null}
+      {limits.map((use) => {
+        const { limit, used, max, node, top } = use;
+        const { title, isOfNode, advice } = limitKind(limit);
+        return (
+          <div key={limit} class="limit">
+            <span>
+              {upperFirst(title.replace(/^the (limit of )?/, ""))}
+              {isOfNode ? <span class="note"> of node {node}</span> : null}
+            </span>
+            <span>
+              {formatAmount(limit, used)} <span class="note">of {formatAmount(limit, max)}</span>
+            </span>
+            <Meter used={used} of={max} />
+            {isNearLimit(use) ? (
+              <p class="error">
+                {top === null ? "" : `${upperFirst(formatTopUser(use)!)}. `}
+                <WithCommands text={advice} />
+              </p>
+            ) : null}
+          </div>
+        );
+      })}
+    </section>
+  );
+}
+
+const shownMax = 8;
+/** More keys are measured again only on request. */
+const followedKeysMax = 10_000;
+
+const measure = (read: Read, prefix: string): Promise<PrefixSizes> =>
+  readPrefixSizes(
+    {
+      sizes: async (operation) => expectReply(await read(operation), "sizes-listed"),
+      list: async (operation) => expectReply(await read(operation), "listed"),
+    },
+    { prefix, count: shownMax, readable: rightsOf(liveCluster().self.grants).read },
+  );
+
+export function Sizes() {
+  const [prefix, setPrefix] = useState("");
+  const [round, setRound] = useState(0);
+  const loaded = useLoaded<PrefixSizes>(
+    async (read, previous) =>
+      previous !== null && previous.total.keys > followedKeysMax ? previous : measure(read, prefix),
+    [prefix, round],
+  );
+  const sizes = loaded.isCurrent ? loaded.value : null;
+  return (
+    <section class="panel sizes" aria-labelledby="sizes-title">
+      <header>
+        <h2 id="sizes-title">
+          Sizes{" "}
+          {prefix === "" ? (
+            "by prefix"
+          ) : (
+            <>
+              below <Name name={prefix} bytesMax={60} />
+            </>
+          )}
+        </h2>
+        <span class="actions">
+          {(sizes?.total.keys ?? 0) > followedKeysMax ? (
+            <button type="button" onClick={() => setRound(round + 1)}>
+              Measure again
+            </button>
+          ) : null}
+          <button
+            type="button"
+            disabled={prefix === ""}
+            onClick={() => setPrefix(parentOf(prefix))}
+          >
+            Up
+          </button>
+        </span>
+      </header>
+      <ReadingState loaded={{ ...loaded, value: sizes }} />
+      {sizes === null ? null : <SizesTable sizes={sizes} onOpen={setPrefix} />}
+    </section>
+  );
+}
+
+function SizesTable(props: {
+  readonly sizes: PrefixSizes;
+  readonly onOpen: (prefix: string) => void;
+}) {
+  const { items, total, isPartial } = props.sizes;
+  const rest = remainderOf(total, items);
+  const nameOf = (prefix: string) =>
+    prefix === total.prefix ? (
+      <span class="note">Keys without {prefix === "" ? "" : "a further "}/</span>
+    ) : (
+      <button type="button" class="quiet" onClick={() => props.onOpen(prefix)}>
+        <Name name={prefix.slice(total.prefix.length)} bytesMax={60} />
+      </button>
+    );
+  const rows = [
+    ...items.map((item) => ({ ...item, name: nameOf(item.prefix) })),
+    ...(rest.keys === 0 ? [] : [{ ...rest, name: <span class="note">Other prefixes</span> }]),
+    { ...total, name: isPartial ? "All that your key may read" : "Total" },
+  ];
+  return (
+    <table class="grid numbers">
+      <thead>
+        <tr>
+          {["Prefix", "Keys", "Size"].map((title) => (
+            <th key={title} scope="col">
+              {title}
+            </th>
+          ))}
+        </tr>
+      </thead>
+      <tbody>
+        {rows.map(({ name, keys, bytes }, at) => (
+          <tr key={at}>
+            <th scope="row">{name}</th>
+            <td>{formatNumber(keys)}</td>
+            <td>
+              {formatBytes(bytes)}
+              {at === rows.length - 1 ? null : (
+                <Meter used={bytes} of={total.bytes} warns={false} />
+              )}
+            </td>
+          </tr>
+        ))}
+      </tbody>
+    </table>
+  );
+}

@@ -1,0 +1,137 @@
+/** How much of its shared limits the store uses (machine/shared-limits.ts). Nothing here is replicated. */
+import { fromBinaryString } from "../../base/bytes.ts";
+import { distantPast, type Millis } from "../../base/ids.ts";
+import { formatSexp, stringOrBytes } from "../../base/sexpr.ts";
+import { type Capacity, quotaBytesOf, scarceResource } from "../../machine/quota.ts";
+import {
+  findTopUser,
+  type MeasuredUse,
+  nameOfKey,
+  type TopUser,
+} from "../../machine/shared-limits.ts";
+import { measurePrefixes } from "../keys/prefix-sizes.ts";
+import { usedBytes } from "../keys/quota.ts";
+import { rateLimitIntervals } from "../keys/range-sizes.ts";
+import type { Lease } from "../leases/leases.ts";
+import { rateLimitPrefix, rateLimitShares, reserveLevel } from "../operations/limits.ts";
+import { groupOf, LargestPrefixes } from "../operations/sizes.ts";
+import type { Store } from "../store.ts";
+
+/** A client that ends leaves its session behind. Evicting such a session does no harm, so only recent ones count. */
+const recentSessionMs = 60 * 60 * 1000;
+
+const shownPrefixBytesMax = 100;
+
+const nameOfPrefix = (prefix: string): string =>
+  prefix === ""
+    ? 'the group of keys without "/"'
+    : `prefix ${formatSexp(stringOrBytes(fromBinaryString(prefix.slice(0, shownPrefixBytesMax))))}`;
+
+/** Passes the keys below a prefix, one page with each call. */
+class PrefixSearch {
+  readonly #prefix: string;
+  #sizes: LargestPrefixes;
+  #after = "";
+
+  constructor(prefix: string) {
+    this.#prefix = prefix;
+    this.#sizes = new LargestPrefixes(prefix, 1);
+  }
+
+  advance({ keys }: Store): TopUser | null | "pending" {
+    const prefix = this.#prefix;
+    const page = measurePrefixes(keys, {
+      kind: "sizes",
+      prefix,
+      from: "",
+      to: "",
+      after: this.#after,
+    });
+    for (const item of page.items) this.#sizes.add(item);
+    this.#after = page.continueAfter ?? "";
+    if (page.continueAfter !== null) return "pending";
+    const [top] = this.#sizes.largest();
+    this.#sizes = new LargestPrefixes(prefix, 1);
+    return top === undefined ? null : { name: nameOfPrefix(top.prefix), used: top.bytes };
+  }
+}
+
+export class StoreUses {
+  readonly #allKeys = new PrefixSearch("");
+  readonly #rateLimits = new PrefixSearch(rateLimitPrefix);
+  /** The time of the store stands still between its commands. This is when it was first seen. */
+  #seen = { time: distantPast, at: distantPast };
+
+  /** `capacity`: that of this server. */
+  measure(store: Store, capacity: Capacity | null, now: Millis): readonly MeasuredUse[] {
+    const { leases } = store;
+    const nameOfLease = ({ owner, keys }: Lease): string => {
+      const [key] = keys;
+      return owner === undefined && key !== undefined
+        ? nameOfPrefix(groupOf("", key))
+        : nameOfOwner(store, owner);
+    };
+    return [
+      ...this.#sizes(store, capacity),
+      ...fullestKeyQuota(store),
+      {
+        ...{ limit: "leases", used: leases.byId.size, max: leases.limits.leasesMax },
+        findTop: () => findTopUser(leases.byId.values(), nameOfLease),
+      },
+      this.#sessions(store, now),
+    ];
+  }
+
+  #sizes(store: Store, capacity: Capacity | null): readonly MeasuredUse[] {
+    const { quota, keys } = store;
+    const room = quota ?? capacity;
+    if (room === null) return [];
+    const [used, max] = [usedBytes(store), quotaBytesOf(room)];
+    const uses: MeasuredUse[] = [
+      { limit: "bytes", used, max, findTop: () => this.#allKeys.advance(store) },
+    ];
+    // The quota follows the disks of a majority, so it says nothing about a smaller one.
+    if (capacity !== null && scarceResource(capacity) === "disk" && capacity.diskBytes < 0.9 * max)
+      uses.push({ limit: "disk", used, max: capacity.diskBytes, findTop: () => null });
+    const rateLimitBytes = keys.sizes.bytesIn(rateLimitIntervals);
+    if (store.level >= reserveLevel && rateLimitBytes > 0)
+      uses.push({
+        ...{
+          limit: "rate-limits",
+          used: rateLimitBytes,
+          max: Math.floor(rateLimitShares.newNames * max),
+        },
+        findTop: () => this.#rateLimits.advance(store),
+      });
+    return uses;
+  }
+
+  #sessions(store: Store, now: Millis): MeasuredUse {
+    const { byId, limits } = store.sessions;
+    if (this.#seen.time !== store.time) this.#seen = { time: store.time, at: now };
+    const since = store.time + (now - this.#seen.at) - recentSessionMs;
+    const recent = [...byId.values()].filter(({ lastUsed }) => lastUsed > since);
+    return {
+      ...{ limit: "sessions", used: recent.length, max: limits.sessionsMax },
+      findTop: () => findTopUser(recent, ({ owner }) => nameOfOwner(store, owner)),
+    };
+  }
+}
+
+/** `owner`: see `Actor.owner`. A child counts for its parent. */
+function nameOfOwner({ access }: Store, owner: string | undefined): string {
+  if (owner === undefined) return "the group of clients without a named key";
+  const principal = access.bySerial.get(Number.parseInt(owner, 10));
+  return principal === undefined ? "a revoked key" : nameOfKey(principal.name);
+}
+
+function fullestKeyQuota({ access, keys }: Store): readonly MeasuredUse[] {
+  let fullest: MeasuredUse | null = null;
+  for (const { name, quota } of access.byName.values()) {
+    if (quota === null) continue;
+    const [used, max] = [keys.sizes.bytesIn(quota.intervals), quota.bytes];
+    if (fullest === null || used / max > fullest.used / fullest.max)
+      fullest = { limit: "named-key", used, max, findTop: () => ({ name: nameOfKey(name), used }) };
+  }
+  return fullest === null ? [] : [fullest];
+}
