@@ -11,7 +11,7 @@ services:
       RUSTY_BOAT_NODES: node1:7101,node2:7101,node3:7101
       RUSTY_BOAT_SECRET_FILE: /run/secrets/rusty-boat-operator
       RUSTY_BOAT_KEEP: 7d
-      RUSTY_BOAT_METRICS: 0.0.0.0:7099
+      RUSTY_BOAT_METRICS: "[::]:7099"
     secrets: [rusty-boat-operator]
     volumes: ["backups:/data"]
 

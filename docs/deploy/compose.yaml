@@ -9,7 +9,7 @@ x-node: &node
   secrets: [rusty-boat]
 
 x-environment: &environment
-  RUSTY_BOAT_LISTEN: 0.0.0.0:7101
+  RUSTY_BOAT_LISTEN: "[::]:7101"
   RUSTY_BOAT_PEERS: 1=node1:7101,2=node2:7101,3=node3:7101
   RUSTY_BOAT_SECRET_FILE: /run/secrets/rusty-boat
   RUSTY_BOAT_REPAIR: "true"

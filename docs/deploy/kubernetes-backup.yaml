@@ -26,7 +26,7 @@ spec:
               value: rusty-boat-1.rusty-boat:7101,rusty-boat-2.rusty-boat:7101,rusty-boat-3.rusty-boat:7101
             - { name: RUSTY_BOAT_SECRET_FILE, value: /etc/rusty-boat/secret }
             - { name: RUSTY_BOAT_KEEP, value: 7d }
-            - { name: RUSTY_BOAT_METRICS, value: "0.0.0.0:7099" }
+            - { name: RUSTY_BOAT_METRICS, value: "[::]:7099" }
           ports: [{ name: metrics, containerPort: 7099 }]
           resources: { requests: { cpu: 50m, memory: 256Mi } }
           securityContext:

@@ -1,9 +1,10 @@
-# Three nodes. Needs Kubernetes 1.31 or later. README.md has the steps for the secret, the image, and a lost volume.
+# Three nodes. Needs Kubernetes 1.31 or later. README.md has the steps for the secret, the image, an upgrade, and a lost volume.
 apiVersion: v1
 kind: Service
 metadata: { name: rusty-boat }
 spec:
   clusterIP: None
+  ipFamilyPolicy: PreferDualStack
   # The nodes find each other by these names before one of them is ready.
   publishNotReadyAddresses: true
   selector: { app: rusty-boat }
@@ -26,6 +27,8 @@ spec:
   replicas: 3
   # A new cluster needs all its nodes once, so no node waits for another one.
   podManagementPolicy: Parallel
+  # A rolling update ignores the budget above, and with Parallel it can restart a pod while another one is not ready.
+  updateStrategy: { type: OnDelete, rollingUpdate: null }
   ordinals: { start: 1 }
   selector: { matchLabels: { app: rusty-boat } }
   template:
@@ -62,7 +65,7 @@ spec:
             - { name: RUSTY_BOAT_ADVERTISE, value: "$(POD_NAME).rusty-boat:7101" }
             - name: RUSTY_BOAT_ID
               valueFrom: { fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" } }
-            - { name: RUSTY_BOAT_LISTEN, value: "0.0.0.0:7101" }
+            - { name: RUSTY_BOAT_LISTEN, value: "[::]:7101" }
             - name: RUSTY_BOAT_PEERS
               value: 1=rusty-boat-1.rusty-boat:7101,2=rusty-boat-2.rusty-boat:7101,3=rusty-boat-3.rusty-boat:7101
             - { name: RUSTY_BOAT_SECRET_FILE, value: /etc/rusty-boat/secret }
@@ -70,6 +73,10 @@ spec:
           ports:
             - { name: node, containerPort: 7101, protocol: UDP }
             - { name: http, containerPort: 7100 }
+          # The quota of the store follows from the limit. A limit of the processor would delay heartbeats.
+          resources:
+            requests: { cpu: 500m, memory: 1Gi }
+            limits: { memory: 1Gi }
           livenessProbe: { httpGet: { path: /livez, port: http }, periodSeconds: 10, failureThreshold: 6 }
           readinessProbe: { httpGet: { path: /readyz, port: http }, periodSeconds: 5 }
           startupProbe: { httpGet: { path: /livez, port: http }, periodSeconds: 5, failureThreshold: 120 }
@@ -93,5 +100,6 @@ spec:
   volumeClaimTemplates:
     - metadata: { name: data }
       spec:
+        # For static local volumes, and kind before 0.26, write ReadWriteOnce.
         accessModes: [ReadWriteOncePod]
         resources: { requests: { storage: 10Gi } }

@@ -1,6 +1,6 @@
 /** The files of docs/deploy. The command of the StatefulSet runs here, with loopback addresses for the names of the pods. */
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { ensureSecretFile } from "../../src/platform/secret-file.ts";
 import {
@@ -41,7 +41,7 @@ function startPod(index: number): void {
     text
       .replaceAll("$(POD_NAME)", name)
       .replaceAll(/rusty-boat-(\d)\.rusty-boat:7101/g, "127.0.0.1:3152$1")
-      .replaceAll("0.0.0.0:7101", `127.0.0.1:3152${index}`)
+      .replaceAll("[::]:7101", `127.0.0.1:3152${index}`)
       .replaceAll("/etc/rusty-boat/secret", secretFile)
       .replaceAll("/etc/", `${folder}/`);
   const env = {
@@ -83,6 +83,27 @@ test("a pod that has lost its volume replaces its node with the documented entry
 test("the StatefulSet uses the image that the Dockerfile builds, without a registry", () => {
   expect(read("Dockerfile")).toContain(`docker build -t ${container.image} `);
   expect(container.imagePullPolicy).toBe("IfNotPresent");
+});
+
+test("the image copies nothing that the host has built, and Docker gets all that it copies", () => {
+  const copied = [...read("Dockerfile").matchAll(/^COPY (?!--from=)(.*) \S+$/gm)].flatMap(
+    ([, files]) => files!.split(" "),
+  );
+  const sent = read("../../.dockerignore").match(/(?<=^!).*/gm)!;
+  expect(copied.sort()).toEqual(sent.sort());
+  expect(copied.join()).not.toMatch(/dist|node_modules/);
+});
+
+test("the pods have their memory reserved, listen on both families, and are restarted only by evictions", () => {
+  const { resources } = container as never as { resources: Record<string, { memory: string }> };
+  expect(resources["limits"]).toEqual({ memory: resources["requests"]!.memory });
+  for (const file of readdirSync(join(import.meta.dir, "../../docs/deploy")))
+    if (/yaml|Dockerfile/.test(file)) expect(read(file)).not.toContain("0.0.0.0");
+  expect(Bun.YAML.parse(read("kubernetes.yaml"))).toMatchObject([
+    { spec: { ipFamilyPolicy: "PreferDualStack" } },
+    { spec: { maxUnavailable: 1 } },
+    { spec: { updateStrategy: { type: "OnDelete" } } },
+  ]);
 });
 
 test("Compose starts the nodes again after a restart of Docker", () => {
