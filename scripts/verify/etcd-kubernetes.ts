@@ -1,21 +1,16 @@
 /** `bun run verify etcd-kubernetes`: a real API server as the client. */
 
-import { generateKeyPairSync } from "node:crypto";
-import { existsSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
-import { type Cluster, temporaryFolder } from "../shared/cluster.ts";
+import type { Cluster } from "../shared/cluster.ts";
 import { integer, parseCommandLine } from "../shared/command-line.ts";
-import { freePort, killLeader, withRustyBoat } from "../shared/etcd-servers.ts";
-import { cache } from "../shared/go-programs.ts";
-import { buildExecutable, output, say } from "../shared/programs.ts";
+import { killLeader, withRustyBoat } from "../shared/etcd-servers.ts";
+import { ApiServer, installKubernetes } from "../shared/kubernetes.ts";
+import { buildExecutable, say } from "../shared/programs.ts";
 
-const version = "1.34.3";
 /** Processes of kubectl at the same time. */
 const concurrency = 8;
 const attemptsMax = 5;
 const pageSize = 500;
 const watchDelayMsMax = 30_000;
-const startMs = 120_000;
 
 const { flags } = parseCommandLine({
   name: "verify etcd-kubernetes",
@@ -31,76 +26,6 @@ const names = Array.from({ length: objectCount }, (_, at) => `object-${at}`);
 const objectsPath = "/api/v1/namespaces/default/configmaps";
 
 type ConfigMap = { readonly metadata: { readonly name: string; readonly resourceVersion: string } };
-
-/** Returns the folder of the programs, or null if they cannot be installed. */
-async function preparePrograms(): Promise<string | null> {
-  const folder = join(cache, `kubernetes-${version}`);
-  const programs = join(folder, "bin");
-  if (existsSync(join(programs, "kube-apiserver"))) return programs;
-  if (Bun.which("micromamba") === null) return null;
-  say(`installing Kubernetes ${version} in ${folder}`);
-  const packages = [`kubernetes-server=${version}`, `kubernetes-client=${version}`];
-  await output(["micromamba", "create", "-y", "-p", folder, "-c", "conda-forge", ...packages]);
-  return programs;
-}
-
-class ApiServer {
-  readonly #url: string;
-  readonly #folder = temporaryFolder();
-  readonly #programs: string;
-  readonly #process: Bun.Subprocess;
-
-  constructor(programs: string, etcd: string) {
-    const folder = this.#folder;
-    const keyFile = join(folder, "key.pem");
-    const { privateKey } = generateKeyPairSync("rsa", { modulusLength: 2048 });
-    writeFileSync(keyFile, privateKey.export({ type: "pkcs8", format: "pem" }));
-    const tokens = join(folder, "tokens.csv");
-    writeFileSync(tokens, 'secret,admin,1,"system:masters"\n');
-    const port = freePort();
-    this.#url = `https://127.0.0.1:${port}`;
-    this.#programs = programs;
-    this.#process = Bun.spawn(
-      [
-        join(programs, "kube-apiserver"),
-        `--etcd-servers=http://${etcd}`,
-        "--service-account-issuer=https://rusty-boat.test",
-        `--service-account-key-file=${keyFile}`,
-        `--service-account-signing-key-file=${keyFile}`,
-        `--cert-dir=${folder}`,
-        "--bind-address=127.0.0.1",
-        `--secure-port=${port}`,
-        `--token-auth-file=${tokens}`,
-        "--authorization-mode=RBAC",
-        "--service-cluster-ip-range=10.0.0.0/24",
-        "--disable-admission-plugins=ServiceAccount",
-      ],
-      { stdin: "ignore", stdout: "ignore", stderr: Bun.file(join(folder, "log")) },
-    );
-  }
-
-  kubectlCommand(...words: readonly string[]): string[] {
-    const access = [`--server=${this.#url}`, "--insecure-skip-tls-verify", "--token=secret"];
-    return [join(this.#programs, "kubectl"), ...access, `--cache-dir=${this.#folder}`, ...words];
-  }
-
-  kubectl(...words: readonly string[]): Promise<string> {
-    return output(this.kubectlCommand(...words));
-  }
-
-  async waitUntilReady(): Promise<void> {
-    const deadline = performance.now() + startMs;
-    while ((await this.kubectl("get", "--raw=/readyz").catch(() => null)) === null) {
-      if (performance.now() > deadline) throw new Error("the API server does not become ready");
-      await Bun.sleep(1000);
-    }
-  }
-
-  async stop(): Promise<void> {
-    this.#process.kill();
-    await this.#process.exited;
-  }
-}
 
 /** Records the changes of all objects. If the connection ends, continues after the last change, as a controller does. */
 class ObjectWatch {
@@ -234,8 +159,8 @@ async function verify(server: ApiServer, cluster: Cluster): Promise<readonly str
 }
 
 async function main(): Promise<void> {
-  const programs = await preparePrograms();
-  if (programs === null) return say("skipped: micromamba is not installed");
+  if (Bun.which("micromamba") === null) return say("skipped: micromamba is not installed");
+  const programs = await installKubernetes();
   await buildExecutable();
   const problems = await withRustyBoat(3)(async (address, cluster) => {
     const server = new ApiServer(programs, address);

@@ -1,0 +1,115 @@
+/** The rows of `verify platforms` for docs/deploy. They need no Docker engine, and start no container. */
+import assert from "node:assert/strict";
+import { cpSync, readFileSync } from "node:fs";
+import { basename, delimiter, dirname, join } from "node:path";
+import { version } from "../../../package.json";
+import { withRustyBoat } from "../../shared/etcd-servers.ts";
+import { installConda, installNode, installPackages } from "../../shared/installs.ts";
+import { ApiServer, installKubernetes } from "../../shared/kubernetes.ts";
+import { temporaryFolder } from "../../shared/leftovers.ts";
+import { endPrograms, Program, until } from "../../shared/processes.ts";
+import { output, root } from "../../shared/programs.ts";
+import type { Row } from "./job.ts";
+
+const fileOf = (name: string): string => join(root, "docs", "deploy", name);
+const read = (name: string): string => readFileSync(fileOf(name), "utf8");
+const pathWith = (folder: string): string => `${folder}${delimiter}${process.env["PATH"]}`;
+
+const imageRow: Row = {
+  title: "Dockerfile: dockerfile-utils, the steps of the build stage",
+  async install() {
+    const linter = join(
+      await installPackages(["dockerfile-utils@0.16.3"]),
+      ".bin/dockerfile-utils",
+    );
+    const [stage = "", major] = /^FROM node:(\d+).*?(?=^FROM)/ms.exec(read("Dockerfile")) ?? [];
+    const PATH = pathWith(dirname(await installNode(Number(major))));
+    return async () => {
+      const folder = temporaryFolder();
+      const run = (...words: string[]) => new Program(folder, words, { PATH }).output();
+      assert.equal(await run(linter, "lint", fileOf("Dockerfile")), "");
+      for (const [, step, rest = ""] of stage.matchAll(/^(COPY|RUN) (.*)/gm)) {
+        if (step === "RUN") await run("sh", "-c", rest);
+        else
+          for (const file of rest.split(" ").slice(0, -1))
+            cpSync(join(root, file), join(folder, basename(file)), { recursive: true });
+      }
+      assert.match(await run(join(folder, "dist", "rusty-boat"), "--version"), RegExp(version));
+    };
+  },
+};
+
+const composeRow: Row = {
+  title: "Compose: docker-compose config",
+  async install() {
+    const compose = join(
+      await installConda("docker-compose", ["docker-compose"]),
+      "bin",
+      "docker-compose",
+    );
+    const files = ["compose.yaml", "compose-backup.yaml"].flatMap((name) => ["-f", fileOf(name)]);
+    return () => output([compose, ...files, "config", "--quiet"]);
+  },
+};
+
+/** No kubelet runs, so this says which pods are ready. The loop of the manual must restart a pod only while the others are. */
+async function checkUpgrade(server: ApiServer, programs: string): Promise<void> {
+  const folder = temporaryFolder();
+  const variables = { KUBECONFIG: server.writeConfig(), PATH: pathWith(programs), HOME: folder };
+  new Program(folder, [
+    ...[join(programs, "kube-controller-manager"), `--kubeconfig=${variables.KUBECONFIG}`],
+    ...["--controllers=statefulset,disruption", "--leader-elect=false", "--secure-port=0"],
+  ]);
+  const images = (): Promise<string> =>
+    server.kubectl("get", "pods", "--output=jsonpath={.items[*].spec.containers[0].image}");
+  const untilImages = (wanted: string) => until(async () => (await images()) === wanted, wanted);
+  const setReady = (pod: number) => {
+    const status = { phase: "Running", conditions: [{ type: "Ready", status: "True" }] };
+    const patch = `--patch=${JSON.stringify({ status })}`;
+    return server.kubectl("patch", "pod", `rusty-boat-${pod}`, "--subresource=status", patch);
+  };
+  await untilImages("rusty-boat:local rusty-boat:local rusty-boat:local");
+  for (const pod of [2, 3]) await setReady(pod);
+  await server.kubectl("set", "image", "statefulset/rusty-boat", "node=new");
+  const [, loop = ""] = /```sh\n(namespace=.*?)```/s.exec(read("README.md")) ?? [];
+  const upgrade = new Program(folder, ["sh", "-c", loop], variables);
+  const steps = [
+    { nextReady: 1, waitsWith: "rusty-boat:local rusty-boat:local rusty-boat:local" },
+    { nextReady: 3, waitsWith: "rusty-boat:local rusty-boat:local new" },
+    { nextReady: 2, waitsWith: "rusty-boat:local new new" },
+  ];
+  for (const { nextReady, waitsWith } of steps) {
+    await untilImages(waitsWith);
+    upgrade.text = "";
+    await upgrade.printed(/disruption budget/);
+    assert.equal(await images(), waitsWith);
+    await setReady(nextReady);
+  }
+  await upgrade.output();
+  await untilImages("new new new");
+}
+
+const kubernetesRow: Row = {
+  title: "Kubernetes: the API server with strict validation, an upgrade with its controllers",
+  async install() {
+    const programs = await installKubernetes();
+    return () =>
+      withRustyBoat(1)(async (address) => {
+        const server = new ApiServer(programs, address);
+        try {
+          await server.waitUntilReady();
+          const files = ["kubernetes.yaml", "kubernetes-backup.yaml"].flatMap((name) => [
+            "-f",
+            fileOf(name),
+          ]);
+          await server.kubectl("apply", "--validate=strict", "--warnings-as-errors", ...files);
+          await checkUpgrade(server, programs);
+        } finally {
+          await endPrograms();
+          await server.stop();
+        }
+      });
+  },
+};
+
+export const containerRows: readonly Row[] = [imageRow, composeRow, kubernetesRow];
