@@ -316,11 +316,12 @@ export const clusterStatus = (nodes: readonly NodeStatusReport[]): ClusterStatus
 /** `statuses`: those of the nodes that have responded. */
 export function combineStatuses(statuses: readonly NodeStatus[]): Omit<ClusterStatus, "nodes"> {
   const upToDate = mostUpToDate(statuses);
-  const leader = upToDate?.role === "leader" ? upToDate : null;
+  const unreached = unreachedLeader(statuses);
+  const leader = upToDate?.role === "leader" && unreached === null ? upToDate : null;
   const term = Math.max(0, ...statuses.map((status) => status.term));
   const others = statuses.filter((status) => {
     const isFollowing = status.term === leader?.term && status.leader === leader.id;
-    return status !== leader && !isFollowing;
+    return status !== leader && !isFollowing && unreached?.followers.includes(status.id) !== true;
   });
   const { voters = [], outgoing = [] } = upToDate?.members ?? {};
   const isMajorityOf = (group: readonly number[]): boolean =>
@@ -329,6 +330,17 @@ export function combineStatuses(statuses: readonly NodeStatus[]): Omit<ClusterSt
   const isRefuted = isMajorityOf(voters) || isMajorityOf(outgoing);
   const quorum = isRefuted ? "no" : leader === null ? "unknown" : "yes";
   return { leader: leader?.id ?? null, term, members: leader?.members ?? null, quorum };
+}
+
+/** A leader that has not responded to the caller, with the nodes of the highest term that follow it; null if there is none. */
+export function unreachedLeader(
+  statuses: readonly NodeStatus[],
+): { readonly id: number; readonly followers: readonly NodeId[] } | null {
+  const term = Math.max(...statuses.map((status) => status.term));
+  const following = statuses.filter((status) => status.term === term && status.leader !== null);
+  const leader = following[0]?.leader ?? null;
+  if (leader === null || statuses.some(({ id }) => id === leader)) return null;
+  return { id: leader, followers: following.map(({ id }) => id) };
 }
 
 /** The leader with the highest term; without a leader, the node with the most committed entries. */

@@ -32,6 +32,7 @@ import { type Committed, Connection } from "../connection/connection.ts";
 import { Members } from "../connection/members.ts";
 import { requestError } from "../library/errors.ts";
 import { keyCallsOf } from "../library/key-calls.ts";
+import { hostToBind } from "../platform/local-hosts.ts";
 import { activityLimits } from "../protocol/activity.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
 import { isReadOperation, type Operation, storeLimits } from "../store/operations/command.ts";
@@ -158,7 +159,7 @@ export class Gateway {
 
   #listen(port: number, tls: Certificates | null): Server<RelayedClient> {
     return Bun.serve({
-      hostname: this.#options.listen.host,
+      hostname: hostToBind(this.#options.listen.host),
       port,
       ...(tls === null ? {} : { tls: { cert: tls.certificate, key: tls.key } }),
       maxRequestBodySize: limits.bodyBytesMax,

@@ -14,6 +14,7 @@ import type { StateMachine } from "../machine/state-machine.ts";
 import { deferred, sleep } from "../platform/deferred.ts";
 import { createDataFolder, FileDisk, FsyncPolicy, listFolder } from "../platform/disk.ts";
 import { garbageCollector } from "../platform/garbage-collector.ts";
+import { canSendTo } from "../platform/local-hosts.ts";
 import { isSealed } from "../platform/locks/journal-lock.ts";
 import type { FileLock } from "../platform/locks/socket-lock.ts";
 import { ReplicaDriver } from "../platform/replica-driver.ts";
@@ -387,6 +388,12 @@ async function clusterIdOf(
 function addressSettings(config: NodeConfig, log: Logger): AddressSettings {
   const resolver = new HostResolver({
     onFailure: (host) => log.warn(`cannot resolve the host name ${host}; trying again`),
+    onFirstAddresses: (host, addresses) => {
+      if (addresses.some((address) => canSendTo(config.listen.host, address))) return;
+      log.warn(
+        `cannot reach ${host} (${addresses.join(", ")}), because this node listens on ${config.listen.host}, of the other IP version; listen on [::]`,
+      );
+    },
   });
   return {
     me: config.id,

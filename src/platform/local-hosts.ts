@@ -25,6 +25,12 @@ export function hostToBind(host: string, own?: readonly string[]): string {
   return addresses.length === 0 || addresses.some((one) => one.includes(":")) ? host : "0.0.0.0";
 }
 
+/** Whether a socket on this host has the family of a numeric address. That of a name is unknown. */
+export function canSendTo(listenHost: string, address: string): boolean {
+  const isNumeric = /^[\d.]+$|:/.test(listenHost);
+  return !isNumeric || listenHost === "::" || listenHost.includes(":") === address.includes(":");
+}
+
 /** Where a process of this machine reaches a socket that listens on this host. */
 export function hostToReach(host: string, own?: readonly string[]): string {
   if (!isWildcard(host)) return host;

@@ -61,6 +61,7 @@ export class HostResolver {
   readonly #lookup: typeof lookupHost;
   readonly #clock: Pick<Clock, "now">;
   readonly #onFailure: (host: string) => void;
+  readonly #onFirstAddresses: ((host: string, addresses: readonly string[]) => void) | undefined;
 
   constructor(
     options: {
@@ -68,11 +69,14 @@ export class HostResolver {
       readonly clock?: Pick<Clock, "now">;
       /** Called once when a name cannot be resolved, and again after it could be in between. */
       readonly onFailure?: (host: string) => void;
+      /** Called when a name gets addresses, after it had none. */
+      readonly onFirstAddresses?: (host: string, addresses: readonly string[]) => void;
     } = {},
   ) {
     this.#lookup = options.lookup ?? lookupHost;
     this.#clock = options.clock ?? systemClock;
     this.#onFailure = options.onFailure ?? (() => undefined);
+    this.#onFirstAddresses = options.onFirstAddresses;
   }
 
   /** Empty if the name has not been resolved yet, or if too many names are in use. */
@@ -109,6 +113,8 @@ export class HostResolver {
 
   async #refresh(host: string, known: ResolvedHost): Promise<void> {
     const addresses = await this.#lookup(host);
+    if (addresses.length > 0 && known.addresses.length === 0)
+      this.#onFirstAddresses?.(host, addresses);
     if (addresses.length > 0) known.addresses = addresses;
     else if (!known.isFailing) this.#onFailure(host);
     known.isFailing = addresses.length === 0;

@@ -61,6 +61,15 @@ describe("the data folder", () => {
     expect(items).toMatchObject(recorded.leases.map(({ remainingMs, leftMs, ...lease }) => lease));
   });
 
+  test("has turned the leases of puts into TTLs with their remaining times", async () => {
+    await using boat = await connect({ nodes, secretFile });
+    const ttls = recorded.keys.filter(({ key }) => /\/ttl(-\w+)?$/.test(key));
+    expect(ttls).toHaveLength(3 * parts.length);
+    for (const { key, ttlMs } of ttls)
+      expect((await boat.get(key))!.expiresAt! - Date.now() - ttlMs).toBeWithin(-600_000, 60_000);
+    expect((await boat.get("first/leased/a"))!.expiresAt).toBeUndefined();
+  });
+
   test("has the named keys with their rights, and not the revoked ones", async () => {
     await using boat = await connect({ nodes, secretFile });
     expect(JSON.parse(JSON.stringify(await boat.namedKeys()))).toMatchObject(recorded.namedKeys);

@@ -203,6 +203,28 @@ describe.skipIf(!hasRelease("10694993"))(
       expect((await user.put("other", "")).body["message"]).toContain("permission denied");
     });
 
+    test("lets the old library, command line and etcd server use the lease of a TTL", async () => {
+      await using boat = await old.connect({ nodes: url, secretFile, timeoutMs });
+      const client = async (...words: string[]) =>
+        JSON.parse((await run(old.executable, "client", ...words, "--json")).stdout);
+      const { revision } = await boat.put("app/ttl/a", "1", { ttlMs: 600_000 });
+      const { lease } = await client("get", "app/ttl/a");
+      expect((await embedded!.get("app/ttl/a"))!.expiresAt).toBeGreaterThan(Date.now());
+      expect(await boat.ttl("app/ttl/a")).toBeWithin(500_000, 600_001);
+      const user = await new EtcdJson(old.etcdAddress).logIn("user");
+      await user.call("kv/put", { key: btoa("app/ttl/b"), lease });
+      const { grantedTTL, keys } = await user.call("lease/timetolive", { ID: lease, keys: true });
+      expect([grantedTTL, keys.map(atob)]).toEqual(["600", ["app/ttl/a", "app/ttl/b"]]);
+      expect(await client("lease", "keep-alive", `${lease}`)).toMatchObject({ ttlMs: 600_000 });
+      expect(await boat.list({ prefix: "app/ttl/" })).toHaveLength(2);
+      expect(await boat.history("app/ttl/a")).toHaveLength(1);
+      await user.call("lease/revoke", { ID: lease });
+      const types = [];
+      for await (const { type } of boat.watch({ prefix: "app/ttl/", after: revision - 1 }))
+        if (types.push(type) === 4) break;
+      expect(types).toEqual(["put", "put", "delete", "delete"]);
+    });
+
     test("is not opened by the old executable or the old embedded node afterwards", async () => {
       await cluster.caughtUp(2);
       await cluster.caughtUp(3);

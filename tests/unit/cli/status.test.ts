@@ -265,6 +265,17 @@ test("one node is enough to find the others", async () => {
   ]);
 });
 
+test("if only the caller cannot reach the leader, the status names it, and the quorum is not false", () => {
+  const { text, json } = result(silent, follower(2, 1), follower(3, 1));
+  expect(text()).toContain("leader node1 does not respond, term 7, quorum unknown, 2 of 3");
+  expect(json()).toMatchObject({ leader: null, quorum: null });
+  const beforeOldLeader = cluster(leader(1), silent, follower(3, 2, 8));
+  expect(beforeOldLeader).toMatchObject({ leader: null, quorum: "unknown" });
+  expect(result(silent, follower(2, "none"), follower(3, "none")).json()).toMatchObject({
+    quorum: false,
+  });
+});
+
 test("a node of another cluster is not part of the status", () => {
   const address = { host: "127.0.0.1", port: 7101 };
   const node = toNodeStatusReport({ id: nodeId(1), pid: null, address }, leader(1), 0xdef);
@@ -282,7 +293,10 @@ test("without a response of a leader, the error says what is unknown and suggest
     expect(reason).toBe(
       "1 of 3 nodes responded; node1: connection refused; node3: silent for 500 ms",
     );
-    expect(suggestions).toEqual(["an election takes about a second: run the command again"]);
+    expect(suggestions).toEqual([
+      "an election takes about a second: run the command again",
+      "if the others still follow node1 then, check the network from this machine to it",
+    ]);
   }
 });
 

@@ -4,6 +4,7 @@ import { once } from "node:events";
 import { connect } from "node:net";
 import type { ServerWebSocket } from "bun";
 import { formatAddress } from "../../../src/base/address.ts";
+import type { OnDatagram } from "../../../src/base/network.ts";
 import { Relay, type RelayedClient } from "../../../src/gateway/relay.ts";
 import { openUdpSocket } from "../../../src/platform/udp-socket.ts";
 import { encodeFrame } from "../../../src/platform/websocket-network.ts";
@@ -48,6 +49,24 @@ test("of 40 MB for a client that does not read, the relay keeps less than 300 KB
   expect(webSocket.getBufferedAmount()).toBeWithin(1, 300_000);
   client.destroy();
   node.close();
+});
+
+test("the relay passes on what comes from the port of a node at another address, and nothing else", async () => {
+  let receive: OnDatagram = () => {};
+  const relay = new Relay({
+    nodes: [{ id: null, address: { host: "10.0.0.5", port: 7101 } }],
+    ...{ datagramBytesMax: 1200, findMembers: async () => [] },
+    openSocket: async (_, { onDatagram }) => {
+      receive = onDatagram;
+      return {} as never;
+    },
+  });
+  const frames: unknown[] = [];
+  const upgrade = (_: Request, { data }: { data: RelayedClient }) =>
+    Object.assign(data, { webSocket: { send: (frame: unknown) => frames.push(frame) } });
+  await relay.accept(new Request("http://localhost/client"), { upgrade } as never);
+  for (const port of [7101, 53]) receive({ host: "10.0.0.1", port }, Uint8Array.of(1));
+  expect(frames).toEqual([encodeFrame("10.0.0.1:7101", Uint8Array.of(1))]);
 });
 
 test("the relay serves 4,096 clients at a time, and another one when one has left", async () => {

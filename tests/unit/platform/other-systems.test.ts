@@ -1,10 +1,27 @@
 /** What differs on Windows, on macOS and on unusual machines, with stand-ins. `verify platforms` runs the real ones that it can. */
 import { afterEach, beforeEach, describe, expect, test } from "bun:test";
-import { mkdirSync, mkdtempSync, realpathSync, rmSync, statSync, writeFileSync } from "node:fs";
+import {
+  mkdirSync,
+  mkdtempSync,
+  readFileSync,
+  realpathSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { scripts } from "../../../package.json";
+import { millis, nodeId } from "../../../src/base/ids.ts";
+import { Nodes } from "../../../src/client/nodes.ts";
 import { FileDisk } from "../../../src/platform/disk.ts";
-import { hostToBind, hostToReach, loopbackHost } from "../../../src/platform/local-hosts.ts";
+import {
+  canSendTo,
+  hostToBind,
+  hostToReach,
+  loopbackHost,
+} from "../../../src/platform/local-hosts.ts";
+import { HostResolver } from "../../../src/platform/resolve-host.ts";
 import { freeBytesOf } from "../../../src/platform/resources.ts";
 import { runAs, startAs } from "../../harness/stand-ins.ts";
 
@@ -28,6 +45,14 @@ onLinux("Windows (needs Linux)", () => {
       disk.syncFolder();
       console.log(disk.size("x"), disk.identity("x").birthTime);`;
     expect(await runAs("windows", folder, code)).toBe("3 0n");
+  });
+
+  test("writes a backup to a folder, which it cannot sync", async () => {
+    const code = `const storage = (await load("backup/target.ts")).folderStorage("backups");
+      await storage.prepare();
+      await storage.write("file", [new Uint8Array(1)]);
+      console.log(fs.readdirSync("backups").join());`;
+    expect(await runAs("windows", folder, code)).toBe("file");
   });
 
   test("asks a node to stop, and says that it cannot pause one", async () => {
@@ -160,6 +185,38 @@ test.each([
   );
   expect([hostToBind("::", own), hostToBind("0.0.0.0", own)]).toEqual([all, "0.0.0.0"]);
   expect([hostToReach("0.0.0.0", own), hostToReach("db", own)]).toEqual(["127.0.0.1", "db"]);
+});
+
+test("a node learns once which addresses a name has, and whether its socket has their family", async () => {
+  const found: unknown[] = [];
+  let now = 0;
+  const resolver = new HostResolver({
+    ...{ lookup: async () => ["fd00::2"], clock: { now: () => millis(2000 * now++) } },
+    onFirstAddresses: (...words) => found.push(words),
+  });
+  for (let round = 0; round < 3; round++) await Promise.resolve(resolver.addressesOf("db"));
+  expect(found).toEqual([["db", ["fd00::2"]]]);
+  const hosts = ["0.0.0.0", "10.0.0.1", "fd00::1", "::", "db"];
+  expect(hosts.map((host) => canSendTo(host, "fd00::2"))).toEqual([false, false, true, true, true]);
+  expect(hosts.map((host) => canSendTo(host, "10.0.0.2"))).toEqual([true, true, false, true, true]);
+});
+
+test("a node with several addresses counts once in the error of a client", () => {
+  const nodes = new Nodes(
+    ["::1", "a.test"].map((host) => ({ id: nodeId(1), address: { host, port: 1 } })),
+  );
+  nodes.onDatagram(nodes.all[1]!, nodeId(1), millis(5));
+  expect(nodes.reports(millis(5))).toMatchObject([{ id: 1, address: { host: "a.test" } }]);
+});
+
+test("a checkout has LF, and `npm start` needs no POSIX shell", () => {
+  expect(readFileSync(join(import.meta.dir, "../../../.gitattributes"), "utf8")).toMatch(
+    /^\* text=auto eol=lf$/m,
+  );
+  // cmd.exe takes a slash for an option, unless the path is quoted.
+  for (const script of Object.values(scripts))
+    for (const command of script.split(" && "))
+      expect(command).toMatch(/^(bun|node|tsc|biome|"[\w/-]+") /);
 });
 
 test("free space is counted in fragments where the runtime reports their size", () => {

@@ -2,6 +2,7 @@
  * Interactive view of `cluster up` on a terminal. Events are printed as normal lines that stay in the
  * scrollback. Below them is the table of nodes, which is redrawn in place.
  */
+
 import { formatAddress } from "../../../base/address.ts";
 import { must } from "../../../base/assert.ts";
 import { OperatorError } from "../../../base/error.ts";
@@ -18,6 +19,7 @@ import type { Colors, Output } from "../../output/output.ts";
 import type { Signals } from "../../signals.ts";
 import { parseGroups } from "./control-commands.ts";
 import { type DisplayedEvent, type EventView, EventWriter, formatEvent } from "./events.ts";
+import { formatLeader, quorumLabels } from "./status.ts";
 
 const redrawMs = 200;
 const logLineCount = 15;
@@ -252,8 +254,8 @@ type DashboardView = {
 export function renderDashboard(view: DashboardView): readonly string[] {
   const { colors, status, partition, partitionInput } = view;
   const fit = (text: string): string => text.slice(0, Math.max(1, view.columns - 1));
-  const leader = status.leader === null ? "no leader" : `leader node${status.leader}`;
-  const quorum = status.quorum === "yes" ? "" : ", no quorum";
+  const leader = formatLeader(status);
+  const quorum = status.quorum === "yes" ? "" : `, ${quorumLabels[status.quorum]}`;
   const split = partition === null ? "" : `, network partition ${formatPartition(partition)}`;
   const input = `groups, for example 1,2/3,4,5 (Esc cancels): ${escapeControl(partitionInput ?? "")}`;
   const help = view.showsHelp ? keysHelp : [keysLine];

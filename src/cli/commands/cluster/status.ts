@@ -20,6 +20,7 @@ import type {
   NodeStatusReport,
   ReportedMembers,
 } from "../../../client/cluster-status.ts";
+import { unreachedLeader } from "../../../client/cluster-status.ts";
 import { formatSpaceAdvice } from "../../../client/diagnosis.ts";
 import {
   type ClusterLimit,
@@ -92,6 +93,7 @@ export function throwWithoutQuorum(
       exitCode: exitCodes.unreachable,
     });
   }
+  const leader = unreachedLeaderOf(status);
   throw new OperatorError({
     code: "no-quorum",
     message:
@@ -99,7 +101,15 @@ export function throwWithoutQuorum(
         ? "the cluster has no leader and cannot accept writes"
         : "cannot tell whether the cluster accepts writes: no leader responded",
     reason: [answered, ...errors].join("; "),
-    suggestions: [...suggestions, "an election takes about a second: run the command again"],
+    suggestions: [
+      ...suggestions,
+      "an election takes about a second: run the command again",
+      ...(leader === null
+        ? []
+        : [
+            `if the others still follow node${leader} then, check the network from this machine to it`,
+          ]),
+    ],
     exitCode: exitCodes.notApplied,
   });
 }
@@ -122,7 +132,7 @@ function statusJson({ status, clusterId }: StatusView): object {
     cluster: clusterId === 0 ? null : formatClusterId(clusterId),
     leader: status.leader,
     term: status.term,
-    quorum: status.quorum === "yes",
+    quorum: status.quorum === "unknown" ? null : status.quorum === "yes",
     members: membersJson(status.members),
     ...levelJson(levelOf(status)),
     space: spaceOf(status),
@@ -274,12 +284,21 @@ function formatMemberChange(members: ReportedMembers | null): string {
   return `, changing the voters from ${members.outgoing.join(" ")} to ${members.voters.join(" ")}`;
 }
 
+export const quorumLabels = { yes: "quorum", no: "no quorum", unknown: "quorum unknown" } as const;
+
+const unreachedLeaderOf = ({ nodes }: ClusterStatus): number | null =>
+  unreachedLeader(nodes.flatMap(({ status }) => status ?? []))?.id ?? null;
+
+export function formatLeader(status: ClusterStatus): string {
+  if (status.leader !== null) return `leader node${status.leader}`;
+  if (status.quorum !== "unknown") return "no leader";
+  const unreached = unreachedLeaderOf(status);
+  return unreached === null ? "no leader found" : `leader node${unreached} does not respond`;
+}
+
 function formatHeadline(status: ClusterStatus, clusterId: number): string {
   const reachable = status.nodes.filter((node) => node.status !== null).length;
-  const noLeader = status.quorum === "unknown" ? "no leader found" : "no leader";
-  const leader = status.leader === null ? noLeader : `leader node${status.leader}`;
-  const quorum = { yes: "quorum", no: "no quorum", unknown: "quorum unknown" }[status.quorum];
   const cluster = clusterId === 0 ? "cluster" : `cluster ${formatClusterId(clusterId)}`;
   const nodes = `${reachable} of ${status.nodes.length} nodes reachable`;
-  return `${cluster}: ${leader}, term ${status.term}, ${quorum}, ${nodes}${formatMemberChange(status.members)}`;
+  return `${cluster}: ${formatLeader(status)}, term ${status.term}, ${quorumLabels[status.quorum]}, ${nodes}${formatMemberChange(status.members)}`;
 }
