@@ -117,12 +117,19 @@ test.each([
   expect(toNodeStatusReport(target, result, cluster)).toEqual({ ...target, ...found, error });
 });
 
-/** "ID TERM LEADER COMMIT". A node that names itself is the leader. */
+/** "ID TERM LEADER COMMIT". A node that names itself is the leader, and 0 is no leader. */
 const statusesOf = (members: object, ...nodes: string[]) =>
   nodes.map((text) => {
     const [id, term, leader, commit = 0] = text.split(" ").map(Number);
     const role = leader === id ? "leader" : "follower";
-    return { id, term, leader, commit, role, members: { ...noMembers, ...members } };
+    return {
+      id,
+      term,
+      leader: leader || null,
+      commit,
+      role,
+      members: { ...noMembers, ...members },
+    };
   });
 
 const three = { voters: [1, 2, 3] };
