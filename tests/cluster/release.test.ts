@@ -74,9 +74,9 @@ function createUser(name: string, options: { runtime: string; registry: URL }): 
 
 const isOurName = (name: string): boolean => name.includes("rusty-boat");
 
-test("the library is smaller than 1.25 MB, of which the embedded node is almost half", () => {
+test("the library is smaller than 1.5 MB, of which the embedded node and the manual are half", () => {
   expect(readdirSync(release).sort()).toEqual(["SHA256SUMS", libraryFile, executableFile]);
-  expect(Bun.file(join(release, libraryFile)).size).toBeLessThan(1_250_000);
+  expect(Bun.file(join(release, libraryFile)).size).toBeLessThan(1_500_000);
 });
 
 const users = [
