@@ -144,6 +144,8 @@ function deserializeHead(store: Store, block: Uint8Array): boolean {
   const compactRevision = toRevision(readU48(block, 6));
   const revision = toRevision(readU48(block, 12));
   if (compactRevision < emptyRevision || revision < compactRevision) return false;
+  // No store gets that far, and its next writes would have no revision.
+  if (revision > 2 ** 48 - 2 ** 32) return false;
   store.keys.beginRestore(compactRevision, revision);
   return true;
 }

@@ -322,6 +322,7 @@ test("malformed blocks are rejected", () => {
     );
     expect(addBlocks([...all.slice(0, at + 1), head])).toBe("malformed");
   }
+  expect(addBlocks([{ ...head, bytes: head.bytes.slice().fill(0xff, 12, 18) }])).toBe("malformed");
   expect(addBlocks([{ kind: 99, bytes: keys.bytes }])).toBe("unknown-section");
   expect(addBlocks([head, keys])).toBe("added");
   // Without its lease, a key would never be deleted.
