@@ -144,6 +144,12 @@ describe.skipIf(!hasChromium)(`the console${skipped}`, () => {
   });
 
   test("the keyboard leads through folders and pages, and a link leads back there", async () => {
+    // The list takes the focus when it opens, so it must not be open already.
+    await show("#view=locks");
+    await page
+      .getByText(/^Leases/)
+      .first()
+      .waitFor();
     await show("#view=keys");
     await link(/^customers\/.*100,000 keys/)
       .and(page.locator(":focus"))
@@ -273,7 +279,7 @@ describe.skipIf(!hasChromium)(`the console${skipped}`, () => {
     await page.setViewportSize({ width: 390, height: 800 });
     for (const [view, text] of [
       ["keys&name=config/color", "History"],
-      ["locks", "Leases"],
+      ["locks", /^Leases/],
       ["queues", "reminders"],
       ["queues&queue=mail", "Schedules"],
       ["operation", "Node 1"],

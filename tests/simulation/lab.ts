@@ -11,6 +11,7 @@
  * count from the current end of the log (`lastIndex`).
  */
 
+import { spyOn } from "bun:test";
 import { type Address, formatAddress } from "../../src/base/address.ts";
 import { assert, must } from "../../src/base/assert.ts";
 import { bytesEqual, encodeUtf8, toBinaryString } from "../../src/base/bytes.ts";
@@ -21,6 +22,7 @@ import { firstLevel } from "../../src/machine/feature-level.ts";
 import { proposalRefusal } from "../../src/raft/raft.ts";
 import type { RaftTiming } from "../../src/raft/state.ts";
 import type { Entry } from "../../src/raft/types.ts";
+import { FactKeeper } from "../../src/replica/fact-keeper.ts";
 import type { SnapshotSettings } from "../../src/replica/snapshots/snapshot-file.ts";
 import { entriesEqual } from "../../src/simulator/checkers/log-matching.ts";
 import type { SimClient, SimRequest } from "../../src/simulator/client.ts";
@@ -242,6 +244,8 @@ export class Lab {
     if (proposalRefusal(state) !== null) return "not-leader";
     const before = state.log.lastIndex;
     const body = encodeRequestBatch([{ id: 1, body: { kind: "write", command } }]);
+    // A new leader holds requests until it has set the store's time. The course tests Raft, where it appends them at once.
+    using _prepared = spyOn(FactKeeper.prototype, "prepareRequests").mockReturnValue(true);
     server.push(fromClient("request-batch", body, { from: proposer }));
     this.sleep(0);
     const { last } = state.log;

@@ -478,7 +478,8 @@ async function protect(site: Site, { isEnabled = true } = {}): Promise<string> {
     { kind: "add-user", name: "by-certificate", passwordHash: null },
     ...(isEnabled ? [{ kind: "enable-auth" } as const] : []),
   );
-  return site.boat.createKey("worker", { write: ["k/", "jobs/"], quotaBytes: 1 << 20 });
+  const quota = site.store().level < 3 ? {} : { quotaBytes: 1 << 20 };
+  return site.boat.createKey("worker", { write: ["k/", "jobs/"], ...quota });
 }
 
 test("users and named keys are those of the end of the backup, whatever the moment is", async () => {

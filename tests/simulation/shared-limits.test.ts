@@ -95,7 +95,7 @@ test("the largest prefix of a store is found in several steps", () => {
 test("rate limits warn before they are refused", () => {
   const { send, problem } = startCluster({ memoryBytes: 10_000 });
   const key = (at: number) => `rate-limit/ip/${at}`;
-  send(batch(9, (at) => ({ kind: "admit", key: key(at), limit: 1, windowMs: 1e6, cost: 1 })));
+  send(batch(8, (at) => ({ kind: "admit", key: key(at), limit: 1, windowMs: 1e6, cost: 1 })));
   expect(problem()).toMatch(/^the share of rate limits is 8\d % used .* prefix "rate-limit\/ip\/"/);
 });
 

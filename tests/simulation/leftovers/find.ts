@@ -35,6 +35,8 @@ const lasting = names(
   "Watcher.filters WatcherGroup.#watchers WatcherScans.#current WatcherScans.#filterCount WatcherScans.#filterBytes",
   // Of a bounded size, or files.
   "SecureChannels.#cookieKeys StreamReceiver.#ranges SequentialMap.#values Journal.#closedSegments",
+  // One entry for each shared limit, and the last 8,192 registrations.
+  "LimitMonitor.#uses LimitMonitor.#searches Registrations.#byName",
   // Ranges that have arrived after all are dropped when the stream next sends.
   "StreamSender.#lost",
   // Totals.

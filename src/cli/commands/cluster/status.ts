@@ -132,7 +132,10 @@ function statusJson({ status, clusterId }: StatusView): object {
     cluster: clusterId === 0 ? null : formatClusterId(clusterId),
     leader: status.leader,
     term: status.term,
-    quorum: status.quorum === "unknown" ? null : status.quorum === "yes",
+    quorum:
+      status.quorum === "unknown" && unreachedLeaderOf(status) !== null
+        ? null
+        : status.quorum === "yes",
     members: membersJson(status.members),
     ...levelJson(levelOf(status)),
     space: spaceOf(status),
