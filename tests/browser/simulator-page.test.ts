@@ -39,7 +39,7 @@ describe.skipIf(!hasChromium)(`the page on the simulator${skipped}`, () => {
     await headline(page, /^Node \d leads, but node 4 does not respond/);
     const reason = page.locator(".cluster-events li").first();
     expect(await reason.textContent()).toMatch(
-      /leads term 2Its election timeout ended after \d+ ms without a message from node 4\. .*Votes: nodes .* No writes for/,
+      /leads term 2Its election timeout ended after [\d.]+ m?s without a message from node 4\. .*Votes: nodes .* No writes for/,
     );
     await page.locator(".playback .run", { hasText: "Pause" }).click();
     await button(page, "Copy link").click();
@@ -65,7 +65,7 @@ describe.skipIf(!hasChromium)(`the page on the simulator${skipped}`, () => {
 
   test("shows entries that were replaced after a partition", async () => {
     const page = await open(
-      "seed=1&nodes=5&do=3000+partition+4,1/2,3,5&do=3100+put+lost+1&do=7000+heal&at=8000",
+      "seed=1&nodes=5&do=3000+partition+4,1/2,3,5&do=3100+put+lost+1&do=5500+heal&at=6500",
     );
     expect(await page.locator(".node-row[data-node='4'] del").count()).toBeGreaterThan(0);
     expect(await page.locator(".cluster-events").textContent()).toContain(

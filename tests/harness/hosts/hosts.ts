@@ -70,6 +70,8 @@ export class Hosts {
     const [plug, address] = [`port${id}`, `02:00:00:00:00:${id.toString(16).padStart(2, "0")}`];
     await run("ip", "link", "add", "dev", plug, "type", "veth", "peer", "name", name);
     await run("ip", "link", "set", "dev", name, "address", address, "mtu", `${mtu}`, "up");
+    // A network card cuts a buffer of several datagrams into frames. The switch would get it whole.
+    await run("ip", "link", "set", "dev", name, "gso_max_segs", "1");
     // This machine must not answer for the hosts behind the switch.
     await run("ip", "link", "set", "dev", plug, "arp", "off", "up");
     this.#network.connect(id, plug);
