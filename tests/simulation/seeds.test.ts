@@ -131,6 +131,10 @@ const regressionSeeds = [
     seed: 414628856,
     was: "a follower sent the acknowledgements of a stream to an address that the leader had left",
   },
+  {
+    seed: 902001109,
+    was: "the checker of real time missed an entry that a leader appended in the turn in which it stepped down",
+  },
 ];
 
 test.each(regressionSeeds)("seed $seed violates no invariant ($was)", ({ seed }) => {

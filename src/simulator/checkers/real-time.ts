@@ -2,7 +2,7 @@
  * Compares the real time of the store with the true time at which the leader has appended each entry (I31). Every TTL, delay and window
  * is a difference of two real times. So if the error never grows, nothing ends early, and if it falls little, nothing ends much too late.
  */
-import { millis } from "../../base/ids.ts";
+import { indexBefore, millis } from "../../base/ids.ts";
 import type { Entry } from "../../raft/types.ts";
 import type { StoreCommand } from "../../store/operations/command.ts";
 import { isPlainPut } from "../../store/operations/plain-put.ts";
@@ -36,13 +36,15 @@ export class RealTimeChecker {
       server.hooks.push({ afterStep: () => this.#noteAppended(server) });
   }
 
+  /** Whatever the role is: a leader can append an entry and step down in one turn. */
   #noteAppended({ replica }: SimServer): void {
-    if (replica?.state.role.kind !== "leader") return;
-    const { log, term, role, membership } = replica.state;
-    this.#isTrusting ||= membership.current.voters.length === 1;
-    for (let index: number = log.lastIndex; index >= role.firstIndexOfTerm; index--) {
-      if (this.#appendedAt.has(`${term} ${index}`)) break;
-      this.#appendedAt.set(`${term} ${index}`, this.#world.now);
+    if (replica === null) return;
+    const { log, role, membership } = replica.state;
+    this.#isTrusting ||= role.kind === "leader" && membership.current.voters.length === 1;
+    for (let index = log.lastIndex; index > log.base.index; index = indexBefore(index)) {
+      const id = `${log.termAt(index)} ${index}`;
+      if (this.#appendedAt.has(id)) break;
+      this.#appendedAt.set(id, this.#world.now);
     }
   }
 
