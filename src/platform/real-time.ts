@@ -25,6 +25,7 @@ export class RealTime {
   #timers = globalTimers();
   #now = 0;
   #isTicking = false;
+  #deferred: (() => void)[] = [];
 
   /** Milliseconds since the process started. It lags after fake timers, until they are removed. */
   readonly now = (): number => {
@@ -41,10 +42,26 @@ export class RealTime {
     return () => clearTimeout(timer);
   }
 
+  /**
+   * All callbacks of a turn run together, before any promise that they resolve continues. Bun's `expect().rejects` waits in a nested
+   * event loop, which lacks the remaining immediates of the outer one: another client whose turn was among them would stop for good.
+   */
   readonly defer = (callback: () => void): void => {
+    if (this.#deferred.push(callback) > 1) return;
     const { setImmediate } = this.#timers;
-    if (setImmediate === null) afterWait(0, callback);
-    else setImmediate(callback);
+    if (setImmediate === null) afterWait(0, this.#runDeferred);
+    else setImmediate(this.#runDeferred);
+  };
+
+  readonly #runDeferred = (): void => {
+    const callbacks = this.#deferred;
+    this.#deferred = [];
+    let started = 0;
+    try {
+      while (started < callbacks.length) callbacks[started++]!();
+    } finally {
+      while (started < callbacks.length) this.defer(callbacks[started++]!);
+    }
   };
 
   #isFaked(): boolean {

@@ -1,0 +1,33 @@
+/** Deferred callbacks, by which each client takes its turns. */
+import { expect, test } from "bun:test";
+import { RealTime } from "../../../src/platform/real-time.ts";
+
+test("no promise continues between the callbacks of one turn, and later ones get the next turn", async () => {
+  const { defer } = new RealTime();
+  const order: string[] = [];
+  const { promise, resolve } = Promise.withResolvers<void>();
+  defer(() => {
+    order.push("first");
+    void Promise.resolve().then(() => order.push("promise"));
+    defer(() => resolve(void order.push("later")));
+  });
+  defer(() => order.push("second"));
+  await promise;
+  expect(order).toEqual(["first", "second", "promise", "later"]);
+});
+
+test("a callback that throws does not drop the others", () => {
+  const turns: (() => void)[] = [];
+  const { setImmediate } = globalThis;
+  Object.assign(globalThis, { setImmediate: (turn: () => void) => turns.push(turn) });
+  const { defer } = new RealTime();
+  Object.assign(globalThis, { setImmediate });
+  let calls = 0;
+  defer(() => {
+    throw new Error("fault");
+  });
+  defer(() => calls++);
+  expect(turns[0]).toThrow("fault");
+  turns[1]!();
+  expect([calls, turns.length]).toEqual([1, 2]);
+});
