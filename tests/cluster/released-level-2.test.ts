@@ -13,6 +13,7 @@ import {
   level2Folder,
   level2Secret,
   parts,
+  yearMs,
 } from "../harness/application-data.ts";
 import { EtcdJson } from "../harness/etcd-json.ts";
 import {
@@ -99,6 +100,14 @@ describe("the data folder", () => {
   test("has the jobs and the rate limits", async () => {
     await using boat = await connect({ nodes, secretFile });
     for (const part of parts) await expectApplicationToContinue(boat, part);
+  });
+
+  test("has delayed jobs with their remaining times", async () => {
+    await using boat = await connect({ nodes, secretFile });
+    for (const part of parts) {
+      const { runAt } = (await boat.queue(`${part}-mail`).get("delayed"))!.times;
+      expect(runAt! - Date.now() - 25 * yearMs).toBeWithin(-600_000, 60_000);
+    }
   });
 });
 

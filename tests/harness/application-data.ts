@@ -17,7 +17,7 @@ export const level2Secret = `peer:${"5e".repeat(32)}\n`;
 /** The data is written twice. The first part is in the snapshot and in the full copy of the backup, the second one follows them. */
 export const parts = ["first", "second"] as const;
 
-const yearMs = 365 * 86_400_000;
+export const yearMs = 365 * 86_400_000;
 const rateLimit = { limit: 5, windowMs: 30 * yearMs };
 
 /** Adds a job, and closes the client while its handler runs, as a crash does. */
