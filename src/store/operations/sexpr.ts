@@ -521,12 +521,13 @@ function parseBranch(value: Sexp): readonly TxnOperation[] {
 
 function parseTxnOperation(value: Sexp): TxnOperation {
   const operation = parseInner(value);
-  const text = formatSexp(value);
   const isPut = operation.kind === "put" || operation.kind === "update";
   if (isPut && operation.condition.kind !== "always")
-    throw new CommandSyntaxError(`has a condition in ${text}: in a transaction, use (if …)`);
+    throw new CommandSyntaxError(
+      `has a condition in ${formatSexp(value)}: in a transaction, use (if …)`,
+    );
   if (isTxnOperation(operation)) return operation;
-  throw new CommandSyntaxError(`has ${text}, which is not allowed in a transaction`);
+  throw new CommandSyntaxError(`has ${formatSexp(value)}, which is not allowed in a transaction`);
 }
 
 function parseCompare(value: Sexp): Compare {

@@ -1,7 +1,7 @@
 /** The forms that the prompt shows as its usage mean what they say; and the text of the commands and replies that are only printed. */
 import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
-import { formatSexp, parseSexp } from "../../../src/base/sexpr.ts";
+import { formatSexp, list, parseSexp, symbol, tagged } from "../../../src/base/sexpr.ts";
 import { operationSchema } from "../../../src/store/operations/encoding.ts";
 import {
   commandToSexp,
@@ -187,3 +187,15 @@ test.each([
 ])("operation %# on rights is printed", (operation, text) =>
   expect(formatSexp(operationToSexp(operation))).toBe(text),
 );
+
+test("a nested transaction is not read again for each level", () => {
+  const readsAt = (depth: number): number => {
+    let reads = 0;
+    const value = Object.defineProperty({ kind: "string" }, "text", { get: () => `${++reads}` });
+    let form = tagged("put", "key", value);
+    for (let level = 0; level < depth; level++) form = tagged("if", list(symbol("and")), form);
+    expect(parseOperation(form).kind).toBe("parsed");
+    return reads;
+  };
+  expect(readsAt(50)).toBe(readsAt(1));
+});
