@@ -8,7 +8,7 @@ import type { Durations, LinkReport } from "../protocol/activity.ts";
 import { type FeedMessage, statusOf } from "./cluster-activity.ts";
 import { explainSkews } from "./cluster-clocks.ts";
 import { type ClusterSpace, clusterSpace, formatUsage } from "./cluster-space.ts";
-import { combineStatuses, type NodeStatus } from "./cluster-status.ts";
+import { combineStatuses, type NodeStatus, unreachedLeader } from "./cluster-status.ts";
 import { failedChecks, formatFailedCheck } from "./health-checks.ts";
 import { clusterLimits, formatClusterLimit, nearLimits } from "./limit-warnings.ts";
 import { explainRestore } from "./restore-mark.ts";
@@ -51,7 +51,10 @@ export function diagnoseCluster(
   if (statuses.length === 0) return broken(`No node responds: ${formatErrors(nodes)}.`);
   const { leader: leaderId, quorum } = combineStatuses(statuses);
   const leader = nodes.find(({ id }) => id === leaderId);
-  if (leader?.status == null || quorum !== "yes") return broken(explainNoLeader(nodes));
+  if (leader?.status == null || quorum !== "yes") {
+    const text = quorum === "unknown" ? explainUnreachedLeader(nodes, earlier) : null;
+    return text === null ? broken(explainNoLeader(nodes)) : { state: "degraded", text };
+  }
   const { voters, learners } = leader.status.members;
   const members = nodes.filter(({ id }) => voters.includes(id) || learners.includes(id));
   const problem = findProblem(leader.status, members, earlier);
@@ -74,6 +77,44 @@ function observe(message: FeedMessage): ObservedNode {
 
 // Without a leader.
 
+/** These errors say that no process responds. After any other, perhaps only the observer cannot reach the node. */
+const errorsOfEndedNodes = ["stopped", "paused", "connection refused"];
+
+const mayRun = ({ message: { error } }: ObservedNode): boolean =>
+  error !== null && !errorsOfEndedNodes.includes(error);
+
+/** Describes a leader that the other nodes follow, although the observer does not reach it. Returns null if it has ended. */
+function explainUnreachedLeader(
+  nodes: readonly ObservedNode[],
+  earlier: readonly FeedMessage[],
+): string | null {
+  const unreached = unreachedLeader(nodes.flatMap(({ status }) => status ?? []));
+  const leader = nodes.find(({ id }) => id === unreached?.id);
+  if (unreached === null || leader === undefined) return null;
+  const { id, followers } = unreached;
+  // A firewall can refuse as a closed port does.
+  const why = mayRun(leader) ? formatErrors([leader]) : "connection refused";
+  if (!mayRun(leader) && !hasSentSinceFailure(id, nodes, earlier)) return null;
+  const follow = `${formatNodes(followers)} ${verb(followers, "follows", "follow")} it`;
+  return `Node ${id} does not respond (${why}), but ${follow}: perhaps only this machine cannot reach the leader.`;
+}
+
+/** Whether another node has received from this one since an earlier observation in which it did not respond either. */
+function hasSentSinceFailure(
+  id: number,
+  nodes: readonly ObservedNode[],
+  earlier: readonly FeedMessage[],
+): boolean {
+  const activityOf = (wanted: number) => earlier.find(({ node }) => node === wanted)?.activity;
+  if (activityOf(id) !== null) return false;
+  return nodes.some(({ id: other, message: { activity } }) => {
+    const before = activityOf(other);
+    const silentMs = activity?.links.find(({ from }) => from === id)?.silentMs ?? null;
+    if (before == null || activity === null || silentMs === null) return false;
+    return activity.now - silentMs > before.now;
+  });
+}
+
 function explainNoLeader(nodes: readonly ObservedNode[]): string {
   const statuses = nodes.flatMap(({ status }) => status ?? []);
   const newest = statuses.reduce((best, next) => (next.commit > best.commit ? next : best));
@@ -83,8 +124,9 @@ function explainNoLeader(nodes: readonly ObservedNode[]): string {
   const silent = voters.filter((id) => !responding.some((status) => status.id === id));
   if (voters.length === 0) return "No leader: the nodes wait until they are added to a cluster.";
   if (responding.length < needed) {
-    const errors = formatErrors(nodes.filter(({ id }) => silent.includes(id)));
-    return `No leader: ${silentText(silent)}${errors === "" ? "" : ` (${errors})`}, and a majority is ${needed} of ${voters.length} voters.`;
+    const missing = nodes.filter(({ id }) => silent.includes(id));
+    const errors = formatErrors(missing);
+    return `No leader${missing.some(mayRun) ? " found" : ""}: ${silentText(silent)}${errors === "" ? "" : ` (${errors})`}, and a majority is ${needed} of ${voters.length} voters.`;
   }
   const repairing = responding.filter(({ role }) => role === "repairing").map(({ id }) => id);
   if (responding.length - repairing.length < needed)

@@ -207,6 +207,34 @@ test.each([
   });
 });
 
+describe("a leader that does not respond to the observer", () => {
+  const silent = (id: number) => down(id, "silent for 500 ms");
+  const textOf = (...faults) => diagnoseCluster(messagesOf(3, ...faults)).text;
+
+  test("may still lead if it is only silent", () => {
+    expect(diagnoseCluster(messagesOf(3, silent(1)))).toEqual({
+      state: "degraded",
+      text: "Node 1 does not respond (silent for 500 ms), but nodes 2 and 3 follow it: perhaps only this machine cannot reach the leader.",
+    });
+    expect(textOf(silent(1), silent(2))).toContain("but node 3 follows it");
+    expect(textOf(leaderless, silent(1), silent(2))).toStartWith("No leader found: nodes 1 and 2");
+    const inNewTerm = says(3, { term: 3, leader: "none" });
+    expect(textOf(silent(1), inNewTerm)).toStartWith("No leader at the moment");
+  });
+
+  test("has ended if its port refuses, unless the others have received from it since", () => {
+    const aSecondAgo = [set(2, { uptimeMs: 8000 }), set(3, { uptimeMs: 8000 })];
+    const after = (silentMs: number, ...before) =>
+      diagnoseCluster(
+        messagesOf(3, down(1), cut(1, 2, silentMs), cut(1, 3, 1500)),
+        messagesOf(3, ...aSecondAgo, ...before),
+      ).text;
+    expect(after(999, down(1))).toStartWith("Node 1 does not respond (connection refused), but");
+    expect(after(1000, down(1))).toStartWith("No leader at the moment");
+    expect(after(999)).toStartWith("No leader at the moment");
+  });
+});
+
 test("the failed checks are those of the nodes that respond", () => {
   const faults = [
     down(1),
