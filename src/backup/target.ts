@@ -1,10 +1,11 @@
 /** Where a backup is stored: in a folder, or in a bucket of S3. A file appears under its name only when it is complete. */
 import { randomUUID } from "node:crypto";
 import { mkdir, open, readdir, rename, rm, stat } from "node:fs/promises";
-import { join } from "node:path";
+import { join, resolve } from "node:path";
 import { errorCode, errorMessage, exitCodes, OperatorError } from "../base/error.ts";
 import { noStore, type StoreId } from "../base/ids.ts";
 import { joinItems } from "../machine/blocks.ts";
+import { systemDriveFlush } from "../platform/drive-flush.ts";
 import { type BackupBlock, decodeBackupFile, parseBackupFileName } from "./backup-file.ts";
 import { Catalog } from "./catalog.ts";
 import { BucketStorage } from "./s3/bucket-storage.ts";
@@ -156,8 +157,11 @@ export async function chooseStore(
   return target.with({ store: owner.id });
 }
 
+/** A folder stays the same if the process changes its working directory. */
 const storageAt = (location: string): Storage =>
-  location.startsWith("s3://") ? new BucketStorage(location, process.env) : folderStorage(location);
+  location.startsWith("s3://")
+    ? new BucketStorage(location, process.env)
+    : folderStorage(resolve(location));
 
 // Folders
 
@@ -175,6 +179,12 @@ export async function* readFileChunks(path: string): AsyncGenerator<Uint8Array> 
 }
 
 const isBackupFile = (name: string): boolean => parseBackupFileName(name) !== null;
+
+const flushDrive = (descriptor: number): Promise<void> =>
+  new Promise((onDone, onFailed) => {
+    if (systemDriveFlush === null) return onDone();
+    systemDriveFlush.start(descriptor, (error) => (error === null ? onDone() : onFailed(error)));
+  });
 
 export const folderStorage = (folder: string): Storage => ({
   async prepare() {
@@ -213,6 +223,7 @@ export const folderStorage = (folder: string): Storage => ({
     if (process.platform === "win32") return;
     await using names = await open(folder, "r");
     await names.sync();
+    await flushDrive(names.fd);
   },
   remove: (name) => rm(join(folder, name), { force: true }),
 });

@@ -9,6 +9,7 @@ import { isNodeId } from "../base/ids.ts";
 import { defaultDatagramBytes } from "../base/network.ts";
 import type { NodeTarget } from "../client/cluster-status.ts";
 import { errorTable } from "../client/failure.ts";
+import { loopbackHost } from "../platform/local-hosts.ts";
 import { resolveAddress } from "../platform/resolve-host.ts";
 import { readGreeting, WebSocketNetwork } from "../platform/websocket-network.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
@@ -58,8 +59,6 @@ export type FoundCluster = NodeList & {
 export const addressForms =
   "host:port or ID=host:port, or only URLs that begin with ws:// or wss://";
 
-const defaultAddress: Address = { host: "127.0.0.1", port: 7101 };
-
 /** An empty variable counts as not set. */
 export function readVariable(
   variables: Readonly<Record<string, string | undefined>>,
@@ -85,6 +84,7 @@ export function findCluster(search: ClusterSearch): FoundCluster {
   }
   if (file !== null)
     return { ...found, nodes: file.nodes, gateways: [], source: `${dataFolder}/cluster.json` };
+  const defaultAddress: Address = { host: loopbackHost(), port: 7101 };
   const source = `the default ${formatAddress(defaultAddress)}, because ${dataFolder} has no cluster.json`;
   return {
     ...found,

@@ -3,7 +3,7 @@
  * supervisor writes it, all other commands read it. It is kept when the cluster stops, because the cluster id must stay
  * the same. It contains the token of the control channel, so only its owner can read it.
  */
-import { readFileSync, renameSync, rmSync, statSync, writeFileSync } from "node:fs";
+import { readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { type Address, formatAddress, parseAddress } from "../base/address.ts";
 import { type ExitCode, errorCode, errorMessage, exitCodes, OperatorError } from "../base/error.ts";
@@ -12,6 +12,7 @@ import { parseJson } from "../base/json-text.ts";
 import { decodeTextFile, EncodingError } from "../base/text-file.ts";
 import { parseClusterId } from "../node/config.ts";
 import { listFolder } from "../platform/disk.ts";
+import { replaceFile } from "../platform/locks/replace-file.ts";
 import { format1FilePattern, upgradeClusterJson } from "../upgrade/format1-files.ts";
 
 export type ClusterNode = {
@@ -25,7 +26,7 @@ export type ClusterNode = {
 
 export type SupervisorRecord = {
   readonly pid: number;
-  /** URL of the control channel: `http://127.0.0.1:port`. */
+  /** URL of the control channel: `http://127.0.0.1:port`, or with `[::1]`. */
   readonly control: string;
   readonly token: string;
 };
@@ -60,7 +61,7 @@ export function writeClusterFile(dataFolder: string, file: ClusterFile): void {
   };
   try {
     writeFileSync(`${path}.new`, `${JSON.stringify(json, null, 2)}\n`, { mode: 0o600 });
-    renameSync(`${path}.new`, path);
+    replaceFile({ from: `${path}.new`, to: path });
   } catch (error) {
     throw new OperatorError({
       code: "cluster-file-unwritable",
@@ -135,7 +136,7 @@ export function parseClusterFile(text: string): ClusterFile | null {
 
 /** The token of the control channel must not be sent to another machine. */
 const isLocalUrl = (url: string | undefined): boolean =>
-  url === undefined || /^http:\/\/127\.0\.0\.1:\d+$/.test(url);
+  url === undefined || /^http:\/\/(127\.0\.0\.1|\[::1\]):\d+$/.test(url);
 
 /**
  * `cluster up --fresh` deletes these files and no others. Lock files are kept: if one were deleted while a process holds

@@ -27,8 +27,6 @@ export type Machine = {
   readonly hosts?: readonly string[];
   /** Everything takes longer, and a program cannot start another one. */
   readonly isEmulated?: boolean;
-  /** In Wine, several processes can listen on one pipe. */
-  readonly locksFolders?: boolean;
 };
 
 const useAll = `
@@ -46,7 +44,7 @@ const useAll = `
   await (await working).stop();`;
 
 const start = `import assert from "node:assert/strict";
-  const { hosts, port, isEmulated, data, nodes, locksFolders } = JSON.parse(process.env.SETTINGS);
+  const { hosts, port, isEmulated, data, nodes } = JSON.parse(process.env.SETTINGS);
   const patience = { timeoutMs: 100_000, ...(isEmulated && { heartbeatMs: 500, electionMs: 5000 }) };`;
 
 const programs = {
@@ -61,7 +59,7 @@ const programs = {
     const options = { data: data + "/one", ...patience };
     const boat = await open(options);
     ${useAll}
-    if (locksFolders) await assert.rejects(open(options), { code: "folder-locked" });
+    await assert.rejects(open(options), { code: "folder-locked" });
     await boat.dispose();
 
     const first = await open({ ...options, shared: true });
@@ -114,10 +112,10 @@ export async function runJob(
   basePort: number,
   whileUp: () => Promise<unknown> = async () => {},
 ): Promise<void> {
-  const { hosts = Array(3).fill("localhost"), isEmulated = false, locksFolders = true } = machine;
+  const { hosts = Array(3).fill("localhost"), isEmulated = false } = machine;
   const onEachRuntime = async (file: string, more: object = {}): Promise<void> => {
     for (const [at, runtime] of machine.runtimes.entries()) {
-      const settings = { hosts, isEmulated, locksFolders, port: basePort + 5, data: `state/${at}` };
+      const settings = { hosts, isEmulated, port: basePort + 5, data: `state/${at}` };
       const program = startOn(machine, [...runtime, file], { ...settings, ...more });
       assert.match(await program.output(), /^passed/m);
     }
@@ -141,7 +139,7 @@ async function useCluster(machine: Machine, port: number, use: () => Promise<unk
     assert.match(await run("cluster logs 2"), /n2 .*stop/);
     await run("cluster backup backups/new --timeout 60s");
     await run("cluster down");
-    assert.match(await run("inspect data/node3.log --key color"), /red/);
+    assert.match(await run("inspect ./data/node3.log --key color"), /red/);
     await run(up);
     assert.match(await run("client get color --timeout 60s"), /^red/m);
     assert.match(await run("cluster logs 3"), /receive buffer: \d+ bytes/);

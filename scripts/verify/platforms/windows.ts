@@ -109,7 +109,7 @@ export const windowsRow: Row = {
       symlinkSync(file, join(folder, "dist", "rusty-boat.exe"));
       await withWine(root, { folder, prefix }, (wine) => {
         const programs = { executable: [file], runtimes: [[node], [bun]] };
-        const machine = { folder, prefix: wine, locksFolders: false, ...programs };
+        const machine = { folder, prefix: wine, ...programs };
         return runJob(machine, basePort, () => checkDifferences(machine, node));
       });
     };

@@ -22,6 +22,7 @@ import {
 } from "../../node/config.ts";
 import { nodesOfUnknownFormat } from "../../node/convert-files.ts";
 import { acceptCopiedNode } from "../../node/process-host.ts";
+import { loopbackHost } from "../../platform/local-hosts.ts";
 import { memoryLimitBytes } from "../../platform/resources.ts";
 import {
   createSecretAdvice,
@@ -140,7 +141,7 @@ const addressList: ValueType<readonly Address[]> = {
 const nodeArgs = {
   id: option("Id of this node", nodeName, { required: true }),
   listen: option("Address on which the node receives datagrams", address, {
-    default: "127.0.0.1:7101",
+    default: formatAddress({ host: loopbackHost(), port: 7101 }),
   }),
   advertise: option(
     "Address at which peers and clients reach the node. Default: its address in --peers, or --listen",

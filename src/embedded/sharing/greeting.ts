@@ -16,10 +16,11 @@ import { randomBytes } from "node:crypto";
 import { existsSync, rmSync, unlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { errorMessage, exitCodes, OperatorError } from "../../base/error.ts";
-import type { NodeId } from "../../base/ids.ts";
+import { addMs, type NodeId } from "../../base/ids.ts";
 import { socketLockName } from "../../platform/locks/journal-lock.ts";
 import { connectToHolder } from "../../platform/locks/socket-lock.ts";
 import { ownIdentity } from "../../platform/process-identity.ts";
+import { systemClock } from "../../platform/system.ts";
 import type { Welcome } from "../messages.ts";
 import { Frames } from "./frames.ts";
 
@@ -75,11 +76,8 @@ const attemptsMax = 3;
 
 /** Waits for the holder's `hello`, also while that process is suspended. After `signal`, the folder counts as free. */
 export async function findHolder(place: Place, signal: AbortSignal): Promise<Holder | NoHolder> {
-  const name = socketLockName(place.node);
   for (let attempt = 0; attempt < attemptsMax; attempt++) {
-    const socket = await connectToHolder(place.folder, name).catch((error: unknown) => {
-      throw cannotConnectError(place, error);
-    });
+    const socket = await connectWhenReady(place, signal);
     if (typeof socket === "string") return { kind: socket === "free" ? "free" : "unshared" };
     const frames = new Frames(socket);
     const hello = await nextMessage(frames, signal);
@@ -89,6 +87,24 @@ export async function findHolder(place: Place, signal: AbortSignal): Promise<Hol
   }
   return { kind: "unshared" };
 }
+
+const busyPauseMs = 100;
+
+async function connectWhenReady(place: Place, signal: AbortSignal) {
+  const name = socketLockName(place.node);
+  while (!signal.aborted) {
+    const socket = await connectToHolder(place.folder, name, signal).catch((error: unknown) => {
+      throw cannotConnectError(place, error);
+    });
+    if (socket !== "busy") return socket;
+    await pause(busyPauseMs);
+  }
+  return "free";
+}
+
+/** Also under the fake timers of a test runner. */
+const pause = (ms: number): Promise<void> =>
+  new Promise((resolve) => systemClock.scheduleAt(addMs(systemClock.now(), ms), resolve));
 
 const isHello = (message: unknown): message is Hello =>
   /^[0-9a-f]{32}$/.test(String(Object(message).challenge));

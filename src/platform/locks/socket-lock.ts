@@ -38,6 +38,7 @@ import {
 import { connect, createServer, type Server, type Socket } from "node:net";
 import { join, resolve } from "node:path";
 import { errorCode } from "../../base/error.ts";
+import { deferred } from "../deferred.ts";
 import { isUnixSocketBound } from "../libc.ts";
 import { ownIdentity, stateOfProcess } from "../process-identity.ts";
 
@@ -125,21 +126,26 @@ export async function findHolder(
   return null;
 }
 
-/** Connects to the holder of a lock. "no-socket": it has a plain file. Throws system errors, for example for another user. */
+/**
+ * Connects to the holder of a lock. "no-socket": it has a plain file. "busy": it has not accepted earlier connections, or none before
+ * `signal`. Only `acquireSocketLock` decides who holds the lock. Throws system errors, for example for another user.
+ */
 export async function connectToHolder(
   folder: string,
   name: string,
-): Promise<Socket | "free" | "no-socket"> {
+  signal: AbortSignal,
+): Promise<Socket | "free" | "busy" | "no-socket"> {
   try {
-    if (process.platform === "win32") return await connectTo(pipeName(folder, name));
+    if (process.platform === "win32") return await connectTo(pipeName(folder, name), signal);
     const socket = readdirSync(join(folder, name)).find((file) => holderName.test(file));
     if (socket === undefined) return "free";
     if (lstatSync(join(folder, name, socket)).isFile()) return "no-socket";
-    return await withShortPath(folder, join(name, socket), connectTo);
+    return await withShortPath(folder, join(name, socket), (path) => connectTo(path, signal));
   } catch (error) {
-    // A full queue counts as free too: only `acquireSocketLock` decides who holds the lock.
-    const codes = ["ENOENT", "ECONNREFUSED", "ECONNRESET", "EAGAIN", "EPIPE", "ETIMEDOUT", "EBUSY"];
-    if (codes.includes(errorCode(error) ?? "")) return "free";
+    const code = errorCode(error) ?? "";
+    // A pipe has four waiting instances. If all are in use, libuv waits 30 s for one, and other runtimes fail at once.
+    if (["EAGAIN", "EBUSY", "ETIMEDOUT"].includes(code)) return "busy";
+    if (["ENOENT", "ECONNREFUSED", "ECONNRESET", "EPIPE"].includes(code)) return "free";
     throw error;
   }
 }
@@ -214,11 +220,17 @@ function listen(path: string, { onConnection }: LockOptions): Promise<Server> {
   });
 }
 
-function connectTo(path: string): Promise<Socket> {
-  return new Promise((onConnected, onFailed) => {
-    const connection = connect({ path }, () => onConnected(connection));
-    connection.on("error", onFailed);
-  });
+function connectTo(path: string, signal?: AbortSignal): Promise<Socket> {
+  const { promise, resolve: onConnected, reject: onFailed } = deferred<Socket>();
+  const connection = connect({ path }, () => onConnected(connection));
+  connection.on("error", onFailed);
+  const giveUp = (): void => {
+    connection.destroy();
+    onFailed(Object.assign(new Error("no connection was accepted"), { code: "ETIMEDOUT" }));
+  };
+  if (signal?.aborted === true) giveUp();
+  signal?.addEventListener("abort", giveUp);
+  return promise.finally(() => signal?.removeEventListener("abort", giveUp));
 }
 
 async function isListening(path: string): Promise<boolean> {
@@ -280,11 +292,18 @@ function pipeName(folder: string, name: string): string {
   return `\\\\.\\pipe\\rusty-boat-${createHash("sha256").update(path).digest("hex")}`;
 }
 
+const pipeProbeMs = 1000;
+
 async function acquirePipe(
   folder: string,
   name: string,
   options: LockOptions,
 ): Promise<LockResult> {
+  // Wine lets several processes listen on one pipe.
+  const signal = AbortSignal.timeout(pipeProbeMs);
+  const holder = await connectTo(pipeName(folder, name), signal).catch(() => null);
+  holder?.destroy();
+  if (holder !== null) return { kind: "running", pid: null };
   try {
     const server = await listen(pipeName(folder, name), options);
     return { kind: "acquired", release: () => void server.close() };

@@ -102,6 +102,13 @@ describe("cluster.json", () => {
     },
   );
 
+  test("may have a control URL with the loopback address of IPv6", () => {
+    const folder = newFolder();
+    const supervisor = { pid: 1, control: "http://[::1]:80", token: "secret" };
+    writeClusterFile(folder, file({ supervisor }));
+    expect(readClusterFile(folder)?.supervisor).toEqual(supervisor);
+  });
+
   test("with a control URL on another machine is rejected, so that the token is never sent there", () => {
     const folder = newFolder();
     const elsewhere = { pid: 1, control: "http://10.0.0.1:80", token: "secret" };

@@ -55,6 +55,33 @@ onLinux("Windows (needs Linux)", () => {
     expect(await runAs("windows", folder, code)).toBe("file");
   });
 
+  test("replaces cluster.json although a reader has it open for a moment", async () => {
+    const code = `
+      let refusals = 3;
+      wrap(fs, "renameSync", (rename, ...paths) => refusals-- > 0 ? fail("EPERM") : rename(...paths));
+      (await load("devcluster/cluster-file.ts")).writeClusterFile(".", { clusterId: 1, nodes: [] });
+      console.log(fs.readdirSync(".").join());`;
+    expect(await runAs("windows", folder, code)).toBe("cluster.json");
+  });
+
+  test("waits for a holder whose pipe is busy, until the signal", async () => {
+    const code = `
+      const net = require("node:net");
+      const stop = new AbortController();
+      const errors = ["EBUSY", "ETIMEDOUT", "EBUSY"];
+      wrap(net, "connect", () => {
+        const socket = new net.Socket();
+        const code = errors.shift();
+        // The last connection is never accepted.
+        setImmediate(() => code ? socket.emit("error", Object.assign(new Error(), { code })) : stop.abort());
+        return socket;
+      });
+      const { findHolder } = await load("embedded/sharing/greeting.ts");
+      const { kind } = await findHolder({ folder: ".", node: 1 }, stop.signal);
+      console.log(kind, stop.signal.aborted);`;
+    expect(await runAs("windows", folder, code)).toBe("free true");
+  });
+
   test("asks a node to stop, and says that it cannot pause one", async () => {
     const code = `
       Bun.spawn = () => ({ exited: new Promise(() => {}), kill: console.log, send: (message) => console.log(isStopRequest(message)) });
@@ -122,6 +149,14 @@ onLinux("macOS (needs Linux)", () => {
     expect(await runAs("macos", folder, code)).toBe("acquired");
   });
 
+  test("flushes the cache of the drive after a file of a backup has its name", async () => {
+    const code = `
+      const { systemDriveFlush } = await load("platform/drive-flush.ts");
+      systemDriveFlush.start = (_, onDone) => (console.log(fs.readdirSync(".").join()), onDone(null));
+      await (await load("backup/target.ts")).folderStorage(".").write("file", [new Uint8Array(1)]);`;
+    expect(await runAs("macos", folder, code)).toBe("file");
+  });
+
   test("takes the largest buffers that the kernel does not refuse", async () => {
     const code = `
       const sizes = {};
@@ -185,6 +220,16 @@ test.each([
   );
   expect([hostToBind("::", own), hostToBind("0.0.0.0", own)]).toEqual([all, "0.0.0.0"]);
   expect([hostToReach("0.0.0.0", own), hostToReach("db", own)]).toEqual(["127.0.0.1", "db"]);
+});
+
+test("without 127.0.0.1, a node listens on ::1 by default, and a client looks there", async () => {
+  const code = `
+    wrap(require("node:os"), "networkInterfaces", () => ({ lo: [{ address: "::1" }] }));
+    const { findCluster } = await load("connection/cluster-search.ts");
+    const { nodes } = findCluster({ lists: [], readClusterFile: () => null, findSecretFile: () => null });
+    const { nodeCommand } = await load("cli/commands/node.ts");
+    console.log(nodes[0].address.host, nodeCommand.args.listen.default);`;
+  expect(await runAs("none", folder, code)).toBe("::1 [::1]:7101");
 });
 
 test("a node learns once which addresses a name has, and whether its socket has their family", async () => {

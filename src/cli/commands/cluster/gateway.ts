@@ -19,6 +19,7 @@ import {
 import type { ControlAction } from "../../../gateway/control-action.ts";
 import type { GatewayMessage } from "../../../gateway/gateway-process.ts";
 import { garbageCollector } from "../../../platform/garbage-collector.ts";
+import { loopbackHost } from "../../../platform/local-hosts.ts";
 import { memoryLimitBytes } from "../../../platform/resources.ts";
 import { address, flag, option } from "../../args/flag-values.ts";
 import { resolveTarget, type Target, targetArgs } from "../../args/target.ts";
@@ -42,7 +43,9 @@ export const gatewayCommand = command({
   description:
     "Serve health checks, metrics and the live page of a cluster over HTTP, until interrupted. `cluster up` and `node --http` start it, too.",
   args: {
-    http: option("Address of the HTTP server", address, { default: "127.0.0.1:7100" }),
+    http: option("Address of the HTTP server", address, {
+      default: formatAddress({ host: loopbackHost(), port: 7100 }),
+    }),
     ...tlsArgs,
     local: flag(
       "Health checks and metrics are those of the first node in --nodes, not of all nodes",
@@ -117,7 +120,7 @@ export const etcdCommand = command({
   },
   run: ({ args, context }) =>
     reportingFailure(async () => {
-      const { etcd: listen = { host: "127.0.0.1", port: 2379 } } = args;
+      const { etcd: listen = { host: loopbackHost(), port: 2379 } } = args;
       const tls = readEtcdCertificates(args);
       const target = await resolveTarget(args);
       const endpoint = await resolveEndpoint(target);

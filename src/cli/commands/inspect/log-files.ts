@@ -3,7 +3,7 @@
  * bytes that existed when a file was opened are read.
  */
 import { existsSync, readdirSync, type Stats, statSync } from "node:fs";
-import { basename, dirname, join } from "node:path";
+import { basename, dirname, join, resolve } from "node:path";
 import { bytesEqual, emptyBytes, fromBinaryString } from "../../../base/bytes.ts";
 import { errorCode, type OperatorError } from "../../../base/error.ts";
 import { isNodeId, type NodeId } from "../../../base/ids.ts";
@@ -162,7 +162,7 @@ export function folderFiles(folder: string): FolderFiles {
     }
   };
   return {
-    names: withDiskErrors("list", folder, () => readdirSync(folder)),
+    names: withDiskErrors("list", folder, () => readdirSync(resolve(folder))),
     open: (name) => ({
       size: readOr(name, 0, ({ size }) => size),
       read: (offset, length) => readOr(name, emptyBytes, ({ read }) => read(offset, length)),
@@ -196,7 +196,7 @@ function closedPaths(path: string): readonly string[] {
   const node = nodeOfFile(path);
   const folder = dirname(path);
   if (node === null || !existsSync(folder)) return [];
-  const names = withDiskErrors("list", folder, () => readdirSync(folder));
+  const names = withDiskErrors("list", folder, () => readdirSync(resolve(folder)));
   return closedSegmentNames(node, names).map((name) => join(folder, name));
 }
 
@@ -250,7 +250,7 @@ function missingFileError(path: string): OperatorError {
 /** The active log files in a folder, for suggestions in errors. */
 function findActiveLogs(folder: string): readonly string[] {
   try {
-    return readdirSync(folder)
+    return readdirSync(resolve(folder))
       .filter((name) => /^node\d+\.log$/.test(name))
       .sort()
       .map((name) => join(folder, name));

@@ -1,0 +1,20 @@
+/** Gives a file the name of another one, which other processes read. */
+import { renameSync } from "node:fs";
+import { errorCode } from "../../base/error.ts";
+
+const retry = { attemptsMax: 100, pauseMs: 10 } as const;
+
+/** Windows refuses to replace a file while a reader or a virus scanner has it open, so this waits up to a second. Throws system errors. */
+export function replaceFile({ from, to }: { readonly from: string; readonly to: string }): void {
+  for (let attempt = 1; ; attempt++) {
+    try {
+      return renameSync(from, to);
+    } catch (error) {
+      const isInUse =
+        process.platform === "win32" &&
+        ["EPERM", "EACCES", "EBUSY"].includes(errorCode(error) ?? "");
+      if (!isInUse || attempt === retry.attemptsMax) throw error;
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, retry.pauseMs);
+    }
+  }
+}
